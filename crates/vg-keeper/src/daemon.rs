@@ -21,6 +21,7 @@ use nix::sys::signalfd::SignalFd;
 use crate::Args;
 use crate::cluster::Cluster;
 use crate::decide::{Seen, Step};
+use crate::disks;
 use crate::keeper::Keeper;
 use crate::look::Reader;
 use crate::pause::Pauses;
@@ -28,6 +29,10 @@ use crate::revive::{restore, revive, targets};
 
 /// Time between two rounds when nothing happens.
 const ROUND: Duration = Duration::from_secs(1);
+/// Time between two rounds while a guest waits at a gate.
+const HURRY: Duration = Duration::from_millis(250);
+/// How long the driver may take to find a disk again, before a guest goes on without it.
+const FOUND: Duration = Duration::from_secs(3);
 
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let signals = signal_fd(&[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP])?;
@@ -38,6 +43,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     };
     let pause = || is_over(&signals, None, Instant::now() + ROUND).map(|over| !over);
     Ready::new(args.ready_fd).announce().context("ready-fd")?;
+    disks::watch(args.socket.clone()).context("AoE disks")?;
     let Some(control) = wait_until_there(open, pause)? else { return Ok(()) };
     restore(&control).context("tables of volumes")?;
     let mut daemon = Daemon {
@@ -52,7 +58,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     loop {
         // Any event after this line ends the wait below, also an event during the round.
         daemon.control.await_event().context(CONTROL)?;
-        let until = if daemon.round()? { Instant::now() } else { Instant::now() + ROUND };
+        let until = daemon.round().map(|pause| Instant::now() + pause)?;
         if is_over(&signals, Some(&daemon.control), until)? {
             return Ok(());
         }
@@ -90,8 +96,8 @@ struct Daemon {
 }
 
 impl Daemon {
-    /// Looks at the gates and does what is due. Returns whether something was done, because more may follow from it.
-    fn round(&mut self) -> anyhow::Result<bool> {
+    /// Looks at the gates and does what is due. Returns the time until the next round.
+    fn round(&mut self) -> anyhow::Result<Duration> {
         if let Some(thread) = self.healing.take_if(|thread| thread.is_finished()) {
             self.healed(thread);
         }
@@ -99,10 +105,10 @@ impl Daemon {
         if gates.is_empty() {
             // While its disk is away, a volume may have a table that refuses all requests, see [`restore`]. Volumes
             // without gates also get their own tables again when the disk is back.
-            return restore(&self.control).map(|()| false).context("tables of volumes");
+            return restore(&self.control).map(|()| ROUND).context("tables of volumes");
         }
         if self.keeper.can_rest(self.started.elapsed(), now(), &gates, self.pauses.domains()) {
-            return Ok(false);
+            return Ok(ROUND);
         }
         restore(&self.control).context("tables of volumes")?;
         let news = self.cluster.read();
@@ -121,7 +127,15 @@ impl Daemon {
                 Err(error) => log(format_args!("{error:#}")),
             }
         }
-        Ok(done)
+        let is_waiting = gates.values().any(|seen| seen.gate.failed && seen.gate.holds);
+        // More may follow from what was done.
+        Ok(if done {
+            Duration::ZERO
+        } else if is_waiting {
+            HURRY
+        } else {
+            ROUND
+        })
     }
 
     /// Notes how the attempt to heal a domain has ended.
@@ -177,7 +191,8 @@ impl Daemon {
             Step::LetGo { id } => gates[id].gate.let_go(&self.control).with_context(|| format!("gate of {id}"))?,
             Step::Revive { ids } => {
                 let gates: Vec<_> = ids.iter().map(|id| &gates[id].gate).collect();
-                let revived = revive(&self.control, &gates);
+                // A majority may come at any moment, and then the guests must not wait for this attempt.
+                let revived = revive(&self.control, &gates, if self.keeper.view.quorate { FOUND } else { HURRY });
                 // The time is taken after the attempt, so that the whole pause lies between two attempts.
                 self.keeper.revived(self.started.elapsed(), ids);
                 revived.context("disks behind gates")?;

@@ -11,10 +11,12 @@ use crate::known::{Known, View};
 
 /// The cluster's keys and locks are read at least this often, and always before something is done.
 const READ: Duration = Duration::from_secs(30);
+/// The same while a copy is old, because its host may return.
+const READ_SOON: Duration = Duration::from_secs(2);
 /// Time between two attempts to get back a disk.
 const AGAIN: Duration = Duration::from_secs(3);
-/// Time between two attempts to heal a domain. It is longer if the last one has failed.
-const HEAL: Duration = Duration::from_secs(20);
+/// Time between two attempts to heal a domain. It is twice as long after each failure, up to 64 seconds.
+const HEAL: Duration = Duration::from_secs(2);
 /// When the cluster has a majority again, silent disks get this much time to come back before a guest goes on without
 /// them.
 const SETTLE: Duration = Duration::from_secs(10);
@@ -36,32 +38,36 @@ pub struct Keeper {
     tried: BTreeMap<String, Duration>,
     /// The domain that is being healed.
     healing: Option<String>,
-    /// Why a domain could not be healed.
-    ailments: BTreeMap<String, String>,
+    /// Why a domain could not be healed, and how often that has failed since a host last returned.
+    ailments: BTreeMap<String, (String, u32)>,
 }
 
 impl Keeper {
-    /// Whether the guest need not wait for the disk behind this gate any more: vg-keeper has lately tried to get it back,
-    /// and the network has worked for a while. A fenced host has no disks until it has booted, so they are not waited
-    /// for. `home` is the host of the disk, see [`Seen::tried`].
+    /// Whether the guest need not wait for the disk behind this gate any more: the network has worked for a while, and
+    /// the disk's host is lost or vg-keeper has lately tried to get the disk back. A fenced host has no disks until it has
+    /// booted, so they are not waited for. `home` is the host of the disk, see [`Seen::tried`].
     pub fn was_tried(&mut self, now: Duration, gate: &Gate, home: Option<&str>) -> bool {
         if !gate.failed && self.tried.get(&gate.id).is_some_and(|tried| now >= *tried + STEADY) {
             self.tried.remove(&gate.id);
         }
-        home.is_some_and(|home| self.view.known.fenced.contains(home))
-            || self.tried.contains_key(&gate.id) && now >= self.settled
+        let (known, home) = (&self.view.known, home.unwrap_or_default());
+        let is_hopeless = known.lost.contains(home) || self.tried.contains_key(&gate.id);
+        known.fenced.contains(home) || is_hopeless && now >= self.settled
     }
 
     /// Whether this round can end here: nothing is due, and the cluster was asked not long ago. Otherwise the cluster
     /// is asked before anything is done.
     #[must_use]
     pub fn can_rest(&self, now: Duration, unix: u64, gates: &Gates, paused: &BTreeMap<String, bool>) -> bool {
-        // The cluster is asked in every round while a domain is paused, because the domain waits for the majority. It is
+        // The cluster is asked in every round while a domain is paused or waits at a gate, perhaps for the majority. It is
         // also asked while a gate belongs to no known domain: when a domain moves to this host, xen-domctl makes its gates
         // before the host has the domain's lock.
         let has_owner = |id: &String| self.view.known.domains.iter().any(|of| of.entry.record.copy(id).is_some());
-        let is_calm = paused.is_empty() && gates.keys().all(has_owner);
-        is_calm && self.read.is_some_and(|read| now < read + READ) && self.steps(now, unix, gates, paused).is_empty()
+        let is_waiting = |seen: &Seen| seen.gate.failed && seen.gate.holds;
+        let is_calm = paused.is_empty() && gates.keys().all(has_owner) && !gates.values().any(is_waiting);
+        let mut copies = self.view.known.domains.iter().flat_map(|domain| &domain.entry.record.copies);
+        let pause = if copies.all(|copy| copy.current) { READ } else { READ_SOON };
+        is_calm && self.read.is_some_and(|read| now < read + pause) && self.steps(now, unix, gates, paused).is_empty()
     }
 
     /// Has the cluster asked again in the next round, because what is known of it may be out of date.
@@ -72,7 +78,14 @@ impl Keeper {
     /// Takes what the cluster has answered, and whether it has a majority. `None`: it did not answer.
     pub fn learn(&mut self, now: Duration, news: Option<(Known, bool)>) {
         match news {
-            Some((known, quorate)) => self.view.learn(known, quorate),
+            Some((known, quorate)) => {
+                let before = &self.view.known;
+                let has_returned = before.lost.union(&before.fenced).any(|host| !known.is_away(host));
+                if quorate && has_returned {
+                    self.ailments.values_mut().for_each(|(_, failures)| *failures = 0);
+                }
+                self.view.learn(known, quorate);
+            }
             None => self.view.quorate = false,
         }
         self.read = Some(now);
@@ -89,12 +102,21 @@ impl Keeper {
         let is_due = |name: &str, pause| self.tried.get(name).is_none_or(|tried| now >= *tried + pause);
         steps.retain(|step| match step {
             Step::Heal { .. } if self.healing.is_some() => false,
-            Step::Heal { domain } if self.ailments.contains_key(domain) => is_due(domain, HEAL * 3),
-            Step::Heal { domain } => is_due(domain, HEAL),
+            Step::Heal { domain } => {
+                let failures = self.ailments.get(domain).map_or(0, |(_, failures)| *failures);
+                is_due(domain, HEAL * (1 << failures.min(5))) && self.is_worth_healing(domain, gates)
+            }
             Step::Revive { ids } => ids.iter().any(|id| is_due(id, AGAIN)),
             Step::Record { .. } | Step::LetGo { .. } | Step::Pause { .. } | Step::Resume { .. } => true,
         });
         steps
+    }
+
+    /// Whether an old copy of the domain may be back, or still has a gate. Healing takes such a copy away from the guest,
+    /// and the aoe driver uses its disk again only after that.
+    fn is_worth_healing(&self, domain: &str, gates: &Gates) -> bool {
+        let mut copies = self.view.entry(domain).into_iter().flat_map(|entry| &entry.record.copies);
+        copies.any(|copy| !copy.current && (gates.contains_key(&copy.id) || !self.view.known.is_away(&copy.home)))
     }
 
     /// Notes that vg-keeper has just tried to get back these disks.
@@ -119,7 +141,11 @@ impl Keeper {
         self.read = None;
         let Some(domain) = self.healing.take() else { return false };
         match ailment {
-            Some(ailment) => self.ailments.insert(domain, ailment.to_owned()).is_none_or(|former| former != ailment),
+            Some(ailment) => {
+                let (former, failures) = self.ailments.entry(domain).or_default();
+                *failures = failures.saturating_add(1);
+                std::mem::replace(former, ailment.to_owned()) != ailment
+            }
             None => {
                 self.ailments.remove(&domain);
                 false

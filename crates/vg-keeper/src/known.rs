@@ -17,6 +17,8 @@ pub struct Known {
     pub vacated: BTreeSet<String>,
     /// Hosts that were fenced and have not joined again.
     pub fenced: BTreeSet<String>,
+    /// Hosts that are silent and not fenced.
+    pub lost: BTreeSet<String>,
     /// This host's name.
     pub node: String,
     /// The host that has each Ethernet address.
@@ -48,9 +50,17 @@ impl Known {
             let addresses = node.report.iter().flat_map(|report| &report.value.macs);
             macs.extend(addresses.map(|mac| (mac.clone(), name.clone())));
         }
-        let fenced = situation.nodes.iter().filter(|(_, node)| node.state == MemberState::Fenced);
-        let fenced = fenced.map(|(name, _)| name.clone()).collect();
-        (Self { domains, vacated: situation.vacated(), fenced, node: status.node.clone(), macs }, broken)
+        let hosts = |state| {
+            situation.nodes.iter().filter(|(_, node)| node.state == state).map(|(name, _)| name.clone()).collect()
+        };
+        let (fenced, lost) = (hosts(MemberState::Fenced), hosts(MemberState::Lost));
+        (Self { domains, vacated: situation.vacated(), fenced, lost, node: status.node.clone(), macs }, broken)
+    }
+
+    /// Whether the host is lost or fenced.
+    #[must_use]
+    pub fn is_away(&self, host: &str) -> bool {
+        self.lost.contains(host) || self.fenced.contains(host)
     }
 
     /// The host that has all these disks. Each disk is given as the Ethernet address of its AoE target, or as `None` if

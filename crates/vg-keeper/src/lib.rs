@@ -7,6 +7,8 @@
 //! decide      gates, copies and records in, steps out           (no clock, disk or cluster)
 //! keeper      what is remembered from one round to the next     (no clock, disk or cluster)
 //! known       the records, and which domains are on this host   (no clock, disk or cluster)
+//! silence     when nobody waits for a silent disk any longer    (no clock, disk or cluster)
+//! disks       keeps AoE disks warm, and fails the dead ones     (a thread)
 //! cluster     reads and writes the records through cluster-join
 //! revive      gets back a disk that the aoe driver has given up
 //! pause       pauses a domain whose guest must not go on yet
@@ -17,11 +19,13 @@
 mod cluster;
 mod daemon;
 pub mod decide;
+mod disks;
 mod keeper;
 pub mod known;
 mod look;
 mod pause;
 mod revive;
+pub mod silence;
 
 use std::path::PathBuf;
 

@@ -20,29 +20,28 @@ use nines_sys::file::replace;
 /// While a volume has the table that refuses all requests, its own table is in a file of this folder. The file's name
 /// is the uuid of the volume's device.
 const TABLES: &str = "/run/vg-keeper";
-/// How long the driver may take to find the disk. A target answers within milliseconds.
-const FOUND: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(50);
 /// How long aoe-discover may take to send its question.
 const ASKED: Duration = Duration::from_secs(5);
 
-/// Tries to get back the disks behind these gates. Then sends the waiting requests to the disks that are back.
+/// Tries to get back the disks behind these gates. Then sends the waiting requests to the disks that are back. The
+/// driver has the time `patience` to find them.
 ///
 /// # Errors
 /// Device-mapper refuses a step.
-pub fn revive(control: &Control, gates: &[&Gate]) -> io::Result<()> {
+pub fn revive(control: &Control, gates: &[&Gate], patience: Duration) -> io::Result<()> {
     let path = |gate: &Gate| format!("LVM-{}{BEHIND}", gate.id);
     for gate in gates {
         for disk in disks(control, &path(gate))? {
             if is_down(&disk) {
-                close(control, &disk)?;
+                close(control, whole(&disk))?;
             }
         }
     }
     let is_away = |gate: &&&Gate| refuses(control, &path(gate));
     if gates.iter().any(|gate| is_away(&gate)) {
         let _ = output(&mut Command::new("aoe-discover"), 0, ASKED);
-        let until = Instant::now() + FOUND;
+        let until = Instant::now() + patience;
         while gates.iter().any(|gate| is_away(&gate)) && Instant::now() < until {
             thread::sleep(LOOK);
             restore(control)?;
@@ -51,7 +50,7 @@ pub fn revive(control: &Control, gates: &[&Gate]) -> io::Result<()> {
     gates.iter().filter(|gate| !is_away(gate)).try_for_each(|gate| gate.open(control))
 }
 
-/// The folders in /sys/block of the disks that a volume's table uses.
+/// The folders in /sys/block of the disks and partitions that a volume's table uses.
 fn disks(control: &Control, uuid: &str) -> io::Result<Vec<PathBuf>> {
     let folder = |(major, minor)| fs::canonicalize(format!("/sys/dev/block/{major}:{minor}"));
     control.deps(By::Uuid(uuid))?.into_iter().map(folder).collect()
@@ -62,25 +61,44 @@ fn disks(control: &Control, uuid: &str) -> io::Result<Vec<PathBuf>> {
 /// # Errors
 /// The volume is gone.
 pub fn targets(control: &Control, id: &str) -> io::Result<Vec<Option<String>>> {
-    // The folder of a partition is inside that of its disk, which has the address.
-    let read = |disk: &Path| fs::read_to_string(disk.join("mac")).ok();
-    let mac = |disk: PathBuf| read(&disk).or_else(|| read(disk.parent()?));
+    let mac = |disk: PathBuf| fs::read_to_string(whole(&disk).join("mac")).ok();
     let disks = disks(control, &format!("LVM-{id}{BEHIND}"))?;
     Ok(disks.into_iter().map(|disk| mac(disk).map(|text| text.trim().to_owned())).collect())
 }
 
+/// The folder of the disk itself, if this is the folder of a partition.
+fn whole(disk: &Path) -> &Path {
+    disk.parent().filter(|_| disk.join("partition").exists()).unwrap_or(disk)
+}
+
+/// The uuids of the devices that are built on a disk or its partitions. A device that does not belong to device-mapper
+/// has an empty one.
+///
+/// # Errors
+/// The disk is gone.
+pub fn holders(disk: &Path) -> io::Result<Vec<String>> {
+    let parts = fs::read_dir(disk)?.flatten().map(|entry| entry.path()).filter(|part| part.join("partition").exists());
+    let mut uuids = Vec::new();
+    for folder in parts.chain([disk.to_owned()]) {
+        for holder in fs::read_dir(folder.join("holders"))? {
+            let uuid = fs::read_to_string(holder?.path().join("dm/uuid")).unwrap_or_default();
+            uuids.push(uuid.trim_end().to_owned());
+        }
+    }
+    // A volume may lie on several partitions.
+    uuids.sort();
+    uuids.dedup();
+    Ok(uuids)
+}
+
 /// Whether the aoe driver has given up this disk. Disks of other drivers have no file `state`, and count as working.
 fn is_down(disk: &Path) -> bool {
-    fs::read_to_string(disk.join("state")).is_ok_and(|state| state.starts_with("down"))
+    fs::read_to_string(whole(disk).join("state")).is_ok_and(|state| state.starts_with("down"))
 }
 
 /// Gives all volumes on a disk a table that refuses all requests, so that nobody has the disk open.
 fn close(control: &Control, disk: &Path) -> io::Result<()> {
-    let mut devices = Vec::new();
-    for holder in fs::read_dir(disk.join("holders"))? {
-        let uuid = fs::read_to_string(holder?.path().join("dm/uuid")).unwrap_or_default();
-        devices.push(uuid.trim_end().to_owned());
-    }
+    let devices = holders(disk)?;
     // If something other than a volume has the disk open as well, the disk would stay open, so the volumes keep their
     // tables.
     if devices.iter().all(|uuid| uuid.starts_with("LVM-")) {

@@ -1,0 +1,173 @@
+//! Looks after the AoE disks that domains use or may need. aoe-warm(8) keeps each one open and reads it, so the driver
+//! notices at once when it falls silent. aoe-flush(8) fails it when [`Silent::is_dead`] says so.
+//!
+//! This has a thread of its own, because the main loop may wait seconds for xl or for the cluster's majority.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use aoe_tools::{paths, sysfs};
+use copies::gate::BEHIND;
+use nines_cli::log;
+use nines_proto::ctl::{Client, ClientError};
+use nines_sys::child::Running;
+use nines_sys::dm::{By, Control};
+use nines_sys::proc::{die_with_parent, unblock_signals};
+use nix::sys::signal::Signal;
+use xen_plan::keys;
+
+use crate::known::Known;
+use crate::revive::holders;
+use crate::silence::Silent;
+
+/// Time between two looks at the requests of the disks. The kernel reports nothing when a request is late.
+const LOOK: Duration = Duration::from_millis(250);
+/// Time between two searches for new disks.
+const SEARCH: Duration = Duration::from_secs(3);
+/// Time between two reads of aoe-warm, in seconds.
+const READS: &str = "0.5";
+/// How long aoe-flush may take. It gives up by itself after 30 seconds.
+const FLUSH: Duration = Duration::from_secs(40);
+const OUTPUT: usize = 4 << 10;
+
+/// Starts the thread. It ends with the process, and so does each aoe-warm.
+///
+/// # Errors
+/// The system allows no more threads.
+pub fn watch(socket: Option<PathBuf>) -> io::Result<()> {
+    let mut disks = Disks { socket, disks: BTreeMap::new(), trouble: String::new() };
+    thread::Builder::new().name("disks".into()).spawn(move || disks.run()).map(drop)
+}
+
+struct Disks {
+    socket: Option<PathBuf>,
+    /// By name, such as `e0.1`.
+    disks: BTreeMap<String, Disk>,
+    /// What was last logged as wrong, so that it is logged once.
+    trouble: String,
+}
+
+struct Disk {
+    warm: Child,
+    /// While requests are under way: how many have ended, and since when that number is the same.
+    busy: Option<(u64, Instant)>,
+}
+
+impl Disks {
+    fn run(&mut self) {
+        loop {
+            self.search();
+            let next = Instant::now() + SEARCH;
+            while Instant::now() < next {
+                thread::sleep(if self.disks.is_empty() { SEARCH } else { LOOK });
+                self.fail_dead();
+            }
+        }
+    }
+
+    /// Starts aoe-warm for the disks behind gates, and for those of the cluster's hosts. The latter matter also on a host
+    /// without domains, which has to start some when another host is lost.
+    fn search(&mut self) {
+        self.disks.retain(|_, disk| matches!(disk.warm.try_wait(), Ok(None)));
+        let all = sysfs::devices(&paths::sysfs()).unwrap_or_default().into_iter().map(|device| device.name);
+        let new: Vec<_> = all.filter(|name| !self.disks.contains_key(name) && sysfs::is_up(name)).collect();
+        if new.is_empty() {
+            return;
+        }
+        let (known, _) = self.hosts().unwrap_or_default();
+        let has_gate = |name: &str| users(name).iter().any(|uuid| uuid.ends_with(BEHIND));
+        for name in new.into_iter().filter(|name| known.macs.contains_key(&mac(name)) || has_gate(name)) {
+            let mut command = Command::new("aoe-warm");
+            command.args(["--interval", READS, &name]).stdin(Stdio::null());
+            match unblock_signals(die_with_parent(&mut command, Signal::SIGTERM)).spawn() {
+                Ok(warm) => drop(self.disks.insert(name, Disk { warm, busy: None })),
+                Err(error) => self.report(format!("aoe-warm: {error}: a lost host may stop guests for 15 seconds")),
+            }
+        }
+    }
+
+    fn fail_dead(&mut self) {
+        let silent: Vec<_> =
+            self.disks.iter_mut().filter_map(|(name, disk)| Some((name.clone(), disk.silence(name)?))).collect();
+        if silent.is_empty() {
+            return;
+        }
+        // The main loop logs it if cluster-join does not answer.
+        let Ok((known, quorate)) = self.hosts() else { return };
+        let dead: Vec<_> =
+            silent.iter().filter(|(_, disk)| disk.is_dead(&known, quorate)).map(|(name, _)| name.as_str()).collect();
+        if dead.is_empty() {
+            return;
+        }
+        match flush(&dead) {
+            Ok(()) => {
+                self.trouble.clear();
+                log(format_args!("{}: given up, because its host is lost", dead.join(" ")));
+            }
+            Err(error) => self.report(format!("{}: not given up yet: {error}", dead.join(" "))),
+        }
+    }
+
+    /// What this host knows of the others, and whether it has a majority.
+    fn hosts(&self) -> Result<(Known, bool), ClientError> {
+        let mut client = Client::connect(self.socket.as_deref())?;
+        let status = client.status()?;
+        let (_, reports) = client.keys(&keys::host(""), true)?;
+        Ok((Known::read(&status, &reports, &[]).0, status.quorate))
+    }
+
+    fn report(&mut self, trouble: String) {
+        if trouble != self.trouble {
+            log(format_args!("{trouble}"));
+            self.trouble = trouble;
+        }
+    }
+}
+
+impl Disk {
+    /// `None`: the disk is idle, or a request has ended since the last look.
+    fn silence(&mut self, name: &str) -> Option<Silent> {
+        let load = sysfs::load(name);
+        match self.busy {
+            Some((ended, since)) if load.under_way > 0 && load.ended == ended && sysfs::is_up(name) => {
+                Some(Silent { mac: mac(name), time: since.elapsed(), is_exposed: is_exposed(name) })
+            }
+            _ => {
+                self.busy = (load.under_way > 0).then(|| (load.ended, Instant::now()));
+                None
+            }
+        }
+    }
+}
+
+fn flush(names: &[&str]) -> io::Result<()> {
+    let mut running = Running::start(Command::new("aoe-flush").arg("--dead").args(names), Vec::new(), OUTPUT)?;
+    match running.wait(Instant::now() + FLUSH)? {
+        Some(status) if status.success() => Ok(()),
+        Some(_) => Err(io::Error::other(running.last_line())),
+        None => Err(io::Error::other("aoe-flush takes too long")),
+    }
+}
+
+fn mac(name: &str) -> String {
+    fs::read_to_string(paths::device(name).join("mac")).unwrap_or_default().trim().to_owned()
+}
+
+fn users(name: &str) -> Vec<String> {
+    holders(&paths::device(name)).unwrap_or_default()
+}
+
+/// Whether anybody may use the disk without a gate. A disk without volumes may be mounted, or given to a guest.
+fn is_exposed(name: &str) -> bool {
+    let is_closed = |uuid: &str| {
+        let status = Control::open().and_then(|control| control.status(By::Uuid(uuid)));
+        matches!(status, Ok(Some(info)) if info.open_count == 0)
+    };
+    let users = users(name);
+    users.is_empty() || !users.iter().all(|uuid| uuid.ends_with(BEHIND) || is_closed(uuid))
+}

@@ -1,0 +1,29 @@
+//! Decides when the aoe driver has to give up a silent disk. By itself the driver waits for `aoe_deadsecs`, which must be
+//! long enough for a target that starts again. Until then guests stand still, and no domain starts, because vg-tool reads
+//! all disks. This file uses no clock, disk or cluster.
+
+use std::time::Duration;
+
+use crate::known::Known;
+
+/// How long the disk of a lost host may be silent. aoe-flush then asks the target for 0.7 seconds more.
+const LOST: Duration = Duration::from_millis(1500);
+
+/// An AoE disk whose requests do not end.
+#[derive(Debug, Clone)]
+pub struct Silent {
+    /// The Ethernet address of its target.
+    pub mac: String,
+    pub time: Duration,
+    /// Somebody uses the disk without a gate, and would see the errors.
+    pub is_exposed: bool,
+}
+
+impl Silent {
+    /// Whether nobody should wait for this disk any longer. A host without a majority has to wait in any case.
+    #[must_use]
+    pub fn is_dead(&self, known: &Known, quorate: bool) -> bool {
+        let Some(host) = known.macs.get(&self.mac) else { return false };
+        quorate && (known.fenced.contains(host) || known.lost.contains(host) && self.time >= LOST && !self.is_exposed)
+    }
+}
