@@ -62,6 +62,8 @@ pub enum Command {
     Console { node: Node },
     /// Cut a host's power at once: what its disks had not flushed is lost.
     Kill { node: Node },
+    /// Make a disk of a host, such as vdc, fail every request until the host starts again.
+    Break { node: Node, disk: String },
     /// Switch a host that is off on again.
     Start {
         node: Node,

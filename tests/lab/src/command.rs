@@ -56,6 +56,7 @@ pub fn main(args: Args) -> Result<Exit> {
             host::kill(&lab, node)?;
             Ok(Exit::Ok)
         }
+        Command::Break { node, disk } => host::break_disk(&lab, node, &disk).map(|()| Exit::Ok),
         Command::Start { node, no_wait } => start(&lab, node, no_wait),
         Command::Wait { node, state, timeout } => wait(&lab, node, state, Duration::from_secs(timeout)),
         Command::Cut { node, interface } => cable(&lab, node, interface, false),

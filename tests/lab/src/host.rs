@@ -35,8 +35,12 @@ const XEN_PROCESSORS: &str = "2";
 /// The processor of a host. QEMU's emulation of the AVX state does not work with Xen, which switches this state lazily:
 /// vector registers of guests get into programs of dom0, which then crash at random. Without XSAVE nobody uses them.
 /// PKU, SMAP and SMEP crash or slow down a PV dom0 under emulation. The remaining features include SVM with nested
-/// paging, which PVH guests need.
-const CPU: &str = "max,-pku,-smap,-smep,-xsave,-avx,-avx2";
+/// paging, which PVH guests need. With ERMS, Linux would copy memory by an instruction that QEMU repeats for each byte.
+const CPU: &str = "max,-pku,-smap,-smep,-xsave,-avx,-avx2,-erms";
+
+/// Arguments of the hosts' kernel. QEMU translates a program again when it runs at another address, so addresses are not
+/// random. The others leave out protections and self-tests, which take long under emulation.
+const LINUX: &str = "panic=-1 quiet nokaslr norandmaps mitigations=off init_on_alloc=0 rodata=off cryptomgr.notests";
 
 /// Makes a host's directories and disks.
 ///
@@ -104,13 +108,13 @@ fn qemu(lab: &Lab, node: Node, settings: &Settings, disks: &[Disk]) -> Command {
     // A host that resets stays off, as if its power had been cut: `lab start` switches it on.
     command.args(["-no-reboot", "-device", "i6300esb", "-action", "watchdog=reset", "-rtc", "base=utc"]);
     if settings.xen {
-        let linux = format!("{vmlinux} console=hvc0 panic=-1 quiet nokaslr mitigations=off node={number}");
-        let console = "com1=115200,8n1 console=com1 loglvl=warning";
-        let hypervisor = format!("dom0_mem={DOM0_MEM}M,max:{DOM0_MEM}M dom0_max_vcpus=1 dom0_vcpus_pin {console}");
+        let linux = format!("{vmlinux} console=hvc0 {LINUX} node={number}");
+        let options = "com1=115200,8n1 console=com1 loglvl=warning spec-ctrl=no bootscrub=0";
+        let hypervisor = format!("dom0_mem={DOM0_MEM}M,max:{DOM0_MEM}M dom0_max_vcpus=1 dom0_vcpus_pin {options}");
         command.args(["-smp", XEN_PROCESSORS]);
         command.args(["-kernel", &xen, "-append", &hypervisor, "-initrd", &format!("{linux},{initrd}")]);
     } else {
-        let linux = format!("console=ttyS0 panic=-1 quiet nokaslr mitigations=off node={number}");
+        let linux = format!("console=ttyS0 {LINUX} node={number}");
         command.args(["-kernel", &vmlinux, "-append", &linux, "-initrd", &initrd]);
     }
     let log = sockets.join("console.log");
@@ -155,6 +159,18 @@ pub fn running(lab: &Lab, node: Node) -> Result<Option<Process>> {
 /// A process does not end.
 pub fn kill(lab: &Lab, node: Node) -> Result<()> {
     cut_power(&lab.sockets(node))
+}
+
+/// Makes a disk fail every request, until its host is switched on the next time.
+///
+/// # Errors
+/// The host has no such disk that works.
+pub fn break_disk(lab: &Lab, node: Node, disk: &str) -> Result<()> {
+    let servers = process::with_argument(Program::Nbdkit, &lab.sockets(node).join(disk).display().to_string())?;
+    if servers.len() != 1 {
+        bail!("{node}: has no working disk `{disk}'");
+    }
+    end(&servers, &[])
 }
 
 /// Cuts the power of all hosts that have sockets below `dir`.

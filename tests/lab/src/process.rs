@@ -41,7 +41,14 @@ impl Program {
 /// # Errors
 /// /proc cannot be read.
 pub fn find(program: Program, dir: &Path) -> Result<Vec<Process>> {
-    let needle = format!("{}/", dir.display());
+    with_argument(program, &format!("{}/", dir.display()))
+}
+
+/// The processes of `program` that have `needle` in an argument.
+///
+/// # Errors
+/// /proc cannot be read.
+pub fn with_argument(program: Program, needle: &str) -> Result<Vec<Process>> {
     let mut found = Vec::new();
     for entry in fs::read_dir("/proc").context("/proc")? {
         let name = entry?.file_name();
@@ -52,7 +59,7 @@ pub fn find(program: Program, dir: &Path) -> Result<Vec<Process>> {
         let mut words = cmdline.split('\0');
         let is_program = words.next().is_some_and(|first| first.rsplit('/').next() == Some(program.name()));
         if is_program
-            && words.any(|word| word.contains(&needle))
+            && words.any(|word| word.contains(needle))
             && let Some(started) = start_time(pid)
         {
             found.push(Process { pid: Pid::from_raw(pid), started });

@@ -13,6 +13,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{BufReader, Read, Seek, SeekFrom, Write};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -46,7 +47,12 @@ enum Command {
         /// Milliseconds between one record and the next.
         #[arg(long, value_name = "MS", default_value_t = 20)]
         interval_ms: u64,
+        /// Report to `records listen` at this address, instead of printing.
+        #[arg(long, value_name = "IP:PORT")]
+        client: Option<SocketAddr>,
     },
+    /// Be the client of `records write`: print each record's number, when its report arrived, and who sent it.
+    Listen { address: SocketAddr },
     /// Check that every record is there, in order and whole.
     Check {
         file: PathBuf,
@@ -221,7 +227,7 @@ fn fill(file: &mut impl Read, bytes: &mut [u8]) -> Result<usize> {
 ///
 /// # Errors
 /// A record cannot be made durable, or the existing ones are not in order.
-pub fn write(path: &Path, interval: Duration, mut out: impl Write) -> Result<()> {
+pub fn write(path: &Path, interval: Duration, mut report: impl FnMut(&Record) -> Result<()>) -> Result<()> {
     let open = OpenOptions::new()
         .read(true)
         .write(true)
@@ -237,8 +243,18 @@ pub fn write(path: &Path, interval: Duration, mut out: impl Write) -> Result<()>
         number += 1;
         let record = Record { number, realtime_ms: realtime_ms()?, boottime_ms: boottime_ms()? };
         file.write_all(&record.encode()).with_context(|| format!("{}: record {number}", path.display()))?;
-        writeln!(out, "record {number} {}", record.realtime_ms).and_then(|()| out.flush()).context("stdout")?;
+        report(&record)?;
         std::thread::sleep(interval);
+    }
+}
+
+fn listen(address: SocketAddr) -> Result<()> {
+    let socket = UdpSocket::bind(address).context(address)?;
+    let mut bytes = [0; SIZE];
+    loop {
+        let (_, sender) = socket.recv_from(&mut bytes).context(address)?;
+        let record = Record::decode(&bytes).with_context(|| format!("{sender}: has sent no record"))?;
+        writeln!(std::io::stdout(), "{} {} {sender}", record.number, realtime_ms()?).context("stdout")?;
     }
 }
 
@@ -258,9 +274,21 @@ fn boottime_ms() -> Result<u64> {
 /// [`No`]: a checked file is not in order.
 pub fn main(args: Args) -> Result<Exit> {
     match args.command {
-        Command::Write { file, interval_ms } => {
-            write(&file, Duration::from_millis(interval_ms), std::io::stdout())?;
+        Command::Write { file, interval_ms, client: None } => {
+            write(&file, Duration::from_millis(interval_ms), |record| {
+                writeln!(std::io::stdout(), "record {} {}", record.number, record.realtime_ms).context("stdout")
+            })?;
         }
+        Command::Write { file, interval_ms, client: Some(client) } => {
+            let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).context("socket")?;
+            socket.set_nonblocking(true).context("socket")?;
+            write(&file, Duration::from_millis(interval_ms), |record| {
+                // Tests pull cables. The client then misses a report, and the records go on.
+                let _ = socket.send_to(&record.encode(), client);
+                Ok(())
+            })?;
+        }
+        Command::Listen { address } => listen(address)?,
         Command::Check { file, upto, json } => {
             let open = File::open(&file).with_context(|| file.display().to_string())?;
             let place = Place::of(&open)?;
@@ -370,24 +398,14 @@ mod tests {
 
     #[test]
     fn a_writer_goes_on_after_the_last_good_record() {
-        struct Until(u64);
-        impl Write for Until {
-            fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-                self.0 = self.0.checked_sub(1).ok_or(std::io::ErrorKind::BrokenPipe)?;
-                Ok(bytes.len())
-            }
-            fn flush(&mut self) -> std::io::Result<()> {
-                Ok(())
-            }
-        }
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("records");
         let mut bytes = file(1..=3);
         bytes.truncate(2 * SIZE + 100);
         std::fs::write(&path, bytes).unwrap();
-        write(&path, Duration::ZERO, Until(12)).unwrap_err();
+        write(&path, Duration::ZERO, |record| if record.number < 5 { Ok(()) } else { bail!("enough") }).unwrap_err();
         let summary = check(File::open(&path).unwrap(), Place::File).unwrap();
-        assert!(summary.last > 3);
+        assert_eq!(summary.last, 5);
         assert_eq!(summary.torn_tail, 0);
     }
 }
