@@ -10,12 +10,7 @@ give_programs node1 node2
 # Shown with a failure.
 cleanup 'for node in node1 node2; do echo "$node:"; "$LAB" exec -n --timeout 20 "$node" sh -c "/opt/fivenines/cluster-stat; tail -n 25 /run/cluster-join.log"; done; cat "$tmp"/witness.log "$tmp/power.log"'
 
-# The hosts' power switch, one second slow, and a third vote on this machine.
-mkfifo "$tmp/ready"
-"$LAB" net "$LAB" power --delay 1000 --ready-fd 3 >"$tmp/power.log" 2>&1 3>"$tmp/ready" </dev/null &
-power=$!
-cleanup "end $power"
-read -r _ <"$tmp/ready"
+a_power_switch
 
 now() { date +%s%N; }
 # since WHEN: milliseconds.

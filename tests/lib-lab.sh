@@ -9,13 +9,16 @@ export LAB_DIR
 between_looks=1
 # What runs on the hosts is the optimised build.
 lab_bin=${LAB_PROGRAMS:-$top/target/lab}
+guest_arguments=$(cat "$top/tests/lab/image/guest/arguments")
 
 # hosts_up N [OPTION...]: boot hosts; they are taken down with the test.
 hosts_up() {
     requires_root
-    (cd "$top" && cargo build -q --profile lab --workspace --bins)
+    [ -n "${LAB_PROGRAMS-}" ] || (cd "$top" && cargo build -q --profile lab --workspace --bins)
     cleanup "$LAB down"
     "$LAB" up "$@"
+    # It is built now, and cargo need not check that before each command.
+    export LAB_BIN="${LAB_BIN:-$top/target/static/x86_64-unknown-linux-gnu/lab/nines-lab}"
 }
 
 # give_programs NODE...: ours into /opt/fivenines, which stands first in the PATH of `on`.
@@ -54,8 +57,7 @@ stop() {
     on "$1" "pid=\$(cat /run/$2.pid); kill -${3:-TERM} \$pid; while kill -0 \$pid 2>/dev/null; do :; done"
 }
 
-# a_cluster NODE...: one key and cluster.conf on these hosts, and cluster-join running. FENCE is a node's fence method, with
-# NODE for its name, DEVICES the fence devices, and JOIN the command for cluster-join, if that is more.
+# a_cluster NODE...: one key and cluster.conf on these hosts, and cluster-join running. Only a person can fence.
 a_cluster() {
     head -c 64 /dev/urandom >"$tmp/key"
     {
@@ -65,68 +67,51 @@ a_cluster() {
         echo '<totem token="5000"/>'
         echo '<clusternodes>'
         for node in "$@"; do
-            fence=$(echo "${FENCE-}" | sed "s/NODE/$node/")
-            echo "<clusternode name=\"$node\" nodeid=\"${node#node}\"><fence>$fence</fence></clusternode>"
+            echo "<clusternode name=\"$node\" nodeid=\"${node#node}\"><fence/></clusternode>"
         done
-        echo "</clusternodes>${DEVICES:+<fencedevices>$DEVICES</fencedevices>}</cluster>"
+        echo '</clusternodes></cluster>'
     } >"$tmp/cluster.conf"
     for node in "$@"; do
         on "$node" 'umask 077; cat >/etc/cluster/cluster.key' <"$tmp/key"
         on "$node" 'cat >/etc/cluster/cluster.conf' <"$tmp/cluster.conf"
-        daemon "$node" cluster-join "${JOIN:-cluster-join}"
+        daemon "$node" cluster-join cluster-join
     done
     for node in "$@"; do
         await "$node" 60 cluster-stat
     done
 }
 
-# a_power_switch: all hosts hang on it. It takes a second, and a_cluster makes it the fence device.
+# a_power_switch: all hosts hang on it. It takes a second.
 a_power_switch() {
     mkfifo "$tmp/ready"
     "$LAB" net "$LAB" power --delay 1000 --ready-fd 3 >"$tmp/power.log" 2>&1 3>"$tmp/ready" </dev/null &
     cleanup "end $!"
     read -r _ <"$tmp/ready"
-    FENCE='<method name="power"><device name="switch" plug="NODE"/></method>'
-    DEVICES='<fencedevice name="switch" agent="fence_lab" ip="192.168.100.254"/>'
-    JOIN='env FENCE_PATH=/opt/fivenines cluster-join'
-}
-
-# keep NODE: the daemons that keep domains and their copies there.
-keep() {
-    daemon "$1" receive xen-domctl receive
-    daemon "$1" vg-keeper vg-keeper
-    daemon "$1" xen-keeper xen-keeper
-}
-
-# returns NODE: it boots, because the power switch or this test has switched it on, and does its part again.
-returns() {
-    "$LAB" wait "$1" ready 2>/dev/null || "$LAB" start "$1" 2>/dev/null || "$LAB" wait "$1" ready
-    # The tests read the records of the guest's next run there.
-    on "$1" 'rm -f /var/log/xen/console/*'
-    daemon "$1" cluster-join "$JOIN"
-    on "$1" 'modprobe aoe aoe_deadsecs=8 && aoe-interfaces eth1'
-    exports "$1"
-    keep "$1"
 }
 
 # exports NODE: its disk, for the other hosts.
 exports() { daemon "$1" target aoe-vblade --control /run/aoe-vblade/0.sock 0 $((${1#node} - 1)) eth1 /dev/vdc; }
 
-# a_mirror_group: node1 and node2 export a disk each, and the group vg is over both. Volumes m0 and m1 lie on one disk each,
-# with a guest's system mirrored over them.
+# a_mirror_group: node1 and node2 export a disk each, and a_mirror is on them.
 a_mirror_group() {
     for node in node1 node2; do
         on "$node" 'modprobe aoe aoe_deadsecs=8 && aoe-interfaces eth1'
         exports "$node"
     done
+    a_mirror
+}
+
+# a_mirror: the group vg is over both disks. Volumes m0 and m1 lie on one disk each, with a guest's system mirrored over
+# them.
+a_mirror() {
     await node1 30 'aoe-discover && aoe-stat e0.1'
     await node2 30 'aoe-discover && aoe-stat e0.0'
     on node1 "vg-tool pvcreate /dev/vdc /dev/etherd/e0.1 && vg-tool vgcreate vg /dev/vdc /dev/etherd/e0.1
-        vg-tool lvcreate -n m0 -L 64M vg /dev/vdc && vg-tool lvcreate -n m1 -L 64M vg /dev/etherd/e0.1
+        vg-tool lvcreate -n m0 -L 32M vg /dev/vdc && vg-tool lvcreate -n m1 -L 32M vg /dev/etherd/e0.1
         /usr/lib/fivenines/make-guest /dev/vg/m0 /dev/vg/m1 && vg-tool vgchange -an vg"
 }
 
-# a_domain NAME [ARGUMENT]: the file of a domain on these volumes, on both hosts.
+# a_domain NAME: the file of a domain on these volumes, on both hosts.
 a_domain() {
     for node in node1 node2; do
         on "$node" "mkdir -p /etc/xen/auto; cat >/etc/xen/auto/$1" <<END
@@ -134,7 +119,8 @@ kernel = "/boot/vmlinuz-6.1-xenU"
 memory = 128
 name = "$1"
 disk = [ 'phy:vg/m0,sda1,w', 'phy:vg/m1,sda2,w' ]
-root = "/dev/md0 ro${2:+ $2}"
+root = "/dev/md0 ro"
+extra = "$guest_arguments"
 END
     done
 }
@@ -144,11 +130,6 @@ last() { on "$1" "cat /var/log/xen/console/guest-$2*.log | sed -n 's/.*record \(
 passes() { [ "$(last "$1" "$2")" -ge "$3" ]; }
 # writes NODE NAME: the guest runs there, and goes on with its records.
 writes() { wait_for 240 passes "$1" "$2" $(($(last "$1" "$2") + 20)); }
-# longest_pause NODE NAME RECORD: the longest time between two records after that one, in milliseconds.
-longest_pause() {
-    on "$1" "cat /var/log/xen/console/guest-$2.log" | sed -n 's/.*record \([0-9]*\) \([0-9]\{13\}\).*/\1 \2/p' |
-        awk -v from="$3" '$1 > from && $2 - at > most { most = $2 - at } { at = $2 } END { print most }'
-}
 # copies NODE NAME: the domain's current copies.
 copies() { on "$1" "xen-domctl copies $2 --json" | jq -r 'select(.current) | .volume' | tr '\n' ' '; }
 current() { [ "$(copies "$1" "$2")" = "$3" ]; }

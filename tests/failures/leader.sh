@@ -1,0 +1,19 @@
+# The host that leads the cluster loses its power, and the domain with it. The domain boots with Debian's own initramfs,
+# which must not wait for the missing half.
+# shellcheck shell=sh disable=SC2154,SC2034 # see lib-failures.sh
+leads() { [ "$(ask cluster-stat --json | jq -r .leader)" = "$1" ]; }
+hands_over() { leads "$here" || { on "$other" 'kill $(cat /run/cluster-join.pid)' && wait_for 10 leads "$here"; }; }
+hands_over
+wait_for 30 all_joined
+enroll debian
+mark
+"$LAB" kill "$here"
+comes_back "$other"
+in_guest 'ls /run' | grep -q initramfs || fail "this is not Debian's initramfs"
+# Debian's script gives a missing half up after 20 seconds.
+waited=$(in_guest dmesg | awk -F '[][]' '/blkfront: xvd/ { disk = $2 } /md0: active/ { printf "%d", ($2 - disk) * 1000 }')
+echo "    from its disk to its mirror: $waited ms"
+[ "$waited" -lt 15000 ] || fail 'the guest has waited for the missing half'
+boots "$here"
+here=$other
+enroll

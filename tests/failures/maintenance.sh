@@ -1,0 +1,11 @@
+# The other host is switched off as planned. The guest does not stand still.
+# shellcheck shell=sh disable=SC2154,SC2034 # see lib-failures.sh
+ask xen-domctl maintenance "$other" on
+wait_for 30 ask xen-domctl maintenance "$other"
+are_current "$(half "$here")" || fail 'its half still counts'
+on "$other" 'cluster-leave --wait'
+"$LAB" kill "$other"
+runs_on 3000
+"$LAB" start --no-wait "$other"
+wait_for 60 all_joined
+ask xen-domctl maintenance "$other" off

@@ -1,0 +1,7 @@
+# An endless loop takes the processor of domain 0, while the guest has its own. The host is fenced.
+# shellcheck shell=sh disable=SC2154,SC2034 # see lib-failures.sh
+on "$here" 'echo -1 >/proc/sys/kernel/sched_rt_runtime_us'
+start wedge "$LAB" exec -n "$here" chrt --fifo 99 sh -c 'while :; do :; done'
+comes_back "$other"
+"$LAB" wait "$here" off --timeout 1 || fail 'the domain runs twice'
+boots "$here"
