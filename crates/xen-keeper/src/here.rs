@@ -1,8 +1,6 @@
 //! What this host knows of its domains and of itself.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -13,9 +11,9 @@ use xen_domctl::{memory, needs};
 use xen_plan::{Cause, Found, Here, Need, Situation};
 
 use crate::booting::Booting;
-use crate::cause;
 use crate::commands::Domctl;
 use crate::suspended::Suspended;
+use crate::{cause, network};
 
 /// How long `xen-domctl list` may take. xl may take a minute to answer, and `xen-domctl` waits for a domain that
 /// reboots.
@@ -62,7 +60,15 @@ pub fn look(
         Err(error) => (None, Some(format!("no domain can start here: {error:#}"))),
     };
     let (lacks, checked) = (lacks(situation), situation.needs_mark());
-    let mut here = Here { free, lacks, checked, time: nines_cli::now(), macs: cards(), ..Here::default() };
+    let mut here = Here {
+        free,
+        lacks,
+        checked,
+        time: nines_cli::now(),
+        macs: network::cards(),
+        unplugged: network::unplugged(),
+        ..Here::default()
+    };
     let (mut still, mut ids) = (BTreeSet::new(), BTreeSet::new());
     for line in String::from_utf8_lossy(&output).lines() {
         let listed: Listed = serde_json::from_str(line).with_context(|| format!("{what}: {line}"))?;
@@ -104,16 +110,6 @@ fn found(listed: &Listed, cause: impl Fn(&str) -> Cause) -> Option<Found> {
         Some(b'c' | b'w') => Cause::Crashed,
         _ => Cause::Unknown,
     }))
-}
-
-/// The Ethernet addresses of this host's cards, as the aoe driver writes them. Bridges and other interfaces without a
-/// device are left out, because several hosts may use the same address for them.
-fn cards() -> BTreeSet<String> {
-    let interfaces = fs::read_dir("/sys/class/net").into_iter().flatten().flatten().map(|entry| entry.path());
-    let cards = interfaces.filter(|interface| interface.join("device").exists());
-    let address = |card: PathBuf| Some(fs::read_to_string(card.join("address")).ok()?.trim().replace(':', ""));
-    // Xen gives this address to the host's end of every guest's network card.
-    cards.filter_map(address).filter(|address| address != "feffffffffff").collect()
 }
 
 /// The things that enrolled domains need and this host does not have. Each thing is listed once.

@@ -5,6 +5,7 @@ mod booting;
 mod cause;
 mod commands;
 mod here;
+mod network;
 mod news;
 mod restarts;
 mod serve;

@@ -1,5 +1,5 @@
-//! Wakes the main loop when the cluster's keys, its members or this host's domains have changed, and when a signal asks
-//! the program to end. Each of these has a thread that waits for it.
+//! Wakes the main loop when the cluster's keys, its members, this host's domains or its cables have changed, and when a
+//! signal asks the program to end. Each of these has a thread that waits for it.
 
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -17,12 +17,16 @@ use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
 use xen_plan::Outcome;
 
+use crate::network;
+
 /// Time between two tries to reach cluster-join.
 const AGAIN: Duration = Duration::from_secs(1);
 /// Time between two tries to reach xenstored.
 const LATER: Duration = Duration::from_secs(60);
 /// Time between the end of a domain and a second look, see [`watch_domains`].
 const SECOND_LOOK: Duration = Duration::from_secs(1);
+/// Time between two looks at the cables.
+const CABLES: Duration = Duration::from_secs(1);
 /// All keys about domains: ours, those of vg-keeper, and `xen-domctl/NAME`, which changes when a domain starts.
 const KEYS: &str = "xen";
 
@@ -120,6 +124,21 @@ fn wait_for_events(count: &str) -> bool {
     let mut command = Command::new("xenstore-watch");
     command.args(["-n", count, "@releaseDomain"]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     unblock_signals(die_with_parent(&mut command, Signal::SIGTERM)).status().is_ok_and(|status| status.success())
+}
+
+/// Watches the cables of this host's bridges.
+pub fn watch_cables(news: Sender<News>) {
+    let mut known = network::unplugged();
+    thread::spawn(move || {
+        loop {
+            thread::sleep(CABLES);
+            let now = network::unplugged();
+            if now != known {
+                known = now;
+                tell(&news);
+            }
+        }
+    });
 }
 
 pub fn watch_signals(signals: SignalFd, news: Sender<News>) {

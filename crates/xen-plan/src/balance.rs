@@ -38,7 +38,9 @@ impl Situation {
             // With the domain, `to` must still have as much memory left as `from` has without it. A smaller difference is
             // not worth a move.
             let evens = then == now && board.free(to) >= board.free(from).saturating_add(enrolment.takes());
-            let why = if then.near < now.near {
+            let why = if now.unplugged && !then.unplugged {
+                format!("its cable is out on {from}")
+            } else if then < now && then.near < now.near {
                 format!("is to run apart from a domain on {from}")
             } else if then < now && then.liked < now.liked {
                 format!("{to} is preferred")

@@ -89,6 +89,11 @@ impl Enrolment {
     pub fn takes(&self) -> u64 {
         self.memory.saturating_add(self.memory / 128).saturating_add(self.vcpus).saturating_add(1)
     }
+
+    /// The bridges of the domain's network cards.
+    pub fn bridges(&self) -> impl Iterator<Item = &str> {
+        self.needs.iter().filter(|need| need.kind == "bridge").map(|need| need.name.as_str())
+    }
 }
 
 /// The reason for giving up a domain when `node` has left the cluster while it had the domain. The domain's lock is
@@ -160,6 +165,26 @@ pub struct Report {
     /// The value of [`crate::Situation::needs_mark`] when the keeper last found out what its host lacks.
     #[serde(default)]
     pub checked: u32,
+    /// Bridges that enrolled domains need, and whose cables are all out on this host.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unplugged: BTreeSet<String>,
+    /// The boot of the host in which this report was written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot: Option<Boot>,
+    #[serde(flatten)]
+    pub unknown: Map<String, Value>,
+}
+
+/// What a keeper knows about the present boot of its host. It tells a cold start of the cluster from the loss of a host.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Boot {
+    pub id: String,
+    /// The nodes that this host has not reached since it has booted.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unmet: BTreeSet<String>,
+    /// Until when this host waits for these nodes, in seconds since its boot. `None`: it does not wait any more.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waits_until: Option<u64>,
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
 }

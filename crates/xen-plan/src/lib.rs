@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod balance;
+mod cold;
 mod keeper;
 pub mod keys;
 pub mod lock;

@@ -62,6 +62,15 @@ pub struct Open {
     pub why: Why,
 }
 
+/// A move that a keeper has ordered because the cable of a bridge was out.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CableMove {
+    pub time: u64,
+    pub from: String,
+    pub to: String,
+    pub bridge: String,
+}
+
 /// All outages of a domain.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Ledger {
@@ -75,6 +84,9 @@ pub struct Ledger {
     /// The sums of all earlier outages, one for each reason. `from` is the end of the last outage in the sum.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<Outage>,
+    /// The last move because of a cable. It is written before the move begins.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cable_move: Option<CableMove>,
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
 }

@@ -55,6 +55,8 @@ impl fmt::Display for Hindrance {
 /// How well a host suits a domain. The first field counts more than the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
+    /// The cable of one of the domain's bridges is out there.
+    pub unplugged: bool,
     /// The number of domains there that this one is to be kept apart from.
     pub near: usize,
     /// The place of the host in the list of preferred hosts.
@@ -176,6 +178,7 @@ impl<'a> Board<'a> {
         let apart = self.apart.get(domain).into_iter().flatten().copied();
         let apart = apart.chain(enrolment.apart.iter().map(String::as_str));
         Rank {
+            unplugged: self.situation.unplugged(enrolment, node).is_some(),
             near: apart.filter(|other| self.places.get(*other) == Some(&node)).count(),
             liked: enrolment.prefer.iter().position(|liked| liked == node).unwrap_or(usize::MAX),
             far: !self.situation.has_copy(domain, node, true),

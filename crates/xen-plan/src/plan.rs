@@ -18,8 +18,8 @@ pub(crate) struct Insight {
     pub started: BTreeSet<String>,
     /// Hosts that do not begin what is planned for them.
     pub stalled: BTreeSet<String>,
-    /// Domains that may run although their locks are free.
-    pub doubtful: BTreeSet<String>,
+    /// Domains that must not start yet: they may run although their locks are free, or they wait for a host.
+    pub postponed: BTreeSet<String>,
 }
 
 impl Situation {
@@ -52,7 +52,7 @@ impl Situation {
                 starts.insert(domain.clone(), node.clone());
             }
         }
-        let is_due = |domain: &str| !starts.contains_key(domain) && !insight.doubtful.contains(domain);
+        let is_due = |domain: &str| !starts.contains_key(domain) && !insight.postponed.contains(domain);
         let mut waiting: Vec<_> = self.waiting().filter(|(domain, _)| is_due(domain)).collect();
         // Large domains come first, because small ones fit into the memory that is left.
         waiting.sort_by_key(|(domain, enrolment)| {

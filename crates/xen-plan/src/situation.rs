@@ -6,6 +6,7 @@ use nines_proto::ctl::{KeyEntry, LockState, Member, MemberState, Status};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::cold::COLD_START;
 use crate::keys::{self, Enrolment, Maintenance, Plan, Report, Wanted};
 use crate::lock::held;
 use crate::outages::Ledger;
@@ -26,6 +27,8 @@ pub struct Node {
     pub since: Option<u64>,
     /// The id of the host's boot. Empty if the host runs an old version, which does not report it.
     pub boot: String,
+    /// Whether this host has reached the node at some time since its cluster-join has started.
+    pub met: bool,
     /// What the node's keeper has reported. None: no keeper has ever run there.
     pub report: Option<Keyed<Report>>,
     pub maintenance: Option<Keyed<Maintenance>>,
@@ -85,6 +88,7 @@ impl Situation {
             state: member.state,
             since: member.since,
             boot: member.boot.clone(),
+            met: member.links.is_empty() || member.links.iter().any(|link| link.up || link.since.is_some()),
             report: None,
             maintenance: None,
         };
@@ -165,6 +169,13 @@ impl Situation {
         copies.any(|copy| copy.current == current && copy.home == node)
     }
 
+    /// A bridge that the domain needs, and whose cable is out on `node`.
+    #[must_use]
+    pub fn unplugged<'a>(&self, enrolment: &'a Enrolment, node: &str) -> Option<&'a str> {
+        let report = self.nodes.get(node)?.report.as_ref()?;
+        enrolment.bridges().find(|bridge| report.value.unplugged.contains(*bridge))
+    }
+
     /// The hosts in maintenance that run no domain any more.
     #[must_use]
     pub fn vacated(&self) -> BTreeSet<String> {
@@ -201,7 +212,12 @@ impl Situation {
             (None, Wanted::GivenUp) => ("given-up", format!("{why}; xen-domctl create {name} tries again")),
             (None, Wanted::Up) => match self.plan.value.starts.get(name) {
                 Some(node) => ("starts", format!("on {node}")),
-                None => ("waits", "no host can take it now".into()),
+                None => match self.awaited(name) {
+                    Some(node) => {
+                        ("waits", format!("up to {COLD_START} s for {node} to boot, which has a copy of its data"))
+                    }
+                    None => ("waits", "no host can take it now".into()),
+                },
             },
         }
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use world::{EPOCH, World};
 use xen_plan::outages::Ledger;
-use xen_plan::{Cause, Enrolment, Found, Maintenance, Wanted, keys};
+use xen_plan::{Cause, Enrolment, Found, Maintenance, Need, Wanted, keys};
 
 /// `4G` or `512M` in MiB.
 fn size(text: &str) -> u64 {
@@ -21,7 +21,7 @@ fn size(text: &str) -> u64 {
     }
 }
 
-/// `domain NAME SIZE [on HOST] [class N] [delay S] [prefer HOST] [apart DOMAIN] [best-effort]`
+/// `domain NAME SIZE [on HOST] [class N] [delay S] [prefer HOST] [apart DOMAIN] [bridge NAME] [best-effort]`
 fn enrolment(words: &[&str]) -> (Enrolment, Option<String>) {
     let mut enrolment = Enrolment { memory: size(words[0]), delay: 120, class: 5, ..Enrolment::default() };
     let (mut host, mut rest) = (None, words[1..].iter());
@@ -33,6 +33,7 @@ fn enrolment(words: &[&str]) -> (Enrolment, Option<String>) {
             "delay" => enrolment.delay = value().parse().unwrap(),
             "prefer" => enrolment.prefer.push(value()),
             "apart" => enrolment.apart.push(value()),
+            "bridge" => enrolment.needs.push(Need { kind: "bridge".into(), what: "bridge".into(), name: value() }),
             "best-effort" => enrolment.best_effort = true,
             other => panic!("{other}"),
         }
@@ -101,6 +102,9 @@ fn command(world: &mut World, line: &str) {
         ["busy", name, "on", host] => drop(world.hosts.get_mut(host).unwrap().busy.insert(name.into())),
         ["refused", name, "on", host] => drop(world.hosts.get_mut(host).unwrap().refuses.insert(name.into())),
         ["possible", name, "on", host] => drop(world.hosts.get_mut(host).unwrap().refuses.remove(name)),
+        ["unplug", bridge, "on", host] => drop(world.hosts.get_mut(host).unwrap().unplugged.insert(bridge.into())),
+        ["plug", bridge, "on", host] => drop(world.hosts.get_mut(host).unwrap().unplugged.remove(bridge)),
+        ["restart-join", host] => world.forget_links(host),
         ["balance"] => {
             let proposals = world.situation("n1").balance();
             let told = proposals.iter().map(|one| format!("{} should move to {}: {}", one.domain, one.to, one.why));
@@ -128,8 +132,18 @@ fn command(world: &mut World, line: &str) {
             let record = format!(r#"{{"copies":[{}]}}"#, copies.join(","));
             world.put(&format!("xen/copies/{name}"), Some(record), None);
         }
-        ["late-writes", count] => assert_eq!(world.late_writes.to_string(), count),
         ["pass", seconds] => world.pass(seconds.parse().unwrap()),
+        _ => check(world, &words),
+    }
+}
+
+/// The commands that compare something.
+fn check(world: &mut World, words: &[&str]) {
+    match *words {
+        // The host that has the domain now, or `-`.
+        ["place", name, host] => assert_eq!(world.locks.get(name).map_or("-", |(host, _)| host), host, "{name}"),
+        ["key", key, "has", text] => assert!(world.keys[key].1.contains(text), "{:?}", world.keys[key]),
+        ["late-writes", count] => assert_eq!(world.late_writes.to_string(), count),
         ["no-key", name] => {
             assert!(!world.keys.keys().any(|key| key.ends_with(&format!("/{name}"))), "{:?}", world.keys);
         }
@@ -149,7 +163,7 @@ fn command(world: &mut World, line: &str) {
             let away: Vec<_> = share.away.iter().map(|(why, seconds)| format!("{} {seconds}", why.word())).collect();
             assert_eq!(away.join(" "), wanted.join(" "), "{name}");
         }
-        _ => panic!("not a command: {line}"),
+        _ => panic!("not a command: {words:?}"),
     }
 }
 

@@ -3,7 +3,9 @@
 use std::io::Write;
 
 use nines_cli::{Exit, No, clean};
+use nines_proto::ctl::utc;
 use xen_plan::Board;
+use xen_plan::outages::CableMove;
 
 use crate::Context;
 use crate::lock::situation;
@@ -20,12 +22,19 @@ pub fn explain(context: &Context, name: &str) -> anyhow::Result<Exit> {
     if let Some(reason) = Some(&situation).filter(|situation| !situation.quorate) {
         writeln!(out, "{}: nothing starts while the cluster has no majority", reason.node)?;
     }
+    if let Some(moved) = situation.ledgers.get(name).and_then(|ledger| ledger.value.cable_move.as_ref()) {
+        let CableMove { time, from, to, bridge } = moved;
+        let told = format!("a move to {to} was ordered, because the cable of {bridge} was out on {from}");
+        writeln!(out, "{name}: {}: {}", utc(*time), clean(&told))?;
+    }
     let board = Board::new(&situation);
     for node in situation.nodes.keys() {
-        let told = match board.hindrance(name, &enrolled.value, node) {
+        let told = match (board.hindrance(name, &enrolled.value, node), situation.unplugged(&enrolled.value, node)) {
+            (_, Some(bridge)) if situation.is_on(name, node) => format!("has it, but the cable of {bridge} is out"),
             _ if situation.is_on(name, node) => "has it".to_owned(),
-            Some(hindrance) => hindrance.to_string(),
-            None => format!("can take it: {} MiB free", board.free(node)),
+            (Some(hindrance), _) => hindrance.to_string(),
+            (None, Some(bridge)) => format!("is the last choice: the cable of {bridge} is out"),
+            (None, None) => format!("can take it: {} MiB free", board.free(node)),
         };
         writeln!(out, "{node:<16} {}", clean(&told))?;
     }

@@ -1,6 +1,7 @@
 //! What one keeper does: it looks at the situation and at its own host, and decides. From one look to the next it
 //! remembers only how long something has been the case, and what it has tried.
 
+mod cables;
 mod counting;
 mod departed;
 mod ended;
@@ -21,6 +22,7 @@ use crate::keys::{self, Enrolment, Maintenance, Need, Plan, Report, Wanted};
 use crate::outages::Ledger;
 use crate::situation::Situation;
 
+use cables::Cables;
 use counting::Counting;
 use departed::Departed;
 use ended::Ended;
@@ -53,6 +55,8 @@ pub struct Here {
     pub checked: u32,
     /// The Ethernet addresses of this host's cards, as in [`Report`].
     pub macs: BTreeSet<String>,
+    /// The bridges that have physical ports, but no carrier on any of them.
+    pub unplugged: BTreeSet<String>,
     /// Domains that run, but whose guests have not written to their disks yet.
     pub booting: BTreeSet<String>,
     /// This host's clock, in seconds since 1970. Only the outages that are written down depend on it.
@@ -236,6 +240,7 @@ pub struct Keeper {
     ended: Ended,
     reporting: Reporting,
     moves: Moves,
+    cables: Cables,
     counting: Counting,
 }
 
@@ -277,7 +282,9 @@ impl Keeper {
         decisions.extend(self.planning.look(view, &self.order, &self.departed));
         decisions.extend(self.ended.look(view, &self.refusals));
         decisions.extend(starts::look(view, &self.order, &self.refusals, &self.departed));
-        decisions.extend(self.moves.look(view));
+        let for_maintenance = self.moves.look(view);
+        decisions.extend(self.cables.look(view, for_maintenance.is_none()));
+        decisions.extend(for_maintenance);
         decisions.extend(forget_stray(situation));
         // The outages come last, because nothing waits for them.
         decisions.extend(self.counting.look(view));
@@ -300,6 +307,7 @@ impl Keeper {
             || self.refusals.counts_time()
             || self.ended.counts_time()
             || self.reporting.counts_time()
+            || self.cables.counts_time()
             || self.counting.counts_time()
     }
 

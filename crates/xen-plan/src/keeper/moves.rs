@@ -1,5 +1,5 @@
 //! Moves domains away from a host in maintenance, and back afterwards. Each move is noted in the maintenance's key
-//! before it begins. The keepers move domains for no other reason.
+//! before it begins.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -131,7 +131,9 @@ impl Moves {
             let is_late = |since: &mut Duration| view.now.saturating_sub(*since) >= FILLED;
             let is_whole = !situation.has_copy(domain, node, false)
                 || is_late(self.waiting.entry((*domain).clone()).or_insert(view.now));
-            let is_able = is_whole && board.hindrance(domain, enrolment, node).is_none();
+            let is_able = is_whole
+                && board.hindrance(domain, enrolment, node).is_none()
+                && situation.unplugged(enrolment, node).is_none();
             view.work.moves() == 0 && movable(view, domain) && is_able
         });
         let (domain, moved) = done?;
@@ -146,6 +148,6 @@ impl Moves {
 }
 
 /// Whether the domain runs on this host and nothing else is being done with it.
-fn movable(view: View<'_>, domain: &str) -> bool {
+pub fn movable(view: View<'_>, domain: &str) -> bool {
     view.runs_here(domain) && view.is_here(domain) && !view.is_moving(domain) && view.work.is_free(domain, view.now)
 }

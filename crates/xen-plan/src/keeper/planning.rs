@@ -40,10 +40,11 @@ impl Planning {
         let (situation, now) = (view.situation, view.now);
         let started = started(view);
         let is_mine = !started.is_empty();
+        let cold = situation.waiting().map(|(domain, _)| domain).filter(|domain| situation.awaited(domain).is_some());
         let insight = Insight {
             started,
             stalled: self.stalled(view, order),
-            doubtful: departed.doubtful().keys().cloned().collect(),
+            postponed: departed.doubtful().keys().cloned().chain(cold.map(str::to_owned)).collect(),
         };
         let next = situation.next_plan(&insight);
         let revision = situation.plan.revision;

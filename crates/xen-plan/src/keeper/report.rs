@@ -25,11 +25,13 @@ const STRANGERS: usize = 32;
 pub struct Reporting {
     /// Since when the room differs from the published one.
     differs: Option<Duration>,
+    /// This host waits for others after a cold start.
+    waits: bool,
 }
 
 impl Reporting {
     pub fn counts_time(&self) -> bool {
-        self.differs.is_some()
+        self.differs.is_some() || self.waits
     }
 
     pub fn look(&mut self, view: View<'_>, refusals: &Refusals, fault: &Fault) -> Option<Decision> {
@@ -48,6 +50,10 @@ impl Reporting {
             (None, Some(former)) => (former.room, former.strangers.clone()),
             _ => (changed?, strangers(view)),
         };
+        let boot = situation.next_boot(view.now.as_secs());
+        self.waits = boot.as_ref().is_some_and(|boot| boot.waits_until.is_some());
+        let is_needed =
+            |name: &&String| situation.domains.values().any(|of| of.value.bridges().any(|bridge| bridge == *name));
         let report = Report {
             room,
             strangers,
@@ -56,6 +62,8 @@ impl Reporting {
             no_starts: fault.why().to_owned(),
             lacks: lacks(&view.here.lacks),
             checked: view.here.checked,
+            unplugged: view.here.unplugged.iter().filter(is_needed).cloned().collect(),
+            boot,
             unknown: former.map(|former| former.unknown.clone()).unwrap_or_default(),
         };
         // The plan lists this host as silent, so it gets no domains until its keeper reports again.

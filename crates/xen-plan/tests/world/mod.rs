@@ -36,6 +36,10 @@ pub struct Host {
     pub refuses: BTreeSet<String>,
     /// Domains whose volumes stay open here after their end.
     pub busy: BTreeSet<String>,
+    /// Bridges whose cable is out.
+    pub unplugged: BTreeSet<String>,
+    /// Hosts that have been away ever since this host's cluster-join has started.
+    pub unmet: BTreeSet<String>,
 }
 
 #[derive(Default)]
@@ -76,6 +80,8 @@ impl World {
             fails: BTreeSet::new(),
             refuses: BTreeSet::new(),
             busy: BTreeSet::new(),
+            unplugged: BTreeSet::new(),
+            unmet: BTreeSet::new(),
         };
         self.hosts.insert(name.to_owned(), host);
     }
@@ -165,6 +171,16 @@ impl World {
         host.incarnation += u64::from(host.state != MemberState::Member);
         host.state = MemberState::Member;
         host.keeper.get_or_insert_default();
+        self.forget_links(name);
+        for host in self.hosts.values_mut() {
+            host.unmet.remove(name);
+        }
+    }
+
+    /// The host's cluster-join starts, and reaches only the members.
+    pub fn forget_links(&mut self, name: &str) {
+        let away = self.hosts.iter().filter(|(_, host)| host.state != MemberState::Member);
+        self.hosts.get_mut(name).unwrap().unmet = away.map(|(name, _)| name.clone()).collect();
     }
 
     /// Sets or deletes a key, if it has this revision.
@@ -263,6 +279,7 @@ impl World {
             lacks: Vec::new(),
             checked: 0,
             macs: BTreeSet::new(),
+            unplugged: host.unplugged.clone(),
             booting: BTreeSet::new(),
             time: EPOCH + (self.now + host.clock).as_secs(),
         }
@@ -283,6 +300,9 @@ impl World {
         let mut situation = self.situation(&names[0]);
         for name in &names {
             situation.node.clone_from(name);
+            for (other, node) in &mut situation.nodes {
+                node.met = !self.hosts[name].unmet.contains(other);
+            }
             let here = self.here(&self.hosts[name], &situation);
             let host = self.hosts.get_mut(name).unwrap();
             let now = self.now + host.clock;
