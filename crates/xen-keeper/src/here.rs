@@ -1,6 +1,5 @@
 //! What this host knows of its domains and of itself.
 
-use std::collections::BTreeSet;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -36,18 +35,73 @@ struct Listed {
     ended: bool,
 }
 
-/// Lists this host's domains, and finds out what the host has. Also returns a message for people: why no domain can
-/// start here, or which domain is suspended.
-///
-/// # Errors
-/// `xen-domctl` cannot list the domains.
-pub fn look(
-    domctl: &Domctl,
-    situation: &Situation,
-    now: Duration,
-    suspended: &mut Suspended,
-    booting: &mut Booting,
-) -> anyhow::Result<(Here, Option<String>)> {
+/// This host. Its domains and its free memory are remembered from one look to the next, because only other programs can
+/// list them.
+#[derive(Debug, Default)]
+pub struct Host {
+    /// The domains whose locks this host had at the last listing.
+    domains: Vec<Listed>,
+    free: Option<u64>,
+    /// Why no domain can start here, or which domain is suspended.
+    trouble: Option<String>,
+    suspended: Suspended,
+    booting: Booting,
+}
+
+impl Host {
+    /// Lists this host's domains and its free memory.
+    ///
+    /// # Errors
+    /// `xen-domctl` cannot list the domains.
+    pub fn list(&mut self, domctl: &Domctl, situation: &Situation, now: Duration) -> anyhow::Result<()> {
+        let has_any = situation.held.values().any(|holder| holder.node == situation.node);
+        self.domains = if has_any { list_cluster(domctl)? } else { Vec::new() };
+        self.domains.retain(|listed| situation.is_on(&listed.name, &situation.node));
+        self.booting.keep(&self.domains.iter().filter_map(|listed| listed.id).collect());
+        let still = self.domains.iter().filter(|listed| is_suspended(listed)).map(|listed| listed.name.clone());
+        let suspended = self.suspended.look(now, still.collect());
+        (self.free, self.trouble) = match memory::free() {
+            Ok(free) => (Some(free), suspended),
+            Err(error) => (None, Some(format!("no domain can start here: {error:#}"))),
+        };
+        Ok(())
+    }
+
+    /// A message for people, if something was wrong at the last listing.
+    pub fn trouble(&self) -> Option<&str> {
+        self.trouble.as_deref()
+    }
+
+    /// The domains that did not run at the last listing. Nobody reports when they run again.
+    pub fn unsettled(&self) -> impl Iterator<Item = &str> {
+        let runs = |listed: &Listed| listed.state.as_ref().is_some_and(|state| state.ends_with("---"));
+        self.domains.iter().filter(move |listed| !runs(listed)).map(|listed| listed.name.as_str())
+    }
+
+    /// The last listing, and all that files say about this host now. It starts no program.
+    pub fn look(&mut self, situation: &Situation, now: Duration) -> Here {
+        let mut here = Here {
+            free: self.free,
+            lacks: lacks(situation),
+            checked: situation.needs_mark(),
+            time: nines_cli::now(),
+            macs: network::cards(),
+            unplugged: network::unplugged(),
+            ..Here::default()
+        };
+        for listed in &self.domains {
+            if listed.id.is_some_and(|id| self.booting.is(now, id)) {
+                here.booting.insert(listed.name.clone());
+            }
+            if let Some(found) = found(listed, cause::of) {
+                here.domains.insert(listed.name.clone(), found);
+            }
+        }
+        here
+    }
+}
+
+fn list_cluster(domctl: &Domctl) -> anyhow::Result<Vec<Listed>> {
     let what = "xen-domctl list --cluster";
     let mut command = domctl.command(&["list", "--cluster", "--json"]);
     // `xen-domctl` would repeat the same warnings at each look.
@@ -55,39 +109,9 @@ pub fn look(
     let Some((_, output)) = output.filter(|(status, _)| status.success()) else {
         return Err(anyhow!("{what}: has failed"));
     };
-    let (free, trouble) = match memory::free() {
-        Ok(free) => (Some(free), None),
-        Err(error) => (None, Some(format!("no domain can start here: {error:#}"))),
-    };
-    let (lacks, checked) = (lacks(situation), situation.needs_mark());
-    let mut here = Here {
-        free,
-        lacks,
-        checked,
-        time: nines_cli::now(),
-        macs: network::cards(),
-        unplugged: network::unplugged(),
-        ..Here::default()
-    };
-    let (mut still, mut ids) = (BTreeSet::new(), BTreeSet::new());
-    for line in String::from_utf8_lossy(&output).lines() {
-        let listed: Listed = serde_json::from_str(line).with_context(|| format!("{what}: {line}"))?;
-        if is_suspended(&listed) {
-            still.insert(listed.name.clone());
-        }
-        if let Some(id) = listed.id {
-            ids.insert(id);
-            if booting.is(now, id) {
-                here.booting.insert(listed.name.clone());
-            }
-        }
-        if let Some(found) = found(&listed, cause::of) {
-            here.domains.insert(listed.name, found);
-        }
-    }
-    booting.keep(&ids);
-    let suspended = suspended.look(now, still);
-    Ok((here, trouble.or(suspended)))
+    let read = |line| serde_json::from_str(line).with_context(|| format!("{what}: {line}"));
+    let text = String::from_utf8_lossy(&output);
+    text.lines().map(read).collect()
 }
 
 /// Whether the domain is suspended, and not because it is being moved.

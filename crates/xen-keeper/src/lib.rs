@@ -4,6 +4,7 @@
 mod booting;
 mod cause;
 mod commands;
+mod freshness;
 mod here;
 mod network;
 mod news;

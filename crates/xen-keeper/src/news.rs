@@ -32,8 +32,10 @@ const KEYS: &str = "xen";
 
 #[derive(Debug)]
 pub enum News {
-    /// Something has changed: a key, the members, or this host's domains.
+    /// Something has changed: a key, the members, or this host's cables.
     Changed,
+    /// A domain of this host has ended.
+    Released,
     /// A command for a domain has ended.
     Ended(Ended),
     /// A signal asks this program to end.
@@ -106,11 +108,11 @@ pub fn watch_domains(news: Sender<News>, works: Arc<AtomicBool>) {
             let watching = wait_for_events("1");
             works.store(watching, Ordering::Relaxed);
             if watching && wait_for_events("2") {
-                tell(&news);
+                let _ = news.send(News::Released);
                 let news = news.clone();
                 thread::spawn(move || {
                     thread::sleep(SECOND_LOOK);
-                    tell(&news);
+                    let _ = news.send(News::Released);
                 });
             } else {
                 works.store(false, Ordering::Relaxed);

@@ -12,19 +12,21 @@ use nix::sys::signal::Signal;
 use xen_domctl::situation;
 use xen_plan::{Decision, Keeper, Situation};
 
-use crate::booting::Booting;
 use crate::commands::Domctl;
-use crate::here;
+use crate::freshness::Freshness;
+use crate::here::Host;
 use crate::news::{self, News};
 use crate::restarts::{self, uptime};
-use crate::suspended::Suspended;
 
 /// Longest time between two looks while something may have to be done only because time passes, or while nobody reports
 /// the end of a domain.
 const TICK: Duration = Duration::from_secs(3);
-/// Longest time between two looks while all other changes are reported. Nobody reports a change of the free memory, so
-/// it may be noticed this late.
+/// Longest time between two looks while all other changes are reported.
 const IDLE: Duration = Duration::from_secs(15);
+/// How long a listing of this host is good. Nobody reports a change of the free memory, so it may be noticed this late.
+const LISTING: Duration = Duration::from_secs(60);
+/// The same while the keeper finds out whether a change of the free memory lasts.
+const MEASURING: Duration = Duration::from_secs(10);
 /// News often comes in swarms, for instance when a host is fenced. So a look begins only after this time without news.
 const PAUSE: Duration = Duration::from_millis(30);
 /// A look begins at the latest this long after the first news of a swarm.
@@ -44,8 +46,8 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
         socket,
         keeper: Keeper::new(restarts::read()),
         trouble: String::new(),
-        suspended: Suspended::default(),
-        booting: Booting::default(),
+        host: Host::default(),
+        freshness: Freshness::default(),
         hears_ends,
         sender,
     };
@@ -73,8 +75,8 @@ struct Serving {
     keeper: Keeper,
     /// What was last logged as wrong, so that it is logged once.
     trouble: String,
-    suspended: Suspended,
-    booting: Booting,
+    host: Host,
+    freshness: Freshness,
     /// Whether xenstored reports when a domain ends.
     hears_ends: Arc<AtomicBool>,
     sender: Sender<News>,
@@ -86,20 +88,45 @@ impl Serving {
     fn look(&mut self) -> anyhow::Result<Option<String>> {
         // No connection is left open between two looks: when cluster-join starts again, it kills programs that still
         // have a connection to its former run.
-        let connect = || Client::connect(self.socket.as_deref());
-        // This host's domains are listed before the cluster's locks are read. So a domain that ends meanwhile is
-        // noticed at the next look, and a domain that has just arrived is not taken for one that has ended.
-        let known = situation(&mut connect()?)?;
-        let (here, trouble) = here::look(&self.domctl, &known, uptime()?, &mut self.suspended, &mut self.booting)?;
+        let socket = self.socket.clone();
+        let connect = || Client::connect(socket.as_deref());
         let mut client = connect()?;
-        let now = situation(&mut client)?;
+        let mut now = situation(&mut client)?;
+        let begun = uptime()?;
+        if self.must_list(begun, &now) {
+            drop(client);
+            self.host.list(&self.domctl, &now, begun)?;
+            self.freshness.renew(begun, &now);
+            // The cluster's locks are read again after the listing. So a domain that ends meanwhile is noticed at the
+            // next look, and a domain that has just arrived is not taken for one that has ended.
+            client = connect()?;
+            now = situation(&mut client)?;
+        }
+        let here = self.host.look(&now, uptime()?);
         let decisions = self.keeper.look(uptime()?, &now, &here);
         carry_out(
             &decisions,
             |decision| write(&mut client, &now, decision),
             |command| self.domctl.begin(command, self.sender.clone()),
         )?;
-        Ok(trouble.or(now.unreadable.into_iter().next()))
+        Ok(self.host.trouble().map(str::to_owned).or(now.unreadable.into_iter().next()))
+    }
+
+    /// Whether the last listing of this host cannot be used again.
+    fn must_list(&mut self, now: Duration, situation: &Situation) -> bool {
+        let is_busy = |domain: &str| self.keeper.works_on(domain);
+        let unsettled: Vec<_> = self.host.unsettled().filter(|domain| !is_busy(domain)).collect();
+        // Only a new listing may be the reason to restart a domain or to put it away.
+        if unsettled.iter().any(|domain| situation.domains.contains_key(*domain)) {
+            self.freshness.expire();
+        }
+        let is_calm = unsettled.is_empty() && self.host.trouble().is_none() && self.hears_ends.load(Ordering::Relaxed);
+        let lasts = match (is_calm, self.keeper.measures_room()) {
+            (false, _) => Duration::ZERO,
+            (true, true) => MEASURING,
+            (true, false) => LISTING,
+        };
+        self.freshness.is_due(now, situation, lasts, is_busy)
     }
 
     /// Logs what is wrong, unless it was the last thing that was logged.
@@ -119,7 +146,9 @@ impl Serving {
             match news.recv_timeout(limit.min(latest.saturating_duration_since(Instant::now()))) {
                 Ok(News::Stop) => return Ok(false),
                 Ok(News::Changed) => {}
+                Ok(News::Released) => self.freshness.expire(),
                 Ok(News::Ended(ended)) => {
+                    self.freshness.expire();
                     let before = self.keeper.restarts().clone();
                     self.keeper.ended(uptime()?, &ended.domain, ended.outcome);
                     if *self.keeper.restarts() != before {

@@ -311,6 +311,18 @@ impl Keeper {
             || self.counting.counts_time()
     }
 
+    /// Whether a command of this keeper is under way for the domain.
+    #[must_use]
+    pub fn works_on(&self, domain: &str) -> bool {
+        self.work.is_on(domain)
+    }
+
+    /// Whether the free memory has changed, and the keeper waits to see whether that lasts.
+    #[must_use]
+    pub fn measures_room(&self) -> bool {
+        self.reporting.measures_room()
+    }
+
     /// Notes how the command for `domain` has ended.
     pub fn ended(&mut self, now: Duration, domain: &str, outcome: Outcome) {
         let Some(command) = self.work.commands.remove(domain) else { return };

@@ -34,6 +34,10 @@ impl Reporting {
         self.differs.is_some() || self.waits
     }
 
+    pub fn measures_room(&self) -> bool {
+        self.differs.is_some()
+    }
+
     pub fn look(&mut self, view: View<'_>, refusals: &Refusals, fault: &Fault) -> Option<Decision> {
         let situation = view.situation;
         let former = situation.nodes.get(&situation.node)?.report.as_ref();

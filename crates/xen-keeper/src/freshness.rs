@@ -1,0 +1,93 @@
+//! Decides when this host's domains have to be listed again. A listing starts three programs, and the start of a lost
+//! host's domains must not wait for them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use nines_proto::ctl::MemberState;
+use xen_plan::{Holder, Situation};
+
+/// After each step of a failover, a listing that is only old is put off for this time.
+const HURRY: Duration = Duration::from_secs(15);
+/// No listing is put off for longer than this.
+const LONGEST: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+pub struct Freshness {
+    /// When the last listing began, and this host's locks before it. `None`: something has happened here since.
+    listed: Option<(Duration, BTreeMap<String, Holder>)>,
+    /// The domains that are to run and are not up, each with whether a host has its lock.
+    down: Vec<(String, bool)>,
+    hurries_until: Duration,
+}
+
+impl Freshness {
+    /// Notes that the last listing may be wrong.
+    pub fn expire(&mut self) {
+        self.listed = None;
+    }
+
+    /// Notes a listing that began at `now`, in this situation.
+    pub fn renew(&mut self, now: Duration, situation: &Situation) {
+        let locks = own_locks(situation).map(|(domain, holder)| (domain.clone(), holder.clone()));
+        self.listed = Some((now, locks.collect()));
+    }
+
+    /// Whether a listing is needed now. Without a failover, a listing is good for the time `lasts`. The lock of a domain
+    /// that `is_busy` does not count, because a listing follows the end of its command.
+    pub fn is_due(
+        &mut self,
+        now: Duration,
+        situation: &Situation,
+        lasts: Duration,
+        is_busy: impl Fn(&str) -> bool,
+    ) -> bool {
+        let down = down(situation);
+        if down != self.down {
+            self.hurries_until = if down.is_empty() { now } else { now + HURRY };
+            self.down = down;
+        }
+        let Some((then, locks)) = &self.listed else { return true };
+        let counts = |(domain, _): &(&String, &Holder)| !is_busy(domain);
+        let old = *then + lasts;
+        own_locks(situation).filter(counts).ne(locks.iter().filter(counts))
+            || now >= self.hurries_until.clamp(old, old + LONGEST)
+    }
+}
+
+fn own_locks(situation: &Situation) -> impl Iterator<Item = (&String, &Holder)> {
+    situation.held.iter().filter(|(_, holder)| holder.node == situation.node)
+}
+
+fn down(situation: &Situation) -> Vec<(String, bool)> {
+    let is_up = |domain: &str| {
+        let host = situation.held.get(domain).and_then(|holder| situation.nodes.get(&holder.node));
+        host.is_some_and(|host| host.state == MemberState::Member) && !situation.plan.value.starts.contains_key(domain)
+    };
+    let down = situation.domains.keys().filter(|domain| situation.wanted(domain).is_some() && !is_up(domain));
+    down.map(|domain| (domain.clone(), situation.held.contains_key(domain))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use xen_plan::Keyed;
+
+    #[test]
+    fn a_failover_puts_off_a_listing_unless_this_hosts_locks_have_changed() {
+        let mut situation = Situation { node: "n1".into(), ..Situation::default() };
+        let mut freshness = Freshness::default();
+        freshness.renew(Duration::ZERO, &situation);
+        let mut is_due = |now, situation: &Situation, busy| {
+            freshness.is_due(Duration::from_secs(now), situation, Duration::from_secs(60), |_| busy)
+        };
+        assert!(!is_due(59, &situation, false));
+        assert!(is_due(60, &situation, false));
+        situation.domains.insert("web".into(), Keyed::default());
+        assert!(!is_due(61, &situation, false), "web is about to start");
+        assert!(is_due(76, &situation, false), "web finds no host");
+        situation.held.insert("web".into(), Holder { node: "n1".into(), since: 0, moving: false });
+        assert!(!is_due(77, &situation, true), "this keeper starts web");
+        assert!(is_due(77, &situation, false), "a person starts web");
+    }
+}
