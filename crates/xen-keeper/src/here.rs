@@ -11,6 +11,7 @@ use xen_plan::{Cause, Found, Here, Need, Situation};
 
 use crate::booting::Booting;
 use crate::commands::Domctl;
+use crate::stalls::Stalls;
 use crate::suspended::Suspended;
 use crate::{cause, network};
 
@@ -46,9 +47,16 @@ pub struct Host {
     trouble: Option<String>,
     suspended: Suspended,
     booting: Booting,
+    stalls: Stalls,
+    last_alive: Option<u64>,
 }
 
 impl Host {
+    /// `last_alive` is for [`Here::last_alive`].
+    pub fn new(stalls: Stalls, last_alive: Option<u64>) -> Self {
+        Self { stalls, last_alive, ..Self::default() }
+    }
+
     /// Lists this host's domains and its free memory.
     ///
     /// # Errors
@@ -87,12 +95,14 @@ impl Host {
             time: nines_cli::now(),
             macs: network::cards(),
             unplugged: network::unplugged(),
+            last_alive: self.last_alive,
             ..Here::default()
         };
         for listed in &self.domains {
             if listed.id.is_some_and(|id| self.booting.is(now, id)) {
                 here.booting.insert(listed.name.clone());
             }
+            here.stalls.extend(listed.id.map(|id| (listed.name.clone(), self.stalls.of(id))));
             if let Some(found) = found(listed, cause::of) {
                 here.domains.insert(listed.name.clone(), found);
             }

@@ -1,6 +1,7 @@
 //! Keeps the cluster's domains running. `xen-plan` decides; this program looks, writes keys and runs `xen-domctl`.
 #![forbid(unsafe_code)]
 
+mod alive;
 mod booting;
 mod cause;
 mod commands;
@@ -10,6 +11,7 @@ mod network;
 mod news;
 mod restarts;
 mod serve;
+mod stalls;
 mod suspended;
 
 use std::path::PathBuf;

@@ -32,7 +32,7 @@ const KEYS: &str = "xen";
 
 #[derive(Debug)]
 pub enum News {
-    /// Something has changed: a key, the members, or this host's cables.
+    /// Something has changed: a key, the members, this host's cables, or whether a guest waits for a disk.
     Changed,
     /// A domain of this host has ended.
     Released,
@@ -93,7 +93,7 @@ fn log(client: &mut Client, news: &Sender<News>) -> Result<(), ClientError> {
     }
 }
 
-fn tell(news: &Sender<News>) {
+pub fn tell(news: &Sender<News>) {
     // Nobody listens when the program ends.
     let _ = news.send(News::Changed);
 }

@@ -12,11 +12,13 @@ use nix::sys::signal::Signal;
 use xen_domctl::situation;
 use xen_plan::{Decision, Keeper, Situation};
 
+use crate::alive;
 use crate::commands::Domctl;
 use crate::freshness::Freshness;
 use crate::here::Host;
 use crate::news::{self, News};
 use crate::restarts::{self, uptime};
+use crate::stalls::Stalls;
 
 /// Longest time between two looks while something may have to be done only because time passes, or while nobody reports
 /// the end of a domain.
@@ -41,12 +43,15 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
     news::watch_cables(sender.clone());
     let hears_ends = Arc::new(AtomicBool::new(false));
     news::watch_domains(sender.clone(), hears_ends.clone());
+    let stalls = Stalls::default();
+    stalls.watch(sender.clone());
     let mut serving = Serving {
         domctl: Domctl::from_env(socket.clone()),
         socket,
         keeper: Keeper::new(restarts::read()),
         trouble: String::new(),
-        host: Host::default(),
+        host: Host::new(stalls, alive::read()),
+        notes_alive: false,
         freshness: Freshness::default(),
         hears_ends,
         sender,
@@ -76,6 +81,8 @@ struct Serving {
     /// What was last logged as wrong, so that it is logged once.
     trouble: String,
     host: Host,
+    /// Whether [`alive::keep_writing`] was called.
+    notes_alive: bool,
     freshness: Freshness,
     /// Whether xenstored reports when a domain ends.
     hears_ends: Arc<AtomicBool>,
@@ -101,6 +108,11 @@ impl Serving {
             // next look, and a domain that has just arrived is not taken for one that has ended.
             client = connect()?;
             now = situation(&mut client)?;
+        }
+        // The note from before the boot must stay until the report has it.
+        if !self.notes_alive && now.quorate && now.has_reported_boot() {
+            self.notes_alive = true;
+            alive::keep_writing();
         }
         let here = self.host.look(&now, uptime()?);
         let decisions = self.keeper.look(uptime()?, &now, &here);

@@ -4,6 +4,7 @@
 use nines_proto::ctl::MemberState;
 
 use crate::keys::Boot;
+use crate::outages::Ledger;
 use crate::situation::{Node, Situation};
 
 /// How long domains wait for a host after a cold start, in seconds.
@@ -13,6 +14,10 @@ impl Node {
     /// The boot in the node's last report. The host may have booted again since.
     fn reported_boot(&self) -> Option<&Boot> {
         self.report.as_ref()?.value.boot.as_ref()
+    }
+
+    fn present_boot(&self) -> Option<&Boot> {
+        self.reported_boot().filter(|boot| boot.id == self.boot)
     }
 }
 
@@ -33,8 +38,27 @@ impl Situation {
         unmet.find(|name| self.has_copy(domain, name, true) && self.present().all(|member| waits(member, name)))
     }
 
-    /// What this host has to report about its boot, `uptime` seconds after it.
-    pub(crate) fn next_boot(&self, uptime: u64) -> Option<Boot> {
+    /// When the last host went off, if the domain of this ledger ran until all hosts were off.
+    pub(crate) fn all_off_since(&self, ledger: &Ledger) -> Option<u64> {
+        let place = ledger.place.as_ref()?;
+        let boots = || self.present().filter_map(Node::present_boot);
+        let has_booted = self.nodes.get(&place.host)?.present_boot().is_some_and(|boot| boot.id != place.boot);
+        if !has_booted && !boots().all(|boot| boot.unmet.contains(&place.host)) {
+            return None;
+        }
+        let times: Vec<_> = boots().map(|boot| boot.off).collect::<Option<_>>()?;
+        let from = times.iter().map(|(from, _)| *from).max()?;
+        times.iter().all(|(_, until)| from.max(ledger.last_end()) < *until).then_some(from)
+    }
+
+    /// Whether this host's report is from its present boot.
+    #[must_use]
+    pub fn has_reported_boot(&self) -> bool {
+        self.nodes.get(&self.node).and_then(Node::present_boot).is_some()
+    }
+
+    /// What this host has to report about its boot, `uptime` seconds after it. `off` is for [`Boot::off`].
+    pub(crate) fn next_boot(&self, uptime: u64, off: Option<(u64, u64)>) -> Option<Boot> {
         let own = self.nodes.get(&self.node)?;
         let mut boot = match own.reported_boot() {
             Some(boot) if boot.id == own.boot => boot.clone(),
@@ -42,6 +66,7 @@ impl Situation {
                 id: own.boot.clone(),
                 unmet: self.nodes.keys().cloned().collect(),
                 waits_until: Some(uptime + COLD_START),
+                off,
                 ..Boot::default()
             },
             // The host may have been up for long before its first keeper.

@@ -185,6 +185,9 @@ pub struct Boot {
     /// Until when this host waits for these nodes, in seconds since its boot. `None`: it does not wait any more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_until: Option<u64>,
+    /// When the host last worked before this boot, and when it worked again, in seconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub off: Option<(u64, u64)>,
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
 }

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 /// This many outages are listed one by one. Of older ones only the sums are kept, because the cluster has room for
 /// thousands of domains only if each key is small.
-const LISTED: usize = 40;
+pub const LISTED: usize = 40;
 /// Clocks of two hosts differ by less than this, in seconds.
 pub(crate) const CLOCKS: u64 = 60;
 
@@ -19,6 +19,8 @@ pub enum Why {
     Planned,
     /// Its host was lost.
     Host,
+    /// The guest waited for a disk.
+    Storage,
     /// It has crashed.
     Crash,
     /// Nobody knows the reason, or only a later version of this program knows it.
@@ -33,6 +35,7 @@ impl Why {
         match self {
             Self::Planned => "planned",
             Self::Host => "host",
+            Self::Storage => "storage",
             Self::Crash => "crash",
             Self::Unknown => "unknown",
         }
@@ -62,6 +65,21 @@ pub struct Open {
     pub why: Why,
 }
 
+/// A time in which a guest's requests to a disk got no answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Stall {
+    pub from: u64,
+    /// `None`: the guest still waits.
+    pub until: Option<u64>,
+}
+
+/// A host on which a domain has run, and the boot of that host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Place {
+    pub host: String,
+    pub boot: String,
+}
+
 /// A move that a keeper has ordered because the cable of a bridge was out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CableMove {
@@ -84,6 +102,9 @@ pub struct Ledger {
     /// The sums of all earlier outages, one for each reason. `from` is the end of the last outage in the sum.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<Outage>,
+    /// Where the domain last ran.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub place: Option<Place>,
     /// The last move because of a cable. It is written before the move begins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cable_move: Option<CableMove>,
@@ -97,12 +118,31 @@ impl Ledger {
         Self { from, ..Self::default() }
     }
 
+    /// When the last outage ended, or else when the ledger began.
+    pub(crate) fn last_end(&self) -> u64 {
+        self.outages.last().map_or(self.from, Outage::end)
+    }
+
+    /// The ledger of a running domain, with those of these stalls that it does not have yet.
+    pub(crate) fn stalled(mut self, stalls: &[Stall]) -> Self {
+        for stall in stalls {
+            if stall.until.is_none_or(|until| until > self.last_end()) {
+                let from = self.open.map_or(stall.from, |open| open.from);
+                self = self.down(from, Why::Storage);
+                if let Some(until) = stall.until {
+                    self = self.up(until);
+                }
+            }
+        }
+        self
+    }
+
     /// The ledger after the domain has ended at the time `from`.
     #[must_use]
     pub fn down(&self, from: u64, why: Why) -> Self {
         // An outage does not begin before the last one has ended. It could seem so, because the clocks of two hosts may
         // differ.
-        let from = from.max(self.outages.last().map_or(self.from, Outage::end));
+        let from = from.max(self.last_end());
         Self { open: Some(Open { from, why }), ..self.clone() }
     }
 
@@ -280,7 +320,7 @@ mod tests {
 
     #[test]
     fn a_later_versions_fields_are_kept() {
-        let text = r#"{"from":7,"open":{"from":9,"why":"storage"},"probe":1}"#;
+        let text = r#"{"from":7,"open":{"from":9,"why":"flood"},"probe":1}"#;
         let ledger: Ledger = serde_json::from_str(text).unwrap();
         assert_eq!(ledger.open.unwrap().why, Why::Unknown);
         assert_eq!(serde_json::to_value(&ledger).unwrap()["probe"], 1);

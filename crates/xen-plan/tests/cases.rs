@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use world::{EPOCH, World};
-use xen_plan::outages::Ledger;
+use xen_plan::outages::{Ledger, Stall};
 use xen_plan::{Cause, Enrolment, Found, Maintenance, Need, Wanted, keys};
 
 /// `4G` or `512M` in MiB.
@@ -43,6 +43,7 @@ fn enrolment(words: &[&str]) -> (Enrolment, Option<String>) {
 
 fn command(world: &mut World, line: &str) {
     let words: Vec<_> = line.split_whitespace().collect();
+    let time = EPOCH + world.now.as_secs();
     match words[..] {
         // A domain takes a little more memory than its size. So each host gets 100 MiB more than the case says. Then
         // domains fit if their sizes add up to the size of the host.
@@ -105,6 +106,9 @@ fn command(world: &mut World, line: &str) {
         ["unplug", bridge, "on", host] => drop(world.hosts.get_mut(host).unwrap().unplugged.insert(bridge.into())),
         ["plug", bridge, "on", host] => drop(world.hosts.get_mut(host).unwrap().unplugged.remove(bridge)),
         ["restart-join", host] => world.forget_links(host),
+        // The guest waits for a disk, and goes on.
+        ["stall", name] => world.stalls.entry(name.into()).or_default().push(Stall { from: time, until: None }),
+        ["go-on", name] => world.stalls.get_mut(name).unwrap().last_mut().unwrap().until = Some(time),
         ["balance"] => {
             let proposals = world.situation("n1").balance();
             let told = proposals.iter().map(|one| format!("{} should move to {}: {}", one.domain, one.to, one.why));

@@ -8,7 +8,7 @@ use nines_proto::ctl::MemberState;
 
 use super::{Cause, Change, Decision, Found, View};
 use crate::keys::{self, Enrolment, Wanted};
-use crate::outages::{CLOCKS, Ledger, Why};
+use crate::outages::{CLOCKS, Ledger, Place, Why};
 use crate::situation::Situation;
 
 /// At most this many changes are written at a time. There are many when a host is lost, and then the starts of its
@@ -70,7 +70,7 @@ impl Counting {
             let ledger = ledger.map(|ledger| &ledger.value);
             self.waits |= ledger.is_some_and(|ledger| ledger.open.is_some()) && view.is_here(domain);
             let seen = self.see(view, domain, is_first);
-            if let Some(now) = seen.and_then(|seen| next(ledger, seen, view.here.time)) {
+            if let Some(now) = seen.and_then(|seen| next(view, domain, ledger, seen)) {
                 let tried = self.tried.get(domain);
                 if decisions.len() == MOST
                     || tried.is_some_and(|(of, then)| *of == revision && view.now < *then + AGAIN)
@@ -132,21 +132,43 @@ fn why(cause: Cause) -> Why {
 }
 
 /// The new ledger, if what the keeper has seen changes it. A ledger begins with the domain's first run.
-fn next(ledger: Option<&Ledger>, seen: Seen, time: u64) -> Option<Ledger> {
-    match (ledger, seen) {
-        (None, Seen::Up(_)) => Some(Ledger::begin(time)),
-        (None, Seen::Down(..)) => None,
-        (Some(ledger), Seen::Up(since)) => match ledger.open {
-            // The host already had the lock before the outage. So the host was only silent, and the domain went on
-            // running.
-            Some(open) if open.why == Why::Host && since.saturating_add(CLOCKS) < open.from => Some(ledger.cancelled()),
-            Some(_) => Some(ledger.up(time)),
-            None => ledger.corrected(time),
-        },
-        (Some(ledger), Seen::Down(from, why)) => match ledger.open {
-            None => Some(ledger.down(from, why)),
-            Some(open) if why != open.why && why != Why::Unknown => Some(ledger.up(from).down(from, why)),
-            Some(_) => None,
-        },
+fn next(view: View<'_>, domain: &str, ledger: Option<&Ledger>, seen: Seen) -> Option<Ledger> {
+    match seen {
+        Seen::Up(since) => {
+            let host = view.situation.node.clone();
+            let place = Some(Place { boot: view.situation.nodes.get(&host)?.boot.clone(), host });
+            let now =
+                ledger.map_or_else(|| Ledger::begin(view.here.time), |ledger| running(view, domain, ledger, since));
+            Some(Ledger { place, ..now }).filter(|now| Some(now) != ledger)
+        }
+        Seen::Down(from, why) => {
+            let ledger = ledger?;
+            match ledger.open {
+                Some(open) if why == open.why || why == Why::Unknown => None,
+                Some(open) if open.why != Why::Unknown || open.from < from => Some(ledger.up(from).down(from, why)),
+                _ => Some(ledger.down(from, why)),
+            }
+        }
     }
+}
+
+/// The ledger of a domain that runs on this host, which has had its lock `since` that time.
+fn running(view: View<'_>, domain: &str, ledger: &Ledger, since: u64) -> Ledger {
+    let time = view.here.time;
+    let stalls = view.here.stalls.get(domain).map_or(&[][..], Vec::as_slice);
+    let may_be_host = ledger.open.is_none_or(|open| matches!(open.why, Why::Host | Why::Unknown));
+    let ledger = match (ledger.open, view.situation.all_off_since(ledger).filter(|_| may_be_host)) {
+        // No keeper was there to note the beginning of this outage.
+        (open, Some(off)) => ledger.down(open.map_or(off, |open| open.from.min(off)), Why::Host).up(time),
+        // The host already had the lock before the outage. So the host was only silent, and the domain went on running.
+        (Some(open), _) if open.why == Why::Host && since.saturating_add(CLOCKS) < open.from => ledger.cancelled(),
+        (Some(open), _)
+            if open.why == Why::Storage && stalls.iter().any(|stall| stall.until.is_none_or(|end| end > open.from)) =>
+        {
+            ledger.clone()
+        }
+        (Some(_), _) => ledger.up(time),
+        (None, _) => ledger.corrected(time).unwrap_or_else(|| ledger.clone()),
+    };
+    ledger.stalled(stalls)
 }

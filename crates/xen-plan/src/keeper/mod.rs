@@ -19,7 +19,7 @@ use std::time::Duration;
 use nines_proto::ctl::MemberState;
 
 use crate::keys::{self, Enrolment, Maintenance, Need, Plan, Report, Wanted};
-use crate::outages::Ledger;
+use crate::outages::{Ledger, Stall};
 use crate::situation::Situation;
 
 use cables::Cables;
@@ -59,6 +59,10 @@ pub struct Here {
     pub unplugged: BTreeSet<String>,
     /// Domains that run, but whose guests have not written to their disks yet.
     pub booting: BTreeSet<String>,
+    /// The last times in which each guest waited for a disk, the newest at the end.
+    pub stalls: BTreeMap<String, Vec<Stall>>,
+    /// When the previous keeper of this host last worked, in seconds since 1970.
+    pub last_alive: Option<u64>,
     /// This host's clock, in seconds since 1970. Only the outages that are written down depend on it.
     pub time: u64,
 }

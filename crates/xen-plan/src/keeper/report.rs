@@ -54,7 +54,7 @@ impl Reporting {
             (None, Some(former)) => (former.room, former.strangers.clone()),
             _ => (changed?, strangers(view)),
         };
-        let boot = situation.next_boot(view.now.as_secs());
+        let boot = situation.next_boot(view.now.as_secs(), view.here.last_alive.map(|from| (from, view.here.time)));
         self.waits = boot.as_ref().is_some_and(|boot| boot.waits_until.is_some());
         let is_needed =
             |name: &&String| situation.domains.values().any(|of| of.value.bridges().any(|bridge| bridge == *name));

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use nines_proto::ctl::{KeyEntry, LockHolder, LockState, Member, MemberState, Mode, Role, Status};
+use xen_plan::outages::Stall;
 use xen_plan::{Cause, Change, Decision, Enrolment, Found, Here, Keeper, Outcome, Situation, Wanted, keys, lock};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -40,6 +41,8 @@ pub struct Host {
     pub unplugged: BTreeSet<String>,
     /// Hosts that have been away ever since this host's cluster-join has started.
     pub unmet: BTreeSet<String>,
+    /// When the keeper last worked before the host was lost, in seconds since 1970.
+    last_alive: Option<u64>,
 }
 
 #[derive(Default)]
@@ -54,6 +57,7 @@ pub struct World {
     grants: BTreeMap<String, (String, Duration)>,
     /// What the keepers did with domains, such as `n2 starts web`.
     pub actions: Vec<String>,
+    pub stalls: BTreeMap<String, Vec<Stall>>,
     pub writes: usize,
     /// Writes that were refused because another keeper had changed the key before.
     pub late_writes: usize,
@@ -82,6 +86,7 @@ impl World {
             busy: BTreeSet::new(),
             unplugged: BTreeSet::new(),
             unmet: BTreeSet::new(),
+            last_alive: None,
         };
         self.hosts.insert(name.to_owned(), host);
     }
@@ -133,6 +138,9 @@ impl World {
     pub fn lose(&mut self, name: &str) {
         let now = self.now;
         let host = self.hosts.get_mut(name).unwrap();
+        if host.keeper.is_some() {
+            host.last_alive = Some(EPOCH + (now + host.clock).as_secs());
+        }
         (host.state, host.since, host.keeper) = (MemberState::Lost, now, None);
         host.commands.clear();
     }
@@ -280,6 +288,8 @@ impl World {
             checked: 0,
             macs: BTreeSet::new(),
             unplugged: host.unplugged.clone(),
+            stalls: self.stalls.clone(),
+            last_alive: host.last_alive,
             booting: BTreeSet::new(),
             time: EPOCH + (self.now + host.clock).as_secs(),
         }

@@ -1,0 +1,43 @@
+//! Notes on this host's disk when the keeper last worked. After a power cut of all hosts, nothing else says since when
+//! the domains have not run.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io, thread};
+
+use nines_cli::log;
+use nines_sys::file::replace;
+
+/// Time between two notes. A power cut is counted as up to this much longer than it was.
+const PAUSE: Duration = Duration::from_secs(10);
+
+/// `/var/lib/xen-keeper`, or `$XEN_KEEPER_STATE`.
+fn folder() -> PathBuf {
+    std::env::var_os("XEN_KEEPER_STATE").map_or_else(|| "/var/lib/xen-keeper".into(), PathBuf::from)
+}
+
+/// The time in the last note, in seconds since 1970.
+pub fn read() -> Option<u64> {
+    fs::read_to_string(folder().join("alive")).ok()?.trim().parse().ok()
+}
+
+/// Writes notes from now on. A thread does that, because the disk may be slow.
+pub fn keep_writing() {
+    thread::spawn(|| {
+        let (folder, mut has_failed) = (folder(), false);
+        loop {
+            let written = write(&folder);
+            if let (Err(error), false) = (&written, has_failed) {
+                log(format_args!("{}: {error}", folder.display()));
+            }
+            has_failed = written.is_err();
+            thread::sleep(PAUSE);
+        }
+    });
+}
+
+fn write(folder: &Path) -> io::Result<()> {
+    fs::create_dir_all(folder)?;
+    replace(&folder.join("alive"), 0o644, |file| writeln!(file, "{}", nines_cli::now()))
+}

@@ -1,0 +1,159 @@
+//! Finds the times in which a guest waits for a disk: the disk has requests, and finishes none for over a second. The
+//! kernel counts a request that a gate holds as under way, too. Stalls are remembered, because the cluster often has no
+//! majority while they last.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use xen_plan::outages::{LISTED, Stall};
+
+use crate::news::{News, tell};
+
+/// Time between two looks at the disks.
+const PAUSE: Duration = Duration::from_millis(500);
+/// A guest waits when this many further looks have found no progress.
+const LOOKS: u32 = 2;
+
+/// The stalls of this host's guests.
+#[derive(Debug, Clone, Default)]
+pub struct Stalls(Arc<Mutex<Guests>>);
+
+impl Stalls {
+    /// Watches the disks from now on, and reports when a stall begins or ends.
+    pub fn watch(&self, news: Sender<News>) {
+        let guests = self.0.clone();
+        thread::spawn(move || {
+            loop {
+                let disks = disks(Path::new("/sys"));
+                if guests.lock().unwrap_or_else(PoisonError::into_inner).look(nines_cli::now(), &disks) {
+                    tell(&news);
+                }
+                thread::sleep(PAUSE);
+            }
+        });
+    }
+
+    /// The last stalls of the domain with this id.
+    pub fn of(&self, id: u32) -> Vec<Stall> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).stalls.get(&id).cloned().unwrap_or_default()
+    }
+}
+
+/// A disk of a guest.
+#[derive(Debug)]
+struct Disk {
+    folder: PathBuf,
+    /// xl's id of the domain.
+    domain: u32,
+    /// How many requests the kernel has counted.
+    counted: u64,
+    under_way: u64,
+}
+
+/// A disk that has had requests at each look `since` that time, and has finished none.
+#[derive(Debug, Clone, Copy)]
+struct Busy {
+    counted: u64,
+    under_way: u64,
+    since: u64,
+    looks: u32,
+}
+
+impl Busy {
+    /// Whether the disk has finished no request since the last look. Some kernels count a request to a volume when it
+    /// ends, others when it begins.
+    fn is_stuck(&self, disk: &Disk) -> bool {
+        let new = disk.under_way.checked_sub(self.under_way);
+        new.is_some_and(|new| [0, new].contains(&disk.counted.wrapping_sub(self.counted)))
+    }
+}
+
+#[derive(Debug, Default)]
+struct Guests {
+    busy: BTreeMap<PathBuf, Busy>,
+    stalls: BTreeMap<u32, Vec<Stall>>,
+}
+
+impl Guests {
+    /// Returns whether a stall has begun or ended. `time` is in seconds since 1970.
+    fn look(&mut self, time: u64, disks: &[Disk]) -> bool {
+        let former = std::mem::take(&mut self.busy);
+        let mut waiting = BTreeMap::new();
+        for disk in disks.iter().filter(|disk| disk.under_way > 0) {
+            let new = Busy { counted: disk.counted, under_way: disk.under_way, since: time, looks: 0 };
+            let busy = match former.get(&disk.folder) {
+                Some(busy) if busy.is_stuck(disk) => {
+                    Busy { looks: busy.looks.saturating_add(1), since: busy.since, ..new }
+                }
+                _ => new,
+            };
+            self.busy.insert(disk.folder.clone(), busy);
+            if busy.looks >= LOOKS {
+                waiting.insert(disk.domain, busy.since);
+                self.stalls.entry(disk.domain).or_default();
+            }
+        }
+        self.stalls.retain(|domain, _| disks.iter().any(|disk| disk.domain == *domain));
+        let mut has_changed = false;
+        for (domain, stalls) in &mut self.stalls {
+            // If the clock was set back, a stall must not be counted again when its time comes.
+            stalls.retain(|stall| stall.until.unwrap_or(stall.from) <= time);
+            match (stalls.last_mut().filter(|stall| stall.until.is_none()), waiting.get(domain)) {
+                (Some(open), None) => open.until = Some(time),
+                (None, Some(since)) => stalls.push(Stall { from: time.min(*since), until: None }),
+                _ => continue,
+            }
+            stalls.drain(..stalls.len().saturating_sub(LISTED));
+            has_changed = true;
+        }
+        has_changed
+    }
+}
+
+/// The disks that Linux's xen-blkback serves. It has a folder `vbd-ID-DISK` for each one.
+fn disks(sys: &Path) -> Vec<Disk> {
+    let read = |folder: PathBuf| {
+        let domain = folder.file_name()?.to_str()?.strip_prefix("vbd-")?.split('-').next()?.parse().ok()?;
+        let device = fs::read_to_string(folder.join("physical_device")).ok()?;
+        let (major, minor) = device.trim().split_once(':')?;
+        let (major, minor) = (u32::from_str_radix(major, 16).ok()?, u32::from_str_radix(minor, 16).ok()?);
+        let stat = fs::read_to_string(sys.join(format!("dev/block/{major}:{minor}/stat"))).ok()?;
+        let fields: Vec<u64> = stat.split_whitespace().map_while(|field| field.parse().ok()).collect();
+        // Reads, writes and discards; field 8 has the requests under way (Linux, Documentation/block/stat.rst).
+        let counted = [0, 4, 11].iter().filter_map(|at| fields.get(*at)).sum();
+        Some(Disk { folder, domain, counted, under_way: *fields.get(8)? })
+    };
+    let folders = fs::read_dir(sys.join("bus/xen-backend/devices")).into_iter().flatten().flatten();
+    folders.filter_map(|entry| read(entry.path())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_guest_waits_while_a_disk_has_requests_and_finishes_none() {
+        let sys = tempfile::tempdir().unwrap();
+        let write = |folder: &str, file: &str, text: &str| {
+            fs::create_dir_all(sys.path().join(folder)).unwrap();
+            fs::write(sys.path().join(folder).join(file), text).unwrap();
+        };
+        write("bus/xen-backend/devices/vbd-7-51712", "physical_device", "fe:1a\n");
+        let mut guests = Guests::default();
+        let mut look = |time, writes: u64, under_way: u64| {
+            write("dev/block/254:26", "stat", &format!(" 5 0 40 3 {writes} 0 8 9 {under_way} 9 9 0 0 0 0 0 0\n"));
+            guests.look(time, &disks(sys.path()))
+        };
+        assert!(!(0..5).any(|time| look(time, 0, 0)), "the disk is idle");
+        assert!(!(5..10).any(|time| look(time, time, 4)), "the disk works");
+        assert_eq!([10, 10, 11, 11].map(|time| look(time, 20, 1)), [false, false, true, false]);
+        assert!(!look(12, 20, 3) && !look(13, 22, 5), "more requests arrive");
+        assert!(look(18, 30, 1));
+        assert_eq!(guests.stalls[&7], [Stall { from: 10, until: Some(18) }]);
+    }
+}
