@@ -49,6 +49,8 @@ wait_for 30 fencing_fails
 on 2 xen-domctl explain web >"$tmp/out"
 grep -q "^$net.1 .*has it" "$tmp/out" || fail "$(cat "$tmp/out")"
 equal "starts" "$(started)" "$starts"
+on 2 xen-domctl list --cluster >"$tmp/out"
+grep -q "^web .* lost (with $net.1; it starts elsewhere once that host is fenced)" "$tmp/out" || fail "$(cat "$tmp/out")"
 
 echo 'when it is off, its domain starts on one of the others'
 well
@@ -65,10 +67,13 @@ wait_for 20 reported 1
 equal "places" "$(place web) $(place db)" "$web "
 
 echo 'a guest that was powered off inside stays off and gives back its volumes'
+wait_for 20 counted web "$web"
 ends web 0
 wait_for 30 sh -c "[ \"\$(ls '$tmp/vg' | grep -c '^spare\.')\" = 0 ]"
 wait_for 20 nowhere web
 equal "state of web" "$(kept web)" stopped
+on 2 xen-domctl list --cluster >"$tmp/out"
+grep -q "^web .* stopped (it was powered off inside; .*; last ran on $net.$web)" "$tmp/out" || fail "$(cat "$tmp/out")"
 
 echo 'a person starts it again by its name, and it is kept running'
 on 3 xen-domctl create web

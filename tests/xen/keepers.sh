@@ -65,6 +65,10 @@ runs() { [ "$(place "$1")" = "$2" ]; }
 nowhere() { [ -z "$(place "$1")" ] && ! ctl 2 '{"id":1,"op":"locks"}' | grep -q "\"D_$1\""; }
 # kept NAME: what the cluster wants of the domain.
 kept() { on 2 xen-domctl list --cluster --json 2>/dev/null | jq -r "select(.name == \"$1\").kept"; }
+# counted NAME NUMBER: the domain's outages say that it runs on that host.
+counted() {
+    ctl 2 "{\"id\":1,\"op\":\"get\",\"key\":\"xen/outages/$1\"}" | jq -e ".ok.key.entry.value | fromjson.place.host == \"$net.$2\""
+}
 # started: how many domains were built on all hosts.
 started() { cat "$tmp"/h*/xl/last-id 2>/dev/null | awk '{ sum += $1 } END { print sum + 0 }'; }
 # ends NAME CODE: the guest ends by itself, as xl tells it in its log.

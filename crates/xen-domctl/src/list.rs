@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use nines_cli::{Exit, log};
+use nines_cli::{Exit, clean, log};
 use serde::Serialize;
 
 use crate::identity::Identity;
@@ -11,7 +11,7 @@ use crate::row::Row;
 use crate::state::RunDir;
 use crate::{Context, monitor};
 use nines_proto::ctl::utc;
-use xen_plan::Situation;
+use xen_plan::{Board, Situation};
 
 pub fn local(context: &Context, json: bool) -> anyhow::Result<Exit> {
     let rows = context.xl.list()?;
@@ -54,9 +54,25 @@ struct Entry {
     /// For enrolled domains: `up`, `lost`, `starts`, `waits`, `stopped` or `given-up`.
     #[serde(skip_serializing_if = "Option::is_none")]
     kept: Option<&'static str>,
-    /// The reason for `kept` while no host has the domain.
+    /// The reason for `kept` while no host has the domain, or its host is lost.
     #[serde(skip_serializing_if = "Option::is_none")]
     why: Option<String>,
+    /// Where an enrolled domain last ran, while no host has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_host: Option<String>,
+    /// Why each host cannot take a domain that waits.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    hindrances: Vec<String>,
+}
+
+impl Entry {
+    /// What follows the state of a domain that does not run: where it was, and what it waits for.
+    fn remark(&self) -> String {
+        let Some(why) = &self.why else { return String::new() };
+        let last = self.last_host.as_ref().map(|host| format!("last ran on {host}"));
+        let parts: Vec<_> = std::iter::once(why).chain(&self.hindrances).chain(&last).map(String::as_str).collect();
+        format!(" ({})", clean(&parts.join("; ")))
+    }
 }
 
 pub fn cluster(context: &Context, json: bool) -> anyhow::Result<Exit> {
@@ -100,13 +116,14 @@ pub fn cluster(context: &Context, json: bool) -> anyhow::Result<Exit> {
         };
         writeln!(
             out,
-            "{:<32} {:<16} {:<23} {:<16} {:>5} {:>6}  {state}",
+            "{:<32} {:<16} {:<23} {:<16} {:>5} {:>6}  {state}{}",
             entry.name,
             if entry.host.is_empty() { "-" } else { &entry.host },
             if entry.host.is_empty() { "-".to_owned() } else { utc(entry.since) },
             entry.offered_to.as_deref().unwrap_or("-"),
             shown(entry.id.map(u64::from)),
             shown(entry.memory),
+            entry.remark(),
         )?;
     }
     Ok(Exit::Ok)
@@ -134,8 +151,7 @@ fn merge(
                 id: row.as_ref().map(|row| row.id),
                 memory: row.as_ref().map(|row| row.memory),
                 state: row.map(|row| row.state),
-                kept: None,
-                why: None,
+                ..Entry::default()
             }
         })
         .collect()
@@ -143,13 +159,18 @@ fn merge(
 
 /// Marks the enrolled domains, and adds those that no host has. They have an empty host.
 fn add_enrolled(entries: &mut Vec<Entry>, situation: &Situation) {
-    for name in situation.domains.keys() {
+    let board = Board::new(situation);
+    for (name, enrolled) in &situation.domains {
         let (kept, why) = situation.standing(name);
         if let Some(entry) = entries.iter_mut().find(|entry| entry.name == *name) {
             entry.kept = Some(kept);
+            entry.why = (kept == "lost").then_some(why);
         } else {
+            let place = situation.ledgers.get(name).and_then(|ledger| ledger.value.place.as_ref());
+            let last_host = place.map(|place| place.host.clone());
+            let hindrances = if kept == "waits" { board.hindrances(name, &enrolled.value) } else { Vec::new() };
             let (name, kept, why) = (name.clone(), Some(kept), Some(why));
-            entries.push(Entry { name, kept, why, ..Entry::default() });
+            entries.push(Entry { name, kept, why, last_host, hindrances, ..Entry::default() });
         }
     }
     entries.sort_by(|a, b| a.name.cmp(&b.name));

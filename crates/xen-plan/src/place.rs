@@ -163,6 +163,13 @@ impl<'a> Board<'a> {
         (needed > free).then_some(Hindrance::NoRoom { needed, free })
     }
 
+    /// Why the hosts cannot take the domain, one text for each such host.
+    #[must_use]
+    pub fn hindrances(&self, domain: &str, enrolment: &Enrolment) -> Vec<String> {
+        let told = |node: &String| Some(format!("{node}: {}", self.hindrance(domain, enrolment, node)?));
+        self.situation.nodes.keys().filter_map(told).collect()
+    }
+
     /// The best host for the domain. Of hosts with the same rank, those with the most memory left come first, then those
     /// with the lowest id.
     #[must_use]
