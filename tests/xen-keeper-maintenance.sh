@@ -30,7 +30,11 @@ wait_for 20 runs own 2
 
 echo 'it may not be switched off while only its disks have all data of something'
 copy() { echo "{\\\"volume\\\":\\\"vg/$1\\\",\\\"id\\\":\\\"$1\\\",\\\"array\\\":\\\"1\\\",\\\"current\\\":$2,\\\"home\\\":\\\"$3\\\"}"; }
-ctl 1 "{\"id\":1,\"op\":\"put\",\"key\":\"xen/copies/own\",\"value\":\"{\\\"generation\\\":1,\\\"copies\\\":[$(copy new true "$net.1"),$(copy old false "$net.2")]}\"}" >"$tmp/out"
+# record CURRENT OLD: the hosts that have the copies of the domain own.
+record() {
+    ctl 1 "{\"id\":1,\"op\":\"put\",\"key\":\"xen/copies/own\",\"value\":\"{\\\"generation\\\":1,\\\"copies\\\":[$(copy new true "$1"),$(copy old false "$2")]}\"}" >"$tmp/out"
+}
+record "$net.1" "$net.2"
 fails 1 on 1 xen-domctl maintenance "$net.1"
 grep -q "own: only vg/new, on this host's disks, has all its data" "$tmp/out" || fail "$(cat "$tmp/out")"
 ctl 1 '{"id":1,"op":"delete","key":"xen/copies/own"}' >"$tmp/out"
@@ -47,9 +51,21 @@ cat >"$tmp/rsh" <<END
 #!/bin/sh
 echo "\$*" >>"$tmp/upgraded"
 cluster-stat locks | grep '^D_' | cut -f 1-3 >"$tmp/during"
+read -r _ <"$tmp/finish"
 END
+mkfifo "$tmp/finish"
 chmod +x "$tmp/rsh"
-on 2 env PAUSE=0.2 RSH="$tmp/rsh" "$top/scripts/rolling-upgrade" 'apt-get upgrade' 2>"$tmp/err" || fail "$(cat "$tmp/err")"
+start upgrade.log on 2 env PAUSE=0.2 RSH="$tmp/rsh" "$top/scripts/rolling-upgrade" 'apt-get upgrade'
+upgrade=$pid
+wait_for 60 test -e "$tmp/during"
+
+echo 'it does not go on while a copy on the upgraded host is being filled'
+record "$net.2" "$net.1"
+echo >"$tmp/finish"
+wait_for 20 grep -q 'own: a copy of its data is not filled yet' "$tmp/upgrade.log"
+equal 'its last step' "$(grep "^$net" "$tmp/upgrade.log" | tail -n 1)" "$net.1: its copies are filled"
+ctl 1 '{"id":1,"op":"delete","key":"xen/copies/own"}' >"$tmp/out"
+wait "$upgrade" || fail "$(cat "$tmp/upgrade.log")"
 equal 'what was run' "$(cat "$tmp/upgraded")" "$net.1 apt-get upgrade"
 equal 'where the domains were' "$(tr '\n\t' '  ' <"$tmp/during")" "D_own granted $net.2 D_web granted $net.2 "
 wait_for 20 runs web 1

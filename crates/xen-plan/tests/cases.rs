@@ -9,9 +9,10 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use serde_json::json;
 use world::{EPOCH, World};
 use xen_plan::outages::{Ledger, Stall};
-use xen_plan::{Cause, Enrolment, Found, Maintenance, Need, Wanted, keys};
+use xen_plan::{Board, Cause, Enrolment, Found, Maintenance, Need, Wanted, keys};
 
 /// `4G` or `512M` in MiB.
 fn size(text: &str) -> u64 {
@@ -109,6 +110,11 @@ fn command(world: &mut World, line: &str) {
         // The guest waits for a disk, and goes on.
         ["stall", name] => world.stalls.entry(name.into()).or_default().push(Stall { from: time, until: None }),
         ["go-on", name] => world.stalls.get_mut(name).unwrap().last_mut().unwrap().until = Some(time),
+        // Another version adds a field to a key.
+        ["field", field, "in", key] => {
+            _ = world.put(key, Some(world.keys[key].1.replacen('{', &format!("{{\"{field}\":1,"), 1)), None)
+        }
+        ["time-jumps", host, seconds] => world.hosts.get_mut(host).unwrap().jumped = seconds.parse().unwrap(),
         ["balance"] => {
             let proposals = world.situation("n1").balance();
             let told = proposals.iter().map(|one| format!("{} should move to {}: {}", one.domain, one.to, one.why));
@@ -130,10 +136,11 @@ fn command(world: &mut World, line: &str) {
         ["clock", host, seconds] => {
             world.hosts.get_mut(host).unwrap().clock = Duration::from_secs(seconds.parse().unwrap());
         }
-        // The domain's data is on these hosts' disks.
+        // The domain's data is on these hosts' disks. `old:HOST` has an old copy.
         ["data", name, ref homes @ ..] => {
-            let copies: Vec<_> = homes.iter().map(|home| format!(r#"{{"current":true,"home":"{home}"}}"#)).collect();
-            let record = format!(r#"{{"copies":[{}]}}"#, copies.join(","));
+            let copy =
+                |home: &&str| json!({"current": !home.starts_with("old:"), "home": home.trim_start_matches("old:")});
+            let record = json!({"copies": homes.iter().map(copy).collect::<Vec<_>>()}).to_string();
             world.put(&format!("xen/copies/{name}"), Some(record), None);
         }
         ["pass", seconds] => world.pass(seconds.parse().unwrap()),
@@ -147,6 +154,13 @@ fn check(world: &mut World, words: &[&str]) {
         // The host that has the domain now, or `-`.
         ["place", name, host] => assert_eq!(world.locks.get(name).map_or("-", |(host, _)| host), host, "{name}"),
         ["key", key, "has", text] => assert!(world.keys[key].1.contains(text), "{:?}", world.keys[key]),
+        // The word for the domain in `xen-domctl list --cluster`.
+        ["shown", name, word] => assert_eq!(world.situation("n2").standing(name).0, word, "{name}"),
+        // What keeps a host from taking the domain, such as `NoRoom`.
+        ["hindrance", name, "on", host, kind] => {
+            let hindrance = Board::new(&world.situation(host)).hindrance(name, &world.enrolment(name).unwrap(), host);
+            assert!(format!("{hindrance:?}").contains(kind), "{name}: {hindrance:?}");
+        }
         ["late-writes", count] => assert_eq!(world.late_writes.to_string(), count),
         ["no-key", name] => {
             assert!(!world.keys.keys().any(|key| key.ends_with(&format!("/{name}"))), "{:?}", world.keys);

@@ -25,6 +25,8 @@ pub struct Host {
     pub memory: u64,
     /// How far this host's clock is ahead of the world's.
     pub clock: Duration,
+    /// By how many seconds its time of day was set forward.
+    pub jumped: u64,
     pub found: BTreeMap<String, Found>,
     pub keeper: Option<Keeper>,
     /// The keeper stands still until this time.
@@ -77,6 +79,7 @@ impl World {
             incarnation: 1,
             memory,
             clock: Duration::ZERO,
+            jumped: 0,
             found: BTreeMap::new(),
             keeper: Some(Keeper::default()),
             paused: Duration::ZERO,
@@ -291,7 +294,7 @@ impl World {
             stalls: self.stalls.clone(),
             last_alive: host.last_alive,
             booting: BTreeSet::new(),
-            time: EPOCH + (self.now + host.clock).as_secs(),
+            time: EPOCH + host.jumped + (self.now + host.clock).as_secs(),
         }
     }
 
