@@ -4,6 +4,8 @@
 # shellcheck shell=sh disable=SC2154 # net and tmp are the others'
 requires jq python3 xen-domctl xen-keeper
 : >"$tmp/vmlinuz"
+# The folder with xl and vg-tool.
+tools=$top/tests/xen
 
 # A host's daemon needs no network of its own here.
 settle() { join "$1"; }
@@ -12,10 +14,10 @@ settle() { join "$1"; }
 on() {
     on_host=$1
     shift
-    env PATH="$top/tests/xen:$PATH" CLUSTER_SOCKET="$tmp/$on_host.sock" CLUSTER_CONF="$tmp/cluster.conf" XL="$top/tests/xen/xl" \
+    env PATH="$top/tests/xen:$PATH" CLUSTER_SOCKET="$tmp/$on_host.sock" CLUSTER_CONF="$tmp/cluster.conf" XL="$tools/xl" \
         XL_STATE="$tmp/h$on_host/xl" XL_LOGS="$tmp/h$on_host/log" XEN_DOMCTL_RUN="$tmp/h$on_host/run" \
         XEN_KEEPER_RUN="$tmp/h$on_host/keeper" XEN_KEEPER_STATE="$tmp/h$on_host/lib" \
-        VG_TOOL="$top/tests/xen/vg-tool" VG_HOST="$on_host" VG_STATE="$tmp/vg" "$@"
+        VG_TOOL="$tools/vg-tool" VG_HOST="$on_host" VG_STATE="$tmp/vg" "$@"
 }
 # keeper NUMBER: start that host's keeper. It ends with the host's power.
 keeper() {

@@ -1,0 +1,42 @@
+#!/bin/sh
+# Keepers hold nothing. So when all links of all hosts are out and no domain runs, no host is fenced or reset.
+. "$(dirname -- "$0")/lib.sh"
+# shellcheck source=tests/cluster/lib.sh
+. "$(dirname -- "$0")/cluster/lib.sh"
+# shellcheck source=tests/cluster/fences.sh
+. "$(dirname -- "$0")/cluster/fences.sh"
+# shellcheck source=tests/xen/keepers.sh
+. "$(dirname -- "$0")/xen/keepers.sh"
+# shellcheck source=tests/cluster/spaces.sh
+. "$(dirname -- "$0")/cluster/spaces.sh"
+
+spaces 3
+fence_conf 3 "keyfile=\"$tmp/key\""
+# All hosts write to the same watchdog, which only notes that.
+mkfifo "$tmp/dog"
+exec 9<>"$tmp/dog"
+start fed cat "$tmp/dog"
+sed -i 's|<clusternodes>|<watchdog device="/proc/self/fd/9" timeout="2" quorum_grace="0"/>&|' "$tmp/cluster.conf"
+for number in 1 2 3; do power_on "$number"; done
+for number in 1 2 3; do wait_for 20 reported "$number"; done
+armed() { ctl 1 '{"id":1,"op":"fences"}' | jq '[.ok.fences.nodes[] | select(.armed)] | length'; }
+
+cut 1 2 3
+for number in 1 2 3; do wait_for 20 inquorate "$number"; done
+# Two hosts are back first, so that they could fence the third one.
+mend 1 2
+quorate 1 2
+wait_for 20 members 1 2
+equal 'armed hosts' "$(armed)" 0
+mend 3
+for number in 1 2 3; do wait_for 20 members "$number" 3; done
+alive 1 2 3
+for number in 1 2 3; do running "$(cat "$tmp/h$number/keeper.pid")" || fail "keeper $number has ended"; done
+equal 'fencings' "$(grep -c '^off' "$tmp/room/log")" 0
+[ ! -s "$tmp/fed" ] || fail 'a watchdog was armed'
+
+echo 'a domain does arm its host'
+guest web 64 vg/spare
+on 1 xen-domctl create "$tmp/web.cfg"
+wait_for 20 test -s "$tmp/fed"
+equal 'armed hosts' "$(armed)" 1
