@@ -16,6 +16,8 @@ pub struct Domains {
     listed: BTreeSet<(String, u64)>,
     /// Hosts that have left the cluster by force.
     left: BTreeSet<u64>,
+    /// Each domain's record of copies at the last check, as text and parsed. Parsing it for each write would be slow.
+    records: BTreeMap<String, (String, Record)>,
 }
 
 impl Domains {
@@ -69,7 +71,11 @@ impl Domains {
         *last = record.max(*last);
         let key = copies::key(domain);
         let entry = keys.list(&key).find(|(name, _)| *name == key).map(|(_, entry)| entry);
-        let listed = entry.and_then(|entry| serde_json::from_str::<Record>(&entry.value).ok()).unwrap_or_default();
+        let text = entry.map_or("", |entry| &entry.value);
+        let (parsed, listed) = self.records.entry(domain.to_owned()).or_default();
+        if parsed != text {
+            (*parsed, *listed) = (text.to_owned(), serde_json::from_str(text).unwrap_or_default());
+        }
         must("d3_recorded_copies_have_everything", listed.copies.iter().any(|copy| copy.current), || {
             format!("{domain} runs, and no copy is recorded as current: {entry:?}")
         })?;

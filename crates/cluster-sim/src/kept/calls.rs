@@ -111,6 +111,7 @@ impl World {
 
     /// The daemon has ended, and all connections to it with it. So no call gets its answer.
     pub(crate) fn keepers_lose_daemon(&mut self, id: u64) {
+        self.host(id).kept.last_read = None;
         for next in std::mem::take(&mut self.host(id).kept.calls).into_values() {
             self.kept_after(id, MS, What::GoOn(next, None));
         }

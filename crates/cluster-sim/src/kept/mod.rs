@@ -18,8 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use copies::Superblock;
-use nines_proto::ctl::Outcome;
-use xen_plan::Cause;
+use nines_proto::ctl::{Outcome, Status};
+use xen_plan::{Cause, Situation};
 
 use crate::clock::{MS, SECOND};
 use crate::world::{Happening, World};
@@ -51,6 +51,8 @@ pub struct Kept {
     /// The answer to a call that cluster-join answers at once.
     answer: Option<Outcome>,
     xen_keeper: xen_plan::Keeper,
+    /// What xen-keeper has read at its last look.
+    last_read: Option<(Status, Situation)>,
     /// The commands that this run of xen-keeper has ordered, by domain.
     orders: BTreeSet<String>,
     vg_keeper: ::vg_keeper::Keeper,

@@ -29,8 +29,7 @@ impl World {
             (kept.xen_keeper, kept.orders) =
                 (xen_plan::Keeper::new(kept.xen_keeper.restarts().clone()), BTreeSet::new());
         }
-        let Some((status, entries, locks)) = self.situation(id) else { return };
-        let situation = Situation::read(&status, &entries, &locks);
+        let Some((status, situation)) = self.read_situation(id) else { return };
         for (name, node) in &situation.nodes {
             let moves = node.maintenance.iter().flat_map(|maintenance| maintenance.value.moves.keys());
             moves.for_each(|domain| self.check.domains.note_listed(domain, super::id(name)));
@@ -62,6 +61,22 @@ impl World {
                 }
             }
         }
+        self.host(id).kept.last_read = Some((status, situation));
+    }
+
+    /// Keys and locks change only with the log, so most looks need not read them again.
+    fn read_situation(&mut self, id: u64) -> Option<(Status, Situation)> {
+        let now = self.status(id)?;
+        let situation = match self.host(id).kept.last_read.take() {
+            Some((then, situation))
+                if (then.term, then.applied, then.quorate) == (now.term, now.applied, now.quorate)
+                    && then.members == now.members =>
+            {
+                situation
+            }
+            _ => Situation::read(&now, &self.known_keys(id)?, &self.lock_states(id)?),
+        };
+        Some((now, situation))
     }
 
     /// What xen-keeper sees on its own host.
