@@ -27,7 +27,7 @@ impl World {
     /// Starts the daemon, as init does.
     pub(crate) fn start(&mut self, id: u64, boot: u64) {
         let (time, run, seed) = (self.time, self.number(), self.random.any());
-        let two_links = self.plan.two_links;
+        let (two_links, kept) = (self.plan.two_links, self.plan.kept);
         let host = self.host(id);
         if !host.on || host.boot != boot || host.daemon.is_some() {
             return;
@@ -78,6 +78,9 @@ impl World {
         if two_links {
             let both = |node: u64| vec![format!("10.0.1.{node}:5405"), format!("10.0.2.{node}:5405")];
             engine.set_addresses((1..=16).map(|node| (NodeId(node), both(node))).collect());
+        } else if kept {
+            // Without addresses the status has no links, and keepers need them to recognise a cold start.
+            engine.set_addresses((1..=16).map(|node| (NodeId(node), vec![format!("10.0.1.{node}:5405")])).collect());
         }
         let verdict = Consensus::c2_nothing_forgotten(id, &engine.probe(), &host.disk);
         let (applied, term) = (engine.probe().applied, engine.probe().term);

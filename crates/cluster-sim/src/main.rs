@@ -74,6 +74,7 @@ const EXPECTED_CHANGES: &[&str] =
 const EXPECTED_DOMAINS: &[&str] = &[
     "domains started",
     "domains moved",
+    "moves from a cable that is out",
     "guests ended",
     "copies let go",
     "copies dropped",

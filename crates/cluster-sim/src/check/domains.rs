@@ -105,7 +105,8 @@ impl Domains {
         })
     }
 
-    /// D4: keepers move a domain only away from a host in maintenance, and back to it afterwards.
+    /// D4: keepers move a domain only away from a host that is `emptied`, because it is in maintenance or its cable
+    /// has been out for ten seconds, and back to a host after its maintenance.
     ///
     /// # Errors
     /// Neither is the reason for this move.

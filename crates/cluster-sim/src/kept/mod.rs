@@ -44,6 +44,8 @@ pub struct Kept {
     ended: BTreeMap<String, Cause>,
     /// The host has left the cluster, but its domains still run.
     has_left: bool,
+    /// Since when the host's public cable is out.
+    unplugged: Option<u64>,
     /// Domains that a command works on. Other commands refuse them.
     guards: BTreeSet<String>,
     /// What each program does when its call is answered, by connection.

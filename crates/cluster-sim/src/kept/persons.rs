@@ -3,10 +3,10 @@
 
 use cluster_engine::state::keys::Keys;
 use nines_proto::ctl::Request;
-use xen_plan::{Cause, Enrolment, Maintenance, Report, Wanted, keys};
+use xen_plan::{Cause, Enrolment, Maintenance, Need, Report, Wanted, keys};
 
 use super::calls::{lock, write};
-use super::xen_keeper::MEMORY;
+use super::xen_keeper::{BRIDGE, MEMORY};
 use super::{DOMAINS, Next, What, name};
 use crate::check::must;
 use crate::clock::{MS, SECOND};
@@ -61,9 +61,13 @@ impl World {
         for domain in DOMAINS {
             let (revision, known) = value::<Option<Enrolment>>(&self.check.replay.state.keys, &keys::domain(domain));
             let now = match known {
-                None if revision == 0 => {
-                    Enrolment { file: format!("name='{domain}'"), memory: MEMORY, vcpus: 1, ..Enrolment::default() }
-                }
+                None if revision == 0 => Enrolment {
+                    file: format!("name='{domain}'"),
+                    memory: MEMORY,
+                    vcpus: 1,
+                    needs: vec![Need { kind: "bridge".into(), what: "bridge".into(), name: BRIDGE.into() }],
+                    ..Enrolment::default()
+                },
                 Some(known) if known.state != Wanted::Up && self.has_ended(domain) => {
                     let verdict = self.check.domains.d5_stops_have_a_cause(domain, &known.why);
                     self.check.record(verdict);

@@ -7,12 +7,14 @@ use xen_plan::{Cause, Decision, Found, Here, Situation};
 
 use super::calls::write;
 use super::{Next, What};
-use crate::clock::MS;
+use crate::clock::{MS, SECOND};
 use crate::world::World;
 
 /// The memory of a host, and below it that of a domain, in MiB.
 const ROOM: u64 = 4096;
 pub const MEMORY: u64 = 512;
+/// The bridge of all domains.
+pub const BRIDGE: &str = "xenbr0";
 
 impl World {
     /// The members, keys and locks that the host's daemon knows.
@@ -34,6 +36,7 @@ impl World {
             let moves = node.maintenance.iter().flat_map(|maintenance| maintenance.value.moves.keys());
             moves.for_each(|domain| self.check.domains.note_listed(domain, super::id(name)));
         }
+        self.change_cable(id);
         let here = self.here(id, &situation);
         let now = self.uptime();
         for decision in self.host(id).kept.xen_keeper.look(now, &situation, &here) {
@@ -53,7 +56,9 @@ impl World {
                 }
                 Decision::Move { domain, to } => {
                     let (from, to) = (id, super::id(&to));
-                    let emptied = self.was_in_maintenance(from);
+                    let cut_off = self.host(id).kept.unplugged.is_some_and(|since| self.time >= since + 10 * SECOND);
+                    self.counts.add("moves from a cable that is out", cut_off.into());
+                    let emptied = cut_off || self.was_in_maintenance(from);
                     let verdict = self.check.domains.d4_moves_have_a_cause(&domain, (from, to), emptied);
                     self.check.record(verdict);
                     self.host(id).kept.orders.insert(domain.clone());
@@ -79,6 +84,16 @@ impl World {
         Some((now, situation))
     }
 
+    /// Sometimes pulls the host's public cable, or puts it back.
+    fn change_cable(&mut self, id: u64) {
+        let is_out = self.host(id).kept.unplugged.is_some();
+        let changes = if self.healing { is_out } else { self.extra_random.one_in(if is_out { 20 } else { 300 }) };
+        if changes {
+            self.trace.note(self.time, || format!("n{id}: its public cable is {}", if is_out { "in" } else { "out" }));
+            self.host(id).kept.unplugged = (!is_out).then_some(self.time);
+        }
+    }
+
     /// What xen-keeper sees on its own host.
     fn here(&mut self, id: u64, situation: &Situation) -> Here {
         let time = self.unix(id);
@@ -95,6 +110,7 @@ impl World {
             domains,
             checked: situation.needs_mark(),
             macs: BTreeSet::from([mac(id)]),
+            unplugged: kept.unplugged.iter().map(|_| BRIDGE.to_owned()).collect(),
             time,
             ..Here::default()
         }

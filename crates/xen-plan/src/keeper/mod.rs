@@ -266,6 +266,8 @@ impl Keeper {
         self.counting.note_lost(situation);
         let own = situation.nodes.get(&situation.node);
         if !situation.quorate || own.is_none_or(|own| own.state != MemberState::Member) {
+            // A cable may be in for a while before the next look with a majority.
+            self.cables = Cables::default();
             return Vec::new();
         }
         self.work.resting.retain(|_, until| *until > now);
