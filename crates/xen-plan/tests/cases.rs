@@ -153,6 +153,7 @@ fn check(world: &mut World, words: &[&str]) {
     match *words {
         // The host that has the domain now, or `-`.
         ["place", name, host] => assert_eq!(world.locks.get(name).map_or("-", |(host, _)| host), host, "{name}"),
+        ["maintenance-over", host] => assert_eq!(world.keys.get(&keys::maintenance(host)), None),
         ["key", key, "has", text] => assert!(world.keys[key].1.contains(text), "{:?}", world.keys[key]),
         // The word for the domain in `xen-domctl list --cluster`.
         ["shown", name, word] => assert_eq!(world.situation("n2").standing(name).0, word, "{name}"),

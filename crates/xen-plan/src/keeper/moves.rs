@@ -13,6 +13,9 @@ use crate::situation::Keyed;
 const TRIES: u32 = 6;
 /// How long a domain waits until its copies on its former host are filled. Some guests do not fill them by themselves.
 const FILLED: Duration = Duration::from_secs(600);
+/// For this time an offer of a domain's lock keeps the domain from being moved. A migration that broke off can leave its
+/// offer open. If the migration is still under way, xen-domctl refuses a second one.
+const OFFER: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Default)]
 pub struct Moves {
@@ -124,7 +127,8 @@ impl Moves {
             let holder = situation.held.get(*domain);
             let stayed = holder.is_some_and(|holder| holder.node == moved.to);
             if !stayed || !moved.failed.is_empty() {
-                return cleans_up && !holder.is_some_and(|holder| holder.moving);
+                // Only the domain's host knows whether a move is still under way.
+                return if holder.is_some_and(|holder| holder.moving) { movable(view, domain) } else { cleans_up };
             }
             let stranger = Enrolment::default();
             let enrolment = situation.domains.get(*domain).map_or(&stranger, |enrolled| &enrolled.value);
@@ -149,5 +153,6 @@ impl Moves {
 
 /// Whether the domain runs on this host and nothing else is being done with it.
 pub fn movable(view: View<'_>, domain: &str) -> bool {
-    view.runs_here(domain) && view.is_here(domain) && !view.is_moving(domain) && view.work.is_free(domain, view.now)
+    let is_offered = view.work.offered.get(domain).is_some_and(|since| view.now < *since + OFFER);
+    view.runs_here(domain) && view.is_here(domain) && !is_offered && view.work.is_free(domain, view.now)
 }
