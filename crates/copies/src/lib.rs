@@ -15,10 +15,13 @@
 
 pub mod gate;
 mod keeper;
+mod medium;
+pub mod partitions;
 mod record;
 pub mod start;
 pub mod superblock;
 
 pub use keeper::Keeper;
+pub use medium::Medium;
 pub use record::{Copy, Entry, Last, PREFIX, Record, entries, key};
 pub use superblock::Superblock;

@@ -202,7 +202,7 @@ fn has_dropped_one(gates: &BTreeMap<String, Seen>, domain: &Domain, array: &str)
 /// guest may boot from that copy when the newest one is away.
 fn is_old_and_alone(gates: &BTreeMap<String, Seen>, copy: &Copy) -> bool {
     let holds = gates.get(&copy.id).is_some_and(|seen| seen.gate.holds);
-    let is_alone = |member: &Superblock| member.active() == 1 && member.counts(member) && !member.is_filled;
+    let is_alone = |member: &Superblock| member.active() == 1 && member.counts(member) && !member.is_unfinished();
     !copy.current && holds && superblock(gates, copy).is_some_and(is_alone)
 }
 
@@ -210,8 +210,7 @@ fn is_old_and_alone(gates: &BTreeMap<String, Seen>, copy: &Copy) -> bool {
 fn is_lost(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
     let Some(own) = superblock(gates, copy) else { return false };
     let mut partners = domain.entry.record.partners(copy).filter_map(|partner| superblock(gates, partner));
-    let lacks_data = |member: &Superblock| member.is_filled || member.has_bad_blocks;
-    partners.any(|partner| (!partner.counts(own) || lacks_data(own)) && own.counts(partner) && !lacks_data(partner))
+    partners.any(|partner| (!partner.counts(own) || own.lacks_data()) && own.counts(partner) && !partner.lacks_data())
 }
 
 /// Whether the superblocks of this copy and of all current ones say that this copy has all data.
@@ -220,7 +219,8 @@ fn is_whole(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> boo
     let Some(own) = superblock(gates, copy).filter(|_| holds) else { return false };
     let partners: Vec<_> = domain.entry.record.partners(copy).collect();
     // While md copies one member of a new array over the others, all look equal, but none is clean.
-    let equals = |partner: &Superblock| partner.equals(own) && (!copy.resync || partner.is_clean && own.is_clean);
+    let equals =
+        |partner: &Superblock| partner.equals(own) && (!copy.resync || partner.is_all_clean() && own.is_all_clean());
     !partners.is_empty() && partners.iter().all(|partner| superblock(gates, partner).is_some_and(equals))
 }
 

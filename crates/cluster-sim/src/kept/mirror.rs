@@ -81,6 +81,7 @@ pub fn volumes(nodes: u64) -> BTreeMap<String, Volume> {
                 has_bad_blocks: false,
                 is_clean: true,
                 roles: vec![0, 1],
+                ..Superblock::default()
             };
             volumes.insert(format!("{domain}-{number}"), Volume { domain, home, has: 0, superblock });
         }

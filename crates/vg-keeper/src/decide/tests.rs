@@ -73,10 +73,9 @@ fn superblock(number: u32) -> Superblock {
         members: 2,
         number,
         events: 7,
-        is_filled: false,
-        has_bad_blocks: false,
-        is_clean: false,
         roles: vec![0, 1],
+        size: 1000,
+        ..Superblock::default()
     }
 }
 

@@ -95,7 +95,7 @@ impl Newest {
     /// writes for the first time after the copy's disk has gone.
     fn await_loss_of(&self, own: &Superblock) -> anyhow::Result<bool> {
         let until = Instant::now() + NOTED;
-        while superblock(&self.device)?.is_none_or(|newest| newest.counts(own)) {
+        while superblock(&self.device)?.is_none_or(|newest| !newest.has_dropped(own)) {
             if Instant::now() >= until {
                 return Ok(false);
             }

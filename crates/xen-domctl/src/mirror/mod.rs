@@ -145,7 +145,7 @@ pub fn settle(
     // `expect_only` marks all other members as failed. If the guest has a disk that is not among these volumes, that
     // disk may be a member as well. Then nothing is marked.
     if known.clone().count() == domain.disks.iter().filter(|disk| disk.access == Access::Write).count() {
-        expect_only(known)?;
+        expect_only(known, surveyed)?;
     }
     // The gates come after the record, because vg-keeper changes the record as soon as there are gates.
     let mut attached = entry.record.copies.iter().filter(|copy| is_attached(&copy.id));
@@ -154,17 +154,17 @@ pub fn settle(
 
 /// Marks the missing copies as failed, on the copies that the guest gets. Otherwise the guest would wait for the
 /// missing ones when it boots.
-fn expect_only<'a>(attached: impl Iterator<Item = &'a Volume>) -> anyhow::Result<()> {
+fn expect_only<'a>(attached: impl Iterator<Item = &'a Volume>, surveyed: &[Surveyed]) -> anyhow::Result<()> {
     let members: Vec<_> = attached
         .filter_map(|volume| match &volume.state {
             State::Member(superblock) => Some((volume, superblock)),
             _ => None,
         })
         .collect();
-    for (volume, own) in &members {
-        let same = members.iter().filter(|(_, other)| other.array == own.array);
-        let present: Vec<_> = same.map(|(_, other)| other.number).collect();
-        let disk = Disk::open(&Path::new("/dev").join(&volume.name), true, false);
+    let present: Vec<_> = members.iter().map(|(_, superblock)| *superblock).collect();
+    for (volume, _) in &members {
+        let Some(Surveyed { on, .. }) = surveyed.iter().find(|surveyed| surveyed.on.id == volume.id) else { continue };
+        let disk = Disk::open(Path::new(&on.names[0]), true, false);
         disk.and_then(|disk| Superblock::expect_only(&disk, &present)).with_context(|| volume.name.clone())?;
     }
     Ok(())

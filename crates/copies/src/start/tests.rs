@@ -1,0 +1,132 @@
+
+use super::*;
+
+fn volume(name: &str, state: State) -> Volume {
+    Volume { name: format!("vg/{name}"), id: name.into(), disk: format!("phy:/dev/vg/{name},{name},w"), state }
+}
+
+fn missing() -> State {
+    State::Missing("its disk is silent".into())
+}
+
+/// The copies m0 and m1, as they are after their domain has shut down.
+fn whole() -> [Volume; 2] {
+    let member = |number| Superblock { is_clean: true, ..Superblock::sample(number, 7) };
+    [0, 1].map(|number| volume(&format!("m{number}"), State::Member(member(number))))
+}
+
+fn record(volumes: &[Volume]) -> Record {
+    Record { generation: 1, copies: choose(None, volumes, None, 1).unwrap().copies, ..Record::default() }
+}
+
+/// The current copies of a start, or why there is none.
+fn chosen(start: Result<Start, Refusal>) -> Result<Vec<String>, String> {
+    let start = start.map_err(|refusal| refusal.to_string())?;
+    let current = |copy: &&Copy| copy.current;
+    for copy in start.copies.iter().filter(|copy| !copy.current && !copy.resync) {
+        assert!(start.without.iter().any(|(id, _)| *id == copy.id), "an old copy is never attached");
+    }
+    Ok(start.copies.iter().filter(current).map(|copy| copy.id.clone()).collect())
+}
+
+#[test]
+fn a_first_start_wants_all_copies_and_later_ones_a_current_one() {
+    let [m0, m1] = whole();
+    assert_eq!(chosen(choose(None, &[m0.clone(), m1.clone()], None, 1)).unwrap(), ["m0", "m1"]);
+    let lost = volume("m1", missing());
+    let refused = chosen(choose(None, &[m0.clone(), lost.clone()], None, 1)).unwrap_err();
+    assert_eq!(refused, "vg/m1: its disk is silent");
+    let record = record(&[m0.clone(), m1]);
+    let start = choose(Some(&record), &[m0, lost], None, 5).unwrap();
+    assert_eq!(start.without, [("m1".to_owned(), "its disk is silent".to_owned())]);
+    assert_eq!((start.copies[1].current, start.copies[1].since), (false, 5));
+}
+
+#[test]
+fn an_old_copy_is_not_started_unless_a_person_says_so() {
+    let [m0, m1] = whole();
+    let record = record(&[m0.clone(), m1.clone()]).without("m1", 9, "silent").unwrap();
+    // Both are there: the old one is left out, whatever its superblock says.
+    assert_eq!(chosen(choose(Some(&record), &[m0, m1.clone()], None, 10)).unwrap(), ["m0"]);
+    let alone = [volume("m0", missing()), m1];
+    let refused = chosen(choose(Some(&record), &alone, None, 10)).unwrap_err();
+    assert_eq!(refused, "the newest copy of its data is on vg/m0, which cannot be used here now: its disk is silent");
+    let start = choose(Some(&record), &alone, Some("node1 burnt"), 10).unwrap();
+    assert_eq!(start.copies[1].why, "started from an old copy: node1 burnt");
+    assert_eq!(chosen(Ok(start)).unwrap(), ["m1"]);
+}
+
+#[test]
+fn what_the_copies_say_of_each_other_counts_as_well() {
+    let alone = |number: u32, other: usize| {
+        State::Member(Superblock { is_clean: true, ..Superblock::sample(number, 7) }.without(other))
+    };
+    let [m0, m1] = whole();
+    let record = record(&[m0.clone(), m1.clone()]);
+    let lost = [volume("m0", alone(0, 1)), m1];
+    for record in [None, Some(&record)] {
+        assert_eq!(chosen(choose(record, &lost, None, 1)).unwrap(), ["m0"]);
+        let parted = [volume("m0", alone(0, 1)), volume("m1", alone(1, 0))];
+        let refused = chosen(choose(record, &parted, None, 1)).unwrap_err();
+        assert!(refused.starts_with("vg/m0 and vg/m1 have both run alone"), "{refused}");
+        assert_eq!(chosen(choose(record, &parted, Some("m1 is newer"), 1)).unwrap().len(), 1);
+    }
+    // Somebody has removed the volume with the newest data from the domain's file.
+    let refused = chosen(choose(Some(&record.without("m1", 9, "").unwrap()), &[lost[1].clone()], None, 1)).unwrap_err();
+    assert!(refused.contains("is on vg/m0, which cannot be used here now: it is not among"), "{refused}");
+}
+
+#[test]
+fn a_copy_that_is_not_filled_yet_is_not_started_alone() {
+    let [m0, _] = whole();
+    let filled = volume("m1", State::Member(Superblock { is_filled: true, ..Superblock::sample(1, 7) }));
+    assert_eq!(chosen(choose(None, &[m0.clone(), filled.clone()], None, 1)).unwrap(), ["m0"]);
+    // The record calls m1 current, although the guest is still filling it.
+    let record = record(&whole());
+    let alone = [volume("m0", missing()), filled.clone()];
+    assert_eq!(chosen(choose(Some(&record), &alone, None, 1)).unwrap_err(), "vg/m1 has not got all data yet");
+    assert_eq!(chosen(choose(Some(&record), &alone, Some("no other"), 1)).unwrap(), ["m1"]);
+    let record = Record { copies: choose(Some(&record), &alone, Some("no other"), 1).unwrap().copies, ..record };
+    assert_eq!(chosen(choose(Some(&record), &[m0, filled], Some("m0 is back"), 2)).unwrap(), ["m0"]);
+}
+
+#[test]
+fn of_a_mirror_that_nobody_has_seen_whole_only_the_first_member_counts() {
+    let [m0, m1] = [1, 0].map(|number| volume(&format!("m{number}"), State::Member(Superblock::sample(number, 7))));
+    let start = choose(None, &[m0, m1], None, 1).unwrap();
+    assert!(start.without.is_empty(), "the guest gets both, and md copies one over the other");
+    let told: Vec<_> = start.copies.iter().map(|copy| (copy.id.as_str(), copy.current, copy.resync)).collect();
+    assert_eq!(told, [("m1", false, true), ("m0", true, false)]);
+}
+
+#[test]
+fn volumes_that_are_no_copies_are_left_alone() {
+    let [m0, m1] = whole();
+    let swap = volume("swap", State::Single);
+    assert_eq!(choose(None, std::slice::from_ref(&swap), None, 1).unwrap(), Start::default());
+    // One member of an array whose other members are elsewhere.
+    assert_eq!(choose(None, &[m0.clone(), swap], None, 1).unwrap(), Start::default());
+    // Somebody has reinstalled the guest without a mirror.
+    let record = record(&[m0, m1]);
+    let plain = [volume("m0", State::Single), volume("m1", State::Single)];
+    assert_eq!(choose(Some(&record), &plain, None, 1).unwrap(), Start::default());
+    let gone = [volume("m0", State::Single), volume("other", missing())];
+    assert!(choose(Some(&record), &gone, None, 1).is_err());
+    assert!(choose(None, &[volume("m0", missing())], Some("because"), 1).is_err(), "nothing is left");
+}
+
+#[test]
+fn a_volume_with_several_arrays_is_current_only_if_all_are() {
+    let pair = |first, second| [volume("m0", State::Member(first)), volume("m1", State::Member(second))];
+    let [first, second, alone] = ["gpt-0", "gpt-1", "gpt-0-alone"].map(Superblock::golden);
+    let both = pair(first.clone(), second.clone());
+    let record = record(&both);
+    assert_eq!(chosen(choose(Some(&record), &both, None, 1)).unwrap(), ["m0", "m1"]);
+    assert_eq!(chosen(choose(Some(&record), &pair(alone, second.clone()), None, 1)).unwrap(), ["m0"]);
+    // m1 has only one of the two arrays.
+    for part in second.parts() {
+        let unlike = pair(first.clone(), Superblock { further: Vec::new(), ..part.clone() });
+        assert_eq!(chosen(choose(Some(&record), &unlike, None, 1)).unwrap(), ["m0"]);
+        assert_eq!(choose(None, &unlike, None, 1).unwrap(), Start::default());
+    }
+}

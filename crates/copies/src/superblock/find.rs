@@ -1,0 +1,104 @@
+//! Finds the superblocks of a volume, on the volume itself or in its partitions, and changes them.
+
+use std::io;
+use std::ops::Range;
+
+use nines_sys::blk::Disk;
+
+use super::{LENGTH, Superblock, v0, v1};
+use crate::medium::{Medium, SECTOR};
+use crate::partitions;
+
+/// A superblock, and where it is on the volume, in bytes.
+type Found = (u64, Superblock);
+
+impl Superblock {
+    /// Reads the superblocks of a volume. `None`: it belongs to no mirror, or its superblock is damaged.
+    ///
+    /// # Errors
+    /// The volume cannot be read.
+    pub fn of(volume: &impl Medium) -> io::Result<Option<Self>> {
+        let (found, unmirrored) = find(volume)?;
+        let mut members = found.into_iter().map(|(_, member)| member);
+        Ok(members.next().map(|first| Self { further: members.collect(), unmirrored, ..first }))
+    }
+
+    /// Makes a disk look as if it had never been a member of a mirror, so that md fills all of it. Its partitions stay.
+    ///
+    /// # Errors
+    /// The disk cannot be written.
+    pub fn erase(disk: &Disk) -> io::Result<()> {
+        // A superblock can hide those of the three other versions.
+        for _ in 0..4 {
+            find(disk)?.0.iter().try_for_each(|(place, _)| disk.write(*place, &[0; LENGTH]))?;
+        }
+        disk.sync()
+    }
+
+    /// Marks members as failed in the superblocks of a disk: all except those on the volumes `present`. md does the
+    /// same when it loses a member. Without the marks, the guest would wait for the missing members when it boots: mdadm
+    /// starts an array only when it has found all members that the superblock expects (`Incremental.c`).
+    ///
+    /// Version 0.90 is left as it is. Its table and its checksum are in different sectors, so a power cut could damage
+    /// the superblock of the only current copy.
+    ///
+    /// # Errors
+    /// The disk cannot be read or written.
+    pub fn expect_only(disk: &Disk, present: &[&Self]) -> io::Result<()> {
+        for (place, own) in find(disk)?.0 {
+            let same = present.iter().flat_map(|volume| volume.parts()).filter(|other| other.array == own.array);
+            let numbers: Vec<_> = same.map(|other| other.number).collect();
+            if let Some(changed) = v1::without_others(disk.read(place, LENGTH as u64)?, &numbers) {
+                // Only one sector differs, so a power cut leaves the old superblock or the new one.
+                disk.write(place, &changed)?;
+                disk.sync()?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The members of mirrors on a volume, and the number of its other partitions.
+fn find(volume: &impl Medium) -> io::Result<(Vec<Found>, usize)> {
+    let is_mirror = |(_, member): &Found| member.level == 1;
+    let all = 0..volume.size();
+    if let Some(found) = find_v1(volume, &all)? {
+        return Ok((Vec::from_iter(Some(found).filter(is_mirror)), 0));
+    }
+    // Version 0.90 does not say where it belongs, and the end of the last partition may be the end of the volume. So
+    // the partitions come first.
+    let partitions = partitions::of(volume)?;
+    let mut members = Vec::new();
+    for partition in &partitions {
+        let found = match find_v1(volume, partition)? {
+            None => find_v0(volume, partition)?,
+            found => found,
+        };
+        members.extend(found.filter(is_mirror));
+    }
+    if members.is_empty() {
+        return Ok((Vec::from_iter(find_v0(volume, &all)?.filter(is_mirror)), 0));
+    }
+    let unmirrored = partitions.len() - members.len();
+    Ok((members, unmirrored))
+}
+
+/// Looks at the places of the versions 1.0, 1.1 and 1.2.
+fn find_v1(volume: &impl Medium, within: &Range<u64>) -> io::Result<Option<Found>> {
+    let Some(last) = v1::at_end(within.end - within.start) else { return Ok(None) };
+    for offset in [last, 0, 4096] {
+        let place = within.start + offset;
+        if let Some(member) = v1::parse(&volume.read(place, LENGTH as u64)?, offset / SECTOR) {
+            return Ok(Some((place, member)));
+        }
+    }
+    Ok(None)
+}
+
+fn find_v0(volume: &impl Medium, within: &Range<u64>) -> io::Result<Option<Found>> {
+    let Some(offset) = v0::place(within.end - within.start) else { return Ok(None) };
+    let place = within.start + offset;
+    let member = v0::parse(&volume.read(place, LENGTH as u64)?);
+    // The data is in front of the superblock, and must fit there.
+    Ok(member.filter(|member| member.size <= offset / SECTOR).map(|member| (place, member)))
+}

@@ -1,0 +1,160 @@
+//! The superblocks that Linux's md writes on each member of an array (`include/uapi/linux/raid/md_p.h`).
+//!
+//! If a member does not take a write, md first writes into the tables of the other members that this member has no role
+//! any more. Only then md reports the write as done.
+
+mod find;
+pub mod v0;
+pub mod v1;
+
+pub use v1::at_end;
+
+const MAGIC: u32 = 0xa92b_4efc;
+const LENGTH: usize = 4096;
+/// The role of a member that has failed.
+const FAILED: u16 = 0xfffe;
+
+/// What a member says of itself and of the others.
+///
+/// A volume with partitions can be a member of several mirrors. The fields are then those of the first one, and the
+/// methods speak of all: a volume has all data only if each of its members has.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Superblock {
+    pub array: u128,
+    pub level: i32,
+    /// How many members a complete array has.
+    pub members: u32,
+    /// This member's number, which is its place in the table of every member.
+    pub number: u32,
+    /// Grows with each change of the array's state.
+    pub events: u64,
+    /// The member is being filled from the others, and does not have all data yet.
+    pub is_filled: bool,
+    pub has_bad_blocks: bool,
+    /// When this was written, no write was under way and all members were equal. In a busy array this is never true.
+    pub is_clean: bool,
+    /// The role of each member, by the member's number. A role of `members` or more means that md does not use the
+    /// member now.
+    pub roles: Vec<u16>,
+    /// How many sectors of data the member has.
+    pub size: u64,
+    /// How many of them are there while the member is being filled. Version 0.90 does not say that.
+    pub recovered: Option<u64>,
+    /// md notes which regions change, and copies only those to a member that returns.
+    pub has_bitmap: bool,
+    /// The members of mirrors in later partitions of the volume.
+    pub further: Vec<Superblock>,
+    /// How many partitions of the volume belong to no mirror.
+    pub unmirrored: usize,
+}
+
+impl Superblock {
+    /// This member and the further ones of its volume.
+    pub fn parts(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(&self.further)
+    }
+
+    /// Each member of this volume, with the member of the same array on the other volume.
+    fn pairs<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = (&'a Self, Option<&'a Self>)> {
+        self.parts().map(|own| (own, other.parts().find(|other| other.array == own.array)))
+    }
+
+    fn lists(&self, other: &Self) -> bool {
+        self.roles.get(other.number as usize).is_some_and(|role| u32::from(*role) < self.members)
+    }
+
+    /// Whether both volumes have members of one array.
+    #[must_use]
+    pub fn shares_array(&self, other: &Self) -> bool {
+        self.pairs(other).any(|(_, other)| other.is_some())
+    }
+
+    /// Whether all tables of this volume list `other` as an active member.
+    #[must_use]
+    pub fn counts(&self, other: &Self) -> bool {
+        self.pairs(other).all(|(own, other)| other.is_some_and(|other| own.lists(other)))
+    }
+
+    /// Whether no table of this volume lists `other` as an active member.
+    #[must_use]
+    pub fn has_dropped(&self, other: &Self) -> bool {
+        self.pairs(other).all(|(own, other)| other.is_none_or(|other| !own.lists(other)))
+    }
+
+    /// Whether an array has changed on this volume after it last did on `other`. The number of events grows with each
+    /// pause of the writes, and two superblocks are not written or read at the same moment. So a difference of 1 does
+    /// not count.
+    #[must_use]
+    pub fn is_ahead_of(&self, other: &Self) -> bool {
+        self.pairs(other).any(|(own, other)| other.is_some_and(|other| own.events.saturating_sub(other.events) > 1))
+    }
+
+    /// How many members md uses now, in the array with the fewest. It stops using a member that has failed.
+    #[must_use]
+    pub fn active(&self) -> usize {
+        let active = |part: &Self| part.roles.iter().filter(|role| u32::from(**role) < part.members).count();
+        self.parts().map(active).min().unwrap_or_default()
+    }
+
+    /// The member's own place in its largest array. After a crash, md copies the first member over the others.
+    #[must_use]
+    pub fn role(&self) -> Option<u16> {
+        let largest = self.parts().max_by_key(|part| part.size)?;
+        largest.roles.get(largest.number as usize).copied()
+    }
+
+    /// Whether md is filling a member on this volume.
+    #[must_use]
+    pub fn is_unfinished(&self) -> bool {
+        self.parts().any(|part| part.is_filled)
+    }
+
+    #[must_use]
+    pub fn lacks_data(&self) -> bool {
+        self.parts().any(|part| part.is_filled || part.has_bad_blocks)
+    }
+
+    #[must_use]
+    pub fn is_all_clean(&self) -> bool {
+        self.parts().all(|part| part.is_clean)
+    }
+
+    /// How many percent of the data of `source` md has copied to this volume. `None`: the superblock does not say.
+    #[must_use]
+    pub fn percent_of(&self, source: &Self) -> Option<u8> {
+        let (mut done, mut all) = (0, 0);
+        for (source, own) in source.pairs(self) {
+            all += u128::from(source.size);
+            if let Some(own) = own.filter(|own| source.lists(own)) {
+                done += u128::from(if own.is_filled { own.recovered?.min(source.size) } else { source.size });
+            }
+        }
+        u8::try_from((done * 100).checked_div(all)?).ok()
+    }
+
+    /// Whether this volume has every write that `other` has, and the other way round.
+    #[must_use]
+    pub fn equals(&self, other: &Self) -> bool {
+        let has_all = |own: &Self, other: &Self| {
+            !own.lacks_data() && own.counts(own) && other.counts(own) && !other.is_ahead_of(own)
+        };
+        has_all(self, other) && has_all(other, self)
+    }
+}
+
+/// The sum of all words but the checksum itself, which is at byte `own`. The carry is added once.
+fn sum(bytes: &[u8], own: usize) -> u32 {
+    let words = bytes.chunks(4).enumerate().filter(|(index, _)| *index != own / 4);
+    let sum: u64 = words
+        .map(|(_, chunk)| {
+            let mut word = [0; 4];
+            word[..chunk.len()].copy_from_slice(chunk);
+            u64::from(u32::from_le_bytes(word))
+        })
+        .sum();
+    let folded = (sum & 0xffff_ffff) + (sum >> 32);
+    u32::try_from(folded & 0xffff_ffff).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests;

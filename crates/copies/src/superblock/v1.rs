@@ -1,0 +1,219 @@
+//! md's superblock of version 1. All numbers are little endian.
+//!
+//! ```text
+//!   0  magic, version, features        92  members             200  events
+//!  16  the array's UUID               144  own sector          208  resynced up to here
+//!  72  level                          152  filled up to here   216  checksum, length of the table
+//!  80  sectors of data                160  own number          256  table: the role of each member, 2 bytes each
+//! ```
+
+use super::{FAILED, MAGIC, Superblock, sum};
+use crate::medium::{u32_at, u64_at};
+
+const TABLE: usize = 256;
+const CHECKSUM: usize = 216;
+const SECTOR: usize = 512;
+/// A flag among the features: the member has a bitmap.
+const BITMAP: u32 = 1;
+/// A flag among the features: the member is being filled from the others.
+const RECOVERY: u32 = 2;
+/// A flag among the features: some blocks of the member are missing writes.
+const BAD_BLOCKS: u32 = 8;
+
+/// Reads a superblock. `sector` is where the bytes were found. A superblock that names another place belongs to a
+/// partition, or is left from an earlier use of the disk, and does not count.
+#[must_use]
+pub fn parse(bytes: &[u8], sector: u64) -> Option<Superblock> {
+    if u32_at(bytes, 0)? != MAGIC || u32_at(bytes, 4)? != 1 || u64_at(bytes, 144)? != sector {
+        return None;
+    }
+    let length = usize::try_from(u32_at(bytes, 220)?).ok()?;
+    let table = bytes.get(TABLE..)?.get(..length.checked_mul(2)?)?;
+    if checksum(bytes.get(..TABLE + table.len())?) != u32_at(bytes, CHECKSUM)? {
+        return None;
+    }
+    let features = u32_at(bytes, 8)?;
+    Some(Superblock {
+        array: u128::from_be_bytes(bytes.get(16..32)?.try_into().ok()?),
+        level: u32_at(bytes, 72)?.cast_signed(),
+        members: u32_at(bytes, 92)?,
+        number: u32_at(bytes, 160)?,
+        events: u64_at(bytes, 200)?,
+        is_filled: features & RECOVERY != 0,
+        has_bad_blocks: features & BAD_BLOCKS != 0,
+        is_clean: u64_at(bytes, 208)? == u64::MAX,
+        roles: table.chunks_exact(2).map(|role| u16::from_le_bytes([role[0], role[1]])).collect(),
+        size: u64_at(bytes, 80)?,
+        recovered: u64_at(bytes, 152).filter(|_| features & RECOVERY != 0),
+        has_bitmap: features & BITMAP != 0,
+        ..Superblock::default()
+    })
+}
+
+/// Returns the `bytes` of a superblock with all members marked as failed whose numbers are not `present`. `None`: there
+/// is nothing to mark, or this is another version.
+pub(super) fn without_others(mut bytes: Vec<u8>, present: &[u32]) -> Option<Vec<u8>> {
+    let own = parse(&bytes, u64_at(&bytes, 144)?)?;
+    let is_member = |role: u16| u32::from(role) < own.members;
+    let others = (0u32..).zip(&own.roles).filter(|(number, role)| is_member(**role) && !present.contains(number));
+    let others: Vec<_> = others.map(|(number, _)| TABLE + 2 * number as usize).collect();
+    // All marks must be in the first sector: a power cut could leave only one of two sectors written. Numbers of
+    // members are small, so the marks always fit in practice.
+    if others.is_empty() || others.iter().any(|at| at + 2 > SECTOR) {
+        return None;
+    }
+    others.iter().for_each(|at| bytes[*at..at + 2].copy_from_slice(&FAILED.to_le_bytes()));
+    let sum = checksum(&bytes[..TABLE + 2 * own.roles.len()]);
+    bytes[CHECKSUM..CHECKSUM + 4].copy_from_slice(&sum.to_le_bytes());
+    Some(bytes)
+}
+
+/// Where a superblock of version 1.0 is on a disk of `size` bytes.
+#[must_use]
+pub fn at_end(size: u64) -> Option<u64> {
+    (size / 512).checked_sub(16).map(|sector| sector / 8 * 4096)
+}
+
+/// The checksum of a superblock whose `bytes` end with its table.
+#[must_use]
+pub fn checksum(bytes: &[u8]) -> u32 {
+    sum(bytes, CHECKSUM)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nines_sys::blk::Disk;
+    use proptest::prelude::*;
+
+    impl Superblock {
+        fn encode(&self, sector: u64) -> Vec<u8> {
+            let mut bytes = vec![0; TABLE + 2 * self.roles.len()];
+            let mut put = |at: usize, value: &[u8]| bytes[at..at + value.len()].copy_from_slice(value);
+            let features = if self.is_filled { RECOVERY } else { 0 } | if self.has_bad_blocks { BAD_BLOCKS } else { 0 };
+            put(0, &MAGIC.to_le_bytes());
+            put(4, &1u32.to_le_bytes());
+            put(8, &(features | u32::from(self.has_bitmap)).to_le_bytes());
+            put(16, &self.array.to_be_bytes());
+            put(72, &self.level.to_le_bytes());
+            put(80, &self.size.to_le_bytes());
+            put(92, &self.members.to_le_bytes());
+            put(144, &sector.to_le_bytes());
+            put(152, &self.recovered.unwrap_or(0).to_le_bytes());
+            put(160, &self.number.to_le_bytes());
+            put(200, &self.events.to_le_bytes());
+            put(208, &if self.is_clean { u64::MAX } else { 0 }.to_le_bytes());
+            put(220, &u32::try_from(self.roles.len()).unwrap().to_le_bytes());
+            for (index, role) in self.roles.iter().enumerate() {
+                put(TABLE + 2 * index, &role.to_le_bytes());
+            }
+            let sum = checksum(&bytes);
+            bytes[CHECKSUM..CHECKSUM + 4].copy_from_slice(&sum.to_le_bytes());
+            bytes
+        }
+    }
+
+    #[test]
+    fn what_mdadm_and_linux_6_1_write_is_read() {
+        let golden = include_bytes!("../../../../tests/golden/md/raid1-1.0");
+        let member = parse(golden, 131_056).unwrap();
+        let mut roles = vec![0xffff; 128];
+        roles[1] = 1;
+        roles[0] = 0;
+        let array = 0x5b5d_bc35_bae7_698f_3ec9_afc0_c628_5165;
+        assert_eq!(
+            member,
+            Superblock {
+                array,
+                events: 4,
+                is_clean: true,
+                roles,
+                size: 130_944,
+                has_bitmap: true,
+                ..Superblock::sample(1, 4)
+            }
+        );
+    }
+
+    #[test]
+    fn a_member_that_is_alone_at_a_start_expects_no_others() {
+        let golden = include_bytes!("../../../../tests/golden/md/raid1-1.0").to_vec();
+        assert_eq!(without_others(golden.clone(), &[0, 1]), None, "both are there");
+        let alone = without_others(golden.clone(), &[1]).unwrap();
+        let noted = parse(&alone, 131_056).unwrap();
+        assert_eq!((noted.active(), noted.roles[0], noted.role()), (1, FAILED, Some(1)));
+        assert_eq!(without_others(alone, &[1]), None, "once is enough");
+        // The member that was left out still counts the other one. So it has not run alone, and the guest can fill it
+        // again.
+        let other = Superblock { array: noted.array, ..Superblock::sample(0, 4) };
+        assert!(!noted.counts(&other) && other.counts(&noted));
+    }
+
+    #[test]
+    fn each_version_has_its_place() {
+        let size: u64 = 1 << 20;
+        for place in [size - 8192, 0, 4096] {
+            let Ok(file) = tempfile::NamedTempFile::new_in(".") else { return };
+            let mut bytes = vec![0; usize::try_from(size).unwrap()];
+            let from = usize::try_from(place).unwrap();
+            let written = Superblock::sample(1, 3).encode(place / 512);
+            bytes[from..from + written.len()].copy_from_slice(&written);
+            std::fs::write(file.path(), bytes).unwrap();
+            // Not every file system allows O_DIRECT, which `Disk` uses.
+            let Ok(disk) = Disk::open(file.path(), false, false) else { return };
+            assert_eq!(Superblock::of(&disk).unwrap(), Some(Superblock::sample(1, 3)));
+            let disk = Disk::open(file.path(), true, false).unwrap();
+            Superblock::erase(&disk).unwrap();
+            assert_eq!(Superblock::of(&disk).unwrap(), None);
+        }
+    }
+
+    fn members() -> impl Strategy<Value = Superblock> {
+        let numbers = (any::<u128>(), any::<i32>(), any::<u32>(), any::<u32>(), any::<u64>());
+        let rest = (any::<[bool; 3]>(), any::<(u64, Option<u64>)>(), proptest::collection::vec(any::<u16>(), 0..400));
+        (numbers, rest).prop_map(|((array, level, members, number, events), (flags, (size, recovered), roles))| {
+            let [has_bitmap, has_bad_blocks, is_clean] = flags;
+            Superblock {
+                array,
+                level,
+                members,
+                number,
+                events,
+                is_filled: recovered.is_some(),
+                has_bad_blocks,
+                is_clean,
+                roles,
+                size,
+                recovered,
+                has_bitmap,
+                ..Superblock::default()
+            }
+        })
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(200))]
+        #[test]
+        fn what_is_written_is_read_back_and_a_changed_byte_is_noticed(
+            member in members(),
+            sector: u64,
+            at: usize,
+            bit in 0..8u8,
+        ) {
+            let mut bytes = member.encode(sector);
+            prop_assert_eq!(parse(&bytes, sector), Some(member));
+            prop_assert_eq!(parse(&bytes, sector ^ 8), None);
+            let at = at % bytes.len();
+            bytes[at] ^= 1 << bit;
+            prop_assert_eq!(parse(&bytes, sector), None);
+        }
+    }
+
+    #[test]
+    fn one_cut_at_any_length_is_none() {
+        let bytes = Superblock::sample(0, 1).encode(8);
+        for length in 0..bytes.len() {
+            assert_eq!(parse(&bytes[..length], 8), None, "{length}");
+        }
+    }
+}
