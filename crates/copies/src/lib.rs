@@ -23,5 +23,5 @@ pub mod superblock;
 
 pub use keeper::Keeper;
 pub use medium::Medium;
-pub use record::{Copy, Entry, Last, PREFIX, Record, entries, key};
+pub use record::{Copy, Entry, Last, PREFIX, Record, Single, entries, key};
 pub use superblock::Superblock;

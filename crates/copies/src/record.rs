@@ -18,7 +18,22 @@ pub struct Record {
     /// The generation of the domain's lock. It grows when the domain changes hosts.
     pub generation: u64,
     pub copies: Vec<Copy>,
+    /// The domain's other clustered volumes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub singles: Vec<Single>,
     /// Fields that only later versions know. They are written back unchanged.
+    #[serde(flatten)]
+    pub other: Map<String, serde_json::Value>,
+}
+
+/// A volume without a known mirror. It is never let go: the guest waits while its disk is away. The fields are those
+/// of a [`Copy`](struct@Copy).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Single {
+    pub volume: String,
+    pub id: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub home: String,
     #[serde(flatten)]
     pub other: Map<String, serde_json::Value>,
 }
@@ -70,6 +85,12 @@ impl Record {
         self.copies.iter().find(|copy| copy.id == id)
     }
 
+    /// Whether the volume `id` is one of the domain's, mirrored or not.
+    #[must_use]
+    pub fn has(&self, id: &str) -> bool {
+        self.copy(id).is_some() || self.singles.iter().any(|single| single.id == id)
+    }
+
     /// The other current copies of the same data.
     pub fn partners<'a>(&'a self, copy: &'a Copy) -> impl Iterator<Item = &'a Copy> {
         self.copies.iter().filter(|other| other.current && other.array == copy.array && other.id != copy.id)
@@ -109,14 +130,13 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Reads the record of a domain. `None`: the domain has no copies.
+    /// Reads the record of a domain. `None`: there is none.
     ///
     /// # Errors
     /// The cluster has no majority, or a later version has written a record that this one cannot read.
     pub fn get(client: &mut Client, domain: &str) -> Result<Option<Self>, String> {
         let (_, entry) = client.get(&key(domain), false).map_err(|error| error.to_string())?;
-        let entry = entry.map(|entry| Self::read(&entry)).transpose()?;
-        Ok(entry.filter(|entry| !entry.record.copies.is_empty()))
+        entry.map(|entry| Self::read(&entry)).transpose()
     }
 
     /// An empty record for a domain that has none yet.

@@ -162,9 +162,10 @@ fn change(situation: &Situation<'_>, domain: &Domain) -> Option<(Record, String)
         }
     }
     let mut now = Record { generation: domain.generation, ..record.clone() };
-    for copy in &mut now.copies {
-        if let Some(home) = gates.get(&copy.id).and_then(|seen| seen.home.as_ref()) {
-            copy.home.clone_from(home);
+    let copies = now.copies.iter_mut().map(|copy| (&copy.id, &mut copy.home));
+    for (id, noted) in copies.chain(now.singles.iter_mut().map(|single| (&single.id, &mut single.home))) {
+        if let Some(home) = gates.get(id).and_then(|seen| seen.home.as_ref()) {
+            noted.clone_from(home);
         }
     }
     // If the domain has come from another host, the new record also keeps the vg-keeper there from changing the old

@@ -62,7 +62,7 @@ impl Keeper {
         // The cluster is asked in every round while a domain is paused or waits at a gate, perhaps for the majority. It is
         // also asked while a gate belongs to no known domain: when a domain moves to this host, xen-domctl makes its gates
         // before the host has the domain's lock.
-        let has_owner = |id: &String| self.view.known.domains.iter().any(|of| of.entry.record.copy(id).is_some());
+        let has_owner = |id: &String| self.view.known.domains.iter().any(|of| of.entry.record.has(id));
         let is_waiting = |seen: &Seen| seen.gate.failed && seen.gate.holds;
         let is_calm = paused.is_empty() && gates.keys().all(has_owner) && !gates.values().any(is_waiting);
         let mut copies = self.view.known.domains.iter().flat_map(|domain| &domain.entry.record.copies);

@@ -131,9 +131,13 @@ impl VgTool {
         self.program.run(&["lvchange", used.option(active), &name], LIMIT, stop).map(drop).context(name)
     }
 
-    /// Puts a gate in front of an active volume: requests that fail wait there for vg-keeper.
-    pub fn gate(&self, volume: &str) -> anyhow::Result<()> {
-        self.program.run(&["lvchange", "--gate", volume], LIMIT, None).map(drop).context(volume.to_owned())
+    /// Puts a gate in front of each of these active volumes: requests that fail wait there for vg-keeper.
+    pub fn gate(&self, volumes: &[String]) -> anyhow::Result<()> {
+        if volumes.is_empty() {
+            return Ok(());
+        }
+        let arguments: Vec<_> = ["lvchange", "--gate"].into_iter().chain(volumes.iter().map(String::as_str)).collect();
+        self.program.run(&arguments, LIMIT, None).map(drop).with_context(|| volumes.join(", "))
     }
 
     /// Checks that each volume has its device here. lvchange also ends with 0 when lvm.conf(5) leaves a volume to other

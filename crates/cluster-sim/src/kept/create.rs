@@ -159,7 +159,7 @@ impl World {
         let copies: Vec<_> =
             start.copies.iter().filter(|copy| !is_left_out(copy)).map(|copy| copy.id.clone()).collect();
         self.host(id).kept.gates.retain(|id, _| !ids.contains(id) || copies.contains(id));
-        let record = Record { generation, copies: start.copies, other: entry.record.other.clone() };
+        let record = Record { generation, copies: start.copies, ..entry.record.clone() };
         let value = serde_json::to_string(&record).ok();
         let request = write(copies::key(&domain), value, entry.revision);
         self.ask_cluster(id, Next::Create(domain, Create::Recorded(copies)), request);

@@ -51,6 +51,7 @@ impl Survey {
         let situation = Situation::read(&status, &entries, &locks);
         let records = entries.iter().filter(|entry| entry.key.starts_with(copies::PREFIX));
         let copies = records.filter_map(|entry| copies::Entry::read(entry).ok());
+        let copies = copies.filter(|entry| !entry.record.copies.is_empty());
         let copies = copies.map(|entry| (entry.domain, entry.record.copies)).collect();
         Ok(Self { now, status, fences: Fences::default(), notes: Vec::new(), situation, copies, log: Vec::new() })
     }

@@ -1,4 +1,3 @@
-
 use super::*;
 
 fn volume(name: &str, state: State) -> Volume {

@@ -249,3 +249,16 @@ fn a_guest_does_not_go_on_with_an_old_copy_alone() {
     world.paused.insert("web".into(), true);
     assert_eq!(world.steps(), [revive(&["m1"])]);
 }
+
+#[test]
+fn a_volume_without_a_mirror_gets_its_host_noted_and_is_never_let_go() {
+    let mut world = World::new();
+    let record = &mut world.domain.entry.record;
+    record.singles = record.copies.drain(..).map(|copy| copies::Single { id: copy.id, ..Default::default() }).collect();
+    world.gate("m1").home = Some("n2".into());
+    world.record();
+    assert_eq!(world.domain.entry.record.singles[1].home, "n2");
+    world.vacated.insert("n2".into());
+    world.fail("m1");
+    assert_eq!(world.steps(), [revive(&["m1"])]);
+}

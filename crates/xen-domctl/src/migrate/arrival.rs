@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::bail;
+use copies::Keeper;
 use nines_cli::log;
 
 use super::driver::Moving;
@@ -18,7 +19,7 @@ pub fn prepare(domain: &Moving, start: &Start) -> anyhow::Result<()> {
     check_and_note(&domain.run, &domain.name, start)?;
     domain.vg_tool.set_all(&domain.volumes, Active::Shared, Duration::ZERO)?;
     domain.vg_tool.check_active(&domain.volumes)?;
-    start.gated.iter().try_for_each(|volume| domain.vg_tool.gate(volume))
+    domain.vg_tool.gate(if Keeper::is_running() { &start.volumes } else { &start.gated })
 }
 
 fn check_and_note(run: &RunDir, name: &str, start: &Start) -> anyhow::Result<()> {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::{Context as _, anyhow, bail};
+use copies::{Entry, Record};
 use nines_cli::{Exit, No, log};
 use nines_proto::ctl::{Member, MemberState};
 use nines_proto::session::{MAX_HELLO, Session};
@@ -14,7 +15,6 @@ use super::source::{End, Source};
 use super::source_driver::{Moved, SourceDriver};
 use crate::disk::{Access, Backing};
 use crate::identity::Identity;
-use crate::mirror::gates;
 use crate::needs::{self, Need};
 use crate::state::RunDir;
 use crate::volume::{Use, uses};
@@ -57,7 +57,9 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: Options) -> 
         }
         _ => return Err(No(format!("{name}: cannot be moved: {}", context.seen(&run, name))).into()),
     }
-    let (start, volumes, needs) = describe(context, &run, name)?;
+    let entry = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)?;
+    let record = entry.map(|entry| entry.record).unwrap_or_default();
+    let (start, volumes, needs) = describe(context, &run, name, &record)?;
     let key = conf::key(options.key, options.conf)?;
     let address = conf::with_port(&member.address, options.port)?;
     let mut hello = Hello { version: VERSION, from: status.node, domain: name.into(), needs };
@@ -136,7 +138,12 @@ fn destination<'a>(members: &'a [Member], own: &str, node: &str) -> Result<&'a M
 
 /// Collects what the target has to know: the configuration, the volumes, and the disks that must exist there at the
 /// same path.
-fn describe(context: &Context, run: &RunDir, name: &str) -> anyhow::Result<(Start, Vec<Use>, Vec<Need>)> {
+fn describe(
+    context: &Context,
+    run: &RunDir,
+    name: &str,
+    record: &Record,
+) -> anyhow::Result<(Start, Vec<Use>, Vec<Need>)> {
     let domain = run.read(name)?;
     let domain = domain
         .ok_or_else(|| anyhow!("{}: is missing; was {name} started by xen-domctl?", run.config(name).display()))?;
@@ -166,7 +173,7 @@ fn describe(context: &Context, run: &RunDir, name: &str) -> anyhow::Result<(Star
         volumes: volumes.iter().map(name).collect(),
         shared: volumes.iter().filter(|used| used.access != Access::Write).map(name).collect(),
         paths,
-        gated: gates(&volumes).into_iter().map(|(used, _)| used.volume.to_string()).collect(),
+        gated: volumes.iter().filter(|used| record.copy(&used.id).is_some()).map(name).collect(),
     };
     let needs = [needs::of(&domain), needs::of_disks(&start.paths)].concat();
     Ok((start, volumes, needs))

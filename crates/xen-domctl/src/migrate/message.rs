@@ -58,7 +58,7 @@ pub struct Start {
     pub shared: Vec<String>,
     /// The domain's other disks, which must exist at the same path on the target.
     pub paths: Vec<String>,
-    /// The volumes that have gates, because the cluster keeps a record of their copies.
+    /// The volumes that must have gates, because the cluster keeps a record of their copies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gated: Vec<String>,
 }

@@ -36,7 +36,8 @@ pub fn heal(context: &Context, typed: &str, overwrite: Option<&str>) -> anyhow::
     let name = name.as_str();
     let mut cluster = context.cluster()?;
     cluster.require_ours(name)?;
-    let Some(entry) = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)? else {
+    let entry = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)?;
+    let Some(entry) = entry.filter(|entry| !entry.record.copies.is_empty()) else {
         return Err(No(format!("{name}: has no copies that are kept")).into());
     };
     let rows = context.xl.find(&Identity::of(&run, name)?)?;
@@ -131,7 +132,7 @@ fn attach(
         context.vg_tool.set(&used, Active::No, None)?;
         return Err(error);
     }
-    context.vg_tool.gate(&copy.volume)?;
+    context.vg_tool.gate(std::slice::from_ref(&copy.volume))?;
     domain.add_disk(&copy.disk).map_err(anyhow::Error::msg)?;
     run.write(&domain.name, &domain.to_xl())?;
     let attached = context.xl.attach(id, &copy.disk);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use copies::gate::Gate;
 use copies::start::{Refusal, State, Volume, choose};
-use copies::{Entry, Keeper, Record, Superblock};
+use copies::{Entry, Keeper, Record, Single, Superblock};
 use nines_cli::{No, log, now};
 use nines_proto::ctl::{ClientError, ErrorKind};
 use nines_sys::blk::Disk;
@@ -24,7 +24,7 @@ use crate::domain::Domain;
 use crate::identity::Identity;
 use crate::lock::Cluster;
 use crate::state::RunDir;
-use crate::volume::{Active, Surveyed, Use, VgTool};
+use crate::volume::{Active, Surveyed, Use, VgTool, uses};
 
 pub use forget::forget;
 pub use heal::heal;
@@ -34,17 +34,17 @@ pub use show::show;
 const CLOSE: Duration = Duration::from_secs(15);
 
 impl Cluster {
-    /// The record of the domain's copies, which may still be empty. `None`: there is no record, and this host cannot
-    /// keep one, because vg-keeper does not run here.
+    /// The record of the domain's copies, which may still be empty. `None`: no copies are recorded, and this host cannot
+    /// keep a record, because vg-keeper does not run here.
     ///
     /// # Errors
-    /// [`No`]: there is a record, but vg-keeper does not run here. Otherwise the cluster has no majority.
+    /// [`No`]: copies are recorded, but vg-keeper does not run here. Otherwise the cluster has no majority.
     pub fn copies_of(&mut self, domain: &str) -> anyhow::Result<Option<Entry>> {
         let entry = Entry::get(&mut self.client, domain).map_err(anyhow::Error::msg)?;
         if Keeper::is_running() {
             return Ok(Some(entry.unwrap_or_else(|| Entry::new(domain))));
         }
-        match entry {
+        match entry.filter(|entry| !entry.record.copies.is_empty()) {
             None => Ok(None),
             Some(_) => Err(No(format!(
                 "{domain}: its data has copies on several hosts, and vg-keeper, which keeps them, does not run here: see \
@@ -68,16 +68,16 @@ impl Cluster {
 }
 
 /// Deactivates the volumes whose gates are still closed since the domain last ran. Behind a closed gate, they could not
-/// be read.
+/// be read. A shared volume keeps a gate that holds, because requests of other domains may wait there.
 pub fn remove_closed_gates(vg_tool: &VgTool, volumes: &[Use]) -> anyhow::Result<()> {
-    let closed: Vec<_> = gates(volumes).into_iter().filter(|(_, gate)| gate.failed || !gate.holds).collect();
-    let volumes: Vec<_> = closed.into_iter().map(|(used, _)| used.clone()).collect();
+    let is_closed = |(used, gate): &(&Use, Gate)| !gate.holds || gate.failed && used.access == Access::Write;
+    let volumes: Vec<_> = gates(volumes).into_iter().filter(is_closed).map(|(used, _)| used.clone()).collect();
     vg_tool.set_all(&volumes, Active::No, CLOSE)
 }
 
 /// Lets the requests fail that wait in the domain's gates, because the domain cannot be destroyed before they have
 /// ended. The domain is paused first. Otherwise its guest would see the errors and go on without that copy, although
-/// the loss is not recorded.
+/// the loss is not recorded. The gate of a volume that another domain of this host uses goes on holding.
 pub fn abandon(context: &Context, identity: &Identity) -> anyhow::Result<()> {
     // A host without device-mapper has no gates.
     let Ok(control) = Control::open() else { return Ok(()) };
@@ -85,12 +85,19 @@ pub fn abandon(context: &Context, identity: &Identity) -> anyhow::Result<()> {
         return Ok(());
     }
     let (run, name) = (RunDir::open()?, &identity.name);
-    let (Some(domain), Some(row)) = (run.read(name)?, context.xl.find(identity)?.into_iter().next()) else {
-        return Ok(());
-    };
+    let Some(domain) = run.read(name)? else { return Ok(()) };
     let volumes = context.vg_tool.uses(&domain)?;
-    let waiting: Vec<_> = gates(&volumes).into_iter().filter(|(_, gate)| is_waiting(gate)).collect();
-    if !waiting.is_empty() && context.xl.pause(row.id)? {
+    let mut waiting: Vec<_> = gates(&volumes).into_iter().filter(|(_, gate)| is_waiting(gate)).collect();
+    for other in run.domains()?.iter().filter(|other| *other != name) {
+        if waiting.iter().any(|(used, _)| used.access != Access::Write)
+            && let Some(other) = run.read(other)?
+        {
+            let theirs = context.vg_tool.uses(&other)?;
+            waiting.retain(|(used, _)| theirs.iter().all(|their| their.id != used.id));
+        }
+    }
+    // Requests can still wait when xl has removed the domain. They keep its volumes open.
+    if !waiting.is_empty() && context.xl.find(identity)?.first().map_or(Ok(true), |row| context.xl.pause(row.id))? {
         for (used, gate) in waiting {
             gate.let_go(&control).with_context(|| used.volume.to_string())?;
         }
@@ -110,7 +117,7 @@ pub fn gates(volumes: &[Use]) -> Vec<(&Use, Gate)> {
 
 /// Chooses the copies that the domain starts with, takes the other ones away from the domain, and records the choice.
 /// `missing` has the volumes that could not be activated, by id, and why. `stale` is a person's reason to start from an
-/// old copy.
+/// old copy. Each clustered volume that the domain keeps gets a gate.
 pub fn settle(
     vg_tool: &VgTool,
     cluster: &mut Cluster,
@@ -122,6 +129,7 @@ pub fn settle(
     let name = domain.name.clone();
     let known = Some(&entry.record).filter(|_| entry.revision > 0);
     let volumes = volumes(domain, surveyed, missing)?;
+    let mut gated = uses(domain, surveyed);
     let start = choose(known, &volumes, stale, now()).map_err(|refusal| No(refused(&name, &refusal, &volumes)))?;
     for (id, why) in &start.without {
         let Some(volume) = volumes.iter().find(|volume| volume.id == *id) else { continue };
@@ -131,25 +139,32 @@ pub fn settle(
         }
         domain.remove_disk(&volume.disk);
     }
-    if start.copies.is_empty() {
-        // The guest mirrors nothing. If it did so before it was installed again, there is an old record, which is
-        // deleted.
+    let is_attached = |id: &str| start.without.iter().all(|(without, _)| without != id);
+    gated
+        .retain(|used| is_attached(&used.id) && surveyed.iter().any(|disk| disk.on.id == used.id && disk.on.clustered));
+    let single = |used: &Use| {
+        let former = entry.record.singles.iter().find(|single| single.id == used.id).cloned();
+        Single { volume: used.volume.to_string(), id: used.id.clone(), ..former.unwrap_or_default() }
+    };
+    let singles = gated.iter().filter(|used| start.copies.iter().all(|copy| copy.id != used.id)).map(single).collect();
+    if gated.is_empty() {
+        // The domain has no clustered volume. If it had some at its last start, their record is deleted.
         let delete = |revision| cluster.client.delete(&copies::key(&name), Some(revision)).map(drop);
         return Some(entry.revision).filter(|revision| *revision > 0).map_or(Ok(()), delete).context(name.clone());
     }
     let generation = cluster.require_ours(&name)?.generation;
-    let record = Record { generation, copies: start.copies, other: entry.record.other.clone() };
+    let record = Record { generation, copies: start.copies, singles, other: entry.record.other.clone() };
     entry.put(&mut cluster.client, record).with_context(|| format!("{name}: the record of its copies"))?;
-    let is_attached = |id: &str| start.without.iter().all(|(without, _)| without != id);
     let known = volumes.iter().filter(|volume| is_attached(&volume.id));
     // `expect_only` marks all other members as failed. If the guest has a disk that is not among these volumes, that
     // disk may be a member as well. Then nothing is marked.
-    if known.clone().count() == domain.disks.iter().filter(|disk| disk.access == Access::Write).count() {
+    if !entry.record.copies.is_empty()
+        && known.clone().count() == domain.disks.iter().filter(|disk| disk.access == Access::Write).count()
+    {
         expect_only(known, surveyed)?;
     }
     // The gates come after the record, because vg-keeper changes the record as soon as there are gates.
-    let mut attached = entry.record.copies.iter().filter(|copy| is_attached(&copy.id));
-    attached.try_for_each(|copy| vg_tool.gate(&copy.volume))
+    vg_tool.gate(&gated.iter().map(|used| used.volume.to_string()).collect::<Vec<_>>())
 }
 
 /// Marks the missing copies as failed, on the copies that the guest gets. Otherwise the guest would wait for the
