@@ -13,6 +13,7 @@
 //! ```
 #![forbid(unsafe_code)]
 
+mod fill;
 pub mod gate;
 mod keeper;
 mod medium;
@@ -21,6 +22,7 @@ mod record;
 pub mod start;
 pub mod superblock;
 
+pub use fill::Fill;
 pub use keeper::Keeper;
 pub use medium::Medium;
 pub use record::{Copy, Entry, Last, PREFIX, Record, Single, entries, key};

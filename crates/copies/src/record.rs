@@ -4,6 +4,8 @@ use nines_proto::ctl::{Client, ClientError, KeyEntry};
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
+use crate::Fill;
+
 pub const PREFIX: &str = "xen/copies/";
 
 /// The key with the record of a domain.
@@ -53,6 +55,15 @@ pub struct Copy {
     /// array.
     #[serde(default, skip_serializing_if = "is_false")]
     pub resync: bool,
+    /// When this old copy was attached to the guest again, in seconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attached: Option<u64>,
+    /// How far the guest has filled this old copy. `None`: it is not filling the copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fill: Option<Fill>,
+    /// Whether the guest soon began to fill this copy when it was last attached again. `None`: that has never happened.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub taken_back: Option<bool>,
     /// xl's specification of the disk.
     #[serde(default)]
     pub disk: String,
@@ -67,6 +78,20 @@ pub struct Copy {
     pub why: String,
     #[serde(flatten)]
     pub other: Map<String, serde_json::Value>,
+}
+
+impl Copy {
+    /// How far the copy is filled, for people. `None`: the guest is not filling it.
+    #[must_use]
+    pub fn progress(&self) -> Option<String> {
+        self.fill.or(self.resync.then(Fill::default)).map(|fill| fill.to_string())
+    }
+
+    /// How many percent of this old copy are filled, if that is known.
+    #[must_use]
+    pub fn percent(&self) -> Option<u8> {
+        self.fill?.percent
+    }
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
@@ -115,6 +140,7 @@ impl Record {
         let mut record = self.clone();
         for copy in record.copies.iter_mut().filter(|copy| copy.id == id && copy.current != current) {
             (copy.current, copy.resync, copy.since, copy.why) = (current, false, now, why.into());
+            (copy.attached, copy.fill) = (None, None);
         }
         record
     }

@@ -164,6 +164,7 @@ fn choose_in(
         let changed = old.is_none_or(|old| old.current != is_current);
         (copy.volume, copy.id, copy.array) = (volume.name.clone(), volume.id.clone(), array.to_owned());
         (copy.current, copy.disk) = (is_current, volume.disk.clone());
+        (copy.attached, copy.fill) = (None, None);
         copy.resync = filled.iter().any(|(filled, _)| filled.id == volume.id);
         let why = match &volume.state {
             _ if is_current => reason.clone(),

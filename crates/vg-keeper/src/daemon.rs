@@ -210,7 +210,7 @@ impl Daemon {
                     return Ok(false);
                 }
                 let mut command = Command::new("xen-domctl");
-                command.args(["heal", domain]).stdin(Stdio::null());
+                command.args(["heal", "--kept", domain]).stdin(Stdio::null());
                 self.healing = Some(thread::spawn(move || unblock_signals(&mut command).output()));
                 return Ok(false);
             }

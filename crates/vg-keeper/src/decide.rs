@@ -1,10 +1,15 @@
 //! Decides what to do about the gates of this host and the copies behind them. This file uses no clock, no disk and no
 //! connection, so that tests can try every case.
 
+mod filling;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use copies::gate::Gate;
 use copies::{Copy, Entry, Record, Superblock};
+
+/// The reason in the record for a copy that the guest has stopped using by itself.
+const DROPPED: &str = "the guest has dropped it";
 
 /// A gate, and what the copy behind it says of itself.
 #[derive(Debug, Clone)]
@@ -87,13 +92,14 @@ pub fn decide(situation: &Situation<'_>) -> Vec<Step> {
         steps.push(Step::Revive { ids });
     }
     if *quorate {
+        let has_room = filling::has_room(situation);
         for domain in *domains {
             let changed = change(situation, domain);
             let is_old = |copy: &Copy| !vacated.contains(&copy.home) && is_away(gates, domain, copy);
             let has_old = || domain.entry.record.copies.iter().any(is_old);
             if let Some((record, why)) = changed {
                 steps.push(Step::Record { domain: domain.entry.domain.clone(), record, why });
-            } else if has_old() {
+            } else if has_room && has_old() {
                 steps.push(Step::Heal { domain: domain.entry.domain.clone() });
             }
         }
@@ -146,7 +152,7 @@ fn change(situation: &Situation<'_>, domain: &Domain) -> Option<(Record, String)
             let why = if seen.gate.failed && (seen.tried || !seen.gate.holds) {
                 "its disk failed"
             } else if is_lost(gates, domain, copy) || superblock(gates, copy).is_none() && has_dropped(copy) {
-                "the guest has dropped it"
+                DROPPED
             } else if vacated.contains(&copy.home) {
                 "its host is in maintenance"
             } else {
@@ -157,7 +163,7 @@ fn change(situation: &Situation<'_>, domain: &Domain) -> Option<(Record, String)
             {
                 return Some((record, format!("goes on without {volume}: {why}")));
             }
-        } else if !vacated.contains(&copy.home) && is_whole(gates, domain, copy) {
+        } else if !vacated.contains(&copy.home) && filling::is_done(situation, domain, copy) {
             return Some((record.with_whole(&copy.id, *now), format!("{volume} is a current copy again")));
         }
     }
@@ -171,7 +177,13 @@ fn change(situation: &Situation<'_>, domain: &Domain) -> Option<(Record, String)
     // If the domain has come from another host, the new record also keeps the vg-keeper there from changing the old
     // one.
     let why = if now.generation == record.generation { "notes where its copies are" } else { "is on this host now" };
-    (now != *record).then(|| (now, why.to_owned()))
+    if now != *record {
+        return Some((now, why.to_owned()));
+    }
+    now.copies = record.copies.iter().map(|copy| filling::follow(situation, domain, copy)).collect();
+    let changed = now.copies.iter().find(|copy| !record.copies.contains(copy))?;
+    let why = format!("{} is {}", changed.volume, changed.progress().unwrap_or_else(|| "not being filled".into()));
+    Some((now, why))
 }
 
 fn superblock<'a>(gates: &'a BTreeMap<String, Seen>, copy: &Copy) -> Option<&'a Superblock> {

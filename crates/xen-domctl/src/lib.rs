@@ -104,6 +104,9 @@ enum Command {
         /// Give up what only this copy has, because it ran alone
         #[arg(long, value_name = "VG/LV")]
         overwrite: Option<String>,
+        /// Ordered by vg-keeper: attach only one copy, and none that the guest has already
+        #[arg(long, hide = true)]
+        kept: bool,
     },
     /// Ask a domain to shut down, then free its volumes and its lock
     Shutdown {
@@ -254,7 +257,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         Command::List { cluster: true, json } => list::cluster(&context, json),
         Command::Copies { domain: Some(domain), forget: true, .. } => mirror::forget(&context, &domain),
         Command::Copies { domain, json, .. } => mirror::show(&context, domain.as_deref(), json),
-        Command::Heal { domain, overwrite } => mirror::heal(&context, &domain, overwrite.as_deref()),
+        Command::Heal { domain, overwrite, kept } => mirror::heal(&context, &domain, overwrite.as_deref(), kept),
         Command::Shutdown { domain, wait } => stop::shutdown(&context, &domain, Duration::from_secs(wait)),
         Command::Destroy { domain } => stop::destroy(&context, &domain),
         Command::Console { domain } => {

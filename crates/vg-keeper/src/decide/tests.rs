@@ -9,6 +9,7 @@ struct World {
     vacated: BTreeSet<String>,
     /// The domain's record may have changed since it was read.
     unsure: bool,
+    now: u64,
 }
 
 impl World {
@@ -34,6 +35,7 @@ impl World {
             paused: BTreeMap::new(),
             vacated: BTreeSet::new(),
             unsure: false,
+            now: 9,
         }
     }
 
@@ -45,7 +47,7 @@ impl World {
         let all = [self.domain.clone()];
         let (domains, unsure) = if self.unsure { (&[][..], &all[..]) } else { (&all[..], &[][..]) };
         let Self { gates, quorate, paused, vacated, .. } = self;
-        decide(&Situation { gates, domains, unsure, quorate: *quorate, paused, vacated, now: 9 })
+        decide(&Situation { gates, domains, unsure, quorate: *quorate, paused, vacated, now: self.now })
     }
 
     /// The disk has failed, and an attempt to get it back has failed as well.
@@ -125,13 +127,17 @@ fn what_the_guest_has_dropped_is_recorded_and_counts_again_when_it_is_whole() {
     let alone = Superblock { roles: vec![0, 0xfffe], events: 9, ..superblock(0) };
     world.gate("m0").superblock = Some(alone);
     assert_eq!(world.record(), ["m0"]);
+    world.record();
     assert_eq!(world.steps(), [], "its disk is attached, so the guest can take it back");
     // The guest fills m1 again.
     world.gate("m0").superblock = Some(Superblock { events: 12, ..superblock(0) });
     world.gate("m1").superblock = Some(Superblock { events: 12, is_filled: true, ..superblock(1) });
-    assert_eq!(world.steps(), [], "it is not whole");
+    assert_eq!(world.record(), ["m0"], "it is not whole");
     world.gate("m0").superblock = Some(Superblock { events: 14, ..superblock(0) });
     world.gate("m1").superblock = Some(Superblock { events: 14, ..superblock(1) });
+    assert_eq!(world.record(), ["m0"]);
+    assert_eq!(world.steps(), [], "one look is not enough");
+    world.now += 2;
     assert_eq!(world.record(), ["m0", "m1"]);
 }
 
@@ -240,6 +246,7 @@ fn a_guest_does_not_go_on_with_an_old_copy_alone() {
     // A write to m0 has failed, and md still uses m0.
     world.gate("m0").superblock.as_mut().unwrap().has_bad_blocks = true;
     assert_eq!(world.record(), ["m1"]);
+    world.record();
     assert_eq!(world.steps(), []);
     // The guest boots while m1 is silent.
     world.gate("m1").gate.failed = true;
@@ -261,4 +268,82 @@ fn a_volume_without_a_mirror_gets_its_host_noted_and_is_never_let_go() {
     world.vacated.insert("n2".into());
     world.fail("m1");
     assert_eq!(world.steps(), [revive(&["m1"])]);
+}
+
+impl World {
+    /// m1 was let go, and is attached again. The guest has not taken it back yet.
+    fn with_old_copy() -> Self {
+        let mut world = Self::new();
+        world.fail("m1");
+        world.record();
+        world.gate("m1").gate.failed = false;
+        world.gate("m0").superblock.as_mut().unwrap().roles[1] = 0xfffe;
+        world.record();
+        world
+    }
+
+    fn fill(&mut self, sectors: u64) {
+        self.gate("m0").superblock = Some(superblock(0));
+        self.gate("m1").superblock = Some(Superblock { is_filled: true, recovered: Some(sectors), ..superblock(1) });
+    }
+
+    fn old(&self) -> &Copy {
+        &self.domain.entry.record.copies[1]
+    }
+}
+
+#[test]
+fn the_record_notes_in_steps_how_far_a_copy_is_filled() {
+    let mut world = World::with_old_copy();
+    world.fill(0);
+    world.record();
+    world.fill(49);
+    world.now += 120;
+    assert_eq!(world.steps(), []);
+    world.fill(410);
+    world.record();
+    assert_eq!(
+        (world.old().progress().unwrap().as_str(), world.old().taken_back),
+        ("40% filled, 3m00s left", Some(true))
+    );
+    world.gates.remove("m1");
+    world.record();
+    assert_eq!(world.old().progress(), None);
+}
+
+#[test]
+fn the_record_notes_a_guest_that_does_not_take_its_copy_back() {
+    let mut world = World::with_old_copy();
+    world.now += 60;
+    world.record();
+    // A person adds the disk in the guest.
+    world.fill(0);
+    world.record();
+    assert_eq!(world.old().taken_back, Some(false));
+}
+
+#[test]
+fn a_third_copy_waits_for_two_that_are_being_filled_but_not_for_ever() {
+    let is_healed = |worlds: &[World], now| {
+        let (mut gates, mut domains) = (BTreeMap::new(), Vec::new());
+        for (index, world) in worlds.iter().enumerate() {
+            gates.extend(world.gates.iter().map(|(id, seen)| (format!("{id}{index}"), seen.clone())));
+            domains.push(world.domain.clone());
+            domains[index].entry.record.copies.iter_mut().for_each(|copy| copy.id += &index.to_string());
+        }
+        let World { paused, vacated, .. } = &worlds[0];
+        let situation =
+            Situation { gates: &gates, domains: &domains, unsure: &[], quorate: true, paused, vacated, now };
+        decide(&situation).iter().any(|step| matches!(step, Step::Heal { .. }))
+    };
+    let mut worlds = [(); 3].map(|()| World::with_old_copy());
+    worlds[0].gates.remove("m1");
+    worlds[0].record();
+    assert!(is_healed(&worlds[..2], 10) && !is_healed(&worlds, 10));
+    assert!(is_healed(&worlds, 70), "the two guests do not take their copies back");
+    for world in &mut worlds[1..] {
+        world.fill(100);
+        world.record();
+    }
+    assert!(!is_healed(&worlds, 70) && is_healed(&worlds, 4000));
 }

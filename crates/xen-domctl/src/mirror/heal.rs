@@ -30,8 +30,9 @@ const NOTED: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(250);
 
 /// Heals the domain that a person calls `typed`. `overwrite` names a copy that may be overwritten although it has
-/// writes that no other copy has.
-pub fn heal(context: &Context, typed: &str, overwrite: Option<&str>) -> anyhow::Result<Exit> {
+/// writes that no other copy has. With `only_one` a single copy is attached, because vg-keeper limits how many are filled
+/// at a time.
+pub fn heal(context: &Context, typed: &str, overwrite: Option<&str>, only_one: bool) -> anyhow::Result<Exit> {
     let (run, name, _guard) = context.guard(typed)?;
     let name = name.as_str();
     let mut cluster = context.cluster()?;
@@ -52,6 +53,9 @@ pub fn heal(context: &Context, typed: &str, overwrite: Option<&str>) -> anyhow::
     let vacated = situation(&mut cluster.client)?.vacated();
     let is_back = |copy: &&Copy| !copy.current && !vacated.contains(&copy.home);
     for copy in entry.record.copies.iter().filter(is_back) {
+        if only_one && (attached > 0 || gate(copy).is_some_and(|gate| gate.holds)) {
+            continue;
+        }
         let newest = entry.record.partners(copy).filter_map(gate).find(|gate| !gate.failed && gate.holds);
         let newest = newest.map(|gate| Newest::read(gate.device())).transpose()?.flatten();
         let newest =

@@ -1,0 +1,65 @@
+//! Follows the guests while they fill their old copies, and limits how many do that at a time.
+
+use copies::{Copy, Fill};
+
+use super::{DROPPED, Domain, Situation, is_whole, superblock};
+
+/// The guests of one host fill at most this many copies at a time. More would slow down all guests on the same disks.
+const AT_ONCE: usize = 2;
+/// A guest that heals by itself begins to fill an attached copy within this many seconds.
+const BEGINS: u64 = 60;
+/// A copy without progress for this many seconds does not keep others waiting.
+const STUCK: u64 = 3600;
+/// A copy must look whole for this many seconds. Each superblock is read once a second, so one look can pair a new
+/// superblock with one from before the guest began to fill the copy.
+const STEADY: u64 = 2;
+
+/// Whether one more old copy may be attached to a guest of this host.
+pub fn has_room(situation: &Situation<'_>) -> bool {
+    let is_recent = |time: u64, limit| situation.now.abs_diff(time) < limit;
+    let is_busy = |copy: &Copy| match copy.fill {
+        Some(fill) => is_recent(fill.noted, STUCK),
+        None => copy.attached.is_some_and(|attached| is_recent(attached, BEGINS)),
+    };
+    let busy = |domain: &Domain| {
+        domain.entry.record.copies.iter().filter(|copy| is_busy(&follow(situation, domain, copy))).count()
+    };
+    situation.domains.iter().map(busy).sum::<usize>() < AT_ONCE
+}
+
+/// Whether an old copy can be listed as current again.
+pub fn is_done(situation: &Situation<'_>, domain: &Domain, copy: &Copy) -> bool {
+    let is_steady = |fill: Fill| fill.percent == Some(100) && situation.now.abs_diff(fill.noted) >= STEADY;
+    is_whole(situation.gates, domain, copy) && (copy.resync || copy.fill.is_some_and(is_steady))
+}
+
+/// The copy with its present progress.
+pub fn follow(situation: &Situation<'_>, domain: &Domain, copy: &Copy) -> Copy {
+    let Situation { gates, vacated, now, .. } = *situation;
+    let is_open = gates.get(&copy.id).is_some_and(|seen| seen.gate.holds && !seen.gate.failed);
+    if copy.current || copy.resync || !is_open || vacated.contains(&copy.home) {
+        return Copy { attached: None, fill: None, ..copy.clone() };
+    }
+    let mut next = copy.clone();
+    let source = domain.entry.record.partners(copy).find_map(|partner| superblock(gates, partner));
+    if let Some((own, source)) = superblock(gates, copy).zip(source) {
+        let fill = |percent| Some(Fill::after(copy.fill, percent, now));
+        next.fill = if is_whole(gates, domain, copy) {
+            fill(Some(100))
+        } else if own.is_unfinished() && !source.has_dropped(own) {
+            fill(own.percent_of(source).map(|percent| percent.min(99)))
+        } else {
+            None
+        };
+    }
+    let is_late = now.abs_diff(*next.attached.get_or_insert(now)) >= BEGINS;
+    // A disk that the guest has dropped was attached all the time. It does not show what the guest does with a new one.
+    if copy.why != DROPPED && copy.fill.is_none() && (is_late || next.fill.is_some()) {
+        next.taken_back = Some(!is_late);
+    }
+    // A guest that has filled one array of the volume gets the same time again to begin with the next one.
+    if copy.fill.is_some() && next.fill.is_none() && copy.taken_back == Some(true) {
+        next.attached = Some(now);
+    }
+    next
+}
