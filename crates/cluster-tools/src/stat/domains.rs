@@ -1,6 +1,6 @@
 //! The enrolled domains below the overview of the cluster.
 
-use nines_cli::aligned;
+use nines_cli::{age, aligned, clean};
 
 use super::availability::percent;
 use super::changes::Facts;
@@ -35,11 +35,22 @@ pub fn text(survey: &Survey) -> String {
     format!("\n{}", aligned(&rows, &[0, 1, 4]))
 }
 
+/// A table of the old copies. It is empty if there are none.
+pub fn old_copies(survey: &Survey) -> String {
+    let mut rows = vec![["  old copy", "for", "resync"].map(str::to_owned).to_vec()];
+    for copy in survey.old_copies() {
+        let progress = copy.progress().unwrap_or_else(|| "-".into());
+        rows.push(vec![format!("  {}", clean(&copy.volume)), age(survey.now, copy.since), progress]);
+    }
+    if rows.len() == 1 { String::new() } else { format!("\n{}", aligned(&rows, &[0, 2])) }
+}
+
 pub fn facts(survey: &Survey) -> Facts {
     let of = |domain: &String| {
         let copies = survey.current(domain).map(|(current, all)| format!(", {current} of {all} copies current"));
         let (state, why) = survey.situation.standing(domain);
         (format!("domain {domain}"), format!("{state} {why}{}", copies.unwrap_or_default()))
     };
-    survey.situation.domains.keys().map(of).collect()
+    let filled = survey.old_copies().filter_map(|copy| Some((format!("copy {}", copy.volume), copy.progress()?)));
+    survey.situation.domains.keys().map(of).chain(filled).collect()
 }

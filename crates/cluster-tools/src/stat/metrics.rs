@@ -66,12 +66,21 @@ fn of_domains(out: &mut Metrics, survey: &Survey) {
             out.add("domain_away_seconds", &[("domain", domain), ("why", why.word())], seconds);
         }
     }
-    out.family("copy_current", "gauge", "Whether the volume has all data of the domain.");
-    for (domain, copy) in
-        survey.copies.iter().flat_map(|(domain, copies)| copies.iter().map(move |copy| (domain, copy)))
-    {
-        out.add("copy_current", &[("domain", domain), ("volume", &copy.volume)], u8::from(copy.current));
-    }
+    let mut of_copies = |name: &str, help: &str, value: &dyn Fn(&copies::Copy) -> Option<f64>| {
+        out.family(name, "gauge", help);
+        for (domain, copies) in &survey.copies {
+            for (copy, value) in copies.iter().filter_map(|copy| Some((copy, value(copy)?))) {
+                out.add(name, &[("domain", domain), ("volume", &copy.volume)], value);
+            }
+        }
+    };
+    of_copies("copy_current", "Whether the volume has all data of the domain.", &|copy| Some(copy.current.into()));
+    of_copies("copy_old_seconds", "How long the copy has been old.", &|copy| {
+        (!copy.current).then(|| survey.now.saturating_sub(copy.since) as f64)
+    });
+    of_copies("copy_filled_ratio", "How much of the old copy the guest has filled, from 0 to 1.", &|copy| {
+        Some(f64::from(copy.percent()?) / 100.0)
+    });
 }
 
 /// The text of the metrics. All their names begin with `fivenines_`.

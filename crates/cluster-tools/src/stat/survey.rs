@@ -68,6 +68,11 @@ impl Survey {
         Some((copies.iter().filter(|copy| copy.current).count(), copies.len()))
     }
 
+    /// The old copies of the domains that exist.
+    pub fn old_copies(&self) -> impl Iterator<Item = &copies::Copy> {
+        self.domains().into_iter().filter_map(|domain| self.copies.get(domain)).flatten().filter(|copy| !copy.current)
+    }
+
     /// Notes about domains that do not run although they should, and about old copies.
     pub fn notes_on_domains(&self) -> Vec<Note> {
         let situation = &self.situation;

@@ -46,6 +46,7 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
             let mut facts = changes::of_status(&status, &notes);
             if let Some(survey) = &survey {
                 text += &domains::text(survey);
+                text += &domains::old_copies(survey);
                 facts.extend(domains::facts(survey));
             }
             Picture { good: is_good(&status), text, facts, json: objects([&Status { notes, ..status }])? }

@@ -1,4 +1,4 @@
-//! All columns, with LVM2's names, headings, widths and meanings.
+//! All columns, with LVM2's names, headings, widths and meanings. LVM2 lacks those about a guest's copies.
 
 use lvm2_format::{Mapping, Segment};
 
@@ -66,6 +66,10 @@ fn of_vg(row: &Row<'_>, cell: impl FnOnce(&lvm2_format::Vg) -> Cell) -> Cell {
 
 fn of_lv(row: &Row<'_>, cell: impl FnOnce(&lvm2_format::Lv) -> Cell) -> Cell {
     row.lv.map_or_else(empty, cell)
+}
+
+fn of_copy(row: &Row<'_>, cell: impl FnOnce(&copies::Copy) -> Cell) -> Cell {
+    row.copy().map_or_else(empty, |(_, copy)| cell(copy))
 }
 
 fn optional(text: Option<&String>) -> Cell {
@@ -461,6 +465,11 @@ pub const FIELDS: &[Field] = &[
         of_first(row, "mirror_log").map_or_else(empty, |log| Cell::text(named(row, &log)))
     }),
     left("copy_percent", "Cpy%Sync", 8, Lv, |_| empty()),
+    left("copy_state", "Copy", 4, Lv, |row| {
+        of_copy(row, |copy| Cell::text(if copy.current { "current" } else { "old" }))
+    }),
+    left("copy_since", "CopySince", 9, Lv, |row| of_copy(row, |copy| Cell::text(nines_proto::ctl::utc(copy.since)))),
+    right("copy_filled", "Filled%", 7, Lv, |row| of_copy(row, |copy| copy.percent().map_or_else(empty, Cell::number))),
     left("convert_lv", "Convert", 7, Lv, |_| empty()),
     left("lv_tags", "LV Tags", 7, Lv, |row| of_lv(row, |lv| Cell::text(lv.tags.join(",")))),
     left("lv_profile", "LProfile", 8, Lv, |row| of_lv(row, |lv| optional(lv.profile.as_ref()))),

@@ -4,6 +4,7 @@ use lvm2_format::roles::Roles;
 use lvm2_format::{Lv, Segment};
 use nines_sys::dm::Info;
 
+use super::records::Records;
 use crate::active::{Devices, Mapper, dm_uuid};
 use crate::groups::{Group, World};
 use crate::scan::Found;
@@ -76,6 +77,7 @@ pub struct Row<'a> {
     pub world: &'a World,
     pub shown: Shown,
     pub devices: &'a Devices,
+    pub records: &'a Records,
     pub mapper: Option<&'a dyn Mapper>,
     /// Whether device-mapper was switched off. Otherwise the kernel has none.
     pub switched_off: bool,
@@ -110,6 +112,12 @@ impl<'a> Row<'a> {
             return Some(None);
         }
         self.mapper.and_then(|mapper| mapper.status(&uuid).ok())
+    }
+
+    /// The domain whose guest mirrors the volume, and the cluster's record of this copy.
+    #[must_use]
+    pub fn copy(&self) -> Option<&'a (String, copies::Copy)> {
+        self.records.of(self.vg()?, self.lv?)
     }
 
     /// Sectors as the report shows them.

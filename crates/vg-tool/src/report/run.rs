@@ -1,6 +1,7 @@
 //! What pvs, vgs and lvs have in common: from the options to the printed rows.
 
 use super::layout::{Form, print};
+use super::records::Records;
 use super::{Field, Row, Scope, columns, sort, sort_keys};
 use crate::active::{Devices, Mapper};
 use crate::groups::{Group, World};
@@ -37,6 +38,7 @@ pub struct Report<'a> {
     allowed: &'static [Scope],
     pub world: &'a World,
     devices: &'a Devices,
+    records: &'a Records,
     dev_dir: &'a str,
     shown: Shown,
     form: Form,
@@ -51,6 +53,7 @@ impl<'a> Report<'a> {
             world: self.world,
             shown: self.shown,
             devices: self.devices,
+            records: self.records,
             mapper: self.session.mapper(),
             switched_off: self.switched_off,
             dev_dir: self.dev_dir,
@@ -108,7 +111,8 @@ pub fn make<T>(
     let devices = Devices::list(mapper).at("device-mapper")?;
     let dev_dir = session.conf.dev_dir().to_string_lossy().into_owned();
     let (world, devices, dev_dir) = (&world, &devices, &*dev_dir);
-    report(&Report { session, kind, columns, allowed, world, devices, dev_dir, shown, form, switched_off })
+    let records = &Records::default();
+    report(&Report { session, kind, columns, allowed, world, devices, records, dev_dir, shown, form, switched_off })
 }
 
 /// Whether the report may show a group. If not, and the user named the group, that is an error.

@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use copies::entries;
-use nines_cli::{Exit, log};
+use nines_cli::{Exit, clean, log};
 use nines_proto::ctl::utc;
 use serde_json::json;
 
@@ -24,11 +24,20 @@ pub fn show(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Resu
             if json {
                 let line = json!({
                     "domain": name, "volume": copy.volume, "current": copy.current, "since": copy.since, "why": copy.why,
+                    "filling": copy.progress().is_some(), "percent": copy.percent(),
+                    "seconds_left": copy.fill.and_then(|fill| fill.left()),
                 });
                 writeln!(out, "{line}")?;
             } else {
                 let state = if copy.current { "current" } else { "old" };
-                writeln!(out, "{name:<32} {:<32} {state:<7} {:<23} {}", copy.volume, utc(copy.since), copy.why)?;
+                let progress = copy.progress().map(|progress| format!("; {progress}")).unwrap_or_default();
+                writeln!(
+                    out,
+                    "{name:<32} {:<32} {state:<7} {:<23} {}{progress}",
+                    copy.volume,
+                    utc(copy.since),
+                    clean(&copy.why)
+                )?;
             }
         }
     }

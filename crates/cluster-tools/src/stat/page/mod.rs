@@ -138,7 +138,10 @@ fn domain(page: &mut Markup, survey: &Survey, name: &str) {
         let (class, what) = match copy.current {
             true => ("good", String::new()),
             false if copy.resync => ("warn", " is being filled".into()),
-            false => ("warn", format!(" old for {}: {}", age(survey.now, copy.since), copy.why)),
+            false => (
+                "warn",
+                format!(" old for {}: {}", age(survey.now, copy.since), copy.progress().as_ref().unwrap_or(&copy.why)),
+            ),
         };
         page.add("<span class=").add(class).add(">").text(&copy.volume).text(what).add("</span> ");
     }

@@ -103,3 +103,20 @@ fn a_host_without_an_answer_says_so_on_its_page() {
     let page = trouble("cluster-join <does not answer>.", NOW);
     assert!(page.contains("This host does not know") && page.contains("&lt;does not answer&gt;"), "{page}");
 }
+
+#[test]
+fn the_page_the_overview_and_the_metrics_show_how_far_a_copy_is_filled() {
+    let mut survey = survey();
+    let fill = copies::Fill { percent: Some(40), noted: NOW, began: NOW - 120, from: 0 };
+    survey.copies.get_mut("web").unwrap()[1].fill = Some(fill);
+    assert!(html(&survey).contains(">vg/web1 old for 10m00s: 40% filled, 3m00s left<"));
+    assert_eq!(
+        crate::stat::domains::old_copies(&survey),
+        "\n  old copy     for  resync\n  vg/web1   10m00s  40% filled, 3m00s left\n"
+    );
+    let metrics = crate::stat::metrics::text(Some(&survey));
+    for (name, value) in [("current", "0"), ("old_seconds", "600"), ("filled_ratio", "0.4")] {
+        let line = format!("fivenines_copy_{name}{{domain=\"web\",volume=\"vg/web1\"}} {value}\n");
+        assert!(metrics.contains(&line), "{line}{metrics}");
+    }
+}

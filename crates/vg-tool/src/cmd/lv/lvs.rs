@@ -1,6 +1,7 @@
 //! lvs: lists logical volumes.
 
 use lvm2_format::roles::Role;
+use nines_proto::ctl::utc;
 
 use crate::cmd::Command;
 use crate::each::exit_code;
@@ -68,6 +69,10 @@ fn run(session: &Session) -> Result<u8> {
                     continue;
                 }
                 let row = Row { view: Some(view), lv: Some(lv), ..report.row() };
+                // Programs choose their columns, and need not wait for the cluster's answer.
+                if !options.has("options") {
+                    warn_if_old(session, &row);
+                }
                 if by_segment {
                     rows.extend(lv.segments.iter().map(|segment| Row { segment: Some(segment), ..row }));
                 } else {
@@ -79,4 +84,11 @@ fn run(session: &Session) -> Result<u8> {
         report.finish(rows, keys)?;
         Ok(exit_code(!failed))
     })
+}
+
+fn warn_if_old(session: &Session, row: &Row<'_>) {
+    let Some((domain, copy)) = row.copy().filter(|(_, copy)| !copy.current) else { return };
+    let (volume, since) = (&copy.volume, utc(copy.since));
+    let state = copy.progress().unwrap_or_else(|| copy.why.clone());
+    session.say.warning(format_args!("{volume} is an old copy of domain {domain} since {since}: {state}."));
 }

@@ -1,0 +1,39 @@
+//! What the cluster has recorded of volumes that guests mirror (see the crate `copies`).
+
+use std::cell::OnceCell;
+use std::collections::HashMap;
+use std::time::Duration;
+
+use copies::{Copy, Entry};
+use lvm2_format::{Lv, Vg};
+use nines_proto::ctl::{Client, Request, Value};
+
+/// How long a report waits for this host's cluster-join.
+const ANSWER: Duration = Duration::from_secs(1);
+
+/// Each copy and the name of its domain, by the id of the volume. They are read when a report first needs one.
+#[derive(Debug, Default)]
+pub struct Records(OnceCell<HashMap<String, (String, Copy)>>);
+
+impl Records {
+    /// `None`: the volume is no copy, or cluster-join does not answer.
+    pub fn of(&self, vg: &Vg, lv: &Lv) -> Option<&(String, Copy)> {
+        let all = vg.is_clustered().then(|| self.0.get_or_init(|| read().unwrap_or_default()))?;
+        all.get(&format!("{}{}", vg.id.compact(), lv.id.compact()))
+    }
+}
+
+/// Reads the records as this host last saw them, so that a report never waits for a majority.
+fn read() -> Option<HashMap<String, (String, Copy)>> {
+    let request = Request::Keys { prefix: copies::PREFIX.into(), stale: true };
+    let Value::Keys { mut entries, .. } = Client::connect(None).ok()?.call(request, Some(ANSWER)).ok()? else {
+        return None;
+    };
+    // A volume may still be in the record of a domain that had it earlier. The newest record counts.
+    entries.sort_by_key(|entry| entry.revision);
+    let mut all = HashMap::new();
+    for Entry { domain, record, .. } in entries.iter().filter_map(|entry| Entry::read(entry).ok()) {
+        all.extend(record.copies.into_iter().map(|copy| (copy.id.clone(), (domain.clone(), copy))));
+    }
+    Some(all)
+}
