@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use clap::ValueEnum;
-use copies::Entry;
+use copies::{Copy, Entry, Record};
 use nines_cli::{Exit, No, clean};
 use xen_plan::{Maintenance, Situation, keys};
 
@@ -32,6 +32,7 @@ pub fn maintenance(context: &Context, node: &str, switch: Option<Switch>) -> any
             return Ok(Exit::Ok);
         }
         if now.on {
+            refuse_last_copies(&mut cluster, &situation, node)?;
             // Moves that have failed in the last maintenance are tried again in a new one.
             now.moves.retain(|domain, moved| situation.is_on(domain, &moved.to));
         }
@@ -41,6 +42,31 @@ pub fn maintenance(context: &Context, node: &str, switch: Option<Switch>) -> any
         }
         cluster.catch_up()?;
     }
+}
+
+/// Refuses the maintenance of a host that has the only current copy of a running domain's data.
+fn refuse_last_copies(cluster: &mut Cluster, situation: &Situation, node: &str) -> anyhow::Result<()> {
+    let (entries, _) = copies::entries(&mut cluster.client)?;
+    let mut reasons = Vec::new();
+    for Entry { domain, record, .. } in entries.iter().filter(|entry| situation.held.contains_key(&entry.domain)) {
+        let is_last = |copy: &&Copy| {
+            copy.current && copy.home == node && record.partners(copy).all(|partner| partner.home == node)
+        };
+        reasons.extend(record.copies.iter().filter(is_last).map(|copy| last_copy(domain, record, copy)));
+    }
+    if reasons.is_empty() {
+        return Ok(());
+    }
+    Err(No(format!("{node}: no maintenance now: {}", clean(&reasons.join("; ")))).into())
+}
+
+/// Says that no other host has the data of `copy`, and how far the old copies are filled.
+fn last_copy(domain: &str, record: &Record, copy: &Copy) -> String {
+    let mut text = format!("{domain}: only {}, on this host's disks, has all its data", copy.volume);
+    for old in record.copies.iter().filter(|old| !old.current && old.array == copy.array) {
+        text += &format!(" ({} is {})", old.volume, old.progress().unwrap_or_else(|| "not being filled".into()));
+    }
+    text
 }
 
 fn show(cluster: &mut Cluster, situation: &Situation, node: &str, maintenance: &Maintenance) -> anyhow::Result<Exit> {
@@ -81,13 +107,20 @@ fn needed(cluster: &mut Cluster, situation: &Situation, node: &str) -> anyhow::R
     let (entries, _) = copies::entries(&mut cluster.client)?;
     let mut needed = Vec::new();
     for Entry { domain, record, .. } in entries.iter().filter(|entry| situation.held.contains_key(&entry.domain)) {
+        for single in record.singles.iter().filter(|single| single.home == node || single.home.is_empty()) {
+            let is = if single.home == node { "is" } else { "may be" };
+            needed.push(format!(
+                "{domain}: {} has no mirror, and {is} on this host's disks; stop the domain",
+                single.volume
+            ));
+        }
         for copy in record.copies.iter().filter(|copy| copy.current) {
             let volume = &copy.volume;
             let has_other = || record.partners(copy).any(|partner| !partner.home.is_empty() && partner.home != node);
             if copy.home == node && has_other() {
                 needed.push(format!("{domain}: still uses {volume}; vg-keeper is about to change that"));
             } else if copy.home == node {
-                needed.push(format!("{domain}: only {volume}, on this host's disks, has all its data"));
+                needed.push(last_copy(domain, record, copy));
             } else if copy.home.is_empty() && record.copies.iter().any(|copy| !copy.current) {
                 needed.push(format!("{domain}: only {volume} has all its data, and nobody knows on whose disks"));
             }
