@@ -95,7 +95,8 @@ pub fn choose(record: Option<&Record>, volumes: &[Volume], stale: Option<&str>, 
 /// have made a new array on it since.
 ///
 /// Volumes with several arrays go by the name of one of them. The recorded name stays when the guest adds an array.
-fn array(record: Option<&Record>, volumes: &[Volume], volume: &Volume) -> Option<String> {
+#[must_use]
+pub fn array(record: Option<&Record>, volumes: &[Volume], volume: &Volume) -> Option<String> {
     match &volume.state {
         State::Member(own) => {
             let related: Vec<_> = volumes.iter().filter_map(member).filter(|other| other.shares_array(own)).collect();

@@ -19,7 +19,8 @@ use crate::identity::Identity;
 use crate::lock::{self, Cluster};
 use crate::state::RunDir;
 use crate::typed::look_up;
-use crate::{Context, needs, state};
+use crate::volume::Surveyed;
+use crate::{Context, mirror, needs, state};
 
 /// How long the other hosts may take to check whether they have what the domain needs, such as files and bridges.
 const CHECK: Duration = Duration::from_secs(10);
@@ -59,7 +60,8 @@ pub fn enroll(context: &Context, file: &Path, options: Options) -> anyhow::Resul
     }
     let name = &domain.name;
     check_endings(&domain)?;
-    check_disks(context, &domain)?;
+    let surveyed = context.vg_tool.survey(&domain)?;
+    check_disks(&domain, &surveyed)?;
     let number = |key: &str| match domain.settings.iter().find(|(name, _)| name == key) {
         Some((_, Value::Number(number))) => u64::try_from(*number).ok(),
         _ => None,
@@ -105,6 +107,9 @@ pub fn enroll(context: &Context, file: &Path, options: Options) -> anyhow::Resul
     let revision = former.map_or(0, |former| former.revision);
     let revision = ask_others(&mut cluster, &situation, name, &enrolment)?.unwrap_or(revision);
     write(&mut cluster, name, Some(&enrolment), revision)?;
+    if let Err(error) = mirror::advise(&mut cluster, &domain, &surveyed) {
+        log(format_args!("{name}: is enrolled, but nothing can be said about its mirrors: {error:#}"));
+    }
     Ok(Exit::Ok)
 }
 
@@ -213,9 +218,8 @@ fn check_endings(domain: &Domain) -> Result<(), No> {
 }
 
 /// Refuses a disk that other hosts do not have.
-fn check_disks(context: &Context, domain: &Domain) -> anyhow::Result<()> {
+fn check_disks(domain: &Domain, surveyed: &[Surveyed]) -> anyhow::Result<()> {
     let name = &domain.name;
-    let surveyed = context.vg_tool.survey(domain)?;
     if let Some(local) = surveyed.iter().find(|surveyed| !surveyed.on.clustered) {
         let volume = &local.on.volume;
         return Err(No(format!("{name}: its volume {volume} is in a group that is not clustered")).into());

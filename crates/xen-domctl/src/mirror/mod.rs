@@ -1,8 +1,10 @@
 //! The copies of a domain's data, if the guest mirrors its disks over several volumes (see the crate `copies`). The
 //! cluster has a record of them only if vg-keeper runs on the domain's host.
 
+mod advice;
 mod forget;
 mod heal;
+mod inactive;
 mod show;
 
 use std::collections::HashMap;
@@ -26,6 +28,7 @@ use crate::lock::Cluster;
 use crate::state::RunDir;
 use crate::volume::{Active, Surveyed, Use, VgTool, uses};
 
+pub use advice::advise;
 pub use forget::forget;
 pub use heal::heal;
 pub use show::show;

@@ -1,0 +1,96 @@
+//! Reads volumes straight from their disks. Activating them would take their locks, and a domain that starts on another
+//! host at that moment would have to go without them.
+
+use std::io;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use copies::Medium;
+use nines_sys::blk::Disk;
+
+use crate::program::Program;
+
+/// How long a report of vg-tool may take.
+const LIMIT: Duration = Duration::from_secs(120);
+
+/// vg-tool's reports of the segments of all volumes, and of the disks.
+pub struct Layout {
+    segments: String,
+    disks: String,
+}
+
+/// The segments of a volume, in their order: a disk, and the bytes on it.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Inactive(Vec<(PathBuf, Range<u64>)>);
+
+impl Layout {
+    pub fn read() -> anyhow::Result<Self> {
+        let report = |command, columns| {
+            let arguments = [command, "--units", "b", "--nosuffix", "--noheadings", "--separator", "|", "-o", columns];
+            let output = Program::from_env("VG_TOOL", "vg-tool").run(&arguments, LIMIT, None)?;
+            anyhow::Ok(String::from_utf8_lossy(&output).into_owned())
+        };
+        let segments = report("lvs", "vg_name,lv_name,segtype,vg_extent_size,seg_size,devices")?;
+        Ok(Self { segments, disks: report("pvs", "pv_name,pe_start")? })
+    }
+
+    /// The volume VG/LV. `None`: it is not linear, or one of its disks is missing.
+    pub fn volume(&self, name: &str) -> Option<Inactive> {
+        let segment = |row: &str| {
+            let ["linear", extent, size, device] = row.split('|').collect::<Vec<_>>()[..] else { return None };
+            let (disk, first) = device.strip_suffix(')')?.rsplit_once('(').filter(|(disk, _)| disk.starts_with('/'))?;
+            let number = |text: &str| text.parse::<u64>().ok();
+            let data = number(rows(&self.disks, disk).next()?)?;
+            let start = number(first)?.checked_mul(number(extent)?)?.checked_add(data)?;
+            Some((disk.into(), start..start.checked_add(number(size)?)?))
+        };
+        let segments: Option<Vec<_>> = rows(&self.segments, &name.replace('/', "|")).map(segment).collect();
+        segments.filter(|segments| !segments.is_empty()).map(Inactive)
+    }
+}
+
+/// The rest of each row that begins with these cells.
+fn rows<'a>(report: &'a str, cells: &str) -> impl Iterator<Item = &'a str> {
+    report.lines().filter_map(move |row| row.trim().strip_prefix(cells)?.strip_prefix('|'))
+}
+
+impl Medium for Inactive {
+    fn size(&self) -> u64 {
+        self.0.iter().map(|(_, range)| range.end - range.start).fold(0, u64::saturating_add)
+    }
+
+    fn read(&self, mut offset: u64, length: u64) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        for (disk, range) in &self.0 {
+            let size = range.end - range.start;
+            let wanted = size.saturating_sub(offset).min(length - bytes.len() as u64);
+            if wanted > 0 {
+                bytes.extend(Disk::open(disk, false, false)?.read(range.start + offset, wanted)?);
+            }
+            offset = offset.saturating_sub(size);
+        }
+        Ok(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_volume_is_read_across_its_segments() {
+        let file = tempfile::NamedTempFile::new_in(".").unwrap();
+        std::fs::write(file.path(), (0..8).flat_map(|block| [block; 4096]).collect::<Vec<u8>>()).unwrap();
+        let disk = file.path().display();
+        let segments = format!(
+            "  vg|a|linear|4096|8192|{disk}(4)\n  vg|a|linear|4096|4096|{disk}(0)\n\
+             vg|ab|striped|4096|8192|{disk}(1),{disk}(2)\n  vg|lost|linear|4096|4096|[unknown](0)\n"
+        );
+        let layout = Layout { segments, disks: format!("  {disk}|4096\n  [unknown]|4096\n") };
+        let volume = layout.volume("vg/a").unwrap();
+        assert_eq!((volume.size(), volume.read(8191, 3).unwrap()), (12288, vec![6, 1, 1]));
+        assert_eq!(volume.read(12287, 9).unwrap(), [1]);
+        assert_eq!(["vg/ab", "vg/lost", "vg/none"].map(|name| layout.volume(name)), [None, None, None]);
+    }
+}
