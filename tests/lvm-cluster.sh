@@ -31,6 +31,19 @@ on 2 lvcreate -q -an -l 1 -n two v 2>/dev/null
 equal "volumes" "$(on 1 lvs --noheadings -o lv_name v | tr -d ' ')" "one
 two"
 
+# lvs shows what the cluster has recorded of a guest's copies. Its default columns stay those of LVM2.
+plain=$(on 1 lvs v)
+python3 -c 'import json, sys
+copy = dict(volume="v/two", id=sys.argv[1], array="1", current=False, since=60, fill=dict(percent=40))
+print(json.dumps(dict(id=1, op="put", key="xen/copies/web", value=json.dumps(dict(generation=1, copies=[copy])))))' \
+    "$(on 1 lvs --noheadings -o vg_uuid,lv_uuid v/two | tr -d ' -')" >"$tmp/put"
+ctl 1 "$(cat "$tmp/put")" >"$tmp/out"
+equal "default columns" "$(on 1 lvs v 2>"$tmp/err")" "$plain"
+equal "warning" "$(cat "$tmp/err")" '  WARNING: v/two is an old copy of domain web since 1970-01-01 00:01:00 UTC: 40% filled.'
+equal "copies" "$(on 1 lvs --noheadings --separator , -o name,copy_state,copy_since,copy_filled v 2>&1)" '  one,,,
+  two,old,1970-01-01 00:01:00 UTC,40'
+ctl 1 '{"id":1,"op":"delete","key":"xen/copies/web"}' >"$tmp/out"
+
 # LVM2 leaves the group alone, so it does not activate the volumes on every host.
 lvm2 lvs >"$tmp/out" 2>"$tmp/err" || :
 grep -q 'Skipping clustered VG v' "$tmp/err" || fail "LVM2 says: $(cat "$tmp/out" "$tmp/err")"

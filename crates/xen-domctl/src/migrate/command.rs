@@ -9,12 +9,14 @@ use nines_cli::{Exit, No, log};
 use nines_proto::ctl::{Member, MemberState};
 use nines_proto::session::{MAX_HELLO, Session};
 
+use super::drain::check_gates;
 use super::link;
 use super::message::{Hello, MAX_MESSAGE, Outcome, PURPOSE, Start, ToSource, VERSION, Welcome};
 use super::source::{End, Source};
 use super::source_driver::{Moved, SourceDriver};
 use crate::disk::{Access, Backing};
 use crate::identity::Identity;
+use crate::mirror::{detach_let_go, gates};
 use crate::needs::{self, Need};
 use crate::state::RunDir;
 use crate::volume::{Use, uses};
@@ -42,11 +44,11 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: Options) -> 
         return Err(No(format!("{name}: cannot be moved while the cluster is not quorate: {reason}")).into());
     }
     let identity = Identity::of(&run, name)?;
-    match context.xl.find(&identity)?.as_slice() {
+    let id = match context.xl.find(&identity)?.as_slice() {
         [row] if row.state.contains('s') => {
             return Err(No(format!("{name}: cannot be moved: {}", seen::here(name, row))).into());
         }
-        [row] if row.name == name => {}
+        [row] if row.name == name => row.id,
         // xl and both hosts use the domain's name in a migration, so all must use the same one.
         [row] if !row.is_half_moved() => {
             context
@@ -54,12 +56,15 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: Options) -> 
                 .rename(row.id, name)
                 .with_context(|| format!("{name}: xl calls it {} and does not rename it", row.name))?;
             log(format_args!("{name}: xl called it {}; it is renamed to {name}", row.name));
+            row.id
         }
         _ => return Err(No(format!("{name}: cannot be moved: {}", context.seen(&run, name))).into()),
-    }
+    };
     let entry = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)?;
     let record = entry.map(|entry| entry.record).unwrap_or_default();
+    detach_let_go(context, &run, (id, name), &record).with_context(|| format!("{name}: cannot be moved"))?;
     let (start, volumes, needs) = describe(context, &run, name, &record)?;
+    check_gates(&gates(&volumes)).map_err(|why| No(format!("{name}: cannot be moved now: {why}")))?;
     let key = conf::key(options.key, options.conf)?;
     let address = conf::with_port(&member.address, options.port)?;
     let mut hello = Hello { version: VERSION, from: status.node, domain: name.into(), needs };

@@ -9,7 +9,11 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use copies::gate::Gate;
 use nix::sys::stat::{major, minor};
+
+use crate::mirror::gates;
+use crate::volume::Use;
 
 /// Time between two looks.
 const LOOK: Duration = Duration::from_millis(10);
@@ -20,14 +24,28 @@ const QUIET: u32 = 5;
 /// Waits until no request to any of `disks` is under way. Files are left out.
 ///
 /// # Errors
-/// Names the first disk that is not ready within `limit`.
-pub fn drain(disks: &[PathBuf], limit: Duration) -> Result<(), String> {
+/// Names the first disk that is not ready within `limit`, or one of the `volumes` whose gate is closed.
+pub fn drain(disks: &[PathBuf], volumes: &[Use], limit: Duration) -> Result<(), String> {
     let counters: Vec<(&PathBuf, PathBuf)> = disks.iter().filter_map(|disk| Some((disk, counter(disk)?))).collect();
-    settle(&counters, limit)
+    settle(&counters, limit, || check_gates(&gates(volumes)))
 }
 
-/// Waits as [`drain`] does, for pairs of a disk and the file with its counters.
-fn settle(counters: &[(&PathBuf, PathBuf)], limit: Duration) -> Result<(), String> {
+/// Refuses a move while a gate is closed. A request that waits there would be sent when the disk is back, after newer
+/// writes from the other host. And a copy that was let go would work again on the other host.
+pub fn check_gates(gates: &[(&Use, Gate)]) -> Result<(), String> {
+    gates.iter().try_for_each(|(used, gate)| match (gate.holds, gate.failed) {
+        (true, false) => Ok(()),
+        (true, true) => Err(format!("{}: requests wait for its disk", used.volume)),
+        (false, _) => Err(format!("{}: this copy has just been let go; try again", used.volume)),
+    })
+}
+
+/// Waits as [`drain`] does, for pairs of a disk and the file with its counters. An error of `check` ends the wait.
+fn settle(
+    counters: &[(&PathBuf, PathBuf)],
+    limit: Duration,
+    check: impl Fn() -> Result<(), String>,
+) -> Result<(), String> {
     let until = Instant::now() + limit;
     let mut quiet = 0;
     while quiet < QUIET {
@@ -36,12 +54,15 @@ fn settle(counters: &[(&PathBuf, PathBuf)], limit: Duration) -> Result<(), Strin
                 let seconds = limit.as_secs();
                 return Err(format!("{}: writes have been under way for more than {seconds} s", disk.display()));
             }
-            Some(_) => quiet = 0,
+            Some(_) => {
+                check()?;
+                quiet = 0;
+            }
             None => quiet += 1,
         }
         thread::sleep(LOOK);
     }
-    Ok(())
+    check()
 }
 
 /// The file in which the kernel counts a disk's requests under way.
@@ -73,16 +94,32 @@ mod tests {
         let disk = PathBuf::from("/dev/vg/web");
         let counters = [(&disk, counter.clone())];
         fs::write(&counter, "0 2\n").unwrap();
-        let why = settle(&counters, Duration::from_millis(50)).unwrap_err();
+        let why = settle(&counters, Duration::from_millis(50), || Ok(())).unwrap_err();
         assert!(why.starts_with("/dev/vg/web: writes have been under way"), "{why}");
         let done = thread::spawn(move || {
             thread::sleep(Duration::from_millis(100));
             fs::write(&counter, "0 0\n").unwrap();
             Instant::now()
         });
-        settle(&counters, Duration::from_secs(60)).unwrap();
+        settle(&counters, Duration::from_secs(60), || Ok(())).unwrap();
         assert!(Instant::now() > done.join().unwrap());
         // A file has no counters, nor has a missing disk.
-        drain(&[folder.path().into(), "/nonexistent".into()], Duration::ZERO).unwrap();
+        drain(&[folder.path().into(), "/nonexistent".into()], &[], Duration::ZERO).unwrap();
+    }
+
+    #[test]
+    fn a_closed_gate_calls_the_move_off_without_a_wait() {
+        let (counter, disk) = (tempfile::NamedTempFile::new().unwrap(), PathBuf::from("/dev/vg/web"));
+        let used = Use::alone("vg/web".parse().unwrap());
+        let with = |inflight: &str, failed, holds| {
+            fs::write(&counter, inflight).unwrap();
+            let gates = [(&used, Gate { id: String::new(), path: (253, 1), failed, holds })];
+            settle(&[(&disk, counter.path().into())], Duration::from_secs(60), || check_gates(&gates))
+        };
+        assert_eq!(with("0 0", false, true), Ok(()));
+        for inflight in ["0 0", "0 2"] {
+            assert_eq!(with(inflight, true, true).unwrap_err(), "vg/web: requests wait for its disk");
+        }
+        assert!(with("0 0", true, false).unwrap_err().contains("let go"));
     }
 }

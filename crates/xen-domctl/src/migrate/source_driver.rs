@@ -159,7 +159,7 @@ impl SourceDriver {
             }
             Action::Drain => {
                 let disks = self.disks.clone();
-                driver.later(move |_| Event::Drained(drain(&disks, WRITTEN)))?;
+                driver.later(move |domain| Event::Drained(drain(&disks, &domain.volumes, WRITTEN)))?;
             }
             Action::Forget => {
                 if let Err(error) = driver.domain.run.forget(&driver.domain.name) {

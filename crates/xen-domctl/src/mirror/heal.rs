@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow};
 use copies::gate::Gate;
-use copies::{Copy, Entry, Superblock};
+use copies::{Copy, Entry, Record, Superblock};
 use nines_cli::{Exit, No, log};
 use nines_sys::blk::Disk;
 use nines_sys::child::output;
 use nines_sys::dm::Control;
 
-use super::{CLOSE, superblock};
+use super::{CLOSE, all_gates, superblock};
 use crate::Context;
 use crate::disk;
 use crate::domain::Domain;
@@ -122,15 +122,9 @@ fn attach(
     if context.vg_tool.id_of(&used.volume)?.is_some_and(|id| id != copy.id) {
         return Err(No("is another volume now; the domain's next start takes it".into()).into());
     }
-    let vdev = disk::Disk::parse(&copy.disk).map_err(anyhow::Error::msg)?.vdev;
     // If a disk has refused a flush once, the guest's front end never sends it a flush again. So the guest gets a new
     // disk.
-    if domain.disks.iter().any(|disk| disk.vdev == vdev) {
-        context.xl.detach(id, &vdev)?;
-        domain.remove_disk(&copy.disk);
-        run.write(&domain.name, &domain.to_xl())?;
-    }
-    context.vg_tool.set_all(std::slice::from_ref(&used), Active::No, CLOSE)?;
+    detach(context, run, (id, domain), copy)?;
     context.vg_tool.set(&used, Active::Exclusive, None)?;
     if let Err(error) = prepare(&domain.name, copy, newest, overwrite, &used) {
         context.vg_tool.set(&used, Active::No, None)?;
@@ -142,12 +136,38 @@ fn attach(
     let attached = context.xl.attach(id, &copy.disk);
     if attached.is_err() {
         // If the gate stayed, vg-keeper would believe that the guest has this copy, and would not try again.
-        let _ = context.xl.detach(id, &vdev);
-        domain.remove_disk(&copy.disk);
-        run.write(&domain.name, &domain.to_xl())?;
-        context.vg_tool.set_all(&[used], Active::No, CLOSE)?;
+        detach(context, run, (id, domain), copy)?;
     }
     attached
+}
+
+/// Takes the copies that were let go away from the domain with this id, before it moves. The other host may not have
+/// their disks. And its new gates would let requests pass again, before the guest has noticed the loss.
+pub fn detach_let_go(context: &Context, run: &RunDir, (id, name): (u32, &str), record: &Record) -> anyhow::Result<()> {
+    let Some(mut domain) = run.read(name)? else { return Ok(()) };
+    let gates = all_gates();
+    let is_let_go = |copy: &&Copy| !copy.current && !gates.iter().any(|gate| gate.id == copy.id && gate.holds);
+    for copy in record.copies.iter().filter(is_let_go) {
+        if domain.disks.iter().any(|disk| disk.specification == copy.disk) {
+            detach(context, run, (id, &mut domain), copy).with_context(|| copy.volume.clone())?;
+            log(format_args!("{name}: moves without {}, which is an old copy", copy.volume));
+        }
+    }
+    Ok(())
+}
+
+/// Takes a copy away from the guest, if it has the copy, and deactivates the volume.
+fn detach(context: &Context, run: &RunDir, (id, domain): (u32, &mut Domain), copy: &Copy) -> anyhow::Result<()> {
+    let vdev = disk::Disk::parse(&copy.disk).map_err(anyhow::Error::msg)?.vdev;
+    if domain.disks.iter().any(|disk| disk.vdev == vdev) {
+        // xl also fails if an earlier attempt has taken the disk away. The next step shows whether the guest has it.
+        let _ = context.xl.detach(id, &vdev);
+    }
+    let used = Use::alone(copy.volume.parse().map_err(anyhow::Error::msg)?);
+    let hint = "is not free; a guest before Linux 5.14 gives it up after mdadm ARRAY --remove failed";
+    context.vg_tool.set_all(&[used], Active::No, CLOSE).context(hint)?;
+    domain.remove_disk(&copy.disk);
+    run.write(&domain.name, &domain.to_xl()).map(drop)
 }
 
 /// Makes sure that md will fill this copy, which is active but not attached yet.

@@ -30,7 +30,7 @@ use crate::volume::{Active, Surveyed, Use, VgTool, uses};
 
 pub use advice::advise;
 pub use forget::forget;
-pub use heal::heal;
+pub use heal::{detach_let_go, heal};
 pub use show::show;
 
 /// How long the back end of an ended domain may keep a volume open.
@@ -112,10 +112,14 @@ fn is_waiting(gate: &Gate) -> bool {
     gate.failed && gate.holds
 }
 
-/// The gates in front of these volumes. Without device-mapper there are none.
+/// The gates of this host. Without device-mapper there are none.
+fn all_gates() -> Vec<Gate> {
+    Control::open().and_then(|control| Gate::all(&control)).unwrap_or_default()
+}
+
+/// The gates in front of these volumes.
 pub fn gates(volumes: &[Use]) -> Vec<(&Use, Gate)> {
-    let gates = Control::open().and_then(|control| Gate::all(&control)).unwrap_or_default();
-    gates.into_iter().filter_map(|gate| Some((volumes.iter().find(|used| used.id == gate.id)?, gate))).collect()
+    all_gates().into_iter().filter_map(|gate| Some((volumes.iter().find(|used| used.id == gate.id)?, gate))).collect()
 }
 
 /// Chooses the copies that the domain starts with, takes the other ones away from the domain, and records the choice.
