@@ -1,6 +1,6 @@
 //! Which copies a domain may start from.
 //!
-//! A copy counts as current if the record says so, and no other current copy says that it has failed. At a domain's
+//! A copy counts as current if the record says so, and no other copy says that it has failed. At a domain's
 //! first start there is no record. Then all copies must be there.
 
 use std::collections::BTreeSet;
@@ -48,6 +48,8 @@ pub enum Refusal {
     Unfinished { volumes: Vec<String> },
     #[error("{} have both run alone, and each has writes that the other lacks", volumes.join(" and "))]
     Parted { volumes: Vec<String> },
+    #[error("the record calls {newer} old, but the guest has gone on with it and without {recorded}")]
+    Contradicted { recorded: String, newer: String },
 }
 
 /// Chooses the copies that a domain starts with. `stale` is a person's reason to start from an old copy if there is no
@@ -134,8 +136,17 @@ fn choose_in(
     if current.iter().any(|(_, member)| !member.lacks_data()) {
         current.retain(|(_, member)| !member.lacks_data());
     }
+    // A copy that was restored from a backup is in all tables, and only its number of events shows its age.
+    let listed_whole = current.clone();
+    current.retain(|(_, own)| listed_whole.iter().all(|(_, other)| !other.is_ahead_of(own)));
+    // The record may be older than the disks, for instance in a log that was restored.
+    let contradiction = current.iter().find_map(|(volume, own)| {
+        let (newer, _) =
+            here().find(|(_, other)| own.counts(other) && !other.counts(own) && !own.is_ahead_of(other))?;
+        Some(Refusal::Contradicted { recorded: volume.name.clone(), newer: newer.name.clone() })
+    });
     let mut reason = String::new();
-    if current.is_empty() {
+    if current.is_empty() || contradiction.is_some() {
         let names = || candidates.iter().map(|(volume, _)| volume.name.clone()).collect();
         let refusal = match candidates.len() {
             0 => only_old(&recorded, copies),
@@ -145,8 +156,8 @@ fn choose_in(
         let newest = here().max_by_key(|(_, member)| {
             (!member.is_unfinished(), member.parts().map(|part| u128::from(part.events)).sum::<u128>())
         });
-        let (Some(word), Some(newest)) = (stale, newest) else { return Err(refusal) };
-        current.push(newest);
+        let (Some(word), Some(newest)) = (stale, newest) else { return Err(contradiction.unwrap_or(refusal)) };
+        current = vec![newest];
         reason = format!("started from an old copy: {word}");
     }
     // Without a record, nobody knows whether this array was ever whole. If it is new, or was not shut down cleanly, the

@@ -115,12 +115,19 @@ fn pauses(situation: &Situation<'_>) -> Vec<Step> {
         let name = &domain.entry.domain;
         let arrays: BTreeSet<_> = domain.entry.record.copies.iter().map(|copy| &copy.array).collect();
         let dropped: Vec<_> = arrays.into_iter().map(|array| has_dropped_one(gates, domain, array)).collect();
-        let why = if domain.entry.record.copies.iter().any(|copy| is_old_and_alone(gates, copy)) {
+        let why = if domain.entry.record.copies.iter().any(|copy| is_old_and_alone(gates, domain, copy)) {
             "it goes on with an old copy of its data alone; destroy it, and start it when the newest copy is there"
+        } else if domain.entry.record.copies.iter().any(|copy| has_parted(gates, domain, copy)) {
+            "each copy of its data has writes that another one lacks; destroy it, and see xen-domctl create"
         } else if dropped.contains(&Some(true)) && !quorate {
             "it goes on without a copy, which cannot be recorded now"
         } else {
             let may_resume = dropped.iter().all(|dropped| *dropped == Some(false)) && paused.contains_key(name);
+            // The guest may have been paused for what an old copy says. Only a copy that it has dropped may be wiped.
+            let is_unknown = |copy: &Copy| {
+                !copy.current && copy.why != DROPPED && is_open(gates, copy) && superblock(gates, copy).is_none()
+            };
+            let may_resume = may_resume && !domain.entry.record.copies.iter().any(is_unknown);
             return may_resume.then(|| Step::Resume { domain: name.clone() });
         };
         (paused.get(name) != Some(&true)).then(|| Step::Pause { domain: name.clone(), why })
@@ -190,6 +197,11 @@ fn superblock<'a>(gates: &'a BTreeMap<String, Seen>, copy: &Copy) -> Option<&'a 
     gates.get(&copy.id).filter(|seen| !seen.gate.failed)?.superblock.as_ref()
 }
 
+/// Whether requests of the guest reach this copy.
+fn is_open(gates: &BTreeMap<String, Seen>, copy: &Copy) -> bool {
+    gates.get(&copy.id).is_some_and(|seen| seen.gate.holds && !seen.gate.failed)
+}
+
 /// Whether the guest can write to another current copy of the same data.
 fn has_working_partner(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
     let holds = |partner: &Copy| gates.get(&partner.id).is_some_and(|seen| seen.gate.holds);
@@ -207,16 +219,27 @@ fn has_dropped_one(gates: &BTreeMap<String, Seen>, domain: &Domain, array: &str)
         return Some(false);
     }
     let members: Vec<_> = current.iter().filter_map(|copy| superblock(gates, copy)).collect();
-    let has_dropped = members.iter().any(|member| member.active() < current.len());
+    let has_dropped = members.iter().any(|member| member.active() < current.len())
+        || current.iter().any(|copy| is_lost(gates, domain, copy));
     (has_dropped || members.len() == current.len()).then_some(has_dropped)
 }
 
 /// Whether the guest writes to this old copy and to no other. md may go on using a copy that has missed writes, and the
-/// guest may boot from that copy when the newest one is away.
-fn is_old_and_alone(gates: &BTreeMap<String, Seen>, copy: &Copy) -> bool {
-    let holds = gates.get(&copy.id).is_some_and(|seen| seen.gate.holds);
-    let is_alone = |member: &Superblock| member.active() == 1 && member.counts(member) && !member.is_unfinished();
-    !copy.current && holds && superblock(gates, copy).is_some_and(is_alone)
+/// guest may boot from that copy when the newest one is away. It may then even begin to fill the newest copy from the
+/// old one.
+fn is_old_and_alone(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
+    let Some(own) = superblock(gates, copy).filter(|_| !copy.current && is_open(gates, copy)) else { return false };
+    let is_overwritten = |partner: &Copy| superblock(gates, partner).is_some_and(Superblock::is_unfinished);
+    own.counts(own)
+        && !own.is_unfinished()
+        && (own.active() == 1 || domain.entry.record.partners(copy).all(is_overwritten))
+}
+
+/// Whether this current copy and another one have dropped each other. Two arrays on the same volumes can do that.
+fn has_parted(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
+    let Some(own) = superblock(gates, copy).filter(|_| copy.current) else { return false };
+    let mut partners = domain.entry.record.partners(copy).filter_map(|partner| superblock(gates, partner));
+    partners.any(|partner| partner.shares_array(own) && !partner.counts(own) && !own.counts(partner))
 }
 
 /// Whether the guest's md has dropped this copy or is still filling it, while another current copy has all data.

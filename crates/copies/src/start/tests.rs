@@ -129,3 +129,15 @@ fn a_volume_with_several_arrays_is_current_only_if_all_are() {
         assert_eq!(choose(None, &unlike, None, 1).unwrap(), Start::default());
     }
 }
+
+#[test]
+fn a_record_or_a_copy_from_a_backup_does_not_start_old_data() {
+    let [m0, m1] = whole();
+    let newer = |member| [m0.clone(), volume("m1", State::Member(member))];
+    let record = record(&[m0.clone(), m1]);
+    assert_eq!(chosen(choose(Some(&record), &newer(Superblock::sample(1, 9)), None, 1)).unwrap(), ["m1"]);
+    let (record, volumes) = (record.without("m1", 9, "").unwrap(), newer(Superblock::sample(1, 7).without(0)));
+    let refused = chosen(choose(Some(&record), &volumes, None, 1)).unwrap_err();
+    assert_eq!(refused, "the record calls vg/m1 old, but the guest has gone on with it and without vg/m0");
+    assert_eq!(chosen(choose(Some(&record), &volumes, Some("restored"), 1)).unwrap(), ["m1"]);
+}

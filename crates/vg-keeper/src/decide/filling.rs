@@ -2,7 +2,7 @@
 
 use copies::{Copy, Fill};
 
-use super::{DROPPED, Domain, Situation, is_whole, superblock};
+use super::{DROPPED, Domain, Situation, is_open, is_whole, superblock};
 
 /// The guests of one host fill at most this many copies at a time. More would slow down all guests on the same disks.
 const AT_ONCE: usize = 2;
@@ -36,8 +36,7 @@ pub fn is_done(situation: &Situation<'_>, domain: &Domain, copy: &Copy) -> bool 
 /// The copy with its present progress.
 pub fn follow(situation: &Situation<'_>, domain: &Domain, copy: &Copy) -> Copy {
     let Situation { gates, vacated, now, .. } = *situation;
-    let is_open = gates.get(&copy.id).is_some_and(|seen| seen.gate.holds && !seen.gate.failed);
-    if copy.current || copy.resync || !is_open || vacated.contains(&copy.home) {
+    if copy.current || copy.resync || !is_open(gates, copy) || vacated.contains(&copy.home) {
         return Copy { attached: None, fill: None, ..copy.clone() };
     }
     let mut next = copy.clone();

@@ -347,3 +347,27 @@ fn a_third_copy_waits_for_two_that_are_being_filled_but_not_for_ever() {
     }
     assert!(!is_healed(&worlds, 70) && is_healed(&worlds, 4000));
 }
+
+#[test]
+fn a_guest_that_has_booted_from_an_old_copy_stays_paused() {
+    let mut world = World::with_old_copy();
+    // It has added the newest copy to its array as a new disk.
+    world.gate("m0").superblock = Some(Superblock { is_filled: true, ..superblock(0) });
+    assert!(matches!(world.steps()[..], [Step::Pause { .. }]));
+    world.paused.insert("web".into(), true);
+    world.gate("m1").superblock = None;
+    assert_eq!(world.steps(), [], "what cannot be read is no reason to go on");
+}
+
+#[test]
+fn a_guest_stands_still_while_missed_writes_cannot_be_recorded() {
+    let mut world = World::new();
+    world.quorate = false;
+    world.gate("m1").superblock.as_mut().unwrap().has_bad_blocks = true;
+    assert!(matches!(world.steps()[..], [Step::Pause { .. }]));
+    let mut world = World::new();
+    for (id, other) in [("m0", 1), ("m1", 0)] {
+        world.gate(id).superblock.as_mut().unwrap().roles[other] = 0xfffe;
+    }
+    assert!(matches!(world.steps()[..], [Step::Pause { .. }]), "no copy has all data");
+}

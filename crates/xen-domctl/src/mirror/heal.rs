@@ -175,7 +175,9 @@ fn prepare(domain: &str, copy: &Copy, newest: &Newest, overwrite: bool, used: &U
     wait_for_late_writes(std::slice::from_ref(used))?;
     let path = format!("/dev/{}", copy.volume);
     let Some(own) = superblock(path.as_ref())? else { return Ok(()) };
-    if !own.counts(&newest.superblock) {
+    // The newest copy is read again, because the guest may have written to both since it was last read.
+    let present = superblock(&newest.device)?;
+    if !own.counts(&newest.superblock) || present.is_some_and(|newest| own.is_ahead_of(&newest)) {
         if overwrite {
             return Superblock::erase(&Disk::open(path.as_ref(), true, false)?).context(path);
         }

@@ -217,7 +217,9 @@ fn refused(name: &str, refusal: &Refusal, volumes: &[Volume]) -> String {
         Refusal::Missing { .. } => "if it is one of several copies, and the others have everything",
         Refusal::Unfinished { .. } => "if the one that it was filled from is lost for good: some data is then missing",
         Refusal::OnlyOld { .. } => "if that one is lost for good: what was written since the older copy is then lost",
-        Refusal::Parted { .. } => "to keep the one with more changes: what the other one alone has is then lost",
+        Refusal::Parted { .. } | Refusal::Contradicted { .. } => {
+            "to keep the one with more changes: what the other one alone has is then lost"
+        }
     };
     format!("{name}: {refusal}; xen-domctl create --accept-stale REASON starts it nevertheless, {hint}")
 }
