@@ -8,6 +8,11 @@ use std::collections::BTreeSet;
 use crate::record::{Copy, Record};
 use crate::superblock::Superblock;
 
+/// md's default for its lowest speed of a resync (`speed_limit_min`), in sectors a second.
+const SLOWEST: u64 = 2000;
+/// Seconds for a resync with a bitmap, at most. md then copies only the regions that were being written.
+const WITH_BITMAP: u64 = 600;
+
 /// A volume that the domain writes to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Volume {
@@ -160,24 +165,25 @@ fn choose_in(
         current = vec![newest];
         reason = format!("started from an old copy: {word}");
     }
-    // Without a record, nobody knows whether this array was ever whole. If it is new, or was not shut down cleanly, the
-    // guest's md copies its first member over the others. So only the first member counts as current.
-    let resync = recorded.is_empty() && current.iter().any(|(_, member)| !member.is_all_clean());
-    let filled: Vec<_> = if resync {
-        current.sort_by_key(|(_, member)| member.role());
-        current.split_off(1)
-    } else {
-        Vec::new()
-    };
+    // If the array is new, or was not shut down cleanly, the guest's md copies its first member over the others. So
+    // only the first member counts as current. md goes on with that if the domain has ended before it was done.
+    current.sort_by_key(|(_, member)| member.role());
+    let (first, source) = current[0];
+    let was_resync = |volume: &Volume| recorded.iter().any(|copy| copy.id == volume.id && copy.resync && !copy.current);
+    current.extend(here().filter(|(volume, own)| volume.id != first.id && was_resync(volume) && own.equals(source)));
+    let is_clean = current.iter().all(|(_, member)| member.is_all_clean());
+    let filled = if is_clean { Vec::new() } else { current.split_off(1) };
     for volume in copies {
         let is_current = current.iter().any(|(chosen, _)| chosen.id == volume.id);
         let old = record.and_then(|record| record.copy(&volume.id));
         let mut copy = old.cloned().unwrap_or_default();
-        let changed = old.is_none_or(|old| old.current != is_current);
+        let changed = old.is_none_or(|old| old.current != is_current || old.resync);
         (copy.volume, copy.id, copy.array) = (volume.name.clone(), volume.id.clone(), array.to_owned());
         (copy.current, copy.disk) = (is_current, volume.disk.clone());
         (copy.attached, copy.fill) = (None, None);
         copy.resync = filled.iter().any(|(filled, _)| filled.id == volume.id);
+        let was_whole = old.is_some_and(|old| old.array == array && (old.current || old.resync_until.is_some()));
+        copy.resync_until = (copy.resync && was_whole).then(|| now.saturating_add(resync_seconds(source)));
         let why = match &volume.state {
             _ if is_current => reason.clone(),
             _ if copy.resync => "the guest may still be filling it".to_owned(),
@@ -193,6 +199,12 @@ fn choose_in(
         start.copies.push(copy);
     }
     Ok(())
+}
+
+/// How long md is given to make the members equal after a crash.
+fn resync_seconds(source: &Superblock) -> u64 {
+    let seconds = |part: &Superblock| (part.size / SLOWEST).min(if part.has_bitmap { WITH_BITMAP } else { u64::MAX });
+    source.parts().map(seconds).fold(0, u64::saturating_add)
 }
 
 fn only_old(recorded: &[&Copy], copies: &[&Volume]) -> Refusal {

@@ -254,9 +254,7 @@ fn is_whole(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> boo
     let holds = gates.get(&copy.id).is_some_and(|seen| seen.gate.holds);
     let Some(own) = superblock(gates, copy).filter(|_| holds) else { return false };
     let partners: Vec<_> = domain.entry.record.partners(copy).collect();
-    // While md copies one member of a new array over the others, all look equal, but none is clean.
-    let equals =
-        |partner: &Superblock| partner.equals(own) && (!copy.resync || partner.is_all_clean() && own.is_all_clean());
+    let equals = |partner: &Superblock| partner.equals(own);
     !partners.is_empty() && partners.iter().all(|partner| superblock(gates, partner).is_some_and(equals))
 }
 

@@ -141,3 +141,19 @@ fn a_record_or_a_copy_from_a_backup_does_not_start_old_data() {
     assert_eq!(refused, "the record calls vg/m1 old, but the guest has gone on with it and without vg/m0");
     assert_eq!(chosen(choose(Some(&record), &volumes, Some("restored"), 1)).unwrap(), ["m1"]);
 }
+
+#[test]
+fn after_a_crash_only_the_source_of_the_resync_is_current() {
+    let member = |number| Superblock { size: 130_000, ..Superblock::sample(number, 7) };
+    let crashed = [0, 1].map(|number| volume(&format!("m{number}"), State::Member(member(number))));
+    for (mut record, seconds) in [(record(&whole()), Some(65)), (record(&crashed), None)] {
+        for now in [100, 110] {
+            let start = choose(Some(&record), &crashed, None, now).unwrap();
+            assert_eq!((start.without.len(), start.copies[1].resync_until), (0, seconds.map(|seconds| now + seconds)));
+            record.copies.clone_from(&start.copies);
+            assert_eq!(chosen(Ok(start)).unwrap(), ["m0"]);
+        }
+        assert!(choose(Some(&record), &[volume("m0", missing()), crashed[1].clone()], None, 999).is_err());
+        assert_eq!(chosen(choose(Some(&record), &whole(), None, 120)).unwrap(), ["m0", "m1"]);
+    }
+}

@@ -1,6 +1,6 @@
 //! Follows the guests while they fill their old copies, and limits how many do that at a time.
 
-use copies::{Copy, Fill};
+use copies::{Copy, Fill, Superblock};
 
 use super::{DROPPED, Domain, Situation, is_open, is_whole, superblock};
 
@@ -30,17 +30,34 @@ pub fn has_room(situation: &Situation<'_>) -> bool {
 /// Whether an old copy can be listed as current again.
 pub fn is_done(situation: &Situation<'_>, domain: &Domain, copy: &Copy) -> bool {
     let is_steady = |fill: Fill| fill.percent == Some(100) && situation.now.abs_diff(fill.noted) >= STEADY;
-    is_whole(situation.gates, domain, copy) && (copy.resync || copy.fill.is_some_and(is_steady))
+    let is_over = if copy.resync {
+        // While md copies one member over the others, all look equal, but none is clean.
+        let is_clean = |copy: &Copy| superblock(situation.gates, copy).is_some_and(Superblock::is_all_clean);
+        is_clean(copy) && domain.entry.record.partners(copy).all(is_clean)
+            || copy.resync_until.is_some_and(|until| situation.now >= until)
+    } else {
+        copy.fill.is_some_and(is_steady)
+    };
+    is_over && is_whole(situation.gates, domain, copy)
 }
 
 /// The copy with its present progress.
 pub fn follow(situation: &Situation<'_>, domain: &Domain, copy: &Copy) -> Copy {
     let Situation { gates, vacated, now, .. } = *situation;
+    let source = domain.entry.record.partners(copy).find_map(|partner| superblock(gates, partner));
+    let is_dropped = source.zip(superblock(gates, copy)).is_some_and(|(source, own)| source.has_dropped(own));
+    if copy.resync && (is_dropped || gates.get(&copy.id).is_some_and(|seen| !seen.gate.holds)) {
+        let why = if is_dropped { DROPPED } else { "it was let go before it was filled" };
+        return Copy { resync: false, resync_until: None, why: why.into(), ..copy.clone() };
+    }
+    // The clock was set back, so the time for the resync begins again.
+    if let Some(until) = copy.resync_until.filter(|_| now < copy.since) {
+        return Copy { since: now, resync_until: Some(now + until.saturating_sub(copy.since)), ..copy.clone() };
+    }
     if copy.current || copy.resync || !is_open(gates, copy) || vacated.contains(&copy.home) {
         return Copy { attached: None, fill: None, ..copy.clone() };
     }
     let mut next = copy.clone();
-    let source = domain.entry.record.partners(copy).find_map(|partner| superblock(gates, partner));
     if let Some((own, source)) = superblock(gates, copy).zip(source) {
         let fill = |percent| Some(Fill::after(copy.fill, percent, now));
         next.fill = if is_whole(gates, domain, copy) {

@@ -371,3 +371,26 @@ fn a_guest_stands_still_while_missed_writes_cannot_be_recorded() {
     }
     assert!(matches!(world.steps()[..], [Step::Pause { .. }]), "no copy has all data");
 }
+
+#[test]
+fn a_resync_after_a_crash_ends_in_time_unless_the_copy_is_let_go() {
+    for (holds, current) in [(true, 2), (false, 1)] {
+        let mut world = World::new();
+        let copy = &mut world.domain.entry.record.copies[1];
+        (copy.current, copy.resync, copy.resync_until) = (false, true, Some(70));
+        assert_eq!(world.steps(), []);
+        world.now = 70;
+        world.gate("m1").gate.holds = holds;
+        assert_eq!((world.record().len(), world.old().progress()), (current, None));
+    }
+}
+
+#[test]
+fn a_clock_that_is_set_back_does_not_prolong_a_resync() {
+    let mut world = World::new();
+    let copy = &mut world.domain.entry.record.copies[1];
+    (copy.current, copy.resync, copy.since, copy.resync_until) = (false, true, 3600, Some(3660));
+    assert_eq!(world.record(), ["m0"]);
+    world.now += 60;
+    assert_eq!(world.record(), ["m0", "m1"]);
+}
