@@ -36,8 +36,8 @@ impl Superblock {
     }
 
     /// Marks members as failed in the superblocks of a disk: all except those on the volumes `present`. md does the
-    /// same when it loses a member. Without the marks, the guest would wait for the missing members when it boots: mdadm
-    /// starts an array only when it has found all members that the superblock expects (`Incremental.c`).
+    /// same when it loses a member. Without the marks, the guest would wait for the missing members when it boots:
+    /// mdadm starts an array only when it has found all members that the superblock expects (`Incremental.c`).
     ///
     /// Version 0.90 is left as it is. Its table and its checksum are in different sectors, so a power cut could damage
     /// the superblock of the only current copy.

@@ -30,8 +30,8 @@ const NOTED: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(250);
 
 /// Heals the domain that a person calls `typed`. `overwrite` names a copy that may be overwritten although it has
-/// writes that no other copy has. With `only_one` a single copy is attached, because vg-keeper limits how many are filled
-/// at a time.
+/// writes that no other copy has. With `only_one` a single copy is attached, because vg-keeper limits how many are
+/// filled at a time.
 pub fn heal(context: &Context, typed: &str, overwrite: Option<&str>, only_one: bool) -> anyhow::Result<Exit> {
     let (run, name, _guard) = context.guard(typed)?;
     let name = name.as_str();

@@ -37,8 +37,8 @@ pub use show::show;
 const CLOSE: Duration = Duration::from_secs(15);
 
 impl Cluster {
-    /// The record of the domain's copies, which may still be empty. `None`: no copies are recorded, and this host cannot
-    /// keep a record, because vg-keeper does not run here.
+    /// The record of the domain's copies, which may still be empty. `None`: no copies are recorded, and this host
+    /// cannot keep a record, because vg-keeper does not run here.
     ///
     /// # Errors
     /// [`No`]: copies are recorded, but vg-keeper does not run here. Otherwise the cluster has no majority.
