@@ -62,8 +62,16 @@ fn disks(control: &Control, uuid: &str) -> io::Result<Vec<PathBuf>> {
 /// The volume is gone.
 pub fn targets(control: &Control, id: &str) -> io::Result<Vec<Option<String>>> {
     let mac = |disk: PathBuf| fs::read_to_string(whole(&disk).join("mac")).ok();
-    let disks = disks(control, &format!("LVM-{id}{BEHIND}"))?;
+    let uuid = format!("LVM-{id}{BEHIND}");
+    let (mut disks, table) = (disks(control, &uuid)?, control.table(By::Uuid(&uuid), false)?);
+    disks.retain(|disk| !fs::read_to_string(disk.join("dev")).is_ok_and(|number| is_sink(&table, number.trim_end())));
     Ok(disks.into_iter().map(|disk| mac(disk).map(|text| text.trim().to_owned())).collect())
+}
+
+/// Whether the device with this number gets only the flushes of a table, and has none of its data. vg-tool adds such a
+/// device of this host to volumes on AoE disks.
+fn is_sink(table: &[Target], number: &str) -> bool {
+    table.iter().any(|target| target.kind == "delay" && target.params.split(' ').nth(6) == Some(number))
 }
 
 /// The folder of the disk itself, if this is the folder of a partition.
@@ -193,6 +201,12 @@ fn load(control: &Control, uuid: &str, table: &[Target]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_sink_for_flushes_is_not_a_disk_of_the_volume() {
+        let table = kept("0 8192 delay 152:16 2048 0 152:16 2048 0 7:0 0 0", |_| None).unwrap();
+        assert!(is_sink(&table, "7:0") && !is_sink(&table, "152:16"));
+    }
 
     #[test]
     fn a_disk_that_is_back_under_another_number_is_found_by_its_name() {
