@@ -84,7 +84,8 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
 
 /// Whether a mount, a mapping, a RAID or a guest uses the device. The driver would nevertheless flush such a device if
 /// it is named, and would fail its requests.
-fn in_use(name: &OsStr) -> bool {
+#[must_use]
+pub fn in_use(name: &OsStr) -> bool {
     if name.to_str().is_some_and(sysfs::has_guest) {
         return true;
     }

@@ -190,9 +190,12 @@ impl Daemon {
             }
             Step::LetGo { id } => gates[id].gate.let_go(&self.control).with_context(|| format!("gate of {id}"))?,
             Step::Revive { ids } => {
+                // The guests may be allowed to go on at any moment, and then they must not wait for this attempt.
+                let view = &self.keeper.view;
+                let is_away = |id: &String| gates[id].home.as_ref().is_some_and(|home| view.known.is_away(home));
+                let patience = if !view.quorate || ids.iter().any(is_away) { HURRY } else { FOUND };
                 let gates: Vec<_> = ids.iter().map(|id| &gates[id].gate).collect();
-                // A majority may come at any moment, and then the guests must not wait for this attempt.
-                let revived = revive(&self.control, &gates, if self.keeper.view.quorate { FOUND } else { HURRY });
+                let revived = revive(&self.control, &gates, patience);
                 // The time is taken after the attempt, so that the whole pause lies between two attempts.
                 self.keeper.revived(self.started.elapsed(), ids);
                 revived.context("disks behind gates")?;

@@ -189,7 +189,8 @@ fn change(situation: &Situation<'_>, domain: &Domain) -> Option<(Record, String)
     }
     now.copies = record.copies.iter().map(|copy| filling::follow(situation, domain, copy)).collect();
     let changed = now.copies.iter().find(|copy| !record.copies.contains(copy))?;
-    let why = format!("{} is {}", changed.volume, changed.progress().unwrap_or_else(|| "not being filled".into()));
+    let idle = if changed.attached.is_some() { "attached" } else { "not being filled" };
+    let why = format!("{} is {}", changed.volume, changed.progress().unwrap_or_else(|| idle.into()));
     Some((now, why))
 }
 

@@ -11,7 +11,8 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use aoe_tools::{paths, sysfs};
+use aoe_tools::flush::in_use;
+use aoe_tools::{control, paths, sysfs};
 use copies::gate::BEHIND;
 use nines_cli::log;
 use nines_proto::ctl::{Client, ClientError};
@@ -74,12 +75,18 @@ impl Disks {
     /// without domains, which has to start some when another host is lost.
     fn search(&mut self) {
         self.disks.retain(|_, disk| matches!(disk.warm.try_wait(), Ok(None)));
+        // By itself the driver asks for a disk that it has given up only once a minute.
+        if !self.disks.keys().all(|name| sysfs::is_up(name))
+            && let Err(error) = control::write(&paths::etherd().join("discover"), b"\n")
+        {
+            self.report(format!("{error:#}"));
+        }
         let all = sysfs::devices(&paths::sysfs()).unwrap_or_default().into_iter().map(|device| device.name);
         let new: Vec<_> = all.filter(|name| !self.disks.contains_key(name) && sysfs::is_up(name)).collect();
         if new.is_empty() {
             return;
         }
-        let (known, _) = self.hosts().unwrap_or_default();
+        let known = self.hosts().unwrap_or_default();
         let has_gate = |name: &str| users(name).iter().any(|uuid| uuid.ends_with(BEHIND));
         for name in new.into_iter().filter(|name| known.macs.contains_key(&mac(name)) || has_gate(name)) {
             let mut command = Command::new("aoe-warm");
@@ -98,9 +105,9 @@ impl Disks {
             return;
         }
         // The main loop logs it if cluster-join does not answer.
-        let Ok((known, quorate)) = self.hosts() else { return };
+        let Ok(known) = self.hosts() else { return };
         let dead: Vec<_> =
-            silent.iter().filter(|(_, disk)| disk.is_dead(&known, quorate)).map(|(name, _)| name.as_str()).collect();
+            silent.iter().filter(|(_, disk)| disk.is_dead(&known)).map(|(name, _)| name.as_str()).collect();
         if dead.is_empty() {
             return;
         }
@@ -113,12 +120,12 @@ impl Disks {
         }
     }
 
-    /// What this host knows of the others, and whether it has a majority.
-    fn hosts(&self) -> Result<(Known, bool), ClientError> {
+    /// What this host knows of the others.
+    fn hosts(&self) -> Result<Known, ClientError> {
         let mut client = Client::connect(self.socket.as_deref())?;
         let status = client.status()?;
         let (_, reports) = client.keys(&keys::host(""), true)?;
-        Ok((Known::read(&status, &reports, &[]).0, status.quorate))
+        Ok(Known::read(&status, &reports, &[]).0)
     }
 
     fn report(&mut self, trouble: String) {
@@ -162,12 +169,13 @@ fn users(name: &str) -> Vec<String> {
     holders(&paths::device(name)).unwrap_or_default()
 }
 
-/// Whether anybody may use the disk without a gate. A disk without volumes may be mounted, or given to a guest.
+/// Whether anybody may use the disk without a gate. Volumes that nobody has open do no harm beside a gate, because
+/// [`crate::revive`] gets the disk back for all of them.
 fn is_exposed(name: &str) -> bool {
     let is_closed = |uuid: &str| {
         let status = Control::open().and_then(|control| control.status(By::Uuid(uuid)));
         matches!(status, Ok(Some(info)) if info.open_count == 0)
     };
-    let users = users(name);
-    users.is_empty() || !users.iter().all(|uuid| uuid.ends_with(BEHIND) || is_closed(uuid))
+    let (gated, others): (Vec<_>, Vec<_>) = users(name).into_iter().partition(|uuid| uuid.ends_with(BEHIND));
+    if gated.is_empty() { in_use(name.as_ref()) } else { !others.iter().all(|uuid| is_closed(uuid)) }
 }

@@ -32,6 +32,11 @@ pub struct Keeper {
     /// Before this time no guest goes on without a silent disk. The network has only just come back, and the disk may
     /// come back as well.
     settled: Duration,
+    /// The same for the disk of a lost host. This time is short after a short time without a majority, which the
+    /// election after the loss of a leader takes.
+    settled_for_lost: Duration,
+    /// Since when there is no majority.
+    alone: Option<Duration>,
     /// When the cluster was last asked. `None`: it has to be asked in the next round.
     read: Option<Duration>,
     /// When vg-keeper last tried to get back a disk (by the id of its volume) or to heal a domain (by its name).
@@ -51,8 +56,9 @@ impl Keeper {
             self.tried.remove(&gate.id);
         }
         let (known, home) = (&self.view.known, home.unwrap_or_default());
-        let is_hopeless = known.lost.contains(home) || self.tried.contains_key(&gate.id);
-        known.fenced.contains(home) || is_hopeless && now >= self.settled
+        known.fenced.contains(home)
+            || known.lost.contains(home) && now >= self.settled_for_lost
+            || self.tried.contains_key(&gate.id) && now >= self.settled
     }
 
     /// Whether this round can end here: nothing is due, and the cluster was asked not long ago. Otherwise the cluster
@@ -89,8 +95,10 @@ impl Keeper {
             None => self.view.quorate = false,
         }
         self.read = Some(now);
-        if !self.view.quorate {
+        self.alone = (!self.view.quorate).then(|| self.alone.unwrap_or(now));
+        if let Some(since) = self.alone {
             self.settled = now + SETTLE;
+            self.settled_for_lost = now + SETTLE.min(now.saturating_sub(since) / 2);
         }
     }
 

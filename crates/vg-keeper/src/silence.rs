@@ -20,10 +20,11 @@ pub struct Silent {
 }
 
 impl Silent {
-    /// Whether nobody should wait for this disk any longer. A host without a majority has to wait in any case.
+    /// Whether the driver should give this disk up. That needs no majority, because the errors wait in the gates. So the
+    /// guests can go on as soon as there is one.
     #[must_use]
-    pub fn is_dead(&self, known: &Known, quorate: bool) -> bool {
+    pub fn is_dead(&self, known: &Known) -> bool {
         let Some(host) = known.macs.get(&self.mac) else { return false };
-        quorate && (known.fenced.contains(host) || known.lost.contains(host) && self.time >= LOST && !self.is_exposed)
+        known.fenced.contains(host) || known.lost.contains(host) && self.time >= LOST && !self.is_exposed
     }
 }
