@@ -11,6 +11,6 @@ export LAB_DIR
 }
 cat "$tmp/demo"
 held=$(grep -cE ' held( \(.*\))?$' "$tmp/demo")
-equal "steps that held, the total included" "$held" 10
+equal "steps that held, the total included" "$held" 11
 grep -qE 'pause [0-9.]+ s' "$tmp/demo" || fail "no pause was measured"
 grep -qE 'writes after [0-9.]+ s' "$tmp/demo" || fail "the domain did not come back"
