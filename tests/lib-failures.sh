@@ -10,7 +10,7 @@ here=node1 other=node2
 clues() {
     [ "$status" != 0 ] || return 0
     for host in node1 node2; do
-        "$LAB" exec -n --timeout 20 "$host" sh -c 'hostname; tail -n 4 /var/log/xen/console/*; tail -n 16 /var/log/daemons
+        "$LAB" exec -n --timeout 20 "$host" sh -c 'hostname; tail -n 4 /var/log/xen/console/*; dmesg | grep -v "connect to" | tail -n 16
             dmsetup status | grep multipath'
     done
 }
@@ -26,10 +26,12 @@ a_kept_domain() {
     for host in node1 node2; do
         tar -C "$tmp" -c cluster.conf cluster.key | on "$host" 'tar -C /etc/cluster -x'
         on "$host" 'cat >/opt/daemon; chmod +x /opt/daemon' <<'END'
-#!/bin/sh
+#!/bin/bash
 export PATH=/run/first:/opt/fivenines:$PATH FENCE_PATH=/opt/fivenines
 echo $$ >/run/$1.pid
-exec "$@" >>/var/log/daemons 2>&1
+# The kernel's log has times, and what the drivers say.
+echo on >/proc/sys/kernel/printk_devkmsg
+exec "$@" > >(exec cat >/dev/kmsg) 2>&1
 END
         on "$host" 'cat >>/etc/inittab; modprobe aoe aoe_deadsecs=8 aoe_iflist=eth1; sync; kill -HUP 1' <<END
 ::sysinit:/usr/sbin/modprobe aoe aoe_deadsecs=8 aoe_iflist=eth1
@@ -80,7 +82,7 @@ memory = $([ "${1-}" = debian ] && echo 224 || echo 128)
 disk = [ 'phy:vg/m0,sda1,w', 'phy:vg/m1,sda2,w'${2:+, $2} ]
 vif = [ 'mac=aa:00:0a:00:00:0a, bridge=xenbr0' ]
 root = "/dev/md0 rw"
-extra = "$guest_arguments sysrq_always_enabled ip=192.168.100.101 client=192.168.100.254:9999"
+extra = "$guest_arguments net.ifnames=0 sysrq_always_enabled ip=192.168.100.101 client=192.168.100.254:9999"
 END
 }
 # enroll [INITRD [DISK]]: the domain's next start is with this file.
@@ -112,8 +114,7 @@ ask() {
         on node1 "$*" || on node2 "$*"
     fi </dev/null
 }
-all_joined() { ask cluster-stat --json | jq -e '.quorate and all(.members[]; .state == "member")' | grep -q true; }
-is_fenced() { ask cluster-stat --json | jq -r '.members[] | select(.state == "fenced") | .name' | grep -qx "$1"; }
+all_joined() { lets_in && ask cluster-stat --json | jq -e '.quorate and all(.members[]; .state == "member")' | grep -q true; }
 # stands PATTERN: xen-domctl explain says that of the domain.
 stands() { ask xen-domctl explain web | grep -q "$1"; }
 # half HOST: the volume on its disk.
@@ -124,10 +125,16 @@ are_current() { [ "$(ask xen-domctl copies web --json | jq -r 'select(.current) 
 only_current() { wait_for 30 are_current "$(half "$1")"; }
 # waits_at_gate HOST VOLUME
 waits_at_gate() { await "$1" 30 "dmsetup status vg-${2#vg/} | grep -q ' F '"; }
-# boots HOST: switches it on, after the cluster has made sure that it was off.
+# boots HOST: switches it on. The cluster keeps a host out that it has fenced twice in ten minutes, until a person lets
+# it in.
 boots() {
-    wait_for 30 is_fenced "$1"
     "$LAB" start --no-wait "$1"
+    lets_in
+}
+lets_in() {
+    for held in $(ask cluster-stat --json | jq -r '.members[] | select(.state == "held") | .name'); do
+        ask cluster-fence unfence "$held"
+    done
 }
 # cables cut|join HOST
 cables() { "$LAB" "$1" "$2" eth1 && "$LAB" "$1" "$2" eth0; }

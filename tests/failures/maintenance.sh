@@ -6,6 +6,6 @@ are_current "$(half "$here")" || fail 'its half still counts'
 on "$other" 'cluster-leave --wait'
 "$LAB" kill "$other"
 runs_on 3000
-"$LAB" start --no-wait "$other"
+boots "$other"
 wait_for 60 all_joined
 ask xen-domctl maintenance "$other" off

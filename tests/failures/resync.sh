@@ -1,8 +1,11 @@
 # The guest drops the other half by itself. While it fills that half again, its own host dies. The domain waits for that
 # host.
 # shellcheck shell=sh disable=SC2154,SC2034 # see lib-failures.sh
-in_guest "mdadm /dev/md0 --fail /dev/xvda${other#node}; echo 1024 >/sys/block/md0/md/sync_max"
+disk=/dev/xvda${other#node}
+in_guest "mdadm /dev/md0 --fail $disk"
 only_current "$here"
+# md stops at sync_max.
+in_guest "mdadm /dev/md0 --remove $disk; echo 32768 >/sys/block/md0/md/sync_max; mdadm /dev/md0 --re-add $disk"
 is_filling() { in_guest 'cat /proc/mdstat' | grep -q recovery; }
 wait_for 30 is_filling
 on "$other" 'vg-tool lvs; cluster-stat; xen-domctl copies' || :

@@ -13,7 +13,7 @@ comes_back "$other"
 ask xen-domctl copies | grep -q "$here burnt" || fail 'the reason is not recorded'
 "$LAB" join "$here" eth1
 boots "$here"
-await "$other" 60 'grep -q "has run alone" /var/log/daemons'
+await "$other" 60 'dmesg | grep -q "has run alone"'
 are_current "$(half "$other")" || fail 'the halves were joined'
 # vg-keeper may be at work on the domain.
 await "$other" 30 "xen-domctl heal web --overwrite $(half "$here")"
