@@ -112,7 +112,7 @@ fn command(world: &mut World, line: &str) {
         ["go-on", name] => world.stalls.get_mut(name).unwrap().last_mut().unwrap().until = Some(time),
         // Another version adds a field to a key.
         ["field", field, "in", key] => {
-            _ = world.put(key, Some(world.keys[key].1.replacen('{', &format!("{{\"{field}\":1,"), 1)), None)
+            _ = world.put(key, Some(world.keys[key].1.replacen('{', &format!("{{\"{field}\":1,"), 1)), None);
         }
         ["time-jumps", host, seconds] => world.hosts.get_mut(host).unwrap().jumped = seconds.parse().unwrap(),
         ["balance"] => {

@@ -51,7 +51,7 @@ impl Cables {
             None => (0, Ledger::begin(time)),
         };
         if ledger.cable_move != cable_move {
-            let change = Change::Ledger { domain: domain.clone(), now: Ledger { cable_move, ..ledger } };
+            let change = Change::Ledger { domain: domain.clone(), now: Box::new(Ledger { cable_move, ..ledger }) };
             return Some(Decision::Write { change, revision });
         }
         *cut = CutOff { due: view.now + longer(OUT, cut.tries), tries: cut.tries + 1, time: None };

@@ -79,6 +79,7 @@ impl Counting {
                     continue;
                 }
                 self.tried.insert(domain.clone(), (revision, view.now));
+                let now = Box::new(now);
                 decisions.push(Decision::Write { change: Change::Ledger { domain: domain.clone(), now }, revision });
             }
             if let Some(holder) = situation.held.get(domain) {

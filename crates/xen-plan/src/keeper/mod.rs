@@ -110,7 +110,7 @@ pub enum Decision {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Change {
     Plan(Plan),
-    Report(Report),
+    Report(Box<Report>),
     Maintenance {
         node: String,
         now: Maintenance,
@@ -121,7 +121,7 @@ pub enum Change {
     },
     Ledger {
         domain: String,
-        now: Ledger,
+        now: Box<Ledger>,
     },
     /// Delete this key. Its node is not in cluster.conf any more, or its domain is not enrolled.
     Forget(String),

@@ -73,7 +73,7 @@ impl Reporting {
         // The plan lists this host as silent, so it gets no domains until its keeper reports again.
         let missed = situation.plan.value.silent.get(&situation.node) == Some(&revision);
         let news = former != Some(&report) || missed;
-        news.then_some(Decision::Write { change: Change::Report(report), revision })
+        news.then(|| Decision::Write { change: Change::Report(Box::new(report)), revision })
     }
 
     /// The measured room, if it has been very different from the published one for some time.
