@@ -265,7 +265,9 @@ impl World {
     fn at_rest(&self) -> Result<(), String> {
         let keys = &self.check.replay.state.keys;
         let is_listed = |host: &u64| !value::<Maintenance>(keys, &keys::maintenance(&name(*host))).1.moves.is_empty();
-        if let Some(host) = self.ids().find(is_listed) {
+        // No domain goes back to a host where starts have failed, until an administrator has mended it.
+        let starts = |host: &u64| value::<Report>(keys, &keys::host(&name(*host))).1.no_starts.is_empty();
+        if let Some(host) = self.ids().filter(is_listed).find(starts) {
             return Err(format!("domains have yet to go back to n{host}"));
         }
         for domain in DOMAINS {
