@@ -20,8 +20,8 @@ pub enum Create {
     Retraction,
     /// Reads the record that says which copies are current.
     Record,
-    Enrolment(Entry),
-    Volumes(Entry),
+    Enrolment(Box<Entry>),
+    Volumes(Box<Entry>),
     /// Writes the new record. The domain starts with these copies.
     Recorded(Vec<String>),
     Build(Vec<String>),
@@ -103,7 +103,7 @@ impl World {
             (Create::Record, Some(Outcome::Ok(Value::Key { entry, .. }))) => {
                 let entry = entry.and_then(|entry| Entry::read(&entry).ok()).unwrap_or_else(|| Entry::new(&domain));
                 let request = Request::Get { key: keys::domain(&domain), stale: false };
-                self.ask_cluster(id, Next::Create(domain, Create::Enrolment(entry)), request);
+                self.ask_cluster(id, Next::Create(domain, Create::Enrolment(Box::new(entry))), request);
             }
             (Create::Enrolment(entry), outcome)
                 if enrolment(outcome.as_ref()).is_some_and(|(_, enrolment)| enrolment.state == Wanted::Up) =>

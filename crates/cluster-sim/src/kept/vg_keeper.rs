@@ -23,7 +23,7 @@ const FRESH: u64 = 3 * SECOND;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Round {
     Keys(Box<Status>),
-    Recorded(Record, Steps),
+    Recorded(Box<Record>, Steps),
     /// A disk was not found, and the search for it takes some time.
     Search(Steps),
 }
@@ -76,7 +76,7 @@ impl World {
                 let Some(Step::Record { domain, .. }) = steps.rest.pop() else { return };
                 let view = &mut self.host(id).kept.vg_keeper.view;
                 if let (Some(Outcome::Ok(Value::Revision { revision })), Some(entry)) = (outcome, view.entry(&domain)) {
-                    view.recorded(copies::Entry { revision, record, ..entry.clone() });
+                    view.recorded(copies::Entry { revision, record: *record, ..entry.clone() });
                     steps.done = true;
                 } else {
                     view.doubt(&domain, &record);
@@ -142,7 +142,7 @@ impl World {
                     continue;
                 };
                 let request = write(copies::key(&domain), serde_json::to_string(&record).ok(), entry.revision);
-                return self.ask_cluster(id, Next::Round(Round::Recorded(record, steps)), request);
+                return self.ask_cluster(id, Next::Round(Round::Recorded(Box::new(record), steps)), request);
             }
             steps.rest.pop();
             steps.done |= !matches!(step, Step::Heal { .. });
