@@ -37,6 +37,7 @@ equal 'fencings' "$(grep -c '^off' "$tmp/room/log")" 0
 
 echo 'a domain does arm its host'
 guest web 64 vg/spare
-on 1 xen-domctl create "$tmp/web.cfg"
+# The host may not have its lease again yet.
+wait_for 20 on 1 xen-domctl create "$tmp/web.cfg"
 wait_for 20 test -s "$tmp/fed"
 equal 'armed hosts' "$(armed)" 1
