@@ -9,6 +9,7 @@ mod freshness;
 mod here;
 mod network;
 mod news;
+mod overdue;
 mod restarts;
 mod serve;
 mod stalls;

@@ -17,6 +17,7 @@ use crate::commands::Domctl;
 use crate::freshness::Freshness;
 use crate::here::Host;
 use crate::news::{self, News};
+use crate::overdue::{self, Overdue};
 use crate::restarts::{self, uptime};
 use crate::stalls::Stalls;
 
@@ -53,6 +54,7 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
         host: Host::new(stalls, alive::read()),
         notes_alive: false,
         freshness: Freshness::default(),
+        overdue: Overdue::default(),
         hears_ends,
         sender,
     };
@@ -84,6 +86,7 @@ struct Serving {
     /// Whether [`alive::keep_writing`] was called.
     notes_alive: bool,
     freshness: Freshness,
+    overdue: Overdue,
     /// Whether xenstored reports when a domain ends.
     hears_ends: Arc<AtomicBool>,
     sender: Sender<News>,
@@ -113,6 +116,9 @@ impl Serving {
         if !self.notes_alive && now.quorate && now.has_reported_boot() {
             self.notes_alive = true;
             alive::keep_writing();
+        }
+        for domain in self.overdue.look(begun, &now) {
+            overdue::ask_for(socket.clone(), &domain);
         }
         let here = self.host.look(&now, uptime()?);
         let decisions = self.keeper.look(uptime()?, &now, &here);
@@ -151,7 +157,10 @@ impl Serving {
 
     /// Waits for news, but not for long. False: this program is to end.
     fn wait(&mut self, news: &Receiver<News>) -> anyhow::Result<bool> {
-        let is_idle = self.hears_ends.load(Ordering::Relaxed) && !self.keeper.counts_time() && self.trouble.is_empty();
+        let is_idle = self.hears_ends.load(Ordering::Relaxed)
+            && !self.keeper.counts_time()
+            && !self.overdue.counts_time()
+            && self.trouble.is_empty();
         let mut limit = if is_idle { IDLE } else { TICK };
         let mut latest = Instant::now() + limit;
         loop {

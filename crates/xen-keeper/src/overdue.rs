@@ -1,0 +1,55 @@
+//! Ends the wait for a lost host that has enrolled domains. cluster-join gives a host ten minutes to boot if it has not
+//! heard the host since its own start, as after a power failure. It fences sooner when somebody waits for a lock of the
+//! host. So the keeper waits for the lock of one such domain for a moment.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::thread;
+use std::time::Duration;
+
+use nines_cli::log;
+use nines_proto::ctl::{Client, MemberState, Mode};
+use xen_plan::{COLD_START, Situation, lock};
+
+/// How long the request for the lock stays, in milliseconds. A fencing that has begun goes on without it.
+const WAIT_MS: u64 = 10_000;
+
+/// For each lost host with enrolled domains, when the keeper asks for a lock next.
+#[derive(Debug, Default)]
+pub struct Overdue(BTreeMap<String, Duration>);
+
+impl Overdue {
+    pub fn counts_time(&self) -> bool {
+        !self.0.is_empty()
+    }
+
+    /// Returns one domain of each host that is overdue now.
+    pub fn look(&mut self, now: Duration, situation: &Situation) -> Vec<String> {
+        let is_lost = |host: &str| situation.nodes.get(host).is_some_and(|node| node.state == MemberState::Lost);
+        let wanted = situation.held.iter().filter(|(domain, _)| situation.wanted(domain).is_some());
+        let mut lost: BTreeMap<_, _> = wanted.map(|(domain, holder)| (&holder.node, domain)).collect();
+        lost.retain(|host, _| **host != situation.node && is_lost(host));
+        self.0.retain(|host, _| lost.contains_key(host));
+        let next = now + Duration::from_secs(COLD_START);
+        let mut overdue = Vec::new();
+        for (host, domain) in lost {
+            let due = self.0.entry(host.clone()).or_insert(next);
+            if now >= *due {
+                *due = next;
+                overdue.push(domain.clone());
+            }
+        }
+        overdue
+    }
+}
+
+/// Waits for the domain's lock in the background, and gives it back at once.
+pub fn ask_for(socket: Option<PathBuf>, domain: &str) {
+    log(format_args!("{domain}: its host is still lost, and has to be fenced"));
+    let resource = lock::resource(domain);
+    thread::spawn(move || {
+        // Only the request matters, not its result. The lock ends with the connection.
+        let _ = Client::connect(socket.as_deref())
+            .and_then(|mut client| client.lock(&resource, Mode::Cr, Some(WAIT_MS), "xen-keeper waits for a fencing"));
+    });
+}
