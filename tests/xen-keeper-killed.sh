@@ -77,6 +77,9 @@ kill_join() {
 kill_creates() {
     equal 'the first program after the power cut' "$(head -n 1 "$tmp/programs")" 'xen-domctl create'
     for step in $steps; do kill -KILL "$(cat "$tmp/at-$step")"; done
+    # xl goes on, and does not list this domain yet. Nobody may give its lock back.
+    fails 1 on "$to" xen-domctl destroy build
+    grep -q 'is at work on it' "$tmp/err" || fail "$(cat "$tmp/err")"
 }
 # failover FROM TO WHILE-FENCING WHILE-STARTING: cuts the power of a host, and runs these two commands on the way.
 # shellcheck disable=SC2086 # a list of names

@@ -15,7 +15,7 @@ use crate::late_writes::wait_for_late_writes;
 use crate::lock::{Cluster, Held};
 use crate::program::CalledOff;
 use crate::registry::Record;
-use crate::state::{self, RunDir};
+use crate::state::{self, Guard, RunDir};
 use crate::typed::look_up;
 use crate::volume::{Active, Surveyed, Use, uses};
 use crate::{Context, kept, mirror, monitor, seen, xendomains};
@@ -43,7 +43,7 @@ pub fn create(context: &Context, file: &Path, stale: Option<&str>) -> anyhow::Re
     }
     xendomains::warn();
     let run = RunDir::open()?;
-    let _guard = run.guard(&domain.name)?;
+    let guard = run.guard(&domain.name)?;
     // xl is asked first: if it does not answer, nothing has been changed yet.
     let identity = Identity::of(&run, &domain.name)?;
     kept::prepare(context, &identity)?;
@@ -58,7 +58,7 @@ pub fn create(context: &Context, file: &Path, stale: Option<&str>) -> anyhow::Re
     refuse_running(context, &identity)?;
     // Either the lock is free, or this host still has it because the domain has ended by itself.
     cluster.take(&domain.name)?;
-    let mut started = Started { active: Vec::new(), halfway: false };
+    let mut started = Started { guard: &guard, active: Vec::new(), halfway: false };
     let Err(error) = started.start(context, &mut cluster, &mut domain, &run, stale) else { return Ok(domain.name) };
     match started.undo(context, &mut cluster, &identity, &run) {
         Ok(()) => Err(error),
@@ -127,13 +127,14 @@ impl std::fmt::Display for NotBuilt {
 }
 
 /// How far a start has come.
-struct Started {
+struct Started<'a> {
+    guard: &'a Guard,
     active: Vec<Use>,
     /// xl was ended while it built the domain, and may have left a part of it.
     halfway: bool,
 }
 
-impl Started {
+impl Started<'_> {
     fn start(
         &mut self,
         context: &Context,
@@ -193,7 +194,7 @@ impl Started {
             mirror::settle(&context.vg_tool, cluster, domain, &surveyed, &missing, (entry, stale))?;
         }
         let config = run.write(&domain.name, &domain.to_xl())?;
-        let Err(error) = context.xl.create(&config, stop) else { return Ok(()) };
+        let Err(error) = context.xl.create(&config, self.guard, stop) else { return Ok(()) };
         let called_off = error.downcast_ref::<CalledOff>();
         self.halfway = called_off.is_some();
         // The domain is not to blame if somebody interrupts its start.

@@ -51,9 +51,20 @@ impl Program {
     /// # Errors
     /// The program cannot be started, has failed, or was ended because of `limit` or `stop`.
     pub fn run(&self, arguments: &[&str], limit: Duration, stop: Option<BorrowedFd<'_>>) -> anyhow::Result<Vec<u8>> {
+        self.run_with(Stdio::null(), arguments, limit, stop)
+    }
+
+    /// As [`Self::run`], with this standard input.
+    pub fn run_with(
+        &self,
+        input: Stdio,
+        arguments: &[&str],
+        limit: Duration,
+        stop: Option<BorrowedFd<'_>>,
+    ) -> anyhow::Result<Vec<u8>> {
         let what = || format!("{} {}", self.label, arguments.first().copied().unwrap_or_default());
         let mut command = self.command(arguments);
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut running = Process::start(command, self.label).with_context(what)?;
         let output = running.group.leader.stdout.take().map(collect);
         let status = running.finish(limit, stop).with_context(what)?;

@@ -4,6 +4,9 @@ use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
 use nines_cli::No;
@@ -15,6 +18,8 @@ use crate::domain::{Domain, check_name};
 use crate::file::{self, MAX_FILE};
 
 const RUN: &str = "/run/xen-domctl";
+/// How long a command waits for a brief one.
+const BRIEF: Duration = Duration::from_secs(60);
 
 /// The folder of the notes. `$XEN_DOMCTL_RUN` replaces it.
 #[derive(Debug, Clone)]
@@ -22,8 +27,19 @@ pub struct RunDir(PathBuf);
 
 /// A lock on one domain of this host, or on all notes. Dropping this value frees the lock.
 #[derive(Debug)]
-pub struct Guard {
-    _lock: Flock<File>,
+pub struct Guard(Flock<File>);
+
+impl Guard {
+    /// Makes other commands for the domain wait instead of failing. This is for work that vg-keeper begins by itself, at
+    /// times that nobody can foresee. The mark is a byte in the lock's file.
+    pub fn mark_brief(&self) -> io::Result<()> {
+        self.0.set_len(1)
+    }
+
+    /// An empty input for a program. If this process is killed, the lock stays until that program has ended as well.
+    pub fn as_input(&self) -> io::Result<Stdio> {
+        self.0.try_clone().map(Stdio::from)
+    }
 }
 
 impl RunDir {
@@ -60,17 +76,24 @@ impl RunDir {
         self.0.join(format!("{domain}.migrate"))
     }
 
-    /// Locks the domain against other `xen-domctl` processes on this host.
+    /// Locks the domain against other `xen-domctl` processes on this host. Waits only for one that is brief, see
+    /// [`Guard::mark_brief`].
     pub fn guard(&self, domain: &str) -> anyhow::Result<Guard> {
         let path = self.0.join(format!("{domain}.lock"));
-        let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path);
-        let file = file.with_context(|| path.display().to_string())?;
-        match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
-            Ok(lock) => Ok(Guard { _lock: lock }),
-            Err((_, Errno::EWOULDBLOCK)) => {
-                Err(No(format!("{domain}: another xen-domctl on this host is at work on it")).into())
+        let named = || path.display().to_string();
+        let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(&path);
+        let (mut file, until) = (file.with_context(named)?, Instant::now() + BRIEF);
+        loop {
+            file = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
+                Ok(lock) => return lock.set_len(0).map(|()| Guard(lock)).with_context(named),
+                Err((file, Errno::EWOULDBLOCK)) => file,
+                Err((_, errno)) => return Err(anyhow!(errno).context(named())),
+            };
+            if file.metadata().with_context(named)?.len() == 0 || Instant::now() >= until {
+                return Err(No(format!("{domain}: another xen-domctl on this host is at work on it")).into());
             }
-            Err((_, errno)) => Err(anyhow!(errno).context(path.display().to_string())),
+            // flock(2) cannot wait with a time limit.
+            thread::sleep(Duration::from_millis(100));
         }
     }
 
@@ -82,7 +105,7 @@ impl RunDir {
         let open = || -> io::Result<Guard> {
             let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path)?;
             let lock = Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?;
-            Ok(Guard { _lock: lock })
+            Ok(Guard(lock))
         };
         open().with_context(|| path.display().to_string())
     }
@@ -146,6 +169,19 @@ mod tests {
         run.forget("g").unwrap();
         run.forget("g").unwrap();
         assert!(run.read("g").unwrap().is_none());
+    }
+
+    #[test]
+    fn a_brief_worker_is_waited_for_and_its_mark_goes_with_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let run = RunDir::at(directory.path().into()).unwrap();
+        let brief = run.guard("g").unwrap();
+        brief.mark_brief().unwrap();
+        let (sender, result) = std::sync::mpsc::channel();
+        thread::spawn(move || sender.send(run.guard("g")).unwrap());
+        assert!(result.recv_timeout(Duration::from_millis(200)).is_err());
+        drop(brief);
+        assert_eq!(result.recv().unwrap().unwrap().0.metadata().unwrap().len(), 0);
     }
 
     #[test]

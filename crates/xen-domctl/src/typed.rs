@@ -20,8 +20,7 @@ impl Context {
     /// Finds the domain that a person calls `typed`, and locks it against other `xen-domctl` processes on this host.
     /// Returns this host's notes, the domain's name in the cluster, and the lock.
     ///
-    /// A person hears at once that another process is at work on the domain. A migration that xen-keeper has ordered waits
-    /// for that process, which may be `xen-domctl heal`, started by vg-keeper.
+    /// A migration that xen-keeper has ordered waits for any other process that is at work on the domain.
     pub fn guard(&self, typed: &str) -> anyhow::Result<(RunDir, String, Guard)> {
         let run = RunDir::open()?;
         let name = called(&run, &self.xl, typed)?;

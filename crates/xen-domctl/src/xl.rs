@@ -11,6 +11,7 @@ use crate::identity::Identity;
 use crate::monitor;
 use crate::program::Program;
 use crate::row::{Row, parse_list};
+use crate::state::Guard;
 
 /// How long xl may take to answer a question. It takes seconds on an emulated machine under load.
 const ASK: Duration = Duration::from_secs(60);
@@ -73,9 +74,12 @@ impl Xl {
         }
     }
 
-    pub fn create(&self, config: &Path, stop: BorrowedFd<'_>) -> anyhow::Result<()> {
+    /// xl shares the guard while it builds the domain, because it goes on if this process is killed. Until xl lists the
+    /// domain, another command would take it for ended and give back its lock. The process that xl leaves behind closes
+    /// its input (`do_daemonize`).
+    pub fn create(&self, config: &Path, guard: &Guard, stop: BorrowedFd<'_>) -> anyhow::Result<()> {
         let config = config.to_str().ok_or_else(|| anyhow!("{}: not UTF-8", config.display()))?;
-        self.program.run(&["create", config], BUILD, Some(stop)).map(drop)
+        self.program.run_with(guard.as_input()?, &["create", config], BUILD, Some(stop)).map(drop)
     }
 
     /// Asks the guest to shut down, and waits until it has.

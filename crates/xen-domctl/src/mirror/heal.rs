@@ -24,7 +24,7 @@ use crate::state::RunDir;
 use crate::volume::{Active, Use};
 
 /// How long to wait until the guest has noted the loss of a copy. A guest that writes needs less time. Other commands
-/// for the domain are refused meanwhile.
+/// for the domain wait meanwhile.
 const NOTED: Duration = Duration::from_secs(3);
 /// Time between two looks at the newest copy.
 const LOOK: Duration = Duration::from_millis(250);
@@ -33,7 +33,8 @@ const LOOK: Duration = Duration::from_millis(250);
 /// writes that no other copy has. With `only_one` a single copy is attached, because vg-keeper limits how many are
 /// filled at a time.
 pub fn heal(context: &Context, typed: &str, overwrite: Option<&str>, only_one: bool) -> anyhow::Result<Exit> {
-    let (run, name, _guard) = context.guard(typed)?;
+    let (run, name, guard) = context.guard(typed)?;
+    guard.mark_brief()?;
     let name = name.as_str();
     let mut cluster = context.cluster()?;
     cluster.require_ours(name)?;

@@ -161,6 +161,15 @@ pub fn settle(
     }
     let generation = cluster.require_ours(&name)?.generation;
     let record = Record { generation, copies: start.copies, singles, other: entry.record.other.clone() };
+    // After a crash the gates of the last run are still there, and vg-keeper may have noted a copy's progress meanwhile.
+    // Only a change of the current copies makes the choice above wrong.
+    let current =
+        |entry: &Entry| entry.record.copies.iter().map(|copy| (copy.id.clone(), copy.current)).collect::<Vec<_>>();
+    if let Some(newer) = Entry::get(&mut cluster.client, &name).map_err(anyhow::Error::msg)?
+        && current(&newer) == current(&entry)
+    {
+        entry.revision = newer.revision;
+    }
     entry.put(&mut cluster.client, record).with_context(|| format!("{name}: the record of its copies"))?;
     let known = volumes.iter().filter(|volume| is_attached(&volume.id));
     // `expect_only` marks all other members as failed. If the guest has a disk that is not among these volumes, that
