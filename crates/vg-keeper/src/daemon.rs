@@ -142,7 +142,11 @@ impl Daemon {
     fn healed(&mut self, thread: JoinHandle<io::Result<Output>>) {
         let ailment = match thread.join() {
             Ok(Ok(output)) if output.status.success() => None,
-            Ok(Ok(output)) => Some(String::from_utf8_lossy(&output.stderr).trim_end().to_owned()),
+            // vg-tool repeats its warnings about a missing disk at each call.
+            Ok(Ok(output)) => {
+                let text = String::from_utf8_lossy(&output.stderr);
+                Some(text.lines().filter(|line| !line.contains("WARNING: ")).collect::<Vec<_>>().join("\n"))
+            }
             Ok(Err(error)) => Some(format!("xen-domctl heal: {error}")),
             Err(_) => Some("xen-domctl heal was not started".into()),
         };
