@@ -11,7 +11,7 @@
 . "$(dirname -- "$0")/lib-failures.sh"
 [ $# -gt 0 ] || set -- "$top"/tests/failures/*.sh
 
-cleanup 'tail -n 3 "$tmp/client" "$tmp/power.log"'
+cleanup "tail -n 3 $tmp/client $tmp/power.log"
 hosts_up 2
 cleanup clues
 a_kept_domain

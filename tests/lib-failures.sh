@@ -44,7 +44,7 @@ END
     done
     wait_for 60 all_joined
     a_mirror
-    enroll
+    enroll xenU
     all_is_whole
 }
 
@@ -82,7 +82,7 @@ memory = $([ "${1-}" = debian ] && echo 224 || echo 128)
 disk = [ 'phy:vg/m0,sda1,w', 'phy:vg/m1,sda2,w'${2:+, $2} ]
 vif = [ 'mac=aa:00:0a:00:00:0a, bridge=xenbr0' ]
 root = "/dev/md0 rw"
-extra = "$guest_arguments net.ifnames=0 sysrq_always_enabled ip=192.168.100.101 client=192.168.100.254:9999"
+extra = "$guest_arguments net.ifnames=0 sysrq_always_enabled address=192.168.100.101 client=192.168.100.254:9999"
 END
 }
 # enroll [INITRD [DISK]]: the domain's next start is with this file.
@@ -125,12 +125,8 @@ are_current() { [ "$(ask xen-domctl copies web --json | jq -r 'select(.current) 
 only_current() { wait_for 30 are_current "$(half "$1")"; }
 # waits_at_gate HOST VOLUME
 waits_at_gate() { await "$1" 30 "dmsetup status vg-${2#vg/} | grep -q ' F '"; }
-# boots HOST: switches it on. The cluster keeps a host out that it has fenced twice in ten minutes, until a person lets
-# it in.
-boots() {
-    "$LAB" start --no-wait "$1"
-    lets_in
-}
+boots() { "$LAB" start --no-wait "$1"; }
+# The cluster keeps a host out that it has fenced twice in ten minutes, until a person lets it in.
 lets_in() {
     for held in $(ask cluster-stat --json | jq -r '.members[] | select(.state == "held") | .name'); do
         ask cluster-fence unfence "$held"

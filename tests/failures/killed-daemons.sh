@@ -1,7 +1,7 @@
 # The domain's host loses its power. On the other one all daemons are killed at each step of the failover, and once more
 # when the guest runs. It boots once.
 # Needs the witness.
-# shellcheck shell=sh disable=SC2154,SC2034 # see lib-failures.sh
+# shellcheck shell=sh disable=SC2154,SC2034,SC2016 # see lib-failures.sh
 on "$other" 'mkdir -p /run/first && cd /run/first && cat >step && chmod +x step && ln -s step vg-tool && ln -s step xl' <<'END'
 #!/bin/sh
 step="${0##*/} $1 $2"
@@ -14,9 +14,10 @@ PATH=${PATH#/run/first:}
 [ "${0##*/}" = step ] || exec "${0##*/}" "$@"
 END
 "$LAB" kill "$here"
-on "$other" '/run/first/step silent'
+# A new cluster-join would give the silent host a minute to boot, see xen-keeper-overdue.sh.
+on "$other" 'cd /run && kill -KILL $(cat xen-keeper.pid vg-keeper.pid aoe-vblade.pid)'
 comes_back "$other"
-equal 'steps' "$(on "$other" 'ls /run/first | grep -c ^at')" 5
+equal 'steps' "$(on "$other" 'ls /run/first | grep -c ^at')" 4
 mark
 on "$other" '/run/first/step running; rm -r /run/first'
 boots "$here"

@@ -8,10 +8,11 @@ only_current "$here"
 in_guest "mdadm /dev/md0 --remove $disk; echo 32768 >/sys/block/md0/md/sync_max; mdadm /dev/md0 --re-add $disk"
 is_filling() { in_guest 'cat /proc/mdstat' | grep -q recovery; }
 wait_for 30 is_filling
-on "$other" 'vg-tool lvs; cluster-stat; xen-domctl copies' || :
+await "$other" 20 "vg-tool lvs 2>&1 | grep -q '$(half "$other") is an old copy.*% filled'"
 fails 1 ask xen-domctl maintenance "$here" on
 runs_on
 "$LAB" kill "$here"
 stays_off
 boots "$here"
+wait_for 60 all_joined
 comes_back
