@@ -52,6 +52,13 @@ move a b
 move b a
 gates a 'vg/spare vg/template'
 at a xen-domctl destroy web
+ask a '{"id":1,"op":"get","key":"xen/copies/web"}' | jq -e '.ok.key | . != null and .entry == null'
+
+echo 'a domain that started without vg-keeper may have a mirror, and gets no gates by a move'
+at b env VG_KEEPER_LOCK="$tmp/none" xen-domctl create "$tmp/web.cfg"
+move b a
+[ ! -e "$tmp/vg/gates-a" ] || fail 'there are gates without a record'
+at a xen-domctl destroy web
 at a xen-domctl create "$tmp/web.cfg"
 gates a 'vg/spare vg/template'
 
@@ -67,9 +74,16 @@ at a xen-domctl maintenance "$(address b)" off
 
 echo 'enroll says what a guest needs to heal, before the domain runs'
 guest web '' "phy:/dev/$m0,xvda,w" "phy:/dev/$m1,xvdb,w" phy:/dev/vg/spare,xvdc,w
+truncate -s 1M "$tmp/vg/data-${m0#vg/}" "$tmp/vg/data-${m1#vg/}"
+at a xen-domctl create "$tmp/web.cfg"
+gates a "$m0 $m1 vg/spare"
 data "$m0" 1.2-0
 data "$m1" 1.2-1
 enroll
+prints 'web: has made a mirror after its start'
+at a xen-domctl destroy web
+enroll
+lacks 'after its start'
 prints 'web: no mirror is seen on vg/spare$'
 prints "web: is mirrored on $m0, $m1"
 prints 'mdadm --grow --bitmap=internal'

@@ -117,7 +117,13 @@ impl Record {
     /// Whether the volume `id` is one of the domain's, mirrored or not.
     #[must_use]
     pub fn has(&self, id: &str) -> bool {
-        self.copy(id).is_some() || self.singles.iter().any(|single| single.id == id)
+        self.copy(id).is_some() || self.is_single(id)
+    }
+
+    /// Whether the volume `id` had no mirror when the domain started.
+    #[must_use]
+    pub fn is_single(&self, id: &str) -> bool {
+        self.singles.iter().any(|single| single.id == id)
     }
 
     /// The other current copies of the same data.

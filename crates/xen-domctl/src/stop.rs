@@ -96,6 +96,7 @@ fn stop(
     };
     context.vg_tool.deactivate(&run, name, &volumes, CLOSE).context(format!("{name} has ended, its lock stays"))?;
     run.forget(name)?;
+    cluster.forget_singles(name);
     cluster.release(name)?;
     Ok(Exit::Ok)
 }

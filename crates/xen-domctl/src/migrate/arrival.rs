@@ -19,7 +19,8 @@ pub fn prepare(domain: &Moving, start: &Start) -> anyhow::Result<()> {
     check_and_note(&domain.run, &domain.name, start)?;
     domain.vg_tool.set_all(&domain.volumes, Active::Shared, Duration::ZERO)?;
     domain.vg_tool.check_active(&domain.volumes)?;
-    domain.vg_tool.gate(if Keeper::is_running() { &start.volumes } else { &start.gated })
+    let singles = if Keeper::is_running() { &start.singles[..] } else { &[] };
+    domain.vg_tool.gate(&[&start.gated[..], singles].concat())
 }
 
 fn check_and_note(run: &RunDir, name: &str, start: &Start) -> anyhow::Result<()> {
@@ -74,6 +75,7 @@ mod tests {
             shared: Vec::new(),
             paths: vec!["/nonexistent/disk".into()],
             gated: Vec::new(),
+            singles: Vec::new(),
         };
         let refused = |name: &str, start: &Start| format!("{:#}", check_and_note(&run, name, start).unwrap_err());
         assert_eq!(refused("other", &start), "its configuration is that of g");

@@ -179,6 +179,7 @@ fn describe(
         shared: volumes.iter().filter(|used| used.access != Access::Write).map(name).collect(),
         paths,
         gated: volumes.iter().filter(|used| record.copy(&used.id).is_some()).map(name).collect(),
+        singles: volumes.iter().filter(|used| record.is_single(&used.id)).map(name).collect(),
     };
     let needs = [needs::of(&domain), needs::of_disks(&start.paths)].concat();
     Ok((start, volumes, needs))

@@ -61,6 +61,10 @@ pub struct Start {
     /// The volumes that must have gates, because the cluster keeps a record of their copies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gated: Vec<String>,
+    /// The volumes that are known to have no mirror. They get gates if vg-keeper runs on the target. A volume that is in
+    /// no record gets none: it may be a copy, and nobody would ever let it go.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub singles: Vec<String>,
 }
 
 impl Start {
@@ -205,6 +209,7 @@ mod tests {
             shared: vec!["vg/a".into()],
             paths: vec!["/dev/sdb".into()],
             gated: vec!["vg/a".into()],
+            singles: Vec::new(),
         }
     }
 

@@ -107,6 +107,7 @@ impl World {
             shared: Vec::new(),
             paths: Vec::new(),
             gated: Vec::new(),
+            singles: Vec::new(),
         };
         Self {
             seed,

@@ -73,6 +73,10 @@ fn write(out: &mut impl Write, domain: &str, record: &Record, volumes: &[Volume]
         return Ok(());
     }
     writeln!(out, "{domain}: is mirrored on {}", mirrored.join(", "))?;
+    if volumes.iter().any(|volume| has_partner(volume) && record.is_single(&volume.id)) {
+        writeln!(out, "{domain}: has made a mirror after its start: shut it down and create it again")?;
+        writeln!(out, "  Until then it needs all its disks, as a domain without a mirror does.")?;
+    }
     if !partly.is_empty() {
         writeln!(out, "{domain}: some partitions of {} are in no mirror", partly.join(", "))?;
         writeln!(out, "  They give errors while their disk is away: keep no data and no swap there.")?;

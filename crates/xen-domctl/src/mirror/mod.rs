@@ -57,6 +57,15 @@ impl Cluster {
         }
     }
 
+    /// Deletes the record of a domain that has ended, if it lists no copies. A record that stays does no harm.
+    pub fn forget_singles(&mut self, domain: &str) {
+        if let Ok((_, Some(key))) = self.client.get(&copies::key(domain), true)
+            && Entry::read(&key).is_ok_and(|entry| entry.record.copies.is_empty())
+        {
+            let _ = self.client.delete(&key.key, Some(key.revision));
+        }
+    }
+
     /// Notes in the record that the domain is on this host now. From then on its former host cannot change the record.
     pub fn adopt_copies(&mut self, domain: &str) -> anyhow::Result<()> {
         let Some(mut entry) = Entry::get(&mut self.client, domain).map_err(anyhow::Error::msg)? else { return Ok(()) };
