@@ -114,6 +114,10 @@ pub fn array(record: Option<&Record>, volumes: &[Volume], volume: &Volume) -> Op
             let recorded = record.and_then(|record| record.copies.iter().find(|copy| all.contains(&copy.array)));
             // Volumes that have only some arrays in common cannot replace each other.
             let are_alike = related.iter().all(|member| names(member) == all);
+            // An array that reaches a volume outside the record could go on there alone, and nobody would record that.
+            let is_outside = |other: &Volume| record.is_none_or(|record| record.copy(&other.id).is_none());
+            let mut outside = volumes.iter().filter(|other| is_outside(other)).filter_map(member);
+            let recorded = recorded.filter(|_| are_alike || !outside.any(|other| other.shares_array(own)));
             recorded.map(|copy| copy.array.clone()).or_else(|| all.pop_first().filter(|_| are_alike))
         }
         State::Missing(_) => record?.copy(&volume.id).map(|copy| copy.array.clone()),

@@ -157,3 +157,13 @@ fn after_a_crash_only_the_source_of_the_resync_is_current() {
         assert_eq!(chosen(choose(Some(&record), &whole(), None, 120)).unwrap(), ["m0", "m1"]);
     }
 }
+
+#[test]
+fn a_copy_that_also_mirrors_a_third_volume_is_not_started_without_it() {
+    let [m0, m1] = whole();
+    let record = record(&[m0.clone(), m1]).without("m0", 9, "").unwrap();
+    let added = |number| Superblock { array: 2, ..Superblock::sample(number, 7) };
+    let m1 = volume("m1", State::Member(Superblock { further: vec![added(0)], ..Superblock::sample(1, 7) }));
+    let third = volume("third", State::Member(added(1).without(0)));
+    assert!(choose(Some(&record), &[m0, m1, third], None, 10).is_err());
+}
