@@ -1,7 +1,11 @@
 # The other host loses its power. The guest goes on with its own half. If it waited for the aoe driver, it would stand
-# still for 12 seconds or more.
+# still for 12 seconds or more. An idle volume on the lost disk does not keep the disk from coming back.
 # shellcheck shell=sh disable=SC2154,SC2034 # see lib-failures.sh
+on "$here" "vg-tool lvcreate -n idle -L 4M vg /dev/etherd/e0.$((${other#node} - 1))"
+mark
 "$LAB" kill "$other"
 only_current "$here"
 runs_on 11000
 boots "$other"
+all_is_whole
+on "$here" 'dd if=/dev/vg/idle of=/dev/null count=1 iflag=direct status=none && vg-tool lvremove -f vg/idle'

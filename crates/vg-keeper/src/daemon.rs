@@ -25,7 +25,7 @@ use crate::disks;
 use crate::keeper::Keeper;
 use crate::look::Reader;
 use crate::pause::Pauses;
-use crate::revive::{restore, revive, targets};
+use crate::revive::{close_idle, restore, revive, targets};
 
 /// Time between two rounds when nothing happens.
 const ROUND: Duration = Duration::from_secs(1);
@@ -45,7 +45,6 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     Ready::new(args.ready_fd).announce().context("ready-fd")?;
     disks::watch(args.socket.clone()).context("AoE disks")?;
     let Some(control) = wait_until_there(open, pause)? else { return Ok(()) };
-    restore(&control).context("tables of volumes")?;
     let mut daemon = Daemon {
         control,
         cluster: Cluster::new(args.socket.clone()),
@@ -101,21 +100,22 @@ impl Daemon {
         if let Some(thread) = self.healing.take_if(|thread| thread.is_finished()) {
             self.healed(thread);
         }
-        let gates = self.look()?;
-        if gates.is_empty() {
-            // While its disk is away, a volume may have a table that refuses all requests, see [`restore`]. Volumes
-            // without gates also get their own tables again when the disk is back.
-            return restore(&self.control).map(|()| ROUND).context("tables of volumes");
-        }
-        if self.keeper.can_rest(self.started.elapsed(), now(), &gates, self.pauses.domains()) {
-            return Ok(ROUND);
+        // A volume may just be deactivated, which fails this. The next round looks again.
+        if let Err(error) = close_idle(&self.control) {
+            log(format_args!("volumes on a disk that is down: {error}"));
         }
         restore(&self.control).context("tables of volumes")?;
+        let gates = self.look()?;
+        if gates.is_empty() || self.keeper.can_rest(self.started.elapsed(), now(), &gates, self.pauses.domains()) {
+            return Ok(ROUND);
+        }
         let news = self.cluster.read();
         self.keeper.learn(self.started.elapsed(), news);
         for copy in self.copies.values_mut() {
-            // pvmove may have moved the volume to other disks.
-            copy.disks = targets(&self.control, &copy.id).unwrap_or_default();
+            // pvmove may have moved the volume to other disks. While its disk is away, its table names none.
+            if let Some(disks) = targets(&self.control, &copy.id).ok().filter(|disks| !disks.is_empty()) {
+                copy.disks = disks;
+            }
         }
         // The cluster may have taken seconds to answer, so the gates are read again.
         let gates = self.look()?;

@@ -17,13 +17,13 @@ use copies::gate::BEHIND;
 use nines_cli::log;
 use nines_proto::ctl::{Client, ClientError};
 use nines_sys::child::Running;
-use nines_sys::dm::{By, Control};
+use nines_sys::dm::Control;
 use nines_sys::proc::{die_with_parent, unblock_signals};
 use nix::sys::signal::Signal;
 use xen_plan::keys;
 
 use crate::known::Known;
-use crate::revive::holders;
+use crate::revive::{holders, is_shielded};
 use crate::silence::Silent;
 
 /// Time between two looks at the requests of the disks. The kernel reports nothing when a request is late.
@@ -55,7 +55,7 @@ struct Disks {
 
 struct Disk {
     warm: Child,
-    /// While requests are under way: how many have ended, and since when that number is the same.
+    /// The count of finished requests, and when it last changed. `None`: the disk is idle.
     busy: Option<(u64, Instant)>,
 }
 
@@ -169,13 +169,11 @@ fn users(name: &str) -> Vec<String> {
     holders(&paths::device(name)).unwrap_or_default()
 }
 
-/// Whether anybody may use the disk without a gate. Volumes that nobody has open do no harm beside a gate, because
-/// [`crate::revive`] gets the disk back for all of them.
+/// Whether failing the disk would give errors to a user without a gate.
 fn is_exposed(name: &str) -> bool {
-    let is_closed = |uuid: &str| {
-        let status = Control::open().and_then(|control| control.status(By::Uuid(uuid)));
-        matches!(status, Ok(Some(info)) if info.open_count == 0)
-    };
-    let (gated, others): (Vec<_>, Vec<_>) = users(name).into_iter().partition(|uuid| uuid.ends_with(BEHIND));
-    if gated.is_empty() { in_use(name.as_ref()) } else { !others.iter().all(|uuid| is_closed(uuid)) }
+    let users = users(name);
+    if users.is_empty() {
+        return in_use(name.as_ref());
+    }
+    !Control::open().is_ok_and(|control| users.iter().all(|uuid| is_shielded(&control, uuid)))
 }

@@ -104,6 +104,30 @@ fn is_down(disk: &Path) -> bool {
     fs::read_to_string(whole(disk).join("state")).is_ok_and(|state| state.starts_with("down"))
 }
 
+/// Closes the disks that the driver has given up although no request waits at a gate. An idle volume would keep such a
+/// disk from coming back, and with it the copies that were let go.
+///
+/// # Errors
+/// Device-mapper refuses a step.
+pub fn close_idle(control: &Control) -> io::Result<()> {
+    for entry in fs::read_dir("/sys/block")?.flatten() {
+        let disk = entry.path();
+        if entry.file_name().as_encoded_bytes().starts_with(b"etherd!")
+            && is_down(&disk)
+            && holders(&disk)?.iter().all(|uuid| is_shielded(control, uuid))
+        {
+            close(control, &disk)?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether nobody sees the errors of this device: it is a volume that is behind a gate, or not open.
+pub fn is_shielded(control: &Control, uuid: &str) -> bool {
+    let is_closed = || matches!(control.status(By::Uuid(uuid)), Ok(Some(info)) if info.open_count == 0);
+    uuid.starts_with("LVM-") && (uuid.ends_with(BEHIND) || is_closed())
+}
+
 /// Gives all volumes on a disk a table that refuses all requests, so that nobody has the disk open.
 fn close(control: &Control, disk: &Path) -> io::Result<()> {
     let devices = holders(disk)?;
