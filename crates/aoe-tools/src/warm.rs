@@ -50,6 +50,8 @@ const FORGOTTEN: Duration = Duration::from_secs(1);
 const BURST: usize = 3000;
 /// The smallest possible read: one sector.
 const SIZE: usize = 512;
+/// Time between two messages about a device that is up and fails.
+const QUIET: Duration = Duration::from_secs(600);
 /// The most devices that one process keeps open.
 const MOST: usize = 256;
 
@@ -135,16 +137,21 @@ struct Keeper {
 impl Keeper {
     fn run(mut self) {
         let mut waiting = false;
+        // A broken disk fails every read while its target is up.
+        let mut logged: Option<Instant> = None;
         loop {
             if sysfs::is_up(&self.name) {
                 waiting = false;
                 // When the device fails, this closes it, because the driver revives a device only after its last user
                 // has closed it.
-                if let Err(error) = self.keep_open() {
+                if let Err(error) = self.keep_open()
+                    && logged.is_none_or(|logged| logged.elapsed() >= QUIET)
+                {
+                    logged = Some(Instant::now());
                     log(format_args!("{}: {error:#}", self.name));
                 }
             } else if !waiting {
-                waiting = true;
+                (waiting, logged) = (true, None);
                 let state = sysfs::state(&self.name);
                 let state = if state.is_empty() { "not there" } else { &state };
                 log(format_args!("{}: {state}: waiting until it is up", self.name));
