@@ -27,6 +27,8 @@ impl Overdue {
     pub fn look(&mut self, now: Duration, situation: &Situation) -> Vec<String> {
         let is_lost = |host: &str| situation.nodes.get(host).is_some_and(|node| node.state == MemberState::Lost);
         let wanted = situation.held.iter().filter(|(domain, _)| situation.wanted(domain).is_some());
+        // A domain that needs the host's disks gains nothing if the host's boot is cut short.
+        let wanted = wanted.filter(|(domain, holder)| !situation.needs_disks_of(domain, &holder.node));
         let mut lost: BTreeMap<_, _> = wanted.map(|(domain, holder)| (&holder.node, domain)).collect();
         lost.retain(|host, _| **host != situation.node && is_lost(host));
         self.0.retain(|host, _| lost.contains_key(host));

@@ -3,12 +3,9 @@
 
 use nines_proto::ctl::MemberState;
 
-use crate::keys::Boot;
+use crate::keys::{Boot, COLD_START};
 use crate::outages::Ledger;
 use crate::situation::{Node, Situation};
-
-/// How long domains wait for a host after a cold start, in seconds.
-pub const COLD_START: u64 = 60;
 
 impl Node {
     /// The boot in the node's last report. The host may have booted again since.

@@ -9,6 +9,8 @@ use serde_json::{Map, Value};
 /// Longest enrolment, in bytes. The value of a key can have 16 KiB. The rest is for changes of the state and its
 /// reason.
 pub const MAX_ENROLMENT: usize = 15 << 10;
+/// How long domains wait for a host after a cold start, in seconds.
+pub const COLD_START: u64 = 60;
 /// All keys below begin with this.
 pub const PREFIX: &str = "xen/";
 pub(crate) const DOMAIN: &str = "xen/domain/";

@@ -17,9 +17,8 @@ mod situation;
 mod spare;
 
 pub use balance::Proposal;
-pub use cold::COLD_START;
 pub use keeper::{Cause, Change, Decision, Found, Here, Keeper, Outcome};
-pub use keys::{Enrolment, Maintenance, Moved, Need, Plan, Refusal, Report, Wanted};
+pub use keys::{COLD_START, Enrolment, Maintenance, Moved, Need, Plan, Refusal, Report, Wanted};
 pub use place::{Board, Hindrance};
 pub use situation::{Holder, Keyed, Node, Situation};
 pub use spare::Homeless;

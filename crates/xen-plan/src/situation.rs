@@ -6,8 +6,7 @@ use nines_proto::ctl::{KeyEntry, LockState, Member, MemberState, Status};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::cold::COLD_START;
-use crate::keys::{self, Enrolment, Maintenance, Plan, Report, Wanted};
+use crate::keys::{self, COLD_START, Enrolment, Maintenance, Plan, Report, Wanted};
 use crate::lock::held;
 use crate::outages::Ledger;
 
@@ -35,9 +34,18 @@ pub struct Node {
 }
 
 /// The part of `xen/copies/NAME`, the record of a domain's data, that matters for the choice of a host.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 struct Copies {
     copies: Vec<Copy>,
+    #[serde(default)]
+    singles: Vec<Single>,
+}
+
+/// A volume without a mirror.
+#[derive(Debug, Deserialize)]
+struct Single {
+    #[serde(default)]
+    home: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -72,6 +80,8 @@ pub struct Situation {
     pub held: BTreeMap<String, Holder>,
     /// The copies of each domain's data, if the domain has several.
     pub copies: BTreeMap<String, Vec<Copy>>,
+    /// The hosts whose disks have unmirrored volumes of each domain.
+    pub singles: BTreeMap<String, Vec<String>>,
     pub plan: Keyed<Plan>,
     /// Keys of nodes that are not in cluster.conf any more, and of domains that are not enrolled, with their revisions.
     pub strays: Vec<(String, u64)>,
@@ -126,7 +136,10 @@ impl Situation {
                 self.ledgers.insert(name.to_owned(), Keyed { revision, value });
             }
         } else if let Some(name) = key.strip_prefix(keys::COPIES) {
-            let copies = self.parse::<Copies>(entry).map(|record| record.copies).unwrap_or_default();
+            let Copies { copies, singles } = self.parse(entry).unwrap_or_default();
+            if !singles.is_empty() {
+                self.singles.insert(name.to_owned(), singles.into_iter().map(|single| single.home).collect());
+            }
             self.copies.insert(name.to_owned(), copies);
         } else if let Some(name) = key.strip_prefix(keys::HOST) {
             let value = self.parse(entry).unwrap_or_default();
@@ -167,6 +180,14 @@ impl Situation {
     pub fn has_copy(&self, domain: &str, node: &str, current: bool) -> bool {
         let mut copies = self.copies.get(domain).into_iter().flatten();
         copies.any(|copy| copy.current == current && copy.home == node)
+    }
+
+    /// Whether some of the domain's data is known to be on the disks of `node` alone.
+    #[must_use]
+    pub fn needs_disks_of(&self, domain: &str, node: &str) -> bool {
+        let mut current = self.copies.get(domain).into_iter().flatten().filter(|copy| copy.current);
+        self.has_copy(domain, node, true) && current.all(|copy| copy.home == node)
+            || self.singles.get(domain).is_some_and(|homes| homes.iter().any(|home| home == node))
     }
 
     /// A bridge that the domain needs, and whose cable is out on `node`.
