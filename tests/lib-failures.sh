@@ -132,6 +132,11 @@ lets_in() {
         ask cluster-fence unfence "$held"
     done
 }
+# The domain's host is off when the other one has the domain's lock, which is the first step of a start.
+is_off_before_the_start() {
+    wait_for 30 stands "up: on $other"
+    "$LAB" status | grep -q "^$here	off" || fail 'the domain runs twice'
+}
 # cables cut|join HOST
 cables() { "$LAB" "$1" "$2" eth1 && "$LAB" "$1" "$2" eth0; }
 
@@ -141,6 +146,7 @@ all_is_whole() {
     wait_for 60 are_current vg/m0 vg/m1
     goes_on
     if stands 'up: on node1'; then here=node1 other=node2; else here=node2 other=node1; fi
+    stands "up: on $here" || fail "$(ask xen-domctl explain web)"
 }
 
 # --- The guest, as its client sees it. $tmp/client has a line for each record: number, time, and the sender's port,

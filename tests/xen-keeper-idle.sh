@@ -23,6 +23,8 @@ armed() { ctl 1 '{"id":1,"op":"fences"}' | jq '[.ok.fences.nodes[] | select(.arm
 
 cut 1 2 3
 for number in 1 2 3; do wait_for 20 inquorate "$number"; done
+# The length of the outage is what is tested.
+sleep 30
 # Two hosts are back first, so that they could fence the third one.
 mend 1 2
 quorate 1 2

@@ -7,7 +7,8 @@ runs_on
 on "$here" 'xen-domctl destroy web'
 ask cluster-stat keys --json | jq -c '{id: 1, op: "delete", key}' |
     on "$here" 'socat -t 2 - UNIX-CONNECT:/run/cluster/cluster-join.sock,shut-none' >"$tmp/deleted"
-are_current || fail "the record is still there: $(cat "$tmp/deleted")"
+fails 0 ask xen-domctl copies --json
+[ ! -s "$tmp/out" ] || fail "the record is still there: $(cat "$tmp/deleted")"
 domain_file | on "$other" 'cat >/root/web'
 fails 1 on "$other" 'xen-domctl create /root/web'
 grep -q "$(half "$here")" "$tmp/err" || fail "$(cat "$tmp/err")"

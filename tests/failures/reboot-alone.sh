@@ -8,7 +8,8 @@ waits_at_gate "$here" "$(half "$other")"
 mark
 old=$(on "$here" 'xl domid web')
 on "$here" 'xl sysrq web b'
-await "$here" 60 "[ \$(xl domid web) -gt $old ] && xl list $((old + 1)) | awk 'END { exit \$NF < 4 }'"
+# The new guest has read from a disk, and waits for the other one.
+await "$here" 60 "grep -qvx 0 /sys/bus/xen-backend/devices/vbd-$((old + 1))-*/statistics/rd_req"
 equal 'records without a majority' "$(reports)" "$marked_line"
 witness_starts
 comes_back "$here"

@@ -10,14 +10,17 @@ mark
 "$LAB" cut "$other" eth1
 in_guest '(dd if=/dev/zero of=/dev/xvdb1 count=8 oflag=direct; echo $? >/dev/written) </dev/null >/dev/null 2>&1 & :'
 waits_at_gate "$here" vg/single
-! on "$here" "xen-domctl migrate --live web $other" || fail 'the domain has moved'
+! on "$here" "xen-domctl migrate --live web $other" 2>"$tmp/err" || fail 'the domain has moved'
+grep -q 'requests wait for its disk' "$tmp/err" || fail "$(cat "$tmp/err")"
 only_current "$here"
-equal 'the result while the cable is out' "$(in_guest 'cat /dev/written 2>/dev/null')" ''
+equal 'the result while the cable is out' "$(in_guest 'cat /dev/written 2>/dev/null || echo none')" none
 "$LAB" join "$other" eth1
 is_written() { in_guest 'cat /dev/written' | grep -qx 0; }
 wait_for 30 is_written
 runs_on
+# The other failures want a domain that needs no particular host.
+on "$here" 'xen-domctl shutdown web'
 enroll
 mark
-on "$here" 'xl sysrq web c'
+on "$here" 'xen-domctl create web'
 comes_back "$here"

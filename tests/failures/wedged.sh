@@ -2,6 +2,6 @@
 # shellcheck shell=sh disable=SC2154,SC2034 # see lib-failures.sh
 on "$here" 'echo -1 >/proc/sys/kernel/sched_rt_runtime_us'
 start wedge "$LAB" exec -n "$here" chrt --fifo 99 sh -c 'while :; do :; done'
+is_off_before_the_start
 comes_back "$other"
-"$LAB" wait "$here" off --timeout 1 || fail 'the domain runs twice'
 boots "$here"
