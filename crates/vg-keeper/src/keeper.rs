@@ -11,7 +11,7 @@ use crate::known::{Known, View};
 
 /// The cluster's keys and locks are read at least this often, and always before something is done.
 const READ: Duration = Duration::from_secs(30);
-/// The same while a copy is old, because its host may return.
+/// How often they are read while a copy is old, because its host may return.
 const READ_SOON: Duration = Duration::from_secs(2);
 /// Time between two attempts to get back a disk.
 const AGAIN: Duration = Duration::from_secs(3);

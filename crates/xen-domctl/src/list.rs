@@ -54,7 +54,7 @@ struct Entry {
     /// For enrolled domains: `up`, `lost`, `starts`, `waits`, `stopped` or `given-up`.
     #[serde(skip_serializing_if = "Option::is_none")]
     kept: Option<&'static str>,
-    /// The reason for `kept` while no host has the domain, or its host is lost.
+    /// Why an enrolled domain is not up.
     #[serde(skip_serializing_if = "Option::is_none")]
     why: Option<String>,
     /// Where an enrolled domain last ran, while no host has it.

@@ -33,8 +33,8 @@ impl Freshness {
         self.listed = Some((now, locks.collect()));
     }
 
-    /// Whether a listing is needed now. Without a failover, a listing is good for the time `lasts`. The lock of a domain
-    /// that `is_busy` does not count, because a listing follows the end of its command.
+    /// Whether this host's locks have changed, or the listing is older than `lasts`. During a failover it may be older.
+    /// Busy domains are ignored, because a listing follows the end of each command.
     pub fn is_due(
         &mut self,
         now: Duration,

@@ -86,7 +86,7 @@ impl Host {
         self.domains.iter().filter(move |listed| !runs(listed)).map(|listed| listed.name.as_str())
     }
 
-    /// The last listing, and all that files say about this host now. It starts no program.
+    /// Combines the last listing with fresh data from files. Starts no program.
     pub fn look(&mut self, situation: &Situation, now: Duration) -> Here {
         let mut here = Here {
             free: self.free,

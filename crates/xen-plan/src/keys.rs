@@ -187,7 +187,7 @@ pub struct Boot {
     /// Until when this host waits for these nodes, in seconds since its boot. `None`: it does not wait any more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_until: Option<u64>,
-    /// When the host last worked before this boot, and when it worked again, in seconds since 1970.
+    /// Start and end of the time that the host was down before this boot, in seconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub off: Option<(u64, u64)>,
     #[serde(flatten)]

@@ -81,7 +81,7 @@ impl Superblock {
         self.pairs(other).all(|(own, other)| other.is_none_or(|other| !own.lists(other)))
     }
 
-    /// Whether an array has changed on this volume after it last did on `other`. The number of events grows with each
+    /// Whether this volume has counted more events than `other` in some array. The number of events grows with each
     /// pause of the writes, and two superblocks are not written or read at the same moment. So a difference of 1 does
     /// not count.
     #[must_use]

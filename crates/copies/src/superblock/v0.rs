@@ -14,7 +14,7 @@ const CHECKSUM: usize = 152;
 const TABLE: usize = 512;
 const ENTRY: usize = 128;
 const OWN: usize = 3968;
-/// The superblock begins the last whole block of this size.
+/// The superblock is at the start of the disk's last whole block of this size.
 const RESERVED: u64 = 64 << 10;
 /// Flags of the array.
 const CLEAN: u32 = 1;

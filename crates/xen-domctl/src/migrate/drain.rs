@@ -30,8 +30,8 @@ pub fn drain(disks: &[PathBuf], volumes: &[Use], limit: Duration) -> Result<(), 
     settle(&counters, limit, || check_gates(&gates(volumes)))
 }
 
-/// Refuses a move while a gate is closed. A request that waits there would be sent when the disk is back, after newer
-/// writes from the other host. And a copy that was let go would work again on the other host.
+/// Refuses a move while a gate holds requests or was let go. A waiting request would be sent when the disk is back, after
+/// newer writes from the other host. And a copy that was let go would work again on the other host.
 pub fn check_gates(gates: &[(&Use, Gate)]) -> Result<(), String> {
     gates.iter().try_for_each(|(used, gate)| match (gate.holds, gate.failed) {
         (true, false) => Ok(()),

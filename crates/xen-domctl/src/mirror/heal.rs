@@ -176,7 +176,7 @@ fn prepare(domain: &str, copy: &Copy, newest: &Newest, overwrite: bool, used: &U
     wait_for_late_writes(std::slice::from_ref(used))?;
     let path = format!("/dev/{}", copy.volume);
     let Some(own) = superblock(path.as_ref())? else { return Ok(()) };
-    // The newest copy is read again, because the guest may have written to both since it was last read.
+    // The newest copy is read again, because beside its earlier numbers the old copy could seem newer.
     let present = superblock(&newest.device)?;
     if !own.counts(&newest.superblock) || present.is_some_and(|newest| own.is_ahead_of(&newest)) {
         if overwrite {
