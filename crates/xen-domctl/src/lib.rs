@@ -47,6 +47,7 @@ use lock::Cluster;
 pub use lock::situation;
 pub use monitor::is_log;
 use state::RunDir;
+pub use state::noted_at;
 use volume::VgTool;
 use xen_plan::Wanted;
 use xl::Xl;

@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, anyhow};
 use nines_cli::No;
@@ -40,6 +40,12 @@ impl Guard {
     pub fn as_input(&self) -> io::Result<Stdio> {
         self.0.try_clone().map(Stdio::from)
     }
+}
+
+/// When the domain's note was written, which each start does before it runs xl. `None`: this host has no note of it.
+#[must_use]
+pub fn noted_at(domain: &str) -> Option<SystemTime> {
+    fs::metadata(RunDir::open().ok()?.config(domain)).ok()?.modified().ok()
 }
 
 impl RunDir {

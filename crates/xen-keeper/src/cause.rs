@@ -3,8 +3,9 @@
 use std::fs::{self, File};
 use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
-use xen_domctl::is_log;
+use xen_domctl::{is_log, noted_at};
 use xen_plan::Cause;
 
 /// How much of the log's end is read, in bytes.
@@ -18,13 +19,16 @@ fn folder() -> PathBuf {
 /// Why `domain` has ended on this host.
 #[must_use]
 pub fn of(domain: &str) -> Cause {
-    in_folder(&folder(), domain)
+    noted_at(domain).map_or(Cause::Unknown, |started| in_folder(&folder(), domain, started))
 }
 
-fn in_folder(folder: &Path, domain: &str) -> Cause {
+/// A log from before `started` does not count. If a start is interrupted, the newest log is that of an earlier run, which
+/// a person may have ended.
+fn in_folder(folder: &Path, domain: &str, started: SystemTime) -> Cause {
     let files = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let logs = files.filter(|file| is_log(file, domain));
     let newest = logs.filter_map(|log| Some((fs::metadata(&log).ok()?.modified().ok()?, log))).max();
+    let newest = newest.filter(|(written, _)| *written >= started);
     newest.and_then(|(_, log)| end_of(&log).ok()).map_or(Cause::Unknown, |text| read(&text))
 }
 
@@ -81,10 +85,12 @@ mod tests {
     #[test]
     fn a_domain_without_a_log_has_ended_for_an_unknown_reason() {
         let folder = tempfile::tempdir().unwrap();
-        assert_eq!(in_folder(folder.path(), "g"), Cause::Unknown);
+        assert_eq!(in_folder(folder.path(), "g", SystemTime::UNIX_EPOCH), Cause::Unknown);
         fs::write(folder.path().join("xl-g.log"), "x\n".repeat(20_000) + "reason code 3 0x3\n").unwrap();
-        assert_eq!(in_folder(folder.path(), "g"), Cause::Crashed);
+        assert_eq!(in_folder(folder.path(), "g", SystemTime::UNIX_EPOCH), Cause::Crashed);
         fs::rename(folder.path().join("xl-g.log"), folder.path().join("xl-g.log.1")).unwrap();
-        assert_eq!(in_folder(folder.path(), "g"), Cause::Crashed, "the log was rotated");
+        assert_eq!(in_folder(folder.path(), "g", SystemTime::UNIX_EPOCH), Cause::Crashed, "the log was rotated");
+        let later = SystemTime::now() + std::time::Duration::from_secs(1);
+        assert_eq!(in_folder(folder.path(), "g", later), Cause::Unknown, "the log is from an earlier run");
     }
 }
