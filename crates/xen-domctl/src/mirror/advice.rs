@@ -9,6 +9,7 @@ use super::inactive::Layout;
 use crate::disk::Access;
 use crate::domain::Domain;
 use crate::lock::Cluster;
+use crate::state::noted_at;
 use crate::volume::Surveyed;
 
 const BITMAP: &str = "  In the guest, for each such array:
@@ -73,9 +74,11 @@ fn write(out: &mut impl Write, domain: &str, record: &Record, volumes: &[Volume]
         return Ok(());
     }
     writeln!(out, "{domain}: is mirrored on {}", mirrored.join(", "))?;
-    if volumes.iter().any(|volume| has_partner(volume) && record.is_single(&volume.id)) {
-        writeln!(out, "{domain}: has made a mirror after its start: shut it down and create it again")?;
-        writeln!(out, "  Until then it needs all its disks, as a domain without a mirror does.")?;
+    let is_unrecorded = |id: &str| record.is_single(id) || !record.has(id) && noted_at(domain).is_some();
+    if volumes.iter().any(|volume| has_partner(volume) && is_unrecorded(&volume.id)) {
+        writeln!(out, "{domain}: has made a mirror after its start, or has started without vg-keeper")?;
+        writeln!(out, "  Shut it down and create it again, so that its copies are recorded.")?;
+        writeln!(out, "  Until then it does not start while one of its disks is away.")?;
     }
     if !partly.is_empty() {
         writeln!(out, "{domain}: some partitions of {} are in no mirror", partly.join(", "))?;
