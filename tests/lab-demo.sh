@@ -6,8 +6,9 @@ requires_root
 LAB_DIR=$tmp/lab
 export LAB_DIR
 "$top/scripts/demo" >"$tmp/demo" 2>&1 || {
+    ended=$?
     cat "$tmp/demo"
-    fail "scripts/demo ended with status $?"
+    fail "scripts/demo ended with status $ended"
 }
 cat "$tmp/demo"
 held=$(grep -cE ' held( \(.*\))?$' "$tmp/demo")
