@@ -135,7 +135,7 @@ lets_in() {
 # The domain's host is off when the other one has the domain's lock, which is the first step of a start.
 is_off_before_the_start() {
     wait_for 30 stands "up: on $other"
-    "$LAB" status | grep -q "^$here	off" || fail 'the domain runs twice'
+    "$LAB" status | grep "^$here	off" >/dev/null || fail 'the domain runs twice'
 }
 # cables cut|join HOST
 cables() { "$LAB" "$1" "$2" eth1 && "$LAB" "$1" "$2" eth0; }
