@@ -82,7 +82,7 @@ impl RunDir {
         self.0.join(format!("{domain}.migrate"))
     }
 
-    /// Locks the domain against other `xen-domctl` processes on this host. Waits only for one that is brief, see
+    /// Locks the domain against other `xen-domctl` processes on this host. Waits only for a brief command, see
     /// [`Guard::mark_brief`].
     pub fn guard(&self, domain: &str) -> anyhow::Result<Guard> {
         let path = self.0.join(format!("{domain}.lock"));
