@@ -9,9 +9,12 @@ const AGAIN: Duration = Duration::from_secs(60);
 /// The most subjects that are remembered.
 const MAX: usize = 64;
 
-/// The last text about each subject, and when it was logged.
+/// The most texts that are remembered about one subject. Attempts to reach a dead host fail in a few ways by turns.
+const TEXTS: usize = 8;
+
+/// The last texts about each subject and when they were logged, the newest at the end.
 #[derive(Debug, Default)]
-pub struct Notices(Mutex<BTreeMap<String, (String, Instant)>>);
+pub struct Notices(Mutex<BTreeMap<String, Vec<(String, Instant)>>>);
 
 impl Notices {
     /// Logs `text` about `what`, unless that was logged recently.
@@ -21,31 +24,50 @@ impl Notices {
 
     /// Logs `text` like [`Self::say`], for several subjects that have the same name. `key` tells them apart.
     pub fn say_of(&self, key: &str, what: &str, text: &str) {
-        let now = Instant::now();
-        let mut said = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match said.get(key) {
-            Some((last, at)) if last == text && now.duration_since(*at) < AGAIN => return,
-            // Different texts about one subject are limited too, to one a second. Otherwise two texts that alternate
-            // would fill the log.
-            Some((_, at)) if now.duration_since(*at) < Duration::from_secs(1) => return,
-            None if said.len() >= MAX => {
-                let oldest = said.iter().min_by_key(|(_, (_, at))| *at).map(|(key, (_, at))| (key.clone(), *at));
-                match oldest {
-                    // Only strangers that try to connect cause so many subjects within a second. The lines that are
-                    // already in the log are enough.
-                    Some((_, at)) if now.duration_since(at) < Duration::from_secs(1) => return,
-                    Some((key, _)) => drop(said.remove(&key)),
-                    None => {}
-                }
-            }
-            _ => {}
+        if self.is_due(key, text, Instant::now()) {
+            nines_cli::log(format_args!("{what}: {text}"));
         }
-        said.insert(key.to_owned(), (text.to_owned(), now));
-        nines_cli::log(format_args!("{what}: {text}"));
+    }
+
+    /// Whether the text is to be logged now. If so, it is remembered.
+    fn is_due(&self, key: &str, text: &str, now: Instant) -> bool {
+        let mut said = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = |texts: &[(String, Instant)]| texts.last().map(|(_, at)| *at);
+        let is_fresh = |at: Option<Instant>| at.is_some_and(|at| now.duration_since(at) < Duration::from_secs(1));
+        if !said.contains_key(key) && said.len() >= MAX {
+            match said.iter().map(|(key, texts)| (last(texts), key.clone())).min() {
+                Some((at, oldest)) if !is_fresh(at) => drop(said.remove(&oldest)),
+                // Only strangers that try to connect cause so many subjects within a second. The lines that are
+                // already in the log are enough.
+                _ => return false,
+            }
+        }
+        let texts = said.entry(key.to_owned()).or_default();
+        texts.retain(|(_, at)| now.duration_since(*at) < AGAIN);
+        // Texts that all differ are limited too, to one a second.
+        if is_fresh(last(texts)) || texts.iter().any(|(former, _)| former == text) {
+            return false;
+        }
+        texts.push((text.to_owned(), now));
+        texts.drain(..texts.len().saturating_sub(TEXTS));
+        true
     }
 
     /// Forgets `key`, because its problem is over. If it comes back, it is logged at once.
     pub fn forget(&self, key: &str) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn texts_that_take_turns_are_each_logged_once_a_minute() {
+        let (notices, start) = (Notices::default(), Instant::now());
+        let text = |second: u64| if second.is_multiple_of(2) { "no route to host" } else { "timed out" };
+        let is_due = |second: &u64| notices.is_due("n2", text(*second), start + Duration::from_secs(*second));
+        assert_eq!((0..100).filter(is_due).collect::<Vec<_>>(), [0, 1, 60, 61]);
     }
 }
