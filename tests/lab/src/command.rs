@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use nines_cli::{Exit, No, log};
+use nines_cli::{Exit, No, log, stdout};
 use serde_json::json;
 
 use crate::args::{Args, Command, Interface, State};
@@ -63,7 +63,7 @@ pub fn main(args: Args) -> Result<Exit> {
         Command::Join { node, interface } => cable(&lab, node, interface, true),
         Command::Power { delay, ready_fd } => power::serve(&lab, net::POWER, Duration::from_millis(delay), ready_fd),
         Command::Netns => {
-            println!("{}", lab.netns());
+            writeln!(stdout(), "{}", lab.netns())?;
             Ok(Exit::Ok)
         }
         Command::Net { argv } => Err(net::exec(&lab, &argv)),
@@ -130,7 +130,7 @@ fn wait_ready(lab: &Lab, node: Node, watch: &mut Watch, began: Instant) -> Resul
     let outcome = Session::open(lab, node).and_then(|session| session.ready(watch, began + BOOT));
     match outcome {
         Ok(Outcome::Exit(0)) => {
-            println!("{node}\tready\t{:.1}", began.elapsed().as_secs_f64());
+            writeln!(stdout(), "{node}\tready\t{:.1}", began.elapsed().as_secs_f64())?;
             Ok(())
         }
         Ok(Outcome::TimedOut) => bail!("{node}: not ready after {} s\n{}", BOOT.as_secs(), tail(&log)),
@@ -179,14 +179,12 @@ fn status(lab: &Lab, json: bool) -> Result<Exit> {
         let cut: Vec<_> = Interface::ALL.into_iter().filter(|interface| host::is_cut(lab, node, *interface)).collect();
         let cut: Vec<_> = cut.into_iter().map(Interface::name).collect();
         if json {
-            println!(
-                "{}",
-                json!({"node": node.to_string(), "state": state, "pid": pid, "cut": cut, "xen": settings.xen})
-            );
+            let line = json!({"node": node.to_string(), "state": state, "pid": pid, "cut": cut, "xen": settings.xen});
+            writeln!(stdout(), "{line}")?;
         } else {
             let pid = pid.map_or("-".to_owned(), |pid| pid.to_string());
             let cut = if cut.is_empty() { "-".to_owned() } else { cut.join(",") };
-            println!("{node}\t{state}\t{pid}\t{cut}");
+            writeln!(stdout(), "{node}\t{state}\t{pid}\t{cut}")?;
         }
     }
     Ok(Exit::Ok)
