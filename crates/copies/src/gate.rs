@@ -25,7 +25,7 @@ pub fn table(length: u64, (major, minor): (u32, u32)) -> Target {
 }
 
 /// A gate on this host.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Gate {
     /// The UUIDs of the group and of the volume.
     pub id: String,

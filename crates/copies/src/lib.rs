@@ -9,10 +9,13 @@
 //! gate         holds the requests that failed, so that the guest does not know yet      [gate]
 //! record       the key `xen/copies/NAME`, changed before the gate lets the error pass   [Record]
 //! superblock   what the guest's own md says of the copies, as a second source           [Superblock]
+//! comparison   whether md has made the copies equal after a crash                       [Comparison]
 //! start        which copies a domain may start from                                     [start]
 //! ```
 #![forbid(unsafe_code)]
 
+pub mod bitmap;
+mod comparison;
 mod fill;
 pub mod gate;
 mod keeper;
@@ -22,6 +25,7 @@ mod record;
 pub mod start;
 pub mod superblock;
 
+pub use comparison::{Compared, Comparison};
 pub use fill::Fill;
 pub use keeper::Keeper;
 pub use medium::Medium;

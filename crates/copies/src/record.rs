@@ -55,10 +55,6 @@ pub struct Copy {
     /// array or after a crash.
     #[serde(default, skip_serializing_if = "is_false")]
     pub resync: bool,
-    /// When a resync after a crash counts as done, in seconds since 1970. The superblocks show its end only in a pause
-    /// of the writes, and some guests never make one. A new array has no such time.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub resync_until: Option<u64>,
     /// When this old copy was attached to the guest again, in seconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attached: Option<u64>,
@@ -150,7 +146,7 @@ impl Record {
         let mut record = self.clone();
         for copy in record.copies.iter_mut().filter(|copy| copy.id == id && copy.current != current) {
             (copy.current, copy.resync, copy.since, copy.why) = (current, false, now, why.into());
-            (copy.resync_until, copy.attached, copy.fill) = (None, None, None);
+            (copy.attached, copy.fill) = (None, None);
         }
         record
     }

@@ -8,11 +8,6 @@ use std::collections::BTreeSet;
 use crate::record::{Copy, Record};
 use crate::superblock::Superblock;
 
-/// md's default for its lowest speed of a resync (`speed_limit_min`), in sectors a second.
-const SLOWEST: u64 = 2000;
-/// Seconds for a resync with a bitmap, at most. md then copies only the regions that were being written.
-const WITH_BITMAP: u64 = 600;
-
 /// A volume that the domain writes to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Volume {
@@ -186,8 +181,6 @@ fn choose_in(
         (copy.current, copy.disk) = (is_current, volume.disk.clone());
         (copy.attached, copy.fill) = (None, None);
         copy.resync = filled.iter().any(|(filled, _)| filled.id == volume.id);
-        let was_whole = old.is_some_and(|old| old.array == array && (old.current || old.resync_until.is_some()));
-        copy.resync_until = (copy.resync && was_whole).then(|| now.saturating_add(resync_seconds(source)));
         let why = match &volume.state {
             _ if is_current => reason.clone(),
             _ if copy.resync => "the guest may still be filling it".to_owned(),
@@ -203,12 +196,6 @@ fn choose_in(
         start.copies.push(copy);
     }
     Ok(())
-}
-
-/// How long md is given to make the members equal after a crash.
-fn resync_seconds(source: &Superblock) -> u64 {
-    let seconds = |part: &Superblock| (part.size / SLOWEST).min(if part.has_bitmap { WITH_BITMAP } else { u64::MAX });
-    source.parts().map(seconds).fold(0, u64::saturating_add)
 }
 
 fn only_old(recorded: &[&Copy], copies: &[&Volume]) -> Refusal {

@@ -20,6 +20,7 @@ use nix::sys::signalfd::SignalFd;
 
 use crate::Args;
 use crate::cluster::Cluster;
+use crate::compare::Comparisons;
 use crate::decide::{Seen, Step};
 use crate::disks;
 use crate::keeper::Keeper;
@@ -52,6 +53,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         keeper: Keeper::default(),
         pauses: Pauses::read().context("paused domains")?,
         copies: BTreeMap::new(),
+        comparisons: Comparisons::default(),
         healing: None,
     };
     loop {
@@ -90,6 +92,7 @@ struct Daemon {
     pauses: Pauses,
     /// The copies behind this host's gates, by the id of the volume.
     copies: BTreeMap<String, Watched>,
+    comparisons: Comparisons,
     /// The thread that waits for `xen-domctl heal`.
     healing: Option<JoinHandle<io::Result<Output>>>,
 }
@@ -176,8 +179,9 @@ impl Daemon {
             let superblock = copy.reader.latest();
             let home = self.keeper.view.known.home(&copy.disks).map(str::to_owned);
             let tried = self.keeper.was_tried(self.started.elapsed(), &gate, home.as_deref());
-            seen.insert(gate.id.clone(), Seen { gate, superblock, tried, home });
+            seen.insert(gate.id.clone(), Seen { gate, superblock, tried, home, ..Seen::default() });
         }
+        self.comparisons.look(&self.keeper.view.known.domains, &mut seen)?;
         Ok(seen)
     }
 

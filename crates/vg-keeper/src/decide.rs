@@ -12,7 +12,7 @@ use copies::{Copy, Entry, Record, Superblock};
 const DROPPED: &str = "the guest has dropped it";
 
 /// A gate, and what the copy behind it says of itself.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Seen {
     pub gate: Gate,
     /// What the copy's superblock says. `None`: it could not be read lately.
@@ -21,6 +21,8 @@ pub struct Seen {
     pub tried: bool,
     /// The host that has the copy on its disks, if that is known.
     pub home: Option<String>,
+    /// All data of this copy was found equal to that of a current one, since the domain last started.
+    pub was_equal: bool,
 }
 
 /// A domain of this host.

@@ -4,6 +4,7 @@
 //!
 //! ```text
 //! look        reads the superblocks that the guests write      (a thread for each copy)
+//! compare     finds out when copies are equal after a crash     (a thread for each copy)
 //! decide      gates, copies and records in, steps out           (no clock, disk or cluster)
 //! keeper      what is remembered from one round to the next     (no clock, disk or cluster)
 //! known       the records, and which domains are on this host   (no clock, disk or cluster)
@@ -17,6 +18,7 @@
 #![forbid(unsafe_code)]
 
 mod cluster;
+mod compare;
 mod daemon;
 pub mod decide;
 mod disks;

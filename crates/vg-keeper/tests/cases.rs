@@ -43,7 +43,7 @@ impl World {
 
     fn attach(&mut self, host: &str) {
         let gate = Gate { id: host.into(), path: (0, 0), failed: false, holds: true };
-        self.gates.insert(host.into(), Seen { gate, superblock: None, tried: false, home: Some(host.into()) });
+        self.gates.insert(host.into(), Seen { gate, home: Some(host.into()), ..Seen::default() });
     }
 
     fn happen(&mut self, second: u64, event: &str) {

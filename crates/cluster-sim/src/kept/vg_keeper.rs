@@ -9,6 +9,7 @@ use vg_keeper::decide::{Seen, Step};
 use vg_keeper::known::Known;
 
 use super::calls::write;
+use super::mirror::Volume;
 use super::xen_keeper::mac;
 use super::{Next, What};
 use crate::clock::{MS, SECOND};
@@ -91,10 +92,15 @@ impl World {
     /// The gates of this host, as vg-keeper sees them.
     fn gates(&mut self, id: u64) -> Gates {
         let (time, now) = (self.time, self.uptime());
-        let homes: Vec<_> = self.volumes.iter().map(|(volume, of)| (volume.clone(), of.home)).collect();
+        let was_equal = |volume: &String, of: &Volume| {
+            let mut all = self.volumes.iter().filter(|(_, other)| other.domain == of.domain);
+            self.reaches(id, volume) && all.all(|(_, other)| other.has == of.has)
+        };
+        let homes: Vec<_> =
+            self.volumes.iter().map(|(volume, of)| (volume.clone(), of.home, was_equal(volume, of))).collect();
         let kept = &mut self.host(id).kept;
         let mut gates = Gates::new();
-        for (volume, home) in homes {
+        for (volume, home, was_equal) in homes {
             let Some(gate) = kept.gates.get(&volume) else { continue };
             let gate = Gate { id: volume.clone(), path: (253, 0), failed: gate.failed, holds: gate.holds };
             let read = kept.superblocks.get(&volume).filter(|(read, _)| time < read + FRESH);
@@ -105,6 +111,7 @@ impl World {
                 tried: kept.vg_keeper.was_tried(now, &gate, home.as_deref()),
                 home,
                 gate,
+                was_equal,
             };
             gates.insert(volume, seen);
         }

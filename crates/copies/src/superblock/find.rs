@@ -9,8 +9,21 @@ use super::{LENGTH, Superblock, v0, v1};
 use crate::medium::{Medium, SECTOR};
 use crate::partitions;
 
-/// A superblock, and where it is on the volume, in bytes.
-type Found = (u64, Superblock);
+/// A member of a mirror. All places are in bytes from the start of the volume.
+pub(crate) struct Member {
+    pub superblock: Superblock,
+    /// Where the superblock is.
+    place: u64,
+    /// Where the mirror's data begins.
+    pub data: u64,
+    /// Where the bitmap is, if the member has one.
+    pub bitmap: Option<u64>,
+}
+
+/// The members of mirrors on a volume.
+pub(crate) fn members(volume: &impl Medium) -> io::Result<Vec<Member>> {
+    Ok(find(volume)?.0)
+}
 
 impl Superblock {
     /// Reads the superblocks of a volume. `None`: it belongs to no mirror, or its superblock is damaged.
@@ -19,7 +32,7 @@ impl Superblock {
     /// The volume cannot be read.
     pub fn of(volume: &impl Medium) -> io::Result<Option<Self>> {
         let (found, unmirrored) = find(volume)?;
-        let mut members = found.into_iter().map(|(_, member)| member);
+        let mut members = found.into_iter().map(|member| member.superblock);
         Ok(members.next().map(|first| Self { further: members.collect(), unmirrored, ..first }))
     }
 
@@ -30,7 +43,7 @@ impl Superblock {
     pub fn erase(disk: &Disk) -> io::Result<()> {
         // A superblock can hide those of the three other versions.
         for _ in 0..4 {
-            find(disk)?.0.iter().try_for_each(|(place, _)| disk.write(*place, &[0; LENGTH]))?;
+            members(disk)?.iter().try_for_each(|member| disk.write(member.place, &[0; LENGTH]))?;
         }
         disk.sync()
     }
@@ -45,7 +58,7 @@ impl Superblock {
     /// # Errors
     /// The disk cannot be read or written.
     pub fn expect_only(disk: &Disk, present: &[&Self]) -> io::Result<()> {
-        for (place, own) in find(disk)?.0 {
+        for Member { place, superblock: own, .. } in members(disk)? {
             let same = present.iter().flat_map(|volume| volume.parts()).filter(|other| other.array == own.array);
             let numbers: Vec<_> = same.map(|other| other.number).collect();
             if let Some(changed) = v1::without_others(disk.read(place, LENGTH as u64)?, &numbers) {
@@ -59,8 +72,8 @@ impl Superblock {
 }
 
 /// The members of mirrors on a volume, and the number of its other partitions.
-fn find(volume: &impl Medium) -> io::Result<(Vec<Found>, usize)> {
-    let is_mirror = |(_, member): &Found| member.level == 1;
+fn find(volume: &impl Medium) -> io::Result<(Vec<Member>, usize)> {
+    let is_mirror = |member: &Member| member.superblock.level == 1;
     let all = 0..volume.size();
     if let Some(found) = find_v1(volume, &all)? {
         return Ok((Vec::from_iter(Some(found).filter(is_mirror)), 0));
@@ -84,21 +97,26 @@ fn find(volume: &impl Medium) -> io::Result<(Vec<Found>, usize)> {
 }
 
 /// Looks at the places of the versions 1.0, 1.1 and 1.2.
-fn find_v1(volume: &impl Medium, within: &Range<u64>) -> io::Result<Option<Found>> {
+fn find_v1(volume: &impl Medium, within: &Range<u64>) -> io::Result<Option<Member>> {
     let Some(last) = v1::at_end(within.end - within.start) else { return Ok(None) };
     for offset in [last, 0, 4096] {
         let place = within.start + offset;
-        if let Some(member) = v1::parse(&volume.read(place, LENGTH as u64)?, offset / SECTOR) {
-            return Ok(Some((place, member)));
+        let bytes = volume.read(place, LENGTH as u64)?;
+        if let Some((superblock, (data, bitmap))) = v1::parse(&bytes, offset / SECTOR).zip(v1::places(&bytes)) {
+            let bitmap = place.checked_add_signed(bitmap).filter(|_| superblock.has_bitmap);
+            return Ok(Some(Member { superblock, place, data: within.start.saturating_add(data), bitmap }));
         }
     }
     Ok(None)
 }
 
-fn find_v0(volume: &impl Medium, within: &Range<u64>) -> io::Result<Option<Found>> {
+fn find_v0(volume: &impl Medium, within: &Range<u64>) -> io::Result<Option<Member>> {
     let Some(offset) = v0::place(within.end - within.start) else { return Ok(None) };
     let place = within.start + offset;
     let member = v0::parse(&volume.read(place, LENGTH as u64)?);
     // The data is in front of the superblock, and must fit there.
-    Ok(member.filter(|member| member.size <= offset / SECTOR).map(|member| (place, member)))
+    Ok(member.filter(|member| member.size <= offset / SECTOR).map(|superblock| {
+        let bitmap = superblock.has_bitmap.then_some(place + LENGTH as u64);
+        Member { superblock, place, data: within.start, bitmap }
+    }))
 }

@@ -7,6 +7,7 @@ mod find;
 pub mod v0;
 pub mod v1;
 
+pub(crate) use find::{Member, members};
 pub use v1::at_end;
 
 const MAGIC: u32 = 0xa92b_4efc;

@@ -1,10 +1,11 @@
 //! md's superblock of version 1. All numbers are little endian.
 //!
 //! ```text
-//!   0  magic, version, features        92  members             200  events
-//!  16  the array's UUID               144  own sector          208  resynced up to here
-//!  72  level                          152  filled up to here   216  checksum, length of the table
-//!  80  sectors of data                160  own number          256  table: the role of each member, 2 bytes each
+//!   0  magic, version, features        96  the bitmap's place    200  events
+//!  16  the array's UUID               128  the data's place      208  resynced up to here
+//!  72  level                          144  own sector            216  checksum, length of the table
+//!  80  sectors of data                152  filled up to here     256  table: the role of each member, 2 bytes each
+//!  92  members                        160  own number
 //! ```
 
 use super::{FAILED, MAGIC, Superblock, sum};
@@ -48,6 +49,11 @@ pub fn parse(bytes: &[u8], sector: u64) -> Option<Superblock> {
         has_bitmap: features & BITMAP != 0,
         ..Superblock::default()
     })
+}
+
+/// Where the data is, in bytes from the start of the member, and where the bitmap is, in bytes from the superblock.
+pub(super) fn places(bytes: &[u8]) -> Option<(u64, i64)> {
+    Some((u64_at(bytes, 128)?.saturating_mul(512), i64::from(u32_at(bytes, 96)?.cast_signed()) * 512))
 }
 
 /// Returns the `bytes` of a superblock with all members marked as failed whose numbers are not `present`. `None`: there

@@ -31,10 +31,10 @@ pub fn has_room(situation: &Situation<'_>) -> bool {
 pub fn is_done(situation: &Situation<'_>, domain: &Domain, copy: &Copy) -> bool {
     let is_steady = |fill: Fill| fill.percent == Some(100) && situation.now.abs_diff(fill.noted) >= STEADY;
     let is_over = if copy.resync {
-        // While md copies one member over the others, all look equal, but none is clean.
+        // While md copies one member over the others, their superblocks are equal, but none is clean.
         let is_clean = |copy: &Copy| superblock(situation.gates, copy).is_some_and(Superblock::is_all_clean);
         is_clean(copy) && domain.entry.record.partners(copy).all(is_clean)
-            || copy.resync_until.is_some_and(|until| situation.now >= until)
+            || situation.gates.get(&copy.id).is_some_and(|seen| seen.was_equal)
     } else {
         copy.fill.is_some_and(is_steady)
     };
@@ -48,11 +48,7 @@ pub fn follow(situation: &Situation<'_>, domain: &Domain, copy: &Copy) -> Copy {
     let is_dropped = source.zip(superblock(gates, copy)).is_some_and(|(source, own)| source.has_dropped(own));
     if copy.resync && (is_dropped || gates.get(&copy.id).is_some_and(|seen| !seen.gate.holds)) {
         let why = if is_dropped { DROPPED } else { "it was let go before it was filled" };
-        return Copy { resync: false, resync_until: None, why: why.into(), ..copy.clone() };
-    }
-    // The clock was set back, so the time for the resync begins again.
-    if let Some(until) = copy.resync_until.filter(|_| now < copy.since) {
-        return Copy { since: now, resync_until: Some(now + until.saturating_sub(copy.since)), ..copy.clone() };
+        return Copy { resync: false, why: why.into(), ..copy.clone() };
     }
     if copy.current || copy.resync || !is_open(gates, copy) || vacated.contains(&copy.home) {
         return Copy { attached: None, fill: None, ..copy.clone() };

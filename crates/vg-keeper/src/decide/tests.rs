@@ -25,8 +25,7 @@ impl World {
         let seen = |number: u32| Seen {
             gate: Gate { id: format!("m{number}"), path: (253, number), failed: false, holds: true },
             superblock: Some(superblock(number)),
-            tried: false,
-            home: None,
+            ..Seen::default()
         };
         Self {
             gates: (0..2).map(|number| (format!("m{number}"), seen(number))).collect(),
@@ -373,24 +372,15 @@ fn a_guest_stands_still_while_missed_writes_cannot_be_recorded() {
 }
 
 #[test]
-fn a_resync_after_a_crash_ends_in_time_unless_the_copy_is_let_go() {
+fn a_resync_after_a_crash_ends_when_the_data_is_equal_unless_the_copy_is_let_go() {
     for (holds, current) in [(true, 2), (false, 1)] {
         let mut world = World::new();
         let copy = &mut world.domain.entry.record.copies[1];
-        (copy.current, copy.resync, copy.resync_until) = (false, true, Some(70));
+        (copy.current, copy.resync) = (false, true);
+        world.now = 86_400;
         assert_eq!(world.steps(), []);
-        world.now = 70;
+        world.gate("m1").was_equal = true;
         world.gate("m1").gate.holds = holds;
         assert_eq!((world.record().len(), world.old().progress()), (current, None));
     }
-}
-
-#[test]
-fn a_clock_that_is_set_back_does_not_prolong_a_resync() {
-    let mut world = World::new();
-    let copy = &mut world.domain.entry.record.copies[1];
-    (copy.current, copy.resync, copy.since, copy.resync_until) = (false, true, 3600, Some(3660));
-    assert_eq!(world.record(), ["m0"]);
-    world.now += 60;
-    assert_eq!(world.record(), ["m0", "m1"]);
 }

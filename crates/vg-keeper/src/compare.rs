@@ -1,0 +1,82 @@
+//! Compares the copies that a guest makes equal after a crash with their sources, each in a thread of its own.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use copies::{Compared, Comparison};
+use nines_sys::blk::Disk;
+
+use crate::decide::Domain;
+use crate::keeper::Gates;
+
+/// How long to wait for md when the copies differ.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// What a comparison is about. Each start of the domain changes it.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Subject {
+    id: String,
+    generation: u64,
+    since: u64,
+    /// The devices behind the gates of the source and of the copy.
+    devices: [PathBuf; 2],
+}
+
+/// For each comparison, whether it has found the copies equal. Its thread ends when it is removed.
+#[derive(Debug, Default)]
+pub struct Comparisons(BTreeMap<Subject, Arc<AtomicBool>>);
+
+impl Comparisons {
+    /// Begins the comparisons that these domains need, ends all others, and notes the results in `gates`.
+    ///
+    /// # Errors
+    /// The system allows no more threads.
+    pub fn look(&mut self, domains: &[Domain], gates: &mut Gates) -> io::Result<()> {
+        let mut former = std::mem::take(&mut self.0);
+        for Domain { entry, generation } in domains {
+            for copy in entry.record.copies.iter().filter(|copy| copy.resync) {
+                let source = entry.record.partners(copy).find_map(|source| gates.get(&source.id));
+                let source = source.map(|source| source.gate.device());
+                let (Some(source), Some(seen)) = (source, gates.get_mut(&copy.id)) else { continue };
+                let devices = [source, seen.gate.device()];
+                let subject = Subject { id: copy.id.clone(), generation: *generation, since: copy.since, devices };
+                let result = former.remove(&subject).map_or_else(|| start(subject.devices.clone()), Ok)?;
+                seen.was_equal = result.load(Ordering::Relaxed);
+                self.0.insert(subject, result);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn start([source, copy]: [PathBuf; 2]) -> io::Result<Arc<AtomicBool>> {
+    let result = Arc::default();
+    let place = Arc::downgrade(&result);
+    thread::Builder::new().name("compare".into()).spawn(move || compare(&source, &copy, &place))?;
+    Ok(result)
+}
+
+fn compare(source: &Path, copy: &Path, place: &Weak<AtomicBool>) {
+    let mut comparison = Comparison::default();
+    while place.strong_count() > 0 {
+        let began = Instant::now();
+        // The devices are opened for each step, because lvchange needs them to be closed in between.
+        let open = |path| Disk::open(path, false, false);
+        match open(source).and_then(|source| comparison.step(&source, &open(copy)?)) {
+            // The guest has the disks to itself for half of the time.
+            Ok(Compared::Partly) => thread::sleep(began.elapsed().min(PAUSE)),
+            Ok(Compared::Different) | Err(_) => thread::sleep(PAUSE),
+            Ok(Compared::Equal) => {
+                if let Some(result) = place.upgrade() {
+                    result.store(true, Ordering::Relaxed);
+                }
+                return;
+            }
+        }
+    }
+}
