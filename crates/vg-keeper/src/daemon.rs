@@ -176,10 +176,10 @@ impl Daemon {
                 self.keeper.forget_news();
             }
             let copy = &self.copies[&gate.id];
-            let superblock = copy.reader.latest();
+            let (superblock, is_blank) = copy.reader.latest();
             let home = self.keeper.view.known.home(&copy.disks).map(str::to_owned);
             let tried = self.keeper.was_tried(self.started.elapsed(), &gate, home.as_deref());
-            seen.insert(gate.id.clone(), Seen { gate, superblock, tried, home, ..Seen::default() });
+            seen.insert(gate.id.clone(), Seen { gate, superblock, is_blank, tried, home, ..Seen::default() });
         }
         self.comparisons.look(&self.keeper.view.known.domains, &mut seen)?;
         Ok(seen)

@@ -17,6 +17,8 @@ pub struct Seen {
     pub gate: Gate,
     /// What the copy's superblock says. `None`: it could not be read lately.
     pub superblock: Option<Superblock>,
+    /// The copy could be read, and has no superblock.
+    pub is_blank: bool,
     /// The guest need not wait for the disk any more, see [`crate::Keeper::was_tried`].
     pub tried: bool,
     /// The host that has the copy on its disks, if that is known.
@@ -125,10 +127,9 @@ fn pauses(situation: &Situation<'_>) -> Vec<Step> {
             "it goes on without a copy, which cannot be recorded now"
         } else {
             let may_resume = dropped.iter().all(|dropped| *dropped == Some(false)) && paused.contains_key(name);
-            // The guest may have been paused for what an old copy says. Only a copy that it has dropped may be wiped.
-            let is_unknown = |copy: &Copy| {
-                !copy.current && copy.why != DROPPED && is_open(gates, copy) && superblock(gates, copy).is_none()
-            };
+            // The guest may have been paused for what an old copy says.
+            let is_unread = |seen: &Seen| seen.superblock.is_none() && !seen.is_blank;
+            let is_unknown = |copy: &Copy| !copy.current && is_open(gates, copy) && is_unread(&gates[&copy.id]);
             let may_resume = may_resume && !domain.entry.record.copies.iter().any(is_unknown);
             return may_resume.then(|| Step::Resume { domain: name.clone() });
         };

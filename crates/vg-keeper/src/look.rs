@@ -14,7 +14,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// A superblock that was read longer ago does not count.
 const FRESH: Duration = Duration::from_secs(3);
 
-type Latest = Mutex<Option<(Instant, Superblock)>>;
+/// The last successful look, and the superblock that it has found.
+type Latest = Mutex<Option<(Instant, Option<Superblock>)>>;
 
 /// A thread that reads the superblock of one copy again and again. It ends when this value is dropped.
 #[derive(Debug)]
@@ -32,10 +33,12 @@ impl Reader {
         Ok(Self(latest))
     }
 
+    /// The superblock, and whether the copy was read and has none.
     #[must_use]
-    pub fn latest(&self) -> Option<Superblock> {
+    pub fn latest(&self) -> (Option<Superblock>, bool) {
         let latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        latest.as_ref().filter(|(read, _)| read.elapsed() < FRESH).map(|(_, superblock)| superblock.clone())
+        let fresh = latest.as_ref().filter(|(read, _)| read.elapsed() < FRESH);
+        fresh.map_or((None, false), |(_, superblock)| (superblock.clone(), superblock.is_none()))
     }
 }
 
@@ -44,8 +47,7 @@ fn look(path: &Path, place: &Weak<Latest>) {
         // The device is opened for each look, because lvchange needs it to be closed in between.
         let read = Disk::open(path, false, false).and_then(|disk| Superblock::of(&disk));
         let Some(latest) = place.upgrade() else { return };
-        *latest.lock().unwrap_or_else(PoisonError::into_inner) =
-            read.ok().flatten().map(|found| (Instant::now(), found));
+        *latest.lock().unwrap_or_else(PoisonError::into_inner) = read.ok().map(|found| (Instant::now(), found));
         drop(latest);
         thread::sleep(PAUSE);
     }

@@ -112,6 +112,7 @@ impl World {
                 home,
                 gate,
                 was_equal,
+                ..Seen::default()
             };
             gates.insert(volume, seen);
         }

@@ -359,6 +359,15 @@ fn a_guest_that_has_booted_from_an_old_copy_stays_paused() {
 }
 
 #[test]
+fn a_wiped_copy_does_not_keep_a_guest_paused() {
+    let mut world = World::with_old_copy();
+    world.paused.insert("web".into(), true);
+    world.gate("m1").superblock = None;
+    world.gate("m1").is_blank = true;
+    assert_eq!(world.steps(), [Step::Resume { domain: "web".into() }]);
+}
+
+#[test]
 fn a_guest_stands_still_while_missed_writes_cannot_be_recorded() {
     let mut world = World::new();
     world.quorate = false;
