@@ -87,8 +87,12 @@ pub fn decide(situation: &Situation<'_>) -> Vec<Step> {
         }
     }
     // Let go of old copies on a host in maintenance before its disks are switched off. So the guest goes on with its
-    // other copies at once, and does not have to wait for a silent disk.
-    let goes = |id: &str| owner(id).is_some_and(|(_, copy)| !copy.current && vacated.contains(&copy.home));
+    // other copies at once, and does not have to wait for a silent disk. Also let go of an old copy that the guest
+    // could boot from.
+    let goes = |id: &str| {
+        let old = owner(id).filter(|(_, copy)| !copy.current);
+        old.is_some_and(|(domain, copy)| vacated.contains(&copy.home) || could_boot_alone(gates, domain, copy))
+    };
     let passing = gates.iter().filter(|(_, seen)| seen.gate.holds && !seen.gate.failed);
     steps.extend(passing.filter(|(id, _)| goes(id)).map(|(id, _)| Step::LetGo { id: id.clone() }));
     if !ids.is_empty() {
@@ -237,6 +241,16 @@ fn is_old_and_alone(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy
     own.counts(own)
         && !own.is_unfinished()
         && (own.active() == 1 || domain.entry.record.partners(copy).all(is_overwritten))
+}
+
+/// Whether a guest that reboots now would find only this old copy. Boot scripts wait 20 seconds or more for a silent
+/// half, and then go on with what they have. md refuses to run on a copy that it has not filled. A guest that has
+/// booted from the copy already keeps it, and is paused instead.
+fn could_boot_alone(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
+    let has_failed = |partner: &Copy| gates.get(&partner.id).is_some_and(|seen| seen.gate.failed);
+    domain.entry.record.partners(copy).all(has_failed)
+        && superblock(gates, copy).is_some_and(|own| !own.is_unfinished())
+        && !is_old_and_alone(gates, domain, copy)
 }
 
 /// Whether this current copy and another one have dropped each other. Two arrays on the same volumes can do that.

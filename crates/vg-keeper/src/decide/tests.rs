@@ -257,6 +257,16 @@ fn a_guest_does_not_go_on_with_an_old_copy_alone() {
 }
 
 #[test]
+fn an_old_copy_is_let_go_before_a_guest_can_boot_from_it_alone() {
+    let mut world = World::with_old_copy();
+    world.quorate = false;
+    world.gate("m0").gate.failed = true;
+    assert_eq!(world.steps(), [Step::LetGo { id: "m1".into() }, revive(&["m0"])]);
+    world.fill(100);
+    assert_eq!(world.steps(), [revive(&["m0"])], "md does not run on a copy that it is filling");
+}
+
+#[test]
 fn a_volume_without_a_mirror_gets_its_host_noted_and_is_never_let_go() {
     let mut world = World::new();
     let record = &mut world.domain.entry.record;
