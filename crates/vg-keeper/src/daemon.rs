@@ -27,6 +27,7 @@ use crate::keeper::Keeper;
 use crate::look::Reader;
 use crate::pause::Pauses;
 use crate::revive::{close_idle, restore, revive, targets};
+use crate::silence::is_cut_off;
 
 /// Time between two rounds when nothing happens.
 const ROUND: Duration = Duration::from_secs(1);
@@ -167,6 +168,8 @@ impl Daemon {
             // attached, and could contradict its own. So all are read again.
             self.copies.clear();
         }
+        let is_cut_off = gates.iter().any(|gate| gate.failed) && is_cut_off(&self.keeper.view.known, &disks::states());
+        self.keeper.note_cut_off(self.started.elapsed(), is_cut_off);
         let mut seen = BTreeMap::new();
         for gate in gates {
             if !self.copies.contains_key(&gate.id) {

@@ -152,6 +152,12 @@ impl Disk {
     }
 }
 
+/// The Ethernet address of each AoE disk's target, and whether the disk is up.
+pub fn states() -> Vec<(String, bool)> {
+    let devices = sysfs::devices(&paths::sysfs()).unwrap_or_default();
+    devices.iter().map(|device| (mac(&device.name), sysfs::is_up(&device.name))).collect()
+}
+
 fn flush(names: &[&str]) -> io::Result<()> {
     let mut running = Running::start(Command::new("aoe-flush").arg("--dead").args(names), Vec::new(), OUTPUT)?;
     match running.wait(Instant::now() + FLUSH)? {

@@ -20,6 +20,9 @@ const HEAL: Duration = Duration::from_secs(2);
 /// When the cluster has a majority again, silent disks get this much time to come back before a guest goes on without
 /// them.
 const SETTLE: Duration = Duration::from_secs(10);
+/// If the disks of all other hosts fail together, they get this much time to come back. With the driver's own wait that
+/// is 30 seconds. Going on without them would leave every mirror of this host with one disk.
+const CUT_OFF: Duration = Duration::from_secs(21);
 /// If a disk fails again within this time after an attempt to get it back, the guest goes on without it at once.
 const STEADY: Duration = Duration::from_secs(60);
 
@@ -37,6 +40,8 @@ pub struct Keeper {
     settled_for_lost: Duration,
     /// Since when there is no majority.
     alone: Option<Duration>,
+    /// Whether the disks of all other hosts were down at the last look.
+    is_cut_off: bool,
     /// When the cluster was last asked. `None`: it has to be asked in the next round.
     read: Option<Duration>,
     /// When vg-keeper last tried to get back a disk (by the id of its volume) or to heal a domain (by its name).
@@ -59,6 +64,14 @@ impl Keeper {
         known.fenced.contains(home)
             || known.lost.contains(home) && now >= self.settled_for_lost
             || self.tried.contains_key(&gate.id) && now >= self.settled
+    }
+
+    /// Notes whether the disks of all other hosts are down, see [`crate::silence::is_cut_off`].
+    pub fn note_cut_off(&mut self, now: Duration, is_cut_off: bool) {
+        if is_cut_off && !self.is_cut_off {
+            self.settled = self.settled.max(now + CUT_OFF);
+        }
+        self.is_cut_off = is_cut_off;
     }
 
     /// Whether this round can end here: nothing is due, and the cluster was asked not long ago. Otherwise the cluster
@@ -97,7 +110,7 @@ impl Keeper {
         self.read = Some(now);
         self.alone = (!self.view.quorate).then(|| self.alone.unwrap_or(now));
         if let Some(since) = self.alone {
-            self.settled = now + SETTLE;
+            self.settled = self.settled.max(now + SETTLE);
             self.settled_for_lost = now + SETTLE.min(now.saturating_sub(since) / 2);
         }
     }

@@ -2,6 +2,7 @@
 //! long enough for a target that starts again. Until then guests stand still, and no domain starts, because vg-tool reads
 //! all disks. This file uses no clock, disk or cluster.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::known::Known;
@@ -27,4 +28,13 @@ impl Silent {
         let Some(host) = known.macs.get(&self.mac) else { return false };
         known.fenced.contains(host) || known.lost.contains(host) && self.time >= LOST && !self.is_exposed
     }
+}
+
+/// Whether the fault is probably this host's storage cable or the switch: the driver has given up all disks of the other
+/// members, and these are at least two hosts. `disks` has the Ethernet address of each AoE disk, and whether it is up.
+#[must_use]
+pub fn is_cut_off(known: &Known, disks: &[(String, bool)]) -> bool {
+    let hosts = disks.iter().filter_map(|(mac, is_up)| Some((known.macs.get(mac)?, *is_up)));
+    let members: BTreeSet<_> = hosts.filter(|(host, _)| !known.is_away(host)).collect();
+    members.len() >= 2 && members.iter().all(|(_, is_up)| !is_up)
 }

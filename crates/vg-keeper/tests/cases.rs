@@ -9,7 +9,7 @@ use copies::gate::Gate;
 use copies::{Copy, Entry, Record, Superblock};
 use vg_keeper::decide::{Domain, Seen, Step};
 use vg_keeper::known::Known;
-use vg_keeper::silence::Silent;
+use vg_keeper::silence::{Silent, is_cut_off};
 use vg_keeper::{Gates, Keeper};
 
 /// With `aoe_deadsecs=8` the driver gives a disk up after this many seconds.
@@ -24,6 +24,8 @@ struct World {
     n1: String,
     is_alone: bool,
     is_exposed: bool,
+    /// The disk of a third host is silent together with that of n1.
+    has_third: bool,
     /// Since when the disk of n1 is silent.
     silent: Option<u64>,
     /// Whether the guest is filling the copy on n1, and whether it has dropped it.
@@ -49,6 +51,7 @@ impl World {
     fn happen(&mut self, second: u64, event: &str) {
         match event {
             "the disk is silent" => self.silent = Some(second),
+            "all disks of other hosts are silent" => (self.silent, self.has_third) = (Some(second), true),
             "the disk answers" => self.silent = None,
             "the disk has a mounted volume" => self.is_exposed = true,
             "n1 is lost" | "n1 is fenced" | "n1 is a member" => self.n1 = event.into(),
@@ -66,7 +69,7 @@ impl World {
             domains: vec![Domain { entry, generation: 0 }],
             lost: n1_if("n1 is lost"),
             fenced: n1_if("n1 is fenced"),
-            macs: BTreeMap::from([("mac".into(), "n1".into())]),
+            macs: BTreeMap::from([("mac".into(), "n1".into()), ("third".into(), "n3".into())]),
             ..Known::default()
         }
     }
@@ -84,6 +87,9 @@ impl World {
     fn round(&mut self, second: u64) -> Vec<String> {
         let now = Duration::from_secs(second);
         self.keeper.learn(now, Some((self.known(), !self.is_alone)));
+        let is_up = self.silent.is_none_or(|since| second < since + DRIVER);
+        let disks = [("mac".to_owned(), is_up), ("third".to_owned(), is_up || !self.has_third)];
+        self.keeper.note_cut_off(now, is_cut_off(&self.known(), &disks));
         for (host, seen) in &mut self.gates {
             let is_own = host == "n2";
             let roles = vec![if is_own && self.dropped { 0xfffe } else { 0 }, 1];
