@@ -44,8 +44,9 @@ move() {
 truncate -s 1M "$tmp/vg/data-spare"
 
 echo 'unmirrored and shared volumes get gates where vg-keeper runs, at each start and after a move'
-guest web '' phy:/dev/vg/spare,xvda,w phy:/dev/vg/template,xvdb,r
+guest web 'disk_timeouts = [ "xvda=60" ]' phy:/dev/vg/spare,xvda,w phy:/dev/vg/template,xvdb,r
 at a xen-domctl create "$tmp/web.cfg"
+equal timeouts "$(ask a '{"id":1,"op":"get","key":"xen/copies/web"}' | jq -c '[.ok.key.entry.value | fromjson.singles[].timeout]')" '[60,null]'
 gates a 'vg/spare vg/template'
 move a b
 [ ! -e "$tmp/vg/gates-b" ] || fail 'there are gates without vg-keeper'

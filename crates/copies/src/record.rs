@@ -28,7 +28,7 @@ pub struct Record {
     pub other: Map<String, serde_json::Value>,
 }
 
-/// A volume without a known mirror. It is never let go: the guest waits while its disk is away. The fields are those
+/// A volume without a known mirror. The guest waits while its disk is away. Most fields are those
 /// of a [`Copy`](struct@Copy).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Single {
@@ -36,6 +36,9 @@ pub struct Single {
     pub id: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub home: String,
+    /// The volume is let go when its disk has failed for this many seconds. `None`: it is never let go.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<u64>,
     #[serde(flatten)]
     pub other: Map<String, serde_json::Value>,
 }

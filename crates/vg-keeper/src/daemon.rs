@@ -182,7 +182,8 @@ impl Daemon {
             let (superblock, is_blank) = copy.reader.latest();
             let home = self.keeper.view.known.home(&copy.disks).map(str::to_owned);
             let tried = self.keeper.was_tried(self.started.elapsed(), &gate, home.as_deref());
-            seen.insert(gate.id.clone(), Seen { gate, superblock, is_blank, tried, home, ..Seen::default() });
+            let failing = self.keeper.failing(self.started.elapsed(), &gate);
+            seen.insert(gate.id.clone(), Seen { gate, superblock, is_blank, tried, failing, home, ..Seen::default() });
         }
         self.comparisons.look(&self.keeper.view.known.domains, &mut seen)?;
         Ok(seen)

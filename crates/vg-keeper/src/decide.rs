@@ -21,6 +21,8 @@ pub struct Seen {
     pub is_blank: bool,
     /// The guest need not wait for the disk any more, see [`crate::Keeper::was_tried`].
     pub tried: bool,
+    /// For how many seconds the disk has been failing.
+    pub failing: u64,
     /// The host that has the copy on its disks, if that is known.
     pub home: Option<String>,
     /// All data of this copy was found equal to that of a current one, since the domain last started.
@@ -57,7 +59,7 @@ pub struct Situation<'a> {
 pub enum Step {
     /// Write the domain's record. What follows from the new record is decided when it is written.
     Record { domain: String, record: Record, why: String },
-    /// Let the guest see the errors of a copy that the record lists as old.
+    /// Let the guest see the errors of a copy that the record lists as old, or of a volume whose time is over.
     LetGo { id: String },
     /// Try to get the disks of these volumes back. Their guests have seen no error yet.
     Revive { ids: Vec<String> },
@@ -81,6 +83,7 @@ pub fn decide(situation: &Situation<'_>) -> Vec<Step> {
         match owner(id) {
             Some((_, copy)) if !copy.current => steps.push(Step::LetGo { id: id.clone() }),
             Some((domain, copy)) if *quorate && seen.tried && has_working_partner(gates, domain, copy) => {}
+            None if has_timed_out(domains, seen) => steps.push(Step::LetGo { id: id.clone() }),
             // Try to get the disk back: the network may have failed and work again. Nothing else can be done if this is
             // the last current copy, or if its loss cannot be recorded now.
             _ => ids.push(id.clone()),
@@ -203,6 +206,12 @@ fn change(situation: &Situation<'_>, domain: &Domain) -> Option<(Record, String)
 
 fn superblock<'a>(gates: &'a BTreeMap<String, Seen>, copy: &Copy) -> Option<&'a Superblock> {
     gates.get(&copy.id).filter(|seen| !seen.gate.failed)?.superblock.as_ref()
+}
+
+/// Whether this volume has no mirror, and its guest has waited as long as the domain file allows.
+fn has_timed_out(domains: &[Domain], seen: &Seen) -> bool {
+    let mut singles = domains.iter().flat_map(|domain| &domain.entry.record.singles);
+    singles.any(|single| single.id == seen.gate.id && single.timeout.is_some_and(|timeout| seen.failing >= timeout))
 }
 
 /// Whether requests of the guest reach this copy.

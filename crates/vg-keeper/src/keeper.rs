@@ -23,6 +23,8 @@ const SETTLE: Duration = Duration::from_secs(10);
 /// If the disks of all other hosts fail together, they get this much time to come back. With the driver's own wait that
 /// is 30 seconds. Going on without them would leave every mirror of this host with one disk.
 const CUT_OFF: Duration = Duration::from_secs(21);
+/// A disk that fails again within this time has been failing all along. A bad sector fails a gate each time it is opened.
+const RELAPSE: Duration = Duration::from_secs(10);
 /// If a disk fails again within this time after an attempt to get it back, the guest goes on without it at once.
 const STEADY: Duration = Duration::from_secs(60);
 
@@ -46,6 +48,8 @@ pub struct Keeper {
     read: Option<Duration>,
     /// When vg-keeper last tried to get back a disk (by the id of its volume) or to heal a domain (by its name).
     tried: BTreeMap<String, Duration>,
+    /// When each failing disk was first and last seen to have failed, by the id of its volume.
+    failing: BTreeMap<String, (Duration, Duration)>,
     /// The domain that is being healed.
     healing: Option<String>,
     /// Why a domain could not be healed, and how often that has failed since a host last returned.
@@ -64,6 +68,16 @@ impl Keeper {
         known.fenced.contains(home)
             || known.lost.contains(home) && now >= self.settled_for_lost
             || self.tried.contains_key(&gate.id) && now >= self.settled
+    }
+
+    /// For how many seconds the disk behind this gate has been failing.
+    pub fn failing(&mut self, now: Duration, gate: &Gate) -> u64 {
+        if gate.failed {
+            self.failing.entry(gate.id.clone()).or_insert((now, now)).1 = now;
+        } else if self.failing.get(&gate.id).is_some_and(|(_, last)| now >= *last + RELAPSE) {
+            self.failing.remove(&gate.id);
+        }
+        self.failing.get(&gate.id).map_or(0, |(first, last)| last.saturating_sub(*first).as_secs())
     }
 
     /// Notes whether the disks of all other hosts are down, see [`crate::silence::is_cut_off`].
@@ -178,6 +192,15 @@ impl Keeper {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_disk_that_fails_again_at_once_has_been_failing_all_along() {
+        let mut keeper = Keeper::default();
+        let looks = [(5, true), (8, false), (9, true), (30, false), (31, true)];
+        let failing = looks
+            .map(|(second, failed)| keeper.failing(Duration::from_secs(second), &Gate { failed, ..Gate::default() }));
+        assert_eq!(failing, [0, 0, 4, 0, 0]);
+    }
 
     #[test]
     fn a_disk_gets_time_to_come_back_unless_its_host_was_fenced() {

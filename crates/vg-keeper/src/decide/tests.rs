@@ -267,7 +267,7 @@ fn an_old_copy_is_let_go_before_a_guest_can_boot_from_it_alone() {
 }
 
 #[test]
-fn a_volume_without_a_mirror_gets_its_host_noted_and_is_never_let_go() {
+fn a_volume_without_a_mirror_gets_its_host_noted_and_is_let_go_only_after_its_timeout() {
     let mut world = World::new();
     let record = &mut world.domain.entry.record;
     record.singles = record.copies.drain(..).map(|copy| copies::Single { id: copy.id, ..Default::default() }).collect();
@@ -276,7 +276,12 @@ fn a_volume_without_a_mirror_gets_its_host_noted_and_is_never_let_go() {
     assert_eq!(world.domain.entry.record.singles[1].home, "n2");
     world.vacated.insert("n2".into());
     world.fail("m1");
+    world.gate("m1").failing = 86_400;
     assert_eq!(world.steps(), [revive(&["m1"])]);
+    world.domain.entry.record.singles[1].timeout = Some(86_401);
+    assert_eq!(world.steps(), [revive(&["m1"])]);
+    world.gate("m1").failing += 1;
+    assert_eq!(world.steps(), [Step::LetGo { id: "m1".into() }]);
 }
 
 impl World {

@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -15,6 +16,8 @@ const LEADING: [&str; 12] =
     ["name", "uuid", "type", "tsc_mode", "kernel", "ramdisk", "cmdline", "memory", "vcpus", "vif", "disk", SHARED];
 /// A key of this program that xl ignores. It names the disks of mode `w!`, which xl gets as `w`.
 const SHARED: &str = "shared_disks";
+/// A key of this program that xl does not get. It says how long a guest waits for disks without a mirror.
+const TIMEOUTS: &str = "disk_timeouts";
 /// Longest domain name. The name of the domain's lock and xl's names during a migration are longer, and still below
 /// their limits.
 const MAX_NAME: usize = 100;
@@ -24,6 +27,8 @@ const MAX_NAME: usize = 100;
 pub struct Domain {
     pub name: String,
     pub disks: Vec<Disk>,
+    /// After how many seconds a failed disk gives errors, by the guest's name for the disk.
+    pub timeouts: BTreeMap<String, u64>,
     /// The keys and values for xl, in this order.
     pub settings: Vec<(String, Value)>,
     /// Lines of the file that have no effect.
@@ -107,10 +112,11 @@ impl Domain {
         if !shared.is_empty() {
             set(SHARED, list(shared.iter().map(String::as_str)));
         }
+        let timeouts = find(TIMEOUTS).map(|assignment| timeouts(assignment, &disks)).transpose()?.unwrap_or_default();
         for assignment in file.iter().filter(|a| !LEADING.contains(&a.key.as_str())) {
             match assignment.key.as_str() {
                 // The first three are in `cmdline`. xend counted interfaces by `nics`, xl counts the vifs.
-                "root" | "ip" | "extra" | "nics" => {}
+                "root" | "ip" | "extra" | "nics" | TIMEOUTS => {}
                 // xend's -1 means any processor, which is xl's default.
                 "cpu" if matches!(assignment.value, Value::Number(number) if number < 0) => {}
                 "cpu" if find("cpus").is_none() => {
@@ -127,7 +133,7 @@ impl Domain {
                 }
             }
         }
-        Ok(Self { name: name_text.to_owned(), disks, settings, warnings })
+        Ok(Self { name: name_text.to_owned(), disks, timeouts, settings, warnings })
     }
 
     /// The configuration in xl's syntax.
@@ -286,5 +292,21 @@ fn texts(assignment: &Assignment) -> Result<Vec<(&str, At)>, SyntaxError> {
 
 fn disks(assignment: &Assignment) -> Result<Vec<Disk>, SyntaxError> {
     let parse = |(text, at)| Disk::parse(text).map_err(|cause| SyntaxError::new(at, cause));
+    texts(assignment)?.into_iter().map(parse).collect()
+}
+
+fn timeouts(assignment: &Assignment, disks: &[Disk]) -> Result<BTreeMap<String, u64>, SyntaxError> {
+    let parse = |(text, at): (&str, At)| {
+        let parts = text.split_once('=').and_then(|(vdev, seconds)| Some((vdev.trim(), seconds.trim().parse().ok()?)));
+        let cause = match parts {
+            None => format!("`{text}' is not DISK=SECONDS, such as xvdb=60"),
+            Some((vdev, seconds)) => match disks.iter().find(|disk| disk.vdev == vdev).map(|disk| disk.access) {
+                Some(Access::Write) => return Ok((vdev.to_owned(), seconds)),
+                Some(_) => format!("`{vdev}' cannot have a timeout, because other domains may use it too"),
+                None => format!("`{vdev}' is not one of the domain's disks"),
+            },
+        };
+        Err(SyntaxError::new(at, cause))
+    };
     texts(assignment)?.into_iter().map(parse).collect()
 }

@@ -106,3 +106,14 @@ fn what_cannot_be_meant_is_refused_where_it_stands() {
         assert!(check_name(name).is_err(), "{name:?}");
     }
 }
+
+#[test]
+fn only_a_disk_that_the_domain_has_to_itself_gets_a_timeout() {
+    let disks = "name='g'\nkernel='/k'\ndisk=['phy:vg/x,sdb1,w','phy:vg/y,xvdc,w!']";
+    let with = |timeout: &str| resolve(&format!("{disks}\ndisk_timeouts=['{timeout}']"));
+    let domain = with("sdb1 = 60").unwrap();
+    assert_eq!((domain.timeouts["sdb1"], domain.warnings.len()), (60, 0));
+    for (timeout, cause) in [("sdb1=1m", "not DISK=SECONDS"), ("xvdc=5", "other domains"), ("xvdd=5", "not one of")] {
+        assert!(with(timeout).unwrap_err().to_string().contains(cause), "{timeout}");
+    }
+}

@@ -146,6 +146,7 @@ pub fn settle(
     let known = Some(&entry.record).filter(|_| entry.revision > 0);
     let volumes = volumes(domain, surveyed, missing)?;
     let mut gated = uses(domain, surveyed);
+    let timeouts: Vec<_> = domain.disks.iter().map(|disk| domain.timeouts.get(&disk.vdev).copied()).collect();
     let start = choose(known, &volumes, stale, now()).map_err(|refusal| No(refused(&name, &refusal, &volumes)))?;
     for (id, why) in &start.without {
         let Some(volume) = volumes.iter().find(|volume| volume.id == *id) else { continue };
@@ -160,7 +161,9 @@ pub fn settle(
         .retain(|used| is_attached(&used.id) && surveyed.iter().any(|disk| disk.on.id == used.id && disk.on.clustered));
     let single = |used: &Use| {
         let former = entry.record.singles.iter().find(|single| single.id == used.id).cloned();
-        Single { volume: used.volume.to_string(), id: used.id.clone(), ..former.unwrap_or_default() }
+        let mut disks = surveyed.iter().filter(|disk| disk.on.id == used.id);
+        let timeout = disks.find_map(|disk| timeouts[disk.disk]);
+        Single { volume: used.volume.to_string(), id: used.id.clone(), timeout, ..former.unwrap_or_default() }
     };
     let singles = gated.iter().filter(|used| start.copies.iter().all(|copy| copy.id != used.id)).map(single).collect();
     if gated.is_empty() {
