@@ -1,5 +1,7 @@
 //! The cluster's record of a domain's copies: the key `xen/copies/NAME`.
 
+use std::collections::BTreeSet;
+
 use nines_proto::ctl::{Client, ClientError, KeyEntry};
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
@@ -36,6 +38,8 @@ pub struct Single {
     pub id: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub home: String,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub exports: BTreeSet<String>,
     /// The volume is let go when its disk has failed for this many seconds. `None`: it is never let go.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<u64>,
@@ -73,6 +77,9 @@ pub struct Copy {
     /// The host that has the copy on its disks. Empty while that is not known.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub home: String,
+    /// The AoE addresses of its disks, such as `e0.1`. Empty while no host has used them over AoE.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub exports: BTreeSet<String>,
     /// When `current` last changed, in seconds since 1970.
     #[serde(default)]
     pub since: u64,
@@ -123,6 +130,12 @@ impl Record {
     #[must_use]
     pub fn is_single(&self, id: &str) -> bool {
         self.singles.iter().any(|single| single.id == id)
+    }
+
+    /// The id, the home and the exports of each volume, mirrored or not.
+    pub fn places(&self) -> impl Iterator<Item = (&str, &str, &BTreeSet<String>)> {
+        let copies = self.copies.iter().map(|copy| (copy.id.as_str(), copy.home.as_str(), &copy.exports));
+        copies.chain(self.singles.iter().map(|single| (single.id.as_str(), single.home.as_str(), &single.exports)))
     }
 
     /// The other current copies of the same data.

@@ -1,7 +1,7 @@
 //! The loop: looks at the gates after each event of device-mapper and once a second, and carries out what
 //! [`Keeper`] decides.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::AsFd;
 use std::process::{Command, Output, Stdio};
@@ -22,12 +22,12 @@ use crate::Args;
 use crate::cluster::Cluster;
 use crate::compare::Comparisons;
 use crate::decide::{Seen, Step};
-use crate::disks;
 use crate::keeper::Keeper;
 use crate::look::Reader;
 use crate::pause::Pauses;
-use crate::revive::{close_idle, restore, revive, targets};
+use crate::revive::{close_idle, exports, restore, revive, targets};
 use crate::silence::is_cut_off;
+use crate::{deny, disks};
 
 /// Time between two rounds when nothing happens.
 const ROUND: Duration = Duration::from_secs(1);
@@ -46,6 +46,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let pause = || is_over(&signals, None, Instant::now() + ROUND).map(|over| !over);
     Ready::new(args.ready_fd).announce().context("ready-fd")?;
     disks::watch(args.socket.clone()).context("AoE disks")?;
+    deny::watch(args.socket.clone()).context("AoE targets")?;
     let Some(control) = wait_until_there(open, pause)? else { return Ok(()) };
     let mut daemon = Daemon {
         control,
@@ -83,6 +84,7 @@ struct Watched {
     reader: Reader,
     /// The AoE targets of its disks, see [`targets`].
     disks: Vec<Option<String>>,
+    exports: BTreeSet<String>,
 }
 
 struct Daemon {
@@ -119,6 +121,7 @@ impl Daemon {
             // pvmove may have moved the volume to other disks. While its disk is away, its table names none.
             if let Some(disks) = targets(&self.control, &copy.id).ok().filter(|disks| !disks.is_empty()) {
                 copy.disks = disks;
+                copy.exports = exports(&self.control, &copy.id).unwrap_or_default();
             }
         }
         // The cluster may have taken seconds to answer, so the gates are read again.
@@ -175,7 +178,8 @@ impl Daemon {
             if !self.copies.contains_key(&gate.id) {
                 let reader = Reader::start(gate.device())?;
                 let (id, path) = (gate.id.clone(), gate.path);
-                self.copies.insert(id.clone(), Watched { id, path, reader, disks: Vec::new() });
+                self.copies
+                    .insert(id.clone(), Watched { id, path, reader, disks: Vec::new(), exports: BTreeSet::new() });
                 self.keeper.forget_news();
             }
             let copy = &self.copies[&gate.id];
@@ -183,7 +187,19 @@ impl Daemon {
             let home = self.keeper.view.known.home(&copy.disks).map(str::to_owned);
             let tried = self.keeper.was_tried(self.started.elapsed(), &gate, home.as_deref());
             let failing = self.keeper.failing(self.started.elapsed(), &gate);
-            seen.insert(gate.id.clone(), Seen { gate, superblock, is_blank, tried, failing, home, ..Seen::default() });
+            seen.insert(
+                gate.id.clone(),
+                Seen {
+                    gate,
+                    superblock,
+                    is_blank,
+                    tried,
+                    failing,
+                    home,
+                    exports: copy.exports.clone(),
+                    ..Seen::default()
+                },
+            );
         }
         self.comparisons.look(&self.keeper.view.known.domains, &mut seen)?;
         Ok(seen)

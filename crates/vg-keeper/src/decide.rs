@@ -25,6 +25,8 @@ pub struct Seen {
     pub failing: u64,
     /// The host that has the copy on its disks, if that is known.
     pub home: Option<String>,
+    /// The addresses of those of its disks that this host reaches over AoE.
+    pub exports: BTreeSet<String>,
     /// All data of this copy was found equal to that of a current one, since the domain last started.
     pub was_equal: bool,
 }
@@ -185,10 +187,16 @@ fn change(situation: &Situation<'_>, domain: &Domain) -> Option<(Record, String)
         }
     }
     let mut now = Record { generation: domain.generation, ..record.clone() };
-    let copies = now.copies.iter_mut().map(|copy| (&copy.id, &mut copy.home));
-    for (id, noted) in copies.chain(now.singles.iter_mut().map(|single| (&single.id, &mut single.home))) {
-        if let Some(home) = gates.get(id).and_then(|seen| seen.home.as_ref()) {
-            noted.clone_from(home);
+    let copies = now.copies.iter_mut().map(|copy| (&copy.id, &mut copy.home, &mut copy.exports));
+    let singles = now.singles.iter_mut().map(|single| (&single.id, &mut single.home, &mut single.exports));
+    for (id, home, exports) in copies.chain(singles) {
+        let Some(seen) = gates.get(id) else { continue };
+        if let Some(seen) = &seen.home {
+            home.clone_from(seen);
+        }
+        // A host does not see the addresses of its own disks.
+        if !seen.exports.is_empty() {
+            exports.clone_from(&seen.exports);
         }
     }
     // If the domain has come from another host, the new record also keeps the vg-keeper there from changing the old

@@ -10,6 +10,7 @@
 //! known       the records, and which domains are on this host   (no clock, disk or cluster)
 //! silence     when nobody waits for a silent disk any longer    (no clock, disk or cluster)
 //! disks       keeps AoE disks warm, and fails the dead ones     (a thread)
+//! deny        has this host's AoE targets ignore fenced hosts   (a thread)
 //! cluster     reads and writes the records through cluster-join
 //! revive      gets back a disk that the aoe driver has given up
 //! pause       pauses a domain whose guest must not go on yet
@@ -21,6 +22,7 @@ mod cluster;
 mod compare;
 mod daemon;
 pub mod decide;
+mod deny;
 mod disks;
 mod keeper;
 pub mod known;

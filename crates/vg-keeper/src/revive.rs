@@ -5,6 +5,7 @@
 //! disk. Guests on volumes with gates notice nothing, because their requests wait in the gates. Volumes without gates
 //! refuse all requests anyway while their disk is away.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -66,6 +67,15 @@ pub fn targets(control: &Control, id: &str) -> io::Result<Vec<Option<String>>> {
     let (mut disks, table) = (disks(control, &uuid)?, control.table(By::Uuid(&uuid), false)?);
     disks.retain(|disk| !fs::read_to_string(disk.join("dev")).is_ok_and(|number| is_sink(&table, number.trim_end())));
     Ok(disks.into_iter().map(|disk| mac(disk).map(|text| text.trim().to_owned())).collect())
+}
+
+/// The addresses of the volume's AoE disks, such as `e0.1`.
+///
+/// # Errors
+/// The volume is gone.
+pub fn exports(control: &Control, id: &str) -> io::Result<BTreeSet<String>> {
+    let address = |disk: &PathBuf| Some(whole(disk).file_name()?.to_str()?.strip_prefix("etherd!")?.to_owned());
+    Ok(disks(control, &format!("LVM-{id}{BEHIND}"))?.iter().filter_map(address).collect())
 }
 
 /// Whether the device with this number gets only the flushes of a table, and has none of its data. vg-tool adds such a

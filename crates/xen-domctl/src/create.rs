@@ -1,6 +1,5 @@
 //! Starts a domain. When a step fails, the steps before it are undone.
 
-use std::collections::HashMap;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -11,7 +10,7 @@ use nines_cli::{Exit, No, log};
 use crate::disk::Access;
 use crate::domain::Domain;
 use crate::identity::Identity;
-use crate::late_writes::wait_for_late_writes;
+use crate::late_writes::{wait_for_denials, wait_for_late_writes};
 use crate::lock::{Cluster, Held};
 use crate::program::CalledOff;
 use crate::registry::Record;
@@ -145,6 +144,8 @@ impl Started<'_> {
     ) -> anyhow::Result<()> {
         let stop = context.signals.as_fd();
         let copies = cluster.copies_of(&domain.name)?;
+        let denials = copies.as_ref().map(|entry| wait_for_denials(cluster, &entry.record));
+        let mut missing = denials.transpose()?.unwrap_or_default();
         let surveyed = context.vg_tool.survey(domain)?;
         for Surveyed { disk, on } in &surveyed {
             // The domain file may call the volume by another name, which could mean another device on another host, or
@@ -167,11 +168,19 @@ impl Started<'_> {
         };
         cluster.claim(&domain.name, &record, noted)?;
         run.write(&domain.name, &domain.to_xl())?;
-        let mut missing = HashMap::new();
         if copies.is_some() {
             mirror::remove_closed_gates(&context.vg_tool, &volumes)?;
         }
+        // A volume that the domain shares is in use elsewhere anyway.
+        missing.retain(|id, _| volumes.iter().any(|used| used.id == *id && used.access == Access::Write));
         for used in &volumes {
+            if missing.contains_key(&used.id) {
+                // It is still active if the domain has crashed here. vg-keeper would believe that the guest has it.
+                if surveyed.iter().any(|surveyed| surveyed.on.id == used.id && surveyed.on.active) {
+                    context.vg_tool.set_all(std::slice::from_ref(used), Active::No, CLOSE)?;
+                }
+                continue;
+            }
             // The volume is noted before lvchange runs, because an interrupted lvchange may have activated it.
             if !self.active.contains(used) {
                 self.active.push(used.clone());

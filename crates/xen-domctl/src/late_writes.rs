@@ -1,26 +1,53 @@
-//! Late writes: a host that has failed may have sent writes that still wait in an AoE target of this host, because the
-//! target or its disk stood still. A domain that starts here uses the disk directly, and such a write could land on top of
-//! newer data. So the targets first finish what has arrived. Only targets with a control socket in /run/aoe-vblade are
-//! asked.
+//! Late writes: a host that has failed may have sent writes that still wait in an AoE target, because the target or its disk
+//! stood still. Such a write could land on top of newer data.
 //!
-//! Targets on other hosts are not asked. A domain reads a disk before it writes to it. When the target answers that
-//! read, it has already received all earlier requests.
+//! A host that was fenced is denied at all targets, and a start waits for that. But a host may also have left, or have
+//! booted again without a fencing. So the targets of this host, whose disks a domain uses directly, always finish what
+//! has arrived. Targets on other hosts do that by themselves: they run overlapping requests in order.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use copies::Record;
 use nines_cli::No;
 use nines_proto::aoe::client::{Client, Unanswered, sockets};
 use nines_proto::aoe::control::{Answer, FOLDER, Request};
+use nines_proto::ctl::ClientError;
 use nix::libc::{major, minor};
+use xen_plan::denials;
 
+use crate::lock::Cluster;
 use crate::volume::Use;
 
 /// How long a target may take to finish what has arrived.
 const LIMIT: Duration = Duration::from_secs(20);
+
+/// How long a host may take to deny a fenced one. That is enough for a new start of its vg-keeper.
+const DENIED: Duration = Duration::from_secs(10);
+
+/// Waits until the hosts that export the domain's volumes have denied all fenced hosts. Returns the volumes of the hosts
+/// that have not done so in time, by id, each with the reason.
+pub fn wait_for_denials(cluster: &mut Cluster, record: &Record) -> Result<HashMap<String, String>, ClientError> {
+    let until = Instant::now() + DENIED;
+    loop {
+        let (revision, entries) = cluster.client.keys(denials::PREFIX, true)?;
+        let unready = denials::unready(&cluster.client.status()?, &entries);
+        let exported = record.places().filter(|(_, _, exports)| !exports.is_empty());
+        let volumes: HashMap<_, _> =
+            exported.filter_map(|(id, home, _)| Some((id.to_owned(), unready.get(home)?.clone()))).collect();
+        let left = until.saturating_duration_since(Instant::now());
+        if volumes.is_empty() || left.is_zero() {
+            return Ok(volumes);
+        }
+        match cluster.client.watch(denials::PREFIX, revision, Some(left)) {
+            Ok(_) | Err(ClientError::Slow { .. } | ClientError::Refused(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
 
 /// Waits until this host's targets have finished what has arrived for the disks of these volumes, which are active.
 ///

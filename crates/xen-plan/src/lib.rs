@@ -7,6 +7,7 @@
 
 mod balance;
 mod cold;
+pub mod denials;
 mod keeper;
 pub mod keys;
 pub mod lock;

@@ -6,6 +6,7 @@ use nines_proto::ctl::{KeyEntry, LockState, Member, MemberState, Status};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::denials;
 use crate::keys::{self, COLD_START, Enrolment, Maintenance, Plan, Report, Wanted};
 use crate::lock::held;
 use crate::outages::Ledger;
@@ -154,6 +155,8 @@ impl Situation {
                 Some(node) => node.maintenance = Some(Keyed { revision, value }),
                 None => self.strays.push((key.to_owned(), revision)),
             }
+        } else if key.strip_prefix(denials::PREFIX).is_some_and(|name| !self.nodes.contains_key(name)) {
+            self.strays.push((key.to_owned(), revision));
         }
     }
 

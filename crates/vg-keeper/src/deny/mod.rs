@@ -1,0 +1,116 @@
+//! Has this host's AoE targets ignore a host from its fencing until it has joined again. Its last writes may still wait in a
+//! target or in the network, and a host that was confirmed as off by mistake would go on writing. The key of
+//! [`xen_plan::denials`] tells other hosts when that is done.
+//!
+//! Only exports with volumes of domains are concerned. A host may need other exports to boot.
+
+mod targets;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use copies::Entry;
+use nines_cli::log;
+use nines_proto::aoe::client::sockets;
+use nines_proto::aoe::control::FOLDER;
+use nines_proto::ctl::{Client, ClientError};
+use xen_plan::denials::{self, Denials};
+use xen_plan::keys;
+
+use crate::known::Known;
+use targets::{Targets, Wanted};
+
+/// Time between two checks while the members stay the same. A target forgets its denials when it starts again.
+const CHECK: Duration = Duration::from_secs(15);
+/// Time between two tries while a target or cluster-join does not answer, or there is no majority.
+const AGAIN: Duration = Duration::from_secs(1);
+
+/// Starts the thread. It ends with the process.
+///
+/// # Errors
+/// The system allows no more threads.
+pub fn watch(socket: Option<PathBuf>) -> io::Result<()> {
+    let mut denier = Denier { socket, targets: Targets::read(), trouble: String::new() };
+    let run = move || {
+        loop {
+            // The main loop logs it if cluster-join does not answer.
+            let _ = denier.follow();
+            thread::sleep(AGAIN);
+        }
+    };
+    thread::Builder::new().name("deny".into()).spawn(run).map(drop)
+}
+
+struct Denier {
+    socket: Option<PathBuf>,
+    targets: Targets,
+    /// What was last logged as wrong, so that it is logged once.
+    trouble: String,
+}
+
+impl Denier {
+    /// Follows the audit log, which has each fencing and each join. Returns only with an error.
+    fn follow(&mut self) -> Result<(), ClientError> {
+        let mut client = Client::connect(self.socket.as_deref())?;
+        let (mut record, mut done, mut next) = (0, None, Instant::now());
+        loop {
+            let status = client.status()?;
+            // Without a majority, a host that looks fenced may have joined again.
+            if !status.quorate {
+                done = None;
+            } else if done != Some(denials::due(&status)) || Instant::now() >= next {
+                (done, next) = (self.check()?, Instant::now() + CHECK);
+            }
+            let wait = if done.is_some() { next.saturating_duration_since(Instant::now()) } else { AGAIN };
+            match client.log(record, true, Some(wait)) {
+                Ok(records) => record = records.last().map_or(record, |last| last.number),
+                Err(ClientError::Slow { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Makes the targets and the key agree with the cluster. Returns the denied hosts, unless a target has not answered.
+    fn check(&mut self) -> Result<Option<BTreeMap<String, u64>>, ClientError> {
+        let mut client = Client::connect(self.socket.as_deref())?;
+        // This asks the majority, so the status below is at least as new.
+        let (_, entries) = client.keys(denials::PREFIX, false)?;
+        let status = client.status()?;
+        let (key, due) = (denials::key(&status.node), denials::due(&status));
+        let entry = entries.iter().find(|entry| entry.key == key);
+        let sockets = sockets(Path::new(FOLDER)).unwrap_or_default();
+        if sockets.is_empty() && entry.is_none() {
+            return Ok(Some(due));
+        }
+        let former: Option<Denials> = entry.and_then(|entry| serde_json::from_str(&entry.value).ok());
+        let mut next = former.clone().unwrap_or_default();
+        let mut wanted = Wanted { is_new: next.hosts != due, ..Wanted::default() };
+        if !due.is_empty() {
+            let (_, entries) = client.keys(keys::PREFIX, true)?;
+            wanted.hosts = Known::read(&status, &entries, &[]).0.macs;
+            wanted.hosts.retain(|_, host| due.contains_key(host));
+            let records = entries.iter().filter(|entry| entry.key.starts_with(copies::PREFIX));
+            let exports = |entry: Entry| -> BTreeSet<_> {
+                entry.record.places().flat_map(|(_, _, exports)| exports).cloned().collect()
+            };
+            wanted.exports = records.filter_map(|entry| Entry::read(entry).ok()).flat_map(exports).collect();
+        }
+        let trouble = self.targets.adjust(&sockets, &wanted).join("; ");
+        if trouble.is_empty() {
+            next.hosts.clone_from(&due);
+        } else {
+            next.hosts.retain(|host, _| due.contains_key(host));
+            if trouble != self.trouble {
+                log(format_args!("{trouble}"));
+            }
+        }
+        self.trouble = trouble;
+        if former.as_ref() != Some(&next) {
+            client.replace(&key, serde_json::to_string(&next).ok(), entry.map_or(0, |entry| entry.revision))?;
+        }
+        Ok(self.trouble.is_empty().then_some(due))
+    }
+}

@@ -1,0 +1,103 @@
+//! Denies and admits hosts at this host's AoE targets. What a person has denied stays denied.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use nines_cli::log;
+use nines_proto::aoe::client::{Client, Unanswered};
+use nines_proto::aoe::control::{Answer, Export, Request};
+use nines_proto::mac::Mac;
+use nines_sys::file::replace;
+
+/// The denials that vg-keeper has made, one a line: export and Ethernet address. They must outlast a reboot, because a
+/// target with `--state` remembers them too.
+const FOLDER: &str = "/var/lib/vg-keeper";
+const FILE: &str = "denied";
+/// How long a target may take to finish the writes of a denied host.
+const LIMIT: Duration = Duration::from_secs(10);
+
+/// Who is to be denied, and where.
+#[derive(Debug, Default)]
+pub struct Wanted {
+    /// The host's name for each Ethernet address.
+    pub hosts: BTreeMap<String, String>,
+    pub exports: BTreeSet<String>,
+    /// The targets have not confirmed these denials yet. A target lists a host as denied before its writes have ended.
+    pub is_new: bool,
+}
+
+/// The denials that vg-keeper has made: export and Ethernet address.
+#[derive(Debug)]
+pub struct Targets(BTreeSet<(String, Mac)>);
+
+impl Targets {
+    pub fn read() -> Self {
+        let text = fs::read_to_string(Path::new(FOLDER).join(FILE)).unwrap_or_default();
+        let denial =
+            |line: &str| line.split_once(' ').and_then(|(export, mac)| Some((export.into(), mac.parse().ok()?)));
+        Self(text.lines().filter_map(denial).collect())
+    }
+
+    /// Denies what is wanted, and admits all else that vg-keeper has denied. Returns a message for each target that has not
+    /// answered.
+    pub fn adjust(&mut self, sockets: &[PathBuf], wanted: &Wanted) -> Vec<String> {
+        if wanted.hosts.is_empty() && self.0.is_empty() {
+            return Vec::new();
+        }
+        let mut adjust = |socket: &Path| {
+            // A target that has ended may leave its socket.
+            let Ok(mut target) = Client::connect(socket, LIMIT) else { return Ok(()) };
+            let Answer::Exports { exports } = target.ask(&Request::Exports)? else { return Ok(()) };
+            exports.iter().try_for_each(|export| self.adjust_export(&mut target, export, wanted))
+        };
+        let trouble = |socket: &PathBuf| {
+            let error = adjust(socket).err()?;
+            Some(format!(
+                "{}: fenced hosts may still write here; if this target hangs, start it again: {error}",
+                socket.display()
+            ))
+        };
+        sockets.iter().filter_map(trouble).collect()
+    }
+
+    fn adjust_export(&mut self, target: &mut Client, export: &Export, wanted: &Wanted) -> Result<(), Unanswered> {
+        let name = &export.export;
+        let hosts = wanted.hosts.iter().filter(|_| wanted.exports.contains(name));
+        let hosts: BTreeMap<Mac, _> = hosts.filter_map(|(mac, host)| Some((mac.parse().ok()?, host))).collect();
+        let denied: Vec<Mac> = export.denied.iter().filter_map(|mac| mac.parse().ok()).collect();
+        let new: Vec<_> = hosts.iter().filter(|(mac, _)| !denied.contains(mac)).collect();
+        if !new.is_empty() {
+            self.0.extend(new.iter().map(|(mac, _)| (name.clone(), **mac)));
+            self.save();
+        }
+        for mac in hosts.keys().filter(|mac| wanted.is_new || !denied.contains(mac)) {
+            // A target that cannot save the denial has made it all the same, but has not waited for the writes.
+            if target.ask(&Request::Deny { export: Some(name.clone()), mac: mac.to_string() })? != Answer::Done {
+                target.ask(&Request::Settle { export: Some(name.clone()) })?;
+            }
+        }
+        for host in new.iter().map(|(_, host)| host).collect::<BTreeSet<_>>() {
+            log(format_args!("{name}: {host} was fenced, and is denied until it has joined again"));
+        }
+        let back: Vec<_> = self.0.iter().filter(|(of, mac)| of == name && !hosts.contains_key(mac)).cloned().collect();
+        for denial in back {
+            if target.ask(&Request::Admit { export: Some(name.clone()), mac: denial.1.to_string() })? == Answer::Done {
+                self.0.remove(&denial);
+                self.save();
+            }
+        }
+        Ok(())
+    }
+
+    /// A full disk must not stop a failover, so an error is only logged.
+    fn save(&self) {
+        let path = Path::new(FOLDER).join(FILE);
+        let write = |file: &mut fs::File| self.0.iter().try_for_each(|(export, mac)| writeln!(file, "{export} {mac}"));
+        if let Err(error) = fs::create_dir_all(FOLDER).and_then(|()| replace(&path, 0o600, write)) {
+            log(format_args!("{}: {error}", path.display()));
+        }
+    }
+}
