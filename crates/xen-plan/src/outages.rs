@@ -23,6 +23,8 @@ pub enum Why {
     Storage,
     /// It has crashed.
     Crash,
+    /// No host had enough memory for it.
+    NoRoom,
     /// Nobody knows the reason, or only a later version of this program knows it.
     #[serde(other)]
     Unknown,
@@ -37,6 +39,7 @@ impl Why {
             Self::Host => "host",
             Self::Storage => "storage",
             Self::Crash => "crash",
+            Self::NoRoom => "no-room",
             Self::Unknown => "unknown",
         }
     }

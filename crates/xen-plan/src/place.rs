@@ -163,6 +163,13 @@ impl<'a> Board<'a> {
         (needed > free).then_some(Hindrance::NoRoom { needed, free })
     }
 
+    /// Whether no host can take the domain, and one of them could with more memory.
+    pub(crate) fn lacks_room(&self, domain: &str, enrolment: &Enrolment) -> bool {
+        let mut hindrances = self.situation.nodes.keys().map(|node| self.hindrance(domain, enrolment, node));
+        hindrances.clone().all(|hindrance| hindrance.is_some())
+            && hindrances.any(|hindrance| matches!(hindrance, Some(Hindrance::NoRoom { .. })))
+    }
+
     /// Why the hosts cannot take the domain, one text for each such host.
     #[must_use]
     pub fn hindrances(&self, domain: &str, enrolment: &Enrolment) -> Vec<String> {

@@ -9,13 +9,13 @@ use xen_plan::outages::{Share, Why};
 use super::picture::Picture;
 
 const YEAR: f64 = 365.25 * 86_400.0;
-pub const REASONS: [Why; 5] = [Why::Host, Why::Storage, Why::Crash, Why::Unknown, Why::Planned];
+pub const REASONS: [Why; 6] = [Why::Host, Why::Storage, Why::Crash, Why::NoRoom, Why::Unknown, Why::Planned];
 
 /// A row for each domain, about the time from `since` to `now`. With `failures`, the number of times that each host may
 /// fail in a year, also shows what to expect.
 pub fn picture(situation: &Situation, since: u64, failures: Option<f64>, now: u64) -> Picture {
-    let heads = ["domain", "since", "availability", "host", "storage", "crash", "unknown", "planned"];
-    let mut rows = vec![heads.map(str::to_owned).to_vec()];
+    let heads = ["domain", "since", "availability"].into_iter().chain(REASONS.map(Why::word));
+    let mut rows = vec![heads.map(str::to_owned).collect::<Vec<_>>()];
     let mut picture = Picture { good: true, ..Picture::default() };
     let outage = failures.and_then(|_| mean_host_outage(situation));
     for (domain, ledger) in &situation.ledgers {

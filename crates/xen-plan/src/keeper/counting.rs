@@ -1,6 +1,7 @@
 //! Writes down when an enrolled domain does not run, and why. The keeper of the domain's host does that. If that host
 //! is lost, or no host has the domain, the keeper that writes the plan does it.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use nines_proto::ctl::MemberState;
 use super::{Cause, Change, Decision, Found, View};
 use crate::keys::{self, Enrolment, Wanted};
 use crate::outages::{CLOCKS, Ledger, Place, Why};
+use crate::place::Board;
 use crate::situation::Situation;
 
 /// At most this many changes are written at a time. There are many when a host is lost, and then the starts of its
@@ -62,6 +64,10 @@ impl Counting {
         self.holders.retain(|domain, _| situation.domains.contains_key(domain));
         self.tried.retain(|domain, _| situation.domains.contains_key(domain));
         let is_first = situation.planners().first() == Some(&situation.node.as_str());
+        let board = LazyCell::new(|| Board::new(situation));
+        let lacks_room = |domain: &str, enrolment: &Enrolment| {
+            !situation.plan.value.starts.contains_key(domain) && board.lacks_room(domain, enrolment)
+        };
         let mut decisions = Vec::new();
         self.waits = false;
         for domain in situation.domains.keys().filter(|domain| !situation.is_unreadable(&keys::outages(domain))) {
@@ -69,7 +75,7 @@ impl Counting {
             let revision = ledger.map_or(0, |ledger| ledger.revision);
             let ledger = ledger.map(|ledger| &ledger.value);
             self.waits |= ledger.is_some_and(|ledger| ledger.open.is_some()) && view.is_here(domain);
-            let seen = self.see(view, domain, is_first);
+            let seen = self.see(view, domain, is_first, lacks_room);
             if let Some(now) = seen.and_then(|seen| next(view, domain, ledger, seen)) {
                 let tried = self.tried.get(domain);
                 if decisions.len() == MOST
@@ -91,7 +97,13 @@ impl Counting {
     }
 
     /// What this keeper knows of the domain. None: another keeper knows better, or nobody can tell yet.
-    fn see(&self, view: View<'_>, domain: &str, is_first: bool) -> Option<Seen> {
+    fn see(
+        &self,
+        view: View<'_>,
+        domain: &str,
+        is_first: bool,
+        lacks_room: impl Fn(&str, &Enrolment) -> bool,
+    ) -> Option<Seen> {
         let (situation, time) = (view.situation, view.here.time);
         let lost = |node: &String, in_boot: Option<&String>| {
             // If the host is back in another boot, only domains of the former boot were lost.
@@ -113,7 +125,11 @@ impl Counting {
             _ if !is_first => None,
             Some(holder) => lost(&holder.node, None),
             None => Some(match situation.domains.get(domain).map(|enrolled| &enrolled.value)? {
-                Enrolment { state: Wanted::Up, .. } => left(),
+                // The first reason is noted first, because only that one knows when the outage began.
+                enrolment @ Enrolment { state: Wanted::Up, .. } => {
+                    let is_noted = situation.ledgers.get(domain).is_some_and(|ledger| ledger.value.open.is_some());
+                    if is_noted && lacks_room(domain, enrolment) { Seen::Down(time, Why::NoRoom) } else { left() }
+                }
                 // The domain was down before it was enrolled again. The reason that was noted then still counts.
                 Enrolment { why, .. } if why == keys::BEING_ENROLLED => return None,
                 Enrolment { state: Wanted::Stopped, .. } => Seen::Down(time, Why::Planned),
@@ -146,6 +162,8 @@ fn next(view: View<'_>, domain: &str, ledger: Option<&Ledger>, seen: Seen) -> Op
             let ledger = ledger?;
             match ledger.open {
                 Some(open) if why == open.why || why == Why::Unknown => None,
+                // There is room now, and the loss of the domain's former host is seen again.
+                Some(open) if open.why == Why::NoRoom && from < open.from => None,
                 Some(open) if open.why != Why::Unknown || open.from < from => Some(ledger.up(from).down(from, why)),
                 _ => Some(ledger.down(from, why)),
             }
