@@ -89,6 +89,22 @@ echo "$id ---sr- $(cut -d' ' -f3 "$tmp/h3/xl/domains/web")" >"$tmp/h3/xl/domains
 rebooted() { grep -q -- '-b----' "$tmp/h3/xl/domains/web" && [ "$(cut -d' ' -f1 "$tmp/h3/xl/domains/web")" != "$id" ]; }
 wait_for 30 rebooted
 
+echo 'a guest that stops answering its probe counts as away, and is not restarted'
+answers_probe() { start probe.log python3 -m http.server --bind "$net.3" --directory "$tmp/agents" $((port + 1)); }
+# outage_is WHY: the cause of the present outage of web, or null.
+outage_is() {
+    ctl 1 '{"id":1,"op":"get","key":"xen/outages/web"}' | jq -e ".ok.key.entry.value | fromjson.open.why == $1"
+}
+answers_probe
+on 3 xen-domctl enroll "$tmp/web.cfg" --probe "$net.3:$((port + 1))"
+wait_for 20 outage_is null
+starts=$(started)
+end "$pid"
+wait_for 20 outage_is '"unknown"'
+answers_probe
+wait_for 20 outage_is null
+equal "starts" "$(started)" "$starts"
+
 echo 'a domain that xl cannot build anywhere is given up after three tries'
 guest bad 64 xen/guest
 for number in 1 2 3; do : >"$tmp/h$number/xl/fail-create"; done

@@ -174,8 +174,8 @@ mod tests {
     #[test]
     fn a_domain_that_is_to_run_is_given_up_and_keeps_what_this_version_does_not_know() {
         let given: Value =
-            serde_json::from_str(&given_up(r#"{"file":"x","memory":64,"probe":1}"#, "n2").unwrap()).unwrap();
-        assert_eq!(given["probe"], 1);
+            serde_json::from_str(&given_up(r#"{"file":"x","memory":64,"alarm":1}"#, "n2").unwrap()).unwrap();
+        assert_eq!(given["alarm"], 1);
         let known: Enrolment = serde_json::from_value(given).unwrap();
         assert_eq!((known.state, known.why), (Wanted::GivenUp, keys::left_with("n2")));
         for other in [r#"{"file":"x","memory":64,"state":"stopped"}"#, r#"{"state":"given-up"}"#, "[]", ""] {

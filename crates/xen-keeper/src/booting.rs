@@ -1,4 +1,5 @@
-//! Finds out whether a guest still boots. It counts as booted when it has written to one of its disks.
+//! Finds out whether a guest still boots. It counts as booted when it has written to one of its disks. If it has
+//! a probe, the first answer counts instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -18,9 +19,9 @@ const DISKS: &str = "/sys/bus/xen-backend/devices";
 pub struct Booting(BTreeMap<u32, Option<Duration>>);
 
 impl Booting {
-    /// Whether the domain with this id still boots.
-    pub fn is(&mut self, now: Duration, id: u32) -> bool {
-        self.look(now, id, |id| has_written(Path::new(DISKS), id))
+    /// Whether the domain with this id still boots. `answers` is the result of its probe, if it has one.
+    pub fn is(&mut self, now: Duration, id: u32, answers: Option<bool>) -> bool {
+        self.look(now, id, |id| answers.or_else(|| has_written(Path::new(DISKS), id)))
     }
 
     fn look(&mut self, now: Duration, id: u32, has_written: impl Fn(u32) -> Option<bool>) -> bool {

@@ -11,6 +11,7 @@ use xen_plan::{Cause, Found, Here, Need, Situation};
 
 use crate::booting::Booting;
 use crate::commands::Domctl;
+use crate::probes::Probes;
 use crate::stalls::Stalls;
 use crate::suspended::Suspended;
 use crate::{cause, network};
@@ -38,7 +39,7 @@ struct Listed {
 
 /// This host. Its domains and its free memory are remembered from one look to the next, because only other programs can
 /// list them.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Host {
     /// The domains whose locks this host had at the last listing.
     domains: Vec<Listed>,
@@ -48,13 +49,15 @@ pub struct Host {
     suspended: Suspended,
     booting: Booting,
     stalls: Stalls,
+    probes: Probes,
     last_alive: Option<u64>,
 }
 
 impl Host {
     /// `last_alive` is for [`Here::last_alive`].
-    pub fn new(stalls: Stalls, last_alive: Option<u64>) -> Self {
-        Self { stalls, last_alive, ..Self::default() }
+    pub fn new(stalls: Stalls, probes: Probes, last_alive: Option<u64>) -> Self {
+        let (suspended, booting) = Default::default();
+        Self { domains: Vec::new(), free: None, trouble: None, suspended, booting, stalls, probes, last_alive }
     }
 
     /// Lists this host's domains and its free memory.
@@ -98,11 +101,20 @@ impl Host {
             last_alive: self.last_alive,
             ..Here::default()
         };
+        let running = self.domains.iter().filter(|listed| listed.id.is_some() && !listed.ended);
+        let probe = |listed: &Listed| Some((listed.name.clone(), situation.wanted(&listed.name)?.probe?));
+        let probes = self.probes.look(running.filter_map(probe).collect());
         for listed in &self.domains {
-            if listed.id.is_some_and(|id| self.booting.is(now, id)) {
-                here.booting.insert(listed.name.clone());
+            if let Some(id) = listed.id {
+                let answers = probes.get(&listed.name);
+                if self.booting.is(now, id, answers.map(|answers| answers.is_up)) {
+                    here.booting.insert(listed.name.clone());
+                }
+                let mut stalls = self.stalls.of(id);
+                stalls.extend(answers.into_iter().flat_map(|answers| &answers.stalls));
+                stalls.sort_by_key(|stall| stall.from);
+                here.stalls.insert(listed.name.clone(), stalls);
             }
-            here.stalls.extend(listed.id.map(|id| (listed.name.clone(), self.stalls.of(id))));
             if let Some(found) = found(listed, cause::of) {
                 here.domains.insert(listed.name.clone(), found);
             }

@@ -10,6 +10,7 @@ mod here;
 mod network;
 mod news;
 mod overdue;
+mod probes;
 mod restarts;
 mod serve;
 mod stalls;

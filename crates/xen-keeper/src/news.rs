@@ -32,7 +32,7 @@ const KEYS: &str = "xen";
 
 #[derive(Debug)]
 pub enum News {
-    /// Something has changed: a key, the members, this host's cables, or whether a guest waits for a disk.
+    /// Something has changed: a key, the members, this host's cables, or whether a guest works.
     Changed,
     /// A domain of this host has ended.
     Released,

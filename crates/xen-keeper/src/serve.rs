@@ -18,6 +18,7 @@ use crate::freshness::Freshness;
 use crate::here::Host;
 use crate::news::{self, News};
 use crate::overdue::{self, Overdue};
+use crate::probes::Probes;
 use crate::restarts::{self, uptime};
 use crate::stalls::Stalls;
 
@@ -51,7 +52,7 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
         socket,
         keeper: Keeper::new(restarts::read()),
         trouble: String::new(),
-        host: Host::new(stalls, alive::read()),
+        host: Host::new(stalls, Probes::new(sender.clone()), alive::read()),
         notes_alive: false,
         freshness: Freshness::default(),
         overdue: Overdue::default(),

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use xen_plan::outages::{LISTED, Stall};
+use xen_plan::outages::{LISTED, Stall, Why};
 
 use crate::news::{News, tell};
 
@@ -105,7 +105,7 @@ impl Guests {
             stalls.retain(|stall| stall.until.unwrap_or(stall.from) <= time);
             match (stalls.last_mut().filter(|stall| stall.until.is_none()), waiting.get(domain)) {
                 (Some(open), None) => open.until = Some(time),
-                (None, Some(since)) => stalls.push(Stall { from: time.min(*since), until: None }),
+                (None, Some(since)) => stalls.push(Stall { from: time.min(*since), until: None, why: Why::Storage }),
                 _ => continue,
             }
             stalls.drain(..stalls.len().saturating_sub(LISTED));
@@ -154,6 +154,6 @@ mod tests {
         assert_eq!([10, 10, 11, 11].map(|time| look(time, 20, 1)), [false, false, true, false]);
         assert!(!look(12, 20, 3) && !look(13, 22, 5), "more requests arrive");
         assert!(look(18, 30, 1));
-        assert_eq!(guests.stalls[&7], [Stall { from: 10, until: Some(18) }]);
+        assert_eq!(guests.stalls[&7], [Stall { from: 10, until: Some(18), why: Why::Storage }]);
     }
 }

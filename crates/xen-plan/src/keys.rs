@@ -2,6 +2,7 @@
 //! a key would have to be fenced when it is lost. Fields that this version does not know are written back unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -77,6 +78,9 @@ pub struct Enrolment {
     /// No memory is kept free for this domain in case a host is lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub best_effort: bool,
+    /// A TCP port that takes connections while the guest works.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probe: Option<SocketAddr>,
     /// What each boot of the domain needs of its host.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<Need>,
@@ -229,12 +233,12 @@ mod tests {
 
     #[test]
     fn a_key_of_another_version_keeps_the_fields_that_this_one_does_not_know() {
-        let text = r#"{"file":"name='web'","memory":64,"probe":{"port":80}}"#;
+        let text = r#"{"file":"name='web'","memory":64,"alarm":{"port":80}}"#;
         let mut web: Enrolment = serde_json::from_str(text).unwrap();
         assert_eq!((web.state, web.best_effort), (Wanted::Up, false));
         web.state = Wanted::Stopped;
         let written: Value = serde_json::to_value(&web).unwrap();
-        assert_eq!((&written["probe"]["port"], &written["state"]), (&80.into(), &"stopped".into()));
+        assert_eq!((&written["alarm"]["port"], &written["state"]), (&80.into(), &"stopped".into()));
         let report: Report = serde_json::from_str(r#"{"load":3}"#).unwrap();
         assert_eq!(serde_json::to_string(&report).unwrap(), r#"{"room":0,"checked":0,"load":3}"#);
     }

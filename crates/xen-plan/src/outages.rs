@@ -68,12 +68,13 @@ pub struct Open {
     pub why: Why,
 }
 
-/// A time in which a guest's requests to a disk got no answer.
+/// A time in which a running guest did not work: it waited for a disk, or did not answer its probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stall {
     pub from: u64,
-    /// `None`: the guest still waits.
+    /// `None`: the stall goes on.
     pub until: Option<u64>,
+    pub why: Why,
 }
 
 /// A host on which a domain has run, and the boot of that host.
@@ -126,15 +127,15 @@ impl Ledger {
         self.outages.last().map_or(self.from, Outage::end)
     }
 
-    /// The ledger of a running domain, with those of these stalls that it does not have yet.
+    /// The ledger of a running domain, with those of these stalls that it does not have yet. They are sorted by their
+    /// beginnings. Where two overlap, the time counts for the first one.
     pub(crate) fn stalled(mut self, stalls: &[Stall]) -> Self {
         for stall in stalls {
             if stall.until.is_none_or(|until| until > self.last_end()) {
                 let from = self.open.map_or(stall.from, |open| open.from);
-                self = self.down(from, Why::Storage);
-                if let Some(until) = stall.until {
-                    self = self.up(until);
-                }
+                self = self.down(from, stall.why);
+                let Some(until) = stall.until else { break };
+                self = self.up(until);
             }
         }
         self
@@ -284,6 +285,17 @@ mod tests {
         let share = ledger.share(150, 9000);
         assert_eq!((share.from, away(&share)), (210, vec![(Why::Crash, 400)]));
         assert_eq!(ledger.share(0, 150).seconds, 0);
+    }
+
+    #[test]
+    fn stalls_that_overlap_count_once() {
+        let disk = |until| Stall { from: 10, until, why: Why::Storage };
+        let probe = |until| Stall { from: 12, until, why: Why::Unknown };
+        let mut ledger = Ledger::begin(0);
+        for (waits, fails) in [(None, None), (Some(20), None), (Some(20), Some(25)), (Some(20), Some(25))] {
+            ledger = ledger.stalled(&[disk(waits), probe(fails)]);
+        }
+        assert_eq!(away(&ledger.share(0, 99)), [(Why::Storage, 10), (Why::Unknown, 5)]);
     }
 
     #[test]

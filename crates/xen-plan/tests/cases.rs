@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use world::{EPOCH, World};
-use xen_plan::outages::{Ledger, Stall};
+use xen_plan::outages::{Ledger, Stall, Why};
 use xen_plan::{Board, Cause, Enrolment, Found, Maintenance, Need, Wanted, keys};
 
 /// `4G` or `512M` in MiB.
@@ -108,7 +108,9 @@ fn command(world: &mut World, line: &str) {
         ["plug", bridge, "on", host] => drop(world.hosts.get_mut(host).unwrap().unplugged.remove(bridge)),
         ["restart-join", host] => world.forget_links(host),
         // The guest waits for a disk, and goes on.
-        ["stall", name] => world.stalls.entry(name.into()).or_default().push(Stall { from: time, until: None }),
+        ["stall", name] => {
+            world.stalls.entry(name.into()).or_default().push(Stall { from: time, until: None, why: Why::Storage })
+        }
         ["go-on", name] => world.stalls.get_mut(name).unwrap().last_mut().unwrap().until = Some(time),
         // Another version adds a field to a key.
         ["field", field, "in", key] => {

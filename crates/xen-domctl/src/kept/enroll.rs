@@ -2,6 +2,7 @@
 //! also refuses a domain if the hosts would then have too little memory for all domains after one host is lost.
 
 use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -46,6 +47,9 @@ pub struct Options {
     /// Higher classes wait so many seconds for this domain at most
     #[arg(long, value_name = "SECS", default_value_t = 120)]
     delay: u64,
+    /// Count the domain as away while this TCP port takes no connections
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    probe: Option<SocketAddr>,
     /// Keep no memory free for this domain
     #[arg(long)]
     best_effort: bool,
@@ -77,6 +81,7 @@ pub fn enroll(context: &Context, file: &Path, options: Options) -> anyhow::Resul
         prefer: options.prefer,
         apart: options.apart,
         best_effort: options.best_effort,
+        probe: options.probe,
         needs: needs::of(&domain),
         ..Enrolment::default()
     };

@@ -9,7 +9,7 @@ use nines_proto::ctl::MemberState;
 
 use super::{Cause, Change, Decision, Found, View};
 use crate::keys::{self, Enrolment, Wanted};
-use crate::outages::{CLOCKS, Ledger, Place, Why};
+use crate::outages::{CLOCKS, Ledger, Open, Place, Stall, Why};
 use crate::place::Board;
 use crate::situation::Situation;
 
@@ -175,17 +175,14 @@ fn next(view: View<'_>, domain: &str, ledger: Option<&Ledger>, seen: Seen) -> Op
 fn running(view: View<'_>, domain: &str, ledger: &Ledger, since: u64) -> Ledger {
     let time = view.here.time;
     let stalls = view.here.stalls.get(domain).map_or(&[][..], Vec::as_slice);
+    let is_part = |stall: &Stall, open: Open| stall.why == open.why && stall.until.is_none_or(|end| end > open.from);
     let may_be_host = ledger.open.is_none_or(|open| matches!(open.why, Why::Host | Why::Unknown));
     let ledger = match (ledger.open, view.situation.all_off_since(ledger).filter(|_| may_be_host)) {
         // No keeper was there to note the beginning of this outage.
         (open, Some(off)) => ledger.down(open.map_or(off, |open| open.from.min(off)), Why::Host).up(time),
         // The host already had the lock before the outage. So the host was only silent, and the domain went on running.
         (Some(open), _) if open.why == Why::Host && since.saturating_add(CLOCKS) < open.from => ledger.cancelled(),
-        (Some(open), _)
-            if open.why == Why::Storage && stalls.iter().any(|stall| stall.until.is_none_or(|end| end > open.from)) =>
-        {
-            ledger.clone()
-        }
+        (Some(open), _) if stalls.iter().any(|stall| is_part(stall, open)) => ledger.clone(),
         (Some(_), _) => ledger.up(time),
         (None, _) => ledger.corrected(time).unwrap_or_else(|| ledger.clone()),
     };

@@ -57,9 +57,9 @@ pub struct Here {
     pub macs: BTreeSet<String>,
     /// The bridges that have physical ports, but no carrier on any of them.
     pub unplugged: BTreeSet<String>,
-    /// Domains that run, but whose guests have not written to their disks yet.
+    /// Domains that run, but whose guests have not written to their disks yet, or have not answered their probe.
     pub booting: BTreeSet<String>,
-    /// The last times in which each guest waited for a disk, the newest at the end.
+    /// The last times in which each running guest did not work, the newest at the end.
     pub stalls: BTreeMap<String, Vec<Stall>>,
     /// When the previous keeper of this host last worked, in seconds since 1970.
     pub last_alive: Option<u64>,

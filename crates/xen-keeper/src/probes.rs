@@ -1,0 +1,99 @@
+//! Finds the times in which a guest takes no connections on the port of `xen-domctl enroll --probe`. These count as
+//! outages. Nothing is restarted because of them.
+
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, TcpStream};
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::thread;
+use std::time::Duration;
+
+use xen_plan::outages::{LISTED, Stall, Why};
+
+use crate::news::{News, tell};
+
+/// Time between two tries, and how long a try may take.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// What the tries have shown so far.
+#[derive(Debug, Clone, Default)]
+pub struct Answers {
+    /// Whether the last try has succeeded.
+    pub is_up: bool,
+    /// When the last try began, if it has failed.
+    failed: Option<u64>,
+    pub stalls: Vec<Stall>,
+}
+
+impl Answers {
+    /// Notes a try that began at `time`, in seconds since 1970. Returns whether the keeper has to look. One failure alone
+    /// may be a lost packet, and does not count.
+    fn note(&mut self, time: u64, is_up: bool) -> bool {
+        // If the clock was set back, a stall must not be counted again when its time comes.
+        self.stalls.retain(|stall| stall.until.unwrap_or(stall.from) <= time);
+        let has_returned = !std::mem::replace(&mut self.is_up, is_up) && is_up;
+        let failed = std::mem::replace(&mut self.failed, (!is_up).then_some(time));
+        match (self.stalls.last_mut().filter(|stall| stall.until.is_none()), failed) {
+            (Some(open), _) if is_up => open.until = Some(time),
+            (None, Some(from)) if !is_up => {
+                self.stalls.push(Stall { from: from.min(time), until: None, why: Why::Unknown })
+            }
+            _ => return has_returned,
+        }
+        self.stalls.drain(..self.stalls.len().saturating_sub(LISTED));
+        true
+    }
+}
+
+/// The probes of this host's domains. Each has a thread, which ends when the probe is removed.
+#[derive(Debug)]
+pub struct Probes {
+    probes: BTreeMap<(String, SocketAddr), Arc<Mutex<Answers>>>,
+    news: Sender<News>,
+}
+
+impl Probes {
+    pub fn new(news: Sender<News>) -> Self {
+        Self { probes: BTreeMap::new(), news }
+    }
+
+    /// Probes these domains and no others from now on. Returns what is known of each.
+    pub fn look(&mut self, wanted: Vec<(String, SocketAddr)>) -> BTreeMap<String, Answers> {
+        self.probes.retain(|probe, _| wanted.contains(probe));
+        let look = |(domain, address): (String, SocketAddr)| {
+            let answers = self.probes.entry((domain.clone(), address)).or_insert_with(|| {
+                let answers = Arc::default();
+                let (place, news) = (Arc::downgrade(&answers), self.news.clone());
+                thread::spawn(move || probe(address, &place, &news));
+                answers
+            });
+            (domain, answers.lock().unwrap_or_else(PoisonError::into_inner).clone())
+        };
+        wanted.into_iter().map(look).collect()
+    }
+}
+
+fn probe(address: SocketAddr, place: &Weak<Mutex<Answers>>, news: &Sender<News>) {
+    while let Some(answers) = place.upgrade() {
+        let (time, is_up) = (nines_cli::now(), TcpStream::connect_timeout(&address, PAUSE).is_ok());
+        if answers.lock().unwrap_or_else(PoisonError::into_inner).note(time, is_up) {
+            tell(news);
+        }
+        drop(answers);
+        thread::sleep(PAUSE);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_failures_in_a_row_begin_an_outage_at_the_first_one() {
+        let mut answers = Answers::default();
+        for (time, is_up) in (0..).zip([true, false, true, false, false, false, true, true]) {
+            answers.note(time, is_up);
+        }
+        assert_eq!(answers.stalls, [Stall { from: 3, until: Some(6), why: Why::Unknown }]);
+    }
+}
