@@ -47,6 +47,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     Ready::new(args.ready_fd).announce().context("ready-fd")?;
     disks::watch(args.socket.clone()).context("AoE disks")?;
     deny::watch(args.socket.clone()).context("AoE targets")?;
+    thread::spawn(load_modules);
     let Some(control) = wait_until_there(open, pause)? else { return Ok(()) };
     let mut daemon = Daemon {
         control,
@@ -66,6 +67,14 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
             return Ok(());
         }
     }
+}
+
+/// The kernel would load the modules for gates at the first start of a domain, which may be a failover. If this fails,
+/// it still tries that.
+fn load_modules() {
+    let mut command = Command::new("modprobe");
+    command.args(["-aq", "dm-multipath", "dm-round-robin"]).stdin(Stdio::null()).stderr(Stdio::null());
+    let _ = unblock_signals(&mut command).status();
 }
 
 /// Waits for an event of device-mapper or a signal, but not longer than `until`. Returns whether a signal asks the

@@ -14,6 +14,7 @@ use crate::late_writes::{wait_for_denials, wait_for_late_writes};
 use crate::lock::{Cluster, Held};
 use crate::program::CalledOff;
 use crate::registry::Record;
+use crate::row::Row;
 use crate::state::{self, Guard, RunDir};
 use crate::typed::look_up;
 use crate::volume::{Active, Surveyed, Use, uses};
@@ -45,8 +46,12 @@ pub fn create(context: &Context, file: &Path, stale: Option<&str>) -> anyhow::Re
     let guard = run.guard(&domain.name)?;
     // xl is asked first: if it does not answer, nothing has been changed yet.
     let identity = Identity::of(&run, &domain.name)?;
-    kept::prepare(context, &identity)?;
-    refuse_running(context, &identity)?;
+    let mut table = context.xl.list_with(&identity)?;
+    if context.kept && !identity.among(&table).is_empty() {
+        kept::clear_ended(context, &identity)?;
+        table = context.xl.list_with(&identity)?;
+    }
+    refuse_running(&table, &identity)?;
     let mut cluster = context.cluster()?;
     let uuid = domain.uuid().map_or_else(|| cluster.uuid_of(&domain.name), Ok)?;
     domain.set_uuid(&uuid);
@@ -54,7 +59,7 @@ pub fn create(context: &Context, file: &Path, stale: Option<&str>) -> anyhow::Re
         refuse_open(context, &domain)?;
     }
     let identity = identity.with(Some(uuid));
-    refuse_running(context, &identity)?;
+    refuse_running(&table, &identity)?;
     // Either the lock is free, or this host still has it because the domain has ended by itself.
     cluster.take(&domain.name)?;
     let mut started = Started { guard: &guard, active: Vec::new(), halfway: false };
@@ -79,8 +84,8 @@ pub fn create_for_keeper(context: &Context, file: &Path) -> anyhow::Result<Exit>
 }
 
 /// Refuses a domain that is on this host already, under any name.
-fn refuse_running(context: &Context, identity: &Identity) -> anyhow::Result<()> {
-    let rows = context.xl.find(identity)?;
+fn refuse_running(table: &[Row], identity: &Identity) -> anyhow::Result<()> {
+    let rows = identity.among(table);
     let Some(row) = rows.first() else { return Ok(()) };
     let (name, called, id) = (&identity.name, &row.name, row.id);
     // If xl's process for the domain still runs, it is about to remove a domain that has shut down, or to start it
@@ -174,9 +179,16 @@ impl Started<'_> {
         // A volume that the domain shares is in use elsewhere anyway.
         missing.retain(|id, _| volumes.iter().any(|used| used.id == *id && used.access == Access::Write));
         for used in &volumes {
+            let Some(Surveyed { on, .. }) = surveyed.iter().find(|surveyed| surveyed.on.id == used.id) else {
+                continue;
+            };
+            let may_be_copy = copies.is_some() && used.access == Access::Write && on.clustered;
+            if may_be_copy && on.lacks_disk && !on.active {
+                missing.insert(used.id.clone(), "one of its disks is missing on this host".to_owned());
+            }
             if missing.contains_key(&used.id) {
                 // It is still active if the domain has crashed here. vg-keeper would believe that the guest has it.
-                if surveyed.iter().any(|surveyed| surveyed.on.id == used.id && surveyed.on.active) {
+                if on.active {
                     context.vg_tool.set_all(std::slice::from_ref(used), Active::No, CLOSE)?;
                 }
                 continue;
@@ -185,9 +197,6 @@ impl Started<'_> {
             if !self.active.contains(used) {
                 self.active.push(used.clone());
             }
-            let may_be_copy = copies.is_some()
-                && used.access == Access::Write
-                && surveyed.iter().any(|surveyed| surveyed.on.id == used.id && surveyed.on.clustered);
             match context.vg_tool.set(used, Active::Exclusive, Some(stop)) {
                 // If the volume is one of several copies, the domain may start from another one.
                 Err(error) if may_be_copy && error.downcast_ref::<CalledOff>().is_none() => {

@@ -27,10 +27,20 @@ pub struct Listed {
     pub active: bool,
     /// Something on this host has it open.
     pub open: bool,
+    /// It is a plain volume, and this host does not see all its disks.
+    pub lacks_disk: bool,
     /// Its two paths below /dev.
     pub names: [String; 2],
     /// Its device numbers while it is active here.
     pub device: Option<(u64, u64)>,
+}
+
+/// The UUIDs of the group and of the active volume that this path leads to.
+#[must_use]
+pub fn volume_id(path: &Path) -> Option<String> {
+    let (major, minor) = device(path)?;
+    let uuid = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/dm/uuid")).ok()?;
+    Some(uuid.trim_end().strip_prefix("LVM-")?.to_owned())
 }
 
 /// Whether the path may be that of a volume: it leads to a device that LVM made, or to a name below /dev without a
@@ -38,9 +48,7 @@ pub struct Listed {
 #[must_use]
 pub fn may_be_volume(path: &Path) -> bool {
     match device(path) {
-        Some((major, minor)) => {
-            fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/dm/uuid")).is_ok_and(|id| id.starts_with("LVM-"))
-        }
+        Some(_) => volume_id(path).is_some(),
         None => !path.exists() && follow(path).starts_with("/dev"),
     }
 }
@@ -136,6 +144,7 @@ mod tests {
             clustered: true,
             active: false,
             open: false,
+            lacks_disk: false,
             names: [format!("/dev/{vg}/{lv}"), format!("/dev/mapper/{mapper}")],
             device: None,
         };

@@ -1,6 +1,7 @@
 //! Activates and deactivates a domain's volumes through vg-tool(8).
 
 use std::os::fd::BorrowedFd;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
@@ -146,7 +147,10 @@ impl VgTool {
     /// # Errors
     /// Names the volumes without a device.
     pub fn check_active(&self, volumes: &[Use]) -> anyhow::Result<()> {
-        if volumes.is_empty() {
+        // A report reads all disks, and a failover would wait for it.
+        let has_device =
+            |used: &Use| paths::volume_id(&Path::new("/dev").join(used.volume.to_string())).as_ref() == Some(&used.id);
+        if volumes.iter().all(has_device) {
             return Ok(());
         }
         let table = self.list()?;
@@ -226,7 +230,7 @@ fn parse_lvs(text: &str) -> anyhow::Result<Vec<Listed>> {
             return Some(None);
         }
         // The sixth character of vg_attr, as in wz--nc, marks a clustered group. The fifth and sixth of lv_attr, as in
-        // -wi-ao----, mark an active volume and an open device.
+        // -wi-ao----, mark an active volume and an open device, and the ninth a missing disk.
         let known = group.len() == 6 && volume.len() >= 6 && group.is_ascii() && volume.is_ascii();
         known.then_some(())?;
         Some(Some(Listed {
@@ -235,6 +239,7 @@ fn parse_lvs(text: &str) -> anyhow::Result<Vec<Listed>> {
             clustered: group.ends_with('c'),
             active: volume.as_bytes()[4] == b'a',
             open: volume.as_bytes()[5] == b'o',
+            lacks_disk: volume.starts_with('-') && volume.as_bytes().get(8) == Some(&b'p'),
             names: [path.to_owned(), mapper.to_owned()],
             device: major.parse().ok().zip(minor.parse().ok()),
         }))
@@ -249,7 +254,7 @@ mod tests {
     use super::*;
 
     const TABLE: &str = "  vg|a|wz--nc|-wi-ao----|gg-1|ll-1|/dev/vg/a|/dev/mapper/vg-a|253|4
-  home|b|wz--n-|-wi-------|gg-2|ll-2|/dev/home/b|/dev/mapper/home-b|-1|-1
+  home|b|wz--n-|-wi-----p-|gg-2|ll-2|/dev/home/b|/dev/mapper/home-b|-1|-1
   home|pool|wz--n-|twi-aotz--|gg-2|ll-3||/dev/mapper/home-pool|253|7
 
 ";
@@ -260,6 +265,7 @@ mod tests {
         let told: Vec<_> =
             rows.iter().map(|row| (row.clustered, row.active, row.open, row.device, row.id.as_str())).collect();
         assert_eq!(told, [(true, true, true, Some((253, 4)), "gg1ll1"), (false, false, false, None, "gg2ll2")]);
+        assert_eq!((rows[0].lacks_disk, rows[1].lacks_disk), (false, true));
         assert_eq!(rows[0].volume.to_string(), "vg/a");
         for text in ["vg a", "vg|a|wz--nc", "vg|a|wz--n|-wi-a-----|g|l|/dev/vg/a|m|1|2"] {
             assert!(parse_lvs(text).is_err(), "{text}");

@@ -47,15 +47,20 @@ impl Xl {
     /// Finds the domain's copies on this host. During a migration a copy may have a temporary name. Waits for a
     /// domain that reboots, because xl does not list it meanwhile.
     pub fn find(&self, identity: &Identity) -> anyhow::Result<Vec<Row>> {
+        Ok(identity.among(&self.list_with(identity)?))
+    }
+
+    /// All domains of this host, at a moment when this one is not in the middle of a reboot.
+    pub fn list_with(&self, identity: &Identity) -> anyhow::Result<Vec<Row>> {
         let name = &identity.name;
         let (asked, mut told) = (Instant::now(), false);
         loop {
             // xl's process for the domain is looked for first. If there is none, a domain that is missing in the list
             // below will not come back.
             let monitor = monitor::of(name)?;
-            let rows = identity.among(&self.list()?);
+            let rows = self.list()?;
             match monitor {
-                Some(pid) if rows.is_empty() => {
+                Some(pid) if identity.among(&rows).is_empty() => {
                     if asked.elapsed() >= LONG && !told {
                         log(format_args!("{name}: reboots; waiting until it is back"));
                         told = true;

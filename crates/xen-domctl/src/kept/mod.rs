@@ -18,8 +18,8 @@ pub use balance::balance;
 pub use enroll::{Options, enroll, unenroll};
 pub use explain::explain;
 pub use maintenance::{Switch, maintenance};
-pub use starts::{admit, check_memory, file, prepare, started};
-pub use stops::{cancel, put_away, stopping};
+pub use starts::{admit, check_memory, file, started};
+pub use stops::{cancel, clear_ended, put_away, stopping};
 
 impl Cluster {
     /// The enrolment of a domain, if it has one. `stale`: as this host last saw it.

@@ -6,8 +6,6 @@ use nines_cli::{No, log};
 use xen_plan::{Wanted, keys};
 
 use super::enroll::warn_if_crowded;
-use super::stops::clear_ended;
-use crate::identity::Identity;
 use crate::lock::Cluster;
 use crate::typed::look_up;
 use crate::{Context, domain, memory, state};
@@ -47,12 +45,6 @@ pub fn check_memory(context: &Context, file: &Path) -> anyhow::Result<()> {
         return Ok(());
     }
     Err(No(format!("{name}: needs {needed} MiB, and {free} MiB are free on this host")).into())
-}
-
-/// Prepares a start that a keeper has ordered: if the domain has ended and xl still lists it, it is removed from xl's
-/// table.
-pub fn prepare(context: &Context, identity: &Identity) -> anyhow::Result<()> {
-    if context.kept { clear_ended(context, identity) } else { Ok(()) }
 }
 
 /// Checks, under the domain's lock, that a start which a keeper has ordered is still wanted.
