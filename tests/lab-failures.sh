@@ -16,7 +16,7 @@ hosts_up 2
 cleanup clues
 a_kept_domain
 for failure in "$@"; do
-    happens "$(basename "$failure" .sh)"
+    happens "$failure"
 done
 
 echo 'a guest that was powered off stays off, and each half has every record'

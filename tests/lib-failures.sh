@@ -72,7 +72,7 @@ witness_starts() {
     witness=$pid
 }
 
-# domain_file [INITRD [DISK]]: with this initrd, and one more disk.
+# domain_file [INITRD [DISKS [LINE]]]: with this initrd, more disks, and one more line.
 domain_file() {
     cat <<END
 name = "web"
@@ -83,19 +83,21 @@ disk = [ 'phy:vg/m0,sda1,w', 'phy:vg/m1,sda2,w'${2:+, $2} ]
 vif = [ 'mac=aa:00:0a:00:00:0a, bridge=xenbr0' ]
 root = "/dev/md0 rw"
 extra = "$guest_arguments net.ifnames=0 sysrq_always_enabled address=192.168.100.101 client=192.168.100.254:9999"
+${3-}
 END
 }
-# enroll [INITRD [DISK]]: the domain's next start is with this file.
+# enroll [INITRD [DISKS [LINE]]]: the domain's next start is with this file.
 enroll() {
     domain_file "$@" | on "$here" 'cat >/root/web'
     await "$here" 20 "xen-domctl enroll /root/web --prefer $here"
 }
 
-# happens FAILURE
+# happens FAILURE: the name of a file in tests/failures, or the path of another one.
 happens() {
-    file=$top/tests/failures/$1.sh
+    failure=$(basename "$1" .sh) file=$1
+    [ -f "$file" ] || file=$top/tests/failures/$failure.sh
     [ "$votes" = 3 ] || ! grep -q '^# Needs the witness' "$file" || return 0
-    echo "$1:"
+    echo "$failure:"
     began=$(now)
     mark
     # shellcheck disable=SC1090 # each failure is checked by itself
@@ -159,7 +161,12 @@ acknowledged() { tail -n 1 "$tmp/client" | cut -d ' ' -f 1; }
 boot() { tail -n 1 "$tmp/client" | cut -d ' ' -f 3; }
 # mark: the next words are about the time from now on.
 mark() { marked=$(now) marked_line=$(reports) marked_boot=$(boot); }
+# measured WHAT MILLISECONDS: scripts/bench reads these lines.
+measured() { echo "    $1: $2 ms"; }
 is_new_boot() { [ "$(boot)" != "$marked_boot" ]; }
+
+# first_record: when the first record of the new boot came.
+first_record() { awk -v from="$marked_line" -v boot="$marked_boot" 'NR > from && $3 != boot { print $2; exit }' "$tmp/client"; }
 
 # goes_on: more records come. A guest goes on after the last record on its disk. So a number that comes twice means that a
 # record was lost, or that the domain has run twice. Only the line $given_up may show that.
@@ -173,14 +180,13 @@ runs_on() {
     goes_on
     ! is_new_boot || fail 'the domain was started again'
     pause=$(awk -v from="$marked_line" 'NR > from && $2 - at > most { most = $2 - at } { at = $2 } END { print most }' "$tmp/client")
-    echo "    longest time between two records: $pause ms"
+    measured 'longest time between two records' "$pause"
     [ "$pause" -le "${1:-$pause}" ] || fail "the guest stood still for $pause ms"
 }
 # comes_back [HOST]: the guest boots again, there.
 comes_back() {
     wait_for 60 is_new_boot
-    first=$(awk -v from="$marked_line" -v boot="$marked_boot" 'NR > from && $3 != boot { print $2; exit }' "$tmp/client")
-    echo "    first new record after $((first - marked)) ms"
+    measured 'first new record' $(($(first_record) - marked))
     goes_on
     stands "up: on ${1-}" || fail "$(ask xen-domctl explain web)"
 }

@@ -6,6 +6,8 @@ mark
 "$LAB" kill "$other"
 only_current "$here"
 runs_on 11000
+# With a witness, a host that holds nothing is not fenced.
+[ "$votes" = 3 ] || measured fencing $(($(date -r "$tmp/power.log" +%s%3N) - marked))
 boots "$other"
 all_is_whole
 on "$here" 'dd if=/dev/vg/idle of=/dev/null count=1 iflag=direct status=none && vg-tool lvremove -f vg/idle'

@@ -9,6 +9,7 @@ mark
 "$LAB" kill "$here"
 comes_back "$other"
 only_current "$other"
+on "$other" "dmesg | grep -q '$here was fenced, and is denied'" || fail 'the dead host is not denied'
 boots "$here"
 is_counted() { [ "$(away)" -gt "$before" ]; }
 wait_for 30 is_counted
