@@ -46,7 +46,10 @@ impl Known {
         }
         let situation = Situation::read(status, entries, locks);
         let mut macs = BTreeMap::new();
-        for (name, node) in &situation.nodes {
+        // A card may have been moved from a dead host to another one. Then the report of the member counts.
+        let mut nodes: Vec<_> = situation.nodes.iter().collect();
+        nodes.sort_by_key(|(_, node)| matches!(node.state, MemberState::Member | MemberState::Lost));
+        for (name, node) in nodes {
             let addresses = node.report.iter().flat_map(|report| &report.value.macs);
             macs.extend(addresses.map(|mac| (mac.clone(), name.clone())));
         }
