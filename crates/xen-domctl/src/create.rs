@@ -1,5 +1,6 @@
 //! Starts a domain. When a step fails, the steps before it are undone.
 
+use std::collections::HashMap;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -176,35 +177,7 @@ impl Started<'_> {
         if copies.is_some() {
             mirror::remove_closed_gates(&context.vg_tool, &volumes)?;
         }
-        // A volume that the domain shares is in use elsewhere anyway.
-        missing.retain(|id, _| volumes.iter().any(|used| used.id == *id && used.access == Access::Write));
-        for used in &volumes {
-            let Some(Surveyed { on, .. }) = surveyed.iter().find(|surveyed| surveyed.on.id == used.id) else {
-                continue;
-            };
-            let may_be_copy = copies.is_some() && used.access == Access::Write && on.clustered;
-            if may_be_copy && on.lacks_disk && !on.active {
-                missing.insert(used.id.clone(), "one of its disks is missing on this host".to_owned());
-            }
-            if missing.contains_key(&used.id) {
-                // It is still active if the domain has crashed here. vg-keeper would believe that the guest has it.
-                if on.active {
-                    context.vg_tool.set_all(std::slice::from_ref(used), Active::No, CLOSE)?;
-                }
-                continue;
-            }
-            // The volume is noted before lvchange runs, because an interrupted lvchange may have activated it.
-            if !self.active.contains(used) {
-                self.active.push(used.clone());
-            }
-            match context.vg_tool.set(used, Active::Exclusive, Some(stop)) {
-                // If the volume is one of several copies, the domain may start from another one.
-                Err(error) if may_be_copy && error.downcast_ref::<CalledOff>().is_none() => {
-                    missing.insert(used.id.clone(), format!("it cannot be activated on this host ({error:#})"));
-                }
-                set => set?,
-            }
-        }
+        self.activate(context, &volumes, &surveyed, copies.is_some(), &mut missing)?;
         let present: Vec<_> = volumes.into_iter().filter(|used| !missing.contains_key(&used.id)).collect();
         context.vg_tool.check_active(&present)?;
         wait_for_late_writes(&present)?;
@@ -221,6 +194,48 @@ impl Started<'_> {
         } else {
             error.context(NotBuilt(domain.name.clone()))
         })
+    }
+
+    /// Activates the volumes that are not `missing`. If the domain's copies are kept, a volume that may be one of them is
+    /// added to `missing` when it cannot be used, with the reason.
+    fn activate(
+        &mut self,
+        context: &Context,
+        volumes: &[Use],
+        surveyed: &[Surveyed],
+        keeps_copies: bool,
+        missing: &mut HashMap<String, String>,
+    ) -> anyhow::Result<()> {
+        // A volume that the domain shares is in use elsewhere anyway.
+        missing.retain(|id, _| volumes.iter().any(|used| used.id == *id && used.access == Access::Write));
+        for used in volumes {
+            let Some(Surveyed { on, .. }) = surveyed.iter().find(|surveyed| surveyed.on.id == used.id) else {
+                continue;
+            };
+            let may_be_copy = keeps_copies && used.access == Access::Write && on.clustered;
+            if may_be_copy && on.lacks_disk && !on.active {
+                missing.insert(used.id.clone(), "one of its disks is missing on this host".to_owned());
+            }
+            if missing.contains_key(&used.id) {
+                // It is still active if the domain has crashed here. vg-keeper would believe that the guest has it.
+                if on.active {
+                    context.vg_tool.set_all(std::slice::from_ref(used), Active::No, CLOSE)?;
+                }
+                continue;
+            }
+            // The volume is noted before lvchange runs, because an interrupted lvchange may have activated it.
+            if !self.active.contains(used) {
+                self.active.push(used.clone());
+            }
+            match context.vg_tool.set(used, Active::Exclusive, Some(context.signals.as_fd())) {
+                // If the volume is one of several copies, the domain may start from another one.
+                Err(error) if may_be_copy && error.downcast_ref::<CalledOff>().is_none() => {
+                    missing.insert(used.id.clone(), format!("it cannot be activated on this host ({error:#})"));
+                }
+                set => set?,
+            }
+        }
+        Ok(())
     }
 
     /// Deactivates the volumes that the domain had when it ended by itself and that it does not have any more.
