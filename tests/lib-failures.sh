@@ -118,7 +118,7 @@ ask() {
 }
 all_joined() { lets_in && ask cluster-stat --json | jq -e '.quorate and all(.members[]; .state == "member")' | grep -q true; }
 # stands PATTERN: xen-domctl explain says that of the domain.
-stands() { ask xen-domctl explain web | grep -q "$1"; }
+stands() { ask xen-domctl explain web | grep "$1" >/dev/null; }
 # half HOST: the volume on its disk.
 half() { echo "vg/m$((${1#node} - 1))"; }
 # are_current VOLUME...: these copies, and no others.

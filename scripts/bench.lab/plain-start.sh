@@ -1,6 +1,12 @@
-# Nothing fails: xl alone starts the guest, with each initramfs. No failover can be faster than that on this machine.
+# xl alone starts the guest with each initramfs, as a failover would: on one half, while the other host is off. No failover
+# can be faster than that on this machine.
 # shellcheck shell=sh disable=SC2154,SC2034 # see tests/lib-failures.sh
-on "$here" 'cp /run/xen-domctl/web.cfg /root/plain && xen-domctl shutdown web && vg-tool vgchange -aey vg'
+"$LAB" kill "$other"
+only_current "$here"
+goes_on
+on "$here" "sed 's|\"phy:/dev/$(half "$other"),[^\"]*\", ||' /run/xen-domctl/web.cfg >/root/plain"
+await "$here" 30 "xen-domctl shutdown web"
+on "$here" "vg-tool lvchange -aey $(half "$here")"
 for initrd in xenU debian; do
     domain_file "$initrd" | grep '^ramdisk\|^memory' | on "$here" 'sed -i "/^ramdisk/d; /^memory/d" /root/plain; cat >>/root/plain'
     mark
@@ -10,5 +16,6 @@ for initrd in xenU debian; do
     on "$here" 'xl shutdown -w -w web'
 done
 mark
-on "$here" 'vg-tool vgchange -an vg && xen-domctl create web'
+on "$here" "vg-tool lvchange -an $(half "$here") && xen-domctl create web"
+boots "$other"
 wait_for 60 is_new_boot
