@@ -4,8 +4,8 @@
 on "$here" "vg-tool lvcreate -n idle -L 4M vg /dev/etherd/e0.$((${other#node} - 1))"
 mark
 "$LAB" kill "$other"
-only_current "$here"
 runs_on 11000
+are_current "$(half "$here")" || fail 'the guest runs alone, and that is not recorded'
 # With a witness, a host that holds nothing is not fenced.
 [ "$votes" = 3 ] || measured fencing $(($(date -r "$tmp/power.log" +%s%3N) - marked))
 boots "$other"

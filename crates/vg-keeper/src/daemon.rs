@@ -22,7 +22,7 @@ use crate::Args;
 use crate::cluster::Cluster;
 use crate::compare::Comparisons;
 use crate::decide::{Seen, Step};
-use crate::keeper::Keeper;
+use crate::keeper::{Gates, Keeper};
 use crate::look::Reader;
 use crate::pause::Pauses;
 use crate::revive::{close_idle, exports, restore, revive, targets};
@@ -62,7 +62,15 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     loop {
         // Any event after this line ends the wait below, also an event during the round.
         daemon.control.await_event().context(CONTROL)?;
-        let until = daemon.round().map(|pause| Instant::now() + pause)?;
+        let pause = daemon.round()?;
+        // This takes a while for each volume, so guests that can go on come first. A volume may just be deactivated,
+        // which fails this. The next round looks again.
+        if !pause.is_zero()
+            && let Err(error) = close_idle(&daemon.control)
+        {
+            log(format_args!("volumes on a disk that is down: {error}"));
+        }
+        let until = Instant::now() + pause;
         if is_over(&signals, Some(&daemon.control), until)? {
             return Ok(());
         }
@@ -115,10 +123,6 @@ impl Daemon {
         if let Some(thread) = self.healing.take_if(|thread| thread.is_finished()) {
             self.healed(thread);
         }
-        // A volume may just be deactivated, which fails this. The next round looks again.
-        if let Err(error) = close_idle(&self.control) {
-            log(format_args!("volumes on a disk that is down: {error}"));
-        }
         restore(&self.control).context("tables of volumes")?;
         let gates = self.look()?;
         if gates.is_empty() || self.keeper.can_rest(self.started.elapsed(), now(), &gates, self.pauses.domains()) {
@@ -135,14 +139,12 @@ impl Daemon {
         }
         // The cluster may have taken seconds to answer, so the gates are read again.
         let gates = self.look()?;
-        let mut done = false;
-        for step in self.keeper.steps(self.started.elapsed(), now(), &gates, self.pauses.domains()) {
-            match self.perform(&step, &gates) {
-                Ok(performed) => done |= performed,
-                // The next round decides again.
-                Err(error) => log(format_args!("{error:#}")),
-            }
-        }
+        let steps = self.steps(&gates);
+        let done = self.perform_all(&steps, &gates);
+        // Guests wait for what follows from a new record. So that is done before the cluster is asked again.
+        let is_new = |step: &Step| matches!(step, Step::LetGo { .. }) && !steps.contains(step);
+        let following: Vec<_> = self.steps(&gates).into_iter().filter(is_new).collect();
+        self.perform_all(&following, &gates);
         let is_waiting = gates.values().any(|seen| seen.gate.failed && seen.gate.holds);
         // More may follow from what was done.
         Ok(if done {
@@ -152,6 +154,23 @@ impl Daemon {
         } else {
             ROUND
         })
+    }
+
+    fn steps(&self, gates: &Gates) -> Vec<Step> {
+        self.keeper.steps(self.started.elapsed(), now(), gates, self.pauses.domains())
+    }
+
+    /// Returns whether a step has changed something.
+    fn perform_all(&mut self, steps: &[Step], gates: &Gates) -> bool {
+        let mut done = false;
+        for step in steps {
+            match self.perform(step, gates) {
+                Ok(performed) => done |= performed,
+                // The next round decides again.
+                Err(error) => log(format_args!("{error:#}")),
+            }
+        }
+        done
     }
 
     /// Notes how the attempt to heal a domain has ended.
@@ -172,7 +191,7 @@ impl Daemon {
     }
 
     /// Reads this host's gates and the last known superblocks of the copies behind them, by the id of the volume.
-    fn look(&mut self) -> io::Result<BTreeMap<String, Seen>> {
+    fn look(&mut self) -> io::Result<Gates> {
         let gates = Gate::all(&self.control)?;
         self.copies.retain(|id, copy| gates.iter().any(|gate| gate.id == *id && gate.path == copy.path));
         if gates.iter().any(|gate| !self.copies.contains_key(&gate.id)) {
@@ -214,7 +233,7 @@ impl Daemon {
         Ok(seen)
     }
 
-    fn perform(&mut self, step: &Step, gates: &BTreeMap<String, Seen>) -> anyhow::Result<bool> {
+    fn perform(&mut self, step: &Step, gates: &Gates) -> anyhow::Result<bool> {
         match step {
             Step::Record { domain, record, why } => {
                 let written = self.cluster.record(&mut self.keeper.view, domain, record);
