@@ -6,10 +6,12 @@ mod layout;
 mod records;
 mod row;
 mod run;
+pub mod select;
+pub mod table;
 
 pub use fields::{FIELDS, Field, Scope};
 pub use row::{PvRow, Row, View};
-pub use run::{OPTIONS, groups, make};
+pub use run::{OPTIONS, make};
 
 use crate::opts::bad_value;
 use crate::stop::{Result, Stop};

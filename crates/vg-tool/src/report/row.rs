@@ -120,6 +120,20 @@ impl<'a> Row<'a> {
         self.records.of(self.vg()?, self.lv?)
     }
 
+    /// A row for each physical volume of the row's group.
+    pub fn pvs(self) -> impl Iterator<Item = Self> {
+        let devices = self.view.into_iter().flat_map(|view| view.group.devices.iter().enumerate());
+        devices.map(move |(index, device)| {
+            let found = device.map(|device| &self.world.pvs[device]);
+            Self { pv: Some(PvRow { found, index: Some(index), duplicate: false }), ..self }
+        })
+    }
+
+    /// A row for each segment of the row's volume.
+    pub fn segments(self) -> impl Iterator<Item = Self> {
+        self.lv.into_iter().flat_map(|lv| &lv.segments).map(move |segment| Self { segment: Some(segment), ..self })
+    }
+
     /// Sectors as the report shows them.
     #[must_use]
     pub fn size(&self, sectors: u64) -> super::Cell {

@@ -31,7 +31,7 @@ pub const OPTIONS: &[Opt] = &[
 
 /// A report, before its rows are known.
 pub struct Report<'a> {
-    session: &'a Session,
+    pub session: &'a Session,
     kind: &'static str,
     pub columns: Vec<&'static Field>,
     /// The kinds of columns that the report can have.
