@@ -15,6 +15,9 @@ for command in 'pvs' 'vgs' 'lvs' 'lvs -o lv_name,vg_name,lv_attr,lv_size,devices
     equal "$command" "$(on node1 "vg-tool $command plain" 2>&1 || on node1 "vg-tool $command")" \
         "$(on node1 "lvm $command plain" 2>&1 || on node1 "lvm $command")"
 done
+for command in lvscan 'lvdisplay -m' 'lvdisplay -c' 'vgdisplay -A'; do
+    equal "$command of active volumes" "$(on node1 "vg-tool $command")" "$(on node1 "lvm $command")"
+done
 equal "tables of both" "$(on node1 "dmsetup table plain-ours | cut -d' ' -f2-3")" "81920 linear"
 mapped() { on node1 'dmsetup info -c --noheadings -o name,uuid,open,segments --sort name; dmsetup table; ls -l /dev/plain /dev/mapper | grep -c plain'; }
 mapped >"$tmp/mixed"

@@ -20,7 +20,7 @@ pub fn overview() {
          Volume groups and logical volumes in LVM2's format, cluster-locked.\n\nCommands:\n",
     );
     for command in COMMANDS {
-        text.push_str(&format!("  {:10} {}\n", command.name, command.about));
+        text.push_str(&format!("  {:12} {}\n", command.name, command.about));
     }
     text.push_str(
         "\nFrom a disk to a volume:\n\

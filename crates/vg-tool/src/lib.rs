@@ -22,6 +22,7 @@
 //!   backup         keep a copy of the new metadata
 //! switch         lvchange and vgchange: activate and deactivate, nothing else
 //! report         pvs, vgs, lvs
+//! display        the same as text: pvdisplay, vgdisplay, lvdisplay
 //! ```
 #![forbid(unsafe_code)]
 
@@ -33,6 +34,7 @@ mod cmd;
 mod commit;
 mod conf;
 mod dev;
+mod display;
 mod each;
 mod groups;
 mod help;

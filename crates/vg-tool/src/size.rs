@@ -132,6 +132,23 @@ impl Shown {
         }
     }
 
+    /// Formats a size in sectors with its unit written out: `4.00 MiB`.
+    #[must_use]
+    pub fn long(self, sectors: u64) -> String {
+        let short = Self { suffix: true, ..self }.show(sectors);
+        let Some((at, letter)) = short.char_indices().next_back() else { return short };
+        let number = if sectors == 0 { "0" } else { &short[..at] };
+        match letter {
+            _ if !self.suffix => number.to_owned(),
+            ' ' => "0   ".to_owned(),
+            'B' => format!("{number} B "),
+            'S' => format!("{number} Se"),
+            'K' => format!("{number} kB"),
+            letter if letter.is_ascii_uppercase() => format!("{number} {letter}B"),
+            letter => format!("{number} {}iB", letter.to_ascii_uppercase()),
+        }
+    }
+
     fn readable(self, bytes: u128, base: u128, marked: bool) -> String {
         let mut power = 1;
         while power < UNITS.len() && bytes >= base.pow(u32::try_from(power + 1).unwrap_or_default()) {
@@ -156,13 +173,7 @@ fn hundredths(bytes: u128, divisor: u128) -> (String, std::cmp::Ordering) {
 /// A size as messages show it: `4.00 MiB`.
 #[must_use]
 pub fn in_words(sectors: u64) -> String {
-    let text = Shown { unit: 'r', suffix: true }.show(sectors);
-    match text.char_indices().next_back() {
-        Some((at, unit)) if unit.is_ascii_alphabetic() => {
-            format!("{} {}iB", &text[..at], unit.to_ascii_uppercase())
-        }
-        _ => "0   ".into(),
-    }
+    Shown::default().long(sectors)
 }
 
 #[cfg(test)]

@@ -3,21 +3,29 @@
 
 mod pv {
     pub mod pvcreate;
+    pub mod pvdisplay;
     pub mod pvremove;
     pub mod pvs;
+    pub mod pvscan;
 }
 mod vg {
     pub mod vgchange;
     pub mod vgcreate;
+    pub mod vgdisplay;
     pub mod vgremove;
     pub mod vgs;
+    pub mod vgscan;
 }
 mod lv {
     pub mod lvchange;
     pub mod lvcreate;
+    pub mod lvdisplay;
     pub mod lvremove;
     pub mod lvs;
+    pub mod lvscan;
 }
+
+use std::fmt::Display;
 
 use crate::opts::Opt;
 use crate::session::Session;
@@ -41,10 +49,16 @@ pub struct Command {
 pub const COMMANDS: &[Command] = &[
     pv::pvcreate::COMMAND,
     pv::pvs::COMMAND,
+    pv::pvdisplay::COMMAND,
+    pv::pvscan::COMMAND,
     vg::vgcreate::COMMAND,
     vg::vgs::COMMAND,
+    vg::vgdisplay::COMMAND,
+    vg::vgscan::COMMAND,
     lv::lvcreate::COMMAND,
     lv::lvs::COMMAND,
+    lv::lvdisplay::COMMAND,
+    lv::lvscan::COMMAND,
     lv::lvchange::COMMAND,
     vg::vgchange::COMMAND,
     lv::lvremove::COMMAND,
@@ -69,4 +83,18 @@ pub fn no_such_syntax(command: &str) -> Stop {
     Stop::usage(format_args!(
         "No command with matching syntax recognised.  Run '{command} --help' for more information."
     ))
+}
+
+/// The error for a wrong command line, with LVM2's hint at the help.
+#[must_use]
+pub fn wrong_usage(command: &str, what: impl Display) -> Stop {
+    Stop::usage(what).then(format_args!("Run `{command} --help' for more information."))
+}
+
+/// Checks that a command line has no arguments left.
+///
+/// # Errors
+/// `rest` is not empty.
+pub fn no_more(rest: &[String]) -> Result<()> {
+    rest.first().map_or(Ok(()), |word| Err(Stop::usage(format_args!("Command does not accept argument: {word}."))))
 }

@@ -11,7 +11,7 @@ pub mod table;
 
 pub use fields::{FIELDS, Field, Scope};
 pub use row::{PvRow, Row, View};
-pub use run::{OPTIONS, make};
+pub use run::{OPTIONS, Report, make};
 
 use crate::opts::bad_value;
 use crate::stop::{Result, Stop};

@@ -134,6 +134,34 @@ impl<'a> Row<'a> {
         self.lv.into_iter().flat_map(|lv| &lv.segments).map(move |segment| Self { segment: Some(segment), ..self })
     }
 
+    /// A row for each volume of the row's group that is not hidden.
+    pub fn lvs(self) -> impl Iterator<Item = Self> {
+        let visible = |view: &'a View<'a>| view.group.vg.lvs.iter().filter(|lv| view.roles.is_visible(lv));
+        self.view.into_iter().flat_map(visible).map(move |lv| Self { lv: Some(lv), ..self })
+    }
+
+    fn cell(&self, column: &str) -> Option<super::Cell> {
+        super::FIELDS.iter().find(|field| field.name == column).map(|field| (field.cell)(self))
+    }
+
+    /// The text of a column.
+    #[must_use]
+    pub fn text(&self, column: &str) -> String {
+        self.cell(column).map(|cell| cell.text).unwrap_or_default()
+    }
+
+    /// The number in a column, or 0 if it has none. A size is in sectors.
+    #[must_use]
+    pub fn number(&self, column: &str) -> u64 {
+        self.cell(column).and_then(|cell| u64::try_from(cell.number?).ok()).unwrap_or_default()
+    }
+
+    /// The size in a column, with its unit written out: `4.00 MiB`.
+    #[must_use]
+    pub fn long(&self, column: &str) -> String {
+        self.shown.long(self.number(column))
+    }
+
     /// Sectors as the report shows them.
     #[must_use]
     pub fn size(&self, sectors: u64) -> super::Cell {

@@ -92,7 +92,10 @@ pub fn lvs(report: &Report<'_>, print: impl FnOnce(Vec<Row<'_>>) -> Result<()>) 
         }
         failed |= selection.is_some_and(|selection| !selection.check_names(vg));
         let names = selection.and_then(|selection| selection.lvs.as_ref());
-        for lv in &vg.lvs {
+        let mut lvs: Vec<_> = vg.lvs.iter().collect();
+        // LVM2 lists thin pools first.
+        lvs.sort_by_key(|lv| lv.segments.first().is_none_or(|segment| segment.kind() != "thin-pool"));
+        for lv in lvs {
             let is_wanted = names.map_or(all || view.roles.is_visible(lv), |names| names.contains(&lv.name));
             if !is_wanted || view.roles.role(lv) == Role::Tie {
                 continue;

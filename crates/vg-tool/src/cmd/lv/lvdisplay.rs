@@ -1,0 +1,44 @@
+//! lvdisplay: describes logical volumes.
+
+use crate::cmd::Command;
+use crate::display::{self, lv, not_with_colon, show, wants_table};
+use crate::opts::opt;
+use crate::report::{self, select, table};
+use crate::session::Session;
+use crate::stop::Result;
+
+pub const COMMAND: Command = Command {
+    name: "lvdisplay",
+    about: "describe logical volumes",
+    usage: "[-a] [-m|-c|-C] [VG|VG/LV...]",
+    examples: &[("lvdisplay -m pool/web-00", "one volume, and where its extents are")],
+    options: &[
+        &[opt("maps", Some('m'), None, "also list where the extents of each volume are")],
+        display::OPTIONS,
+        report::OPTIONS,
+    ],
+    run,
+};
+
+fn run(session: &Session) -> Result<u8> {
+    let options = &session.options;
+    if wants_table(session)? {
+        return table::lvs(session);
+    }
+    not_with_colon(session, "maps", "Options -c and -m are incompatible.")?;
+    show(session, |report, page| {
+        select::lvs(report, |rows| {
+            for row in &rows {
+                if options.has("colon") {
+                    lv::colons(page, row);
+                } else {
+                    lv::full(page, row);
+                }
+                if options.has("maps") {
+                    lv::map(page, row);
+                }
+            }
+            Ok(())
+        })
+    })
+}

@@ -1,0 +1,42 @@
+//! lvscan: names the logical volumes of all groups.
+
+use lvm2_format::roles::Role;
+
+use crate::cmd::{Command, no_more};
+use crate::display::{Page, SCAN_OPTIONS, show};
+use crate::opts::opt;
+use crate::report::{Row, select};
+use crate::session::Session;
+use crate::stop::Result;
+
+pub const COMMAND: Command = Command {
+    name: "lvscan",
+    about: "name the logical volumes of all groups",
+    usage: "[-a]",
+    examples: &[("lvscan", "every volume, and whether it is active on this host")],
+    options: &[&[opt("all", Some('a'), None, "also list hidden volumes")], SCAN_OPTIONS],
+    run,
+};
+
+fn run(session: &Session) -> Result<u8> {
+    no_more(&session.options.args)?;
+    show(session, |report, page| {
+        select::lvs(report, |rows| {
+            rows.iter().for_each(|row| line(page, row));
+            Ok(())
+        })
+    })
+}
+
+fn line(page: &mut Page, row: &Row<'_>) {
+    let (Some(view), Some(lv)) = (row.view, row.lv) else { return };
+    let state = if row.info().flatten().is_some() { "ACTIVE" } else { "inactive" };
+    let role = match view.roles.role(lv) {
+        Role::Origin => "Original",
+        Role::Snapshot | Role::Merging => "Snapshot",
+        _ => "",
+    };
+    let path = format!("{}/{}/{}", row.dev_dir, view.group.vg.name, lv.name);
+    let (size, policy) = (row.long("lv_size"), row.text("lv_allocation_policy"));
+    page.line(format_args!("{state:8} {role:8} '{path}' [{size}] {policy}"));
+}

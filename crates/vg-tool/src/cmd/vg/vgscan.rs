@@ -1,0 +1,30 @@
+//! vgscan: names the volume groups on all disks.
+
+use crate::cmd::{Command, no_more};
+use crate::display::{SCAN_OPTIONS, show};
+use crate::opts::opt;
+use crate::report::{Row, select};
+use crate::session::Session;
+use crate::stop::Result;
+
+pub const COMMAND: Command = Command {
+    name: "vgscan",
+    about: "name the volume groups on all disks",
+    usage: "[OPTION...]",
+    examples: &[("vgscan", "after aoe-discover: which groups this host sees")],
+    options: &[&[opt("cache", None, None, "accepted; every command reads all disks")], SCAN_OPTIONS],
+    run,
+};
+
+fn run(session: &Session) -> Result<u8> {
+    no_more(&session.options.args)?;
+    show(session, |report, page| {
+        select::vgs(report, |rows| {
+            for vg in rows.iter().filter_map(Row::vg) {
+                let exported = if vg.is_exported() { "exported " } else { "" };
+                page.line(format_args!("Found {exported}volume group \"{}\" using metadata type lvm2", vg.name));
+            }
+            Ok(())
+        })
+    })
+}

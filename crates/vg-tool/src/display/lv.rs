@@ -1,0 +1,121 @@
+//! A logical volume as text. Mirrors, snapshots and thin volumes get only the lines that every volume has.
+
+use std::fmt::Display;
+use std::path::Path;
+
+use lvm2_format::{Area, Lv, Mapping};
+use nines_sys::blk;
+use nines_sys::dm::Info;
+
+use super::{Page, range};
+use crate::report::Row;
+
+/// Adds a property. The values of a volume begin one column later than those of a group.
+fn property(page: &mut Page, name: &str, value: impl Display) {
+    page.property(&format!("{name:22}"), value);
+}
+
+/// The read-ahead in sectors that the metadata asks for. `None`: the host chooses it.
+fn read_ahead(lv: &Lv) -> Option<i64> {
+    lv.read_ahead.map(|sectors| sectors.max(0))
+}
+
+/// The read-ahead in sectors that the kernel uses for a device.
+fn kernel_read_ahead(info: &Info) -> Option<i64> {
+    let sysfs = Path::new("/sys/dev/block").join(format!("{}:{}", info.major, info.minor));
+    blk::queue(&sysfs, "read_ahead_kb")?.parse::<i64>().ok()?.checked_mul(2)
+}
+
+pub fn full(page: &mut Page, row: &Row<'_>) {
+    let (Some(view), Some(lv)) = (row.view, row.lv) else { return };
+    let info = row.info().flatten();
+    page.line("--- Logical volume ---");
+    let path = row.text("lv_path");
+    if !path.is_empty() {
+        property(page, "LV Path", path);
+    }
+    property(page, if view.roles.is_visible(lv) { "LV Name" } else { "Internal LV Name" }, &lv.name);
+    property(page, "VG Name", &view.group.vg.name);
+    property(page, "LV UUID", lv.id);
+    let access = match &info {
+        _ if !lv.is_writeable() => "read only",
+        Some(info) if info.read_only => "read/write (activated read only)",
+        _ => "read/write",
+    };
+    property(page, "LV Write Access", access);
+    property(page, "LV Creation host, time", format_args!("{}, {}", row.text("lv_host"), row.text("lv_time")));
+    match &info {
+        None if row.switched_off => {}
+        None => property(page, "LV Status", "NOT available"),
+        Some(info) => {
+            let available = if view.is_partial(lv) { "available (partial)" } else { "available" };
+            property(page, "LV Status", if info.suspended { "suspended" } else { available });
+            property(page, "# open", info.open_count);
+        }
+    }
+    property(page, "LV Size", row.long("lv_size"));
+    property(page, "Current LE", lv.extents());
+    property(page, "Segments", lv.segments.len());
+    property(page, "Allocation", row.text("lv_allocation_policy"));
+    property(page, "Read ahead sectors", read_ahead(lv).map_or_else(|| "auto".into(), |sectors| sectors.to_string()));
+    if let Some(sectors) = info.as_ref().and_then(kernel_read_ahead).filter(|sectors| Some(*sectors) != read_ahead(lv))
+    {
+        property(page, "- currently set to", sectors);
+    }
+    if lv.status.has("FIXED_MINOR") {
+        if let Some(major) = lv.major.filter(|major| *major >= 0) {
+            property(page, "Persistent major", major);
+        }
+        property(page, "Persistent minor", row.text("lv_minor"));
+    }
+    if let Some(info) = info {
+        property(page, "Block device", format_args!("{}:{}", info.major, info.minor));
+    }
+    page.gap();
+}
+
+pub fn colons(page: &mut Page, row: &Row<'_>) {
+    let (Some(vg), Some(lv)) = (row.vg(), row.lv) else { return };
+    let info = row.info().flatten();
+    let path = format!("{}/{}/{}", row.dev_dir, vg.name, lv.name);
+    let access = if lv.is_writeable() { 3 } else { 1 };
+    let state = format!("{}:-1:{}", u8::from(info.is_some()), info.map_or(0, |info| info.open_count));
+    let size = format!("{}:{}", row.number("lv_size"), lv.extents());
+    let policy = if lv.allocation_policy.as_deref() == Some("contiguous") { 2 } else { 0 };
+    let ahead = read_ahead(lv).unwrap_or(-1);
+    let device = format!("{}:{}", row.text("lv_kernel_major"), row.text("lv_kernel_minor"));
+    page.line(format_args!("{path}:{}:{access}:{state}:{size}:-1:{policy}:{ahead}:{device}", vg.name));
+}
+
+/// Lists where the volume's extents are.
+pub fn map(page: &mut Page, row: &Row<'_>) {
+    page.line("--- Segments ---");
+    for row in row.segments() {
+        let Some(segment) = row.segment else { continue };
+        let kind = if segment.kind() == "thin" { "Virtual" } else { "Logical" };
+        page.line(format_args!("{kind} extents {}:", range(segment.start, segment.count)));
+        page.line(format_args!("  Type\t\t{}", row.text("segtype")));
+        if let Some(area) = segment.linear_area() {
+            place(page, &row, "  ", area, segment.count);
+        } else if let Mapping::Striped { areas, .. } = &segment.mapping {
+            page.line(format_args!("  Stripes\t\t{}", areas.len()));
+            page.line(format_args!("  Stripe size\t\t{}", row.long("stripe_size")));
+            for (number, area) in areas.iter().enumerate() {
+                page.line(format_args!("  Stripe {number}:"));
+                place(page, &row, "    ", area, segment.area_length());
+            }
+        }
+        page.gap();
+    }
+    page.gap();
+}
+
+fn place(page: &mut Page, row: &Row<'_>, indent: &str, area: &Area, count: u32) {
+    let Some(group) = row.view.map(|view| view.group) else { return };
+    let (kind, name) = match group.vg.pvs.iter().position(|pv| pv.key == area.on) {
+        Some(index) => ("Physical", group.device_name(row.world, index)),
+        None => ("Logical", area.on.clone()),
+    };
+    page.line(format_args!("{indent}{kind} volume\t{name}"));
+    page.line(format_args!("{indent}{kind} extents\t{}", range(area.extent, count)));
+}

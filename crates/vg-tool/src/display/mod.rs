@@ -1,0 +1,92 @@
+//! The texts of the display and scan commands: one property a line, or a line for each object.
+
+pub mod lv;
+pub mod pv;
+pub mod vg;
+
+use std::fmt::Display;
+use std::io::{self, Write};
+
+use crate::cmd::wrong_usage;
+use crate::each::exit_code;
+use crate::opts::{Opt, opt};
+use crate::report::{Report, make};
+use crate::session::Session;
+use crate::stop::{Result, Stop};
+
+/// The options of all display commands, beside those of the reports.
+pub const OPTIONS: &[Opt] = &[
+    opt("colon", Some('c'), None, "print one line for each, with colons between the values"),
+    opt("columns", Some('C'), None, "print a table, as pvs, vgs or lvs"),
+];
+
+/// The options of all scan commands.
+pub const SCAN_OPTIONS: &[Opt] = &[opt("ignorelockingfailure", None, None, "accepted, and without effect")];
+
+const ONLY_FOR_TABLES: [&str; 5] = ["options", "sort", "noheadings", "separator", "aligned"];
+const NOT_FOR_TABLES: [&str; 4] = ["colon", "maps", "short", "activevolumegroups"];
+
+/// Whether the command line asks for a table.
+///
+/// # Errors
+/// It has options for a table and options for a text.
+pub fn wants_table(session: &Session) -> Result<bool> {
+    let is_table = session.options.has("columns");
+    let wrong: &[&str] = if is_table { &NOT_FOR_TABLES } else { &ONLY_FOR_TABLES };
+    if wrong.iter().any(|option| session.options.has(option)) {
+        return Err(wrong_usage(session.command, "Incompatible options selected"));
+    }
+    Ok(is_table)
+}
+
+/// Checks that the command line does not have both `--colon` and `option`.
+///
+/// # Errors
+/// `message`, if it has both.
+pub fn not_with_colon(session: &Session, option: &str, message: &str) -> Result<()> {
+    if session.options.has("colon") && session.options.has(option) {
+        return Err(wrong_usage(session.command, message));
+    }
+    Ok(())
+}
+
+/// Reads all disks, lets `write` fill a page, and prints it. `write` returns whether it found everything that the
+/// command line names. Returns the exit code.
+///
+/// # Errors
+/// The disks cannot be read, `write` fails, or stdout cannot be written.
+pub fn show(session: &Session, write: impl FnOnce(&Report<'_>, &mut Page) -> Result<bool>) -> Result<u8> {
+    let mut page = Page::default();
+    let complete = make(session, "", &[], &[], |report| write(report, &mut page))?;
+    match io::stdout().lock().write_all(page.text.as_bytes()) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(Stop::failed(format_args!("stdout: {error}"))),
+        _ => Ok(exit_code(complete)),
+    }
+}
+
+/// The lines that a command prints.
+#[derive(Debug, Default)]
+pub struct Page {
+    text: String,
+}
+
+impl Page {
+    pub fn line(&mut self, line: impl Display) {
+        self.text.push_str(&format!("  {line}\n"));
+    }
+
+    /// Adds a line with the name and the value of a property.
+    fn property(&mut self, name: &str, value: impl Display) {
+        self.line(format_args!("{name:21} {value}"));
+    }
+
+    /// Adds the line between two paragraphs. As with LVM2, it has a space.
+    fn gap(&mut self) {
+        self.line(" ");
+    }
+}
+
+/// The first and the last of `count` extents: `4 to 7`.
+fn range(start: u32, count: u32) -> String {
+    format!("{start} to {}", start.saturating_add(count).saturating_sub(1))
+}

@@ -1,0 +1,117 @@
+//! A physical volume as text.
+
+use super::Page;
+use crate::report::Row;
+
+/// Bits of the status in a line with colons.
+const EXPORTED: u32 = 0x2;
+const ALLOCATABLE: u32 = 0x8;
+const MISSING: u32 = 0x80_0000;
+
+/// The size in sectors that the group has recorded for the device, or else its present size.
+fn size(row: &Row<'_>) -> u64 {
+    row.pv_record().map(|pv| pv.dev_size).filter(|size| *size > 0).unwrap_or_else(|| row.number("dev_size"))
+}
+
+/// The number of extents: all, the free ones and the used ones.
+fn extents(row: &Row<'_>) -> (u64, u64, u64) {
+    let (all, used) = (row.number("pv_pe_count"), row.number("pv_pe_alloc_count"));
+    (all, all.saturating_sub(used), used)
+}
+
+fn is_allocatable(row: &Row<'_>) -> bool {
+    row.pv_record().is_some_and(|pv| pv.status.has("ALLOCATABLE"))
+}
+
+fn is_exported(row: &Row<'_>) -> bool {
+    row.pv_record().is_some_and(|pv| pv.status.has("EXPORTED"))
+}
+
+/// Says so if the device is in no group, or in an exported one.
+pub fn remark(page: &mut Page, row: &Row<'_>) {
+    let name = row.text("pv_name");
+    match row.vg() {
+        None => page.line(format_args!("\"{name}\" is a new physical volume of \"{}\"", row.long("pv_size"))),
+        Some(vg) if is_exported(row) => {
+            page.line(format_args!("Physical volume \"{name}\" of volume group \"{}\" is exported", vg.name));
+        }
+        Some(_) => {}
+    }
+}
+
+pub fn full(page: &mut Page, row: &Row<'_>) {
+    let (all, free, used) = extents(row);
+    page.line(if row.vg().is_some() { "--- Physical volume ---" } else { "--- NEW Physical volume ---" });
+    page.property("PV Name", row.text("pv_name"));
+    page.property("VG Name", row.text("vg_name") + if is_exported(row) { " (exported)" } else { "" });
+    let mut size_text = row.shown.long(size(row));
+    if row.vg().is_some() {
+        let rest = size(row).saturating_sub(row.number("pv_size"));
+        // LVM2 counts the space before the first extent only if there is also unused space behind the last one.
+        let unusable = if rest > row.number("pe_start") { rest } else { 0 };
+        size_text.push_str(&format!(" / not usable {}", row.shown.long(unusable)));
+    }
+    page.property("PV Size", size_text);
+    let allocatable = match (is_allocatable(row), free) {
+        (false, _) => "NO",
+        (true, 0) => "yes (but full)",
+        (true, _) => "yes ",
+    };
+    page.property("Allocatable", allocatable);
+    page.property("PE Size", row.long("vg_extent_size"));
+    page.property("Total PE", all);
+    page.property("Free PE", free);
+    page.property("Allocated PE", used);
+    page.property("PV UUID", row.text("pv_uuid"));
+    page.gap();
+}
+
+/// The paragraph of `vgdisplay --verbose`.
+pub fn brief(page: &mut Page, row: &Row<'_>) {
+    let (all, free, _) = extents(row);
+    page.property("PV Name", row.text("pv_name") + "     ");
+    page.property("PV UUID", row.text("pv_uuid"));
+    page.property("PV Status", if is_allocatable(row) { "allocatable" } else { "NOT allocatable" });
+    page.property("Total PE / Free PE", format_args!("{all} / {free}"));
+    page.gap();
+}
+
+pub fn colons(page: &mut Page, row: &Row<'_>) {
+    let (all, free, used) = extents(row);
+    let bit = |is_set: bool, bit: u32| if is_set { bit } else { 0 };
+    let allocatable = bit(is_allocatable(row), ALLOCATABLE);
+    let status = allocatable | bit(is_exported(row), EXPORTED) | bit(!row.text("pv_missing").is_empty(), MISSING);
+    let [name, group, id] = ["pv_name", "vg_name", "pv_uuid"].map(|column| row.text(column));
+    let (size, extent) = (size(row), row.number("vg_extent_size") / 2);
+    page.line(format_args!("{name}:{group}:{size}:-1:{status}:{allocatable}:-1:{extent}:{all}:{free}:{used}:{id}"));
+}
+
+/// Lists which volume uses which extents.
+pub fn map(page: &mut Page, row: &Row<'_>) {
+    let (Some(vg), Some(pv)) = (row.vg(), row.pv_record()) else { return page.gap() };
+    let mut parts = Vec::new();
+    for lv in &vg.lvs {
+        for segment in &lv.segments {
+            let here = segment.areas().into_iter().filter(|area| area.on == pv.key);
+            parts.extend(here.map(|area| (area.extent, lv, segment)));
+        }
+    }
+    parts.sort_by_key(|(start, _, _)| *start);
+    let free = |page: &mut Page, start: u32, end: u32| {
+        if start < end {
+            page.line(format_args!("Physical extent {start} to {}:", end - 1));
+            page.line("  FREE");
+        }
+    };
+    page.line("--- Physical Segments ---");
+    let mut next = 0;
+    for (start, lv, segment) in parts {
+        free(page, next, start);
+        next = start.saturating_add(segment.area_length());
+        page.line(format_args!("Physical extent {start} to {}:", next.saturating_sub(1)));
+        page.line(format_args!("  Logical volume\t{}/{}/{}", row.dev_dir, vg.name, lv.name));
+        page.line(format_args!("  Logical extents\t{}", super::range(segment.start, segment.count)));
+    }
+    free(page, next, pv.pe_count);
+    page.gap();
+}
