@@ -5,13 +5,16 @@
 . "$(dirname -- "$0")/lib.sh"
 # shellcheck source=lvm.inc
 . "$top/tests/lvm.inc"
+# shellcheck source=lvm-steps.inc
+. "$top/tests/lvm-steps.inc"
 requires strace
 
 new_disk a 32M
 a=$disk
 new_disk b 32M
 b=$disk
-ours vgcreate -q v "$a" "$b"
+# shellcheck disable=SC2086 # options
+ours vgcreate -q $small v "$a" "$b"
 ours lvcreate -q -an -l 1 -n old v 2>/dev/null
 dd if="$a" of="$tmp/a.before" bs=1M status=none iflag=direct
 dd if="$b" of="$tmp/b.before" bs=1M status=none iflag=direct
@@ -48,3 +51,18 @@ equal "writes" "$((write - 1))" 6
 strace -f -qq -o "$tmp/trace" -e trace=pwrite64,fdatasync vg-tool lvremove -q -y v/new >"$tmp/out" 2>&1
 equal "order of writes and barriers" "$(sed 's/^[0-9]* *//; s/(.*//' "$tmp/trace" | tr '\n' ' ')" \
     "pwrite64 pwrite64 fdatasync fdatasync pwrite64 pwrite64 fdatasync fdatasync pwrite64 fdatasync pwrite64 fdatasync "
+
+# The other commands that change a group.
+new_disk c 32M
+c=$disk
+# shellcheck disable=SC2086 # options
+ours pvcreate -q $small "$c"
+killed vgextend v "$c"
+killed vgreduce v "$b"
+ours vgextend -q v "$b"
+only "$a" "$b"
+# The next change needs the missing disk to be out of the group.
+(
+    settle() { vg-tool vgreduce --removemissing v && vg-tool lvcreate -an -l 1 -n next v; }
+    killed vgreduce --removemissing v
+)

@@ -19,7 +19,7 @@ mod space;
 mod volume;
 
 pub use length::Length;
-pub use member::{Disk, add_pv, remove_pv};
+pub use member::{Disk, add_pv, check_resizeable, mark_missing, remove_pv, volumes_on};
 pub use property::{GroupProperty, VolumeProperty, set_group, set_volume};
 pub use refusal::Refusal;
 pub use space::{Run, allocatable, free};

@@ -1,7 +1,7 @@
 //! Adding and removing physical volumes.
 
-use lvm2_format::vg::{Flags, PV_STATUS};
-use lvm2_format::{Id, Label, Pv, Vg};
+use lvm2_format::vg::{Flags, PV_FLAGS, PV_STATUS};
+use lvm2_format::{Id, Label, Lv, Pv, Segment, Vg};
 
 use crate::refusal::Refusal;
 
@@ -24,7 +24,7 @@ pub fn add_pv(mut vg: Vg, disk: Disk<'_>) -> Result<Vg, Refusal> {
         return Err(Refusal::PvExists { vg: vg.name, device: disk.device.to_owned() });
     }
     if vg.max_pv > 0 && vg.pvs.len() >= usize::try_from(vg.max_pv).unwrap_or(usize::MAX) {
-        return Err(Refusal::TooManyPvs(vg.max_pv));
+        return Err(Refusal::TooManyPvs { max: vg.max_pv, vg: vg.name, device: disk.device.to_owned() });
     }
     let start = label.data_start() / 512;
     let dev_size = disk.size / 512;
@@ -68,6 +68,33 @@ pub fn remove_pv(mut vg: Vg, id: Id) -> Result<Vg, Refusal> {
     }
     vg.pvs.remove(at);
     Ok(vg)
+}
+
+/// Checks that physical volumes may be added to the group and removed from it.
+///
+/// # Errors
+/// An admin has forbidden that.
+pub fn check_resizeable(vg: &Vg) -> Result<(), Refusal> {
+    if vg.status.has("RESIZEABLE") { Ok(()) } else { Err(Refusal::NotResizeable(vg.name.clone())) }
+}
+
+/// Marks a physical volume as missing, or removes the mark. The mark says that the disk's data may be old.
+#[must_use]
+pub fn mark_missing(mut vg: Vg, id: Id, is_missing: bool) -> Vg {
+    if let Some(pv) = vg.pvs.iter_mut().find(|pv| pv.id == id) {
+        pv.flags.set(PV_FLAGS, "MISSING", is_missing);
+        // Old versions of LVM2 wrote the mark into the status.
+        pv.status.set(PV_STATUS, "MISSING", false);
+    }
+    vg
+}
+
+/// The names of the volumes that have extents on one of these physical volumes.
+#[must_use]
+pub fn volumes_on(vg: &Vg, ids: &[Id]) -> Vec<String> {
+    let is_there = |key: &str| vg.pv(key).is_some_and(|pv| ids.contains(&pv.id));
+    let uses = |lv: &&Lv| lv.segments.iter().flat_map(Segment::areas).any(|area| is_there(&area.on));
+    vg.lvs.iter().filter(uses).map(|lv| lv.name.clone()).collect()
 }
 
 fn unused_key(vg: &Vg) -> String {
@@ -117,7 +144,10 @@ mod tests {
         let two = add_pv(group(), disk(32 * MIB)).unwrap();
         for (result, wanted) in [
             (add_pv(two, disk(32 * MIB)), Refusal::PvExists { vg: "fx1".into(), device: "/dev/b".into() }),
-            (add_pv(Vg { max_pv: 1, ..group() }, disk(32 * MIB)), Refusal::TooManyPvs(1)),
+            (
+                add_pv(Vg { max_pv: 1, ..group() }, disk(32 * MIB)),
+                Refusal::TooManyPvs { vg: "fx1".into(), device: "/dev/b".into(), max: 1 },
+            ),
             (add_pv(group(), disk(MIB)), Refusal::BadPvSize("/dev/b".into())),
             (remove_pv(group(), used), Refusal::PvInUse(group().pvs[0].device.clone())),
             (remove_pv(one, last), Refusal::LastPv { vg: "fx1".into(), device: group().pvs[0].device.clone() }),

@@ -18,8 +18,13 @@ pub enum Refusal {
     TooLong(u64),
     #[error("Physical volume '{device}' is already in volume group '{vg}'")]
     PvExists { vg: String, device: String },
-    #[error("No space for another device: maximum physical volumes is {0}")]
-    TooManyPvs(u32),
+    #[error(
+        "No space for '{device}' - volume group '{vg}' holds max {max} physical volume(s).\n\
+         PV {device} cannot be added to VG {vg}."
+    )]
+    TooManyPvs { vg: String, device: String, max: u32 },
+    #[error("Volume group {0} is not resizeable.")]
+    NotResizeable(String),
     #[error("{0}: has no room for an extent, or for too many")]
     BadPvSize(String),
     #[error("Failed to find physical volume \"{0}\".")]

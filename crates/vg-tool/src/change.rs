@@ -4,7 +4,7 @@
 //! 1. lock the group and read it,
 //! 2. let the command edit it,
 //! 3. archive the old metadata,
-//! 4. write the new metadata,
+//! 4. write the new metadata, and then erase it on disks that have left the group,
 //! 5. activate a new volume,
 //! 6. back up the new metadata,
 //! 7. give back the locks.
@@ -48,7 +48,18 @@ pub fn change_group<T>(
     name: &str,
     edit: impl FnOnce(&mut Opened) -> Result<(Change, T)>,
 ) -> Result<T> {
-    let mut opened = Opened::lock_and_read(session, name, Purpose::Change)?;
+    change_opened(session, Opened::lock_and_read(session, name, Purpose::Change)?, edit)
+}
+
+/// As [`change_group`], for a group that the command has locked itself.
+///
+/// # Errors
+/// As [`change_group`].
+pub fn change_opened<T>(
+    session: &Session,
+    mut opened: Opened,
+    edit: impl FnOnce(&mut Opened) -> Result<(Change, T)>,
+) -> Result<T> {
     let changed = edit(&mut opened).and_then(|(change, answer)| {
         apply(session, &mut opened, change)?;
         Ok(answer)
@@ -76,6 +87,7 @@ fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
     opened.archive(session)?;
     write(session, &opened.world, &mut vg, opened.cluster.as_ref())?;
     let old = opened.replace(vg);
+    release(session, &opened.world, &left(&opened.world, &old, &opened.vg()), &old.name, opened.cluster.as_ref());
     if let Some(first) = first
         && let Err(stop) = opened.activation(session).and_then(|mut activation| first.run(&mut activation, session.say))
     {
@@ -88,6 +100,21 @@ fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
     }
     backup::backup(&session.conf, &session.host, &opened.vg(), session.say);
     Ok(())
+}
+
+/// The indexes in [`World::pvs`] of the disks that `old` has and `new` has not.
+fn left(world: &World, old: &Vg, new: &Vg) -> Vec<usize> {
+    let kept = world.devices_of(new);
+    // A disk may have become another group's since `old` was written.
+    let is_ours = |pv: &usize| world.pvs[*pv].areas.iter().flat_map(|area| &area.text).all(|text| text.id == old.id);
+    world.devices_of(old).into_iter().filter(|pv| !kept.contains(pv)).flatten().filter(is_ours).collect()
+}
+
+/// Erases the group's metadata on disks that have left it. The change is done by then, so a failure is a warning.
+fn release(session: &Session, world: &World, pvs: &[usize], group: &str, lock: Option<&Cluster>) {
+    if let Err(stop) = Writer::open(world, pvs).and_then(|mut writer| writer.remove(group, lock)) {
+        session.say.warning(format_args!("A disk that has left VG {group} still has its metadata: {}", stop.message));
+    }
 }
 
 /// Writes the old group again after its new volume could not be activated.
@@ -138,12 +165,15 @@ pub fn create_group(
 fn write(session: &Session, world: &World, vg: &mut Vg, lock: Option<&Cluster>) -> Result<()> {
     vg.seqno = vg.seqno.checked_add(1).ok_or_else(|| Stop::failed(format_args!("VG {}: seqno overflow", vg.name)))?;
     let devices = world.devices_of(vg);
-    for (pv, device) in vg.pvs.iter_mut().zip(&devices) {
+    let used = vg.used();
+    for (index, (pv, device)) in vg.pvs.iter_mut().zip(&devices).enumerate() {
         // A disk can fail while the command runs. The group must then still be written to the others.
         let Some(device) = device else { continue };
         pv.device = world.pvs[*device].device.name();
-        // The disk was away during an earlier change. It is back, and no volume uses it.
-        pv.flags.set(lvm2_format::vg::PV_FLAGS, "MISSING", false);
+        // The disk may have been away during an earlier change. If no volume uses it, it has no old data.
+        if !used.iter().any(|(pv, _, _)| *pv == index) {
+            pv.flags.set(lvm2_format::vg::PV_FLAGS, "MISSING", false);
+        }
     }
     let mut writer = Writer::open(world, &devices.into_iter().flatten().collect::<Vec<_>>())?;
     writer.set_used(true);

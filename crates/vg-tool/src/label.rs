@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
+use lvm2_edit::add_pv;
 use lvm2_format::label::{EXTENSION_VERSION, Extension, SECTORS};
 use lvm2_format::mda::Header;
-use lvm2_format::{Id, Label, Region, SECTOR};
+use lvm2_format::{Id, Label, Region, SECTOR, Vg};
 
 use crate::active::wipe_signatures;
 use crate::dev::{self, Device, Disk};
@@ -155,9 +156,7 @@ pub fn label_all(session: &Session, world: &World, devices: &[String], layout: &
         }
         let owner = Owner::of(world, device);
         if let (Owner::Group(vg), false) = (&owner, session.options.count("force") > 1) {
-            return Err(Stop::failed(format_args!("Physical volume '{name}' is already in volume group '{vg}'"))
-                .then(format_args!("Unable to add physical volume '{name}' to volume group '{vg}'"))
-                .then(format_args!("{name}: physical volume not initialized.")));
+            return Err(already_in(&name, vg));
         }
         check_free(session, world, device)
             .map_err(|stop| stop.then(format_args!("{name}: physical volume not initialized.")))?;
@@ -171,4 +170,25 @@ pub fn label_all(session: &Session, world: &World, devices: &[String], layout: &
         layout.apply(session, device, Host::new_id()?)?;
     }
     Ok(chosen)
+}
+
+/// Adds the devices that [`label_all`] returned to a group. `world` must be read after they got their labels.
+///
+/// # Errors
+/// A label is not there, or the group cannot take a device.
+pub fn add_all(world: &World, vg: Vg, paths: &[PathBuf]) -> Result<Vg> {
+    paths.iter().try_fold(vg, |vg, path| {
+        let found = world.pvs.iter().find(|found| found.device.path == *path);
+        let found =
+            found.ok_or_else(|| Stop::failed(format_args!("{}: its new label is not there", path.display())))?;
+        Ok(add_pv(vg, lvm2_edit::Disk { device: &found.device.name(), size: found.size, label: &found.label })?)
+    })
+}
+
+/// The error for a device that cannot be added to a group, because the group `vg` has it.
+#[must_use]
+pub fn already_in(device: &str, vg: &str) -> Stop {
+    Stop::failed(format_args!("Physical volume '{device}' is already in volume group '{vg}'"))
+        .then(format_args!("Unable to add physical volume '{device}' to volume group '{vg}'"))
+        .then(format_args!("{device}: physical volume not initialized."))
 }

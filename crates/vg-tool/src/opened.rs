@@ -7,6 +7,7 @@ use nines_proto::ctl::Mode;
 
 use crate::active::Activation;
 use crate::archive;
+use crate::dev::Device;
 use crate::groups::{Group, World};
 use crate::lock::{Cluster, FileLock, Kind, LvMode};
 use crate::session::{Session, WaitForUdev};
@@ -17,6 +18,8 @@ use crate::stop::{Context, Result, Stop};
 pub enum Purpose {
     /// It writes new metadata.
     Change,
+    /// As `Change`, but disks may be missing. The new metadata must not name a disk that is not there.
+    Repair,
     /// It activates and deactivates volumes. The metadata does not change.
     Activate,
 }
@@ -61,7 +64,7 @@ impl Opened {
                 let mut joined = Cluster::join().map_err(|stop| {
                     Stop::failed(format_args!("Cannot access clustered VG {name}: {}", stop.message))
                 })?;
-                let mode = if purpose == Purpose::Change { Mode::Pw } else { Mode::Pr };
+                let mode = if purpose == Purpose::Activate { Mode::Pr } else { Mode::Pw };
                 joined.lock(&lock_name, mode, session.command)?;
                 cluster = Some(joined);
                 continue;
@@ -90,6 +93,13 @@ impl Opened {
     #[must_use]
     pub fn vg(&self) -> Rc<Vg> {
         Rc::clone(&self.group().vg)
+    }
+
+    /// The index in [`Vg::pvs`] of the physical volume on a device. `None`: the device is not in the group.
+    #[must_use]
+    pub fn member(&self, device: &Device) -> Option<usize> {
+        let found = self.world.pv_on(device)?;
+        self.group().devices.iter().position(|member| *member == Some(found))
     }
 
     /// Reads the disks again. A command needs that before it writes to a disk for the second time, and
@@ -191,7 +201,7 @@ fn check(session: &Session, group: &Group, purpose: Purpose) -> Result<()> {
     if !vg.is_writeable() {
         return Err(Stop::failed(format_args!("Volume group {} is read-only", vg.name)));
     }
-    if !group.missing().is_empty() {
+    if purpose != Purpose::Repair && !group.missing().is_empty() {
         return Err(Stop::failed(format_args!("Cannot change VG {} while PVs are missing.", vg.name))
             .then("See vgreduce --removemissing and vgextend --restoremissing.")
             .then(cannot));

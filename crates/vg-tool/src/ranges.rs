@@ -28,8 +28,7 @@ pub fn named(opened: &Opened, devices: &[String]) -> Result<Vec<Run>> {
         let not_here =
             || Stop::failed(format_args!("Physical Volume \"{path}\" not found in Volume Group \"{}\".", vg.name));
         let device = dev::find(&opened.world.devices, path).map_err(|_| not_here())?;
-        let found = opened.world.pv_on(device).ok_or_else(not_here)?;
-        let pv = opened.group().devices.iter().position(|member| *member == Some(found)).ok_or_else(not_here)?;
+        let pv = opened.member(device).ok_or_else(not_here)?;
         let Some(whole) = all.iter().find(|run| run.pv == pv) else {
             return Err(Stop::failed(format_args!("Physical Volume \"{path}\" is not allocatable.")));
         };

@@ -4,6 +4,7 @@ use lvm2_format::name::split_dm_name;
 use lvm2_format::roles::Roles;
 use lvm2_format::{Lv, Vg};
 
+use crate::cmd::wrong_usage;
 use crate::conf::Conf;
 use crate::say::error;
 use crate::session::Session;
@@ -113,20 +114,25 @@ impl Selection {
 pub fn groups(session: &Session) -> Result<Vec<String>> {
     let mut groups = Vec::new();
     for text in &session.options.args {
-        let name = match Named::parse(&session.conf, text) {
-            Ok(Named { vg, lv: None }) => {
-                if !groups.contains(&vg) {
-                    groups.push(vg);
-                }
-                continue;
-            }
-            Ok(Named { vg, lv: Some(lv) }) => format!("{vg}/{lv}"),
-            Err(_) => below_dev(&session.conf, text).to_owned(),
-        };
-        let help = format!("Run `{} --help' for more information.", session.command);
-        return Err(Stop::usage(format_args!("Invalid volume group name {name}.")).then(help));
+        let name = group(session, text)?;
+        if !groups.contains(&name) {
+            groups.push(name);
+        }
     }
     Ok(groups)
+}
+
+/// The group that one argument names.
+///
+/// # Errors
+/// The argument is not the name of a group.
+pub fn group(session: &Session, text: &str) -> Result<String> {
+    let name = match Named::parse(&session.conf, text) {
+        Ok(Named { vg, lv: None }) => return Ok(vg),
+        Ok(Named { vg, lv: Some(lv) }) => format!("{vg}/{lv}"),
+        Err(_) => below_dev(&session.conf, text).to_owned(),
+    };
+    Err(wrong_usage(session.command, format_args!("Invalid volume group name {name}.")))
 }
 
 /// `$LVM_VG_NAME`, the group for a command line that names none.

@@ -12,6 +12,8 @@ mod vg {
     pub mod vgchange;
     pub mod vgcreate;
     pub mod vgdisplay;
+    pub mod vgextend;
+    pub mod vgreduce;
     pub mod vgremove;
     pub mod vgs;
     pub mod vgscan;
@@ -52,6 +54,7 @@ pub const COMMANDS: &[Command] = &[
     pv::pvdisplay::COMMAND,
     pv::pvscan::COMMAND,
     vg::vgcreate::COMMAND,
+    vg::vgextend::COMMAND,
     vg::vgs::COMMAND,
     vg::vgdisplay::COMMAND,
     vg::vgscan::COMMAND,
@@ -62,6 +65,7 @@ pub const COMMANDS: &[Command] = &[
     lv::lvchange::COMMAND,
     vg::vgchange::COMMAND,
     lv::lvremove::COMMAND,
+    vg::vgreduce::COMMAND,
     vg::vgremove::COMMAND,
     pv::pvremove::COMMAND,
 ];

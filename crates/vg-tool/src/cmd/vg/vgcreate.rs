@@ -1,6 +1,6 @@
 //! vgcreate: creates a volume group.
 
-use lvm2_edit::{Disk, GroupProperty, add_pv, set_group};
+use lvm2_edit::{GroupProperty, set_group};
 use lvm2_format::Vg;
 use lvm2_format::name::{BadName, MAX_NAME, check};
 use lvm2_format::vg::{Flags, VG_STATUS};
@@ -9,7 +9,7 @@ use crate::change::create_group;
 use crate::cmd::{Command, no_such_syntax};
 use crate::groups::World;
 use crate::host::Host;
-use crate::label::{Layout, OPTIONS, label_all};
+use crate::label::{Layout, OPTIONS, add_all, label_all};
 use crate::opts::{bad_value, opt};
 use crate::session::Session;
 use crate::stop::{OK, Result, Stop};
@@ -67,14 +67,7 @@ fn run(session: &Session) -> Result<u8> {
         let chosen = label_all(session, world, devices, &layout)?;
         // The scan above did not see the new labels.
         let world = World::scan(&session.conf, &session.filter);
-        let mut vg = empty;
-        for path in chosen {
-            let found = world.pvs.iter().find(|found| found.device.path == path);
-            let found =
-                found.ok_or_else(|| Stop::failed(format_args!("{}: its new label is not there", path.display())))?;
-            let disk = Disk { device: &found.device.name(), size: found.size, label: &found.label };
-            vg = add_pv(vg, disk)?;
-        }
+        let vg = add_all(&world, empty, &chosen)?;
         Ok((world, vg))
     })?;
     let kind = if is_clustered { "Clustered volume group" } else { "Volume group" };

@@ -1,0 +1,108 @@
+//! vgreduce: removes devices from a volume group.
+
+use lvm2_edit::{Refusal, check_resizeable, remove_pv, remove_volumes, volumes_on};
+use lvm2_format::{Id, Vg};
+
+use crate::change::{Change, change_group, change_opened};
+use crate::cmd::{Command, no_more, no_such_syntax};
+use crate::each::{each, exit_code};
+use crate::opened::{Opened, Purpose};
+use crate::opts::opt;
+use crate::removal::deactivate;
+use crate::session::Session;
+use crate::stop::{OK, Result, Stop};
+use crate::{dev, target};
+
+pub const COMMAND: Command = Command {
+    name: "vgreduce",
+    about: "remove devices from a volume group; they stay physical volumes",
+    usage: "VG DEVICE...|-a VG|--removemissing [-f] VG",
+    examples: &[
+        ("vgreduce pool /dev/etherd/e2.1", "a disk that no volume uses"),
+        ("vgreduce --removemissing pool", "the disks that are gone for good"),
+    ],
+    options: &[&[
+        opt("all", Some('a'), None, "remove every device that no volume uses"),
+        opt("removemissing", None, None, "remove the devices that this host does not find"),
+        opt("force", Some('f'), None, "with --removemissing: also remove the volumes that use them"),
+    ]],
+    run,
+};
+
+fn run(session: &Session) -> Result<u8> {
+    let options = &session.options;
+    let Some((name, paths)) = options.args.split_first() else { return Err(no_such_syntax("vgreduce")) };
+    match (options.has("all"), options.has("removemissing")) {
+        (false, false) if !paths.is_empty() => {}
+        (true, false) | (false, true) => no_more(paths)?,
+        _ => return Err(no_such_syntax("vgreduce")),
+    }
+    let name = target::group(session, name)?;
+    let _lock = session.lock_global()?;
+    if options.has("removemissing") { remove_missing(session, &name) } else { remove(session, &name, paths) }
+}
+
+/// Removes the devices `paths`, or all if there are none, in one change. Those that cannot be removed stay.
+fn remove(session: &Session, name: &str, paths: &[String]) -> Result<u8> {
+    let (removed, complete) = change_group(session, name, |opened| {
+        let old = opened.vg();
+        check_resizeable(&old)?;
+        let mut named = Vec::new();
+        let mut complete = each(paths, |path| {
+            let device = dev::named(&opened.world.devices, path)
+                .map_err(|_| Stop::failed(format_args!("Cannot use {path}: device not found")))?;
+            named.push(opened.member(device).ok_or_else(|| Refusal::NoSuchPv(path.clone()))?);
+            Ok(true)
+        });
+        let mut vg = Vg::clone(&old);
+        // Messages name each device as this host sees it. Another host may have written the metadata.
+        for (index, pv) in vg.pvs.iter_mut().enumerate() {
+            pv.device = opened.group().device_name(&opened.world, index);
+        }
+        let mut removed = Vec::new();
+        complete &= each((0..old.pvs.len()).filter(|index| paths.is_empty() || named.contains(index)), |index| {
+            vg = remove_pv(vg.clone(), old.pvs[index].id)?;
+            removed.push(opened.group().device_name(&opened.world, index));
+            Ok(true)
+        });
+        Ok((if removed.is_empty() { Change::Nothing } else { Change::Write(vg) }, (removed, complete)))
+    })?;
+    for device in removed {
+        session.say.result(format_args!("Removed \"{device}\" from volume group \"{name}\""));
+    }
+    Ok(exit_code(complete))
+}
+
+fn remove_missing(session: &Session, name: &str) -> Result<u8> {
+    let opened = Opened::lock_and_read(session, name, Purpose::Repair)?;
+    let removed = change_opened(session, opened, |opened| {
+        let old = opened.vg();
+        let missing: Vec<Id> = opened.group().missing().into_iter().map(|index| old.pvs[index].id).collect();
+        if missing.is_empty() {
+            return Ok((Change::Nothing, None));
+        }
+        let partial = volumes_on(&old, &missing);
+        if !partial.is_empty() && !session.options.has("force") {
+            for lv in &partial {
+                session.say.warning(format_args!("Partial LV {lv} needs to be repaired or removed. "));
+            }
+            return Err(Stop::failed(format_args!("There are still partial LVs in VG {name}."))
+                .then("To remove them unconditionally use: vgreduce --removemissing --force."));
+        }
+        let vg = missing.into_iter().try_fold(remove_volumes(Vg::clone(&old), &partial)?, remove_pv)?;
+        deactivate(session, opened, &partial)?;
+        for lv in &partial {
+            session.say.warning(format_args!("Removing partial LV {name}/{lv}."));
+        }
+        Ok((Change::Write(vg), Some(partial)))
+    })?;
+    let Some(volumes) = removed else {
+        session.say.result(format_args!("Volume group \"{name}\" is already consistent."));
+        return Ok(OK);
+    };
+    for lv in volumes {
+        session.say.result(format_args!("Logical volume \"{lv}\" successfully removed."));
+    }
+    session.say.result(format_args!("Wrote out consistent volume group {name}."));
+    Ok(OK)
+}

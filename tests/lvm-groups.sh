@@ -1,0 +1,51 @@
+#!/bin/sh
+# Commands that change a group print what LVM2's print, and leave the same group.
+# shellcheck source=lib.sh
+. "$(dirname -- "$0")/lib.sh"
+# shellcheck source=lvm.inc
+. "$top/tests/lvm.inc"
+# shellcheck source=lvm-steps.inc
+. "$top/tests/lvm-steps.inc"
+
+new_disk a 64M
+a=$disk
+new_disk b 64M
+b=$disk
+new_disk c 64M
+c=$disk
+# shellcheck disable=SC2086 # options
+ours vgcreate -q $small -p 3 v "$a"
+ours lvcreate -q -an -l 2 -n x v 2>/dev/null
+
+# Disks come and go.
+refused vgreduce v "$a"
+refused vgreduce v "$b"
+refused vgextend v "$a"
+denied 'already in volume group' vgextend -ff -y v "$a"
+# shellcheck disable=SC2086 # options
+both vgextend $small v "$b" "$c"
+both vgreduce v "$c" "$a"
+both vgreduce -a v
+both vgextend v "$b" "$c"
+both vgreduce --removemissing v
+refused vgextend --restoremissing v "$b"
+new_disk full 64M
+ours pvcreate -q "$disk"
+refused vgextend v "$disk"
+truncate -s 64M "$tmp/4k.img"
+disk=$(losetup -f --show --sector-size 4096 "$tmp/4k.img")
+cleanup "losetup -d $disk"
+only "$a" "$b" "$c" "$disk"
+denied 'inconsistent logical block sizes (512 and 4096)' vgextend v "$disk"
+
+# A disk with a volume is away while LVM2 changes the group, comes back, and is then gone for good.
+ours lvcreate -q -an -l 2 -n y v "$b" 2>/dev/null
+only "$a" "$c"
+denied 'There are still partial LVs in VG v' vgreduce --removemissing v
+lvm2 vgchange -qq --addtag away v 2>/dev/null
+only "$a" "$b" "$c"
+results_only=1
+both vgextend --restoremissing v "$b"
+only "$a" "$c"
+both vgreduce --removemissing --force v
+results_only=
