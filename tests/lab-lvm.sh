@@ -71,6 +71,8 @@ fails 5 on node2 'vg-tool lvchange -aey shared/v'
 grep -q node1 "$tmp/err" || fail "the refusal does not name the holder: $(cat "$tmp/err")"
 fails 5 on node2 'vg-tool lvchange -asy shared/v'
 fails 5 on node2 'vg-tool lvremove -y shared/v'
+fails 5 on node2 'vg-tool vgchange -cn shared'
+fails 5 on node1 'vg-tool vgchange -cn shared'
 equal "not active on node2" "$(on node2 'dmsetup ls')" 'No devices found'
 # Flushes are taken on both, wherever the disk is; data goes to the disk and nowhere else.
 flushes() { on "$1" "cat /sys/dev/block/\$(dmsetup info -c --noheadings -o major,minor --separator : shared-v)/queue/write_cache"; }

@@ -5,9 +5,11 @@
 . "$(dirname -- "$0")/lib.sh"
 # shellcheck source=lvm.inc
 . "$top/tests/lvm.inc"
+# shellcheck source=lvm-steps.inc
+. "$top/tests/lvm-steps.inc"
 # shellcheck source=cluster/lib.sh
 . "$top/tests/cluster/lib.sh"
-requires python3 flock
+requires python3 flock strace
 
 conf 2
 states_in_memory
@@ -23,7 +25,8 @@ on() {
 }
 
 new_disk a 64M
-on 1 pvcreate -q "$disk"
+# shellcheck disable=SC2086 # options
+on 1 pvcreate -q $small "$disk"
 equal "vgcreate" "$(on 1 vgcreate v "$disk")" '  Clustered volume group "v" successfully created'
 equal "attributes" "$(on 2 vgs --noheadings -o vg_attr v)" "  wz--nc"
 on 1 lvcreate -q -an -l 1 -n one v 2>/dev/null
@@ -80,8 +83,29 @@ ctl 2 '{"id":1,"op":"lock","resource":"'"$resource"'","mode":"EX","wait_ms":0,"s
     grep -q granted || fail "no lock for $resource"
 fails 5 env CLUSTER_SOCKET="$tmp/1.sock" vg-tool lvremove -y v/one
 grep -q "Logical volume v/one is busy on another node: $net.2 holds it EX (v/one)" "$tmp/err" || fail "$(cat "$tmp/err")"
+# Nor does anything else happen to it that the other node would not notice.
+export CLUSTER_SOCKET="$tmp/1.sock"
+elsewhere="Logical volume v/one is active on $net.2"
+denied "$elsewhere" vgchange -cn v
+CLUSTER_SOCKET="$tmp/2.sock" denied "$elsewhere" vgchange -cn v
+unset CLUSTER_SOCKET
 on 2 lvremove -q -y v/one || fail "the node that has it active"
 equal "its lock" "$(ctl 1 '{"id":1,"op":"locks"}' | grep -c "$resource" || :)" 0
+
+# Out of the cluster and back, killed at each write. LVM2 cannot read the group while it is clustered.
+(
+    export CLUSTER_SOCKET="$tmp/1.sock"
+    lvm_conf 'global { system_id_source = "uname" }'
+    save
+    ours vgchange -q -cn v
+    equal "LVM2 has it" "$(lvm2 vgs --noheadings -o vg_attr,vg_systemid v | xargs)" "wz--n- $(uname -n)"
+    load
+    readers=ours
+    killed vgchange -cn v
+    killed vgchange -cy v
+    lvm_conf ''
+)
+equal "clustered again" "$(on 2 vgs --noheadings -o vg_attr,vg_systemid v | xargs)" "wz--nc"
 
 # Without a quorum the group is shown, and nothing else.
 down 2

@@ -66,3 +66,5 @@ only "$a" "$b"
     settle() { vg-tool vgreduce --removemissing v && vg-tool lvcreate -an -l 1 -n next v; }
     killed vgreduce --removemissing v
 )
+killed vgchange --addtag t v
+killed lvchange --addtag t v/old

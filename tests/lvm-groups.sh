@@ -38,6 +38,14 @@ cleanup "losetup -d $disk"
 only "$a" "$b" "$c" "$disk"
 denied 'inconsistent logical block sizes (512 and 4096)' vgextend v "$disk"
 
+# Tags.
+both vgchange --addtag b --addtag @a --addtag c --deltag c
+both vgchange --deltag b --deltag none v
+both lvchange --addtag z --addtag a --addtag c --deltag c v/x v/none
+refused vgchange --deltag 'a b' v
+refused vgchange --addtag a -an v
+denied 'is already not clustered' vgchange -cn v
+
 # A disk with a volume is away while LVM2 changes the group, comes back, and is then gone for good.
 ours lvcreate -q -an -l 2 -n y v "$b" 2>/dev/null
 only "$a" "$c"

@@ -8,6 +8,7 @@
 //! volume     create and remove logical volumes
 //! member     add and remove physical volumes
 //! property   switch properties of groups and volumes on and off
+//! tags       add and remove tags
 //! ```
 #![forbid(unsafe_code)]
 
@@ -16,11 +17,13 @@ mod member;
 mod property;
 mod refusal;
 mod space;
+mod tags;
 mod volume;
 
 pub use length::Length;
 pub use member::{Disk, add_pv, check_resizeable, mark_missing, remove_pv, volumes_on};
-pub use property::{GroupProperty, VolumeProperty, set_group, set_volume};
+pub use property::{GroupProperty, VolumeProperty, set_clustered, set_group, set_volume};
 pub use refusal::Refusal;
 pub use space::{Run, allocatable, free};
+pub use tags::Retag;
 pub use volume::{NewVolume, create_volume, remove_volumes, unused_name};

@@ -46,6 +46,15 @@ pub fn set_group(mut vg: Vg, property: GroupProperty, on: bool) -> Vg {
     vg
 }
 
+/// Gives the group to the cluster, or takes it back for the host with `system_id`. A clustered group has no system id,
+/// because the other hosts could not use it then.
+#[must_use]
+pub fn set_clustered(vg: Vg, on: bool, system_id: Option<String>) -> Vg {
+    // Some versions of LVM2 also wrote the lock type `clvm` into clustered groups.
+    let vg = Vg { system_id: system_id.filter(|_| !on), lock_type: None, ..vg };
+    set_group(vg, GroupProperty::Clustered, on)
+}
+
 /// Switches a property of the volume `name` on or off.
 ///
 /// # Errors

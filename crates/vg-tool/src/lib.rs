@@ -15,6 +15,7 @@
 //! owner, label   whether a disk is free, and making it a physical volume
 //! change         one change of a group, in one transaction:
 //!   opened         lock and read the group (lock)
+//!   inactive       check that no host uses the volumes that change
 //!   removal        deactivate volumes that the change removes
 //!   archive        keep the old metadata
 //!   commit         write the new metadata
@@ -39,6 +40,7 @@ mod each;
 mod groups;
 mod help;
 mod host;
+mod inactive;
 mod label;
 mod limits;
 mod lock;

@@ -20,6 +20,9 @@ pub enum Purpose {
     Change,
     /// As `Change`, but disks may be missing. The new metadata must not name a disk that is not there.
     Repair,
+    /// As `Change`, and it takes the cluster's lock also for a group that is not clustered yet. Other hosts see a
+    /// clustered group as soon as the first disk has the new metadata, and must wait for the other disks.
+    MakeClustered,
     /// It activates and deactivates volumes. The metadata does not change.
     Activate,
 }
@@ -57,7 +60,8 @@ impl Opened {
             let warn = || session.warn(&world, |group| group.vg.name == name);
             let at = world.index_of(name).inspect_err(|_| warn())?;
             let group = &world.groups[at];
-            if group.vg.is_clustered() && cluster.is_none() {
+            let needs_cluster = group.vg.is_clustered() || purpose == Purpose::MakeClustered;
+            if needs_cluster && cluster.is_none() {
                 // The wait for the cluster's lock can be long. This host's other commands can use the file lock
                 // meanwhile.
                 drop(file);
@@ -72,7 +76,7 @@ impl Opened {
             warn();
             check(session, group, purpose)?;
             // The group may have stopped being clustered while this command waited.
-            let cluster = cluster.take().filter(|_| group.vg.is_clustered());
+            let cluster = cluster.take().filter(|_| needs_cluster);
             return Ok(Self {
                 at,
                 cluster,

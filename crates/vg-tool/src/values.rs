@@ -1,8 +1,16 @@
 //! Option values that several commands read.
 
+use lvm2_edit::Retag;
+
 use crate::lock::LvMode;
-use crate::opts::{Options, bad_value};
+use crate::opts::{Opt, Options, bad_value, opt};
 use crate::stop::Result;
+
+/// The options that [`retag`] reads.
+pub const TAG_OPTIONS: &[Opt] = &[
+    opt("addtag", None, Some("TAG"), "add a tag; may be repeated"),
+    opt("deltag", None, Some("TAG"), "remove a tag; may be repeated"),
+];
 
 /// Reads `--activate`, y if it is absent. `None` means inactive.
 ///
@@ -22,13 +30,25 @@ pub fn activation(options: &Options) -> Result<Option<LvMode>> {
 /// # Errors
 /// A tag has characters that LVM2 does not allow, or is too long.
 pub fn tags(options: &Options) -> Result<Vec<String>> {
+    tags_of(options, "addtag")
+}
+
+/// Reads every `--addtag` and `--deltag`.
+///
+/// # Errors
+/// As [`tags`].
+pub fn retag(options: &Options) -> Result<Retag> {
+    Ok(Retag { add: tags(options)?, remove: tags_of(options, "deltag")? })
+}
+
+fn tags_of(options: &Options, option: &str) -> Result<Vec<String>> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "_+.-/=!:#&".contains(c);
     let tag = |text: &str| {
         let tag = text.trim_start_matches('@');
         if tag.is_empty() || tag.len() > 1024 || tag.starts_with('-') || !tag.chars().all(allowed) {
-            return Err(bad_value("addtag", text));
+            return Err(bad_value(option, text));
         }
         Ok(tag.to_owned())
     };
-    options.values("addtag").map(tag).collect()
+    options.values(option).map(tag).collect()
 }

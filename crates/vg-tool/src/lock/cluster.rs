@@ -9,6 +9,7 @@
 //! mode is EX if the volume is active on this host alone, and CR if several hosts may have it active. The host keeps
 //! the lock until the volume is deactivated.
 
+use std::collections::HashMap;
 use std::os::fd::AsFd;
 
 use lvm2_format::{Lv, Vg};
@@ -46,6 +47,8 @@ impl From<LvMode> for Mode {
 #[derive(Debug)]
 pub struct Cluster {
     client: Client,
+    /// This host's name in the cluster.
+    node: String,
 }
 
 impl Cluster {
@@ -58,7 +61,7 @@ impl Cluster {
             let reason = status.reason.unwrap_or_else(|| "no quorum".into());
             return Err(Stop::failed(format_args!("cluster {}: not quorate: {reason}", status.cluster)));
         }
-        Ok(Self { client })
+        Ok(Self { client, node: status.node })
     }
 
     /// Whether cluster-join still runs. If it has ended, this command has lost its locks.
@@ -101,6 +104,28 @@ impl Cluster {
             ),
             _ => Stop::failed(format_args!("Logical volume {}/{}: {}", vg.name, lv.name, error.with_causes())),
         })
+    }
+
+    /// Checks that no other host has the lock of one of these volumes. With `here_too`, this host may not have one
+    /// either. The answer stays true while this command has the group's lock in mode PW, because no host can activate a
+    /// volume then.
+    ///
+    /// # Errors
+    /// A host has such a lock, or cluster-join does not answer.
+    pub fn check_unlocked(&mut self, vg: &Vg, lvs: &[&Lv], here_too: bool) -> Result<()> {
+        let locks = self.client.locks().map_err(|error| Stop::failed(error.with_causes()))?;
+        let granted: HashMap<&str, &[LockHolder]> =
+            locks.iter().map(|lock| (lock.resource.as_str(), lock.granted.as_slice())).collect();
+        for lv in lvs {
+            let holders = granted.get(lv_resource(vg, lv).as_str()).copied().unwrap_or_default();
+            if let Some(holder) = holders.iter().find(|holder| here_too || holder.node != self.node) {
+                let (name, node) = (format!("{}/{}", vg.name, lv.name), &holder.node);
+                return Err(Stop::failed(format_args!("Logical volume {name} is active on {node}.")).then(
+                    format_args!("Shut down its domain, or run this on {node} first: vg-tool lvchange -an {name}"),
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Gives the lock of a logical volume back. It is no error if this host does not have it.
@@ -184,7 +209,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("socket");
         let listener = UnixListener::bind(&path).unwrap();
-        let cluster = Cluster { client: Client::connect(Some(&path)).unwrap() };
+        let cluster = Cluster { client: Client::connect(Some(&path)).unwrap(), node: "xen1".into() };
         let (daemon, _) = listener.accept().unwrap();
         assert!(still_locked(Some(&cluster), "v").is_ok() && still_locked(None, "v").is_ok());
         drop(daemon);

@@ -76,6 +76,13 @@ fn optional(text: Option<&String>) -> Cell {
     Cell::text(text.map(String::as_str).unwrap_or_default())
 }
 
+/// Tags in the order of the alphabet, whichever was added first.
+fn tags(tags: &[String]) -> Cell {
+    let mut tags = tags.to_vec();
+    tags.sort();
+    Cell::text(tags.join(","))
+}
+
 fn extents(row: &Row<'_>, count: u64) -> Cell {
     row.size(count.saturating_mul(row.vg().map_or(0, |vg| vg.extent_size)))
 }
@@ -314,9 +321,7 @@ pub const FIELDS: &[Field] = &[
     right("pv_missing", "Missing", 10, Pv, |row| word(attr::pv(row).ends_with('m'), "missing")),
     right("pv_pe_count", "PE", 3, Pv, |row| Cell::number(row.pv_record().map_or(0, |record| record.pe_count))),
     right("pv_pe_alloc_count", "Alloc", 5, Pv, |row| Cell::number(pv_used(row))),
-    left("pv_tags", "PV Tags", 7, Pv, |row| {
-        row.pv_record().map_or_else(empty, |record| Cell::text(record.tags.join(",")))
-    }),
+    left("pv_tags", "PV Tags", 7, Pv, |row| row.pv_record().map_or_else(empty, |record| tags(&record.tags))),
     right("pv_mda_count", "#PMda", 5, Pv, |row| Cell::number(areas(row).len() as u64)),
     right("pv_mda_used_count", "#PMdaUse", 8, Pv, |row| {
         Cell::number(areas(row).iter().filter(|area| area.2).count() as u64)
@@ -374,7 +379,7 @@ pub const FIELDS: &[Field] = &[
     right("lv_count", "#LV", 3, Vg, |row| Cell::number(visible(row))),
     right("snap_count", "#SN", 3, Vg, |row| Cell::number(snapshots(row))),
     right("vg_seqno", "Seq", 3, Vg, |row| of_vg(row, |vg| Cell::number(vg.seqno))),
-    left("vg_tags", "VG Tags", 7, Vg, |row| of_vg(row, |vg| Cell::text(vg.tags.join(",")))),
+    left("vg_tags", "VG Tags", 7, Vg, |row| of_vg(row, |vg| tags(&vg.tags))),
     left("vg_profile", "VProfile", 8, Vg, |row| of_vg(row, |vg| optional(vg.profile.as_ref()))),
     right("vg_mda_count", "#VMda", 5, Vg, |row| Cell::number(vg_areas(row).len() as u64)),
     right("vg_mda_used_count", "#VMdaUse", 8, Vg, |row| {
@@ -471,7 +476,7 @@ pub const FIELDS: &[Field] = &[
     left("copy_since", "CopySince", 9, Lv, |row| of_copy(row, |copy| Cell::text(nines_proto::ctl::utc(copy.since)))),
     right("copy_filled", "Filled%", 7, Lv, |row| of_copy(row, |copy| copy.percent().map_or_else(empty, Cell::number))),
     left("convert_lv", "Convert", 7, Lv, |_| empty()),
-    left("lv_tags", "LV Tags", 7, Lv, |row| of_lv(row, |lv| Cell::text(lv.tags.join(",")))),
+    left("lv_tags", "LV Tags", 7, Lv, |row| of_lv(row, |lv| tags(&lv.tags))),
     left("lv_profile", "LProfile", 8, Lv, |row| of_lv(row, |lv| optional(lv.profile.as_ref()))),
     left("lv_lockargs", "LLockArgs", 9, Lv, |row| of_lv(row, |lv| optional(lv.lock_args.as_ref()))),
     left("lv_time", "CTime", 26, Lv, |row| {
@@ -495,9 +500,7 @@ pub const FIELDS: &[Field] = &[
     right("seg_start_pe", "Start", 5, Seg, |row| Cell::number(row.segment.map_or(0, |segment| segment.start))),
     right("seg_size", "SSize", 5, Seg, |row| extents(row, row.segment.map_or(0, |segment| segment.count.into()))),
     right("seg_size_pe", "SSize", 5, Seg, |row| Cell::number(row.segment.map_or(0, |segment| segment.count))),
-    left("seg_tags", "Seg Tags", 8, Seg, |row| {
-        row.segment.map_or_else(empty, |segment| Cell::text(segment.tags.join(",")))
-    }),
+    left("seg_tags", "Seg Tags", 8, Seg, |row| row.segment.map_or_else(empty, |segment| tags(&segment.tags))),
     left("seg_pe_ranges", "PE Ranges", 9, Seg, |row| ranges(row, " ", false)),
     left("seg_le_ranges", "LE Ranges", 9, Seg, |row| ranges(row, ",", true)),
     left("devices", "Devices", 7, Seg, devices),

@@ -1,28 +1,33 @@
-//! lvchange: activates and deactivates volumes.
+//! lvchange: activates and deactivates volumes, and changes their tags.
 
+use lvm2_edit::Retag;
 use lvm2_format::roles::Roles;
+use lvm2_format::{Lv, Vg};
 
+use crate::change::{Change, change_group};
 use crate::cmd::{Command, no_such_syntax};
 use crate::each::{each, exit_code};
+use crate::lock::LvMode;
 use crate::opened::{Opened, Purpose};
 use crate::opts::{Opt, opt};
 use crate::session::Session;
 use crate::stop::{Result, Stop};
 use crate::switch::{OPTIONS, switch};
 use crate::target::Selection;
-use crate::values;
+use crate::values::{self, TAG_OPTIONS};
 
 pub const COMMAND: Command = Command {
     name: "lvchange",
-    about: "activate or deactivate logical volumes",
-    usage: "-a y|n|ey|sy|--gate VG|VG/LV...",
+    about: "activate or deactivate logical volumes, or change their tags",
+    usage: "-a y|n|ey|sy|--gate|--addtag TAG|--deltag TAG VG|VG/LV...",
     examples: &[
         ("lvchange -aey pool/web-00", "make /dev/pool/web-00, for this host alone"),
         ("lvchange -asy pool/web-00", "share it with other hosts, while a domain moves"),
         ("lvchange --gate pool/web-00", "hold its failed requests until vg-keeper decides"),
         ("lvchange -an pool/web-00", "remove its device, so that another host can activate it"),
+        ("lvchange --addtag web pool/web-00", "give it a tag"),
     ],
-    options: &[OPTIONS, GATE],
+    options: &[OPTIONS, GATE, TAG_OPTIONS],
     run,
 };
 
@@ -31,29 +36,65 @@ const GATE: &[Opt] =
 
 fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
-    if options.args.is_empty() || !(options.has("activate") || options.has("gate")) {
+    let retag = values::retag(options)?;
+    let is_switch = options.has("activate") || options.has("gate");
+    if options.args.is_empty() || (retag.is_empty() && !is_switch) {
         return Err(no_such_syntax("lvchange"));
     }
     let wanted = options.has("activate").then(|| values::activation(options)).transpose()?;
     let selections = Selection::parse(&session.conf, &options.args)?;
+    if is_switch && !retag.is_empty() {
+        session.say.warning("Combining activation change with other commands is not advised.");
+    }
     Ok(exit_code(each(selections, |selection| {
-        let mut opened = Opened::lock_and_read(session, &selection.vg, Purpose::Activate)?;
-        let vg = opened.vg();
-        let roles = Roles::of(&vg);
-        let switched = each(selection.volumes(&vg), |lv| {
-            if !roles.is_visible(lv) {
-                let name = format!("{}/{}", vg.name, lv.name);
-                return Err(Stop::failed(format_args!("Operation not permitted on hidden LV {name}.")));
-            }
-            if let Some(wanted) = wanted {
-                switch(session, &mut opened, lv, wanted)?;
-            }
-            if options.has("gate") {
-                opened.activation(session)?.gate(lv)?;
-            }
-            Ok(true)
-        });
-        let found = selection.check_names(&vg);
-        Ok(switched && found)
+        // Tags come first, because they can decide whether this host may activate a volume.
+        let tagged = retag.is_empty() || change_tags(session, &selection, &retag)?;
+        let switched = !is_switch || switch_all(session, &selection, wanted)?;
+        Ok(tagged && switched)
     })))
+}
+
+/// Changes the tags of the selected volumes of one group in one change. Returns whether it could do that for all.
+fn change_tags(session: &Session, selection: &Selection, retag: &Retag) -> Result<bool> {
+    let (changed, complete) = change_group(session, &selection.vg, |opened| {
+        let old = opened.vg();
+        let mut changed = Vec::new();
+        let complete = each_visible(&old, selection, |lv| {
+            changed.push(lv.name.clone());
+            Ok(())
+        });
+        let vg = changed.iter().try_fold(Vg::clone(&old), |vg, name| retag.volume(vg, name))?;
+        Ok((if changed.is_empty() { Change::Nothing } else { Change::Write(vg) }, (changed, complete)))
+    })?;
+    for name in changed {
+        session.say.result(format_args!("Logical volume {}/{name} changed.", selection.vg));
+    }
+    Ok(complete)
+}
+
+/// Carries out `--activate`, whose value is `wanted`, and `--gate`. Returns whether it could do that for all volumes.
+fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<LvMode>>) -> Result<bool> {
+    let mut opened = Opened::lock_and_read(session, &selection.vg, Purpose::Activate)?;
+    Ok(each_visible(&opened.vg(), selection, |lv| {
+        if let Some(wanted) = wanted {
+            switch(session, &mut opened, lv, wanted)?;
+        }
+        if session.options.has("gate") {
+            opened.activation(session)?.gate(lv)?;
+        }
+        Ok(())
+    }))
+}
+
+/// Does `work` for each selected volume. Returns whether all of them exist, none is hidden, and `work` never failed.
+fn each_visible(vg: &Vg, selection: &Selection, mut work: impl FnMut(&Lv) -> Result<()>) -> bool {
+    let roles = Roles::of(vg);
+    let done = each(selection.volumes(vg), |lv| {
+        if !roles.is_visible(lv) {
+            return Err(Stop::failed(format_args!("Operation not permitted on hidden LV {}/{}.", vg.name, lv.name)));
+        }
+        work(lv).map(|()| true)
+    });
+    let found = selection.check_names(vg);
+    done && found
 }

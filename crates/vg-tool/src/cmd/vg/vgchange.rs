@@ -1,38 +1,86 @@
-//! vgchange: activates and deactivates all volumes of groups.
+//! vgchange: activates and deactivates all volumes of groups, or changes properties of groups.
 
+use lvm2_edit::{Retag, set_clustered};
+use lvm2_format::Vg;
 use lvm2_format::roles::Roles;
 
 use crate::active::mappable;
-use crate::cmd::{Command, no_such_syntax};
+use crate::change::{Change, change_opened};
+use crate::cmd::{Command, no_such_syntax, wrong_usage};
 use crate::each::{each, exit_code};
 use crate::lock::LvMode;
 use crate::opened::{Opened, Purpose};
+use crate::opts::opt;
 use crate::say::error;
 use crate::session::Session;
-use crate::stop::Result;
+use crate::stop::{Result, Stop};
 use crate::switch::{OPTIONS, switch};
-use crate::{target, values};
+use crate::values::{self, TAG_OPTIONS};
+use crate::{inactive, target};
 
 pub const COMMAND: Command = Command {
     name: "vgchange",
-    about: "activate or deactivate all volumes of groups",
-    usage: "-a y|n|ey|sy [VG...]",
+    about: "activate or deactivate all volumes of groups, or change groups",
+    usage: "-a y|n|ey|sy|--addtag TAG|--deltag TAG [VG...], or -c y|n VG...",
     examples: &[
         ("vgchange -ay local", "activate every volume of a group"),
         ("vgchange -an", "deactivate every volume on this host"),
+        ("vgchange -cn pool", "take a group out of the cluster, for this host alone"),
+        ("vgchange --addtag ssd pool", "give a group a tag"),
     ],
-    options: &[OPTIONS],
+    options: &[
+        OPTIONS,
+        &[opt("clustered", Some('c'), Some("y|n"), "y: lock the group in the cluster; n: do not")],
+        TAG_OPTIONS,
+    ],
     run,
 };
 
 fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
-    if !options.has("activate") {
-        return Err(no_such_syntax("vgchange"));
+    let (retag, clustered) = (values::retag(options)?, options.yes_no("clustered")?);
+    let is_change = clustered.is_some() || !retag.is_empty();
+    match options.value("activate") {
+        Some(how) if is_change => {
+            return Err(Stop::usage(format_args!("Command does not accept option: --activate {how}.")));
+        }
+        None if !is_change => return Err(no_such_syntax("vgchange")),
+        _ => {}
+    }
+    // Otherwise a forgotten name would give the host's own groups to the cluster too.
+    if clustered.is_some() && options.args.is_empty() {
+        return Err(wrong_usage("vgchange", "--clustered needs the name of a volume group."));
     }
     let wanted = values::activation(options)?;
     let groups = if options.args.is_empty() { usable_groups(session)? } else { target::groups(session)? };
-    Ok(exit_code(each(groups, |name| switch_group(session, &name, wanted))))
+    Ok(exit_code(each(groups, |name| {
+        if is_change {
+            change(session, &name, &retag, clustered).map(|()| true)
+        } else {
+            switch_group(session, &name, wanted)
+        }
+    })))
+}
+
+fn change(session: &Session, name: &str, retag: &Retag, clustered: Option<bool>) -> Result<()> {
+    let purpose = if clustered == Some(true) { Purpose::MakeClustered } else { Purpose::Change };
+    change_opened(session, Opened::lock_and_read(session, name, purpose)?, |opened| {
+        let old = opened.vg();
+        let vg = retag.group(Vg::clone(&old));
+        let Some(on) = clustered else { return Ok((Change::Write(vg), ())) };
+        if on == old.is_clustered() {
+            let not = if on { "" } else { "not " };
+            return Err(Stop::failed(format_args!("Volume group \"{name}\" is already {not}clustered.")));
+        }
+        // An active volume would have no lock in a clustered group, or keep its lock for ever in another one.
+        inactive::everywhere(session, opened.cluster.as_mut(), &old, &old.lvs.iter().collect::<Vec<_>>())?;
+        Ok((Change::Write(set_clustered(vg, on, session.conf.system_id())), ()))
+    })?;
+    if clustered == Some(false) && session.conf.system_id().is_none() {
+        session.say.warning(format_args!("Every host that sees the disks of VG {name} can now use it without a lock."));
+    }
+    session.say.result(format_args!("Volume group \"{name}\" successfully changed"));
+    Ok(())
 }
 
 /// Every group that this host may use.

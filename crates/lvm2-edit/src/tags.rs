@@ -1,0 +1,69 @@
+//! Tags: words that an admin attaches to groups and volumes.
+
+use lvm2_format::Vg;
+
+use crate::refusal::Refusal;
+
+/// Tags to add and tags to remove. It is no error if a tag is there already, or is not there.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Retag {
+    pub add: Vec<String>,
+    pub remove: Vec<String>,
+}
+
+impl Retag {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.add.is_empty() && self.remove.is_empty()
+    }
+
+    /// Changes the tags of the group. As with LVM2, the group keeps a tag that is both added and removed.
+    #[must_use]
+    pub fn group(&self, mut vg: Vg) -> Vg {
+        self.remove_from(&mut vg.tags);
+        self.add_to(&mut vg.tags);
+        vg
+    }
+
+    /// Changes the tags of the volume `name`. As with LVM2, the volume loses a tag that is both added and removed.
+    ///
+    /// # Errors
+    /// The group has no such volume.
+    pub fn volume(&self, mut vg: Vg, name: &str) -> Result<Vg, Refusal> {
+        let Some(lv) = vg.lvs.iter_mut().find(|lv| lv.name == name) else {
+            return Err(Refusal::NoSuchVolume { vg: vg.name, lv: name.to_owned() });
+        };
+        self.add_to(&mut lv.tags);
+        self.remove_from(&mut lv.tags);
+        Ok(vg)
+    }
+
+    fn add_to(&self, tags: &mut Vec<String>) {
+        for tag in &self.add {
+            if !tags.contains(tag) {
+                tags.push(tag.clone());
+            }
+        }
+    }
+
+    fn remove_from(&self, tags: &mut Vec<String>) {
+        tags.retain(|tag| !self.remove.contains(tag));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tag_is_there_once_however_often_it_is_added() {
+        let vg = Vg::parse(include_bytes!("../../../tests/golden/lvm/01-single.vgcfgbackup")).unwrap();
+        let words = |text: &str| text.split_whitespace().map(str::to_owned).collect();
+        let retag = |add, remove| Retag { add: words(add), remove: words(remove) };
+        let tagged = retag("new vgtag new", "absent").group(vg.clone());
+        assert_eq!(tagged.tags, ["vgtag", "new"]);
+        assert_eq!(retag("", "new").group(tagged), vg);
+        assert_eq!(retag("new", "new").volume(vg.clone(), "a").unwrap(), vg);
+        assert!(retag("new", "").volume(vg, "none").is_err());
+    }
+}

@@ -1,0 +1,36 @@
+//! Checks for changes that must not happen under a volume in use. The command must have the group's lock for a change.
+
+use lvm2_format::{Lv, Vg};
+
+use crate::lock::Cluster;
+use crate::session::Session;
+use crate::stop::{Context, Result, Stop};
+
+/// Checks that the volumes are active on no host. Other hosts are known only with `cluster`.
+///
+/// # Errors
+/// A volume is active. The message says where, and what to do.
+pub fn everywhere(session: &Session, cluster: Option<&mut Cluster>, vg: &Vg, lvs: &[&Lv]) -> Result<()> {
+    here(session, vg, lvs)?;
+    cluster.map_or(Ok(()), |cluster| cluster.check_unlocked(vg, lvs, true))
+}
+
+/// Checks that the volumes have no device on this host.
+///
+/// # Errors
+/// A volume has one, or the kernel does not answer.
+pub fn here(session: &Session, vg: &Vg, lvs: &[&Lv]) -> Result<()> {
+    let Some(mapper) = session.mapper() else { return Ok(()) };
+    let devices = mapper.list().at("device-mapper")?;
+    for lv in lvs {
+        // The devices of some volumes of LVM2, such as thin pools, have a suffix after the uuid.
+        let uuid = crate::active::dm_uuid(vg, lv);
+        let has_layer = devices.iter().flat_map(|device| &device.uuid).any(|other| other.starts_with(&uuid));
+        if has_layer || session.is_active(vg, lv)?.is_some() {
+            let name = format!("{}/{}", vg.name, lv.name);
+            return Err(Stop::failed(format_args!("Logical volume {name} is active on this host."))
+                .then(format_args!("Shut down its domain, or deactivate it first: lvchange -an {name}")));
+        }
+    }
+    Ok(())
+}
