@@ -35,6 +35,11 @@ on node1 'vg-tool lvchange -ay plain/ours && echo here | dd of=/dev/plain/ours b
 on node1 'vg-tool vgchange -an plain && lvm lvchange -ay plain/ours'
 equal "data" "$(on node1 'head -n 1 /dev/plain/ours')" here
 
+# A restore does not take away a volume that is active.
+on node1 'vg-tool vgcfgbackup -f /run/plain.vg plain && vg-tool lvcreate -y -n later -L 4M plain'
+fails 5 on node1 'vg-tool vgcfgrestore -f /run/plain.vg plain'
+on node1 'vg-tool lvchange -an plain/later && vg-tool vgcfgrestore -f /run/plain.vg plain && lvm vgck plain'
+
 # A volume in use is not deactivated, and not removed.
 on node1 'mkfs.ext4 -q /dev/plain/ours && mkdir -p /run/fs && mount /dev/plain/ours /run/fs'
 fails 5 on node1 'vg-tool lvchange -an plain/ours'

@@ -87,6 +87,15 @@ grep -q "Logical volume v/one is busy on another node: $net.2 holds it EX (v/one
 export CLUSTER_SOCKET="$tmp/1.sock"
 elsewhere="Logical volume v/one is active on $net.2"
 denied "$elsewhere" vgchange -cn v
+ours vgcfgbackup -q -f "$tmp/backup" v
+sed 's/one {/other {/' "$tmp/backup" >"$tmp/renamed"
+denied "$elsewhere" vgcfgrestore -f "$tmp/renamed" v
+sed 's/, "CLUSTERED"//' "$tmp/backup" >"$tmp/local"
+denied 'was not clustered' vgcfgrestore -f "$tmp/local" v
+# A restore that leaves the volume as it is need not wait for it. Afterwards the older backup must be named.
+ours vgcfgrestore -q -f "$tmp/backup" v
+cp "$tmp/backup" "$LVM_SYSTEM_DIR/backup/v"
+denied 'another host has changed it' vgcfgrestore v
 CLUSTER_SOCKET="$tmp/2.sock" denied "$elsewhere" vgchange -cn v
 unset CLUSTER_SOCKET
 on 2 lvremove -q -y v/one || fail "the node that has it active"

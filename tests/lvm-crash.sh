@@ -68,3 +68,9 @@ only "$a" "$b"
 )
 killed vgchange --addtag t v
 killed lvchange --addtag t v/old
+ours vgcfgbackup -q -f "$tmp/backup" v
+ours lvcreate -q -an -l 1 -n later v 2>/dev/null
+killed vgcfgrestore -f "$tmp/backup" v
+# The disk that was missing is back.
+only "$a" "$b" "$c"
+killed vgck --updatemetadata v

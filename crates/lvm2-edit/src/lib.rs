@@ -9,9 +9,11 @@
 //! member     add and remove physical volumes
 //! property   switch properties of groups and volumes on and off
 //! tags       add and remove tags
+//! earlier    what going back to earlier metadata would change
 //! ```
 #![forbid(unsafe_code)]
 
+mod earlier;
 mod length;
 mod member;
 mod property;
@@ -20,6 +22,7 @@ mod space;
 mod tags;
 mod volume;
 
+pub use earlier::{changed_volumes, check_fit};
 pub use length::Length;
 pub use member::{Disk, add_pv, check_resizeable, mark_missing, remove_pv, volumes_on};
 pub use property::{GroupProperty, VolumeProperty, set_clustered, set_group, set_volume};

@@ -27,6 +27,8 @@ pub enum Refusal {
     NotResizeable(String),
     #[error("{0}: has no room for an extent, or for too many")]
     BadPvSize(String),
+    #[error("{device} is too small or has another layout: bytes {start} to {end} must be free for extents.")]
+    OtherLayout { device: String, start: u64, end: u64 },
     #[error("Failed to find physical volume \"{0}\".")]
     NoSuchPv(String),
     #[error("Physical volume \"{0}\" still in use")]

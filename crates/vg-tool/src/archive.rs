@@ -32,7 +32,8 @@ pub fn archive(conf: &Conf, host: &Host, vg: &Vg) -> Result<()> {
 }
 
 /// The group's archive files, oldest first, with their numbers.
-fn files(dir: &Path, vg: &str) -> Vec<(u64, PathBuf)> {
+#[must_use]
+pub fn files(dir: &Path, vg: &str) -> Vec<(u64, PathBuf)> {
     let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     let mut found: Vec<(u64, PathBuf)> = entries
         .filter_map(|entry| {

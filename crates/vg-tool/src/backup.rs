@@ -18,11 +18,18 @@ pub fn backup(conf: &Conf, host: &Host, vg: &Vg, say: Say) {
     if !conf.flag("backup", "backup", true) {
         return;
     }
-    let description = format!("Created *after* executing '{}'", host.command);
-    let text = to_file(vg, &host.origin(&description));
-    if let Err(stop) = write_file(&conf.backup_dir(), &vg.name, &text) {
+    if let Err(stop) = write_backup(conf, host, vg) {
         say.warning(format_args!("This metadata update is NOT backed up: {}", stop.message));
     }
+}
+
+/// Writes the backup of a group, even if lvm.conf asks for none.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn write_backup(conf: &Conf, host: &Host, vg: &Vg) -> Result<()> {
+    let description = format!("Created *after* executing '{}'", host.command);
+    write_file(&conf.backup_dir(), &vg.name, &to_file(vg, &host.origin(&description)))
 }
 
 /// Removes the backup of a removed group.

@@ -22,6 +22,7 @@ use crate::lock::{Cluster, Kind};
 use crate::opened::{Opened, Purpose};
 use crate::session::Session;
 use crate::stop::{Result, Stop};
+use crate::write::{left, release, rewrite, write};
 
 /// What a command changes.
 #[derive(Debug)]
@@ -34,6 +35,8 @@ pub enum Change {
     /// The group becomes this, and its new volume is activated. If that fails, the group becomes
     /// what it was.
     WriteAndActivate(Vg, FirstActivation),
+    /// The group is written again, also to damaged metadata areas. Outdated disks lose its metadata.
+    Rewrite,
     /// The group is removed. Its disks stay physical volumes.
     RemoveGroup,
 }
@@ -77,6 +80,10 @@ fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
         Change::Write(vg) => (vg, None),
         Change::WriteAndActivate(vg, first) => (vg, Some(first)),
         Change::RemoveGroup => return remove(session, opened),
+        Change::Rewrite => {
+            let (old, outdated) = (opened.vg(), &opened.group().outdated);
+            return rewrite(session, &opened.world, Some(&old), Vg::clone(&old), outdated, opened.cluster.as_ref());
+        }
     };
     if let Some(first) = &first {
         first.check(&session.conf, &vg)?;
@@ -100,21 +107,6 @@ fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
     }
     backup::backup(&session.conf, &session.host, &opened.vg(), session.say);
     Ok(())
-}
-
-/// The indexes in [`World::pvs`] of the disks that `old` has and `new` has not.
-fn left(world: &World, old: &Vg, new: &Vg) -> Vec<usize> {
-    let kept = world.devices_of(new);
-    // A disk may have become another group's since `old` was written.
-    let is_ours = |pv: &usize| world.pvs[*pv].areas.iter().flat_map(|area| &area.text).all(|text| text.id == old.id);
-    world.devices_of(old).into_iter().filter(|pv| !kept.contains(pv)).flatten().filter(is_ours).collect()
-}
-
-/// Erases the group's metadata on disks that have left it. The change is done by then, so a failure is a warning.
-fn release(session: &Session, world: &World, pvs: &[usize], group: &str, lock: Option<&Cluster>) {
-    if let Err(stop) = Writer::open(world, pvs).and_then(|mut writer| writer.remove(group, lock)) {
-        session.say.warning(format_args!("A disk that has left VG {group} still has its metadata: {}", stop.message));
-    }
 }
 
 /// Writes the old group again after its new volume could not be activated.
@@ -159,24 +151,4 @@ pub fn create_group(
     write(session, &world, &mut vg, global.cluster.as_ref())?;
     backup::backup(&session.conf, &session.host, &vg, session.say);
     Ok(())
-}
-
-/// Writes the group with the next sequence number to all its disks.
-fn write(session: &Session, world: &World, vg: &mut Vg, lock: Option<&Cluster>) -> Result<()> {
-    vg.seqno = vg.seqno.checked_add(1).ok_or_else(|| Stop::failed(format_args!("VG {}: seqno overflow", vg.name)))?;
-    let devices = world.devices_of(vg);
-    let used = vg.used();
-    for (index, (pv, device)) in vg.pvs.iter_mut().zip(&devices).enumerate() {
-        // A disk can fail while the command runs. The group must then still be written to the others.
-        let Some(device) = device else { continue };
-        pv.device = world.pvs[*device].device.name();
-        // The disk may have been away during an earlier change. If no volume uses it, it has no old data.
-        if !used.iter().any(|(pv, _, _)| *pv == index) {
-            pv.flags.set(lvm2_format::vg::PV_FLAGS, "MISSING", false);
-        }
-    }
-    let mut writer = Writer::open(world, &devices.into_iter().flatten().collect::<Vec<_>>())?;
-    writer.set_used(true);
-    let description = format!("Write from {}.", session.host.command);
-    writer.commit(vg, &session.host, &description, session.say, lock)
 }

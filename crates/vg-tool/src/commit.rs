@@ -59,6 +59,26 @@ impl Writer {
         Ok(())
     }
 
+    /// As [`Writer::open`], and the next commit also gives areas with a damaged header a new one. The caller must have
+    /// checked that no area lies among the extents.
+    ///
+    /// # Errors
+    /// As [`Writer::open`].
+    pub fn open_for_repair(world: &World, pvs: &[usize]) -> Result<Self> {
+        let mut writer = Self::open(world, pvs)?;
+        for (disk, found) in pvs.iter().map(|pv| &world.pvs[*pv]).enumerate() {
+            let damaged = found.areas.iter().zip(&found.label.metadata).filter(|(area, _)| area.header.is_none());
+            for (_, region) in damaged {
+                let name = found.device.name();
+                // Reading the new header refuses a place or a size that no area can have.
+                let old =
+                    Header::parse(region.offset, &Header::empty(region.offset, region.size).encode()).at(&name)?;
+                writer.targets.push(Target { disk, name, old, new: Slot::default() });
+            }
+        }
+        Ok(writer)
+    }
+
     /// Writes the group to its metadata areas. If a write takes long, the cluster's `lock` may be lost meanwhile. Then
     /// nothing else is written, because another host may have changed the group since.
     ///

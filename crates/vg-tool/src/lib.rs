@@ -18,9 +18,11 @@
 //!   inactive       check that no host uses the volumes that change
 //!   removal        deactivate volumes that the change removes
 //!   archive        keep the old metadata
+//!   write          choose the disks that get the new metadata, and those that lose it
 //!   commit         write the new metadata
 //!   active         activate volumes with device-mapper
 //!   backup         keep a copy of the new metadata
+//! restore        earlier metadata in place of what is on the disks
 //! switch         lvchange and vgchange: activate and deactivate, nothing else
 //! report         pvs, vgs, lvs
 //! display        the same as text: pvdisplay, vgdisplay, lvdisplay
@@ -50,6 +52,7 @@ mod owner;
 mod ranges;
 mod removal;
 mod report;
+mod restore;
 mod say;
 mod scan;
 mod session;
@@ -58,6 +61,7 @@ mod stop;
 mod switch;
 mod target;
 mod values;
+mod write;
 
 use std::path::Path;
 

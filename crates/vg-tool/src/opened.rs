@@ -210,13 +210,20 @@ fn check(session: &Session, group: &Group, purpose: Purpose) -> Result<()> {
             .then("See vgreduce --removemissing and vgextend --restoremissing.")
             .then(cannot));
     }
-    if !vg.unknown.is_empty() {
-        let things = vg.unknown.iter().take(5).map(String::as_str).collect::<Vec<_>>().join(", ");
-        return Err(Stop::failed(format_args!(
-            "Cannot change VG {}: its metadata has what this version would lose: {things}",
-            vg.name
-        ))
-        .then(cannot));
+    check_known(vg, "change").map_err(|stop| stop.then(cannot))
+}
+
+/// Checks that the metadata can be written without a loss. `verb` says what the command wants to do with the group.
+///
+/// # Errors
+/// The metadata has something that this version does not know.
+pub fn check_known(vg: &Vg, verb: &str) -> Result<()> {
+    if vg.unknown.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    let things = vg.unknown.iter().take(5).map(String::as_str).collect::<Vec<_>>().join(", ");
+    Err(Stop::failed(format_args!(
+        "Cannot {verb} VG {}: its metadata has what this version would lose: {things}",
+        vg.name
+    )))
 }

@@ -122,6 +122,19 @@ pub fn groups(session: &Session) -> Result<Vec<String>> {
     Ok(groups)
 }
 
+/// As [`groups`]. If the command line names none, every group that this host may use.
+///
+/// # Errors
+/// As [`groups`], or the disks cannot be read.
+pub fn groups_or_all(session: &Session) -> Result<Vec<String>> {
+    if !session.options.args.is_empty() {
+        return groups(session);
+    }
+    let world = session.look()?;
+    let usable = world.groups.iter().filter(|group| session.check_access(&group.vg).is_ok() && !group.vg.is_exported());
+    Ok(usable.map(|group| group.vg.name.clone()).collect())
+}
+
 /// The group that one argument names.
 ///
 /// # Errors

@@ -9,7 +9,10 @@ mod pv {
     pub mod pvscan;
 }
 mod vg {
+    pub mod vgcfgbackup;
+    pub mod vgcfgrestore;
     pub mod vgchange;
+    pub mod vgck;
     pub mod vgcreate;
     pub mod vgdisplay;
     pub mod vgextend;
@@ -47,7 +50,7 @@ pub struct Command {
 }
 
 /// All commands, in the order in which the help lists them: first those that build a volume from a disk, then those
-/// that undo it.
+/// that undo it, then those for repairs.
 pub const COMMANDS: &[Command] = &[
     pv::pvcreate::COMMAND,
     pv::pvs::COMMAND,
@@ -68,6 +71,9 @@ pub const COMMANDS: &[Command] = &[
     vg::vgreduce::COMMAND,
     vg::vgremove::COMMAND,
     pv::pvremove::COMMAND,
+    vg::vgcfgbackup::COMMAND,
+    vg::vgcfgrestore::COMMAND,
+    vg::vgck::COMMAND,
 ];
 
 #[must_use]

@@ -52,7 +52,7 @@ fn run(session: &Session) -> Result<u8> {
         return Err(wrong_usage("vgchange", "--clustered needs the name of a volume group."));
     }
     let wanted = values::activation(options)?;
-    let groups = if options.args.is_empty() { usable_groups(session)? } else { target::groups(session)? };
+    let groups = target::groups_or_all(session)?;
     Ok(exit_code(each(groups, |name| {
         if is_change {
             change(session, &name, &retag, clustered).map(|()| true)
@@ -81,13 +81,6 @@ fn change(session: &Session, name: &str, retag: &Retag, clustered: Option<bool>)
     }
     session.say.result(format_args!("Volume group \"{name}\" successfully changed"));
     Ok(())
-}
-
-/// Every group that this host may use.
-fn usable_groups(session: &Session) -> Result<Vec<String>> {
-    let world = session.look()?;
-    let usable = world.groups.iter().filter(|group| session.check_access(&group.vg).is_ok() && !group.vg.is_exported());
-    Ok(usable.map(|group| group.vg.name.clone()).collect())
 }
 
 /// Activates or deactivates the volumes of one group; returns whether all of them are as wanted.

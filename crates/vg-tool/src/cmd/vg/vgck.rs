@@ -1,0 +1,55 @@
+//! vgck: checks the metadata of volume groups, and repairs its copies.
+
+use crate::change::{Change, change_group};
+use crate::cmd::{Command, no_more};
+use crate::each::{each, exit_code};
+use crate::groups::World;
+use crate::opts::opt;
+use crate::session::Session;
+use crate::stop::{OK, Result, Stop};
+use crate::target;
+
+pub const COMMAND: Command = Command {
+    name: "vgck",
+    about: "check the metadata of volume groups",
+    usage: "[VG...], or --updatemetadata VG",
+    examples: &[
+        ("vgck", "print nothing if all groups are well"),
+        ("vgck --updatemetadata pool", "repair old and damaged copies of the metadata"),
+    ],
+    options: &[&[opt("updatemetadata", None, None, "write the newest metadata to all disks, and free outdated ones")]],
+    run,
+};
+
+fn run(session: &Session) -> Result<u8> {
+    if session.options.has("updatemetadata") {
+        return update(session);
+    }
+    let names = target::groups_or_all(session)?;
+    // Reading a text includes the check for contradictions in it.
+    let world = session.look()?;
+    session.warn(&world, |group| names.contains(&group.vg.name));
+    Ok(exit_code(each(&names, |name| check(session, &world, name).map(|()| true))))
+}
+
+fn check(session: &Session, world: &World, name: &str) -> Result<()> {
+    let group = world.group(name)?;
+    session.check_access(&group.vg)?;
+    if group.vg.is_exported() {
+        return Err(Stop::failed(format_args!("Volume group {name} is exported")));
+    }
+    match group.missing().len() {
+        0 => Ok(()),
+        count => Err(Stop::failed(format_args!("The volume group is missing {count} physical volumes."))),
+    }
+}
+
+fn update(session: &Session) -> Result<u8> {
+    let Some((name, rest)) = session.options.args.split_first() else {
+        return Err(Stop::usage("Command does not accept option: --updatemetadata."));
+    };
+    no_more(rest)?;
+    let name = target::group(session, name)?;
+    let _lock = session.lock_global()?;
+    change_group(session, &name, |_| Ok((Change::Rewrite, OK)))
+}
