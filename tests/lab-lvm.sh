@@ -44,6 +44,16 @@ on node1 'vg-tool lvchange -an plain/later && vg-tool vgcfgrestore -f /run/plain
 on node1 'mkfs.ext4 -q /dev/plain/ours && mkdir -p /run/fs && mount /dev/plain/ours /run/fs'
 fails 5 on node1 'vg-tool lvchange -an plain/ours'
 fails 5 on node1 'vg-tool lvremove -y plain/ours'
+
+# It grows with its file system while it is mounted, and shrinks only when it is not.
+sizes() { on node1 "dmsetup table plain-ours | awk '{ sum += \$2 } END { print sum / 2 }'; dumpe2fs -h /dev/plain/ours 2>/dev/null | awk '/^Block count/ { count = \$3 } /^Block size/ { print count * \$3 / 1024 }'" | xargs; }
+on node1 'echo kept >/run/fs/file && vg-tool lvextend -r -L +24M plain/ours'
+fails 5 on node1 'vg-tool lvreduce -r -L 32M plain/ours'
+fails 5 on node1 'vg-tool lvreduce -L 32M plain/ours </dev/null'
+on node1 'umount /run/fs'
+equal "KiB of the device and the file system after lvextend" "$(sizes)" '65536 65536'
+on node1 'vg-tool lvreduce -r -L 32M plain/ours && mount /dev/plain/ours /run/fs'
+equal "and after lvreduce" "$(sizes) $(on node1 'cat /run/fs/file')" '32768 32768 kept'
 on node1 'umount /run/fs && vg-tool lvremove -y plain/ours && lvm vgck plain'
 
 # With udev, as on an installed host: the names of a volume must go with it, no matter which program
@@ -89,6 +99,13 @@ equal "write cache where it is seen over AoE" "$(flushes node2)" 'write back'
 equal "table where it is seen over AoE" "$(on node2 'dmsetup table shared-v' | cut -d' ' -f3)" delay
 on node2 'echo over AoE | dd of=/dev/shared/v bs=4096 conv=sync,fsync oflag=direct status=none'
 equal "blocks of the flush sink" "$(on node2 'stat -c %b /run/lvm/flush-sink')" 0
+# Only the host that has it active resizes it, and not behind a gate.
+fails 5 on node1 'vg-tool lvextend -L +4M shared/v'
+on node2 'vg-tool lvextend -L +4M shared/v'
+equal "table after lvextend" "$(on node2 'dmsetup table shared-v' | cut -d' ' -f2-3)" '40960 delay'
+on node2 'modprobe dm-multipath; modprobe dm-round-robin; vg-tool lvchange --gate shared/v'
+fails 5 on node2 'vg-tool lvextend -L +4M shared/v'
+grep -q 'behind a gate' "$tmp/err" || fail "no word of the gate: $(cat "$tmp/err")"
 on node2 'vg-tool lvchange -an shared/v'
 on node1 'vg-tool lvchange -aey shared/v'
 equal "what was written over AoE" "$(on node1 'head -n 1 /dev/shared/v')" 'over AoE'

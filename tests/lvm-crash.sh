@@ -74,3 +74,6 @@ killed vgcfgrestore -f "$tmp/backup" v
 # The disk that was missing is back.
 only "$a" "$b" "$c"
 killed vgck --updatemetadata v
+only "$a" "$b"
+killed lvextend -l +2 v/old
+killed lvreduce -l 1 v/old

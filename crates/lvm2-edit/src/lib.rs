@@ -6,6 +6,8 @@
 //! space      which extents are free, and taking some of them
 //! length     how many extents a volume gets: bytes, extents or percent
 //! volume     create and remove logical volumes
+//! new_size   how many extents a volume gets when it is resized
+//! resize     make logical volumes longer and shorter
 //! member     add and remove physical volumes
 //! property   switch properties of groups and volumes on and off
 //! tags       add and remove tags
@@ -16,8 +18,10 @@
 mod earlier;
 mod length;
 mod member;
+mod new_size;
 mod property;
 mod refusal;
+mod resize;
 mod space;
 mod tags;
 mod volume;
@@ -25,8 +29,10 @@ mod volume;
 pub use earlier::{changed_volumes, check_fit};
 pub use length::Length;
 pub use member::{Disk, add_pv, check_resizeable, mark_missing, remove_pv, volumes_on};
+pub use new_size::{Amount, NewSize, Sign};
 pub use property::{GroupProperty, VolumeProperty, set_clustered, set_group, set_volume};
 pub use refusal::Refusal;
+pub use resize::resize_volume;
 pub use space::{Run, allocatable, free};
 pub use tags::Retag;
 pub use volume::{NewVolume, create_volume, remove_volumes, unused_name};

@@ -14,6 +14,12 @@ pub enum Refusal {
     TooFewExtents { lv: String, missing: u64 },
     #[error("Insufficient suitable contiguous allocatable extents for logical volume {lv}: {missing} more required")]
     NoLongRun { lv: String, missing: u64 },
+    #[error("Insufficient free space: {needed} extents needed, but only {free} available")]
+    TooFewFree { needed: u64, free: u64 },
+    #[error("Unable to reduce {vg}/{lv} below 1 extent.")]
+    NothingLeft { vg: String, lv: String },
+    #[error("Logical volume {vg}/{lv} is not linear, so vg-tool does not resize it; LVM2 does.")]
+    NotLinear { vg: String, lv: String },
     #[error("{0} extents are too many for a volume")]
     TooLong(u64),
     #[error("Physical volume '{device}' is already in volume group '{vg}'")]

@@ -79,7 +79,7 @@ pub(crate) fn take(vg: &Vg, free: &[Run], count: u32, contiguous: bool) -> Optio
 }
 
 /// Maps `count` extents of a volume, from its extent `start` on, to the beginning of `run`.
-fn linear(vg: &Vg, run: Run, start: u32, count: u32) -> Segment {
+pub(crate) fn linear(vg: &Vg, run: Run, start: u32, count: u32) -> Segment {
     let area = Area { on: vg.pvs[run.pv].key.clone(), extent: run.start };
     Segment {
         start,

@@ -2,7 +2,7 @@
 
 use lvm2_edit::{
     Disk, NewVolume, Run, VolumeProperty, add_pv, allocatable, create_volume, free, remove_pv, remove_volumes,
-    set_volume,
+    resize_volume, set_volume,
 };
 use lvm2_format::{Id, Label, Region, Vg};
 use proptest::prelude::*;
@@ -14,6 +14,7 @@ const EXTENT: u64 = 4 << 20;
 enum Step {
     Create { extents: u64, contiguous: bool, part: Option<(Index, u32, u32)> },
     Remove(Index),
+    Resize(Index, u64),
     AddPv { extents: u64 },
     RemovePv(Index),
     ReadOnly(Index),
@@ -25,6 +26,7 @@ fn step() -> impl Strategy<Value = Step> {
         4 => (1u64..12, any::<bool>(), part)
             .prop_map(|(extents, contiguous, part)| Step::Create { extents, contiguous, part }),
         2 => any::<Index>().prop_map(Step::Remove),
+        3 => (any::<Index>(), 1u64..20).prop_map(|(lv, extents)| Step::Resize(lv, extents)),
         1 => (1u64..20).prop_map(|extents| Step::AddPv { extents }),
         1 => any::<Index>().prop_map(Step::RemovePv),
         1 => any::<Index>().prop_map(Step::ReadOnly),
@@ -70,6 +72,15 @@ fn apply(vg: &Vg, number: u8, step: Step) -> Vg {
             created.ok()
         }
         Step::Remove(lv) => any_lv(lv).map(|name| remove_volumes(vg.clone(), &[name]).unwrap()),
+        Step::Resize(lv, extents) => any_lv(lv).and_then(|name| {
+            let resize = |vg: &Vg, extents| resize_volume(vg.clone(), &name, extents, &allocatable(vg), false);
+            let resized = resize(vg, extents).ok()?;
+            assert_eq!(resized.lv(&name).unwrap().extents(), extents);
+            // The extents that both have are in the same places.
+            let common = extents.min(vg.lv(&name).unwrap().extents());
+            assert_eq!(resize(&resized, common), resize(vg, common));
+            Some(resized)
+        }),
         Step::AddPv { extents } => {
             let with = with_disk(vg.clone(), extents, id(number));
             assert_eq!(remove_pv(with.clone(), id(number)).as_ref(), Ok(vg));

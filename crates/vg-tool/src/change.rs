@@ -5,12 +5,12 @@
 //! 2. let the command edit it,
 //! 3. archive the old metadata,
 //! 4. write the new metadata, and then erase it on disks that have left the group,
-//! 5. activate a new volume,
+//! 5. activate a new volume, or give a longer one its new table (a shorter one gets it before step 4),
 //! 6. back up the new metadata,
 //! 7. give back the locks.
 //!
 //! If a step fails, the metadata stays as it was, or is written again as it was. Volumes that were
-//! deactivated for a removal stay inactive.
+//! deactivated for a removal stay inactive, and a volume that has grown keeps its new extents.
 
 use lvm2_format::Vg;
 
@@ -35,6 +35,9 @@ pub enum Change {
     /// The group becomes this, and its new volume is activated. If that fails, the group becomes
     /// what it was.
     WriteAndActivate(Vg, FirstActivation),
+    /// The group becomes this, in which the volume of this name has another length. If the volume is active here, its
+    /// device gets the new length too.
+    Resize(Vg, String),
     /// The group is written again, also to damaged metadata areas. Outdated disks lose its metadata.
     Rewrite,
     /// The group is removed. Its disks stay physical volumes.
@@ -80,6 +83,7 @@ fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
         Change::Write(vg) => (vg, None),
         Change::WriteAndActivate(vg, first) => (vg, Some(first)),
         Change::RemoveGroup => return remove(session, opened),
+        Change::Resize(vg, name) => return resize(session, opened, vg, &name),
         Change::Rewrite => {
             let (old, outdated) = (opened.vg(), &opened.group().outdated);
             return rewrite(session, &opened.world, Some(&old), Vg::clone(&old), outdated, opened.cluster.as_ref());
@@ -107,6 +111,32 @@ fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
     }
     backup::backup(&session.conf, &session.host, &opened.vg(), session.say);
     Ok(())
+}
+
+/// Changes the metadata and the device of a volume in such an order that the device never maps a free extent.
+fn resize(session: &Session, opened: &mut Opened, vg: Vg, name: &str) -> Result<()> {
+    let old = opened.vg();
+    let (before, after) = match (old.lv(name), vg.lv(name)) {
+        (Some(before), Some(after)) if session.is_active(&old, before)?.is_some() => (before, after.clone()),
+        _ => return apply(session, opened, Change::Write(vg)),
+    };
+    if after.extents() > before.extents() {
+        apply(session, opened, Change::Write(vg))?;
+        return opened.activation(session)?.reload(&after).map_err(|stop| {
+            stop.then(format_args!(
+                "{}/{name} has grown. Its device gets the new size at its next activation.",
+                old.name
+            ))
+        });
+    }
+    opened.archive(session)?;
+    opened.activation(session)?.reload(&after)?;
+    apply(session, opened, Change::Write(vg)).map_err(|stop| {
+        match opened.activation(session).and_then(|activation| activation.reload(before)) {
+            Ok(()) => stop,
+            Err(also) => stop.then(also.message),
+        }
+    })
 }
 
 /// Writes the old group again after its new volume could not be activated.

@@ -1,8 +1,11 @@
 //! Checks for changes that must not happen under a volume in use. The command must have the group's lock for a change.
 
 use lvm2_format::{Lv, Vg};
+use nines_sys::dm::Info;
 
+use crate::active::{dm_uuid, mappable};
 use crate::lock::Cluster;
+use crate::opened::Opened;
 use crate::session::Session;
 use crate::stop::{Context, Result, Stop};
 
@@ -15,16 +18,38 @@ pub fn everywhere(session: &Session, cluster: Option<&mut Cluster>, vg: &Vg, lvs
     cluster.map_or(Ok(()), |cluster| cluster.check_unlocked(vg, lvs, true))
 }
 
+/// Checks that this host can give the volumes new tables or names: they are active on no other host, and those that
+/// are active here are linear or striped and have no gate. Returns the devices of the latter.
+///
+/// # Errors
+/// A volume cannot change now. The message says why, and what to do.
+pub fn or_changeable<'a>(session: &Session, opened: &mut Opened, lvs: &[&'a Lv]) -> Result<Vec<(&'a Lv, Info)>> {
+    let vg = opened.vg();
+    if let Some(cluster) = &mut opened.cluster {
+        cluster.check_unlocked(&vg, lvs, false)?;
+    }
+    let mut active = Vec::new();
+    for lv in lvs {
+        if mappable(&vg, lv).is_err() {
+            here(session, &vg, &[lv])?;
+        } else if let Some(info) = session.is_active(&vg, lv)? {
+            opened.activation(session)?.check_no_gate(lv)?;
+            active.push((*lv, info));
+        }
+    }
+    Ok(active)
+}
+
 /// Checks that the volumes have no device on this host.
 ///
 /// # Errors
 /// A volume has one, or the kernel does not answer.
-pub fn here(session: &Session, vg: &Vg, lvs: &[&Lv]) -> Result<()> {
+fn here(session: &Session, vg: &Vg, lvs: &[&Lv]) -> Result<()> {
     let Some(mapper) = session.mapper() else { return Ok(()) };
     let devices = mapper.list().at("device-mapper")?;
     for lv in lvs {
         // The devices of some volumes of LVM2, such as thin pools, have a suffix after the uuid.
-        let uuid = crate::active::dm_uuid(vg, lv);
+        let uuid = dm_uuid(vg, lv);
         let has_layer = devices.iter().flat_map(|device| &device.uuid).any(|other| other.starts_with(&uuid));
         if has_layer || session.is_active(vg, lv)?.is_some() {
             let name = format!("{}/{}", vg.name, lv.name);

@@ -22,6 +22,7 @@
 //!   commit         write the new metadata
 //!   active         activate volumes with device-mapper
 //!   backup         keep a copy of the new metadata
+//! resize         lvextend, lvreduce and lvresize
 //! restore        earlier metadata in place of what is on the disks
 //! switch         lvchange and vgchange: activate and deactivate, nothing else
 //! report         pvs, vgs, lvs
@@ -52,6 +53,7 @@ mod owner;
 mod ranges;
 mod removal;
 mod report;
+mod resize;
 mod restore;
 mod say;
 mod scan;

@@ -16,6 +16,14 @@ use super::{Mapper, dm_uuid};
 const OPEN: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(50);
 
+/// Whether an active volume has a gate.
+///
+/// # Errors
+/// The kernel does not answer.
+pub fn is_there(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<bool> {
+    Ok(mapper.table(&dm_uuid(vg, lv))?.iter().any(|target| target.kind == "multipath"))
+}
+
 /// Puts a gate in front of a volume. Does nothing if the volume has one already: with a new table, the requests that
 /// wait in the gate would fail.
 ///
@@ -23,7 +31,7 @@ const RETRY: Duration = Duration::from_millis(50);
 /// The kernel refuses, for example because it has no target `multipath`.
 pub fn add(mapper: &dyn Mapper, vg: &Vg, lv: &Lv, targets: &[Target], read_only: bool) -> io::Result<()> {
     let uuid = dm_uuid(vg, lv);
-    if mapper.table(&uuid)?.iter().any(|target| target.kind == "multipath") {
+    if is_there(mapper, vg, lv)? {
         return Ok(());
     }
     let behind = format!("{uuid}{BEHIND}");

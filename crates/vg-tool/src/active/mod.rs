@@ -6,6 +6,7 @@ mod flush;
 mod gate;
 mod kernel;
 mod nodes;
+mod reload;
 mod signature;
 mod table;
 mod wipe;

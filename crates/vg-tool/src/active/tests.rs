@@ -258,6 +258,28 @@ fn a_gate_gets_the_volumes_table_behind_it_once_and_goes_with_the_volume() {
 }
 
 #[test]
+fn an_active_volume_gets_a_new_table_unless_it_has_a_gate() {
+    let fake = Fake::default();
+    with(&fake, |activation, vg| {
+        let lv = vg.lv("a").unwrap();
+        let shorter = Lv { segments: lv.segments[..1].to_vec(), ..lv.clone() };
+        activation.reload(&shorter)?;
+        assert_eq!(fake.steps(), [""; 0], "an inactive volume stays inactive");
+        activation.on(lv, LvMode::Exclusive)?;
+        fake.devices.borrow_mut().values_mut().for_each(|info| info.read_only = true);
+        fake.log.take();
+        activation.reload(&shorter)?;
+        assert_eq!(fake.steps(), ["load 0 16384 linear 7:0 2048", "read-only", "resume"]);
+        activation.gate(lv)?;
+        fake.log.take();
+        assert!(activation.reload(&shorter).unwrap_err().message.contains("fx1/a is behind a gate"));
+        assert_eq!(fake.steps(), [""; 0]);
+        Ok(())
+    })
+    .unwrap();
+}
+
+#[test]
 fn an_open_volume_is_not_deactivated() {
     let fake = Fake::default();
     let stop = with(&fake, |activation, vg| {

@@ -25,7 +25,10 @@ mod lv {
     pub mod lvchange;
     pub mod lvcreate;
     pub mod lvdisplay;
+    pub mod lvextend;
+    pub mod lvreduce;
     pub mod lvremove;
+    pub mod lvresize;
     pub mod lvs;
     pub mod lvscan;
 }
@@ -67,6 +70,9 @@ pub const COMMANDS: &[Command] = &[
     lv::lvscan::COMMAND,
     lv::lvchange::COMMAND,
     vg::vgchange::COMMAND,
+    lv::lvextend::COMMAND,
+    lv::lvreduce::COMMAND,
+    lv::lvresize::COMMAND,
     lv::lvremove::COMMAND,
     vg::vgreduce::COMMAND,
     vg::vgremove::COMMAND,

@@ -1,0 +1,103 @@
+//! Making linear volumes longer and shorter. The extents that a volume keeps stay where they are.
+
+use lvm2_format::{Lv, Segment, Vg};
+
+use crate::refusal::Refusal;
+use crate::space::{Run, free, linear, total};
+
+/// Gives the volume `name` the length `extents`. It grows onto free extents of the runs of `within`: first onto those
+/// right after its end, then onto others of the same physical volume, then onto the rest. With `contiguous`, only onto
+/// the first kind.
+///
+/// # Errors
+/// The group has no such volume, the volume is not linear, `extents` is 0, or too few extents are free.
+pub fn resize_volume(mut vg: Vg, name: &str, extents: u64, within: &[Run], contiguous: bool) -> Result<Vg, Refusal> {
+    let Some(at) = vg.lvs.iter().position(|lv| lv.name == name) else {
+        return Err(Refusal::NoSuchVolume { vg: vg.name, lv: name.to_owned() });
+    };
+    let mut lv = vg.lvs[at].clone();
+    if !lv.segments.iter().all(|segment| run_of(&vg, segment).is_some()) {
+        return Err(Refusal::NotLinear { vg: vg.name, lv: lv.name });
+    }
+    if extents == 0 {
+        return Err(Refusal::NothingLeft { vg: vg.name, lv: lv.name });
+    }
+    let runs = free(&vg, within);
+    let needed = extents.saturating_sub(lv.extents());
+    if needed > total(&runs) {
+        return Err(Refusal::TooFewFree { needed, free: total(&runs) });
+    }
+    let length = u32::try_from(extents).map_err(|_| Refusal::TooLong(extents))?;
+    if needed > 0 {
+        grow(&vg, &mut lv, length, runs, contiguous)?;
+    } else {
+        lv.segments.retain(|segment| segment.start < length);
+        if let Some(last) = lv.segments.last_mut() {
+            last.count = length - last.start;
+        }
+    }
+    vg.lvs[at] = lv;
+    Ok(vg)
+}
+
+/// The extents of a linear segment on a physical volume.
+fn run_of(vg: &Vg, segment: &Segment) -> Option<Run> {
+    let area = segment.linear_area()?;
+    Some(Run { pv: vg.pvs.iter().position(|pv| pv.key == area.on)?, start: area.extent, count: segment.count })
+}
+
+fn grow(vg: &Vg, lv: &mut Lv, length: u32, mut runs: Vec<Run>, contiguous: bool) -> Result<(), Refusal> {
+    loop {
+        let end = lv.segments.last().map_or(0, |last| last.start + last.count);
+        if end >= length {
+            return Ok(());
+        }
+        let missing = length - end;
+        let last = lv.segments.last().and_then(|last| run_of(vg, last));
+        let is_same_pv = |run: &Run| last.is_some_and(|last| last.pv == run.pv);
+        let follows = |run: &Run| is_same_pv(run) && last.is_some_and(|last| last.end() == run.start);
+        // Among equal runs, the first one that is long enough, or else the longest, keeps the number of segments small.
+        let best = (0..runs.len())
+            .filter(|at| !contiguous || follows(&runs[*at]))
+            .min_by_key(|at| (!follows(&runs[*at]), !is_same_pv(&runs[*at]), missing.saturating_sub(runs[*at].count)));
+        let Some(run) = best.map(|at| runs.remove(at)) else {
+            return Err(Refusal::NoLongRun { lv: lv.name.clone(), missing: missing.into() });
+        };
+        let count = run.count.min(missing);
+        match lv.segments.last_mut() {
+            Some(last) if follows(&run) => last.count += count,
+            _ => lv.segments.push(linear(vg, run, end, count)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The first extent and the length of each segment of `a`. It has the extents 0, 1 and 3 of 15.
+    fn resized(extents: u64, within: &[(u32, u32)], contiguous: bool) -> Result<Vec<(u32, u32)>, String> {
+        let mut vg = Vg::parse(include_bytes!("../../../tests/golden/lvm/01-single.vgcfgbackup")).unwrap();
+        vg.lvs.retain(|lv| lv.name == "a");
+        let within: Vec<Run> = within.iter().map(|&(start, count)| Run { pv: 0, start, count }).collect();
+        let vg = resize_volume(vg, "a", extents, &within, contiguous).map_err(|refusal| refusal.to_string())?;
+        vg.check().unwrap();
+        Ok(vg.lvs[0].segments.iter().map(|segment| (segment.areas()[0].extent, segment.count)).collect())
+    }
+
+    #[test]
+    fn a_volume_grows_at_its_end_before_it_gets_another_segment() {
+        assert_eq!(resized(5, &[(0, 15)], true), Ok(vec![(0, 2), (3, 3)]));
+        assert_eq!(resized(15, &[(0, 15)], false), Ok(vec![(0, 2), (3, 12), (2, 1)]));
+        assert_eq!(resized(6, &[(2, 1), (8, 4)], false), Ok(vec![(0, 2), (3, 1), (8, 3)]));
+        assert!(resized(15, &[(0, 15)], true).unwrap_err().ends_with("logical volume a: 1 more required"));
+        assert!(resized(16, &[(0, 15)], false).unwrap_err().ends_with("13 extents needed, but only 12 available"));
+    }
+
+    #[test]
+    fn a_volume_shrinks_at_its_end() {
+        assert_eq!(resized(2, &[], false), Ok(vec![(0, 2)]));
+        assert_eq!(resized(1, &[], false), Ok(vec![(0, 1)]));
+        assert!(resized(0, &[], false).is_err());
+    }
+}

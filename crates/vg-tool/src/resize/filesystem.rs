@@ -1,0 +1,151 @@
+//! Resizes the ext2, ext3 or ext4 file system on a volume, with the programs of e2fsprogs.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use nines_sys::dm::Info;
+
+use crate::dev::{Disk, md};
+use crate::stop::{Context, Result, Stop};
+
+/// Where the superblock of ext2, ext3 and ext4 has its magic number, in bytes.
+const MAGIC_AT: usize = 1080;
+const MAGIC: [u8; 2] = [0x53, 0xef];
+const BY_HAND: &str = "Resize the volume without --resizefs, and the file system with its own program.";
+
+/// A file system that this host may resize.
+#[derive(Debug)]
+pub struct FileSystem {
+    path: PathBuf,
+    is_mounted: bool,
+}
+
+impl FileSystem {
+    /// The file system on a volume's device, which has the name `path`.
+    ///
+    /// # Errors
+    /// The volume has something else, or is used in a way that this host's file system code does not know of.
+    pub fn on(path: &Path, device: &Info) -> Result<Self> {
+        let mounts = fs::read_to_string("/proc/self/mountinfo").at("/proc/self/mountinfo")?;
+        let number = format!("{}:{}", device.major, device.minor);
+        let is_mounted = mounts.lines().any(|line| line.split(' ').nth(2) == Some(&number));
+        Self::examine(path, device.open_count > 0, is_mounted)
+    }
+
+    fn examine(path: &Path, is_open: bool, is_mounted: bool) -> Result<Self> {
+        let refuse = |why: &str| Err(Stop::failed(format_args!("{}: {why}", path.display())).then(BY_HAND));
+        // A guest may have mounted the file system. A check or a change from outside would destroy it.
+        if is_open && !is_mounted {
+            return refuse("in use, perhaps by a domain, and not mounted on this host");
+        }
+        let disk = Disk::open(path, false, false).at(path.display())?;
+        if disk.read(0, 4096).at(path.display())?.get(MAGIC_AT..MAGIC_AT + 2) != Some(&MAGIC) {
+            return refuse("has no ext2, ext3 or ext4 file system");
+        }
+        // With md's superblock at its end, half of a mirror looks like a plain file system.
+        if md::is_at_end(&disk, None).at(path.display())? {
+            return refuse("is a member of an md array");
+        }
+        Ok(Self { path: path.to_owned(), is_mounted })
+    }
+
+    /// Checks the file system unless it is mounted, and repairs what is safe to repair.
+    ///
+    /// # Errors
+    /// The file system is damaged, or e2fsck cannot be run.
+    pub fn check(&self) -> Result<()> {
+        if self.is_mounted {
+            return Ok(());
+        }
+        // Exit status 1 means that all errors were corrected.
+        run(Command::new("e2fsck").args(["-f", "-p"]).arg(&self.path), 1)
+            .map_err(|stop| stop.then("Filesystem check failed."))
+    }
+
+    /// Makes the file system end within `sectors`. Call this before the volume shrinks.
+    ///
+    /// # Errors
+    /// The file system is mounted, or its files need more space.
+    pub fn shrink(&self, sectors: u64) -> Result<()> {
+        if self.is_mounted {
+            return Err(Stop::failed(format_args!(
+                "{}: a mounted file system cannot shrink. Unmount it first.",
+                self.path.display()
+            )));
+        }
+        self.resize(sectors)
+    }
+
+    /// Makes the file system fill `sectors`. Call this when the volume has grown.
+    ///
+    /// # Errors
+    /// resize2fs fails.
+    pub fn grow(&self, sectors: u64) -> Result<()> {
+        self.resize(sectors).map_err(|stop| {
+            stop.then(format_args!("The volume has grown. To try again: resize2fs {}", self.path.display()))
+        })
+    }
+
+    fn resize(&self, sectors: u64) -> Result<()> {
+        run(Command::new("resize2fs").arg(&self.path).arg(format!("{sectors}s")), 0)
+            .map_err(|stop| stop.then("Filesystem resize failed."))
+    }
+}
+
+/// Runs a program, whose output is the command's. Exit statuses up to `worst` are a success.
+fn run(command: &mut Command, worst: i32) -> Result<()> {
+    let program = command.get_program().to_string_lossy().into_owned();
+    let status = command.stdin(Stdio::null()).status().at(&program)?;
+    if status.code().is_some_and(|code| code <= worst) { Ok(()) } else { Err(status).at(&program) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::FileExt;
+
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// An empty file of 8 MiB. It is in the build's folder, because a tmpfs may refuse O_DIRECT.
+    fn volume() -> tempfile::NamedTempFile {
+        let file = tempfile::NamedTempFile::new_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
+        file.as_file().set_len(8 * MIB).unwrap();
+        file
+    }
+
+    #[test]
+    fn only_a_file_system_of_this_host_is_touched() {
+        let file = volume();
+        let why = |is_open, is_mounted| FileSystem::examine(file.path(), is_open, is_mounted).unwrap_err().message;
+        assert!(why(false, false).contains("has no ext2"));
+        file.as_file().write_all_at(&MAGIC, MAGIC_AT as u64).unwrap();
+        assert!(why(true, false).contains("perhaps by a domain"));
+        let mounted = FileSystem::examine(file.path(), true, true).unwrap();
+        assert!(mounted.check().is_ok() && mounted.shrink(8192).unwrap_err().message.contains("Unmount it first"));
+        file.as_file().write_all_at(&0xa92b_4efc_u32.to_le_bytes(), 8 * MIB - 8192).unwrap();
+        assert!(why(false, false).contains("md array"));
+    }
+
+    #[test]
+    fn a_file_system_gets_the_size_of_its_volume() {
+        let file = volume();
+        let Ok(made) = Command::new("mke2fs").args(["-q", "-t", "ext4", "-b", "1024"]).arg(file.path()).status() else {
+            return eprintln!("skipped: needs mke2fs");
+        };
+        assert!(made.success());
+        let kibibytes = || {
+            let mut blocks = [0; 4];
+            file.as_file().read_exact_at(&mut blocks, 1028).unwrap();
+            u32::from_le_bytes(blocks)
+        };
+        let file_system = FileSystem::examine(file.path(), false, false).unwrap();
+        file_system.check().unwrap();
+        assert!(file_system.shrink(64).is_err(), "its journal alone is larger");
+        file_system.shrink(4 * MIB / 512).unwrap();
+        assert_eq!(kibibytes(), 4096);
+        file_system.grow(8 * MIB / 512).unwrap();
+        assert_eq!(kibibytes(), 8192);
+    }
+}

@@ -1,0 +1,190 @@
+//! What lvextend, lvreduce and lvresize do. They differ only in the direction that they allow.
+
+mod filesystem;
+mod request;
+
+pub use request::{GROW_OPTIONS, OPTIONS};
+
+use std::cmp::Ordering;
+
+use lvm2_edit::{Amount, Length, Sign, resize_volume, volumes_on};
+use lvm2_format::{Lv, Vg};
+use nines_sys::dm::Info;
+
+use self::filesystem::FileSystem;
+use self::request::Request;
+use crate::active::mappable;
+use crate::change::{Change, change_group};
+use crate::opened::Opened;
+use crate::say::{ask, error};
+use crate::session::Session;
+use crate::size::in_words;
+use crate::stop::{OK, Result, Stop};
+use crate::{inactive, ranges};
+
+/// Which changes of the size a command allows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Direction {
+    Grow,
+    Shrink,
+    Either,
+}
+
+/// A change of a volume's size that is possible now.
+struct Plan {
+    /// The group after the change.
+    vg: Vg,
+    /// The volume before the change.
+    lv: Lv,
+    extents: u64,
+    /// The volume's device, if it is active here.
+    device: Option<Info>,
+}
+
+impl Plan {
+    fn shrinks(&self) -> bool {
+        self.extents < self.lv.extents()
+    }
+
+    fn sectors(&self) -> u64 {
+        self.extents.saturating_mul(self.vg.extent_size)
+    }
+}
+
+/// Runs one of the three commands, and returns its exit code.
+///
+/// # Errors
+/// The command line is wrong, or the volume or its file system cannot be resized.
+pub fn run(session: &Session, direction: Direction) -> Result<u8> {
+    let request = Request::parse(session, direction)?;
+    let first_plan = |opened: &mut Opened| {
+        let extents = new_length(session, opened, &request, direction)?;
+        plan(session, opened, &request, extents)
+    };
+    if session.options.has("resizefs") {
+        let plan = change_group(session, &request.vg, |opened| Ok((Change::Nothing, first_plan(opened)?)))?;
+        with_file_system(session, &request, &plan)?;
+    } else {
+        carry_out(session, &request, |opened| {
+            let plan = first_plan(opened)?;
+            confirm(session, &plan).map(|()| plan)
+        })?;
+    }
+    Ok(OK)
+}
+
+/// Resizes the volume and its file system. The group is not locked while the file system is checked or resized: that can
+/// take hours, and no host could start a domain of the group meanwhile.
+fn with_file_system(session: &Session, request: &Request, first: &Plan) -> Result<()> {
+    let name = format!("{}/{}", request.vg, request.lv);
+    let Some(device) = &first.device else {
+        return Err(Stop::failed(format_args!("Logical volume {name} must be activated before resizing filesystem.")));
+    };
+    let file_system = FileSystem::on(&session.nodes.path(&request.vg, &request.lv), device)?;
+    if !session.options.has("nofsck") {
+        file_system.check()?;
+    }
+    if first.shrinks() {
+        file_system.shrink(first.sectors())?;
+    }
+    carry_out(session, request, |opened| {
+        let lv = find(&opened.vg(), request)?.clone();
+        if (lv.id, &lv.segments) != (first.lv.id, &first.lv.segments) {
+            return Err(Stop::failed(format_args!("Another command has changed {name} meanwhile. Try again.")));
+        }
+        plan(session, opened, request, first.extents)
+    })?;
+    if first.shrinks() { Ok(()) } else { file_system.grow(first.sectors()) }
+}
+
+fn carry_out(session: &Session, request: &Request, make: impl FnOnce(&mut Opened) -> Result<Plan>) -> Result<()> {
+    let sizes = change_group(session, &request.vg, |opened| {
+        let plan = make(opened)?;
+        if request.devices.is_empty() {
+            warn_of_new_disks(session, opened, &plan);
+        }
+        let size = |extents: u64| format!("{} ({extents} extents)", in_words(extents * plan.vg.extent_size));
+        let sizes = format!("from {} to {}", size(plan.lv.extents()), size(plan.extents));
+        Ok((Change::Resize(plan.vg, plan.lv.name), sizes))
+    })?;
+    let name = format!("{}/{}", request.vg, request.lv);
+    session.say.result(format_args!("Size of logical volume {name} changed {sizes}."));
+    session.say.result(format_args!("Logical volume {name} successfully resized."));
+    Ok(())
+}
+
+fn find<'a>(vg: &'a Vg, request: &Request) -> Result<&'a Lv> {
+    let absent = || Stop::failed(format_args!("Logical volume {} not found in volume group {}.", request.lv, vg.name));
+    vg.lv(&request.lv).ok_or_else(absent)
+}
+
+/// The length in extents that the command line asks for. Tells the user if the size had to be rounded or limited.
+fn new_length(session: &Session, opened: &Opened, request: &Request, direction: Direction) -> Result<u64> {
+    let (vg, size, say) = (opened.vg(), request.size, session.say);
+    let lv = find(&vg, request)?;
+    let within = ranges::named(opened, &request.devices)?;
+    let named = (!request.devices.is_empty()).then_some(within.as_slice());
+    let words = |extents: u64| in_words(extents.saturating_mul(vg.extent_size));
+    let amount = size.amount_in_extents(&vg, lv, named);
+    if matches!(size.amount, Amount::Length(Length::Bytes(bytes)) if bytes % (vg.extent_size * 512) != 0) {
+        say.result(format_args!("Rounding size to boundary between physical extents: {}.", words(amount)));
+    }
+    let (new, old) = (size.in_extents(&vg, lv, named)?, lv.extents());
+    if let (Amount::Length(Length::OfGroup(percent)), Sign::None, true) = (size.amount, size.sign, new < amount) {
+        say.result(format_args!("Reducing {percent}%VG to remaining free space {} in VG.", words(new)));
+    }
+    let not = |than: &str| format!("New size given ({new} extents) not {than} than existing size ({old} extents)");
+    match (new.cmp(&old), direction) {
+        (Ordering::Equal, _) => {
+            Err(Stop::failed(format_args!("New size ({new} extents) matches existing size ({old} extents).")))
+        }
+        (Ordering::Less, Direction::Grow) => Err(Stop::failed(not("larger"))),
+        (Ordering::Greater, Direction::Shrink) => Err(Stop::failed(not("less"))),
+        (Ordering::Less, _) if named.is_some() => {
+            say.result("Ignoring PVs on command line when reducing.");
+            Ok(new)
+        }
+        _ => Ok(new),
+    }
+}
+
+fn plan(session: &Session, opened: &mut Opened, request: &Request, extents: u64) -> Result<Plan> {
+    let old = opened.vg();
+    let lv = find(&old, request)?;
+    mappable(&old, lv)?;
+    let device = inactive::or_changeable(session, opened, &[lv])?.pop().map(|(_, device)| device);
+    let policy = lv.allocation_policy.as_ref().filter(|policy| *policy != "inherit").or(old.allocation_policy.as_ref());
+    let contiguous = request.contiguous.unwrap_or(policy.is_some_and(|policy| policy == "contiguous"));
+    let within = ranges::named(opened, &request.devices)?;
+    let vg = resize_volume(Vg::clone(&old), &lv.name, extents, &within, contiguous)?;
+    Ok(Plan { vg, lv: lv.clone(), extents, device })
+}
+
+/// Asks before an active volume shrinks, unless `--yes` or `--force` was given.
+fn confirm(session: &Session, plan: &Plan) -> Result<()> {
+    let Some(device) = plan.device.as_ref().filter(|_| plan.shrinks()) else { return Ok(()) };
+    let open = if device.open_count > 0 { " and open" } else { "" };
+    session.say.warning(format_args!("Reducing active{open} logical volume to {}.", in_words(plan.sectors())));
+    error("THIS MAY DESTROY YOUR DATA (filesystem etc.)");
+    let name = format!("{}/{}", plan.vg.name, plan.lv.name);
+    if session.options.has("yes")
+        || session.options.has("force")
+        || ask(format_args!("Do you really want to reduce {name}?"))
+    {
+        return Ok(());
+    }
+    Err(Stop::failed(format_args!("Logical volume {name} NOT reduced.")))
+}
+
+/// Warns if a volume of a clustered group grows onto another disk. That may be the disk of the other half of a guest's
+/// mirror, and then the loss of one host would take both halves.
+fn warn_of_new_disks(session: &Session, opened: &Opened, plan: &Plan) {
+    let old = opened.vg();
+    for (index, pv) in old.pvs.iter().enumerate().filter(|_| old.is_clustered()) {
+        let is_used = |vg: &Vg| volumes_on(vg, &[pv.id]).contains(&plan.lv.name);
+        if is_used(&plan.vg) && !is_used(&old) {
+            let (name, device) = (&plan.lv.name, opened.group().device_name(&opened.world, index));
+            session.say.warning(format_args!("{}/{name} grows onto {device}, and then needs that disk too.", old.name));
+        }
+    }
+}

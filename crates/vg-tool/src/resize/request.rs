@@ -1,0 +1,114 @@
+//! The command line of lvextend, lvreduce and lvresize.
+
+use lvm2_edit::{Amount, Length, NewSize, Sign};
+
+use super::Direction;
+use crate::cmd::{no_more, no_such_syntax, wrong_usage};
+use crate::opts::{Opt, bad_value, opt};
+use crate::session::Session;
+use crate::size;
+use crate::stop::{Result, Stop};
+use crate::target::Named;
+
+/// The options of all three commands.
+pub const OPTIONS: &[Opt] = &[
+    opt(
+        "size",
+        Some('L'),
+        Some("[+|-]SIZE"),
+        "the new size, or with a sign the difference; in MiB, or with a unit: 10g",
+    ),
+    opt("extents", Some('l'), Some("[+|-]N"), "the same in extents, or in percent: 50%VG, 100%FREE, 100%PVS, 20%LV"),
+    opt("resizefs", Some('r'), None, "also resize the ext2, ext3 or ext4 file system on the active volume"),
+    opt("nofsck", Some('n'), None, "with --resizefs: do not check the file system first"),
+    opt("force", Some('f'), None, "do not ask before an active volume shrinks"),
+    opt("noudevsync", None, None, "do not wait until udev has handled the change"),
+];
+
+/// The options of the commands that can make a volume longer.
+pub const GROW_OPTIONS: &[Opt] =
+    &[opt("alloc", None, Some("POLICY"), "contiguous: use only the extents right after the volume; normal: any")];
+
+#[derive(Debug)]
+pub struct Request {
+    pub vg: String,
+    pub lv: String,
+    pub size: NewSize,
+    /// The part of the group to allocate, as [`ranges::named`](crate::ranges::named) reads it.
+    pub devices: Vec<String>,
+    /// Whether new extents must follow the old ones. `None`: as the volume or its group says.
+    pub contiguous: Option<bool>,
+}
+
+impl Request {
+    /// # Errors
+    /// The command line is wrong.
+    pub fn parse(session: &Session, direction: Direction) -> Result<Self> {
+        let (command, options) = (session.command, &session.options);
+        let mut args = options.args.as_slice();
+        let given = match (options.value("size"), options.value("extents"), args) {
+            (Some(_), Some(_), _) => {
+                return Err(wrong_usage(command, "Please specify either size or extents but not both."));
+            }
+            (Some(text), None, _) => Some(("size", text)),
+            (None, Some(text), _) => Some(("extents", text)),
+            // `lvextend +1G vg/lv`, which old guides have. The name of a volume would have a slash.
+            (None, None, [text, rest @ ..]) if text.starts_with('+') && !text.contains('/') => {
+                args = rest;
+                Some(("size", text.as_str()))
+            }
+            (None, None, _) => None,
+        };
+        let size = given.map(|(option, text)| new_size(command, option, text, direction)).transpose()?;
+        let Some((path, devices)) = args.split_first() else { return Err(no_such_syntax(command)) };
+        let size = match size {
+            Some(size) => size,
+            None if devices.is_empty() || direction == Direction::Shrink => return Err(no_such_syntax(command)),
+            None => NewSize { sign: Sign::Plus, amount: Amount::Length(Length::OfPvs(100)) },
+        };
+        if direction == Direction::Shrink {
+            no_more(devices)?;
+        }
+        let Named { vg, lv: Some(lv) } = Named::parse(&session.conf, path)? else {
+            return Err(wrong_usage(command, "Please specify a logical volume path."));
+        };
+        let contiguous = match options.value("alloc") {
+            None | Some("inherit") => None,
+            Some("normal" | "anywhere" | "cling") => Some(false),
+            Some("contiguous") => Some(true),
+            Some(other) => return Err(bad_value("alloc", other)),
+        };
+        Ok(Self { vg, lv, size, devices: devices.to_vec(), contiguous })
+    }
+}
+
+/// Reads the value of `--size` or `--extents`.
+fn new_size(command: &str, option: &str, text: &str, direction: Direction) -> Result<NewSize> {
+    let (sign, number) = match text.split_at_checked(1) {
+        Some(("+", number)) => (Sign::Plus, number),
+        Some(("-", number)) => (Sign::Minus, number),
+        _ => (Sign::None, text),
+    };
+    let wrong = |why: String| Stop::usage(why).then(bad_value(option, text).message);
+    let noun = if option == "size" { "Size" } else { "Extents" };
+    match (direction, sign) {
+        (Direction::Grow, Sign::Minus) => return Err(wrong(format!("{noun} may not be negative."))),
+        (Direction::Shrink, Sign::Plus) => return Err(wrong(format!("{noun} may not be positive."))),
+        _ => {}
+    }
+    let amount = if option == "size" {
+        let has_number = number.starts_with(|c: char| c.is_ascii_digit() || c == '.');
+        let why = if has_number { "Can't parse size argument." } else { "Size requires number argument." };
+        Amount::Length(Length::Bytes(size::parse_default(number, 'm').ok_or_else(|| wrong(why.into()))?))
+    } else if number.starts_with('+') {
+        return Err(bad_value(option, text));
+    } else if let Some(percent) = number.to_ascii_uppercase().strip_suffix("%LV") {
+        Amount::OfVolume(percent.parse().map_err(|_| bad_value(option, text))?)
+    } else {
+        Amount::Length(size::parse_extents(number).map_err(|_| bad_value(option, text))?)
+    };
+    if matches!(amount, Amount::Length(Length::Bytes(0) | Length::Extents(0))) {
+        return Err(wrong_usage(command, format_args!("--{option} may not be zero.")));
+    }
+    Ok(NewSize { sign, amount })
+}

@@ -1,0 +1,47 @@
+#!/bin/sh
+# Commands that change a volume print what LVM2's print, and choose the same extents.
+# shellcheck source=lib.sh
+. "$(dirname -- "$0")/lib.sh"
+# shellcheck source=lvm.inc
+. "$top/tests/lvm.inc"
+# shellcheck source=lvm-steps.inc
+. "$top/tests/lvm-steps.inc"
+
+new_disk a 64M
+a=$disk
+new_disk b 64M
+b=$disk
+# shellcheck disable=SC2086 # options
+ours vgcreate -q $small v "$a" "$b"
+ours lvcreate -q -an -l 4 -n x v "$b:4-" 2>/dev/null
+ours lvcreate -q -an -l 1 -C y -n fixed v "$a:14" 2>/dev/null
+
+both lvextend -L +5m v/x
+both lvextend -l +12 /dev/v/x
+both lvreduce -L -5m v/x
+both lvreduce -l -30%LV v/x
+both lvresize -L 5m v/x "$a"
+both lvresize -l +50%PVS v/x "$a"
+both lvextend v/x "$b:0-2"
+both lvextend -l +33%FREE v/x "$b"
+both lvextend -l 100%VG v/x
+both lvreduce -l 10%VG v/x
+both lvextend -l +100%FREE v/x
+refused lvextend -l +100%FREE v/x
+ours lvreduce -q -l 4 v/x
+for options in '-L 15m' '-L 8m' '-l +0' '-L -4m' '-l +99' '-l +900%LV' '-L x' '-l 1 -L 4' '-r -l +1'; do
+    # shellcheck disable=SC2086 # options
+    refused lvextend $options v/x
+done
+refused lvextend -l +1 v/fixed
+refused lvextend -l +1 v/none
+refused lvextend -l +1 v
+refused lvreduce -l -4 v/x
+refused lvreduce -l 5 v/x
+refused lvreduce -l +1 v/x
+
+# The white paper leaves out the -L, which today's LVM2 needs.
+ours lvextend -q +8M /dev/v/x
+equal "lvextend +8M" "$(lvm2 lvs --noheadings -o lv_size v/x | xargs)" 24.00m
+lvm2 lvcreate -qq -an -Zn -l 2 -i 2 -n striped v 2>/dev/null
+denied 'v/striped is not linear' lvextend -l +2 v/striped
