@@ -35,6 +35,12 @@ on node1 'vg-tool lvchange -ay plain/ours && echo here | dd of=/dev/plain/ours b
 on node1 'vg-tool vgchange -an plain && lvm lvchange -ay plain/ours'
 equal "data" "$(on node1 'head -n 1 /dev/plain/ours')" here
 
+# An active volume has only its new names after a rename.
+on node1 'vg-tool lvrename plain ours mine && vg-tool vgrename plain other'
+equal "after the renames" "$(on node1 'ls /dev/mapper /dev/other; head -n 1 /dev/other/mine; test ! -e /dev/plain' | xargs)" \
+    '/dev/mapper: control other-mine /dev/other: mine here'
+on node1 'vg-tool vgrename other plain && vg-tool lvrename plain mine ours'
+
 # A restore does not take away a volume that is active.
 on node1 'vg-tool vgcfgbackup -f /run/plain.vg plain && vg-tool lvcreate -y -n later -L 4M plain'
 fails 5 on node1 'vg-tool vgcfgrestore -f /run/plain.vg plain'
@@ -44,6 +50,7 @@ on node1 'vg-tool lvchange -an plain/later && vg-tool vgcfgrestore -f /run/plain
 on node1 'mkfs.ext4 -q /dev/plain/ours && mkdir -p /run/fs && mount /dev/plain/ours /run/fs'
 fails 5 on node1 'vg-tool lvchange -an plain/ours'
 fails 5 on node1 'vg-tool lvremove -y plain/ours'
+fails 5 on node1 'vg-tool lvrename plain ours mine'
 
 # It grows with its file system while it is mounted, and shrinks only when it is not.
 sizes() { on node1 "dmsetup table plain-ours | awk '{ sum += \$2 } END { print sum / 2 }'; dumpe2fs -h /dev/plain/ours 2>/dev/null | awk '/^Block count/ { count = \$3 } /^Block size/ { print count * \$3 / 1024 }'" | xargs; }
@@ -99,13 +106,17 @@ equal "write cache where it is seen over AoE" "$(flushes node2)" 'write back'
 equal "table where it is seen over AoE" "$(on node2 'dmsetup table shared-v' | cut -d' ' -f3)" delay
 on node2 'echo over AoE | dd of=/dev/shared/v bs=4096 conv=sync,fsync oflag=direct status=none'
 equal "blocks of the flush sink" "$(on node2 'stat -c %b /run/lvm/flush-sink')" 0
-# Only the host that has it active resizes it, and not behind a gate.
+# Only the host that has it active resizes or renames it, and not behind a gate.
 fails 5 on node1 'vg-tool lvextend -L +4M shared/v'
 on node2 'vg-tool lvextend -L +4M shared/v'
 equal "table after lvextend" "$(on node2 'dmsetup table shared-v' | cut -d' ' -f2-3)" '40960 delay'
+on node2 'vg-tool lvrename shared v w'
+fails 5 on node1 'vg-tool lvchange -ay shared/w'
+on node2 'vg-tool lvrename shared w v'
 on node2 'modprobe dm-multipath; modprobe dm-round-robin; vg-tool lvchange --gate shared/v'
 fails 5 on node2 'vg-tool lvextend -L +4M shared/v'
 grep -q 'behind a gate' "$tmp/err" || fail "no word of the gate: $(cat "$tmp/err")"
+fails 5 on node2 'vg-tool lvrename shared v w'
 on node2 'vg-tool lvchange -an shared/v'
 on node1 'vg-tool lvchange -aey shared/v'
 equal "what was written over AoE" "$(on node1 'head -n 1 /dev/shared/v')" 'over AoE'

@@ -87,8 +87,14 @@ grep -q "Logical volume v/one is busy on another node: $net.2 holds it EX (v/one
 export CLUSTER_SOCKET="$tmp/1.sock"
 elsewhere="Logical volume v/one is active on $net.2"
 denied "$elsewhere" vgchange -cn v
+denied "$elsewhere" lvrename v one other
+denied "$elsewhere" vgrename v w
 denied "$elsewhere" lvextend -l +1 v/one
 CLUSTER_SOCKET="$tmp/2.sock" vg-tool lvextend -q -l +1 v/one || fail "lvextend on the node that has it active"
+for names in 'v w' 'w v'; do
+    # shellcheck disable=SC2086 # arguments
+    CLUSTER_SOCKET="$tmp/2.sock" vg-tool vgrename -q $names || fail "vgrename on the node that has it active"
+done
 ours vgcfgbackup -q -f "$tmp/backup" v
 sed 's/one {/other {/' "$tmp/backup" >"$tmp/renamed"
 denied "$elsewhere" vgcfgrestore -f "$tmp/renamed" v

@@ -77,3 +77,5 @@ killed vgck --updatemetadata v
 only "$a" "$b"
 killed lvextend -l +2 v/old
 killed lvreduce -l 1 v/old
+killed lvrename v old other
+killed vgrename v w

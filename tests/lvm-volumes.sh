@@ -1,5 +1,5 @@
 #!/bin/sh
-# Commands that change a volume print what LVM2's print, and choose the same extents.
+# Commands that resize and rename print what LVM2's print, and choose the same extents.
 # shellcheck source=lib.sh
 . "$(dirname -- "$0")/lib.sh"
 # shellcheck source=lvm.inc
@@ -45,3 +45,27 @@ ours lvextend -q +8M /dev/v/x
 equal "lvextend +8M" "$(lvm2 lvs --noheadings -o lv_size v/x | xargs)" 24.00m
 lvm2 lvcreate -qq -an -Zn -l 2 -i 2 -n striped v 2>/dev/null
 denied 'v/striped is not linear' lvextend -l +2 v/striped
+
+# Other names.
+both lvrename v x y
+both lvrename /dev/v/y v/x
+for names in 'v x x' 'v x fixed' 'v none y' 'v/x w/y' 'v w/x y' 'x y' 'v x snapshot' 'v x a:b'; do
+    # shellcheck disable=SC2086 # arguments
+    refused lvrename $names
+done
+both vgrename /dev/v u
+equal "backups" "$(ls "$LVM_SYSTEM_DIR/backup")" u
+for names in 'u u' 'none w' 'u a:b' 'u null'; do
+    # shellcheck disable=SC2086 # arguments
+    refused vgrename $names
+done
+
+# A disk brings a second group of the same name.
+new_disk c 16M
+# shellcheck disable=SC2086 # options
+ours vgcreate -q --devices "$disk" $small u "$disk"
+id=$(ours vgs --devices "$disk" --noheadings -o vg_uuid | xargs)
+denied 'Multiple VGs found' vgrename u w
+results_only=1
+both vgrename "$id" w
+refused vgrename u w

@@ -8,6 +8,7 @@
 //! volume     create and remove logical volumes
 //! new_size   how many extents a volume gets when it is resized
 //! resize     make logical volumes longer and shorter
+//! rename     give groups and volumes other names
 //! member     add and remove physical volumes
 //! property   switch properties of groups and volumes on and off
 //! tags       add and remove tags
@@ -21,6 +22,7 @@ mod member;
 mod new_size;
 mod property;
 mod refusal;
+mod rename;
 mod resize;
 mod space;
 mod tags;
@@ -32,6 +34,7 @@ pub use member::{Disk, add_pv, check_resizeable, mark_missing, remove_pv, volume
 pub use new_size::{Amount, NewSize, Sign};
 pub use property::{GroupProperty, VolumeProperty, set_clustered, set_group, set_volume};
 pub use refusal::Refusal;
+pub use rename::{rename_group, rename_volume};
 pub use resize::resize_volume;
 pub use space::{Run, allocatable, free};
 pub use tags::Retag;

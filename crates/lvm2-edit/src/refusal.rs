@@ -20,6 +20,8 @@ pub enum Refusal {
     NothingLeft { vg: String, lv: String },
     #[error("Logical volume {vg}/{lv} is not linear, so vg-tool does not resize it; LVM2 does.")]
     NotLinear { vg: String, lv: String },
+    #[error("Names of {vg}/{lv} are too long together for device-mapper.")]
+    NamesTooLong { vg: String, lv: String },
     #[error("{0} extents are too many for a volume")]
     TooLong(u64),
     #[error("Physical volume '{device}' is already in volume group '{vg}'")]

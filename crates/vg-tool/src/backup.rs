@@ -32,7 +32,7 @@ pub fn write_backup(conf: &Conf, host: &Host, vg: &Vg) -> Result<()> {
     write_file(&conf.backup_dir(), &vg.name, &to_file(vg, &host.origin(&description)))
 }
 
-/// Removes the backup of a removed group.
+/// Removes the backup of a group that was removed or renamed.
 pub fn forget(conf: &Conf, vg: &Vg) {
     if conf.flag("backup", "backup", true) {
         let _ = fs::remove_file(conf.backup_dir().join(&vg.name));

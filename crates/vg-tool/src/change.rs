@@ -5,18 +5,19 @@
 //! 2. let the command edit it,
 //! 3. archive the old metadata,
 //! 4. write the new metadata, and then erase it on disks that have left the group,
-//! 5. activate a new volume, or give a longer one its new table (a shorter one gets it before step 4),
+//! 5. activate a new or renamed volume, or give a longer one its new table (a shorter one gets it before step 4),
 //! 6. back up the new metadata,
 //! 7. give back the locks.
 //!
 //! If a step fails, the metadata stays as it was, or is written again as it was. Volumes that were
 //! deactivated for a removal stay inactive, and a volume that has grown keeps its new extents.
 
-use lvm2_format::Vg;
+use lvm2_format::{Lv, Vg};
 
 use crate::active::FirstActivation;
 use crate::backup;
 use crate::commit::Writer;
+use crate::each::each;
 use crate::groups::World;
 use crate::lock::{Cluster, Kind};
 use crate::opened::{Opened, Purpose};
@@ -38,6 +39,9 @@ pub enum Change {
     /// The group becomes this, in which the volume of this name has another length. If the volume is active here, its
     /// device gets the new length too.
     Resize(Vg, String),
+    /// The group becomes this, in which the group or a volume has another name. These volumes, which are active here and
+    /// not in use, get new devices with the new names.
+    Rename(Vg, Vec<Lv>),
     /// The group is written again, also to damaged metadata areas. Outdated disks lose its metadata.
     Rewrite,
     /// The group is removed. Its disks stay physical volumes.
@@ -84,6 +88,7 @@ fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
         Change::WriteAndActivate(vg, first) => (vg, Some(first)),
         Change::RemoveGroup => return remove(session, opened),
         Change::Resize(vg, name) => return resize(session, opened, vg, &name),
+        Change::Rename(vg, active) => return rename(session, opened, vg, &active),
         Change::Rewrite => {
             let (old, outdated) = (opened.vg(), &opened.group().outdated);
             return rewrite(session, &opened.world, Some(&old), Vg::clone(&old), outdated, opened.cluster.as_ref());
@@ -110,6 +115,9 @@ fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
         });
     }
     backup::backup(&session.conf, &session.host, &opened.vg(), session.say);
+    if old.name != opened.vg().name {
+        backup::forget(&session.conf, &old);
+    }
     Ok(())
 }
 
@@ -137,6 +145,21 @@ fn resize(session: &Session, opened: &mut Opened, vg: Vg, name: &str) -> Result<
             Err(also) => stop.then(also.message),
         }
     })
+}
+
+/// Writes new names while the volumes `active` have no device, so that a crash leaves no device with a wrong name.
+fn rename(session: &Session, opened: &mut Opened, vg: Vg, active: &[Lv]) -> Result<()> {
+    opened.archive(session)?;
+    let written = active
+        .iter()
+        .try_for_each(|lv| opened.deactivate_briefly(session, lv))
+        .and_then(|()| apply(session, opened, Change::Write(vg)));
+    // After a failure these are the old names.
+    let now = opened.vg();
+    let lvs = now.lvs.iter().filter(|lv| active.iter().any(|other| other.id == lv.id));
+    let is_complete = each(lvs, |lv| opened.activate_again(session, lv).map(|()| true));
+    written?;
+    if is_complete { Ok(()) } else { Err(Stop::failed("The new name is written, but a volume is not active again.")) }
 }
 
 /// Writes the old group again after its new volume could not be activated.

@@ -40,6 +40,19 @@ pub fn or_changeable<'a>(session: &Session, opened: &mut Opened, lvs: &[&'a Lv])
     Ok(active)
 }
 
+/// As [`or_changeable`], and the volumes that are active here are not in use. Returns these volumes.
+///
+/// # Errors
+/// A volume cannot be renamed now. The message says why, and what to do.
+pub fn or_unused(session: &Session, opened: &mut Opened, lvs: &[&Lv]) -> Result<Vec<Lv>> {
+    let active = or_changeable(session, opened, lvs)?;
+    if let Some((lv, _)) = active.iter().find(|(_, device)| device.open_count > 0) {
+        return Err(Stop::failed(format_args!("Logical volume {}/{} in use.", opened.vg().name, lv.name))
+            .then("Unmount it, or shut down its domain, before you rename it."));
+    }
+    Ok(active.into_iter().map(|(lv, _)| lv.clone()).collect())
+}
+
 /// Checks that the volumes have no device on this host.
 ///
 /// # Errors

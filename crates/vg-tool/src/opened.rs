@@ -36,7 +36,7 @@ pub struct Opened {
     /// The connection that holds the cluster's lock of a clustered group.
     pub cluster: Option<Cluster>,
     is_archived: bool,
-    /// Volumes that are inactive because they are about to be removed. This host has their locks in the cluster.
+    /// Volumes that are inactive because they are about to be removed or renamed. This host has their locks in the cluster.
     deactivated: Vec<Lv>,
     // These fields are dropped in this order: udev has made and removed all names in /dev before another command on
     // this host gets the lock.
@@ -50,6 +50,19 @@ impl Opened {
     /// # Errors
     /// The group does not exist, belongs to another host, or cannot be used for this purpose now.
     pub fn lock_and_read(session: &Session, name: &str, purpose: Purpose) -> Result<Self> {
+        Self::lock_and_choose(session, name, purpose, |world| world.index_of(name))
+    }
+
+    /// As [`Opened::lock_and_read`]. `choose` returns the index of the group, among those that have this name.
+    ///
+    /// # Errors
+    /// As [`Opened::lock_and_read`].
+    pub fn lock_and_choose(
+        session: &Session,
+        name: &str,
+        purpose: Purpose,
+        choose: impl Fn(&World) -> Result<usize>,
+    ) -> Result<Self> {
         lvm2_format::name::check(name)
             .map_err(|error| Stop::usage(format_args!("Volume group name \"{name}\" is invalid: {error}")))?;
         let mut cluster: Option<Cluster> = None;
@@ -58,7 +71,7 @@ impl Opened {
             let file = session.file_lock(&lock_name, Kind::Exclusive)?;
             let world = World::scan(&session.conf, &session.filter);
             let warn = || session.warn(&world, |group| group.vg.name == name);
-            let at = world.index_of(name).inspect_err(|_| warn())?;
+            let at = choose(&world).inspect_err(|_| warn())?;
             let group = &world.groups[at];
             let needs_cluster = group.vg.is_clustered() || purpose == Purpose::MakeClustered;
             if needs_cluster && cluster.is_none() {
@@ -170,7 +183,26 @@ impl Opened {
         session.nodes.remove(&vg.name, &lv.name).at(format_args!("{}/{}", vg.name, lv.name))
     }
 
-    /// Gives back the cluster locks of volumes that were deactivated for good. A volume that is
+    /// Removes the device of a volume that is about to be renamed. The volume keeps its lock in the cluster, in the same
+    /// mode, for [`Opened::activate_again`].
+    ///
+    /// # Errors
+    /// The volume is in use.
+    pub fn deactivate_briefly(&mut self, session: &Session, lv: &Lv) -> Result<()> {
+        self.deactivated.push(lv.clone());
+        Activation { cluster: None, ..self.activation(session)? }.off(lv)
+    }
+
+    /// Makes the device of a volume again, with the names that it has now.
+    ///
+    /// # Errors
+    /// The kernel refuses.
+    pub fn activate_again(&mut self, session: &Session, lv: &Lv) -> Result<()> {
+        // The mode counts only for a new lock.
+        Activation { cluster: None, ..self.activation(session)? }.on(lv, LvMode::Exclusive)
+    }
+
+    /// Gives back the cluster locks of volumes that were deactivated for a change. A volume that is
     /// still active keeps its lock.
     ///
     /// # Errors

@@ -1,6 +1,6 @@
 //! Groups and volumes as a command line names them: `vg`, `vg/lv`, and their paths below /dev.
 
-use lvm2_format::name::split_dm_name;
+use lvm2_format::name::{BadName, MAX_NAME, check, split_dm_name};
 use lvm2_format::roles::Roles;
 use lvm2_format::{Lv, Vg};
 
@@ -146,6 +146,35 @@ pub fn group(session: &Session, text: &str) -> Result<String> {
         Err(_) => below_dev(&session.conf, text).to_owned(),
     };
     Err(wrong_usage(session.command, format_args!("Invalid volume group name {name}.")))
+}
+
+/// The name that an argument gives to a new group.
+///
+/// # Errors
+/// No group can have this name.
+pub fn new_group(session: &Session, name: &str) -> Result<String> {
+    let name = match Named::parse(&session.conf, name) {
+        Ok(Named { vg, lv: None }) => vg,
+        // The check below refuses these, because a name has no slash.
+        Ok(Named { vg, lv: Some(lv) }) => format!("{vg}/{lv}"),
+        Err(_) => below_dev(&session.conf, name).to_owned(),
+    };
+    check(&name).map_err(|error| {
+        Stop::failed(what_is_wrong(&error)).then(format_args!("New volume group name \"{name}\" is invalid."))
+    })?;
+    Ok(name)
+}
+
+/// What is wrong with a name, in LVM2's words.
+fn what_is_wrong(error: &BadName) -> String {
+    match error {
+        BadName::Empty => "Name is zero length.".to_owned(),
+        BadName::TooLong => format!("Name length exceeds maximum limit of {MAX_NAME}."),
+        BadName::Hyphen(_) => "Name cannot start with hyphen.".to_owned(),
+        BadName::Dots(_) => "Name starts with . or .. and has no following character(s).".to_owned(),
+        BadName::Characters(_) => "Name contains invalid character, valid set includes: [a-zA-Z0-9.-_+].".to_owned(),
+        BadName::ReservedStart(_) | BadName::ReservedPart(_) => error.to_string(),
+    }
 }
 
 /// `$LVM_VG_NAME`, the group for a command line that names none.

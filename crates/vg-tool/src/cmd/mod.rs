@@ -18,6 +18,7 @@ mod vg {
     pub mod vgextend;
     pub mod vgreduce;
     pub mod vgremove;
+    pub mod vgrename;
     pub mod vgs;
     pub mod vgscan;
 }
@@ -28,6 +29,7 @@ mod lv {
     pub mod lvextend;
     pub mod lvreduce;
     pub mod lvremove;
+    pub mod lvrename;
     pub mod lvresize;
     pub mod lvs;
     pub mod lvscan;
@@ -73,6 +75,8 @@ pub const COMMANDS: &[Command] = &[
     lv::lvextend::COMMAND,
     lv::lvreduce::COMMAND,
     lv::lvresize::COMMAND,
+    lv::lvrename::COMMAND,
+    vg::vgrename::COMMAND,
     lv::lvremove::COMMAND,
     vg::vgreduce::COMMAND,
     vg::vgremove::COMMAND,

@@ -2,19 +2,17 @@
 
 use lvm2_edit::{GroupProperty, set_group};
 use lvm2_format::Vg;
-use lvm2_format::name::{BadName, MAX_NAME, check};
 use lvm2_format::vg::{Flags, VG_STATUS};
 
 use crate::change::create_group;
-use crate::cmd::{Command, no_such_syntax};
+use crate::cmd::{Command, no_such_syntax, wrong_usage};
 use crate::groups::World;
 use crate::host::Host;
 use crate::label::{Layout, OPTIONS, add_all, label_all};
 use crate::opts::{bad_value, opt};
 use crate::session::Session;
 use crate::stop::{OK, Result, Stop};
-use crate::target::{Named, below_dev};
-use crate::{lock, size, values};
+use crate::{lock, size, target, values};
 
 pub const COMMAND: Command = Command {
     name: "vgcreate",
@@ -75,32 +73,10 @@ fn run(session: &Session) -> Result<u8> {
     Ok(OK)
 }
 
-/// What is wrong with a name, in LVM2's words.
-fn what_is_wrong(error: &BadName) -> String {
-    match error {
-        BadName::Empty => "Name is zero length.".to_owned(),
-        BadName::TooLong => format!("Name length exceeds maximum limit of {MAX_NAME}."),
-        BadName::Hyphen(_) => "Name cannot start with hyphen.".to_owned(),
-        BadName::Dots(_) => "Name starts with . or .. and has no following character(s).".to_owned(),
-        BadName::Characters(_) => "Name contains invalid character, valid set includes: [a-zA-Z0-9.-_+].".to_owned(),
-        BadName::ReservedStart(_) | BadName::ReservedPart(_) => error.to_string(),
-    }
-}
-
 /// The group as the options describe it, without physical volumes.
 fn empty_group(session: &Session, name: &str) -> Result<Vg> {
     let options = &session.options;
-    let name = match Named::parse(&session.conf, name) {
-        Ok(Named { vg, lv: None }) => vg,
-        // The check below refuses these, because a name has no slash.
-        Ok(Named { vg, lv: Some(lv) }) => format!("{vg}/{lv}"),
-        Err(_) => below_dev(&session.conf, name).to_owned(),
-    };
-    check(&name).map_err(|error| {
-        Stop::usage(what_is_wrong(&error))
-            .then(format_args!("New volume group name \"{name}\" is invalid."))
-            .then("Run `vgcreate --help' for more information.")
-    })?;
+    let name = target::new_group(session, name).map_err(|stop| wrong_usage("vgcreate", stop.message))?;
     let bytes = options.value("physicalextentsize").map(|text| size::parse("physicalextentsize", text)).transpose()?;
     let extent_size = bytes.unwrap_or(EXTENT) / 512;
     let is_allowed = extent_size.is_power_of_two() || (extent_size > 0 && extent_size % 256 == 0);
