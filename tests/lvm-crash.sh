@@ -66,8 +66,6 @@ only "$a" "$b"
     settle() { vg-tool vgreduce --removemissing v && vg-tool lvcreate -an -l 1 -n next v; }
     killed vgreduce --removemissing v
 )
-killed vgchange --addtag t v
-killed lvchange --addtag t v/old
 ours vgcfgbackup -q -f "$tmp/backup" v
 ours lvcreate -q -an -l 1 -n later v 2>/dev/null
 killed vgcfgrestore -f "$tmp/backup" v
@@ -75,7 +73,11 @@ killed vgcfgrestore -f "$tmp/backup" v
 only "$a" "$b" "$c"
 killed vgck --updatemetadata v
 only "$a" "$b"
-killed lvextend -l +2 v/old
-killed lvreduce -l 1 v/old
-killed lvrename v old other
 killed vgrename v w
+# These write as lvcreate does, and LVM2 has read each of its steps above.
+readers=ours
+killed vgchange --addtag t w
+killed lvchange --addtag t w/old
+killed lvextend -l +2 w/old
+killed lvreduce -l 1 w/old
+killed lvrename w old other
