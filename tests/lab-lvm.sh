@@ -37,7 +37,8 @@ equal "data" "$(on node1 'head -n 1 /dev/plain/ours')" here
 
 # An active volume has only its new names after a rename.
 on node1 'vg-tool lvrename plain ours mine && vg-tool vgrename plain other'
-equal "after the renames" "$(on node1 'ls /dev/mapper /dev/other; head -n 1 /dev/other/mine; test ! -e /dev/plain' | xargs)" \
+equal "after the renames" \
+    "$(on node1 'ls /dev/mapper /dev/other; head -n 1 /dev/other/mine; test ! -e /dev/plain' | xargs)" \
     '/dev/mapper: control other-mine /dev/other: mine here'
 on node1 'vg-tool vgrename other plain && vg-tool lvrename plain mine ours'
 
@@ -53,7 +54,13 @@ fails 5 on node1 'vg-tool lvremove -y plain/ours'
 fails 5 on node1 'vg-tool lvrename plain ours mine'
 
 # It grows with its file system while it is mounted, and shrinks only when it is not.
-sizes() { on node1 "dmsetup table plain-ours | awk '{ sum += \$2 } END { print sum / 2 }'; dumpe2fs -h /dev/plain/ours 2>/dev/null | awk '/^Block count/ { count = \$3 } /^Block size/ { print count * \$3 / 1024 }'" | xargs; }
+sizes() {
+    {
+        on node1 'dmsetup table plain-ours' | awk '{ sum += $2 } END { print sum / 2 }'
+        on node1 'dumpe2fs -h /dev/plain/ours 2>/dev/null' |
+            awk '/^Block count/ { count = $3 } /^Block size/ { print count * $3 / 1024 }'
+    } | xargs
+}
 on node1 'echo kept >/run/fs/file && vg-tool lvextend -r -L +24M plain/ours'
 fails 5 on node1 'vg-tool lvreduce -r -L 32M plain/ours'
 fails 5 on node1 'vg-tool lvreduce -L 32M plain/ours </dev/null'

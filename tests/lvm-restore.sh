@@ -21,7 +21,8 @@ for tool in lvm2 ours; do
     heard $tool vgcfgbackup -f "$tmp/$tool-%s" >"$tmp/$tool.said"
     sed '/^#/d; /^description/d; /^creation_/d' "$tmp/$tool-v" >>"$tmp/$tool.said"
     # LVM2 2.03.16 prints the name of each file twice.
-    heard $tool vgcfgrestore -l v | sed 's|\(/[^/]*\)\1$|\1|; /Backup Time/s/[0-9][0-9]:[0-9][0-9]//' >>"$tmp/$tool.said"
+    heard $tool vgcfgrestore -l v |
+        sed 's|\(/[^/]*\)\1$|\1|; /Backup Time/s/[0-9][0-9]:[0-9][0-9]//' >>"$tmp/$tool.said"
 done
 diff -u "$tmp/lvm2.said" "$tmp/ours.said" || fail "vgcfgbackup, or the list of files"
 ln -s "$tmp/ours-v" "$tmp/link"

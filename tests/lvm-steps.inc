@@ -71,7 +71,11 @@ both() {
     for tool in lvm2 ours; do
         [ "$tool" = lvm2 ] || load
         {
-            if [ -n "${results_only-}" ]; then heard $tool "$@" | grep -v -e WARNING -e '^  See '; else heard $tool "$@"; fi
+            if [ -n "${results_only-}" ]; then
+                heard $tool "$@" | grep -v -e WARNING -e '^  See '
+            else
+                heard $tool "$@"
+            fi
             state ours
             vg-tool pvs -o +pv_in_use,pv_mda_count 2>&1
         } >"$tmp/$tool.step"

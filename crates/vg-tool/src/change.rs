@@ -39,8 +39,8 @@ pub enum Change {
     /// The group becomes this, in which the volume of this name has another length. If the volume is active here, its
     /// device gets the new length too.
     Resize(Vg, String),
-    /// The group becomes this, in which the group or a volume has another name. These volumes, which are active here and
-    /// not in use, get new devices with the new names.
+    /// The group becomes this, in which the group or a volume has another name. These volumes, which are active here
+    /// and not in use, get new devices with the new names.
     Rename(Vg, Vec<Lv>),
     /// The group is written again, also to damaged metadata areas. Outdated disks lose its metadata.
     Rewrite,

@@ -36,7 +36,8 @@ pub struct Opened {
     /// The connection that holds the cluster's lock of a clustered group.
     pub cluster: Option<Cluster>,
     is_archived: bool,
-    /// Volumes that are inactive because they are about to be removed or renamed. This host has their locks in the cluster.
+    /// Volumes that are inactive because they are about to be removed or renamed. This host has their locks in the
+    /// cluster.
     deactivated: Vec<Lv>,
     // These fields are dropped in this order: udev has made and removed all names in /dev before another command on
     // this host gets the lock.
@@ -183,8 +184,8 @@ impl Opened {
         session.nodes.remove(&vg.name, &lv.name).at(format_args!("{}/{}", vg.name, lv.name))
     }
 
-    /// Removes the device of a volume that is about to be renamed. The volume keeps its lock in the cluster, in the same
-    /// mode, for [`Opened::activate_again`].
+    /// Removes the device of a volume that is about to be renamed. The volume keeps its lock in the cluster, in the
+    /// same mode, for [`Opened::activate_again`].
     ///
     /// # Errors
     /// The volume is in use.

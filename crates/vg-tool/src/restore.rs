@@ -1,5 +1,5 @@
-//! Writes earlier metadata of a group in place of what is on its disks. The group may be damaged or gone, so this cannot
-//! be an edit of the group as it is now.
+//! Writes earlier metadata of a group in place of what is on its disks. The group may be damaged or gone, so this
+//! cannot be an edit of the group as it is now.
 
 use lvm2_edit::changed_volumes;
 use lvm2_format::Vg;

@@ -43,8 +43,8 @@ fn write_with(
     writer.commit(vg, &session.host, &description, session.say, lock)
 }
 
-/// Writes `vg` over what its disks have, even if that is damaged, and erases the group on the disks `outdated`. `old` is
-/// the group as it is now, if it can be read. The caller has the group's locks, and has found all its disks.
+/// Writes `vg` over what its disks have, even if that is damaged, and erases the group on the disks `outdated`. `old`
+/// is the group as it is now, if it can be read. The caller has the group's locks, and has found all its disks.
 ///
 /// # Errors
 /// A disk does not fit `vg`, or cannot be written. The group is as it was.

@@ -6,8 +6,9 @@ use super::{Activation, dm_uuid, flush, gate, targets};
 use crate::stop::{Context, Result, Stop};
 
 impl Activation<'_> {
-    /// Checks that an active volume has no gate. The kernel suspends a device to change its table, and then the requests
-    /// that wait in a gate fail. A check that none waits would not help, because a disk can fail at any moment.
+    /// Checks that an active volume has no gate. The kernel suspends a device to change its table, and then the
+    /// requests that wait in a gate fail. A check that none waits would not help, because a disk can fail at any
+    /// moment.
     ///
     /// # Errors
     /// The volume has a gate, or the kernel does not answer.

@@ -73,8 +73,8 @@ pub fn run(session: &Session, direction: Direction) -> Result<u8> {
     Ok(OK)
 }
 
-/// Resizes the volume and its file system. The group is not locked while the file system is checked or resized: that can
-/// take hours, and no host could start a domain of the group meanwhile.
+/// Resizes the volume and its file system. The group is not locked while the file system is checked or resized: that
+/// can take hours, and no host could start a domain of the group meanwhile.
 fn with_file_system(session: &Session, request: &Request, first: &Plan) -> Result<()> {
     let name = format!("{}/{}", request.vg, request.lv);
     let Some(device) = &first.device else {
