@@ -13,13 +13,15 @@ private_mounts
 . "$(dirname -- "$0")/aoe/lib.sh"
 # vg-keeper and the target have their files in these folders.
 for folder in /run/aoe-vblade /var/lib/vg-keeper; do
-    mkdir -p "$folder"
+    [ -d "$folder" ] || { mkdir "$folder" && cleanup "rmdir $folder"; }
     mount -t tmpfs tmpfs "$folder"
+    cleanup "umount -l $folder"
 done
 export VG_KEEPER_LOCK="$tmp/vg-keeper.lock"
 # vg_keeper: starts that of host 3, which has the target.
 vg_keeper() {
-    start "vg-keeper-$(date +%s%N).log" vg-keeper --socket "$tmp/3.sock"
+    # Without a PATH it loads no modules into this machine's kernel.
+    start "vg-keeper-$(date +%s%N).log" env PATH=/nowhere "$BIN/vg-keeper" --socket "$tmp/3.sock"
     vg_keeper=$pid
 }
 put() { ctl 2 "$(jq -nc --arg key "$1" --arg value "$2" '{id: 1, op: "put", key: $key, value: $value}')"; }
