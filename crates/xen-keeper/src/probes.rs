@@ -36,7 +36,7 @@ impl Answers {
         match (self.stalls.last_mut().filter(|stall| stall.until.is_none()), failed) {
             (Some(open), _) if is_up => open.until = Some(time),
             (None, Some(from)) if !is_up => {
-                self.stalls.push(Stall { from: from.min(time), until: None, why: Why::Unknown })
+                self.stalls.push(Stall { from: from.min(time), until: None, why: Why::Unknown });
             }
             _ => return has_returned,
         }

@@ -109,7 +109,7 @@ fn command(world: &mut World, line: &str) {
         ["restart-join", host] => world.forget_links(host),
         // The guest waits for a disk, and goes on.
         ["stall", name] => {
-            world.stalls.entry(name.into()).or_default().push(Stall { from: time, until: None, why: Why::Storage })
+            world.stalls.entry(name.into()).or_default().push(Stall { from: time, until: None, why: Why::Storage });
         }
         ["go-on", name] => world.stalls.get_mut(name).unwrap().last_mut().unwrap().until = Some(time),
         // Another version adds a field to a key.
