@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use copies::{Copy, Superblock};
 
-use super::{Domain, Seen, Situation, Step, has_dropped_one, is_open, superblock};
+use super::{DROPPED, Domain, Seen, Situation, Step, has_dropped_one, is_open, superblock};
 
 /// Decides which domains must stand still, and which paused ones may go on.
 pub fn pauses(situation: &Situation<'_>) -> Vec<Step> {
@@ -23,9 +23,12 @@ pub fn pauses(situation: &Situation<'_>) -> Vec<Step> {
             "it goes on without a copy, which cannot be recorded now"
         } else {
             let may_resume = dropped.iter().all(|dropped| *dropped == Some(false)) && paused.contains_key(name);
-            // The guest may have been paused for what an old copy says.
+            // The guest may have been paused for what an old copy says. If it has dropped the copy, it sends no request there,
+            // so the gate stays open although the disk may be gone.
             let is_unread = |seen: &Seen| seen.superblock.is_none() && !seen.is_blank;
-            let is_unknown = |copy: &Copy| !copy.current && is_open(gates, copy) && is_unread(&gates[&copy.id]);
+            let is_unknown = |copy: &Copy| {
+                !copy.current && copy.why != DROPPED && is_open(gates, copy) && is_unread(&gates[&copy.id])
+            };
             let may_resume = may_resume && !domain.entry.record.copies.iter().any(is_unknown);
             return may_resume.then(|| Step::Resume { domain: name.clone() });
         };

@@ -374,6 +374,17 @@ fn a_guest_that_has_booted_from_an_old_copy_stays_paused() {
 }
 
 #[test]
+fn a_guest_goes_on_when_the_copy_that_it_has_dropped_is_recorded_although_its_disk_is_gone() {
+    let mut world = World::new();
+    world.gate("m0").superblock.as_mut().unwrap().roles[1] = 0xfffe;
+    world.gate("m1").superblock = None;
+    world.record();
+    world.record();
+    world.paused.insert("web".into(), true);
+    assert_eq!(world.steps(), [Step::Resume { domain: "web".into() }]);
+}
+
+#[test]
 fn a_wiped_copy_does_not_keep_a_guest_paused() {
     let mut world = World::with_old_copy();
     world.paused.insert("web".into(), true);
