@@ -19,6 +19,8 @@ pub struct Known {
     pub fenced: BTreeSet<String>,
     /// Hosts that are silent and not fenced.
     pub lost: BTreeSet<String>,
+    /// Hosts that have joined and answer.
+    pub members: BTreeSet<String>,
     /// This host's name.
     pub node: String,
     /// The host that has each Ethernet address.
@@ -56,8 +58,8 @@ impl Known {
         let hosts = |state| {
             situation.nodes.iter().filter(|(_, node)| node.state == state).map(|(name, _)| name.clone()).collect()
         };
-        let (fenced, lost) = (hosts(MemberState::Fenced), hosts(MemberState::Lost));
-        (Self { domains, vacated: situation.vacated(), fenced, lost, node: status.node.clone(), macs }, broken)
+        let [fenced, lost, members] = [MemberState::Fenced, MemberState::Lost, MemberState::Member].map(hosts);
+        (Self { domains, vacated: situation.vacated(), fenced, lost, members, node: status.node.clone(), macs }, broken)
     }
 
     /// Whether the host is lost or fenced.

@@ -35,6 +35,6 @@ impl Silent {
 #[must_use]
 pub fn is_cut_off(known: &Known, disks: &[(String, bool)]) -> bool {
     let hosts = disks.iter().filter_map(|(mac, is_up)| Some((known.macs.get(mac)?, *is_up)));
-    let members: BTreeSet<_> = hosts.filter(|(host, _)| !known.is_away(host)).collect();
+    let members: BTreeSet<_> = hosts.filter(|(host, _)| known.members.contains(*host)).collect();
     members.len() >= 2 && members.iter().all(|(_, is_up)| !is_up)
 }

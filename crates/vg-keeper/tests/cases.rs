@@ -69,6 +69,11 @@ impl World {
             domains: vec![Domain { entry, generation: 0 }],
             lost: n1_if("n1 is lost"),
             fenced: n1_if("n1 is fenced"),
+            members: ["n1", "n3"]
+                .into_iter()
+                .filter(|host| !self.n1.starts_with(host) || self.n1 == "n1 is a member")
+                .map(Into::into)
+                .collect(),
             macs: BTreeMap::from([("mac".into(), "n1".into()), ("third".into(), "n3".into())]),
             ..Known::default()
         }
