@@ -62,6 +62,9 @@ pub struct Copy {
     /// array or after a crash.
     #[serde(default, skip_serializing_if = "is_false")]
     pub resync: bool,
+    /// Before this resync the copy was current, so it has all writes that were reported as done.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub was_whole: bool,
     /// When this old copy was attached to the guest again, in seconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attached: Option<u64>,
@@ -162,7 +165,7 @@ impl Record {
         let mut record = self.clone();
         for copy in record.copies.iter_mut().filter(|copy| copy.id == id && copy.current != current) {
             (copy.current, copy.resync, copy.since, copy.why) = (current, false, now, why.into());
-            (copy.attached, copy.fill) = (None, None);
+            (copy.was_whole, copy.attached, copy.fill) = (false, None, None);
         }
         record
     }

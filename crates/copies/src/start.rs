@@ -181,6 +181,7 @@ fn choose_in(
         (copy.current, copy.disk) = (is_current, volume.disk.clone());
         (copy.attached, copy.fill) = (None, None);
         copy.resync = filled.iter().any(|(filled, _)| filled.id == volume.id);
+        copy.was_whole = copy.resync && old.is_some_and(|old| old.array == array && (old.current || old.was_whole));
         let why = match &volume.state {
             _ if is_current => reason.clone(),
             _ if copy.resync => "the guest may still be filling it".to_owned(),

@@ -45,7 +45,8 @@ impl Comparisons {
                 let (Some(source), Some(seen)) = (source, gates.get_mut(&copy.id)) else { continue };
                 let devices = [source, seen.gate.device()];
                 let subject = Subject { id: copy.id.clone(), generation: *generation, since: copy.since, devices };
-                let result = former.remove(&subject).map_or_else(|| start(subject.devices.clone()), Ok)?;
+                let result =
+                    former.remove(&subject).map_or_else(|| start(subject.devices.clone(), copy.was_whole), Ok)?;
                 seen.was_equal = result.load(Ordering::Relaxed);
                 self.0.insert(subject, result);
             }
@@ -54,20 +55,22 @@ impl Comparisons {
     }
 }
 
-fn start([source, copy]: [PathBuf; 2]) -> io::Result<Arc<AtomicBool>> {
+fn start([source, copy]: [PathBuf; 2], was_whole: bool) -> io::Result<Arc<AtomicBool>> {
     let result = Arc::default();
     let place = Arc::downgrade(&result);
-    thread::Builder::new().name("compare".into()).spawn(move || compare(&source, &copy, &place))?;
+    thread::Builder::new().name("compare".into()).spawn(move || compare(&source, &copy, was_whole, &place))?;
     Ok(result)
 }
 
-fn compare(source: &Path, copy: &Path, place: &Weak<AtomicBool>) {
-    let mut comparison = Comparison::default();
+fn compare(source: &Path, copy: &Path, was_whole: bool, place: &Weak<AtomicBool>) {
+    let (mut comparison, started) = (Comparison::default(), Instant::now());
     while place.strong_count() > 0 {
         let began = Instant::now();
         // The devices are opened for each step, because lvchange needs them to be closed in between.
         let open = |path| Disk::open(path, false, false);
-        match open(source).and_then(|source| comparison.step(&source, &open(copy)?)) {
+        match open(source)
+            .and_then(|source| comparison.step(&source, &open(copy)?, was_whole.then(|| started.elapsed())))
+        {
             // The guest has the disks to itself for half of the time.
             Ok(Compared::Partly) => thread::sleep(began.elapsed().min(PAUSE)),
             Ok(Compared::Different) | Err(_) => thread::sleep(PAUSE),

@@ -145,11 +145,12 @@ fn a_record_or_a_copy_from_a_backup_does_not_start_old_data() {
 #[test]
 fn after_a_crash_only_the_source_of_the_resync_is_current() {
     let crashed = [0, 1].map(|number| volume(&format!("m{number}"), State::Member(Superblock::sample(number, 7))));
-    for mut record in [record(&whole()), record(&crashed)] {
+    for (mut record, was_whole) in [(record(&whole()), true), (record(&crashed), false)] {
         for now in [100, 110] {
             let start = choose(Some(&record), &crashed, None, now).unwrap();
             // vg-keeper begins a new comparison when this time changes.
             assert_eq!((start.without.len(), start.copies[1].resync, start.copies[1].since), (0, true, now));
+            assert_eq!(start.copies[1].was_whole, was_whole);
             record.copies.clone_from(&start.copies);
             assert_eq!(chosen(Ok(start)).unwrap(), ["m0"]);
         }

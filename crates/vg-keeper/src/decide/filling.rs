@@ -48,7 +48,7 @@ pub fn follow(situation: &Situation<'_>, domain: &Domain, copy: &Copy) -> Copy {
     let is_dropped = source.zip(superblock(gates, copy)).is_some_and(|(source, own)| source.has_dropped(own));
     if copy.resync && (is_dropped || gates.get(&copy.id).is_some_and(|seen| !seen.gate.holds)) {
         let why = if is_dropped { DROPPED } else { "it was let go before it was filled" };
-        return Copy { resync: false, why: why.into(), ..copy.clone() };
+        return Copy { resync: false, was_whole: false, why: why.into(), ..copy.clone() };
     }
     if copy.current || copy.resync || !is_open(gates, copy) || vacated.contains(&copy.home) {
         return Copy { attached: None, fill: None, ..copy.clone() };
