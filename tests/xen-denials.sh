@@ -35,7 +35,7 @@ for number in 1 2 3; do
     power "$number"
 done
 quorate 1 2 3
-truncate -s 1M "$tmp/vg/data-spare" "$tmp/other" "$tmp/barred"
+truncate -s 1M "$tmp/vg/data-spare" "$tmp/other" "$tmp/barred" "$tmp/unrelated"
 printf '7 %s eth1 %s\n' 3 "$tmp/vg/data-spare" 4 "$tmp/other" 5 "$tmp/barred" >"$tmp/exports"
 serve aoe-vblade --config "$tmp/exports" --control /run/aoe-vblade/7.sock
 target=$pid
@@ -58,10 +58,13 @@ fails 1 on 2 xen-domctl create "$tmp/web.cfg"
 grep -q "vg/spare: the AoE targets of $net.3 may still take writes of $net.1" "$tmp/err" || fail "$(cat "$tmp/err")"
 wait_for 10 hangs
 
-echo 'the start waits for the denial'
+echo 'the start waits for the denial, but not for a target with other disks'
+serve aoe-vblade --control /run/aoe-vblade/8.sock 8 0 eth1 "$tmp/unrelated"
+kill -STOP "$pid"
 on 2 xen-domctl create "$tmp/web.cfg" &
 kill -CONT "$target"
 wait $!
+kill -CONT "$pid"
 equal 'denied hosts' "$(denied)" "[\"$net.1\"]"
 equal 'a write of the fenced host' "$(written 03 0700 b eth1 300)" ''
 equal 'a write to a disk without domains' "$(written 04 0700 b)" 41000040

@@ -206,7 +206,7 @@ impl Started<'_> {
         keeps_copies: bool,
         missing: &mut HashMap<String, String>,
     ) -> anyhow::Result<()> {
-        // A volume that the domain shares is in use elsewhere anyway.
+        // Shared volumes are used even if their host has not denied a fenced one.
         missing.retain(|id, _| volumes.iter().any(|used| used.id == *id && used.access == Access::Write));
         for used in volumes {
             let Some(Surveyed { on, .. }) = surveyed.iter().find(|surveyed| surveyed.on.id == used.id) else {

@@ -34,10 +34,12 @@ pub fn wait_for_denials(cluster: &mut Cluster, record: &Record) -> Result<HashMa
     let until = Instant::now() + DENIED;
     loop {
         let (revision, entries) = cluster.client.keys(denials::PREFIX, true)?;
-        let unready = denials::unready(&cluster.client.status()?, &entries);
-        let exported = record.places().filter(|(_, _, exports)| !exports.is_empty());
-        let volumes: HashMap<_, _> =
-            exported.filter_map(|(id, home, _)| Some((id.to_owned(), unready.get(home)?.clone()))).collect();
+        let status = cluster.client.status()?;
+        let is_old = |id| record.copy(id).is_some_and(|copy| !copy.current && !copy.resync);
+        let needed = record.places().filter(|(id, _, exports)| !exports.is_empty() && !is_old(*id));
+        let hindrance =
+            |(id, home, exports)| Some((str::to_owned(id), denials::hindrance(&status, &entries, home, exports)?));
+        let volumes: HashMap<_, _> = needed.filter_map(hindrance).collect();
         let left = until.saturating_duration_since(Instant::now());
         if volumes.is_empty() || left.is_zero() {
             return Ok(volumes);

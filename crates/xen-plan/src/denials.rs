@@ -1,7 +1,7 @@
 //! The key `xen/denials/NODE`: which fenced hosts the AoE targets of a host ignore. vg-keeper writes it when none of
 //! their requests can touch a disk any more, and `xen-domctl create` waits for that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use nines_proto::ctl::{KeyEntry, Member, MemberState, Status};
 use serde::{Deserialize, Serialize};
@@ -19,6 +19,9 @@ pub struct Denials {
     /// The denied hosts, and the number of each one's last run.
     #[serde(default)]
     pub hosts: BTreeMap<String, u64>,
+    /// If some target or export has not answered, the exports that have. `None`: all have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub only: Option<BTreeSet<String>>,
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
 }
@@ -30,20 +33,21 @@ pub fn due(status: &Status) -> BTreeMap<String, u64> {
     status.members.iter().filter(is_out).map(|member| (member.name.clone(), member.incarnation)).collect()
 }
 
-/// The members whose targets are not ready for a start on this host, each with the reason. `entries` are the keys that
-/// begin with [`PREFIX`]. A host without a key has no target that could be asked.
+/// Why this host cannot start a domain on these exports of the host `home` yet. `entries` are the keys that begin with
+/// [`PREFIX`]. A host without a key has no target that could be asked.
 #[must_use]
-pub fn unready(status: &Status, entries: &[KeyEntry]) -> BTreeMap<String, String> {
-    let due = due(status);
-    let reason = |member: &Member| {
-        let (host, key) = (&member.name, key(&member.name));
-        let Denials { hosts, .. } = serde_json::from_str(&entries.iter().find(|entry| entry.key == key)?.value).ok()?;
-        let what = match due.iter().find(|(fenced, run)| hosts.get(*fenced) != Some(run)) {
-            Some((fenced, _)) => format!("may still take writes of {fenced}, which was fenced"),
-            None if hosts.contains_key(&status.node) => "still deny this host".to_owned(),
-            None => return None,
-        };
-        Some((host.clone(), format!("the AoE targets of {host} {what}; see the log of vg-keeper there")))
+pub fn hindrance(status: &Status, entries: &[KeyEntry], home: &str, exports: &BTreeSet<String>) -> Option<String> {
+    status.members.iter().find(|member| member.name == home && member.state == MemberState::Member)?;
+    let key = key(home);
+    let Denials { hosts, only, .. } =
+        serde_json::from_str(&entries.iter().find(|entry| entry.key == key)?.value).ok()?;
+    let have_answered = only.is_none_or(|only| exports.is_subset(&only));
+    // A held node is not waited for. It looks held only to those who hear it, so the other host may not deny it.
+    let mut fenced = status.members.iter().filter(|member| member.state == MemberState::Fenced);
+    let what = match fenced.find(|fenced| !have_answered || hosts.get(&fenced.name) != Some(&fenced.incarnation)) {
+        Some(fenced) => format!("may still take writes of {}, which was fenced", fenced.name),
+        None if hosts.contains_key(&status.node) => "still deny this host".to_owned(),
+        None => return None,
     };
-    status.members.iter().filter(|member| member.state == MemberState::Member).filter_map(reason).collect()
+    Some(format!("the AoE targets of {home} {what}; see the log of vg-keeper there"))
 }

@@ -87,7 +87,7 @@ impl Denier {
         }
         let former: Option<Denials> = entry.and_then(|entry| serde_json::from_str(&entry.value).ok());
         let mut next = former.clone().unwrap_or_default();
-        let mut wanted = Wanted { is_new: next.hosts != due, ..Wanted::default() };
+        let mut wanted = Wanted { is_new: next.hosts != due || next.only.is_some(), ..Wanted::default() };
         if !due.is_empty() {
             let (_, entries) = client.keys(keys::PREFIX, true)?;
             wanted.hosts = Known::read(&status, &entries, &[]).0.macs;
@@ -98,14 +98,14 @@ impl Denier {
             };
             wanted.exports = records.filter_map(|entry| Entry::read(entry).ok()).flat_map(exports).collect();
         }
-        let trouble = self.targets.adjust(&sockets, &wanted).join("; ");
-        if trouble.is_empty() {
-            next.hosts.clone_from(&due);
-        } else {
-            next.hosts.retain(|host, _| due.contains_key(host));
-            if trouble != self.trouble {
-                log(format_args!("{trouble}"));
-            }
+        let (done, trouble) = self.targets.adjust(&sockets, &wanted);
+        let trouble = trouble.join("; ");
+        if wanted.is_new {
+            // A disk that hangs must not keep domains from the other disks of this host.
+            (next.hosts, next.only) = (due.clone(), (!trouble.is_empty()).then_some(done));
+        }
+        if !trouble.is_empty() && trouble != self.trouble {
+            log(format_args!("{trouble}"));
         }
         self.trouble = trouble;
         if former.as_ref() != Some(&next) {

@@ -1,6 +1,7 @@
 //! Denies and admits hosts at this host's AoE targets. What a person has denied stays denied.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -16,8 +17,8 @@ use nines_sys::file::replace;
 /// target with `--state` remembers them too.
 const FOLDER: &str = "/var/lib/vg-keeper";
 const FILE: &str = "denied";
-/// How long a target may take to finish the writes of a denied host.
-const LIMIT: Duration = Duration::from_secs(10);
+/// How long a target may take to finish the writes of a denied host. After that the other exports get their turn.
+const LIMIT: Duration = Duration::from_secs(3);
 
 /// Who is to be denied, and where.
 #[derive(Debug, Default)]
@@ -29,38 +30,51 @@ pub struct Wanted {
     pub is_new: bool,
 }
 
-/// The denials that vg-keeper has made: export and Ethernet address.
 #[derive(Debug)]
-pub struct Targets(BTreeSet<(String, Mac)>);
+pub struct Targets {
+    /// The denials that vg-keeper has made: export and Ethernet address.
+    ours: BTreeSet<(String, Mac)>,
+    /// Whether the file has them all.
+    is_saved: bool,
+}
 
 impl Targets {
     pub fn read() -> Self {
         let text = fs::read_to_string(Path::new(FOLDER).join(FILE)).unwrap_or_default();
         let denial =
             |line: &str| line.split_once(' ').and_then(|(export, mac)| Some((export.into(), mac.parse().ok()?)));
-        Self(text.lines().filter_map(denial).collect())
+        Self { ours: text.lines().filter_map(denial).collect(), is_saved: true }
     }
 
-    /// Denies what is wanted, and admits all else that vg-keeper has denied. Returns a message for each target that has not
-    /// answered.
-    pub fn adjust(&mut self, sockets: &[PathBuf], wanted: &Wanted) -> Vec<String> {
-        if wanted.hosts.is_empty() && self.0.is_empty() {
-            return Vec::new();
+    /// Denies what is wanted, and admits all else that vg-keeper has denied. Returns the exports for which that is done, and a
+    /// message for each target or export that has not answered.
+    pub fn adjust(&mut self, sockets: &[PathBuf], wanted: &Wanted) -> (BTreeSet<String>, Vec<String>) {
+        if !self.is_saved {
+            self.save();
         }
-        let mut adjust = |socket: &Path| {
+        let (mut done, mut trouble) = (BTreeSet::new(), Vec::new());
+        let mut failed = |what: &dyn Display, error| {
+            trouble.push(format!(
+                "{what}: fenced hosts may still write here; if this target hangs, start it again: {error}"
+            ));
+        };
+        let has_work = !wanted.hosts.is_empty() || !self.ours.is_empty();
+        for socket in sockets.iter().filter(|_| has_work) {
             // A target that has ended may leave its socket.
-            let Ok(mut target) = Client::connect(socket, LIMIT) else { return Ok(()) };
-            let Answer::Exports { exports } = target.ask(&Request::Exports)? else { return Ok(()) };
-            exports.iter().try_for_each(|export| self.adjust_export(&mut target, export, wanted))
-        };
-        let trouble = |socket: &PathBuf| {
-            let error = adjust(socket).err()?;
-            Some(format!(
-                "{}: fenced hosts may still write here; if this target hangs, start it again: {error}",
-                socket.display()
-            ))
-        };
-        sockets.iter().filter_map(trouble).collect()
+            let Ok(mut target) = Client::connect(socket, LIMIT) else { continue };
+            let answer = target.ask(&Request::Exports).map_err(|error| failed(&socket.display(), error));
+            let Ok(Answer::Exports { exports }) = answer else { continue };
+            for export in exports {
+                // A late answer would be taken for the answer to the next request, so each export has its own connection.
+                match Client::connect(socket, LIMIT)
+                    .and_then(|mut target| self.adjust_export(&mut target, &export, wanted))
+                {
+                    Ok(()) => drop(done.insert(export.export)),
+                    Err(error) => failed(&export.export, error),
+                }
+            }
+        }
+        (done, trouble)
     }
 
     fn adjust_export(&mut self, target: &mut Client, export: &Export, wanted: &Wanted) -> Result<(), Unanswered> {
@@ -70,7 +84,7 @@ impl Targets {
         let denied: Vec<Mac> = export.denied.iter().filter_map(|mac| mac.parse().ok()).collect();
         let new: Vec<_> = hosts.iter().filter(|(mac, _)| !denied.contains(mac)).collect();
         if !new.is_empty() {
-            self.0.extend(new.iter().map(|(mac, _)| (name.clone(), **mac)));
+            self.ours.extend(new.iter().map(|(mac, _)| (name.clone(), **mac)));
             self.save();
         }
         for mac in hosts.keys().filter(|mac| wanted.is_new || !denied.contains(mac)) {
@@ -82,21 +96,24 @@ impl Targets {
         for host in new.iter().map(|(_, host)| host).collect::<BTreeSet<_>>() {
             log(format_args!("{name}: {host} was fenced, and is denied until it has joined again"));
         }
-        let back: Vec<_> = self.0.iter().filter(|(of, mac)| of == name && !hosts.contains_key(mac)).cloned().collect();
+        let back: Vec<_> =
+            self.ours.iter().filter(|(of, mac)| of == name && !hosts.contains_key(mac)).cloned().collect();
         for denial in back {
             if target.ask(&Request::Admit { export: Some(name.clone()), mac: denial.1.to_string() })? == Answer::Done {
-                self.0.remove(&denial);
+                self.ours.remove(&denial);
                 self.save();
             }
         }
         Ok(())
     }
 
-    /// A full disk must not stop a failover, so an error is only logged.
-    fn save(&self) {
+    /// A full disk must not stop a failover, so an error is only logged, and the next check tries again.
+    fn save(&mut self) {
         let path = Path::new(FOLDER).join(FILE);
-        let write = |file: &mut fs::File| self.0.iter().try_for_each(|(export, mac)| writeln!(file, "{export} {mac}"));
-        if let Err(error) = fs::create_dir_all(FOLDER).and_then(|()| replace(&path, 0o600, write)) {
+        let write =
+            |file: &mut fs::File| self.ours.iter().try_for_each(|(export, mac)| writeln!(file, "{export} {mac}"));
+        let saved = fs::create_dir_all(FOLDER).and_then(|()| replace(&path, 0o600, write));
+        if let (true, Err(error)) = (std::mem::replace(&mut self.is_saved, saved.is_ok()), saved) {
             log(format_args!("{}: {error}", path.display()));
         }
     }
