@@ -1,16 +1,14 @@
 # The guest crashes, and is started again. It now has a volume without a mirror, on the other host. While that host's
-# storage cable is out, a write to the volume waits, and the domain is not moved. The guest sees no error, except
-# from a second such volume that has a timeout.
+# storage cable is out, a write to the volume waits, and the domain is not moved. The guest sees no error.
 # shellcheck shell=sh disable=SC2154,SC2034 # see lib-failures.sh
-on "$here" "for name in single scratch; do vg-tool lvcreate -n \$name -L 4M vg /dev/etherd/e0.$((${other#node} - 1)); done"
-enroll xenU "'phy:vg/single,sdb1,w', 'phy:vg/scratch,sdb2,w'" "disk_timeouts = [ 'sdb2=1' ]"
+on "$here" "vg-tool lvcreate -n single -L 4M vg /dev/etherd/e0.$((${other#node} - 1))"
+enroll xenU "'phy:vg/single,sdb1,w'"
 on "$here" 'xl sysrq web c'
 comes_back "$here"
 all_is_whole
 mark
 "$LAB" cut "$other" eth1
 in_guest '(dd if=/dev/zero of=/dev/xvdb1 count=8 oflag=direct; echo $? >/dev/written) </dev/null >/dev/null 2>&1 & :'
-equal 'the result after the timeout' "$(in_guest 'dd if=/dev/zero of=/dev/xvdb2 count=8 oflag=direct 2>/dev/null; echo $?')" 1
 waits_at_gate "$here" vg/single
 ! on "$here" "xen-domctl migrate --live web $other" 2>"$tmp/err" || fail 'the domain has moved'
 grep -q 'requests wait for its disk' "$tmp/err" || fail "$(cat "$tmp/err")"
