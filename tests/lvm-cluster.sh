@@ -90,12 +90,36 @@ denied "$elsewhere" vgchange -cn v
 denied "$elsewhere" lvrename v one other
 denied "$elsewhere" vgrename v w
 denied "$elsewhere" lvextend -l +1 v/one
-CLUSTER_SOCKET="$tmp/2.sock" vg-tool lvextend -q -l +1 v/one || fail "lvextend on the node that has it active"
-for names in 'v w' 'w v'; do
+denied 'must be active for this host alone' lvextend -r -l +1 v/one
+# Without device-mapper, the node that has it active cannot change its device either.
+CLUSTER_SOCKET="$tmp/2.sock"
+denied "$elsewhere" lvextend -l +1 v/one
+denied "$elsewhere" lvextend -r -l +1 v/one
+denied "$elsewhere" vgrename v w
+# A shared volume could be activated elsewhere while its file system is resized.
+ours lvcreate -q -an -l 1 -n shared v 2>/dev/null
+shared=$(ours lvs --noheadings -o vg_uuid,lv_uuid v/shared | tr -d ' -')
+ctl 2 '{"id":1,"op":"lock","resource":"'"$shared"'","mode":"CR","wait_ms":0,"sticky":true}' |
+    grep -q granted || fail "no lock for $shared"
+denied 'must be active for this host alone' lvextend -r -l +1 v/shared
+ours lvremove -q -y v/shared
+CLUSTER_SOCKET="$tmp/1.sock"
+ours lvextend -q -l +1 v/three
+for names in 'three other' 'other three'; do
     # shellcheck disable=SC2086 # arguments
-    CLUSTER_SOCKET="$tmp/2.sock" vg-tool vgrename -q $names || fail "vgrename on the node that has it active"
+    ours lvrename -q v $names
 done
+# The metadata is lost. A file that lacks an active volume is refused, even if it is not clustered.
 ours vgcfgbackup -q -f "$tmp/backup" v
+id=$(ours lvs --noheadings -o lv_uuid v/one | tr -d ' ')
+sed "s/$id/aaaaaa-aaaa-aaaa-aaaa-aaaa-aaaa-aaaaaa/" "$tmp/backup" >"$tmp/lacking"
+sed 's/, "CLUSTERED"//' "$tmp/lacking" >"$tmp/lacking-local"
+dd if=/dev/zero of="$disk" bs=512 seek=8 count=1 status=none oflag=direct
+for file in lacking lacking-local; do
+    fails 5 ours vgcfgrestore --force -f "$tmp/$file" v
+    grep -q "$elsewhere, and is not in the file" "$tmp/err" || fail "$file: $(cat "$tmp/err")"
+done
+ours vgcfgrestore -q --force -f "$tmp/backup" v
 sed 's/one {/other {/' "$tmp/backup" >"$tmp/renamed"
 denied "$elsewhere" vgcfgrestore -f "$tmp/renamed" v
 sed 's/, "CLUSTERED"//' "$tmp/backup" >"$tmp/local"

@@ -52,8 +52,34 @@ only "$a" "$c"
 denied 'There are still partial LVs in VG v' vgreduce --removemissing v
 lvm2 vgchange -qq --addtag away v 2>/dev/null
 only "$a" "$b" "$c"
+denied "vgextend --restoremissing v $b" vgreduce --removemissing --force v
+# Another disk is gone meanwhile. It can leave, and the first one keeps its volume.
+save
+only "$a" "$b"
+ours vgreduce -q --removemissing --force v 2>/dev/null
+ours vgextend -q --restoremissing v "$b" 2>/dev/null
+equal "volumes" "$(ours lvs --noheadings -o lv_name v | xargs)" 'x y'
+only "$a" "$b" "$c"
+load
 results_only=1
 both vgextend --restoremissing v "$b"
 only "$a" "$c"
 both vgreduce --removemissing --force v
 results_only=
+
+# A disk returns with a group that is gone, and whose other disk belongs to a new group now.
+disks=
+for name in d e f; do new_disk $name 16M; done
+# shellcheck disable=SC2086 # a list
+set -- $disks
+# shellcheck disable=SC2086 # options
+ours vgcreate -q $small former "$@"
+ours lvcreate -q -an -l 1 -n x former "$2" 2>/dev/null
+only "$1" "$3"
+lvm2 vgchange -qq --addtag away former 2>/dev/null
+only "$3"
+ours vgreduce -q --removemissing --force former 2>/dev/null
+ours vgremove -q former
+ours vgcreate -q present "$3"
+only "$@"
+denied 'physical volume .* not found' vgextend --restoremissing former "$2"

@@ -69,9 +69,22 @@ ours vgcfgrestore -q -f "$tmp/lvm2-v" v
 is_well "all headers damaged"
 
 # A disk comes back that was removed while it was away.
+# Its host had committed a last change to this disk alone.
 only "$a"
+save
+ours vgreduce -q --removemissing v 2>/dev/null
+ours vgcfgbackup -q -f "$tmp/without" v
+load
+denied 'while PV .* is missing' vgcfgrestore -f "$tmp/without" v
+only "$a" "$b"
+ours vgchange -q --addtag last v
+only "$a"
+load
 ours vgreduce -q --removemissing v 2>/dev/null
 only "$a" "$b"
+ours vgs v 2>&1 | grep -q "outdated PV $b" || fail "the disk is not outdated: $(ours vgs v 2>&1)"
+equal "its text is older" "$(($(ours vgs --devices "$b" --noheadings -o vg_seqno v 2>/dev/null) + 1))" \
+    "$(ours vgs --noheadings -o vg_seqno v 2>/dev/null | xargs)"
 results_only=1
 both vgck --updatemetadata v
 equal "free again" "$(ours pvs --noheadings -o pv_attr "$b" | xargs)" ---

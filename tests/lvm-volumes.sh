@@ -46,6 +46,16 @@ equal "lvextend +8M" "$(lvm2 lvs --noheadings -o lv_size v/x | xargs)" 24.00m
 lvm2 lvcreate -qq -an -Zn -l 2 -i 2 -n striped v 2>/dev/null
 denied 'v/striped is not linear' lvextend -l +2 v/striped
 
+# While another command resizes the file system, no domain can start on the volume.
+lock="$tmp/lock/R_$(ours lvs --noheadings -o vg_uuid,lv_uuid v/x | tr -d ' -')"
+for words in 'lvchange -aey' 'lvchange --gate' 'lvchange -an' 'lvextend -r -l +1'; do
+    # shellcheck disable=SC2086 # words on purpose
+    fails 5 flock "$lock" vg-tool $words --driverloaded n v/x
+    grep -q 'resizes the file system on v/x' "$tmp/err" || fail "$words: $(cat "$tmp/err")"
+done
+# The file that a killed command leaves does not count.
+denied 'device-mapper is switched off' lvchange -aey v/x
+
 # Other names.
 both lvrename v x y
 both lvrename /dev/v/y v/x
@@ -67,5 +77,10 @@ ours vgcreate -q --devices "$disk" $small u "$disk"
 id=$(ours vgs --devices "$disk" --noheadings -o vg_uuid | xargs)
 denied 'Multiple VGs found' vgrename u w
 results_only=1
+save
+ours vgcfgbackup -q --devices "$a,$b" u
+ours vgrename -q "$id" w 2>/dev/null
+equal "the other group's backup stays" "$(cd "$LVM_SYSTEM_DIR/backup" && echo *)" 'u w'
+load
 both vgrename "$id" w
 refused vgrename u w

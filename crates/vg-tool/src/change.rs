@@ -97,7 +97,11 @@ fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
     if let Some(first) = &first {
         first.check(&session.conf, &vg)?;
     }
-    if let Some((pv, _)) = vg.pvs.iter().zip(opened.world.devices_of(&vg)).find(|(_, device)| device.is_none()) {
+    // A disk that has become another group's still has its id, but this group has no device for it.
+    let group = opened.group();
+    let is_lost = |id| group.vg.pvs.iter().zip(&group.devices).any(|(pv, device)| pv.id == id && device.is_none());
+    let devices = opened.world.devices_of(&vg);
+    if let Some((pv, _)) = vg.pvs.iter().zip(devices).find(|(pv, device)| device.is_none() || is_lost(pv.id)) {
         return Err(Stop::failed(format_args!("{}: physical volume {} not found", pv.device, pv.id)));
     }
     opened.archive(session)?;
@@ -115,7 +119,8 @@ fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
         });
     }
     backup::backup(&session.conf, &session.host, &opened.vg(), session.say);
-    if old.name != opened.vg().name {
+    // After a rename, the backup with the old name may be that of a second group of this name.
+    if !opened.world.groups.iter().any(|group| group.vg.name == old.name) {
         backup::forget(&session.conf, &old);
     }
     Ok(())

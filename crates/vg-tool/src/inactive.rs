@@ -3,7 +3,7 @@
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Info;
 
-use crate::active::{dm_uuid, mappable};
+use crate::active::{Mapper, dm_uuid, mappable};
 use crate::lock::Cluster;
 use crate::opened::Opened;
 use crate::session::Session;
@@ -18,6 +18,34 @@ pub fn everywhere(session: &Session, cluster: Option<&mut Cluster>, vg: &Vg, lvs
     cluster.map_or(Ok(()), |cluster| cluster.check_unlocked(vg, lvs, true))
 }
 
+/// Checks that no volume of the group is active that `vg`, which comes from a file, does not have. Its extents would
+/// count as free. Other hosts are known only with `cluster`.
+///
+/// # Errors
+/// Such a volume is active. The message says where.
+pub fn all_others(session: &Session, cluster: Option<&mut Cluster>, vg: &Vg) -> Result<()> {
+    let refuse = |volume: &str, host: &str| {
+        Err(Stop::failed(format_args!("Logical volume {volume} is active on {host}, and is not in the file."))
+            .then("Use a newer file, or shut down its domain and remove its device first."))
+    };
+    for device in session.mapper().map_or(Ok(Vec::new()), Mapper::list).at("device-mapper")? {
+        if device.uuid.as_ref().and_then(|uuid| uuid.strip_prefix("LVM-")).is_some_and(|ids| is_other(vg, ids)) {
+            return refuse(&device.name, "this host");
+        }
+    }
+    for (resource, holder) in cluster.map_or(Ok(Vec::new()), Cluster::granted)? {
+        if is_other(vg, &resource) {
+            return refuse(if holder.note.is_empty() { &resource } else { &holder.note }, &holder.node);
+        }
+    }
+    Ok(())
+}
+
+/// Whether `ids` begins with the id of the group, and goes on with the id of none of its volumes.
+fn is_other(vg: &Vg, ids: &str) -> bool {
+    ids.strip_prefix(vg.id.compact()).is_some_and(|rest| !vg.lvs.iter().any(|lv| rest.starts_with(lv.id.compact())))
+}
+
 /// Checks that this host can give the volumes new tables or names: they are active on no other host, and those that
 /// are active here are linear or striped and have no gate. Returns the devices of the latter.
 ///
@@ -26,7 +54,8 @@ pub fn everywhere(session: &Session, cluster: Option<&mut Cluster>, vg: &Vg, lvs
 pub fn or_changeable<'a>(session: &Session, opened: &mut Opened, lvs: &[&'a Lv]) -> Result<Vec<(&'a Lv, Info)>> {
     let vg = opened.vg();
     if let Some(cluster) = &mut opened.cluster {
-        cluster.check_unlocked(&vg, lvs, false)?;
+        // Without device-mapper, only its lock shows that a volume is active here, and its device cannot be changed.
+        cluster.check_unlocked(&vg, lvs, session.mapper().is_none())?;
     }
     let mut active = Vec::new();
     for lv in lvs {

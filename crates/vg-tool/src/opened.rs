@@ -6,12 +6,12 @@ use lvm2_format::{Lv, Vg};
 use nines_proto::ctl::Mode;
 
 use crate::active::Activation;
-use crate::archive;
 use crate::dev::Device;
 use crate::groups::{Group, World};
 use crate::lock::{Cluster, FileLock, Kind, LvMode};
 use crate::session::{Session, WaitForUdev};
 use crate::stop::{Context, Result, Stop};
+use crate::{archive, limits};
 
 /// What a command does with the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -199,6 +199,13 @@ impl Opened {
     /// # Errors
     /// The kernel refuses.
     pub fn activate_again(&mut self, session: &Session, lv: &Lv) -> Result<()> {
+        let vg = self.vg();
+        if !limits::may_activate(&session.conf, &vg, lv) {
+            let name = format!("{}/{}", vg.name, lv.name);
+            session
+                .say
+                .warning(format_args!("{name} is inactive now: volume_list in lvm.conf does not have this name."));
+        }
         // The mode counts only for a new lock.
         Activation { cluster: None, ..self.activation(session)? }.on(lv, LvMode::Exclusive)
     }

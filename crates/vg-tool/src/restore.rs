@@ -28,7 +28,7 @@ pub fn restore(session: &Session, vg: Vg, is_chosen: bool) -> Result<()> {
             "Consider using option --force to restore Volume Group {name} with thin volumes."
         )));
     }
-    let _global = session.lock_global()?;
+    let mut global = session.lock_global()?;
     let lock_name = format!("V_{}", vg.name);
     let mut cluster = vg.is_clustered().then(Cluster::join).transpose()?;
     if let Some(cluster) = &mut cluster {
@@ -39,13 +39,28 @@ pub fn restore(session: &Session, vg: Vg, is_chosen: bool) -> Result<()> {
     check_disks(session, &world, &vg)?;
     let now = world.groups.iter().find(|group| group.vg.id == vg.id);
     match now {
-        Some(Group { vg: now, .. }) => {
+        Some(Group { vg: now, devices, .. }) => {
             check_same_group(session, now, &vg, is_chosen)?;
+            // The disk may come back with newer metadata, which would undo the restore.
+            if let Some((pv, _)) = now.pvs.iter().zip(devices).find(|(_, device)| device.is_none()) {
+                return Err(Stop::failed(format_args!(
+                    "Cannot restore VG {} while PV {} is missing.",
+                    now.name, pv.id
+                ))
+                .then("If it is gone for good, see vgreduce --removemissing."));
+            }
             inactive::everywhere(session, cluster.as_mut(), now, &changed_volumes(now, &vg))?;
         }
-        None if is_forced => {}
-        None => inactive::everywhere(session, cluster.as_mut(), &vg, &vg.lvs.iter().collect::<Vec<_>>())
-            .map_err(|stop| stop.then("If you are sure that the file describes the active volumes, use --force."))?,
+        None => {
+            // The group may have joined the cluster after the file was written.
+            let mut asked = cluster.as_mut().or(global.cluster.as_mut());
+            inactive::all_others(session, asked.as_deref_mut(), &vg)?;
+            if !is_forced {
+                inactive::everywhere(session, asked, &vg, &vg.lvs.iter().collect::<Vec<_>>()).map_err(|stop| {
+                    stop.then("If you are sure that the file describes the active volumes, use --force.")
+                })?;
+            }
+        }
     }
     let outdated = now.map(|group| group.outdated.as_slice()).unwrap_or_default();
     rewrite(session, &world, now.map(|group| &*group.vg), vg, outdated, cluster.as_ref())

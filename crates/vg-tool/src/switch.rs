@@ -3,7 +3,7 @@
 use lvm2_format::{Lv, Vg};
 
 use crate::limits;
-use crate::lock::LvMode;
+use crate::lock::{LvMode, resizing};
 use crate::opened::Opened;
 use crate::opts::{Opt, opt};
 use crate::session::Session;
@@ -26,8 +26,10 @@ pub const OPTIONS: &[Opt] = &[
 /// volume's own properties exclude it.
 ///
 /// # Errors
-/// The volume is active on another host, in use, or of a kind this program cannot map.
+/// The volume is active on another host, in use, being resized, or of a kind this program cannot map.
 pub fn switch(session: &Session, opened: &mut Opened, lv: &Lv, wanted: Option<LvMode>) -> Result<()> {
+    // A deactivation is refused too, because it would let another host activate the volume.
+    resizing::check_free(&session.conf, &opened.vg(), lv)?;
     let Some(mode) = wanted else { return opened.activation(session)?.off(lv) };
     if is_skipped(session, &opened.vg(), lv) {
         session.say.detail(format_args!("Skipping {}, which is not to be activated like this.", lv.name));

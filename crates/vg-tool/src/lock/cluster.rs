@@ -128,6 +128,30 @@ impl Cluster {
         Ok(())
     }
 
+    /// Every lock that is held in the cluster: its name, once with each holder.
+    ///
+    /// # Errors
+    /// cluster-join does not answer.
+    pub fn granted(&mut self) -> Result<Vec<(String, LockHolder)>> {
+        let locks = self.client.locks().map_err(|error| Stop::failed(error.with_causes()))?;
+        Ok(locks.into_iter().flat_map(|lock| std::iter::repeat(lock.resource).zip(lock.granted)).collect())
+    }
+
+    /// Checks that this host has the lock of a volume in mode EX, so that no other host can activate it.
+    ///
+    /// # Errors
+    /// It has not, or cluster-join does not answer.
+    pub fn check_exclusive(&mut self, vg: &Vg, lv: &Lv) -> Result<()> {
+        let (resource, granted) = (lv_resource(vg, lv), self.granted()?);
+        if granted.iter().any(|(name, holder)| *name == resource && holder.node == self.node && holder.mode == Mode::Ex)
+        {
+            return Ok(());
+        }
+        let name = format!("{}/{}", vg.name, lv.name);
+        Err(Stop::failed(format_args!("Logical volume {name} must be active for this host alone."))
+            .then(format_args!("Run this first: vg-tool lvchange -aey {name}")))
+    }
+
     /// Gives the lock of a logical volume back. It is no error if this host does not have it.
     ///
     /// # Errors

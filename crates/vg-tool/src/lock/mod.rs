@@ -4,6 +4,7 @@
 mod cluster;
 mod file;
 mod hints;
+pub mod resizing;
 
 pub use cluster::{Cluster, LvMode, configured, still_locked};
 pub use file::{FileLock, Kind};

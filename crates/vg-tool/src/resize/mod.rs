@@ -15,6 +15,7 @@ use self::filesystem::FileSystem;
 use self::request::Request;
 use crate::active::mappable;
 use crate::change::{Change, change_group};
+use crate::lock::resizing;
 use crate::opened::Opened;
 use crate::say::{ask, error};
 use crate::session::Session;
@@ -62,7 +63,16 @@ pub fn run(session: &Session, direction: Direction) -> Result<u8> {
         plan(session, opened, &request, extents)
     };
     if session.options.has("resizefs") {
-        let plan = change_group(session, &request.vg, |opened| Ok((Change::Nothing, first_plan(opened)?)))?;
+        let (_resizing, plan) = change_group(session, &request.vg, |opened| {
+            // No domain may start on the volume until the end, on this host or on another.
+            let vg = opened.vg();
+            let lv = find(&vg, &request)?;
+            let lock = resizing::take(&session.conf, &vg, lv)?;
+            if let Some(cluster) = &mut opened.cluster {
+                cluster.check_exclusive(&vg, lv)?;
+            }
+            Ok((Change::Nothing, (lock, first_plan(opened)?)))
+        })?;
         with_file_system(session, &request, &plan)?;
     } else {
         carry_out(session, &request, |opened| {

@@ -7,7 +7,7 @@ use lvm2_format::{Lv, Vg};
 use crate::change::{Change, change_group};
 use crate::cmd::{Command, no_such_syntax};
 use crate::each::{each, exit_code};
-use crate::lock::LvMode;
+use crate::lock::{LvMode, resizing};
 use crate::opened::{Opened, Purpose};
 use crate::opts::{Opt, opt};
 use crate::session::Session;
@@ -80,6 +80,7 @@ fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<Lv
             switch(session, &mut opened, lv, wanted)?;
         }
         if session.options.has("gate") {
+            resizing::check_free(&session.conf, &opened.vg(), lv)?;
             opened.activation(session)?.gate(lv)?;
         }
         Ok(())

@@ -77,7 +77,20 @@ fn remove_missing(session: &Session, name: &str) -> Result<u8> {
     let opened = Opened::lock_and_read(session, name, Purpose::Repair)?;
     let removed = change_opened(session, opened, |opened| {
         let old = opened.vg();
-        let missing: Vec<Id> = opened.group().missing().into_iter().map(|index| old.pvs[index].id).collect();
+        let group = opened.group();
+        let (back, gone): (Vec<usize>, Vec<usize>) =
+            group.missing().into_iter().partition(|index| group.devices[*index].is_some());
+        // A disk that is back keeps its volumes.
+        for index in back {
+            let device = group.device_name(&opened.world, index);
+            let advice = format!("PV {device} is back. To use it again: vgextend --restoremissing {name} {device}");
+            if gone.is_empty() {
+                return Err(Stop::failed(advice));
+            }
+            // That command needs all disks, so those that are gone have to leave first.
+            session.say.warning(advice);
+        }
+        let missing: Vec<Id> = gone.into_iter().map(|index| old.pvs[index].id).collect();
         if missing.is_empty() {
             return Ok((Change::Nothing, None));
         }
@@ -89,7 +102,10 @@ fn remove_missing(session: &Session, name: &str) -> Result<u8> {
             return Err(Stop::failed(format_args!("There are still partial LVs in VG {name}."))
                 .then("To remove them unconditionally use: vgreduce --removemissing --force."));
         }
-        let vg = missing.into_iter().try_fold(remove_volumes(Vg::clone(&old), &partial)?, remove_pv)?;
+        let mut vg = missing.into_iter().try_fold(remove_volumes(Vg::clone(&old), &partial)?, remove_pv)?;
+        // A host may have died after it committed the next number to a missing disk alone. If that disk comes back,
+        // its text must be the older one.
+        vg.seqno = vg.seqno.saturating_add(1);
         deactivate(session, opened, &partial)?;
         for lv in &partial {
             session.say.warning(format_args!("Removing partial LV {name}/{lv}."));

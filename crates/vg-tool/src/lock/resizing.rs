@@ -1,0 +1,32 @@
+//! The lock of a volume whose file system is being resized. The group is not locked meanwhile, so this lock keeps
+//! domains from starting on the volume. Both functions need the group's lock of this host.
+
+use lvm2_format::{Lv, Vg};
+
+use super::cluster::lv_resource;
+use super::{FileLock, Kind};
+use crate::conf::Conf;
+use crate::stop::Result;
+
+fn file_name(vg: &Vg, lv: &Lv) -> String {
+    format!("R_{}", lv_resource(vg, lv))
+}
+
+/// Takes the lock. Does not wait, because a resize can take hours.
+///
+/// # Errors
+/// Another command has the lock, or its file cannot be made.
+pub fn take(conf: &Conf, vg: &Vg, lv: &Lv) -> Result<FileLock> {
+    FileLock::take(&conf.locking_dir(), &file_name(vg, lv), Kind::Exclusive, false).map_err(|stop| {
+        stop.then(format_args!("Try again when no command resizes the file system on {}/{}.", vg.name, lv.name))
+    })
+}
+
+/// Checks that no command has the lock.
+///
+/// # Errors
+/// As [`take`].
+pub fn check_free(conf: &Conf, vg: &Vg, lv: &Lv) -> Result<()> {
+    // There is hardly ever a file, and making one for each volume would slow vgchange down.
+    if conf.locking_dir().join(file_name(vg, lv)).exists() { take(conf, vg, lv).map(drop) } else { Ok(()) }
+}
