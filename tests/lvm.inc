@@ -18,6 +18,7 @@ lvm_conf() {
         printf 'global { locking_dir = "%s/lock" }\n%s\n' "$tmp" "${1:-}"
     } >"$LVM_SYSTEM_DIR/lvm.conf"
 }
+lvm_conf
 
 # attach FILE: a loop device on it; its name is in $disk.
 attach() {
