@@ -1,5 +1,5 @@
-# xl alone starts the guest with each initramfs, as a failover would: on one half, while the other host is off. No failover
-# can be faster than that on this machine.
+# xl alone starts the guest with each initramfs, as a failover would: on one half, while the other host is off. This shows
+# how much of a failover is the emulator's time.
 # shellcheck shell=sh disable=SC2154,SC2034 # see tests/lib-failures.sh
 "$LAB" kill "$other"
 only_current "$here"

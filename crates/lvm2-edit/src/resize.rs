@@ -56,7 +56,7 @@ fn grow(vg: &Vg, lv: &mut Lv, length: u32, mut runs: Vec<Run>, contiguous: bool)
         let last = lv.segments.last().and_then(|last| run_of(vg, last));
         let is_same_pv = |run: &Run| last.is_some_and(|last| last.pv == run.pv);
         let follows = |run: &Run| is_same_pv(run) && last.is_some_and(|last| last.end() == run.start);
-        // Among equal runs, the first one that is long enough, or else the longest, keeps the number of segments small.
+        // To keep the number of segments small, a tie goes to the first run that is long enough, or else to the longest.
         let best = (0..runs.len())
             .filter(|at| !contiguous || follows(&runs[*at]))
             .min_by_key(|at| (!follows(&runs[*at]), !is_same_pv(&runs[*at]), missing.saturating_sub(runs[*at].count)));

@@ -20,7 +20,7 @@ const FILE: &str = "denied";
 /// How long a target may take to finish the writes of a denied host. After that the other exports get their turn.
 const LIMIT: Duration = Duration::from_secs(3);
 
-/// Who is to be denied, and where.
+/// The hosts that the targets have to deny, and the exports where they do that.
 #[derive(Debug, Default)]
 pub struct Wanted {
     /// The host's name for each Ethernet address.
