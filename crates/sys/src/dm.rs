@@ -6,12 +6,14 @@
 //! code.
 
 mod udev;
+mod usage;
 
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 
 pub use udev::{Cookie, Event};
+pub use usage::{Fill, Usage};
 
 /// The path of the control node.
 pub const CONTROL: &str = "/dev/mapper/control";
@@ -41,6 +43,7 @@ enum Command {
     List = 2,
     Create = 3,
     Remove = 4,
+    Rename = 5,
     Suspend = 6,
     Status = 7,
     Load = 9,
@@ -323,7 +326,32 @@ impl Control {
     /// # Errors
     /// There is no such device, or the table cannot be used.
     pub fn resume(&self, by: By<'_>, event: Event) -> io::Result<(Info, bool)> {
-        let reply = self.call(Command::Suspend, Some(by), &Setup { event: event.0, ..Setup::default() })?;
+        self.announced(Command::Suspend, by, &Setup { event: event.0, ..Setup::default() })
+    }
+
+    /// As [`Control::resume`]. If the device runs, the kernel suspends it for the change of tables without freezing a
+    /// file system, and requests that wait inside its targets go to the new table. With `resume` they would fail.
+    ///
+    /// # Errors
+    /// There is no such device, or the table cannot be used.
+    pub fn swap(&self, by: By<'_>, event: Event) -> io::Result<(Info, bool)> {
+        let setup = Setup { flags: SKIP_LOCKFS | NOFLUSH, event: event.0, ..Setup::default() };
+        self.announced(Command::Suspend, by, &setup)
+    }
+
+    /// Gives a device another name. Also returns whether udev gets an event.
+    ///
+    /// # Errors
+    /// `EBUSY`: another device has the name.
+    pub fn rename(&self, old: &str, new: &str, event: Event) -> io::Result<(Info, bool)> {
+        let mut payload = [0; NAME.end - NAME.start];
+        put(&mut payload, new)?;
+        let setup = Setup { event: event.0, payload: &payload, ..Setup::default() };
+        self.announced(Command::Rename, By::Name(old), &setup)
+    }
+
+    fn announced(&self, command: Command, by: By<'_>, setup: &Setup<'_>) -> io::Result<(Info, bool)> {
+        let reply = self.call(command, Some(by), setup)?;
         Ok((reply.info()?, reply.flags()? & UEVENT_GENERATED != 0))
     }
 
@@ -334,6 +362,15 @@ impl Control {
     pub fn suspend(&self, by: By<'_>, freeze: bool) -> io::Result<Info> {
         let flags = if freeze { SUSPEND } else { SUSPEND | SKIP_LOCKFS };
         self.call(Command::Suspend, Some(by), &Setup { flags, ..Setup::default() })?.info()
+    }
+
+    /// Suspends I/O, and does not wait for requests that a target has put aside, as a full thin pool does.
+    ///
+    /// # Errors
+    /// There is no such device.
+    pub fn hold(&self, by: By<'_>) -> io::Result<Info> {
+        let setup = Setup { flags: SUSPEND | SKIP_LOCKFS | NOFLUSH, ..Setup::default() };
+        self.call(Command::Suspend, Some(by), &setup)?.info()
     }
 
     /// Removes a device. Returns whether udev gets an event.

@@ -29,6 +29,8 @@ impl Event {
     /// udev makes the device's names, and removes them with the device, whoever removes it. It does not read the
     /// device's content.
     pub const NAMED: Self = Self(0x004c_0000);
+    /// As `NAMED`, for a hidden device: it gets a name in /dev/mapper only.
+    pub const HIDDEN: Self = Self(0x004e_0000);
 
     /// The same event, counted by `cookie`.
     #[must_use]
