@@ -6,6 +6,8 @@
 //! space      which extents are free, and taking some of them
 //! length     how many extents a volume gets: bytes, extents or percent
 //! volume     create and remove logical volumes
+//! snapshot   create snapshots, and merge them
+//! thin       create thin pools and their volumes
 //! new_size   how many extents a volume gets when it is resized
 //! resize     make logical volumes longer and shorter
 //! rename     give groups and volumes other names
@@ -17,6 +19,7 @@
 #![forbid(unsafe_code)]
 
 mod earlier;
+mod keys;
 mod length;
 mod member;
 mod new_size;
@@ -24,8 +27,10 @@ mod property;
 mod refusal;
 mod rename;
 mod resize;
+mod snapshot;
 mod space;
 mod tags;
+mod thin;
 mod volume;
 
 pub use earlier::{changed_volumes, check_fit};
@@ -35,7 +40,9 @@ pub use new_size::{Amount, NewSize, Sign};
 pub use property::{GroupProperty, VolumeProperty, set_clustered, set_group, set_volume};
 pub use refusal::Refusal;
 pub use rename::{rename_group, rename_volume};
-pub use resize::resize_volume;
+pub use resize::{longest_useful, resize_volume};
+pub use snapshot::{create_snapshot, longest_store, merge_snapshot};
 pub use space::{Run, allocatable, free};
 pub use tags::Retag;
+pub use thin::{NewPool, create_pool, create_thin, forget_messages, merge_thin};
 pub use volume::{NewVolume, create_volume, remove_volumes, unused_name};

@@ -20,6 +20,10 @@ pub enum Refusal {
     NothingLeft { vg: String, lv: String },
     #[error("Logical volume {vg}/{lv} is not linear, so vg-tool does not resize it; LVM2 does.")]
     NotLinear { vg: String, lv: String },
+    #[error("Logical volume {vg}/{lv} {why}.")]
+    Unfit { vg: String, lv: String, why: &'static str },
+    #[error("Snapshots of {0} are not supported.")]
+    NoSnapshotOf(&'static str),
     #[error("Names of {vg}/{lv} are too long together for device-mapper.")]
     NamesTooLong { vg: String, lv: String },
     #[error("{0} extents are too many for a volume")]
@@ -43,4 +47,10 @@ pub enum Refusal {
     PvInUse(String),
     #[error("Can't remove final physical volume \"{device}\" from volume group \"{vg}\"")]
     LastPv { vg: String, device: String },
+}
+
+impl Refusal {
+    pub(crate) fn unfit(vg: &lvm2_format::Vg, lv: &str, why: &'static str) -> Self {
+        Self::Unfit { vg: vg.name.clone(), lv: lv.to_owned(), why }
+    }
 }

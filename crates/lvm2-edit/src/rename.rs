@@ -1,24 +1,63 @@
 //! Giving groups and volumes other names. Their ids stay, and so do the names of their locks in the cluster.
 
-use lvm2_format::Vg;
 use lvm2_format::name::{MAX_NAME, dm_name};
+use lvm2_format::text::{Content, Node, Value};
+use lvm2_format::{Lv, Vg};
 
+use crate::keys::{self, find, find_mut};
 use crate::refusal::Refusal;
 
-/// Renames a volume that no other volume refers to.
+/// The keys whose values are names of volumes.
+const NAMING: &[&str] = &[
+    "origin",
+    "cow_store",
+    "merging_store",
+    "thin_pool",
+    "metadata",
+    "pool",
+    "create",
+    "external_origin",
+    "merge",
+    "mirror_log",
+    "mirrors",
+    "raids",
+    "raid0_lvs",
+];
+
+/// Renames a volume, and the hidden parts whose names begin with its name.
 ///
 /// # Errors
 /// The group has no volume `old`, has one called `new`, or the new name is too long.
 pub fn rename_volume(mut vg: Vg, old: &str, new: &str) -> Result<Vg, Refusal> {
-    let Some(at) = vg.lvs.iter().position(|lv| lv.name == old) else {
-        return Err(Refusal::NoSuchVolume { vg: vg.name, lv: old.to_owned() });
-    };
-    if vg.lv(new).is_some() {
-        return Err(Refusal::VolumeExists { vg: vg.name, lv: new.to_owned() });
+    let lv = find(&vg, old)?;
+    let parts = vg.with_dependents(lv).into_iter().filter(|part| part.id == lv.id || vg.whole(part).is_some());
+    let renamed = |part: &Lv| Some((part.name.clone(), format!("{new}{}", part.name.strip_prefix(old)?)));
+    for (old, new) in parts.filter_map(renamed).collect::<Vec<_>>() {
+        if vg.lv(&new).is_some() {
+            return Err(Refusal::VolumeExists { vg: vg.name, lv: new });
+        }
+        check_length(&vg.name, &new)?;
+        new.clone_into(&mut find_mut(&mut vg, &old)?.name);
+        vg.lvs.iter_mut().for_each(|lv| keys::edit(lv, |keys| rename_in(keys, &old, &new)));
     }
-    check_length(&vg.name, new)?;
-    new.clone_into(&mut vg.lvs[at].name);
     Ok(vg)
+}
+
+fn rename_in(nodes: &mut [Node<'static>], old: &str, new: &str) {
+    for node in nodes {
+        let values = match &mut node.content {
+            Content::Section(message) => {
+                rename_in(&mut message.0, old, new);
+                continue;
+            }
+            Content::Value(_) if !NAMING.contains(&node.key.as_ref()) => continue,
+            Content::Value(Value::List(list)) => list.as_mut_slice(),
+            Content::Value(value) => std::slice::from_mut(value),
+        };
+        for value in values.iter_mut().filter(|value| value.as_text() == Some(old)) {
+            *value = Value::Text(new.to_owned().into());
+        }
+    }
 }
 
 /// Renames the group.

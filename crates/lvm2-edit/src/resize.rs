@@ -1,17 +1,68 @@
-//! Making linear volumes longer and shorter. The extents that a volume keeps stay where they are.
+//! Making volumes longer and shorter. The extents that a volume keeps stay where they are.
 
 use lvm2_format::{Lv, Segment, Vg};
 
+use crate::keys::{find, find_mut};
 use crate::refusal::Refusal;
+use crate::snapshot::longest_store;
 use crate::space::{Run, free, linear, total};
+use crate::thin::{LONGEST_METADATA, spare};
 
 /// Gives the volume `name` the length `extents`. It grows onto free extents of the runs of `within`: first onto those
 /// right after its end, then onto others of the same physical volume, then onto the rest. With `contiguous`, only onto
 /// the first kind.
 ///
 /// # Errors
-/// The group has no such volume, the volume is not linear, `extents` is 0, or too few extents are free.
+/// The group has no such volume, its kind does not allow the change, `extents` is 0, or too few extents are free.
 pub fn resize_volume(mut vg: Vg, name: &str, extents: u64, within: &[Run], contiguous: bool) -> Result<Vg, Refusal> {
+    let lv = find(&vg, name)?;
+    check_kind(&vg, lv, extents)?;
+    let pool = if lv.is_pool() { Some(lv) } else { vg.whole(lv).filter(|whole| whole.is_pool()) };
+    let has_no_extents = match pool {
+        Some(pool) if pool.text("metadata") == Some(name) => {
+            return resize_metadata(vg, name, extents, within, contiguous);
+        }
+        Some(pool) => {
+            let (pool, data) = (pool.name.clone(), pool.text("pool").unwrap_or_default().to_owned());
+            vg = resize_linear(vg, &data, extents, within, contiguous)?;
+            pool
+        }
+        None if lv.kind() == "thin" && extents > 0 => name.to_owned(),
+        None => return resize_linear(vg, name, extents, within, contiguous),
+    };
+    let count = u32::try_from(extents).map_err(|_| Refusal::TooLong(extents))?;
+    find_mut(&mut vg, &has_no_extents)?.segments[0].count = count;
+    Ok(vg)
+}
+
+/// The length in extents beyond which a snapshot or the metadata of a pool has no use for more.
+#[must_use]
+pub fn longest_useful(vg: &Vg, lv: &Lv) -> Option<u64> {
+    let is_metadata = vg.whole(lv).is_some_and(|pool| pool.text("metadata") == Some(&lv.name));
+    let store = vg.snapshot(lv).map(|snapshot| longest_store(vg, vg.sectors(snapshot.tie), snapshot.chunk));
+    store.or(is_metadata.then(|| LONGEST_METADATA.div_ceil(vg.extent_size)))
+}
+
+fn check_kind(vg: &Vg, lv: &Lv, extents: u64) -> Result<(), Refusal> {
+    let (shrinks, snapshots) = (extents < lv.extents(), vg.snapshots_of(lv));
+    let why = match () {
+        () if snapshots.iter().any(|snapshot| snapshot.is_merging) => "cannot be resized until its snapshot is merged",
+        () if shrinks && !snapshots.is_empty() => "has snapshots, and cannot be reduced",
+        () if shrinks && vg.snapshot(lv).is_some() => "is a snapshot, and cannot be reduced",
+        () if shrinks && vg.whole(lv).unwrap_or(lv).is_pool() => "belongs to a thin pool, which cannot be reduced",
+        () => return Ok(()),
+    };
+    Err(Refusal::unfit(vg, &lv.name, why))
+}
+
+/// The spare metadata grows too if there is room, because LVM2 repairs a pool into it.
+fn resize_metadata(vg: Vg, name: &str, extents: u64, within: &[Run], contiguous: bool) -> Result<Vg, Refusal> {
+    let vg = resize_linear(vg, name, extents, within, contiguous)?;
+    let Some(spare) = spare(&vg).filter(|spare| spare.extents() < extents) else { return Ok(vg) };
+    Ok(resize_linear(vg.clone(), &spare.name, extents, within, false).unwrap_or(vg))
+}
+
+fn resize_linear(mut vg: Vg, name: &str, extents: u64, within: &[Run], contiguous: bool) -> Result<Vg, Refusal> {
     let Some(at) = vg.lvs.iter().position(|lv| lv.name == name) else {
         return Err(Refusal::NoSuchVolume { vg: vg.name, lv: name.to_owned() });
     };

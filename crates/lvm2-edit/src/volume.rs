@@ -1,13 +1,17 @@
 //! Creating and removing logical volumes.
 
+use std::collections::HashSet;
+
 use lvm2_format::roles::Roles;
 use lvm2_format::vg::{Flags, LV_STATUS};
-use lvm2_format::{Id, Lv, Vg};
+use lvm2_format::{Id, Lv, Segment, Vg};
 
+use crate::keys::{self, find, number};
 use crate::refusal::Refusal;
 use crate::space::{Run, allocatable, free, take, total};
+use crate::thin::{begin_transaction, spare};
 
-/// A linear volume to be created. It is writeable and activated with its group. [`set_volume`](crate::set_volume) can
+/// A volume to be created. It is writeable and activated with its group. [`set_volume`](crate::set_volume) can
 /// change that.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewVolume {
@@ -21,25 +25,44 @@ pub struct NewVolume {
     pub tags: Vec<String>,
 }
 
+impl NewVolume {
+    /// A hidden volume that belongs to this one. The caller gives it its own id.
+    pub(crate) fn part(&self, name: String) -> Self {
+        Self { name, tags: Vec::new(), ..self.clone() }
+    }
+
+    pub(crate) fn into_lv(self, segments: Vec<Segment>) -> Lv {
+        Lv {
+            name: self.name,
+            id: self.id,
+            status: Flags::of(LV_STATUS, &["READ", "WRITE", "VISIBLE"]),
+            flags: Flags::default(),
+            tags: self.tags,
+            creation: Some(self.creation),
+            lock_args: None,
+            allocation_policy: self.contiguous.then(|| "contiguous".to_owned()),
+            profile: None,
+            read_ahead: None,
+            major: None,
+            minor: None,
+            segments,
+        }
+    }
+}
+
 /// The first of lvol0, lvol1, ... that no volume has.
 #[must_use]
 pub fn unused_name(vg: &Vg) -> String {
-    (0u32..).map(|number| format!("lvol{number}")).find(|name| vg.lv(name).is_none()).unwrap_or_default()
+    let is_free = |name: &String| vg.lv(name).is_none() && vg.lv(&format!("{name}_pmspare")).is_none();
+    (0u32..).map(|number| format!("lvol{number}")).find(is_free).unwrap_or_default()
 }
 
-/// Creates a volume on free extents of the runs of `within`.
+/// Creates a linear volume on free extents of the runs of `within`.
 ///
 /// # Errors
 /// The name is taken, the group has its maximum of volumes, or too few extents are free.
 pub fn create_volume(mut vg: Vg, new: NewVolume, within: &[Run]) -> Result<Vg, Refusal> {
-    if vg.lv(&new.name).is_some() {
-        return Err(Refusal::VolumeExists { vg: vg.name, lv: new.name });
-    }
-    let roles = Roles::of(&vg);
-    let visible = vg.lvs.iter().filter(|lv| roles.is_visible(lv)).count();
-    if vg.max_lv > 0 && visible >= usize::try_from(vg.max_lv).unwrap_or(usize::MAX) {
-        return Err(Refusal::TooManyVolumes { max: vg.max_lv, vg: vg.name });
-    }
+    check_room(&vg, &new.name)?;
     let free_in_group = total(&free(&vg, &allocatable(&vg)));
     if new.extents == 0 || new.extents > free_in_group {
         return Err(Refusal::GroupFull { vg: vg.name, free: free_in_group, needed: new.extents.max(1) });
@@ -54,33 +77,50 @@ pub fn create_volume(mut vg: Vg, new: NewVolume, within: &[Run]) -> Result<Vg, R
             Refusal::TooFewExtents { lv: new.name, missing: new.extents.saturating_sub(total(&runs)) }
         });
     };
-    vg.insert_lv(Lv {
-        name: new.name,
-        id: new.id,
-        status: Flags::of(LV_STATUS, &["READ", "WRITE", "VISIBLE"]),
-        flags: Flags::default(),
-        tags: new.tags,
-        creation: Some(new.creation),
-        lock_args: None,
-        allocation_policy: new.contiguous.then(|| "contiguous".to_owned()),
-        profile: None,
-        read_ahead: None,
-        major: None,
-        minor: None,
-        segments,
-    });
+    vg.insert_lv(new.into_lv(segments));
     Ok(vg)
 }
 
-/// Removes volumes that no other volume is built on. Their extents are free then.
+/// Checks that the group can have another volume, with this name.
+pub(crate) fn check_room(vg: &Vg, name: &str) -> Result<(), Refusal> {
+    if vg.lv(name).is_some() {
+        return Err(Refusal::VolumeExists { vg: vg.name.clone(), lv: name.to_owned() });
+    }
+    let roles = Roles::of(vg);
+    let visible = vg.lvs.iter().filter(|lv| roles.is_visible(lv)).count();
+    if vg.max_lv > 0 && visible >= usize::try_from(vg.max_lv).unwrap_or(usize::MAX) {
+        return Err(Refusal::TooManyVolumes { max: vg.max_lv, vg: vg.name.clone() });
+    }
+    Ok(())
+}
+
+/// Removes volumes, and all that cannot exist without them. Their extents are free then.
 ///
 /// # Errors
 /// The group has no volume of that name.
 pub fn remove_volumes(mut vg: Vg, names: &[String]) -> Result<Vg, Refusal> {
-    if let Some(name) = names.iter().find(|name| vg.lv(name).is_none()) {
-        return Err(Refusal::NoSuchVolume { vg: vg.name, lv: name.clone() });
+    let mut gone = HashSet::new();
+    for name in names {
+        gone.extend(vg.with_dependents(find(&vg, name)?).into_iter().map(|lv| lv.name.clone()));
     }
-    vg.lvs.retain(|lv| !names.contains(&lv.name));
+    let (removed, kept): (Vec<Lv>, Vec<Lv>) = vg.lvs.drain(..).partition(|lv| gone.contains(&lv.name));
+    vg.lvs = kept;
+    for lv in &mut vg.lvs {
+        if lv.is_pool() {
+            let thin = removed.iter().filter(|thin| thin.text("thin_pool") == Some(&lv.name));
+            let deletions: Vec<_> = thin.filter_map(|thin| Some(number("delete", thin.number("device_id")?))).collect();
+            if !deletions.is_empty() {
+                begin_transaction(lv, &deletions);
+            }
+        } else if lv.text("origin").is_some_and(|origin| gone.contains(origin)) {
+            // A thin snapshot does not need its origin.
+            keys::edit(lv, |keys| keys.retain(|node| node.key != "origin"));
+        }
+    }
+    if removed.iter().any(Lv::is_pool) && !vg.lvs.iter().any(Lv::is_pool) {
+        let spare = spare(&vg).map(|lv| lv.id);
+        vg.lvs.retain(|lv| Some(lv.id) != spare);
+    }
     Ok(vg)
 }
 

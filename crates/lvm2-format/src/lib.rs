@@ -13,6 +13,7 @@
 
 mod bytes;
 mod crc;
+pub mod family;
 mod id;
 pub mod label;
 pub mod mda;

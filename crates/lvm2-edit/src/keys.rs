@@ -1,0 +1,57 @@
+//! Builds and changes the segments whose keys are kept as text, and the hidden volumes that they name.
+
+use lvm2_format::text::{Node, Section, Value};
+use lvm2_format::vg::LV_STATUS;
+use lvm2_format::{Lv, Mapping, Segment, Vg};
+
+use crate::refusal::Refusal;
+use crate::space::Run;
+use crate::volume::{NewVolume, create_volume};
+
+pub(crate) fn text(key: &'static str, text: &str) -> Node<'static> {
+    Node::new(key, Value::Text(text.to_owned().into()))
+}
+
+pub(crate) fn number(key: &'static str, number: u64) -> Node<'static> {
+    Node::new(key, Value::Int(i64::try_from(number).unwrap_or(i64::MAX)))
+}
+
+/// The only segment of a volume that has no extents of its own.
+pub(crate) fn segment(kind: &str, extents: u64, keys: Vec<Node<'static>>) -> Result<Segment, Refusal> {
+    let count = u32::try_from(extents).map_err(|_| Refusal::TooLong(extents))?;
+    let mapping = Mapping::Other(Section(keys));
+    Ok(Segment { start: 0, count, reshape_count: None, kind: kind.into(), tags: Vec::new(), mapping })
+}
+
+/// Changes the keys of the volume's segments.
+pub(crate) fn edit(lv: &mut Lv, mut change: impl FnMut(&mut Vec<Node<'static>>)) {
+    for segment in &mut lv.segments {
+        if let Mapping::Other(keys) = &mut segment.mapping {
+            change(&mut keys.0);
+        }
+    }
+}
+
+/// Replaces the key `old` of the volume's segments.
+pub(crate) fn replace(lv: &mut Lv, old: &str, new: &Node<'static>) {
+    edit(lv, |keys| keys.iter_mut().filter(|node| node.key == old).for_each(|node| node.clone_from(new)));
+}
+
+pub(crate) fn find<'a>(vg: &'a Vg, name: &str) -> Result<&'a Lv, Refusal> {
+    vg.lv(name).ok_or_else(|| Refusal::NoSuchVolume { vg: vg.name.clone(), lv: name.to_owned() })
+}
+
+pub(crate) fn find_mut<'a>(vg: &'a mut Vg, name: &str) -> Result<&'a mut Lv, Refusal> {
+    let absent = || Refusal::NoSuchVolume { vg: vg.name.clone(), lv: name.to_owned() };
+    vg.lvs.iter_mut().find(|lv| lv.name == name).ok_or_else(absent)
+}
+
+/// Creates a hidden linear volume. It does not count for the group's maximum of volumes.
+pub(crate) fn create_hidden(vg: Vg, new: NewVolume, within: &[Run]) -> Result<Vg, Refusal> {
+    let (max_lv, name) = (vg.max_lv, new.name.clone());
+    let mut vg = Vg { max_lv, ..create_volume(Vg { max_lv: 0, ..vg }, new, within)? };
+    find_mut(&mut vg, &name)?.status.set(LV_STATUS, "VISIBLE", false);
+    // LVM2 lists hidden volumes last.
+    vg.lvs.sort_by_key(|lv| lv.name == name);
+    Ok(vg)
+}

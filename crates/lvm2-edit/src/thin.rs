@@ -1,0 +1,137 @@
+//! Thin pools, and the volumes that get their blocks from them.
+//!
+//! A pool has metadata of its own, which only the kernel changes. So an edit that creates or removes a thin volume
+//! raises the pool's transaction number, and leaves messages for the kernel. It drops the messages of the transaction
+//! before: the caller delivers these before it writes the edited group.
+
+use lvm2_format::text::{Content, Node, Section};
+use lvm2_format::{Id, Lv, Vg};
+
+use crate::keys::{self, create_hidden, find, find_mut, number, text};
+use crate::refusal::Refusal;
+use crate::space::Run;
+use crate::volume::{NewVolume, check_room, remove_volumes, unused_name};
+
+/// The kernel uses no more sectors of a pool's metadata than this.
+pub const LONGEST_METADATA: u64 = 255 * ((1 << 14) - 64) * 8;
+/// A device id has 24 bits.
+const IDS: u64 = 1 << 24;
+
+/// What a new pool has beside the properties of every volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NewPool {
+    /// The size of a chunk in sectors. `None`: the smallest from 64 KiB on that needs at most 128 MiB of metadata.
+    pub chunk: Option<u64>,
+    /// The size of the metadata in sectors. `None`: 64 bytes for each chunk.
+    pub metadata: Option<u64>,
+    /// Whether a chunk is filled with zeros before a volume gets it.
+    pub zeroes: bool,
+    /// The ids of the hidden volumes for data and metadata.
+    pub ids: [Id; 2],
+    /// The id of the spare metadata, which LVM2 needs for a repair. `None`: the group gets none.
+    pub spare: Option<Id>,
+}
+
+/// Creates a pool of `new.extents` for data.
+///
+/// # Errors
+/// The name is taken, or too few extents are free.
+pub fn create_pool(vg: Vg, new: NewVolume, pool: NewPool, within: &[Run]) -> Result<Vg, Refusal> {
+    check_room(&vg, &new.name)?;
+    let sectors = new.extents.saturating_mul(vg.extent_size);
+    let chunk = pool.chunk.unwrap_or_else(|| (sectors >> 21).next_power_of_two().clamp(128, 1 << 21));
+    if sectors < chunk {
+        return Err(Refusal::unfit(&vg, &new.name, "would be smaller than one of its chunks"));
+    }
+    let metadata = pool.metadata.unwrap_or(sectors / chunk / 8).clamp(4096, LONGEST_METADATA).div_ceil(vg.extent_size);
+    let (data_name, metadata_name) = (format!("{}_tdata", new.name), format!("{}_tmeta", new.name));
+    let part = |name: &str, id, extents| NewVolume { id, extents, ..new.part(name.to_owned()) };
+    let mut vg = create_hidden(vg, part(&data_name, pool.ids[0], new.extents), within)?;
+    vg = create_hidden(vg, part(&metadata_name, pool.ids[1], metadata), within)?;
+    if let Some(id) = pool.spare.filter(|_| spare(&vg).is_none()) {
+        let name = format!("{}_pmspare", unused_name(&vg));
+        vg = create_hidden(vg, part(&name, id, metadata), within)?;
+    }
+    let mut keys = vec![
+        text("metadata", &metadata_name),
+        text("pool", &data_name),
+        number("transaction_id", 0),
+        number("chunk_size", chunk),
+        text("discards", "passdown"),
+    ];
+    keys.extend(pool.zeroes.then(|| number("zero_new_blocks", 1)));
+    let segment = keys::segment("thin-pool", new.extents, keys)?;
+    vg.insert_lv(new.into_lv(vec![segment]));
+    Ok(vg)
+}
+
+pub(crate) fn spare(vg: &Vg) -> Option<&Lv> {
+    vg.lvs.iter().find(|lv| lv.name.ends_with("_pmspare"))
+}
+
+/// Creates a thin volume in `pool`. With `origin`, a thin volume of that pool, it is a snapshot of it.
+///
+/// # Errors
+/// The name is taken, or `pool` is no thin pool.
+pub fn create_thin(mut vg: Vg, new: NewVolume, pool: &str, origin: Option<&str>) -> Result<Vg, Refusal> {
+    check_room(&vg, &new.name)?;
+    let found = find(&vg, pool)?;
+    if !found.is_pool() {
+        return Err(Refusal::unfit(&vg, pool, "is not a thin pool"));
+    }
+    let used: Vec<u64> = vg.thin_volumes(found).iter().filter_map(|lv| lv.number("device_id")).collect();
+    let next = used.iter().max().map_or(1, |last| last + 1);
+    let id = (next..IDS).chain(1..IDS).find(|id| !used.contains(id));
+    let id = id.ok_or_else(|| Refusal::unfit(&vg, pool, "has no room for another thin volume"))?;
+    let transaction = found.number("transaction_id").unwrap_or_default();
+    let mut keys = vec![text("thin_pool", pool), number("transaction_id", transaction), number("device_id", id)];
+    keys.extend(origin.map(|origin| text("origin", origin)));
+    let segment = keys::segment("thin", new.extents, keys)?;
+    begin_transaction(find_mut(&mut vg, pool)?, &[text("create", &new.name)]);
+    vg.insert_lv(new.into_lv(vec![segment]));
+    Ok(vg)
+}
+
+/// Gives the origin of a thin snapshot the snapshot's blocks, and removes the snapshot with the origin's blocks.
+///
+/// # Errors
+/// The volume is no thin snapshot, or one of the two has snapshots that are not thin.
+pub fn merge_thin(mut vg: Vg, snapshot: &Lv) -> Result<Vg, Refusal> {
+    let origin = vg.named_by(snapshot, "origin").filter(|origin| origin.kind() == "thin").cloned();
+    let origin = origin.ok_or_else(|| Refusal::unfit(&vg, &snapshot.name, "is not a snapshot"))?;
+    for (lv, other) in [(&origin, snapshot), (snapshot, &origin)] {
+        if !vg.snapshots_of(lv).is_empty() {
+            return Err(Refusal::unfit(&vg, &lv.name, "has snapshots that are not thin. Remove them first"));
+        }
+        let lv = find_mut(&mut vg, &lv.name)?;
+        for key in ["transaction_id", "device_id"] {
+            keys::replace(lv, key, &number(key, other.number(key).unwrap_or_default()));
+        }
+        lv.segments[0].count = other.segments[0].count;
+    }
+    remove_volumes(vg, std::slice::from_ref(&snapshot.name))
+}
+
+/// Drops the messages of a pool, once the kernel has them.
+///
+/// # Errors
+/// The group has no such volume.
+pub fn forget_messages(mut vg: Vg, pool: &str) -> Result<Vg, Refusal> {
+    drop_messages(find_mut(&mut vg, pool)?);
+    Ok(vg)
+}
+
+fn drop_messages(pool: &mut Lv) {
+    keys::edit(pool, |keys| keys.retain(|node| !node.key.starts_with("message")));
+}
+
+pub(crate) fn begin_transaction(pool: &mut Lv, messages: &[Node<'static>]) {
+    let next = pool.number("transaction_id").unwrap_or_default() + 1;
+    keys::replace(pool, "transaction_id", &number("transaction_id", next));
+    drop_messages(pool);
+    let node = |(number, message): (u32, &Node<'static>)| Node {
+        key: format!("message{number}").into(),
+        content: Content::Section(Section(vec![message.clone()])),
+    };
+    keys::edit(pool, |keys| keys.extend((1..).zip(messages).map(node)));
+}
