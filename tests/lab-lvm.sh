@@ -104,7 +104,7 @@ fails 5 on node2 'vg-tool vgchange -cn shared'
 fails 5 on node1 'vg-tool vgchange -cn shared'
 equal "not active on node2" "$(on node2 'dmsetup ls')" 'No devices found'
 # Flushes are taken on both, wherever the disk is; data goes to the disk and nowhere else.
-flushes() { on "$1" "cat /sys/dev/block/\$(dmsetup info -c --noheadings -o major,minor --separator : shared-v)/queue/write_cache"; }
+flushes() { on "$1" "cat /sys/dev/block/\$(dmsetup info -c --noheadings -o major,minor --separator : shared-${2:-v})/queue/write_cache"; }
 equal "write cache where the disk is" "$(flushes node1)" 'write back'
 equal "table where the disk is" "$(on node1 'dmsetup table shared-v' | cut -d' ' -f3)" linear
 on node1 'vg-tool lvchange -an shared/v'
@@ -113,7 +113,7 @@ equal "write cache where it is seen over AoE" "$(flushes node2)" 'write back'
 equal "table where it is seen over AoE" "$(on node2 'dmsetup table shared-v' | cut -d' ' -f3)" delay
 on node2 'echo over AoE | dd of=/dev/shared/v bs=4096 conv=sync,fsync oflag=direct status=none'
 equal "blocks of the flush sink" "$(on node2 'stat -c %b /run/lvm/flush-sink')" 0
-# Only the host that has it active resizes or renames it, and not behind a gate.
+# Only the host that has it active resizes or renames it. Behind a gate it can only grow.
 fails 5 on node1 'vg-tool lvextend -L +4M shared/v'
 on node2 'vg-tool lvextend -L +4M shared/v'
 equal "table after lvextend" "$(on node2 'dmsetup table shared-v' | cut -d' ' -f2-3)" '40960 delay'
@@ -121,10 +121,24 @@ on node2 'vg-tool lvrename shared v w'
 fails 5 on node1 'vg-tool lvchange -ay shared/w'
 on node2 'vg-tool lvrename shared w v'
 on node2 'modprobe dm-multipath; modprobe dm-round-robin; vg-tool lvchange --gate shared/v'
-fails 5 on node2 'vg-tool lvextend -L +4M shared/v'
+on node2 'vg-tool lvextend -L +4M shared/v'
+fails 5 on node2 'vg-tool lvreduce -y -L -4M shared/v'
 grep -q 'behind a gate' "$tmp/err" || fail "no word of the gate: $(cat "$tmp/err")"
 fails 5 on node2 'vg-tool lvrename shared v w'
-on node2 'vg-tool lvchange -an shared/v'
+# With a snapshot it takes flushes as before, and stays on one host. So does a pool with its volumes.
+fails 5 on node1 'vg-tool lvcreate -s -L 4M -n s shared/v'
+on node2 'vg-tool lvcreate -s -L 4M -n s shared/v && vg-tool lvcreate -T -L 8M -V 4M -n t shared/p'
+for volume in v s t; do equal "write cache of $volume" "$(flushes node2 $volume)" 'write back'; done
+fails 5 on node2 'vg-tool lvchange -asy shared/v'
+grep -q 'cannot migrate.*lvremove shared/s' "$tmp/err" || fail "no word of the snapshot: $(cat "$tmp/err")"
+for command in 'lvchange -ay shared/s' 'lvremove -y shared/s' 'lvchange -ay shared/t' 'lvcreate -V 4M -T shared/p'; do
+    fails 5 on node1 "vg-tool $command"
+    grep -q node2 "$tmp/err" || fail "$command does not name the holder: $(cat "$tmp/err")"
+done
+on node2 'vg-tool lvchange -an shared/t shared/v'
+on node1 'vg-tool lvchange -ay shared/t shared/s'
+equal "the snapshot on the other host" "$(on node1 'head -n 1 /dev/shared/s')" 'over AoE'
+on node1 'vg-tool lvremove -y shared/s shared/p'
 on node1 'vg-tool lvchange -aey shared/v'
 equal "what was written over AoE" "$(on node1 'head -n 1 /dev/shared/v')" 'over AoE'
 # Shared inside a hand-over: both have it, and neither can be alone until the other lets go.

@@ -4,14 +4,17 @@
 //! 1. lock the group and read it,
 //! 2. let the command edit it,
 //! 3. archive the old metadata,
-//! 4. write the new metadata, and then erase it on disks that have left the group,
-//! 5. activate a new or renamed volume, or give a longer one its new table (a shorter one gets it before step 4),
-//! 6. back up the new metadata,
-//! 7. give back the locks.
+//! 4. prepare the devices, so that none maps an extent that becomes free (`restack`),
+//! 5. write the new metadata,
+//! 6. make the devices agree with the metadata,
+//! 7. erase the metadata on disks that have left the group, and back it up,
+//! 8. activate a new or renamed volume,
+//! 9. give back the locks.
 //!
 //! If a step fails, the metadata stays as it was, or is written again as it was. Volumes that were
 //! deactivated for a removal stay inactive, and a volume that has grown keeps its new extents.
 
+use lvm2_edit::remove_volumes;
 use lvm2_format::{Lv, Vg};
 
 use crate::active::FirstActivation;
@@ -21,6 +24,7 @@ use crate::each::each;
 use crate::groups::World;
 use crate::lock::{Cluster, Kind};
 use crate::opened::{Opened, Purpose};
+use crate::restack;
 use crate::session::Session;
 use crate::stop::{Result, Stop};
 use crate::write::{left, release, rewrite, write};
@@ -30,18 +34,15 @@ use crate::write::{left, release, rewrite, write};
 pub enum Change {
     /// The group stays as it is.
     Nothing,
-    /// The group becomes this. If `edit` has labelled a disk for it, it must call
-    /// [`Opened::read_again`] as well.
+    /// The group becomes this, and the devices of its active volumes follow. If `edit` has labelled a disk for it,
+    /// it must call [`Opened::read_again`] as well.
     Write(Vg),
     /// The group becomes this, and its new volume is activated. If that fails, the group becomes
     /// what it was.
     WriteAndActivate(Vg, FirstActivation),
-    /// The group becomes this, in which the volume of this name has another length. If the volume is active here, its
-    /// device gets the new length too.
-    Resize(Vg, String),
-    /// The group becomes this, in which the group or a volume has another name. These volumes, which are active here
-    /// and not in use, get new devices with the new names.
-    Rename(Vg, Vec<Lv>),
+    /// The group becomes this. These volumes, which are active here and not in use, get new devices, for example with
+    /// new names.
+    Reactivate(Vg, Vec<Lv>),
     /// The group is written again, also to damaged metadata areas. Outdated disks lose its metadata.
     Rewrite,
     /// The group is removed. Its disks stay physical volumes.
@@ -82,21 +83,21 @@ pub fn change_opened<T>(
 }
 
 fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
-    let (mut vg, first) = match change {
-        Change::Nothing => return Ok(()),
-        Change::Write(vg) => (vg, None),
-        Change::WriteAndActivate(vg, first) => (vg, Some(first)),
-        Change::RemoveGroup => return remove(session, opened),
-        Change::Resize(vg, name) => return resize(session, opened, vg, &name),
-        Change::Rename(vg, active) => return rename(session, opened, vg, &active),
+    match change {
+        Change::Nothing => Ok(()),
+        Change::Write(vg) => commit(session, opened, vg),
+        Change::WriteAndActivate(vg, first) => create(session, opened, vg, &first),
+        Change::RemoveGroup => remove(session, opened),
+        Change::Reactivate(vg, active) => reactivate(session, opened, vg, &active),
         Change::Rewrite => {
             let (old, outdated) = (opened.vg(), &opened.group().outdated);
-            return rewrite(session, &opened.world, Some(&old), Vg::clone(&old), outdated, opened.cluster.as_ref());
+            rewrite(session, &opened.world, Some(&old), Vg::clone(&old), outdated, opened.cluster.as_ref())
         }
-    };
-    if let Some(first) = &first {
-        first.check(&session.conf, &vg)?;
     }
+}
+
+/// Writes the group, and gives the volumes that are active here the devices that it asks for.
+fn commit(session: &Session, opened: &mut Opened, mut vg: Vg) -> Result<()> {
     // A disk that has become another group's still has its id, but this group has no device for it.
     let group = opened.group();
     let is_lost = |id| group.vg.pvs.iter().zip(&group.devices).any(|(pv, device)| pv.id == id && device.is_none());
@@ -105,74 +106,63 @@ fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
         return Err(Stop::failed(format_args!("{}: physical volume {} not found", pv.device, pv.id)));
     }
     opened.archive(session)?;
-    write(session, &opened.world, &mut vg, opened.cluster.as_ref())?;
+    let pools = restack::prepare(session, opened, &vg).and_then(|pools| {
+        write(session, &opened.world, &mut vg, opened.cluster.as_ref())?;
+        Ok(pools)
+    });
+    let pools = pools.map_err(|stop| match opened.finish_devices(session) {
+        Ok(()) => stop,
+        Err(also) => stop.then(also.message),
+    })?;
     let old = opened.replace(vg);
+    let finished = opened.finish_devices(session).map_err(|stop| {
+        stop.then(format_args!("VG {} has changed. The next command tries again to change the devices.", old.name))
+    });
     release(session, &opened.world, &left(&opened.world, &old, &opened.vg()), &old.name, opened.cluster.as_ref());
-    if let Some(first) = first
-        && let Err(stop) = opened.activation(session).and_then(|mut activation| first.run(&mut activation, session.say))
-    {
-        let undone = undo(session, opened, &old, &first);
-        let stays = |cause: Stop| format!("Logical volume {}/{} stays: {}", old.name, first.volume, cause.message);
-        return Err(match undone {
-            Ok(()) => stop,
-            Err(cause) => stop.then(stays(cause)),
-        });
-    }
+    let finished = finished.and_then(|()| restack::forget_messages(session, opened, &pools));
     backup::backup(&session.conf, &session.host, &opened.vg(), session.say);
     // After a rename, the backup with the old name may be that of a second group of this name.
     if !opened.world.groups.iter().any(|group| group.vg.name == old.name) {
         backup::forget(&session.conf, &old);
     }
-    Ok(())
+    finished
 }
 
-/// Changes the metadata and the device of a volume in such an order that the device never maps a free extent.
-fn resize(session: &Session, opened: &mut Opened, vg: Vg, name: &str) -> Result<()> {
-    let old = opened.vg();
-    let (before, after) = match (old.lv(name), vg.lv(name)) {
-        (Some(before), Some(after)) if session.is_active(&old, before)?.is_some() => (before, after.clone()),
-        _ => return apply(session, opened, Change::Write(vg)),
-    };
-    if after.extents() > before.extents() {
-        apply(session, opened, Change::Write(vg))?;
-        return opened.activation(session)?.reload(&after).map_err(|stop| {
-            stop.then(format_args!(
-                "{}/{name} has grown. Its device gets the new size at its next activation.",
-                old.name
-            ))
-        });
+/// Writes a group with a new volume, and activates that. If this fails, the volume is removed again.
+fn create(session: &Session, opened: &mut Opened, vg: Vg, first: &FirstActivation) -> Result<()> {
+    first.check(&session.conf, &vg)?;
+    let made = commit(session, opened, vg).and_then(|()| first.run(&mut opened.activation(session)?, session.say));
+    let Err(stop) = made else { return Ok(()) };
+    if opened.vg().lv(&first.volume).is_none() {
+        return Err(stop);
     }
-    opened.archive(session)?;
-    opened.activation(session)?.reload(&after)?;
-    apply(session, opened, Change::Write(vg)).map_err(|stop| {
-        match opened.activation(session).and_then(|activation| activation.reload(before)) {
-            Ok(()) => stop,
-            Err(also) => stop.then(also.message),
+    let mut undo = || {
+        first.undo(&mut opened.activation(session)?)?;
+        opened.read_again(session)?;
+        let vg = remove_volumes(Vg::clone(&opened.vg()), std::slice::from_ref(&first.volume))?;
+        commit(session, opened, vg)
+    };
+    Err(match undo() {
+        Ok(()) => stop,
+        Err(cause) => {
+            stop.then(format_args!("Logical volume {}/{} stays: {}", opened.vg().name, first.volume, cause.message))
         }
     })
 }
 
-/// Writes new names while the volumes `active` have no device, so that a crash leaves no device with a wrong name.
-fn rename(session: &Session, opened: &mut Opened, vg: Vg, active: &[Lv]) -> Result<()> {
+/// Writes the group while the volumes `active` have no device, so that a crash leaves no device with a wrong name.
+fn reactivate(session: &Session, opened: &mut Opened, vg: Vg, active: &[Lv]) -> Result<()> {
     opened.archive(session)?;
     let written = active
         .iter()
         .try_for_each(|lv| opened.deactivate_briefly(session, lv))
-        .and_then(|()| apply(session, opened, Change::Write(vg)));
+        .and_then(|()| commit(session, opened, vg));
     // After a failure these are the old names.
     let now = opened.vg();
     let lvs = now.lvs.iter().filter(|lv| active.iter().any(|other| other.id == lv.id));
     let is_complete = each(lvs, |lv| opened.activate_again(session, lv).map(|()| true));
     written?;
-    if is_complete { Ok(()) } else { Err(Stop::failed("The new name is written, but a volume is not active again.")) }
-}
-
-/// Writes the old group again after its new volume could not be activated.
-fn undo(session: &Session, opened: &mut Opened, old: &Vg, first: &FirstActivation) -> Result<()> {
-    first.undo(&mut opened.activation(session)?)?;
-    let mut vg = Vg { seqno: opened.vg().seqno, ..old.clone() };
-    opened.read_again(session)?;
-    write(session, &opened.world, &mut vg, opened.cluster.as_ref())
+    if is_complete { Ok(()) } else { Err(Stop::failed("The change is written, but a volume is not active again.")) }
 }
 
 fn remove(session: &Session, opened: &mut Opened) -> Result<()> {

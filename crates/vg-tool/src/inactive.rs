@@ -3,7 +3,7 @@
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Info;
 
-use crate::active::{Mapper, dm_uuid, mappable};
+use crate::active::{Mapper, dm_uuid, gate, mappable};
 use crate::lock::Cluster;
 use crate::opened::Opened;
 use crate::session::Session;
@@ -46,8 +46,8 @@ fn is_other(vg: &Vg, ids: &str) -> bool {
     ids.strip_prefix(vg.id.compact()).is_some_and(|rest| !vg.lvs.iter().any(|lv| rest.starts_with(lv.id.compact())))
 }
 
-/// Checks that this host can give the volumes new tables or names: they are active on no other host, and those that
-/// are active here are linear or striped and have no gate. Returns the devices of the latter.
+/// Checks that this host can give the volumes new tables or names: they are active on no other host, and this program
+/// can map those that are active here. Returns the devices of the latter.
 ///
 /// # Errors
 /// A volume cannot change now. The message says why, and what to do.
@@ -59,27 +59,41 @@ pub fn or_changeable<'a>(session: &Session, opened: &mut Opened, lvs: &[&'a Lv])
     }
     let mut active = Vec::new();
     for lv in lvs {
-        if mappable(&vg, lv).is_err() {
+        if mappable(&vg, vg.root(lv)).is_err() {
             here(session, &vg, &[lv])?;
-        } else if let Some(info) = session.is_active(&vg, lv)? {
-            opened.activation(session)?.check_no_gate(lv)?;
+        } else if let Some(info) = session.is_active(&vg, lv)?.filter(|_| vg.whole(lv).is_none()) {
             active.push((*lv, info));
         }
     }
     Ok(active)
 }
 
-/// As [`or_changeable`], and the volumes that are active here are not in use. Returns these volumes.
+/// Checks that a volume has no gate, which shows that a domain has it.
+///
+/// # Errors
+/// The volume has a gate, or the kernel does not answer.
+pub fn check_no_gate(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
+    let name = format!("{}/{}", vg.name, lv.name);
+    if session.mapper().map_or(Ok(false), |mapper| gate::is_there(mapper, vg, lv)).at(&name)? {
+        return Err(Stop::failed(format_args!("Logical volume {name} is behind a gate, and cannot change there."))
+            .then(format_args!("Shut down its domain, or deactivate it first: lvchange -an {name}")));
+    }
+    Ok(())
+}
+
+/// As [`or_changeable`], and the volumes that are active here are not in use. Returns those that have no family. The
+/// others cannot be deactivated alone, so their devices are renamed.
 ///
 /// # Errors
 /// A volume cannot be renamed now. The message says why, and what to do.
 pub fn or_unused(session: &Session, opened: &mut Opened, lvs: &[&Lv]) -> Result<Vec<Lv>> {
-    let active = or_changeable(session, opened, lvs)?;
+    let (vg, active) = (opened.vg(), or_changeable(session, opened, lvs)?);
+    active.iter().try_for_each(|(lv, _)| check_no_gate(session, &vg, lv))?;
     if let Some((lv, _)) = active.iter().find(|(_, device)| device.open_count > 0) {
-        return Err(Stop::failed(format_args!("Logical volume {}/{} in use.", opened.vg().name, lv.name))
+        return Err(Stop::failed(format_args!("Logical volume {}/{} in use.", vg.name, lv.name))
             .then("Unmount it, or shut down its domain, before you rename it."));
     }
-    Ok(active.into_iter().map(|(lv, _)| lv.clone()).collect())
+    Ok(active.into_iter().map(|(lv, _)| lv).filter(|lv| vg.with_dependents(vg.root(lv)).len() == 1).cloned().collect())
 }
 
 /// Checks that the volumes have no device on this host.

@@ -18,10 +18,14 @@
 //!   inactive       check that no host uses the volumes that change
 //!   removal        deactivate volumes that the change removes
 //!   archive        keep the old metadata
+//!   restack        prepare the devices of active volumes that change
 //!   write          choose the disks that get the new metadata, and those that lose it
 //!   commit         write the new metadata
 //!   active         activate volumes with device-mapper
 //!   backup         keep a copy of the new metadata
+//! create         lvcreate: linear volumes, snapshots, thin pools and their volumes
+//! copy           clone: the data, with `progress` on a terminal
+//! merge          lvconvert: a snapshot into its origin
 //! resize         lvextend, lvreduce and lvresize
 //! restore        earlier metadata in place of what is on the disks
 //! switch         lvchange and vgchange: activate and deactivate, nothing else
@@ -37,6 +41,8 @@ mod change;
 mod cmd;
 mod commit;
 mod conf;
+mod copy;
+mod create;
 mod dev;
 mod display;
 mod each;
@@ -47,13 +53,16 @@ mod inactive;
 mod label;
 mod limits;
 mod lock;
+mod merge;
 mod opened;
 mod opts;
 mod owner;
+mod progress;
 mod ranges;
 mod removal;
 mod report;
 mod resize;
+mod restack;
 mod restore;
 mod say;
 mod scan;

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use lvm2_format::{Lv, Vg};
 use nines_proto::ctl::Mode;
 
-use crate::active::Activation;
+use crate::active::{Activation, Intent};
 use crate::dev::Device;
 use crate::groups::{Group, World};
 use crate::lock::{Cluster, FileLock, Kind, LvMode};
@@ -36,8 +36,7 @@ pub struct Opened {
     /// The connection that holds the cluster's lock of a clustered group.
     pub cluster: Option<Cluster>,
     is_archived: bool,
-    /// Volumes that are inactive because they are about to be removed or renamed. This host has their locks in the
-    /// cluster.
+    /// Volumes whose locks in the cluster this host has for a change, although they may be inactive.
     deactivated: Vec<Lv>,
     // These fields are dropped in this order: udev has made and removed all names in /dev before another command on
     // this host gets the lock.
@@ -88,10 +87,10 @@ impl Opened {
                 continue;
             }
             warn();
-            check(session, group, purpose)?;
+            check(session, group, Purpose::Activate)?;
             // The group may have stopped being clustered while this command waited.
             let cluster = cluster.take().filter(|_| needs_cluster);
-            return Ok(Self {
+            let mut opened = Self {
                 at,
                 cluster,
                 is_archived: false,
@@ -99,7 +98,12 @@ impl Opened {
                 _names: session.wait_for_udev(),
                 _lock: file,
                 world,
-            });
+            };
+            if let Err(stop) = opened.finish_devices(session) {
+                session.say.warning(format_args!("The work of an earlier command is not finished: {}", stop.message));
+            }
+            check(session, opened.group(), purpose)?;
+            return Ok(opened);
         }
     }
 
@@ -163,6 +167,35 @@ impl Opened {
         Ok(Activation { conf: &session.conf, mapper, nodes: &session.nodes, world: &self.world, group, cluster })
     }
 
+    /// Makes the devices agree with the metadata, in every family whose change this command or an earlier one has begun.
+    ///
+    /// # Errors
+    /// The first failure. The other families are finished nevertheless.
+    pub fn finish_devices(&mut self, session: &Session) -> Result<()> {
+        let vg = self.vg();
+        let roots = Intent::unfinished(&session.conf, &vg)?;
+        if roots.is_empty() || session.mapper().is_none() {
+            return Ok(());
+        }
+        let mut activation = self.activation(session)?;
+        let results: Vec<_> = roots.into_iter().map(|root| activation.refresh(root)).collect();
+        results.into_iter().collect()
+    }
+
+    /// Takes the cluster's lock of a volume's family for this host alone. If the family has no device when the command
+    /// ends, the lock is given back.
+    ///
+    /// # Errors
+    /// The family is active on another host.
+    pub fn lock_alone(&mut self, lv: &Lv) -> Result<()> {
+        let vg = self.vg();
+        if let Some(cluster) = &mut self.cluster {
+            cluster.lock_lv(&vg, lv, LvMode::Exclusive)?;
+            self.deactivated.push(vg.root(lv).clone());
+        }
+        Ok(())
+    }
+
     /// Deactivates a volume that is about to be removed. No host can activate it until the command
     /// ends.
     ///
@@ -170,11 +203,8 @@ impl Opened {
     /// The volume is active on another host, or in use here.
     pub fn deactivate_for_good(&mut self, session: &Session, lv: &Lv) -> Result<()> {
         let vg = self.vg();
-        if let Some(cluster) = &mut self.cluster {
-            cluster.lock_lv(&vg, lv, LvMode::Exclusive)?;
-            self.deactivated.push(lv.clone());
-        }
-        if session.is_active(&vg, lv)?.is_some() {
+        self.lock_alone(lv)?;
+        if session.has_devices(&vg, lv)? {
             let mut activation = self.activation(session)?;
             // Without `cluster`, the volume keeps its lock in the cluster.
             activation.cluster = None;
@@ -218,7 +248,7 @@ impl Opened {
     pub fn unlock_deactivated(&mut self, session: &Session) -> Result<()> {
         let vg = self.vg();
         for lv in std::mem::take(&mut self.deactivated) {
-            if session.is_active(&vg, &lv)?.is_none()
+            if !session.has_devices(&vg, &lv)?
                 && let Some(cluster) = &mut self.cluster
             {
                 cluster.unlock_lv(&vg, &lv)?;

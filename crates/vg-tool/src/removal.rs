@@ -2,43 +2,75 @@
 
 use lvm2_format::roles::{Role, Roles};
 use lvm2_format::{Lv, Vg};
+use nines_sys::dm::Usage;
 
-use crate::active::mappable;
+use crate::active::{is_merging, mappable, usage};
 use crate::opened::Opened;
 use crate::say::ask;
 use crate::session::Session;
-use crate::stop::{Result, Stop};
+use crate::stop::{Context, Result, Stop};
 
-/// Deactivates the volumes `names`, all of which the command then removes from the group. Asks
-/// before it deactivates one, unless `--yes` or `--force` was given.
+/// Deactivates the volumes `names` and those that depend on them, all of which the command then removes from the group.
+/// Asks before it deactivates one or takes one along, unless `--yes` or `--force` was given. Returns the names that
+/// people know them by, those that depend on others first.
 ///
 /// # Errors
 /// A volume cannot be removed. If it is of a kind that never can, no volume was deactivated.
-pub fn deactivate(session: &Session, opened: &mut Opened, names: &[String]) -> Result<()> {
+pub fn deactivate(session: &Session, opened: &mut Opened, names: &[String]) -> Result<Vec<String>> {
     let vg = opened.vg();
-    let chosen: Vec<&Lv> = vg.lvs.iter().filter(|lv| names.contains(&lv.name)).collect();
-    chosen.iter().try_for_each(|lv| check_removable(&vg, lv))?;
-    for lv in chosen {
-        let name = format!("{}/{}", vg.name, lv.name);
-        let device = session.is_active(&vg, lv)?;
-        if device.as_ref().is_some_and(|device| device.open_count > 0) {
-            return Err(Stop::failed(format_args!("Logical volume {name} in use.")));
+    let roles = Roles::of(&vg);
+    let mut chosen: Vec<&Lv> = Vec::new();
+    for lv in vg.lvs.iter().filter(|lv| names.contains(&lv.name)) {
+        // A hidden volume goes with the one that it belongs to.
+        let owner = vg.whole(lv).or_else(|| vg.snapshot(lv).map(|snapshot| snapshot.origin));
+        if !owner.is_some_and(|owner| names.contains(&owner.name)) {
+            check_removable(session, &vg, lv)?;
+            chosen.push(lv);
         }
-        let is_agreed = session.options.has("yes") || session.options.has("force");
-        if device.is_some()
-            && !is_agreed
-            && !ask(format_args!("Do you really want to remove active logical volume {name}?"))
-        {
-            return Err(Stop::failed(format_args!("Logical volume {name} not removed.")));
-        }
-        opened.archive(session)?;
-        opened.deactivate_for_good(session, lv)?;
     }
-    Ok(())
+    let mut removed = Vec::new();
+    for lv in chosen {
+        let mut all = vg.with_dependents(lv);
+        all.retain(|other| other.id == lv.id || roles.is_visible(other));
+        confirm(session, &vg, lv, &all)?;
+        opened.archive(session)?;
+        for other in all.iter().skip(1).chain([&lv]).filter(|other| !removed.contains(&other.name)).collect::<Vec<_>>()
+        {
+            // A snapshot's devices go when the metadata is written, or before that with its origin.
+            if vg.snapshot(other).is_some() {
+                opened.lock_alone(other)
+            } else {
+                opened.deactivate_for_good(session, other)
+            }?;
+            removed.push(other.name.clone());
+        }
+    }
+    Ok(removed)
+}
+
+/// Checks that none of `all`, which are `lv` and the volumes that depend on it, is in use, and asks.
+fn confirm(session: &Session, vg: &Vg, lv: &Lv, all: &[&Lv]) -> Result<()> {
+    for other in all {
+        if session.is_active(vg, other)?.is_some_and(|device| device.open_count > 0) {
+            return Err(Stop::failed(format_args!("Logical volume {}/{} in use.", vg.name, other.name)));
+        }
+    }
+    let name = format!("{}/{}", vg.name, lv.name);
+    let active = if session.is_active(vg, lv)?.is_some() { "active " } else { "" };
+    let question = match all.len() - 1 {
+        0 if active.is_empty() => return Ok(()),
+        0 => format!("Do you really want to remove active logical volume {name}?"),
+        count if lv.is_pool() => format!("Removing pool {name} will remove {count} dependent volume(s). Proceed?"),
+        count => format!("Do you really want to remove {active}origin logical volume {name} with {count} snapshot(s)?"),
+    };
+    if session.options.has("yes") || session.options.has("force") || ask(question) {
+        return Ok(());
+    }
+    Err(Stop::failed(format_args!("Logical volume {name} not removed.")))
 }
 
 /// Whether a volume can be removed by itself, with LVM2's messages.
-fn check_removable(vg: &Vg, lv: &Lv) -> Result<()> {
+fn check_removable(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
     let cannot = |what: &str, whose: &str| {
         Err(Stop::failed(format_args!("Can't remove {what}logical volume {}/{}{whose}.", vg.name, lv.name)))
     };
@@ -48,7 +80,19 @@ fn check_removable(vg: &Vg, lv: &Lv) -> Result<()> {
         Role::Image => cannot("", " used by a mirror"),
         Role::MirrorLog => cannot("", " used as mirror log"),
         Role::PoolData | Role::PoolMeta => cannot("", " used by a pool"),
+        Role::Spare => Ok(()),
+        // Its origin may have a part of its content already.
+        Role::Merging if !is_harmless(session, vg, lv)? => cannot("merging snapshot ", ""),
         _ if lv.status.has("LOCKED") => cannot("locked ", ""),
         _ => mappable(vg, lv),
     }
+}
+
+/// Whether a snapshot that is to be merged has not changed its origin: the merge waits, or the snapshot is invalid.
+fn is_harmless(session: &Session, vg: &Vg, store: &Lv) -> Result<bool> {
+    let (Some(mapper), Some(snapshot)) = (session.mapper(), vg.snapshot(store)) else { return Ok(false) };
+    if is_merging(mapper, vg, snapshot.origin)? {
+        return Ok(usage(mapper, vg, snapshot.origin).at(&store.name)? == Some(Usage::Invalid));
+    }
+    Ok(usage(mapper, vg, store).at(&store.name)?.is_some())
 }

@@ -15,7 +15,7 @@ use crate::host::Host;
 use crate::lock::{self, Cluster, FileLock, Hints, Kind};
 use crate::opts::Options;
 use crate::say::{Say, error};
-use crate::stop::{Result, Stop};
+use crate::stop::{Context, Result, Stop};
 
 #[derive(Debug)]
 pub struct Session {
@@ -39,7 +39,7 @@ pub struct WaitForUdev(Rc<Driver>);
 impl Drop for WaitForUdev {
     fn drop(&mut self) {
         let Some(Ok(kernel)) = self.0.get() else { return };
-        if let Err(cause) = kernel.settle() {
+        if let Err(cause) = kernel.finish() {
             error(format_args!("WARNING: udev has not handled every change yet: {cause}"));
         }
     }
@@ -120,9 +120,17 @@ impl Session {
     /// The kernel does not answer.
     pub fn is_active(&self, vg: &Vg, lv: &Lv) -> Result<Option<nines_sys::dm::Info>> {
         let Some(mapper) = self.mapper() else { return Ok(None) };
-        mapper
-            .status(&crate::active::dm_uuid(vg, lv))
+        crate::active::device(mapper, vg, lv)
             .map_err(|error| Stop::failed(format_args!("{}/{}: {error}", vg.name, lv.name)))
+    }
+
+    /// Whether the family of a volume has any device on this host.
+    ///
+    /// # Errors
+    /// The kernel does not answer.
+    pub fn has_devices(&self, vg: &Vg, lv: &Lv) -> Result<bool> {
+        let found = self.mapper().map_or(Ok(false), |mapper| crate::active::has_devices(mapper, vg, lv));
+        found.at(format_args!("{}/{}", vg.name, lv.name))
     }
 
     /// Prints the warnings about disks, and those about the groups that are `concerned`.

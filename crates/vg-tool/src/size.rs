@@ -61,7 +61,6 @@ pub fn parse_extents(text: &str) -> Result<Length> {
         Some("VG") => Length::OfGroup(number),
         Some("FREE") => Length::OfFree(number),
         Some("PVS") => Length::OfPvs(number),
-        Some("ORIGIN") => return Err(Stop::usage("%ORIGIN is for snapshots, which vg-tool does not make.")),
         Some(_) => return Err(wrong()),
     })
 }

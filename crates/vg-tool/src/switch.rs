@@ -30,7 +30,7 @@ pub const OPTIONS: &[Opt] = &[
 pub fn switch(session: &Session, opened: &mut Opened, lv: &Lv, wanted: Option<LvMode>) -> Result<()> {
     // A deactivation is refused too, because it would let another host activate the volume.
     resizing::check_free(&session.conf, &opened.vg(), lv)?;
-    let Some(mode) = wanted else { return opened.activation(session)?.off(lv) };
+    let Some(mode) = wanted else { return off(session, opened, lv) };
     if is_skipped(session, &opened.vg(), lv) {
         session.say.detail(format_args!("Skipping {}, which is not to be activated like this.", lv.name));
         return Ok(());
@@ -41,6 +41,22 @@ pub fn switch(session: &Session, opened: &mut Opened, lv: &Lv, wanted: Option<Lv
         return Ok(());
     }
     opened.activation(session)?.on(lv, mode)
+}
+
+fn off(session: &Session, opened: &mut Opened, lv: &Lv) -> Result<()> {
+    let vg = opened.vg();
+    let mut activation = opened.activation(session)?;
+    // Snapshots of one origin may be the disks of several domains. Each can end, and the last one takes all devices.
+    if vg.snapshot(lv).is_some()
+        && let Some(open) = activation.open_relative(lv)?.filter(|open| open.id != lv.id)
+    {
+        session.say.warning(format_args!(
+            "Snapshot {0}/{1} stays active while {0}/{2} is in use.",
+            vg.name, lv.name, open.name
+        ));
+        return Ok(());
+    }
+    activation.off(lv)
 }
 
 /// Whether the volume is activated only if the command line asks for it explicitly.

@@ -1,6 +1,6 @@
 //! Groups and volumes as a command line names them: `vg`, `vg/lv`, and their paths below /dev.
 
-use lvm2_format::name::{BadName, MAX_NAME, check, split_dm_name};
+use lvm2_format::name::{BadName, MAX_NAME, check, check_new_lv, dm_name, split_dm_name};
 use lvm2_format::roles::Roles;
 use lvm2_format::{Lv, Vg};
 
@@ -163,6 +163,21 @@ pub fn new_group(session: &Session, name: &str) -> Result<String> {
         Stop::failed(what_is_wrong(&error)).then(format_args!("New volume group name \"{name}\" is invalid."))
     })?;
     Ok(name)
+}
+
+/// Checks the name that `command` is to give to a new volume of the group `vg`.
+///
+/// # Errors
+/// No volume can have this name.
+pub fn check_new_volume(command: &str, vg: &str, name: &str) -> Result<()> {
+    check_new_lv(name).map_err(|error| match error {
+        BadName::ReservedStart(_) | BadName::ReservedPart(_) => wrong_usage(command, error),
+        _ => wrong_usage(command, format_args!("Logical volume name \"{name}\" is invalid: {error}")),
+    })?;
+    if dm_name(vg, name).len() > MAX_NAME {
+        return Err(Stop::usage(format_args!("Names of {vg}/{name} are too long together for device-mapper.")));
+    }
+    Ok(())
 }
 
 /// What is wrong with a name, in LVM2's words.

@@ -75,7 +75,9 @@ impl FirstActivation {
     /// The volume is in use, or the kernel refuses.
     pub fn undo(&self, activation: &mut Activation<'_>) -> Result<()> {
         let vg = &activation.group.vg;
-        activation.off(self.find(vg)?)
+        let lv = self.find(vg)?;
+        // The origin of a snapshot stays active. The snapshot's devices go when it is removed.
+        if vg.snapshot(lv).is_some() { Ok(()) } else { activation.off(lv) }
     }
 
     fn find<'a>(&self, vg: &'a Vg) -> Result<&'a Lv> {

@@ -1,69 +1,37 @@
-//! Puts a gate in front of an active volume (see the crate `copies`): its table moves to a second device, and its own
-//! device gets a table that sends everything there.
+//! The gate in front of an active volume (see the crate `copies`). The volume's table is in a second device, and its
+//! own device has a table that sends everything there.
+//!
+//! A gate gets a new table only when the volume's length changes, and only by a suspension without a flush. The kernel
+//! then hands the requests that wait in the gate to the new table (Linux, `drivers/md/dm-mpath.c`, `__must_push_back`).
 
 use std::io;
-use std::time::{Duration, Instant};
 
-use copies::gate::{BEHIND, table};
-use lvm2_format::name::dm_name;
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Target;
-use nix::errno::Errno;
 
 use super::{Mapper, dm_uuid};
 
-/// How long others, such as vg-keeper, may have the device behind the gate open.
-const OPEN: Duration = Duration::from_secs(5);
-const RETRY: Duration = Duration::from_millis(50);
+pub fn is_one(table: &[Target]) -> bool {
+    table.iter().any(|target| target.kind == "multipath")
+}
 
 /// Whether an active volume has a gate.
 ///
 /// # Errors
 /// The kernel does not answer.
 pub fn is_there(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<bool> {
-    Ok(mapper.table(&dm_uuid(vg, lv))?.iter().any(|target| target.kind == "multipath"))
+    Ok(mapper.status(&dm_uuid(vg, lv))?.is_some() && is_one(&mapper.table(&dm_uuid(vg, lv))?))
 }
 
-/// Puts a gate in front of a volume. Does nothing if the volume has one already: with a new table, the requests that
-/// wait in the gate would fail.
+/// Whether a gate with the table `live` keeps it, in front of a volume of `length` sectors. A new table would make a
+/// gate hold again that was let go, so such a gate keeps its old length.
 ///
 /// # Errors
-/// The kernel refuses, for example because it has no target `multipath`.
-pub fn add(mapper: &dyn Mapper, vg: &Vg, lv: &Lv, targets: &[Target], read_only: bool) -> io::Result<()> {
-    let uuid = dm_uuid(vg, lv);
-    if is_there(mapper, vg, lv)? {
-        return Ok(());
+/// The kernel does not answer.
+pub fn stays(mapper: &dyn Mapper, uuid: &str, live: &[Target], length: u64) -> io::Result<bool> {
+    let has = |table: &[Target], word| table.iter().any(|target| target.params.split(' ').any(|other| other == word));
+    if live.iter().map(|target| target.length).sum::<u64>() == length {
+        return Ok(true);
     }
-    let behind = format!("{uuid}{BEHIND}");
-    if mapper.status(&behind)?.is_none() {
-        mapper.create(&format!("{}{BEHIND}", dm_name(&vg.name, &lv.name)), &behind)?;
-    }
-    let added = mapper.load(&behind, targets, read_only).and_then(|()| mapper.resume(&behind)).and_then(|path| {
-        let length = targets.iter().map(|target| target.length).sum();
-        mapper.load(&uuid, &[table(length, (path.major, path.minor))], read_only)?;
-        mapper.resume(&uuid)
-    });
-    added.map(drop).inspect_err(|_| {
-        // Without a gate, nothing uses this device. If it cannot be removed now, it is removed when the volume is
-        // deactivated.
-        let _ = mapper.remove(&behind);
-    })
-}
-
-/// Removes what is behind the gate of a volume that has no device any more.
-///
-/// # Errors
-/// The device is in use, or the kernel refuses.
-pub fn remove(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<()> {
-    let behind = format!("{}{BEHIND}", dm_uuid(vg, lv));
-    let until = Instant::now() + OPEN;
-    while mapper.status(&behind)?.is_some() {
-        match mapper.remove(&behind) {
-            Err(error) if error.raw_os_error() == Some(Errno::EBUSY as i32) && Instant::now() < until => {
-                std::thread::sleep(RETRY);
-            }
-            removed => return removed,
-        }
-    }
-    Ok(())
+    Ok(!has(live, "queue_if_no_path") && has(&mapper.state(uuid)?, "F"))
 }

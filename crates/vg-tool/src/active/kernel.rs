@@ -11,6 +11,7 @@ use std::io;
 use std::time::Duration;
 
 use nines_sys::dm::{By, Control, Cookie, Event, Info, Listed, Target};
+use nix::sys::signal::{SigSet, SigmaskHow};
 
 use super::Mapper;
 
@@ -49,23 +50,53 @@ pub struct Kernel {
     pending: RefCell<Option<Cookie>>,
     /// Whether this command has removed a device whose names udev may not have removed yet.
     removed: Cell<bool>,
+    /// Set from the first suspension of a device until the group is unlocked.
+    undisturbed: RefCell<Option<Undisturbed>>,
+}
+
+/// While this exists, signals wait. One that ended the command would leave a device suspended, and one that interrupted
+/// the suspension of a gate would leave the gate without its hold.
+#[derive(Debug)]
+struct Undisturbed(SigSet);
+
+impl Undisturbed {
+    fn begin() -> io::Result<Self> {
+        Ok(Self(SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?))
+    }
+}
+
+impl Drop for Undisturbed {
+    fn drop(&mut self) {
+        // This fails only for a mask that is not valid.
+        let _ = self.0.thread_set_mask();
+    }
 }
 
 impl Kernel {
     /// # Errors
     /// As [`Control::open`].
     pub fn open(udev: Udev) -> io::Result<Self> {
-        Ok(Self { control: Control::open()?, udev, pending: RefCell::new(None), removed: Cell::new(false) })
+        Ok(Self {
+            control: Control::open()?,
+            udev,
+            pending: RefCell::new(None),
+            removed: Cell::new(false),
+            undisturbed: RefCell::new(None),
+        })
     }
 
     /// Calls `act`, which changes a device. `act` returns whether the change has sent an event to udev.
-    fn event<T>(&self, act: impl FnOnce(Event) -> io::Result<(T, bool)>) -> io::Result<T> {
+    fn event<T>(&self, is_public: bool, act: impl FnOnce(Event) -> io::Result<(T, bool)>) -> io::Result<T> {
         let mut pending = self.pending.borrow_mut();
         if self.udev == Udev::Awaited {
             // If the kernel has no room for another semaphore, which counts the events, the command does not wait.
             *pending = pending.take().or_else(|| Cookie::new().ok()).filter(|cookie| cookie.expect().is_ok());
         }
-        let event = if self.udev == Udev::Absent { Event::OURS } else { Event::NAMED };
+        let event = match self.udev {
+            Udev::Absent => Event::OURS,
+            Udev::Told | Udev::Awaited if is_public => Event::NAMED,
+            Udev::Told | Udev::Awaited => Event::HIDDEN,
+        };
         let result = act(pending.as_ref().map_or(event, |cookie| event.counted(cookie)));
         if let (Some(cookie), false) = (&*pending, matches!(result, Ok((_, true)))) {
             // This fails only if the semaphore is gone, and then nobody waits for it.
@@ -74,11 +105,16 @@ impl Kernel {
         result.map(|(value, _)| value)
     }
 
-    /// Waits until udev has handled what this command made and removed.
+    /// Lets signals through again, and waits until udev has handled what this command made and removed.
     ///
     /// # Errors
     /// `TimedOut`: udev has not handled everything in time.
-    pub fn settle(&self) -> io::Result<()> {
+    pub fn finish(&self) -> io::Result<()> {
+        self.undisturbed.take();
+        self.settle()
+    }
+
+    fn settle(&self) -> io::Result<()> {
         self.removed.set(false);
         self.pending.take().map_or(Ok(()), |cookie| cookie.wait(PATIENCE))
     }
@@ -104,13 +140,40 @@ impl Mapper for Kernel {
         self.control.load(By::Uuid(uuid), targets, read_only)
     }
 
-    fn resume(&self, uuid: &str) -> io::Result<Info> {
-        self.event(|event| self.control.resume(By::Uuid(uuid), event))
+    fn clear(&self, uuid: &str) -> io::Result<()> {
+        self.control.clear(By::Uuid(uuid))
     }
 
-    fn remove(&self, uuid: &str) -> io::Result<()> {
+    fn suspend(&self, uuid: &str, freeze: bool) -> io::Result<()> {
+        let mut undisturbed = self.undisturbed.borrow_mut();
+        if undisturbed.is_none() {
+            *undisturbed = Some(Undisturbed::begin()?);
+            // This program's own file may be on the device. If the kernel refuses, that is the only case that hangs.
+            let _ = nines_sys::proc::lock_memory();
+        }
+        self.control.suspend(By::Uuid(uuid), freeze).map(drop)
+    }
+
+    fn resume(&self, uuid: &str, is_public: bool) -> io::Result<Info> {
+        let _undisturbed = Undisturbed::begin()?;
+        self.event(is_public, |event| self.control.swap(By::Uuid(uuid), event))
+    }
+
+    fn rename(&self, old: &str, new: &str, is_public: bool) -> io::Result<()> {
+        self.event(is_public, |event| self.control.rename(old, new, event)).map(drop)
+    }
+
+    fn remove(&self, uuid: &str, is_public: bool) -> io::Result<()> {
         self.removed.set(true);
-        self.event(|event| Ok(((), self.control.remove(By::Uuid(uuid), event)?)))
+        self.event(is_public, |event| Ok(((), self.control.remove(By::Uuid(uuid), event)?)))
+    }
+
+    fn state(&self, uuid: &str) -> io::Result<Vec<Target>> {
+        self.control.table(By::Uuid(uuid), true)
+    }
+
+    fn message(&self, uuid: &str, text: &str) -> io::Result<()> {
+        self.control.message(By::Uuid(uuid), text)
     }
 
     fn table(&self, uuid: &str) -> io::Result<Vec<Target>> {

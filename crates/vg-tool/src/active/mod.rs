@@ -1,65 +1,144 @@
 //! Activates and deactivates volumes: makes and removes their device-mapper devices. In a clustered
-//! group a host locks a volume before it makes the device, and unlocks it after it has removed it.
+//! group a host locks a volume before it makes the devices, and unlocks it after it has removed them.
+//!
+//! ```text
+//! family     on, off, gate, refresh: which volumes of a family are to be active
+//! stack      the layers that these volumes need; `table`, `snapshot` and `thin` have those of each kind
+//! settle     makes the kernel's devices agree with the layers
+//! intent     lets the next command go on if this one is killed
+//! kernel     device-mapper and udev
+//! ```
 
+mod family;
 mod first;
 mod flush;
-mod gate;
+pub mod gate;
+mod intent;
 mod kernel;
 mod nodes;
-mod reload;
+mod settle;
 mod signature;
+mod snapshot;
+mod stack;
 mod table;
+mod thin;
 mod wipe;
 
 pub use first::FirstActivation;
+pub use intent::Intent;
 pub use kernel::{Kernel, Udev};
 pub use nodes::Nodes;
+pub use snapshot::is_merging;
+pub use stack::mappable;
 pub use table::targets;
-pub use wipe::{clear_start, wipe_signatures};
+pub use thin::TPOOL;
+pub use wipe::{clear_on_disk, clear_start, wipe_signatures};
 
 use std::collections::HashMap;
 use std::io;
 
 use lvm2_format::name::dm_name;
-use lvm2_format::roles::{Role, Roles};
-use lvm2_format::{Lv, Mapping, Vg};
-use nines_sys::dm::{Info, Listed, Target};
+use lvm2_format::{Lv, Vg};
+use nines_sys::dm::{Info, Listed, Target, Usage};
 
 use crate::conf::Conf;
 use crate::groups::{Group, World};
-use crate::limits;
-use crate::lock::{Cluster, LvMode};
-use crate::stop::{Context, Result, Stop};
+use crate::lock::Cluster;
 
-/// The device-mapper calls that activation needs. Tests have their own, which records the calls.
+/// The device-mapper calls that activation needs, each with the errors of its ioctl. Tests have their own, which
+/// records the calls. `is_public` tells udev whether the device has a name in its group's folder.
 pub trait Mapper {
-    /// # Errors
-    /// As the ioctl.
     fn list(&self) -> io::Result<Vec<Listed>>;
-    /// # Errors
-    /// As the ioctl.
     fn status(&self, uuid: &str) -> io::Result<Option<Info>>;
-    /// # Errors
-    /// As the ioctl.
     fn create(&self, name: &str, uuid: &str) -> io::Result<()>;
-    /// # Errors
-    /// As the ioctl.
     fn load(&self, uuid: &str, targets: &[Target], read_only: bool) -> io::Result<()>;
-    /// # Errors
-    /// As the ioctl.
-    fn resume(&self, uuid: &str) -> io::Result<Info>;
-    /// # Errors
-    /// As the ioctl.
-    fn remove(&self, uuid: &str) -> io::Result<()>;
-    /// # Errors
-    /// As the ioctl.
+    /// Drops a table that is loaded and not live yet.
+    fn clear(&self, uuid: &str) -> io::Result<()>;
+    fn suspend(&self, uuid: &str, freeze: bool) -> io::Result<()>;
+    fn resume(&self, uuid: &str, is_public: bool) -> io::Result<Info>;
+    fn rename(&self, old: &str, new: &str, is_public: bool) -> io::Result<()>;
+    fn remove(&self, uuid: &str, is_public: bool) -> io::Result<()>;
     fn table(&self, uuid: &str) -> io::Result<Vec<Target>>;
+    /// The status line of each target.
+    fn state(&self, uuid: &str) -> io::Result<Vec<Target>>;
+    fn message(&self, uuid: &str, text: &str) -> io::Result<()>;
+
+    fn usage(&self, uuid: &str) -> io::Result<Option<Usage>> {
+        Ok(self.state(uuid)?.first().and_then(Usage::of))
+    }
 }
 
-/// The device-mapper uuid of a volume, as LVM2 makes it.
+/// How the uuids of a volume's devices begin, as LVM2 makes them.
 #[must_use]
 pub fn dm_uuid(vg: &Vg, lv: &Lv) -> String {
     format!("LVM-{}{}", vg.id.compact(), lv.id.compact())
+}
+
+/// The uuid of the device that has the volume's name. That of a pool and of its parts has a suffix.
+#[must_use]
+pub fn own_uuid(vg: &Vg, lv: &Lv) -> String {
+    let suffix = match () {
+        () if lv.is_pool() => "-pool",
+        () if lv.name.ends_with("_tdata") => "-tdata",
+        () if lv.name.ends_with("_tmeta") => "-tmeta",
+        () => "",
+    };
+    dm_uuid(vg, lv) + suffix
+}
+
+/// The device that has the volume's name, if the volume is active on this host.
+///
+/// # Errors
+/// The kernel does not answer.
+pub fn device(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<Option<Info>> {
+    match mapper.status(&own_uuid(vg, lv))? {
+        // LVM2 gives the pool's name to the device with the target, until the pool has its first volume.
+        None if lv.is_pool() => {
+            Ok(mapper.status(&(dm_uuid(vg, lv) + TPOOL))?.filter(|info| info.name == dm_name(&vg.name, &lv.name)))
+        }
+        found => Ok(found),
+    }
+}
+
+/// The uuid of the device that does the work of an active volume: the one behind its gate, that of a pool's target, or
+/// else its own.
+///
+/// # Errors
+/// The kernel does not answer.
+pub fn working_uuid(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<Option<String>> {
+    for uuid in [dm_uuid(vg, lv) + if lv.is_pool() { TPOOL } else { copies::gate::BEHIND }, own_uuid(vg, lv)] {
+        if mapper.status(&uuid)?.is_some_and(|info| info.live_table) {
+            return Ok(Some(uuid));
+        }
+    }
+    Ok(None)
+}
+
+/// How full an active snapshot, pool or thin volume is. An origin has the usage of the snapshot that is merged into it.
+///
+/// # Errors
+/// The kernel does not answer.
+pub fn usage(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<Option<Usage>> {
+    let uuid = if lv.kind() == "thin" && !vg.snapshots_of(lv).is_empty() {
+        let real = dm_uuid(vg, lv) + snapshot::REAL;
+        mapper.status(&real)?.map(|_| real)
+    } else {
+        working_uuid(mapper, vg, lv)?
+    };
+    uuid.map_or(Ok(None), |uuid| mapper.usage(&uuid))
+}
+
+/// Whether the family of a volume has any device on this host.
+///
+/// # Errors
+/// The kernel does not answer.
+pub fn has_devices(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<bool> {
+    for uuid in stack::possible(vg, vg.root(lv)) {
+        if mapper.status(&uuid)?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The volumes that have device-mapper devices, from one call that lists them all.
@@ -103,133 +182,6 @@ pub struct Activation<'a> {
     pub group: &'a Group,
     /// `None` if the group is not clustered, or the volume is to keep its lock.
     pub cluster: Option<&'a mut Cluster>,
-}
-
-impl Activation<'_> {
-    /// Locks the volume in the cluster, then makes its device. Does nothing if lvm.conf leaves the volume
-    /// to other hosts.
-    ///
-    /// # Errors
-    /// The volume is of a kind that this program cannot map, another host has it active, or the kernel
-    /// refuses the device. The volume is then unlocked again.
-    pub fn on(&mut self, lv: &Lv, mode: LvMode) -> Result<()> {
-        let vg = &self.group.vg;
-        if !limits::may_activate(self.conf, vg, lv) {
-            return Ok(());
-        }
-        mappable(vg, lv)?;
-        let targets = targets(self.world, self.group, lv, flush::sink)?;
-        if let Some(cluster) = self.cluster.as_deref_mut() {
-            cluster.lock_lv(vg, lv, mode)?;
-        }
-        let read_only = self.is_read_only(lv);
-        let made = make(self.mapper, self.nodes, vg, lv, &targets, read_only);
-        let Err(stop) = made else { return Ok(()) };
-        // If there is a device nevertheless, it may be in use and must keep its lock.
-        let gone = matches!(self.mapper.status(&dm_uuid(vg, lv)), Ok(None));
-        if let Some(cluster) = self.cluster.as_deref_mut().filter(|_| gone) {
-            cluster.unlock_lv(vg, lv).map_err(|unlock| stop.clone().then(unlock.message))?;
-        }
-        Err(stop)
-    }
-
-    fn is_read_only(&self, lv: &Lv) -> bool {
-        !lv.is_writeable() || !self.group.vg.is_writeable() || limits::is_read_only(self.conf, &self.group.vg, lv)
-    }
-
-    /// Puts a gate in front of a volume that is active here.
-    ///
-    /// # Errors
-    /// The volume is not active, or the kernel refuses.
-    pub fn gate(&mut self, lv: &Lv) -> Result<()> {
-        let vg = &self.group.vg;
-        let name = format!("{}/{}", vg.name, lv.name);
-        if self.mapper.status(&dm_uuid(vg, lv)).at(&name)?.is_none() {
-            return Err(Stop::failed(format_args!("Logical volume {name} is not active.")));
-        }
-        mappable(vg, lv)?;
-        let targets = targets(self.world, self.group, lv, flush::sink)?;
-        gate::add(self.mapper, vg, lv, &targets, self.is_read_only(lv))
-            .at(format_args!("{name}: cannot put a gate in front of it (modprobe dm-multipath dm-round-robin?)"))
-    }
-
-    /// Removes the volume's device, then unlocks the volume in the cluster.
-    ///
-    /// # Errors
-    /// The device is in use, or of a kind that this program cannot map.
-    pub fn off(&mut self, lv: &Lv) -> Result<()> {
-        let vg = &self.group.vg;
-        let name = format!("{}/{}", vg.name, lv.name);
-        let uuid = dm_uuid(vg, lv);
-        if let Some(info) = self.mapper.status(&uuid).at(&name)? {
-            if info.open_count > 0 {
-                return Err(Stop::failed(format_args!("Logical volume {name} in use.")));
-            }
-            mappable(vg, lv)?;
-            self.mapper.remove(&uuid).map_err(|error| {
-                match nix::errno::Errno::from_raw(error.raw_os_error().unwrap_or_default()) {
-                    nix::errno::Errno::EBUSY => Stop::failed(format_args!("Logical volume {name} in use.")),
-                    _ => Stop::failed(format_args!("{name}: cannot remove its device: {error}")),
-                }
-            })?;
-        }
-        gate::remove(self.mapper, vg, lv).at(format_args!("{name}: cannot remove the device behind its gate"))?;
-        self.nodes.remove(&vg.name, &lv.name).at(&name)?;
-        match self.cluster.as_deref_mut() {
-            Some(cluster) => cluster.unlock_lv(vg, lv),
-            None => Ok(()),
-        }
-    }
-}
-
-/// Checks that this program can activate, deactivate and remove the volume.
-///
-/// # Errors
-/// The volume is not linear or striped, or other volumes are built on it.
-pub fn mappable(vg: &Vg, lv: &Lv) -> Result<()> {
-    let name = format!("{}/{}", vg.name, lv.name);
-    let role = Roles::of(vg).role(lv);
-    let other = lv.segments.iter().find(|segment| !matches!(segment.mapping, Mapping::Striped { .. }));
-    let kind = match (role, other) {
-        (Role::Plain, None) if lv.status.has("LOCKED") => "pvmove".into(),
-        (Role::Plain, None) => return Ok(()),
-        (Role::Plain, Some(segment)) => segment.kind.clone(),
-        (Role::Origin, _) => "snapshot origin".into(),
-        (Role::Snapshot | Role::Merging, _) => "snapshot".into(),
-        _ => return Err(Stop::failed(format_args!("Logical volume {name} is a part of another one."))),
-    };
-    Err(Stop::failed(format_args!("Logical volume {name} is of type {kind}, which vg-tool does not map; LVM2 does.")))
-}
-
-fn make(mapper: &dyn Mapper, nodes: &Nodes, vg: &Vg, lv: &Lv, targets: &[Target], read_only: bool) -> Result<()> {
-    let name = format!("{}/{}", vg.name, lv.name);
-    let uuid = dm_uuid(vg, lv);
-    let info = match mapper.status(&uuid).at(&name)? {
-        Some(info) if info.live_table && !info.suspended => info,
-        found => {
-            if found.is_none() {
-                let created = mapper.create(&dm_name(&vg.name, &lv.name), &uuid);
-                created.at(format_args!("{name}: cannot make its device"))?;
-            }
-            let live = found.is_some_and(|info| info.live_table);
-            let loaded = mapper.load(&uuid, targets, read_only).and_then(|()| mapper.resume(&uuid));
-            match loaded {
-                Ok(info) => info,
-                Err(error) => {
-                    let stop = Stop::failed(format_args!("{name}: the kernel refuses its table: {error}"));
-                    // The device has an older table and may be in use.
-                    if live {
-                        return Err(stop);
-                    }
-                    return Err(match mapper.remove(&uuid) {
-                        Ok(()) => stop,
-                        Err(undo) => stop.then(format_args!("{name}: cannot remove its device: {undo}")),
-                    });
-                }
-            }
-        }
-    };
-    nodes.add(&vg.name, &lv.name, info.major, info.minor).at(&name)
 }
 
 #[cfg(test)]

@@ -30,8 +30,8 @@ impl Nodes {
         self.dev_dir.join(vg).join(lv)
     }
 
-    fn mapper(&self, vg: &str, lv: &str) -> PathBuf {
-        self.dev_dir.join("mapper").join(dm_name(vg, lv))
+    fn mapper(&self, name: &str) -> PathBuf {
+        self.dev_dir.join("mapper").join(name)
     }
 
     /// Makes both names. Names that are right already stay.
@@ -39,36 +39,58 @@ impl Nodes {
     /// # Errors
     /// Something else has the name, or /dev cannot be written.
     pub fn add(&self, vg: &str, lv: &str, major: u32, minor: u32) -> io::Result<()> {
-        let mapper = self.mapper(vg, lv);
-        fs::create_dir_all(self.dev_dir.join("mapper"))?;
-        let wanted = makedev(major.into(), minor.into());
-        if !fs::metadata(&mapper).is_ok_and(|metadata| metadata.rdev() == wanted) {
-            // On devtmpfs the kernel has made the file `dm-N`, and udev gives it the owner and the mode of a disk.
-            if self.dev_dir.join(format!("dm-{minor}")).exists() {
-                link(&format!("../dm-{minor}"), &mapper)?;
-            } else {
-                remove(&mapper)?;
-                mknod(&mapper, SFlag::S_IFBLK, Mode::from_bits_truncate(0o660), wanted)?;
-            }
-        }
+        self.add_mapper(&dm_name(vg, lv), major, minor)?;
         let path = self.path(vg, lv);
         fs::create_dir_all(self.dev_dir.join(vg))?;
-        if fs::metadata(&path).is_ok_and(|metadata| metadata.rdev() == wanted) {
+        if fs::metadata(&path).is_ok_and(|metadata| metadata.rdev() == makedev(major.into(), minor.into())) {
             return Ok(());
         }
         link(&format!("../mapper/{}", dm_name(vg, lv)), &path)
     }
 
-    /// Removes both names, and the group's folder when it is empty.
+    /// Makes the name in /dev/mapper, the only one that a hidden device has.
+    ///
+    /// # Errors
+    /// As [`Nodes::add`].
+    pub fn add_mapper(&self, name: &str, major: u32, minor: u32) -> io::Result<()> {
+        let mapper = self.mapper(name);
+        fs::create_dir_all(self.dev_dir.join("mapper"))?;
+        let wanted = makedev(major.into(), minor.into());
+        if fs::metadata(&mapper).is_ok_and(|metadata| metadata.rdev() == wanted) {
+            return Ok(());
+        }
+        // On devtmpfs the kernel has made the file `dm-N`, and udev gives it the owner and the mode of a disk.
+        if self.dev_dir.join(format!("dm-{minor}")).exists() {
+            return link(&format!("../dm-{minor}"), &mapper);
+        }
+        remove(&mapper)?;
+        Ok(mknod(&mapper, SFlag::S_IFBLK, Mode::from_bits_truncate(0o660), wanted)?)
+    }
+
+    /// Removes both names.
     ///
     /// # Errors
     /// /dev cannot be written.
     pub fn remove(&self, vg: &str, lv: &str) -> io::Result<()> {
+        self.remove_path(vg, lv)?;
+        self.remove_mapper(&dm_name(vg, lv))
+    }
+
+    /// Removes `/dev/VG/LV`, and the group's folder when it is empty.
+    ///
+    /// # Errors
+    /// /dev cannot be written.
+    pub fn remove_path(&self, vg: &str, lv: &str) -> io::Result<()> {
         remove(&self.path(vg, lv))?;
-        remove(&self.mapper(vg, lv))?;
         // This fails if other volumes of the group have names there.
         let _ = fs::remove_dir(self.dev_dir.join(vg));
         Ok(())
+    }
+
+    /// # Errors
+    /// /dev cannot be written.
+    pub fn remove_mapper(&self, name: &str) -> io::Result<()> {
+        remove(&self.mapper(name))
     }
 }
 

@@ -1,4 +1,6 @@
 use super::*;
+use crate::lock::LvMode;
+use crate::stop::Result;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -63,15 +65,39 @@ impl Mapper for Fake {
         Ok(())
     }
 
-    fn resume(&self, uuid: &str) -> io::Result<Info> {
+    fn clear(&self, _: &str) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn suspend(&self, uuid: &str, _: bool) -> io::Result<()> {
+        let mut devices = self.devices.borrow_mut();
+        let info = devices.get_mut(uuid).ok_or(io::ErrorKind::NotFound)?;
+        info.suspended = true;
+        self.note(&format!("suspend {}", info.name));
+        Ok(())
+    }
+
+    fn rename(&self, _: &str, _: &str, _: bool) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn state(&self, _: &str) -> io::Result<Vec<Target>> {
+        Ok(Vec::new())
+    }
+
+    fn message(&self, _: &str, _: &str) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn resume(&self, uuid: &str, _: bool) -> io::Result<Info> {
         self.note("resume");
         let mut devices = self.devices.borrow_mut();
         let info = devices.get_mut(uuid).ok_or(io::ErrorKind::NotFound)?;
-        info.live_table = true;
+        (info.live_table, info.suspended) = (true, false);
         Ok(info.clone())
     }
 
-    fn remove(&self, uuid: &str) -> io::Result<()> {
+    fn remove(&self, uuid: &str, _: bool) -> io::Result<()> {
         self.note("remove");
         self.devices.borrow_mut().remove(uuid);
         Ok(())
@@ -129,7 +155,7 @@ fn configured(text: &str, fake: &Fake, act: impl FnOnce(&mut Activation<'_>, &Vg
     std::fs::write(dir.path().join("dm-7"), "").unwrap();
     let nodes = Nodes::new(dir.path().to_path_buf());
     let vg = Rc::clone(&group.vg);
-    let conf = Conf::from_text(text);
+    let conf = Conf::from_text(&format!("{text} global {{ locking_dir = {:?} }}", dir.path()));
     let mut activation =
         Activation { conf: &conf, mapper: fake, nodes: &nodes, world: &world, group: &group, cluster: None };
     act(&mut activation, &vg)
@@ -258,22 +284,46 @@ fn a_gate_gets_the_volumes_table_behind_it_once_and_goes_with_the_volume() {
 }
 
 #[test]
-fn an_active_volume_gets_a_new_table_unless_it_has_a_gate() {
+fn an_active_volume_gets_a_new_table_and_so_does_its_gate() {
     let fake = Fake::default();
     with(&fake, |activation, vg| {
         let lv = vg.lv("a").unwrap();
-        let shorter = Lv { segments: lv.segments[..1].to_vec(), ..lv.clone() };
-        activation.reload(&shorter)?;
+        let shorter = lvm2_edit::resize_volume(vg.clone(), "a", 2, &[], false)?;
+        activation.reload(&shorter, &shorter.lvs[0], false)?;
         assert_eq!(fake.steps(), [""; 0], "an inactive volume stays inactive");
         activation.on(lv, LvMode::Exclusive)?;
         fake.devices.borrow_mut().values_mut().for_each(|info| info.read_only = true);
         fake.log.take();
-        activation.reload(&shorter)?;
+        activation.reload(&shorter, &shorter.lvs[0], false)?;
         assert_eq!(fake.steps(), ["load 0 16384 linear 7:0 2048", "read-only", "resume"]);
+        activation.refresh(lv)?;
         activation.gate(lv)?;
         fake.log.take();
-        assert!(activation.reload(&shorter).unwrap_err().message.contains("fx1/a is behind a gate"));
-        assert_eq!(fake.steps(), [""; 0]);
+        activation.refresh(lv)?;
+        assert_eq!(fake.steps(), [""; 0], "a gate of the right length is left alone");
+        activation.reload(&shorter, &shorter.lvs[0], false)?;
+        assert!(fake.steps()[2].starts_with("load 0 16384 multipath"), "{:?}", fake.steps());
+        Ok(())
+    })
+    .unwrap();
+}
+
+#[test]
+fn the_device_behind_a_gate_is_paused_while_a_snapshot_begins_and_the_gate_is_not() {
+    let fake = Fake::default();
+    with(&fake, |activation, vg| {
+        let lv = vg.lv("a").unwrap();
+        activation.on(lv, LvMode::Exclusive)?;
+        activation.gate(lv)?;
+        let [id, tie] = [1, 2].map(|byte| lvm2_format::Id::from_random([byte; 32]));
+        let (name, creation) = ("s".into(), (1, "h".into()));
+        let new = lvm2_edit::NewVolume { name, id, creation, extents: 1, contiguous: false, tags: Vec::new() };
+        let later = lvm2_edit::create_snapshot(vg.clone(), "a", new, 8, tie, &lvm2_edit::allocatable(vg))?;
+        fake.log.take();
+        activation.reload(&later, &later.lvs[0], false)?;
+        let steps = fake.steps();
+        let last = ["load 0 24576 snapshot 253:7 253:7 P 8", "suspend fx1-a-path", "resume"];
+        assert_eq!(steps[steps.len() - 5..], [&last[..], &["load 0 24576 snapshot-origin 253:7", "resume"]].concat());
         Ok(())
     })
     .unwrap();
@@ -305,10 +355,8 @@ fn volumes_of_other_types_are_left_to_lvm2() {
     let vg = Vg::parse(&std::fs::read(path).unwrap()).unwrap();
     let refused = |name: &str| mappable(&vg, vg.lv(name).unwrap()).unwrap_err().message;
     assert!(refused("r1").contains("type raid1"));
-    assert!(refused("org").contains("type snapshot origin"));
-    assert!(refused("snap").contains("type snapshot,"));
     assert!(refused("pool_tdata").contains("part of another"));
-    assert!(mappable(&vg, vg.lv("str").unwrap()).is_ok());
+    assert!(["str", "org", "snap", "pool", "thin1"].iter().all(|name| mappable(&vg, vg.lv(name).unwrap()).is_ok()));
 }
 
 #[test]

@@ -23,7 +23,9 @@ mod vg {
     pub mod vgscan;
 }
 mod lv {
+    pub mod clone;
     pub mod lvchange;
+    pub mod lvconvert;
     pub mod lvcreate;
     pub mod lvdisplay;
     pub mod lvextend;
@@ -67,6 +69,7 @@ pub const COMMANDS: &[Command] = &[
     vg::vgdisplay::COMMAND,
     vg::vgscan::COMMAND,
     lv::lvcreate::COMMAND,
+    lv::clone::COMMAND,
     lv::lvs::COMMAND,
     lv::lvdisplay::COMMAND,
     lv::lvscan::COMMAND,
@@ -75,6 +78,7 @@ pub const COMMANDS: &[Command] = &[
     lv::lvextend::COMMAND,
     lv::lvreduce::COMMAND,
     lv::lvresize::COMMAND,
+    lv::lvconvert::COMMAND,
     lv::lvrename::COMMAND,
     vg::vgrename::COMMAND,
     lv::lvremove::COMMAND,

@@ -1,11 +1,12 @@
-//! A logical volume as text. Mirrors, snapshots and thin volumes get only the lines that every volume has.
+//! A logical volume as text. Mirrors get only the lines that every volume has.
 
 use std::fmt::Display;
 use std::path::Path;
 
-use lvm2_format::{Area, Lv, Mapping};
+use lvm2_format::family::Snapshot;
+use lvm2_format::{Area, Lv, Mapping, Vg};
 use nines_sys::blk;
-use nines_sys::dm::Info;
+use nines_sys::dm::{Info, Usage};
 
 use super::{Page, range};
 use crate::report::Row;
@@ -44,6 +45,7 @@ pub fn full(page: &mut Page, row: &Row<'_>) {
     };
     property(page, "LV Write Access", access);
     property(page, "LV Creation host, time", format_args!("{}, {}", row.text("lv_host"), row.text("lv_time")));
+    relatives(page, row, &view.group.vg, lv);
     match &info {
         None if row.switched_off => {}
         None => property(page, "LV Status", "NOT available"),
@@ -53,8 +55,7 @@ pub fn full(page: &mut Page, row: &Row<'_>) {
             property(page, "# open", info.open_count);
         }
     }
-    property(page, "LV Size", row.long("lv_size"));
-    property(page, "Current LE", lv.extents());
+    sizes(page, row, &view.group.vg, lv);
     property(page, "Segments", lv.segments.len());
     property(page, "Allocation", row.text("lv_allocation_policy"));
     property(page, "Read ahead sectors", read_ahead(lv).map_or_else(|| "auto".into(), |sectors| sectors.to_string()));
@@ -72,6 +73,57 @@ pub fn full(page: &mut Page, row: &Row<'_>) {
         property(page, "Block device", format_args!("{}:{}", info.major, info.minor));
     }
     page.gap();
+}
+
+/// The volumes that this one is built on, and its snapshots.
+fn relatives(page: &mut Page, row: &Row<'_>, vg: &Vg, lv: &Lv) {
+    let state = |store| match (Row { lv: Some(store), ..*row }).usage() {
+        Some(Usage::Snapshot { .. }) => "active",
+        _ => "INACTIVE",
+    };
+    let snapshots = vg.snapshots_of(lv);
+    if !snapshots.is_empty() {
+        property(page, "LV snapshot status", "source of");
+    }
+    for snapshot in snapshots {
+        property(page, "", format_args!("{} [{}]", snapshot.store.name, state(snapshot.store)));
+    }
+    if let Some(Snapshot { store, origin, .. }) = vg.snapshot(lv).filter(|snapshot| snapshot.store.id == lv.id) {
+        property(page, "LV snapshot status", format_args!("{} destination for {}", state(store), origin.name));
+    }
+    let keys: &[_] = match lv.kind() {
+        "thin" => &[("LV Pool name", "thin_pool"), ("LV Thin origin name", "origin")],
+        "thin-pool" => &[("LV Pool metadata", "metadata"), ("LV Pool data", "pool")],
+        _ => &[],
+    };
+    for (name, value) in keys.iter().filter_map(|(name, key)| Some((name, lv.text(key)?))) {
+        property(page, name, value);
+    }
+}
+
+fn sizes(page: &mut Page, row: &Row<'_>, vg: &Vg, lv: &Lv) {
+    let percent = |page: &mut Page, name, column| match row.text(column).as_str() {
+        "" => {}
+        share => property(page, name, format_args!("{share}%")),
+    };
+    let snapshot = vg.snapshot(lv).filter(|snapshot| snapshot.store.id == lv.id);
+    let shown = snapshot.map_or(lv, |snapshot| snapshot.origin);
+    property(page, "LV Size", row.shown.long(vg.sectors(shown)));
+    if lv.is_pool() {
+        percent(page, "Allocated pool data", "data_percent");
+        percent(page, "Allocated metadata", "metadata_percent");
+    } else if lv.kind() == "thin" {
+        percent(page, "Mapped size", "data_percent");
+    }
+    property(page, "Current LE", shown.extents());
+    if let Some(snapshot) = snapshot {
+        property(page, "COW-table size", row.long("lv_size"));
+        property(page, "COW-table LE", lv.extents());
+        if row.usage() != Some(Usage::Invalid) {
+            percent(page, "Allocated to snapshot", "data_percent");
+        }
+        property(page, "Snapshot chunk size", row.shown.long(snapshot.chunk));
+    }
 }
 
 pub fn colons(page: &mut Page, row: &Row<'_>) {

@@ -180,9 +180,9 @@ pub fn still_locked(lock: Option<&Cluster>, group: &str) -> Result<()> {
 }
 
 /// The name of a logical volume's lock: the ids of the group and of the volume, as in the uuid of the volume's device.
-#[must_use]
-pub fn lv_resource(vg: &Vg, lv: &Lv) -> String {
-    format!("{}{}", vg.id.compact(), lv.id.compact())
+/// All volumes of a family have the lock of its root.
+fn lv_resource(vg: &Vg, lv: &Lv) -> String {
+    format!("{}{}", vg.id.compact(), vg.root(lv).id.compact())
 }
 
 /// Whether this host belongs to a majority that has no leader yet, as for a moment after the leader's host has failed.

@@ -3,13 +3,12 @@
 
 use lvm2_format::{Lv, Vg};
 
-use super::cluster::lv_resource;
 use super::{FileLock, Kind};
 use crate::conf::Conf;
 use crate::stop::Result;
 
 fn file_name(vg: &Vg, lv: &Lv) -> String {
-    format!("R_{}", lv_resource(vg, lv))
+    format!("R_{}{}", vg.id.compact(), lv.id.compact())
 }
 
 /// Takes the lock. Does not wait, because a resize can take hours.

@@ -1,9 +1,11 @@
 //! The columns with attributes, such as `wz--n-`. Each character stands for one property.
 
+use lvm2_format::Lv;
 use lvm2_format::roles::Role;
-use lvm2_format::{Lv, Mapping};
+use nines_sys::dm::Usage;
 
 use super::Row;
+use crate::active::{TPOOL, dm_uuid};
 
 fn policy(name: Option<&str>, default: char, locked: bool) -> char {
     let letter = match name {
@@ -62,10 +64,10 @@ pub fn lv(row: &Row<'_>) -> String {
     let kind = lv.segments.first().map(|segment| segment.kind()).unwrap_or_default();
     let group = family(row, lv);
     let partial = view.is_partial(lv);
-    let info = row.info();
+    let (vg, info, usage) = (&*view.group.vg, row.info(), row.usage());
     let permission = match &info {
         _ if role == Role::Pvmove => '-',
-        Some(Some(info)) if lv.is_writeable() && info.read_only => 'R',
+        Some(Some(info)) if lv.is_writeable() && info.read_only && !lv.is_pool() => 'R',
         _ if lv.is_writeable() => 'w',
         _ => 'r',
     };
@@ -74,37 +76,48 @@ pub fn lv(row: &Row<'_>) -> String {
         Some(None) => ('-', '-'),
         Some(Some(info)) => {
             let state = match () {
+                () if usage == Some(Usage::Invalid) => {
+                    if info.suspended {
+                        'S'
+                    } else {
+                        'I'
+                    }
+                }
+                () if usage == Some(Usage::MergeFailed) => {
+                    if info.suspended {
+                        'M'
+                    } else {
+                        'm'
+                    }
+                }
                 () if info.suspended => 's',
                 () if info.live_table => 'a',
                 () if info.inactive_table => 'i',
                 () => 'd',
             };
-            (state, if info.open_count > 0 { 'o' } else { '-' })
+            // A pool counts as open when the device with its target is.
+            let target =
+                row.mapper.filter(|_| lv.is_pool()).and_then(|it| it.status(&(dm_uuid(vg, lv) + TPOOL)).ok()?);
+            (state, if target.as_ref().unwrap_or(info).open_count > 0 { 'o' } else { '-' })
         }
     };
-    let zeroing = |lv: &Lv| {
-        lv.segments.first().is_some_and(|segment| match &segment.mapping {
-            Mapping::Other(keys) => keys.value("zero_new_blocks").and_then(|value| value.as_int()) == Some(1),
-            Mapping::Striped { .. } => false,
-        })
-    };
-    let pool = || {
-        let Some(Mapping::Other(keys)) = lv.segments.first().map(|segment| &segment.mapping) else { return None };
-        keys.value("thin_pool").and_then(|value| value.as_text()).and_then(|name| view.group.vg.lv(name))
-    };
-    let zeroes = match kind {
-        "thin-pool" => zeroing(lv),
-        "thin" => pool().is_some_and(zeroing),
-        _ => false,
-    };
+    let zeroes = vg.named_by(lv, "thin_pool").unwrap_or(lv).number("zero_new_blocks") == Some(1);
     let health = match () {
         () if partial => 'p',
         // LVM2 also asks the kernel about the parts of a RAID volume. This program does not.
         () if group == 'r' && row.switched_off => 'X',
-        () => '-',
+        () => match usage {
+            Some(Usage::Failed) => 'F',
+            Some(Usage::Pool { is_read_only: true, .. }) => 'M',
+            Some(Usage::Pool { data, .. }) if data.used == data.total => 'D',
+            _ => '-',
+        },
     };
+    let is_merging =
+        role == Role::Merging || (role == Role::Origin && vg.snapshots_of(lv).iter().any(|it| it.is_merging));
+    let letter = kind_letter(role, kind, lv);
     [
-        kind_letter(role, kind, lv),
+        if is_merging { letter.to_ascii_uppercase() } else { letter },
         permission,
         policy(lv.allocation_policy.as_deref(), 'i', lv.status.has("LOCKED")),
         if lv.status.has("FIXED_MINOR") { 'm' } else { '-' },
@@ -152,7 +165,7 @@ fn family(row: &Row<'_>, lv: &Lv) -> char {
         _ => '-',
     };
     match view.roles.role(lv) {
-        Role::Origin | Role::Snapshot | Role::Merging => 's',
+        Role::Origin | Role::Snapshot | Role::Merging if lv.kind() != "thin" => 's',
         Role::Image | Role::MirrorLog | Role::RaidMeta => {
             let uses = |segment: &lvm2_format::Segment| super::row::parts(segment).contains(&lv.name);
             let user = view.group.vg.lvs.iter().flat_map(|lv| &lv.segments).find(|segment| uses(segment));

@@ -2,7 +2,7 @@
 
 use lvm2_format::{Mapping, Segment};
 
-use super::{Cell, Row, attr};
+use super::{Cell, Row, attr, usage};
 
 /// What a field is about, and so which reports may have it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -456,8 +456,9 @@ pub const FIELDS: &[Field] = &[
         let origin = row.view.zip(row.lv).and_then(|(view, lv)| view.roles.origin(lv));
         origin.map_or_else(empty, |origin| Cell::text(named(row, origin)))
     }),
-    left("data_percent", "Data%", 6, Lv, |_| empty()),
-    left("metadata_percent", "Meta%", 6, Lv, |_| empty()),
+    left("data_percent", "Data%", 6, Lv, usage::data),
+    left("snap_percent", "Snap%", 6, Lv, usage::data),
+    left("metadata_percent", "Meta%", 6, Lv, usage::metadata),
     left("move_pv", "Move", 4, Lv, |row| match (row.lv, row.view) {
         (Some(lv), Some(view)) if lv.status.has("PVMOVE") => {
             let source = lv.segments.first().and_then(|segment| segment.areas().into_iter().next());

@@ -8,6 +8,7 @@ mod row;
 mod run;
 pub mod select;
 pub mod table;
+mod usage;
 
 pub use fields::{FIELDS, Field, Scope};
 pub use row::{PvRow, Row, View};

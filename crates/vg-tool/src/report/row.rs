@@ -5,7 +5,7 @@ use lvm2_format::{Lv, Segment};
 use nines_sys::dm::Info;
 
 use super::records::Records;
-use crate::active::{Devices, Mapper, dm_uuid};
+use crate::active::{Devices, Mapper, device, own_uuid};
 use crate::groups::{Group, World};
 use crate::scan::Found;
 use crate::size::Shown;
@@ -52,14 +52,8 @@ impl<'a> View<'a> {
 /// Everything a segment is made of: physical volumes by key, logical volumes by name.
 #[must_use]
 pub fn parts(segment: &Segment) -> Vec<String> {
-    let mut names: Vec<String> = segment.areas().into_iter().map(|area| area.on).collect();
-    if let lvm2_format::Mapping::Other(keys) = &segment.mapping {
-        for key in ["mirror_log", "raids", "raid0_lvs", "metadata", "pool", "thin_pool"] {
-            let cells = keys.value(key).map(|value| value.as_list()).unwrap_or_default();
-            names.extend(cells.iter().filter_map(|cell| cell.as_text()).map(str::to_owned));
-        }
-    }
-    names
+    let pool = segment.keys().and_then(|keys| keys.value("thin_pool")?.as_text());
+    segment.areas().into_iter().map(|area| area.on).chain(segment.parts().chain(pool).map(str::to_owned)).collect()
 }
 
 /// A physical volume in a report.
@@ -104,14 +98,14 @@ impl<'a> Row<'a> {
     /// device.
     #[must_use]
     pub fn info(&self) -> Option<Option<Info>> {
-        let uuid = dm_uuid(self.vg()?, self.lv?);
+        let (vg, lv) = (self.vg()?, self.lv?);
         if !self.devices.is_known() {
             return None;
         }
-        if !self.devices.may_have(&uuid) {
+        if !lv.is_pool() && !self.devices.may_have(&own_uuid(vg, lv)) {
             return Some(None);
         }
-        self.mapper.and_then(|mapper| mapper.status(&uuid).ok())
+        self.mapper.and_then(|mapper| device(mapper, vg, lv).ok())
     }
 
     /// The domain whose guest mirrors the volume, and the cluster's record of this copy.

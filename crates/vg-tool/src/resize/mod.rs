@@ -7,7 +7,7 @@ pub use request::{GROW_OPTIONS, OPTIONS};
 
 use std::cmp::Ordering;
 
-use lvm2_edit::{Amount, Length, Sign, resize_volume, volumes_on};
+use lvm2_edit::{Amount, Length, Sign, free, longest_useful, resize_volume, volumes_on};
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Info;
 
@@ -57,30 +57,39 @@ impl Plan {
 /// # Errors
 /// The command line is wrong, or the volume or its file system cannot be resized.
 pub fn run(session: &Session, direction: Direction) -> Result<u8> {
-    let request = Request::parse(session, direction)?;
+    Request::parse(session, direction)?.iter().try_for_each(|request| resize(session, request, direction))?;
+    Ok(OK)
+}
+
+fn resize(session: &Session, request: &Request, direction: Direction) -> Result<()> {
     let first_plan = |opened: &mut Opened| {
-        let extents = new_length(session, opened, &request, direction)?;
-        plan(session, opened, &request, extents)
+        let extents = new_length(session, opened, request, direction)?;
+        let extents = limit(session, opened, request, extents)?;
+        plan(session, opened, request, extents)
     };
     if session.options.has("resizefs") {
         let (_resizing, plan) = change_group(session, &request.vg, |opened| {
             // No domain may start on the volume until the end, on this host or on another.
             let vg = opened.vg();
-            let lv = find(&vg, &request)?;
+            let lv = find(&vg, request)?;
+            if vg.snapshot(lv).is_some() || vg.whole(lv).unwrap_or(lv).is_pool() {
+                return Err(Stop::failed(
+                    "--resizefs is not for snapshots and thin pools: no file system has their size.",
+                ));
+            }
             let lock = resizing::take(&session.conf, &vg, lv)?;
             if let Some(cluster) = &mut opened.cluster {
                 cluster.check_exclusive(&vg, lv)?;
             }
             Ok((Change::Nothing, (lock, first_plan(opened)?)))
         })?;
-        with_file_system(session, &request, &plan)?;
+        with_file_system(session, request, &plan)
     } else {
-        carry_out(session, &request, |opened| {
+        carry_out(session, request, |opened| {
             let plan = first_plan(opened)?;
             confirm(session, &plan).map(|()| plan)
-        })?;
+        })
     }
-    Ok(OK)
 }
 
 /// Resizes the volume and its file system. The group is not locked while the file system is checked or resized: that
@@ -110,15 +119,25 @@ fn with_file_system(session: &Session, request: &Request, first: &Plan) -> Resul
 fn carry_out(session: &Session, request: &Request, make: impl FnOnce(&mut Opened) -> Result<Plan>) -> Result<()> {
     let sizes = change_group(session, &request.vg, |opened| {
         let plan = make(opened)?;
+        if plan.extents == plan.lv.extents() {
+            return Ok((Change::Nothing, None));
+        }
         if request.devices.is_empty() {
             warn_of_new_disks(session, opened, &plan);
         }
         let size = |extents: u64| format!("{} ({extents} extents)", in_words(extents * plan.vg.extent_size));
-        let sizes = format!("from {} to {}", size(plan.lv.extents()), size(plan.extents));
-        Ok((Change::Resize(plan.vg, plan.lv.name), sizes))
+        // LVM2 names the data of a pool here.
+        let changed = plan.lv.text("pool").unwrap_or(&plan.lv.name);
+        let sizes =
+            format!("{}/{changed} changed from {} to {}", request.vg, size(plan.lv.extents()), size(plan.extents));
+        Ok((Change::Write(plan.vg), Some(sizes)))
     })?;
     let name = format!("{}/{}", request.vg, request.lv);
-    session.say.result(format_args!("Size of logical volume {name} changed {sizes}."));
+    let Some(sizes) = sizes else {
+        session.say.result(format_args!("Size of logical volume {name} unchanged."));
+        return Ok(());
+    };
+    session.say.result(format_args!("Size of logical volume {sizes}."));
     session.say.result(format_args!("Logical volume {name} successfully resized."));
     Ok(())
 }
@@ -145,6 +164,7 @@ fn new_length(session: &Session, opened: &Opened, request: &Request, direction: 
     }
     let not = |than: &str| format!("New size given ({new} extents) not {than} than existing size ({old} extents)");
     match (new.cmp(&old), direction) {
+        (Ordering::Equal | Ordering::Less, Direction::Grow) if session.options.has("or-less") => Ok(old),
         (Ordering::Equal, _) => {
             Err(Stop::failed(format_args!("New size ({new} extents) matches existing size ({old} extents).")))
         }
@@ -158,11 +178,33 @@ fn new_length(session: &Session, opened: &Opened, request: &Request, direction: 
     }
 }
 
+/// Cuts a new length down to what the volume can use, and with `--or-less` to what is free.
+fn limit(session: &Session, opened: &Opened, request: &Request, mut extents: u64) -> Result<u64> {
+    let vg = opened.vg();
+    let lv = find(&vg, request)?;
+    if let Some(longest) =
+        longest_useful(&vg, lv).map(|longest| longest.max(lv.extents())).filter(|longest| extents > *longest)
+    {
+        let (what, size) =
+            (if vg.snapshot(lv).is_some() { "COW" } else { "metadata" }, in_words(longest * vg.extent_size));
+        session.say.result(format_args!("Reached maximum {what} size {size} ({longest} extents)."));
+        extents = longest;
+    }
+    if session.options.has("or-less") && lv.kind() != "thin" {
+        let runs = free(&vg, &ranges::named(opened, &request.devices)?);
+        extents = extents.min(lv.extents() + runs.iter().map(|run| u64::from(run.count)).sum::<u64>());
+    }
+    Ok(extents)
+}
+
 fn plan(session: &Session, opened: &mut Opened, request: &Request, extents: u64) -> Result<Plan> {
     let old = opened.vg();
     let lv = find(&old, request)?;
-    mappable(&old, lv)?;
+    mappable(&old, old.whole(lv).filter(|whole| whole.is_pool()).unwrap_or(lv))?;
     let device = inactive::or_changeable(session, opened, &[lv])?.pop().map(|(_, device)| device);
+    if extents < lv.extents() || session.options.has("resizefs") {
+        inactive::check_no_gate(session, &old, lv)?;
+    }
     let policy = lv.allocation_policy.as_ref().filter(|policy| *policy != "inherit").or(old.allocation_policy.as_ref());
     let contiguous = request.contiguous.unwrap_or(policy.is_some_and(|policy| policy == "contiguous"));
     let within = ranges::named(opened, &request.devices)?;

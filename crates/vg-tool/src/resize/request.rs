@@ -26,8 +26,11 @@ pub const OPTIONS: &[Opt] = &[
 ];
 
 /// The options of the commands that can make a volume longer.
-pub const GROW_OPTIONS: &[Opt] =
-    &[opt("alloc", None, Some("POLICY"), "contiguous: use only the extents right after the volume; normal: any")];
+pub const GROW_OPTIONS: &[Opt] = &[
+    opt("alloc", None, Some("POLICY"), "contiguous: use only the extents right after the volume; normal: any"),
+    opt("poolmetadatasize", None, Some("[+]SIZE"), "the new size of a thin pool's metadata, or the difference"),
+    opt("or-less", None, None, "if too few extents are free, take those that are; it is no error if none is"),
+];
 
 #[derive(Debug)]
 pub struct Request {
@@ -41,9 +44,11 @@ pub struct Request {
 }
 
 impl Request {
+    /// The changes that the command line asks for: of a pool's metadata, of a volume, or both.
+    ///
     /// # Errors
     /// The command line is wrong.
-    pub fn parse(session: &Session, direction: Direction) -> Result<Self> {
+    pub fn parse(session: &Session, direction: Direction) -> Result<Vec<Self>> {
         let (command, options) = (session.command, &session.options);
         let mut args = options.args.as_slice();
         let given = match (options.value("size"), options.value("extents"), args) {
@@ -61,10 +66,12 @@ impl Request {
         };
         let size = given.map(|(option, text)| new_size(command, option, text, direction)).transpose()?;
         let Some((path, devices)) = args.split_first() else { return Err(no_such_syntax(command)) };
+        let metadata = options.value("poolmetadatasize").map(|text| new_size(command, "size", text, Direction::Grow));
+        let metadata = metadata.transpose()?;
         let size = match size {
-            Some(size) => size,
-            None if devices.is_empty() || direction == Direction::Shrink => return Err(no_such_syntax(command)),
-            None => NewSize { sign: Sign::Plus, amount: Amount::Length(Length::OfPvs(100)) },
+            size if size.or(metadata).is_some() => size,
+            _ if devices.is_empty() || direction == Direction::Shrink => return Err(no_such_syntax(command)),
+            _ => Some(NewSize { sign: Sign::Plus, amount: Amount::Length(Length::OfPvs(100)) }),
         };
         if direction == Direction::Shrink {
             no_more(devices)?;
@@ -78,7 +85,10 @@ impl Request {
             Some("contiguous") => Some(true),
             Some(other) => return Err(bad_value("alloc", other)),
         };
-        Ok(Self { vg, lv, size, devices: devices.to_vec(), contiguous })
+        let one = |(lv, size): (String, Option<NewSize>)| {
+            Some(Self { vg: vg.clone(), lv, size: size?, devices: devices.to_vec(), contiguous })
+        };
+        Ok([(format!("{lv}_tmeta"), metadata), (lv, size)].into_iter().filter_map(one).collect())
     }
 }
 

@@ -4,6 +4,7 @@ use lvm2_edit::Retag;
 use lvm2_format::roles::Roles;
 use lvm2_format::{Lv, Vg};
 
+use crate::active::mappable;
 use crate::change::{Change, change_group};
 use crate::cmd::{Command, no_such_syntax};
 use crate::each::{each, exit_code};
@@ -19,7 +20,7 @@ use crate::values::{self, TAG_OPTIONS};
 pub const COMMAND: Command = Command {
     name: "lvchange",
     about: "activate or deactivate logical volumes, or change their tags",
-    usage: "-a y|n|ey|sy|--gate|--addtag TAG|--deltag TAG VG|VG/LV...",
+    usage: "-a y|n|ey|sy|--gate|--refresh|--addtag TAG|--deltag TAG VG|VG/LV...",
     examples: &[
         ("lvchange -aey pool/web-00", "make /dev/pool/web-00, for this host alone"),
         ("lvchange -asy pool/web-00", "share it with other hosts, while a domain moves"),
@@ -27,17 +28,19 @@ pub const COMMAND: Command = Command {
         ("lvchange -an pool/web-00", "remove its device, so that another host can activate it"),
         ("lvchange --addtag web pool/web-00", "give it a tag"),
     ],
-    options: &[OPTIONS, GATE, TAG_OPTIONS],
+    options: &[OPTIONS, DEVICE_OPTIONS, TAG_OPTIONS],
     run,
 };
 
-const GATE: &[Opt] =
-    &[opt("gate", None, None, "put a gate in front of active volumes: failed requests wait there for vg-keeper")];
+const DEVICE_OPTIONS: &[Opt] = &[
+    opt("gate", None, None, "put a gate in front of active volumes: failed requests wait there for vg-keeper"),
+    opt("refresh", None, None, "make the devices of active volumes agree with the metadata"),
+];
 
 fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
     let retag = values::retag(options)?;
-    let is_switch = options.has("activate") || options.has("gate");
+    let is_switch = options.has("activate") || options.has("gate") || options.has("refresh");
     if options.args.is_empty() || (retag.is_empty() && !is_switch) {
         return Err(no_such_syntax("lvchange"));
     }
@@ -72,7 +75,7 @@ fn change_tags(session: &Session, selection: &Selection, retag: &Retag) -> Resul
     Ok(complete)
 }
 
-/// Carries out `--activate`, whose value is `wanted`, and `--gate`. Returns whether it could do that for all volumes.
+/// Carries out `--activate`, whose value is `wanted`, `--gate` and `--refresh`. Returns whether it could do that for all volumes.
 fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<LvMode>>) -> Result<bool> {
     let mut opened = Opened::lock_and_read(session, &selection.vg, Purpose::Activate)?;
     Ok(each_visible(&opened.vg(), selection, |lv| {
@@ -82,6 +85,11 @@ fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<Lv
         if session.options.has("gate") {
             resizing::check_free(&session.conf, &opened.vg(), lv)?;
             opened.activation(session)?.gate(lv)?;
+        }
+        if session.options.has("refresh") {
+            let vg = opened.vg();
+            mappable(&vg, lv)?;
+            opened.activation(session)?.refresh(vg.root(lv))?;
         }
         Ok(())
     }))

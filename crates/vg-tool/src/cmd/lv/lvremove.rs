@@ -38,10 +38,13 @@ fn run(session: &Session) -> Result<u8> {
 fn remove(session: &Session, selection: &Selection) -> Result<bool> {
     let (removed, complete) = change_group(session, &selection.vg, |opened| {
         let vg = opened.vg();
-        let mut removed = Vec::new();
+        let mut removed: Vec<String> = Vec::new();
         let mut complete = each(selection.volumes(&vg), |lv| {
-            deactivate(session, opened, std::slice::from_ref(&lv.name))?;
-            removed.push(lv.name.clone());
+            if !removed.contains(&lv.name) {
+                let mut more = deactivate(session, opened, std::slice::from_ref(&lv.name))?;
+                more.retain(|name| !removed.contains(name));
+                removed.extend(more);
+            }
             Ok(true)
         });
         complete &= selection.check_names(&vg);

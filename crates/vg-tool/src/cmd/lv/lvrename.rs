@@ -36,10 +36,9 @@ fn run(session: &Session) -> Result<u8> {
         let absent =
             || Stop::failed(format_args!("Existing logical volume \"{old}\" not found in volume group \"{group}\""));
         let lv = vg.lv(&old).ok_or_else(absent)?;
-        // Other volumes refer to the parts of mirrors, snapshots and pools by their names.
         mappable(&vg, lv)?;
         let renamed = rename_volume(Vg::clone(&vg), &old, &new)?;
-        Ok((Change::Rename(renamed, inactive::or_unused(session, opened, &[lv])?), ()))
+        Ok((Change::Reactivate(renamed, inactive::or_unused(session, opened, &[lv])?), ()))
     })?;
     session.say.result(format_args!("Renamed \"{old}\" to \"{new}\" in volume group \"{group}\""));
     Ok(OK)

@@ -30,7 +30,8 @@ fn run(session: &Session) -> Result<u8> {
 
 fn line(page: &mut Page, row: &Row<'_>) {
     let (Some(view), Some(lv)) = (row.view, row.lv) else { return };
-    let state = if row.info().flatten().is_some() { "ACTIVE" } else { "inactive" };
+    let is_usable = row.info().flatten().is_some() && row.usage() != Some(nines_sys::dm::Usage::Invalid);
+    let state = if is_usable { "ACTIVE" } else { "inactive" };
     let role = match view.roles.role(lv) {
         Role::Origin => "Original",
         Role::Snapshot | Role::Merging => "Snapshot",

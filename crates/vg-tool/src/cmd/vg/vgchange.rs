@@ -91,8 +91,9 @@ fn switch_group(session: &Session, name: &str, wanted: Option<LvMode>) -> Result
     }
     let vg = opened.vg();
     let roles = Roles::of(&vg);
+    let visible = || vg.lvs.iter().filter(|lv| roles.is_visible(lv));
     let (mut complete, mut open, mut active) = (true, 0, 0);
-    for lv in vg.lvs.iter().filter(|lv| roles.is_visible(lv)) {
+    for lv in visible() {
         let device = session.is_active(&vg, lv)?;
         // In a clustered group this host may hold the lock of an inactive volume. Deactivating the
         // volume again gives the lock back.
@@ -104,6 +105,9 @@ fn switch_group(session: &Session, name: &str, wanted: Option<LvMode>) -> Result
                 complete = false;
             }
         }
+    }
+    // A volume can be activated or deactivated together with a later one.
+    for lv in visible() {
         active += usize::from(session.is_active(&vg, lv)?.is_some());
     }
     if wanted.is_none() && open > 0 {

@@ -94,7 +94,14 @@ fn remove_missing(session: &Session, name: &str) -> Result<u8> {
         if missing.is_empty() {
             return Ok((Change::Nothing, None));
         }
-        let partial = volumes_on(&old, &missing);
+        let mut partial = volumes_on(&old, &missing);
+        // A pool is lost with either of its parts.
+        for name in &mut partial {
+            if let Some(pool) = old.lv(name).and_then(|part| old.whole(part)).filter(|whole| whole.is_pool()) {
+                name.clone_from(&pool.name);
+            }
+        }
+        partial.dedup();
         if !partial.is_empty() && !session.options.has("force") {
             for lv in &partial {
                 session.say.warning(format_args!("Partial LV {lv} needs to be repaired or removed. "));
@@ -106,7 +113,7 @@ fn remove_missing(session: &Session, name: &str) -> Result<u8> {
         // A host may have died after it committed the next number to a missing disk alone. If that disk comes back,
         // its text must be the older one.
         vg.seqno = vg.seqno.saturating_add(1);
-        deactivate(session, opened, &partial)?;
+        let partial = deactivate(session, opened, &partial)?;
         for lv in &partial {
             session.say.warning(format_args!("Removing partial LV {name}/{lv}."));
         }

@@ -55,7 +55,7 @@ fn run(session: &Session) -> Result<u8> {
         }
         let vg = opened.vg();
         let active = inactive::or_unused(session, opened, &vg.lvs.iter().collect::<Vec<_>>())?;
-        Ok((Change::Rename(rename_group(Vg::clone(&vg), &new)?, active), ()))
+        Ok((Change::Reactivate(rename_group(Vg::clone(&vg), &new)?, active), ()))
     })?;
     session.say.result(format_args!("Volume group \"{given}\" successfully renamed to \"{new}\""));
     Ok(OK)

@@ -1,0 +1,246 @@
+//! Activates, deactivates and refreshes volumes, each together with what its family needs.
+
+use lvm2_format::{Lv, Vg};
+
+use super::intent::Intent;
+use super::settle::{Own, Work, active};
+use super::snapshot::{COW, is_merging};
+use super::stack::{Layer, Stack, Table, mappable, possible};
+use super::{Activation, device, dm_uuid, flush, has_devices, targets, working_uuid};
+use crate::limits;
+use crate::lock::LvMode;
+use crate::stop::{Context, Result, Stop};
+
+impl<'a> Activation<'a> {
+    /// Locks the volume in the cluster, then makes its devices. Does nothing if lvm.conf leaves the volume
+    /// to other hosts.
+    ///
+    /// # Errors
+    /// The volume is of a kind that this program cannot map, another host has it active, or the kernel
+    /// refuses a device. The volume is then unlocked again.
+    pub fn on(&mut self, lv: &Lv, mode: LvMode) -> Result<()> {
+        let vg = &*self.group.vg;
+        if !limits::may_activate(self.conf, vg, lv) {
+            return Ok(());
+        }
+        mappable(vg, lv)?;
+        if mode == LvMode::Shared && vg.is_clustered() {
+            check_shareable(vg, lv)?;
+        }
+        let root = vg.root(lv);
+        let layers = self.layers(vg, &[lv], None)?;
+        layers.iter().try_for_each(|layer| self.own(layer).map(drop))?;
+        if let Some(cluster) = self.cluster.as_deref_mut() {
+            cluster.lock_lv(vg, lv, mode)?;
+        }
+        let mut is_running = true;
+        for layer in &layers {
+            is_running &=
+                self.mapper.status(&layer.uuid).at(&lv.name)?.is_some_and(|info| info.live_table && !info.suspended);
+        }
+        if let Some(info) = device(self.mapper, vg, lv).at(&lv.name)?.filter(|_| is_running) {
+            // The tables stay as they are. vg-keeper may have replaced one while its disk is away.
+            let added = if lv.is_pool() { Ok(()) } else { self.nodes.add(&vg.name, &lv.name, info.major, info.minor) };
+            return added.at(&lv.name);
+        }
+        let before = active(self.mapper, vg, root)?;
+        let mut work = self.begin(vg, root)?;
+        // Whoever has suspended the volume's device, an activation resumes it.
+        if device(self.mapper, vg, lv).at(&lv.name)?.is_some_and(|info| info.suspended) {
+            work.pause(&dm_uuid(vg, lv), false)?;
+        }
+        let Err(stop) = self.build(&mut work, vg, &layers) else { return work.intent.end() };
+        Err(match self.keep_only(work, root, &before) {
+            Ok(()) => stop,
+            Err(also) => stop.then(also.message),
+        })
+    }
+
+    /// Puts a gate in front of a volume that is active here.
+    ///
+    /// # Errors
+    /// The volume is not active, or the kernel refuses.
+    pub fn gate(&mut self, lv: &Lv) -> Result<()> {
+        let vg = &*self.group.vg;
+        let name = format!("{}/{}", vg.name, lv.name);
+        if self.mapper.status(&dm_uuid(vg, lv)).at(&name)?.is_none() {
+            return Err(Stop::failed(format_args!("Logical volume {name} is not active.")));
+        }
+        mappable(vg, lv)?;
+        let layers = self.layers(vg, &[lv], Some(lv))?;
+        if super::gate::is_there(self.mapper, vg, lv).at(&name)? {
+            return Ok(());
+        }
+        let mut work = self.begin(vg, vg.root(lv))?;
+        if is_merging(self.mapper, vg, lv)? {
+            // The kernel does not hand a merge over to another device. It goes on where the store says.
+            work.remove(&dm_uuid(vg, lv))?;
+        }
+        let Err(stop) = self.build(&mut work, vg, &layers) else { return work.intent.end() };
+        let stop =
+            stop.then(format_args!("{name}: cannot put a gate in front of it (modprobe dm-multipath dm-round-robin?)"));
+        // A snapshot has handed its state over to the device behind the gate, so it is built again from its store.
+        let removed = if vg.snapshot(lv).is_some() {
+            self.detach(lv)
+        } else {
+            work.remove(&(dm_uuid(vg, lv) + copies::gate::BEHIND))
+        };
+        Err(match removed.and_then(|()| self.refresh(vg.root(lv))) {
+            Ok(()) => stop,
+            Err(also) => stop.then(also.message),
+        })
+    }
+
+    /// Removes the devices of a volume, together with those of its origin and snapshots. When the family has no device
+    /// left, unlocks it in the cluster.
+    ///
+    /// # Errors
+    /// One of these devices is in use, or the volume is of a kind that this program cannot map.
+    pub fn off(&mut self, lv: &Lv) -> Result<()> {
+        let vg = &*self.group.vg;
+        let root = vg.root(lv);
+        let origin = vg.snapshot(lv).map_or(lv, |snapshot| snapshot.origin);
+        if let Some(open) = self.open_relative(lv)? {
+            return Err(Stop::failed(format_args!("Logical volume {}/{} in use.", vg.name, open.name)));
+        }
+        if !has_devices(self.mapper, vg, root).at(&lv.name)? {
+            self.nodes.remove(&vg.name, &lv.name).at(&lv.name)?;
+            return self.cluster.as_deref_mut().map_or(Ok(()), |cluster| cluster.unlock_lv(vg, root));
+        }
+        mappable(vg, lv)?;
+        let mut others = active(self.mapper, vg, root)?;
+        others.retain(|other| vg.snapshot(other).map_or(*other, |snapshot| snapshot.origin).id != origin.id);
+        // A pool that stayed would keep its volumes from every other host.
+        if vg.is_clustered() && others.iter().all(|other| other.is_pool()) {
+            others.clear();
+        }
+        self.keep_only(self.begin(vg, root)?, root, &others)
+    }
+
+    /// The volume if it is in use, or else its origin or one of its snapshots that is.
+    ///
+    /// # Errors
+    /// The kernel does not answer.
+    pub fn open_relative<'l>(&self, lv: &'l Lv) -> Result<Option<&'l Lv>>
+    where
+        'a: 'l,
+    {
+        let vg: &'l Vg = &self.group.vg;
+        let origin = vg.snapshot(lv).map_or(lv, |snapshot| snapshot.origin);
+        for relative in [lv, origin].into_iter().chain(vg.snapshots_of(origin).iter().map(|snapshot| snapshot.store)) {
+            if self.mapper.status(&dm_uuid(vg, relative)).at(&lv.name)?.is_some_and(|info| info.open_count > 0) {
+                return Ok(Some(relative));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Gives the active volumes of a family the devices that `vg` asks for, and delivers the messages of its pool. With
+    /// `wake`, an inactive pool runs for that. The change ends with [`Activation::refresh`].
+    ///
+    /// # Errors
+    /// A disk is missing, or the kernel refuses.
+    pub fn reload(&mut self, vg: &Vg, root: &Lv, wake: bool) -> Result<()> {
+        let mut stack = Stack::new(vg, self.mapper);
+        if wake {
+            if let Some(cluster) = self.cluster.as_deref_mut() {
+                cluster.lock_lv(vg, root, LvMode::Exclusive)?;
+            }
+            stack.pool(root)?;
+        }
+        active(self.mapper, vg, root)?.into_iter().try_for_each(|lv| stack.volume(lv).map(drop))?;
+        self.build(&mut self.begin(vg, root)?, vg, &stack.layers)
+    }
+
+    /// Makes the devices of a family agree with the metadata, and ends its change.
+    ///
+    /// # Errors
+    /// As [`Activation::reload`]. The next command tries again.
+    pub fn refresh(&mut self, root: &Lv) -> Result<()> {
+        let vg = &*self.group.vg;
+        // Another host may have the pool by now, unless this host has a device of it.
+        let wake = !root.messages().is_empty() && has_devices(self.mapper, vg, root).at(&root.name)?;
+        let wanted = active(self.mapper, vg, root)?;
+        self.reload(vg, root, wake)?;
+        self.keep_only(self.begin(vg, root)?, root, &wanted)
+    }
+
+    /// Removes the devices of a snapshot that is about to be removed from the group. Its origin is paused until
+    /// [`Activation::refresh`]: if it were written, and the snapshot stayed after all, the snapshot would be wrong.
+    ///
+    /// # Errors
+    /// The snapshot is in use.
+    pub fn detach(&mut self, store: &Lv) -> Result<()> {
+        let vg = &*self.group.vg;
+        let Some(snapshot) = vg.snapshot(store) else { return Ok(()) };
+        let mut work = self.begin(vg, vg.root(store))?;
+        // A merge that has ended needs its store until the origin has its next table, and does not write to it.
+        if snapshot.is_merging && is_merging(self.mapper, vg, snapshot.origin)? {
+            return Ok(());
+        }
+        if let Some(origin) = working_uuid(self.mapper, vg, snapshot.origin).at(&store.name)? {
+            work.pause(&origin, false)?;
+        }
+        ["", copies::gate::BEHIND, COW].iter().try_for_each(|suffix| work.remove(&(dm_uuid(vg, store) + suffix)))
+    }
+
+    /// Begins a change of a family's devices, or goes on with one.
+    ///
+    /// # Errors
+    /// The file for it cannot be written.
+    pub fn begin(&self, vg: &Vg, root: &Lv) -> Result<Work<'a>> {
+        let intent = Intent::begin(self.conf, vg, root, &possible(vg, root))?;
+        Ok(Work { mapper: self.mapper, nodes: self.nodes, intent })
+    }
+
+    fn layers<'l>(&self, vg: &'l Vg, volumes: &[&'l Lv], new_gate: Option<&'l Lv>) -> Result<Vec<Layer<'l>>>
+    where
+        'a: 'l,
+    {
+        let mut stack = Stack::new(vg, self.mapper);
+        stack.new_gate = new_gate;
+        volumes.iter().try_for_each(|lv| stack.volume(lv).map(drop))?;
+        Ok(stack.layers)
+    }
+
+    fn own(&self, layer: &Layer<'_>) -> Result<Own> {
+        let (vg, lv) = (&self.group.vg, layer.lv);
+        let extents =
+            if layer.table == Table::Extents { targets(self.world, self.group, lv, flush::sink)? } else { Vec::new() };
+        let as_volume = || !lv.is_writeable() || !vg.is_writeable() || limits::is_read_only(self.conf, vg, lv);
+        Ok(Own { extents, read_only: layer.read_only.unwrap_or_else(as_volume) })
+    }
+
+    fn build(&self, work: &mut Work<'_>, vg: &Vg, layers: &[Layer<'_>]) -> Result<()> {
+        let built = work.build(vg, layers, |layer| self.own(layer));
+        work.release();
+        built
+    }
+
+    /// Removes the devices that `volumes` do not need, and ends the change.
+    fn keep_only(&mut self, work: Work<'_>, root: &Lv, volumes: &[&Lv]) -> Result<()> {
+        let vg = &*self.group.vg;
+        work.prune(&possible(vg, root), &self.layers(vg, volumes, None)?)?;
+        if let Some(cluster) = self.cluster.as_deref_mut().filter(|_| volumes.is_empty()) {
+            cluster.unlock_lv(vg, root)?;
+        }
+        work.intent.end()
+    }
+}
+
+/// Checks that several hosts can have the volume active. The kernel of each host keeps the state of snapshots and thin
+/// pools in its own memory.
+fn check_shareable(vg: &Vg, lv: &Lv) -> Result<()> {
+    let root = vg.root(lv);
+    let names = || vg.snapshots_of(root).iter().map(|it| format!("{}/{}", vg.name, it.store.name)).collect::<Vec<_>>();
+    let (what, advice) = match () {
+        () if root.is_pool() => (format!("belongs to the thin pool {}", root.name), String::new()),
+        () if root.id != lv.id => (format!("is a snapshot of {}", root.name), String::new()),
+        () if names().is_empty() => return Ok(()),
+        () => ("has a snapshot".into(), format!(" First run: vg-tool lvremove {}", names().join(" "))),
+    };
+    Err(Stop::failed(format_args!(
+        "Logical volume {}/{} {what}, so it is active on one host only, and its domain cannot migrate.{advice}",
+        vg.name, lv.name
+    )))
+}

@@ -1,0 +1,105 @@
+//! A file that says that the devices of a family are being changed. If a command is killed, the next one that locks
+//! the group on this host finds the file, and makes the devices agree with the metadata.
+//!
+//! The file is among the lock files, which are in memory and end with the devices. Each line is a word and a uuid.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+use lvm2_format::{Lv, Vg};
+
+use crate::conf::Conf;
+use crate::stop::{Context, Result};
+
+/// What is known about a device.
+#[derive(Debug, Clone, Copy)]
+pub enum Fact {
+    /// It belongs to the family, or did so before the metadata changed.
+    Member,
+    /// A command has suspended it. Devices that others have suspended are left to them.
+    Paused,
+    /// It has got another table.
+    Reloaded,
+}
+
+impl Fact {
+    fn word(self) -> &'static str {
+        match self {
+            Self::Member => "member ",
+            Self::Paused => "paused ",
+            Self::Reloaded => "reloaded ",
+        }
+    }
+}
+
+#[derive(Debug)]
+pub struct Intent {
+    path: PathBuf,
+    text: String,
+}
+
+fn prefix(vg: &Vg) -> String {
+    format!("U_{}", vg.id.compact())
+}
+
+impl Intent {
+    /// Begins a change of the family of `root`, or goes on with one.
+    ///
+    /// # Errors
+    /// The file cannot be read or written.
+    pub fn begin(conf: &Conf, vg: &Vg, root: &Lv, members: &[String]) -> Result<Self> {
+        let path = conf.locking_dir().join(prefix(vg) + root.id.compact());
+        let text = match fs::read_to_string(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            read => read.at(path.display())?,
+        };
+        let mut intent = Self { path, text };
+        intent.note(Fact::Member, members)?;
+        Ok(intent)
+    }
+
+    /// The roots of the group's families whose change has not ended.
+    ///
+    /// # Errors
+    /// The folder cannot be read.
+    pub fn unfinished<'a>(conf: &Conf, vg: &'a Vg) -> Result<Vec<&'a Lv>> {
+        let (folder, prefix) = (conf.locking_dir(), prefix(vg));
+        let mut roots = Vec::new();
+        for entry in fs::read_dir(&folder).at(folder.display())? {
+            let name = entry.at(folder.display())?.file_name();
+            let Some(id) = name.to_str().and_then(|name| name.strip_prefix(&prefix)) else { continue };
+            match vg.lvs.iter().find(|lv| lv.id.compact() == id) {
+                Some(root) => roots.push(root),
+                // A volume is removed only when it has no devices.
+                None => fs::remove_file(folder.join(&name)).at(folder.display())?,
+            }
+        }
+        Ok(roots)
+    }
+
+    /// Writes a fact down. Call this before the step that makes it true.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn note(&mut self, fact: Fact, uuids: &[String]) -> Result<()> {
+        let known = self.devices(fact);
+        let new = uuids.iter().filter(|uuid| !known.contains(uuid));
+        let lines: String = new.flat_map(|uuid| [fact.word(), uuid, "\n"]).collect();
+        let mut file = File::options().append(true).create(true).open(&self.path).at(self.path.display())?;
+        file.write_all(lines.as_bytes()).at(self.path.display())?;
+        self.text += &lines;
+        Ok(())
+    }
+
+    #[must_use]
+    pub fn devices(&self, fact: Fact) -> Vec<String> {
+        self.text.lines().filter_map(|line| line.strip_prefix(fact.word())).map(str::to_owned).collect()
+    }
+
+    /// # Errors
+    /// The file cannot be removed.
+    pub fn end(self) -> Result<()> {
+        fs::remove_file(&self.path).at(self.path.display())
+    }
+}

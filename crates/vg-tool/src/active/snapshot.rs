@@ -1,0 +1,70 @@
+//! The layers of an origin and its snapshots. They are active together, because every write to the origin must first
+//! be copied to each snapshot.
+//!
+//! ```text
+//! VG-origin   snapshot-origin ──> VG-origin-real   the origin's own table
+//! VG-snap     snapshot ─────────> VG-origin-real, and VG-snap-cow with the snapshot's extents
+//! ```
+
+use copies::gate::BEHIND;
+use lvm2_format::family::Snapshot;
+use lvm2_format::{Lv, Vg};
+
+use super::stack::{Layer, Stack, Table};
+use super::{Mapper, dm_uuid, working_uuid};
+use crate::stop::{Context, Result};
+
+pub const REAL: &str = "-real";
+pub const COW: &str = "-cow";
+
+impl<'a> Stack<'a> {
+    /// Adds the layers of a volume's snapshots, and returns its own. `table` maps its data.
+    pub(super) fn with_snapshots(&mut self, lv: &'a Lv, table: Table) -> Result<Layer<'a>> {
+        let vg = self.vg;
+        let snapshots = vg.snapshots_of(lv);
+        if snapshots.is_empty() {
+            return Ok(self.own(lv, table));
+        }
+        let real = self.inner(lv, REAL, table);
+        let below = real.uuid.clone();
+        self.layers.push(real);
+        let mut own = Table::line(vg.sectors(lv), "snapshot-origin", below.clone());
+        for snapshot in snapshots {
+            let cow = Layer { read_only: Some(false), ..self.inner(snapshot.store, COW, Table::Extents) };
+            let params = format!("{below} {} P {}", cow.uuid, snapshot.chunk);
+            self.layers.push(cow);
+            let table = if self.merges(snapshot)? {
+                own = Table::line(vg.sectors(lv), "snapshot-merge", params);
+                Table::line(vg.sectors(snapshot.tie), "error", String::new())
+            } else {
+                Table::line(vg.sectors(snapshot.tie), "snapshot", params)
+            };
+            let pauses = vec![dm_uuid(vg, lv), dm_uuid(vg, lv) + BEHIND];
+            let layer = Layer { pauses, is_public: !snapshot.is_merging, ..self.own(snapshot.store, table) };
+            self.push_own(layer)?;
+        }
+        Ok(self.own(lv, own))
+    }
+
+    /// Whether the kernel is to merge the snapshot now. A merge changes the content of the origin at once, so it does
+    /// not begin while one of the two is in use.
+    fn merges(&self, snapshot: Snapshot<'_>) -> Result<bool> {
+        if !snapshot.is_merging {
+            return Ok(false);
+        }
+        let mut is_open = false;
+        for lv in [snapshot.origin, snapshot.store] {
+            is_open |= self.mapper.status(&dm_uuid(self.vg, lv)).at(&lv.name)?.is_some_and(|info| info.open_count > 0);
+        }
+        Ok(!is_open || is_merging(self.mapper, self.vg, snapshot.origin)?)
+    }
+}
+
+/// Whether the kernel has begun to merge a snapshot into the volume.
+///
+/// # Errors
+/// The kernel does not answer.
+pub fn is_merging(mapper: &dyn Mapper, vg: &Vg, origin: &Lv) -> Result<bool> {
+    let Some(uuid) = working_uuid(mapper, vg, origin).at(&origin.name)? else { return Ok(false) };
+    Ok(mapper.table(&uuid).at(&origin.name)?.iter().any(|target| target.kind == "snapshot-merge"))
+}

@@ -1,0 +1,154 @@
+//! What lvcreate does: it adds one volume to a group. For a thin volume in a new pool it does that twice.
+
+mod request;
+
+pub use request::{Kind, Request};
+
+use lvm2_edit::{
+    NewPool, NewVolume, Run, VolumeProperty, create_pool, create_snapshot, create_thin, create_volume, longest_store,
+    set_volume, unused_name,
+};
+use lvm2_format::{Lv, Vg};
+
+use self::request::Size;
+use crate::active::{FirstActivation, mappable};
+use crate::change::{Change, change_group};
+use crate::host::Host;
+use crate::lock::resizing;
+use crate::opened::Opened;
+use crate::session::Session;
+use crate::size::in_words;
+use crate::stop::{Result, Stop};
+use crate::{ranges, size};
+
+/// The size of a snapshot's chunks in sectors, unless the command line has another.
+const CHUNK: u64 = 8;
+
+/// Creates the volume, and returns its name.
+///
+/// # Errors
+/// There is no new volume.
+pub fn create(session: &Session, request: &Request) -> Result<String> {
+    change_group(session, &request.vg, |opened| {
+        let old = opened.vg();
+        let name = request.name.clone().unwrap_or_else(|| unused_name(&old));
+        let mut vg = edit(session, opened, request, &name)?;
+        let is_snapshot = matches!(request.kind, Kind::Snapshot(_));
+        let is_thin_snapshot = is_snapshot && request.size.is_none();
+        let is_skipped = request.is_skipped.unwrap_or(is_thin_snapshot);
+        for (property, on) in request.properties.into_iter().chain([(VolumeProperty::ActivationSkip, is_skipped)]) {
+            vg = set_volume(vg, &name, property, on)?;
+        }
+        let has_device = match &request.kind {
+            Kind::Snapshot(_) if is_thin_snapshot => !is_skipped || session.options.has("ignoreactivationskip"),
+            // Such a snapshot is active if and only if its origin is.
+            Kind::Snapshot(origin) => session.is_active(&old, find_origin(&old, origin)?)?.is_some(),
+            Kind::Linear | Kind::Pool | Kind::Thin(_) => true,
+        };
+        let Some(mode) = request.activate.filter(|_| has_device) else { return Ok((Change::Write(vg), name)) };
+        let (wipe, zero, yes) = (request.wipe, request.zero, session.options.has("yes"));
+        let first = FirstActivation { volume: name.clone(), mode, wipe, zero, yes };
+        Ok((Change::WriteAndActivate(vg, first), name))
+    })
+}
+
+/// A volume with a new id, created now and here.
+///
+/// # Errors
+/// The kernel gives no random numbers.
+pub fn new_volume(session: &Session, name: &str, extents: u64) -> Result<NewVolume> {
+    let creation = (nines_cli::now(), session.host.name.clone());
+    Ok(NewVolume { name: name.into(), id: Host::new_id()?, creation, extents, contiguous: false, tags: Vec::new() })
+}
+
+fn edit(session: &Session, opened: &mut Opened, request: &Request, name: &str) -> Result<Vg> {
+    let old = opened.vg();
+    let vg = Vg::clone(&old);
+    let within = ranges::named(opened, &request.devices)?;
+    let extents = match request.size {
+        Some(Size::Length(length)) => size::in_extents(session.say, length, &vg, &within),
+        Some(Size::OfOrigin(_)) | None => 0,
+    };
+    let new =
+        NewVolume { contiguous: request.contiguous, tags: request.tags.clone(), ..new_volume(session, name, extents)? };
+    match &request.kind {
+        Kind::Linear => Ok(create_volume(vg, new, &within)?),
+        Kind::Pool => {
+            let pool = NewPool {
+                chunk: request.chunk,
+                metadata: request.metadata,
+                zeroes: session.options.yes_no("zero")? != Some(false),
+                ids: [Host::new_id()?, Host::new_id()?],
+                spare: Some(Host::new_id()?).filter(|_| request.has_spare),
+            };
+            Ok(create_pool(vg, new, pool, &within)?)
+        }
+        Kind::Thin(pool) => thin(session, opened, new, pool, None),
+        Kind::Snapshot(origin) => {
+            let origin = find_origin(&old, origin)?;
+            match (request.size, origin.text("thin_pool")) {
+                (None, Some(pool)) => {
+                    thin(session, opened, NewVolume { extents: origin.extents(), ..new }, pool, Some(origin))
+                }
+                (None, None) => Err(Stop::failed("Please specify either size or extents with snapshots.")),
+                (Some(_), _) => snapshot(session, opened, request, new, origin, &within),
+            }
+        }
+    }
+}
+
+fn find_origin<'a>(vg: &'a Vg, name: &str) -> Result<&'a Lv> {
+    vg.lv(name)
+        .ok_or_else(|| Stop::failed(format_args!("Snapshot origin LV {name} not found in Volume group {}.", vg.name)))
+}
+
+fn snapshot(
+    session: &Session,
+    opened: &mut Opened,
+    request: &Request,
+    new: NewVolume,
+    origin: &Lv,
+    within: &[Run],
+) -> Result<Vg> {
+    let old = opened.vg();
+    let chunk = request.chunk.unwrap_or(CHUNK);
+    let longest = longest_store(&old, old.sectors(origin), chunk);
+    let extents = match request.size {
+        Some(Size::OfOrigin(percent)) => longest_store(&old, old.sectors(origin).saturating_mul(percent) / 100, chunk),
+        _ => new.extents,
+    };
+    if extents > longest {
+        let [given, usable] = [extents, longest].map(|extents| in_words(extents.saturating_mul(old.extent_size)));
+        session.say.result(format_args!("Reducing COW size {given} down to maximum usable size {usable}."));
+    }
+    let new = NewVolume { extents: extents.min(longest), ..new };
+    let vg = create_snapshot(Vg::clone(&old), &origin.name, new, chunk, Host::new_id()?, within)?;
+    mappable(&old, origin)?;
+    resizing::check_free(&session.conf, &old, origin)?;
+    // Without device-mapper, an origin that is active would go on without its snapshot.
+    session.need_mapper()?;
+    opened.lock_alone(origin)?;
+    Ok(vg)
+}
+
+/// Adds a thin volume to the group. With `origin` it is a snapshot.
+///
+/// # Errors
+/// There is no such pool, or it is active on another host.
+pub fn thin(session: &Session, opened: &mut Opened, new: NewVolume, pool: &str, origin: Option<&Lv>) -> Result<Vg> {
+    let old = opened.vg();
+    let absent = || Stop::failed(format_args!("Pool {pool} not found in Volume group {}.", old.name));
+    let pool = old.lv(pool).ok_or_else(absent)?;
+    let promised = old.thin_volumes(pool).iter().map(|lv| lv.extents()).fold(new.extents, u64::saturating_add);
+    let vg = create_thin(Vg::clone(&old), new, &pool.name, origin.map(|origin| origin.name.as_str()))?;
+    mappable(&old, pool)?;
+    opened.lock_alone(pool)?;
+    if promised > pool.extents() {
+        let (promised, size) = (in_words(promised.saturating_mul(old.extent_size)), in_words(old.sectors(pool)));
+        session.say.warning(format_args!(
+            "Sum of all thin volume sizes ({promised}) exceeds the size of thin pool {}/{} ({size}).",
+            old.name, pool.name
+        ));
+    }
+    Ok(vg)
+}

@@ -1,0 +1,246 @@
+//! The command line of lvcreate.
+
+use lvm2_edit::{Length, VolumeProperty};
+
+use crate::cmd::{no_such_syntax, wrong_usage};
+use crate::lock::LvMode;
+use crate::opts::{Options, bad_value};
+use crate::session::Session;
+use crate::stop::{Result, Stop};
+use crate::target::{Named, check_new_volume, default_group};
+use crate::{size, values};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Kind {
+    Linear,
+    /// A snapshot of the volume of this name. Without a size it is a thin one.
+    Snapshot(String),
+    Pool,
+    /// A thin volume in the pool of this name.
+    Thin(String),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum Size {
+    Length(Length),
+    /// Room for this percentage of a snapshot's origin.
+    OfOrigin(u64),
+}
+
+/// One volume to be created.
+#[derive(Debug, Clone)]
+pub struct Request {
+    pub vg: String,
+    pub kind: Kind,
+    /// The part of the group to allocate, as [`ranges::named`](crate::ranges::named) reads it.
+    pub devices: Vec<String>,
+    pub name: Option<String>,
+    pub size: Option<Size>,
+    /// The size of the chunks of a snapshot or a pool, in sectors.
+    pub chunk: Option<u64>,
+    /// The size of a pool's metadata, in sectors.
+    pub metadata: Option<u64>,
+    pub has_spare: bool,
+    pub contiguous: bool,
+    pub tags: Vec<String>,
+    pub properties: [(VolumeProperty, bool); 2],
+    pub is_skipped: Option<bool>,
+    /// `None`: the volume stays inactive.
+    pub activate: Option<LvMode>,
+    pub zero: bool,
+    pub wipe: bool,
+}
+
+impl Request {
+    /// The volumes that the command line asks for: one, or a pool and then a thin volume in it.
+    ///
+    /// # Errors
+    /// The command line is wrong, or asks for a device that cannot be made.
+    pub fn parse(session: &Session) -> Result<Vec<Self>> {
+        let options = &session.options;
+        let pool = options.value("thinpool").map(|text| in_group(session, text)).transpose()?;
+        let (group, devices) = match &pool {
+            Some((Some(vg), _)) if options.args.first().is_none_or(|first| is_device(session, first, vg)) => {
+                (Named { vg: vg.clone(), lv: None }, options.args.clone())
+            }
+            _ => group_and_devices(session)?,
+        };
+        let (size, name) = (length(options)?, options.value("name").and_then(|name| name.rsplit('/').next()));
+        let name = name.map(str::to_owned);
+        let thin_size = options.value("virtualsize").map(|text| bytes("virtualsize", text)).transpose()?;
+        let given = options.value("type");
+        if given.is_some_and(|kind| !matches!(kind, "linear" | "striped" | "snapshot" | "thin" | "thin-pool")) {
+            return Err(Stop::usage(
+                "vg-tool makes linear and thin volumes, thin pools and snapshots; for other types use LVM2's lvcreate.",
+            ));
+        }
+        let is_snapshot = options.has("snapshot") || given == Some("snapshot");
+        let is_thin = options.has("thin") || pool.is_some() || matches!(given, Some("thin" | "thin-pool"));
+        let pool = pool.map(|(_, pool)| pool).or_else(|| group.lv.clone());
+        let one = |kind, name, size| Self::one(session, &group.vg, &devices, kind, name, size);
+        match (is_snapshot, is_thin, size, thin_size, pool) {
+            (true, false, _, None, Some(origin)) => Ok(vec![one(Kind::Snapshot(origin), name, size)?]),
+            (false, false, Some(_), None, named) => Ok(vec![one(Kind::Linear, name.or(named), size)?]),
+            (false, true, Some(_), None, pool) => Ok(vec![one(Kind::Pool, pool.or(name), size)?]),
+            (false, _, _, Some(bytes), Some(pool)) => {
+                let thin = one(Kind::Thin(pool.clone()), name, Some(Size::Length(Length::Bytes(bytes))))?;
+                if size.is_none() {
+                    return Ok(vec![Self { devices: Vec::new(), ..thin }]);
+                }
+                let properties = [(VolumeProperty::Writeable, true), thin.properties[1]];
+                Ok(vec![
+                    Self { properties, tags: Vec::new(), is_skipped: None, ..one(Kind::Pool, Some(pool), size)? },
+                    thin,
+                ])
+            }
+            _ => Err(no_such_syntax("lvcreate")),
+        }
+    }
+
+    fn one(
+        session: &Session,
+        vg: &str,
+        devices: &[String],
+        kind: Kind,
+        name: Option<String>,
+        size: Option<Size>,
+    ) -> Result<Self> {
+        let options = &session.options;
+        if matches!(size, Some(Size::OfOrigin(_))) && !matches!(kind, Kind::Snapshot(_)) {
+            return Err(Stop::usage("%ORIGIN is for the size of a new snapshot."));
+        }
+        let has_mapper = session.activation_allowed()?;
+        let activate = values::activation(options)?.filter(|_| has_mapper);
+        if !has_mapper {
+            session.say.warning("Activation disabled. No device-mapper interaction will be attempted.");
+        }
+        // The other kinds never show what their extents held before.
+        let is_linear = kind == Kind::Linear;
+        let zero = options.yes_no("zero")?;
+        let wipe = options.yes_no("wipesignatures")?;
+        if is_linear && activate.is_none() && (zero == Some(true) || wipe == Some(true)) {
+            return Err(Stop::failed("Cannot zero or wipe inactive logical volume with option -Zy or -Wy."));
+        }
+        let contiguous = options.yes_no("contiguous")? == Some(true);
+        name.iter().try_for_each(|name| check_new_volume("lvcreate", vg, name))?;
+        let metadata = options.value("poolmetadatasize").map(|text| bytes("poolmetadatasize", text)).transpose()?;
+        let request = Self {
+            vg: vg.to_owned(),
+            devices: devices.to_vec(),
+            name,
+            size,
+            chunk: options.value("chunksize").map(|text| chunk(&kind, text)).transpose()?,
+            metadata: metadata.map(|bytes| bytes.div_ceil(512)),
+            has_spare: options.yes_no("poolmetadataspare")? != Some(false),
+            contiguous: match options.value("alloc") {
+                None | Some("normal" | "inherit" | "anywhere" | "cling") => contiguous,
+                Some("contiguous") => true,
+                Some(other) => return Err(bad_value("alloc", other)),
+            },
+            tags: values::tags(options)?,
+            properties: [
+                (VolumeProperty::Writeable, is_writeable(session)?),
+                (VolumeProperty::AutoActivation, options.yes_no("setautoactivation")? != Some(false)),
+            ],
+            is_skipped: options.yes_no("setactivationskip")?,
+            zero: is_linear && activate.is_some() && zero.unwrap_or(true),
+            wipe: is_linear && activate.is_some() && wipe.or(zero).unwrap_or(true),
+            activate,
+            kind,
+        };
+        if request.activate.is_some() {
+            // Without device-mapper the command would fail after it has written the group.
+            session.need_mapper().map_err(|stop| stop.then("Use -an to make the volume without its device."))?;
+        }
+        Ok(request)
+    }
+}
+
+/// Reads `NAME` or `VG/NAME`.
+fn in_group(session: &Session, text: &str) -> Result<(Option<String>, String)> {
+    Ok(match Named::parse(&session.conf, text)? {
+        Named { vg, lv: Some(lv) } => (Some(vg), lv),
+        Named { vg: name, lv: None } => (None, name),
+    })
+}
+
+/// Whether an argument is something other than the name of the group `vg`.
+fn is_device(session: &Session, text: &str, vg: &str) -> bool {
+    !Named::parse(&session.conf, text).is_ok_and(|named| named.vg == vg)
+}
+
+/// Reads `--size` or `--extents`.
+fn length(options: &Options) -> Result<Option<Size>> {
+    let text = match (options.value("size"), options.value("extents")) {
+        (Some(text), None) => return Ok(Some(Size::Length(Length::Bytes(bytes("size", text)?)))),
+        (None, Some(text)) => text,
+        (None, None) => return Ok(None),
+        (Some(_), Some(_)) => return Err(no_such_syntax("lvcreate")),
+    };
+    let size = match text.to_ascii_uppercase().strip_suffix("%ORIGIN") {
+        Some(percent) => Size::OfOrigin(percent.parse().map_err(|_| bad_value("extents", text))?),
+        None => Size::Length(size::parse_extents(text)?),
+    };
+    match size {
+        Size::OfOrigin(0) | Size::Length(Length::Extents(0)) => {
+            Err(wrong_usage("lvcreate", "--extents may not be zero."))
+        }
+        size => Ok(Some(size)),
+    }
+}
+
+fn bytes(option: &str, text: &str) -> Result<u64> {
+    match size::parse(option, text)? {
+        0 => Err(wrong_usage("lvcreate", format_args!("--{option} may not be zero."))),
+        bytes => Ok(bytes),
+    }
+}
+
+/// Reads `--chunksize`, and returns sectors.
+fn chunk(kind: &Kind, text: &str) -> Result<u64> {
+    let bytes = size::parse_default(text, 'k').ok_or_else(|| bad_value("chunksize", text))?;
+    let rule = match kind {
+        Kind::Snapshot(_) if !bytes.is_power_of_two() || !(4 << 10..=512 << 10).contains(&bytes) => {
+            "Chunk size must be a power of 2 in the range 4K to 512K."
+        }
+        Kind::Pool if bytes % (64 << 10) != 0 || !(64 << 10..=1 << 30).contains(&bytes) => {
+            "Thin pool chunk size must be a multiple of 64K in the range 64K to 1G."
+        }
+        Kind::Linear => "--chunksize is for snapshots and thin pools.",
+        _ => return Ok(bytes / 512),
+    };
+    Err(wrong_usage("lvcreate", rule))
+}
+
+fn is_writeable(session: &Session) -> Result<bool> {
+    match session.options.value("permission") {
+        None | Some("rw") => Ok(true),
+        Some("r") => Ok(false),
+        Some(other) => Err(bad_value("permission", other)),
+    }
+}
+
+/// The group, from the first argument, `-n vg/name` or `$LVM_VG_NAME`, and the other arguments.
+fn group_and_devices(session: &Session) -> Result<(Named, Vec<String>)> {
+    let options = &session.options;
+    let from_name = options.value("name").filter(|name| name.contains('/'));
+    let from_name = from_name.map(|name| Named::parse(&session.conf, name)).transpose()?;
+    let Some((first, rest)) = options.args.split_first() else {
+        let group = from_name.or_else(|| default_group().map(|vg| Named { vg, lv: None }));
+        return group.map(|group| (group, Vec::new())).ok_or_else(|| no_such_syntax("lvcreate"));
+    };
+    let named = Named::parse(&session.conf, first)?;
+    if named.lv.as_deref() == Some("") {
+        return Err(
+            Stop::usage("Volume group name expected (no slash)").then("Run `lvcreate --help' for more information.")
+        );
+    }
+    if let Some(other) = from_name.filter(|other| other.vg != named.vg) {
+        return Err(Stop::usage(format_args!(
+            "Inconsistent volume group names given: \"{}\" and \"{}\"",
+            other.vg, named.vg
+        ))
+        .then("Run `lvcreate --help' for more information."));
+    }
+    Ok((named, rest.to_vec()))
+}

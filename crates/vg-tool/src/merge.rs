@@ -1,0 +1,130 @@
+//! Merges a snapshot into its origin. The metadata marks the snapshot, the kernel copies its chunks back, and then the
+//! snapshot is removed. The origin has the new content from the beginning, and can be used meanwhile. A merge that was
+//! interrupted goes on when the origin is activated.
+
+use std::time::Duration;
+
+use lvm2_edit::{merge_snapshot, merge_thin, remove_volumes};
+use lvm2_format::{Lv, Vg};
+use nines_sys::dm::Usage;
+
+use crate::active::{is_merging, mappable, usage};
+use crate::change::{Change, change_group};
+use crate::inactive;
+use crate::lock::resizing;
+use crate::opened::Opened;
+use crate::progress::Progress;
+use crate::session::Session;
+use crate::stop::{Context, Result, Stop};
+
+/// The kernel sends no event when a merge ends.
+const LOOK: Duration = Duration::from_millis(200);
+
+/// Begins the merge of the snapshot `name`, or goes on with it.
+///
+/// # Errors
+/// The volume is no snapshot that can be merged, or the merge has failed.
+pub fn merge(session: &Session, group: &str, name: &str) -> Result<()> {
+    let mapper = session.need_mapper()?;
+    let (vg, store) = change_group(session, group, |opened| {
+        let vg = opened.vg();
+        let lv = vg
+            .lv(name)
+            .ok_or_else(|| Stop::failed(format_args!("Failed to find logical volume \"{group}/{name}\"")))?;
+        mappable(&vg, lv)?;
+        Ok((mark(session, opened, &vg, lv)?, (vg.clone(), lv.clone())))
+    })?;
+    let Some(snapshot) = vg.snapshot(&store) else {
+        session.say.result(format_args!(
+            "Volume {group}/{name} replaced origin {group}/{}.",
+            store.text("origin").unwrap_or_default()
+        ));
+        return Ok(());
+    };
+    let origin = format!("{group}/{}", snapshot.origin.name);
+    if !is_merging(mapper, &vg, snapshot.origin)? {
+        for (lv, what) in [(snapshot.origin, "origin"), (&store, "snapshot")] {
+            if session.is_active(&vg, lv)?.is_some_and(|device| device.open_count > 0) {
+                session.say.result(format_args!("Delaying merge since {what} is open."));
+            }
+        }
+        session
+            .say
+            .result(format_args!("Merging of snapshot {group}/{name} will occur on next activation of {origin}."));
+        return Ok(());
+    }
+    session.say.result(format_args!("Merging of volume {group}/{name} started."));
+    if session.options.has("background") {
+        return Ok(());
+    }
+    wait(session, &vg, snapshot.origin)?;
+    change_group(session, group, |opened| {
+        // vg-extender may have been faster.
+        let now = opened.vg();
+        let Some(snapshot) = now.snapshot(&store) else { return Ok((Change::Nothing, ())) };
+        if !matches!(usage(mapper, &now, snapshot.origin).at(&origin)?, Some(Usage::Snapshot { is_empty: true, .. })) {
+            return Err(Stop::failed(format_args!(
+                "{origin} was deactivated. The merge goes on at its next activation."
+            )));
+        }
+        Ok((Change::Write(remove_volumes(Vg::clone(&now), std::slice::from_ref(&snapshot.store.name))?), ()))
+    })?;
+    session.say.result(format_args!("{origin}: Merged: 100.00%"));
+    Ok(())
+}
+
+fn mark(session: &Session, opened: &mut Opened, vg: &Vg, lv: &Lv) -> Result<Change> {
+    let Some(snapshot) = vg.snapshot(lv) else { return thin(session, opened, vg, lv) };
+    resizing::check_free(&session.conf, vg, snapshot.origin)?;
+    opened.lock_alone(lv)?;
+    if snapshot.is_merging {
+        // The origin may have been closed since the merge was asked for.
+        opened.activation(session)?.refresh(vg.root(lv))?;
+        return Ok(Change::Nothing);
+    }
+    if usage(session.need_mapper()?, vg, lv).at(&lv.name)? == Some(Usage::Invalid) {
+        return Err(Stop::failed(format_args!("Unable to merge invalidated snapshot LV {}/{}.", vg.name, lv.name)));
+    }
+    Ok(Change::Write(merge_snapshot(vg.clone(), lv)?))
+}
+
+/// A thin snapshot is merged at once: the origin takes over its blocks.
+fn thin(session: &Session, opened: &mut Opened, vg: &Vg, lv: &Lv) -> Result<Change> {
+    let merged = merge_thin(vg.clone(), lv)?;
+    let origin = vg.named_by(lv, "origin").unwrap_or(lv);
+    inactive::check_no_gate(session, vg, origin)?;
+    if session.is_active(vg, origin)?.is_some_and(|device| device.open_count > 0) {
+        return Err(Stop::failed(format_args!("Logical volume {}/{} in use.", vg.name, origin.name))
+            .then("Unmount it, or shut down its domain, before a thin snapshot is merged into it."));
+    }
+    // The pool deletes the origin's old blocks only if no device has them.
+    let was_active = session.is_active(vg, origin)?.is_some();
+    opened.deactivate_for_good(session, lv)?;
+    opened.deactivate_for_good(session, origin)?;
+    Ok(Change::Reactivate(merged, was_active.then(|| origin.clone()).into_iter().collect()))
+}
+
+/// Waits until the kernel has nothing left to merge into `origin`, or has stopped.
+fn wait(session: &Session, vg: &Vg, origin: &Lv) -> Result<()> {
+    let name = format!("{}/{}", vg.name, origin.name);
+    let mut progress = None;
+    loop {
+        match usage(session.need_mapper()?, vg, origin).at(&name)? {
+            Some(Usage::Snapshot { fill, is_empty: false }) => {
+                let (first, progress) =
+                    progress.get_or_insert_with(|| (fill.used, Progress::new(session.say, &name, fill.used * 512)));
+                progress.show(first.saturating_sub(fill.used) * 512);
+                std::thread::sleep(LOOK);
+            }
+            Some(Usage::Invalid) => {
+                return Err(Stop::failed(format_args!("The snapshot is invalid, and was not merged into {name}."))
+                    .then("Remove it with lvremove."));
+            }
+            Some(Usage::MergeFailed) => {
+                return Err(Stop::failed(format_args!("The merge into {name} has failed. The kernel's log says why."))
+                    .then("It goes on when the origin is deactivated and activated again."));
+            }
+            _ => return Ok(()),
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! How full snapshots, thin pools and thin volumes are.
+
+use nines_sys::dm::{Fill, Usage};
+
+use super::{Cell, Row};
+use crate::active::{is_merging, usage};
+
+impl Row<'_> {
+    /// What the kernel says about the volume. A snapshot and the origin into which it is being merged have the same.
+    #[must_use]
+    pub fn usage(&self) -> Option<Usage> {
+        let (vg, lv, mapper) = (self.vg()?, self.lv?, self.mapper?);
+        // Most volumes have none, and a report of many should not ask for each.
+        if lv.kind() == "striped" && self.view?.roles.role(lv) == lvm2_format::roles::Role::Plain {
+            return None;
+        }
+        let merged = vg.snapshot(lv).filter(|it| it.is_merging && is_merging(mapper, vg, it.origin) == Ok(true));
+        usage(mapper, vg, merged.map_or(lv, |snapshot| snapshot.origin)).ok()?
+    }
+}
+
+pub fn data(row: &Row<'_>) -> Cell {
+    match row.usage() {
+        Some(Usage::Snapshot { is_empty: true, .. }) => percent(Fill { used: 0, total: 1 }),
+        Some(Usage::Snapshot { fill, .. } | Usage::Pool { data: fill, .. } | Usage::Thin(fill)) => percent(fill),
+        Some(Usage::Invalid) => percent(Fill { used: 1, total: 1 }),
+        Some(Usage::MergeFailed | Usage::Failed) | None => Cell::text(""),
+    }
+}
+
+pub fn metadata(row: &Row<'_>) -> Cell {
+    match row.usage() {
+        Some(Usage::Pool { metadata, .. }) => percent(metadata),
+        _ => Cell::text(""),
+    }
+}
+
+/// As with LVM2, only what is empty shows 0.00, and only what is full shows 100.00.
+fn percent(Fill { used, total }: Fill) -> Cell {
+    let share = match () {
+        () if used == 0 => 0.0,
+        () if used >= total => 100.0,
+        () => (100.0 * used as f64 / total as f64).clamp(0.01, 99.99),
+    };
+    Cell { text: format!("{share:.2}"), number: Some(i128::from(used) * 1_000_000 / i128::from(total.max(1))) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nearly_empty_and_nearly_full_are_not_rounded_to_the_ends() {
+        let shown = [(0, 9), (1, 1 << 30), (2584, 8192), (20, 256), ((1 << 30) - 1, 1 << 30), (9, 9)]
+            .map(|(used, total)| percent(Fill { used, total }).text);
+        assert_eq!(shown, ["0.00", "0.01", "31.54", "7.81", "99.99", "100.00"]);
+    }
+}

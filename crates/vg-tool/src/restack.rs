@@ -1,0 +1,81 @@
+//! Prepares the devices of this host for new metadata. Afterwards [`Opened::finish_devices`] makes them agree with the
+//! metadata that is on the disks then, the old or the new. If the command is killed, the next one does that.
+
+use std::collections::HashMap;
+
+use lvm2_format::roles::{Role, Roles};
+use lvm2_format::{Id, Lv, Vg};
+
+use crate::active::clear_on_disk;
+use crate::lock::still_locked;
+use crate::opened::Opened;
+use crate::session::Session;
+use crate::stop::Result;
+use crate::write::write;
+
+/// Prepares every family that differs in `new`. Returns the names of the pools that get a new transaction.
+///
+/// # Errors
+/// A device is in use, or the kernel refuses.
+pub fn prepare(session: &Session, opened: &mut Opened, new: &Vg) -> Result<Vec<String>> {
+    let old = opened.vg();
+    let (before, after) = (by_id(&old), by_id(new));
+    let roles = Roles::of(new);
+    for lv in new.lvs.iter().filter(|lv| !before.contains_key(&lv.id)) {
+        if matches!(roles.role(lv), Role::Snapshot | Role::PoolMeta) {
+            // These extents are free only as long as this command has the group's lock.
+            still_locked(opened.cluster.as_ref(), &old.name)?;
+            clear_on_disk(&opened.world, new, lv)?;
+        }
+    }
+    let differs = |lv: &&Lv, other: &HashMap<Id, &Lv>| {
+        old.name != new.name
+            || other.get(&lv.id).is_none_or(|other| (&other.name, &other.segments) != (&lv.name, &lv.segments))
+    };
+    let changed = old.lvs.iter().filter(|lv| differs(lv, &after)).map(|lv| old.root(lv).id);
+    let added = new.lvs.iter().filter(|lv| !before.contains_key(&lv.id)).map(|lv| new.root(lv).id);
+    let mut roots: Vec<Id> = changed.chain(added).collect();
+    roots.sort_unstable();
+    roots.dedup();
+
+    let mut pools = Vec::new();
+    for (root, next) in roots.iter().filter_map(|id| Some((*before.get(id)?, *after.get(id)?))) {
+        let has_transaction = root.is_pool() && root.number("transaction_id") != next.number("transaction_id");
+        if has_transaction {
+            // This delivers the messages of the transaction before, and shows that the pool works.
+            opened.activation(session)?.reload(&old, root, true)?;
+            pools.push(next.name.clone());
+        }
+        if !session.has_devices(&old, root)? {
+            continue;
+        }
+        let mut activation = opened.activation(session)?;
+        activation.begin(&old, root)?;
+        let family = old.with_dependents(root);
+        if family.iter().any(|lv| after.get(&lv.id).is_some_and(|later| later.extents() < lv.extents())) {
+            activation.reload(new, next, false)?;
+        }
+        let is_gone = |lv: &&Lv| !after.contains_key(&lv.id) && lv.kind() != "snapshot";
+        family.into_iter().filter(is_gone).try_for_each(|lv| activation.detach(lv))?;
+    }
+    Ok(pools)
+}
+
+fn by_id(vg: &Vg) -> HashMap<Id, &Lv> {
+    vg.lvs.iter().map(|lv| (lv.id, lv)).collect()
+}
+
+/// Writes the group once more, without the messages that these pools have got.
+///
+/// # Errors
+/// The group cannot be written. The messages stay then, and are not delivered a second time.
+pub fn forget_messages(session: &Session, opened: &mut Opened, pools: &[String]) -> Result<()> {
+    if pools.is_empty() {
+        return Ok(());
+    }
+    opened.read_again(session)?;
+    let mut vg = pools.iter().try_fold(Vg::clone(&opened.vg()), |vg, pool| lvm2_edit::forget_messages(vg, pool))?;
+    write(session, &opened.world, &mut vg, opened.cluster.as_ref())?;
+    opened.replace(vg);
+    Ok(())
+}
