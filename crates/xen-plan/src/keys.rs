@@ -18,7 +18,10 @@ pub(crate) const DOMAIN: &str = "xen/domain/";
 pub(crate) const HOST: &str = "xen/host/";
 pub(crate) const MAINTENANCE: &str = "xen/maintenance/";
 pub(crate) const COPIES: &str = "xen/copies/";
+pub(crate) const MIRRORS: &str = "xen/mirrors/";
 pub(crate) const OUTAGES: &str = "xen/outages/";
+/// The keys of saved domains begin with this.
+pub const SAVED: &str = "xen/saved/";
 pub(crate) const PLAN: &str = "xen/plan";
 
 /// Why an enrolment has its domain as stopped while `xen-domctl enroll` asks the other hosts whether they could run it.
@@ -35,6 +38,12 @@ pub fn domain(name: &str) -> String {
 #[must_use]
 pub fn outages(name: &str) -> String {
     format!("{OUTAGES}{name}")
+}
+
+/// The key of a saved domain.
+#[must_use]
+pub fn saved(name: &str) -> String {
+    format!("{SAVED}{name}")
 }
 
 /// The key of what a keeper says about its host.
@@ -119,6 +128,46 @@ pub enum Wanted {
     Stopped,
     /// It failed too often.
     GivenUp,
+}
+
+/// `xen/saved/NAME`: a domain whose memory is in a file. Only the file with this token can be restored, and the key is
+/// deleted before the guest runs again.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Saved {
+    pub token: String,
+    /// Where the file was written. It may have been copied since.
+    pub file: String,
+    pub host: String,
+    /// Seconds since 1970.
+    pub since: u64,
+    /// The revision of the key `xen-domctl/NAME`. Every start changes it, also a start by a version that does not know
+    /// saved domains.
+    pub start: u64,
+    #[serde(default)]
+    pub disks: Vec<Fingerprint>,
+    /// The host that has last asked for the domain's lock.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub asked_by: String,
+    #[serde(flatten)]
+    pub unknown: Map<String, Value>,
+}
+
+impl Saved {
+    /// Where the domain is and what brings it back, for people.
+    #[must_use]
+    pub fn told(&self) -> String {
+        format!("saved to {} on {}; xen-domctl restore lets it run on", self.file, self.host)
+    }
+}
+
+/// What was on a disk when its domain was saved.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fingerprint {
+    /// The guest's name for the disk.
+    pub vdev: String,
+    /// Bytes.
+    pub size: u64,
+    pub crc: u32,
 }
 
 /// One thing that each boot of a domain needs of its host. If a host does not know the kind of thing, it counts the

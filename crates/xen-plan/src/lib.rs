@@ -19,7 +19,7 @@ mod spare;
 
 pub use balance::Proposal;
 pub use keeper::{Cause, Change, Decision, Found, Here, Keeper, Outcome};
-pub use keys::{COLD_START, Enrolment, Maintenance, Moved, Need, Plan, Refusal, Report, Wanted};
+pub use keys::{COLD_START, Enrolment, Fingerprint, Maintenance, Moved, Need, Plan, Refusal, Report, Saved, Wanted};
 pub use place::{Board, Hindrance};
 pub use situation::{Holder, Keyed, Node, Situation};
 pub use spare::Homeless;

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::denials;
-use crate::keys::{self, COLD_START, Enrolment, Maintenance, Plan, Report, Wanted};
+use crate::keys::{self, COLD_START, Enrolment, Maintenance, Plan, Report, Saved, Wanted};
 use crate::lock::held;
 use crate::outages::Ledger;
 
@@ -42,11 +42,19 @@ struct Copies {
     singles: Vec<Single>,
 }
 
-/// A volume without a mirror.
+/// A volume that the guest does not mirror.
 #[derive(Debug, Deserialize)]
 struct Single {
     #[serde(default)]
+    id: String,
+    #[serde(default)]
     home: String,
+}
+
+/// The part of `xen/mirrors/ID` that matters here: the legs of a volume that its host mirrors count as copies.
+#[derive(Debug, Deserialize)]
+struct Mirror {
+    legs: Vec<Copy>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -79,6 +87,8 @@ pub struct Situation {
     pub ledgers: BTreeMap<String, Keyed<Ledger>>,
     /// All domains that some host has, enrolled or not.
     pub held: BTreeMap<String, Holder>,
+    /// The domains whose memory is in a file, enrolled or not.
+    pub saved: BTreeMap<String, Saved>,
     /// The copies of each domain's data, if the domain has several.
     pub copies: BTreeMap<String, Vec<Copy>>,
     /// The hosts whose disks have unmirrored volumes of each domain.
@@ -109,8 +119,14 @@ impl Situation {
             nodes: status.members.iter().map(|member| (member.name.clone(), node(member))).collect(),
             ..Self::default()
         };
+        let mut mirrors = BTreeMap::new();
         for entry in entries {
-            situation.add(entry);
+            if let Some(id) = entry.key.strip_prefix(keys::MIRRORS) {
+                mirrors.extend(situation.parse(entry).map(|mirror| (id, mirror)));
+            }
+        }
+        for entry in entries {
+            situation.add(entry, &mirrors);
         }
         let kept = |name: &String| situation.domains.contains_key(name);
         let strays = situation.ledgers.iter().filter(|(name, _)| !kept(name));
@@ -124,7 +140,7 @@ impl Situation {
         situation
     }
 
-    fn add(&mut self, entry: &KeyEntry) {
+    fn add(&mut self, entry: &KeyEntry, mirrors: &BTreeMap<&str, Mirror>) {
         let (key, revision) = (entry.key.as_str(), entry.revision);
         if key == keys::PLAN {
             self.plan = Keyed { revision, value: self.parse(entry).unwrap_or_default() };
@@ -136,8 +152,17 @@ impl Situation {
             if let Some(value) = self.parse(entry) {
                 self.ledgers.insert(name.to_owned(), Keyed { revision, value });
             }
+        } else if let Some(name) = key.strip_prefix(keys::SAVED) {
+            if let Some(value) = self.parse(entry) {
+                self.saved.insert(name.to_owned(), value);
+            }
         } else if let Some(name) = key.strip_prefix(keys::COPIES) {
-            let Copies { copies, singles } = self.parse(entry).unwrap_or_default();
+            let Copies { mut copies, mut singles } = self.parse(entry).unwrap_or_default();
+            singles.retain(|single| {
+                let mirror = mirrors.get(single.id.as_str());
+                copies.extend(mirror.iter().flat_map(|mirror| &mirror.legs).cloned());
+                mirror.is_none()
+            });
             if !singles.is_empty() {
                 self.singles.insert(name.to_owned(), singles.into_iter().map(|single| single.home).collect());
             }
@@ -216,10 +241,20 @@ impl Situation {
         self.domains.get(domain).map(|keyed| &keyed.value).filter(|enrolment| enrolment.state == Wanted::Up)
     }
 
+    /// What is known of a domain that is saved and is to stay so. A restore first marks an enrolled domain as one that
+    /// is to run.
+    #[must_use]
+    pub fn stays_saved(&self, domain: &str) -> Option<&Saved> {
+        self.saved.get(domain).filter(|_| self.wanted(domain).is_none())
+    }
+
     /// The state of an enrolled domain in one word, and the reason for it.
     #[must_use]
     pub fn standing(&self, name: &str) -> (&'static str, String) {
         let Some(enrolled) = self.domains.get(name) else { return ("unknown", String::new()) };
+        if let Some(saved) = self.stays_saved(name) {
+            return ("stopped", saved.told());
+        }
         let why = &enrolled.value.why;
         let is_lost = |node: &str| self.nodes.get(node).is_some_and(|node| node.state != MemberState::Member);
         match (self.held.get(name), enrolled.value.state) {

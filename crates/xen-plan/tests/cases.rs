@@ -12,7 +12,7 @@ use std::time::Duration;
 use serde_json::json;
 use world::{EPOCH, World};
 use xen_plan::outages::{Ledger, Stall, Why};
-use xen_plan::{Board, Cause, Enrolment, Found, Maintenance, Need, Wanted, keys};
+use xen_plan::{Board, Cause, Enrolment, Found, Maintenance, Need, Saved, Wanted, keys};
 
 /// `4G` or `512M` in MiB.
 fn size(text: &str) -> u64 {
@@ -45,6 +45,7 @@ fn enrolment(words: &[&str]) -> (Enrolment, Option<String>) {
 fn command(world: &mut World, line: &str) {
     let words: Vec<_> = line.split_whitespace().collect();
     let time = EPOCH + world.now.as_secs();
+    let copy = |home: &&str| json!({"current": !home.starts_with("old:"), "home": home.trim_start_matches("old:")});
     match words[..] {
         // A domain takes a little more memory than its size. So each host gets 100 MiB more than the case says. Then
         // domains fit if their sizes add up to the size of the host.
@@ -93,6 +94,16 @@ fn command(world: &mut World, line: &str) {
         ["power-off", name] => world.end(name, Cause::PoweredOff),
         ["crash", name] => world.end(name, Cause::Crashed),
         ["stop", name] => world.stop(name),
+        ["save", name] => {
+            world.put(&keys::saved(name), Some(serde_json::to_string(&Saved::default()).unwrap()), None);
+            world.set_state(name, Wanted::Stopped);
+            world.end(name, Cause::Unknown);
+        }
+        // As `xen-domctl restore` on a host that does not have the lock.
+        ["ask-for", name, "on", host] => {
+            let saved = Saved { asked_by: host.into(), ..Saved::default() };
+            world.put(&keys::saved(name), Some(serde_json::to_string(&saved).unwrap()), None);
+        }
         ["offer", name] => world.locks.get_mut(name).unwrap().1 = true,
         ["migrate", name, to] => {
             let (from, _) = world.locks.remove(name).unwrap();
@@ -140,10 +151,15 @@ fn command(world: &mut World, line: &str) {
         }
         // The domain's data is on these hosts' disks. `old:HOST` has an old copy.
         ["data", name, ref homes @ ..] => {
-            let copy =
-                |home: &&str| json!({"current": !home.starts_with("old:"), "home": home.trim_start_matches("old:")});
             let record = json!({"copies": homes.iter().map(copy).collect::<Vec<_>>()}).to_string();
             world.put(&format!("xen/copies/{name}"), Some(record), None);
+        }
+        // The domain has one volume, which its host mirrors over these hosts' disks.
+        ["legs", name, ref homes @ ..] => {
+            let legs: Vec<_> = homes.iter().map(copy).collect();
+            world.put(&format!("xen/mirrors/of-{name}"), Some(json!({"legs": legs}).to_string()), None);
+            let record = json!({"copies": [], "singles": [{"id": format!("of-{name}")}]});
+            world.put(&format!("xen/copies/{name}"), Some(record.to_string()), None);
         }
         ["pass", seconds] => world.pass(seconds.parse().unwrap()),
         _ => check(world, &words),

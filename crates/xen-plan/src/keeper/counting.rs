@@ -114,6 +114,9 @@ impl Counting {
         let former = || self.holders.get(domain).and_then(|(node, boot)| lost(node, Some(boot)));
         let left = || former().unwrap_or(Seen::Down(time, Why::Unknown));
         match situation.held.get(domain) {
+            Some(holder) if situation.stays_saved(domain).is_some() => {
+                (holder.node == situation.node).then_some(Seen::Down(time, Why::Planned))
+            }
             // The domain did not run until this start. If the keeper that should have noted that has missed it, the
             // outage is noted here.
             Some(holder) if holder.node == situation.node && view.work.is_starting(domain) => Some(left()),

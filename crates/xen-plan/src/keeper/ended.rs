@@ -45,7 +45,9 @@ impl Ended {
     pub fn look(&mut self, view: View<'_>, refusals: &Refusals) -> Vec<Decision> {
         let (situation, now) = (view.situation, view.now);
         let ended = |domain: &str| match view.here.domains.get(domain) {
-            Some(Found::Ended(cause)) if view.is_here(domain) => Some(*cause),
+            Some(Found::Ended(cause)) if view.is_here(domain) && situation.stays_saved(domain).is_none() => {
+                Some(*cause)
+            }
             _ => None,
         };
         // While a domain is being started again, xl lists it as one that runs.

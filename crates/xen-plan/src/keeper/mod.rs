@@ -11,6 +11,7 @@ mod order;
 mod planning;
 mod refusals;
 mod report;
+mod saved;
 mod starts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -216,7 +217,9 @@ impl View<'_> {
     /// Whether the domain runs on this host. A domain that is just being started does not count, although xl lists it
     /// already.
     fn runs_here(&self, domain: &str) -> bool {
-        matches!(self.here.domains.get(domain), Some(Found::Running { .. })) && !self.work.is_starting(domain)
+        matches!(self.here.domains.get(domain), Some(Found::Running { .. }))
+            && !self.work.is_starting(domain)
+            && self.situation.stays_saved(domain).is_none()
     }
 
     /// Whether the domain is just being moved. A migration that was killed leaves the offer of its lock open, so an old
@@ -287,6 +290,7 @@ impl Keeper {
         decisions.extend(self.reporting.look(view, &self.refusals, &self.fault));
         decisions.extend(self.planning.look(view, &self.order, &self.departed));
         decisions.extend(self.ended.look(view, &self.refusals));
+        decisions.extend(saved::look(view));
         decisions.extend(starts::look(view, &self.order, &self.refusals, &self.departed));
         let for_maintenance = self.moves.look(view);
         decisions.extend(self.cables.look(view, for_maintenance.is_none()));

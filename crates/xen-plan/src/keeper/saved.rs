@@ -1,0 +1,22 @@
+//! A saved domain keeps its lock until another host wants to restore it, or its host is to be empty. The domain stays
+//! saved without the lock.
+
+use super::{Decision, View};
+use crate::keys::Wanted;
+
+pub fn look(view: View<'_>) -> Vec<Decision> {
+    let situation = view.situation;
+    let release = |domain: &String| {
+        let asked_by = &situation.stays_saved(domain)?.asked_by;
+        let why = if !asked_by.is_empty() && *asked_by != situation.node {
+            format!("it is saved, and {asked_by} asks for it")
+        } else if view.is_in_maintenance() {
+            "it is saved, and this host is in maintenance".to_owned()
+        } else {
+            return None;
+        };
+        Some(Decision::PutAway { domain: domain.clone(), state: Wanted::Up, why })
+    };
+    let own = situation.saved.keys().filter(|domain| view.is_here(domain) && view.work.is_free(domain, view.now));
+    own.filter_map(release).collect()
+}
