@@ -24,6 +24,8 @@ for page in "$top"/man/*.8; do
     # Some programs are scripts.
     path=$BIN/$program
     [ -x "$path" ] || path=$top/scripts/$program
+    # Some are other names of a program.
+    [ "$program" != xend ] || { path=$tmp/xend && ln -s "$BIN/xen-domctl" "$path"; }
     [ -x "$path" ] || { echo "$page is about no program of ours"; bad=1; continue; }
     mandoc -T man "$page" >/dev/null
     grep -oE '^\.(Fl|It Fl|Op Fl|Op Oo Fl)? ?.*' "$page" | grep -oE 'Fl -[a-z][a-z0-9-]*' | sed 's/Fl -/--/' | sort -u >"$tmp/page"

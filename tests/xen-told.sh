@@ -67,7 +67,7 @@ echo "$(id) --p--- $(cut -d' ' -f3 "$tmp/a/xl/domains/web")" >"$tmp/a/xl/domains
 : >"$tmp/a/xl/hold-shutdown"
 fails 2 at a xen-domctl shutdown --wait 1 web
 rm "$tmp/a/xl/hold-shutdown"
-says "web: has not shut down after [0-9]* s: it is paused here; xl unpause $(id) lets it run on"
+says "web: has not shut down after [0-9]* s: it is paused here; xen-domctl unpause web lets it run on"
 at a xen-domctl destroy web
 
 echo 'what the next boot needs is asked of the target first'

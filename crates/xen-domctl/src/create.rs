@@ -16,21 +16,30 @@ use crate::lock::{Cluster, Held};
 use crate::program::CalledOff;
 use crate::registry::Record;
 use crate::row::Row;
-use crate::state::{self, Guard, RunDir};
+use crate::state::{self, Guard, Mark, RunDir};
+use crate::stop::CLOSE;
 use crate::typed::look_up;
 use crate::volume::{Active, Surveyed, Use, uses};
-use crate::{Context, kept, mirror, monitor, seen, xendomains};
+use crate::{Context, kept, mirror, monitor, seen, unfinished, xendomains};
 
 /// Exit status of `create --kept` when xl could not build the domain.
 pub const NOT_BUILT: u8 = 3;
 /// Time between two checks whether volumes are open.
 const LOOK: Duration = Duration::from_millis(250);
-/// How long the back end may keep the volumes of a half-built domain open.
-const CLOSE: Duration = Duration::from_secs(15);
 
-/// Starts the domain that a file describes, and returns its name. `stale` is a person's reason to start from an old copy
-/// of its data.
-pub fn create(context: &Context, file: &Path, stale: Option<&str>) -> anyhow::Result<String> {
+/// What a person gives up for a start.
+#[derive(Debug, Default, clap::Args)]
+pub struct Losses {
+    /// Start from an old copy of the data if no current one is here; what was written since is lost
+    #[arg(long, value_name = "REASON")]
+    accept_stale: Option<String>,
+    /// Boot a saved domain, as after a power cut; its file cannot be restored any more
+    #[arg(long)]
+    discard_saved: bool,
+}
+
+/// Starts the domain that a file describes, and returns its name.
+pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result<String> {
     let (path, bytes) = if let Some(enrolled) = kept::file(context, file)? {
         enrolled
     } else {
@@ -45,6 +54,7 @@ pub fn create(context: &Context, file: &Path, stale: Option<&str>) -> anyhow::Re
     xendomains::warn();
     let run = RunDir::open()?;
     let guard = run.guard(&domain.name)?;
+    unfinished::take_over(context, &run, &domain.name, &guard)?;
     // xl is asked first: if it does not answer, nothing has been changed yet.
     let identity = Identity::of(&run, &domain.name)?;
     let mut table = context.xl.list_with(&identity)?;
@@ -61,10 +71,17 @@ pub fn create(context: &Context, file: &Path, stale: Option<&str>) -> anyhow::Re
     }
     let identity = identity.with(Some(uuid));
     refuse_running(&table, &identity)?;
-    // Either the lock is free, or this host still has it because the domain has ended by itself.
-    cluster.take(&domain.name)?;
+    if losses.discard_saved {
+        cluster.take_saved(&domain.name)?;
+    } else {
+        if !context.kept {
+            cluster.refuse_saved(&domain.name)?;
+        }
+        // Either the lock is free, or this host still has it because the domain has ended by itself.
+        cluster.take(&domain.name)?;
+    }
     let mut started = Started { guard: &guard, active: Vec::new(), halfway: false };
-    let Err(error) = started.start(context, &mut cluster, &mut domain, &run, stale) else { return Ok(domain.name) };
+    let Err(error) = started.start(context, &mut cluster, &mut domain, &run, losses) else { return Ok(domain.name) };
     match started.undo(context, &mut cluster, &identity, &run) {
         Ok(()) => Err(error),
         Err(undo) => Err(anyhow!("{error:#}; what was done could not be undone: {undo:#}")),
@@ -73,7 +90,7 @@ pub fn create(context: &Context, file: &Path, stale: Option<&str>) -> anyhow::Re
 
 /// Starts a domain for a keeper. If the start fails, the exit status tells the keeper whether the domain is to blame.
 pub fn create_for_keeper(context: &Context, file: &Path) -> anyhow::Result<Exit> {
-    match create(context, file, None) {
+    match create(context, file, &Losses::default()) {
         Ok(_) => Ok(Exit::Ok),
         Err(error) if error.downcast_ref::<NotBuilt>().is_some() => {
             log(format_args!("{error:#}"));
@@ -84,8 +101,19 @@ pub fn create_for_keeper(context: &Context, file: &Path) -> anyhow::Result<Exit>
     }
 }
 
+/// Gives xl each volume's own name. A person may call the volume by another name, which could mean another device on
+/// another host, or nothing while the volume is inactive.
+pub fn use_own_names(domain: &mut Domain, surveyed: &[Surveyed]) {
+    for Surveyed { disk, on } in surveyed {
+        let path = domain.disks[*disk].path().and_then(Path::to_str);
+        if path.is_some_and(|path| !on.names.iter().any(|name| name == path)) {
+            domain.point_disk(*disk, &on.names[0]);
+        }
+    }
+}
+
 /// Refuses a domain that is on this host already, under any name.
-fn refuse_running(table: &[Row], identity: &Identity) -> anyhow::Result<()> {
+pub fn refuse_running(table: &[Row], identity: &Identity) -> anyhow::Result<()> {
     let rows = identity.among(table);
     let Some(row) = rows.first() else { return Ok(()) };
     let (name, called, id) = (&identity.name, &row.name, row.id);
@@ -146,24 +174,26 @@ impl Started<'_> {
         cluster: &mut Cluster,
         domain: &mut Domain,
         run: &RunDir,
-        stale: Option<&str>,
+        losses: &Losses,
     ) -> anyhow::Result<()> {
         let stop = context.signals.as_fd();
         let copies = cluster.copies_of(&domain.name)?;
         let denials = copies.as_ref().map(|entry| wait_for_denials(cluster, &entry.record));
         let mut missing = denials.transpose()?.unwrap_or_default();
         let surveyed = context.vg_tool.survey(domain)?;
-        for Surveyed { disk, on } in &surveyed {
-            // The domain file may call the volume by another name, which could mean another device on another host, or
-            // nothing while the volume is inactive. So xl gets the volume's own name.
-            let path = domain.disks[*disk].path().and_then(Path::to_str);
-            if path.is_some_and(|path| !on.names.iter().any(|name| name == path)) {
-                domain.point_disk(*disk, &on.names[0]);
-            }
-        }
+        use_own_names(domain, &surveyed);
         let volumes = uses(domain, &surveyed);
         self.clear_former(context, &domain.name, run, &volumes)?;
         kept::admit(context, cluster, &domain.name)?;
+        if losses.discard_saved {
+            cluster.discard_saved(&domain.name)?;
+        } else if let Err(error) = cluster.refuse_saved(&domain.name) {
+            // A host may have failed between saving an enrolled domain and marking it as stopped.
+            if error.downcast_ref::<No>().is_some() {
+                cluster.keep_saved(&domain.name)?;
+            }
+            return Err(error);
+        }
         let record = Record { uuid: domain.uuid().unwrap_or_default(), volumes: volumes.clone() };
         let node = cluster.client.status()?.node;
         // A domain that an early version has started has no entry in the cluster, only a note on its host.
@@ -173,6 +203,7 @@ impl Started<'_> {
             Some(Record { uuid: domain.uuid().unwrap_or_default(), volumes })
         };
         cluster.claim(&domain.name, &record, noted)?;
+        run.unmark(&domain.name, Mark::Paused)?;
         run.write(&domain.name, &domain.to_xl())?;
         if copies.is_some() {
             mirror::remove_closed_gates(&context.vg_tool, &volumes)?;
@@ -182,7 +213,14 @@ impl Started<'_> {
         context.vg_tool.check_active(&present)?;
         wait_for_late_writes(&present)?;
         if let Some(entry) = copies {
-            mirror::settle(&context.vg_tool, cluster, domain, &surveyed, &missing, (entry, stale))?;
+            mirror::settle(
+                &context.vg_tool,
+                cluster,
+                domain,
+                &surveyed,
+                &missing,
+                (entry, losses.accept_stale.as_deref()),
+            )?;
         }
         let config = run.write(&domain.name, &domain.to_xl())?;
         let Err(error) = context.xl.create(&config, self.guard, stop) else { return Ok(()) };

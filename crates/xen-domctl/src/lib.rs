@@ -1,12 +1,16 @@
 //! Starts, lists, stops and moves Xen domains. A cluster lock for each domain says which host runs it.
 #![forbid(unsafe_code)]
 
+mod args;
+mod change;
 mod conf;
+mod console;
 mod create;
 pub mod disk;
 pub mod domain;
 pub mod file;
 mod identity;
+mod image;
 mod kept;
 mod keys;
 mod late_writes;
@@ -17,193 +21,53 @@ mod migrate;
 mod mirror;
 mod monitor;
 pub mod needs;
+mod passed;
 mod paths;
+mod pause;
 mod program;
+mod progress;
+mod reboot;
 mod registry;
 mod row;
+mod running;
+mod saved;
 mod seen;
 mod state;
 mod stop;
+mod tend;
 mod typed;
+mod unfinished;
 mod volume;
+pub mod xend;
 mod xendomains;
 mod xl;
 
-use std::net::IpAddr;
-use std::os::unix::process::CommandExt;
+use std::io::Write;
+use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Parser, Subcommand};
+use clap::Parser;
 use nines_cli::Exit;
 use nines_sys::proc::hangup::ignores_hangups;
-use nines_sys::proc::unblock_signals;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
 
+pub use args::Args;
+use args::{Command, Session};
+use change::{disks, network, rename, sizes};
 pub use create::NOT_BUILT;
-use identity::Identity;
 use lock::Cluster;
 pub use lock::situation;
-pub use monitor::is_log;
+pub use monitor::{is_log, log_folder};
+pub use saved::trailer::Trailer;
 use state::RunDir;
 pub use state::noted_at;
+pub use unfinished::interrupted;
 use volume::VgTool;
 use xen_plan::Wanted;
 use xl::Xl;
-
-/// Create, list, move and stop Xen domains in the cluster.
-#[derive(Debug, Parser)]
-#[command(name = "xen-domctl", version, about)]
-pub struct Args {
-    /// Control socket of cluster-join [default: $CLUSTER_SOCKET or /run/cluster/cluster-join.sock]
-    #[arg(long, value_name = "PATH", global = true)]
-    socket: Option<PathBuf>,
-    #[command(subcommand)]
-    command: Command,
-}
-
-#[derive(Debug, Subcommand)]
-enum Command {
-    /// Start a domain on this host
-    Create {
-        /// A domain file, or a NAME: /etc/xen/auto/NAME or /etc/xen/NAME, with or without .cfg
-        #[arg(value_name = "FILE|NAME")]
-        file: PathBuf,
-        /// Attach to the domain's console once it runs
-        #[arg(long)]
-        console: bool,
-        /// Ordered by xen-keeper: start it only if it is still to run
-        #[arg(long, hide = true)]
-        kept: bool,
-        /// Start from an old copy of the data if no current one is here; what was written since is lost
-        #[arg(long, value_name = "REASON")]
-        accept_stale: Option<String>,
-    },
-    /// List the domains of this host, or of the cluster
-    List {
-        /// List the domains of all hosts of the cluster
-        #[arg(long)]
-        cluster: bool,
-        /// Print one JSON object a line
-        #[arg(long)]
-        json: bool,
-    },
-    /// List the copies of the domains' data, and which ones are current
-    Copies {
-        domain: Option<String>,
-        /// Remove the record of a deleted domain's copies
-        #[arg(long, requires = "domain", conflicts_with = "json")]
-        forget: bool,
-        /// Print one JSON object a line
-        #[arg(long)]
-        json: bool,
-    },
-    /// Give a running domain its old copies back, so that the guest fills them
-    Heal {
-        domain: String,
-        /// Give up what only this copy has, because it ran alone
-        #[arg(long, value_name = "VG/LV")]
-        overwrite: Option<String>,
-        /// Ordered by vg-keeper: attach only one copy, and none that the guest has already
-        #[arg(long, hide = true)]
-        kept: bool,
-    },
-    /// Ask a domain to shut down, then free its volumes and its lock
-    Shutdown {
-        domain: String,
-        /// How many seconds the guest may take
-        #[arg(long, value_name = "SECS", default_value_t = 120)]
-        wait: u64,
-    },
-    /// End a domain at once, and free its volumes and its lock
-    Destroy { domain: String },
-    /// Attach to a domain's console; Ctrl-] leaves it
-    Console { domain: String },
-    /// Move a running domain to another host
-    Migrate {
-        domain: String,
-        /// The other host's name in cluster.conf
-        node: String,
-        /// Accepted for xm's users: a domain always runs on while its memory is copied
-        #[arg(long)]
-        live: bool,
-        /// TCP port of the other host's `xen-domctl receive`
-        #[arg(long, default_value_t = migrate::PORT)]
-        port: u16,
-        /// Ordered by xen-keeper: wait for another command that is at work on the domain
-        #[arg(long, hide = true)]
-        kept: bool,
-        #[command(flatten)]
-        session: Session,
-    },
-    /// Receive domains from other hosts, in the foreground
-    Receive {
-        /// Address to listen on [default: this host's address in the cluster]
-        #[arg(long, value_name = "ADDR")]
-        listen: Option<IpAddr>,
-        /// TCP port to listen on
-        #[arg(long, default_value_t = migrate::PORT)]
-        port: u16,
-        #[command(flatten)]
-        session: Session,
-        /// File descriptor that gets a newline when domains can arrive
-        #[arg(long, value_name = "N")]
-        ready_fd: Option<u32>,
-    },
-    /// Have the cluster keep a domain running
-    Enroll {
-        /// A domain file, or a NAME as for `create`
-        #[arg(value_name = "FILE|NAME")]
-        file: PathBuf,
-        #[command(flatten)]
-        options: kept::Options,
-    },
-    /// Keep a domain running no longer; it is not stopped
-    Unenroll { domain: String },
-    /// Say for each host why it can or cannot run an enrolled domain
-    Explain { domain: String },
-    /// Show which enrolled domains would be better placed on another host
-    Balance {
-        /// Only show the moves; required, because this command moves nothing
-        #[arg(long, required = true)]
-        dry_run: bool,
-        /// Print one JSON object a line
-        #[arg(long)]
-        json: bool,
-    },
-    /// Move all domains away from a host, and back afterwards
-    Maintenance {
-        /// The host's name in cluster.conf
-        node: String,
-        /// Without it, show which domains are still there
-        switch: Option<kept::Switch>,
-    },
-    /// Ordered by xen-keeper: free the volumes and the lock of a domain that has ended
-    #[command(hide = true)]
-    PutAway {
-        domain: String,
-        /// The domain's new state: stopped or given-up
-        #[arg(long)]
-        state: Option<String>,
-        #[arg(long, default_value = "")]
-        why: String,
-    },
-    /// The command that xl runs to reach `migrate`
-    #[command(hide = true)]
-    MigratePipe { socket: PathBuf },
-}
-
-/// How two hosts prove to each other that they belong to the cluster.
-#[derive(Debug, clap::Args)]
-struct Session {
-    /// The cluster's configuration [default: $CLUSTER_CONF or /etc/cluster/cluster.conf]
-    #[arg(long, value_name = "FILE")]
-    conf: Option<PathBuf>,
-    /// The cluster's key [default: cluster.conf's keyfile or /etc/cluster/cluster.key]
-    #[arg(long, value_name = "FILE")]
-    key: Option<PathBuf>,
-}
 
 /// What every command needs.
 struct Context {
@@ -222,6 +86,11 @@ impl Context {
         seen::now(&self.xl, self.socket.as_deref(), run, name)
     }
 
+    /// Whether a signal has asked this program to end.
+    fn is_interrupted(&self) -> bool {
+        poll(&mut [PollFd::new(self.signals.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO) == Ok(1)
+    }
+
     fn cluster(&self) -> Result<Cluster, nines_proto::ctl::ClientError> {
         Cluster::connect(self.socket.clone())
     }
@@ -237,6 +106,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         Command::List { .. }
         | Command::Copies { .. }
         | Command::Console { .. }
+        | Command::Consoles { .. }
         | Command::Explain { .. }
         | Command::Balance { .. } => &[],
         // Under nohup(1), a command has to outlive its terminal. SIGHUP is left out, because a signalfd would report it
@@ -249,26 +119,45 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
     let context = Context { socket: args.socket, xl: Xl::from_env(), vg_tool: VgTool::from_env(), signals, kept };
     match args.command {
         Command::Create { file, kept: true, .. } => create::create_for_keeper(&context, &file),
-        Command::Create { file, console, accept_stale, .. } => {
-            let name = create::create(&context, &file, accept_stale.as_deref())?;
+        Command::Create { file, console, losses, .. } => {
+            let name = create::create(&context, &file, &losses)?;
             kept::started(&context, &name, &file);
-            if console { attach(&context, &RunDir::open()?, &name) } else { Ok(Exit::Ok) }
+            if console { console::attach(&context, &RunDir::open()?, &name) } else { Ok(Exit::Ok) }
         }
-        Command::List { cluster: false, json } => list::local(&context, json),
-        Command::List { cluster: true, json } => list::cluster(&context, json),
+        Command::List { cluster: false, domains, json } => list::local(&context, &domains, json),
+        Command::List { cluster: true, json, .. } => list::cluster(&context, json),
         Command::Copies { domain: Some(domain), forget: true, .. } => mirror::forget(&context, &domain),
         Command::Copies { domain, json, .. } => mirror::show(&context, domain.as_deref(), json),
         Command::Heal { domain, overwrite, kept } => mirror::heal(&context, &domain, overwrite.as_deref(), kept),
-        Command::Shutdown { domain, wait } => stop::shutdown(&context, &domain, Duration::from_secs(wait)),
+        Command::Shutdown { domain, patience } => stop::shutdown(&context, &domain, Duration::from_secs(patience.wait)),
+        Command::Reboot { domain, patience } => reboot::reboot(&context, &domain, Duration::from_secs(patience.wait)),
         Command::Destroy { domain } => stop::destroy(&context, &domain),
         Command::Console { domain } => {
             let run = RunDir::open()?;
-            attach(&context, &run, &typed::called(&run, &context.xl, &domain)?)
+            console::attach(&context, &run, &typed::called(&run, &context.xl, &domain)?)
         }
+        Command::Consoles { json } => console::list(&context, json),
+        Command::Pause { domain } => pause::pause(&context, &domain),
+        Command::Unpause { domain } => pause::unpause(&context, &domain),
+        Command::Save { domain, file } => saved::save(&context, &domain, &file),
+        Command::Restore { domain, file, paused } => saved::restore(&context, domain.as_deref(), &file, paused),
+        Command::Release { domain } => stop::release(&context, &domain),
+        Command::DumpCore { domain, file } => image::dump_core(&context, &domain, &file),
+        Command::MemSet { domain, size } => sizes::mem_set(&context, &domain, size),
+        Command::MemMax { domain, size } => sizes::mem_max(&context, &domain, size),
+        Command::VcpuSet { domain, count, ignore_host } => sizes::vcpu_set(&context, &domain, count, ignore_host),
+        Command::BlockAttach { domain, disk } => disks::attach(&context, &domain, &disk),
+        Command::BlockDetach { domain, vdev, force } => disks::detach(&context, &domain, &vdev, force),
+        Command::CdInsert { domain, vdev, file } => disks::change_cd(&context, &domain, &vdev, Some(&file)),
+        Command::CdEject { domain, vdev } => disks::change_cd(&context, &domain, &vdev, None),
+        Command::NetworkAttach { domain, vif } => network::attach(&context, &domain, &vif),
+        Command::NetworkDetach { domain, card } => network::detach(&context, &domain, &card),
+        Command::Rename { domain, name } => rename::rename(&context, &domain, &name),
         Command::Migrate { domain, node, live: _, kept: _, port, session: Session { conf, key } } => {
-            migrate::migrate(&context, &domain, &node, migrate::Migrate { port, conf, key })
+            move_to(&context, &domain, &node, migrate::Migrate { port, conf, key })
         }
         Command::Receive { listen, port, session: Session { conf, key }, ready_fd } => {
+            let Some(_presence) = xend::Daemon::Receive.attend(&context.signals)? else { return Ok(Exit::Ok) };
             migrate::receive(&context, &migrate::Receive { listen, port, conf, key, ready_fd })
         }
         Command::Enroll { file, options } => kept::enroll(&context, &file, options),
@@ -284,6 +173,9 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
             };
             stop::put_away(&context, &domain, state, &why)
         }
+        Command::Tend { domain } => tend::tend(&context, &domain),
+        Command::Help { command } => help(&context.xl, command.as_deref()),
+        Command::Passed(words) => Err(passed::pass(&context.xl, &words)),
         Command::MigratePipe { socket } => {
             migrate::pipe(&socket)?;
             Ok(Exit::Ok)
@@ -291,11 +183,20 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
     }
 }
 
-/// Replaces this process by `xl console`.
-fn attach(context: &Context, run: &RunDir, name: &str) -> anyhow::Result<Exit> {
-    // `find` waits for a domain that reboots, so the id is that of the present run.
-    let rows = context.xl.find(&Identity::of(run, name)?)?;
-    let id = rows.first().map_or_else(|| name.to_owned(), |row| row.id.to_string());
-    let mut command = context.xl.program.command(&["console", &id]);
-    Err(anyhow::Error::from(unblock_signals(&mut command).exec()).context("xl console"))
+/// Moves a domain to the node that a person calls `typed`.
+fn move_to(context: &Context, domain: &str, typed: &str, options: migrate::Migrate) -> anyhow::Result<Exit> {
+    let members = context.cluster()?.client.status()?.members;
+    let nodes: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
+    migrate::migrate(context, domain, typed::node(&nodes, typed), options)
+}
+
+fn help(xl: &Xl, command: Option<&str>) -> anyhow::Result<Exit> {
+    if let Some(verb) = command.filter(|verb| passed::is_passed(verb)) {
+        return Err(xl.exec(&["help", verb]));
+    }
+    let words = std::env::args_os().take(1).chain(command.map(Into::into)).chain(["--help".into()]);
+    match Args::try_parse_from(words) {
+        Err(help) => write!(nines_cli::stdout(), "{help}").map(|()| Exit::Ok).map_err(Into::into),
+        Ok(_) => Err(passed::pass(xl, &[command.unwrap_or_default().into()])),
+    }
 }

@@ -2,19 +2,25 @@
 
 use std::io::Write;
 
-use nines_cli::{Exit, clean, log};
+use nines_cli::{Exit, No, clean, log};
 use serde::Serialize;
 
 use crate::identity::Identity;
 use crate::lock::{Held, situation};
 use crate::row::Row;
 use crate::state::RunDir;
-use crate::{Context, monitor};
+use crate::{Context, monitor, tend};
 use nines_proto::ctl::utc;
 use xen_plan::{Board, Situation};
 
-pub fn local(context: &Context, json: bool) -> anyhow::Result<Exit> {
-    let rows = context.xl.list()?;
+/// Lists the domains with these names or ids, or all if there are none.
+pub fn local(context: &Context, wanted: &[String], json: bool) -> anyhow::Result<Exit> {
+    let mut rows = context.xl.list()?;
+    let is = |row: &Row, typed: &String| row.name == *typed || row.id.to_string() == *typed;
+    if let Some(missing) = wanted.iter().find(|typed| !rows.iter().any(|row| is(row, typed))) {
+        return Err(No(format!("{missing}: does not run on this host; see xen-domctl list --cluster")).into());
+    }
+    rows.retain(|row| wanted.is_empty() || wanted.iter().any(|typed| is(row, typed)));
     let mut out = nines_cli::stdout();
     if json {
         for row in &rows {
@@ -51,10 +57,16 @@ struct Entry {
     /// xl lists the domain, but it has shut down, and no process of xl is about to remove it.
     #[serde(skip_serializing_if = "Option::is_none")]
     ended: Option<bool>,
+    /// `xen-domctl tend` has something to do for the domain.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    untended: bool,
+    /// The file that the domain was saved to, as HOST:PATH.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    saved: Option<String>,
     /// For enrolled domains: `up`, `lost`, `starts`, `waits`, `stopped` or `given-up`.
     #[serde(skip_serializing_if = "Option::is_none")]
     kept: Option<&'static str>,
-    /// Why an enrolled domain is not up.
+    /// Why an enrolled or saved domain is not up.
     #[serde(skip_serializing_if = "Option::is_none")]
     why: Option<String>,
     /// Where an enrolled domain last ran, while no host has it.
@@ -92,7 +104,14 @@ pub fn cluster(context: &Context, json: bool) -> anyhow::Result<Exit> {
         rows.into_iter().find(|row| !row.is_half_moved())
     };
     let mut entries = merge(held, &status.node, rows.is_some().then_some(&find), reboots);
-    add_enrolled(&mut entries, &situation(&mut cluster.client)?);
+    let situation = situation(&mut cluster.client)?;
+    for entry in entries.iter_mut().filter(|entry| entry.id.is_some()) {
+        let is_enrolled = situation.domains.contains_key(&entry.name);
+        entry.untended = find(&entry.name).is_some_and(|row| tend::due(&run, &entry.name, &row, is_enrolled).is_some());
+    }
+    add_enrolled(&mut entries, &situation);
+    add_saved(&mut entries, &situation);
+    entries.sort_by(|a, b| a.name.cmp(&b.name));
     let mut out = nines_cli::stdout();
     if json {
         for entry in &entries {
@@ -108,6 +127,7 @@ pub fn cluster(context: &Context, json: bool) -> anyhow::Result<Exit> {
     for entry in &entries {
         let shown = |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |value| value.to_string());
         let state = match (&entry.state, entry.running) {
+            _ if entry.saved.is_some() => "saved",
             _ if entry.why.is_some() => entry.kept.unwrap_or("-"),
             (Some(state), _) => state.as_str(),
             (None, Some(false)) => "ended",
@@ -173,7 +193,20 @@ fn add_enrolled(entries: &mut Vec<Entry>, situation: &Situation) {
             entries.push(Entry { name, kept, why, last_host, hindrances, ..Entry::default() });
         }
     }
-    entries.sort_by(|a, b| a.name.cmp(&b.name));
+}
+
+/// Marks the saved domains, and adds those that are missing.
+fn add_saved(entries: &mut Vec<Entry>, situation: &Situation) {
+    for (name, saved) in &situation.saved {
+        if entries.iter().all(|entry| entry.name != *name) {
+            entries.push(Entry { name: name.clone(), ..Entry::default() });
+        }
+        // While xl lists the domain, it is just being saved or restored.
+        for entry in entries.iter_mut().filter(|entry| entry.name == *name && entry.id.is_none()) {
+            entry.saved = Some(format!("{}:{}", saved.host, saved.file));
+            entry.why = Some(saved.told());
+        }
+    }
 }
 
 #[cfg(test)]

@@ -60,8 +60,13 @@ impl Cluster {
     /// # Errors
     /// [`No`] names the host that has the lock, and since when.
     pub fn take(&mut self, domain: &str) -> anyhow::Result<()> {
+        self.take_within(domain, 0)
+    }
+
+    /// As [`Self::take`], and waits this many milliseconds for another host to give the lock back.
+    pub fn take_within(&mut self, domain: &str, wait_ms: u64) -> anyhow::Result<()> {
         let note = format!("domain {domain}");
-        match self.client.lock_sticky(&resource(domain), Mode::Ex, Some(0), &note) {
+        match self.client.lock_sticky(&resource(domain), Mode::Ex, Some(wait_ms), &note) {
             Ok(_) => Ok(()),
             Err(ClientError::Refused(failure))
                 if matches!(failure.kind, ErrorKind::Busy | ErrorKind::Timeout) && !failure.holders.is_empty() =>

@@ -1,8 +1,15 @@
+use std::path::Path;
 use std::process::ExitCode;
 
+/// The program also has the names `xm` and `xend`.
 fn main() -> ExitCode {
-    match nines_cli::parse::<xen_domctl::Args>() {
-        Ok(args) => nines_cli::run("xen-domctl", || xen_domctl::main(args)),
-        Err(code) => code,
-    }
+    let path = std::env::args_os().next().unwrap_or_default();
+    let run = match Path::new(&path).file_name().and_then(|name| name.to_str()) {
+        Some("xend") => nines_cli::parse().map(|args| nines_cli::run("xend", || xen_domctl::xend::main(&args))),
+        name => {
+            let program = if name == Some("xm") { "xm" } else { "xen-domctl" };
+            nines_cli::parse().map(|args| nines_cli::run(program, || xen_domctl::main(args)))
+        }
+    };
+    run.unwrap_or_else(|code| code)
 }

@@ -2,7 +2,7 @@
 //! removes the domain. When the guest reboots, the process removes the domain and starts it again two seconds later, or
 //! once no other domain is being built. Until then `xl list` does not show the domain.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::Context;
@@ -26,6 +26,17 @@ pub fn of(domain: &str) -> anyhow::Result<Option<u32>> {
         Ok(None)
     };
     find().context("/proc")
+}
+
+/// The log of xl's process for `domain`, if there is such a process.
+pub fn log_of(domain: &str) -> anyhow::Result<Option<PathBuf>> {
+    Ok(of(domain)?.and_then(|pid| fs::read_link(format!("/proc/{pid}/fd/1")).ok()))
+}
+
+/// The folder of xl's logs. `$XL_LOGS` replaces it.
+#[must_use]
+pub fn log_folder() -> PathBuf {
+    std::env::var_os("XL_LOGS").map_or_else(|| "/var/log/xen".into(), PathBuf::from)
 }
 
 /// Whether xl gives this name to the log of `domain`. The name contains `--incoming` if the domain arrived by

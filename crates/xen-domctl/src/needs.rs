@@ -65,14 +65,14 @@ fn told(need: &Need, node: &str) -> String {
 pub fn of(domain: &Domain) -> Vec<Need> {
     let mut needs: Vec<_> =
         named_files(domain).into_iter().map(|(key, path)| need("file", &key.replace('_', " "), path)).collect();
-    if let Some(name) = text(domain, "bootloader").filter(|name| !name.contains('/')) {
+    if let Some(name) = domain.text("bootloader").filter(|name| !name.contains('/')) {
         needs.push(need("xen", "boot loader", name));
     }
-    if text(domain, "type").or(text(domain, "builder")) == Some("hvm") {
+    if domain.is_hvm() {
         needs.push(need("xen", "firmware", "hvmloader"));
     }
     let default = default_bridge(&fs::read(XL_CONF).unwrap_or_default());
-    for vif in vifs(domain) {
+    for vif in domain.vifs() {
         let value = |key: &str| vif.split(',').find_map(|part| part.trim().strip_prefix(key)?.strip_prefix('='));
         if let Some(script) = value("script") {
             let path = Path::new(SCRIPTS).join(script.trim());
@@ -105,8 +105,8 @@ pub fn files(domain: &Domain) -> Vec<&str> {
 
 fn named_files(domain: &Domain) -> Vec<(&'static str, &str)> {
     // With a boot loader, kernel and ramdisk are files in the guest.
-    let in_guest = |key: &str| matches!(key, "kernel" | "ramdisk") && text(domain, "bootloader").is_some();
-    let path = |key| Some((key, text(domain, key).filter(|path| path.starts_with('/'))?));
+    let in_guest = |key: &str| matches!(key, "kernel" | "ramdisk") && domain.text("bootloader").is_some();
+    let path = |key| Some((key, domain.text(key).filter(|path| path.starts_with('/'))?));
     // xl always takes its own hvmloader.
     FILES
         .into_iter()
@@ -114,13 +114,6 @@ fn named_files(domain: &Domain) -> Vec<(&'static str, &str)> {
         .filter_map(path)
         .filter(|(_, p)| !p.ends_with("/hvmloader"))
         .collect()
-}
-
-fn text<'a>(domain: &'a Domain, key: &str) -> Option<&'a str> {
-    domain.settings.iter().find(|(name, _)| name == key).and_then(|(_, value)| match value {
-        Value::Text(text) => Some(text.as_str()),
-        _ => None,
-    })
 }
 
 /// The disks at `paths`, which are not volumes, as needs of the domain.
@@ -134,12 +127,6 @@ pub fn of_disks(paths: &[String]) -> Vec<Need> {
 pub fn missing(needs: &[Need], node: &str) -> Option<String> {
     let lacking: Vec<_> = needs.iter().filter(|need| !is_here(need)).map(|need| told(need, node)).collect();
     (!lacking.is_empty()).then(|| lacking.join("; "))
-}
-
-fn vifs<'a>(domain: &'a Domain) -> Vec<&'a str> {
-    let Some((_, Value::List(items))) = domain.settings.iter().find(|(key, _)| key == "vif") else { return Vec::new() };
-    let text = |value: &'a Value| if let Value::Text(text) = value { Some(text.as_str()) } else { None };
-    items.iter().filter_map(|item| text(&item.value)).collect()
 }
 
 /// Looks for a program or a firmware of Xen by name, as libxl does: in Xen's own folders and in the PATH.

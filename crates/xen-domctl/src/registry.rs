@@ -1,6 +1,6 @@
 //! The cluster's entry for each domain, the key `xen-domctl/NAME`. It keeps the domain's UUID from one start to the
-//! next, and lists its volumes. The volumes belong to the domain while some host holds its lock, so nothing has to be
-//! cleaned up.
+//! next, and lists its volumes. The volumes belong to the domain while some host holds its lock or the domain is saved,
+//! so nothing has to be cleaned up.
 
 use std::collections::HashMap;
 use std::fs;
@@ -9,6 +9,7 @@ use anyhow::{Context as _, anyhow};
 use nines_cli::No;
 use nines_proto::ctl::{ClientError, KeyOwner, utc};
 use serde::{Deserialize, Serialize};
+use xen_plan::Keyed;
 
 use crate::lock::{Cluster, Held};
 use crate::volume::Use;
@@ -23,23 +24,43 @@ pub struct Record {
     pub volumes: Vec<Use>,
 }
 
+/// The key with the entry of a domain.
+#[must_use]
+pub fn key(domain: &str) -> String {
+    format!("{PREFIX}{domain}")
+}
+
+/// A random UUID.
+pub fn new_uuid() -> anyhow::Result<String> {
+    let random = "/proc/sys/kernel/random/uuid";
+    Ok(fs::read_to_string(random).context(random)?.trim().to_owned())
+}
+
 impl Cluster {
+    /// The domain's entry. Its revision is 0 if the domain was never started.
+    ///
+    /// # Errors
+    /// The cluster has no majority.
+    pub fn registered(&mut self, domain: &str) -> anyhow::Result<Keyed<Record>> {
+        let key = key(domain);
+        let (_, Some(entry)) = self.client.get(&key, false).context(key.clone())? else { return Ok(Keyed::default()) };
+        let value = serde_json::from_str(&entry.value).map_err(|error| anyhow!("{key}: cannot be read: {error}"))?;
+        Ok(Keyed { revision: entry.revision, value })
+    }
+
+    pub fn register(&mut self, domain: &str, record: &Record) -> anyhow::Result<()> {
+        let key = key(domain);
+        self.client.put(&key, &serde_json::to_string(record)?, None, KeyOwner::Cluster).context(key).map(drop)
+    }
+
     /// The domain's UUID: that of its last start, or a new one. It is not computed from the name, because domains of
     /// two clusters may have the same name.
     ///
     /// # Errors
     /// The cluster has no majority.
     pub fn uuid_of(&mut self, domain: &str) -> anyhow::Result<String> {
-        let key = format!("{PREFIX}{domain}");
-        let (_, entry) = self.client.get(&key, false).context(key.clone())?;
-        match entry.map(|entry| serde_json::from_str::<Record>(&entry.value)) {
-            Some(Ok(record)) => Ok(record.uuid),
-            Some(Err(error)) => Err(anyhow!("{key}: cannot be read: {error}")),
-            None => {
-                let random = "/proc/sys/kernel/random/uuid";
-                Ok(fs::read_to_string(random).context(random)?.trim().to_owned())
-            }
-        }
+        let entry = self.registered(domain)?;
+        if entry.revision == 0 { new_uuid() } else { Ok(entry.value.uuid) }
     }
 
     /// Returns when this host's lock table has every change that the cluster made before this call.
@@ -64,15 +85,32 @@ impl Cluster {
         record: &Record,
         unknown: impl Fn(&Held) -> Option<Record>,
     ) -> anyhow::Result<()> {
-        let key = format!("{PREFIX}{domain}");
-        self.client.put(&key, &serde_json::to_string(record)?, None, KeyOwner::Cluster).context(key)?;
+        self.register(domain, record)?;
+        self.refuse_conflicts(domain, record, unknown)
+    }
+
+    /// The second half of [`Self::claim`], for a domain whose entry is written and whose lock this host has.
+    pub fn refuse_conflicts(
+        &mut self,
+        domain: &str,
+        record: &Record,
+        unknown: impl Fn(&Held) -> Option<Record>,
+    ) -> anyhow::Result<()> {
         let (_, entries) = self.client.keys(PREFIX, false).context(PREFIX)?;
         let mut records: HashMap<&str, Record> = HashMap::new();
         for entry in &entries {
             let name = entry.key.strip_prefix(PREFIX).unwrap_or(&entry.key);
             records.insert(name, serde_json::from_str(&entry.value).with_context(|| entry.key.clone())?);
         }
-        // This host's lock table is at least as new as the answer above.
+        // This host's keys and locks are at least as new as the answer above.
+        for (owner, saved) in self.all_saved()?.iter().filter(|(owner, _)| owner != domain) {
+            let is_valid = entries.iter().any(|entry| entry.key == key(owner) && entry.revision == saved.start);
+            if let Some(why) =
+                records.get(owner.as_str()).filter(|_| is_valid).and_then(|other| conflict(record, other))
+            {
+                return Err(No(format!("{domain}: {why} {owner}, which is {}", saved.told())).into());
+            }
+        }
         for held in self.domains()?.into_iter().filter(|held| held.domain != domain) {
             let other = records.remove(held.domain.as_str()).or_else(|| unknown(&held)).unwrap_or_default();
             if let Some(why) = conflict(record, &other) {

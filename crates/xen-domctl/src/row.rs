@@ -26,6 +26,11 @@ impl Row {
         self.name.ends_with(INCOMING) || self.name.ends_with(AWAY)
     }
 
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.state.contains('p')
+    }
+
     /// Whether the domain has shut down for good. A suspended one is being moved or saved.
     #[must_use]
     pub fn has_ended(&self) -> bool {

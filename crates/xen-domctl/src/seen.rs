@@ -3,6 +3,8 @@
 
 use std::path::Path;
 
+use xen_plan::Saved;
+
 use crate::identity::Identity;
 use crate::lock::Cluster;
 use crate::row::Row;
@@ -18,6 +20,7 @@ pub fn now(xl: &Xl, socket: Option<&Path>, run: &RunDir, name: &str) -> String {
     match rows.first() {
         Some(row) => here(name, row),
         None => match owner(socket, name) {
+            Ok(Owner::File(saved)) => format!("it is {}", saved.told()),
             Ok(Owner::This) => format!("it has ended here; xen-domctl create {name} starts it again"),
             Ok(Owner::Other(node)) => format!("it is not here, and its lock is with {node}: see xen-domctl list there"),
             Ok(Owner::Nobody) => format!("it runs nowhere; xen-domctl create {name} starts it again"),
@@ -37,24 +40,29 @@ pub fn here(name: &str, row: &Row) -> String {
         (b's', b'c') => format!("it has crashed here, with id {id}; {again}"),
         (b's', _) => format!("it has shut down here, with id {id}; {again}"),
         _ if row.is_half_moved() => format!("a copy of it is here, as {} with id {id}; {again}", row.name),
-        _ if letter(2) == b'p' => format!("it is paused here; xl unpause {id} lets it run on"),
+        _ if letter(2) == b'p' => format!("it is paused here; xen-domctl unpause {name} lets it run on"),
         _ => format!("it runs here, with id {id}"),
     }
 }
 
 /// Whether the cluster says that this host has the domain's lock.
 pub fn is_ours(socket: Option<&Path>, name: &str) -> bool {
-    matches!(owner(socket, name), Ok(Owner::This))
+    Cluster::connect(socket.map(Path::to_path_buf)).is_ok_and(|mut cluster| cluster.require_ours(name).is_ok())
 }
 
 enum Owner {
     This,
     Other(String),
     Nobody,
+    /// The domain is saved.
+    File(Box<Saved>),
 }
 
 fn owner(socket: Option<&Path>, name: &str) -> anyhow::Result<Owner> {
     let mut cluster = Cluster::connect(socket.map(Path::to_path_buf))?;
+    if let Some(saved) = cluster.last_seen_saved(name) {
+        return Ok(Owner::File(Box::new(saved)));
+    }
     let node = cluster.client.status()?.node;
     Ok(match cluster.holder(name)? {
         Some(holder) if holder.node == node => Owner::This,
@@ -78,7 +86,7 @@ mod tests {
         }
         let again = "xen-domctl destroy web and create start it again";
         for (name, state, wanted) in [
-            ("web", "--p---", "it is paused here; xl unpause 7 lets it run on".to_owned()),
+            ("web", "--p---", "it is paused here; xen-domctl unpause web lets it run on".to_owned()),
             ("web", "---ss-", format!("it is suspended here, as web with id 7, and does not run; {again}")),
             ("web", "--psc-", format!("it has crashed here, with id 7; {again}")),
             ("web", "---s--", format!("it has shut down here, with id 7; {again}")),

@@ -66,10 +66,14 @@ impl RunDir {
 
     /// The names of all domains that this host has a note of.
     pub fn domains(&self) -> anyhow::Result<Vec<String>> {
+        self.names(".cfg")
+    }
+
+    fn names(&self, ending: &str) -> anyhow::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.0).with_context(|| self.0.display().to_string())? {
             let name = entry?.file_name();
-            let name = name.to_str().and_then(|name| name.strip_suffix(".cfg"));
+            let name = name.to_str().and_then(|name| name.strip_suffix(ending));
             names.extend(name.filter(|name| check_name(name).is_ok()).map(str::to_owned));
         }
         names.sort();
@@ -103,11 +107,17 @@ impl RunDir {
         }
     }
 
+    /// Whether a process has the domain's guard.
+    #[must_use]
+    pub fn is_guarded(&self, domain: &str) -> bool {
+        let file = File::open(self.0.join(format!("{domain}.lock")));
+        file.is_ok_and(|file| Flock::lock(file, FlockArg::LockSharedNonblock).is_err())
+    }
+
     /// Locks the notes of all domains, so that no domain can start to use a volume meanwhile. Waits until the lock is
     /// free.
     pub fn lock_notes(&self) -> anyhow::Result<Guard> {
-        // No domain's lock has this name, because no domain's name begins with a dot.
-        let path = self.0.join(".notes.lock");
+        let path = self.hidden("notes.lock");
         let open = || -> io::Result<Guard> {
             let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path)?;
             let lock = Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?;
@@ -135,14 +145,66 @@ impl RunDir {
         }
     }
 
+    /// Removes the domain's note, and the marks that are about its present run.
     pub fn forget(&self, domain: &str) -> anyhow::Result<()> {
-        let path = self.config(domain);
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(error).with_context(|| path.display().to_string())
-            }
-            _ => Ok(()),
+        self.unmark(domain, Mark::Paused)?;
+        self.unmark(domain, Mark::FormerName)?;
+        remove(&self.config(domain))
+    }
+
+    pub fn mark(&self, domain: &str, mark: Mark, text: &str) -> anyhow::Result<()> {
+        let path = self.0.join(format!("{domain}{}", mark.ending()));
+        replace(&path, 0o600, |file| file.write_all(text.as_bytes())).with_context(|| path.display().to_string())
+    }
+
+    /// The text of a mark, if the domain has it.
+    #[must_use]
+    pub fn marked(&self, domain: &str, mark: Mark) -> Option<String> {
+        fs::read_to_string(self.0.join(format!("{domain}{}", mark.ending()))).ok()
+    }
+
+    pub fn unmark(&self, domain: &str, mark: Mark) -> anyhow::Result<()> {
+        remove(&self.0.join(format!("{domain}{}", mark.ending())))
+    }
+
+    /// The names of all domains that have this mark.
+    pub fn with_mark(&self, mark: Mark) -> anyhow::Result<Vec<String>> {
+        self.names(mark.ending())
+    }
+
+    /// A file that is not about one domain. No domain's file has its name, because no domain's name begins with a dot.
+    #[must_use]
+    pub fn hidden(&self, name: &str) -> PathBuf {
+        self.0.join(format!(".{name}"))
+    }
+}
+
+/// A small file beside a domain's note.
+#[derive(Debug, Clone, Copy)]
+pub enum Mark {
+    /// A person or a command has paused the domain. vg-keeper reads this mark, and leaves the domain paused.
+    Paused,
+    /// What a command has begun, see [`crate::unfinished`].
+    Work,
+    /// The name that xl gives the domain again when it reboots.
+    FormerName,
+}
+
+impl Mark {
+    fn ending(self) -> &'static str {
+        match self {
+            Self::Paused => ".paused",
+            Self::Work => ".work",
+            Self::FormerName => ".was",
         }
+    }
+}
+
+/// Removes a file, if it is there.
+pub fn remove(path: &Path) -> anyhow::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error).with_context(|| path.display().to_string()),
+        _ => Ok(()),
     }
 }
 

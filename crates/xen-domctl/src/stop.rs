@@ -9,17 +9,22 @@ use nines_cli::{Exit, No, log};
 use crate::identity::Identity;
 use crate::lock::Cluster;
 use crate::mirror::abandon;
-use crate::{Context, kept, seen};
+use crate::state::RunDir;
+use crate::{Context, kept, monitor, seen, unfinished};
 use xen_plan::Wanted;
 
 /// How long xl's process may take to remove a domain that has shut down. After that `shutdown` removes it, because
 /// the process may have died.
-const TEAR_DOWN: Duration = Duration::from_secs(20);
+pub const TEAR_DOWN: Duration = Duration::from_secs(20);
 /// How long the back end of an ended domain may keep its volumes open.
-const CLOSE: Duration = Duration::from_secs(15);
+pub const CLOSE: Duration = Duration::from_secs(15);
 
 pub fn shutdown(context: &Context, name: &str, limit: Duration) -> anyhow::Result<Exit> {
-    stop(context, name, Some("shutdown"), |cluster, identity| {
+    let (run, name, _guard) = context.guard(name)?;
+    if let Some(saved) = context.cluster()?.last_seen_saved(&name) {
+        return Err(No(format!("{name}: is {}, and destroy gives the file up", saved.told())).into());
+    }
+    stop(context, (&run, &name), Some("shutdown"), false, |cluster, identity| {
         kept::stopping(cluster, &identity.name, "shutdown", || ask(context, identity, limit))
     })
 }
@@ -32,7 +37,7 @@ fn ask(context: &Context, identity: &Identity, limit: Duration) -> anyhow::Resul
         return Err(No(format!("{name}: left by a migration that broke: {}", seen::here(name, &row))).into());
     }
     let started = Instant::now();
-    if let Err(error) = context.xl.shutdown(row.id, limit, context.signals.as_fd()) {
+    if let Err(error) = context.xl.ask_guest("shutdown", row.id, limit, context.signals.as_fd()) {
         // The domain may have ended while xl asked it to.
         if let Some(row) = context.xl.find(identity)?.first() {
             let (seconds, seen) = (started.elapsed().as_secs(), seen::here(name, row));
@@ -40,7 +45,8 @@ fn ask(context: &Context, identity: &Identity, limit: Duration) -> anyhow::Resul
             return Err(error.context(format!("{name}: has not shut down after {seconds} s: {seen}{end}")));
         }
     }
-    let left = context.xl.wait_gone(&identity.seen_as(&row), row.id, TEAR_DOWN)?;
+    let limit = if monitor::of(name)?.is_some() { TEAR_DOWN } else { Duration::ZERO };
+    let left = context.xl.wait_gone(&identity.seen_as(&row), row.id, limit)?;
     match left.first() {
         None => Ok(()),
         Some(_) if left.iter().any(|left| left.id == row.id) => context.xl.destroy(identity),
@@ -49,7 +55,16 @@ fn ask(context: &Context, identity: &Identity, limit: Duration) -> anyhow::Resul
 }
 
 pub fn destroy(context: &Context, name: &str) -> anyhow::Result<Exit> {
-    stop(context, name, Some("destroy"), |cluster, identity| {
+    let (run, name, guard) = context.guard_as_it_is(name)?;
+    unfinished::abandon(context, &run, &name, &guard)?;
+    let mut cluster = context.cluster()?;
+    // This question needs no majority, so a domain that runs can be destroyed without one.
+    let is_saved = cluster.last_seen_saved(&name).is_some();
+    if is_saved {
+        cluster.take_saved(&name)?;
+        cluster.discard_saved(&name)?;
+    }
+    stop(context, (&run, &name), Some("destroy"), is_saved, |cluster, identity| {
         if let Err(error) = abandon(context, identity) {
             log(format_args!("{name}: requests to its disks may still wait: {error:#}"));
         }
@@ -57,46 +72,62 @@ pub fn destroy(context: &Context, name: &str) -> anyhow::Result<Exit> {
     })
 }
 
-/// Frees the volumes and the lock of a domain that has ended by itself, for a keeper.
+/// Frees the volumes and the lock of a domain that has ended by itself or is saved, for a keeper.
 pub fn put_away(context: &Context, name: &str, state: Wanted, why: &str) -> anyhow::Result<Exit> {
-    stop(context, name, None, |cluster, identity| kept::put_away(context, cluster, identity, state, why))
+    let (run, name, guard) = context.guard(name)?;
+    let mut cluster = context.cluster()?;
+    let is_saved = cluster.last_seen_saved(&name).is_some() && cluster.saved(&name)?.is_some();
+    if is_saved {
+        guard.mark_brief()?;
+    }
+    stop(context, (&run, &name), None, is_saved, |cluster, identity| {
+        kept::put_away(context, cluster, identity, state, why)
+    })
 }
 
-/// Ends a domain with `end`, and then frees its volumes and its lock. `command` is the name of a person's command.
-/// `None`: xen-keeper has ordered this.
+/// Gives back the lock of a saved domain, for a person. The domain stays saved.
+pub fn release(context: &Context, name: &str) -> anyhow::Result<Exit> {
+    let (run, name, _guard) = context.guard(name)?;
+    if context.cluster()?.saved(&name)?.is_none() {
+        return Err(No(format!("{name}: is not saved; shutdown and destroy free the lock of other domains")).into());
+    }
+    stop(context, (&run, &name), None, true, |_, identity| kept::clear_ended(context, identity))
+}
+
+/// Ends a domain with `end`, and then frees its volumes and its lock. The caller has the domain's guard. `command` is the
+/// name of a person's command that keeps the domain stopped. A domain that `was_saved` has no note any more.
 fn stop(
     context: &Context,
-    typed: &str,
+    (run, name): (&RunDir, &str),
     command: Option<&str>,
+    was_saved: bool,
     end: impl FnOnce(&mut Cluster, &Identity) -> anyhow::Result<()>,
 ) -> anyhow::Result<Exit> {
-    let (run, name, _guard) = context.guard(typed)?;
-    let name = name.as_str();
     let mut cluster = context.cluster()?;
-    let identity = Identity::of(&run, name)?;
+    let identity = Identity::of(run, name)?;
     if let Some(command) = command
         && kept::cancel(&mut cluster, name, command)?
     {
         return Ok(Exit::Ok);
     }
-    cluster.require_ours(name).map_err(|error| match context.xl.find(&identity).unwrap_or_default().first() {
-        Some(row) => error.context(format!("{} with id {} was not started by xen-domctl", row.name, row.id)),
-        None => error,
-    })?;
+    context.require_ours(&mut cluster, &identity)?;
     end(&mut cluster, &identity)?;
-    let volumes = match run.read(name)? {
-        Some(domain) => context.vg_tool.uses(&domain).context(format!("{name} has ended, its lock stays"))?,
-        None => {
-            log(format_args!(
-                "{name}: its configuration is not in {}; its volumes stay as they are",
-                run.config(name).display()
-            ));
-            Vec::new()
-        }
-    };
-    context.vg_tool.deactivate(&run, name, &volumes, CLOSE).context(format!("{name} has ended, its lock stays"))?;
-    run.forget(name)?;
-    cluster.forget_singles(name);
+    if !was_saved && !run.config(name).exists() {
+        let note = run.config(name);
+        log(format_args!("{name}: its configuration is not in {}; its volumes stay as they are", note.display()));
+    }
+    free_volumes(context, run, name).context(format!("{name} has ended, its lock stays"))?;
+    // A restore needs the record.
+    if cluster.last_seen_saved(name).is_none() {
+        cluster.forget_singles(name);
+    }
     cluster.release(name)?;
     Ok(Exit::Ok)
+}
+
+/// Deactivates the volumes of a domain that is not on this host any more, and removes its note.
+pub fn free_volumes(context: &Context, run: &RunDir, name: &str) -> anyhow::Result<()> {
+    let volumes = run.read(name)?.map(|domain| context.vg_tool.uses(&domain)).transpose()?.unwrap_or_default();
+    context.vg_tool.deactivate(run, name, &volumes, CLOSE)?;
+    run.forget(name)
 }

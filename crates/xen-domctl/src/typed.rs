@@ -1,15 +1,17 @@
 //! Finds what a person means on the command line: a domain by one of its names, or a domain file by its path or name.
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use nines_cli::No;
 
-use crate::Context;
 use crate::domain::check_name;
+use crate::row::Row;
 use crate::state::{Guard, RunDir};
 use crate::xl::Xl;
+use crate::{Context, unfinished};
 
 /// Where a domain file is looked up by its name. xm's users keep their domain files there.
 const DIRECTORIES: [&str; 2] = ["/etc/xen/auto", "/etc/xen"];
@@ -20,8 +22,17 @@ impl Context {
     /// Finds the domain that a person calls `typed`, and locks it against other `xen-domctl` processes on this host.
     /// Returns this host's notes, the domain's name in the cluster, and the lock.
     ///
-    /// A migration that xen-keeper has ordered waits for any other process that is at work on the domain.
+    /// What a killed command has left is cleared up first.
     pub fn guard(&self, typed: &str) -> anyhow::Result<(RunDir, String, Guard)> {
+        let (run, name, guard) = self.guard_as_it_is(typed)?;
+        unfinished::take_over(self, &run, &name, &guard)?;
+        Ok((run, name, guard))
+    }
+
+    /// As [`Self::guard`], but nothing is cleared up.
+    ///
+    /// A migration that xen-keeper has ordered waits for any other process that is at work on the domain.
+    pub fn guard_as_it_is(&self, typed: &str) -> anyhow::Result<(RunDir, String, Guard)> {
         let run = RunDir::open()?;
         let name = called(&run, &self.xl, typed)?;
         let until = Instant::now() + if self.kept { BUSY } else { Duration::ZERO };
@@ -36,24 +47,53 @@ impl Context {
     }
 }
 
-/// The cluster's name of the domain that a person calls `typed`. After `xl rename` a domain has two names.
+/// The cluster's name of the domain that a person calls `typed`. After `xl rename` a domain has two names. Its id on
+/// this host will do as well.
 ///
 /// # Errors
 /// `typed` cannot be a domain's name, or the notes cannot be read.
 pub fn called(run: &RunDir, xl: &Xl, typed: &str) -> anyhow::Result<String> {
+    if let Ok(id @ 1..) = typed.parse::<u32>() {
+        let row = xl.list()?.into_iter().find(|row| row.id == id);
+        let row = row.ok_or_else(|| No(format!("{id}: no domain of this host has this id")))?;
+        return noted_as(run, &row)?.ok_or_else(|| No(format!("{}: was not started by xen-domctl", row.name)).into());
+    }
     check_name(typed).map_err(anyhow::Error::msg)?;
     if !run.config(typed).exists()
         // If xl does not answer, the command takes the name as it is and reports what is wrong.
         && let Some(row) = xl.list().unwrap_or_default().into_iter().find(|row| row.name == typed)
+        && let Some(noted) = noted_as(run, &row)?
     {
-        for noted in run.domains()? {
-            if run.read(&noted).is_ok_and(|domain| domain.and_then(|domain| domain.uuid()).as_ref() == Some(&row.uuid))
-            {
-                return Ok(noted);
-            }
-        }
+        return Ok(noted);
     }
     Ok(typed.to_owned())
+}
+
+/// The name of the note that is about this row of xl's table.
+fn noted_as(run: &RunDir, row: &Row) -> anyhow::Result<Option<String>> {
+    let uuid = |noted: &str| run.read(noted).ok().flatten()?.uuid();
+    Ok(run.domains()?.into_iter().find(|noted| uuid(noted).as_ref() == Some(&row.uuid)))
+}
+
+/// Whether a person means domain 0, the host itself.
+#[must_use]
+pub fn is_host(typed: &str) -> bool {
+    matches!(typed, "0" | "Domain-0")
+}
+
+/// The node that a person calls `typed`: cluster.conf may have its name with or without the DNS domain. If no single
+/// node fits, the result is `typed`.
+#[must_use]
+pub fn node<'a>(nodes: &[&'a str], typed: &'a str) -> &'a str {
+    let is_short_for = |short: &str, long: &str| {
+        let first = long.split_once('.').filter(|_| long.parse::<IpAddr>().is_err());
+        first.is_some_and(|(first, _)| first.eq_ignore_ascii_case(short))
+    };
+    let fits = |node: &&str| node.eq_ignore_ascii_case(typed) || is_short_for(node, typed) || is_short_for(typed, node);
+    match nodes.iter().copied().filter(fits).collect::<Vec<_>>()[..] {
+        [node] => node,
+        _ => typed,
+    }
 }
 
 /// Finds the domain file that a person means: `typed` is a path, or the name of a file in one of [`DIRECTORIES`].
@@ -78,6 +118,21 @@ fn look_up_in(directories: &[&str], file: &Path) -> anyhow::Result<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_is_known_with_and_without_its_dns_domain() {
+        let nodes = ["xen1", "xen2.san", "twin.a", "twin.b", "10.0.0.3"];
+        for (typed, wanted) in [
+            ("xen1.ournetwork.com", "xen1"),
+            ("XEN2", "xen2.san"),
+            ("twin.b", "twin.b"),
+            ("twin", "twin"),
+            ("xen2.other", "xen2.other"),
+            ("10", "10"),
+        ] {
+            assert_eq!(node(&nodes, typed), wanted);
+        }
+    }
 
     #[test]
     fn a_name_is_looked_up_with_and_without_its_ending() {

@@ -1,11 +1,15 @@
 //! Runs xl(1), which controls the hypervisor.
 
+use std::ffi::OsStr;
 use std::os::fd::BorrowedFd;
-use std::path::Path;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
 use nines_cli::log;
+use nines_sys::proc::unblock_signals;
+use serde::Deserialize;
 
 use crate::identity::Identity;
 use crate::monitor;
@@ -17,6 +21,8 @@ use crate::state::Guard;
 const ASK: Duration = Duration::from_secs(60);
 /// How long xl may take to build or remove a domain. Each hotplug script alone may take 40 s.
 const BUILD: Duration = Duration::from_secs(300);
+/// How long xl may take to copy a domain's memory. That depends on the memory and on the disk, so this is no real limit.
+const COPY: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Time between two looks at xl's table while a domain ends or reboots. xl reports neither.
 const POLL: Duration = Duration::from_millis(100);
 /// How long xl may not list a domain that reboots. It takes longer while other domains are being built.
@@ -25,6 +31,32 @@ const REBOOT: Duration = Duration::from_secs(60);
 const LONG: Duration = Duration::from_secs(4);
 /// How long a destroyed domain may still be listed.
 const STILL_LISTED: Duration = Duration::from_secs(30);
+
+/// A part of what `xl list -l` says of a domain. xl leaves out what has its default value.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Devices {
+    pub disks: Vec<BlockDevice>,
+    pub nics: Vec<Nic>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct BlockDevice {
+    pub vdev: String,
+    pub pdev_path: PathBuf,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Nic {
+    pub devid: u32,
+    pub mac: String,
+}
+
+pub fn utf8(path: &Path) -> anyhow::Result<&str> {
+    path.to_str().ok_or_else(|| anyhow!("{}: not UTF-8", path.display()))
+}
 
 /// xl, or the program that `$XL` names.
 #[derive(Debug, Clone)]
@@ -36,6 +68,11 @@ impl Xl {
     #[must_use]
     pub fn from_env() -> Self {
         Self { program: Program::from_env("XL", "xl") }
+    }
+
+    /// Replaces this process by xl. Returns only if that fails.
+    pub fn exec(&self, arguments: &[impl AsRef<OsStr>]) -> anyhow::Error {
+        anyhow::Error::from(unblock_signals(self.program.command(&[]).args(arguments)).exec()).context("xl")
     }
 
     /// All domains of this host, and the host itself.
@@ -83,13 +120,42 @@ impl Xl {
     /// domain, another command would take it for ended and give back its lock. The process that xl leaves behind closes
     /// its input (`do_daemonize`).
     pub fn create(&self, config: &Path, guard: &Guard, stop: BorrowedFd<'_>) -> anyhow::Result<()> {
-        let config = config.to_str().ok_or_else(|| anyhow!("{}: not UTF-8", config.display()))?;
-        self.program.run_with(guard.as_input()?, &["create", config], BUILD, Some(stop)).map(drop)
+        self.program.run_with(guard.as_input()?, &["create", utf8(config)?], BUILD, Some(stop)).map(drop)
     }
 
-    /// Asks the guest to shut down, and waits until it has.
-    pub fn shutdown(&self, id: u32, limit: Duration, stop: BorrowedFd<'_>) -> anyhow::Result<()> {
-        self.program.run(&["shutdown", "-w", &id.to_string()], limit, Some(stop)).map(drop)
+    /// Changes a domain. xl shares the guard, so that no other command sees the change half done.
+    pub fn change(&self, arguments: &[&str], guard: &Guard) -> anyhow::Result<()> {
+        self.program.run_with(guard.as_input()?, arguments, BUILD, None).map(drop)
+    }
+
+    /// Copies a domain's memory to a file or from it. `arguments` come before the file. Without `stop`, xl is never ended.
+    pub fn copy(
+        &self,
+        arguments: &[&str],
+        file: &Path,
+        guard: &Guard,
+        stop: Option<BorrowedFd<'_>>,
+    ) -> anyhow::Result<()> {
+        self.program.run_with(guard.as_input()?, &[arguments, &[utf8(file)?]].concat(), COPY, stop).map(drop)
+    }
+
+    /// Asks the guest to shut down or to reboot, which is `verb`, and waits until it has shut down. With `-F`, xl presses
+    /// the power button or the reset button of an HVM guest that has no drivers for Xen.
+    pub fn ask_guest(&self, verb: &str, id: u32, limit: Duration, stop: BorrowedFd<'_>) -> anyhow::Result<()> {
+        self.program.run(&[verb, "-w", "-F", &id.to_string()], limit, Some(stop)).map(drop)
+    }
+
+    /// The disks and the network cards that the domain has now.
+    pub fn devices(&self, id: u32) -> anyhow::Result<Devices> {
+        #[derive(Deserialize)]
+        struct Listed {
+            config: Devices,
+        }
+        let output = self.program.run(&["list", "-l", &id.to_string()], ASK, None)?;
+        let mut listed: Vec<Listed> = serde_json::from_slice(&output).context("xl list -l")?;
+        let mut devices = listed.pop().ok_or_else(|| anyhow!("xl list -l: knows nothing of the domain {id}"))?.config;
+        devices.nics.sort_by_key(|nic| nic.devid);
+        Ok(devices)
     }
 
     /// Gives a running domain one more disk.
@@ -105,7 +171,11 @@ impl Xl {
     /// Pauses the domain, and returns whether that has worked. xl's exit status does not say that.
     pub fn pause(&self, id: u32) -> anyhow::Result<bool> {
         self.program.run(&["pause", &id.to_string()], ASK, None)?;
-        Ok(self.list()?.iter().any(|row| row.id == id && row.state.contains('p')))
+        self.is_paused(id)
+    }
+
+    pub fn is_paused(&self, id: u32) -> anyhow::Result<bool> {
+        Ok(self.list()?.iter().any(|row| row.id == id && row.is_paused()))
     }
 
     pub fn rename(&self, id: u32, name: &str) -> anyhow::Result<()> {

@@ -2,24 +2,19 @@
 
 use std::fs::{self, File};
 use std::io::{Read, Seek, SeekFrom};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::SystemTime;
 
-use xen_domctl::{is_log, noted_at};
+use xen_domctl::{is_log, log_folder, noted_at};
 use xen_plan::Cause;
 
 /// How much of the log's end is read, in bytes.
 const END: u64 = 16 << 10;
 
-/// The folder of xl's logs. `$XL_LOGS` replaces it.
-fn folder() -> PathBuf {
-    std::env::var_os("XL_LOGS").map_or_else(|| "/var/log/xen".into(), PathBuf::from)
-}
-
 /// Why `domain` has ended on this host.
 #[must_use]
 pub fn of(domain: &str) -> Cause {
-    noted_at(domain).map_or(Cause::Unknown, |started| in_folder(&folder(), domain, started))
+    noted_at(domain).map_or(Cause::Unknown, |started| in_folder(&log_folder(), domain, started))
 }
 
 /// A log from before `started` does not count. If a start is interrupted, the newest log is that of an earlier run, which

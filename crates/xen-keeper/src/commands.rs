@@ -52,13 +52,16 @@ impl Domctl {
             }
             Decision::Move { domain, to } => (domain, vec!["migrate", "--kept", domain, to]),
         };
+        let domain = domain.clone();
+        self.spawn(&arguments, news, |outcome| News::Ended(Ended { domain, outcome }));
+    }
+
+    /// Begins a command. When it has ended, `tell` makes the news of that.
+    pub fn spawn(&self, arguments: &[&str], news: Sender<News>, tell: impl FnOnce(Outcome) -> News + Send + 'static) {
         log(format_args!("xen-domctl {}", arguments.join(" ")));
-        let (command, domain) = (self.command(&arguments), domain.clone());
-        thread::spawn(move || {
-            let outcome = run(command);
-            // Nobody listens when the program ends.
-            let _ = news.send(News::Ended(Ended { domain, outcome }));
-        });
+        let command = self.command(arguments);
+        // Nobody listens when the program ends.
+        thread::spawn(move || drop(news.send(tell(run(command)))));
     }
 }
 

@@ -35,6 +35,9 @@ struct Listed {
     /// The domain has shut down, and xl keeps it in its table.
     #[serde(default)]
     ended: bool,
+    /// `xen-domctl tend` has something to do for the domain.
+    #[serde(default)]
+    untended: bool,
 }
 
 /// This host. Its domains and its free memory are remembered from one look to the next, because only other programs can
@@ -87,6 +90,11 @@ impl Host {
     pub fn unsettled(&self) -> impl Iterator<Item = &str> {
         let runs = |listed: &Listed| listed.state.as_ref().is_some_and(|state| state.ends_with("---"));
         self.domains.iter().filter(move |listed| !runs(listed)).map(|listed| listed.name.as_str())
+    }
+
+    /// The domains that needed `xen-domctl tend` at the last listing.
+    pub fn untended(&self) -> impl Iterator<Item = &str> {
+        self.domains.iter().filter(|listed| listed.untended).map(|listed| listed.name.as_str())
     }
 
     /// Combines the last listing with fresh data from files. Starts no program.
@@ -146,7 +154,7 @@ fn found(listed: &Listed, cause: impl Fn(&str) -> Cause) -> Option<Found> {
     if !listed.running? {
         return Some(Found::Ended(cause(&listed.name)));
     }
-    if !listed.ended {
+    if !listed.ended || listed.untended {
         return Some(Found::Running { memory: listed.memory.unwrap_or(0) });
     }
     // The fifth letter of xl's state is the reason for the end.

@@ -15,6 +15,7 @@ mod restarts;
 mod serve;
 mod stalls;
 mod suspended;
+mod tending;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -38,6 +38,8 @@ pub enum News {
     Released,
     /// A command for a domain has ended.
     Ended(Ended),
+    /// `xen-domctl tend` has ended.
+    Tended(Ended),
     /// A signal asks this program to end.
     Stop,
 }

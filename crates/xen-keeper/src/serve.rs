@@ -9,18 +9,20 @@ use std::time::{Duration, Instant};
 use nines_cli::{Exit, Ready, log};
 use nines_proto::ctl::{Client, ClientError};
 use nix::sys::signal::Signal;
-use xen_domctl::situation;
+use xen_domctl::xend::Daemon;
+use xen_domctl::{interrupted, situation};
 use xen_plan::{Decision, Keeper, Situation};
 
 use crate::alive;
 use crate::commands::Domctl;
 use crate::freshness::Freshness;
 use crate::here::Host;
-use crate::news::{self, News};
+use crate::news::{self, Ended, News};
 use crate::overdue::{self, Overdue};
 use crate::probes::Probes;
 use crate::restarts::{self, uptime};
 use crate::stalls::Stalls;
+use crate::tending::Tending;
 
 /// Longest time between two looks while something may have to be done only because time passes, or while nobody reports
 /// the end of a domain.
@@ -39,6 +41,7 @@ const SWARM: Duration = Duration::from_millis(300);
 /// Runs until a signal asks it to end.
 pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<Exit> {
     let signals = nines_sys::proc::signal_fd(&[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP])?;
+    let Some(_presence) = Daemon::Keeper.attend(&signals)? else { return Ok(Exit::Ok) };
     let (sender, news) = mpsc::channel();
     news::watch_signals(signals, sender.clone());
     news::watch_cluster(socket.as_deref(), &sender);
@@ -56,6 +59,7 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
         notes_alive: false,
         freshness: Freshness::default(),
         overdue: Overdue::default(),
+        tending: Tending::default(),
         hears_ends,
         sender,
     };
@@ -88,6 +92,7 @@ struct Serving {
     notes_alive: bool,
     freshness: Freshness,
     overdue: Overdue,
+    tending: Tending,
     /// Whether xenstored reports when a domain ends.
     hears_ends: Arc<AtomicBool>,
     sender: Sender<News>,
@@ -121,6 +126,11 @@ impl Serving {
         for domain in self.overdue.look(begun, &now) {
             overdue::ask_for(socket.clone(), &domain);
         }
+        let untended = self.host.untended().map(str::to_owned).chain(interrupted()).collect();
+        for domain in self.tending.look(begun, untended) {
+            let name = domain.clone();
+            self.domctl.spawn(&["tend", &name], self.sender.clone(), |outcome| News::Tended(Ended { domain, outcome }));
+        }
         let here = self.host.look(&now, uptime()?);
         let decisions = self.keeper.look(uptime()?, &now, &here);
         carry_out(
@@ -134,7 +144,8 @@ impl Serving {
     /// Whether the last listing of this host cannot be used again.
     fn must_list(&mut self, now: Duration, situation: &Situation) -> bool {
         let is_busy = |domain: &str| self.keeper.works_on(domain);
-        let unsettled: Vec<_> = self.host.unsettled().filter(|domain| !is_busy(domain)).collect();
+        let may_change = |domain: &&str| !is_busy(domain) && situation.stays_saved(domain).is_none();
+        let unsettled: Vec<_> = self.host.unsettled().filter(may_change).collect();
         // Only a new listing may be the reason to restart a domain or to put it away.
         if unsettled.iter().any(|domain| situation.domains.contains_key(*domain)) {
             self.freshness.expire();
@@ -161,6 +172,7 @@ impl Serving {
         let is_idle = self.hears_ends.load(Ordering::Relaxed)
             && !self.keeper.counts_time()
             && !self.overdue.counts_time()
+            && !self.tending.counts_time()
             && self.trouble.is_empty();
         let mut limit = if is_idle { IDLE } else { TICK };
         let mut latest = Instant::now() + limit;
@@ -169,6 +181,10 @@ impl Serving {
                 Ok(News::Stop) => return Ok(false),
                 Ok(News::Changed) => {}
                 Ok(News::Released) => self.freshness.expire(),
+                Ok(News::Tended(ended)) => {
+                    self.freshness.expire();
+                    self.tending.ended(uptime()?, &ended.domain, &ended.outcome);
+                }
                 Ok(News::Ended(ended)) => {
                     self.freshness.expire();
                     let before = self.keeper.restarts().clone();

@@ -1,5 +1,6 @@
 //! Turns a domain file into a configuration for xl.
 
+mod edit;
 #[cfg(test)]
 mod tests;
 
@@ -145,47 +146,6 @@ impl Domain {
             let _ = writeln!(out, "{key} = {value}");
         }
         out
-    }
-
-    /// The domain's UUID in small letters, as xl shows it.
-    #[must_use]
-    pub fn uuid(&self) -> Option<String> {
-        self.settings.iter().find(|(key, _)| key == "uuid").and_then(|(_, value)| match value {
-            Value::Text(uuid) => Some(uuid.to_ascii_lowercase()),
-            _ => None,
-        })
-    }
-
-    /// Sets the UUID by which the domain will be known.
-    pub fn set_uuid(&mut self, uuid: &str) {
-        self.settings.retain(|(key, _)| key != "uuid");
-        self.settings.insert(1, ("uuid".into(), Value::Text(uuid.into())));
-    }
-
-    /// Replaces a disk's path by one that is the same on every host.
-    pub fn point_disk(&mut self, index: usize, path: &str) {
-        self.disks[index].point_to(path);
-        self.list_disks();
-    }
-
-    /// Takes away the disk with this specification.
-    pub fn remove_disk(&mut self, specification: &str) {
-        self.disks.retain(|disk| disk.specification != specification);
-        self.list_disks();
-    }
-
-    /// # Errors
-    /// As [`Disk::parse`].
-    pub fn add_disk(&mut self, specification: &str) -> Result<(), String> {
-        self.disks.push(Disk::parse(specification)?);
-        self.list_disks();
-        Ok(())
-    }
-
-    fn list_disks(&mut self) {
-        if let Some((_, disks)) = self.settings.iter_mut().find(|(key, _)| key == "disk") {
-            *disks = list(self.disks.iter().map(|disk| disk.specification.as_str()));
-        }
     }
 }
 

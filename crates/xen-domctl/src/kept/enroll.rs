@@ -66,16 +66,12 @@ pub fn enroll(context: &Context, file: &Path, options: Options) -> anyhow::Resul
     check_endings(&domain)?;
     let surveyed = context.vg_tool.survey(&domain)?;
     check_disks(&domain, &surveyed)?;
-    let number = |key: &str| match domain.settings.iter().find(|(name, _)| name == key) {
-        Some((_, Value::Number(number))) => u64::try_from(*number).ok(),
-        _ => None,
-    };
     let text = String::from_utf8(bytes).map_err(|_| anyhow!("{}: is not UTF-8", path.display()))?;
     let mut enrolment = Enrolment {
         file: text,
         // If the file does not have these numbers, xl's defaults count.
-        memory: number("memory").unwrap_or(32),
-        vcpus: number("vcpus").unwrap_or(1),
+        memory: domain.number("memory").unwrap_or(32),
+        vcpus: domain.number("vcpus").unwrap_or(1),
         class: options.class,
         delay: options.delay,
         prefer: options.prefer,

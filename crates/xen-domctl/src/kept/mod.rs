@@ -23,7 +23,7 @@ pub use stops::{cancel, clear_ended, put_away, stopping};
 
 impl Cluster {
     /// The enrolment of a domain, if it has one. `stale`: as this host last saw it.
-    fn enrolment(&mut self, domain: &str, stale: bool) -> anyhow::Result<Option<Keyed<Enrolment>>> {
+    pub fn enrolment(&mut self, domain: &str, stale: bool) -> anyhow::Result<Option<Keyed<Enrolment>>> {
         let key = keys::domain(domain);
         let (_, entry) = self.client.get(&key, stale).context(key.clone())?;
         let Some(entry) = entry else { return Ok(None) };
@@ -33,7 +33,7 @@ impl Cluster {
 
     /// Replaces a key that had this revision, or deletes it if there is no `value`. False: somebody else has changed
     /// the key since.
-    fn replace(&mut self, key: String, value: Option<String>, revision: u64) -> anyhow::Result<bool> {
+    pub fn replace(&mut self, key: String, value: Option<String>, revision: u64) -> anyhow::Result<bool> {
         match self.ask(|client| client.replace(&key, value, revision)) {
             Ok(_) => Ok(true),
             Err(ClientError::Refused(failure)) if matches!(failure.kind, ErrorKind::Changed | ErrorKind::Unknown) => {
@@ -44,7 +44,7 @@ impl Cluster {
     }
 
     /// Writes whether an enrolled domain is to run. Returns whether that is a change.
-    fn want(&mut self, domain: &str, state: Wanted, why: &str) -> anyhow::Result<bool> {
+    pub fn want(&mut self, domain: &str, state: Wanted, why: &str) -> anyhow::Result<bool> {
         loop {
             let Some(Keyed { revision, value: mut enrolment }) = self.enrolment(domain, false)? else {
                 return Ok(false);

@@ -28,6 +28,7 @@ mod world;
 use crate::lock::Ownership;
 
 pub use command::{Options as Migrate, migrate};
+pub use drain::{check_gates, drain};
 pub use receive::{Options as Receive, receive};
 pub use transport::pipe;
 

@@ -1,0 +1,276 @@
+//! The command line.
+
+use std::ffi::OsString;
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use clap::{Parser, Subcommand};
+
+use crate::change::sizes::mebibytes;
+use crate::create::Losses;
+use crate::{kept, migrate, passed};
+
+/// Create, list, move and stop Xen domains in the cluster.
+#[derive(Debug, Parser)]
+#[command(name = "xen-domctl", version, about, disable_help_subcommand = true, after_help = passed::help())]
+pub struct Args {
+    /// Control socket of cluster-join [default: $CLUSTER_SOCKET or /run/cluster/cluster-join.sock]
+    #[arg(long, value_name = "PATH", global = true)]
+    pub(crate) socket: Option<PathBuf>,
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Start a domain on this host
+    Create {
+        /// A domain file, or a NAME: /etc/xen/auto/NAME or /etc/xen/NAME, with or without .cfg
+        #[arg(value_name = "FILE|NAME")]
+        file: PathBuf,
+        /// Attach to the domain's console once it runs
+        #[arg(short, long)]
+        console: bool,
+        /// Ordered by xen-keeper: start it only if it is still to run
+        #[arg(long, hide = true)]
+        kept: bool,
+        #[command(flatten)]
+        losses: Losses,
+    },
+    /// List the domains of this host, or of the cluster
+    List {
+        /// Only these domains of this host
+        #[arg(value_name = "DOMAIN", conflicts_with = "cluster")]
+        domains: Vec<String>,
+        /// List the domains of all hosts of the cluster
+        #[arg(long)]
+        cluster: bool,
+        /// Print one JSON object a line
+        #[arg(long)]
+        json: bool,
+    },
+    /// List the copies of the domains' data, and which ones are current
+    Copies {
+        domain: Option<String>,
+        /// Remove the record of a deleted domain's copies
+        #[arg(long, requires = "domain", conflicts_with = "json")]
+        forget: bool,
+        /// Print one JSON object a line
+        #[arg(long)]
+        json: bool,
+    },
+    /// Give a running domain its old copies back, so that the guest fills them
+    Heal {
+        domain: String,
+        /// Give up what only this copy has, because it ran alone
+        #[arg(long, value_name = "VG/LV")]
+        overwrite: Option<String>,
+        /// Ordered by vg-keeper: attach only one copy, and none that the guest has already
+        #[arg(long, hide = true)]
+        kept: bool,
+    },
+    /// Ask a domain to shut down, then free its volumes and its lock
+    Shutdown {
+        domain: String,
+        #[command(flatten)]
+        patience: Patience,
+    },
+    /// Ask a domain to reboot, and wait until it is built again
+    Reboot {
+        domain: String,
+        #[command(flatten)]
+        patience: Patience,
+    },
+    /// End a domain at once, and free its volumes and its lock
+    Destroy { domain: String },
+    /// Attach to a domain's console; Ctrl-] leaves it
+    Console { domain: String },
+    /// List the consoles of this host's domains
+    Consoles {
+        /// Print one JSON object a line
+        #[arg(long)]
+        json: bool,
+    },
+    /// Make a domain stand still; it keeps its memory
+    Pause { domain: String },
+    /// Let a paused domain run on
+    Unpause { domain: String },
+    /// Write a domain's memory to a file and end it; it does not start until it is restored
+    Save { domain: String, file: PathBuf },
+    /// Let a saved domain run on, on this host; a file can be restored only once
+    #[command(allow_missing_positional = true)]
+    Restore {
+        /// The name that the domain in the file must have
+        domain: Option<String>,
+        file: PathBuf,
+        /// Leave the domain paused
+        #[arg(short, long)]
+        paused: bool,
+    },
+    /// Give back the lock of a saved domain; it stays saved
+    Release { domain: String },
+    /// Write a domain's memory to a file for a debugger; it is paused meanwhile
+    DumpCore { domain: String, file: PathBuf },
+    /// Ask a guest to use more or less memory, up to its maxmem
+    #[command(visible_alias = "set-mem")]
+    MemSet {
+        domain: String,
+        /// In MiB, or with a unit: 512, 2g
+        #[arg(value_parser = mebibytes)]
+        size: u32,
+    },
+    /// Set the most memory that a domain may have
+    MemMax {
+        domain: String,
+        /// In MiB, or with a unit: 512, 2g
+        #[arg(value_parser = mebibytes)]
+        size: u32,
+    },
+    /// Ask a guest to use more or fewer processors, up to its maxvcpus
+    VcpuSet {
+        domain: String,
+        #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+        count: u32,
+        /// Allow more processors than this host has
+        #[arg(short, long)]
+        ignore_host: bool,
+    },
+    /// Give a running domain one more disk
+    BlockAttach {
+        domain: String,
+        /// As in a domain file, or in parts: phy:vg/data xvdb w
+        #[arg(required = true)]
+        disk: Vec<String>,
+    },
+    /// Take a disk away from a running domain
+    BlockDetach {
+        domain: String,
+        /// The guest's name for the disk, such as xvdb
+        vdev: String,
+        /// Take it although the guest still uses it
+        #[arg(short, long)]
+        force: bool,
+    },
+    /// Put a file into the CD drive of an HVM guest
+    CdInsert { domain: String, vdev: String, file: PathBuf },
+    /// Empty the CD drive of an HVM guest
+    CdEject { domain: String, vdev: String },
+    /// Give a running domain one more network card
+    NetworkAttach {
+        domain: String,
+        /// As in a domain file, or in parts: bridge=xenbr0 mac=00:16:3e:00:00:01
+        vif: Vec<String>,
+    },
+    /// Take a network card away from a running domain
+    NetworkDetach {
+        domain: String,
+        /// Its number in network-list, or its Ethernet address
+        card: String,
+    },
+    /// Give a running domain another name in the whole cluster
+    Rename { domain: String, name: String },
+    /// Move a running domain to another host
+    Migrate {
+        domain: String,
+        /// The other host's name in cluster.conf, with or without its DNS domain
+        node: String,
+        /// Accepted for xm's users: a domain always runs on while its memory is copied
+        #[arg(short, long)]
+        live: bool,
+        /// TCP port of the other host's `xen-domctl receive`
+        #[arg(long, default_value_t = migrate::PORT)]
+        port: u16,
+        /// Ordered by xen-keeper: wait for another command that is at work on the domain
+        #[arg(long, hide = true)]
+        kept: bool,
+        #[command(flatten)]
+        session: Session,
+    },
+    /// Receive domains from other hosts, in the foreground
+    Receive {
+        /// Address to listen on [default: this host's address in the cluster]
+        #[arg(long, value_name = "ADDR")]
+        listen: Option<IpAddr>,
+        /// TCP port to listen on
+        #[arg(long, default_value_t = migrate::PORT)]
+        port: u16,
+        #[command(flatten)]
+        session: Session,
+        /// File descriptor that gets a newline when domains can arrive
+        #[arg(long, value_name = "N")]
+        ready_fd: Option<u32>,
+    },
+    /// Have the cluster keep a domain running
+    Enroll {
+        /// A domain file, or a NAME as for `create`
+        #[arg(value_name = "FILE|NAME")]
+        file: PathBuf,
+        #[command(flatten)]
+        options: kept::Options,
+    },
+    /// Keep a domain running no longer; it is not stopped
+    Unenroll { domain: String },
+    /// Say for each host why it can or cannot run an enrolled domain
+    Explain { domain: String },
+    /// Show which enrolled domains would be better placed on another host
+    Balance {
+        /// Only show the moves; required, because this command moves nothing
+        #[arg(long, required = true)]
+        dry_run: bool,
+        /// Print one JSON object a line
+        #[arg(long)]
+        json: bool,
+    },
+    /// Move all domains away from a host, and back afterwards
+    Maintenance {
+        /// The host's name in cluster.conf
+        node: String,
+        /// Without it, show which domains are still there
+        switch: Option<kept::Switch>,
+    },
+    /// Ordered by xen-keeper: free the volumes and the lock of a domain that has ended
+    #[command(hide = true)]
+    PutAway {
+        domain: String,
+        /// The domain's new state: stopped or given-up
+        #[arg(long)]
+        state: Option<String>,
+        #[arg(long, default_value = "")]
+        why: String,
+    },
+    /// Ordered by xen-keeper: clear up after a killed command, or see to a domain that xl does not watch
+    #[command(hide = true)]
+    Tend { domain: String },
+    /// Print this help, or that of a command
+    Help { command: Option<String> },
+    /// The command that xl runs to reach `migrate`
+    #[command(hide = true)]
+    MigratePipe { socket: PathBuf },
+    #[command(external_subcommand)]
+    Passed(Vec<OsString>),
+}
+
+/// How a guest is asked to shut down.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Patience {
+    /// How many seconds the guest may take
+    #[arg(long, value_name = "SECS", default_value_t = 120)]
+    pub wait: u64,
+    /// Accepted for xl's users: the command always waits
+    #[arg(short = 'w')]
+    _waits: bool,
+    /// Accepted for xl's users: an HVM guest without Xen's drivers always has its button pressed
+    #[arg(short = 'F')]
+    _presses: bool,
+}
+
+/// How two hosts prove to each other that they belong to the cluster.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Session {
+    /// The cluster's configuration [default: $CLUSTER_CONF or /etc/cluster/cluster.conf]
+    #[arg(long, value_name = "FILE")]
+    pub conf: Option<PathBuf>,
+    /// The cluster's key [default: cluster.conf's keyfile or /etc/cluster/cluster.key]
+    #[arg(long, value_name = "FILE")]
+    pub key: Option<PathBuf>,
+}

@@ -1,0 +1,108 @@
+//! Reads and changes the settings of a resolved domain.
+
+use super::{Domain, SHARED, list};
+use crate::disk::{Access, Disk};
+use crate::file::Value;
+
+impl Domain {
+    #[must_use]
+    pub fn get(&self, key: &str) -> Option<&Value> {
+        self.settings.iter().find(|(name, _)| name == key).map(|(_, value)| value)
+    }
+
+    #[must_use]
+    pub fn text(&self, key: &str) -> Option<&str> {
+        match self.get(key)? {
+            Value::Text(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    #[must_use]
+    pub fn number(&self, key: &str) -> Option<u64> {
+        match self.get(key)? {
+            Value::Number(number) => u64::try_from(*number).ok(),
+            _ => None,
+        }
+    }
+
+    #[must_use]
+    pub fn is_hvm(&self) -> bool {
+        self.text("type").or(self.text("builder")) == Some("hvm")
+    }
+
+    /// xl's specifications of the network cards.
+    #[must_use]
+    pub fn vifs(&self) -> Vec<String> {
+        let Some(Value::List(items)) = self.get("vif") else { return Vec::new() };
+        let text = |value: &Value| if let Value::Text(text) = value { Some(text.clone()) } else { None };
+        items.iter().filter_map(|item| text(&item.value)).collect()
+    }
+
+    /// The domain's UUID in small letters, as xl shows it.
+    #[must_use]
+    pub fn uuid(&self) -> Option<String> {
+        self.text("uuid").map(str::to_ascii_lowercase)
+    }
+
+    /// Sets the UUID by which the domain will be known.
+    pub fn set_uuid(&mut self, uuid: &str) {
+        self.settings.retain(|(key, _)| key != "uuid");
+        self.settings.insert(1, ("uuid".into(), Value::Text(uuid.into())));
+    }
+
+    pub fn set_name(&mut self, name: &str) {
+        name.clone_into(&mut self.name);
+        self.set("name", Value::Text(name.into()));
+    }
+
+    pub fn set_number(&mut self, key: &str, number: u32) {
+        self.set(key, Value::Number(number.into()));
+    }
+
+    pub fn set_vifs(&mut self, vifs: &[String]) {
+        self.set("vif", list(vifs.iter().map(String::as_str)));
+    }
+
+    /// Replaces a disk's path by one that is the same on every host.
+    pub fn point_disk(&mut self, index: usize, path: &str) {
+        self.disks[index].point_to(path);
+        self.list_disks();
+    }
+
+    /// Takes away the disk with this specification.
+    pub fn remove_disk(&mut self, specification: &str) {
+        self.disks.retain(|disk| disk.specification != specification);
+        self.list_disks();
+    }
+
+    /// # Errors
+    /// As [`Disk::parse`].
+    pub fn add_disk(&mut self, specification: &str) -> Result<(), String> {
+        Disk::parse(specification).map(|disk| self.push_disk(disk))
+    }
+
+    pub fn push_disk(&mut self, disk: Disk) {
+        self.disks.push(disk);
+        self.list_disks();
+    }
+
+    fn list_disks(&mut self) {
+        self.set("disk", list(self.disks.iter().map(|disk| disk.specification.as_str())));
+        let shared = self.disks.iter().filter(|disk| disk.access == Access::WriteShared);
+        let mut shared: Vec<_> = shared.map(|disk| disk.vdev.clone()).collect();
+        shared.sort();
+        if shared.is_empty() {
+            self.settings.retain(|(key, _)| key != SHARED);
+        } else {
+            self.set(SHARED, list(shared.iter().map(String::as_str)));
+        }
+    }
+
+    fn set(&mut self, key: &str, value: Value) {
+        match self.settings.iter_mut().find(|(name, _)| name == key) {
+            Some((_, former)) => *former = value,
+            None => self.settings.push((key.to_owned(), value)),
+        }
+    }
+}

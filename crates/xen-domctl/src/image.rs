@@ -1,0 +1,101 @@
+//! Writes a domain's memory to a file, whole or not at all. xl alone would overwrite the file in place, let everybody
+//! read it, and not sync it.
+
+use std::fs::{self, File, OpenOptions};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use nines_cli::{Exit, No, log};
+use nix::sys::statvfs::statvfs;
+
+use crate::program::CalledOff;
+use crate::running::Running;
+use crate::state::remove;
+use crate::unfinished::{Work, conclude};
+use crate::xl::utf8;
+use crate::{Context, pause, progress};
+
+/// A file that is to get a domain's memory.
+#[derive(Debug)]
+pub struct Image {
+    /// Its absolute path.
+    pub file: PathBuf,
+    /// Its name until it is complete.
+    pub part: PathBuf,
+}
+
+impl Image {
+    /// Checks that the file can be written. Changes nothing.
+    pub fn new(running: &Running, typed: &Path) -> anyhow::Result<Self> {
+        let named = || typed.display().to_string();
+        let refuse = |why: &str| Err(No(format!("{}: {why}", typed.display())).into());
+        let name = typed.file_name().filter(|_| !typed.as_os_str().as_encoded_bytes().ends_with(b"/"));
+        let Some(name) = name.filter(|_| fs::symlink_metadata(typed).ok().is_none_or(|file| file.is_file())) else {
+            return refuse("is not a regular file");
+        };
+        let folder = typed.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let folder = folder.canonicalize().with_context(named)?;
+        let space = statvfs(&folder).with_context(named)?;
+        let (free, needed) = (space.blocks_free().saturating_mul(space.fragment_size()) >> 20, running.row.memory);
+        // Some file systems do not know their size.
+        if free <= needed && space.blocks() > 0 {
+            return refuse(&format!("{free} MiB are free there, and {} has {needed} MiB of memory", running.name));
+        }
+        let file = folder.join(name);
+        let part = format!("{}.{}.part", utf8(&file)?, running.name).into();
+        Ok(Self { file, part })
+    }
+
+    /// Has xl write the memory, and returns the open file. `verb` comes before the domain's id. The caller has noted the
+    /// work.
+    pub fn write(&self, context: &Context, running: &Running, verb: &[&str]) -> anyhow::Result<File> {
+        remove(&self.part)?;
+        // xl keeps the mode of a file that exists.
+        let file = OpenOptions::new().read(true).append(true).create_new(true).mode(0o600).open(&self.part);
+        let file = file.with_context(|| self.part.display().to_string())?;
+        let (name, id) = (&running.name, running.id());
+        let mut is_told = false;
+        let written = || {
+            if context.is_interrupted() && !std::mem::replace(&mut is_told, true) {
+                log(format_args!("{name}: is called off as soon as xl has ended; until then it cannot run on"));
+            }
+            Some(file.metadata().ok()?.len())
+        };
+        // xl is not interrupted: nothing but this run of xl can wake a guest that it has suspended.
+        let copy = || context.xl.copy(&[verb, &[&id]].concat(), &self.part, &running.guard, None);
+        progress::during(&format!("{name}: writing"), running.row.memory, written, copy)?;
+        if context.is_interrupted() {
+            return Err(CalledOff::Interrupted.into());
+        }
+        Ok(file)
+    }
+
+    /// Makes the file durable under its own name.
+    pub fn complete(&self, written: &File) -> anyhow::Result<()> {
+        let complete = || {
+            written.sync_all()?;
+            fs::rename(&self.part, &self.file)?;
+            File::open(self.file.parent().unwrap_or(&self.file))?.sync_all()
+        };
+        complete().with_context(|| self.file.display().to_string())
+    }
+}
+
+/// `xen-domctl dump-core`. The domain is paused meanwhile, because xl would let its memory change.
+pub fn dump_core(context: &Context, typed: &str, file: &Path) -> anyhow::Result<Exit> {
+    let mut running = context.listed(typed)?;
+    dump(context, &mut running, file)?;
+    Ok(Exit::Ok)
+}
+
+pub fn dump(context: &Context, running: &mut Running, file: &Path) -> anyhow::Result<()> {
+    let image = Image::new(running, file)?;
+    running.cluster.refuse_to_overwrite(&image.file)?;
+    let Running { run, name, guard, row, .. } = &*running;
+    let resume = !row.is_paused() && !row.has_ended();
+    Work::Write { part: image.part.clone(), resume }.begin(run, name)?;
+    let held = if resume { pause::hold(context, running) } else { Ok(()) };
+    let done = held.and_then(|()| image.complete(&image.write(context, running, &["dump-core"])?));
+    conclude(context, run, name, guard, done.with_context(|| format!("{name}: not dumped")))
+}

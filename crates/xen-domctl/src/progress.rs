@@ -1,0 +1,66 @@
+//! Shows on a terminal how far xl has copied a domain's memory.
+
+use std::fs;
+use std::io::{IsTerminal, Write, stderr};
+use std::path::Path;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
+
+const TICK: Duration = Duration::from_millis(500);
+
+/// Runs `work`. Meanwhile `done` is asked twice a second how many bytes of `total` MiB are copied, if there is a
+/// terminal.
+pub fn during<T>(what: &str, total: u64, mut done: impl FnMut() -> Option<u64> + Send, work: impl FnOnce() -> T) -> T {
+    if !stderr().is_terminal() {
+        return work();
+    }
+    // The cursor returns to the start of the line, so that the next message replaces the progress.
+    let show = |text: &str| drop(stderr().write_all(format!("{text}\x1b[K\r").as_bytes()));
+    let (working, ended) = mpsc::channel::<()>();
+    thread::scope(|scope| {
+        scope.spawn(move || {
+            while ended.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
+                if let Some(bytes) = done() {
+                    let done = (bytes >> 20).min(total);
+                    show(&format!("{what}: {done} of {total} MiB, {}%", done * 100 / total.max(1)));
+                }
+            }
+            show("");
+        });
+        let result = work();
+        drop(working);
+        result
+    })
+}
+
+/// How far other processes have read a file. `path` is canonical.
+#[must_use]
+pub fn position(path: &Path) -> Option<u64> {
+    let processes = fs::read_dir("/proc").ok()?.flatten().map(|process| process.path());
+    let descriptors = processes.flat_map(|process| fs::read_dir(process.join("fd")).into_iter().flatten().flatten());
+    let position = |descriptor: fs::DirEntry| {
+        fs::read_link(descriptor.path()).ok().filter(|target| target == path)?;
+        let info = descriptor.path().parent()?.with_file_name("fdinfo").join(descriptor.file_name());
+        fs::read_to_string(info).ok()?.lines().next()?.strip_prefix("pos:")?.trim().parse().ok()
+    };
+    descriptors.filter_map(position).max()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Read;
+
+    #[test]
+    fn the_position_of_a_reader_is_found() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        file.write_all(&[0; 100]).unwrap();
+        let path = file.into_temp_path();
+        let canonical = path.canonicalize().unwrap();
+        assert_eq!(position(&canonical), None);
+        let mut reader = fs::File::open(&path).unwrap();
+        reader.read_exact(&mut [0; 37]).unwrap();
+        assert_eq!(position(&canonical), Some(37));
+    }
+}

@@ -1,0 +1,99 @@
+//! A domain that runs on this host, and that a command is about to change.
+
+use anyhow::anyhow;
+use nines_cli::{No, log};
+
+use crate::domain::Domain;
+use crate::identity::Identity;
+use crate::lock::Cluster;
+use crate::row::Row;
+use crate::state::{Guard, RunDir};
+use crate::{Context, seen};
+
+/// This host has the domain's lock, and this process its guard.
+#[derive(Debug)]
+pub struct Running {
+    pub run: RunDir,
+    pub name: String,
+    pub guard: Guard,
+    pub cluster: Cluster,
+    pub identity: Identity,
+    pub row: Row,
+    /// The domain's note.
+    pub domain: Domain,
+}
+
+impl Context {
+    /// Finds the domain that a person calls `typed`. It may be paused.
+    ///
+    /// # Errors
+    /// [`No`] says where the domain is instead, or why it does not run.
+    pub fn running(&self, typed: &str) -> anyhow::Result<Running> {
+        let running = self.listed(typed)?;
+        if running.row.state.contains(['s', 'd']) {
+            return Err(running.refusal());
+        }
+        Ok(running)
+    }
+
+    /// As [`Self::running`], for commands that need an answer of the guest.
+    pub fn answering(&self, typed: &str) -> anyhow::Result<Running> {
+        let running = self.running(typed)?;
+        if running.row.is_paused() { Err(running.refusal()) } else { Ok(running) }
+    }
+
+    /// As [`Self::running`], but the guest may have shut down.
+    pub fn listed(&self, typed: &str) -> anyhow::Result<Running> {
+        let (run, name, guard) = self.guard(typed)?;
+        self.listed_with(run, name, guard)
+    }
+
+    /// As [`Self::listed`], for a caller that has the domain's guard.
+    pub fn listed_with(&self, run: RunDir, name: String, guard: Guard) -> anyhow::Result<Running> {
+        let mut cluster = self.cluster()?;
+        let identity = Identity::of(&run, &name)?;
+        let row = match &self.xl.find(&identity)?[..] {
+            [row] if !row.is_half_moved() => row.clone(),
+            _ => return Err(No(format!("{name}: {}", self.seen(&run, &name))).into()),
+        };
+        self.require_ours(&mut cluster, &identity)?;
+        let domain = run.read(&name)?.ok_or_else(|| anyhow!("{}: is missing", run.config(&name).display()))?;
+        Ok(Running { run, name, guard, cluster, identity, row, domain })
+    }
+
+    /// Checks that this host has the domain's lock. If not, the error also says whether xl has the domain nevertheless.
+    pub fn require_ours(&self, cluster: &mut Cluster, identity: &Identity) -> anyhow::Result<()> {
+        let explain = |error: anyhow::Error| match self.xl.find(identity).unwrap_or_default().first() {
+            Some(row) => error.context(format!("{} with id {} was not started by xen-domctl", row.name, row.id)),
+            None => error,
+        };
+        cluster.require_ours(&identity.name).map(drop).map_err(explain)
+    }
+}
+
+impl Running {
+    /// The domain's id, as an argument for xl.
+    #[must_use]
+    pub fn id(&self) -> String {
+        self.row.id.to_string()
+    }
+
+    pub fn write_note(&self) -> anyhow::Result<()> {
+        self.run.write(&self.name, &self.domain.to_xl()).map(drop)
+    }
+
+    /// Warns that keepers do not know of a change, if the domain is enrolled.
+    pub fn warn_if_enrolled(&mut self) {
+        if self.cluster.enrolment(&self.name, true).is_ok_and(|enrolled| enrolled.is_some()) {
+            let name = &self.name;
+            log(format_args!(
+                "{name}: after a crash or the loss of this host, it starts without this change; to keep the change, put \
+                 it into the domain file and enroll that again"
+            ));
+        }
+    }
+
+    fn refusal(&self) -> anyhow::Error {
+        No(format!("{}: {}", self.name, seen::here(&self.name, &self.row))).into()
+    }
+}

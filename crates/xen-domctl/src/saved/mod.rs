@@ -1,0 +1,124 @@
+//! Saved domains. A guest's memory fits only the disks of the moment when it was saved: with other disks it would write
+//! old metadata over new. So the cluster's key `xen/saved/NAME` names the one file that may be restored. While the key is
+//! there, the domain does not start and no other domain gets its volumes. The key is deleted before the guest runs again.
+//!
+//! The domain keeps its lock, but nothing depends on that: the lock is lost when its host reboots.
+
+mod fingerprint;
+mod restore;
+mod save;
+pub mod trailer;
+
+use std::fs::File;
+use std::path::Path;
+
+use anyhow::Context as _;
+use nines_cli::{No, log};
+use nines_proto::ctl::{KeyEntry, MemberState};
+use xen_plan::{Keyed, Saved, Wanted, keys};
+
+use crate::lock::Cluster;
+use trailer::Trailer;
+
+pub use restore::{finish as finish_restore, restore};
+pub use save::{finish as finish_save, save};
+
+/// The reason in the enrolment of a saved domain.
+const WHY: &str = "xen-domctl save";
+/// How long another host may take to give back the lock of a saved domain, in milliseconds.
+const RELEASED: u64 = 30_000;
+
+fn read(entry: &KeyEntry) -> anyhow::Result<Saved> {
+    serde_json::from_str(&entry.value).with_context(|| format!("{}: cannot be read", entry.key))
+}
+
+impl Cluster {
+    /// The key of a saved domain. If the domain was started since it was saved, the key is deleted instead.
+    ///
+    /// # Errors
+    /// The cluster has no majority.
+    pub fn saved(&mut self, name: &str) -> anyhow::Result<Option<Keyed<Saved>>> {
+        let key = keys::saved(name);
+        let (_, Some(entry)) = self.ask(|client| client.get(&key, false)).context(key.clone())? else {
+            return Ok(None);
+        };
+        let value = read(&entry)?;
+        if value.start == self.registered(name)?.revision {
+            return Ok(Some(Keyed { revision: entry.revision, value }));
+        }
+        self.replace(key, None, entry.revision).map(|_| None)
+    }
+
+    /// The key of a saved domain as this host last saw it. This needs no majority.
+    pub fn last_seen_saved(&mut self, name: &str) -> Option<Saved> {
+        read(&self.client.get(&keys::saved(name), true).ok()?.1?).ok()
+    }
+
+    /// The same for all saved domains, with their names.
+    pub fn all_saved(&mut self) -> anyhow::Result<Vec<(String, Saved)>> {
+        let (_, entries) = self.client.keys(keys::SAVED, true).context(keys::SAVED)?;
+        let named =
+            |entry: &KeyEntry| Ok((entry.key.strip_prefix(keys::SAVED).unwrap_or_default().to_owned(), read(entry)?));
+        entries.iter().map(named).collect()
+    }
+
+    /// Refuses to start a saved domain.
+    pub fn refuse_saved(&mut self, name: &str) -> anyhow::Result<()> {
+        let Some(saved) = self.saved(name)? else { return Ok(()) };
+        let told = saved.value.told();
+        Err(No(format!("{name}: is {told}, and create --discard-saved boots it as after a power cut")).into())
+    }
+
+    /// Refuses to overwrite the file of a saved domain.
+    pub fn refuse_to_overwrite(&mut self, file: &Path) -> anyhow::Result<()> {
+        let Some(Trailer { name, token, .. }) = Trailer::at(file) else { return Ok(()) };
+        if self.last_seen_saved(&name).is_none_or(|saved| saved.token != token) {
+            return Ok(());
+        }
+        Err(No(format!("{}: has the memory of the saved domain {name}; take another file", file.display())).into())
+    }
+
+    /// Keeps the keepers from starting a saved domain.
+    pub fn keep_saved(&mut self, name: &str) -> anyhow::Result<()> {
+        self.want(name, Wanted::Stopped, WHY).map(drop)
+    }
+
+    /// From now on no file of the domain can be restored. This host has the domain's lock.
+    pub fn discard_saved(&mut self, name: &str) -> anyhow::Result<()> {
+        while let Some(saved) = self.saved(name)? {
+            self.replace(keys::saved(name), None, saved.revision)?;
+        }
+        Ok(())
+    }
+
+    /// Takes the domain's lock. If another host has it and the domain is saved, that host's keeper is asked for it.
+    pub fn take_saved(&mut self, name: &str) -> anyhow::Result<()> {
+        let status = self.client.status()?;
+        let holder = loop {
+            let Some(Keyed { revision, value }) = self.saved(name)? else { return self.take(name) };
+            // Also the host that has the lock notes its wish, so that an earlier wish of another host counts no more.
+            let asked = Saved { asked_by: status.node.clone(), ..value };
+            if self.replace(keys::saved(name), Some(serde_json::to_string(&asked)?), revision)? {
+                break self.holder(name)?.filter(|holder| holder.node != status.node);
+            }
+        };
+        let Some(node) = holder.map(|holder| holder.node) else { return self.take(name) };
+        log(format_args!("{name}: asking {node} for its lock"));
+        let is_lost = status.members.iter().any(|member| member.name == node && member.state != MemberState::Member);
+        let hint = if is_lost {
+            format!("{node} is lost, and keeps the lock until it is fenced")
+        } else {
+            format!(
+                "{node} has not given up the lock; if no xen-keeper runs there, type xen-domctl release {name} there"
+            )
+        };
+        self.take_within(name, RELEASED).context(hint)
+    }
+}
+
+impl Trailer {
+    /// The trailer of the file at this path, if there is such a file and it has one.
+    fn at(path: &Path) -> Option<Self> {
+        Self::of(&File::open(path).ok()?).ok()
+    }
+}

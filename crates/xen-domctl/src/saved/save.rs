@@ -1,0 +1,138 @@
+//! `xen-domctl save`. xl leaves the domain paused, and it is destroyed only when its file and the cluster's key are
+//! durable. So until then every failure ends with a domain that runs on.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use copies::Entry;
+use nines_cli::{Exit, No, log, now};
+use nines_proto::ctl::KeyOwner;
+use xen_plan::{Saved, Wanted, keys};
+
+use super::WHY;
+use super::fingerprint::Written;
+use super::trailer::Trailer;
+use crate::identity::Identity;
+use crate::image::Image;
+use crate::lock::Cluster;
+use crate::migrate::{check_gates, drain};
+use crate::mirror::{detach_let_go, gates};
+use crate::registry::new_uuid;
+use crate::running::Running;
+use crate::state::{Mark, RunDir, remove};
+use crate::stop::free_volumes;
+use crate::unfinished::{Work, conclude};
+use crate::volume::{Surveyed, uses};
+use crate::{Context, needs, pause};
+
+/// How long the last writes of the guest may take.
+const LAST_WRITES: Duration = Duration::from_secs(60);
+
+pub fn save(context: &Context, typed: &str, file: &Path) -> anyhow::Result<Exit> {
+    let mut running = context.answering(typed)?;
+    let name = running.name.clone();
+    let failed = || format!("{name}: not saved");
+    let image = Image::new(&running, file).with_context(failed)?;
+    let surveyed = prepare(context, &mut running, &image).with_context(failed)?;
+    Work::Write { part: image.part.clone(), resume: true }.begin(&running.run, &name)?;
+    let done = write_and_destroy(context, &mut running, &image, &surveyed).with_context(failed);
+    conclude(context, &running.run, &name, &running.guard, done)?;
+    log(format_args!("{name}: saved to {}", image.file.display()));
+    Ok(Exit::Ok)
+}
+
+/// Checks what can be checked while the guest runs. Returns its volumes.
+fn prepare(context: &Context, running: &mut Running, image: &Image) -> anyhow::Result<Vec<Surveyed>> {
+    let Running { run, name, cluster, row, domain, .. } = running;
+    let status = cluster.client.status()?;
+    if !status.quorate {
+        return Err(No(format!("the cluster is not quorate: {}", status.reason.unwrap_or_default())).into());
+    }
+    cluster.refuse_to_overwrite(&image.file)?;
+    // The file has xl's name for the domain, and a restore gives the domain that name.
+    if row.name != *name {
+        context.xl.rename(row.id, name)?;
+    }
+    // A restore makes new gates, which would let requests pass to a copy that was let go.
+    if let Some(entry) = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)? {
+        detach_let_go(context, run, (row.id, name), &entry.record)?;
+        *domain = run.read(name)?.context("its note is gone")?;
+    }
+    domain.set_uuid(&row.uuid);
+    let surveyed = context.vg_tool.survey(domain)?;
+    check_gates(&gates(&uses(domain, &surveyed))).map_err(No)?;
+    Ok(surveyed)
+}
+
+fn write_and_destroy(
+    context: &Context,
+    running: &mut Running,
+    image: &Image,
+    surveyed: &[Surveyed],
+) -> anyhow::Result<()> {
+    running.run.mark(&running.name, Mark::Paused, "")?;
+    let mut file = image.write(context, running, &["save", "-p"])?;
+    let Running { run, name, guard, cluster, identity, row, domain } = running;
+    let paths: Vec<PathBuf> = domain.disks.iter().filter_map(|disk| disk.path().map(Into::into)).collect();
+    drain(&paths, &uses(domain, surveyed), LAST_WRITES).map_err(anyhow::Error::msg)?;
+    let written = Written::of(domain, surveyed);
+    let disks = written.fingerprints()?;
+    let token = new_uuid()?;
+    let trailer =
+        Trailer { name: name.clone(), token: token.clone(), config: domain.to_xl(), needs: needs::of(domain) };
+    let appended = file.metadata().and_then(|image| file.write_all(&trailer.to_bytes(image.len())));
+    appended.with_context(|| image.part.display().to_string())?;
+    Trailer::of(&file).context("what xl has written")?;
+
+    Work::Save { part: image.part.clone(), file: image.file.clone(), token: token.clone() }.begin(run, name)?;
+    image.complete(&file)?;
+    if !context.xl.is_paused(row.id)? {
+        bail!("it has not stayed paused");
+    }
+    let (host, start) = (cluster.client.status()?.node, cluster.registered(name)?.revision);
+    let path = image.file.display().to_string();
+    let mut saved = Saved { token, file: path, host, since: now(), start, disks, ..Saved::default() };
+    let key = keys::saved(name);
+    cluster.client.put(&key, &serde_json::to_string(&saved)?, None, KeyOwner::Cluster).context(key.clone())?;
+    cluster.keep_saved(name)?;
+    context.xl.change(&["destroy", &row.id.to_string()], guard)?;
+    context.xl.destroy(identity)?;
+    // qemu's writes to a file cannot be waited for, and have certainly landed only now.
+    if let Ok(disks) = written.fingerprints()
+        && disks != saved.disks
+    {
+        saved.disks = disks;
+        cluster.client.put(&key, &serde_json::to_string(&saved)?, None, KeyOwner::Cluster).context(key)?;
+    }
+    Ok(())
+}
+
+/// If the domain is gone, the save counts. Otherwise it is taken back, because the guest may have run since.
+pub fn finish(
+    context: &Context,
+    run: &RunDir,
+    identity: &Identity,
+    (part, file): (&Path, &Path),
+    token: &str,
+) -> anyhow::Result<()> {
+    let (name, mut cluster) = (&identity.name, context.cluster()?);
+    let is_gone = context.xl.find(identity)?.iter().all(|row| row.state.ends_with('d'));
+    if is_gone && cluster.saved(name)?.is_some() {
+        return free_volumes(context, run, name);
+    }
+    cluster.discard_saved(name)?;
+    keep_running(&mut cluster, name)?;
+    pause::resume(context, run, identity)?;
+    remove(part)?;
+    if Trailer::at(file).is_some_and(|trailer| trailer.token == token) { remove(file) } else { Ok(()) }
+}
+
+/// Takes back [`Cluster::keep_saved`].
+pub fn keep_running(cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
+    if cluster.enrolment(name, false)?.is_some_and(|enrolled| enrolled.value.why == WHY) {
+        cluster.want(name, Wanted::Up, "")?;
+    }
+    Ok(())
+}

@@ -1,0 +1,132 @@
+//! The file of a saved domain: xl's own format, and behind it a trailer that xl does not read.
+//!
+//! ```text
+//! xl's image     begins with `Xen saved domain, xl format`
+//! JSON           see [`Trailer`]
+//! 8 bytes        length of xl's image     little-endian, as the next two
+//! 4 bytes        length of the JSON
+//! 4 bytes        CRC-32 of the JSON
+//! 16 bytes       `fivenines save 1`
+//! ```
+
+use std::io::{self, Read, Seek, SeekFrom};
+
+use serde::{Deserialize, Serialize};
+use xen_plan::Need;
+
+use crate::domain::check_name;
+
+const XL: &[u8] = b"Xen saved domain, xl format\n \0 \r";
+const MAGIC: &[u8; 16] = b"fivenines save 1";
+const FOOT: u64 = 32;
+/// Longest JSON, in bytes. It has a domain file of 1 MiB at most, with escapes.
+const MAX_JSON: u32 = 16 << 20;
+
+/// What a host has to know to restore the domain.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trailer {
+    pub name: String,
+    /// The same as in the cluster's key, while this file may be restored.
+    pub token: String,
+    /// The domain's note.
+    pub config: String,
+    /// What the domain's next boot needs.
+    #[serde(default)]
+    pub needs: Vec<Need>,
+}
+
+/// Why a file cannot be restored.
+#[derive(Debug, thiserror::Error)]
+pub enum Unfit {
+    #[error("is not a saved domain")]
+    Foreign,
+    #[error("is not complete, or was saved by xl alone; then nobody knows whether the domain has run since")]
+    NoTrailer,
+    #[error("is damaged")]
+    Damaged,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+impl Trailer {
+    /// The bytes that follow an image of this length.
+    #[must_use]
+    pub fn to_bytes(&self, image: u64) -> Vec<u8> {
+        let json = serde_json::to_vec(self).unwrap_or_default();
+        let length = u32::try_from(json.len()).unwrap_or(u32::MAX);
+        [&json[..], &image.to_le_bytes(), &length.to_le_bytes(), &crc32fast::hash(&json).to_le_bytes(), MAGIC].concat()
+    }
+
+    /// Reads the trailer of a file.
+    ///
+    /// # Errors
+    /// The file was not written by `xen-domctl save`, or has changed since.
+    pub fn of(mut file: impl Read + Seek) -> Result<Self, Unfit> {
+        let size = file.seek(SeekFrom::End(0))?;
+        let mut read = |offset: u64, length: u64| {
+            let mut bytes = Vec::new();
+            file.seek(SeekFrom::Start(offset))?;
+            file.by_ref().take(length).read_to_end(&mut bytes).map(|_| bytes)
+        };
+        if read(0, XL.len() as u64)? != XL {
+            return Err(Unfit::Foreign);
+        }
+        let end = size.saturating_sub(FOOT);
+        let (image, length, crc) = numbers(&read(end, FOOT)?).ok_or(Unfit::NoTrailer)?;
+        if length > MAX_JSON || image.checked_add(length.into()) != Some(end) {
+            return Err(Unfit::Damaged);
+        }
+        let json = read(image, length.into())?;
+        let trailer = serde_json::from_slice::<Self>(&json).ok().filter(|_| crc32fast::hash(&json) == crc);
+        trailer.filter(|trailer| check_name(&trailer.name).is_ok()).ok_or(Unfit::Damaged)
+    }
+}
+
+/// The three numbers in the last bytes of a file.
+fn numbers(foot: &[u8]) -> Option<(u64, u32, u32)> {
+    let (image, rest) = foot.strip_suffix(MAGIC)?.split_first_chunk()?;
+    let (length, crc) = rest.split_first_chunk()?;
+    Some((u64::from_le_bytes(*image), u32::from_le_bytes(*length), u32::from_le_bytes(crc.try_into().ok()?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    const GOLDEN: &[u8] = b"Xen saved domain, xl format\n \0 \rmemory\
+        {\"name\":\"g\",\"token\":\"t\",\"config\":\"c\",\"needs\":[]}\x26\0\0\0\0\0\0\0\x30\0\0\0\xc7\xdc\x94\xbc\
+        fivenines save 1";
+
+    fn of(bytes: &[u8]) -> Result<Trailer, Unfit> {
+        Trailer::of(io::Cursor::new(bytes))
+    }
+
+    #[test]
+    fn the_format_stays_as_it_is() {
+        let trailer = Trailer { name: "g".into(), token: "t".into(), config: "c".into(), needs: Vec::new() };
+        assert_eq!(trailer.to_bytes(38), GOLDEN[38..]);
+        assert_eq!(of(GOLDEN).unwrap(), trailer);
+    }
+
+    #[test]
+    fn a_file_that_is_cut_or_has_a_damaged_trailer_is_refused() {
+        for at in 0..GOLDEN.len() {
+            assert!(of(&GOLDEN[..at]).is_err(), "cut at {at}");
+            assert!(of(&[&GOLDEN[..at], &GOLDEN[at + 1..]].concat()).is_err(), "byte {at} is missing");
+            let mut changed = GOLDEN.to_vec();
+            changed[at] ^= 1;
+            assert_eq!(of(&changed).is_ok(), (32..38).contains(&at), "byte {at} is changed");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_trailer_reads_back(name in "[a-z]{1,9}", token: String, config: String, memory: Vec<u8>) {
+            let trailer = Trailer { name, token, config, needs: Vec::new() };
+            let image = [XL, &memory].concat();
+            let file = [&image[..], &trailer.to_bytes(image.len() as u64)].concat();
+            prop_assert_eq!(of(&file).unwrap(), trailer);
+        }
+    }
+}

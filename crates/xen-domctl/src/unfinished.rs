@@ -1,0 +1,146 @@
+//! Commands with several steps note what they have begun. One function finishes or undoes that work, whichever the
+//! state of the domain allows. The command itself calls it, whether its steps have succeeded or not. If the command is
+//! killed, xen-keeper or the next command for the domain calls it.
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, anyhow};
+use nines_cli::log;
+use serde::{Deserialize, Serialize};
+
+use crate::change::{disks, rename};
+use crate::identity::Identity;
+use crate::state::{Guard, Mark, RunDir, remove};
+use crate::{Context, pause, reboot, saved};
+
+/// What a command has begun.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(tag = "work", rename_all = "kebab-case")]
+pub enum Work {
+    /// xl writes the domain's memory to `part`. The cluster knows nothing of that yet.
+    Write {
+        part: PathBuf,
+        resume: bool,
+    },
+    /// The file of a save is complete, and the cluster may have been told of it.
+    Save {
+        part: PathBuf,
+        file: PathBuf,
+        token: String,
+    },
+    Restore {
+        resume: bool,
+    },
+    /// The domain gets this disk, or gives it up.
+    Disk {
+        specification: String,
+    },
+    /// xl's part of a reboot, for a domain that xl does not watch.
+    Reboot,
+    /// `was_up`: the domain is enrolled, and was to run.
+    Rename {
+        to: String,
+        was_up: bool,
+    },
+}
+
+impl Work {
+    pub fn begin(&self, run: &RunDir, name: &str) -> anyhow::Result<()> {
+        run.mark(name, Mark::Work, &serde_json::to_string(self)?)
+    }
+
+    fn of(run: &RunDir, name: &str) -> anyhow::Result<Option<Self>> {
+        let read =
+            |text: String| serde_json::from_str(&text).with_context(|| format!("{name}: unfinished work `{text}'"));
+        run.marked(name, Mark::Work).map(read).transpose()
+    }
+
+    /// Whether the domain must not be used until this work is finished. Other work is tried only once.
+    fn is_binding(&self) -> bool {
+        matches!(self, Self::Save { .. } | Self::Restore { .. } | Self::Rename { .. })
+    }
+
+    fn noun(&self) -> &'static str {
+        match self {
+            Self::Write { .. } => "a save or a dump",
+            Self::Save { .. } => "a save",
+            Self::Restore { .. } => "a restore",
+            Self::Disk { .. } => "a change of its disks",
+            Self::Reboot => "a reboot",
+            Self::Rename { .. } => "a rename",
+        }
+    }
+}
+
+/// Finishes or undoes the work that was begun for the domain, if there is any.
+pub fn finish(context: &Context, run: &RunDir, name: &str, guard: &Guard) -> anyhow::Result<()> {
+    let Some(work) = Work::of(run, name)? else { return Ok(()) };
+    let identity = Identity::of(run, name)?.by_uuid();
+    let finished = match &work {
+        Work::Write { part, resume } => {
+            let resumed = if *resume { pause::resume(context, run, &identity) } else { Ok(()) };
+            resumed.and(remove(part))
+        }
+        Work::Save { part, file, token } => saved::finish_save(context, run, &identity, (part, file), token),
+        Work::Restore { resume } => saved::finish_restore(context, run, &identity, *resume),
+        Work::Disk { specification } => disks::finish(context, run, &identity, specification),
+        Work::Reboot => reboot::finish(context, run, &identity, guard),
+        Work::Rename { to, was_up } => rename::finish(context, run, &identity, to, *was_up),
+    };
+    if finished.is_err() && work.is_binding() {
+        let noun = work.noun();
+        return finished
+            .context(format!("{name}: {noun} is unfinished, and xen-keeper or the next command tries again"));
+    }
+    run.unmark(name, Mark::Work)?;
+    finished
+}
+
+/// As [`finish`], after a command's steps have ended with `done`. An error says which state the domain is left in.
+pub fn conclude(
+    context: &Context,
+    run: &RunDir,
+    name: &str,
+    guard: &Guard,
+    done: anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    match (done, finish(context, run, name, guard)) {
+        (Ok(()), Ok(())) => Ok(()),
+        (Err(error), Ok(())) => {
+            let text = format!("{error:#}; {}", context.seen(run, name));
+            Err(if error.downcast_ref::<nines_cli::No>().is_some() {
+                nines_cli::No(text).into()
+            } else {
+                anyhow!(text)
+            })
+        }
+        (Ok(()), Err(error)) => Err(anyhow!("{error:#}; {}", context.seen(run, name))),
+        (Err(error), Err(undo)) => Err(anyhow!("{error:#}; {undo:#}")),
+    }
+}
+
+/// As [`finish`], for what another process has left.
+pub fn take_over(context: &Context, run: &RunDir, name: &str, guard: &Guard) -> anyhow::Result<()> {
+    let Some(work) = Work::of(run, name)? else { return Ok(()) };
+    log(format_args!("{name}: clearing up after {} that was not finished", work.noun()));
+    finish(context, run, name, guard)
+}
+
+/// Gives up the work for a domain that is about to be destroyed.
+pub fn abandon(context: &Context, run: &RunDir, name: &str, guard: &Guard) -> anyhow::Result<()> {
+    match Work::of(run, name).unwrap_or_default() {
+        Some(Work::Rename { .. }) => return take_over(context, run, name, guard),
+        Some(Work::Write { part, .. } | Work::Save { part, .. }) => remove(&part)?,
+        Some(Work::Restore { .. } | Work::Disk { .. } | Work::Reboot) | None => {}
+    }
+    run.unmark(name, Mark::Work)
+}
+
+/// The domains with work that no process is doing any more.
+#[must_use]
+pub fn interrupted() -> Vec<String> {
+    let Ok(run) = RunDir::open() else { return Vec::new() };
+    let mut names = run.with_mark(Mark::Work).unwrap_or_default();
+    names.retain(|name| !run.is_guarded(name));
+    names
+}

@@ -1,0 +1,67 @@
+//! Runs `xen-domctl tend` for the domains of this host that nobody else sees to, enrolled or not: xl's process for the
+//! domain has ended, or a command was killed in the middle of its work.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use xen_plan::Outcome;
+
+/// The pause after the first try that has failed. Each further pause is twice as long, up to [`LONGEST`].
+const FIRST: Duration = Duration::from_secs(5);
+const LONGEST: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+pub struct Tending(BTreeMap<String, Try>);
+
+#[derive(Debug, Default)]
+struct Try {
+    /// No command begins before this time. `None`: one is under way.
+    next: Option<Duration>,
+    pause: Duration,
+}
+
+impl Tending {
+    /// Takes the domains that need tending, and returns those for which a command is to begin now.
+    pub fn look(&mut self, now: Duration, mut domains: Vec<String>) -> Vec<String> {
+        self.0.retain(|domain, tried| tried.next.is_none() || domains.contains(domain));
+        domains.retain(|domain| {
+            let tried = self.0.entry(domain.clone()).or_insert(Try { next: Some(now), pause: Duration::ZERO });
+            tried.next.take_if(|next| *next <= now).is_some()
+        });
+        domains
+    }
+
+    pub fn ended(&mut self, now: Duration, domain: &str, outcome: &Outcome) {
+        if let Some(tried) = self.0.get_mut(domain) {
+            // A pause follows a success too, in case the command has found nothing to do.
+            tried.pause = if *outcome == Outcome::Done { FIRST } else { (tried.pause * 2).clamp(FIRST, LONGEST) };
+            tried.next = Some(now + tried.pause);
+        }
+    }
+
+    pub fn counts_time(&self) -> bool {
+        !self.0.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_command_runs_at_a_time_and_failures_make_the_pauses_longer() {
+        let mut tending = Tending::default();
+        let mut begun = Vec::new();
+        for second in 0..100 {
+            let now = Duration::from_secs(second);
+            if !tending.look(now, vec!["web".into(), "web".into()]).is_empty() {
+                assert!(tending.look(now, vec!["web".into()]).is_empty());
+                tending.ended(now, "web", &Outcome::Refused(String::new()));
+                begun.push(second);
+            }
+        }
+        assert_eq!(begun, [0, 5, 15, 35, 75]);
+        tending.look(Duration::from_secs(100), Vec::new());
+        assert!(!tending.counts_time());
+    }
+}
