@@ -1,0 +1,87 @@
+# Sourced by steps.sh: what takes a step back. The step may not have happened, or may have been taken back already.
+# shellcheck shell=sh disable=SC2154 # work is steps.sh's
+
+# undo_step NUMBER
+undo_step() {
+    [ -s "$work/undo.$1" ] || return 0
+    # The terminal may be gone, and a command must not fail because of its output.
+    # shellcheck disable=SC1090 # written by at_end
+    said=$(. "$work/undo.$1" 2>&1 </dev/null) || {
+        say "left undone: $(tr -d "'" <"$work/undo.$1" | sed 's/^ \(unless_kept \)*//'): $said"
+        return 1
+    }
+    : >"$work/undo.$1"
+}
+
+undo_all() {
+    last=0 undone=0
+    while [ -e "$work/undo.$((last + 1))" ]; do last=$((last + 1)); done
+    while [ "$last" -gt 0 ]; do
+        undo_step "$last" || undone=1
+        last=$((last - 1))
+    done
+    rm -rf "$work"
+    return "$undone"
+}
+
+unless_kept() { [ -e "$work/kept" ] || "$@"; }
+
+# end_group PID: ends that process and its group, and waits until they have given up their files.
+end_group() {
+    kill -TERM "$1" "-$1" 2>/dev/null || :
+    tries=0
+    while kill -0 "-$1" 2>/dev/null && [ $((tries += 1)) -le 300 ]; do
+        [ "$tries" != 50 ] || kill -KILL "-$1"
+        sleep 0.1
+    done
+}
+
+# unmount DIRECTORY: with all that is mounted below it.
+unmount() {
+    findmnt -rno TARGET | sort -r | while read -r mounted; do
+        case $mounted in "$1" | "$1"/*) umount "$mounted" || exit ;; esac
+    done
+}
+
+# remove_mount DIRECTORY
+remove_mount() { unmount "$1" && { [ ! -d "$1" ] || rmdir "$1"; }; }
+
+# stop_array DEVICE. mdadm leaves its link in /dev/md behind where no udev runs.
+stop_array() {
+    [ ! -b "$1" ] || [ ! -e "/sys/block/$(basename "$(readlink -f "$1")")" ] || mdadm --quiet --stop "$1" || return
+    [ ! -L "$1" ] || rm -f "$1"
+}
+
+# remove_mapping NAME
+remove_mapping() { ! dmsetup info "$1" >/dev/null 2>&1 || dmsetup remove --retry "$1"; }
+
+# blank_disk DISK PARTITION...
+blank_disk() {
+    disk=$1
+    shift
+    for partition in "$@"; do
+        [ ! -b "$partition" ] || wipefs -q -a "$partition" || return
+    done
+    dd if=/dev/zero of="$disk" bs=1M count=1 conv=fsync status=none && wipefs -q -a -f "$disk" && blockdev --rereadpt "$disk"
+}
+
+# remove_tagged TAG: the volumes that were created with this tag, and so no others of the same name.
+remove_tagged() {
+    listed=$(vg-tool lvs --noheadings -o lv_full_name,lv_tags) || return
+    # shellcheck disable=SC2046 # names of volumes
+    set -- $(echo "$listed" | awk -v tag="$1" 'index("," $2 ",", "," tag ",") { print $1 }')
+    [ $# = 0 ] || vg-tool lvremove -q -f "$@"
+}
+
+# unenroll DOMAIN. Exit status 1 means that it is not enrolled.
+unenroll() { xen-domctl unenroll "$1" || [ $? = 1 ]; }
+
+# unpause DOMAIN
+unpause() {
+    case $(xen-domctl list --json | jq -r --arg name "$1" 'select(.name == $name).state') in
+        '' | ??p*) xen-domctl unpause "$1" ;;
+    esac
+}
+
+# remove_link LINK FILE: only if it is a link to that file, and not what somebody else has put there.
+remove_link() { [ "$(stat -c %i "$1" 2>/dev/null)" != "$(stat -c %i "$2")" ] || rm "$1"; }

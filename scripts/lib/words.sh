@@ -1,0 +1,87 @@
+# Sourced by node-layout and the domu programs: their command lines and their messages.
+# shellcheck shell=sh
+export LC_ALL=C
+program=${0##*/}
+
+say() { printf '%s: %s\n' "$program" "$*" >&2; }
+# die MESSAGE: an error. refuse MESSAGE: the answer is no.
+die() { say "$@" && exit 2; }
+refuse() {
+    say "$@"
+    failure=1
+    exit 1
+}
+# Other programs have other exit codes.
+failure=2
+trap '[ $? = 0 ] || exit "$failure"' EXIT
+
+# quote WORD...: sets $quoted to these words, as the shell reads them back.
+quote() {
+    quoted=
+    for rest in "$@"; do
+        quoted="$quoted '"
+        while [ "${rest#*\'}" != "$rest" ]; do
+            quoted="$quoted${rest%%\'*}'\\''" rest=${rest#*\'}
+        done
+        quoted="$quoted$rest'"
+    done
+}
+
+# read_options WITH-VALUE WITHOUT ARGUMENT...: the first two are lists of long options. --no-enroll sets $no_enroll, and
+# so on. The other arguments are left in $operands, for `eval set'. --help prints the comment at the program's top.
+read_options() {
+    with_value=" $1 " without=" $2 " operands=
+    shift 2
+    while [ $# -gt 0 ]; do
+        option=${1%%=*}
+        option=${option#--}
+        case $1 in
+            -h | --help)
+                sed -n '2,/^set/s/^# \{0,1\}//p' "$0"
+                exit
+                ;;
+            --)
+                shift
+                quote "$@"
+                operands=$operands$quoted
+                return
+                ;;
+            - | [!-]* | '')
+                quote "$1"
+                operands=$operands$quoted
+                shift
+                continue
+                ;;
+        esac
+        case $option in *[!a-z0-9-]* | '') option='?' ;; esac
+        case $1:$with_value in
+            --*=*:*" $option "*) value=${1#*=} ;;
+            *" $option "*) value=${2-} && shift $(($# > 1)) ;;
+            *) case $without in *" ${1#--} "*) value=1 ;; *) die "$1: no such option: see $program --help" ;; esac ;;
+        esac
+        [ -n "$value" ] || die "--$option needs a value"
+        case $option in *-*) option=${option%-*}_${option#*-} ;; esac
+        eval "$option=\$value"
+        shift
+    done
+}
+
+# megabytes OPTION SIZE: prints the size in MiB. As for lvcreate, a number without a unit is MiB.
+megabytes() {
+    number=${2%[mMgGtT]}
+    case $number in
+        '' | 0* | *[!0-9]* | ????????*) die "$1 $2: not a size, such as 512M, 4G or 1T" ;;
+    esac
+    case $2 in
+        *[gG]) echo $((number << 10)) ;;
+        *[tT]) echo $((number << 20)) ;;
+        *) echo "$number" ;;
+    esac
+}
+
+# quietly COMMAND...: shows what it prints only if it fails.
+quietly() { said=$("$@" 2>&1) || die "$1: $said"; }
+
+# needs PROGRAM PACKAGE
+needs() { command -v "$1" >/dev/null || die "$1 is missing: apt-get install $2"; }
+needs_root() { [ "$(id -u)" = 0 ] || die 'only root can do that'; }
