@@ -1,0 +1,37 @@
+# Sourced after lib-lab.sh by the tests that make hosts and guests.
+# shellcheck shell=sh disable=SC2154 # top and LAB are the libraries'
+
+# give_scripts NODE...: node-layout and the domu programs, beside our other programs.
+give_scripts() {
+    for node in "$@"; do
+        tar -C "$top/scripts" -cf - lib node-layout domu-new domu-backup domu-restore |
+            on "$node" 'mkdir -p /opt/fivenines && tar -C /opt/fivenines -xf -'
+    done
+}
+
+# give_grub NODE: what node-layout needs there.
+give_grub() {
+    extra=$("$top/tests/lab/image/extra" boot)
+    on "$1" 'tar -C / -xf -' <"$extra/tools.tar"
+}
+
+# a_template NODE VG/LV [DISK]: a new volume with a Debian that debootstrap has installed on this machine.
+a_template() {
+    extra=$("$top/tests/lab/image/extra" debian)
+    on "$1" "vg-tool lvcreate -q -y -n ${2#*/} -L $(wc -c <"$extra/root.ext4")b ${2%/*} ${3-} &&
+        dd of=/dev/$2 bs=1M iflag=fullblock oflag=direct conv=fsync status=none" <"$extra/root.ext4"
+}
+
+# a_group: node1 and node2 are a cluster, and have a disk each in the group vg.
+a_group() {
+    give_programs node1 node2
+    give_scripts node1 node2
+    a_cluster node1 node2
+    for host in node1 node2; do
+        on "$host" 'modprobe aoe aoe_deadsecs=30 aoe_iflist=eth1'
+        exports "$host"
+    done
+    await node1 30 'aoe-discover && aoe-stat e0.1'
+    await node2 30 'aoe-discover && aoe-stat e0.0'
+    on node1 'vg-tool vgcreate vg /dev/vdc /dev/etherd/e0.1'
+}
