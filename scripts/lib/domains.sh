@@ -1,0 +1,127 @@
+# Sourced after steps.sh by the domu programs: the name, the volumes and the file of a domain.
+# shellcheck shell=sh disable=SC2154,SC2016 # variables are shared with the programs; jq has its own
+
+# check_name NAME: it is also a host's name and the beginning of volumes' names, so the rules are stricter than Xen's.
+check_name() {
+    case $1 in
+        '' | [!A-Za-z]* | *[!A-Za-z0-9_.-]* | Domain-0 | *--incoming | *--migratedaway)
+            die "\`$1' is no name for a domain: a letter, and then letters, digits and _ . -"
+            ;;
+    esac
+    [ ${#1} -le 63 ] || die "\`$1' is longer than 63 characters"
+}
+
+# file_of NAME: prints the file that xen-domctl would find.
+file_of() {
+    for path in "/etc/xen/auto/$1" "/etc/xen/auto/$1.cfg" "/etc/xen/$1" "/etc/xen/$1.cfg"; do
+        [ ! -f "$path" ] || { echo "$path" && return; }
+    done
+}
+
+# survey: asks the cluster and reads the disks, for `ask'.
+survey() {
+    needs jq jq
+    {
+        cluster-stat keys xen/ --json
+        # Without a hypervisor it complains, and answers all the same.
+        xen-domctl list --cluster --json 2>"$work/said" || die "$(cat "$work/said")"
+        set -- --reportformat json --units b --nosuffix -o
+        vg-tool pvs "$@" pv_name,pv_attr,pv_free,vg_name,vg_clustered
+        vg-tool lvs "$@" lv_full_name,lv_uuid,lv_attr,lv_size,lv_tags,segtype,devices
+    } >"$work/survey"
+    targets=
+    for path in /sys/block/etherd!*/mac; do
+        read -r mac 2>/dev/null <"$path" || continue
+        path=${path%/mac}
+        targets="$targets/dev/etherd/${path#*!} $mac
+"
+    done
+}
+
+# ask FILTER [JQ-OPTION...]: runs a filter of jq over the survey.
+ask() {
+    filter=$1
+    shift
+    jq -L "$lib" -rs --arg targets "$targets" --arg name "$name" "$@" "include \"domains\"; $filter" "$work/survey"
+}
+
+# prepare_domain: checks that $name is free, and chooses $vg if it is empty. $places gets a line for each host with its
+# disks of that group, the host with the most free space first, unless $disks names them.
+prepare_domain() {
+    path=$(file_of "$name")
+    [ -z "$path" ] || refuse "$name: there is a domain of that name: $path"
+    answer=$(ask '. as $all | (rows("pv_name") | map(select(.vg_clustered != ""))) as $disks
+        | ($disks | map(.vg_name) | unique | map(select($vg == "" or . == $vg))) as $groups
+        | [$disks[] | select(.vg_name == $groups[0] and .pv_attr == "a--") | .host = (.pv_name as $disk | $all | host_of($disk; $targets))]
+        | group_by(.host) | sort_by(-(map(.pv_free | tonumber) | add)) | map(map(.pv_name) | join(" "))
+        | @sh "groups=\($groups | join(" ")) places=\(join("\n")) is_known=\(any($all[]; .name == $name))",
+          @sh "has_record=\($all | key("xen/copies/" + $name) != null) taken=\($all | rows("lv_size") | map(.lv_full_name) | join(" "))"' --arg vg "$vg")
+    eval "$answer"
+    ! "$is_known" || refuse "$name: the cluster has a domain of that name: see xen-domctl list --cluster"
+    case $groups in
+        '') die "there is no clustered volume group${vg:+ $vg}: see vg-tool vgs" ;;
+        *' '*) die "say with --vg which group to use: $groups" ;;
+    esac
+    vg=$groups
+    [ -z "$disks" ] || places=$(printf '%s\n' "$disks" | tr , '\n')
+    hosts=$(printf '%s\n' "$places" | grep -c .) || die "$vg: has no disk for new volumes: see vg-tool pvs"
+    read -r tag </proc/sys/kernel/random/uuid
+    tag=unfinished.$tag created=
+    on_failure remove_tagged "$tag"
+}
+
+needs_hosts() {
+    [ "$hosts" -ge "$1" ] ||
+        refuse "$vg: a mirror needs the disks of $1 hosts, and there are those of $hosts: see vg-tool pvs, or name them with --disks"
+}
+
+# create_volume LV BYTES PLACE: PLACE is the number of a line of $places, from 0 and going round, or raid1.
+create_volume() {
+    case " $taken " in *" $vg/$1 "*) refuse "$vg/$1: there is a volume of that name: see vg-tool lvs -o +lv_tags" ;; esac
+    created="$created $vg/$1"
+    if [ "$3" = raid1 ]; then
+        needs_hosts 2
+        set -- -n "$1" -L "$2b" --type raid1 -m 1 "$vg"
+        where=${disks:+$places}
+    else
+        where=$(printf '%s\n' "$places" | sed -n "$(($3 % hosts + 1))p")
+        set -- -n "$1" -L "$2b" "$vg"
+    fi
+    say "creating $vg/$2${where:+ on $where}"
+    # shellcheck disable=SC2086 # a list of disks
+    vg-tool lvcreate -q -y --addtag "$tag" "$@" $where </dev/null
+}
+
+# new_array: sets $array to a name under which this host can run a guest's mirror, until `undo_step $array_step'.
+new_array() {
+    array=/dev/md/$program-$$
+    at_end stop_array "$array"
+    # shellcheck disable=SC2034 # for the caller
+    array_step=$step
+}
+
+# random_mac: prints five bytes of a new Ethernet address. It is a locally administered one, as in the white paper.
+random_mac() { printf aa && od -An -N4 -tx1 /dev/urandom | tr ' ' :; }
+
+# install_domain FILE: frees the new volumes for all hosts, and makes FILE the domain's file, $domain_file.
+install_domain() {
+    # shellcheck disable=SC2086 # a list of volumes
+    vg-tool lvchange -q -an $created
+    # The record of a deleted domain would call the new copies old.
+    ! "$has_record" || xen-domctl copies --forget "$name"
+    domain_file=/etc/xen/$name.cfg
+    mkdir -p /etc/xen
+    at_end rm -f "$domain_file.$$"
+    (umask 077 && cp "$1" "$domain_file.$$")
+    sync "$domain_file.$$"
+    on_failure remove_link "$domain_file" "$domain_file.$$"
+    ln "$domain_file.$$" "$domain_file"
+    sync /etc/xen
+}
+
+# keep_domain: the last step.
+keep_domain() {
+    keep_all
+    # shellcheck disable=SC2086 # a list of volumes
+    vg-tool lvchange -q --deltag "$tag" $created || say "the volumes keep the tag $tag, which does no harm"
+}

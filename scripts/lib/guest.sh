@@ -1,0 +1,77 @@
+# Sourced by domu-new: the settings of a new Debian system, which is mounted on $root.
+# shellcheck shell=sh disable=SC2154 # variables are domu-new's
+
+# put PATH: standard input becomes this file of the guest. A link in the guest would lead to a file of this host.
+put() {
+    folder=${1%/*}
+    while [ -n "$folder" ]; do
+        [ ! -L "$root$folder" ] || die "$folder: is a link in the guest, so $1 cannot be written"
+        folder=${folder%/*}
+    done
+    [ -d "$root${1%/*}" ] || mkdir -p "$root${1%/*}"
+    rm -f "$root$1"
+    cat >"$root$1"
+}
+
+# has PATH: whether the guest has this file, and not a link.
+has() { [ -f "$root$1" ] && [ ! -L "$root$1" ]; }
+
+in_guest() { chroot "$root" "$@"; }
+
+set_names() {
+    echo "$name" | put /etc/hostname
+    echo "$name" | put /etc/mailname
+    printf '127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n%s %s\n' "${address:-127.0.1.1}" "$name" | put /etc/hosts
+    # A clone must not be taken for its template.
+    ! has /etc/machine-id || tr -d - </proc/sys/kernel/random/uuid | put /etc/machine-id
+    ! has /var/lib/dbus/machine-id || put /var/lib/dbus/machine-id <"$root/etc/machine-id"
+    if has /etc/ssh/sshd_config; then
+        in_guest sh -c 'rm -f /etc/ssh/ssh_host_*_key /etc/ssh/ssh_host_*_key.pub; ssh-keygen -A' >&2
+    fi
+}
+
+set_network() {
+    {
+        printf 'source /etc/network/interfaces.d/*\n\nauto lo\niface lo inet loopback\n\nauto eth0\n'
+        if [ -z "$address" ]; then
+            echo 'iface eth0 inet dhcp'
+        else
+            printf 'iface eth0 inet static\n    address %s/%s\n' "$address" "$prefix"
+            [ -z "$gateway" ] || echo "    gateway $gateway"
+        fi
+    } | put /etc/network/interfaces
+}
+
+# without PATH PATTERN: keeps the lines of the guest's file that do not match, in $work/lines.
+without() {
+    : >"$work/lines"
+    ! has "$1" || grep -Ev "$2" "$root$1" >"$work/lines" || [ $? = 1 ]
+}
+
+set_root() {
+    without /etc/fstab '^# UNCONFIGURED|^[^#[:space:]]+[[:space:]]+/[[:space:]]'
+    { echo "UUID=$uuid / $fs defaults 0 1" && cat "$work/lines"; } | put /etc/fstab
+}
+
+# With this policy and a bitmap, the guest takes a returned disk back into its mirror: see vg-keeper(8).
+set_mirror() {
+    without /etc/mdadm/mdadm.conf '^(ARRAY|POLICY)'
+    array_uuid=$(mdadm --detail --export "$array" | sed -n 's/^MD_UUID=//p')
+    printf 'POLICY action=re-add\nARRAY /dev/md0 UUID=%s\n' "$array_uuid" | cat "$work/lines" - | put /etc/mdadm/mdadm.conf
+}
+
+# systemd finds the console by itself.
+set_console() {
+    has /etc/inittab || return 0
+    without /etc/inittab 'getty.* (tty[0-9]|hvc0)'
+    echo 'co:2345:respawn:/sbin/getty 38400 hvc0' | cat "$work/lines" - | put /etc/inittab
+}
+
+# The kernel is a file of the host, and so are its modules.
+add_modules() {
+    modules=/lib/modules/${kernel##*/vmlinuz-}
+    [ -d "$modules" ] && ! in_guest test -d "$modules" || return 0
+    say "copying $modules"
+    # shellcheck disable=SC2016 # for that shell
+    long sh -c 'tar -C "$1" -cf - . | chroot "$2" sh -c '\''mkdir -p "$0" && tar -C "$0" -xf -'\'' "$1"' sh "$modules" "$root"
+}

@@ -1,0 +1,34 @@
+# What domu-restore makes of a backup's table of contents, see domu-backup(8).
+include "domains";
+
+def is_count: type == "number" and . == floor and . >= 0 and . < 1e15;
+
+def is_sound:
+    (.name | test("\\A[\\w.+-]+\\z")) and (.time | is_count) and (.file | type == "string") and (.volumes | length > 0)
+    and all(.volumes[]; (.bytes | is_count and . > 0) and (.host | is_count) and (.copies | length > 0)
+        and all(.copies[]; test("\\A[\\w.+-]+/[\\w.+][\\w.+-]*\\z")));
+
+# The new name of the volume VG/LV, without a group.
+def renamed($old; $new): split("/")[1] | if startswith($old) then $new + .[$old | length:] else "\($new)_\(.)" end;
+
+# Sets `volumes', with a word BYTES:PLACE:COPY:COPY... for each one, and `summary'. Without a name, volumes keep theirs.
+def variables($name):
+    if is_sound then . else error("not sound") end | .name as $old
+    | [.volumes[] | [.bytes, if .raid1 then "raid1" else .host end, (.copies[] | if $name == "" then . else renamed($old; $name) end)]
+       | map(tostring) | join(":")] as $volumes
+    | @sh "volumes=\($volumes | join(" ")) summary=\("\($old) of \(.time | todate), \([.volumes[].bytes] | add / 1048576 | ceil) MiB")";
+
+# The domain's file with the new name and volumes. $mac has the first five bytes of its new Ethernet addresses.
+def new_file($name; $vg; $uuid; $mac):
+    .name as $old | [.volumes[].copies[]] as $copies
+    | def new_path: . as $parameter
+        | first($copies[] | . as $copy | select($parameter | names($copy))
+            | $parameter[:$parameter | match(prefixes).length] + "/dev/\($vg)/\(renamed($old; $name))") // .;
+      [.file | pieces[] | select(.key == "vif" and .is_string).text[1:-1]] as $cards
+    | .file | change_strings(
+        if .key == "name" then $name
+        elif .key == "disk" then .text | split(",") | map(new_path) | join(",")
+        elif $name == $old then .text
+        elif .key == "uuid" then $uuid
+        elif .key == "vif" then .text as $card | $card | sub("mac=[0-9A-Fa-f:]+"; "mac=\($mac):\(100 + ($cards | index([$card])) | tostring | .[1:])")
+        else .text end);
