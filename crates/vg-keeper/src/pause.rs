@@ -11,6 +11,8 @@ use nines_sys::child::output;
 
 /// This folder has an empty file for each paused domain, because vg-keeper may end before the domain goes on.
 const PAUSED: &str = "/run/vg-keeper/paused";
+/// `xen-domctl` has the file NAME.paused here while a person or a command wants the domain to stand still.
+const NOTES: &str = "/run/xen-domctl";
 /// How long xl may take. It waits for other calls of xl.
 const LIMIT: Duration = Duration::from_secs(20);
 const OUTPUT: usize = 64 << 10;
@@ -73,14 +75,31 @@ impl Pauses {
 fn xl(domain: &str, paused: bool) -> io::Result<()> {
     let run = |arguments: &[&str]| {
         let ended = output(Command::new("xl").args(arguments), OUTPUT, LIMIT)?;
-        ended.ok_or_else(|| io::Error::other(format!("xl {}: takes too long", arguments.join(" "))))
+        let ended = ended.ok_or_else(|| io::Error::other(format!("xl {}: takes too long", arguments.join(" "))));
+        ended.map(|(status, output)| status.success().then(|| String::from_utf8_lossy(&output).into_owned()))
     };
+    set(run, &Path::new(NOTES).join(format!("{domain}.paused")), domain, paused)
+}
+
+/// As [`xl`]. `run` returns xl's output if xl succeeds. `wish` is the file that says that a person has paused the domain.
+fn set(run: impl Fn(&[&str]) -> io::Result<Option<String>>, wish: &Path, domain: &str, paused: bool) -> io::Result<()> {
+    let state = || {
+        let listed = run(&["list"])?.ok_or_else(|| io::Error::other("xl list has failed"))?;
+        io::Result::Ok(is_paused(&listed, domain))
+    };
+    if wish.exists() {
+        if !paused {
+            return Ok(());
+        }
+        // Somebody has ended that pause with xl alone.
+        if state().is_ok_and(|state| state == Some(false)) {
+            let _ = fs::remove_file(wish);
+        }
+    }
     let verb = if paused { "pause" } else { "unpause" };
     run(&[verb, domain])?;
     // xl's exit status does not say whether the domain is paused.
-    let (status, listed) = run(&["list"])?;
-    match is_paused(&String::from_utf8_lossy(&listed), domain) {
-        _ if !status.success() => Err(io::Error::other(format!("xl list: {status}"))),
+    match state()? {
         Some(state) if state != paused => Err(io::Error::other(format!("xl {verb} {domain} has no effect"))),
         _ => Ok(()),
     }
@@ -110,6 +129,23 @@ mod tests {
         assert!(pauses.resume_with("web", |_, _| Err(io::Error::other("no"))).is_err());
         pauses.resume_with("web", |_, _| Ok(())).unwrap();
         assert_eq!(Pauses::of(folder.path()).unwrap().domains().keys().collect::<Vec<_>>(), ["db"]);
+    }
+
+    #[test]
+    fn a_domain_that_a_person_has_paused_stays_paused() {
+        let folder = tempfile::tempdir().unwrap();
+        let wish = folder.path().join("web.paused");
+        for (by_person, left) in [(1, 2), (0, 0)] {
+            fs::write(&wish, "").unwrap();
+            let pauses = std::cell::Cell::new(by_person);
+            let run = |arguments: &[&str]| {
+                pauses.set(pauses.get() + i32::from(arguments[0] == "pause") - i32::from(arguments[0] == "unpause"));
+                Ok(Some(format!("web 1 128 1 {} 3.1", if pauses.get() > 0 { "--p---" } else { "-b----" })))
+            };
+            set(run, &wish, "web", true).unwrap();
+            set(run, &wish, "web", false).unwrap();
+            assert_eq!((pauses.get(), wish.exists()), (left, by_person > 0));
+        }
     }
 
     #[test]
