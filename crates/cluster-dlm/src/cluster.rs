@@ -1,0 +1,159 @@
+//! Reads and writes the keys through cluster-join.
+
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use nines_proto::ctl::{
+    Client, ClientError, ErrorKind, KeyEntry, KeyOwner, Member, MemberState, Mode, Request, Status, Value,
+};
+use nines_sys::poll::poll_until;
+use nix::poll::{PollFd, PollFlags};
+
+use crate::decide::{Cluster, Host, Standing};
+use crate::keys::{self, Record};
+
+/// How long a change may take. Without a majority it would wait, and the kernel's events with it.
+const ANSWER: Option<Duration> = Some(Duration::from_secs(10));
+
+/// A connection that waits for changes of keys. It is readable when there is one.
+#[derive(Debug)]
+pub struct Watch {
+    client: Client,
+    call: Option<u64>,
+}
+
+impl Watch {
+    pub fn connect(socket: Option<&Path>) -> Result<Self, ClientError> {
+        Ok(Self { client: Client::connect(socket)?, call: None })
+    }
+
+    /// Waits for changes after `revision`, unless it waits already.
+    pub fn ask(&mut self, prefix: &str, revision: u64) -> Result<(), ClientError> {
+        if self.call.is_none() {
+            self.call = Some(self.client.ask(Request::Watch { prefix: prefix.into(), after: revision })?);
+        }
+        Ok(())
+    }
+
+    /// The keys that have changed, or `None` if nothing has happened. If the changes are no longer stored, the list is
+    /// empty.
+    pub fn take(&mut self) -> anyhow::Result<Option<Vec<String>>> {
+        if !poll_until(&mut [PollFd::new(self.as_fd(), PollFlags::POLLIN)], Some(Instant::now()))? {
+            return Ok(None);
+        }
+        // Without a call, the connection is readable only at its end, which this reports.
+        match self.client.wait_for(self.call.take().unwrap_or(0), ANSWER) {
+            Ok(Value::Events { events, .. }) => Ok(Some(events.into_iter().map(|event| event.key).collect())),
+            Err(error) if !is(&error, ErrorKind::Gone) => Err(error.into()),
+            _ => Ok(Some(Vec::new())),
+        }
+    }
+}
+
+impl AsFd for Watch {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.client.as_fd()
+    }
+}
+
+pub fn is(error: &ClientError, kind: ErrorKind) -> bool {
+    error.refusal().is_some_and(|refusal| refusal.kind == kind)
+}
+
+/// This host, as the kernel has to know it.
+#[derive(Debug)]
+pub struct Identity {
+    pub cluster: String,
+    pub node: u32,
+    pub boot: String,
+    pub address: IpAddr,
+}
+
+impl Identity {
+    pub fn of(status: &Status) -> anyhow::Result<Self> {
+        let me = status.members.iter().find(|member| member.name == status.node);
+        let me = me.with_context(|| format!("{}: not a node of the cluster", status.node))?;
+        let address: SocketAddr = me.address.parse().with_context(|| format!("{}: `{}'", me.name, me.address))?;
+        Ok(Self { cluster: status.cluster.clone(), node: node_id(me)?, boot: me.boot.clone(), address: address.ip() })
+    }
+}
+
+fn node_id(member: &Member) -> anyhow::Result<u32> {
+    let id = i32::try_from(member.id).map(i32::unsigned_abs);
+    id.with_context(|| format!("{}: the kernel takes no nodeid above {}", member.name, i32::MAX))
+}
+
+/// The connections to cluster-join. After an error they are of no use any more.
+#[derive(Debug)]
+pub struct Link {
+    client: Client,
+    pub watch: Watch,
+    /// The keys as they were last read. `None`: there has been no majority yet.
+    entries: Option<Vec<KeyEntry>>,
+}
+
+impl Link {
+    pub fn connect(socket: Option<&Path>) -> anyhow::Result<Self> {
+        Ok(Self { client: Client::connect(socket)?, watch: Watch::connect(socket)?, entries: None })
+    }
+
+    /// This host and, if the keys are known, the cluster.
+    pub fn look(&mut self) -> anyhow::Result<(Identity, Option<Cluster>)> {
+        self.watch.take()?;
+        // The first reading asks the majority, so it has all that this host has written before. The later ones cannot
+        // be older.
+        match self.client.keys(keys::PREFIX, self.entries.is_some()) {
+            Ok((revision, entries)) => {
+                self.watch.ask(keys::PREFIX, revision)?;
+                self.entries = Some(entries);
+            }
+            Err(error) if is(&error, ErrorKind::Inquorate) => {}
+            Err(error) => return Err(error.into()),
+        }
+        // The status comes last: if a key is gone because its host was fenced, the status must say so.
+        let status = self.client.status()?;
+        let me = Identity::of(&status)?;
+        let Some(entries) = &self.entries else { return Ok((me, None)) };
+        let host = |member: &Member| {
+            let standing = match member.state {
+                MemberState::Member => Standing::Present,
+                MemberState::Lost => Standing::Lost,
+                MemberState::Absent | MemberState::Left | MemberState::Fenced | MemberState::Held => Standing::Out,
+            };
+            Some((node_id(member).ok()?, Host { name: member.name.clone(), boot: member.boot.clone(), standing }))
+        };
+        let cluster = Cluster {
+            node: me.node,
+            boot: me.boot.clone(),
+            address: me.address,
+            quorate: status.quorate,
+            hosts: status.members.iter().filter_map(host).collect(),
+            spaces: keys::read(entries).map_err(anyhow::Error::msg)?,
+        };
+        Ok((me, Some(cluster)))
+    }
+
+    /// Writes this host's key if it is still as it was read. So a key that the cluster has dropped does not come back.
+    /// The lock of the same name is for [`crate::overdue`].
+    pub fn publish(&mut self, space: &str, record: &Record) -> anyhow::Result<()> {
+        let key = keys::key(space, record.member.node);
+        let known = self.entries.iter().flatten().find(|entry| entry.key == key);
+        let (value, if_revision) = (serde_json::to_string(record)?, Some(known.map_or(0, |entry| entry.revision)));
+        self.client.call(Request::Put { key: key.clone(), value, if_revision, owner: KeyOwner::Host }, ANSWER)?;
+        let (mode, note) = (Mode::Ex, format!("lockspace {space}"));
+        let lock = Request::Lock { resource: key, mode, wait_ms: None, sticky: true, session: None, note };
+        Ok(self.client.call(lock, ANSWER).map(drop)?)
+    }
+
+    pub fn withdraw(&mut self, space: &str, node: u32) -> anyhow::Result<()> {
+        let key = keys::key(space, node);
+        let unlock = Request::Unlock { resource: key.clone(), sticky: true, session: None, value: None };
+        match self.client.call(unlock, ANSWER) {
+            Err(error) if !is(&error, ErrorKind::NotHeld) => Err(error.into()),
+            _ => Ok(self.client.call(Request::Delete { key, if_revision: None }, ANSWER).map(drop)?),
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! The loop: looks at the cluster and at the kernel, and does what [`crate::decide`] says.
+
+use std::collections::BTreeMap;
+use std::os::fd::AsFd;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use nines_cli::{Ready, log};
+use nines_sys::poll::poll_until;
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags};
+use nix::sys::signal::Signal;
+
+use crate::cluster::{Identity, Link};
+use crate::decide::{Action, Cluster, Decider, Kernel, Phase};
+use crate::kernel::{self, Events};
+use crate::overdue::Overdue;
+use crate::presence::Presence;
+use crate::{Args, keys, posix, targets};
+
+/// Time between two looks while there is a lockspace or trouble. No key changes when a host or the majority is lost.
+const AGAIN: Duration = Duration::from_secs(1);
+
+/// Runs until a signal comes. An error of the kernel ends the run: the next one starts from what the kernel has then.
+pub fn run(args: &Args, presence: &Presence) -> anyhow::Result<()> {
+    let signals = nines_sys::proc::signal_fd(&[Signal::SIGTERM, Signal::SIGINT])?;
+    let events = Events::open()?;
+    let _monitor = kernel::open()?;
+    posix::serve(args.socket.clone())?;
+    let mut daemon = Daemon {
+        args,
+        presence,
+        events,
+        ready: Some(Ready::new(args.ready_fd)),
+        link: None,
+        decider: Decider::default(),
+        overdue: Overdue::default(),
+        new_since: BTreeMap::new(),
+        waits: BTreeMap::new(),
+        trouble: String::new(),
+    };
+    while signals.read_signal()?.is_none() {
+        let pause = daemon.turn()?;
+        let watch = daemon.link.as_ref().map(|link| link.watch.as_fd());
+        let fds = [signals.as_fd(), daemon.events.as_fd()].into_iter().chain(watch);
+        let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
+        poll_until(&mut fds, pause.map(|pause| Instant::now() + pause)).context("poll")?;
+    }
+    for space in kernel::lockspaces() {
+        log(format_args!("{space}: stands still until cluster-dlm runs again"));
+    }
+    Ok(())
+}
+
+struct Daemon<'a> {
+    args: &'a Args,
+    presence: &'a Presence,
+    events: Events,
+    /// `None` once the kernel knows who this host is.
+    ready: Option<Ready>,
+    link: Option<Link>,
+    decider: Decider,
+    overdue: Overdue,
+    /// When each new lockspace was first seen, by instance.
+    new_since: BTreeMap<u64, Instant>,
+    /// What was last logged as the reason for each lockspace's wait, and as an error, so that it is logged once.
+    waits: BTreeMap<String, String>,
+    trouble: String,
+}
+
+impl Daemon<'_> {
+    /// Returns the longest time until the next turn.
+    fn turn(&mut self) -> anyhow::Result<Option<Duration>> {
+        let cluster = match self.look_at_cluster() {
+            Ok((me, cluster)) => self.introduce(&me).map(|()| cluster)?,
+            Err(error) => {
+                self.give_up(&error);
+                None
+            }
+        };
+        let (kernel, has_news) = self.look_at_kernel()?;
+        if let Some(cluster) = &cluster {
+            self.overdue.look(cluster, self.args.socket.as_deref());
+        }
+        let actions = self.decider.step(&kernel, cluster.as_ref());
+        for action in actions {
+            self.change_kernel(&action, &kernel)?;
+            if let Some(Err(error)) = cluster.as_ref().map(|cluster| self.change_key(&action, cluster.node)) {
+                self.give_up(&error);
+                break;
+            }
+        }
+        if self.link.is_some() {
+            self.trouble.clear();
+        }
+        let is_idle = kernel.spaces.is_empty() && self.link.is_some() && cluster.is_some_and(|cluster| cluster.quorate);
+        Ok(if has_news { Some(Duration::ZERO) } else { (!is_idle).then_some(AGAIN) })
+    }
+
+    fn look_at_cluster(&mut self) -> anyhow::Result<(Identity, Option<Cluster>)> {
+        let link = self.link.take().map_or_else(|| Link::connect(self.args.socket.as_deref()), Ok)?;
+        self.link.insert(link).look()
+    }
+
+    fn introduce(&mut self, me: &Identity) -> anyhow::Result<()> {
+        let Some(ready) = self.ready.take() else { return Ok(()) };
+        kernel::introduce(&me.cluster, me.node, me.address)?;
+        log(format_args!("node {} of cluster {}, at {}", me.node, me.cluster, me.address));
+        self.presence.show_ready()?;
+        Ok(ready.announce()?)
+    }
+
+    /// Closes the connections, which cancels their calls. A cluster-join that starts again waits for that.
+    fn give_up(&mut self, error: &anyhow::Error) {
+        self.link = None;
+        let text = format!("{error:#}");
+        if text != self.trouble {
+            log(format_args!("{text}"));
+            self.trouble = text;
+        }
+    }
+
+    /// Also returns whether the kernel may have changed since.
+    fn look_at_kernel(&mut self) -> anyhow::Result<(Kernel, bool)> {
+        let mut kernel = kernel::look();
+        // The events come second. So the end of a former lockspace of the same name is read while this one is new.
+        let news = self.events.take()?;
+        let mut new_since = BTreeMap::new();
+        for (name, space) in &mut kernel.spaces {
+            if space.phase == Phase::Joined && news.ending.contains(name) {
+                space.phase = Phase::Ending;
+            } else if space.phase == Phase::New {
+                let since = self.new_since.get(&space.instance).copied().unwrap_or_else(Instant::now);
+                new_since.insert(space.instance, since);
+                if since.elapsed().as_secs() >= self.args.timeout.into() {
+                    space.phase = Phase::Overdue;
+                }
+            }
+        }
+        self.new_since = new_since;
+        Ok((kernel, news.any))
+    }
+
+    fn change_kernel(&mut self, action: &Action, kernel: &Kernel) -> anyhow::Result<()> {
+        match action {
+            Action::Stop { space } => kernel::stop(space).inspect(|()| log(format_args!("{space}: stopped"))),
+            Action::Release { space } => {
+                let waited_for = self.waits.remove(space).unwrap_or_else(|| "cluster-join".into());
+                let (error, what) = match kernel.spaces[space].phase {
+                    _ if !keys::is_name(space) => {
+                        (Some(Errno::EINVAL), "refused: use only letters, digits and +-.:_".into())
+                    }
+                    Phase::Overdue => {
+                        (Some(Errno::ETIMEDOUT), format!("refused: has waited too long for {waited_for}"))
+                    }
+                    _ => (None, "left".into()),
+                };
+                log(format_args!("{space}: {what}"));
+                kernel::release(space, error)
+            }
+            Action::RemoveNode { space, node } => kernel::remove_node(space, *node),
+            Action::RemovePeer { node } => kernel::remove_peer(*node),
+            Action::AddPeer { node, boot, address } => kernel::add_peer(*node, boot, *address),
+            Action::Start { space, nodes } => {
+                self.waits.remove(space);
+                let list: Vec<_> = nodes.iter().map(u32::to_string).collect();
+                log(format_args!("{space}: starts with the nodes {}", list.join(" ")));
+                kernel::start(space, nodes, kernel.spaces[space].phase == Phase::New)
+            }
+            Action::Wait { space, why } => {
+                if self.waits.insert(space.clone(), why.clone()).as_ref() != Some(why) {
+                    log(format_args!("{space}: waits for {why}"));
+                }
+                Ok(())
+            }
+            Action::Publish { .. } | Action::Withdraw { .. } => Ok(()),
+        }
+    }
+
+    fn change_key(&mut self, action: &Action, node: u32) -> anyhow::Result<()> {
+        match (action, &mut self.link) {
+            (Action::Publish { space, record }, Some(link)) => {
+                targets::settle().and_then(|()| link.publish(space, record))
+            }
+            (Action::Withdraw { space }, Some(link)) => link.withdraw(space, node),
+            _ => Ok(()),
+        }
+    }
+}

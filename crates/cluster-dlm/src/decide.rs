@@ -1,0 +1,298 @@
+//! Decides when a lockspace stops, and with which members it starts again.
+//!
+//! A start makes the kernel drop the locks of each host that is no longer a member, and GFS2 replay its journal. Two
+//! rules make that safe:
+//!
+//! 1. The members are the hosts that have a key ([`crate::keys`]). A lost host has its key until it is fenced.
+//! 2. All members stop before one starts. A host stops, and then writes a new round with the members into its key. It
+//!    starts when all keys have that round and those members, and only once for each round.
+//!
+//! Everything is decided from the present state of the kernel and of the keys. So a new run of the daemon needs nothing
+//! from the previous one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use crate::keys::{self, Member, Record, Space, Spaces};
+
+/// How far a lockspace of this host's kernel is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Phase {
+    /// It has never been started, so it has no locks.
+    New,
+    /// It is new, and its program has waited too long.
+    Overdue,
+    Joined,
+    /// Its program has given back all locks, and waits to leave.
+    Ending,
+    /// The kernel is removing it.
+    Gone,
+}
+
+/// A lockspace of this host's kernel.
+#[derive(Debug, Clone)]
+pub struct Lockspace {
+    pub instance: u64,
+    pub phase: Phase,
+    /// The nodes that the kernel was given as members.
+    pub nodes: BTreeSet<u32>,
+}
+
+/// What this host's kernel has.
+#[derive(Debug, Clone, Default)]
+pub struct Kernel {
+    pub spaces: BTreeMap<String, Lockspace>,
+    /// The other nodes whose address it knows, each with the boot for which it was given.
+    pub peers: BTreeMap<u32, String>,
+}
+
+/// A node of the cluster.
+#[derive(Debug, Clone)]
+pub struct Host {
+    pub name: String,
+    pub boot: String,
+    pub standing: Standing,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Standing {
+    Present,
+    /// Silent, but not known to be off.
+    Lost,
+    /// Fenced, kept out, or gone in an orderly way.
+    Out,
+}
+
+/// What this host knows of the cluster. `hosts` must be at least as new as `spaces`.
+#[derive(Debug, Clone)]
+pub struct Cluster {
+    pub node: u32,
+    pub boot: String,
+    pub address: IpAddr,
+    pub quorate: bool,
+    pub hosts: BTreeMap<u32, Host>,
+    pub spaces: Spaces,
+}
+
+impl Cluster {
+    /// Whether the node is in this boot, and has this standing.
+    #[must_use]
+    pub fn has(&self, node: u32, boot: &str, standing: Standing) -> bool {
+        self.hosts.get(&node).is_some_and(|host| host.boot == boot && host.standing == standing)
+    }
+
+    fn names(&self, nodes: impl IntoIterator<Item = u32>) -> String {
+        let name = |node| self.hosts.get(&node).map_or_else(|| format!("node {node}"), |host| host.name.clone());
+        nodes.into_iter().map(name).collect::<Vec<_>>().join(", ")
+    }
+}
+
+/// What to do. If a change of a key fails, the actions after it may be left out.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Action {
+    Stop {
+        space: String,
+    },
+    /// Let the kernel remove a lockspace that is stopped. If it is new, its program gets an error.
+    Release {
+        space: String,
+    },
+    /// Take a node out of a stopped lockspace. If it is a member at the next start, it is a new one without locks.
+    RemoveNode {
+        space: String,
+        node: u32,
+    },
+    /// Forget a node's address. Only then the kernel takes the node for dead, and GFS2 replays its journal.
+    RemovePeer {
+        node: u32,
+    },
+    AddPeer {
+        node: u32,
+        boot: String,
+        address: IpAddr,
+    },
+    Start {
+        space: String,
+        nodes: BTreeSet<u32>,
+    },
+    /// Say why a lockspace stands still.
+    Wait {
+        space: String,
+        why: String,
+    },
+    /// Write this host's key.
+    Publish {
+        space: String,
+        record: Record,
+    },
+    /// Delete this host's key.
+    Withdraw {
+        space: String,
+    },
+}
+
+/// What this run of the daemon has done with a lockspace.
+#[derive(Debug, Clone, Copy, Default)]
+struct Course {
+    runs: bool,
+    /// The last round in which it may have been started. `None`: a previous run may have, and the key is not read yet.
+    used: Option<u64>,
+}
+
+/// The decisions of one run of the daemon.
+#[derive(Debug, Default)]
+pub struct Decider {
+    /// By instance.
+    courses: BTreeMap<u64, Course>,
+}
+
+impl Decider {
+    /// What to do now. `cluster` is `None` if nothing is known of it.
+    pub fn step(&mut self, kernel: &Kernel, cluster: Option<&Cluster>) -> Vec<Action> {
+        let cluster = cluster.filter(|cluster| cluster.quorate);
+        let mut courses = BTreeMap::new();
+        let mut actions = Vec::new();
+        for (name, lockspace) in &kernel.spaces {
+            let is_new = lockspace.phase != Phase::Joined && lockspace.phase != Phase::Ending;
+            let unknown = Course { runs: !is_new, used: is_new.then_some(0) };
+            let course = self.courses.get(&lockspace.instance).copied().unwrap_or(unknown);
+            let mut turn = Turn { name, lockspace, course, actions: &mut actions };
+            turn.decide(cluster);
+            courses.insert(lockspace.instance, turn.course);
+        }
+        self.courses = courses;
+        if let Some(cluster) = cluster {
+            let is_used = |name: &str| kernel.spaces.get(name).is_some_and(|lockspace| is_used(name, lockspace));
+            let own = cluster.spaces.iter().filter(|(_, space)| space.0.contains_key(&cluster.node));
+            let left = own.filter(|(name, _)| !is_used(name));
+            actions.extend(left.map(|(name, _)| Action::Withdraw { space: name.clone() }));
+            actions.extend(peers(kernel, cluster));
+        }
+        actions.sort_by_key(order);
+        actions
+    }
+}
+
+/// All lockspaces stop before a peer changes, and the peers are right before anybody can start.
+fn order(action: &Action) -> u8 {
+    match action {
+        Action::Stop { .. } | Action::Wait { .. } => 0,
+        Action::Release { .. } | Action::RemoveNode { .. } | Action::RemovePeer { .. } => 1,
+        Action::AddPeer { .. } => 2,
+        Action::Start { .. } => 3,
+        Action::Withdraw { .. } | Action::Publish { .. } => 4,
+    }
+}
+
+fn is_used(name: &str, lockspace: &Lockspace) -> bool {
+    matches!(lockspace.phase, Phase::New | Phase::Joined) && keys::is_name(name)
+}
+
+/// Gives the kernel the addresses of the members, and removes those of boots that are over. The address of a host that
+/// is up stays: both kernels count the messages between them, and only one would start again from 0.
+fn peers(kernel: &Kernel, cluster: &Cluster) -> Vec<Action> {
+    let records = || cluster.spaces.iter().flat_map(|(name, space)| space.0.values().map(move |record| (name, record)));
+    let is_over = |node: u32, boot: &str| {
+        let has_key = records().any(|(_, record)| record.member.node == node && record.member.boot == boot);
+        !has_key && !cluster.has(node, boot, Standing::Present) && !cluster.has(node, boot, Standing::Lost)
+    };
+    let mut actions = Vec::new();
+    let mut known = BTreeSet::from([cluster.node]);
+    for (&node, boot) in &kernel.peers {
+        if is_over(node, boot) {
+            actions.push(Action::RemovePeer { node });
+        } else {
+            known.insert(node);
+        }
+    }
+    for (name, Record { member, address, .. }) in records() {
+        if kernel.spaces.get(name).is_some_and(|lockspace| is_used(name, lockspace)) && known.insert(member.node) {
+            actions.push(Action::AddPeer { node: member.node, boot: member.boot.clone(), address: *address });
+        }
+    }
+    actions
+}
+
+/// The decision about one lockspace.
+struct Turn<'a> {
+    name: &'a str,
+    lockspace: &'a Lockspace,
+    course: Course,
+    actions: &'a mut Vec<Action>,
+}
+
+impl Turn<'_> {
+    fn decide(&mut self, cluster: Option<&Cluster>) {
+        if self.lockspace.phase == Phase::Gone {
+            return;
+        }
+        if !is_used(self.name, self.lockspace) {
+            self.stop();
+            self.remove_nodes(|_| false);
+            return self.actions.push(Action::Release { space: self.name.into() });
+        }
+        match cluster {
+            Some(cluster) => self.follow(cluster, cluster.spaces.get(self.name).unwrap_or(&Space::default())),
+            None => self.wait("a majority; see cluster-stat".into()),
+        }
+    }
+
+    fn follow(&mut self, cluster: &Cluster, space: &Space) {
+        let me = Member { node: cluster.node, boot: cluster.boot.clone(), instance: self.lockspace.instance };
+        let own = space.0.get(&me.node).filter(|record| record.member == me);
+        if own.is_none() && self.lockspace.phase == Phase::Joined {
+            return self.wait("a reboot: the cluster has dropped this host's key, so its locks are void".into());
+        }
+        let mut members = space.members();
+        members.retain(|member| member.node != me.node);
+        let is_away = |member: &&Member| !cluster.has(member.node, &member.boot, Standing::Present);
+        let away: Vec<_> = members.iter().filter(is_away).map(|member| member.node).collect();
+        if !away.is_empty() {
+            return self.wait(format!("the fencing or the return of {}; see cluster-stat", cluster.names(away)));
+        }
+        members.insert(me.clone());
+
+        let (newest, last) = (space.newest_round(), own.map_or(0, |own| own.round));
+        let is_current = own.is_some_and(|own| own.round == newest && own.members == members);
+        if is_current && self.course.runs && self.course.used.is_some() {
+            return;
+        }
+        self.stop();
+        let used = *self.course.used.get_or_insert(last);
+        if is_current && last > used {
+            let behind = space.behind(last, &members);
+            if !behind.is_empty() {
+                return self.wait(format!("cluster-dlm on {}", cluster.names(behind)));
+            }
+            self.course = Course { runs: true, used: Some(last) };
+            let nodes = members.iter().map(|member| member.node).collect();
+            return self.actions.push(Action::Start { space: self.name.into(), nodes });
+        }
+
+        // The kernel's nodes are always members of this host's record. So the record tells a later run which stay of a
+        // node the kernel knows.
+        let stays = own.iter().flat_map(|own| own.members.intersection(&members));
+        let stays: BTreeSet<_> = stays.map(|member| member.node).collect();
+        self.remove_nodes(|node| stays.contains(&node));
+        let is_proposed = newest > last && space.0.values().any(|of| of.round == newest && of.members == members);
+        let round = if is_proposed { newest } else { newest.saturating_add(1) };
+        let record = Record { member: me, address: cluster.address, round, members };
+        self.actions.push(Action::Publish { space: self.name.into(), record });
+    }
+
+    fn stop(&mut self) {
+        if std::mem::take(&mut self.course.runs) {
+            self.actions.push(Action::Stop { space: self.name.into() });
+        }
+    }
+
+    fn wait(&mut self, why: String) {
+        self.stop();
+        self.actions.push(Action::Wait { space: self.name.into(), why });
+    }
+
+    fn remove_nodes(&mut self, stays: impl Fn(u32) -> bool) {
+        let gone = self.lockspace.nodes.iter().filter(|node| !stays(**node));
+        self.actions.extend(gone.map(|&node| Action::RemoveNode { space: self.name.into(), node }));
+    }
+}

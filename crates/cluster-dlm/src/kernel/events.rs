@@ -1,0 +1,62 @@
+//! The kernel's events about lockspaces.
+
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+
+use anyhow::Context;
+use nix::errno::Errno;
+use nix::sys::socket::{
+    AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, setsockopt, socket, sockopt,
+};
+
+/// The group with the events that the kernel sends itself.
+const GROUP: u32 = 1;
+/// Room for the events of some thousand devices, which come on the same socket.
+const BUFFER: usize = 16 << 20;
+
+#[derive(Debug)]
+pub struct Events(OwnedFd);
+
+/// What has happened since the last call.
+#[derive(Debug, Default)]
+pub struct News {
+    /// Whether there was an event about any lockspace.
+    pub any: bool,
+    /// The lockspaces whose program waits to leave. Only the event tells that.
+    pub ending: Vec<String>,
+}
+
+impl Events {
+    pub fn open() -> anyhow::Result<Self> {
+        let open = || {
+            let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+            let fd = socket(AddressFamily::Netlink, SockType::Datagram, flags, SockProtocol::NetlinkKObjectUEvent)?;
+            setsockopt(&fd, sockopt::RcvBufForce, &BUFFER)?;
+            bind(fd.as_raw_fd(), &NetlinkAddr::new(0, GROUP)).map(|()| Self(fd))
+        };
+        open().context("the kernel's events")
+    }
+
+    /// # Errors
+    /// Events were lost. The next run of the daemon finds out what they were.
+    pub fn take(&self) -> anyhow::Result<News> {
+        let (mut news, mut buffer) = (News::default(), [0; 4096]);
+        loop {
+            let length = match recv(self.0.as_raw_fd(), &mut buffer, MsgFlags::empty()) {
+                Err(Errno::EAGAIN) => return Ok(news),
+                other => other.context("the kernel's events")?,
+            };
+            // An event begins with ACTION@PATH and a zero byte.
+            let head = buffer[..length].split(|byte| *byte == 0).next().unwrap_or_default();
+            if let Some((action, space)) = String::from_utf8_lossy(head).split_once("@/kernel/dlm/") {
+                news.any = true;
+                news.ending.extend((action == "offline").then(|| space.to_owned()));
+            }
+        }
+    }
+}
+
+impl AsFd for Events {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}

@@ -1,0 +1,156 @@
+//! The kernel's DLM: a directory in sysfs for each lockspace, and its members and their addresses in configfs.
+
+mod events;
+mod peers;
+mod restart;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, bail};
+use nix::errno::Errno;
+use nix::mount::{MsFlags, mount};
+
+use crate::decide::{Kernel, Lockspace, Phase};
+use crate::keys;
+pub(crate) use events::Events;
+pub(crate) use peers::{add_peer, introduce, remove_peer};
+
+const SYSFS: &str = "/sys/kernel/dlm";
+const CONFIGFS: &str = "/sys/kernel/config";
+const CLUSTER: &str = "/sys/kernel/config/dlm/cluster";
+const MONITOR: &str = "/dev/dlm-monitor";
+
+/// The `id` of a lockspace that was released. A new lockspace has 0. So each run of the daemon can read the phase.
+const GONE: u32 = u32::MAX;
+
+/// The names of this host's lockspaces.
+#[must_use]
+pub fn lockspaces() -> Vec<String> {
+    names(Path::new(SYSFS))
+}
+
+/// Makes the DLM usable, and returns its monitor device. When that is closed, the kernel stops all lockspaces and
+/// refuses new ones. So nothing goes on without the daemon.
+pub(crate) fn open() -> anyhow::Result<File> {
+    if !Path::new(SYSFS).exists() {
+        let mut modprobe = Command::new("modprobe");
+        let status = nines_sys::proc::unblock_signals(modprobe.arg("dlm")).status().context("modprobe dlm")?;
+        if !status.success() {
+            bail!("modprobe dlm: {status}: this host needs a kernel with CONFIG_DLM");
+        }
+    }
+    if !Path::new(CONFIGFS).join("dlm").exists() {
+        mount(Some("configfs"), CONFIGFS, Some("configfs"), MsFlags::empty(), None::<&str>).context(CONFIGFS)?;
+    }
+    make(Path::new(CLUSTER))?;
+    // The cluster's name, node ids and addresses may have changed. They can be set again only while nothing uses them.
+    if lockspaces().is_empty() {
+        peers::remove_all()?;
+    }
+    let monitor = File::open(MONITOR).context(MONITOR)?;
+    restart::finish_interrupted()?;
+    Ok(monitor)
+}
+
+pub(crate) fn look() -> Kernel {
+    Kernel { spaces: spaces(), peers: peers::list() }
+}
+
+fn spaces() -> BTreeMap<String, Lockspace> {
+    // The files are missing for a moment while the kernel makes or removes a lockspace. An event follows.
+    let read = |name: String| {
+        let instance = fs::metadata(Path::new(SYSFS).join(&name)).ok()?.ino();
+        let phase = match fs::read_to_string(attribute(&name, "id")).ok()?.trim().parse().ok()? {
+            0 => Phase::New,
+            GONE => Phase::Gone,
+            _ => Phase::Joined,
+        };
+        let nodes = numbers(&configured(&name).join("nodes"));
+        Some((name, Lockspace { instance, phase, nodes }))
+    };
+    lockspaces().into_iter().filter_map(read).collect()
+}
+
+/// Returns when the kernel grants no more locks in the lockspace.
+pub(crate) fn stop(space: &str) -> anyhow::Result<()> {
+    set(&attribute(space, "control"), "0")
+}
+
+/// Starts the kernel's recovery with these members. The program that waits for a new lockspace goes on after it.
+pub(crate) fn start(space: &str, nodes: &BTreeSet<u32>, is_new: bool) -> anyhow::Result<()> {
+    make(&configured(space))?;
+    for node in nodes {
+        let directory = configured(space).join(format!("nodes/{node}"));
+        make(&directory)?;
+        set(&directory.join("nodeid"), node.to_string())?;
+    }
+    if is_new {
+        set(&attribute(space, "id"), keys::id(space).to_string())?;
+    }
+    set(&attribute(space, "control"), "1")?;
+    if is_new { answer(space, None) } else { Ok(()) }
+}
+
+pub(crate) fn remove_node(space: &str, node: u32) -> anyhow::Result<()> {
+    remove(&configured(space).join(format!("nodes/{node}")))
+}
+
+/// Lets the kernel remove the lockspace. `error` is for a program that waits to join it.
+pub(crate) fn release(space: &str, error: Option<Errno>) -> anyhow::Result<()> {
+    remove(&configured(space))?;
+    mark_gone(space)?;
+    answer(space, error)
+}
+
+fn mark_gone(space: &str) -> anyhow::Result<()> {
+    set(&attribute(space, "id"), GONE.to_string())
+}
+
+/// Wakes the program that waits to join or to leave. If none waits, the kernel keeps the answer for the next one, and
+/// then removes the lockspace without asking.
+fn answer(space: &str, error: Option<Errno>) -> anyhow::Result<()> {
+    set(&attribute(space, "event_done"), error.map_or(0, |error| -(error as i32)).to_string())
+}
+
+fn attribute(space: &str, name: &str) -> PathBuf {
+    [SYSFS, space, name].iter().collect()
+}
+
+fn configured(space: &str) -> PathBuf {
+    [CLUSTER, "spaces", space].iter().collect()
+}
+
+fn names(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
+}
+
+fn numbers(directory: &Path) -> BTreeSet<u32> {
+    names(directory).iter().filter_map(|name| name.parse().ok()).collect()
+}
+
+fn set(path: &Path, value: impl AsRef<[u8]>) -> anyhow::Result<()> {
+    let written = File::options().write(true).open(path).and_then(|mut file| file.write_all(value.as_ref()));
+    written.with_context(|| path.display().to_string())
+}
+
+fn make(directory: &Path) -> anyhow::Result<()> {
+    unless(io::ErrorKind::AlreadyExists, fs::create_dir(directory), directory)
+}
+
+fn remove(directory: &Path) -> anyhow::Result<()> {
+    unless(io::ErrorKind::NotFound, fs::remove_dir(directory), directory)
+}
+
+/// The result of a change of `path`, for which the error `done` means that it was not needed.
+fn unless(done: io::ErrorKind, result: io::Result<()>, path: &Path) -> anyhow::Result<()> {
+    match result {
+        Err(error) if error.kind() == done => Ok(()),
+        other => other.with_context(|| path.display().to_string()),
+    }
+}

@@ -1,0 +1,103 @@
+//! Finishes a join or a leave during which the previous run of the daemon ended.
+//!
+//! The kernel sends its event once, and sysfs does not show that a program waits for the answer. The list of processes
+//! does. The kernel lets only one program join or leave at a time.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use nines_cli::log;
+use nix::errno::Errno;
+
+use super::{answer, lockspaces, mark_gone, names, numbers, spaces};
+use crate::decide::Phase;
+
+/// How long the kernel may take for a step that waits for no other host.
+const STEP: Duration = Duration::from_secs(30);
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// The kernel's function that waits for our answer.
+const ASKS: &str = "do_uevent";
+/// The kernel's function that waits, after the host's last lockspace, until the other hosts have gone on without it.
+const DISCONNECTS: &str = "midcomms_shutdown";
+
+pub(super) fn finish_interrupted() -> anyhow::Result<()> {
+    for space in in_phase(Phase::Gone) {
+        // The kernel may have removed it by now.
+        let _ = answer(&space, Some(Errno::ETIMEDOUT));
+    }
+    if in_phase(Phase::Joined).is_empty() {
+        return Ok(());
+    }
+    if in_phase(Phase::New).is_empty() && in_phase(Phase::Gone).is_empty() && sleeps_in(ASKS) {
+        answer_waiter()?;
+    }
+    // A lockspace that the kernel is removing looks like any other, but has lost its thread. It must not be started.
+    wait_while(|| threads() < in_phase(Phase::Joined).len() && !sleeps_in(DISCONNECTS));
+    match &lockspaces()[..] {
+        [space] if sleeps_in(DISCONNECTS) => mark_gone(space),
+        _ => Ok(()),
+    }
+}
+
+/// A wrong lockspace would keep the answer, so there is none unless only one can be meant.
+fn answer_waiter() -> anyhow::Result<()> {
+    let unused: Vec<_> = in_phase(Phase::Joined).into_iter().filter(|space| !is_in_use(space)).collect();
+    if let [space] = &unused[..] {
+        answer(space, None)?;
+        wait_while(|| sleeps_in(ASKS));
+        // If the program leaves, the end of the lockspace's thread is its next step.
+        sleep(PAUSE);
+    } else {
+        log(format_args!(
+            "a program waits to join or leave one of the lockspaces {}; see cluster-dlm(8)",
+            unused.join(", ")
+        ));
+    }
+    Ok(())
+}
+
+fn in_phase(phase: Phase) -> Vec<String> {
+    spaces().into_iter().filter(|(_, space)| space.phase == phase).map(|(name, _)| name).collect()
+}
+
+fn wait_while(condition: impl Fn() -> bool) {
+    let until = Instant::now() + STEP;
+    while condition() && Instant::now() < until {
+        sleep(PAUSE);
+    }
+}
+
+fn numbered(directory: &Path) -> Vec<PathBuf> {
+    numbers(directory).iter().map(|number| directory.join(number.to_string())).collect()
+}
+
+fn contains(file: &Path, text: &str) -> bool {
+    fs::read_to_string(file).is_ok_and(|content| content.contains(text))
+}
+
+fn sleeps_in(function: &str) -> bool {
+    let mut tasks = numbered(Path::new("/proc")).into_iter().flat_map(|process| numbered(&process.join("task")));
+    tasks.any(|task| contains(&task.join("wchan"), function))
+}
+
+/// The number of the kernel's threads for recovery. Each lockspace has one.
+fn threads() -> usize {
+    numbered(Path::new("/proc")).iter().filter(|process| contains(&process.join("comm"), "dlm_recoverd")).count()
+}
+
+/// Whether a program has the lockspace's device, or its file system is mounted and has not withdrawn.
+fn is_in_use(space: &str) -> bool {
+    let gfs2 = Path::new("/sys/fs/gfs2");
+    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    let is_mounted = |table: &String| {
+        let device = fs::read_to_string(gfs2.join(table).join("id")).unwrap_or_default();
+        mounts.lines().any(|line| line.split(' ').nth(2) == Some(device.trim()))
+            && contains(&gfs2.join(table).join("withdraw"), "0")
+    };
+    let is_its_table = |table: &&String| table.split_once(':').is_some_and(|(_, name)| name == space);
+    Path::new(&format!("/sys/class/misc/dlm_{space}")).exists()
+        || names(gfs2).iter().filter(is_its_table).any(is_mounted)
+}

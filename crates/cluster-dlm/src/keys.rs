@@ -1,0 +1,133 @@
+//! The key `dlm/spaces/NAME/NODEID`, which a host has as long as it is in the lockspace NAME.
+//!
+//! The key belongs to the host's boot. So the cluster fences the host when it is lost, and the key is gone only when
+//! the host has left the lockspace or is certainly off. The keys of a lockspace are therefore its members.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use nines_proto::ctl::KeyEntry;
+use serde::{Deserialize, Serialize};
+
+pub const PREFIX: &str = "dlm/spaces/";
+
+/// The name of a host's key, and of the sticky lock that it holds beside the key.
+#[must_use]
+pub fn key(space: &str, node: u32) -> String {
+    format!("{PREFIX}{space}/{node}")
+}
+
+/// The lockspace that a key or a lock is about.
+#[must_use]
+pub fn space_of(key: &str) -> Option<&str> {
+    Some(key.strip_prefix(PREFIX)?.rsplit_once('/')?.0)
+}
+
+/// Whether a lockspace may have this name. It becomes a part of keys and of paths.
+#[must_use]
+pub fn is_name(name: &str) -> bool {
+    name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.:_".contains(&byte))
+}
+
+/// The number by which the kernels know a lockspace. It is never 0 or [`u32::MAX`], which have other meanings.
+#[must_use]
+pub fn id(space: &str) -> u32 {
+    crc32fast::hash(space.as_bytes()).clamp(1, u32::MAX - 1)
+}
+
+/// One stay of a host in a lockspace, such as from a mount to its umount.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Member {
+    pub node: u32,
+    pub boot: String,
+    /// The kernel's number for the lockspace's directory, which is another one at each mount.
+    pub instance: u64,
+}
+
+/// The value of a key. It says: "I have stopped the lockspace, and start it in this round with these members."
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    pub member: Member,
+    /// Where the host's kernel listens.
+    pub address: IpAddr,
+    /// Grows with each change of the key.
+    pub round: u64,
+    pub members: BTreeSet<Member>,
+}
+
+/// The records of a lockspace, by node id.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Space(pub BTreeMap<u32, Record>);
+
+impl Space {
+    #[must_use]
+    pub fn members(&self) -> BTreeSet<Member> {
+        self.0.values().map(|record| record.member.clone()).collect()
+    }
+
+    /// The nodes that have not yet agreed to start with `members` in `round`.
+    #[must_use]
+    pub fn behind(&self, round: u64, members: &BTreeSet<Member>) -> Vec<u32> {
+        let differs = |record: &&Record| record.round != round || record.members != *members;
+        self.0.values().filter(differs).map(|record| record.member.node).collect()
+    }
+
+    #[must_use]
+    pub fn newest_round(&self) -> u64 {
+        self.0.values().map(|record| record.round).max().unwrap_or(0)
+    }
+
+    /// Whether all members have agreed on one round with each other.
+    #[must_use]
+    pub fn is_agreed(&self) -> bool {
+        self.behind(self.newest_round(), &self.members()).is_empty()
+    }
+}
+
+/// The lockspaces of the cluster, by name.
+pub type Spaces = BTreeMap<String, Space>;
+
+/// Reads the keys that begin with [`PREFIX`].
+///
+/// # Errors
+/// A key is not one of ours. It may stand for a host that has locks, so it cannot be left out.
+pub fn read(entries: &[KeyEntry]) -> Result<Spaces, String> {
+    let mut spaces = Spaces::new();
+    for entry in entries {
+        let record: Option<Record> = serde_json::from_str(&entry.value).ok();
+        let is_its_key = |(space, record): &(&str, Record)| key(space, record.member.node) == entry.key;
+        let Some((space, record)) = space_of(&entry.key).zip(record).filter(is_its_key) else {
+            return Err(format!("{}: cluster-dlm has not written this key: delete it, see cluster-ctl(5)", entry.key));
+        };
+        spaces.entry(space.to_owned()).or_default().0.insert(record.member.node, record);
+    }
+    Ok(spaces)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const VALUE: &str = r#"{"member":{"node":2,"boot":"b","instance":7},"address":"10.0.0.2","round":3,"members":[{"node":2,"boot":"b","instance":7}]}"#;
+
+    fn entry(key: &str, value: &str) -> KeyEntry {
+        KeyEntry { key: key.into(), value: value.into(), revision: 1, owner: None }
+    }
+
+    #[test]
+    fn hosts_with_other_versions_rely_on_the_record_and_the_id() {
+        let spaces = read(&[entry("dlm/spaces/home/2", VALUE)]).unwrap();
+        assert!(spaces["home"].is_agreed());
+        assert_eq!(serde_json::to_string(&spaces["home"].0[&2]).unwrap(), VALUE);
+        assert_eq!(id("123456789"), 0xcbf4_3926);
+    }
+
+    #[test]
+    fn a_key_that_cannot_be_read_is_not_taken_for_a_host_that_has_left() {
+        for length in 0..VALUE.len() {
+            read(&[entry("dlm/spaces/home/2", &VALUE[..length])]).unwrap_err();
+        }
+        read(&[entry("dlm/spaces/home/1", VALUE)]).unwrap_err();
+        read(&[entry("dlm/spaces/2", VALUE)]).unwrap_err();
+    }
+}

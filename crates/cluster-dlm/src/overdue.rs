@@ -1,0 +1,48 @@
+//! Ends the wait for a member that was shut down with a mounted file system. cluster-join gives such a host ten minutes
+//! to boot, unless somebody waits for one of its locks. So each member holds a lock, and the others wait for it.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use nines_cli::log;
+use nines_proto::ctl::{Client, Mode};
+
+use crate::decide::{Cluster, Standing};
+use crate::keys;
+
+/// How long a lost member may take to finish its shutdown.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// How long the request for the lock stays, in milliseconds. A fencing that has begun goes on without it.
+const WAIT_MS: u64 = 10_000;
+
+/// The locks of lost members, and when each is asked for next.
+#[derive(Debug, Default)]
+pub struct Overdue(BTreeMap<String, Instant>);
+
+impl Overdue {
+    pub fn look(&mut self, cluster: &Cluster, socket: Option<&Path>) {
+        let now = Instant::now();
+        let mut due = BTreeMap::new();
+        for (name, space) in cluster.spaces.iter().filter(|(_, space)| space.0.contains_key(&cluster.node)) {
+            for member in space.members().iter().filter(|of| cluster.has(of.node, &of.boot, Standing::Lost)) {
+                let lock = keys::key(name, member.node);
+                let next = self.0.get(&lock).copied();
+                if next.is_some_and(|next| next <= now) {
+                    log(format_args!("{name}: node {} is still lost, and has to be fenced", member.node));
+                    wait_for(lock.clone(), socket);
+                }
+                due.insert(lock, next.filter(|next| *next > now).unwrap_or(now + PATIENCE));
+            }
+        }
+        self.0 = due;
+    }
+}
+
+fn wait_for(lock: String, socket: Option<&Path>) {
+    // Only the request matters, not its result. The lock ends with the connection.
+    if let Ok(mut client) = Client::connect(socket) {
+        thread::spawn(move || client.lock(&lock, Mode::Cr, Some(WAIT_MS), "cluster-dlm waits for a fencing").is_ok());
+    }
+}

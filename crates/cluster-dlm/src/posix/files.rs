@@ -1,0 +1,131 @@
+//! The key `dlm/files/LOCKSPACE/INODE`, with the POSIX locks of one file on all hosts. It is changed by compare-and-set,
+//! and exists only while the file has locks. So the locks outlast a restart of either daemon.
+
+use std::path::Path;
+
+use nines_proto::ctl::{Client, ClientError, ErrorKind, KeyEntry, MAX_VALUE};
+use nix::errno::Errno;
+
+use super::ranges::{Range, Ranges};
+use super::request::{GET, LOCK, Request, UNLOCK};
+use crate::cluster::{Identity, is};
+use crate::keys::{self, Member, Spaces};
+
+pub const PREFIX: &str = "dlm/files/";
+
+/// The most files with locks, and the most bytes in their keys. Any user can lock files, and the cluster's other
+/// programs need keys too.
+const MAX_FILES: usize = 2048;
+const MAX_BYTES: usize = 1 << 20;
+
+pub struct Files {
+    client: Client,
+    node: u32,
+}
+
+impl Files {
+    pub fn connect(socket: Option<&Path>) -> anyhow::Result<Self> {
+        let mut client = Client::connect(socket)?;
+        // This asks the majority, so no later reading lacks a key that this host has written.
+        client.get(PREFIX, false)?;
+        Ok(Self { node: Identity::of(&client.status()?)?.node, client })
+    }
+
+    /// The revision of the newest change of any key.
+    pub fn revision(&mut self) -> anyhow::Result<u64> {
+        Ok(self.client.get(PREFIX, true)?.0)
+    }
+
+    /// Carries out a request, and returns its answer. `None`: it waits for a lock. A request may be carried out twice.
+    pub fn serve(&mut self, request: Request) -> anyhow::Result<Option<Request>> {
+        let Some((space, member)) = self.member(request.space)? else { return Ok(Some(request.failed(Errno::ENOLCK))) };
+        let key = format!("{PREFIX}{space}/{}", request.inode);
+        let Request { owner, pid, start, end, .. } = request;
+        let range = Range { member, owner, pid, exclusive: request.exclusive != 0, start, end };
+        loop {
+            let entry = self.client.get(&key, false)?.1;
+            let before = self.valid(entry.as_slice())?.pop().unwrap_or_default();
+            let mut ranges = before.clone();
+            match (request.operation, before.obstacle(&range)) {
+                (GET, Some(Range { member, pid, exclusive, start, end, .. })) => {
+                    let found = Request { result: 1, node: member.node, exclusive: (*exclusive).into(), ..request };
+                    return Ok(Some(Request { pid: *pid, start: *start, end: *end, ..found }));
+                }
+                (GET, None) => {}
+                (LOCK, Some(_)) => return Ok((request.wait == 0).then(|| request.failed(Errno::EAGAIN))),
+                (LOCK, None) => ranges.lock(range.clone()),
+                (UNLOCK, _) => ranges.unlock(&range),
+                _ => return Ok(Some(request.failed(Errno::EINVAL))),
+            }
+            if ranges == before {
+                return Ok(Some(request.done()));
+            }
+            if ranges.0.len() > before.0.len() && !self.has_room(&ranges)? {
+                return Ok(Some(request.failed(Errno::ENOLCK)));
+            }
+            match self.write(&key, &ranges, entry.map_or(0, |entry| entry.revision)) {
+                Ok(true) => return Ok(Some(request.done())),
+                Ok(false) => {}
+                Err(error) if is(&error, ErrorKind::Busy) && !request.is_close() => {
+                    return Ok(Some(request.failed(Errno::ENOLCK)));
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Deletes the keys that have only locks of former members.
+    pub fn sweep(&mut self) -> anyhow::Result<()> {
+        let (_, entries) = self.client.keys(PREFIX, true)?;
+        for (entry, ranges) in entries.iter().zip(self.valid(&entries)?) {
+            if ranges.0.is_empty() {
+                self.write(&entry.key, &ranges, entry.revision)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn spaces(&mut self) -> anyhow::Result<Spaces> {
+        keys::read(&self.client.keys(keys::PREFIX, true)?.1).map_err(anyhow::Error::msg)
+    }
+
+    /// The lockspace with this id, and this host as its member.
+    fn member(&mut self, id: u32) -> anyhow::Result<Option<(String, Member)>> {
+        let find = |spaces: Spaces, node| {
+            let (name, mut space) = spaces.into_iter().find(|(name, _)| keys::id(name) == id)?;
+            Some((name, space.0.remove(&node)?.member))
+        };
+        Ok(find(self.spaces()?, self.node))
+    }
+
+    /// The locks in these keys, without those of former members. The members are read after the keys, so an owner that
+    /// is missing has left or was fenced.
+    fn valid(&mut self, entries: &[KeyEntry]) -> anyhow::Result<Vec<Ranges>> {
+        let spaces = self.spaces()?;
+        let read = |entry: &KeyEntry| {
+            let name = entry.key.strip_prefix(PREFIX).and_then(|rest| rest.rsplit_once('/')).map(|(name, _)| name);
+            let members = name.and_then(|name| spaces.get(name)).map(keys::Space::members).unwrap_or_default();
+            let mut ranges: Ranges = serde_json::from_str(&entry.value).unwrap_or_default();
+            ranges.0.retain(|range| members.contains(&range.member));
+            ranges
+        };
+        Ok(entries.iter().map(read).collect())
+    }
+
+    fn has_room(&mut self, ranges: &Ranges) -> anyhow::Result<bool> {
+        let (_, entries) = self.client.keys(PREFIX, true)?;
+        let bytes: usize = entries.iter().map(|entry| entry.value.len()).sum();
+        // The rest of the value is for numbers that get longer without a further range.
+        let fits = serde_json::to_string(ranges)?.len() <= MAX_VALUE / 4 * 3;
+        Ok(fits && entries.len() < MAX_FILES && bytes < MAX_BYTES)
+    }
+
+    /// Returns whether the key still had this revision.
+    fn write(&mut self, key: &str, ranges: &Ranges, revision: u64) -> Result<bool, ClientError> {
+        let value = serde_json::to_string(ranges).ok().filter(|_| !ranges.0.is_empty());
+        match self.client.replace(key, value, revision) {
+            Err(error) if is(&error, ErrorKind::Changed) || is(&error, ErrorKind::Unknown) => Ok(false),
+            other => other.map(|_| true),
+        }
+    }
+}

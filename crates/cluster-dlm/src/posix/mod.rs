@@ -1,0 +1,128 @@
+//! Serves the fcntl(2) locks of GFS2. The kernel passes each call to us through a device, and waits for the answer.
+
+mod files;
+mod ranges;
+mod request;
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::Context;
+use nines_cli::log;
+use nines_sys::poll::poll_until;
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags};
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::cluster::Watch;
+use crate::keys;
+use files::Files;
+use request::{CANCEL, Request};
+
+const DEVICE: &str = "/dev/dlm_plock";
+/// The requests that were read and not answered. The kernel gives each only once, so the next run reads them here.
+const PENDING: &str = "/run/cluster-dlm/requests";
+/// The keys of locks and of members. A change of either may free a lock.
+const KEYS: &str = "dlm/";
+/// Time between two tries while cluster-join does not answer, or has no majority.
+const AGAIN: Duration = Duration::from_secs(1);
+
+/// Starts the thread. It ends with the process.
+pub fn serve(socket: Option<PathBuf>) -> anyhow::Result<()> {
+    let device = File::options().read(true).write(true).open(DEVICE).context(DEVICE)?;
+    let stored = fs::read(PENDING).unwrap_or_default();
+    let pending = stored.chunks(size_of::<Request>()).filter_map(|bytes| Request::read_from_bytes(bytes).ok());
+    let mut server = Server { device, pending: pending.collect(), tried: 0 };
+    let run = move || {
+        let mut trouble = String::new();
+        loop {
+            let Err(error) = server.follow(socket.as_deref());
+            let text = format!("{error:#}");
+            if !server.pending.is_empty() && text != trouble {
+                log(format_args!("POSIX locks wait: {text}"));
+                trouble = text;
+            }
+            thread::sleep(AGAIN);
+        }
+    };
+    thread::Builder::new().name("posix".into()).spawn(run).map(drop).context("a thread for POSIX locks")
+}
+
+struct Server {
+    device: File,
+    /// In the order in which they came.
+    pending: Vec<Request>,
+    /// How many of them have been tried since the last change of a key. These wait for a lock.
+    tried: usize,
+}
+
+impl Server {
+    fn follow(&mut self, socket: Option<&Path>) -> anyhow::Result<std::convert::Infallible> {
+        let (mut files, mut watch) = (Files::connect(socket)?, Watch::connect(socket)?);
+        let mut changed = Some(Vec::<String>::new());
+        loop {
+            if let Some(changed) = changed {
+                watch.ask(KEYS, files.revision()?)?;
+                if changed.is_empty() || changed.iter().any(|key| key.starts_with(keys::PREFIX)) {
+                    files.sweep()?;
+                }
+                self.tried = 0;
+            }
+            self.answer_pending(&mut files)?;
+            poll_until(&mut [self.device.as_fd(), watch.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN)), None)?;
+            self.read()?;
+            changed = watch.take()?;
+        }
+    }
+
+    /// Reads one request, if there is one. The device never waits.
+    fn read(&mut self) -> anyhow::Result<()> {
+        let mut request = Request::default();
+        match self.device.read_exact(request.as_mut_bytes()) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
+            other => other.context(DEVICE)?,
+        }
+        let ended: Vec<_> = self.pending.extract_if(.., |waiting| request.ends(waiting)).collect();
+        if !ended.is_empty() {
+            self.tried = 0;
+        }
+        if request.operation == CANCEL {
+            self.answer(if ended.is_empty() { request.failed(Errno::ENOENT) } else { request.done() });
+        } else {
+            // Another thread of the process may still wait.
+            ended.into_iter().for_each(|waiting| self.answer(waiting.failed(Errno::EINTR)));
+            self.pending.push(request);
+        }
+        self.store()
+    }
+
+    fn answer_pending(&mut self, files: &mut Files) -> anyhow::Result<()> {
+        while let Some(&request) = self.pending.get(self.tried) {
+            let Some(answer) = files.serve(request)? else {
+                self.tried += 1;
+                continue;
+            };
+            if !request.is_close() {
+                self.answer(answer);
+            }
+            self.pending.remove(self.tried);
+            self.store()?;
+        }
+        Ok(())
+    }
+
+    fn answer(&mut self, answer: Request) {
+        if let Err(error) = self.device.write_all(answer.as_bytes()) {
+            log(format_args!("{DEVICE}: {error}"));
+        }
+    }
+
+    fn store(&self) -> anyhow::Result<()> {
+        nines_sys::file::replace(Path::new(PENDING), 0o600, |file| file.write_all(self.pending.as_bytes()))
+            .context(PENDING)
+    }
+}

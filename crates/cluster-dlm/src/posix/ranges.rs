@@ -1,0 +1,107 @@
+//! The locked ranges of one file, with the rules of fcntl(2).
+
+use serde::{Deserialize, Serialize};
+
+use crate::keys::Member;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Range {
+    /// The range counts only as long as this is a member of the lockspace.
+    pub member: Member,
+    /// The kernel's number for the process or the open file that has the lock.
+    pub owner: u64,
+    pub pid: u32,
+    pub exclusive: bool,
+    pub start: u64,
+    /// The last byte.
+    pub end: u64,
+}
+
+impl Range {
+    fn has_owner_of(&self, other: &Self) -> bool {
+        self.member == other.member && self.owner == other.owner
+    }
+
+    fn overlaps(&self, other: &Self) -> bool {
+        self.start <= other.end && other.start <= self.end
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ranges(pub Vec<Range>);
+
+impl Ranges {
+    /// A lock of another owner that is in the way.
+    pub fn obstacle(&self, wanted: &Range) -> Option<&Range> {
+        self.0
+            .iter()
+            .find(|held| !held.has_owner_of(wanted) && held.overlaps(wanted) && (held.exclusive || wanted.exclusive))
+    }
+
+    /// Replaces what the owner has in the range. Neighbours of the same kind become one lock.
+    pub fn lock(&mut self, mut wanted: Range) {
+        self.unlock(&wanted);
+        self.0.retain(|held| {
+            let touches =
+                held.end.checked_add(1) == Some(wanted.start) || wanted.end.checked_add(1) == Some(held.start);
+            let joins = touches && held.has_owner_of(&wanted) && held.exclusive == wanted.exclusive;
+            if joins {
+                (wanted.start, wanted.end) = (wanted.start.min(held.start), wanted.end.max(held.end));
+            }
+            !joins
+        });
+        self.0.push(wanted);
+    }
+
+    /// Cuts the range out of the owner's locks.
+    pub fn unlock(&mut self, freed: &Range) {
+        for held in std::mem::take(&mut self.0) {
+            if !held.has_owner_of(freed) || !held.overlaps(freed) {
+                self.0.push(held);
+                continue;
+            }
+            if held.start < freed.start {
+                self.0.push(Range { end: freed.start - 1, ..held.clone() });
+            }
+            if held.end > freed.end {
+                self.0.push(Range { start: freed.end + 1, ..held });
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn ranges_behave_like_a_lock_on_each_byte(
+            steps in prop::collection::vec((0..4usize, any::<Option<bool>>(), 0..12usize, 0..12usize), 0..40),
+        ) {
+            // For each of two owners on two hosts and each byte, whether its lock is exclusive.
+            let mut bytes = [[None::<bool>; 12]; 4];
+            let mut ranges = Ranges::default();
+            let range = |who: usize, exclusive, start: usize, end: usize| {
+                let member = Member { node: 1, boot: "b".into(), instance: who as u64 / 2 };
+                Range { member, owner: who as u64 % 2, pid: 1, exclusive, start: start as u64, end: end as u64 }
+            };
+            for (who, mode, one, other) in steps {
+                let (start, end) = (one.min(other), one.max(other));
+                let wanted = range(who, mode == Some(true), start, end);
+                let mut others = (0..4).filter(|of| *of != who).flat_map(|of| &bytes[of][start..=end]).flatten();
+                let is_busy = others.any(|exclusive| *exclusive || wanted.exclusive);
+                prop_assert_eq!(ranges.obstacle(&wanted).is_some(), is_busy);
+                match mode {
+                    Some(_) if is_busy => continue,
+                    Some(_) => ranges.lock(wanted),
+                    None => ranges.unlock(&wanted),
+                }
+                bytes[who][start..=end].fill(mode);
+                let runs = bytes.iter().flat_map(|of| of.chunk_by(|a, b| a == b)).filter(|run| run[0].is_some());
+                prop_assert_eq!(ranges.0.len(), runs.count());
+            }
+        }
+    }
+}

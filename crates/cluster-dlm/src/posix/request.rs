@@ -1,0 +1,62 @@
+//! A request of the kernel's device for POSIX locks: `struct dlm_plock_info` of `<linux/dlm_plock.h>`. The answer is the
+//! same struct with a result.
+
+use nix::errno::Errno;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
+
+pub const LOCK: u8 = 1;
+pub const UNLOCK: u8 = 2;
+/// Asks for a lock that is in the way.
+pub const GET: u8 = 3;
+/// Ends the wait of a [`LOCK`], since Linux 6.6.
+pub const CANCEL: u8 = 4;
+
+/// Flag of an [`UNLOCK`]: the owner has closed the file or was killed, and reads no answer.
+pub const CLOSE: u8 = 1;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C)]
+pub struct Request {
+    pub version: [u32; 3],
+    pub operation: u8,
+    pub exclusive: u8,
+    pub wait: u8,
+    pub flags: u8,
+    pub pid: u32,
+    pub node: u32,
+    pub result: i32,
+    /// The id of the lockspace.
+    pub space: u32,
+    pub inode: u64,
+    pub start: u64,
+    /// The last byte of the range.
+    pub end: u64,
+    pub owner: u64,
+}
+
+const _: () = assert!(size_of::<Request>() == 64);
+
+impl Request {
+    pub fn done(self) -> Self {
+        Self { result: 0, ..self }
+    }
+
+    pub fn failed(self, error: Errno) -> Self {
+        Self { result: -(error as i32), ..self }
+    }
+
+    pub fn is_close(&self) -> bool {
+        self.operation == UNLOCK && self.flags & CLOSE != 0
+    }
+
+    /// Whether this request ends the wait of that earlier one. Before Linux 6.6, a process that is killed while it waits
+    /// looks like one that closes the file.
+    pub fn ends(&self, waiting: &Self) -> bool {
+        let owner = |request: &Self| (request.space, request.inode, request.owner);
+        let lock = |request: &Self| (request.pid, request.start, request.end, request.exclusive);
+        waiting.operation == LOCK
+            && waiting.wait != 0
+            && owner(self) == owner(waiting)
+            && if self.operation == CANCEL { lock(self) == lock(waiting) } else { self.is_close() }
+    }
+}

@@ -1,0 +1,70 @@
+//! A model of one host's DLM, as far as the daemon can see it and do harm with it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster_dlm::decide::{Kernel, Lockspace, Phase};
+use cluster_dlm::keys::Member;
+
+/// A node's directory in configfs. `number` is another one each time it is made.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Directory<T> {
+    pub number: u64,
+    /// Whom it was made for. The real kernel does not know that.
+    pub of: T,
+}
+
+#[derive(Debug)]
+pub struct Space {
+    pub instance: u64,
+    pub phase: Phase,
+    pub nodes: BTreeMap<u32, Directory<Member>>,
+    /// The members of the last start, each with the number of its address.
+    pub members: BTreeMap<u32, (Directory<Member>, Option<u64>)>,
+    /// When it was started, if it runs.
+    pub started: Option<u64>,
+    /// When it last stopped running.
+    pub stopped: u64,
+}
+
+impl Space {
+    pub fn new(instance: u64) -> Self {
+        Self {
+            instance,
+            phase: Phase::New,
+            nodes: BTreeMap::new(),
+            members: BTreeMap::new(),
+            started: None,
+            stopped: 0,
+        }
+    }
+
+    pub fn stop(&mut self, now: u64) {
+        if self.started.take().is_some() {
+            self.stopped = now;
+        }
+    }
+
+    pub fn who(&self) -> BTreeSet<&Member> {
+        self.members.values().map(|(directory, _)| &directory.of).collect()
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Dlm {
+    pub spaces: BTreeMap<String, Space>,
+    pub peers: BTreeMap<u32, Directory<String>>,
+}
+
+impl Dlm {
+    pub fn look(&self) -> Kernel {
+        let lockspace = |Space { instance, phase, nodes, .. }: &Space| Lockspace {
+            instance: *instance,
+            phase: *phase,
+            nodes: nodes.keys().copied().collect(),
+        };
+        Kernel {
+            spaces: self.spaces.iter().map(|(name, space)| (name.clone(), lockspace(space))).collect(),
+            peers: self.peers.iter().map(|(node, peer)| (*node, peer.of.clone())).collect(),
+        }
+    }
+}
