@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::Parser;
+use cluster_dlm::keys::space_of;
 use nines_cli::{Exit, No, clean, record};
 use nines_proto::ctl::{Client, Failure, KeyEntry, LockState};
 use nines_sys::poll::poll_until;
@@ -53,6 +54,9 @@ pub fn main() -> ExitCode {
 fn leave(args: &Args) -> anyhow::Result<Exit> {
     let mut client = Client::connect(args.socket.as_deref())?;
     let node = client.status()?.node;
+    if args.force {
+        refuse_with_lockspaces()?;
+    }
     let timeout = Duration::from_secs(args.timeout);
     let until = Instant::now() + timeout;
     let mut domains = GivenUp::default();
@@ -80,8 +84,22 @@ fn leave(args: &Args) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
+/// If this host lost its keys, the others would replay the journals of file systems that it still writes to.
+fn refuse_with_lockspaces() -> anyhow::Result<()> {
+    match cluster_dlm::kernel::lockspaces().first() {
+        Some(space) => {
+            bail!(No(format!("the lockspace {space} cannot be given up by force: {}", leave_lockspace(space))))
+        }
+        None => Ok(()),
+    }
+}
+
+fn leave_lockspace(space: &str) -> String {
+    format!("umount the file system {space}, or stop the program that uses it")
+}
+
 /// Waits until the daemon closes the connection, which it does when it ends.
-fn wait_for_end(client: &Client, until: Instant) -> anyhow::Result<()> {
+pub(crate) fn wait_for_end(client: &Client, until: Instant) -> anyhow::Result<()> {
     let mut fds = [PollFd::new(client.as_fd(), PollFlags::POLLIN)];
     if !poll_until(&mut fds, Some(until)).context("poll")? {
         bail!("this host has left, but cluster-join has not ended yet");
@@ -129,7 +147,7 @@ fn obstacles(node: &str, locks: &[LockState], keys: &[KeyEntry]) -> Vec<Obstacle
         }
     }
     for key in keys.iter().filter(|key| key.owner.as_deref() == Some(node)) {
-        let command = "stop the program that set it".to_owned();
+        let command = space_of(&key.key).map_or_else(|| "stop the program that set it".into(), leave_lockspace);
         list.push(Obstacle { kind: "key", name: key.key.clone(), note: String::new(), command });
     }
     list
@@ -139,6 +157,9 @@ fn obstacles(node: &str, locks: &[LockState], keys: &[KeyEntry]) -> Vec<Obstacle
 fn release(resource: &str, session: Option<&str>) -> String {
     if let Some(domain) = lock::domain(resource) {
         return format!("xen-domctl migrate --live {domain} NODE, or xen-domctl shutdown {domain}");
+    }
+    if let Some(space) = space_of(resource) {
+        return leave_lockspace(space);
     }
     // The lock of a volume is named by the UUIDs of its group and of the volume.
     if resource.len() == 64 && resource.bytes().all(|byte| byte.is_ascii_alphanumeric()) {

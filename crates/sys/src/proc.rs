@@ -109,6 +109,12 @@ pub fn unblock_signals(command: &mut Command) -> &mut Command {
     unsafe { command.pre_exec(|| Ok(pthread_sigmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None)?)) }
 }
 
+/// Starts the child in a session of its own, so that it outlives the terminal.
+pub fn in_new_session(command: &mut Command) -> &mut Command {
+    // SAFETY: between fork and exec only setsid runs, which is async-signal-safe.
+    unsafe { command.pre_exec(|| Ok(nix::unistd::setsid().map(drop)?)) }
+}
+
 /// Lets the kernel send `signal` to the child when the thread that started it ends in any way.
 pub fn die_with_parent(command: &mut Command, signal: Signal) -> &mut Command {
     // SAFETY: between fork and exec only prctl(2) runs, which is async-signal-safe.

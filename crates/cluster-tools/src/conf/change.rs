@@ -16,6 +16,22 @@ use super::{agents::Installed, check as found, read, with_text};
 const STORED: Duration = Duration::from_secs(60);
 
 pub fn update(client: &mut Client, file: &Path, agents: bool, json: bool) -> anyhow::Result<Exit> {
+    let text = read_newer(client, file, agents)?;
+    commit(client, &text, json)
+}
+
+/// Makes the file the configuration, and returns its version. Nodes that have not stored it are logged.
+pub fn distribute(client: &mut Client, file: &Path) -> anyhow::Result<u32> {
+    let text = read_newer(client, file, false)?;
+    let (version, nodes) = client.conf_update(&text, Some(STORED))?;
+    for ConfStored { node, why, .. } in nodes.iter().filter(|node| !node.stored) {
+        nines_cli::log(format_args!("{node} has not stored version {version} yet: {why}"));
+    }
+    Ok(version)
+}
+
+/// The text of the file, if it has no error and a higher version than the cluster.
+fn read_newer(client: &mut Client, file: &Path, agents: bool) -> anyhow::Result<String> {
     let text = read(file)?;
     let version = validate(file, &text, agents)?;
     let status = client.status()?;
@@ -27,7 +43,7 @@ pub fn update(client: &mut Client, file: &Path, agents: bool, json: bool) -> any
             status.config_version + 1
         )));
     }
-    commit(client, &text, json)
+    Ok(text)
 }
 
 pub fn rollback(client: &mut Client, version: u32, json: bool) -> anyhow::Result<Exit> {

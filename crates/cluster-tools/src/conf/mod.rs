@@ -1,7 +1,7 @@
 //! `cluster-conf`: checks, changes and shows the cluster's configuration.
 
 mod agents;
-mod change;
+pub(crate) mod change;
 mod check;
 mod show;
 

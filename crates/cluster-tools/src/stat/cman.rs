@@ -4,18 +4,34 @@ use std::fmt::Write;
 use std::net::SocketAddr;
 
 use cluster_conf::Conf;
+use cluster_dlm::keys::{self, Spaces};
 use nines_cli::clean;
-use nines_proto::ctl::{Fences, LockState, Member, MemberState, Status, utc};
+use nines_proto::ctl::{Client, Fences, LockState, Member, MemberState, Status, utc};
 use serde::Serialize;
 
 /// The version of cman whose output is copied here.
-const VERSION: &str = "6.2.0";
+pub const VERSION: &str = "6.2.0";
 
 /// The number that cman gives to a cluster. It is a hash of the name: for each letter, the sum is doubled and the
 /// letter is added. Only the lower 16 bits count.
 #[must_use]
 pub fn cluster_id(name: &str) -> u16 {
     name.bytes().fold(0u16, |sum, byte| sum.wrapping_mul(2).wrapping_add(byte.into()))
+}
+
+/// The configuration in force, if it is known.
+pub fn conf(client: &mut Client) -> Option<Conf> {
+    Conf::parse("cluster.conf", &client.conf(None).ok()?.text?).ok()
+}
+
+/// The lockspaces of the kernels' DLM, if they are known.
+pub fn lockspaces(client: &mut Client) -> Spaces {
+    client.keys(keys::PREFIX, true).ok().and_then(|(_, entries)| keys::read(&entries).ok()).unwrap_or_default()
+}
+
+/// For cman a pair expects one vote.
+pub fn expected_votes(status: &Status, conf: Option<&Conf>) -> u32 {
+    if conf.is_some_and(|conf| conf.two_node) { 1 } else { status.votes_expected }
 }
 
 /// The output of `cman_tool status`. `conf` is the configuration, if it is known, and `services` the number of
@@ -33,7 +49,6 @@ pub fn status(status: &Status, conf: Option<&Conf>, services: usize) -> String {
     // cman prints a number that grows with each node that joins, and is never lower than a node's incarnation. The sum
     // of all incarnations is such a number.
     let generation = status.members.iter().fold(0u64, |sum, member| sum.saturating_add(member.incarnation));
-    let expected = if two_node { 1 } else { status.votes_expected };
     let held = status.members.iter().any(|member| member.state == MemberState::Held);
     let flags = [("2node ", two_node), ("DisallowedNodes ", held)];
     let flags: String = flags.into_iter().filter(|(_, set)| *set).map(|(flag, _)| flag).collect();
@@ -46,7 +61,7 @@ pub fn status(status: &Status, conf: Option<&Conf>, services: usize) -> String {
         ("Cluster Generation", generation.to_string()),
         ("Membership state", state.into()),
         ("Nodes", present.to_string()),
-        ("Expected votes", expected.to_string()),
+        ("Expected votes", expected_votes(status, conf).to_string()),
         ("Total votes", status.votes.to_string()),
         ("Node votes", me.map_or(0, |me| me.votes).to_string()),
         ("Quorum", format!("{} {}", status.votes_needed, if status.quorate { " " } else { "Activity blocked" })),
@@ -73,7 +88,7 @@ pub fn status(status: &Status, conf: Option<&Conf>, services: usize) -> String {
 }
 
 /// The member's address without its port.
-fn address(member: &Member) -> String {
+pub fn address(member: &Member) -> String {
     match member.address.parse::<SocketAddr>() {
         Ok(address) => address.ip().to_string(),
         Err(_) => clean(&member.address).into_owned(),
@@ -91,7 +106,7 @@ pub fn node(member: &Member) -> NodeRow {
     NodeRow { name: member.name.clone(), state: format!("{} {}", letter(member.state), member.incarnation) }
 }
 
-fn letter(state: MemberState) -> char {
+pub fn letter(state: MemberState) -> char {
     match state {
         MemberState::Member => 'M',
         MemberState::Held => 'd',
@@ -128,8 +143,9 @@ pub struct Service {
     pub members: Vec<u64>,
 }
 
-/// The services that cman would have: the fence domain, and a lock space as soon as there is a lock.
-pub fn services(status: &Status, locks: &[LockState], fences: &Fences) -> Vec<Service> {
+/// The services that cman would have: the fence domain, a lock space as soon as there is a lock, and the lockspaces of
+/// the kernels.
+pub fn services(status: &Status, locks: &[LockState], fences: &Fences, spaces: &Spaces) -> Vec<Service> {
     let present = status.members.iter().filter(|member| member.state == MemberState::Member);
     let members: Vec<u64> = present.map(|member| member.id).collect();
     let maker = members.first().and_then(|id| u16::try_from(*id).ok()).unwrap_or_default();
@@ -148,13 +164,23 @@ pub fn services(status: &Status, locks: &[LockState], fences: &Fences) -> Vec<Se
         (true, false) => "none",
     };
     let mut list = vec![service(1, "fence", 0, "default", fencing)];
-    if !locks.is_empty() {
+    if locks.iter().any(|lock| keys::space_of(&lock.resource).is_none()) {
         let state = match (status.quorate, failed) {
             (false, _) => "FAIL_STOP_WAIT",
             (true, true) => "FAIL_ALL_STOPPED",
             (true, false) => "none",
         };
         list.push(service(2, "dlm", 1, "clvmd", state));
+    }
+    for (name, space) in spaces {
+        let nodes: Vec<u64> = space.0.keys().map(|node| u64::from(*node)).collect();
+        let state = match (status.quorate, nodes.iter().all(|node| members.contains(node))) {
+            (false, _) => "FAIL_STOP_WAIT",
+            (true, false) => "FAIL_ALL_STOPPED",
+            (true, true) if space.is_agreed() => "none",
+            (true, true) => "JOIN_STOP_WAIT",
+        };
+        list.push(Service { id: keys::id(name), members: nodes, ..service(0, "dlm", 1, &clean(name), state) });
     }
     list
 }

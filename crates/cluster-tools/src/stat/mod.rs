@@ -2,18 +2,18 @@
 
 mod availability;
 mod changes;
-mod cman;
+pub(crate) mod cman;
 mod domains;
 mod files;
 mod log;
 mod metrics;
-mod page;
+pub(crate) mod page;
 mod picture;
 mod screen;
 mod survey;
 mod tables;
 mod terminal;
-mod view;
+pub(crate) mod view;
 mod watch;
 
 use std::io::Write;

@@ -231,13 +231,13 @@ fence            0     default  00010001 none
 dlm              1     clvmd    00020001 none        
 [1 2 3]
 ";
-    let locks = [lock("V_vg", "")];
-    assert_eq!(cman::services_text(&cman::services(&healthy(), &locks, &Fences::default())), wanted);
-    let services = cman::services(&status([MemberState::Member, MemberState::Lost], true), &locks, &pending());
+    let (locks, none) = ([lock("V_vg", "")], BTreeMap::new());
+    assert_eq!(cman::services_text(&cman::services(&healthy(), &locks, &Fences::default(), &none)), wanted);
+    let services = cman::services(&status([MemberState::Member, MemberState::Lost], true), &locks, &pending(), &none);
     let text = cman::services_text(&services);
     assert!(text.contains("\nfence            0     default  00010001 FAIL_START_WAIT\n[1 2]\n"), "{text}");
     assert!(text.contains("\ndlm              1     clvmd    00020001 FAIL_ALL_STOPPED\n[1 2]\n"), "{text}");
-    assert_eq!(cman::services(&healthy(), &[], &Fences::default()).len(), 1);
+    assert_eq!(cman::services(&healthy(), &[], &Fences::default(), &none).len(), 1);
 }
 
 #[test]
@@ -324,7 +324,7 @@ proptest! {
         status.notes = vec![Note::new(NoteKind::Other, name.clone()).with(name.clone())];
         let mut fences = pending();
         (fences.pending[0].state, fences.pending[0].asked) = (name.clone(), number >> 8);
-        let services = cman::services(&status, &[lock(&name, &name)], &fences);
+        let services = cman::services(&status, &[lock(&name, &name)], &fences, &BTreeMap::new());
         for text in [
             shown(&status, &fences),
             cman::status(&status, None, 1),

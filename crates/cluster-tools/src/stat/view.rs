@@ -53,9 +53,8 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
         }
         View::Status => {
             let (status, locks) = (client.status()?, client.locks()?);
-            let conf = client.conf(None).ok().and_then(|entry| entry.text);
-            let conf = conf.and_then(|text| cluster_conf::Conf::parse("cluster.conf", &text).ok());
-            let services = cman::services(&status, &locks, &fences(client));
+            let conf = cman::conf(client);
+            let services = cman::services(&status, &locks, &fences(client), &cman::lockspaces(client));
             let text = cman::status(&status, conf.as_ref(), services.len());
             let facts = text.lines().filter_map(|line| line.split_once(": "));
             let facts = facts.map(|(key, value)| (key.to_owned(), value.trim_end().to_owned())).collect();
@@ -70,7 +69,7 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
         }
         View::Services => {
             let (status, locks) = (client.status()?, client.locks()?);
-            let services = cman::services(&status, &locks, &fences(client));
+            let services = cman::services(&status, &locks, &fences(client), &cman::lockspaces(client));
             let facts = services.iter().map(|service| {
                 (format!("{} {}", service.kind, service.name), format!("{} {:?}", service.state, service.members))
             });

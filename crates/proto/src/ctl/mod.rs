@@ -21,7 +21,7 @@ pub use fences::{FenceEnd, FenceNode, FenceOperation, FenceTested, Fences};
 pub use keys::{AuditRecord, ConfEntry, ConfStored, KeyEntry, KeyEvent, KeyOwner, MAX_KEY, MAX_VALUE};
 pub use mode::Mode;
 pub use status::{LinkState, LockHolder, LockState, Member, MemberState, Note, NoteKind, Role, Status};
-pub use utc::utc;
+pub use utc::{ctime, utc};
 
 /// Version of this protocol, which `status` returns. It grows when a field changes its meaning.
 pub const VERSION: u32 = 1;

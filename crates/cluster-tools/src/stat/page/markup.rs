@@ -4,6 +4,13 @@ use std::fmt::{Display, Write};
 
 use nines_cli::clean;
 
+/// The text as it can stand in an element or in a quoted attribute.
+pub fn escape(text: &str) -> String {
+    let mut markup = Markup::default();
+    markup.text(text);
+    markup.0
+}
+
 #[derive(Debug, Default)]
 pub struct Markup(String);
 

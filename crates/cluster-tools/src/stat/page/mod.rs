@@ -1,7 +1,7 @@
 //! The cluster as one HTML page that needs nothing else: no script, no other file, no network.
 
 mod days;
-mod markup;
+pub mod markup;
 
 use nines_cli::age;
 use nines_proto::ctl::{AuditRecord, Member, MemberState, Note, Status, utc};

@@ -1,0 +1,39 @@
+//! `ccs_tool`: gives the cluster a new configuration.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::Context;
+use clap::{Parser, Subcommand};
+use nines_proto::ctl::Client;
+
+use crate::conf::change::distribute;
+
+/// Change the cluster's configuration with the command of ccsd.
+#[derive(Debug, Parser)]
+#[command(name = "ccs_tool", version, disable_help_subcommand = true)]
+struct Args {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Make a file the configuration of the whole cluster
+    Update {
+        /// A cluster.conf with a higher config_version
+        file: PathBuf,
+    },
+}
+
+#[must_use]
+pub fn main() -> ExitCode {
+    super::run("ccs_tool", |Args { verb: Verb::Update { file } }| {
+        let update = || {
+            let mut client = Client::connect(None)?;
+            anyhow::Ok((client.status()?.config_version, distribute(&mut client, &file)?))
+        };
+        let (from, to) = update().context("Failed to update config file")?;
+        super::print(&format!("Config file updated from version {from} to {to}\n\nUpdate complete.\n"))
+    })
+}

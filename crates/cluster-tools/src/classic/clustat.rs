@@ -1,0 +1,170 @@
+//! `clustat`: the members and the enrolled domains, which rgmanager called services.
+
+use std::fmt::Write;
+use std::process::ExitCode;
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::ensure;
+use clap::Parser;
+use nines_cli::{Exit, clean};
+use nines_proto::ctl::{Client, Member, Status, ctime};
+use xen_plan::{Situation, keys};
+
+use super::{is_present, print};
+use crate::stat::cman::cluster_id;
+use crate::stat::page::markup::escape;
+
+/// Show the members and the enrolled domains as rgmanager did.
+#[derive(Debug, Parser)]
+#[command(name = "clustat", version)]
+struct Args {
+    /// Print again every so many seconds
+    #[arg(short, value_name = "SECS", value_parser = clap::value_parser!(u32).range(1..))]
+    interval: Option<u32>,
+    /// Print only this host's node id
+    #[arg(short = 'I')]
+    id: bool,
+    /// Show only this node; exit status 1 if it is offline
+    #[arg(short, value_name = "NAME", conflicts_with = "service")]
+    member: Option<String>,
+    /// Print nothing; exit status 1 if the cluster is not quorate
+    #[arg(short = 'Q')]
+    quorum: bool,
+    /// Show only this domain, as vm:NAME or NAME
+    #[arg(short, value_name = "NAME")]
+    service: Option<String>,
+    /// Print XML
+    #[arg(short)]
+    xml: bool,
+}
+
+/// An enrolled domain.
+#[derive(Debug)]
+struct Service {
+    name: String,
+    owner: Option<String>,
+    /// rgmanager's number and word.
+    state: (u32, &'static str),
+}
+
+/// What is shown.
+#[derive(Debug)]
+struct Report<'a> {
+    status: &'a Status,
+    /// Each with whether it has a keeper.
+    members: Vec<(&'a Member, bool)>,
+    services: Vec<Service>,
+}
+
+#[must_use]
+pub fn main() -> ExitCode {
+    super::run("clustat", |args: Args| {
+        loop {
+            let exit = show(&args)?;
+            let Some(seconds) = args.interval else { return Ok(exit) };
+            sleep(Duration::from_secs(seconds.into()));
+        }
+    })
+}
+
+fn show(args: &Args) -> anyhow::Result<Exit> {
+    let (status, entries, locks) = Client::connect(None)?.snapshot(keys::PREFIX)?;
+    if args.quorum {
+        return Ok(if status.quorate { Exit::Ok } else { Exit::No });
+    }
+    if args.id {
+        let me = status.members.iter().find(|member| member.name == status.node);
+        return print(&format!("{}\n", me.map_or(0, |me| me.id)));
+    }
+    let mut report = Report::of(&status, &Situation::read(&status, &entries, &locks));
+    if let Some(name) = &args.member {
+        report.members.retain(|(member, _)| member.name == *name);
+        report.services.clear();
+        ensure!(!report.members.is_empty(), "{name}: no such node");
+    }
+    if let Some(name) = &args.service {
+        report.services.retain(|service| service.name == *name || service.name == format!("vm:{name}"));
+        report.members.clear();
+        ensure!(!report.services.is_empty(), "{name}: no such enrolled domain, or no quorum");
+    }
+    print(&match (args.xml, args.member.is_some() || args.service.is_some()) {
+        (true, _) => report.xml(),
+        (false, true) => report.tables(),
+        (false, false) => report.heading(nines_cli::now()) + &report.tables(),
+    })?;
+    let is_offline = args.member.is_some() && report.members.iter().any(|(member, _)| !is_present(member));
+    Ok(if is_offline { Exit::No } else { Exit::Ok })
+}
+
+fn service(situation: &Situation, domain: &str) -> Service {
+    let holder = situation.held.get(domain);
+    let state = match situation.standing(domain).0 {
+        "up" if holder.is_some_and(|holder| holder.moving) => (120, "migrating"),
+        "up" => (112, "started"),
+        "starts" => (111, "starting"),
+        "lost" => (118, "recovering"),
+        "stopped" => (119, "disabled"),
+        "given-up" => (114, "failed"),
+        _ => (110, "stopped"),
+    };
+    let owner = holder.map(|holder| &holder.node).or_else(|| situation.plan.value.starts.get(domain));
+    Service { name: format!("vm:{domain}"), owner: owner.cloned(), state }
+}
+
+// Writing to a string does not fail.
+impl<'a> Report<'a> {
+    fn of(status: &'a Status, situation: &Situation) -> Self {
+        let has_keeper = |member: &Member| situation.nodes.get(&member.name).is_some_and(|node| node.report.is_some());
+        let members = status.members.iter().map(|member| (member, is_present(member) && has_keeper(member))).collect();
+        // Without a quorum the domains may have moved.
+        let domains = situation.domains.keys().filter(|_| status.quorate);
+        Self { status, members, services: domains.map(|domain| service(situation, domain)).collect() }
+    }
+
+    fn heading(&self, now: u64) -> String {
+        let quorum = if self.status.quorate { "Quorate" } else { "Inquorate" };
+        format!("Cluster Status for {} @ {}\nMember Status: {quorum}\n\n", clean(&self.status.cluster), ctime(now))
+    }
+
+    fn tables(&self) -> String {
+        let mut text = String::new();
+        if !self.members.is_empty() {
+            let _ = writeln!(text, " {:39} ID   Status\n {:39} ---- ------", "Member Name", "------ ----");
+            for (member, has_keeper) in &self.members {
+                let online = if is_present(member) { "Online" } else { "Offline" };
+                let local = if member.name == self.status.node { ", Local" } else { "" };
+                let keeper = if *has_keeper { ", rgmanager" } else { "" };
+                let _ = writeln!(text, " {:40} {:4} {online}{local}{keeper}", clean(&member.name), member.id);
+            }
+            text += "\n";
+        }
+        if !self.services.is_empty() {
+            let heads = [["Service Name", "Owner (Last)", "State"], ["------- ----", "----- ------", "-----"]];
+            let rows = self.services.iter().map(|of| [&of.name, of.owner.as_deref().unwrap_or("(none)"), of.state.1]);
+            for [name, owner, state] in heads.into_iter().chain(rows) {
+                let _ = writeln!(text, " {:30} {:30} {state:14}", clean(name), clean(owner));
+            }
+        }
+        text
+    }
+
+    fn xml(&self) -> String {
+        let Status { cluster, quorate, node, .. } = self.status;
+        let mut text = String::from("<?xml version=\"1.0\"?>\n<clustat version=\"4.1.1\">\n");
+        let _ = writeln!(text, r#"  <cluster name="{}" id="{}"/>"#, escape(cluster), cluster_id(cluster));
+        let _ = writeln!(text, "  <quorum quorate=\"{0}\" groupmember=\"{0}\"/>\n  <nodes>", u8::from(*quorate));
+        for (member, has_keeper) in &self.members {
+            let [state, local, keeper] = [is_present(member), member.name == *node, *has_keeper].map(u8::from);
+            let (name, id) = (escape(&member.name), member.id);
+            let _ = write!(text, r#"    <node name="{name}" state="{state}" local="{local}" estranged="0" "#);
+            let _ = writeln!(text, r#"rgmanager="{keeper}" qdisk="0" nodeid="{id:#010x}"/>"#);
+        }
+        text += "  </nodes>\n  <groups>\n";
+        for Service { name, owner, state: (number, word) } in &self.services {
+            let (name, owner) = (escape(name), escape(owner.as_deref().unwrap_or("none")));
+            let _ = writeln!(text, r#"    <group name="{name}" state="{number}" state_str="{word}" owner="{owner}"/>"#);
+        }
+        text + "  </groups>\n</clustat>\n"
+    }
+}

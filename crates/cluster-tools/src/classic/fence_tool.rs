@@ -1,0 +1,113 @@
+//! `fence_tool`: every member fences and can be fenced, so there is no fence domain to join. But in cman this was the
+//! step after which GFS could be mounted, so `join` and `leave` start and end cluster-dlm.
+
+use std::fmt::Write;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::{Parser, Subcommand};
+use cluster_dlm::presence::{self, Stage};
+use nines_cli::Exit;
+use nines_proto::ctl::{Client, FenceEnd, Fences, Status};
+use nix::sys::signal::{Signal, kill};
+
+use super::{deadline, is_present, print, start, wait_for_membership};
+
+/// How long cluster-dlm may take to end.
+const END: Duration = Duration::from_secs(30);
+
+/// Prepare this host for shared file systems, and show the fencing, with the commands of cman.
+#[derive(Debug, Parser)]
+#[command(name = "fence_tool", version, disable_help_subcommand = true)]
+struct Args {
+    /// Accepted; join and leave always wait
+    #[arg(short = 'w', global = true)]
+    _wait: bool,
+    /// Give up the wait for a quorum after so many seconds; 0 is never
+    #[arg(short, global = true, value_name = "SECS", default_value_t = 300)]
+    time: u32,
+    /// With ls: also print a line for each node
+    #[arg(short, global = true)]
+    nodes: bool,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Wait for a quorum, and start cluster-dlm unless it runs
+    Join,
+    /// End cluster-dlm, unless a file system needs it
+    Leave,
+    /// Show the members, and who waits to be fenced
+    Ls,
+}
+
+#[must_use]
+pub fn main() -> ExitCode {
+    super::run("fence_tool", |args: Args| match args.verb {
+        Verb::Join if !wait_for_membership(true, deadline(Some(args.time)))? => Ok(Exit::No),
+        Verb::Join => {
+            let has_reached = |stage| move || presence::daemon(stage).is_ok_and(|pid| pid.is_some());
+            start::ensure("cluster-dlm", &[], has_reached(Stage::Runs), has_reached(Stage::Ready)).map(|()| Exit::Ok)
+        }
+        Verb::Leave => leave().map(|()| Exit::Ok),
+        Verb::Ls => {
+            let mut client = Client::connect(None)?;
+            print(&list(&client.status()?, &client.fences()?, args.nodes))
+        }
+    })
+}
+
+fn leave() -> anyhow::Result<()> {
+    let spaces = cluster_dlm::kernel::lockspaces();
+    ensure!(spaces.is_empty(), "cannot leave due to active systems: found dlm lockspace {}", spaces.join(", "));
+    if let Some(pid) = presence::daemon(Stage::Runs)? {
+        kill(pid, Signal::SIGTERM).context("cluster-dlm")?;
+        let has_ended = || presence::daemon(Stage::Runs).is_ok_and(|now| now != Some(pid));
+        ensure!(start::wait(END, has_ended), "cluster-dlm has not ended: see its log");
+    }
+    Ok(())
+}
+
+fn list(status: &Status, fences: &Fences, all: bool) -> String {
+    let id = |name: &str| status.members.iter().find(|member| member.name == name).map_or(0, |member| member.id);
+    let members: Vec<_> = status.members.iter().filter(|member| is_present(member)).collect();
+    let wait = match (fences.pending.is_empty(), status.quorate) {
+        (false, _) => "fencing",
+        (true, false) => "quorum",
+        (true, true) => "none",
+    };
+    let mut text = format!(
+        "fence domain\nmember count  {}\nvictim count  {}\nvictim now    {}\nmaster nodeid {}\nwait state    {wait}\n\
+         members       {} \n",
+        members.len(),
+        fences.pending.len(),
+        fences.pending.first().map_or(0, |operation| id(&operation.node)),
+        status.leader.as_deref().map_or(0, id),
+        members.iter().map(|member| member.id.to_string()).collect::<Vec<_>>().join(" "),
+    );
+    if all {
+        text += "all nodes\n";
+        for node in &status.members {
+            let last = fences.history.iter().rfind(|operation| operation.node == node.name);
+            let (master, how) = match last.and_then(|operation| operation.end.as_ref()) {
+                Some(FenceEnd::Agent { by, .. }) => (id(by), "agent"),
+                Some(FenceEnd::Watchdog) => (0, "agent_ext"),
+                Some(FenceEnd::Acknowledged { .. }) => (0, "override"),
+                Some(FenceEnd::Returned | FenceEnd::Void) => (0, "member"),
+                None => (0, "none"),
+            };
+            let is_victim = fences.pending.iter().any(|operation| operation.node == node.name);
+            let (member, victim) = (u8::from(is_present(node)), u8::from(is_victim));
+            // Writing to a string does not fail.
+            let _ = writeln!(
+                text,
+                "nodeid {} member {member} victim {victim} last fence master {master} how {how}",
+                node.id
+            );
+        }
+    }
+    text + "\n"
+}

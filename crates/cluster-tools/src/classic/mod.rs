@@ -1,0 +1,70 @@
+//! The commands of the cman suite, for people and scripts that know them. They have its output and its exit codes: 1 for
+//! every failure, and 2 if the time is over.
+
+pub mod ccs_tool;
+pub mod clustat;
+pub mod cman_tool;
+pub mod fence_tool;
+mod start;
+
+use std::io::Write;
+use std::process::ExitCode;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use nines_cli::{Exit, No, log};
+use nines_proto::ctl::{Client, Member, MemberState, Status};
+
+/// Time between two looks while a command waits.
+const AGAIN: Duration = Duration::from_millis(100);
+/// How long a command waits before it says for what.
+const SILENCE: Duration = Duration::from_secs(3);
+
+fn run<A: clap::Parser>(program: &'static str, main: impl FnOnce(A) -> anyhow::Result<Exit>) -> ExitCode {
+    nines_cli::set_program(program);
+    let as_no = |error: anyhow::Error| {
+        if nines_cli::is_stdout_closed(&error) { error } else { No(format!("{error:#}")).into() }
+    };
+    match nines_cli::parse() {
+        Ok(args) => nines_cli::run(program, || main(args).map_err(as_no)),
+        Err(code) if code == ExitCode::SUCCESS => code,
+        Err(_) => Exit::No.into(),
+    }
+}
+
+fn print(text: &str) -> anyhow::Result<Exit> {
+    let mut out = nines_cli::stdout();
+    out.write_all(text.as_bytes())?;
+    out.flush()?;
+    Ok(Exit::Ok)
+}
+
+/// The end of a wait with the option `-t`. Without the option, or with 0, there is none.
+fn deadline(seconds: Option<u32>) -> Option<Instant> {
+    seconds.filter(|seconds| *seconds > 0).map(|seconds| Instant::now() + Duration::from_secs(seconds.into()))
+}
+
+fn is_present(member: &Member) -> bool {
+    member.state == MemberState::Member
+}
+
+/// Waits until this host is a member and, with `quorum`, until the cluster is quorate. Returns whether that came in time.
+fn wait_for_membership(quorum: bool, until: Option<Instant>) -> anyhow::Result<bool> {
+    let mut client = Client::connect(None)?;
+    let mut tell = Some(Instant::now() + SILENCE);
+    loop {
+        let Status { quorate, reason, node, members, .. } = client.status()?;
+        if quorate || !quorum && members.iter().any(|member| member.name == node && is_present(member)) {
+            return Ok(true);
+        }
+        let (now, reason) = (Instant::now(), reason.unwrap_or_default());
+        if until.is_some_and(|until| until <= now) {
+            log(format_args!("Timed-out waiting for cluster: {reason}"));
+            return Ok(false);
+        }
+        if tell.take_if(|tell| *tell <= now).is_some() {
+            log(format_args!("waiting for the cluster: {reason}"));
+        }
+        sleep(AGAIN);
+    }
+}
