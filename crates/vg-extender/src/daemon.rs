@@ -1,0 +1,91 @@
+//! Waits for device-mapper's events, and keeps a thread for each space.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::path::Path;
+use std::sync::{Arc, mpsc};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use nines_cli::{No, NotYet, Ready, log, wait_until_there};
+use nines_sys::dm::{CONTROL, Control};
+use nines_sys::poll::poll_until;
+use nines_sys::proc::{lock_memory, run_realtime, signal_fd};
+use nix::fcntl::{Flock, FlockArg};
+use nix::poll::{PollFd, PollFlags};
+use nix::sys::signal::Signal;
+use nix::sys::signalfd::SignalFd;
+
+use crate::Args;
+use crate::holds::{Hold, Holds};
+use crate::spaces::Space;
+use crate::watch::Watch;
+
+const RUN: &str = "/run/vg-extender";
+/// The longest time between two lists of the devices.
+const ROUND: Duration = Duration::from_secs(1);
+
+pub fn run(args: &Args) -> anyhow::Result<()> {
+    let signals = signal_fd(&[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP])?;
+    let folder = Path::new(RUN);
+    let lock = fs::create_dir_all(folder).and_then(|()| File::create(folder.join("lock"))).context(RUN)?;
+    let Ok(_lock) = Flock::lock(lock, FlockArg::LockExclusiveNonblock) else {
+        return Err(No("another vg-extender runs on this host".into()).into());
+    };
+    if let Err(error) = lock_memory().and(run_realtime()) {
+        log(format_args!("no locked memory or real-time priority: {error}: a busy host may lose a snapshot"));
+    }
+    Ready::new(args.ready_fd).announce().context("ready-fd")?;
+    // The kernel's module for device-mapper is loaded when the first volume is activated.
+    let open = || Control::open().map_err(|error| NotYet(format!("{CONTROL}: {error}")).into());
+    let Some(control) = wait_until_there(open, || wait(&signals, None))? else { return Ok(()) };
+    ensure!(control.version().context(CONTROL)? >= (4, 45, 0), "{CONTROL}: Linux 5.13 or later is needed");
+    let (holds, left) = Holds::open(&folder.join("held"), Control::open().context(CONTROL)?).context(RUN)?;
+    let served = serve(&control, &signals, &holds, left, Duration::from_secs(args.hold.into()));
+    served.and(holds.end().context("resume"))
+}
+
+fn serve(
+    control: &Control,
+    signals: &SignalFd,
+    holds: &Arc<Holds>,
+    mut left: Vec<Arc<Hold>>,
+    patience: Duration,
+) -> anyhow::Result<()> {
+    let mut threads: BTreeMap<Space, JoinHandle<()>> = BTreeMap::new();
+    loop {
+        // Any event after this line ends the wait below.
+        control.await_event().context(CONTROL)?;
+        let (starting, started) = mpsc::channel();
+        threads.retain(|_, thread| !thread.is_finished());
+        for space in Space::all(&control.list().context(CONTROL)?) {
+            if let Some(thread) = threads.get(&space) {
+                thread.thread().unpark();
+            } else {
+                threads.insert(
+                    space.clone(),
+                    Watch::start(space, Arc::clone(holds), patience, starting.clone()).context("thread")?,
+                );
+            }
+        }
+        if !left.is_empty() {
+            // With their first look the threads take over those holds of an earlier run that are still needed.
+            drop(starting);
+            let _ = started.recv_timeout(ROUND);
+            left.clear();
+        }
+        if !wait(signals, Some(control.as_fd()))? {
+            return Ok(());
+        }
+    }
+}
+
+/// Waits for a signal or an event, at most for one round. Returns whether the daemon goes on.
+fn wait(signals: &SignalFd, events: Option<BorrowedFd<'_>>) -> anyhow::Result<bool> {
+    let mut fds: Vec<_> =
+        events.into_iter().chain([signals.as_fd()]).map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
+    poll_until(&mut fds, Some(Instant::now() + ROUND))?;
+    Ok(signals.read_signal()?.is_none())
+}

@@ -1,0 +1,236 @@
+//! When a space is extended, when its writers wait, and when it is looked at again. Sizes are in bytes, and times count
+//! from any fixed moment.
+
+use std::time::Duration;
+
+/// No writer is taken to start faster than this, in bytes a second. It decides how often an idle space is looked at.
+const FASTEST: u64 = 1 << 30;
+/// A space is extended when it has room for less than this time at the measured rate. This covers a command that waits
+/// for the cluster, and a restart of this program.
+const AHEAD: Duration = Duration::from_secs(10);
+/// Writers wait when there is room for less than this time.
+const LAST: Duration = Duration::from_secs(1);
+/// The rate is measured over at least this time.
+const SAMPLE: Duration = Duration::from_millis(200);
+/// A rate is forgotten over about this time, because writers come in bursts.
+const MEMORY: Duration = Duration::from_secs(30);
+const LOOKS: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
+/// The time between looks while an extension is under way.
+const BUSY: Duration = Duration::from_millis(20);
+/// The pauses after an extension that failed, and after one that found no free space.
+const AFTER_FAILURE: Duration = Duration::from_secs(1);
+const AFTER_FULL: Duration = Duration::from_secs(5);
+
+/// A space as the kernel reports it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Look {
+    pub used: u64,
+    pub total: u64,
+    /// The size with which it can never be full.
+    pub enough: u64,
+    /// How much can be used at once, faster than any rate. `None`: the kernel itself makes writers wait when it is full.
+    pub burst: Option<u64>,
+}
+
+/// What has become of the last extension since the last look.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Job {
+    None,
+    Running,
+    Succeeded,
+    Failed,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Decision {
+    /// Begin an extension to this size.
+    pub extend: Option<u64>,
+    /// Whether the writers wait from now on.
+    pub hold: bool,
+    /// The time until the next look.
+    pub pause: Duration,
+    pub trouble: Option<Trouble>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Trouble {
+    /// vg-tool has found no free extent.
+    NoSpace,
+    /// The writers have waited for the longest time that is allowed.
+    HeldTooLong,
+}
+
+/// What is remembered of one space.
+#[derive(Debug, Clone, Default)]
+pub struct History {
+    /// The time and the use at the start of the present measurement.
+    sample: Option<(Duration, u64)>,
+    /// In bytes a second.
+    pub rate: u64,
+    /// The size for which `held_since` and `is_full` count.
+    total: u64,
+    /// The size when the last extension began.
+    extended_from: u64,
+    held_since: Option<Duration>,
+    is_full: bool,
+    not_before: Duration,
+}
+
+fn bytes_in(rate: u64, time: Duration) -> u64 {
+    u64::try_from(u128::from(rate) * time.as_millis() / 1000).unwrap_or(u64::MAX)
+}
+
+impl History {
+    /// Decides what to do after a look. Writers wait at most `patience` for one extension.
+    pub fn decide(&mut self, now: Duration, look: Look, job: Job, patience: Duration) -> Decision {
+        self.measure(now, look.used);
+        if look.total != self.total {
+            (self.total, self.held_since, self.is_full, self.not_before) = (look.total, None, false, now);
+        }
+        match job {
+            Job::Succeeded if look.total == self.extended_from => {
+                (self.is_full, self.not_before) = (true, now + AFTER_FULL);
+            }
+            Job::Failed => self.not_before = now + AFTER_FAILURE,
+            Job::None | Job::Running | Job::Succeeded => {}
+        }
+        if look.total >= look.enough {
+            return Decision { extend: None, hold: false, pause: LOOKS.1, trouble: None };
+        }
+        let (free, burst) = (look.total.saturating_sub(look.used), look.burst.unwrap_or_default());
+        let wanted = bytes_in(self.rate, AHEAD).saturating_add(burst.saturating_mul(2)).max(look.total / 4);
+        let extend = (free < wanted && job != Job::Running && now >= self.not_before).then(|| {
+            self.extended_from = look.total;
+            look.used.saturating_add(wanted.saturating_mul(2)).min(look.enough)
+        });
+
+        let last = bytes_in(self.rate, LAST).saturating_add(burst);
+        // Without free space in the group, waiting would only delay the loss.
+        let is_urgent = look.burst.is_some() && free < last && !self.is_full;
+        let waited = is_urgent.then(|| now.saturating_sub(*self.held_since.get_or_insert(now)));
+        let hold = waited.is_some_and(|waited| waited < patience);
+        let trouble = match () {
+            () if self.is_full => Some(Trouble::NoSpace),
+            () if is_urgent && !hold && !patience.is_zero() => Some(Trouble::HeldTooLong),
+            () => None,
+        };
+        // Even the fastest writer uses at most half of the room that is left until the next look.
+        let room = Duration::from_millis(free.saturating_sub(burst) / (FASTEST.max(self.rate) / 500));
+        let pause = match () {
+            () if hold => BUSY,
+            () if job == Job::Running || extend.is_some() => room.clamp(LOOKS.0, BUSY),
+            () if trouble.is_some() => LOOKS.1,
+            () if look.burst.is_none() => room.clamp(SAMPLE, LOOKS.1),
+            () => room.clamp(LOOKS.0, LOOKS.1),
+        };
+        Decision { extend, hold, pause, trouble }
+    }
+
+    fn measure(&mut self, now: Duration, used: u64) {
+        let (then, before) = *self.sample.get_or_insert((now, used));
+        let time = now.saturating_sub(then);
+        if time >= SAMPLE {
+            let rate = u128::from(used.saturating_sub(before)) * 1000 / time.as_millis();
+            let kept = u128::from(self.rate) * MEMORY.saturating_sub(time).as_millis() / MEMORY.as_millis();
+            self.rate = u64::try_from(rate.max(kept)).unwrap_or(u64::MAX);
+            self.sample = Some((now, used));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+    const PATIENCE: Duration = Duration::from_secs(30);
+
+    fn snapshot(used: u64, total: u64) -> Look {
+        Look { used: used * MIB, total: total * MIB, enough: u64::MAX, burst: Some(16 * MIB) }
+    }
+
+    fn at(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
+    }
+
+    /// A writer is idle for a minute, and then writes `rate` for two. An extension takes `delay`. Returns how long the
+    /// writer waited, and the number of extensions.
+    fn simulate(rate: u64, delay: Duration) -> (Duration, u32) {
+        let (mut history, mut look) = (History::default(), snapshot(0, 64));
+        let (mut now, mut waited, mut count) = (Duration::ZERO, Duration::ZERO, 0);
+        let mut running: Option<(Duration, u64)> = None;
+        while now < at(180) {
+            let job = match running.take_if(|(end, _)| *end <= now) {
+                Some((_, size)) => {
+                    look.total = size;
+                    Job::Succeeded
+                }
+                None => running.map_or(Job::None, |_| Job::Running),
+            };
+            let decision = history.decide(now, look, job, PATIENCE);
+            if let Some(size) = decision.extend {
+                assert!(running.replace((now + delay, size)).is_none() && size > look.total);
+                count += 1;
+            }
+            if decision.hold {
+                waited += decision.pause;
+            } else if now >= at(60) {
+                look.used += bytes_in(rate, decision.pause);
+            }
+            // The kernel may have accepted half a burst that is not counted yet.
+            assert!(look.used + 8 * MIB <= look.total, "{rate} bytes a second, {delay:?}: full at {now:?}");
+            now += decision.pause;
+        }
+        (waited, count)
+    }
+
+    #[test]
+    fn no_writer_fills_a_snapshot_however_slow_the_extension_is() {
+        for rate in [MIB, 30 * MIB, 200 * MIB, FASTEST] {
+            for delay in [Duration::from_millis(50), at(1), at(8), at(25)] {
+                let (_, count) = simulate(rate, delay);
+                assert!(count <= 20, "{count} extensions");
+            }
+        }
+    }
+
+    #[test]
+    fn a_writer_waits_only_until_its_rate_is_known() {
+        assert_eq!(simulate(10 * MIB, at(1)).0, Duration::ZERO);
+        assert!(simulate(FASTEST, at(1)).0 <= at(2));
+    }
+
+    #[test]
+    fn what_has_room_for_everything_or_is_idle_is_left_alone() {
+        for look in [Look { enough: 100 * MIB, ..snapshot(99, 100) }, snapshot(700, 1000)] {
+            let decision = History::default().decide(at(0), look, Job::None, PATIENCE);
+            assert_eq!((decision.extend, decision.hold), (None, false));
+        }
+    }
+
+    #[test]
+    fn a_full_group_ends_the_hold_and_is_asked_again_later() {
+        let mut history = History::default();
+        let mut decide = |time, job| history.decide(at(time), snapshot(60, 64), job, PATIENCE);
+        assert!(decide(0, Job::None).hold);
+        let full = decide(1, Job::Succeeded);
+        assert_eq!((full.extend, full.hold, full.trouble), (None, false, Some(Trouble::NoSpace)));
+        assert!(decide(6, Job::None).extend.is_some());
+    }
+
+    #[test]
+    fn writers_go_on_when_extensions_keep_failing() {
+        let mut history = History::default();
+        let mut decide = |time, total, job| history.decide(at(time), snapshot(60, total), job, PATIENCE);
+        assert!(decide(0, 64, Job::None).hold && decide(29, 64, Job::Failed).hold);
+        let late = decide(30, 64, Job::None);
+        assert_eq!((late.extend.is_some(), late.hold, late.trouble), (true, false, Some(Trouble::HeldTooLong)));
+        assert!(decide(31, 68, Job::Succeeded).hold, "a new size has its own patience");
+    }
+
+    #[test]
+    fn the_writers_of_a_pool_are_left_to_the_kernel() {
+        let decision = History::default().decide(at(0), Look { burst: None, ..snapshot(64, 64) }, Job::None, PATIENCE);
+        assert_eq!((decision.extend, decision.hold), (Some(96 * MIB), false));
+    }
+}

@@ -1,0 +1,118 @@
+//! Makes writers wait by suspending their devices. Each suspended device has a file, which is made before the
+//! suspension and removed after the resumption. So the next run resumes what a killed one has left.
+
+use std::collections::HashMap;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
+
+use nines_cli::log;
+use nines_sys::dm::{By, Control, Event};
+use nix::sys::stat::makedev;
+
+/// vg-tool could not run if the file system of one of these were suspended.
+const NEEDED: [&str; 5] = ["/", "/etc/lvm", "/usr", "/usr/local", "/proc/self/exe"];
+
+/// All holds of this run.
+#[derive(Debug)]
+pub struct Holds {
+    folder: PathBuf,
+    control: Control,
+    needed: Vec<u64>,
+    /// Several snapshots of one origin share its hold.
+    held: Mutex<HashMap<String, Weak<Hold>>>,
+    /// Whether this run is ending. It is locked for reading during a suspension.
+    is_over: RwLock<bool>,
+}
+
+/// A device stays suspended until the last reference to its hold is dropped.
+#[derive(Debug)]
+pub struct Hold {
+    uuid: String,
+    holds: Arc<Holds>,
+}
+
+impl Holds {
+    /// Also returns the holds that an earlier run has left.
+    pub fn open(folder: &Path, control: Control) -> io::Result<(Arc<Self>, Vec<Arc<Hold>>)> {
+        fs::create_dir_all(folder)?;
+        let needed = NEEDED.iter().filter_map(|path| Some(fs::metadata(path).ok()?.dev())).collect();
+        let holds = Arc::new(Self {
+            folder: folder.into(),
+            control,
+            needed,
+            held: Mutex::default(),
+            is_over: RwLock::default(),
+        });
+        let left = holds.files()?.iter().map(|uuid| holds.claim(uuid)).collect::<io::Result<_>>()?;
+        Ok((holds, left))
+    }
+
+    fn files(&self) -> io::Result<Vec<String>> {
+        fs::read_dir(&self.folder)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+    }
+
+    fn claim(self: &Arc<Self>, uuid: &str) -> io::Result<Arc<Hold>> {
+        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(hold) = held.get(uuid).and_then(Weak::upgrade) {
+            return Ok(hold);
+        }
+        File::create(self.folder.join(uuid))?;
+        let hold = Arc::new(Hold { uuid: uuid.into(), holds: Arc::clone(self) });
+        held.insert(uuid.into(), Arc::downgrade(&hold));
+        Ok(hold)
+    }
+
+    /// Suspends a device, also if vg-tool has resumed it since the last call. `None`: the device is gone, somebody else
+    /// has suspended it, or this host cannot do without it.
+    pub fn hold(self: &Arc<Self>, uuid: &str) -> io::Result<Option<Arc<Hold>>> {
+        let is_over = self.is_over.read().unwrap_or_else(PoisonError::into_inner);
+        let Some(device) = self.control.status(By::Uuid(uuid))?.filter(|device| device.live_table) else {
+            return Ok(None);
+        };
+        let is_needed = self.needed.contains(&makedev(device.major.into(), device.minor.into()));
+        if *is_over || is_needed || (device.suspended && !self.folder.join(uuid).exists()) {
+            return Ok(None);
+        }
+        let hold = self.claim(uuid)?;
+        if !device.suspended {
+            self.control.hold(By::Uuid(uuid))?;
+        }
+        Ok(Some(hold))
+    }
+
+    /// Resumes all devices, and suspends none from now on.
+    pub fn end(&self) -> io::Result<()> {
+        // A suspension that is under way may wait for a device that is held.
+        self.files()?.iter().for_each(|uuid| _ = self.control.resume(By::Uuid(uuid), Event::NAMED));
+        *self.is_over.write().unwrap_or_else(PoisonError::into_inner) = true;
+        self.files()?.iter().try_for_each(|uuid| self.release(uuid))
+    }
+
+    fn release(&self, uuid: &str) -> io::Result<()> {
+        if self.control.status(By::Uuid(uuid))?.is_some_and(|device| device.suspended) {
+            let event = if uuid.ends_with(copies::gate::BEHIND) { Event::HIDDEN } else { Event::NAMED };
+            self.control.resume(By::Uuid(uuid), event)?;
+        }
+        match fs::remove_file(self.folder.join(uuid)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        let mut held = self.holds.held.lock().unwrap_or_else(PoisonError::into_inner);
+        // Another thread may have made a new hold of the device just now.
+        if held.get(&self.uuid).is_some_and(|hold| hold.strong_count() > 0) {
+            return;
+        }
+        held.remove(&self.uuid);
+        if let Err(error) = self.holds.release(&self.uuid) {
+            log(format_args!("{}: cannot be resumed: {error}: try dmsetup resume -u {0}", self.uuid));
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! The spaces that can run full, found among device-mapper's devices by LVM2's uuids. No metadata is read.
+
+use std::io;
+
+use copies::gate::BEHIND;
+use lvm2_format::family::full_store;
+use lvm2_format::name::split_dm_name;
+use nines_sys::dm::{By, Control, Listed, Usage};
+
+use crate::decide::Look;
+
+/// The kernel lets this many chunks be copied at a time (`snapshot_cow_threshold`), and they have their place in the
+/// store from the start. A burst is twice that, because the limit is checked before a request is taken.
+const COPIES: u64 = 2048;
+/// The size of a block of a pool's metadata, in bytes.
+const METADATA_BLOCK: u64 = 4096;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    Snapshot,
+    PoolData,
+    PoolMetadata,
+}
+
+impl Kind {
+    /// How the name and the uuid of the device end that shows that such a space exists.
+    fn suffix(self) -> &'static str {
+        match self {
+            Self::Snapshot => "-cow",
+            Self::PoolData | Self::PoolMetadata => "-tpool",
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Space {
+    pub kind: Kind,
+    /// The uuid of the volume, without a suffix.
+    uuid: String,
+}
+
+/// What a space is like now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum State {
+    Filling(Look),
+    /// A snapshot that has overflowed, or a pool that has failed.
+    Lost,
+    /// A snapshot that the kernel merges into its origin.
+    Merging,
+    /// Its devices are being made or removed.
+    Changing,
+}
+
+impl Space {
+    /// The spaces among these devices.
+    pub fn all(devices: &[Listed]) -> Vec<Self> {
+        let uuids = devices.iter().filter_map(|device| device.uuid.as_deref()).filter(|uuid| uuid.starts_with("LVM-"));
+        let spaces = |uuid: &str| {
+            [Kind::Snapshot, Kind::PoolData, Kind::PoolMetadata]
+                .map(|kind| Some(Self { kind, uuid: uuid.strip_suffix(kind.suffix())?.to_owned() }))
+        };
+        uuids.flat_map(spaces).flatten().collect()
+    }
+
+    /// The volume's name as `VG/LV`. `None`: it is not active any more.
+    pub fn name(&self, control: &Control) -> io::Result<Option<String>> {
+        let device = control.status(By::Uuid(&(self.uuid.clone() + self.kind.suffix())))?;
+        // LVM2 leaves the suffix out of the name of a pool that has never had a volume.
+        let names = device.and_then(|it| split_dm_name(it.name.strip_suffix(self.kind.suffix()).unwrap_or(&it.name)));
+        Ok(names.map(|(vg, lv)| format!("{vg}/{lv}")))
+    }
+
+    /// The uuid of the device that has the target.
+    fn device(&self, control: &Control) -> io::Result<String> {
+        if self.kind == Kind::Snapshot {
+            behind_gate(control, &self.uuid)
+        } else {
+            Ok(self.uuid.clone() + self.kind.suffix())
+        }
+    }
+
+    pub fn state(&self, control: &Control) -> io::Result<State> {
+        let uuid = self.device(control)?;
+        let (table, status) = (control.table(By::Uuid(&uuid), false)?, control.table(By::Uuid(&uuid), true)?);
+        let ([table], [status]) = (table.as_slice(), status.as_slice()) else { return Ok(State::Changing) };
+        let chunk = table.params.split(' ').nth(if self.kind == Kind::Snapshot { 3 } else { 2 });
+        let chunk: u64 = chunk.and_then(|word| word.parse().ok()).unwrap_or_default();
+        let (fill, unit, enough, burst) = match (Usage::of(status), self.kind) {
+            (Some(Usage::Snapshot { fill, .. }), Kind::Snapshot) => {
+                (fill, 512, full_store(table.length, chunk).saturating_mul(512), Some(2 * COPIES * chunk * 512))
+            }
+            (Some(Usage::Pool { data, .. }), Kind::PoolData) => (data, chunk * 512, u64::MAX, None),
+            (Some(Usage::Pool { metadata, .. }), Kind::PoolMetadata) => (metadata, METADATA_BLOCK, u64::MAX, None),
+            (Some(Usage::Invalid | Usage::Failed), _) => return Ok(State::Lost),
+            (_, Kind::Snapshot) if table.kind == "error" => return Ok(State::Merging),
+            _ => return Ok(State::Changing),
+        };
+        let (used, total) = (fill.used.saturating_mul(unit), fill.total.saturating_mul(unit));
+        Ok(State::Filling(Look { used, total, enough, burst }))
+    }
+
+    /// The uuids of the devices whose writes fill a snapshot: its origin's and its own. None of them is a gate.
+    pub fn writers(&self, control: &Control) -> io::Result<Vec<String>> {
+        let own = self.device(control)?;
+        let table = control.table(By::Uuid(&own), false)?;
+        let real = table.first().and_then(|target| target.params.split(' ').next()).unwrap_or_default();
+        let uuid = std::fs::read_to_string(format!("/sys/dev/block/{real}/dm/uuid"))?;
+        let origin = uuid.trim_end().strip_suffix("-real").map(|origin| behind_gate(control, origin)).transpose()?;
+        Ok(origin.into_iter().chain([own]).collect())
+    }
+}
+
+/// The uuid of the device behind a volume's gate, or else of its own.
+fn behind_gate(control: &Control, uuid: &str) -> io::Result<String> {
+    let behind = format!("{uuid}{BEHIND}");
+    Ok(if control.status(By::Uuid(&behind))?.is_some_and(|info| info.live_table) { behind } else { uuid.to_owned() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_is_one_space_and_a_pool_is_two() {
+        let device = |uuid: &str| Listed { major: 253, minor: 0, name: String::new(), uuid: Some(uuid.into()) };
+        let devices =
+            ["LVM-a", "LVM-a-real", "LVM-s", "LVM-s-cow", "LVM-p-pool", "LVM-p-tpool", "other-cow"].map(device);
+        let found: Vec<_> = Space::all(&devices).into_iter().map(|space| (space.kind, space.uuid)).collect();
+        let wanted = [(Kind::Snapshot, "LVM-s"), (Kind::PoolData, "LVM-p"), (Kind::PoolMetadata, "LVM-p")];
+        assert_eq!(found, wanted.map(|(kind, uuid)| (kind, uuid.to_owned())));
+    }
+}

@@ -1,0 +1,188 @@
+//! Looks at one space for as long as it is active, and carries out the decisions. Each space has a thread, because a
+//! look or a suspension can wait for a disk that is gone.
+
+use std::io;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use nines_cli::log;
+use nines_sys::dm::Control;
+use nines_sys::proc::{run_realtime, unblock_signals};
+
+use crate::decide::{History, Job, Look, Trouble};
+use crate::holds::{Hold, Holds};
+use crate::spaces::{Kind, Space, State};
+
+/// The time between looks at a space that needs nothing, and at one whose devices are being made.
+const SLOW: Duration = Duration::from_secs(1);
+const SOON: Duration = Duration::from_millis(10);
+/// A command that has begun a merge gets this time to end it itself. After a failure the next try waits for `AGAIN`.
+const MERGE: Duration = Duration::from_secs(2);
+const AGAIN: Duration = Duration::from_secs(60);
+
+pub struct Watch {
+    space: Space,
+    control: Control,
+    holds: Arc<Holds>,
+    patience: Duration,
+    began: Instant,
+    history: History,
+    /// A run of vg-tool, which returns whether it has succeeded.
+    job: Option<JoinHandle<bool>>,
+    held: Vec<Arc<Hold>>,
+    held_since: Option<Instant>,
+    merge_at: Option<Instant>,
+    /// The last trouble that was logged.
+    trouble: &'static str,
+}
+
+impl Watch {
+    /// Starts the thread. It drops `starting` when it has acted on its first look.
+    pub fn start(
+        space: Space,
+        holds: Arc<Holds>,
+        patience: Duration,
+        starting: Sender<()>,
+    ) -> io::Result<JoinHandle<()>> {
+        let watch = Self {
+            space,
+            control: Control::open()?,
+            holds,
+            patience,
+            began: Instant::now(),
+            history: History::default(),
+            job: None,
+            held: Vec::new(),
+            held_since: None,
+            merge_at: None,
+            trouble: "",
+        };
+        thread::Builder::new().name("watch".into()).spawn(move || watch.run(Some(starting)))
+    }
+
+    fn run(mut self, mut starting: Option<Sender<()>>) {
+        // The writers that fill a snapshot must not keep this thread from running. The main thread logs a refusal.
+        let _ = run_realtime();
+        let mut changing_since = None;
+        while let Ok(Some(name)) = self.space.name(&self.control) {
+            let looked = Instant::now();
+            // A look fails if a device of the space is not there yet, or not any more.
+            let state = self.space.state(&self.control).unwrap_or(State::Changing);
+            if !matches!(state, State::Filling(_)) {
+                self.release(&name);
+            }
+            let since = changing_since.take().unwrap_or_else(Instant::now);
+            let pause = match state {
+                State::Filling(look) => self.filling(&name, look),
+                State::Merging => self.merging(&name),
+                State::Lost => {
+                    self.report(&name, "is lost: it was full, or a disk has failed");
+                    SLOW
+                }
+                State::Changing => (changing_since.insert(since).elapsed() / 16).clamp(SOON, SLOW),
+            };
+            drop(starting.take());
+            // This thread runs before all ordinary ones. On a slow host it must leave time for vg-tool.
+            let rest = (looked.elapsed() * 9).min(SLOW / 4);
+            // An event of device-mapper ends the pause.
+            thread::park_timeout(pause.max(rest));
+        }
+    }
+
+    fn filling(&mut self, name: &str, mut look: Look) -> Duration {
+        let job = self.job();
+        if job == Job::Succeeded
+            && let Ok(State::Filling(later)) = self.space.state(&self.control)
+        {
+            // vg-tool may have ended after the look.
+            look = later;
+        }
+        let decision = self.history.decide(self.began.elapsed(), look, job, self.patience);
+        if !decision.hold {
+            self.release(name);
+        } else if let Err(error) = self.hold() {
+            log(format_args!("{name}: cannot make its writers wait: {error}"));
+        }
+        if let Some(size) = decision.extend {
+            let is_metadata = self.space.kind == Kind::PoolMetadata;
+            let option = if is_metadata { "--poolmetadatasize" } else { "--size" };
+            if decision.trouble.is_none() {
+                let [used, total, rate, size] =
+                    [look.used, look.total, self.history.rate, size].map(|bytes| bytes.div_ceil(1 << 20));
+                let of = if is_metadata { " of metadata" } else { "" };
+                log(format_args!("{name}: {used} of {total} MiB{of} used, {rate} MiB/s: extending to {size} MiB"));
+            }
+            self.vg_tool(&["lvextend", "--or-less", option, &format!("{size}b"), name]);
+        }
+        match decision.trouble {
+            Some(Trouble::NoSpace) => {
+                self.report(name, "cannot be extended, and may run full: its group has no free space");
+            }
+            Some(Trouble::HeldTooLong) => {
+                self.report(name, "was not extended in time, and may run full: its writers go on");
+            }
+            None => self.trouble = "",
+        }
+        decision.pause
+    }
+
+    fn merging(&mut self, name: &str) -> Duration {
+        let now = Instant::now();
+        if self.job() != Job::Running && now >= *self.merge_at.get_or_insert(now + MERGE) {
+            self.merge_at = Some(now + AGAIN);
+            log(format_args!("{name}: is being merged, and will be removed then"));
+            self.vg_tool(&["lvconvert", "--merge", name]);
+        }
+        SLOW
+    }
+
+    fn hold(&mut self) -> io::Result<()> {
+        self.held_since.get_or_insert_with(Instant::now);
+        let mut held = Vec::new();
+        for uuid in self.space.writers(&self.control)? {
+            held.extend(self.holds.hold(&uuid)?);
+        }
+        self.held = held;
+        Ok(())
+    }
+
+    fn release(&mut self, name: &str) {
+        let had_any = !std::mem::take(&mut self.held).is_empty();
+        if let Some(since) = self.held_since.take().filter(|_| had_any) {
+            log(format_args!("{name}: its writers have waited {} ms", since.elapsed().as_millis()));
+        }
+    }
+
+    fn job(&mut self) -> Job {
+        match self.job.take_if(|job| job.is_finished()).map(JoinHandle::join) {
+            Some(Ok(true)) => Job::Succeeded,
+            Some(_) => Job::Failed,
+            None if self.job.is_some() => Job::Running,
+            None => Job::None,
+        }
+    }
+
+    /// Starts vg-tool, or the program that `$VG_TOOL` names. It goes on if this daemon is killed, and its messages go
+    /// to this daemon's stderr.
+    fn vg_tool(&mut self, arguments: &[&str]) {
+        let program = std::env::var_os("VG_TOOL").unwrap_or_else(|| "vg-tool".into());
+        let mut command = Command::new(&program);
+        // udev may be waiting for a device that is held.
+        let udev = (arguments[0] == "lvextend").then_some("--noudevsync");
+        unblock_signals(command.args(arguments).args(udev).stdin(Stdio::null()).stdout(Stdio::null()));
+        let run = move || {
+            let status = command.status().inspect_err(|error| log(format_args!("{}: {error}", program.display())));
+            status.is_ok_and(|status| status.success())
+        };
+        self.job = thread::Builder::new().spawn(run).inspect_err(|error| log(format_args!("thread: {error}"))).ok();
+    }
+
+    fn report(&mut self, name: &str, trouble: &'static str) {
+        if std::mem::replace(&mut self.trouble, trouble) != trouble {
+            log(format_args!("{name}: {trouble}"));
+        }
+    }
+}
