@@ -8,6 +8,7 @@
 //! volume     create and remove logical volumes
 //! snapshot   create snapshots, and merge them
 //! thin       create thin pools and their volumes
+//! mirror     create, resize and repair mirrored volumes
 //! new_size   how many extents a volume gets when it is resized
 //! resize     make logical volumes longer and shorter
 //! rename     give groups and volumes other names
@@ -22,6 +23,7 @@ mod earlier;
 mod keys;
 mod length;
 mod member;
+mod mirror;
 mod new_size;
 mod property;
 mod refusal;
@@ -36,6 +38,7 @@ mod volume;
 pub use earlier::{changed_volumes, check_fit};
 pub use length::Length;
 pub use member::{Disk, add_pv, check_resizeable, mark_missing, remove_pv, volumes_on};
+pub use mirror::{Mirroring, Places, create_mirror, disks, longest_mirror, repair_mirror, resize_mirror};
 pub use new_size::{Amount, NewSize, Sign};
 pub use property::{GroupProperty, VolumeProperty, set_clustered, set_group, set_volume};
 pub use refusal::Refusal;

@@ -14,6 +14,16 @@ pub enum Refusal {
     TooFewExtents { lv: String, missing: u64 },
     #[error("Insufficient suitable contiguous allocatable extents for logical volume {lv}: {missing} more required")]
     NoLongRun { lv: String, missing: u64 },
+    #[error(
+        "Insufficient suitable allocatable extents for logical volume {lv}: it needs {legs} hosts with {needed} free \
+         extents each, or as many disks if there are fewer hosts."
+    )]
+    NoRoomForLeg { lv: String, legs: usize, needed: u64 },
+    #[error(
+        "Insufficient suitable allocatable extents for logical volume {0}: its log needs a disk of its own. Use \
+         --alloc anywhere, --mirrorlog core or --type raid1."
+    )]
+    NoRoomForLog(String),
     #[error("Insufficient free space: {needed} extents needed, but only {free} available")]
     TooFewFree { needed: u64, free: u64 },
     #[error("Unable to reduce {vg}/{lv} below 1 extent.")]

@@ -43,7 +43,7 @@ pub fn longest_useful(vg: &Vg, lv: &Lv) -> Option<u64> {
     store.or(is_metadata.then(|| LONGEST_METADATA.div_ceil(vg.extent_size)))
 }
 
-fn check_kind(vg: &Vg, lv: &Lv, extents: u64) -> Result<(), Refusal> {
+pub(crate) fn check_kind(vg: &Vg, lv: &Lv, extents: u64) -> Result<(), Refusal> {
     let (shrinks, snapshots) = (extents < lv.extents(), vg.snapshots_of(lv));
     let why = match () {
         () if snapshots.iter().any(|snapshot| snapshot.is_merging) => "cannot be resized until its snapshot is merged",
@@ -62,7 +62,13 @@ fn resize_metadata(vg: Vg, name: &str, extents: u64, within: &[Run], contiguous:
     Ok(resize_linear(vg.clone(), &spare.name, extents, within, false).unwrap_or(vg))
 }
 
-fn resize_linear(mut vg: Vg, name: &str, extents: u64, within: &[Run], contiguous: bool) -> Result<Vg, Refusal> {
+pub(crate) fn resize_linear(
+    mut vg: Vg,
+    name: &str,
+    extents: u64,
+    within: &[Run],
+    contiguous: bool,
+) -> Result<Vg, Refusal> {
     let Some(at) = vg.lvs.iter().position(|lv| lv.name == name) else {
         return Err(Refusal::NoSuchVolume { vg: vg.name, lv: name.to_owned() });
     };

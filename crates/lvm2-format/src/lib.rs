@@ -17,6 +17,7 @@ pub mod family;
 mod id;
 pub mod label;
 pub mod mda;
+pub mod mirrored;
 pub mod name;
 pub mod roles;
 pub mod text;

@@ -1,0 +1,301 @@
+//! Creating, resizing and repairing mirrored volumes. Each leg lies on the disks of one host.
+
+use lvm2_format::mirrored::{Kind, Leg, Mirrored};
+use lvm2_format::{Id, Lv, Segment, Vg};
+
+use crate::keys::{create_hidden, find, find_mut};
+use crate::refusal::Refusal;
+use crate::resize::{check_kind, resize_linear};
+use crate::space::{Run, free, total};
+use crate::volume::{NewVolume, check_room};
+
+/// LVM2's size of a region, in sectors.
+const REGION: u64 = 4096;
+/// The bitmap of `raid1` has at most this many regions (Linux, `drivers/md/dm-raid.c`, `validate_region_size`).
+const MOST_REGIONS: u64 = 1 << 21;
+/// The sectors of such a bitmap, and of the superblocks before it. A log gets the same room.
+const BITMAP: u64 = MOST_REGIONS / 8 / 512 + 16;
+
+/// How a new volume is mirrored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Mirroring {
+    pub kind: Kind,
+    pub legs: usize,
+    /// Whether type `mirror` gets a log on disk.
+    pub has_log: bool,
+    /// Whether parts may share a disk if there are too few.
+    pub anywhere: bool,
+}
+
+/// The extents that a change may use, and the host of each physical volume of the group.
+#[derive(Debug, Clone, Copy)]
+pub struct Places<'a> {
+    pub within: &'a [Run],
+    pub hosts: &'a [String],
+}
+
+impl Places<'_> {
+    /// The runs of each host. If there are fewer than `wanted` hosts, the runs of each disk.
+    fn apart(self, wanted: usize) -> Vec<Vec<Run>> {
+        let split = |is_same: &dyn Fn(usize, usize) -> bool| {
+            let mut sets: Vec<Vec<Run>> = Vec::new();
+            for run in self.within {
+                match sets.iter_mut().find(|set| is_same(set[0].pv, run.pv)) {
+                    Some(set) => set.push(*run),
+                    None => sets.push(vec![*run]),
+                }
+            }
+            sets
+        };
+        let hosts = split(&|a, b| self.hosts[a] == self.hosts[b]);
+        if hosts.len() >= wanted { hosts } else { split(&|a, b| a == b) }
+    }
+
+    /// The runs that share no disk with these volumes, and no host either if that leaves any.
+    fn away_from<'a>(self, vg: &Vg, others: impl Iterator<Item = &'a Lv>) -> Vec<Run> {
+        let taken: Vec<_> = others.flat_map(|lv| disks(vg, lv)).collect();
+        let without = |is_same: &dyn Fn(usize, usize) -> bool| -> Vec<Run> {
+            self.within.iter().filter(|run| !taken.iter().any(|pv| is_same(*pv, run.pv))).copied().collect()
+        };
+        let elsewhere = without(&|a, b| self.hosts[a] == self.hosts[b]);
+        if elsewhere.is_empty() { without(&|a, b| a == b) } else { elsewhere }
+    }
+}
+
+/// The indexes of the physical volumes that a linear volume lies on.
+#[must_use]
+pub fn disks(vg: &Vg, lv: &Lv) -> Vec<usize> {
+    let areas = lv.segments.iter().flat_map(Segment::areas);
+    areas.filter_map(|area| vg.pvs.iter().position(|pv| pv.key == area.on)).collect()
+}
+
+fn bitmap_extents(vg: &Vg) -> u64 {
+    BITMAP.div_ceil(vg.extent_size)
+}
+
+/// The extents of one leg, if the volume has `extents`.
+fn leg_extents(vg: &Vg, kind: Kind, extents: u64) -> u64 {
+    extents.saturating_add(if kind == Kind::Raid1 { bitmap_extents(vg) } else { 0 })
+}
+
+/// The length of the longest volume that fits, in extents.
+#[must_use]
+pub fn longest_mirror(vg: &Vg, how: Mirroring, places: Places<'_>) -> u64 {
+    let mut room: Vec<_> = places.apart(how.legs).iter().map(|runs| total(&free(vg, runs))).collect();
+    room.sort_unstable_by(|a, b| b.cmp(a));
+    let shares = how.kind == Kind::Raid1 || how.has_log && room.len() == how.legs;
+    room.get(how.legs - 1).map_or(0, |room| room.saturating_sub(if shares { bitmap_extents(vg) } else { 0 }))
+}
+
+/// Creates a mirrored volume. `ids` gives the ids of its parts.
+///
+/// # Errors
+/// The name is taken, the group has its maximum of volumes, or too few hosts or disks have room for a leg.
+pub fn create_mirror(
+    mut vg: Vg,
+    new: NewVolume,
+    how: Mirroring,
+    places: Places<'_>,
+    mut ids: impl Iterator<Item = Id>,
+) -> Result<Vg, Refusal> {
+    check_room(&vg, &new.name)?;
+    let count = u32::try_from(new.extents).map_err(|_| Refusal::TooLong(new.extents))?;
+    let (bitmap, needed) = (bitmap_extents(&vg), leg_extents(&vg, how.kind, new.extents));
+    let mut add = |vg: Vg, name: &str, extents, within: &[Run]| {
+        let id = ids.next().ok_or_else(|| Refusal::unfit(&vg, &new.name, "has too many legs"))?;
+        create_hidden(vg, NewVolume { id, extents, ..new.part(name.to_owned()) }, within)
+    };
+    let mut sets = places.apart(how.legs);
+    let is_crowded = how.anywhere && sets.len() < how.legs;
+    let mut names = Vec::new();
+    for index in 0..how.legs {
+        let within = match sets.iter().position(|runs| total(&free(&vg, runs)) >= needed) {
+            Some(at) => sets.remove(at),
+            None if is_crowded => places.within.to_vec(),
+            None => return Err(Refusal::NoRoomForLeg { lv: new.name.clone(), legs: how.legs, needed }),
+        };
+        let name = |part| format!("{}_{part}_{index}", new.name);
+        let (image, meta) =
+            if how.kind == Kind::Raid1 { (name("rimage"), Some(name("rmeta"))) } else { (name("mimage"), None) };
+        if let Some(meta) = &meta {
+            vg = add(vg, meta, bitmap, &within)?;
+        }
+        vg = add(vg, &image, new.extents, &within)?;
+        names.push((image, meta));
+    }
+    let log = format!("{}_mlog", new.name);
+    if how.has_log {
+        let own = places.away_from(&vg, names.iter().filter_map(|(image, _)| vg.lv(image)));
+        let within = match () {
+            () if total(&free(&vg, &own)) >= bitmap => own,
+            () if how.anywhere => places.within.to_vec(),
+            () => return Err(Refusal::NoRoomForLog(new.name)),
+        };
+        vg = add(vg, &log, bitmap, &within)?;
+    }
+    let leg = |(image, meta): &(String, Option<String>)| {
+        Ok(Leg { image: find(&vg, image)?, meta: meta.as_ref().and_then(|meta| vg.lv(meta)) })
+    };
+    let legs = names.iter().map(leg).collect::<Result<_, Refusal>>()?;
+    let sectors = new.extents.saturating_mul(vg.extent_size);
+    // Regions fit the extents, and are so large that the volume can grow to twice its size.
+    let smallest = (sectors / (MOST_REGIONS / 2)).next_power_of_two();
+    let region_size = REGION.min(1 << vg.extent_size.trailing_zeros()).max(smallest);
+    let segment =
+        Mirrored { kind: how.kind, region_size, legs, log: vg.lv(&log).filter(|_| how.has_log) }.segment(count);
+    let mut lv = new.into_lv(vec![segment]);
+    if how.anywhere {
+        lv.allocation_policy = Some("anywhere".into());
+    }
+    vg.insert_lv(lv);
+    Ok(vg)
+}
+
+fn mirrored<'a>(vg: &'a Vg, name: &str) -> Result<Mirrored<'a>, Refusal> {
+    Mirrored::of(vg, find(vg, name)?).ok_or_else(|| Refusal::unfit(vg, name, "is not mirrored"))
+}
+
+/// Gives each leg the length `extents`. A leg grows only on the hosts that it is on, and on no disk of another leg.
+///
+/// # Errors
+/// The volume is not mirrored, its bitmap is too small, or a host has too few free extents.
+pub fn resize_mirror(old: &Vg, name: &str, extents: u64, places: Places<'_>) -> Result<Vg, Refusal> {
+    let (mut vg, mirrored) = (old.clone(), mirrored(old, name)?);
+    check_kind(old, find(old, name)?, extents)?;
+    let room = |part: &Lv| old.sectors(part).saturating_sub(16).saturating_mul(512 * 8);
+    let bitmaps = mirrored.legs.iter().filter_map(|leg| leg.meta).chain(mirrored.log);
+    let regions = extents.saturating_mul(old.extent_size) / mirrored.region_size.max(1);
+    if regions > bitmaps.map(room).fold(MOST_REGIONS, u64::min) {
+        return Err(Refusal::unfit(old, name, "has a bitmap that is too small for this size"));
+    }
+    for leg in &mirrored.legs {
+        let own = disks(old, leg.image);
+        let grown = mirrored.legs.iter().filter_map(|other| vg.lv(&other.image.name));
+        let taken: Vec<_> = grown.flat_map(|other| disks(&vg, other)).collect();
+        let fits = |run: &&Run| {
+            own.contains(&run.pv)
+                || own.iter().any(|pv| places.hosts[*pv] == places.hosts[run.pv]) && !taken.contains(&run.pv)
+        };
+        let within: Vec<_> = places.within.iter().filter(fits).copied().collect();
+        vg = resize_linear(vg, &leg.image.name, extents, &within, false)?;
+    }
+    find_mut(&mut vg, name)?.segments[0].count = u32::try_from(extents).map_err(|_| Refusal::TooLong(extents))?;
+    Ok(vg)
+}
+
+/// Gives new extents to each leg and log that has a part on one of the physical volumes `lost`. Also returns the names
+/// of the parts that have moved. They have no data.
+///
+/// # Errors
+/// The volume is not mirrored, all its legs are lost, or there is no room away from the other legs.
+pub fn repair_mirror(old: &Vg, name: &str, lost: &[usize], places: Places<'_>) -> Result<(Vg, Vec<String>), Refusal> {
+    let (mut vg, mirrored) = (old.clone(), mirrored(old, name)?);
+    let is_lost = |part: &Lv| disks(old, part).iter().any(|pv| lost.contains(pv));
+    let (gone, whole): (Vec<Leg<'_>>, Vec<_>) = mirrored.legs.iter().partition(|leg| leg.parts().any(is_lost));
+    if whole.is_empty() {
+        return Err(Refusal::unfit(old, name, "has no leg left"));
+    }
+    let within: Vec<_> = places.within.iter().filter(|run| !lost.contains(&run.pv)).copied().collect();
+    let places = Places { within: &within, ..places };
+    let mut images: Vec<_> = whole.iter().map(|leg| leg.image.clone()).collect();
+    let mut moved = Vec::new();
+    let mut relocate = |mut vg: Vg, part: &Lv, within: &[Run]| {
+        find_mut(&mut vg, &part.name)?.segments.clear();
+        moved.push(part.name.clone());
+        resize_linear(vg, &part.name, part.extents(), within, false)
+    };
+    for leg in gone {
+        let needed = leg.parts().map(Lv::extents).sum();
+        let away = places.away_from(&vg, images.iter());
+        let mut hosts = Places { within: &away, ..places }.apart(1).into_iter();
+        let Some(runs) = hosts.find(|runs| total(&free(&vg, runs)) >= needed) else {
+            return Err(Refusal::NoRoomForLeg { lv: name.to_owned(), legs: mirrored.legs.len(), needed });
+        };
+        vg = leg.parts().try_fold(vg, |vg, part| relocate(vg, part, &runs))?;
+        images.push(find(&vg, &leg.image.name)?.clone());
+    }
+    if let Some(log) = mirrored.log.filter(|log| is_lost(log)) {
+        let own = places.away_from(&vg, images.iter());
+        let runs = if total(&free(&vg, &own)) >= log.extents() { own } else { within.clone() };
+        vg = relocate(vg, log, &runs)?;
+    }
+    Ok((vg, moved))
+}
+
+#[cfg(test)]
+mod tests {
+    use lvm2_format::Pv;
+
+    use super::*;
+    use crate::allocatable;
+
+    const RAID1: Mirroring = Mirroring { kind: Kind::Raid1, legs: 2, has_log: false, anywhere: false };
+    const MIRROR: Mirroring = Mirroring { kind: Kind::Mirror, has_log: true, ..RAID1 };
+
+    /// A group with an empty disk of 15 extents on each of these hosts.
+    fn group(hosts: &str) -> (Vg, Vec<String>) {
+        let vg = Vg::parse(include_bytes!("../../../tests/golden/lvm/01-single.vgcfgbackup")).unwrap();
+        let pv = |at: u8| Pv { key: format!("pv{at}"), id: Id::from_random([at; 32]), ..vg.pvs[0].clone() };
+        let pvs = (0..).map(pv).take(hosts.len()).collect();
+        (Vg { pvs, lvs: Vec::new(), ..vg }, hosts.chars().map(String::from).collect())
+    }
+
+    fn create(vg: &Vg, hosts: &[String], how: Mirroring, extents: u64) -> Result<Vg, Refusal> {
+        let mut ids = (20..).map(|number| Id::from_random([number; 32]));
+        let (id, creation) = (ids.next().unwrap(), (1, "h".into()));
+        let new = NewVolume { name: "m".into(), id, creation, extents, contiguous: false, tags: Vec::new() };
+        create_mirror(vg.clone(), new, how, Places { within: &allocatable(vg), hosts }, ids)
+    }
+
+    /// The disks of each part.
+    fn layout(vg: &Vg) -> String {
+        vg.check().unwrap();
+        let of = |part| disks(vg, part).iter().map(usize::to_string).collect::<String>();
+        mirrored(vg, "m").unwrap().parts().map(of).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn no_two_legs_are_on_one_host_if_there_is_another() {
+        let anywhere = Mirroring { anywhere: true, ..MIRROR };
+        for (hosts, how, extents, wanted) in [
+            ("aab", RAID1, 4, Ok("0 0 2 2")),
+            ("aa", RAID1, 4, Ok("0 0 1 1")),
+            ("aab", RAID1, 15, Err("needs 2 hosts")),
+            ("aab", anywhere, 16, Err("needs 2 hosts")),
+            ("aabc", MIRROR, 4, Ok("0 2 3")),
+            ("aab", MIRROR, 4, Ok("0 2 1")),
+            ("ab", MIRROR, 4, Err("--alloc anywhere")),
+            ("ab", anywhere, 4, Ok("0 1 0")),
+            ("a", anywhere, 4, Ok("0 0 0")),
+            ("a", RAID1, 4, Err("needs 2 hosts")),
+        ] {
+            let (vg, names) = group(hosts);
+            match (create(&vg, &names, how, extents), wanted) {
+                (Ok(vg), Ok(wanted)) => assert_eq!(layout(&vg), wanted, "{hosts}"),
+                (Err(why), Err(wanted)) => assert!(why.to_string().contains(wanted), "{why}"),
+                (made, _) => panic!("{hosts}: {:?}", made.map(|vg| layout(&vg))),
+            }
+        }
+    }
+
+    #[test]
+    fn the_longest_volume_fits() {
+        for (hosts, how) in [("aab", RAID1), ("abc", MIRROR), ("ab", Mirroring { anywhere: true, ..MIRROR })] {
+            let (vg, hosts) = group(hosts);
+            let longest = longest_mirror(&vg, how, Places { within: &allocatable(&vg), hosts: &hosts });
+            assert!(create(&vg, &hosts, how, longest).is_ok() && create(&vg, &hosts, how, longest + 1).is_err());
+        }
+    }
+
+    #[test]
+    fn a_leg_grows_on_its_own_host_and_is_replaced_on_a_third() {
+        let (vg, hosts) = group("ababc");
+        let places = Places { within: &allocatable(&vg), hosts: &hosts };
+        let vg = create(&vg, &hosts, RAID1, 4).unwrap();
+        assert_eq!(layout(&resize_mirror(&vg, "m", 20, places).unwrap()), "0 02 1 13");
+        assert!(resize_mirror(&vg, "m", 30, places).is_err(), "the third host has room, but no leg");
+        let (repaired, moved) = repair_mirror(&vg, "m", &[1, 3], places).unwrap();
+        assert_eq!((layout(&repaired), moved), ("0 0 4 4".into(), vec!["m_rmeta_1".into(), "m_rimage_1".into()]));
+        assert!(repair_mirror(&vg, "m", &[0, 1], places).is_err());
+    }
+}
