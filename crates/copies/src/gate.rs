@@ -24,6 +24,12 @@ pub fn table(length: u64, (major, minor): (u32, u32)) -> Target {
     Target { start: 0, length, kind: "multipath".into(), params }
 }
 
+/// Whether this is the table of a gate that was let go.
+#[must_use]
+pub fn is_let_go(table: &[Target]) -> bool {
+    table.iter().any(|target| target.kind == "multipath" && !target.params.split(' ').any(|word| word == HOLDS))
+}
+
 /// A gate on this host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Gate {
@@ -60,7 +66,7 @@ impl Gate {
         let number = format!("{}:{}", path.0, path.1);
         // In the status, the path's number is followed by A (active) or F (failed).
         let state = status.params.split(' ').skip_while(|word| *word != number).nth(1)?;
-        let holds = table.params.split(' ').any(|word| word == HOLDS);
+        let holds = !is_let_go(std::slice::from_ref(table));
         (table.kind == "multipath").then(|| Self { id: id.into(), path, failed: state == "F", holds })
     }
 

@@ -11,6 +11,7 @@
 //! superblock   what the guest's own md says of the copies, as a second source           [Superblock]
 //! comparison   whether md has made the copies equal after a crash                       [Comparison]
 //! start        which copies a domain may start from                                     [start]
+//! mirror       the same for volumes that the host mirrors                               [mirror]
 //! ```
 #![forbid(unsafe_code)]
 
@@ -20,6 +21,7 @@ mod fill;
 pub mod gate;
 mod keeper;
 mod medium;
+pub mod mirror;
 pub mod partitions;
 mod record;
 pub mod start;
@@ -27,7 +29,7 @@ pub mod superblock;
 
 pub use comparison::{Compared, Comparison};
 pub use fill::Fill;
-pub use keeper::Keeper;
+pub use keeper::{Keeper, grown};
 pub use medium::Medium;
-pub use record::{Copy, Entry, Last, PREFIX, Record, Single, entries, key};
+pub use record::{Copy, Entry, Last, PREFIX, Record, Single, entries, key, with_legs};
 pub use superblock::Superblock;

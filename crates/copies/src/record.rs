@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
 use crate::Fill;
+use crate::mirror::{self, Stored};
 
 pub const PREFIX: &str = "xen/copies/";
 
@@ -141,6 +142,17 @@ impl Record {
         copies.chain(self.singles.iter().map(|single| (single.id.as_str(), single.home.as_str(), &single.exports)))
     }
 
+    /// The record with the legs of `mirrors` in the place of these volumes.
+    #[must_use]
+    pub fn with_legs(&self, mirrors: &[Stored]) -> Self {
+        let mut record = self.clone();
+        for stored in mirrors.iter().filter(|stored| self.is_single(&stored.id)) {
+            record.singles.retain(|single| single.id != stored.id);
+            record.copies.extend(stored.mirror.legs.iter().map(|leg| leg.copy.clone()));
+        }
+        record
+    }
+
     /// The other current copies of the same data.
     pub fn partners<'a>(&'a self, copy: &'a Copy) -> impl Iterator<Item = &'a Copy> {
         self.copies.iter().filter(|other| other.current && other.array == copy.array && other.id != copy.id)
@@ -219,20 +231,30 @@ impl Entry {
     }
 }
 
-/// Reads all records. Returns also a message for each record that cannot be read.
+/// Reads all records, as [`with_legs`] does. Returns also a message for each record that cannot be read.
 ///
 /// # Errors
 /// The cluster has no majority.
 pub fn entries(client: &mut Client) -> Result<(Vec<Entry>, Vec<String>), ClientError> {
-    let (_, entries) = client.keys(PREFIX, false)?;
+    let (_, mut entries) = client.keys(PREFIX, false)?;
+    entries.extend(client.keys(mirror::PREFIX, false)?.1);
+    Ok(with_legs(&entries))
+}
+
+/// The records among these keys, with the legs of each volume that the host mirrors as copies. They are for reports and
+/// decisions, and must not be written back. Returns also a message for each record that cannot be read.
+#[must_use]
+pub fn with_legs(entries: &[KeyEntry]) -> (Vec<Entry>, Vec<String>) {
     let (mut read, mut broken) = (Vec::new(), Vec::new());
-    for entry in &entries {
+    let mirrors = entries.iter().filter_map(Stored::read);
+    let mirrors: Vec<_> = mirrors.filter_map(|stored| stored.map_err(|why| broken.push(why)).ok()).collect();
+    for entry in entries.iter().filter(|entry| entry.key.starts_with(PREFIX)) {
         match Entry::read(entry) {
-            Ok(entry) => read.push(entry),
+            Ok(entry) => read.push(Entry { record: entry.record.with_legs(&mirrors), ..entry }),
             Err(why) => broken.push(why),
         }
     }
-    Ok((read, broken))
+    (read, broken)
 }
 
 #[cfg(test)]

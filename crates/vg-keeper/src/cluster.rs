@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use copies::Record;
+use copies::mirror::{Mirror, Stored};
 use nines_cli::log;
 use nines_proto::ctl::{Client, ClientError};
 use xen_plan::keys;
@@ -50,6 +51,11 @@ impl Cluster {
                 false
             }
         }
+    }
+
+    /// Writes the record of a mirrored volume.
+    pub fn mirror(&mut self, stored: &mut Stored, mirror: Mirror) -> Result<(), ClientError> {
+        self.with(|client| stored.put(client, Some(mirror)))
     }
 
     fn with<T>(&mut self, ask: impl FnOnce(&mut Client) -> Result<T, ClientError>) -> Result<T, ClientError> {

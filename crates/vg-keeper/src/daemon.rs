@@ -24,10 +24,11 @@ use crate::compare::Comparisons;
 use crate::decide::{Seen, Step};
 use crate::keeper::{Gates, Keeper};
 use crate::look::Reader;
+use crate::mirrors::{Mirrors, Refreshes, parked};
 use crate::pause::Pauses;
 use crate::revive::{close_idle, exports, restore, revive, targets};
 use crate::silence::is_cut_off;
-use crate::{deny, disks};
+use crate::{deny, disks, elsewhere};
 
 /// Time between two rounds when nothing happens.
 const ROUND: Duration = Duration::from_secs(1);
@@ -47,6 +48,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     Ready::new(args.ready_fd).announce().context("ready-fd")?;
     disks::watch(args.socket.clone()).context("AoE disks")?;
     deny::watch(args.socket.clone()).context("AoE targets")?;
+    elsewhere::watch(args.socket.clone()).context("volumes that grow")?;
     thread::spawn(load_modules);
     let Some(control) = wait_until_there(open, pause)? else { return Ok(()) };
     let mut daemon = Daemon {
@@ -58,6 +60,8 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         copies: BTreeMap::new(),
         comparisons: Comparisons::default(),
         healing: None,
+        mirrors: Mirrors::default(),
+        refreshes: Refreshes::default(),
     };
     loop {
         // Any event after this line ends the wait below, also an event during the round.
@@ -98,7 +102,8 @@ fn is_over(signals: &SignalFd, control: Option<&Control>, until: Instant) -> any
 struct Watched {
     id: String,
     path: (u32, u32),
-    reader: Reader,
+    /// `None`: it is a part of a volume that this host mirrors, which no guest writes a superblock to.
+    reader: Option<Reader>,
     /// The AoE targets of its disks, see [`targets`].
     disks: Vec<Option<String>>,
     exports: BTreeSet<String>,
@@ -115,6 +120,8 @@ struct Daemon {
     comparisons: Comparisons,
     /// The thread that waits for `xen-domctl heal`.
     healing: Option<JoinHandle<io::Result<Output>>>,
+    mirrors: Mirrors,
+    refreshes: Refreshes,
 }
 
 impl Daemon {
@@ -124,12 +131,21 @@ impl Daemon {
             self.healed(thread);
         }
         restore(&self.control).context("tables of volumes")?;
-        let gates = self.look()?;
-        if gates.is_empty() || self.keeper.can_rest(self.started.elapsed(), now(), &gates, self.pauses.domains()) {
+        if self.refreshes.collect() {
+            self.keeper.forget_news();
+        }
+        let (gates, parked) = (self.look()?, parked(&self.control)?);
+        if parked.is_empty() && (gates.is_empty() || self.can_rest(&gates)) {
             return Ok(ROUND);
         }
         let news = self.cluster.read();
         self.keeper.learn(self.started.elapsed(), news);
+        // xen-domctl does this when a move ends, but it may have been ended before.
+        for (_, path) in
+            parked.iter().filter(|(id, _)| self.keeper.view.quorate && self.keeper.view.known.is_needed(id))
+        {
+            self.refreshes.hurry(path);
+        }
         for copy in self.copies.values_mut() {
             // pvmove may have moved the volume to other disks. While its disk is away, its table names none.
             if let Some(disks) = targets(&self.control, &copy.id).ok().filter(|disks| !disks.is_empty()) {
@@ -138,7 +154,12 @@ impl Daemon {
             }
         }
         // The cluster may have taken seconds to answer, so the gates are read again.
-        let gates = self.look()?;
+        let mut gates = self.look()?;
+        // Each step of a mirrored volume changes its record or its gates, so this ends.
+        while self.mirrors.keep((&self.control, &mut self.cluster, &mut self.refreshes), &mut self.keeper.view, &gates)
+        {
+            gates = self.look()?;
+        }
         let steps = self.steps(&gates);
         let done = self.perform_all(&steps, &gates);
         // Guests wait for what follows from a new record. So that is done before the cluster is asked again.
@@ -154,6 +175,11 @@ impl Daemon {
         } else {
             ROUND
         })
+    }
+
+    fn can_rest(&self, gates: &Gates) -> bool {
+        self.keeper.can_rest(self.started.elapsed(), now(), gates, self.pauses.domains())
+            && Mirrors::can_rest(&self.control, &self.keeper.view, gates, &self.refreshes)
     }
 
     fn steps(&self, gates: &Gates) -> Vec<Step> {
@@ -203,15 +229,18 @@ impl Daemon {
         self.keeper.note_cut_off(self.started.elapsed(), is_cut_off);
         let mut seen = BTreeMap::new();
         for gate in gates {
-            if !self.copies.contains_key(&gate.id) {
-                let reader = Reader::start(gate.device())?;
+            let is_part = self.keeper.view.known.mirrors_with(&gate.id).next().is_some();
+            if let Some(copy) = self.copies.get_mut(&gate.id) {
+                copy.reader.take_if(|_| is_part);
+            } else {
+                let reader = (!is_part).then(|| Reader::start(gate.device())).transpose()?;
                 let (id, path) = (gate.id.clone(), gate.path);
                 self.copies
                     .insert(id.clone(), Watched { id, path, reader, disks: Vec::new(), exports: BTreeSet::new() });
                 self.keeper.forget_news();
             }
             let copy = &self.copies[&gate.id];
-            let (superblock, is_blank) = copy.reader.latest();
+            let (superblock, is_blank) = copy.reader.as_ref().map(Reader::latest).unwrap_or_default();
             let home = self.keeper.view.known.home(&copy.disks).map(str::to_owned);
             let tried = self.keeper.was_tried(self.started.elapsed(), &gate, home.as_deref());
             let failing = self.keeper.failing(self.started.elapsed(), &gate);

@@ -95,10 +95,15 @@ impl Keeper {
         // The cluster is asked in every round while a domain is paused or waits at a gate, perhaps for the majority. It is
         // also asked while a gate belongs to no known domain: when a domain moves to this host, xen-domctl makes its gates
         // before the host has the domain's lock.
-        let has_owner = |id: &String| self.view.known.domains.iter().any(|of| of.entry.record.has(id));
+        let known = &self.view.known;
+        let has_owner = |id: &String| {
+            known.domains.iter().any(|of| of.entry.record.has(id)) || known.mirrors_with(id).next().is_some()
+        };
         let is_waiting = |seen: &Seen| seen.gate.failed && seen.gate.holds;
         let is_calm = paused.is_empty() && gates.keys().all(has_owner) && !gates.values().any(is_waiting);
-        let mut copies = self.view.known.domains.iter().flat_map(|domain| &domain.entry.record.copies);
+        let legs = gates.keys().flat_map(|id| known.mirrors_with(id)).flat_map(|stored| &stored.mirror.legs);
+        let copies = known.domains.iter().flat_map(|domain| &domain.entry.record.copies);
+        let mut copies = copies.chain(legs.map(|leg| &leg.copy));
         let pause = if copies.all(|copy| copy.current) { READ } else { READ_SOON };
         is_calm && self.read.is_some_and(|read| now < read + pause) && self.steps(now, unix, gates, paused).is_empty()
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use copies::mirror::Stored;
 use copies::{Entry, Record};
 use nines_proto::ctl::{KeyEntry, LockState, MemberState, Status};
 use xen_plan::{Situation, lock};
@@ -13,6 +14,10 @@ use crate::decide::Domain;
 pub struct Known {
     /// This host's domains.
     pub domains: Vec<Domain>,
+    /// Those of them whose lock is offered to another host.
+    pub leaving: BTreeSet<String>,
+    /// The volumes that hosts mirror, wherever they are active.
+    pub mirrors: Vec<Stored>,
     /// Hosts in maintenance that run no domain any more.
     pub vacated: BTreeSet<String>,
     /// Hosts that were fenced and have not joined again.
@@ -46,7 +51,11 @@ impl Known {
                 Err(why) => broken.push(why),
             }
         }
+        let mirrors = entries.iter().filter_map(Stored::read);
+        let mirrors = mirrors.filter_map(|stored| stored.map_err(|why| broken.push(why)).ok()).collect();
         let situation = Situation::read(status, entries, locks);
+        let leaving = situation.held.iter().filter(|(_, holder)| holder.moving && holder.node == status.node);
+        let leaving = leaving.map(|(domain, _)| domain.clone()).collect();
         let mut macs = BTreeMap::new();
         // A card may have been moved from a dead host to another one. Then the report of the member counts.
         let mut nodes: Vec<_> = situation.nodes.iter().collect();
@@ -59,7 +68,19 @@ impl Known {
             situation.nodes.iter().filter(|(_, node)| node.state == state).map(|(name, _)| name.clone()).collect()
         };
         let [fenced, lost, members] = [MemberState::Fenced, MemberState::Lost, MemberState::Member].map(hosts);
-        (Self { domains, vacated: situation.vacated(), fenced, lost, members, node: status.node.clone(), macs }, broken)
+        let (vacated, node) = (situation.vacated(), status.node.clone());
+        (Self { domains, leaving, mirrors, vacated, fenced, lost, members, node, macs }, broken)
+    }
+
+    /// Whether the volume `id` belongs to a domain of this host that is not about to leave.
+    #[must_use]
+    pub fn is_needed(&self, id: &str) -> bool {
+        self.domains.iter().any(|domain| domain.entry.record.has(id) && !self.leaving.contains(&domain.entry.domain))
+    }
+
+    /// The records of the mirrored volumes that have this part.
+    pub fn mirrors_with<'a>(&'a self, id: &'a str) -> impl Iterator<Item = &'a Stored> {
+        self.mirrors.iter().filter(move |stored| stored.mirror.parts().any(|part| part == id))
     }
 
     /// Whether the host is lost or fenced.

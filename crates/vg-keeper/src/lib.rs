@@ -11,7 +11,9 @@
 //! silence     when nobody waits for a silent disk any longer    (no clock, disk or cluster)
 //! disks       keeps AoE disks warm, and fails the dead ones     (a thread)
 //! deny        has this host's AoE targets ignore fenced hosts   (a thread)
+//! elsewhere   reloads volumes that other hosts have extended    (a thread)
 //! cluster     reads and writes the records through cluster-join
+//! mirrors     the same for the volumes that this host mirrors
 //! revive      gets back a disk that the aoe driver has given up
 //! pause       pauses a domain whose guest must not go on yet
 //! daemon      the loop around them
@@ -24,9 +26,11 @@ mod daemon;
 pub mod decide;
 mod deny;
 mod disks;
+mod elsewhere;
 mod keeper;
 pub mod known;
 mod look;
+mod mirrors;
 mod pause;
 mod revive;
 pub mod silence;

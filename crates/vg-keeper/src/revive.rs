@@ -33,13 +33,13 @@ const ASKED: Duration = Duration::from_secs(5);
 pub fn revive(control: &Control, gates: &[&Gate], patience: Duration) -> io::Result<()> {
     let path = |gate: &Gate| format!("LVM-{}{BEHIND}", gate.id);
     for gate in gates {
-        for disk in disks(control, &path(gate))? {
+        for disk in data_disks(control, &path(gate))? {
             if is_down(&disk) {
                 close(control, whole(&disk))?;
             }
         }
     }
-    let is_away = |gate: &&&Gate| refuses(control, &path(gate));
+    let is_away = |gate: &&&Gate| layers(control, &path(gate)).iter().any(|uuid| refuses(control, uuid));
     if gates.iter().any(|gate| is_away(&gate)) {
         let _ = output(&mut Command::new("aoe-discover"), 0, ASKED);
         let until = Instant::now() + patience;
@@ -57,15 +57,42 @@ fn disks(control: &Control, uuid: &str) -> io::Result<Vec<PathBuf>> {
     control.deps(By::Uuid(uuid))?.into_iter().map(folder).collect()
 }
 
+/// The uuid of a device, if it belongs to device-mapper.
+fn uuid_of(device: &Path) -> Option<String> {
+    Some(fs::read_to_string(device.join("dm/uuid")).ok()?.trim_end().to_owned())
+}
+
+/// A volume's device, and the hidden devices of its group below it. A volume with a snapshot has such layers.
+fn layers(control: &Control, uuid: &str) -> Vec<String> {
+    // `LVM-` and the id of the group.
+    let is_layer = |other: &String| other.get(..36) == uuid.get(..36);
+    let below = disks(control, uuid).unwrap_or_default().into_iter().filter_map(|device| uuid_of(&device));
+    [uuid.to_owned()].into_iter().chain(below.filter(is_layer).flat_map(|layer| layers(control, &layer))).collect()
+}
+
+/// As [`disks`], for the disks that have the data of a volume and its layers.
+fn data_disks(control: &Control, uuid: &str) -> io::Result<Vec<PathBuf>> {
+    let (layers, mut found) = (layers(control, uuid), Vec::new());
+    for layer in &layers {
+        let table = control.table(By::Uuid(layer), false)?;
+        for disk in disks(control, layer)? {
+            let is_other = uuid_of(&disk).is_some_and(|uuid| layers.contains(&uuid))
+                || fs::read_to_string(disk.join("dev")).is_ok_and(|number| is_sink(&table, number.trim_end()));
+            if !is_other && !found.contains(&disk) {
+                found.push(disk);
+            }
+        }
+    }
+    Ok(found)
+}
+
 /// For each disk of the volume `id` the Ethernet address of its AoE target, or none if the disk is in this host.
 ///
 /// # Errors
 /// The volume is gone.
 pub fn targets(control: &Control, id: &str) -> io::Result<Vec<Option<String>>> {
     let mac = |disk: PathBuf| fs::read_to_string(whole(&disk).join("mac")).ok();
-    let uuid = format!("LVM-{id}{BEHIND}");
-    let (mut disks, table) = (disks(control, &uuid)?, control.table(By::Uuid(&uuid), false)?);
-    disks.retain(|disk| !fs::read_to_string(disk.join("dev")).is_ok_and(|number| is_sink(&table, number.trim_end())));
+    let disks = data_disks(control, &format!("LVM-{id}{BEHIND}"))?;
     Ok(disks.into_iter().map(|disk| mac(disk).map(|text| text.trim().to_owned())).collect())
 }
 
@@ -75,7 +102,7 @@ pub fn targets(control: &Control, id: &str) -> io::Result<Vec<Option<String>>> {
 /// The volume is gone.
 pub fn exports(control: &Control, id: &str) -> io::Result<BTreeSet<String>> {
     let address = |disk: &PathBuf| Some(whole(disk).file_name()?.to_str()?.strip_prefix("etherd!")?.to_owned());
-    Ok(disks(control, &format!("LVM-{id}{BEHIND}"))?.iter().filter_map(address).collect())
+    Ok(data_disks(control, &format!("LVM-{id}{BEHIND}"))?.iter().filter_map(address).collect())
 }
 
 /// Whether the device with this number gets only the flushes of a table, and has none of its data. vg-tool adds such a
@@ -132,9 +159,14 @@ pub fn close_idle(control: &Control) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether nobody sees the errors of this device: it is a volume that is behind a gate, or not open.
+/// Whether nobody sees the errors of this device: it is a volume that is behind a gate, or that only such devices have
+/// open, or nobody.
 pub fn is_shielded(control: &Control, uuid: &str) -> bool {
-    let is_closed = || matches!(control.status(By::Uuid(uuid)), Ok(Some(info)) if info.open_count == 0);
+    let is_closed = || {
+        let Ok(Some(info)) = control.status(By::Uuid(uuid)) else { return false };
+        let above = holders(Path::new(&format!("/sys/dev/block/{}:{}", info.major, info.minor))).unwrap_or_default();
+        usize::try_from(info.open_count) == Ok(above.len()) && above.iter().all(|uuid| is_shielded(control, uuid))
+    };
     uuid.starts_with("LVM-") && (uuid.ends_with(BEHIND) || is_closed())
 }
 

@@ -92,11 +92,10 @@ impl Denier {
             let (_, entries) = client.keys(keys::PREFIX, true)?;
             wanted.hosts = Known::read(&status, &entries, &[]).0.macs;
             wanted.hosts.retain(|_, host| due.contains_key(host));
-            let records = entries.iter().filter(|entry| entry.key.starts_with(copies::PREFIX));
             let exports = |entry: Entry| -> BTreeSet<_> {
                 entry.record.places().flat_map(|(_, _, exports)| exports).cloned().collect()
             };
-            wanted.exports = records.filter_map(|entry| Entry::read(entry).ok()).flat_map(exports).collect();
+            wanted.exports = copies::with_legs(&entries).0.into_iter().flat_map(exports).collect();
         }
         let (done, trouble) = self.targets.adjust(&sockets, &wanted);
         let trouble = trouble.join("; ");

@@ -1,0 +1,140 @@
+//! What the kernel says of a mirrored volume and its legs. The formats are in Linux,
+//! `Documentation/admin-guide/device-mapper/dm-raid.rst` and `drivers/md/dm-raid1.c`.
+
+use std::collections::BTreeMap;
+
+use nines_sys::dm::Target;
+
+/// The state of one part in the table of its volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Health {
+    /// It has all data.
+    Whole,
+    /// The kernel copies data to it, and has come to this percentage.
+    Filling(u8),
+    /// The kernel does not use it any more.
+    Dead,
+}
+
+/// The device of a mirrored volume.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Top {
+    /// The legs with the data and the log, by the numbers of their devices, such as `253:4`.
+    pub parts: BTreeMap<String, Health>,
+    /// How many sectors or regions are equal on all legs, and how many there are.
+    pub synced: (u64, u64),
+    /// The device only stands in for the volume, which another host may have active.
+    pub is_parked: bool,
+}
+
+impl Top {
+    /// Reads the table and the status of the device. `None`: it is not of a mirrored volume.
+    #[must_use]
+    pub fn read(table: &[Target], status: &[Target]) -> Option<Self> {
+        let (first, status) = (table.first()?, status.first()?);
+        let [params, state] = [first, status].map(|target| target.params.split_whitespace().collect::<Vec<_>>());
+        match first.kind.as_str() {
+            "raid" => raid(&params, &state),
+            "mirror" => mirror(&state),
+            // A `mirror` with one leg left.
+            "linear" => Some(Self { parts: [((*params.first()?).into(), Health::Whole)].into(), ..Self::default() }),
+            "flakey" => Some(Self { is_parked: true, ..Self::default() }),
+            _ => None,
+        }
+    }
+
+    /// The table of a parked volume with `length` sectors. It fails all requests. `sink` is a device with a write cache:
+    /// Xen's back end asks only once whether a disk takes flushes, when it opens the disk.
+    #[must_use]
+    pub fn parked(length: u64, (major, minor): (u32, u32)) -> Target {
+        Target { start: 0, length, kind: "flakey".into(), params: format!("{major}:{minor} 0 0 1") }
+    }
+}
+
+fn ratio(text: &str) -> Option<(u64, u64)> {
+    let (done, all) = text.split_once('/')?;
+    Some((done.parse().ok()?, all.parse().ok()?))
+}
+
+fn filling((done, all): (u64, u64)) -> Health {
+    let percent = (u128::from(done) * 100).checked_div(all.into()).unwrap_or(0).min(99);
+    Health::Filling(u8::try_from(percent).unwrap_or(0))
+}
+
+fn raid(params: &[&str], state: &[&str]) -> Option<Top> {
+    let [_, _, letters, synced, action, ..] = state else { return None };
+    let synced = ratio(synced)?;
+    // The table ends with two devices for each leg: its metadata and its data.
+    let devices = params.get(params.len().checked_sub(2 * letters.len())?..)?;
+    // A check only compares. Apart from that, a leg counts when no work is left.
+    let is_done = *action == "check" || *action == "idle" && synced.0 == synced.1;
+    let health = |letter| match letter {
+        'A' if is_done || letters.contains('a') => Health::Whole,
+        'A' | 'a' => filling(synced),
+        _ => Health::Dead,
+    };
+    let legs = devices.chunks_exact(2).zip(letters.chars()).filter(|(leg, _)| leg[1] != "-");
+    let parts = legs.map(|(leg, letter)| (leg[1].into(), health(letter))).collect();
+    Some(Top { parts, synced, is_parked: false })
+}
+
+fn mirror(state: &[&str]) -> Option<Top> {
+    let (count, rest) = state.split_first()?;
+    let (legs, rest) = rest.split_at_checked(count.parse().ok()?)?;
+    let [synced, _, letters, _, log @ ..] = rest else { return None };
+    let synced = ratio(synced)?;
+    let health = |index, letter| match letter {
+        // The first leg is the one that the kernel copies from.
+        'A' if index == 0 || synced.0 == synced.1 => Health::Whole,
+        'A' => filling(synced),
+        _ => Health::Dead,
+    };
+    let legs = legs.iter().zip(letters.chars()).enumerate();
+    let mut parts: BTreeMap<_, _> = legs.map(|(index, (leg, letter))| ((*leg).into(), health(index, letter))).collect();
+    if let ["disk", device, letter] = log {
+        parts.insert((*device).into(), if *letter == "A" { Health::Whole } else { Health::Dead });
+    }
+    Some(Top { parts, synced, is_parked: false })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Health::{Dead, Filling, Whole};
+    use super::*;
+
+    const RAID: &str = "raid1 3 0 region_size 4096 2 253:10 253:11 253:12 253:13";
+
+    fn read(kind: &str, table: &str, status: &str) -> Option<Vec<Health>> {
+        let target = |params: &str| [Target { start: 0, length: 8, kind: kind.into(), params: params.into() }];
+        Top::read(&target(table), &target(status)).map(|top| top.parts.into_values().collect())
+    }
+
+    #[test]
+    fn the_status_lines_of_linux_6_1_are_read() {
+        for (status, wanted) in [
+            ("raid1 2 AA 16384/16384 idle 0 0 -", [Whole, Whole]),
+            ("raid1 2 Aa 4096/16384 recover 0 0 -", [Whole, Filling(25)]),
+            ("raid1 2 aa 4096/16384 resync 0 0 -", [Filling(25), Filling(25)]),
+            ("raid1 2 AA 16384/16384 frozen 0 0 -", [Filling(99), Filling(99)]),
+            ("raid1 2 DA 16384/16384 idle 0 0 -", [Dead, Whole]),
+        ] {
+            assert_eq!(read("raid", RAID, status).unwrap(), wanted, "{status}");
+        }
+        let alone = "raid1 3 0 region_size 4096 2 - - 253:12 253:13";
+        assert_eq!(read("raid", alone, "raid1 2 -A 16384/16384 idle 0 0 -").unwrap(), [Whole]);
+        assert_eq!(read("mirror", "", "2 253:4 253:5 16/16 1 AA 3 disk 253:3 D").unwrap(), [Dead, Whole, Whole]);
+        assert_eq!(read("mirror", "", "2 253:7 253:8 1/4 1 AA 1 core").unwrap(), [Whole, Filling(25)]);
+        assert_eq!(read("mirror", "", "2 253:7 253:8 3/4 1 AD 1 core").unwrap(), [Whole, Dead]);
+    }
+
+    #[test]
+    fn a_line_that_is_cut_off_calls_no_leg_whole_that_is_not() {
+        for (kind, status) in
+            [("raid", "raid1 2 Aa 16/160 recover 0 0 -"), ("mirror", "2 253:4 253:5 16/160 1 AA 1 core")]
+        {
+            for end in 0..status.len() {
+                assert_ne!(read(kind, RAID, &status[..end]), Some(vec![Whole, Whole]), "{}", &status[..end]);
+            }
+        }
+    }
+}

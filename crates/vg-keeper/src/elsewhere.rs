@@ -1,0 +1,78 @@
+//! Gives volumes that are active here their new tables, when vg-tool has made them longer on another host.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::thread;
+use std::time::Duration;
+
+use nines_cli::{clean, log};
+use nines_proto::ctl::{Client, ClientError, LockState};
+use nines_sys::proc::unblock_signals;
+
+/// Time between two tries while cluster-join does not answer, there is no majority, or vg-tool fails.
+const AGAIN: Duration = Duration::from_secs(3);
+
+/// Starts the thread. It ends with the process.
+///
+/// # Errors
+/// The system allows no more threads.
+pub fn watch(socket: Option<PathBuf>) -> io::Result<()> {
+    let run = move || {
+        let mut trouble = String::new();
+        loop {
+            // The main loop logs it if cluster-join does not answer.
+            let _ = follow(socket.as_deref(), &mut trouble);
+            thread::sleep(AGAIN);
+        }
+    };
+    thread::Builder::new().name("elsewhere".into()).spawn(run).map(drop)
+}
+
+/// Serves the requests for this host until something fails. `trouble` is what was last logged as wrong.
+fn follow(socket: Option<&Path>, trouble: &mut String) -> Result<(), ClientError> {
+    let mut client = Client::connect(socket)?;
+    let node = client.status()?.node;
+    let prefix = copies::grown(&node);
+    loop {
+        let (revision, entries) = client.keys(&prefix, false)?;
+        let mut failures = Vec::new();
+        for entry in entries {
+            let is_lock = |lock: &LockState| entry.key.strip_prefix(&prefix) == Some(&lock.resource);
+            let mut holders = client.locks()?.into_iter().filter(is_lock).flat_map(|lock| lock.granted);
+            // A volume that is not active here gets its table when it is activated.
+            if holders.any(|holder| holder.node == node)
+                && let Err(why) = refresh(&format!("/dev/{}", entry.value))
+            {
+                failures.push(format!("{}: has grown, and does not get its new table: {why}", clean(&entry.value)));
+                continue;
+            }
+            client.replace(&entry.key, None, entry.revision)?;
+        }
+        let failures = failures.join("; ");
+        if !failures.is_empty() && failures != *trouble {
+            log(format_args!("{failures}"));
+        }
+        *trouble = failures;
+        if !trouble.is_empty() {
+            return Ok(());
+        }
+        client.watch(&prefix, revision, None)?;
+    }
+}
+
+/// Runs `vg-tool lvchange --refresh`.
+///
+/// # Errors
+/// What vg-tool has said.
+pub fn refresh(path: &str) -> Result<(), String> {
+    let mut command = Command::new("vg-tool");
+    command.args(["lvchange", "--refresh", path]).stdin(Stdio::null());
+    let output = unblock_signals(&mut command).output().map_err(|error| format!("vg-tool: {error}"))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    // vg-tool repeats its warnings about a missing disk at each call.
+    let text = String::from_utf8_lossy(&output.stderr);
+    Err(text.lines().filter(|line| !line.contains("WARNING: ")).map(str::trim).collect::<Vec<_>>().join(" "))
+}

@@ -1,0 +1,149 @@
+//! Decides what to do about one volume that this host mirrors. This file uses no clock, no disk and no connection.
+
+use std::collections::BTreeMap;
+
+use copies::Fill;
+use copies::mirror::{Health, Leg, Mirror};
+
+use crate::Gates;
+use crate::decide::Seen;
+use crate::known::Known;
+
+/// A mirrored volume that is active on this host.
+#[derive(Debug)]
+pub struct Situation<'a> {
+    pub mirror: &'a Mirror,
+    pub gates: &'a Gates,
+    /// The parts in the volume's table, by id. `None`: vg-tool is changing the table, or was ended while it did that.
+    pub table: Option<&'a BTreeMap<String, Health>>,
+    pub known: &'a Known,
+    /// Seconds since 1970.
+    pub now: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    /// Write the record, for this reason.
+    Record(Mirror, String),
+    /// Write this record, which has one more current leg, if that is still due a moment later. The kernel calls all legs
+    /// whole for an instant when it is interrupted while it fills one.
+    Confirm(Mirror, String),
+    /// Let the kernel see the errors of these parts.
+    LetGo(Vec<String>),
+    /// Have vg-tool load a table without the parts that were let go. Type `mirror` holds all writes until then.
+    Reload,
+    /// Have vg-tool put old legs into the table again.
+    Heal,
+}
+
+/// The next step. The record must have been read before the table.
+#[must_use]
+pub fn decide(situation: &Situation<'_>, quorate: bool) -> Option<Step> {
+    let Situation { mirror, gates, table, known, .. } = situation;
+    // Without a majority the record may be out of date.
+    if !quorate {
+        return None;
+    }
+    let is_old = |leg: &&Leg| !leg.copy.current;
+    let lost = mirror.legs.iter().filter(is_old).filter(|leg| situation.loss(leg).is_some() && situation.has_truth());
+    let log = mirror.log.iter().filter(|log| situation.is_broken(log));
+    let holds = |id: &&String| gates.get(*id).is_some_and(|seen| seen.gate.holds);
+    let going: Vec<_> = lost.flat_map(Leg::parts).chain(log).filter(holds).cloned().collect();
+    if !going.is_empty() {
+        return Some(Step::LetGo(going));
+    }
+    if let Some(step) = situation.drop_leg() {
+        return Some(step);
+    }
+    if table.is_none() || mirror.parts().any(|id| gates.get(id).is_some_and(|seen| !seen.gate.holds)) {
+        return situation.has_truth().then_some(Step::Reload);
+    }
+    let may_be_back = |leg: &Leg| !leg.rests && !gates.contains_key(&leg.copy.id) && !known.is_away(&leg.copy.home);
+    let can_heal = situation.has_truth() && mirror.legs.iter().any(may_be_back);
+    situation.take_leg().or_else(|| situation.follow()).or(can_heal.then_some(Step::Heal))
+}
+
+impl Situation<'_> {
+    fn health(&self, id: &str) -> Option<Health> {
+        self.table?.get(id).copied()
+    }
+
+    /// Whether nobody should wait for this part any longer.
+    fn is_broken(&self, id: &str) -> bool {
+        let has_failed = |seen: &Seen| !seen.gate.holds || seen.gate.failed && seen.tried;
+        self.gates.get(id).is_some_and(has_failed) || self.health(id) == Some(Health::Dead)
+    }
+
+    /// Why the volume has to go on without this leg.
+    fn loss(&self, leg: &Leg) -> Option<&'static str> {
+        if leg.parts().any(|id| self.is_broken(id)) {
+            return Some("its disk failed");
+        }
+        self.known.vacated.contains(&leg.copy.home).then_some("its host is in maintenance")
+    }
+
+    /// Whether requests reach the leg.
+    fn works(&self, leg: &Leg) -> bool {
+        let is_open = |id: &String| self.gates.get(id).is_some_and(|seen| seen.gate.holds && !seen.gate.failed);
+        leg.parts().all(is_open) && !self.is_broken(&leg.copy.id)
+    }
+
+    /// Whether a current leg works.
+    fn has_truth(&self) -> bool {
+        self.mirror.legs.iter().any(|leg| leg.copy.current && self.works(leg))
+    }
+
+    fn changed(&self, index: usize, current: bool, why: &str) -> Mirror {
+        let mut next = self.mirror.clone();
+        let leg = &mut next.legs[index];
+        leg.mark(current, self.now, why);
+        leg.rests = !current && self.known.vacated.contains(&leg.copy.home);
+        next
+    }
+
+    /// The last current leg is never given up: requests wait for it.
+    fn drop_leg(&self) -> Option<Step> {
+        let current = || self.mirror.legs.iter().enumerate().filter(|(_, leg)| leg.copy.current);
+        current().find_map(|(index, leg)| {
+            // The kernel has superblocks of its own, and may know better.
+            let has_source = || current().any(|(_, other)| self.health(&other.copy.id) == Some(Health::Whole));
+            let is_behind = matches!(self.health(&leg.copy.id), Some(Health::Filling(_))) && has_source();
+            let why = self.loss(leg).or(is_behind.then_some("the kernel fills it"))?;
+            current().find(|(other, partner)| *other != index && self.works(partner))?;
+            Some(Step::Record(self.changed(index, false, why), format!("goes on without {}: {why}", leg.copy.volume)))
+        })
+    }
+
+    fn take_leg(&self) -> Option<Step> {
+        let is_whole = |leg: &Leg| self.health(&leg.copy.id) == Some(Health::Whole) && self.works(leg);
+        let mut legs = self.mirror.legs.iter().enumerate();
+        let (index, leg) = legs.find(|(_, leg)| !leg.copy.current && is_whole(leg) && self.loss(leg).is_none())?;
+        Some(Step::Confirm(self.changed(index, true, ""), format!("{} is current", leg.copy.volume)))
+    }
+
+    /// Notes where the legs are, and how far the old ones are filled.
+    fn follow(&self) -> Option<Step> {
+        let (mut next, mut why) = (self.mirror.clone(), "notes where its legs are".to_owned());
+        for Leg { copy, rests, .. } in &mut next.legs {
+            if let Some(seen) = self.gates.get(&copy.id) {
+                copy.home = seen.home.clone().unwrap_or_else(|| copy.home.clone());
+                // A host does not see the addresses of its own disks.
+                if !seen.exports.is_empty() {
+                    copy.exports.clone_from(&seen.exports);
+                }
+            }
+            *rests = !copy.current && self.known.vacated.contains(&copy.home);
+            let former = copy.fill.take();
+            if let (false, Some(Health::Filling(percent))) = (copy.current, self.health(&copy.id)) {
+                copy.fill = Some(Fill::after(former, Some(percent), self.now));
+            }
+            if let Some(fill) = copy.fill.filter(|fill| Some(*fill) != former) {
+                why = format!("{} is {fill}", copy.volume);
+            }
+        }
+        (next != *self.mirror).then_some(Step::Record(next, why))
+    }
+}
+
+#[cfg(test)]
+mod tests;

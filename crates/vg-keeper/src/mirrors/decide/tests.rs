@@ -1,0 +1,145 @@
+use copies::Copy;
+use copies::gate::Gate;
+
+use super::*;
+
+/// A `raid1` volume with the leg a on n1 and the leg b on n2, both current and well.
+struct Case {
+    mirror: Mirror,
+    gates: Gates,
+    table: Option<BTreeMap<String, Health>>,
+    known: Known,
+    quorate: bool,
+}
+
+impl Case {
+    fn new() -> Self {
+        let leg = |(id, home): (&str, &str)| Leg {
+            meta: Some(format!("{id}-meta")),
+            copy: Copy { volume: id.into(), id: id.into(), home: home.into(), current: true, ..Copy::default() },
+            ..Leg::default()
+        };
+        let mirror = Mirror { legs: [("a", "n1"), ("b", "n2")].map(leg).into(), ..Mirror::default() };
+        let gates = mirror.parts().map(|id| (id.clone(), well())).collect();
+        let table = Some(["a", "b"].map(|id| (id.to_owned(), Health::Whole)).into());
+        Self { mirror, gates, table, known: Known::default(), quorate: true }
+    }
+
+    fn fail(&mut self, id: &str) {
+        let seen = self.gates.get_mut(id).unwrap();
+        (seen.gate.failed, seen.tried) = (true, true);
+    }
+
+    fn set(&mut self, id: &str, health: Health) {
+        self.table.as_mut().unwrap().insert(id.into(), health);
+    }
+
+    /// Carries out the steps until none is left, or until vg-tool has to run.
+    fn steps(&mut self) -> Vec<String> {
+        let mut told = Vec::new();
+        loop {
+            let Self { mirror, gates, table, known, quorate } = self;
+            match decide(&Situation { mirror, gates, table: table.as_ref(), known, now: 9 }, *quorate) {
+                Some(Step::Record(next, why) | Step::Confirm(next, why)) => {
+                    *mirror = next;
+                    told.push(why);
+                }
+                Some(Step::LetGo(ids)) => {
+                    ids.iter().for_each(|id| gates.get_mut(id).unwrap().gate.holds = false);
+                    told.push(format!("let go {}", ids.join(" ")));
+                }
+                last => {
+                    told.extend(last.map(|step| format!("{step:?}")));
+                    return told;
+                }
+            }
+        }
+    }
+
+    /// What vg-tool does at a reload.
+    fn remove(&mut self, id: &str) {
+        self.gates.retain(|part, _| !part.starts_with(id));
+        self.table.as_mut().unwrap().remove(id);
+    }
+}
+
+fn well() -> Seen {
+    Seen { gate: Gate { holds: true, ..Gate::default() }, ..Seen::default() }
+}
+
+#[test]
+fn a_leg_is_recorded_before_it_is_let_go_and_counts_again_when_it_is_filled() {
+    let mut case = Case::new();
+    assert_eq!(case.steps(), [""; 0]);
+    case.fail("b-meta");
+    case.known.lost.insert("n2".into());
+    assert_eq!(case.steps(), ["goes on without b: its disk failed", "let go b b-meta", "Reload"]);
+    case.remove("b");
+    assert_eq!(case.steps(), [""; 0], "its host is away");
+    case.known.lost.clear();
+    assert_eq!(case.steps(), ["Heal"]);
+    case.gates.extend(["b", "b-meta"].map(|id| (id.to_owned(), well())));
+    case.set("b", Health::Filling(42));
+    assert_eq!(case.steps(), ["b is 40% filled"]);
+    case.set("b", Health::Whole);
+    assert_eq!(case.steps(), ["b is current"]);
+}
+
+#[test]
+fn requests_wait_without_a_majority_and_for_the_last_current_leg() {
+    let mut case = Case::new();
+    case.fail("b");
+    case.quorate = false;
+    assert_eq!(case.steps(), [""; 0]);
+    case.quorate = true;
+    case.fail("a");
+    assert_eq!(case.steps(), [""; 0], "both disks have failed");
+    let mut case = Case::new();
+    case.mirror.legs[1].copy.current = false;
+    case.table = None;
+    case.fail("a");
+    assert_eq!(case.steps(), [""; 0], "b is old");
+}
+
+#[test]
+fn a_leg_that_the_kernel_drops_by_itself_is_recorded() {
+    let mut case = Case::new();
+    case.set("a", Health::Dead);
+    assert_eq!(case.steps(), ["goes on without a: its disk failed", "let go a a-meta", "Reload"]);
+    let mut case = Case::new();
+    case.set("a", Health::Filling(0));
+    assert_eq!(case.steps(), ["goes on without a: the kernel fills it", "a is 0% filled"]);
+}
+
+#[test]
+fn no_leg_becomes_current_while_the_table_changes_or_after_it_was_let_go() {
+    let mut case = Case::new();
+    case.mirror.legs[1].copy.current = false;
+    case.gates.get_mut("b").unwrap().gate.holds = false;
+    assert_eq!(case.steps(), ["let go b-meta", "Reload"]);
+    let mut case = Case::new();
+    case.mirror.legs[1].copy.current = false;
+    case.table = None;
+    assert_eq!(case.steps(), ["Reload"]);
+}
+
+#[test]
+fn a_leg_rests_during_a_maintenance() {
+    let mut case = Case::new();
+    case.known.vacated.insert("n2".into());
+    assert_eq!(case.steps(), ["goes on without b: its host is in maintenance", "let go b b-meta", "Reload"]);
+    assert!(case.mirror.legs[1].rests, "or the reload would take it again");
+    case.remove("b");
+    assert_eq!(case.steps(), [""; 0]);
+    case.known.vacated.clear();
+    assert_eq!(case.steps(), ["notes where its legs are", "Heal"]);
+}
+
+#[test]
+fn a_log_is_let_go_without_a_record() {
+    let mut case = Case::new();
+    case.mirror.log = Some("log".into());
+    case.gates.insert("log".into(), well());
+    case.fail("log");
+    assert_eq!(case.steps(), ["let go log", "Reload"]);
+}

@@ -1,0 +1,75 @@
+//! Runs `vg-tool lvchange --refresh` in threads, because it reads all disks and may wait for a lock.
+
+use std::collections::BTreeMap;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use nines_cli::log;
+
+use crate::elsewhere::refresh;
+
+/// Time between two runs for a volume whose users wait.
+const HURRY: Duration = Duration::from_secs(1);
+/// Time between two runs that look for a disk. It grows with each run, up to a minute, and is short again after a pause.
+const PAUSE: Duration = Duration::from_secs(2);
+const LONGEST: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+pub struct Refreshes(BTreeMap<String, Runs>);
+
+/// The runs for one volume.
+#[derive(Debug)]
+struct Runs {
+    /// Returns what has failed.
+    thread: Option<JoinHandle<String>>,
+    /// When the last run was seen to have ended.
+    ended: Instant,
+    count: u32,
+    /// What was last logged as wrong, so that it is logged once.
+    trouble: String,
+}
+
+impl Refreshes {
+    /// Notes the runs that have ended, and returns whether there are any.
+    pub fn collect(&mut self) -> bool {
+        let mut any = false;
+        for (path, runs) in &mut self.0 {
+            let Some(thread) = runs.thread.take_if(|thread| thread.is_finished()) else { continue };
+            let trouble = thread.join().unwrap_or_default();
+            if !trouble.is_empty() && trouble != runs.trouble {
+                log(format_args!("{path}: {trouble}"));
+            }
+            (runs.trouble, runs.ended, any) = (trouble, Instant::now(), true);
+        }
+        self.0.retain(|_, runs| runs.thread.is_some() || runs.ended.elapsed() < LONGEST * 2);
+        any
+    }
+
+    /// Whether [`in_turn`](Self::in_turn) would start a run.
+    pub fn is_due(&self, path: &str) -> bool {
+        self.0.values().all(|runs| runs.thread.is_none())
+            && self.0.get(path).is_none_or(|runs| runs.ended.elapsed() >= (PAUSE * runs.count).min(LONGEST))
+    }
+
+    /// Starts a run, unless one goes on for any volume, or the last one for this volume has ended lately.
+    pub fn in_turn(&mut self, path: &str) {
+        if self.is_due(path) {
+            self.start(path);
+        }
+    }
+
+    /// Starts a run for a volume whose users wait.
+    pub fn hurry(&mut self, path: &str) {
+        if self.0.get(path).is_none_or(|runs| runs.thread.is_none() && runs.ended.elapsed() >= HURRY) {
+            self.start(path);
+        }
+    }
+
+    fn start(&mut self, path: &str) {
+        let own = path.to_owned();
+        let thread = thread::spawn(move || refresh(&own).err().unwrap_or_default());
+        let new = || Runs { thread: None, ended: Instant::now(), count: 0, trouble: String::new() };
+        let runs = self.0.entry(path.to_owned()).or_insert_with(new);
+        (runs.thread, runs.count) = (Some(thread), runs.count.saturating_add(1));
+    }
+}
