@@ -113,9 +113,11 @@ equal "write cache where it is seen over AoE" "$(flushes node2)" 'write back'
 equal "table where it is seen over AoE" "$(on node2 'dmsetup table shared-v' | cut -d' ' -f3)" delay
 on node2 'echo over AoE | dd of=/dev/shared/v bs=4096 conv=sync,fsync oflag=direct status=none'
 equal "blocks of the flush sink" "$(on node2 'stat -c %b /run/lvm/flush-sink')" 0
-# Only the host that has it active resizes or renames it. Behind a gate it can only grow.
-fails 5 on node1 'vg-tool lvextend -L +4M shared/v'
-on node2 'vg-tool lvextend -L +4M shared/v'
+# Only the host that has it active shrinks or renames it. Behind a gate it can only grow.
+fails 5 on node1 'vg-tool lvreduce -y -L -4M shared/v'
+daemon node2 keeper vg-keeper
+on node1 'vg-tool lvextend -L +4M shared/v'
+stop node2 keeper
 equal "table after lvextend" "$(on node2 'dmsetup table shared-v' | cut -d' ' -f2-3)" '40960 delay'
 on node2 'vg-tool lvrename shared v w'
 fails 5 on node1 'vg-tool lvchange -ay shared/w'

@@ -15,13 +15,21 @@ clues() {
     done
 }
 
-# a_kept_domain: init runs the daemons, so they come back by themselves. The domain web is enrolled and runs.
+# a_kept_domain: the domain web is enrolled and runs.
 a_kept_domain() {
+    start client "$LAB" net "$lab_bin/records" listen 192.168.100.254:9999
+    a_kept_cluster 'xen-domctl receive' xen-keeper
+    a_mirror
+    enroll xenU
+    all_is_whole
+}
+
+# a_kept_cluster [DAEMON...]: init runs the daemons for disks and volumes, and these, so they come back by themselves.
+a_kept_cluster() {
     give_programs node1 node2
     a_power_switch
     (umask 077 && head -c 64 /dev/urandom >"$tmp/cluster.key")
     configuration >"$tmp/cluster.conf"
-    start client "$LAB" net "$lab_bin/records" listen 192.168.100.254:9999
     [ "$votes" = 2 ] || witness_starts
     for host in node1 node2; do
         tar -C "$tmp" -c cluster.conf cluster.key | on "$host" 'tar -C /etc/cluster -x'
@@ -37,15 +45,10 @@ END
 ::sysinit:/usr/sbin/modprobe aoe aoe_deadsecs=8 aoe_iflist=eth1
 ::respawn:/opt/daemon aoe-vblade --control /run/aoe-vblade/0.sock 0 $((${host#node} - 1)) eth1 /dev/vdc
 ::respawn:/opt/daemon cluster-join
-::respawn:/opt/daemon vg-keeper
-::respawn:/opt/daemon xen-domctl receive
-::respawn:/opt/daemon xen-keeper
+$(printf '::respawn:/opt/daemon %s\n' vg-keeper "$@")
 END
     done
     wait_for 60 all_joined
-    a_mirror
-    enroll xenU
-    all_is_whole
 }
 
 configuration() {

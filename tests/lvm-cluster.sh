@@ -89,7 +89,6 @@ elsewhere="Logical volume v/one is active on $net.2"
 denied "$elsewhere" vgchange -cn v
 denied "$elsewhere" lvrename v one other
 denied "$elsewhere" vgrename v w
-denied "$elsewhere" lvextend -l +1 v/one
 denied 'must be active for this host alone' lvextend -r -l +1 v/one
 # Without device-mapper, the node that has it active cannot change its device either.
 CLUSTER_SOCKET="$tmp/2.sock"

@@ -15,7 +15,7 @@
 //! deactivated for a removal stay inactive, and a volume that has grown keeps its new extents.
 
 use lvm2_edit::remove_volumes;
-use lvm2_format::{Lv, Vg};
+use lvm2_format::{Lv, Pv, Vg};
 
 use crate::active::FirstActivation;
 use crate::backup;
@@ -23,6 +23,7 @@ use crate::commit::Writer;
 use crate::each::each;
 use crate::groups::World;
 use crate::lock::{Cluster, Kind};
+use crate::mirror::record;
 use crate::opened::{Opened, Purpose};
 use crate::restack;
 use crate::session::Session;
@@ -102,10 +103,13 @@ fn commit(session: &Session, opened: &mut Opened, mut vg: Vg) -> Result<()> {
     let group = opened.group();
     let is_lost = |id| group.vg.pvs.iter().zip(&group.devices).any(|(pv, device)| pv.id == id && device.is_none());
     let devices = opened.world.devices_of(&vg);
-    if let Some((pv, _)) = vg.pvs.iter().zip(devices).find(|(pv, device)| device.is_none() || is_lost(pv.id)) {
+    let is_unfit =
+        |(pv, device): &(&Pv, Option<usize>)| if device.is_some() { is_lost(pv.id) } else { !pv.flags.has("MISSING") };
+    if let Some((pv, _)) = vg.pvs.iter().zip(devices).find(is_unfit) {
         return Err(Stop::failed(format_args!("{}: physical volume {} not found", pv.device, pv.id)));
     }
     opened.archive(session)?;
+    record::prepare(&opened.vg(), &vg)?;
     let pools = restack::prepare(session, opened, &vg).and_then(|pools| {
         write(session, &opened.world, &mut vg, opened.cluster.as_ref())?;
         Ok(pools)
@@ -118,6 +122,7 @@ fn commit(session: &Session, opened: &mut Opened, mut vg: Vg) -> Result<()> {
     let finished = opened.finish_devices(session).map_err(|stop| {
         stop.then(format_args!("VG {} has changed. The next command tries again to change the devices.", old.name))
     });
+    record::forget(&old, &opened.vg());
     release(session, &opened.world, &left(&opened.world, &old, &opened.vg()), &old.name, opened.cluster.as_ref());
     let finished = finished.and_then(|()| restack::forget_messages(session, opened, &pools));
     backup::backup(&session.conf, &session.host, &opened.vg(), session.say);
@@ -169,6 +174,7 @@ fn remove(session: &Session, opened: &mut Opened) -> Result<()> {
     opened.archive(session)?;
     let pvs: Vec<usize> = opened.group().devices.iter().flatten().copied().collect();
     Writer::open(&opened.world, &pvs)?.remove(&opened.vg().name, opened.cluster.as_ref())?;
+    record::forget(&opened.vg(), &Vg { lvs: Vec::new(), ..Vg::clone(&opened.vg()) });
     backup::forget(&session.conf, &opened.vg());
     Ok(())
 }

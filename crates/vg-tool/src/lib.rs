@@ -54,6 +54,7 @@ mod label;
 mod limits;
 mod lock;
 mod merge;
+mod mirror;
 mod opened;
 mod opts;
 mod owner;

@@ -18,7 +18,7 @@ use crate::{archive, limits};
 pub enum Purpose {
     /// It writes new metadata.
     Change,
-    /// As `Change`, but disks may be missing. The new metadata must not name a disk that is not there.
+    /// As `Change`, but disks may be missing. The new metadata must mark them, or not name them.
     Repair,
     /// As `Change`, and it takes the cluster's lock also for a group that is not clustered yet. Other hosts see a
     /// clustered group as soon as the first disk has the new metadata, and must wait for the other disks.
@@ -144,6 +144,17 @@ impl Opened {
         std::mem::replace(&mut group.vg, Rc::new(vg))
     }
 
+    /// Makes `vg` fit for being written without the disks that this host does not find.
+    #[must_use]
+    pub fn with_missing(&self, vg: Vg) -> Vg {
+        let group = self.group();
+        let gone = group.vg.pvs.iter().zip(&group.devices).filter(|(_, device)| device.is_none());
+        let vg = gone.fold(vg, |vg, (pv, _)| lvm2_edit::mark_missing(vg, pv.id, true));
+        // A host may have died after it committed the next number to a missing disk alone. If that disk comes back,
+        // its text must be the older one.
+        Vg { seqno: vg.seqno.saturating_add(group.devices.contains(&None).into()), ..vg }
+    }
+
     /// Keeps a copy of the metadata before the command changes anything. Only the first call does.
     ///
     /// # Errors
@@ -164,7 +175,16 @@ impl Opened {
         let mapper = session.need_mapper()?;
         let group = &self.world.groups[self.at];
         let cluster = self.cluster.as_mut();
-        Ok(Activation { conf: &session.conf, mapper, nodes: &session.nodes, world: &self.world, group, cluster })
+        let accept_stale = session.options.value("accept-stale");
+        Ok(Activation {
+            conf: &session.conf,
+            mapper,
+            nodes: &session.nodes,
+            world: &self.world,
+            group,
+            cluster,
+            accept_stale,
+        })
     }
 
     /// Makes the devices agree with the metadata, in every family whose change this command or an earlier one has begun.

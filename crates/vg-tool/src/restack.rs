@@ -22,7 +22,7 @@ pub fn prepare(session: &Session, opened: &mut Opened, new: &Vg) -> Result<Vec<S
     let (before, after) = (by_id(&old), by_id(new));
     let roles = Roles::of(new);
     for lv in new.lvs.iter().filter(|lv| !before.contains_key(&lv.id)) {
-        if matches!(roles.role(lv), Role::Snapshot | Role::PoolMeta) {
+        if matches!(roles.role(lv), Role::Snapshot | Role::PoolMeta | Role::RaidMeta | Role::MirrorLog) {
             // These extents are free only as long as this command has the group's lock.
             still_locked(opened.cluster.as_ref(), &old.name)?;
             clear_on_disk(&opened.world, new, lv)?;

@@ -1,8 +1,10 @@
 //! Activates, deactivates and refreshes volumes, each together with what its family needs.
 
+use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
 
 use super::intent::Intent;
+use super::mirror::not_shared;
 use super::settle::{Own, Work, active};
 use super::snapshot::{COW, is_merging};
 use super::stack::{Layer, Stack, Table, mappable, possible};
@@ -25,7 +27,10 @@ impl<'a> Activation<'a> {
         }
         mappable(vg, lv)?;
         if mode == LvMode::Shared && vg.is_clustered() {
-            check_shareable(vg, lv)?;
+            check_alone(vg, lv)?;
+            if Mirrored::of(vg, lv).is_some() {
+                return Err(not_shared(vg, lv));
+            }
         }
         let root = vg.root(lv);
         let layers = self.layers(vg, &[lv], None)?;
@@ -68,7 +73,8 @@ impl<'a> Activation<'a> {
         }
         mappable(vg, lv)?;
         let layers = self.layers(vg, &[lv], Some(lv))?;
-        if super::gate::is_there(self.mapper, vg, lv).at(&name)? {
+        // The parts of a mirrored volume have gates already.
+        if Mirrored::of(vg, lv).is_some() || super::gate::is_there(self.mapper, vg, lv).at(&name)? {
             return Ok(());
         }
         let mut work = self.begin(vg, vg.root(lv))?;
@@ -158,6 +164,7 @@ impl<'a> Activation<'a> {
     /// As [`Activation::reload`]. The next command tries again.
     pub fn refresh(&mut self, root: &Lv) -> Result<()> {
         let vg = &*self.group.vg;
+        self.claim_parked(root)?;
         // Another host may have the pool by now, unless this host has a device of it.
         let wake = !root.messages().is_empty() && has_devices(self.mapper, vg, root).at(&root.name)?;
         let wanted = active(self.mapper, vg, root)?;
@@ -203,7 +210,7 @@ impl<'a> Activation<'a> {
         Ok(stack.layers)
     }
 
-    fn own(&self, layer: &Layer<'_>) -> Result<Own> {
+    pub(super) fn own(&self, layer: &Layer<'_>) -> Result<Own> {
         let (vg, lv) = (&self.group.vg, layer.lv);
         let extents =
             if layer.table == Table::Extents { targets(self.world, self.group, lv, flush::sink)? } else { Vec::new() };
@@ -212,8 +219,19 @@ impl<'a> Activation<'a> {
     }
 
     fn build(&self, work: &mut Work<'_>, vg: &Vg, layers: &[Layer<'_>]) -> Result<()> {
-        let built = work.build(vg, layers, |layer| self.own(layer));
-        work.release();
+        let Some(legs) = layers.iter().find(|layer| layer.table == Table::Mirror) else {
+            let built = work.build(vg, layers, |layer| self.own(layer));
+            work.release();
+            return built;
+        };
+        if self.is_parked(legs.lv)? {
+            work.pause(&dm_uuid(vg, legs.lv), false)?;
+        }
+        let built = self.mirror(work, vg, legs).and_then(|()| work.build(vg, layers, |layer| self.own(layer)));
+        // Requests go on waiting in a volume that is still parked.
+        if !self.is_parked(legs.lv)? {
+            work.release();
+        }
         built
     }
 
@@ -230,7 +248,7 @@ impl<'a> Activation<'a> {
 
 /// Checks that several hosts can have the volume active. The kernel of each host keeps the state of snapshots and thin
 /// pools in its own memory.
-fn check_shareable(vg: &Vg, lv: &Lv) -> Result<()> {
+pub fn check_alone(vg: &Vg, lv: &Lv) -> Result<()> {
     let root = vg.root(lv);
     let names = || vg.snapshots_of(root).iter().map(|it| format!("{}/{}", vg.name, it.store.name)).collect::<Vec<_>>();
     let (what, advice) = match () {

@@ -151,7 +151,8 @@ impl Mapper for Kernel {
             // This program's own file may be on the device. If the kernel refuses, that is the only case that hangs.
             let _ = nines_sys::proc::lock_memory();
         }
-        self.control.suspend(By::Uuid(uuid), freeze).map(drop)
+        // Type `mirror` puts writes aside when a leg has failed. A flush would fail them.
+        if freeze { self.control.suspend(By::Uuid(uuid), true) } else { self.control.hold(By::Uuid(uuid)) }.map(drop)
     }
 
     fn resume(&self, uuid: &str, is_public: bool) -> io::Result<Info> {

@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! family     on, off, gate, refresh: which volumes of a family are to be active
-//! stack      the layers that these volumes need; `table`, `snapshot` and `thin` have those of each kind
+//! stack      the layers that these volumes need; `table`, `snapshot`, `thin` and `mirror` have those of each kind
+//! park       the device of a mirrored volume while its domain moves
 //! settle     makes the kernel's devices agree with the layers
 //! intent     lets the next command go on if this one is killed
 //! kernel     device-mapper and udev
@@ -15,7 +16,9 @@ mod flush;
 pub mod gate;
 mod intent;
 mod kernel;
+mod mirror;
 mod nodes;
+mod park;
 mod settle;
 mod signature;
 mod snapshot;
@@ -27,12 +30,13 @@ mod wipe;
 pub use first::FirstActivation;
 pub use intent::Intent;
 pub use kernel::{Kernel, Udev};
+pub use mirror::{numbers, top};
 pub use nodes::Nodes;
 pub use snapshot::is_merging;
 pub use stack::mappable;
 pub use table::targets;
 pub use thin::TPOOL;
-pub use wipe::{clear_on_disk, clear_start, wipe_signatures};
+pub use wipe::{clear_on_disk, clear_start, read_on_disk, wipe_signatures};
 
 use std::collections::HashMap;
 use std::io;
@@ -182,6 +186,8 @@ pub struct Activation<'a> {
     pub group: &'a Group,
     /// `None` if the group is not clustered, or the volume is to keep its lock.
     pub cluster: Option<&'a mut Cluster>,
+    /// A person's reason to activate a mirrored volume without a current leg.
+    pub accept_stale: Option<&'a str>,
 }
 
 #[cfg(test)]

@@ -45,7 +45,10 @@ impl Work<'_> {
         let mut last = (0, 0);
         for (layer, own) in layers.iter().zip(owns) {
             let targets = match &layer.table {
-                Table::Extents => own.extents,
+                Table::Part if self.mapper.status(&layer.uuid).at(&layer.name)?.is_none_or(|it| !it.live_table) => {
+                    continue;
+                }
+                Table::Extents | Table::Mirror | Table::Part => own.extents,
                 Table::Gate(length) => vec![copies::gate::table(*length, last)],
                 Table::Line(target) => {
                     let word = |word| numbers.get(word).map_or(word, String::as_str);
@@ -99,6 +102,9 @@ impl Work<'_> {
     }
 
     fn is_current(&self, layer: &Layer<'_>, targets: &[Target]) -> std::io::Result<bool> {
+        if layer.is_forced || matches!(layer.table, Table::Mirror | Table::Part) {
+            return Ok(!layer.is_forced);
+        }
         let live = self.mapper.table(&layer.uuid)?;
         if let (Table::Gate(length), true) = (&layer.table, gate::is_one(&live)) {
             return gate::stays(self.mapper, &layer.uuid, &live, *length);

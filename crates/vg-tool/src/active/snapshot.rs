@@ -22,12 +22,17 @@ impl<'a> Stack<'a> {
     pub(super) fn with_snapshots(&mut self, lv: &'a Lv, table: Table) -> Result<Layer<'a>> {
         let vg = self.vg;
         let snapshots = vg.snapshots_of(lv);
-        if snapshots.is_empty() {
+        let is_mirrored = table == Table::Mirror;
+        if snapshots.is_empty() && !(is_mirrored && vg.is_clustered()) {
             return Ok(self.own(lv, table));
         }
-        let real = self.inner(lv, REAL, table);
+        // The legs of a read-only volume are filled too.
+        let real = Layer { read_only: is_mirrored.then_some(false), ..self.inner(lv, REAL, table) };
         let below = real.uuid.clone();
         self.layers.push(real);
+        if snapshots.is_empty() {
+            return Ok(self.own(lv, Table::line(vg.sectors(lv), "linear", format!("{below} 0"))));
+        }
         let mut own = Table::line(vg.sectors(lv), "snapshot-origin", below.clone());
         for snapshot in snapshots {
             let cow = Layer { read_only: Some(false), ..self.inner(snapshot.store, COW, Table::Extents) };

@@ -5,6 +5,7 @@
 
 use copies::gate::BEHIND;
 use lvm2_format::family::MAX_DEPTH;
+use lvm2_format::mirrored::Mirrored;
 use lvm2_format::name::dm_name;
 use lvm2_format::roles::{Role, Roles};
 use lvm2_format::{Lv, Vg};
@@ -16,7 +17,7 @@ use super::{Mapper, dm_uuid, own_uuid};
 use crate::stop::{Context, Result, Stop};
 
 /// The types of segments that this program can map.
-const KINDS: &[&str] = &["striped", "snapshot", "thin-pool", "thin"];
+const KINDS: &[&str] = &["striped", "snapshot", "thin-pool", "thin", "raid1", "mirror"];
 
 /// One device.
 #[derive(Debug, Clone)]
@@ -33,6 +34,8 @@ pub struct Layer<'a> {
     pub pauses: Vec<String>,
     /// Whether the target notices a change of the devices below only when it is loaded again.
     pub follows: bool,
+    /// Whether the table is loaded even if it looks like the one that the device has.
+    pub is_forced: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +46,10 @@ pub enum Table {
     Line(Target),
     /// A gate of this many sectors, in front of the layer before.
     Gate(u64),
+    /// The legs of a mirrored volume. [`Activation::mirror`](super::Activation::mirror) chooses them and makes the device.
+    Mirror,
+    /// A part of a mirrored volume. Its device may be absent, and keeps the table that it has.
+    Part,
 }
 
 impl Table {
@@ -96,7 +103,7 @@ impl<'a> Stack<'a> {
         match lv.kind() {
             "thin-pool" => Ok(Table::line(self.vg.sectors(lv), "linear", format!("{} 0", self.pool(lv)?))),
             "thin" => self.thin(lv),
-            _ => Ok(Table::Extents),
+            _ => Ok(Mirrored::of(self.vg, lv).map_or(Table::Extents, |mirrored| self.mirror(&mirrored))),
         }
     }
 
@@ -112,6 +119,7 @@ impl<'a> Stack<'a> {
             read_only: if is_part { Some(false) } else { lv.is_pool().then_some(true) },
             pauses: Vec::new(),
             follows: false,
+            is_forced: false,
         }
     }
 
@@ -138,7 +146,7 @@ impl<'a> Stack<'a> {
                 behind.pauses.push(own.uuid.clone());
                 target.length
             }
-            Table::Extents | Table::Gate(_) => self.vg.sectors(lv),
+            Table::Extents | Table::Gate(_) | Table::Mirror | Table::Part => self.vg.sectors(lv),
         };
         self.layers.extend([behind, Layer { table: Table::Gate(length), pauses: Vec::new(), follows: false, ..own }]);
         Ok(())
@@ -199,8 +207,12 @@ pub fn mappable(vg: &Vg, lv: &Lv) -> Result<()> {
     }
     for member in vg.with_dependents(vg.root(lv)) {
         let is_external = roles.role(member) == Role::Origin && vg.snapshots_of(member).is_empty();
+        let is_mirrored = matches!(member.kind(), "raid1" | "mirror");
         let kind = match member.segments.iter().find(|segment| !KINDS.contains(&segment.kind.as_str())) {
             Some(segment) => &segment.kind,
+            None if is_mirrored && Mirrored::of(vg, member).is_none() => "mirror with special settings",
+            None if is_mirrored && member.id != vg.root(lv).id => "mirror inside another volume",
+            None if is_mirrored && !vg.is_clustered() && roles.role(member) == Role::Origin => "mirror with snapshots",
             None if member.status.has("LOCKED") => "pvmove",
             None if is_external || member.text("external_origin").is_some() => "thin with an external origin",
             None if member.text("merge").is_some() => "merging thin",

@@ -156,8 +156,15 @@ fn configured(text: &str, fake: &Fake, act: impl FnOnce(&mut Activation<'_>, &Vg
     let nodes = Nodes::new(dir.path().to_path_buf());
     let vg = Rc::clone(&group.vg);
     let conf = Conf::from_text(&format!("{text} global {{ locking_dir = {:?} }}", dir.path()));
-    let mut activation =
-        Activation { conf: &conf, mapper: fake, nodes: &nodes, world: &world, group: &group, cluster: None };
+    let mut activation = Activation {
+        conf: &conf,
+        mapper: fake,
+        nodes: &nodes,
+        world: &world,
+        group: &group,
+        cluster: None,
+        accept_stale: None,
+    };
     act(&mut activation, &vg)
 }
 
@@ -215,8 +222,15 @@ fn what_stands_on_other_devices_is_not_taken_away_alone() {
     let lv = moving.lv("p").unwrap();
     fake.create("v-p", &dm_uuid(&moving, lv)).unwrap();
     let (conf, nodes) = (Conf::default(), Nodes::new("/nonexistent".into()));
-    let mut activation =
-        Activation { conf: &conf, mapper: &fake, nodes: &nodes, world: &world, group: &group, cluster: None };
+    let mut activation = Activation {
+        conf: &conf,
+        mapper: &fake,
+        nodes: &nodes,
+        world: &world,
+        group: &group,
+        cluster: None,
+        accept_stale: None,
+    };
     assert!(activation.off(lv).unwrap_err().message.contains("type pvmove, which vg-tool does not map"));
     assert!(activation.on(lv, LvMode::Exclusive).is_err());
     assert_eq!(fake.steps(), ["create v-p"]);
@@ -352,11 +366,13 @@ fn deactivating_what_is_not_active_is_done_already() {
 #[test]
 fn volumes_of_other_types_are_left_to_lvm2() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/lvm/15-two-pv-all.text");
-    let vg = Vg::parse(&std::fs::read(path).unwrap()).unwrap();
+    let vg = Vg::parse(std::fs::read_to_string(path).unwrap().replace("\"raid1\"", "\"raid4\"").as_bytes()).unwrap();
     let refused = |name: &str| mappable(&vg, vg.lv(name).unwrap()).unwrap_err().message;
-    assert!(refused("r1").contains("type raid1"));
+    assert!(refused("r1").contains("type raid4"));
     assert!(refused("pool_tdata").contains("part of another"));
-    assert!(["str", "org", "snap", "pool", "thin1"].iter().all(|name| mappable(&vg, vg.lv(name).unwrap()).is_ok()));
+    assert!(
+        ["mir", "str", "org", "snap", "pool", "thin1"].iter().all(|name| mappable(&vg, vg.lv(name).unwrap()).is_ok())
+    );
 }
 
 #[test]

@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
-use lvm2_format::{Lv, Vg};
+use lvm2_format::{Lv, Segment, Vg};
 
 use super::signature::{REACH, at_end, find};
-use crate::dev::Disk;
+use crate::dev::{Device, Disk};
 use crate::groups::World;
 use crate::say::{Say, ask};
 use crate::stop::{Context, Result, Stop};
@@ -29,13 +29,7 @@ pub fn clear_start(path: &Path) -> Result<()> {
 pub fn clear_on_disk(world: &World, vg: &Vg, lv: &Lv) -> Result<()> {
     let mut left = 4096;
     for segment in &lv.segments {
-        let place = segment.linear_area().and_then(|area| {
-            let at = vg.pvs.iter().position(|pv| pv.key == area.on)?;
-            Some((world.devices_of(vg)[at]?, vg.pvs[at].pe_start + u64::from(area.extent) * vg.extent_size))
-        });
-        let (pv, sector) =
-            place.ok_or_else(|| Stop::failed(format_args!("{}/{}: cannot clear it", vg.name, lv.name)))?;
-        let device = &world.pvs[pv].device;
+        let (device, sector) = place(world, vg, lv, segment)?;
         let length =
             usize::try_from(u64::from(segment.count) * vg.extent_size * 512).map_or(left, |bytes| bytes.min(left));
         let disk = Disk::open(&device.path, true, false).at(device.name())?;
@@ -46,6 +40,27 @@ pub fn clear_on_disk(world: &World, vg: &Vg, lv: &Lv) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Reads the first bytes of a volume directly from its disk, where no gate can hold the request.
+///
+/// # Errors
+/// The disk is missing, or cannot be read.
+pub fn read_on_disk<const N: usize>(world: &World, vg: &Vg, lv: &Lv) -> Result<[u8; N]> {
+    let empty = || Stop::failed(format_args!("{}/{}: has no extents", vg.name, lv.name));
+    let (device, sector) = place(world, vg, lv, lv.segments.first().ok_or_else(empty)?)?;
+    let bytes = Disk::open(&device.path, false, false).and_then(|disk| disk.read(sector * 512, N as u64));
+    bytes.at(device.name())?.try_into().map_err(|_| empty())
+}
+
+/// The disk and the sector where a linear segment begins.
+fn place<'a>(world: &'a World, vg: &Vg, lv: &Lv, segment: &Segment) -> Result<(&'a Device, u64)> {
+    let place = segment.linear_area().and_then(|area| {
+        let at = vg.pvs.iter().position(|pv| pv.key == area.on)?;
+        let device = &world.pvs[world.devices_of(vg)[at]?].device;
+        Some((device, vg.pvs[at].pe_start + u64::from(area.extent) * vg.extent_size))
+    });
+    place.ok_or_else(|| Stop::failed(format_args!("{}/{}: its disk is missing, or it is not linear", vg.name, lv.name)))
 }
 
 /// Erases the signatures of earlier contents, each after a question unless `yes`.

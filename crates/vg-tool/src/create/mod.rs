@@ -1,5 +1,6 @@
 //! What lvcreate does: it adds one volume to a group. For a thin volume in a new pool it does that twice.
 
+mod mirrored;
 mod request;
 
 pub use request::{Kind, Request};
@@ -43,7 +44,7 @@ pub fn create(session: &Session, request: &Request) -> Result<String> {
             Kind::Snapshot(_) if is_thin_snapshot => !is_skipped || session.options.has("ignoreactivationskip"),
             // Such a snapshot is active if and only if its origin is.
             Kind::Snapshot(origin) => session.is_active(&old, find_origin(&old, origin)?)?.is_some(),
-            Kind::Linear | Kind::Pool | Kind::Thin(_) => true,
+            Kind::Linear | Kind::Mirrored(_) | Kind::Pool | Kind::Thin(_) => true,
         };
         let Some(mode) = request.activate.filter(|_| has_device) else { return Ok((Change::Write(vg), name)) };
         let (wipe, zero, yes) = (request.wipe, request.zero, session.options.has("yes"));
@@ -73,6 +74,7 @@ fn edit(session: &Session, opened: &mut Opened, request: &Request, name: &str) -
         NewVolume { contiguous: request.contiguous, tags: request.tags.clone(), ..new_volume(session, name, extents)? };
     match &request.kind {
         Kind::Linear => Ok(create_volume(vg, new, &within)?),
+        Kind::Mirrored(how) => mirrored::create(session, opened, request, new, *how, &within),
         Kind::Pool => {
             let pool = NewPool {
                 chunk: request.chunk,
@@ -123,7 +125,7 @@ fn snapshot(
     }
     let new = NewVolume { extents: extents.min(longest), ..new };
     let vg = create_snapshot(Vg::clone(&old), &origin.name, new, chunk, Host::new_id()?, within)?;
-    mappable(&old, origin)?;
+    mappable(&vg, find_origin(&vg, &origin.name)?)?;
     resizing::check_free(&session.conf, &old, origin)?;
     // Without device-mapper, an origin that is active would go on without its snapshot.
     session.need_mapper()?;

@@ -1,7 +1,8 @@
 //! The command line of lvcreate.
 
-use lvm2_edit::{Length, VolumeProperty};
+use lvm2_edit::{Length, Mirroring, VolumeProperty};
 
+use super::mirrored::mirroring;
 use crate::cmd::{no_such_syntax, wrong_usage};
 use crate::lock::LvMode;
 use crate::opts::{Options, bad_value};
@@ -13,11 +14,20 @@ use crate::{size, values};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Kind {
     Linear,
+    Mirrored(Mirroring),
     /// A snapshot of the volume of this name. Without a size it is a thin one.
     Snapshot(String),
     Pool,
     /// A thin volume in the pool of this name.
     Thin(String),
+}
+
+impl Kind {
+    /// Whether a new volume shows what its extents held before.
+    #[must_use]
+    pub fn has_old_data(&self) -> bool {
+        matches!(self, Self::Linear | Self::Mirrored(_))
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -69,18 +79,27 @@ impl Request {
         let name = name.map(str::to_owned);
         let thin_size = options.value("virtualsize").map(|text| bytes("virtualsize", text)).transpose()?;
         let given = options.value("type");
-        if given.is_some_and(|kind| !matches!(kind, "linear" | "striped" | "snapshot" | "thin" | "thin-pool")) {
+        if given.is_some_and(|kind| {
+            !matches!(kind, "linear" | "striped" | "snapshot" | "thin" | "thin-pool" | "raid1" | "mirror")
+        }) {
             return Err(Stop::usage(
-                "vg-tool makes linear and thin volumes, thin pools and snapshots; for other types use LVM2's lvcreate.",
+                "vg-tool makes linear, mirrored and thin volumes, thin pools and snapshots; for other types use LVM2's \
+                 lvcreate.",
             ));
         }
         let is_snapshot = options.has("snapshot") || given == Some("snapshot");
         let is_thin = options.has("thin") || pool.is_some() || matches!(given, Some("thin" | "thin-pool"));
         let pool = pool.map(|(_, pool)| pool).or_else(|| group.lv.clone());
         let one = |kind, name, size| Self::one(session, &group.vg, &devices, kind, name, size);
+        let mirrored = mirroring(options)?.map(Kind::Mirrored);
+        if mirrored.is_some() && (is_snapshot || is_thin || thin_size.is_some()) {
+            return Err(no_such_syntax("lvcreate"));
+        }
         match (is_snapshot, is_thin, size, thin_size, pool) {
             (true, false, _, None, Some(origin)) => Ok(vec![one(Kind::Snapshot(origin), name, size)?]),
-            (false, false, Some(_), None, named) => Ok(vec![one(Kind::Linear, name.or(named), size)?]),
+            (false, false, Some(_), None, named) => {
+                Ok(vec![one(mirrored.unwrap_or(Kind::Linear), name.or(named), size)?])
+            }
             (false, true, Some(_), None, pool) => Ok(vec![one(Kind::Pool, pool.or(name), size)?]),
             (false, _, _, Some(bytes), Some(pool)) => {
                 let thin = one(Kind::Thin(pool.clone()), name, Some(Size::Length(Length::Bytes(bytes))))?;
@@ -114,8 +133,7 @@ impl Request {
         if !has_mapper {
             session.say.warning("Activation disabled. No device-mapper interaction will be attempted.");
         }
-        // The other kinds never show what their extents held before.
-        let is_linear = kind == Kind::Linear;
+        let is_linear = kind.has_old_data();
         let zero = options.yes_no("zero")?;
         let wipe = options.yes_no("wipesignatures")?;
         if is_linear && activate.is_none() && (zero == Some(true) || wipe == Some(true)) {
@@ -206,7 +224,7 @@ fn chunk(kind: &Kind, text: &str) -> Result<u64> {
         Kind::Pool if bytes % (64 << 10) != 0 || !(64 << 10..=1 << 30).contains(&bytes) => {
             "Thin pool chunk size must be a multiple of 64K in the range 64K to 1G."
         }
-        Kind::Linear => "--chunksize is for snapshots and thin pools.",
+        Kind::Linear | Kind::Mirrored(_) => "--chunksize is for snapshots and thin pools.",
         _ => return Ok(bytes / 512),
     };
     Err(wrong_usage("lvcreate", rule))

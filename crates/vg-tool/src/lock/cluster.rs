@@ -128,6 +128,15 @@ impl Cluster {
         Ok(())
     }
 
+    /// The other hosts that have the volume active.
+    ///
+    /// # Errors
+    /// cluster-join does not answer.
+    pub fn other_holders(&mut self, vg: &Vg, lv: &Lv) -> Result<Vec<String>> {
+        let holders = self.granted()?.into_iter().filter(|(name, _)| *name == lv_resource(vg, lv));
+        Ok(holders.map(|(_, holder)| holder.node).filter(|node| *node != self.node).collect())
+    }
+
     /// Every lock that is held in the cluster: its name, once with each holder.
     ///
     /// # Errors
@@ -181,7 +190,8 @@ pub fn still_locked(lock: Option<&Cluster>, group: &str) -> Result<()> {
 
 /// The name of a logical volume's lock: the ids of the group and of the volume, as in the uuid of the volume's device.
 /// All volumes of a family have the lock of its root.
-fn lv_resource(vg: &Vg, lv: &Lv) -> String {
+#[must_use]
+pub fn lv_resource(vg: &Vg, lv: &Lv) -> String {
     format!("{}{}", vg.id.compact(), vg.root(lv).id.compact())
 }
 

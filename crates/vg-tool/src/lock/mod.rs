@@ -6,6 +6,6 @@ mod file;
 mod hints;
 pub mod resizing;
 
-pub use cluster::{Cluster, LvMode, configured, still_locked};
+pub use cluster::{Cluster, LvMode, configured, lv_resource, still_locked};
 pub use file::{FileLock, Kind};
 pub use hints::Hints;

@@ -104,8 +104,8 @@ pub fn lv(row: &Row<'_>) -> String {
     let zeroes = vg.named_by(lv, "thin_pool").unwrap_or(lv).number("zero_new_blocks") == Some(1);
     let health = match () {
         () if partial => 'p',
-        // LVM2 also asks the kernel about the parts of a RAID volume. This program does not.
         () if group == 'r' && row.switched_off => 'X',
+        () if row.lacks_leg() => 'r',
         () => match usage {
             Some(Usage::Failed) => 'F',
             Some(Usage::Pool { is_read_only: true, .. }) => 'M',
@@ -115,7 +115,8 @@ pub fn lv(row: &Row<'_>) -> String {
     };
     let is_merging =
         role == Role::Merging || (role == Role::Origin && vg.snapshots_of(lv).iter().any(|it| it.is_merging));
-    let letter = kind_letter(role, kind, lv);
+    let is_whole = role == Role::Image && row.leg_health() == Some(copies::mirror::Health::Whole);
+    let letter = if is_whole { 'i' } else { kind_letter(role, kind, lv) };
     [
         if is_merging { letter.to_ascii_uppercase() } else { letter },
         permission,

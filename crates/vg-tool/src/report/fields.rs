@@ -470,7 +470,7 @@ pub const FIELDS: &[Field] = &[
     left("mirror_log", "Log", 3, Lv, |row| {
         of_first(row, "mirror_log").map_or_else(empty, |log| Cell::text(named(row, &log)))
     }),
-    left("copy_percent", "Cpy%Sync", 8, Lv, |_| empty()),
+    left("copy_percent", "Cpy%Sync", 8, Lv, super::legs::synced),
     left("copy_state", "Copy", 4, Lv, |row| {
         of_copy(row, |copy| Cell::text(if copy.current { "current" } else { "old" }))
     }),

@@ -3,6 +3,7 @@
 mod attr;
 mod fields;
 mod layout;
+mod legs;
 mod records;
 mod row;
 mod run;

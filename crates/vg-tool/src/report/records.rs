@@ -1,9 +1,10 @@
-//! What the cluster has recorded of volumes that guests mirror (see the crate `copies`).
+//! What the cluster has recorded of volumes that guests mirror, and of legs (see the crate `copies`).
 
 use std::cell::OnceCell;
 use std::collections::HashMap;
 use std::time::Duration;
 
+use copies::mirror::Stored;
 use copies::{Copy, Entry};
 use lvm2_format::{Lv, Vg};
 use nines_proto::ctl::{Client, Request, Value};
@@ -25,15 +26,20 @@ impl Records {
 
 /// Reads the records as this host last saw them, so that a report never waits for a majority.
 fn read() -> Option<HashMap<String, (String, Copy)>> {
-    let request = Request::Keys { prefix: copies::PREFIX.into(), stale: true };
-    let Value::Keys { mut entries, .. } = Client::connect(None).ok()?.call(request, Some(ANSWER)).ok()? else {
-        return None;
+    let mut client = Client::connect(None).ok()?;
+    let mut keys = |prefix: &str| match client.call(Request::Keys { prefix: prefix.into(), stale: true }, Some(ANSWER))
+    {
+        Ok(Value::Keys { entries, .. }) => Some(entries),
+        _ => None,
     };
+    let (mut entries, mirrors) = (keys(copies::PREFIX)?, keys(copies::mirror::PREFIX)?);
     // A volume may still be in the record of a domain that had it earlier. The newest record counts.
     entries.sort_by_key(|entry| entry.revision);
     let mut all = HashMap::new();
     for Entry { domain, record, .. } in entries.iter().filter_map(|entry| Entry::read(entry).ok()) {
         all.extend(record.copies.into_iter().map(|copy| (copy.id.clone(), (domain.clone(), copy))));
     }
+    let legs = mirrors.iter().filter_map(|entry| Stored::read(entry)?.ok()).flat_map(|stored| stored.mirror.legs);
+    all.extend(legs.map(|leg| (leg.copy.id.clone(), (String::new(), leg.copy))));
     Some(all)
 }

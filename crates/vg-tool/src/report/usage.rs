@@ -36,7 +36,7 @@ pub fn metadata(row: &Row<'_>) -> Cell {
 }
 
 /// As with LVM2, only what is empty shows 0.00, and only what is full shows 100.00.
-fn percent(Fill { used, total }: Fill) -> Cell {
+pub fn percent(Fill { used, total }: Fill) -> Cell {
     let share = match () {
         () if used == 0 => 0.0,
         () if used >= total => 100.0,

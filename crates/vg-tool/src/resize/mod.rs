@@ -1,5 +1,6 @@
 //! What lvextend, lvreduce and lvresize do. They differ only in the direction that they allow.
 
+mod elsewhere;
 mod filesystem;
 mod request;
 
@@ -7,7 +8,8 @@ pub use request::{GROW_OPTIONS, OPTIONS};
 
 use std::cmp::Ordering;
 
-use lvm2_edit::{Amount, Length, Sign, free, longest_useful, resize_volume, volumes_on};
+use lvm2_edit::{Amount, Length, Places, Sign, free, longest_useful, resize_mirror, resize_volume, volumes_on};
+use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Info;
 
@@ -16,6 +18,7 @@ use self::request::Request;
 use crate::active::mappable;
 use crate::change::{Change, change_group};
 use crate::lock::resizing;
+use crate::mirror::hosts;
 use crate::opened::Opened;
 use crate::say::{ask, error};
 use crate::session::Session;
@@ -40,6 +43,8 @@ struct Plan {
     extents: u64,
     /// The volume's device, if it is active here.
     device: Option<Info>,
+    /// The other hosts that have the volume active.
+    hosts: Vec<String>,
 }
 
 impl Plan {
@@ -130,14 +135,16 @@ fn carry_out(session: &Session, request: &Request, make: impl FnOnce(&mut Opened
         let changed = plan.lv.text("pool").unwrap_or(&plan.lv.name);
         let sizes =
             format!("{}/{changed} changed from {} to {}", request.vg, size(plan.lv.extents()), size(plan.extents));
-        Ok((Change::Write(plan.vg), Some(sizes)))
+        let asked = elsewhere::Asked::ask(&plan.vg, &plan.lv, &plan.hosts)?;
+        Ok((Change::Write(plan.vg), Some((sizes, asked))))
     })?;
     let name = format!("{}/{}", request.vg, request.lv);
-    let Some(sizes) = sizes else {
+    let Some((sizes, asked)) = sizes else {
         session.say.result(format_args!("Size of logical volume {name} unchanged."));
         return Ok(());
     };
     session.say.result(format_args!("Size of logical volume {sizes}."));
+    asked.wait()?;
     session.say.result(format_args!("Logical volume {name} successfully resized."));
     Ok(())
 }
@@ -201,15 +208,25 @@ fn plan(session: &Session, opened: &mut Opened, request: &Request, extents: u64)
     let old = opened.vg();
     let lv = find(&old, request)?;
     mappable(&old, old.whole(lv).filter(|whole| whole.is_pool()).unwrap_or(lv))?;
-    let device = inactive::or_changeable(session, opened, &[lv])?.pop().map(|(_, device)| device);
+    // A table that is too short does no harm. So the metadata of a longer volume need not wait for other hosts.
+    let cluster = opened.cluster.as_mut().filter(|_| extents > lv.extents() && !session.options.has("resizefs"));
+    let others = cluster.map(|cluster| cluster.other_holders(&old, lv)).transpose()?.unwrap_or_default();
+    let device = if others.is_empty() {
+        inactive::or_changeable(session, opened, &[lv])?.pop().map(|(_, device)| device)
+    } else {
+        None
+    };
     if extents < lv.extents() || session.options.has("resizefs") {
         inactive::check_no_gate(session, &old, lv)?;
     }
     let policy = lv.allocation_policy.as_ref().filter(|policy| *policy != "inherit").or(old.allocation_policy.as_ref());
     let contiguous = request.contiguous.unwrap_or(policy.is_some_and(|policy| policy == "contiguous"));
     let within = ranges::named(opened, &request.devices)?;
-    let vg = resize_volume(Vg::clone(&old), &lv.name, extents, &within, contiguous)?;
-    Ok(Plan { vg, lv: lv.clone(), extents, device })
+    let vg = match Mirrored::of(&old, lv) {
+        Some(_) => resize_mirror(&old, &lv.name, extents, Places { within: &within, hosts: &hosts(opened) })?,
+        None => resize_volume(Vg::clone(&old), &lv.name, extents, &within, contiguous)?,
+    };
+    Ok(Plan { vg, lv: lv.clone(), extents, device, hosts: others })
 }
 
 /// Asks before an active volume shrinks, unless `--yes` or `--force` was given.

@@ -20,7 +20,7 @@ use crate::values::{self, TAG_OPTIONS};
 pub const COMMAND: Command = Command {
     name: "lvchange",
     about: "activate or deactivate logical volumes, or change their tags",
-    usage: "-a y|n|ey|sy|--gate|--refresh|--addtag TAG|--deltag TAG VG|VG/LV...",
+    usage: "-a y|n|ey|sy|--gate|--park|--refresh|--addtag TAG|--deltag TAG VG|VG/LV...",
     examples: &[
         ("lvchange -aey pool/web-00", "make /dev/pool/web-00, for this host alone"),
         ("lvchange -asy pool/web-00", "share it with other hosts, while a domain moves"),
@@ -35,12 +35,19 @@ pub const COMMAND: Command = Command {
 const DEVICE_OPTIONS: &[Opt] = &[
     opt("gate", None, None, "put a gate in front of active volumes: failed requests wait there for vg-keeper"),
     opt("refresh", None, None, "make the devices of active volumes agree with the metadata"),
+    opt("park", None, None, "deactivate a mirrored volume, but keep a device in which requests wait; for a move"),
+    opt(
+        "accept-stale",
+        None,
+        Some("REASON"),
+        "with -a: activate a mirrored volume although no current leg is in reach",
+    ),
 ];
 
 fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
     let retag = values::retag(options)?;
-    let is_switch = options.has("activate") || options.has("gate") || options.has("refresh");
+    let is_switch = ["activate", "gate", "park", "refresh"].into_iter().any(|option| options.has(option));
     if options.args.is_empty() || (retag.is_empty() && !is_switch) {
         return Err(no_such_syntax("lvchange"));
     }
@@ -75,7 +82,8 @@ fn change_tags(session: &Session, selection: &Selection, retag: &Retag) -> Resul
     Ok(complete)
 }
 
-/// Carries out `--activate`, whose value is `wanted`, `--gate` and `--refresh`. Returns whether it could do that for all volumes.
+/// Carries out `--activate`, whose value is `wanted`, `--gate`, `--park` and `--refresh`. Returns whether it could do
+/// that for all volumes.
 fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<LvMode>>) -> Result<bool> {
     let mut opened = Opened::lock_and_read(session, &selection.vg, Purpose::Activate)?;
     Ok(each_visible(&opened.vg(), selection, |lv| {
@@ -85,6 +93,10 @@ fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<Lv
         if session.options.has("gate") {
             resizing::check_free(&session.conf, &opened.vg(), lv)?;
             opened.activation(session)?.gate(lv)?;
+        }
+        if session.options.has("park") {
+            resizing::check_free(&session.conf, &opened.vg(), lv)?;
+            opened.activation(session)?.park(lv)?;
         }
         if session.options.has("refresh") {
             let vg = opened.vg();

@@ -1,7 +1,7 @@
-//! lvcreate: creates a linear volume, a snapshot, a thin pool or a thin volume.
+//! lvcreate: creates a linear or mirrored volume, a snapshot, a thin pool or a thin volume.
 
 use crate::cmd::Command;
-use crate::create::{Kind, Request, create};
+use crate::create::{Request, create};
 use crate::opts::opt;
 use crate::session::Session;
 use crate::stop::{OK, Result};
@@ -14,6 +14,7 @@ pub const COMMAND: Command = Command {
         ("lvcreate -L 10g -n web-00 pool /dev/etherd/e0.1", "10 GiB on one disk of the group, activated on this host"),
         ("lvcreate -l 100%FREE -n rest pool", "as large as the free space"),
         ("lvcreate -an -L 1g -n later pool", "create it and do not activate it"),
+        ("lvcreate -m 1 -L 10g -n db pool", "mirrored, with one leg on each of two hosts"),
         ("lvcreate -s -L 1g -n backup pool/web-00", "a snapshot with room for 1 GiB of changes"),
         ("lvcreate -T -L 100g pool/thin", "a thin pool"),
         ("lvcreate -T -V 10g -n web-01 pool/thin", "a thin volume, which gets space from the pool as it is written"),
@@ -28,7 +29,7 @@ pub const COMMAND: Command = Command {
         opt("wipesignatures", Some('W'), Some("y|n"), "y: erase signatures of old file systems; default as --zero"),
         opt("permission", Some('p'), Some("r|rw"), "r: read-only; default rw"),
         opt("contiguous", Some('C'), Some("y|n"), "y: use only neighbouring extents"),
-        opt("alloc", None, Some("POLICY"), "contiguous: the same as -C y; normal, inherit: the default"),
+        opt("alloc", None, Some("POLICY"), "contiguous: as -C y; anywhere: the parts of a mirror may share disks"),
         opt("addtag", None, Some("TAG"), "give the volume a tag; may be repeated"),
         opt("setactivationskip", Some('k'), Some("y|n"), "y: activate it only with -K"),
         opt("setautoactivation", None, Some("y|n"), "n: do not activate it when a host starts"),
@@ -40,7 +41,15 @@ pub const COMMAND: Command = Command {
         opt("virtualsize", Some('V'), Some("SIZE"), "size of a thin volume"),
         opt("poolmetadatasize", None, Some("SIZE"), "size of a pool's metadata; default 64 bytes for each chunk"),
         opt("poolmetadataspare", None, Some("y|n"), "n: keep no space for a repair of the pool by LVM2"),
-        opt("type", None, Some("TYPE"), "linear, snapshot, thin-pool or thin"),
+        opt("type", None, Some("TYPE"), "linear, raid1, mirror, snapshot, thin-pool or thin"),
+        opt(
+            "mirrors",
+            Some('m'),
+            Some("N"),
+            "keep N more copies, each on another host; the type is raid1 unless given",
+        ),
+        opt("mirrorlog", None, Some("disk|core"), "type mirror: with core, each activation copies everything again"),
+        opt("corelog", None, None, "the same as --mirrorlog core"),
     ]],
     run,
 };
@@ -48,7 +57,7 @@ pub const COMMAND: Command = Command {
 fn run(session: &Session) -> Result<u8> {
     for request in Request::parse(session)? {
         let volume = create(session, &request)?;
-        if request.kind == Kind::Linear && !request.zero {
+        if request.kind.has_old_data() && !request.zero {
             session.say.warning(format_args!("Logical volume {}/{volume} not zeroed.", request.vg));
         }
         session.say.result(format_args!("Logical volume \"{volume}\" created."));

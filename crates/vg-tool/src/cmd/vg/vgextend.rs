@@ -20,7 +20,10 @@ pub const COMMAND: Command = Command {
     usage: "[OPTION...] VG DEVICE...",
     examples: &[("vgextend pool /dev/etherd/e2.1", "the disk of a third host")],
     options: &[
-        &[opt("restoremissing", None, None, "use a device again that was away while LVM2 changed the group")],
+        &[
+            opt("restoremissing", None, None, "use a device again that was away while the group was changed"),
+            opt("partial", Some('P'), None, "add the devices although others are missing, to replace those"),
+        ],
         OPTIONS,
     ],
     run,
@@ -34,7 +37,8 @@ fn run(session: &Session) -> Result<u8> {
     let layout = Layout::parse(session)?;
     let is_restore = session.options.has("restoremissing");
     let _lock = session.lock_global()?;
-    let opened = Opened::lock_and_read(session, &name, if is_restore { Purpose::Repair } else { Purpose::Change })?;
+    let purpose = if is_restore || session.options.has("partial") { Purpose::Repair } else { Purpose::Change };
+    let opened = Opened::lock_and_read(session, &name, purpose)?;
     change_opened(session, opened, |opened| {
         let vg = if is_restore { restore(session, opened, paths)? } else { extend(session, opened, paths, &layout)? };
         Ok((Change::Write(vg), ()))
@@ -56,7 +60,7 @@ fn extend(session: &Session, opened: &mut Opened, paths: &[String], layout: &Lay
     }
     let chosen = label_all(session, &opened.world, paths, layout)?;
     opened.read_again(session)?;
-    add_all(&opened.world, Vg::clone(&vg), &chosen)
+    Ok(opened.with_missing(add_all(&opened.world, Vg::clone(&vg), &chosen)?))
 }
 
 /// Checks that the device has the sector size of the group's other devices. Otherwise a volume that grows onto it would

@@ -1,6 +1,9 @@
 //! vgreduce: removes devices from a volume group.
 
+use std::collections::HashSet;
+
 use lvm2_edit::{Refusal, check_resizeable, remove_pv, remove_volumes, volumes_on};
+use lvm2_format::mirrored::{Leg, Mirrored};
 use lvm2_format::{Id, Vg};
 
 use crate::change::{Change, change_group, change_opened};
@@ -95,13 +98,23 @@ fn remove_missing(session: &Session, name: &str) -> Result<u8> {
             return Ok((Change::Nothing, None));
         }
         let mut partial = volumes_on(&old, &missing);
-        // A pool is lost with either of its parts.
+        let on_missing = partial.clone();
         for name in &mut partial {
-            if let Some(pool) = old.lv(name).and_then(|part| old.whole(part)).filter(|whole| whole.is_pool()) {
-                name.clone_from(&pool.name);
+            let Some(whole) = old.lv(name).and_then(|part| old.whole(part)) else { continue };
+            let mirrored = Mirrored::of(&old, whole);
+            let is_there = |leg: &Leg<'_>| leg.parts().all(|part| !on_missing.contains(&part.name));
+            if mirrored.as_ref().is_some_and(|mirrored| mirrored.legs.iter().any(is_there)) {
+                let name = format!("{}/{}", old.name, whole.name);
+                return Err(Stop::failed(format_args!("Logical volume {name} has a leg left, and is not removed."))
+                    .then(format_args!("Replace its missing parts first: lvconvert --repair {name}")));
+            }
+            // A pool is lost with either of its parts.
+            if whole.is_pool() || mirrored.is_some() {
+                name.clone_from(&whole.name);
             }
         }
-        partial.dedup();
+        let mut seen = HashSet::new();
+        partial.retain(|name| seen.insert(name.clone()));
         if !partial.is_empty() && !session.options.has("force") {
             for lv in &partial {
                 session.say.warning(format_args!("Partial LV {lv} needs to be repaired or removed. "));

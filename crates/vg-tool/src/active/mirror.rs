@@ -1,0 +1,229 @@
+//! The devices of a mirrored volume. In a clustered group each part has a gate, and the table with the legs is always in
+//! the device `-real`. So it can change, or go away, while the volume's own device stays open.
+//!
+//! ```text
+//! VG-web   linear ──> VG-web-real   raid or mirror ──> VG-web_rimage_0   gate ──> VG-web_rimage_0-path   extents
+//! ```
+
+use copies::gate::BEHIND;
+use copies::mirror::{Health, LEGS, RAID_HEADER, Top, needs_rebuild};
+use lvm2_edit::disks;
+use lvm2_format::mirrored::{Kind, Leg, Mirrored};
+use lvm2_format::{Lv, Vg};
+use nines_sys::dm::Info;
+
+use super::settle::Work;
+use super::stack::{Layer, Stack, Table};
+use super::{Activation, Mapper, clear_on_disk, dm_uuid, read_on_disk};
+use crate::lock::{Cluster, LvMode};
+use crate::mirror::record::Record;
+use crate::stop::{Context, Result, Stop};
+
+const UNKEPT: &str = "vg-keeper does not run. Until it does, requests wait if a disk fails.";
+
+/// The uuid of the device that has the table with the legs.
+#[must_use]
+pub fn legs_uuid(vg: &Vg, lv: &Lv) -> String {
+    dm_uuid(vg, lv) + if vg.is_clustered() { LEGS } else { "" }
+}
+
+/// What the kernel says of a mirrored volume. `None`: it is not active here.
+///
+/// # Errors
+/// The kernel does not answer.
+pub fn top(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> Result<Option<Top>> {
+    let uuid = legs_uuid(vg, lv);
+    if Mirrored::of(vg, lv).is_none() || mapper.status(&uuid).at(&lv.name)?.is_none() {
+        return Ok(None);
+    }
+    Ok(Top::read(&mapper.table(&uuid).at(&lv.name)?, &mapper.state(&uuid).at(&lv.name)?))
+}
+
+/// The numbers of a device, as tables have them.
+#[must_use]
+pub fn numbers(info: &Info) -> String {
+    format!("{}:{}", info.major, info.minor)
+}
+
+impl<'a> Stack<'a> {
+    /// Adds layers that keep the devices of the parts, and returns the table over them.
+    pub(super) fn mirror(&mut self, mirrored: &Mirrored<'a>) -> Table {
+        for part in mirrored.parts() {
+            self.layers.extend([self.inner(part, BEHIND, Table::Part), self.own(part, Table::Part)]);
+        }
+        Table::Mirror
+    }
+
+    /// The layers that make a part.
+    fn part(&self, part: &'a Lv) -> Vec<Layer<'a>> {
+        if !self.vg.is_clustered() {
+            return vec![self.own(part, Table::Extents)];
+        }
+        vec![self.inner(part, BEHIND, Table::Extents), self.own(part, Table::Gate(self.vg.sectors(part)))]
+    }
+}
+
+/// The state of a part on this host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    /// It has a device that works, or whose requests wait in its gate.
+    Running,
+    /// It has a device that the kernel has got errors from.
+    Failed,
+    /// It has no device, and its disks are there.
+    InReach,
+    Missing,
+}
+
+impl State {
+    fn is_usable(self) -> bool {
+        matches!(self, Self::Running | Self::InReach)
+    }
+}
+
+impl Activation<'_> {
+    /// Gives the device of `layer` a table with all legs that can be used now. Does nothing if it has that table.
+    pub(super) fn mirror(&self, work: &mut Work<'_>, vg: &Vg, layer: &Layer<'_>) -> Result<()> {
+        let Some(mirrored) = Mirrored::of(vg, layer.lv) else { return Ok(()) };
+        // A leg that has failed gets new devices, so it has to leave the table before it can come back. In a clustered
+        // group vg-keeper decides when to try that.
+        if self.load_legs(work, vg, layer, &mirrored)? && !vg.is_clustered() {
+            self.load_legs(work, vg, layer, &mirrored)?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether it has removed a failed part.
+    fn load_legs(&self, work: &mut Work<'_>, vg: &Vg, layer: &Layer<'_>, mirrored: &Mirrored<'_>) -> Result<bool> {
+        let lv = layer.lv;
+        let running = top(self.mapper, vg, lv)?.filter(|top| !top.is_parked);
+        if running.is_none() && vg.is_clustered() {
+            Cluster::join()?.lock_lv(vg, lv, LvMode::Exclusive)?;
+            if !copies::Keeper::is_running() {
+                crate::say::error(format_args!("WARNING: {}/{}: {UNKEPT}", vg.name, lv.name));
+            }
+        }
+        if let Some(top) = &running {
+            if self.is_up_to_date(vg, lv, mirrored, top)? {
+                return Ok(false);
+            }
+            // vg-keeper calls no leg current while the device is suspended, and a table that is loaded after this reads
+            // superblocks and logs that do not change any more.
+            work.pause(&layer.uuid, false)?;
+        }
+        let running = top(self.mapper, vg, lv)?;
+        let state = |part: &Lv| self.state_of(vg, part, running.as_ref());
+        let mut record = Record::read(vg, lv, mirrored)?;
+        let usable = self.usable(vg, mirrored, &record, running.as_ref())?;
+        let log = mirrored.log.filter(|log| !usable.contains(&false) && state(log).is_ok_and(State::is_usable));
+        let order = record.choose(&usable, self.accept_stale)?;
+        let mut rebuilt = Vec::new();
+        for index in order.iter().copied().filter(|index| record.is_old(*index)) {
+            let header = |index: usize| match mirrored.legs[index].meta {
+                Some(meta) => read_on_disk::<RAID_HEADER>(self.world, vg, meta).map(Some),
+                None => Ok(None),
+            };
+            if let (Some(old), Some(current)) = (header(index)?, header(order[0])?)
+                && (record.needs_rebuild(index) || needs_rebuild(&old, &current))
+            {
+                rebuilt.push(index);
+            }
+        }
+        if let Some(log) = log.filter(|_| record.log_is_old()) {
+            clear_on_disk(self.world, vg, log)?;
+        }
+        record.write(&order, &rebuilt, log.is_some())?;
+
+        let used: Vec<_> = order.iter().flat_map(|index| mirrored.legs[*index].parts()).chain(log).collect();
+        let stack = Stack::new(vg, self.mapper);
+        let mut layers = Vec::new();
+        for part in &used {
+            let lines = stack.part(part);
+            // The table of a running part stays as it is. vg-keeper may have replaced it while its disk is away.
+            let stays = state(part)? == State::Running && self.length(&dm_uuid(vg, part))? == vg.sectors(part);
+            layers.extend(
+                lines.into_iter().map(|layer| if stays { Layer { table: Table::Part, ..layer } } else { layer }),
+            );
+        }
+        let table = table(vg, lv, mirrored, &order, &rebuilt, log);
+        layers.push(Layer { table, is_forced: true, ..layer.clone() });
+        work.build(vg, &layers, |layer| self.own(layer))?;
+        let mut has_failed = false;
+        for part in mirrored.parts().filter(|part| used.iter().all(|other| other.id != part.id)) {
+            has_failed |= state(part)? == State::Failed;
+            ["", BEHIND].iter().try_for_each(|suffix| work.remove(&(dm_uuid(vg, part) + suffix)))?;
+        }
+        Ok(has_failed)
+    }
+
+    /// Whether the running table has the volume's length and just the legs that can be used.
+    fn is_up_to_date(&self, vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, top: &Top) -> Result<bool> {
+        let (uuid, record) = (legs_uuid(vg, lv), Record::read(vg, lv, mirrored)?);
+        let is_suspended = self.mapper.status(&uuid).at(&lv.name)?.is_some_and(|info| info.suspended);
+        let mut is_same = !is_suspended && self.length(&uuid)? == vg.sectors(lv) && !record.is_lost();
+        for (leg, is_usable) in mirrored.legs.iter().zip(self.usable(vg, mirrored, &record, Some(top))?) {
+            let image = self.mapper.status(&dm_uuid(vg, leg.image)).at(&lv.name)?;
+            is_same &= is_usable == image.is_some_and(|info| top.parts.contains_key(&numbers(&info)));
+        }
+        for part in mirrored.parts() {
+            is_same &= self.state_of(vg, part, Some(top))? != State::Failed;
+        }
+        Ok(is_same)
+    }
+
+    fn usable(&self, vg: &Vg, mirrored: &Mirrored<'_>, record: &Record<'_>, top: Option<&Top>) -> Result<Vec<bool>> {
+        let is_usable = |(index, leg): (usize, &Leg<'_>)| {
+            let states = leg.parts().map(|part| self.state_of(vg, part, top)).collect::<Result<Vec<_>>>()?;
+            Ok(!record.rests(index) && states.into_iter().all(State::is_usable))
+        };
+        mirrored.legs.iter().enumerate().map(is_usable).collect()
+    }
+
+    fn state_of(&self, vg: &Vg, part: &Lv, top: Option<&Top>) -> Result<State> {
+        let uuid = dm_uuid(vg, part);
+        let Some(info) = self.mapper.status(&uuid).at(&part.name)?.filter(|info| info.live_table) else {
+            let missing = self.group.missing();
+            let is_missing = disks(vg, part).iter().any(|pv| missing.contains(pv));
+            return Ok(if is_missing { State::Missing } else { State::InReach });
+        };
+        let is_dead = top.is_some_and(|top| top.parts.get(&numbers(&info)) == Some(&Health::Dead));
+        let is_let_go = copies::gate::is_let_go(&self.mapper.table(&uuid).at(&part.name)?);
+        Ok(if is_dead || is_let_go { State::Failed } else { State::Running })
+    }
+
+    fn length(&self, uuid: &str) -> Result<u64> {
+        Ok(self.mapper.table(uuid).at(uuid)?.iter().map(|target| target.length).sum())
+    }
+}
+
+/// The table with the legs `order`. Type `mirror` copies from the first of them.
+fn table(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, order: &[usize], rebuilt: &[usize], log: Option<&Lv>) -> Table {
+    let Mirrored { kind, region_size, legs, .. } = mirrored;
+    let images: Vec<_> = order.iter().map(|index| format!("{} 0", dm_uuid(vg, legs[*index].image))).collect();
+    let (kind, params) = match (kind, &images[..]) {
+        (Kind::Mirror, [image]) => ("linear", image.clone()),
+        (Kind::Mirror, images) => {
+            let log = log.map_or_else(|| "core 1".into(), |log| format!("disk 2 {}", dm_uuid(vg, log)));
+            // With this feature, writes wait after an error until the table is replaced. Only vg-keeper does that.
+            let features = if vg.is_clustered() { " 1 handle_errors" } else { "" };
+            ("mirror", format!("{log} {region_size} {} {}{features}", images.len(), images.join(" ")))
+        }
+        (Kind::Raid1, _) => {
+            let device = |index, part| if order.contains(&index) { dm_uuid(vg, part) } else { "-".into() };
+            let parts = legs.iter().enumerate().flat_map(|(index, leg)| leg.parts().map(move |part| (index, part)));
+            let devices: Vec<_> = parts.map(|(index, part)| device(index, part)).collect();
+            let rebuild: String = rebuilt.iter().map(|index| format!(" rebuild {index}")).collect();
+            let count = 3 + 2 * rebuilt.len();
+            ("raid", format!("raid1 {count} 0{rebuild} region_size {region_size} {} {}", legs.len(), devices.join(" ")))
+        }
+    };
+    Table::line(vg.sectors(lv), kind, params)
+}
+
+/// Says why a mirrored volume cannot be shared.
+pub fn not_shared(vg: &Vg, lv: &Lv) -> Stop {
+    Stop::failed(format_args!(
+        "Logical volume {}/{} is mirrored by its host, so it is active on one host only. Its domain can migrate.",
+        vg.name, lv.name
+    ))
+}

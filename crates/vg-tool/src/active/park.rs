@@ -1,0 +1,57 @@
+//! Parks a mirrored volume while its domain moves. The volume is not active then, and has no lock. But it has a device
+//! that a domain can have open, and in which requests wait until the volume is activated again.
+
+use copies::mirror::{LEGS, Top};
+use lvm2_format::Lv;
+use lvm2_format::mirrored::Mirrored;
+
+use super::family::check_alone;
+use super::mirror::top;
+use super::stack::{Layer, Stack, Table, possible};
+use super::{Activation, dm_uuid, flush};
+use crate::lock::LvMode;
+use crate::stop::{Context, Result, Stop};
+
+impl Activation<'_> {
+    /// # Errors
+    /// The volume is not mirrored, has snapshots, or is not in a clustered group. Or the kernel refuses.
+    pub fn park(&mut self, lv: &Lv) -> Result<()> {
+        let vg = &*self.group.vg;
+        let name = format!("{}/{}", vg.name, lv.name);
+        if Mirrored::of(vg, lv).is_none() || !vg.is_clustered() {
+            return Err(Stop::failed(format_args!("Logical volume {name} is not mirrored in a clustered group.")));
+        }
+        check_alone(vg, lv)?;
+        let stack = Stack::new(vg, self.mapper);
+        let parked = Table::Line(Top::parked(vg.sectors(lv), flush::sink().at(&name)?));
+        let real = Layer { is_forced: true, read_only: Some(false), ..stack.inner(lv, LEGS, parked) };
+        let own = stack.own(lv, Table::line(vg.sectors(lv), "linear", format!("{} 0", real.uuid)));
+        let mut work = self.begin(vg, lv)?;
+        let layers = [real, own];
+        // The volume's own device keeps its table, so it need not run for a moment on the table that fails all requests.
+        let is_there = self.mapper.status(&layers[1].uuid).at(&name)?.is_some_and(|info| info.live_table);
+        work.pause(&layers[1].uuid, false)?;
+        work.build(vg, &layers[..if is_there { 1 } else { 2 }], |layer| self.own(layer))?;
+        self.mapper.suspend(&layers[1].uuid, false).at(&name)?;
+        work.prune(&possible(vg, lv), &layers)?;
+        work.intent.end()?;
+        self.cluster.as_deref_mut().map_or(Ok(()), |cluster| cluster.unlock_lv(vg, lv))
+    }
+
+    pub(super) fn is_parked(&self, lv: &Lv) -> Result<bool> {
+        Ok(top(self.mapper, &self.group.vg, lv)?.is_some_and(|top| top.is_parked))
+    }
+
+    /// Takes the lock of a volume if it is parked, so that it can become active. If another host has the lock, it
+    /// stays parked, also when the command that has parked it was killed.
+    pub(super) fn claim_parked(&mut self, lv: &Lv) -> Result<()> {
+        let vg = &*self.group.vg;
+        let (true, Some(cluster)) = (self.is_parked(lv)?, self.cluster.as_deref_mut()) else { return Ok(()) };
+        let Err(stop) = cluster.lock_lv(vg, lv, LvMode::Exclusive) else { return Ok(()) };
+        if self.mapper.status(&dm_uuid(vg, lv)).at(&lv.name)?.is_some_and(|info| info.live_table) {
+            self.mapper.suspend(&dm_uuid(vg, lv), false).at(&lv.name)?;
+        }
+        self.begin(vg, lv)?.intent.end()?;
+        Err(stop)
+    }
+}

@@ -1,0 +1,40 @@
+//! Which host has each disk of a group, so that the legs of a mirrored volume lie on different hosts.
+
+use std::fs;
+
+use lvm2_edit::disks;
+use lvm2_format::Vg;
+use lvm2_format::mirrored::Mirrored;
+use nines_proto::ctl::Client;
+use xen_plan::{Situation, keys};
+
+use crate::opened::Opened;
+use crate::session::Session;
+
+/// A name for the host of each physical volume. It is empty for this host. An AoE disk belongs to the node whose
+/// xen-keeper has reported the Ethernet address of its target, or else that address stands for its host.
+#[must_use]
+pub fn hosts(opened: &Opened) -> Vec<String> {
+    let situation = opened.cluster.as_ref().and_then(|_| {
+        let (status, entries, _) = Client::connect(None).ok()?.snapshot(&keys::host("")).ok()?;
+        Some(Situation::read(&status, &entries, &[]))
+    });
+    let nodes = situation.map(|situation| situation.nodes).unwrap_or_default();
+    let host = |device: &Option<usize>| {
+        let folder = fs::canonicalize(&opened.world.pvs[(*device)?].device.sysfs).ok()?;
+        // A partition has no such file, but its disk has.
+        let mac = folder.ancestors().take(2).find_map(|folder| fs::read_to_string(folder.join("mac")).ok())?;
+        let has = |node: &xen_plan::Node| node.report.as_ref().is_some_and(|it| it.value.macs.contains(mac.trim()));
+        Some(nodes.iter().find(|(_, node)| has(node)).map_or(mac, |(name, _)| name.clone()))
+    };
+    opened.group().devices.iter().map(|device| host(device).unwrap_or_default()).collect()
+}
+
+/// Warns if the loss of one host would take all legs of the volume `name`.
+pub fn warn_of_one_host(session: &Session, vg: &Vg, name: &str, hosts: &[String]) {
+    let Some(mirrored) = vg.lv(name).and_then(|lv| Mirrored::of(vg, lv)).filter(|_| vg.is_clustered()) else { return };
+    let mut used = mirrored.legs.iter().flat_map(|leg| disks(vg, leg.image)).map(|pv| &hosts[pv]);
+    if used.next().is_some_and(|first| used.all(|host| host == first)) {
+        session.say.warning(format_args!("All legs of {}/{name} are on the disks of one host.", vg.name));
+    }
+}

@@ -1,0 +1,8 @@
+//! Mirrored volumes, apart from their devices (see `active/mirror.rs`).
+
+mod hosts;
+pub mod record;
+mod repair;
+
+pub use hosts::{hosts, warn_of_one_host};
+pub use repair::repair;

@@ -1,0 +1,216 @@
+//! The cluster's record of which legs are current (see `copies::mirror`). Volumes of other groups have none: `raid1`
+//! then has only its superblocks, and `mirror` needs all legs, as with LVM2.
+
+use copies::Copy;
+use copies::mirror::{Leg, Mirror, Stored, Unusable};
+use lvm2_format::mirrored::{Kind, Mirrored};
+use lvm2_format::{Lv, Vg};
+use nines_cli::now;
+use nines_proto::ctl::Client;
+
+use crate::stop::{Result, Stop};
+
+/// The id of a volume in records: the UUIDs of its group and its own.
+fn id_of(vg: &Vg, lv: &Lv) -> String {
+    format!("{}{}", vg.id.compact(), lv.id.compact())
+}
+
+pub struct Record<'a> {
+    /// As people call the volume.
+    name: String,
+    mirrored: &'a Mirrored<'a>,
+    /// `None`: the group is not clustered.
+    cluster: Option<(Client, Stored)>,
+    mirror: Mirror,
+}
+
+impl<'a> Record<'a> {
+    /// Reads the record, and gives it the present names of the legs. If there is none, no leg is known to be current.
+    ///
+    /// # Errors
+    /// The cluster has no majority.
+    pub fn read(vg: &Vg, lv: &Lv, mirrored: &'a Mirrored<'a>) -> Result<Self> {
+        let (name, id) = (format!("{}/{}", vg.name, lv.name), id_of(vg, lv));
+        let read = || {
+            let mut client = Client::connect(None).map_err(|error| error.with_causes())?;
+            Stored::get(&mut client, &id).map(|stored| (client, stored))
+        };
+        let cluster = vg.is_clustered().then(read).transpose();
+        let cluster =
+            cluster.map_err(|why: String| Stop::failed(format_args!("{name}: the record of its legs: {why}")))?;
+        let mut mirror = cluster.as_ref().map(|(_, stored)| stored.mirror.clone()).unwrap_or_default();
+        let leg = |parts: &lvm2_format::mirrored::Leg<'_>| {
+            let image = id_of(vg, parts.image);
+            let known = mirror.legs.iter().find(|leg| leg.copy.id == image).cloned().unwrap_or_default();
+            let volume = format!("{}/{}", vg.name, parts.image.name);
+            let copy = Copy { volume, id: image, array: id.clone(), ..known.copy };
+            Leg { meta: parts.meta.map(|meta| id_of(vg, meta)), copy, ..known }
+        };
+        mirror.legs = mirrored.legs.iter().map(leg).collect();
+        mirror.log = mirrored.log.map(|log| id_of(vg, log));
+        Ok(Self { name, mirrored, cluster, mirror })
+    }
+
+    /// Whether the group is clustered, and the cluster has no record.
+    pub fn is_lost(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|(_, stored)| stored.revision == 0)
+    }
+
+    fn has_current(&self) -> bool {
+        self.mirror.legs.iter().any(|leg| leg.copy.current)
+    }
+
+    /// Whether the leg is known to be behind another one.
+    pub fn is_old(&self, leg: usize) -> bool {
+        self.has_current() && !self.mirror.legs[leg].copy.current
+    }
+
+    pub fn rests(&self, leg: usize) -> bool {
+        self.mirror.legs[leg].rests
+    }
+
+    pub fn needs_rebuild(&self, leg: usize) -> bool {
+        self.mirror.legs[leg].rebuild
+    }
+
+    pub fn log_is_old(&self) -> bool {
+        self.mirror.log_is_old
+    }
+
+    /// Decides to go on with the legs that are `usable`, and returns their indexes, a current one first. `stale` is a
+    /// person's reason to do that although none is known to be current.
+    ///
+    /// # Errors
+    /// Writes that were reported as done could be lost.
+    pub fn choose(&mut self, usable: &[bool], stale: Option<&str>) -> Result<Vec<usize>> {
+        let name = &self.name;
+        let mut order: Vec<_> = (0..usable.len()).filter(|leg| usable[*leg]).collect();
+        let is_mirror = self.mirrored.kind == Kind::Mirror;
+        if order.is_empty() || self.cluster.is_none() && is_mirror && usable.contains(&false) {
+            return Err(Stop::failed(format_args!("Refusing activation of partial LV {name}.")));
+        }
+        if self.cluster.is_none() {
+            return Ok(order);
+        }
+        let chosen = match self.mirror.with_only(usable, now()) {
+            // Nothing on the disks says which leg of this type has missed writes.
+            Ok(_) if is_mirror && !self.has_current() => Err(Unusable::Unknown),
+            chosen => chosen,
+        };
+        self.mirror = match (chosen, stale) {
+            (Ok(next), _) => next,
+            (Err(_), Some(reason)) => self.mirror.accepting(order[0], now(), reason),
+            (Err(why), None) => return Err(self.refusal(&why, order[0])),
+        };
+        order.sort_by_key(|leg| !self.mirror.legs[*leg].copy.current);
+        Ok(order)
+    }
+
+    fn refusal(&self, why: &Unusable, first: usize) -> Stop {
+        let (name, first) = (&self.name, &self.mirror.legs[first].copy.volume);
+        let why = match why {
+            Unusable::Unknown => "nobody knows which of its legs are current".to_owned(),
+            Unusable::OnlyOld(current) => {
+                let Copy { volume, home, .. } = &self.mirror.legs[current[0]].copy;
+                let on = if home.is_empty() { String::new() } else { format!(" on {home}") };
+                format!("its newest copy is {volume}{on}, which is not in reach")
+            }
+        };
+        Stop::failed(format_args!("Refusing activation of {name}: {why}.")).then(format_args!(
+            "To go on with {first}, and lose what only the others have: vg-tool lvchange -aey --accept-stale REASON {name}"
+        ))
+    }
+
+    /// Writes the record for a table with the legs `order`. It gets a new revision even if nothing has changed, so that
+    /// no vg-keeper can write what it has concluded from an earlier table.
+    ///
+    /// # Errors
+    /// The record was not written, so the table must not be loaded.
+    pub fn write(mut self, order: &[usize], rebuilt: &[usize], has_log: bool) -> Result<()> {
+        for (index, leg) in self.mirror.legs.iter_mut().enumerate() {
+            leg.rebuild |= rebuilt.contains(&index);
+            // Type `mirror` writes regions that may differ to its first leg alone.
+            if self.mirrored.kind == Kind::Mirror && index != order[0] {
+                leg.mark(false, now(), "it is being compared with the first leg");
+            }
+        }
+        self.mirror.log_is_old = !has_log;
+        self.put()
+    }
+
+    fn put(self) -> Result<()> {
+        let Some((mut client, mut stored)) = self.cluster else { return Ok(()) };
+        let failed = |why| Stop::failed(format_args!("{}: the record of its legs: {why}", self.name));
+        stored.put(&mut client, Some(self.mirror)).map_err(|error| failed(error.with_causes()))
+    }
+
+    /// Refuses a change of the volume unless all legs and the log are current.
+    fn check_whole(&self, change: &str) -> Result<()> {
+        let is_whole = self.mirror.legs.iter().all(|leg| leg.copy.current);
+        if self.cluster.is_none() || is_whole {
+            return Ok(());
+        }
+        Err(Stop::failed(format_args!("Cannot {change} while a leg of {} is not current.", self.name))
+            .then("vg-keeper fills it while the volume is active. See: vg-tool lvs -a -o +copy_state"))
+    }
+}
+
+/// Makes the records fit the group `new`, which is about to be written.
+///
+/// # Errors
+/// The change would hide that a leg is old, or the cluster has no majority.
+pub fn prepare(old: &Vg, new: &Vg) -> Result<()> {
+    for (lv, mirrored) in new.lvs.iter().filter_map(|lv| Some((lv, Mirrored::of(new, lv)?))) {
+        let before = old.lvs.iter().find(|before| before.id == lv.id);
+        match before.and_then(|before| Some((before, Mirrored::of(old, before)?))) {
+            Some((before, parts)) if old.is_clustered() && !new.is_clustered() => {
+                Record::read(old, before, &parts)?.check_whole("make the group local")?;
+            }
+            Some((before, parts)) if old.is_clustered() && before.extents() != lv.extents() => {
+                Record::read(old, before, &parts)?.check_whole("change the size")?;
+            }
+            Some(_) if old.is_clustered() => {}
+            _ if new.is_clustered() => {
+                let mut record = Record::read(new, lv, &mirrored)?;
+                // `raid1` writes to all legs from its first moment. One that is not new has superblocks, and vg-keeper
+                // learns from them.
+                let current = if mirrored.kind == Kind::Mirror { 1 } else { before.map_or(usize::MAX, |_| 0) };
+                for (index, leg) in record.mirror.legs.iter_mut().enumerate() {
+                    leg.copy = Copy { current: index < current, since: now(), ..leg.copy.clone() };
+                }
+                record.put()?;
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Records that these parts of a volume are about to get other extents, which have no data.
+///
+/// # Errors
+/// No current leg would be left, or the cluster has no majority.
+pub fn replace(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, parts: &[String]) -> Result<()> {
+    let mut record = Record::read(vg, lv, mirrored)?;
+    let stays: Vec<_> = mirrored.legs.iter().map(|leg| !parts.contains(&leg.image.name)).collect();
+    record.choose(&stays, None)?;
+    for (leg, _) in record.mirror.legs.iter_mut().zip(stays).filter(|(_, stays)| !stays) {
+        (leg.rebuild, leg.rests) = (true, false);
+        leg.copy.home.clear();
+        leg.copy.exports.clear();
+    }
+    record.mirror.log_is_old = true;
+    record.put()
+}
+
+/// Deletes the records that the group `new` does not need any more. A record that stays does no harm.
+pub fn forget(old: &Vg, new: &Vg) {
+    let is_gone = |lv: &&Lv| !new.is_clustered() || new.lvs.iter().all(|other| other.id != lv.id);
+    for lv in old.lvs.iter().filter(|lv| old.is_clustered() && Mirrored::of(old, lv).is_some()).filter(is_gone) {
+        if let Ok(mut client) = Client::connect(None)
+            && let Ok(mut stored) = Stored::get(&mut client, &id_of(old, lv))
+        {
+            let _ = stored.put(&mut client, None);
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! How far the legs of a mirrored volume are equal.
+
+use copies::mirror::{Health, Top};
+use lvm2_format::Lv;
+use nines_sys::dm::Fill;
+
+use super::usage::percent;
+use super::{Cell, Row};
+use crate::active::{dm_uuid, numbers, top};
+
+impl Row<'_> {
+    fn top(&self, lv: &Lv) -> Option<Top> {
+        // Most volumes are not mirrored, and a report of many should not ask for each.
+        matches!(lv.kind(), "raid1" | "mirror").then(|| top(self.mapper?, self.vg()?, lv).ok()?)?
+    }
+
+    /// What the kernel says of a leg.
+    #[must_use]
+    pub fn leg_health(&self) -> Option<Health> {
+        let (vg, lv) = (self.vg()?, self.lv?);
+        let info = self.mapper?.status(&dm_uuid(vg, lv)).ok()??;
+        self.top(vg.whole(lv)?)?.parts.get(&numbers(&info)).copied()
+    }
+
+    /// Whether a mirrored volume runs without one of its legs.
+    #[must_use]
+    pub fn lacks_leg(&self) -> bool {
+        let Some((lv, top)) = self.lv.and_then(|lv| Some((lv, self.top(lv)?))) else { return false };
+        let legs = lv.number("device_count").or(lv.number("mirror_count")).unwrap_or(0);
+        !top.is_parked && (top.parts.values().filter(|health| **health != Health::Dead).count() as u64) < legs
+    }
+}
+
+pub fn synced(row: &Row<'_>) -> Cell {
+    match row.lv.and_then(|lv| row.top(lv)) {
+        Some(Top { synced: (used, total @ 1..), .. }) => percent(Fill { used, total }),
+        _ => Cell::text(""),
+    }
+}
