@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use copies::Record;
+use copies::mirror::{self, Stored};
 use nines_cli::No;
 use nines_proto::aoe::client::{Client, Unanswered, sockets};
 use nines_proto::aoe::control::{Answer, FOLDER, Request};
@@ -32,13 +33,17 @@ const DENIED: Duration = Duration::from_secs(10);
 /// that have not done so in time, by id, each with the reason.
 pub fn wait_for_denials(cluster: &mut Cluster, record: &Record) -> Result<HashMap<String, String>, ClientError> {
     let until = Instant::now() + DENIED;
+    let (_, mirrors) = cluster.client.keys(mirror::PREFIX, true)?;
+    let mirrors: Vec<_> = mirrors.iter().filter_map(|entry| Stored::read(entry)?.ok()).collect();
+    let (own, record) = (record, record.with_legs(&mirrors));
+    // A leg stands for its volume.
+    let volume = |id: &str| record.copy(id).filter(|_| !own.has(id)).map_or(id, |leg| &leg.array).to_owned();
     loop {
         let (revision, entries) = cluster.client.keys(denials::PREFIX, true)?;
         let status = cluster.client.status()?;
         let is_old = |id| record.copy(id).is_some_and(|copy| !copy.current && !copy.resync);
         let needed = record.places().filter(|(id, _, exports)| !exports.is_empty() && !is_old(*id));
-        let hindrance =
-            |(id, home, exports)| Some((str::to_owned(id), denials::hindrance(&status, &entries, home, exports)?));
+        let hindrance = |(id, home, exports)| Some((volume(id), denials::hindrance(&status, &entries, home, exports)?));
         let volumes: HashMap<_, _> = needed.filter_map(hindrance).collect();
         let left = until.saturating_duration_since(Instant::now());
         if volumes.is_empty() || left.is_zero() {

@@ -29,6 +29,8 @@ pub struct Listed {
     pub open: bool,
     /// It is a plain volume, and this host does not see all its disks.
     pub lacks_disk: bool,
+    /// The host mirrors it.
+    pub mirrored: bool,
     /// Its two paths below /dev.
     pub names: [String; 2],
     /// Its device numbers while it is active here.
@@ -145,6 +147,7 @@ mod tests {
             active: false,
             open: false,
             lacks_disk: false,
+            mirrored: false,
             names: [format!("/dev/{vg}/{lv}"), format!("/dev/mapper/{mapper}")],
             device: None,
         };

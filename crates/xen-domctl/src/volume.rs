@@ -25,6 +25,8 @@ pub enum Active {
     Exclusive,
     /// On this host, and perhaps on the other host of a migration.
     Shared,
+    /// Nowhere, or on the other host of a migration. It has a device here, in which requests wait.
+    Parked,
     /// Not on this host.
     No,
 }
@@ -51,6 +53,7 @@ impl Use {
         match active {
             Active::Exclusive if self.access == Access::Write => "-aey",
             Active::Exclusive | Active::Shared => "-asy",
+            Active::Parked => "--park",
             Active::No => "-an",
         }
     }
@@ -240,6 +243,7 @@ fn parse_lvs(text: &str) -> anyhow::Result<Vec<Listed>> {
             active: volume.as_bytes()[4] == b'a',
             open: volume.as_bytes()[5] == b'o',
             lacks_disk: volume.starts_with('-') && volume.as_bytes().get(8) == Some(&b'p'),
+            mirrored: volume.starts_with(['m', 'M', 'r', 'R']),
             names: [path.to_owned(), mapper.to_owned()],
             device: major.parse().ok().zip(minor.parse().ok()),
         }))

@@ -17,7 +17,8 @@ use crate::volume::Active;
 /// Checks the configuration and the disks, writes the domain's note, and activates its volumes.
 pub fn prepare(domain: &Moving, start: &Start) -> anyhow::Result<()> {
     check_and_note(&domain.run, &domain.name, start)?;
-    domain.vg_tool.set_all(&domain.volumes, Active::Shared, Duration::ZERO)?;
+    domain.share(Duration::ZERO)?;
+    domain.set_mirrored(Active::Parked)?;
     domain.vg_tool.check_active(&domain.volumes)?;
     let singles = if Keeper::is_running() { &start.singles[..] } else { &[] };
     domain.vg_tool.gate(&[&start.gated[..], singles].concat())
@@ -76,6 +77,7 @@ mod tests {
             paths: vec!["/nonexistent/disk".into()],
             gated: Vec::new(),
             singles: Vec::new(),
+            mirrored: Vec::new(),
         };
         let refused = |name: &str, start: &Start| format!("{:#}", check_and_note(&run, name, start).unwrap_err());
         assert_eq!(refused("other", &start), "its configuration is that of g");

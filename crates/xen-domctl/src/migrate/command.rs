@@ -45,7 +45,7 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: Options) -> 
     }
     let identity = Identity::of(&run, name)?;
     let id = match context.xl.find(&identity)?.as_slice() {
-        [row] if row.state.contains('s') => {
+        [row] if row.state.contains(['s', 'p']) => {
             return Err(No(format!("{name}: cannot be moved: {}", seen::here(name, row))).into());
         }
         [row] if row.name == name => row.id,
@@ -83,7 +83,7 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: Options) -> 
             welcome.version
         );
     }
-    if !start.gated.is_empty() && !welcome.keeps_copies {
+    if !(start.gated.is_empty() && start.mirrored.is_empty()) && !welcome.keeps_copies {
         return Err(No(format!(
             "{name}: its data has copies on several hosts, and vg-keeper, which keeps them, does not run on {node}"
         ))
@@ -98,8 +98,7 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: Options) -> 
         Err(why) => bail!("{node}: {why}"),
     }
     link::established(session.sender.stream())?;
-    let disks = (&volumes[..], &start.paths[..]);
-    let driver = SourceDriver::new(context, name, node, &run, disks, (cluster, session))?;
+    let driver = SourceDriver::new(context, name, node, &run, (&volumes, &start), (cluster, session))?;
     let driven = driver.drive(Source::new(start));
     let Moved { end, confirmed, bytes, paused } =
         driven.with_context(|| format!("{name}: the migration was broken off: {}", context.seen(&run, name)))?;
@@ -180,6 +179,7 @@ fn describe(
         paths,
         gated: volumes.iter().filter(|used| record.copy(&used.id).is_some()).map(name).collect(),
         singles: volumes.iter().filter(|used| record.is_single(&used.id)).map(name).collect(),
+        mirrored: surveyed.iter().filter(|disk| disk.on.mirrored).map(|disk| disk.on.volume.to_string()).collect(),
     };
     let needs = [needs::of(&domain), needs::of_disks(&start.paths)].concat();
     Ok((start, volumes, needs))

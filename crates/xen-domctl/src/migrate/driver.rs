@@ -28,14 +28,31 @@ pub struct Moving {
     pub peer: String,
     pub run: RunDir,
     pub volumes: Vec<Use>,
+    /// The names of those volumes that the host mirrors. They are never active on both hosts.
+    pub mirrored: Vec<String>,
     pub xl: Xl,
     pub vg_tool: VgTool,
 }
 
 impl Moving {
-    /// Makes the volumes shared or exclusive. Tries again until `limit` has passed.
-    pub fn activate(&self, active: Active, limit: Duration) -> Result<(), String> {
-        told(self.vg_tool.set_all(&self.volumes, active, limit))
+    /// Makes the volumes exclusive. Tries again until `limit` has passed.
+    pub fn keep(&self, limit: Duration) -> Result<(), String> {
+        told(self.vg_tool.set_all(&self.volumes, Active::Exclusive, limit))
+    }
+
+    /// Makes the volumes shared that can be. Tries again until `limit` has passed.
+    pub fn share(&self, limit: Duration) -> anyhow::Result<()> {
+        self.vg_tool.set_all(&self.volumes_of_kind(false), Active::Shared, limit)
+    }
+
+    /// Parks or activates the volumes that the host mirrors.
+    pub fn set_mirrored(&self, active: Active) -> anyhow::Result<()> {
+        self.vg_tool.set_all(&self.volumes_of_kind(true), active, Duration::ZERO)
+    }
+
+    fn volumes_of_kind(&self, mirrored: bool) -> Vec<Use> {
+        let is_wanted = |used: &&Use| self.mirrored.contains(&used.volume.to_string()) == mirrored;
+        self.volumes.iter().filter(is_wanted).cloned().collect()
     }
 
     /// Deactivates the volumes that no other domain of this host uses.
@@ -54,14 +71,18 @@ impl Moving {
 }
 
 /// Accepts the domain's lock, which the other host has offered to this one. Then the record of the domain's copies becomes
-/// this host's, so that the other host cannot change it any more. If that fails, vg-keeper does it later.
+/// this host's, so that the other host cannot change it any more, and parked volumes become active. If that fails,
+/// vg-keeper does it later.
 pub fn accept(cluster: &mut Cluster, domain: &Moving, offer: u64) -> Ownership {
     let name = &domain.name;
     let ownership = cluster.accept(name, offer);
-    if ownership == Ownership::Ours
-        && let Err(error) = cluster.adopt_copies(name)
-    {
-        log(format_args!("{name}: the record of its copies: {error:#}"));
+    if ownership == Ownership::Ours {
+        if let Err(error) = cluster.adopt_copies(name) {
+            log(format_args!("{name}: the record of its copies: {error:#}"));
+        }
+        if let Err(error) = domain.set_mirrored(Active::Exclusive) {
+            log(format_args!("{name}: waits for its volume {error:#}"));
+        }
     }
     ownership
 }

@@ -65,6 +65,9 @@ pub struct Start {
     /// no record gets none: it may be a copy, and nobody would ever let it go.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub singles: Vec<String>,
+    /// The volumes that the host mirrors. They are parked on the target until it has the domain.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mirrored: Vec<String>,
 }
 
 impl Start {
@@ -210,6 +213,7 @@ mod tests {
             paths: vec!["/dev/sdb".into()],
             gated: vec!["vg/a".into()],
             singles: Vec::new(),
+            mirrored: Vec::new(),
         }
     }
 

@@ -50,7 +50,7 @@ pub enum Event {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Make the volumes shared instead of exclusive.
+    /// Make the volumes shared instead of exclusive, except those that the host mirrors.
     Share,
     /// Offer the domain's lock to the target.
     Offer,
@@ -60,7 +60,7 @@ pub enum Action {
     ToXl(Vec<u8>),
     /// Close xl's transport.
     CloseXl,
-    /// Wait until the last writes of the suspended domain are on its disks.
+    /// Wait until the last writes of the suspended domain are on its disks. Then park the volumes that the host mirrors.
     Drain,
     Retract(u64),
     AcceptBack(u64),

@@ -17,7 +17,7 @@ use nix::poll::{PollFd, PollFlags};
 use super::drain::drain;
 use super::driver::{Driver, Moving, accept, told};
 use super::handshake;
-use super::message::{DATA, Outcome, PIECE, ToSource, ToTarget};
+use super::message::{DATA, Outcome, PIECE, Start, ToSource, ToTarget};
 use super::source::{Action, End, Event, Source};
 use super::transport::{Stream, Transport};
 use super::waits::{lengthen, named, readable};
@@ -80,7 +80,7 @@ impl SourceDriver {
         name: &str,
         node: &str,
         run: &RunDir,
-        (volumes, paths): (&[Use], &[String]),
+        (volumes, start): (&[Use], &Start),
         (cluster, session): (Cluster, Session),
     ) -> anyhow::Result<Self> {
         let transport = Transport::listen(&run.transport(name))?;
@@ -89,6 +89,7 @@ impl SourceDriver {
             peer: node.into(),
             run: run.clone(),
             volumes: volumes.into(),
+            mirrored: start.mirrored.clone(),
             xl: context.xl.clone(),
             vg_tool: context.vg_tool.clone(),
         };
@@ -108,7 +109,7 @@ impl SourceDriver {
             disks: volumes
                 .iter()
                 .map(|used| format!("/dev/{}", used.volume).into())
-                .chain(paths.iter().map(Into::into))
+                .chain(start.paths.iter().map(Into::into))
                 .collect(),
             transport: Some(transport),
             stream: None,
@@ -152,14 +153,17 @@ impl SourceDriver {
     fn act(&mut self, action: Action) -> anyhow::Result<()> {
         let driver = &mut self.driver;
         match action {
-            Action::Share => driver.later(|domain| Event::Shared(domain.activate(Active::Shared, CLOSE)))?,
+            Action::Share => driver.later(|domain| Event::Shared(told(domain.share(CLOSE))))?,
             Action::VolumesOff => driver.later(|domain| Event::VolumesOff(told(domain.deactivate(CLOSE))))?,
             Action::VolumesBack => {
-                driver.later(|domain| Event::VolumesBack(domain.activate(Active::Exclusive, RELEASE)))?;
+                driver.later(|domain| Event::VolumesBack(domain.keep(RELEASE)))?;
             }
             Action::Drain => {
                 let disks = self.disks.clone();
-                driver.later(move |domain| Event::Drained(drain(&disks, &domain.volumes, WRITTEN)))?;
+                driver.later(move |domain| {
+                    let park = |()| told(domain.set_mirrored(Active::Parked));
+                    Event::Drained(drain(&disks, &domain.volumes, WRITTEN).and_then(park))
+                })?;
             }
             Action::Forget => {
                 if let Err(error) = driver.domain.run.forget(&driver.domain.name) {

@@ -25,7 +25,6 @@ use super::watch;
 use crate::lock::Cluster;
 use crate::program::Process;
 use crate::state::RunDir;
-use crate::volume::Active;
 use crate::{Context, seen};
 
 /// How long the source may take to deactivate the volumes, once it has been told to.
@@ -69,6 +68,7 @@ impl Admitted<'_> {
             peer: self.from,
             run: self.run,
             volumes,
+            mirrored: start.mirrored.clone(),
             xl: self.context.xl.clone(),
             vg_tool: self.context.vg_tool.clone(),
         };
@@ -171,7 +171,7 @@ impl TargetDriver {
             Action::Destroy => driver.later(|domain| Event::Destroyed(domain.destroy()))?,
             Action::Inspect => driver.later(|domain| Event::Inspected(told(inspect(domain))))?,
             Action::VolumesExclusive => {
-                driver.later(|domain| Event::VolumesExclusive(domain.activate(Active::Exclusive, RELEASE)))?;
+                driver.later(|domain| Event::VolumesExclusive(domain.keep(RELEASE)))?;
             }
             Action::VolumesOff => driver.later(|domain| {
                 let done = domain.deactivate(CLOSE).and_then(|()| domain.run.forget(&domain.name));

@@ -108,6 +108,7 @@ impl World {
             paths: Vec::new(),
             gated: Vec::new(),
             singles: Vec::new(),
+            mirrored: Vec::new(),
         };
         Self {
             seed,
