@@ -49,9 +49,7 @@ impl Survey {
     pub fn of_domains(client: &mut Client, now: u64) -> anyhow::Result<Self> {
         let (status, entries, locks) = client.snapshot(keys::PREFIX)?;
         let situation = Situation::read(&status, &entries, &locks);
-        let records = entries.iter().filter(|entry| entry.key.starts_with(copies::PREFIX));
-        let copies = records.filter_map(|entry| copies::Entry::read(entry).ok());
-        let copies = copies.filter(|entry| !entry.record.copies.is_empty());
+        let copies = copies::with_legs(&entries).0.into_iter().filter(|entry| !entry.record.copies.is_empty());
         let copies = copies.map(|entry| (entry.domain, entry.record.copies)).collect();
         Ok(Self { now, status, fences: Fences::default(), notes: Vec::new(), situation, copies, log: Vec::new() })
     }
