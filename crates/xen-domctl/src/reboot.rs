@@ -1,7 +1,7 @@
 //! `xen-domctl reboot`, and xl's part of a reboot for a domain that xl does not watch any more.
 
 use std::os::fd::AsFd;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use nines_cli::{Exit, No};
@@ -12,6 +12,10 @@ use crate::state::{Guard, Mark, RunDir};
 use crate::stop::TEAR_DOWN;
 use crate::unfinished::{Work, conclude};
 use crate::{Context, monitor, tend};
+
+/// How long xl may take to build the domain again.
+const BUILT: Duration = Duration::from_secs(300);
+const LOOK: Duration = Duration::from_millis(250);
 
 /// Asks the guest to reboot, and waits until the domain is built again. Its lock and its volumes stay.
 pub fn reboot(context: &Context, typed: &str, limit: Duration) -> anyhow::Result<Exit> {
@@ -25,8 +29,16 @@ pub fn reboot(context: &Context, typed: &str, limit: Duration) -> anyhow::Result
     if let Some(row) = context.xl.wait_gone(&identity, id, limit)?.pop() {
         tend::see_to(context, &mut Running { row, ..running })?;
     }
-    if context.xl.find(&identity)?.iter().any(|row| row.id != id && !row.has_ended()) {
-        return Ok(Exit::Ok);
+    let until = Instant::now() + BUILT;
+    while let Some(row) = context.xl.find(&identity)?.into_iter().find(|row| row.id != id && !row.has_ended()) {
+        // xl lists a domain as paused while it builds it.
+        if !row.is_paused() {
+            return Ok(Exit::Ok);
+        }
+        if Instant::now() >= until || context.is_interrupted() {
+            break;
+        }
+        std::thread::sleep(LOOK);
     }
     Err(No(failed("has not come back")).into())
 }
