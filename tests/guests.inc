@@ -13,6 +13,11 @@ give_scripts() {
 give_grub() {
     extra=$("$top/tests/lab/image/extra" boot)
     on "$1" 'tar -C / -xf -' <"$extra/tools.tar"
+    # grub-install would copy and flush 280 modules for each disk, which takes minutes under emulation.
+    on "$1" 'cd /usr/sbin; cat >new; chmod +x new; mv grub-install grub-install.real; mv new grub-install' <<'END'
+#!/bin/sh
+exec grub-install.real --install-modules='normal linux' "$@"
+END
 }
 
 # a_template NODE VG/LV [DISK]: a new volume with a Debian that debootstrap has installed on this machine.

@@ -58,6 +58,10 @@ fails 1 on node1 'head -c 1000000 /var/web | domu-restore - cut'
 says 'is not whole'
 equal 'what is there' "$(things)" "$before"
 
+echo 'a domain on a snapshot is saved with the size of its origin'
+on node1 "vg-tool lvcreate -q -s -L 4M -n cow vg/small; echo \"disk = [ 'phy:vg/cow,xvda,w' ]\" >/run/cow"
+equal 'MiB in the backup' $(($(on node1 'domu-backup --file /run/cow cow - | wc -c') >> 20)) 8
+
 echo 'of a mirror in partitions only the current copy is saved, and the restored one is whole'
 on node1 'set -e; vg-tool lvcreate -q -y -n db0 -L 8M vg /dev/vdc; vg-tool lvcreate -q -y -n db1 -L 8M vg /dev/etherd/e0.1
     for half in 0 1; do

@@ -40,7 +40,7 @@ def plan($name; $targets; $given; $found; $note):
       elif $domain.offered_to or ($domain.running and $domain.state == null) then "moves or reboots: try again" | refuse
       else . end
     | (key("xen/copies/" + $name).copies // []) as $record
-    | (rows("lv_size") | unique_by(.lv_full_name)) as $volumes
+    | volumes as $volumes
     | (first($given, key("xen/domain/" + $name).file, $found, $note | select(. != null and . != ""))
        // ("no such domain: name its file with --file" | refuse)
        | if $domain.running then with_disks(($note | disks) + ($record | map(.disk)); $volumes) else . end) as $file

@@ -4,6 +4,12 @@
 def rows($field): [.[] | .report[0][]?[] | select(has($field))];
 def key($name): first(.[] | select(.key == $name) | .value | fromjson) // null;
 
+# Each volume once, with the size of its device. For a snapshot the report has only its room for changes.
+def volumes:
+    rows("lv_size") | unique_by(.lv_full_name) | . as $all
+    | map(if .lv_attr | test("^[sS]") then "\(.lv_full_name | split("/")[0])/\(.origin)" as $origin
+          | .lv_size = first($all[] | select(.lv_full_name == $origin)).lv_size else . end);
+
 # The host that has this disk, as vg-keeper finds it. $targets has lines of an AoE disk and its target's Ethernet address.
 # Without a report of the host's xen-keeper, the address stands for the host.
 def host_of($disk; $targets):

@@ -27,7 +27,7 @@ survey() {
         xen-domctl list --cluster --json 2>"$work/said" || die "$(cat "$work/said")"
         set -- --reportformat json --units b --nosuffix -o
         vg-tool pvs "$@" pv_name,pv_attr,pv_free,vg_name,vg_clustered
-        vg-tool lvs "$@" lv_full_name,lv_uuid,lv_attr,lv_size,lv_tags,segtype,devices
+        vg-tool lvs "$@" lv_full_name,lv_uuid,lv_attr,lv_size,lv_tags,origin,segtype,devices
     } >"$work/survey"
     targets=
     for path in /sys/block/etherd!*/mac; do
@@ -55,7 +55,7 @@ prepare_domain() {
         | [$disks[] | select(.vg_name == $groups[0] and .pv_attr == "a--") | .host = (.pv_name as $disk | $all | host_of($disk; $targets))]
         | group_by(.host) | sort_by(-(map(.pv_free | tonumber) | add)) | map(map(.pv_name) | join(" "))
         | @sh "groups=\($groups | join(" ")) places=\(join("\n")) is_known=\(any($all[]; .name == $name))",
-          @sh "has_record=\($all | key("xen/copies/" + $name) != null) taken=\($all | rows("lv_size") | map(.lv_full_name) | join(" "))"' --arg vg "$vg")
+          @sh "has_record=\($all | key("xen/copies/" + $name) != null) taken=\($all | volumes | map(.lv_full_name) | join(" "))"' --arg vg "$vg")
     eval "$answer"
     ! "$is_known" || refuse "$name: the cluster has a domain of that name: see xen-domctl list --cluster"
     case $groups in

@@ -76,12 +76,5 @@ remove_tagged() {
 # unenroll DOMAIN. Exit status 1 means that it is not enrolled.
 unenroll() { xen-domctl unenroll "$1" || [ $? = 1 ]; }
 
-# unpause DOMAIN
-unpause() {
-    case $(xen-domctl list --json | jq -r --arg name "$1" 'select(.name == $name).state') in
-        '' | ??p*) xen-domctl unpause "$1" ;;
-    esac
-}
-
 # remove_link LINK FILE: only if it is a link to that file, and not what somebody else has put there.
 remove_link() { [ "$(stat -c %i "$1" 2>/dev/null)" != "$(stat -c %i "$2")" ] || rm "$1"; }
