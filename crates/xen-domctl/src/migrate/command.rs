@@ -83,7 +83,8 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: Options) -> 
             welcome.version
         );
     }
-    if !(start.gated.is_empty() && start.mirrored.is_empty()) && !welcome.keeps_copies {
+    let has_copies = !start.gated.is_empty() || !start.mirrored.is_empty();
+    if has_copies && !welcome.keeps_copies {
         return Err(No(format!(
             "{name}: its data has copies on several hosts, and vg-keeper, which keeps them, does not run on {node}"
         ))
