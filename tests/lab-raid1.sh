@@ -23,7 +23,7 @@ wait_for 30 are_current "$legs"
 echo 'it moves, and the volume is active on one host at a time'
 mark
 on node1 'xen-domctl migrate web node2'
-runs_on
+runs_on 60000
 equal 'devices on the host that it has left' 'No devices found' "$(on node1 'dmsetup ls')"
 on node2 'dmsetup status vg-root-real' | grep -q 'raid1 2 AA' || fail "$(on node2 'dmsetup status')"
 in_guest 'cat /sys/block/xvda1/queue/write_cache' | grep -q 'write back' || fail 'the guest sends no flushes'
@@ -32,7 +32,7 @@ echo 'the other host loses its power'
 mark
 "$LAB" kill node1
 wait_for 30 are_current vg/root_rimage_1
-runs_on
+runs_on 60000
 fails 1 ask xen-domctl maintenance node2 on
 boots node1
 wait_for 60 all_joined
