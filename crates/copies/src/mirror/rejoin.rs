@@ -18,7 +18,8 @@ pub fn needs_rebuild(old: &[u8; RAID_HEADER], current: &[u8; RAID_HEADER]) -> bo
     match (read(old), read(current)) {
         // The volume has never been active.
         (None, None) => false,
-        (Some((old, old_misses)), Some((current, misses))) => old_misses || old > current || old == current && misses,
+        // The kernel writes no superblock when it starts without a leg. So equal ones do not show that the data is equal.
+        (Some((old, old_misses)), Some((current, misses))) => old_misses || old >= current || !misses,
         _ => true,
     }
 }
@@ -37,7 +38,7 @@ mod tests {
     #[test]
     fn the_bitmap_is_enough_only_if_the_kernel_knows_which_leg_is_behind() {
         assert!(!needs_rebuild(&header(7, 0), &header(9, 1)), "the usual return");
-        assert!(!needs_rebuild(&header(7, 0), &header(7, 0)), "nothing was written meanwhile");
+        assert!(needs_rebuild(&header(7, 0), &header(7, 0)), "the host died before it marked the leg");
         assert!(needs_rebuild(&header(7, 0), &header(7, 1)), "the kernel could believe either");
         assert!(needs_rebuild(&header(9, 0), &header(7, 1)));
         assert!(needs_rebuild(&header(7, 2), &header(9, 1)), "both have run alone");

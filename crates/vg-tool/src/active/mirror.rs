@@ -116,7 +116,10 @@ impl Activation<'_> {
         let mut record = Record::read(vg, lv, mirrored)?;
         let usable = self.usable(vg, mirrored, &record, running.as_ref())?;
         let log = mirrored.log.filter(|log| !usable.contains(&false) && state(log).is_ok_and(State::is_usable));
-        let order = record.choose(&usable, self.accept_stale)?;
+        let mut order = record.choose(&usable, self.accept_stale)?;
+        // Type `mirror` makes its first leg the only current one. That must not be a leg whose disk is gone, although no
+        // request has shown that yet.
+        order.sort_by_key(|index| (record.is_old(*index), self.is_missing(vg, mirrored.legs[*index].image)));
         let mut rebuilt = Vec::new();
         for index in order.iter().copied().filter(|index| record.is_old(*index)) {
             let header = |index: usize| match mirrored.legs[index].meta {
@@ -172,23 +175,37 @@ impl Activation<'_> {
     }
 
     fn usable(&self, vg: &Vg, mirrored: &Mirrored<'_>, record: &Record<'_>, top: Option<&Top>) -> Result<Vec<bool>> {
-        let is_usable = |(index, leg): (usize, &Leg<'_>)| {
+        let is_usable = |leg: &Leg<'_>| {
             let states = leg.parts().map(|part| self.state_of(vg, part, top)).collect::<Result<Vec<_>>>()?;
-            Ok(!record.rests(index) && states.into_iter().all(State::is_usable))
+            Ok(states.into_iter().all(State::is_usable))
         };
-        mirrored.legs.iter().enumerate().map(is_usable).collect()
+        let usable = mirrored.legs.iter().map(is_usable).collect::<Result<Vec<_>>>()?;
+        // A leg rests only beside a current one. Otherwise a person may need it.
+        let has_current = usable.iter().enumerate().any(|(index, usable)| *usable && !record.is_old(index));
+        let rests = |index| has_current && record.rests(index);
+        Ok(usable.iter().enumerate().map(|(index, usable)| *usable && !rests(index)).collect())
     }
 
     fn state_of(&self, vg: &Vg, part: &Lv, top: Option<&Top>) -> Result<State> {
         let uuid = dm_uuid(vg, part);
         let Some(info) = self.mapper.status(&uuid).at(&part.name)?.filter(|info| info.live_table) else {
-            let missing = self.group.missing();
-            let is_missing = disks(vg, part).iter().any(|pv| missing.contains(pv));
-            return Ok(if is_missing { State::Missing } else { State::InReach });
+            return Ok(if self.is_missing(vg, part) { State::Missing } else { State::InReach });
         };
         let is_dead = top.is_some_and(|top| top.parts.get(&numbers(&info)) == Some(&Health::Dead));
         let is_let_go = copies::gate::is_let_go(&self.mapper.table(&uuid).at(&part.name)?);
         Ok(if is_dead || is_let_go { State::Failed } else { State::Running })
+    }
+
+    fn is_missing(&self, vg: &Vg, part: &Lv) -> bool {
+        let missing = self.group.missing();
+        disks(vg, part).iter().any(|pv| missing.contains(pv))
+    }
+
+    /// Checks that this host has a current leg of a volume in reach.
+    pub(super) fn check_in_reach(&self, vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>) -> Result<()> {
+        let mut record = Record::read(vg, lv, mirrored)?;
+        let usable = self.usable(vg, mirrored, &record, None)?;
+        record.choose(&usable, None).map(drop)
     }
 
     fn length(&self, uuid: &str) -> Result<u64> {

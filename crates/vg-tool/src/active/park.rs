@@ -18,10 +18,14 @@ impl Activation<'_> {
     pub fn park(&mut self, lv: &Lv) -> Result<()> {
         let vg = &*self.group.vg;
         let name = format!("{}/{}", vg.name, lv.name);
-        if Mirrored::of(vg, lv).is_none() || !vg.is_clustered() {
+        let Some(mirrored) = Mirrored::of(vg, lv).filter(|_| vg.is_clustered()) else {
             return Err(Stop::failed(format_args!("Logical volume {name} is not mirrored in a clustered group.")));
-        }
+        };
         check_alone(vg, lv)?;
+        // A domain must not move to a host where its requests would wait for ever.
+        if top(self.mapper, vg, lv)?.is_none() {
+            self.check_in_reach(vg, lv, &mirrored)?;
+        }
         let stack = Stack::new(vg, self.mapper);
         let parked = Table::Line(Top::parked(vg.sectors(lv), flush::sink().at(&name)?));
         let real = Layer { is_forced: true, read_only: Some(false), ..stack.inner(lv, LEGS, parked) };
