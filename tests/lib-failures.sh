@@ -81,7 +81,7 @@ domain_file() {
 name = "web"
 kernel = "/boot/vmlinuz-6.1-xenU"
 ramdisk = "/boot/initrd.img-6.1-${1:-xenU}"
-memory = $([ "${1-}" = debian ] && echo 224 || echo 128)
+memory = $([ "${1-}" = debian ] && echo 256 || echo 128)
 disk = [ 'phy:vg/m0,sda1,w', 'phy:vg/m1,sda2,w'${2:+, $2} ]
 vif = [ 'mac=aa:00:0a:00:00:0a, bridge=xenbr0' ]
 root = "/dev/md0 rw"
