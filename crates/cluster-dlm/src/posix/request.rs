@@ -49,8 +49,8 @@ impl Request {
         self.operation == UNLOCK && self.flags & CLOSE != 0
     }
 
-    /// Whether this request ends the wait of that earlier one. Before Linux 6.6, a process that is killed while it waits
-    /// looks like one that closes the file.
+    /// Whether this request ends the wait of that earlier one. If a process is killed while it waits, Linux before 6.6
+    /// sends the same request as when the process closes the file.
     pub fn ends(&self, waiting: &Self) -> bool {
         let owner = |request: &Self| (request.space, request.inode, request.owner);
         let lock = |request: &Self| (request.pid, request.start, request.end, request.exclusive);

@@ -84,7 +84,7 @@ fn mirror(state: &[&str]) -> Option<Top> {
     let [synced, _, letters, _, log @ ..] = rest else { return None };
     let synced = ratio(synced)?;
     let health = |index, letter| match letter {
-        // The first leg is the one that the kernel copies from.
+        // The kernel copies from the first leg to the others, so that leg has all data.
         'A' if index == 0 || synced.0 == synced.1 => Health::Whole,
         'A' => filling(synced),
         _ => Health::Dead,
