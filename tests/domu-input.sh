@@ -17,6 +17,8 @@ refused() {
 refused 2 usage: domu-new
 refused 2 '--sise: no such option' domu-new web --sise 1G
 refused 2 '--raid1=y: no such option' domu-new web --raid1=y
+refused 2 '--lib= lib : no such option' domu-new web '--lib= lib '
+refused 2 '--raid1 no-enroll: no such option' domu-new web '--raid1 no-enroll'
 refused 2 '--size needs a value' domu-new web --size
 refused 2 '--size 1.5G: not a size' domu-new web --size=1.5G
 refused 2 "\`it's \$(x)' is no name" domu-new "it's \$(x)"

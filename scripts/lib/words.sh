@@ -54,10 +54,9 @@ read_options() {
                 ;;
         esac
         case $option in *[!a-z0-9-]* | '') option='?' ;; esac
-        case $1:$with_value in
-            --*=*:*" $option "*) value=${1#*=} ;;
-            *" $option "*) value=${2-} && shift $(($# > 1)) ;;
-            *) case $without in *" ${1#--} "*) value=1 ;; *) die "$1: no such option: see $program --help" ;; esac ;;
+        case $with_value in
+            *" $option "*) case $1 in --*=*) value=${1#*=} ;; *) value=${2-} && shift $(($# > 1)) ;; esac ;;
+            *) case $1:$without in "--$option:"*" $option "*) value=1 ;; *) die "$1: no such option: see $program --help" ;; esac ;;
         esac
         [ -n "$value" ] || die "--$option needs a value"
         case $option in *-*) option=${option%-*}_${option#*-} ;; esac
