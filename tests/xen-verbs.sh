@@ -135,3 +135,13 @@ grep -q "target=$tmp/core" a/run/iso.cfg
 fails 1 xm cd-insert iso hdc /dev/vg/template
 xm cd-eject iso hdc
 ! grep -q core a/run/iso.cfg || fail 'the medium is still noted'
+
+echo 'a rename that was killed is finished by a command on the new name'
+: >a/xl/hold-renaming
+start renaming at a sh -c 'echo $$ >renaming.pid; exec xen-domctl rename iso cd'
+wait_for 30 test -e a/xl/at-renaming
+kill -KILL "$(cat renaming.pid)"
+rm a/xl/hold-renaming
+wait_for 30 test -e a/xl/domains/cd
+wait_for 30 xm destroy cd
+equal 'domains' "$(xm list --cluster --json | jq -r .name)" web

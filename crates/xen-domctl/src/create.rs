@@ -53,6 +53,7 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
     }
     xendomains::warn();
     let run = RunDir::open()?;
+    unfinished::take_over_rename_to(context, &run, &domain.name)?;
     let guard = run.guard(&domain.name)?;
     unfinished::take_over(context, &run, &domain.name, &guard)?;
     // xl is asked first: if it does not answer, nothing has been changed yet.

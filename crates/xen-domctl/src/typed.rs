@@ -29,12 +29,14 @@ impl Context {
         Ok((run, name, guard))
     }
 
-    /// As [`Self::guard`], but nothing is cleared up.
+    /// As [`Self::guard`], but only a rename to this name is cleared up.
     ///
     /// A migration that xen-keeper has ordered waits for any other process that is at work on the domain.
     pub fn guard_as_it_is(&self, typed: &str) -> anyhow::Result<(RunDir, String, Guard)> {
         let run = RunDir::open()?;
+        unfinished::take_over_rename_to(self, &run, typed)?;
         let name = called(&run, &self.xl, typed)?;
+        unfinished::take_over_rename_to(self, &run, &name)?;
         let until = Instant::now() + if self.kept { BUSY } else { Duration::ZERO };
         loop {
             match run.guard(&name) {

@@ -126,6 +126,16 @@ pub fn take_over(context: &Context, run: &RunDir, name: &str, guard: &Guard) -> 
     finish(context, run, name, guard)
 }
 
+/// Finishes a killed rename that gives a domain this name. The caller must not have the guard of that name yet.
+pub fn take_over_rename_to(context: &Context, run: &RunDir, name: &str) -> anyhow::Result<()> {
+    for former in run.with_mark(Mark::Work)? {
+        if matches!(Work::of(run, &former), Ok(Some(Work::Rename { to, .. })) if to == name) {
+            take_over(context, run, &former, &run.guard(&former)?)?;
+        }
+    }
+    Ok(())
+}
+
 /// Gives up the work for a domain that is about to be destroyed.
 pub fn abandon(context: &Context, run: &RunDir, name: &str, guard: &Guard) -> anyhow::Result<()> {
     match Work::of(run, name).unwrap_or_default() {
