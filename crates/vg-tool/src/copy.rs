@@ -1,13 +1,14 @@
 //! Copies one block device to another, past the page cache, with several requests at a time.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use nines_sys::blk::{self, Aligned};
 use nix::fcntl::{FallocateFlags, OFlag, fallocate};
+use nix::sys::stat::{major, minor};
 
 use crate::progress::Progress;
 use crate::stop::{Context, Result, Stop};
@@ -53,6 +54,16 @@ impl Side {
     /// The device does not answer.
     pub fn size(&self) -> Result<u64> {
         blk::size(&self.file).at(&self.name)
+    }
+
+    /// Counters of the kernel that change when anybody writes to the device, or discards. `None`: it is a plain file.
+    pub fn changes(&self) -> Option<[u64; 3]> {
+        let device = self.file.metadata().ok()?.rdev();
+        let field = |file, index| {
+            let text = fs::read_to_string(format!("/sys/dev/block/{}:{}/{file}", major(device), minor(device))).ok()?;
+            text.split_whitespace().nth(index)?.parse().ok()
+        };
+        Some([field("inflight", 1)?, field("stat", 6)?, field("stat", 13)?])
     }
 
     fn zero(&self, offset: u64, length: usize) -> io::Result<()> {

@@ -39,6 +39,8 @@ pub const COMMAND: Command = Command {
 const UNFINISHED: &str = ".unfinished";
 const TAG: &str = "unfinished-clone";
 
+const CLONE_A_SNAPSHOT: &str = "Make a snapshot with lvcreate -s, and clone that.";
+
 /// A volume by the names of its group and itself.
 type Name = (String, String);
 
@@ -78,7 +80,7 @@ fn open_source(session: &Session, name: &Name) -> Result<(Side, bool)> {
     let device = session.is_active(&vg, lv)?;
     if device.as_ref().is_some_and(|device| device.open_count > 0 && !device.read_only) {
         return Err(Stop::failed(format_args!("Logical volume {}/{} in use.", name.0, name.1))
-            .then("It could change while it is copied. Make a snapshot with lvcreate -s, and clone that."));
+            .then(format_args!("It could change while it is copied. {CLONE_A_SNAPSHOT}")));
     }
     // Several hosts may read a volume that none of them can write.
     let is_shared = !lv.is_writeable() && vg.with_dependents(vg.root(lv)).len() == 1;
@@ -106,7 +108,13 @@ fn clone(session: &Session, source: &Side, to: &Name, devices: &[String], stays_
     discard(session, group, &unfinished)?;
     let (id, zeros) = change_group(session, group, |opened| begin(session, opened, to, size, devices))?;
     let copied = Side::open(&session.nodes.path(group, &unfinished), true).and_then(|target| {
-        copy(source, &target, zeros, &Progress::new(session.say, &format!("{group}/{}", to.1), size))
+        let before = source.changes();
+        let data = copy(source, &target, zeros, &Progress::new(session.say, &format!("{group}/{}", to.1), size))?;
+        // A domain may start on the source meanwhile. That is more important than this copy, so nothing prevents it.
+        if source.changes() == before {
+            return Ok(data);
+        }
+        Err(Stop::failed("The source has changed while it was copied.").then(CLONE_A_SNAPSHOT))
     });
     let data = copied.map_err(|stop| match discard(session, group, &unfinished) {
         Ok(()) => stop,
