@@ -11,6 +11,7 @@
 //! superblock   what the guest's own md says of the copies, as a second source           [Superblock]
 //! comparison   whether md has made the copies equal after a crash                       [Comparison]
 //! start        which copies a domain may start from                                     [start]
+//! late_writes  what a failed host has sent must land before a copy is used              [late_writes]
 //! mirror       the same for volumes that the host mirrors                               [mirror]
 //! ```
 #![forbid(unsafe_code)]
@@ -20,6 +21,7 @@ mod comparison;
 mod fill;
 pub mod gate;
 mod keeper;
+pub mod late_writes;
 mod medium;
 pub mod mirror;
 pub mod partitions;

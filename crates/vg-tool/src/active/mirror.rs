@@ -120,21 +120,14 @@ impl Activation<'_> {
         // Type `mirror` makes its first leg the only current one. That must not be a leg whose disk is gone, although no
         // request has shown that yet.
         order.sort_by_key(|index| (record.is_old(*index), self.is_missing(vg, mirrored.legs[*index].image)));
-        let mut rebuilt = Vec::new();
-        for index in order.iter().copied().filter(|index| record.is_old(*index)) {
-            let header = |index: usize| match mirrored.legs[index].meta {
-                Some(meta) => read_on_disk::<RAID_HEADER>(self.world, vg, meta).map(Some),
-                None => Ok(None),
-            };
-            if let (Some(old), Some(current)) = (header(index)?, header(order[0])?)
-                && (record.needs_rebuild(index) || needs_rebuild(&old, &current))
-            {
-                rebuilt.push(index);
-            }
-        }
-        if let Some(log) = log.filter(|_| record.log_is_old()) {
-            clear_on_disk(self.world, vg, log)?;
-        }
+        // The kernel reads the bitmaps and the log only once.
+        let parts = order.iter().flat_map(|index| mirrored.legs[*index].parts()).chain(log);
+        self.wait_for_late_writes(vg, parts.filter(|part| state(part).is_ok_and(|state| state == State::InReach)))?;
+        let (rebuilt, unreadable) = self.judge_old_legs(vg, mirrored, &record, &order)?;
+        // The kernel does not let a volume grow with a table that has it rebuild a leg. So such a leg waits for the next.
+        let has_size = running.is_some() && self.length(&layer.uuid)? == vg.sectors(lv);
+        order.retain(|index| !unreadable.contains(index) && (has_size || !rebuilt.contains(index)));
+        let log = log.filter(|log| !record.log_is_old() || clear_on_disk(self.world, vg, log).is_ok());
         record.write(&order, &rebuilt, log.is_some())?;
 
         let used: Vec<_> = order.iter().flat_map(|index| mirrored.legs[*index].parts()).chain(log).collect();
@@ -157,6 +150,38 @@ impl Activation<'_> {
             ["", BEHIND].iter().try_for_each(|suffix| work.remove(&(dm_uuid(vg, part) + suffix)))?;
         }
         Ok(has_failed)
+    }
+
+    fn wait_for_late_writes<'l>(&self, vg: &Vg, parts: impl Iterator<Item = &'l Lv>) -> Result<()> {
+        let devices = self.world.devices_of(vg);
+        let found = parts.filter(|_| vg.is_clustered()).flat_map(|part| disks(vg, part)).filter_map(|pv| devices[pv]);
+        copies::late_writes::wait_for(found.map(|at| self.world.pvs[at].device.path.clone())).map_err(Stop::failed)
+    }
+
+    /// The old legs among `order` that need all data, and those whose superblock cannot be read.
+    fn judge_old_legs(
+        &self,
+        vg: &Vg,
+        mirrored: &Mirrored<'_>,
+        record: &Record<'_>,
+        order: &[usize],
+    ) -> Result<(Vec<usize>, Vec<usize>)> {
+        let (mut rebuilt, mut unreadable) = (Vec::new(), Vec::new());
+        for index in order.iter().copied().filter(|index| record.is_old(*index)) {
+            let (Some(old), Some(current)) = (mirrored.legs[index].meta, mirrored.legs[order[0]].meta) else {
+                continue;
+            };
+            let header = |meta| read_on_disk::<RAID_HEADER>(self.world, vg, meta);
+            match header(old) {
+                Ok(old) if record.needs_rebuild(index) || needs_rebuild(&old, &header(current)?) => rebuilt.push(index),
+                Ok(_) => {}
+                Err(stop) => {
+                    crate::say::error(format_args!("WARNING: {}/{}: is left out: {}", vg.name, old.name, stop.message));
+                    unreadable.push(index);
+                }
+            }
+        }
+        Ok((rebuilt, unreadable))
     }
 
     /// Whether the running table has the volume's length and just the legs that can be used.
@@ -229,6 +254,7 @@ fn table(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, order: &[usize], rebuilt: &[
             let device = |index, part| if order.contains(&index) { dm_uuid(vg, part) } else { "-".into() };
             let parts = legs.iter().enumerate().flat_map(|(index, leg)| leg.parts().map(move |part| (index, part)));
             let devices: Vec<_> = parts.map(|(index, part)| device(index, part)).collect();
+            let rebuilt: Vec<_> = rebuilt.iter().filter(|index| order.contains(index)).collect();
             let rebuild: String = rebuilt.iter().map(|index| format!(" rebuild {index}")).collect();
             let count = 3 + 2 * rebuilt.len();
             ("raid", format!("raid1 {count} 0{rebuild} region_size {region_size} {} {}", legs.len(), devices.join(" ")))
