@@ -1,6 +1,7 @@
 //! Keeps the volumes that this host mirrors (see `copies::mirror`): looks at their tables, and carries out what
 //! [`decide`] says.
 
+mod alone;
 mod decide;
 mod refresh;
 
@@ -22,6 +23,8 @@ use crate::known::{Known, View};
 const STEADY: Duration = Duration::from_millis(900);
 /// How long a volume may be suspended before vg-keeper believes that vg-tool was ended.
 const SUSPENDED: Duration = Duration::from_secs(3);
+/// How long writes wait for vg-tool after a part was let go.
+const HELD: Duration = Duration::from_secs(10);
 /// At most this many volumes of one host are filled at a time.
 const AT_ONCE: usize = 2;
 
@@ -133,6 +136,16 @@ impl Mirrors {
                             Err(error) => log(format_args!("gate of {id}: {error}")),
                         }
                     }
+                }
+                Step::Reload if stored.mirror.parts().any(is_let_go) && since.elapsed() >= HELD => {
+                    match alone::go_on(control, cluster, stored, gates) {
+                        Ok(Some(leg)) => {
+                            log(format_args!("{path}: goes on with {leg} alone, without waiting for vg-tool"));
+                        }
+                        Ok(None) => {}
+                        Err(error) => log(format_args!("{path}: its writes still wait: {error:#}")),
+                    }
+                    refreshes.hurry(&path);
                 }
                 Step::Reload if stored.mirror.parts().any(is_let_go) || since.elapsed() >= SUSPENDED => {
                     refreshes.hurry(&path);

@@ -1,0 +1,43 @@
+//! Lets a volume of type `mirror` go on with one leg, without vg-tool. After an error that type holds all writes until its
+//! table is replaced. vg-tool needs the group's lock for that, and the command that has the lock may itself wait for one of
+//! those writes.
+
+use anyhow::Context as _;
+use copies::mirror::{LEGS, Stored};
+use nines_cli::now;
+use nines_sys::dm::{By, Control, Event, Target};
+
+use crate::Gates;
+use crate::cluster::Cluster;
+
+/// Returns the name of the leg. `None`: the volume holds no writes, or has no leg to go on with.
+pub fn go_on(
+    control: &Control,
+    cluster: &mut Cluster,
+    stored: &mut Stored,
+    gates: &Gates,
+) -> anyhow::Result<Option<String>> {
+    let uuid = format!("LVM-{}{LEGS}", stored.id);
+    let legs = By::Uuid(&uuid);
+    // vg-tool suspends the device before it reads the record.
+    let running = || -> anyhow::Result<Option<u64>> {
+        let is_running = control.status(legs)?.is_some_and(|info| !info.suspended && !info.inactive_table);
+        Ok(control.table(legs, false)?.first().filter(|it| is_running && it.kind == "mirror").map(|it| it.length))
+    };
+    let works = |id: &str| gates.get(id).is_some_and(|seen| seen.gate.holds && !seen.gate.failed);
+    let index = stored.mirror.legs.iter().position(|leg| leg.copy.current && works(&leg.copy.id));
+    let (Some(index), Some(_)) = (index, running()?) else { return Ok(None) };
+    let mut next = stored.mirror.clone();
+    next.log_is_old = true;
+    for (_, leg) in next.legs.iter_mut().enumerate().filter(|(other, _)| *other != index) {
+        leg.mark(false, now(), "a disk of its volume failed while the group was locked");
+    }
+    let leg = next.legs[index].copy.clone();
+    cluster.mirror(stored, next).inspect_err(|_| stored.mirror.legs.clear())?;
+    let image = control.status(By::Uuid(&format!("LVM-{}", leg.id)))?.context("the device of its leg is gone")?;
+    let Some(length) = running()? else { return Ok(None) };
+    let params = format!("{}:{} 0", image.major, image.minor);
+    control.load(legs, &[Target { start: 0, length, kind: "linear".into(), params }], false)?;
+    control.swap(legs, Event::OURS)?;
+    Ok(Some(leg.volume))
+}
