@@ -94,8 +94,12 @@ reads node1 waited
 is_whole node1
 
 echo 'the other host loses its power, and returns'
+# A command that has the group's lock may wait for one of these writes.
+daemon node1 locker 'flock /run/lock/lvm/V_vg sleep 999'
+await node1 30 '! flock -n /run/lock/lvm/V_vg true'
 "$LAB" kill node2
 writes node1 alone 3
+on node1 'kill -TERM -$(cat /run/locker.pid)'
 has_legs node1 'current old' || fail "$(legs node1)"
 returns node2
 is_whole node1
@@ -103,6 +107,7 @@ legs_are_equal node1
 
 echo 'their own host loses its power'
 writes node1 last 5
+on node1 'vg-tool lvcreate -s -L 4M --addtag vg-tool.transient -n backup vg/raid /dev/vdc'
 "$LAB" kill node1
 await node2 60 "vg-tool lvchange -aey $paths"
 reads node2 alone 3
@@ -122,6 +127,7 @@ returns node2
 is_whole node1
 legs_are_equal node1
 reads node1 accepted 9
+on node1 'vg-tool lvs vg/backup | grep swi-I && vg-tool lvremove -y vg/backup'
 ! on node1 'dd if=/dev/vg/raid bs=1M skip=7 count=1 iflag=direct' | grep -q newest || fail 'the two legs were mixed'
 
 echo 'a disk that is lost for good is replaced'

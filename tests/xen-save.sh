@@ -22,6 +22,10 @@ says 'its lock is with 10.77.0.1'
 fails 2 at a xen-domctl save web web.xen
 says 'web: not saved: xl save: exit status: 1; it runs here'
 rm a/xl/fail-save
+: >vg/merges-spare
+fails 1 at a xen-domctl save web web.xen
+says 'vg/spare: a snapshot is being merged into it'
+rm vg/merges-spare
 equal 'the former file' "$(cat web.xen)" former
 web_runs a
 
@@ -37,7 +41,16 @@ grep -q 'not saved: interrupted; it runs here' interrupted || fail "$(cat interr
 web_runs a
 
 echo 'a saved domain keeps its lock and its volumes, and does not start'
+guest db '' 'phy:/dev/xen/guest,xvda,w'
+at b xen-domctl create db.cfg
+: >b/xl/hold-save
+start slower at b xen-domctl save db web.xen
+wait_for 30 test -e b/xl/at-save
 at a xen-domctl save web web.xen
+rm b/xl/hold-save
+fails 1 wait "$pid"
+grep -q 'has the memory of the saved domain web.*it runs here' slower || fail "a save to the same file: $(cat slower)"
+at b xen-domctl destroy db
 web_is_saved
 equal 'the file' "$(stat -c %a web.xen) $(listed saved) $(listed host)" "600 10.77.0.1:$tmp/web.xen 10.77.0.1"
 for command in 'create web.cfg' 'shutdown web' 'pause web' 'save web again.xen'; do
@@ -48,7 +61,6 @@ done
 guest thief '' 'phy:/dev/vg/spare,xvda,w'
 fails 1 at b xen-domctl create thief.cfg
 says 'its volume vg/spare belongs to web, which is saved'
-guest db '' 'phy:/dev/xen/guest,xvda,w'
 at a xen-domctl create db.cfg
 fails 1 at a xen-domctl save db web.xen
 says 'has the memory of the saved domain web'
@@ -64,6 +76,10 @@ fails 1 at a xen-domctl restore db web.xen
 says 'has the domain web, not db'
 fails 2 at a env XL_MEMORY=32 xen-domctl restore web.xen
 says 'web: not restored: xl restore: exit status: 1; it is saved to'
+: >vg/merges-spare
+fails 1 at a xen-domctl restore web.xen
+says 'vg/spare: a snapshot is being merged into it'
+rm vg/merges-spare
 printf 'mounted' | dd of=vg/data-spare bs=1 seek=1080 conv=notrunc status=none
 fails 1 at a xen-domctl restore web.xen
 says 'data-spare: has changed since the save'
@@ -77,7 +93,7 @@ fails 1 at b xen-domctl create web.cfg
 at b xen-domctl restore web web.xen
 web_runs b
 cmp memory b/xl/memory-web
-equal 'gates' "$(cat vg/gates-b)" vg/spare
+equal 'gates' "$(tail -n 1 vg/gates-b)" vg/spare
 fails 1 at a xen-domctl restore web.xen
 says 'web was restored, started or destroyed since'
 

@@ -54,6 +54,30 @@ vg-tool lvconvert -q --merge v/kept
 equal "origin and other snapshot" "$(got o) $(got later)" 'one two'
 vg-tool lvremove -q -y v/o
 
+# A snapshot whose disk has failed is still invalid after the next activation.
+vg-tool lvcreate -q -y -n o -L 8M v
+vg-tool lvcreate -q -s -n failed -L 4M v/o
+dmsetup wipe_table v-failed-cow
+put o newer
+vg-tool lvchange -an v/o
+vg-tool lvchange -ay v/o
+equal "a snapshot whose disk has failed" "$(column failed lv_attr)" swi-I-s---
+vg-tool lvremove -q -y v/failed
+
+# A transient snapshot outlives changes of its origin, but not its deactivation.
+vg-tool lvcreate -q -s -n brief -L 4M --addtag vg-tool.transient v/o
+put o newest
+vg-tool lvchange --gate v/o
+vg-tool lvextend -q -L +4M v/brief
+equal "a transient snapshot" "$(got brief)" newer
+vg-tool lvchange -an v/o
+refused invalidated lvconvert --merge v/brief
+vg-tool lvchange -ay v/o
+vg-tool lvchange --refresh --gate v/o
+equal "afterwards" "$(column brief lv_attr) $(got o) $(got brief 2>/dev/null)" 'swi-I-s--- newest '
+vg-tool lvremove -q -y v/brief
+vg-tool lvremove -q -y v/o
+
 # Thin volumes.
 vg-tool lvcreate -q -T -L 16M -V 64M -n t v/p 2>/dev/null
 put t one
@@ -85,6 +109,14 @@ cmp /dev/v/virgin /dev/v/thin
 [ "$(column thin data_percent | cut -d. -f1)" -lt 50 ] || fail "a thin clone uses $(column thin data_percent)%"
 refused 'already exists' clone v/virgin v/thick
 refused 'in use' clone v/virgin v/new 3</dev/v/virgin
+# The source is written after the clone has read its start.
+strace -f -qq -o trace -e trace=fallocate -e inject=fallocate:signal=STOP:when=1 vg-tool clone v/virgin v/torn 2>err &
+until grep -qs 'stopped by SIGSTOP' trace; do sleep 0.1; done
+put virgin meanwhile
+# Each of its threads stops it once.
+while kill -CONT "$(pidof vg-tool)"; do sleep 0.1; done 2>/dev/null
+! wait $! || fail "a source that has changed was cloned"
+equal "a torn clone" "$(grep -c 'has changed while it was copied' err) $(vg-tool lvs v | grep -c torn)" '1 0'
 
 # A request that waits in a gate is still there after the volume has grown and got a snapshot.
 vg-tool lvchange --gate v/thick

@@ -8,7 +8,7 @@ use lvm2_edit::{merge_snapshot, merge_thin, remove_volumes};
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Usage;
 
-use crate::active::{is_merging, mappable, usage};
+use crate::active::{has_expired, is_merging, mappable, usage};
 use crate::change::{Change, change_group};
 use crate::inactive;
 use crate::lock::resizing;
@@ -32,6 +32,10 @@ pub fn merge(session: &Session, group: &str, name: &str) -> Result<()> {
             .lv(name)
             .ok_or_else(|| Stop::failed(format_args!("Failed to find logical volume \"{group}/{name}\"")))?;
         mappable(&vg, lv)?;
+        let origin = vg.snapshot(lv).map(|snapshot| snapshot.origin).or(vg.named_by(lv, "origin"));
+        if let (Some(cluster), Some(origin)) = (&mut opened.cluster, origin) {
+            cluster.check_unsaved(&vg, &[origin, lv])?;
+        }
         Ok((mark(session, opened, &vg, lv)?, (vg.clone(), lv.clone())))
     })?;
     let Some(snapshot) = vg.snapshot(&store) else {
@@ -82,7 +86,8 @@ fn mark(session: &Session, opened: &mut Opened, vg: &Vg, lv: &Lv) -> Result<Chan
         opened.activation(session)?.refresh(vg.root(lv))?;
         return Ok(Change::Nothing);
     }
-    if usage(session.need_mapper()?, vg, lv).at(&lv.name)? == Some(Usage::Invalid) {
+    let mapper = session.need_mapper()?;
+    if usage(mapper, vg, lv).at(&lv.name)? == Some(Usage::Invalid) || has_expired(mapper, vg, snapshot).at(&lv.name)? {
         return Err(Stop::failed(format_args!("Unable to merge invalidated snapshot LV {}/{}.", vg.name, lv.name)));
     }
     Ok(Change::Write(merge_snapshot(vg.clone(), lv)?))

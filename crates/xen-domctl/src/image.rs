@@ -7,14 +7,20 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use nines_cli::{Exit, No, log};
+use nines_proto::ctl::Mode;
 use nix::sys::statvfs::statvfs;
 
+use crate::lock::Cluster;
 use crate::program::CalledOff;
 use crate::running::Running;
 use crate::state::remove;
 use crate::unfinished::{Work, conclude};
 use crate::xl::utf8;
 use crate::{Context, pause, progress};
+
+/// The cluster's lock under which a file gets its name, and how long another command may have it.
+const TURN: &str = "xen-domctl-files";
+const TURN_MS: u64 = 60_000;
 
 /// A file that is to get a domain's memory.
 #[derive(Debug)]
@@ -71,14 +77,31 @@ impl Image {
         Ok(file)
     }
 
-    /// Makes the file durable under its own name.
-    pub fn complete(&self, written: &File) -> anyhow::Result<()> {
-        let complete = || {
-            written.sync_all()?;
-            fs::rename(&self.part, &self.file)?;
-            File::open(self.file.parent().unwrap_or(&self.file))?.sync_all()
-        };
-        complete().with_context(|| self.file.display().to_string())
+    /// Makes the file durable under its own name, unless a domain was saved to that meanwhile. Then runs `announce`. No
+    /// other file gets its name in between, on any host.
+    pub fn complete<T>(
+        &self,
+        cluster: &mut Cluster,
+        written: &File,
+        announce: impl FnOnce(&mut Cluster) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let named = || self.file.display().to_string();
+        written.sync_all().with_context(named)?;
+        // Without a majority no save can end, and a dump should still work.
+        let has_turn = cluster.client.status()?.quorate;
+        if has_turn {
+            cluster.client.lock(TURN, Mode::Ex, Some(TURN_MS), &named()).context(TURN)?;
+        }
+        let announced = cluster.refuse_to_overwrite(&self.file).and_then(|()| {
+            fs::rename(&self.part, &self.file).with_context(named)?;
+            File::open(self.file.parent().unwrap_or(&self.file)).and_then(|it| it.sync_all()).with_context(named)?;
+            announce(cluster)
+        });
+        if has_turn {
+            // The lock also ends with the connection.
+            let _ = cluster.client.unlock(TURN);
+        }
+        announced
     }
 }
 
@@ -92,10 +115,11 @@ pub fn dump_core(context: &Context, typed: &str, file: &Path) -> anyhow::Result<
 pub fn dump(context: &Context, running: &mut Running, file: &Path) -> anyhow::Result<()> {
     let image = Image::new(running, file)?;
     running.cluster.refuse_to_overwrite(&image.file)?;
-    let Running { run, name, guard, row, .. } = &*running;
-    let resume = !row.is_paused() && !row.has_ended();
-    Work::Write { part: image.part.clone(), resume }.begin(run, name)?;
+    let resume = !running.row.is_paused() && !running.row.has_ended();
+    Work::Write { part: image.part.clone(), resume }.begin(&running.run, &running.name)?;
     let held = if resume { pause::hold(context, running) } else { Ok(()) };
-    let done = held.and_then(|()| image.complete(&image.write(context, running, &["dump-core"])?));
+    let written = held.and_then(|()| image.write(context, running, &["dump-core"]));
+    let Running { run, name, guard, cluster, .. } = running;
+    let done = written.and_then(|file| image.complete(cluster, &file, |_| Ok(())));
     conclude(context, run, name, guard, done.with_context(|| format!("{name}: not dumped")))
 }

@@ -31,6 +31,8 @@ pub struct Listed {
     pub lacks_disk: bool,
     /// The host mirrors it.
     pub mirrored: bool,
+    /// A snapshot is to be merged into it. If that has not begun, it does at the next activation.
+    pub merges: bool,
     /// Its two paths below /dev.
     pub names: [String; 2],
     /// Its device numbers while it is active here.
@@ -148,6 +150,7 @@ mod tests {
             open: false,
             lacks_disk: false,
             mirrored: false,
+            merges: false,
             names: [format!("/dev/{vg}/{lv}"), format!("/dev/mapper/{mapper}")],
             device: None,
         };

@@ -233,17 +233,19 @@ fn parse_lvs(text: &str) -> anyhow::Result<Vec<Listed>> {
             return Some(None);
         }
         // The sixth character of vg_attr, as in wz--nc, marks a clustered group. The fifth and sixth of lv_attr, as in
-        // -wi-ao----, mark an active volume and an open device, and the ninth a missing disk.
+        // -wi-ao----, mark an active volume and an open device, and the ninth a missing disk. A parked volume is
+        // suspended.
         let known = group.len() == 6 && volume.len() >= 6 && group.is_ascii() && volume.is_ascii();
         known.then_some(())?;
         Some(Some(Listed {
             volume: format!("{vg}/{lv}").parse().ok()?,
             id: format!("{vg_id}{lv_id}").replace('-', ""),
             clustered: group.ends_with('c'),
-            active: volume.as_bytes()[4] == b'a',
+            active: matches!(volume.as_bytes()[4], b'a' | b's'),
             open: volume.as_bytes()[5] == b'o',
             lacks_disk: volume.starts_with('-') && volume.as_bytes().get(8) == Some(&b'p'),
             mirrored: volume.starts_with(['m', 'M', 'r', 'R']),
+            merges: volume.starts_with('O'),
             names: [path.to_owned(), mapper.to_owned()],
             device: major.parse().ok().zip(minor.parse().ok()),
         }))

@@ -145,6 +145,9 @@ pub struct Saved {
     pub start: u64,
     #[serde(default)]
     pub disks: Vec<Fingerprint>,
+    /// The ids of its volumes. vg-tool merges no snapshot into them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
     /// The host that has last asked for the domain's lock.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub asked_by: String,

@@ -114,6 +114,7 @@ impl<'a> Activation<'a> {
             return self.cluster.as_deref_mut().map_or(Ok(()), |cluster| cluster.unlock_lv(vg, root));
         }
         mappable(vg, lv)?;
+        self.note_invalid(origin);
         let mut others = active(self.mapper, vg, root)?;
         others.retain(|other| vg.snapshot(other).map_or(*other, |snapshot| snapshot.origin).id != origin.id);
         // A pool that stayed would keep its volumes from every other host.

@@ -32,7 +32,7 @@ pub use intent::Intent;
 pub use kernel::{Kernel, Udev};
 pub use mirror::{numbers, top};
 pub use nodes::Nodes;
-pub use snapshot::is_merging;
+pub use snapshot::{has_expired, is_merging};
 pub use stack::mappable;
 pub use table::targets;
 pub use thin::TPOOL;
@@ -123,6 +123,12 @@ pub fn working_uuid(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<Option<
 /// # Errors
 /// The kernel does not answer.
 pub fn usage(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<Option<Usage>> {
+    if let Some(snapshot) = vg.snapshot(lv)
+        && working_uuid(mapper, vg, lv)?.is_some()
+        && has_expired(mapper, vg, snapshot)?
+    {
+        return Ok(Some(Usage::Invalid));
+    }
     let uuid = if lv.kind() == "thin" && !vg.snapshots_of(lv).is_empty() {
         let real = dm_uuid(vg, lv) + snapshot::REAL;
         mapper.status(&real)?.map(|_| real)

@@ -6,16 +6,23 @@
 //! VG-snap     snapshot ─────────> VG-origin-real, and VG-snap-cow with the snapshot's extents
 //! ```
 
+use std::io;
+
 use copies::gate::BEHIND;
 use lvm2_format::family::Snapshot;
 use lvm2_format::{Lv, Vg};
+use nines_sys::dm::Usage;
 
 use super::stack::{Layer, Stack, Table};
-use super::{Mapper, dm_uuid, working_uuid};
+use super::wipe::invalidate_on_disk;
+use super::{Activation, Mapper, dm_uuid, working_uuid};
 use crate::stop::{Context, Result};
 
 pub const REAL: &str = "-real";
 pub const COW: &str = "-cow";
+/// A snapshot with this tag lives only as long as its origin stays active. So the origin can be activated without the
+/// snapshot's disk, and nobody has to remember that it was.
+const TRANSIENT: &str = "vg-tool.transient";
 
 impl<'a> Stack<'a> {
     /// Adds the layers of a volume's snapshots, and returns its own. `table` maps its data.
@@ -35,6 +42,11 @@ impl<'a> Stack<'a> {
         }
         let mut own = Table::line(vg.sectors(lv), "snapshot-origin", below.clone());
         for snapshot in snapshots {
+            if has_expired(self.mapper, vg, snapshot).at(&lv.name)? {
+                let table = Table::line(vg.sectors(snapshot.tie), "error", String::new());
+                self.push_own(self.own(snapshot.store, table))?;
+                continue;
+            }
             let cow = Layer { read_only: Some(false), ..self.inner(snapshot.store, COW, Table::Extents) };
             let params = format!("{below} {} P {}", cow.uuid, snapshot.chunk);
             self.layers.push(cow);
@@ -63,6 +75,42 @@ impl<'a> Stack<'a> {
         }
         Ok(!is_open || is_merging(self.mapper, self.vg, snapshot.origin)?)
     }
+}
+
+impl Activation<'_> {
+    /// Notes on their disks which snapshots of a volume are invalid. The kernel could not if that disk has failed, and
+    /// would take the snapshot for a good one at its next activation.
+    pub(super) fn note_invalid(&self, origin: &Lv) {
+        let vg = &*self.group.vg;
+        for Snapshot { store, .. } in vg.snapshots_of(origin) {
+            let usage =
+                working_uuid(self.mapper, vg, store).ok().flatten().and_then(|it| self.mapper.usage(&it).ok()?);
+            if usage == Some(Usage::Invalid)
+                && let Err(stop) = invalidate_on_disk(self.world, vg, store)
+            {
+                let (name, why) = (format!("{}/{}", vg.name, store.name), stop.message);
+                crate::say::error(format_args!(
+                    "WARNING: Remove {name}. It is invalid, and its disk does not say so: {why}"
+                ));
+            }
+        }
+    }
+}
+
+/// Whether the snapshot is transient, and its origin has been inactive since it was made.
+///
+/// # Errors
+/// The kernel does not answer.
+pub fn has_expired(mapper: &dyn Mapper, vg: &Vg, snapshot: Snapshot<'_>) -> io::Result<bool> {
+    let Snapshot { store, origin, is_merging, .. } = snapshot;
+    if is_merging
+        || store.tags.iter().all(|tag| tag != TRANSIENT)
+        || mapper.status(&(dm_uuid(vg, store) + COW))?.is_some()
+    {
+        return Ok(false);
+    }
+    // Only a new snapshot has no device while its origin has one.
+    Ok(working_uuid(mapper, vg, origin)?.is_none() || working_uuid(mapper, vg, store)?.is_some())
 }
 
 /// Whether the kernel has begun to merge a snapshot into the volume.

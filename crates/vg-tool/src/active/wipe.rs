@@ -42,6 +42,18 @@ pub fn clear_on_disk(world: &World, vg: &Vg, lv: &Lv) -> Result<()> {
     Ok(())
 }
 
+/// Marks a snapshot as invalid in the header of its store: see `disk_header` in Linux, `drivers/md/dm-snap-persistent.c`.
+///
+/// # Errors
+/// The disk is missing, or cannot be written.
+pub fn invalidate_on_disk(world: &World, vg: &Vg, store: &Lv) -> Result<()> {
+    let mut header = read_on_disk::<512>(world, vg, store)?;
+    header[..8].copy_from_slice(b"SnAp\0\0\0\0");
+    let (device, sector) = place(world, vg, store, &store.segments[0])?;
+    let disk = Disk::open(&device.path, true, false).at(device.name())?;
+    disk.write(sector * 512, &header).and_then(|()| disk.sync()).at(device.name())
+}
+
 /// Reads the first bytes of a volume directly from its disk, where no gate can hold the request.
 ///
 /// # Errors

@@ -15,6 +15,8 @@ use std::os::fd::AsFd;
 use lvm2_format::{Lv, Vg};
 use nines_proto::ctl::{Client, ErrorKind, Failure, LockHolder, MemberState, Mode, Status};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use xen_plan::Saved;
+use xen_plan::keys::SAVED;
 
 use crate::stop::{Result, Stop};
 
@@ -159,6 +161,26 @@ impl Cluster {
         let name = format!("{}/{}", vg.name, lv.name);
         Err(Stop::failed(format_args!("Logical volume {name} must be active for this host alone."))
             .then(format_args!("Run this first: vg-tool lvchange -aey {name}")))
+    }
+
+    /// Checks that no saved domain has one of these volumes. Its guest's memory fits only what they have now.
+    ///
+    /// # Errors
+    /// A domain has one, or the cluster has no majority.
+    pub fn check_unsaved(&mut self, vg: &Vg, lvs: &[&Lv]) -> Result<()> {
+        let (_, entries) = self.client.keys(SAVED, false).map_err(|error| Stop::failed(error.with_causes()))?;
+        for entry in entries {
+            let volumes = serde_json::from_str::<Saved>(&entry.value).unwrap_or_default().volumes;
+            if let Some(lv) = lvs.iter().find(|lv| volumes.contains(&format!("{}{}", vg.id.compact(), lv.id.compact())))
+            {
+                let (name, domain) = (format!("{}/{}", vg.name, lv.name), nines_cli::clean(&entry.key[SAVED.len()..]));
+                return Err(Stop::failed(format_args!("Logical volume {name} belongs to the saved domain {domain}."))
+                    .then(format_args!(
+                        "Restore it and shut it down, or give its memory up: xen-domctl destroy {domain}"
+                    )));
+            }
+        }
+        Ok(())
     }
 
     /// Gives the lock of a logical volume back. It is no error if this host does not have it.

@@ -18,6 +18,7 @@ use nines_proto::ctl::{KeyEntry, MemberState};
 use xen_plan::{Keyed, Saved, Wanted, keys};
 
 use crate::lock::Cluster;
+use crate::volume::Surveyed;
 use trailer::Trailer;
 
 pub use restore::{finish as finish_restore, restore};
@@ -30,6 +31,12 @@ const RELEASED: u64 = 30_000;
 
 fn read(entry: &KeyEntry) -> anyhow::Result<Saved> {
     serde_json::from_str(&entry.value).with_context(|| format!("{}: cannot be read", entry.key))
+}
+
+/// Refuses volumes that would go back in time under the guest's memory. `advice` says what to do instead.
+fn refuse_merges(surveyed: &[Surveyed], advice: &str) -> Result<(), No> {
+    let Some(Surveyed { on, .. }) = surveyed.iter().find(|disk| disk.on.merges) else { return Ok(()) };
+    Err(No(format!("{}: a snapshot is being merged into it, or will be at its next activation; {advice}", on.volume)))
 }
 
 impl Cluster {
@@ -72,7 +79,11 @@ impl Cluster {
     /// Refuses to overwrite the file of a saved domain.
     pub fn refuse_to_overwrite(&mut self, file: &Path) -> anyhow::Result<()> {
         let Some(Trailer { name, token, .. }) = Trailer::at(file) else { return Ok(()) };
-        if self.last_seen_saved(&name).is_none_or(|saved| saved.token != token) {
+        let newest = self.client.status()?.quorate.then(|| self.saved(&name)).transpose()?;
+        if newest
+            .map_or_else(|| self.last_seen_saved(&name), |saved| saved.map(|it| it.value))
+            .is_none_or(|saved| saved.token != token)
+        {
             return Ok(());
         }
         Err(No(format!("{}: has the memory of the saved domain {name}; take another file", file.display())).into())

@@ -11,6 +11,7 @@ use nines_cli::{Exit, No, log};
 use xen_plan::Saved;
 
 use super::fingerprint::Written;
+use super::refuse_merges;
 use super::save::keep_running;
 use super::trailer::{Trailer, Unfit};
 use crate::create::refuse_running;
@@ -125,6 +126,7 @@ fn prepare_disks(
     if let Some(new) = volumes.iter().find(|used| record.volumes.iter().all(|then| then.id != used.id)) {
         return Err(No(format!("{}: is not the volume that the domain had", new.volume)).into());
     }
+    refuse_merges(&surveyed, &format!("xen-domctl create --discard-saved {name} boots the domain"))?;
     cluster.refuse_conflicts(name, &record, |_| None)?;
     let denials = copies.as_ref().map(|entry| wait_for_denials(cluster, &entry.record));
     let undenied = denials.transpose()?.unwrap_or_default();

@@ -11,9 +11,9 @@ use nines_cli::{Exit, No, log, now};
 use nines_proto::ctl::KeyOwner;
 use xen_plan::{Saved, Wanted, keys};
 
-use super::WHY;
 use super::fingerprint::Written;
 use super::trailer::Trailer;
+use super::{WHY, refuse_merges};
 use crate::identity::Identity;
 use crate::image::Image;
 use crate::lock::Cluster;
@@ -62,6 +62,7 @@ fn prepare(context: &Context, running: &mut Running, image: &Image) -> anyhow::R
     }
     domain.set_uuid(&row.uuid);
     let surveyed = context.vg_tool.survey(domain)?;
+    refuse_merges(&surveyed, "shut the domain down instead")?;
     check_gates(&gates(&uses(domain, &surveyed))).map_err(No)?;
     Ok(surveyed)
 }
@@ -87,15 +88,20 @@ fn write_and_destroy(
     Trailer::of(&file).context("what xl has written")?;
 
     Work::Save { part: image.part.clone(), file: image.file.clone(), token: token.clone() }.begin(run, name)?;
-    image.complete(&file)?;
-    if !context.xl.is_paused(row.id)? {
-        bail!("it has not stayed paused");
-    }
     let (host, start) = (cluster.client.status()?.node, cluster.registered(name)?.revision);
     let path = image.file.display().to_string();
-    let mut saved = Saved { token, file: path, host, since: now(), start, disks, ..Saved::default() };
+    let volumes = surveyed.iter().map(|disk| disk.on.id.clone()).collect();
+    let mut saved = Saved { token, file: path, host, since: now(), start, disks, volumes, ..Saved::default() };
     let key = keys::saved(name);
-    cluster.client.put(&key, &serde_json::to_string(&saved)?, None, KeyOwner::Cluster).context(key.clone())?;
+    let announce = |cluster: &mut Cluster, saved: &Saved| {
+        cluster.client.put(&key, &serde_json::to_string(saved)?, None, KeyOwner::Cluster).context(key.clone())
+    };
+    image.complete(cluster, &file, |cluster| {
+        if !context.xl.is_paused(row.id)? {
+            bail!("it has not stayed paused");
+        }
+        announce(cluster, &saved)
+    })?;
     cluster.keep_saved(name)?;
     context.xl.change(&["destroy", &row.id.to_string()], guard)?;
     context.xl.destroy(identity)?;
@@ -104,7 +110,7 @@ fn write_and_destroy(
         && disks != saved.disks
     {
         saved.disks = disks;
-        cluster.client.put(&key, &serde_json::to_string(&saved)?, None, KeyOwner::Cluster).context(key)?;
+        announce(cluster, &saved)?;
     }
     Ok(())
 }
