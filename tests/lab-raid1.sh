@@ -43,3 +43,11 @@ mark
 "$LAB" kill node2
 comes_back node1
 are_current vg/root_rimage_0 || fail "$(ask xen-domctl copies)"
+
+echo 'it was writing to both legs at that time, and they become equal'
+boots node2
+wait_for 60 all_joined
+wait_for 60 are_current "$legs"
+# shellcheck disable=SC2016 # for that shell
+on node1 'xen-domctl pause web; for leg in 0 1; do dd if=/dev/mapper/vg-root_rimage_$leg bs=4M iflag=direct status=none | md5sum; done' >"$tmp/sums"
+equal 'different legs' "$(wc -l <"$tmp/sums") $(sort -u "$tmp/sums" | wc -l)" '2 1'

@@ -9,6 +9,7 @@ use super::family::check_alone;
 use super::mirror::top;
 use super::stack::{Layer, Stack, Table, possible};
 use super::{Activation, dm_uuid, flush};
+use crate::limits;
 use crate::lock::LvMode;
 use crate::stop::{Context, Result, Stop};
 
@@ -23,6 +24,9 @@ impl Activation<'_> {
         };
         check_alone(vg, lv)?;
         // A domain must not move to a host where its requests would wait for ever.
+        if !limits::may_activate(self.conf, vg, lv) {
+            return Err(Stop::failed(format_args!("Not parking {name}: see activation/volume_list in lvm.conf.")));
+        }
         if top(self.mapper, vg, lv)?.is_none() {
             self.check_in_reach(vg, lv, &mirrored)?;
         }

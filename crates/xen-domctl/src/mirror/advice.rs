@@ -25,6 +25,10 @@ const RE_ADD: &str = r#"  In the guest:
 
 /// Prints what happens when a disk of the domain is lost and returns. The domain may run on any host, or nowhere.
 pub fn advise(cluster: &mut Cluster, domain: &Domain, surveyed: &[Surveyed]) -> anyhow::Result<()> {
+    let (by_host, surveyed): (Vec<_>, Vec<_>) = surveyed.iter().partition(|disk| disk.on.mirrored);
+    for Surveyed { on, .. } in by_host {
+        writeln!(nines_cli::stdout(), "{}: {} is mirrored by its host, and heals by itself", domain.name, on.volume)?;
+    }
     if surveyed.is_empty() {
         return Ok(());
     }
@@ -42,7 +46,7 @@ pub fn advise(cluster: &mut Cluster, domain: &Domain, surveyed: &[Surveyed]) -> 
         };
         Volume { name, id: on.id.clone(), disk: String::new(), state }
     };
-    let volumes: Vec<_> = surveyed.iter().map(volume).collect();
+    let volumes: Vec<_> = surveyed.into_iter().map(volume).collect();
     let record = entry.map(|entry| entry.record).unwrap_or_default();
     Ok(write(&mut nines_cli::stdout(), &domain.name, &record, &volumes)?)
 }
