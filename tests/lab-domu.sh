@@ -14,6 +14,8 @@ things() {
 }
 is_as_before() { [ "$(things)" = "$before" ]; }
 says() { grep -q -- "$1" "$tmp/err" || fail "not said: $1: $(cat "$tmp/err")"; }
+# put KEY JSON
+put() { jq -cn --arg key "$1" --arg value "$2" '{id: 1, op: "put", $key, $value}' | on node1 'socat -t 3 - UNIX:/run/cluster/cluster-join.sock,shut-none'; }
 # disk_of VOLUME: as node1 calls it.
 disk_of() { on node1 "vg-tool lvs --noheadings -o devices vg/$1" | sed 's/ //g; s/(.*//'; }
 # inside VOLUME COMMAND: runs it in the file system of one half of a mirror.
@@ -49,6 +51,14 @@ on node1 'grep -q node1 /etc/hosts' || fail "a link in the template has changed 
 fails 1 on node2 'domu-new web --from vg/small --no-enroll --size 16M'
 says 'web_mirror0: there is a volume of that name'
 
+echo 'no snapshot is merged under a saved guest'
+on node1 'vg-tool lvcreate -q -s -L 4M -n then vg/small'
+put xen/saved/asleep "$(on node1 'vg-tool lvs --noheadings -o vg_uuid,lv_uuid vg/small' | tr -d ' -' |
+    jq -Rc '{token: "t", file: "/f", host: "node2", since: 1, start: 1, volumes: [.]}')"
+fails 5 on node1 'vg-tool lvconvert --merge vg/then'
+says 'vg/small belongs to the saved domain asleep'
+on node1 'vg-tool lvremove -q -y vg/then'
+
 echo 'a backup that cannot be written, or is not whole'
 before=$(things)
 fails 2 on node1 'domu-backup web /dev/full'
@@ -77,10 +87,11 @@ vif = [ 'mac=aa:00:0a:00:00:0a, bridge=xenbr0' ]
 disk = [ 'phy:vg/db0,xvda,w', "vdev=xvdb, target=/dev/mapper/vg-db1", '/srv/cd.iso,,xvdc,cdrom' ]
 END
 # vg-keeper writes this record where Xen runs.
-on node1 'vg-tool lvs --noheadings -o lv_full_name,lv_uuid vg/db0 vg/db1' | jq -Rsc '[splits("\n") | select(. != "") | [splits(" +")]
-    | {volume: .[1], id: (.[2] | gsub("-"; "")), array: "a", current: (.[1] == "vg/db1"), since: 1}]
-    | {id: 1, op: "put", key: "xen/copies/db", value: ({generation: 1, copies: .} | tojson)}' |
-    on node1 'socat -t 3 - UNIX:/run/cluster/cluster-join.sock,shut-none'
+record=$(on node1 'vg-tool lvs --noheadings -o lv_full_name,lv_uuid vg/db0 vg/db1' | jq -Rsc '[splits("\n") | select(. != "") | [splits(" +")]
+    | {volume: .[1], id: (.[2] | gsub("-"; "")), array: "a", current: (.[1] == "vg/db1"), since: 1}] | {generation: 1, copies: .}')
+put xen/copies/db "$record"
+fails 1 on node2 'domu-new db --from vg/small --no-enroll'
+says 'a stopped domain of that name has vg/db0'
 on node1 'domu-backup db -' | tee "$tmp/db" | on node2 'domu-restore - copy'
 equal 'MiB in the backup' $(($(wc -c <"$tmp/db") >> 20)) 8
 equal 'the disks' "$({ disk_of copy0 && disk_of copy1; } | sort | xargs)" '/dev/etherd/e0.1 /dev/vdc'

@@ -55,9 +55,12 @@ prepare_domain() {
         | [$disks[] | select(.vg_name == $groups[0] and .pv_attr == "a--") | .host = (.pv_name as $disk | $all | host_of($disk; $targets))]
         | group_by(.host) | sort_by(-(map(.pv_free | tonumber) | add)) | map(map(.pv_name) | join(" "))
         | @sh "groups=\($groups | join(" ")) places=\(join("\n")) is_known=\(any($all[]; .name == $name))",
+          ($all | volumes | map(.lv_uuid | gsub("-"; ""))) as $ids
+          | @sh "former=\(first($all | key("xen/copies/" + $name).copies[]? | select(.id[-32:] | IN($ids[])).volume) // "")",
           @sh "has_record=\($all | key("xen/copies/" + $name) != null) taken=\($all | volumes | map(.lv_full_name) | join(" "))"' --arg vg "$vg")
     eval "$answer"
     ! "$is_known" || refuse "$name: the cluster has a domain of that name: see xen-domctl list --cluster"
+    [ -z "$former" ] || refuse "$name: a stopped domain of that name has $former: see xen-domctl copies $name"
     case $groups in
         '') die "there is no clustered volume group${vg:+ $vg}: see vg-tool vgs" ;;
         *' '*) die "say with --vg which group to use: $groups" ;;
