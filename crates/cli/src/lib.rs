@@ -7,24 +7,34 @@ mod age;
 mod boot;
 mod cause;
 mod clean;
+mod encoding;
 pub mod getopt;
+mod home;
 mod lines;
 mod log;
 mod ready;
 mod stdout;
 mod table;
+mod waiting;
 
 pub use age::{age, now};
 pub use boot::{NotYet, wait_until_there};
 pub use cause::cause;
 pub use clean::clean;
+pub use encoding::{UTF16, is_utf16};
+pub use home::LOG;
 pub use lines::each_line;
-pub use log::{log, never_wait_for_stderr, set_program};
+pub use log::{log, never_wait_for_stderr, set_program, warn};
 pub use ready::{Announcement, Ready};
 pub use stdout::{Stdout, StdoutClosed, is_stdout_closed, stdout, wait_readable};
 pub use table::{aligned, record};
+pub use waiting::saying_what_for;
 
+use std::ffi::OsString;
+use std::io;
 use std::process::ExitCode;
+
+use nix::errno::Errno;
 
 /// The exit status of a program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,19 +80,39 @@ pub fn run(program: &'static str, main: impl FnOnce() -> anyhow::Result<Exit>) -
         Ok(exit) => exit.into(),
         Err(error) if is_stdout_closed(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            log(format_args!("{error:#}"));
+            let needs_root = !nix::unistd::geteuid().is_root() && is_denied(&error);
+            log::at(
+                home::Priority::Error,
+                format_args!("{error:#}{}", if needs_root { "; this needs root" } else { "" }),
+            );
             if error.downcast_ref::<No>().is_some() { Exit::No.into() } else { Exit::Error.into() }
         }
     }
 }
 
+fn is_denied(error: &anyhow::Error) -> bool {
+    error.chain().any(|cause| {
+        cause.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
+            || matches!(cause.downcast_ref(), Some(Errno::EACCES | Errno::EPERM))
+    })
+}
+
+/// The command line with `--help` at its end, if it begins with the word `help`.
+#[must_use]
+pub fn as_help(words: &[OsString]) -> Option<Vec<OsString>> {
+    let [program, first, rest @ ..] = words else { return None };
+    (first == "help").then(|| [std::slice::from_ref(program), rest, &["--help".into()]].concat())
+}
+
 /// Parses the command line with clap: help and version go to stdout with exit 0, a usage error
-/// goes to stderr with exit 2.
+/// goes to stderr with exit 2. The word `help` is `--help` where it has no other meaning.
 ///
 /// # Errors
 /// The command line was wrong or asked for help, which has been printed. The error is the exit code.
 pub fn parse<P: clap::Parser>() -> Result<P, ExitCode> {
-    P::try_parse().map_err(|error| print(&error))
+    let words: Vec<_> = std::env::args_os().collect();
+    let parsed = P::try_parse_from(&words).or_else(|error| as_help(&words).map_or(Err(error), P::try_parse_from));
+    parsed.map_err(|error| print(&error))
 }
 
 /// Prints clap's help, version or usage error, and returns the exit code for it.
@@ -92,11 +122,11 @@ pub fn print(message: &clap::Error) -> ExitCode {
 }
 
 /// The exit code of a program that has printed a usage error, or the text that it was asked for.
-fn printed(result: &std::io::Result<()>, is_usage: bool) -> ExitCode {
+fn printed(result: &io::Result<()>, is_usage: bool) -> ExitCode {
     match result {
         _ if is_usage => Exit::Error.into(),
         // The reader of the help may end early, as in `--help | head`.
-        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
             log(format_args!("standard output: {error}"));
             Exit::Error.into()
         }
@@ -108,7 +138,6 @@ fn printed(result: &std::io::Result<()>, is_usage: bool) -> ExitCode {
 mod tests {
     use super::*;
     use anyhow::Context;
-    use std::io;
 
     #[test]
     fn a_broken_pipe_is_a_failure_unless_it_is_standard_output() {

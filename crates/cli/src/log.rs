@@ -1,13 +1,15 @@
-//! Lines for people on stderr, prefixed with the program's name.
+//! Lines for people on stderr, prefixed with the program's name. Under init they go to its log: see [`Home`].
 
 use std::fmt::Arguments;
-use std::io::Write;
 use std::os::fd::AsFd;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
+use crate::home::{Home, Priority};
+
+static HOME: OnceLock<Home> = OnceLock::new();
 static PROGRAM: OnceLock<&'static str> = OnceLock::new();
 static NEVER_WAITS: AtomicBool = AtomicBool::new(false);
 static LOST: AtomicU64 = AtomicU64::new(0);
@@ -15,6 +17,7 @@ static LOST: AtomicU64 = AtomicU64::new(0);
 /// Sets the program's name, which begins every line of [`log`]. Later calls change nothing.
 pub fn set_program(name: &'static str) {
     let _ = PROGRAM.set(name);
+    HOME.get_or_init(Home::find);
 }
 
 /// From now on, [`log`] drops lines that stderr cannot take at once, and later logs how many it has dropped.
@@ -33,16 +36,17 @@ fn is_writable(stderr: &impl AsFd) -> bool {
 /// file do not mix. Control characters other than newline and tab are escaped, because the message may contain bytes
 /// from a file or another host.
 pub fn log(message: Arguments<'_>) {
-    let stderr = std::io::stderr();
-    if NEVER_WAITS.load(Ordering::Relaxed) && !is_writable(&stderr) {
-        LOST.fetch_add(1, Ordering::Relaxed);
-        return;
-    }
+    at(Priority::Notice, message);
+}
+
+/// As [`log`], for something that does not work.
+pub fn warn(message: Arguments<'_>) {
+    at(Priority::Warning, message);
+}
+
+pub fn at(priority: Priority, message: Arguments<'_>) {
     let program = PROGRAM.get().map_or_else(String::new, |program| format!("{program}: "));
-    let mut line = match LOST.swap(0, Ordering::Relaxed) {
-        0 => program,
-        lost => format!("{program}{lost} lines are missing here, because standard error was blocked\n{program}"),
-    };
+    let mut line = program.clone();
     for c in message.to_string().chars() {
         if c.is_control() && c != '\n' && c != '\t' {
             line.extend(c.escape_default());
@@ -51,14 +55,24 @@ pub fn log(message: Arguments<'_>) {
         }
     }
     line.push('\n');
-    // If stderr is closed, there is no other place to report that.
-    let _ = stderr.lock().write_all(line.as_bytes());
+    let home = HOME.get().unwrap_or(&Home::Stderr);
+    if home.sends(priority, &line) {
+        return;
+    }
+    if NEVER_WAITS.load(Ordering::Relaxed) && !is_writable(&std::io::stderr()) {
+        LOST.fetch_add(1, Ordering::Relaxed);
+        return;
+    }
+    if let lost @ 1.. = LOST.swap(0, Ordering::Relaxed) {
+        line = format!("{program}{lost} lines are missing here, because standard error was blocked\n{line}");
+    }
+    home.write(priority, &line);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::io::{Read, pipe};
+    use std::io::{Read, Write, pipe};
 
     #[test]
     fn a_pipe_that_nobody_reads_takes_no_line() {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use nines_proto::ctl::{Mode, VALUE_DIGITS};
 
-const USAGE: &str = "clvm-lock [OPTIONS] <RESOURCE> -- <COMMAND>...
+const USAGE: &str = "clvm-lock [OPTIONS] <RESOURCE> [--] <COMMAND>...
        clvm-lock [OPTIONS] -c <COMMAND> <RESOURCE>
        clvm-lock run|take|convert|drop|list ...";
 
@@ -34,6 +34,9 @@ pub struct Run {
     /// The same as -m PR: several readers can have the lock at once, as with flock(1)
     #[arg(short, long)]
     shared: bool,
+    /// The same as -m EX, as with flock(1); also -e
+    #[arg(short = 'x', long = "exclusive", short_alias = 'e', conflicts_with_all = ["mode", "shared"])]
+    _exclusive: bool,
     /// Report on stderr when the lock is taken and when it is given back
     #[arg(short, long)]
     pub verbose: bool,
@@ -204,13 +207,21 @@ impl Command {
             .disable_help_subcommand(true)
             .version(env!("CARGO_PKG_VERSION"));
         let is_named = |word: &OsString| named.get_subcommands().any(|known| word == known.get_name());
-        let plain = Run::command()
-            .after_help(table(&named))
-            .try_get_matches_from(words)
-            .and_then(|matches| Run::from_arg_matches(&matches));
-        match plain {
-            Err(_) if words.get(1).is_some_and(is_named) => {}
-            plain => return plain.map(Self::Run),
+        let plain = |words: &[OsString]| {
+            let matches = Run::command().after_help(table(&named)).try_get_matches_from(words)?;
+            Run::from_arg_matches(&matches)
+        };
+        match (plain(words), nines_cli::as_help(words)) {
+            (Ok(run), _) => return Ok(Self::Run(run)),
+            (Err(_), Some(help)) => return Self::parse(&help),
+            (Err(_), None) if words.get(1).is_some_and(is_named) => {}
+            // As with flock, the command may follow the resource without `--`.
+            (Err(error), None) => {
+                let starts = (2..words.len()).filter(|at| !words[*at].as_encoded_bytes().starts_with(b"-"));
+                let mut runs =
+                    starts.filter_map(|at| plain(&[&words[..at], &["--".into()], &words[at..]].concat()).ok());
+                return runs.next().filter(|run| !is_named(&run.resource.clone().into())).map(Self::Run).ok_or(error);
+            }
         }
         let matches = named.try_get_matches_from(words)?;
         Ok(match Named::from_arg_matches(&matches)? {
@@ -285,6 +296,17 @@ mod tests {
         assert_eq!(runs("clvm-lock -c true r"), "r");
         assert!(parse("clvm-lock -n -w 1 r -- true").is_err());
         assert!(parse("clvm-lock --timeout 1 -s r -- true").is_ok());
+    }
+
+    #[test]
+    fn the_habits_of_flock_work() {
+        let Ok(Command::Run(run)) = parse("clvm-lock -x -w 5 r ls -l -- x") else { panic!("not run") };
+        assert_eq!((run.mode(), run.ask.wait_ms(), run.resource.as_str()), (Mode::Ex, Some(5000), "r"));
+        assert_eq!(run.argv, ["ls", "-l", "--", "x"]);
+        assert_eq!(runs("clvm-lock -e r true --help"), "r");
+        assert!(parse("clvm-lock --socket s list V_vg").is_err(), "V_vg is no command");
+        assert_eq!(parse("clvm-lock help take").unwrap_err().kind(), clap::error::ErrorKind::DisplayHelp);
+        assert!(parse("clvm-lock --nonblok r true").unwrap_err().to_string().contains("--nonblock"));
     }
 
     #[test]

@@ -55,7 +55,9 @@ fn lock_and_run(args: &Run) -> anyhow::Result<Exit> {
     let (mode, resource) = (args.mode(), &args.resource);
     let asked = Instant::now();
     let mut client = Client::connect(args.ask.at.socket.as_deref())?;
-    let lock = match client.lock_as(Whose::Connection, resource, mode, args.ask.wait_ms(), &purpose(args)) {
+    let what = || Client::told_of_lock(args.ask.at.socket.as_deref(), resource);
+    let lock = || client.lock_as(Whose::Connection, resource, mode, args.ask.wait_ms(), &purpose(args));
+    let lock = match nines_cli::saying_what_for(what, lock) {
         Ok(lock) => lock,
         Err(ClientError::Refused(failure)) => {
             log(format_args!("{failure}"));

@@ -172,7 +172,8 @@ impl Session {
     /// The file cannot be made, or another command has the lock and lvm.conf forbids to wait.
     pub fn file_lock(&self, name: &str, kind: Kind) -> Result<FileLock> {
         let wait = self.conf.flag("global", "wait_for_locks", true);
-        FileLock::take(&self.conf.locking_dir(), name, kind, wait)
+        let what = || format!("another command of this host, which has the lock {name}");
+        nines_cli::saying_what_for(what, || FileLock::take(&self.conf.locking_dir(), name, kind, wait))
             .map_err(|stop| stop.then(format_args!("Can't get lock for {}", name.trim_start_matches("V_"))))
     }
 

@@ -38,7 +38,13 @@ pub fn ensure(
     let mut log = fs::create_dir_all(&directory).and_then(|()| open()).with_context(|| path.display().to_string())?;
     let begin = log.seek(SeekFrom::End(0))?;
     let mut command = Command::new(program);
-    command.args(arguments).env("PATH", search_path()).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+    command
+        .args(arguments)
+        .env(nines_cli::LOG, "time")
+        .env("PATH", search_path())
+        .stdin(Stdio::null())
+        .stdout(log.try_clone()?)
+        .stderr(log);
     let mut child = nines_sys::proc::in_new_session(&mut command).spawn().context(program.to_owned())?;
     // If the daemon ends because another one was started at the same time, that one counts.
     wait(START, || is_ready() || child.try_wait().is_ok_and(|status| status.is_some()) && !runs());

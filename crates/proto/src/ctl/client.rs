@@ -37,7 +37,7 @@ pub struct Client {
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// Nothing listens on the socket.
-    #[error("{}: is cluster-join running?", path.display())]
+    #[error("{}: {}", path.display(), unreached(source))]
     Connect { path: PathBuf, source: io::Error },
     /// The connection broke, and its locks are lost.
     #[error("{}: the connection to cluster-join broke", path.display())]
@@ -48,6 +48,10 @@ pub enum ClientError {
     /// The daemon refused the call.
     #[error("{0}")]
     Refused(Failure),
+}
+
+fn unreached(error: &io::Error) -> &'static str {
+    if error.kind() == io::ErrorKind::PermissionDenied { "cannot be opened" } else { "is cluster-join running?" }
 }
 
 impl ClientError {

@@ -79,7 +79,10 @@ impl Cluster {
     /// Another command has had the lock for a minute, or the cluster refuses.
     pub fn lock(&mut self, resource: &str, mode: Mode, command: &str) -> Result<()> {
         let note = format!("pid {} {command}", std::process::id());
-        self.client.lock(resource, mode, Some(WAIT_MS), &note).map(drop).map_err(|error| match error.refusal() {
+        let lock = || self.client.lock(resource, mode, Some(WAIT_MS), &note);
+        nines_cli::saying_what_for(|| Client::told_of_lock(None, resource), lock).map(drop).map_err(|error| match error
+            .refusal()
+        {
             Some(failure) if matches!(failure.kind, ErrorKind::Busy | ErrorKind::Timeout) => {
                 Stop::failed(format_args!("Can't get lock for {resource}: {}", held_by(failure)))
             }

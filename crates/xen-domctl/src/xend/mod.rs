@@ -134,7 +134,8 @@ fn spawn(run: &RunDir, daemon: Daemon) -> anyhow::Result<()> {
     let mut words = daemon.name().split(' ');
     let mut command = Command::new(std::env::current_exe()?.with_file_name(words.next().unwrap_or_default()));
     command.args(words).args(["--ready-fd", "1"]).env(BY_XEND, "1").current_dir("/");
-    let mut child = command.stdin(Stdio::null()).stdout(ready.try_clone()?).stderr(messages).spawn()?;
+    let mut child =
+        command.env(nines_cli::LOG, "time").stdin(Stdio::null()).stdout(ready.try_clone()?).stderr(messages).spawn()?;
     let is_ready = within(START, || Ok(ready.metadata()?.len() > 0 || child.try_wait()?.is_some()))?;
     if let Some(status) = child.try_wait()? {
         bail!("has ended at once with {status}; see {}", path.display());

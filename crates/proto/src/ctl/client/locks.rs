@@ -47,6 +47,15 @@ impl Client {
         }
     }
 
+    /// The name of a lock and who has it, for a person who waits for it.
+    #[must_use]
+    pub fn told_of_lock(socket: Option<&std::path::Path>, resource: &str) -> String {
+        let locks = Self::connect(socket).and_then(|mut client| client.locks()).unwrap_or_default();
+        let holders = locks.into_iter().filter(|lock| lock.resource == resource).flat_map(|lock| lock.granted);
+        let told = |holder: crate::ctl::LockHolder| format!(", which {} holds ({})", holder.node, holder.note);
+        format!("the cluster's lock {resource}{}", holders.take(1).map(told).collect::<String>().replace(" ()", ""))
+    }
+
     /// Takes a lock for this connection and returns its generation.
     ///
     /// # Errors

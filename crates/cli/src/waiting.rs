@@ -1,0 +1,27 @@
+//! Tells a person what a command waits for.
+
+use std::io::{IsTerminal, stderr};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::thread;
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Runs `work`. If that takes more than two seconds and stderr is a terminal, logs that the program waits for `what`.
+pub fn saying_what_for<T>(what: impl FnOnce() -> String + Send, work: impl FnOnce() -> T) -> T {
+    if !stderr().is_terminal() {
+        return work();
+    }
+    let (working, ended) = channel::<()>();
+    thread::scope(|scope| {
+        // Without a thread the work is done in silence.
+        let _ = thread::Builder::new().spawn_scoped(scope, move || {
+            if ended.recv_timeout(PATIENCE) == Err(RecvTimeoutError::Timeout) {
+                crate::log(format_args!("waiting for {}", what()));
+            }
+        });
+        let result = work();
+        drop(working);
+        result
+    })
+}
