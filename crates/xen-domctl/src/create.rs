@@ -1,6 +1,8 @@
 //! Starts a domain. When a step fails, the steps before it are undone.
 
 use std::collections::HashMap;
+use std::fs::File;
+use std::io::Read;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -51,6 +53,9 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
     for warning in &domain.warnings {
         log(format_args!("{}:{warning}", path.display()));
     }
+    if is_emulated() {
+        domain.suit_emulation();
+    }
     xendomains::warn();
     let run = RunDir::open()?;
     unfinished::take_over_rename_to(context, &run, &domain.name)?;
@@ -87,6 +92,13 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
         Ok(()) => Err(error),
         Err(undo) => Err(anyhow!("{error:#}; what was done could not be undone: {undo:#}")),
     }
+}
+
+/// Whether this host's processor is an emulation. All of /proc/cpuinfo would take long on a large host.
+fn is_emulated() -> bool {
+    let mut start = [0; 512];
+    let length = File::open("/proc/cpuinfo").and_then(|mut file| file.read(&mut start)).unwrap_or(0);
+    String::from_utf8_lossy(&start[..length]).contains("QEMU")
 }
 
 /// Starts a domain for a keeper. If the start fails, the exit status tells the keeper whether the domain is to blame.

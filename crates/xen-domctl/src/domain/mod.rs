@@ -1,20 +1,36 @@
 //! Turns a domain file into a configuration for xl.
 
+mod boot;
 mod edit;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+use boot::{ARGUMENTS, Boot};
 
 use crate::disk::{Access, Disk};
 use crate::file::{Assignment, At, Item, SyntaxError, Value};
 use crate::keys::known_to_xl;
 
 /// Keys that are written first, in this order. Their values are computed, not copied.
-const LEADING: [&str; 12] =
-    ["name", "uuid", "type", "tsc_mode", "kernel", "ramdisk", "cmdline", "memory", "vcpus", "vif", "disk", SHARED];
+const LEADING: [&str; 13] = [
+    "name",
+    "uuid",
+    "type",
+    "builder",
+    "bootloader",
+    "kernel",
+    "ramdisk",
+    "cmdline",
+    "memory",
+    "vcpus",
+    "vif",
+    "disk",
+    SHARED,
+];
 /// A key of this program that xl ignores. It names the disks of mode `w!`, which xl gets as `w`.
 const SHARED: &str = "shared_disks";
 /// A key of this program that xl does not get. It says how long a guest waits for disks without a mirror.
@@ -54,39 +70,9 @@ impl Domain {
             check_uuid(text(uuid)?).map_err(|cause| SyntaxError::new(uuid.value_at, cause))?;
             set("uuid", uuid.value.clone());
         }
-        let kind = find("type").map(text).transpose()?;
-        if kind.is_none() && find("builder").is_none() {
-            set("type", Value::Text("pvh".into()));
-        } else if let Some(kind) = kind {
-            set("type", Value::Text(kind.into()));
-        }
-        let pvh = kind == Some("pvh") || (kind.is_none() && find("builder").is_none());
-        let hvm = kind == Some("hvm") || find("builder").is_some_and(|b| b.value == Value::Text("hvm".into()));
-        match find("tsc_mode") {
-            Some(mode) => set("tsc_mode", mode.value.clone()),
-            None if pvh => set("tsc_mode", Value::Text("native".into())),
-            None => {}
-        }
-        if let Some(kernel) = find("kernel") {
-            let path = Path::new(text(kernel)?);
-            if !exists(path) {
-                return Err(SyntaxError::new(kernel.value_at, format!("{}: no such kernel", path.display())));
-            }
-            set("kernel", kernel.value.clone());
-            let given = find("ramdisk").map(|r| text(r).map(PathBuf::from)).transpose()?;
-            if let Some(ramdisk) = given.or_else(|| paired_ramdisk(path).filter(|path| exists(path))) {
-                let at = find("ramdisk").map_or(kernel.value_at, |r| r.value_at);
-                let Some(ramdisk) = ramdisk.to_str().filter(|_| exists(&ramdisk)) else {
-                    return Err(SyntaxError::new(at, format!("{}: no such ramdisk", ramdisk.display())));
-                };
-                set("ramdisk", Value::Text(ramdisk.into()));
-            }
-        } else if !hvm && find("bootloader").is_none() {
-            return Err(SyntaxError::new(start, "a domain needs a `kernel'"));
-        }
         let mut warnings = Vec::new();
-        if let Some(line) = command_line(&find, hvm, &mut warnings)? {
-            set("cmdline", Value::Text(line));
+        for (key, value) in (Boot { file, exists: &exists, warnings: &mut warnings }).settings()? {
+            set(key, Value::Text(value));
         }
         for key in ["memory", "vcpus"] {
             if let Some(assignment) = find(key) {
@@ -116,8 +102,10 @@ impl Domain {
         let timeouts = find(TIMEOUTS).map(|assignment| timeouts(assignment, &disks)).transpose()?.unwrap_or_default();
         for assignment in file.iter().filter(|a| !LEADING.contains(&a.key.as_str())) {
             match assignment.key.as_str() {
-                // The first three are in `cmdline`. xend counted interfaces by `nics`, xl counts the vifs.
-                "root" | "ip" | "extra" | "nics" | TIMEOUTS => {}
+                key if ARGUMENTS.contains(&key) => {}
+                // xend counted interfaces by `nics`, xl counts the vifs.
+                "nics" | TIMEOUTS => {}
+                "cpu_cap" if find("cap").is_none() => settings.push(("cap".into(), assignment.value.clone())),
                 // xend's -1 means any processor, which is xl's default.
                 "cpu" if matches!(assignment.value, Value::Number(number) if number < 0) => {}
                 "cpu" if find("cpus").is_none() => {
@@ -128,10 +116,12 @@ impl Domain {
                     return Err(SyntaxError::new(assignment.value_at, cause));
                 }
                 key if known_to_xl(key) => settings.push((key.to_owned(), assignment.value.clone())),
-                key => {
-                    let cause = format!("xl does not know `{key}'; ignored");
-                    warnings.push(SyntaxError::new(assignment.at, cause));
+                // A later Xen may know it. xl ignores a key that it does not know, but refuses one with capitals.
+                key if key.starts_with(|c: char| c.is_ascii_lowercase()) && key == key.to_ascii_lowercase() => {
+                    settings.push((key.to_owned(), assignment.value.clone()));
+                    warnings.push(SyntaxError::new(assignment.at, format!("xl 4.20 does not know `{key}'; passed on")));
                 }
+                key => warnings.push(SyntaxError::new(assignment.at, format!("xl does not know `{key}'; ignored"))),
             }
         }
         Ok(Self { name: name_text.to_owned(), disks, timeouts, settings, warnings })
@@ -176,43 +166,6 @@ fn check_uuid(uuid: &str) -> Result<(), String> {
     let plain = uuid.bytes().all(|c| c == b'-' || c.is_ascii_hexdigit());
     let known = plain && parts == [8, 4, 4, 4, 12];
     known.then_some(()).ok_or_else(|| format!("`{uuid}' is not a UUID: leave it out, and the domain gets one to keep"))
-}
-
-/// Builds the kernel's arguments as xend and xl do: root, ip, extra.
-fn command_line<'a>(
-    find: &impl Fn(&str) -> Option<&'a Assignment>,
-    hvm: bool,
-    warnings: &mut Vec<SyntaxError>,
-) -> Result<Option<String>, SyntaxError> {
-    let mut line = String::new();
-    if let Some(given) = find("cmdline") {
-        line.push_str(text(given)?);
-        for key in ["root", "ip", "extra"] {
-            if let Some(unused) = find(key) {
-                warnings.push(SyntaxError::new(unused.at, format!("`{key}' is ignored in favour of `cmdline'")));
-            }
-        }
-    } else {
-        for (key, prefix) in [("root", "root="), ("ip", "ip="), ("extra", "")] {
-            if let Some(assignment) = find(key) {
-                let separator = if line.is_empty() { "" } else { " " };
-                line.extend([separator, prefix, text(assignment)?]);
-            }
-        }
-    }
-    if hvm && line.is_empty() {
-        return Ok(None);
-    }
-    if !hvm && find("kernel").is_some() && !line.split_ascii_whitespace().any(|word| word.starts_with("console=")) {
-        line.push_str(if line.is_empty() { "console=hvc0" } else { " console=hvc0" });
-    }
-    Ok(Some(line).filter(|line| !line.is_empty()))
-}
-
-/// Debian's `/boot/initrd.img-SUFFIX` for `/boot/vmlinuz-SUFFIX`.
-fn paired_ramdisk(kernel: &Path) -> Option<PathBuf> {
-    let suffix = kernel.file_name()?.to_str()?.strip_prefix("vmlinuz-")?;
-    Some(kernel.with_file_name(format!("initrd.img-{suffix}")))
 }
 
 fn list<'a>(texts: impl Iterator<Item = &'a str>) -> Value {

@@ -16,7 +16,6 @@ fn the_white_papers_domain_becomes_an_xl_configuration() {
         r#"# Written by xen-domctl; the domain runs from this, do not edit.
 name = "blenke-web-00"
 type = "pvh"
-tsc_mode = "native"
 kernel = "/boot/vmlinuz-2.6-xenU"
 cmdline = "root=/dev/md0 ro ip=10.0.0.10 console=hvc0"
 memory = 64
@@ -77,10 +76,66 @@ fn cmdline_wins_over_its_parts_with_a_warning() {
 
 #[test]
 fn keys_xl_knows_pass_and_others_warn() {
-    let domain = resolve("name='g'\nkernel='/k'\nmaxmem=128\nhostname='x'\ncpu=2").unwrap();
+    let domain = resolve("name='g'\nkernel='/k'\nmaxmem=128\nlater='x'\ncpu=2").unwrap();
     assert!(domain.to_xl().contains("maxmem = 128\n") && domain.to_xl().contains("cpus = \"2\"\n"));
     assert_eq!(domain.warnings.len(), 1);
-    assert_eq!(domain.warnings[0].to_string(), "4:1: xl does not know `hostname'; ignored");
+    assert_eq!(domain.warnings[0].to_string(), "4:1: xl 4.20 does not know `later'; passed on");
+    assert!(domain.to_xl().contains("later = \"x\"\n"));
+    let capitals = resolve("name='g'\nkernel='/k'\nMaxmem=1\ncpu_cap=50\nllc_colors=['1']").unwrap();
+    assert_eq!((capitals.get("Maxmem"), capitals.number("cap"), capitals.warnings.len()), (None, Some(50), 1));
+}
+
+#[test]
+fn the_type_is_what_the_file_needs() {
+    for (lines, wanted) in [
+        ("kernel='/k'\nvnc=0\npci=[]", "pvh"),
+        ("kernel='/k'\nvnc=1", "pv"),
+        ("kernel='/k'\npci=['03:00.0']", "pv"),
+        ("kernel='/k'\nbuilder='linux'", "pv"),
+        ("kernel='/k'\nvnc=1\ntype='pvh'", "pvh"),
+        ("kernel='/usr/lib/xen/boot/hvmloader'", "hvm"),
+    ] {
+        let domain = resolve(&format!("name='g'\n{lines}")).unwrap();
+        assert_eq!((domain.text("type"), domain.get("builder")), (Some(wanted), None), "{lines}");
+        assert_eq!(domain.get("kernel").is_none(), wanted == "hvm");
+    }
+}
+
+#[test]
+fn only_an_emulated_host_changes_a_guests_clock() {
+    let mut domain = resolve(PAPER).unwrap();
+    assert_eq!(domain.text("tsc_mode"), None);
+    domain.suit_emulation();
+    assert_eq!(domain.text("tsc_mode"), Some("native"));
+}
+
+#[test]
+fn a_boot_loader_takes_its_files_from_the_guest() {
+    let file = parse(b"name='g'\nbootloader='/usr/lib/xen-4.1/bin/pygrub'\nkernel='/vmlinuz'\nramdisk='/r'").unwrap();
+    let domain = Domain::resolve(&file, |_| false).unwrap();
+    assert_eq!(["bootloader", "kernel", "ramdisk"].map(|key| domain.text(key).unwrap()), ["pygrub", "/vmlinuz", "/r"]);
+}
+
+#[test]
+fn xms_keys_for_the_network_become_arguments_of_the_kernel() {
+    for (lines, wanted) in [
+        ("ip='10.0.0.2'", "ip=10.0.0.2"),
+        ("ip='10.0.0.2'\nnetmask='255.0.0.0'\ngateway='10.0.0.1'", "ip=10.0.0.2::10.0.0.1:255.0.0.0::eth0:off"),
+        ("dhcp='dhcp'\nhostname='g'\ninterface='eth1'", "ip=::::g:eth1:dhcp"),
+        ("ip='1::2'\nnfs_server='s'\nnfs_root='/r'\nroot='/dev/nfs'", "root=/dev/nfs ip=1::2 nfsroot=s:/r"),
+        ("hostname='g'\ndhcp='off'\nextra='ro'", "ro"),
+    ] {
+        let domain = resolve(&format!("name='g'\nkernel='/k'\n{lines}")).unwrap();
+        assert_eq!((domain.text("cmdline").unwrap(), domain.warnings.len()), (&*format!("{wanted} console=hvc0"), 0));
+    }
+}
+
+#[test]
+fn a_file_from_an_editor_or_a_web_page_means_the_same() {
+    let pasted = format!("\u{feff}{}", PAPER.replace(" = ", "\u{a0}=\u{a0}").replace('\n', "\r\n"));
+    assert_eq!(resolve(&pasted).unwrap().to_xl(), resolve(PAPER).unwrap().to_xl());
+    let wide: Vec<u8> = PAPER.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert!(parse(&wide).unwrap_err().cause.contains("UTF-16"));
 }
 
 #[test]

@@ -48,6 +48,7 @@ pub struct Lexer<'a> {
 
 impl<'a> Lexer<'a> {
     pub fn new(bytes: &'a [u8]) -> Self {
+        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
         Self { bytes, position: 0, at: At { line: 1, column: 1 } }
     }
 
@@ -110,9 +111,11 @@ impl<'a> Lexer<'a> {
     fn skip_blanks(&mut self) {
         while let Some(byte) = self.peek() {
             match byte {
-                b' ' | b'\t' | b'\r' => {
+                // Text that was copied from a web page has no-break spaces, in Latin-1 or in UTF-8.
+                b' ' | b'\t' | b'\r' | 0xa0 => {
                     self.bump();
                 }
+                0xc2 if self.bytes.get(self.position + 1) == Some(&0xa0) => self.position += 1,
                 b'#' => {
                     while self.peek().is_some_and(|c| c != b'\n') {
                         self.bump();

@@ -1,0 +1,149 @@
+//! How a domain boots: its type, its kernel and the kernel's arguments, with the meaning that xm gave to its keys.
+
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+
+use super::text;
+use crate::file::{Assignment, At, SyntaxError, Value};
+
+/// xm's keys that go into the kernel's arguments.
+pub const ARGUMENTS: [&str; 11] = [
+    "root",
+    "ip",
+    "extra",
+    "nfs_server",
+    "nfs_root",
+    "gateway",
+    "netmask",
+    "broadcast",
+    "hostname",
+    "interface",
+    "dhcp",
+];
+
+pub struct Boot<'a> {
+    pub file: &'a [Assignment],
+    pub exists: &'a dyn Fn(&Path) -> bool,
+    pub warnings: &'a mut Vec<SyntaxError>,
+}
+
+impl<'a> Boot<'a> {
+    /// The settings for xl: some of `type`, `builder`, `bootloader`, `kernel`, `ramdisk` and `cmdline`.
+    pub fn settings(&mut self) -> Result<Vec<(&'static str, String)>, SyntaxError> {
+        let (kind, builder) = self.kind()?;
+        let is_hvm = kind.or(builder) == Some("hvm");
+        let named = [("type", kind), ("builder", builder), ("bootloader", self.loader()?)];
+        let mut settings: Vec<_> =
+            named.into_iter().filter_map(|(key, value)| Some((key, value?.to_owned()))).collect();
+        settings.extend(self.kernel(is_hvm)?);
+        settings.extend(self.command_line(is_hvm)?.map(|line| ("cmdline", line)));
+        Ok(settings)
+    }
+
+    fn find(&self, key: &str) -> Option<&'a Assignment> {
+        self.file.iter().find(|assignment| assignment.key == key)
+    }
+
+    fn text(&self, key: &str) -> Result<Option<&'a str>, SyntaxError> {
+        self.find(key).map(text).transpose()
+    }
+
+    /// xm's files name the firmware of an HVM guest as its kernel. xl always takes its own.
+    fn has_firmware_as_kernel(&self) -> bool {
+        self.text("kernel").is_ok_and(|kernel| kernel.is_some_and(|path| path.rsplit('/').next() == Some("hvmloader")))
+    }
+
+    /// The values of `type` and `builder`.
+    fn kind(&mut self) -> Result<(Option<&'a str>, Option<&'a str>), SyntaxError> {
+        match (self.text("type")?, self.text("builder")?) {
+            (kind, Some("linux")) => return Ok((kind.or(Some("pv")), None)),
+            (None, None) if self.has_firmware_as_kernel() => return Ok((Some("hvm"), None)),
+            (None, None) => {}
+            given => return Ok(given),
+        }
+        let is_on = |assignment: &&Assignment| match &assignment.value {
+            Value::List(items) => !items.is_empty(),
+            Value::Number(number) => *number != 0,
+            Value::Text(text) => text != "0",
+        };
+        let Some(need) = ["pci", "vnc", "sdl"].into_iter().filter_map(|key| self.find(key)).find(is_on) else {
+            return Ok((Some("pvh"), None));
+        };
+        let cause = format!("type pvh has no `{}', so this is type pv, which Debian's Xen cannot migrate", need.key);
+        self.warnings.push(SyntaxError::new(need.at, cause));
+        Ok((Some("pv"), None))
+    }
+
+    /// The path of pygrub has changed with each version of Xen. xl finds it by its name.
+    fn loader(&self) -> Result<Option<&'a str>, SyntaxError> {
+        let has_moved = |path: &str| path.ends_with("/pygrub") && !(self.exists)(Path::new(path));
+        Ok(self.text("bootloader")?.map(|path| if has_moved(path) { "pygrub" } else { path }))
+    }
+
+    fn kernel(&self, is_hvm: bool) -> Result<Vec<(&'static str, String)>, SyntaxError> {
+        let has_loader = self.find("bootloader").is_some();
+        let Some(kernel) = self.find("kernel").filter(|_| !(is_hvm && self.has_firmware_as_kernel())) else {
+            let missing = SyntaxError::new(At { line: 1, column: 1 }, "a domain needs a `kernel'");
+            return if is_hvm || has_loader { Ok(Vec::new()) } else { Err(missing) };
+        };
+        let mut files = vec![("kernel", text(kernel)?.to_owned())];
+        files.extend(self.text("ramdisk")?.map(|path| ("ramdisk", path.to_owned())));
+        // A boot loader takes them from the guest's disk.
+        if has_loader {
+            return Ok(files);
+        }
+        if let Some((key, path)) = files.iter().find(|(_, path)| !(self.exists)(Path::new(path))) {
+            return Err(SyntaxError::new(self.find(key).unwrap_or(kernel).value_at, format!("{path}: no such {key}")));
+        }
+        let paired = paired_ramdisk(Path::new(&files[0].1)).filter(|path| files.len() == 1 && (self.exists)(path));
+        files.extend(paired.map(|path| ("ramdisk", path.display().to_string())));
+        Ok(files)
+    }
+
+    /// Builds the kernel's arguments as xend did: root, ip, nfsroot, extra.
+    fn command_line(&mut self, is_hvm: bool) -> Result<Option<String>, SyntaxError> {
+        let mut line = if let Some(given) = self.text("cmdline")? {
+            for unused in self.file.iter().filter(|assignment| ARGUMENTS.contains(&assignment.key.as_str())) {
+                let cause = format!("`{}' is ignored in favour of `cmdline'", unused.key);
+                self.warnings.push(SyntaxError::new(unused.at, cause));
+            }
+            given.to_owned()
+        } else {
+            let root = self.text("root")?.map(|root| format!("root={root}"));
+            // Only a kernel that xl starts takes an address.
+            let ip = self.address(is_hvm && (self.find("kernel").is_none() || self.has_firmware_as_kernel()))?;
+            let server = self.text("nfs_server")?.map(|server| format!("{server}:")).unwrap_or_default();
+            let nfs = self.text("nfs_root")?.map(|path| format!("nfsroot={server}{path}"));
+            let parts = [root, ip.map(|ip| format!("ip={ip}")), nfs, self.text("extra")?.map(str::to_owned)];
+            parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
+        };
+        let has_console = line.split_ascii_whitespace().any(|word| word.starts_with("console="));
+        if !is_hvm && self.find("kernel").is_some() && !has_console {
+            let _ = write!(line, "{}console=hvc0", if line.is_empty() { "" } else { " " });
+        }
+        Ok(Some(line).filter(|line| !line.is_empty()))
+    }
+
+    /// The value of the kernel's `ip=`: see Linux, `Documentation/admin-guide/nfs/nfsroot.rst`.
+    fn address(&self, only_as_given: bool) -> Result<Option<String>, SyntaxError> {
+        let (ip, dhcp) = (self.text("ip")?, self.text("dhcp")?.filter(|how| *how != "off"));
+        let mut fields = Vec::new();
+        for key in ["nfs_server", "gateway", "netmask", "hostname", "interface"] {
+            fields.push(self.text(key)?.unwrap_or_default());
+        }
+        let is_complete = ip.is_none_or(|ip| ip.contains(':') || fields.concat().is_empty()) && dhcp.is_none();
+        if is_complete || only_as_given {
+            return Ok(ip.map(str::to_owned));
+        }
+        if fields[4].is_empty() {
+            fields[4] = "eth0";
+        }
+        Ok(Some(format!("{}:{}:{}", ip.unwrap_or_default(), fields.join(":"), dhcp.unwrap_or("off"))))
+    }
+}
+
+/// Debian's `/boot/initrd.img-SUFFIX` for `/boot/vmlinuz-SUFFIX`.
+fn paired_ramdisk(kernel: &Path) -> Option<PathBuf> {
+    let suffix = kernel.file_name()?.to_str()?.strip_prefix("vmlinuz-")?;
+    Some(kernel.with_file_name(format!("initrd.img-{suffix}")))
+}
