@@ -150,7 +150,7 @@ impl<'a> Findings<'a, '_> {
     /// The name of the device's agent.
     fn agent_of(&self, device: Node<'a, '_>) -> &'a str {
         let declared = device.attribute("name").and_then(|name| self.declared.get(name));
-        declared.and_then(|device| device.attribute("agent")).unwrap_or_default()
+        declared.and_then(|device| device.attribute("agent")).map_or("", crate::fence::agent_name)
     }
 
     /// Adds a finding about the place in the text that is `offset` bytes after its start.

@@ -73,19 +73,23 @@ impl ClusterNode {
         Self { id, name: name.into(), votes: 1, altname: None, witness: false, methods, unfence }
     }
 
-    /// The node's address on the first network, and on the second one if the node has an `altname`.
+    /// The node's addresses on the first network, and on the second one if the node has an `altname`. Those of the
+    /// loopback interface come last: Debian's /etc/hosts gives one to the host's own name.
     ///
     /// # Errors
     /// The name or the altname cannot be resolved.
-    pub fn resolve(&self, port: u16) -> anyhow::Result<[Option<SocketAddr>; 2]> {
-        let address = |name: &str, what: String| {
-            let found = (name, port).to_socket_addrs().with_context(|| what.clone())?.next();
-            found.with_context(|| format!("{what}: the name has no address"))
+    pub fn resolve(&self, port: u16) -> anyhow::Result<[Vec<SocketAddr>; 2]> {
+        let addresses = |name: &str, what: String| {
+            let mut found: Vec<_> = (name, port).to_socket_addrs().with_context(|| what.clone())?.collect();
+            ensure!(!found.is_empty(), "{what}: the name has no address");
+            found.dedup();
+            found.sort_by_key(|address| address.ip().is_loopback());
+            Ok(found)
         };
-        let first = address(&self.name, format!("node {}", self.name))?;
+        let first = addresses(&self.name, format!("node {}", self.name))?;
         let altname = self.altname.as_ref();
-        let second = altname.map(|altname| address(altname, format!("node {}: altname {altname}", self.name)));
-        Ok([Some(first), second.transpose()?])
+        let second = altname.map(|altname| addresses(altname, format!("node {}: altname {altname}", self.name)));
+        Ok([first, second.transpose()?.unwrap_or_default()])
     }
 }
 
@@ -136,7 +140,7 @@ impl Conf {
         self.keyfile.clone().unwrap_or_else(|| KEY.into())
     }
 
-    /// The node that is called `name`. If no name is equal, compares only the parts before the first dot, because a
+    /// The node that is called `name`. If no name is equal, compares the parts before the first dot, in any case: a
     /// host name may be short or fully qualified.
     ///
     /// # Errors
@@ -146,7 +150,7 @@ impl Conf {
             return Ok(node);
         }
         let is_address = |name: &str| name.parse::<std::net::IpAddr>().is_ok();
-        let short = |name: &str| name.split('.').next().unwrap_or_default().to_owned();
+        let short = |name: &str| name.split('.').next().unwrap_or_default().to_ascii_lowercase();
         let mut matches = self.nodes.iter().filter(|node| !is_address(&node.name) && short(&node.name) == short(name));
         let found = matches.next();
         ensure!(matches.next().is_none(), "`{name}' is the short name of several nodes: name one with --node");

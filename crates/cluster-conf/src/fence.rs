@@ -14,6 +14,12 @@ pub struct Device {
     pub attributes: Vec<(String, String)>,
 }
 
+/// The name of an agent that the file may give with one of the usual directories.
+#[must_use]
+pub fn agent_name(given: &str) -> &str {
+    ["/usr/sbin/", "/usr/bin/", "/sbin/", "/bin/"].iter().find_map(|folder| given.strip_prefix(folder)).unwrap_or(given)
+}
+
 /// One way to fence a node. All of its devices have to succeed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Method {

@@ -32,6 +32,7 @@ pub fn read_from(source: impl Read, path: &Path) -> anyhow::Result<String> {
     let mut text = Vec::new();
     source.take(MAX_FILE + 1).read_to_end(&mut text).with_context(|| name.to_string())?;
     ensure!(text.len() as u64 <= MAX_FILE, "{name}: longer than {MAX_FILE} bytes");
+    ensure!(!nines_cli::is_utf16(&text), "{name}: {}", nines_cli::UTF16);
     String::from_utf8(text).map_err(|error| {
         let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
         let line = valid.iter().filter(|byte| **byte == b'\n').count() + 1;
@@ -92,6 +93,7 @@ mod tests {
         let read = |bytes: &[u8]| read_from(bytes, Path::new("new.conf")).map_err(|error| error.to_string());
         assert_eq!(read(b"<a/>"), Ok("<a/>".into()));
         assert!(read(b"a\n\xfc").unwrap_err().starts_with("new.conf:2: not UTF-8"));
+        assert!(read(b"\xff\xfe<\0").unwrap_err().contains("this is UTF-16"));
         let endless = read_from(std::io::repeat(b' '), Path::new("new.conf")).unwrap_err();
         assert_eq!(endless.to_string(), format!("new.conf: longer than {MAX_FILE} bytes"));
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use roxmltree::{Attribute, Document, Error, Node, TextPos};
 
 use crate::conf::{ClusterNode, Conf, ConfError, MAX_NODES};
-use crate::fence::{Device, Method, Watchdog, leaves_running};
+use crate::fence::{Device, Method, Watchdog, agent_name, leaves_running};
 use crate::node_id::NodeId;
 
 /// The longest name of a cluster. Longer ones do not fit into the lock tables of gfs2 and the kernel's DLM.
@@ -109,14 +109,20 @@ impl<'a, 'input> Reader<'a, 'input> {
         let (mut cman, mut nodes, mut watchdog) = (None, None, None);
         for child in root.children().filter(Node::is_element) {
             let tag = child.tag_name().name();
-            if !seen.insert(tag) && ["cman", "totem", "clusternodes", "fence_daemon", "watchdog"].contains(&tag) {
+            let is_second = !seen.insert(tag);
+            if is_second && ["cman", "clusternodes", "watchdog"].contains(&tag) {
                 return Err(self.node_error(child, format!("a second <{tag}>")));
             }
             match tag {
                 "cman" => cman = Some(child),
                 "clusternodes" => nodes = Some(child),
-                "totem" => self.totem(child, &mut conf)?,
-                "fence_daemon" => self.fence_daemon(child, &mut conf)?,
+                "totem" | "fence_daemon" if is_second => {
+                    self.warn(
+                        child.range().start,
+                        format!("a second <{tag}>: of two values for one setting, the first counts"),
+                    );
+                }
+                "totem" | "fence_daemon" => {}
                 "watchdog" => watchdog = Some(child),
                 "quorumd" => {
                     self.warn(child.range().start, "<quorumd>: a quorum disk is not used; only the nodes' votes count");
@@ -125,12 +131,21 @@ impl<'a, 'input> Reader<'a, 'input> {
                 tag => self.warn(child.range().start, format!("<{tag}> is unknown and ignored")),
             }
         }
+        // cman took each setting from the first element that has it.
+        for child in root.children().rev() {
+            match child.tag_name().name() {
+                "totem" => self.totem(child, &mut conf)?,
+                "fence_daemon" => self.fence_daemon(child, &mut conf)?,
+                _ => {}
+            }
+        }
         if let Some(watchdog) = watchdog {
             self.watchdog(watchdog, &mut conf)?;
         }
         let nodes = nodes.ok_or_else(|| self.node_error(root, "<clusternodes> is missing"))?;
         self.clusternodes(nodes, &mut conf, &fence_devices(root))?;
         self.cman(cman, root, &mut conf)?;
+        self.warnings.sort_by_key(|warning| (warning.at.row, warning.at.col));
         conf.warnings = self.warnings;
         Ok(conf)
     }
@@ -172,7 +187,9 @@ impl<'a, 'input> Reader<'a, 'input> {
         if let Some(time) = self.number(node, "override_time", seconds, fits)? {
             conf.fence_daemon.override_time = Duration::from_secs(time);
         }
-        conf.fence_daemon.clean_start = self.number(node, "clean_start", "0 or 1", |flag: &u8| *flag <= 1)? == Some(1);
+        if let Some(flag) = self.number(node, "clean_start", "0 or 1", |flag: &u8| *flag <= 1)? {
+            conf.fence_daemon.clean_start = flag == 1;
+        }
         Ok(())
     }
 
@@ -245,10 +262,15 @@ impl<'a, 'input> Reader<'a, 'input> {
             // number may differ from the sum of the nodes' votes there.
             && !node.parent_element().is_some_and(|root| root.children().any(|child| child.has_tag_name("quorumd")))
         {
-            return Err(self.node_error(node, format!("expected_votes=\"{expected}\", but the nodes have {sum} votes")));
+            let what = format!("expected_votes=\"{expected}\", but the nodes have {sum} votes");
+            if expected > sum {
+                return Err(self.node_error(node, what));
+            }
+            // cman raised the number too.
+            self.warn(node.range().start, format!("{what}: a majority of {sum} is needed"));
         }
         for child in node.children().filter(Node::is_element) {
-            if child.tag_name().name() != "multicast" {
+            if !["multicast", "altmulticast"].contains(&child.tag_name().name()) {
                 self.warn(child.range().start, format!("<{}> is unknown and ignored", child.tag_name().name()));
             }
         }
@@ -349,9 +371,12 @@ impl<'a, 'input> Reader<'a, 'input> {
             let Some(fencedevice) = devices.get(name) else {
                 return Err(self.node_error(device, format!("fence device `{name}' is not among the <fencedevices>")));
             };
-            let agent = self.required(*fencedevice, "agent")?;
+            let agent = agent_name(self.required(*fencedevice, "agent")?);
             if !agent.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte)) {
-                return Err(self.node_error(*fencedevice, format!("agent `{agent}' is not the name of a program")));
+                return Err(self.node_error(
+                    *fencedevice,
+                    format!("agent `{agent}' is not the name of a program in /usr/sbin or /usr/bin"),
+                ));
             }
             let mut attributes: Vec<(String, String)> = Vec::new();
             for attribute in fencedevice.attributes().chain(device.attributes()) {

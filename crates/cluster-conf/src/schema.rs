@@ -82,8 +82,9 @@ pub static ELEMENTS: &[Element] = &[
             ("broadcast", Text),
             ("transport", Text),
         ],
-        &["multicast"],
+        &["multicast", "altmulticast"],
     ),
+    closed("altmulticast", &[("addr", Text), ("port", Text), ("ttl", Text)], &[]),
     closed("multicast", &[("addr", Text), ("interface", Text), ("ttl", Text)], &[]),
     closed(
         "totem",

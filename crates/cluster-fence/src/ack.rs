@@ -43,7 +43,7 @@ pub fn acknowledge(args: &Args, node: &str) -> anyhow::Result<Exit> {
 fn chosen<'a>(args: &Args, node: &str, pending: &'a [FenceOperation]) -> anyhow::Result<Option<&'a FenceOperation>> {
     let of_node: Vec<_> = pending.iter().filter(|operation| operation.node == node).collect();
     let matches = |operation: &&&FenceOperation| {
-        args.operation.is_none_or(|number| number == operation.operation)
+        args.operation.is_none_or(|number| [operation.operation, operation.short_number()].contains(&number))
             && args.incarnation.is_none_or(|run| run == operation.incarnation)
     };
     let mut found = of_node.iter().filter(matches);
@@ -66,7 +66,7 @@ fn chosen<'a>(args: &Args, node: &str, pending: &'a [FenceOperation]) -> anyhow:
 }
 
 fn name(operation: &FenceOperation) -> String {
-    format!("fencing {} of run {}", operation.operation, operation.incarnation)
+    format!("fencing {} of run {}", operation.short_number(), operation.incarnation)
 }
 
 /// The text that the person has to confirm about a pending fencing.

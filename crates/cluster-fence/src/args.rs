@@ -10,7 +10,6 @@ use clap::{Parser, Subcommand};
     name = "cluster-fence",
     version,
     about = "Make sure that a node is off",
-    disable_help_subcommand = true,
     override_usage = "cluster-fence [--why TEXT] [--timeout SECS] NODE\n       \
                       cluster-fence --ack NODE [--operation N] [--incarnation N] [--yes] [--i-am-the-newest]\n       \
                       cluster-fence list | history | test NODE [--really] [--yes] | unfence NODE"

@@ -55,7 +55,7 @@ pub fn fence(args: &Args, node: &str, why: &str) -> anyhow::Result<Exit> {
 
 fn progress(operation: &FenceOperation) -> String {
     let state = course(operation).map_or_else(|| " is under way".into(), |state| format!(": {state}"));
-    format!("fencing {}{state}", operation.operation)
+    format!("fencing {}{state}", operation.short_number())
 }
 
 /// What the cluster has tried so far, or what it waits for. `None` if there is nothing to say.

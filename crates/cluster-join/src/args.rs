@@ -13,7 +13,7 @@ pub struct Args {
     /// The cluster's configuration [default: $CLUSTER_CONF or /etc/cluster/cluster.conf]
     #[arg(long, value_name = "FILE")]
     conf: Option<PathBuf>,
-    /// The name of this host's node in the configuration [default: the host name]
+    /// The name of this host's node in the configuration [default: the one with its name or address]
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
     /// The directory of the cluster's log [default: /var/lib/cluster]

@@ -4,18 +4,21 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::Duration;
 
 use cluster_conf::{Conf, NodeId};
+use nines_proto::ctl::{Note, NoteKind};
 use nines_proto::session::Keyring;
 use nines_sys::file;
 
 use crate::net::wake::{self, Waker};
-use crate::net::{Addresses, Wakeup, doubled};
+use crate::net::{Choices, Wakeup, doubled, first};
 
-/// The pause between two attempts to look up the addresses of nodes.
+/// The pause between two attempts to look up the addresses of nodes, and between two looks whether the file was edited.
 const AGAIN: Duration = Duration::from_secs(5);
 
 /// What the thread has done.
@@ -25,7 +28,7 @@ pub enum Done {
     /// text names problems with the addresses or the key, and is empty if there are none.
     Stored { version: u32, result: Result<String, String> },
     /// The addresses of the nodes whose names could be looked up.
-    Found { conf: Box<Conf>, addresses: Vec<(NodeId, Addresses)> },
+    Found { conf: Box<Conf>, addresses: Vec<(NodeId, Choices)> },
 }
 
 enum Job {
@@ -39,6 +42,8 @@ pub struct ConfFile {
     jobs: Sender<Job>,
     pub done: Receiver<Done>,
     pub wakeup: Wakeup,
+    path: PathBuf,
+    is_edited: Arc<AtomicBool>,
 }
 
 impl ConfFile {
@@ -52,9 +57,19 @@ impl ConfFile {
         let (jobs, inbox) = channel();
         let (outbox, done) = channel();
         let (waker, wakeup) = wake::pair()?;
-        let keeper = Keeper { path: path.into(), usual, inbox, outbox, waker };
+        let is_edited = Arc::<AtomicBool>::default();
+        let keeper = Keeper { path: path.into(), usual, inbox, outbox, waker, is_edited: Arc::clone(&is_edited) };
         thread::Builder::new().name("conf".into()).spawn(move || keeper.run(open.map(Box::new)))?;
-        Ok(Self { jobs, done, wakeup })
+        Ok(Self { jobs, done, wakeup, path: path.into(), is_edited })
+    }
+
+    /// A note if somebody has changed the file, which has no effect by itself.
+    pub fn note(&self) -> Option<Note> {
+        let path = self.path.display();
+        let what =
+            format!("{path} was edited, but the cluster goes on without the change: give it a higher config_version");
+        let note = Note::new(NoteKind::Configuration, what).with(format!("cluster-conf update {path}"));
+        self.is_edited.load(Ordering::Relaxed).then_some(note)
     }
 
     /// Writes `text` to the file. [`Done::Stored`] has the result.
@@ -76,30 +91,37 @@ struct Keeper {
     inbox: Receiver<Job>,
     outbox: Sender<Done>,
     waker: Waker,
+    is_edited: Arc<AtomicBool>,
 }
 
 impl Keeper {
     /// `open` is as in [`ConfFile::start`].
     fn run(self, mut open: Option<Box<Conf>>) {
+        let read = || cluster_conf::file::read(&self.path).ok();
+        let mut in_force = read();
         loop {
-            let wait = if open.is_some() { AGAIN } else { Duration::from_secs(3600) };
             let parsed = |text: &str| Conf::parse("cluster.conf", text).ok().map(Box::new);
             let mut unknown = String::new();
             let mut look = |conf: Option<Box<Conf>>| {
                 unknown = conf.as_deref().map(|conf| self.find(conf)).unwrap_or_default();
                 conf.filter(|_| !unknown.is_empty())
             };
-            match self.inbox.recv_timeout(wait) {
+            match self.inbox.recv_timeout(AGAIN) {
                 Ok(Job::Store(version, text)) => {
                     open = look(parsed(&text));
                     let result = replace(&self.path, text.as_bytes());
                     let result = result.map_err(|error| format!("{}: {error}", self.path.display()));
+                    in_force = read();
+                    self.is_edited.store(false, Ordering::Relaxed);
                     let wrong = [unknown, self.no_key(&text)];
                     let wrong = wrong.into_iter().filter(|wrong| !wrong.is_empty()).collect::<Vec<_>>().join("; ");
                     self.tell(Done::Stored { version, result: result.map(|()| wrong) });
                 }
                 Ok(Job::Find(text)) => open = look(parsed(&text)),
-                Err(RecvTimeoutError::Timeout) => open = look(open),
+                Err(RecvTimeoutError::Timeout) => {
+                    self.is_edited.store(read().is_some_and(|now| Some(now) != in_force), Ordering::Relaxed);
+                    open = look(open);
+                }
                 Err(RecvTimeoutError::Disconnected) => return,
             }
         }
@@ -131,7 +153,7 @@ impl Keeper {
             }
         }
         let name = |id: &NodeId| conf.node(*id).map_or("", |node| node.name.as_str());
-        unknown.extend(doubled(addresses.iter().map(|(id, found)| (name(id), *found))));
+        unknown.extend(doubled(addresses.iter().map(|(id, found)| (name(id), first(found)))));
         self.tell(Done::Found { conf: Box::new(conf.clone()), addresses });
         unknown.join("; ")
     }
@@ -194,7 +216,7 @@ mod tests {
         let nodes = vec![ClusterNode::plain(NodeId(1), "127.0.0.1"), ClusterNode::plain(NodeId(2), "nobody.invalid")];
         file.store(1, Conf::plain("c", nodes).text);
         let Done::Found { addresses, .. } = file.done.recv().unwrap() else { panic!("not found first") };
-        assert_eq!(addresses, [(NodeId(1), [Some("127.0.0.1:5405".parse().unwrap()), None])]);
+        assert_eq!(addresses, [(NodeId(1), [vec!["127.0.0.1:5405".parse().unwrap()], Vec::new()])]);
         let Done::Stored { version, result } = file.done.recv().unwrap() else { panic!("not stored") };
         assert_eq!(version, 1);
         let wrong = result.unwrap();

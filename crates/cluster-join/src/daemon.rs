@@ -322,6 +322,7 @@ impl Daemon {
         if now.ms >= self.hello_at + HELLO_MS {
             self.hello_at = now.ms;
             self.net.set_hello(self.engine.hello());
+            self.try_other_addresses()?;
         }
         if !self.net.is_settled() && now.ms >= self.moves_at {
             self.moves_at = now.ms + MOVES_MS;

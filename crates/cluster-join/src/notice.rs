@@ -25,7 +25,7 @@ impl Notices {
     /// Logs `text` like [`Self::say`], for several subjects that have the same name. `key` tells them apart.
     pub fn say_of(&self, key: &str, what: &str, text: &str) {
         if self.is_due(key, text, Instant::now()) {
-            nines_cli::log(format_args!("{what}: {text}"));
+            nines_cli::warn(format_args!("{what}: {text}"));
         }
     }
 

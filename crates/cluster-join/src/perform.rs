@@ -102,8 +102,13 @@ impl Daemon {
                 }
                 Done::Found { conf, addresses } => {
                     self.times = Times::of(&conf);
-                    for (node, addresses) in addresses {
-                        self.known.insert(node, Place { node, name: conf.name_of(node), addresses });
+                    for (node, choices) in addresses {
+                        let mut place = Place::new(node, conf.name_of(node), choices);
+                        // The address that works stays in use.
+                        if let Some(known) = self.known.get(&node).filter(|known| known.choices == place.choices) {
+                            place.addresses = known.addresses;
+                        }
+                        self.known.insert(node, place);
                     }
                     self.rewire()?;
                 }
@@ -112,8 +117,20 @@ impl Daemon {
         Ok(())
     }
 
+    /// Goes on to another address of each node that does not answer. A name may have one that no route leads to.
+    pub fn try_other_addresses(&mut self) -> anyhow::Result<()> {
+        if self.known.values().flat_map(|place| &place.choices).all(|addresses| addresses.len() < 2) {
+            return Ok(());
+        }
+        let mut has_changed = false;
+        for (node, ring) in self.net.failing() {
+            has_changed |= self.known.get_mut(&node).is_some_and(|place| place.try_next(ring));
+        }
+        if has_changed { self.rewire() } else { Ok(()) }
+    }
+
     pub fn rewire(&mut self) -> anyhow::Result<()> {
-        let Some(own) = self.known.get(&self.me).map(|place| place.addresses) else { return Ok(()) };
+        let Some(own) = self.known.get(&self.me).map(|place| place.choices.clone()) else { return Ok(()) };
         let others = self.wired.iter().filter_map(|node| self.known.get(node).cloned()).collect();
         let places = Places { own, others }.seen();
         self.engine.set_addresses(places.addresses(self.me));
@@ -123,7 +140,8 @@ impl Daemon {
     /// Adds to a status what the engine does not know: the counters, and notes about the network and the disk.
     fn count(&self, answer: &mut Answer) {
         if let Outcome::Ok(Value::Status(status)) = &mut answer.outcome {
-            status.notes.extend(self.net.notes());
+            let absences = self.net.absences(&status.node, &status.members, &self.keys);
+            status.notes.extend(absences.into_iter().chain(self.net.notes()).chain(self.file.note()));
             for (name, count) in self.counters.list() {
                 *status.counters.entry(name).or_insert(0) += count;
             }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -35,7 +36,7 @@ use crate::files::Files;
 use crate::holders;
 use crate::late;
 use crate::leftovers;
-use crate::net::{Net, Place, Places, Setup, Times, wake_pair};
+use crate::net::{Net, Place, Places, Setup, Times, first, wake_pair};
 use crate::survivors;
 
 /// While the host is booting, the pause between two checks for what the daemon needs, in milliseconds.
@@ -73,13 +74,32 @@ pub fn read_conf(path: &Path) -> anyhow::Result<Conf> {
 fn host_as_configured(options: &Options) -> anyhow::Result<(Conf, ClusterNode)> {
     late::mounted(&options.conf)?;
     let conf = read_conf(&options.conf)?;
-    let name = options.node.clone().map_or_else(late::host_name, Ok)?;
-    let me = conf.find(&name).with_context(|| options.conf.display().to_string())?.clone();
+    let me = match &options.node {
+        Some(name) => conf.find(name),
+        None => own_node(&conf, &late::host_name()?),
+    };
+    let me = me.with_context(|| options.conf.display().to_string())?.clone();
     for path in [&key_path(options, &conf), &options.state, &options.socket] {
         late::mounted(path)?;
     }
-    late::own_address(me.resolve(conf.port))?;
+    late::own_address(me.resolve(conf.port).map(|choices| first(&choices)))?;
     Ok((conf, me))
+}
+
+/// The node that this host is: the one with its name, or else the only one with one of its addresses, or else the only
+/// one whose name is like `HOST-hb`.
+fn own_node<'a>(conf: &'a Conf, host: &str) -> anyhow::Result<&'a ClusterNode> {
+    let only = |fits: &dyn Fn(&&ClusterNode) -> bool| match conf.nodes.iter().filter(fits).collect::<Vec<_>>()[..] {
+        [node] => Some(node),
+        _ => None,
+    };
+    let is_here = |address: &SocketAddr| !address.ip().is_loopback() && UdpSocket::bind(address).is_ok();
+    let start = format!("{}-", host.split('.').next().unwrap_or_default().to_ascii_lowercase());
+    conf.find(host).or_else(|error| {
+        only(&|node| node.resolve(0).is_ok_and(|[addresses, _]| addresses.iter().any(is_here)))
+            .or_else(|| only(&|node| node.name.to_ascii_lowercase().starts_with(&start)))
+            .ok_or(error)
+    })
 }
 
 /// Calls [`host_as_configured`] again and again while the host is still booting. `None`: a signal told the daemon to
@@ -200,7 +220,7 @@ impl Daemon {
         let name = conf.name_of(me);
         let mut known: BTreeMap<NodeId, Place> =
             places.others.iter().map(|place| (place.node, place.clone())).collect();
-        known.insert(me, Place { node: me, name, addresses: places.own });
+        known.insert(me, Place::new(me, name, places.own.clone()));
         let wired: Vec<NodeId> = conf.nodes.iter().map(|node| node.id).filter(|node| *node != me).collect();
         let all = wired.iter().all(|node| known.contains_key(node));
         let file =

@@ -32,7 +32,8 @@ impl Situation {
 
     /// All domains without a place, now or after the loss of one host. Domains for which no memory is kept free do not
     /// count.
-    fn homeless(mut self) -> BTreeSet<Homeless> {
+    #[must_use]
+    pub fn homeless(mut self) -> BTreeSet<Homeless> {
         for keyed in self.domains.values_mut() {
             // The text of the domain file does not matter for the place, and would be copied again and again below.
             keyed.value.file = String::new();

@@ -6,18 +6,28 @@ use super::{Findings, Severity, child, clusternodes, methods};
 use crate::fence::is_a_person;
 use crate::{Conf, Device, Method};
 
-/// Answers questions about fence agents. The caller implements it, because this crate runs no programs.
+/// Answers questions about fence agents and names. The caller implements it, because this crate runs no programs.
 pub trait Agents {
     /// Why the method cannot turn a node off, or `None` if it can.
     fn method(&self, method: &Method) -> Option<String>;
 
     /// What is wrong with the device, according to its agent.
     fn device(&self, device: &Device) -> Vec<(Severity, String)>;
+
+    /// What is wrong with the address that this host finds for the name of a node.
+    fn name(&self, _name: &str) -> Option<String> {
+        None
+    }
 }
 
 pub fn check<'a>(root: Node<'a, '_>, conf: &Conf, agents: &dyn Agents, findings: &mut Findings<'a, '_>) {
     for element in clusternodes(root) {
         let Some(node) = conf.nodes.iter().find(|node| element.attribute("name") == Some(&node.name)) else { continue };
+        for named in std::iter::once(element).chain(child(element, "altname")) {
+            if let Some(what) = named.attribute("name").and_then(|name| agents.name(name)) {
+                findings.add_at_attribute(Severity::Warning, named, "name", what);
+            }
+        }
         // `node` has the same methods and devices as the element, in the same order.
         for (at, method) in methods(element).zip(&node.methods) {
             if let Some(why) = agents.method(method).filter(|_| !method.devices.is_empty()) {

@@ -150,7 +150,13 @@ fn missing_methods<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<
         for method in methods(element) {
             if devices(method).next().is_none() {
                 let label = method.attribute("name").unwrap_or_default();
-                findings.error(method, format!("method `{label}' of {name} has no device"));
+                findings.warning(method, format!("method `{label}' of {name} has no device, so it always fails"));
+            }
+            if let Some(device) = devices(method).find(|device| findings.agent_of(*device) == "fence_pcmk") {
+                let what = format!(
+                    "fence_pcmk asks Pacemaker to fence {name}: without Pacemaker, name the device's own agent"
+                );
+                findings.warning(device, what);
             }
         }
         let masked =
@@ -162,7 +168,8 @@ fn missing_methods<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<
             );
             findings.warning(at, what);
         }
-        let manual = node.methods.iter().flat_map(|method| &method.devices).all(|device| is_a_person(&device.agent));
+        let agents = || node.methods.iter().flat_map(|method| &method.devices).map(|device| device.agent.as_str());
+        let manual = agents().next().is_some() && agents().all(is_a_person);
         if manual && !watchdog {
             let what = format!(
                 "fence_manual is all that can fence {name}: if it is lost, its locks wait until a person has switched \

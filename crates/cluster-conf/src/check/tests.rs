@@ -135,7 +135,7 @@ fn a_mask_or_a_person_alone_is_not_enough() {
         "",
         "10:7: warning: n2 has no fence method",
     );
-    assert_reported("<device name=\"pdu\" port=\"2\"/>", "", "error: method `power' of n2 has no device");
+    assert_reported("<device name=\"pdu\" port=\"2\"/>", "", "warning: method `power' of n2 has no device");
 }
 
 #[test]
@@ -229,7 +229,7 @@ fn times_that_contradict_each_other_are_reported() {
     assert_reported(
         "post_join_delay=\"20\"",
         "post_join_delay=\"0\"",
-        "2:17: error: post_join_delay 0 s is not longer than two tokens of 1 s",
+        "2:17: warning: post_join_delay 0 s is not longer than two tokens of 1 s",
     );
     assert_reported("post_join_delay=\"20\"", "post_join_delay=\"2\"", "2:17: warning: post_join_delay 2 s");
     assert_eq!(messages_with("post_join_delay=\"20\"", "post_join_delay=\"-1\""), Vec::<String>::new());

@@ -25,14 +25,16 @@ fn joining<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_>)
     let at = child(root, "fence_daemon").unwrap_or(root);
     let daemon = &conf.fence_daemon;
     // An election and the first message of a new member take about two token times.
-    if let Some(delay) = daemon.post_join_delay.filter(|delay| *delay <= conf.token * 2 && !daemon.clean_start) {
+    let can_fence =
+        !daemon.clean_start && conf.nodes.len() > 2 && conf.nodes.iter().any(|node| !node.methods.is_empty());
+    if let Some(delay) = daemon.post_join_delay.filter(|delay| *delay <= conf.token * 2 && can_fence) {
         let what = format!(
-            "post_join_delay {} is not longer than two tokens of {}: nodes that start together fence each other",
+            "post_join_delay {} is not longer than two tokens of {}: a node that starts that much after the first \
+             majority is fenced",
             seconds(delay),
             seconds(conf.token)
         );
-        let severity = if delay < conf.token { Severity::Error } else { Severity::Warning };
-        findings.add_at_attribute(severity, at, "post_join_delay", what);
+        findings.add_at_attribute(Severity::Warning, at, "post_join_delay", what);
     }
     if daemon.clean_start {
         let what = "clean_start=\"1\": nodes that were never seen count as off; use it only after you have checked that \

@@ -151,7 +151,8 @@ fn a_host_finds_itself_by_its_short_or_full_name() {
 #[test]
 fn a_node_has_an_address_on_each_network() {
     let conf = parse(&CLUSTER3.replace("10.0.0.2", "0:0::1")).unwrap();
-    let addresses = |node: &ClusterNode| node.resolve(conf.port).unwrap().map(|found| found.map(|at| at.to_string()));
+    let addresses =
+        |node: &ClusterNode| node.resolve(conf.port).unwrap().map(|found| found.first().map(|at| at.to_string()));
     let first: Vec<_> = conf.nodes.iter().map(|node| addresses(node)[0].clone().unwrap()).collect();
     assert_eq!(first, ["10.0.0.1:6000", "[::1]:6000", "10.0.0.3:6000"]);
     let mut node = ClusterNode::plain(NodeId(1), "127.0.0.1");
@@ -168,4 +169,18 @@ fn expected_votes_may_include_those_of_a_quorum_disk() {
     let conf = Conf::parse("c", &text).unwrap();
     let is_told = |warning: &ConfError| warning.what.contains("a quorum disk is not used");
     assert!(conf.warnings.iter().any(is_told), "{:?}", conf.warnings);
+}
+
+#[test]
+fn what_cman_took_is_taken() {
+    let twice = "<fence_daemon post_join_delay='7'/><fence_daemon post_join_delay='9' clean_start='1'/><clusternodes>";
+    let conf = Conf::parse("c", &RHCS4.replace("<clusternodes>", twice)).unwrap();
+    let daemon = &conf.fence_daemon;
+    assert_eq!((daemon.post_join_delay, daemon.clean_start), (Some(Duration::from_secs(7)), true));
+    let few = Conf::parse("c", &CLUSTER3.replace("port=\"6000\"", "expected_votes='1'")).unwrap();
+    assert!(few.warnings.iter().any(|warning| warning.what.ends_with("a majority of 3 is needed")));
+    let conf = Conf::parse("c", &RHCS4.replace("agent=\"", "agent=\"/sbin/")).unwrap();
+    assert_eq!(conf.nodes[0].methods[0].devices[0].agent, "fence_manual");
+    assert!(Conf::parse("c", &RHCS4.replace("agent=\"", "agent=\"/tmp/")).is_err());
+    assert_eq!(conf.find("XEN2.example.org").unwrap().name, "xen2");
 }

@@ -10,6 +10,7 @@
 //! A node whose greeting does not say `both_ways` reads only from the sessions that other nodes opened. Nothing is sent
 //! to it over the sessions that it opened itself.
 
+mod absence;
 mod incoming;
 mod outgoing;
 mod place;
@@ -25,7 +26,7 @@ use cluster_engine::peer::{self, Hello};
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -42,7 +43,7 @@ use crate::count::{Cause, Counters};
 use crate::notice::Notices;
 use incoming::{Handshakes, Listening};
 use outgoing::Outlet;
-pub use place::{Addresses, Place, Places, doubled};
+pub use place::{Addresses, Choices, Place, Places, doubled, first};
 use sessions::{Sent, Sessions};
 pub use wake::{Waker, Wakeup, pair as wake_pair};
 
@@ -93,6 +94,8 @@ const TOLD_AFTER: Duration = Duration::from_secs(5);
 pub struct Net {
     shared: Arc<Shared>,
     listening: [Option<Listening>; RINGS],
+    /// The sockets at the other addresses of this node's names. `None`: the host does not have that address.
+    also: BTreeMap<SocketAddr, Option<Listening>>,
     /// The addresses at which this node should listen.
     wanted: Addresses,
     outlets: BTreeMap<(NodeId, usize), Outlet>,
@@ -182,6 +185,7 @@ impl Net {
         let mut net = Self {
             shared,
             listening: [None, None],
+            also: BTreeMap::new(),
             wanted: [None; RINGS],
             outlets: BTreeMap::new(),
             run: setup.run,
@@ -197,7 +201,10 @@ impl Net {
     /// # Errors
     /// This node cannot listen at its first address nor anywhere else, or no thread can be started for a new node.
     pub fn set_places(&mut self, places: Places, times: Times) -> anyhow::Result<()> {
-        let Places { mut own, others } = places;
+        let Places { own: choices, others } = places;
+        let mut own = first(&choices);
+        let more = || choices.iter().enumerate().flat_map(|(ring, all)| all.iter().skip(1).map(move |at| (ring, *at)));
+        self.also.retain(|address, _| more().any(|(_, at)| at == *address));
         self.wanted = own;
         self.shared.token_ms.store(ms(times.token), Ordering::Relaxed);
         self.shared.stall_ms.store(ms(times.stall), Ordering::Relaxed);
@@ -242,6 +249,9 @@ impl Net {
             }
         }
         *locked(&self.shared.own) = own;
+        for (ring, address) in more().filter(|(_, address)| !address.ip().is_loopback()) {
+            self.also.entry(address).or_insert_with(|| Listening::start(address, ring, true, &self.shared).ok());
+        }
         let nodes: Vec<NodeId> = others.iter().map(|place| place.node).collect();
         locked(&self.shared.places).clone_from(&others);
         let wanted = |at: &(NodeId, usize), outlet: &Outlet| {
@@ -261,6 +271,12 @@ impl Net {
             }
         }
         Ok(())
+    }
+
+    /// The nodes and networks with which no session has opened for a second.
+    pub fn failing(&self) -> Vec<(NodeId, usize)> {
+        let fails = |outlet: &Outlet| outlet.fails_for().is_some_and(|time| time >= Duration::from_secs(1));
+        self.outlets.iter().filter(|(_, outlet)| fails(outlet)).map(|(at, _)| *at).collect()
     }
 
     /// Whether this node listens at the addresses where it should.

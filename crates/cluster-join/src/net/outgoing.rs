@@ -14,6 +14,7 @@ use cluster_engine::peer::{Hello, PURPOSE};
 use nines_proto::session::{self, Key, Refusal};
 use socket2::{Domain, Socket, Type};
 
+use super::absence::Why;
 use super::queue::{Waiting, queue};
 use super::reader::read_all;
 use super::sessions::{At, Session};
@@ -30,8 +31,8 @@ pub struct Outlet {
     pub address: SocketAddr,
     at: At,
     wanted: Option<Sender<Infallible>>,
-    /// When the attempts to open the session began to fail. `None` if it is open.
-    fails: Arc<Mutex<Option<Instant>>>,
+    /// When the attempts to open the session began to fail, and why the last one has. `None` if it is open.
+    fails: Arc<Mutex<Option<(Instant, Why)>>>,
     shared: Arc<Shared>,
 }
 
@@ -40,7 +41,7 @@ struct Outgoing {
     name: String,
     address: SocketAddr,
     wanted: Receiver<Infallible>,
-    fails: Arc<Mutex<Option<Instant>>>,
+    fails: Arc<Mutex<Option<(Instant, Why)>>>,
     shared: Arc<Shared>,
 }
 
@@ -66,7 +67,11 @@ impl Outlet {
 
     /// For how long the attempts to open the session have failed. `None` if it is open.
     pub fn fails_for(&self) -> Option<Duration> {
-        locked(&self.fails).map(|since| since.elapsed())
+        locked(&self.fails).as_ref().map(|(since, _)| since.elapsed())
+    }
+
+    pub fn why(&self) -> Option<Why> {
+        locked(&self.fails).as_ref().map(|(_, why)| why.clone())
     }
 }
 
@@ -96,8 +101,9 @@ impl Outgoing {
                     }
                     lasted = before.elapsed() > self.pause();
                 }
-                Err(error) => {
-                    locked(&self.fails).get_or_insert(before);
+                Err(Failed { error, why }) => {
+                    let since = locked(&self.fails).as_ref().map_or(before, |(since, _)| *since);
+                    *locked(&self.fails) = Some((since, why));
                     self.complain(&format!("{error:#}"));
                 }
             }
@@ -153,15 +159,15 @@ impl Outgoing {
 
     /// Opens a session with the main key. If the other node refuses it, tries the other keys: while an administrator
     /// changes the key, nodes have different ones.
-    fn dial(&self) -> anyhow::Result<Opened> {
+    fn dial(&self) -> Result<Opened, Failed> {
         let began = locked(&self.shared.sessions).began();
         let keys = locked(&self.shared.keys).clone();
         let mut first = None;
         for key in keys.keys() {
             match self.dial_with(key, began) {
                 Ok(opened) => return Ok(opened),
-                Err(Failed { error, key: false }) => return Err(error),
-                Err(Failed { error, key: true }) => first = first.or(Some(error)),
+                Err(failed) if failed.why == Why::Key => first = first.or(Some(failed)),
+                Err(failed) => return Err(failed),
             }
         }
         Err(first.context("no key")?)
@@ -170,19 +176,24 @@ impl Outgoing {
     fn dial_with(&self, key: &Key, began: u64) -> Result<Opened, Failed> {
         let shared = &self.shared;
         let address = self.address;
-        let stream = self.connect().with_context(|| format!("connect to {address}"))?;
+        let stream = self.connect().map_err(|error| Failed {
+            why: if error.kind() == io::ErrorKind::ConnectionRefused { Why::NotListening } else { Why::Silent },
+            error: anyhow::Error::new(error).context(format!("connect to {address}")),
+        })?;
         shared.tune(&stream).context("socket")?;
         let ours = shared.hello();
         let hello = serde_json::to_vec(&ours).context("greeting")?;
         let session = session::Session::connect(stream, key, PURPOSE, &hello).map_err(|error| Failed {
             // A node that does not know the key closes the connection without an answer.
-            key: Refusal::of(&error).is_some()
-                || matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset),
+            why: match (Refusal::of(&error), error.kind()) {
+                (Some(_), _) | (_, io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => Why::Key,
+                _ => Why::Mute,
+            },
             error: anyhow::Error::new(error).context(format!(
                 "{address}: no session: do both nodes have the same key, and does cluster-join listen there?"
             )),
         })?;
-        Ok(self.opened(session, &ours, began)?)
+        self.opened(session, &ours, began).map_err(|error| Failed { why: Why::Refused(format!("{error:#}")), error })
     }
 
     fn opened(&self, session: session::Session, ours: &Hello, began: u64) -> anyhow::Result<Opened> {
@@ -214,7 +225,8 @@ impl Outgoing {
         socket.set_tcp_mss(SEGMENT)?;
         // The other node knows this one by its address in cluster.conf, so the connection has to come from that
         // address.
-        if let Some(own) = locked(&self.shared.own)[self.at.ring] {
+        let own = locked(&self.shared.own)[self.at.ring];
+        if let Some(own) = own.filter(|own| own.is_ipv4() == self.address.is_ipv4()) {
             socket.bind(&SocketAddr::new(own.ip(), 0).into())?;
         }
         socket.connect_timeout(&self.address.into(), CONNECT.min(self.shared.token() / 2))?;
@@ -222,14 +234,14 @@ impl Outgoing {
     }
 }
 
-/// A session that did not open. `key`: perhaps only the key was wrong, so another key may work.
+/// A session that did not open.
 struct Failed {
     error: anyhow::Error,
-    key: bool,
+    why: Why,
 }
 
 impl From<anyhow::Error> for Failed {
     fn from(error: anyhow::Error) -> Self {
-        Self { error, key: false }
+        Self { why: Why::Refused(format!("{error:#}")), error }
     }
 }

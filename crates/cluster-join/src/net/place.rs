@@ -17,6 +17,9 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// A node's address on each network, if it has one there.
 pub type Addresses = [Option<SocketAddr>; RINGS];
 
+/// All addresses of a node's names, for each network.
+pub type Choices = [Vec<SocketAddr>; RINGS];
+
 /// A node and its addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
@@ -24,13 +27,21 @@ pub struct Place {
     pub name: String,
     /// The addresses of `node`, but only on networks that this host uses too.
     pub addresses: Addresses,
+    /// What `addresses` was chosen from.
+    pub choices: Choices,
 }
 
 /// The addresses of this node, and the other nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Places {
-    pub own: Addresses,
+    /// This node listens at all of them, and is known by the first of each network.
+    pub own: Choices,
     pub others: Vec<Place>,
+}
+
+#[must_use]
+pub fn first(choices: &Choices) -> Addresses {
+    choices.each_ref().map(|addresses| addresses.first().copied())
 }
 
 /// Finds addresses that two nodes have, and describes them for people. With such an address, connections meant for the
@@ -71,12 +82,12 @@ impl Places {
         let own = conf.node(me).context("this node is not in it")?.resolve(port)?;
         let until = Instant::now() + PATIENCE;
         let next = || found.recv_timeout(until.saturating_duration_since(Instant::now())).ok();
-        let mut answers: BTreeMap<NodeId, anyhow::Result<Addresses>> = std::iter::from_fn(next).collect();
+        let mut answers: BTreeMap<NodeId, anyhow::Result<Choices>> = std::iter::from_fn(next).collect();
         let (mut places, mut wrong) = (Vec::new(), Vec::new());
         for ClusterNode { id, name, .. } in others() {
             let why = match answers.remove(id) {
-                Some(Ok(addresses)) => {
-                    places.push(Place { node: *id, name: name.clone(), addresses });
+                Some(Ok(choices)) => {
+                    places.push(Place::new(*id, name.clone(), choices));
                     continue;
                 }
                 Some(Err(error)) => format!("{error:#}"),
@@ -85,7 +96,7 @@ impl Places {
             wrong.push(format!("{why}; trying again until it has an address"));
         }
         let all = places.iter().map(|place| (place.name.as_str(), place.addresses));
-        wrong.extend(doubled(all.chain([(conf.name_of(me).as_str(), own)])));
+        wrong.extend(doubled(all.chain([(conf.name_of(me).as_str(), first(&own))])));
         Ok((Self { own, others: places }.seen(), wrong))
     }
 
@@ -93,7 +104,7 @@ impl Places {
     #[must_use]
     pub fn seen(mut self) -> Self {
         for place in &mut self.others {
-            for (theirs, ours) in place.addresses.iter_mut().zip(self.own) {
+            for (theirs, ours) in place.addresses.iter_mut().zip(first(&self.own)) {
                 *theirs = theirs.filter(|_| ours.is_some());
             }
         }
@@ -105,13 +116,25 @@ impl Places {
     pub fn addresses(&self, me: NodeId) -> BTreeMap<NodeId, Vec<String>> {
         let text = |addresses: &Addresses| addresses.iter().flatten().map(SocketAddr::to_string).collect();
         let others = self.others.iter().map(|place| (place.node, text(&place.addresses)));
-        others.chain([(me, text(&self.own))]).collect()
+        others.chain([(me, text(&first(&self.own)))]).collect()
     }
 }
 
 impl Place {
+    pub fn new(node: NodeId, name: String, choices: Choices) -> Self {
+        Self { node, name, addresses: first(&choices), choices }
+    }
+
+    /// Goes on to the next address on this network. Returns whether that is another one.
+    pub fn try_next(&mut self, ring: usize) -> bool {
+        let (choices, tried) = (&self.choices[ring], self.addresses[ring]);
+        let next = choices.iter().skip_while(|address| Some(**address) != tried).nth(1).or(choices.first());
+        self.addresses[ring] = next.copied();
+        self.addresses[ring] != tried
+    }
+
     pub fn is_at(&self, address: IpAddr) -> bool {
-        self.addresses.iter().flatten().any(|own| own.ip() == address)
+        self.choices.iter().flatten().any(|own| own.ip() == address)
     }
 }
 

@@ -60,7 +60,7 @@ pub fn rollback(client: &mut Client, version: u32, json: bool) -> anyhow::Result
 
 /// Checks the text and prints all findings to stderr. Returns the text's version if there is no error.
 fn validate(name: &Path, text: &str, agents: bool) -> anyhow::Result<u32> {
-    let report = check(text, Some(&Installed { ask: agents }));
+    let report = check(text, Some(&Installed::new(agents, false)));
     for finding in &report.findings {
         nines_cli::log(format_args!("{}", found::line(name, finding)));
     }

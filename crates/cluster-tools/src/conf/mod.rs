@@ -42,6 +42,9 @@ enum Subject {
         /// Treat warnings as errors
         #[arg(long)]
         strict: bool,
+        /// Do not look up the names of the nodes, because this host is not one of them
+        #[arg(long)]
+        no_lookup: bool,
     },
     /// Make a file the configuration of the whole cluster
     Update {
@@ -89,8 +92,8 @@ fn refused(error: anyhow::Error) -> anyhow::Error {
 fn run(args: &Args) -> anyhow::Result<Exit> {
     let connect = || Client::connect(args.socket.as_deref()).map_err(anyhow::Error::from);
     match &args.subject {
-        Subject::Check { file, agents, strict } => {
-            let report = cluster_conf::check::check(&read(file)?, Some(&agents::Installed { ask: *agents }));
+        Subject::Check { file, agents, strict, no_lookup } => {
+            let report = cluster_conf::check::check(&read(file)?, Some(&agents::Installed::new(*agents, !no_lookup)));
             check::print(file, &report, args.json)?;
             Ok(if check::is_good(&report, *strict) { Exit::Ok } else { Exit::No })
         }

@@ -52,6 +52,12 @@ fn of_domains(out: &mut Metrics, survey: &Survey) {
     for (domain, enrolled) in &situation.domains {
         out.add("domain_wanted", &[("domain", domain)], u8::from(enrolled.value.state == Wanted::Up));
     }
+    out.family("homeless_domains", "gauge", "How many enrolled domains would find no host if this node were lost.");
+    let homeless = situation.clone().homeless();
+    for node in situation.nodes.keys() {
+        let count = homeless.iter().filter(|homeless| homeless.lost.as_ref() == Some(node)).count();
+        out.add("homeless_domains", &[("node", node)], count);
+    }
     out.family("domain_counted_seconds", "gauge", "Time since the enrolled domain's first run.");
     for (domain, ledger) in &situation.ledgers {
         out.add("domain_counted_seconds", &[("domain", domain)], ledger.value.share(0, survey.now).seconds);

@@ -7,6 +7,7 @@ mod domains;
 mod files;
 mod log;
 mod metrics;
+mod narrow;
 pub(crate) mod page;
 mod picture;
 mod screen;
@@ -16,7 +17,7 @@ mod terminal;
 pub(crate) mod view;
 mod watch;
 
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -160,7 +161,7 @@ fn stat(args: Args) -> anyhow::Result<Exit> {
             View::Availability { since: since.unwrap_or(0), failures }
         }
         None if args.locks => View::Locks,
-        None => View::Screen,
+        None => View::Screen { is_narrow: std::io::stdout().is_terminal() && !args.json },
     };
     if let Some(every) = args.watch {
         return watch::run(socket, &view, every, args.json);

@@ -2,8 +2,9 @@
 
 use std::fmt::Write;
 
+use cluster_conf::fence::is_a_person;
 use nines_cli::{age, clean};
-use nines_proto::ctl::{Fences, LinkState, Member, MemberState, Note, NoteKind, Role, Status, utc};
+use nines_proto::ctl::{FenceNode, Fences, LinkState, Member, MemberState, Note, NoteKind, Role, Status, utc};
 
 /// The daemon's notes, and notes about further problems that the status shows.
 pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
@@ -15,7 +16,7 @@ pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
             "{} is being fenced for {} (operation {}, attempt {}){state}{}",
             operation.node,
             age(now, operation.asked),
-            operation.operation,
+            operation.short_number(),
             u64::from(operation.attempts) + 1,
             operation.state
         );
@@ -37,6 +38,9 @@ pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
                 notes.push(note(NoteKind::Lost, format!("{name} is lost; it is fenced if it held a lock or a key")));
             }
             MemberState::Lost => notes.push(note(NoteKind::Lost, format!("{name} is lost"))),
+            MemberState::Absent if member.links.iter().any(|link| link.up) => {
+                notes.push(note(NoteKind::Lost, format!("{name} is connected, and joins when there is a majority")));
+            }
             MemberState::Absent => {
                 notes.push(note(NoteKind::Lost, format!("{name} has not joined: is cluster-join running there?")));
             }
@@ -56,7 +60,8 @@ pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
             notes.push(note(NoteKind::Network, format!("the link to {name} at {address} {since}")));
         }
     }
-    let failed = fences.nodes.iter().filter_map(|node| Some((node, node.tested.as_ref().filter(|test| !test.good)?)));
+    let with_devices = fences.nodes.iter().filter(|node| !is_fenced_by_hand(node));
+    let failed = with_devices.filter_map(|node| Some((node, node.tested.as_ref().filter(|test| !test.good)?)));
     for (node, test) in failed {
         let what = format!("the last test of {}'s fence devices failed: {}", node.node, test.what);
         let command = format!("cluster-fence test {}", node.node);
@@ -65,15 +70,28 @@ pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
     notes
 }
 
-/// The cluster on one screen.
-pub fn text(status: &Status, fences: &Fences, notes: &[Note], now: u64) -> String {
+/// Whether the node has no device that a test could ask.
+fn is_fenced_by_hand(node: &FenceNode) -> bool {
+    let is_person =
+        |device: &str| device.rsplit_once('(').is_some_and(|(_, agent)| is_a_person(agent.trim_end_matches(')')));
+    node.methods.iter().flat_map(|method| method.split(", ")).all(is_person)
+}
+
+/// The cluster on one screen. With `is_narrow`, the table has no dates.
+pub fn text(status: &Status, fences: &Fences, notes: &[Note], (now, is_narrow): (u64, bool)) -> String {
     let mut out = String::new();
     // Writing to a string does not fail.
-    let _ = write_all(&mut out, status, fences, notes, now);
+    let _ = write_all(&mut out, status, fences, notes, (now, is_narrow));
     out
 }
 
-fn write_all(out: &mut String, status: &Status, fences: &Fences, notes: &[Note], now: u64) -> std::fmt::Result {
+fn write_all(
+    out: &mut String,
+    status: &Status,
+    fences: &Fences,
+    notes: &[Note],
+    (now, is_narrow): (u64, bool),
+) -> std::fmt::Result {
     for note in &status.danger {
         writeln!(out, "DANGER   {}", clean(&note.what))?;
         if let Some(command) = &note.command {
@@ -109,7 +127,8 @@ fn write_all(out: &mut String, status: &Status, fences: &Fences, notes: &[Note],
     let width = status.members.iter().map(|member| clean(&member.name).chars().count()).max().unwrap_or(0).max(4);
     writeln!(out, "  id  {:width$}  state   role     votes  run  links  fencing      since", "node")?;
     for member in &status.members {
-        let since = member.since.map_or_else(|| "-".into(), |since| format!("{}  {}", utc(since), age(now, since)));
+        let told = |since| if is_narrow { age(now, since) } else { format!("{}  {}", utc(since), age(now, since)) };
+        let since = member.since.map_or_else(|| "-".into(), told);
         writeln!(
             out,
             "{:4}  {:width$}  {:6}  {:7}  {:5}  {:3}  {:>5}  {:11}  {since}",
@@ -157,12 +176,12 @@ fn links(member: &Member) -> String {
 /// The most important fact about a node's fencing.
 fn fencing(member: &Member, fences: &Fences) -> String {
     if let Some(operation) = fences.pending.iter().find(|operation| operation.node == member.name) {
-        return format!("asked #{}", operation.operation);
+        return format!("asked #{}", operation.short_number());
     }
     match fences.nodes.iter().find(|node| node.node == member.name) {
         Some(node) if node.held => "held".into(),
         Some(node) if node.armed => "armed".into(),
-        Some(node) if node.methods.is_empty() && node.bound.is_none() => "by hand".into(),
+        Some(node) if is_fenced_by_hand(node) && node.bound.is_none() => "by hand".into(),
         Some(node) => match &node.tested {
             Some(test) if test.good => "tested".into(),
             Some(_) => "test failed".into(),

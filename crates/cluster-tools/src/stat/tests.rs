@@ -78,7 +78,7 @@ pub fn pending() -> Fences {
 }
 
 fn shown(status: &Status, fences: &Fences) -> String {
-    screen::text(status, fences, &screen::notes(status, fences, NOW), NOW)
+    screen::text(status, fences, &screen::notes(status, fences, NOW), (NOW, false))
 }
 
 #[test]
@@ -132,9 +132,49 @@ fn a_problem_with_a_note_of_the_daemon_gets_no_second_note() {
     let notes = screen::notes(&status, &Fences::default(), NOW);
     let texts: Vec<&str> = notes.iter().map(|note| note.what.as_str()).collect();
     assert_eq!(texts, ["it waits for its fencing", "xen3.san is lost"]);
-    let text = screen::text(&status, &Fences::default(), &notes, NOW);
+    let text = screen::text(&status, &Fences::default(), &notes, (NOW, false));
     assert!(text.contains("\nwell     no: nothing is granted\nquorate  no: 1 of 3 votes, 2 needed: xen2"), "{text}");
     assert!(text.contains("\nleader   - (term 7, entry 812)\n"), "{text}");
+}
+
+#[test]
+fn a_terminal_gets_80_columns_and_each_command_once() {
+    let mut status = status([MemberState::Lost, MemberState::Left], false);
+    let command = "cluster-fence --ack xen2.san";
+    let what =
+        format!("xen2.san is not fenced after attempt 3 (fence_ipmilan: no route to host); when it is off: {command}");
+    status.reason = Some(format!("1 of 2 votes: {what}"));
+    status.notes = vec![Note::new(NoteKind::Lost, what).about("xen2.san").with(command)];
+    let mut fences = pending();
+    (fences.pending[0].node, fences.pending[0].operation) = ("xen2.san".into(), 1 << 52 | 2);
+    let (status, notes) = narrow::without_repeats(&status, &screen::notes(&status, &fences, NOW));
+    let wanted = "\
+cluster  build (config 3), seen from xen1.san
+well     no: nothing is granted
+quorate  no: 1 of 2 votes: see below
+votes    1 of 3, 2 needed
+leader   - (term 7, entry 812)
+
+to look at
+  xen2.san is not fenced after attempt 3 (fence_ipmilan: no route to host);
+    when it is off:
+      # cluster-fence --ack xen2.san
+
+  id  node      state   role     votes  run  links  fencing      since
+   1  xen1.san  member  voter        1   44      -  armed        3h12m
+   2  xen2.san  lost    voter        1   45      -  asked #2     3h12m
+   3  xen3.san  left    voter        1   46      -  tested       3h12m
+";
+    assert_eq!(narrow::wrapped(&screen::text(&status, &fences, &notes, (NOW, true))), wanted);
+}
+
+#[test]
+fn a_node_that_a_person_fences_has_no_devices_that_could_fail_a_test() {
+    let mut fences = Fences { pending: Vec::new(), ..pending() };
+    fences.nodes[1].tested.as_mut().unwrap().good = false;
+    assert_eq!(screen::notes(&healthy(), &fences, NOW).len(), 1);
+    fences.nodes[1].methods = vec!["single: human (fence_manual)".into()];
+    assert_eq!(screen::notes(&healthy(), &fences, NOW), []);
 }
 
 #[test]

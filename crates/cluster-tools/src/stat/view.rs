@@ -5,13 +5,16 @@ use serde::Serialize;
 
 use super::picture::Picture;
 use super::survey::Survey;
-use super::{availability, changes, cman, domains, screen, tables};
+use super::{availability, changes, cman, domains, narrow, screen, tables};
 
 /// What the command line asks to see.
 #[derive(Debug, Clone, PartialEq)]
 pub enum View {
     /// The overview on one screen.
-    Screen,
+    Screen {
+        /// It is for a terminal.
+        is_narrow: bool,
+    },
     Status,
     Nodes {
         all: bool,
@@ -35,18 +38,23 @@ pub enum View {
 /// Looks at the cluster. `now` is the time in seconds since 1970.
 pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Picture> {
     Ok(match view {
-        View::Screen => {
+        View::Screen { is_narrow } => {
             let status = client.status()?;
             // If the fencings cannot be read, the rest is shown without them.
             let fences = client.fences().unwrap_or_default();
             let mut notes = screen::notes(&status, &fences, now);
             let survey = Survey::of_domains(client, now).ok();
             notes.extend(survey.iter().flat_map(Survey::notes_on_domains));
-            let mut text = screen::text(&status, &fences, &notes, now);
+            let mut text = if *is_narrow {
+                let (status, notes) = narrow::without_repeats(&status, &notes);
+                narrow::wrapped(&screen::text(&status, &fences, &notes, (now, true)))
+            } else {
+                screen::text(&status, &fences, &notes, (now, false))
+            };
             let mut facts = changes::of_status(&status, &notes);
             if let Some(survey) = &survey {
-                text += &domains::text(survey);
-                text += &domains::old_copies(survey);
+                let tables = domains::text(survey) + &domains::old_copies(survey);
+                text += &if *is_narrow { narrow::wrapped(&tables) } else { tables };
                 facts.extend(domains::facts(survey));
             }
             Picture { good: is_good(&status), text, facts, json: objects([&Status { notes, ..status }])? }

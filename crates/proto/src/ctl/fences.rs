@@ -96,3 +96,11 @@ pub struct FenceTested {
     /// What the devices reported.
     pub what: String,
 }
+
+impl FenceOperation {
+    /// Its number for people. The number of a fencing that a pair decides outside the log has bit 52 set.
+    #[must_use]
+    pub fn short_number(&self) -> u64 {
+        self.operation & !(1 << 52)
+    }
+}

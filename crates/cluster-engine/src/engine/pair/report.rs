@@ -47,7 +47,9 @@ impl Pair {
         let newest = if self.work.is_none() { " --i-am-the-newest" } else { "" };
         let name = view.conf.name_of(peer);
         let command = format!("cluster-fence --ack {name}{newest}");
-        vec![Note::new(NoteKind::Lost, what).about(name).with(command)]
+        // A node with an empty log cannot go on alone.
+        let command = (self.work.is_some() || view.applied() > 0).then_some(command);
+        vec![Note { command, ..Note::new(NoteKind::Lost, what).about(name) }]
     }
 
     /// The fencing of the other node, which is not in the log, for the list of operations.

@@ -1,0 +1,84 @@
+//! Says why no session with a node opens, and what to type next.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use cluster_conf::NodeId;
+use nines_proto::ctl::{Member, MemberState, Note, NoteKind};
+
+use super::{Net, locked};
+
+/// Why the last attempt has failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Why {
+    /// The connection was not answered.
+    Silent,
+    NotListening,
+    /// The connection was accepted, but no greeting came.
+    Mute,
+    /// The connection was closed after our greeting, which happens if the key is another one.
+    Key,
+    /// The greetings do not fit together, for this reason.
+    Refused(String),
+}
+
+impl Net {
+    /// A note for each node that has never joined, and for each that runs and still is not in. `key` is the key's file.
+    pub fn absences(&self, me: &str, members: &[Member], key: &Path) -> Vec<Note> {
+        let own = locked(&self.shared.own)[0];
+        let note = |member: &Member| {
+            let node = NodeId(member.id);
+            let is_reached = locked(&self.shared.sessions).reaches(node);
+            let outlet = self.outlets.get(&(node, 0)).filter(|_| !is_reached)?;
+            let why = outlet.why()?;
+            let start = match (member.state, &why) {
+                (MemberState::Absent, _) => "has not joined",
+                (MemberState::Lost | MemberState::Fenced | MemberState::Left, Why::Key | Why::Refused(_)) => {
+                    "is not in"
+                }
+                _ => return None,
+            };
+            let (what, command) = told(&why, (me, own?), (&member.name, outlet.address), key);
+            let note = Note::new(NoteKind::Network, format!("{} {start}: {what}", member.name)).about(&member.name);
+            Some(Note { command, ..note })
+        };
+        members.iter().filter_map(note).collect()
+    }
+}
+
+fn told(why: &Why, ours: (&str, SocketAddr), theirs: (&str, SocketAddr), key: &Path) -> (String, Option<String>) {
+    let (name, address) = theirs;
+    let (ip, port) = (address.ip(), address.port());
+    if ours.1.ip().is_loopback() != ip.is_loopback() {
+        let (name, address) = if ip.is_loopback() { theirs } else { ours };
+        let ip = address.ip();
+        let what =
+            format!("{name} is {ip} on this host, where no other host is: give it its real address in /etc/hosts");
+        return (what, Some(format!("getent hosts {name}")));
+    }
+    let (what, command) = match why {
+        Why::Silent => (
+            format!(
+                "nothing answers at {address}: the host is off, has another address, or a firewall drops TCP port {port}"
+            ),
+            format!("ping -c 3 {ip}"),
+        ),
+        Why::NotListening => (
+            format!(
+                "nothing listens at {address}: cluster-join does not run there, or finds another address for its name"
+            ),
+            format!("on {name}: cluster-stat"),
+        ),
+        Why::Mute => (
+            format!(
+                "{address} takes connections and does not answer: a daemon hangs there, or packets get lost on the way"
+            ),
+            format!("on {name}: cluster-stat"),
+        ),
+        Why::Key => {
+            ("it has another key than this host".to_owned(), format!("on both hosts: sha256sum {}", key.display()))
+        }
+        Why::Refused(why) => return (why.clone(), None),
+    };
+    (what, Some(command))
+}
