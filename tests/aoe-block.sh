@@ -17,7 +17,23 @@ loop large 4096
 large=$loop
 fails 1 in_ns target aoe-vblade 7 3 eth1 "$large"
 equal "4096-byte blocks" "$(cat "$tmp/err")" \
-    "aoe-vblade: $large: its blocks are 4096 bytes, AoE reads and writes single sectors of 512"
+    "aoe-vblade: $large: its blocks are 4096 bytes, AoE reads and writes single sectors of 512: export a loop device over it \
+(losetup -f --show -b 512 DEVICE), and use only that on this host too"
+over=$(losetup -f --show -b 512 "$large")
+cleanup "losetup -d $over"
+serve aoe-vblade 7 3 eth1 "$over"
+equal "a write of one sector" "$(written 03 0100 7)" 41000040
+flock -n -s "$over" true || fail "udev would not look at a disk that is exported"
+fails 1 in_ns target aoe-vblade -r 7 4 eth1 "$over"
+ended
+equal "what the disk has" "$(od -An -tx1 -j 512 -N 1 "$tmp/large")" ' 77'
+
+ip -n "$(ns target)" link add br0 type bridge
+ip -n "$(ns target)" link set eth1 master br0
+fails 1 in_ns target aoe-vblade 7 3 eth1 "$small"
+equal "a port of a bridge" "$(cat "$tmp/err")" \
+    "aoe-vblade: eth1: is a port of the bridge br0, which gets all its frames: name br0 instead"
+ip -n "$(ns target)" link del br0
 
 serve strace -f -qq -o "$tmp/trace" -e trace=openat,pwritev2 "$BIN/aoe-vblade" --engine threads 7 3 eth1 "$small"
 equal "the line" "$(sed 's/.*: //' "$tmp/line")" "e7.3, 32768 sectors O_RDWR"
@@ -65,6 +81,10 @@ cleanup "umount $tmp/mount 2>/dev/null"
 mount "$small" "$tmp/mount"
 fails 1 aoe-vblade 7 3 lo "$small"
 equal "a mounted device" "$(cat "$tmp/err")" "aoe-vblade: $small: mounted on $tmp/mount"
+fails 1 aoe-vblade -r 7 3 lo "$small"
+mount -o remount,ro "$tmp/mount"
+serve aoe-vblade -r 7 3 eth1 "$small"
+ended
 umount "$tmp/mount"
 
 # A disk with a mounted partition is refused as well. This one has 16384 sectors from sector 2048.

@@ -32,9 +32,10 @@ in_ns client aoeping -s 5 -i 7 3 eth1 >"$tmp/out"
 [ "$(wc -l <"$tmp/out")" -ge 32 ] || fail "aoeping -i: $(cat "$tmp/out")"
 # vblade does not announce SMART: aoeping says so and sends no command. Ours reports the health of the disk,
 # and aborts commands for which it has no data.
-fails 1 in_ns client aoeping -s 5 -S read_data 7 3 eth1
+fails 1 in_ns client aoeping -s 5 -S read_log:1 7 3 eth1
 if [ -z "${ORIGINAL-}" ]; then
-    grep -q "SMART command aborted on target" "$tmp/err" || fail "aoeping -S read_data: $(cat "$tmp/err")"
+    grep -q "SMART command aborted on target" "$tmp/err" || fail "aoeping -S read_log: $(cat "$tmp/err")"
+    in_ns client aoeping -s 5 -S read_data 7 3 eth1 | grep -q 'SMART data:' || fail 'no SMART data'
     in_ns client aoeping -s 5 -S return_status 7 3 eth1 >"$tmp/out"
     equal "health" "$(sed -n 's/^ *\(LBA Mid\|LBA High\|Status\): *//p' "$tmp/out" | tr '\n' ' ')" "0x4f 0xc2 0x40 "
 fi

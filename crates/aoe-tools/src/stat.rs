@@ -53,6 +53,9 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     }
     let devices = sysfs::devices(&sysfs).with_context(|| sysfs.join("block").display().to_string())?;
     devices.iter().for_each(warn_of_wrong_minor);
+    if devices.is_empty() && sysfs.join("module").is_dir() && !sysfs.join("module/aoe").exists() {
+        writeln!(io::stderr(), "aoe-stat: the kernel has no AoE driver yet: modprobe aoe")?;
+    }
     let json = arguments.first().is_some_and(|argument| argument == "--json");
     show(&devices, json, arguments.first().map(OsString::as_os_str).filter(|_| !json))
 }

@@ -113,7 +113,8 @@ impl Disk {
             op::SMART if registers.lba[1..3] == smart::KEY => match registers.feature_error {
                 smart::RETURN_STATUS => Ok(Operation::Health),
                 // A disk that announces SMART has to accept this. SMART is always enabled here, so DISABLE is refused.
-                smart::ENABLE => Ok(Operation::Nothing),
+                // A sector of zeros is valid data: no attributes and no self-tests, with the right checksum.
+                smart::ENABLE | smart::READ_DATA => Ok(Operation::Nothing),
                 _ => Err(Failure::ABORTED),
             },
             _ => Err(Failure::ABORTED),
@@ -254,12 +255,12 @@ mod tests {
     }
 
     #[test]
-    fn smart_needs_its_key_and_knows_two_subcommands() {
+    fn smart_needs_its_key_and_knows_three_subcommands() {
         for feature_error in 0..=255 {
             let mut registers = Registers { feature_error, ..registers(op::SMART, 0xc2_4f00, 0) };
             let wanted = match feature_error {
                 smart::RETURN_STATUS => Ok(Operation::Health),
-                smart::ENABLE => Ok(Operation::Nothing),
+                smart::ENABLE | smart::READ_DATA => Ok(Operation::Nothing),
                 _ => Err(Failure::ABORTED),
             };
             assert_eq!(disk().operation(&registers, &[], 2), wanted, "{feature_error:#x}");

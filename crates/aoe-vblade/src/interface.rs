@@ -76,6 +76,13 @@ impl fmt::Display for Traffic {
     }
 }
 
+/// The bridge that the interface is a port of. sysfs may be that of another network namespace, so the index is compared.
+fn bridge_of(name: &str, index: u32) -> Option<String> {
+    let folder = std::path::Path::new("/sys/class/net").join(name);
+    std::fs::read_to_string(folder.join("ifindex")).ok().filter(|text| text.trim() == index.to_string())?;
+    Some(std::fs::read_link(folder.join("brport/bridge")).ok()?.file_name()?.to_string_lossy().into_owned())
+}
+
 impl Interface {
     /// Opens the interface for the frames of one address, or of all.
     ///
@@ -84,6 +91,9 @@ impl Interface {
     pub fn open(name: &str, only: Option<Address>) -> anyhow::Result<Self> {
         let named = |error: io::Error| anyhow::Error::msg(format!("{name}: {}", nines_cli::cause(&error)));
         let link = Link::named(name).map_err(named)?;
+        if let Some(bridge) = bridge_of(name, link.index) {
+            anyhow::bail!("{name}: is a port of the bridge {bridge}, which gets all its frames: name {bridge} instead");
+        }
         let socket = PacketSocket::open(ETHERTYPE, &filter(only)).map_err(named)?;
         let probes = PacketSocket::open(ETHERTYPE, &ABOUT_ADDRESSES).map_err(named)?;
         // A kernel that refuses this sends through the queueing discipline, which is slower.

@@ -8,7 +8,8 @@ use std::path::Path;
 
 use anyhow::Context;
 use nix::errno::Errno;
-use nix::fcntl::{Flock, FlockArg};
+use nix::fcntl::{FcntlArg, Flock, FlockArg, fcntl};
+use nix::libc;
 use nix::sys::stat::{major, makedev, minor};
 
 /// An open file, with or without the claim on it.
@@ -27,11 +28,32 @@ impl Claim {
         // The lock belongs to the open file, whichever of its descriptors is used. If the file were opened again for
         // each attempt, udev would examine the device each time.
         match Flock::lock(file.try_clone()?, how) {
-            Ok(held) => *self = Self::Held(held),
+            Ok(held) if !file.metadata()?.file_type().is_block_device() => *self = Self::Held(held),
+            Ok(held) if !lock_record(file, shared)? => {
+                drop(held);
+                return Ok(false);
+            }
+            // udev leaves a disk alone while somebody has its flock exclusively. The shared one still keeps out writers of
+            // versions that know no other lock.
+            Ok(held) => {
+                held.relock(FlockArg::LockShared).context("flock")?;
+                *self = Self::Held(held);
+            }
             Err((_, Errno::EWOULDBLOCK)) => return Ok(false),
             Err((_, errno)) => return Err(errno).context("flock"),
         }
         Ok(true)
+    }
+}
+
+/// Takes an fcntl(2) lock on one byte. Returns false if another process has it.
+fn lock_record(file: &File, shared: bool) -> anyhow::Result<bool> {
+    let l_type = i16::try_from(if shared { libc::F_RDLCK } else { libc::F_WRLCK })?;
+    // qemu locks bytes below 300 of its disks.
+    match fcntl(file, FcntlArg::F_OFD_SETLK(&libc::flock { l_type, l_whence: 0, l_start: 0xa0e, l_len: 1, l_pid: 0 })) {
+        Ok(_) => Ok(true),
+        Err(Errno::EAGAIN | Errno::EACCES) => Ok(false),
+        Err(errno) => Err(errno).context("fcntl"),
     }
 }
 
@@ -46,14 +68,15 @@ impl Deref for Claim {
     }
 }
 
-/// How the device or one of its partitions is used, if it is mounted or in use as swap.
-pub(super) fn in_use(number: u64) -> io::Result<Option<String>> {
+/// How the device or one of its partitions is used, if it is mounted or in use as swap. A `reader` does not mind a
+/// file system that is mounted read-only.
+pub(super) fn in_use(number: u64, reader: bool) -> io::Result<Option<String>> {
     for (name, partition) in partitions(&format!("/sys/dev/block/{}:{}", major(number), minor(number))) {
-        if let Some(how) = used(partition)? {
+        if let Some(how) = used(partition, reader)? {
             return Ok(Some(format!("its partition {name} is {how}")));
         }
     }
-    used(number)
+    used(number, reader)
 }
 
 /// The partitions of a disk, from its folder in sysfs: names and device numbers.
@@ -71,7 +94,7 @@ fn partitions(disk: &str) -> Vec<(String, u64)> {
 }
 
 /// How the device itself is used, and not its partitions.
-fn used(number: u64) -> io::Result<Option<String>> {
+fn used(number: u64, reader: bool) -> io::Result<Option<String>> {
     let is_it = |path: &str| {
         let unescaped = path.replace("\\040", " ");
         fs::metadata(Path::new(&unescaped)).is_ok_and(|m| m.file_type().is_block_device() && m.rdev() == number)
@@ -82,7 +105,9 @@ fn used(number: u64) -> io::Result<Option<String>> {
         // The third field of a line is the device's number, but not for btrfs. So the name of the device is compared,
         // too. It is the second field after the separator `-`.
         let source = fields.iter().position(|field| *field == "-").and_then(|at| fields.get(at + 2));
-        if fields.get(2) == Some(&wanted.as_str()) || source.is_some_and(|path| is_it(path)) {
+        // The last field has the options of the file system itself, which may be mounted in several places.
+        let is_harmless = reader && fields.last().is_some_and(|options| options.split(',').next() == Some("ro"));
+        if !is_harmless && (fields.get(2) == Some(&wanted.as_str()) || source.is_some_and(|path| is_it(path))) {
             return Ok(Some(format!("mounted on {}", fields.get(4).unwrap_or(&"?"))));
         }
     }

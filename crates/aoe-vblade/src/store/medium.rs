@@ -35,11 +35,14 @@ pub(super) fn measure(file: &File, device: bool, opening: &Opening, trims: Optio
     if device {
         let logical = blk::logical_block_size(file)?;
         if logical as usize > SECTOR {
-            bail!("its blocks are {logical} bytes, AoE reads and writes single sectors of 512");
+            bail!(
+                "its blocks are {logical} bytes, AoE reads and writes single sectors of 512: export a loop device over it \
+                 (losetup -f --show -b 512 DEVICE), and use only that on this host too"
+            );
         }
         let device = file.metadata()?.rdev();
         number = Some(device);
-        if let Some(place) = in_use(device)? {
+        if let Some(place) = in_use(device, opening.read_only)? {
             bail!("{place}");
         }
         let exponent = (blk::physical_block_size(file)? / 512).checked_ilog2().unwrap_or(0);

@@ -579,7 +579,8 @@ fn smart_says_whether_the_medium_is_failing() {
     let healthy = [0, 0x4f, 0xc2, 0xa0, 0, 0];
     assert_eq!(ask(&mut target, smart::RETURN_STATUS, 0), (DONE, 0, healthy));
     assert_eq!(ask(&mut target, smart::ENABLE, 1), (DONE, 0, healthy));
-    for subcommand in [smart::READ_DATA, 0xd4, 0xd5, 0xd6, smart::DISABLE] {
+    assert_eq!(ask(&mut target, smart::READ_DATA, 1), (DONE, 0, healthy));
+    for subcommand in [0xd4, 0xd5, 0xd6, smart::DISABLE] {
         assert_eq!(ask(&mut target, subcommand, 1), (ABORTED, 1, healthy), "{subcommand:#x}");
     }
     target.set_failing(true);

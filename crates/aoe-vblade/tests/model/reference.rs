@@ -148,7 +148,7 @@ impl Reference {
                 answer[29..31].copy_from_slice(&said);
                 Ok(vec![0; 512])
             }
-            0xb0 if lba[1..3] == [0x4f, 0xc2] && feature == 0xd8 => Ok(vec![0; 512]),
+            0xb0 if lba[1..3] == [0x4f, 0xc2] && [0xd0, 0xd8].contains(&feature) => Ok(vec![0; 512]),
             0x06 => {
                 let able = self.setup.trims && !self.setup.read_only && feature == 1;
                 if !able || count == 0 || count > self.per_frame() || data.len() < count * 512 {

@@ -118,7 +118,9 @@ fn health(subject: &mut Subject) -> anyhow::Result<String> {
     ensure!([smart::KEY, smart::FAILING].contains(&health), "LBA {:02x} {:02x}", health[0], health[1]);
     ensure!(answer.frame.len() >= DATA + SECTOR, "{} bytes: aoeping overlooks it", answer.frame.len());
     let keyless = Registers { lba: [0; 6], ..smart_registers(smart::RETURN_STATUS) };
-    for registers in [keyless, smart_registers(smart::READ_DATA), smart_registers(0xd5), smart_registers(0)] {
+    let data = subject.ata(smart_registers(smart::READ_DATA), &[0; SECTOR])?;
+    ensure!(data.outcome()? == Outcome::DONE, "READ DATA: {}", data.outcome()?);
+    for registers in [keyless, smart_registers(0xd5), smart_registers(0)] {
         let outcome = subject.ata(registers, &[0; SECTOR])?.outcome()?;
         ensure!(outcome == Outcome::ABORTED, "{:02x}h: {outcome}", registers.feature_error);
     }
