@@ -40,8 +40,9 @@ for page in "$top"/man/*.8; do
         grep -qE "(Cm|Ic|Ar) $sub\\b" "$page" || { echo "$program: its page does not name the command $sub"; bad=1; }
     done
 done
-programs=$(sed -n 's/^programs="\(.*\)"/\1/p' "$top/scripts/install")
-for program in $programs aoe-fenced rolling-upgrade; do
+# shellcheck source=scripts/system/parts.sh
+. "$top/scripts/system/parts.sh"
+for program in $(for part in aoe cluster vg xen; do describe "$part" && echo "$programs $scripts"; done); do
     [ -e "$top/man/$program.8" ] || { echo "$program has no man page"; bad=1; }
     grep -q "^\.Xr $program 8" "$top/man/fivenines.7" || { echo "$program is not in fivenines(7)"; bad=1; }
 done

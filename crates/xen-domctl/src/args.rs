@@ -72,6 +72,9 @@ pub(crate) enum Command {
     /// Ask a domain to shut down, then free its volumes and its lock
     Shutdown {
         domain: String,
+        /// Let the keepers start it again if it is enrolled; for a host that goes down
+        #[arg(long)]
+        again: bool,
         #[command(flatten)]
         patience: Patience,
     },
@@ -82,7 +85,12 @@ pub(crate) enum Command {
         patience: Patience,
     },
     /// End a domain at once, and free its volumes and its lock
-    Destroy { domain: String },
+    Destroy {
+        domain: String,
+        /// Let the keepers start it again if it is enrolled; for a host that goes down
+        #[arg(long)]
+        again: bool,
+    },
     /// Attach to a domain's console; Ctrl-] leaves it
     Console { domain: String },
     /// List the consoles of this host's domains

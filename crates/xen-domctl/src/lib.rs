@@ -129,9 +129,11 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         Command::Copies { domain: Some(domain), forget: true, .. } => mirror::forget(&context, &domain),
         Command::Copies { domain, json, .. } => mirror::show(&context, domain.as_deref(), json),
         Command::Heal { domain, overwrite, kept } => mirror::heal(&context, &domain, overwrite.as_deref(), kept),
-        Command::Shutdown { domain, patience } => stop::shutdown(&context, &domain, Duration::from_secs(patience.wait)),
+        Command::Shutdown { domain, again, patience } => {
+            stop::shutdown(&context, &domain, Duration::from_secs(patience.wait), again)
+        }
         Command::Reboot { domain, patience } => reboot::reboot(&context, &domain, Duration::from_secs(patience.wait)),
-        Command::Destroy { domain } => stop::destroy(&context, &domain),
+        Command::Destroy { domain, again } => stop::destroy(&context, &domain, again),
         Command::Console { domain } => {
             let run = RunDir::open()?;
             console::attach(&context, &run, &typed::called(&run, &context.xl, &domain)?)

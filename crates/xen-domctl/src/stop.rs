@@ -19,13 +19,15 @@ pub const TEAR_DOWN: Duration = Duration::from_secs(20);
 /// How long the back end of an ended domain may keep its volumes open.
 pub const CLOSE: Duration = Duration::from_secs(15);
 
-pub fn shutdown(context: &Context, name: &str, limit: Duration) -> anyhow::Result<Exit> {
+/// With `again`, an enrolled domain is not marked as stopped. The same holds for [`destroy`].
+pub fn shutdown(context: &Context, name: &str, limit: Duration, again: bool) -> anyhow::Result<Exit> {
     let (run, name, _guard) = context.guard(name)?;
     if let Some(saved) = context.cluster()?.last_seen_saved(&name) {
         return Err(No(format!("{name}: is {}, and destroy gives the file up", saved.told())).into());
     }
-    stop(context, (&run, &name), Some("shutdown"), false, |cluster, identity| {
-        kept::stopping(cluster, &identity.name, "shutdown", || ask(context, identity, limit))
+    let command = (!again).then_some("shutdown");
+    stop(context, (&run, &name), command, false, |cluster, identity| {
+        kept::stopping(cluster, &identity.name, command, || ask(context, identity, limit))
     })
 }
 
@@ -54,7 +56,7 @@ fn ask(context: &Context, identity: &Identity, limit: Duration) -> anyhow::Resul
     }
 }
 
-pub fn destroy(context: &Context, name: &str) -> anyhow::Result<Exit> {
+pub fn destroy(context: &Context, name: &str, again: bool) -> anyhow::Result<Exit> {
     let (run, name, guard) = context.guard_as_it_is(name)?;
     unfinished::abandon(context, &run, &name, &guard)?;
     let mut cluster = context.cluster()?;
@@ -64,11 +66,12 @@ pub fn destroy(context: &Context, name: &str) -> anyhow::Result<Exit> {
         cluster.take_saved(&name)?;
         cluster.discard_saved(&name)?;
     }
-    stop(context, (&run, &name), Some("destroy"), is_saved, |cluster, identity| {
+    let command = (!again).then_some("destroy");
+    stop(context, (&run, &name), command, is_saved, |cluster, identity| {
         if let Err(error) = abandon(context, identity) {
             log(format_args!("{name}: requests to its disks may still wait: {error:#}"));
         }
-        kept::stopping(cluster, &identity.name, "destroy", || context.xl.destroy(identity))
+        kept::stopping(cluster, &identity.name, command, || context.xl.destroy(identity))
     })
 }
 

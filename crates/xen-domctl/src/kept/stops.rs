@@ -7,14 +7,15 @@ use crate::identity::Identity;
 use crate::lock::Cluster;
 use crate::{Context, monitor, seen};
 
-/// Ends a domain with `end`, for a person. If it is enrolled, it is first marked as stopped, so that no keeper starts
+/// Ends a domain with `end`, for a person. If it is enrolled and there is a `command`, it is first marked as stopped, so that no keeper starts
 /// it again.
 pub fn stopping(
     cluster: &mut Cluster,
     name: &str,
-    command: &str,
+    command: Option<&str>,
     end: impl FnOnce() -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
+    let Some(command) = command else { return end() };
     let enrolled = cluster.enrolment(name, true).ok().flatten().is_some();
     let why = format!("xen-domctl {command}");
     let marked = enrolled

@@ -1,0 +1,49 @@
+# Sourced by scripts/install and scripts/package: the four parts, each of which is a Debian package.
+# shellcheck shell=sh disable=SC2034 # for those scripts
+
+# describe PART: sets what it consists of. $names are other names, as NAME:PROGRAM.
+describe() {
+    case $1 in
+        aoe)
+            about='export and use disks with ATA over Ethernet' needs='kmod'
+            programs='aoe-cfg aoe-discover aoe-flush aoe-interfaces aoe-mkdevs aoe-mkshelf aoe-ping aoe-revalidate aoe-sancheck
+                aoe-stat aoe-vblade aoe-version aoe-warm fence_aoemask'
+            scripts='aoe-boot vbladed' libraries='words.sh' pages='fivenines.7'
+            names='aoecfg:aoe-cfg aoeping:aoe-ping vblade:aoe-vblade'
+            units='fivenines.target aoe-boot.service aoe-vblade.service'
+            ;;
+        cluster)
+            about='membership, quorum, fencing and locks of a small cluster' needs='fivenines-aoe jq iproute2 iputils-ping'
+            programs='ccs_tool clustat cluster-conf cluster-dlm cluster-fence cluster-join cluster-leave cluster-stat clvm-lock
+                cman_tool fence_tool'
+            scripts='aoe-fenced node-setup' libraries='' pages='cluster.conf.5 cluster-ctl.5' names=''
+            units='cluster-join.service cluster-dlm.service'
+            ;;
+        vg)
+            about="volume groups in LVM2's format, shared by the hosts of a cluster" needs='fivenines-cluster dmsetup'
+            programs='vg-extender vg-keeper vg-tool'
+            scripts='' libraries='' pages='' names=''
+            units='vg-extender.service vg-keeper.service'
+            ;;
+        xen)
+            about='Xen domains that move live, and start again when their host is lost' needs='fivenines-vg mdadm debootstrap'
+            programs='xen-domctl xen-keeper'
+            scripts='domu-backup domu-new domu-restore node-drain node-layout rolling-upgrade'
+            libraries='await-mirror backup.jq copy domains.jq domains.sh guest.sh restore.jq steps.sh undo.sh'
+            pages='fivenines-trouble.7 xen-domain.cfg.5 xend.8' names='xm:xen-domctl xend:xen-domctl'
+            units='node-drain.service xen-keeper.service xen-receive.service'
+            ;;
+        *) echo "$1: no such part: there are aoe, cluster, vg and xen" >&2 && exit 2 ;;
+    esac
+}
+
+# Builds the programs of all parts, and sets $BUILT to their folder. Those for tests would take as long again.
+build_programs() {
+    set --
+    for part in aoe cluster vg xen; do
+        describe "$part"
+        for name in $programs; do set -- "$@" --bin "$name"; done
+    done
+    cargo build --release --locked --workspace --exclude nines-lab "$@"
+    BUILT=$(realpath "${CARGO_TARGET_DIR:-target}/release")
+}

@@ -1,0 +1,43 @@
+#!/bin/sh
+# A host that goes down: its domains move, or are shut down and start again, and it takes them back afterwards.
+. "$(dirname -- "$0")/lib.sh"
+. "$(dirname -- "$0")/cluster/lib.sh"
+. "$(dirname -- "$0")/cluster/fences.sh"
+. "$(dirname -- "$0")/xen/keepers.sh"
+mkdir "$tmp/bin"
+ln -s "$BIN/xen-domctl" "$tmp/bin/xend"
+PATH=$PATH:$tmp/bin:$top/scripts
+cluster_of 3
+receive 2
+receive 3
+guest web 64 vg/spare
+guest db 64 xen/guest
+on 1 xen-domctl enroll "$tmp/web.cfg" --prefer "$net.1,$net.2" >/dev/null
+wait_for 30 runs web 1
+has_left() { case $(place "$1") in 2 | 3) ;; *) return 1 ;; esac }
+
+echo 'a domain moves, and the maintenance ends with the boot'
+on 1 node-drain
+has_left web || fail "web is on '$(place web)'"
+on 2 xen-domctl maintenance "$net.1"
+rm "$tmp/h1/run/.xend.stopped"
+keeper 1
+receive 1
+on 1 node-drain --end
+wait_for 60 runs web 1
+
+echo 'one that cannot move is shut down, and starts on another host; one that is not enrolled is shut down'
+on 1 xen-domctl create "$tmp/db.cfg"
+for host in 2 3; do end "$(cat "$tmp/h$host/receive.pid")"; done
+on 1 node-drain --move 5
+wait_for 30 has_left web
+equal 'what the cluster wants, and where db is' "$(kept web) $(place db)" 'up '
+
+echo "a person's maintenance does not end with the boot"
+rm "$tmp/h1/run/.xend.stopped"
+on 1 node-drain --end
+on 1 xen-domctl maintenance "$net.1" on
+on 1 node-drain
+rm "$tmp/h1/run/.xend.stopped"
+on 1 node-drain --end
+on 2 xen-domctl maintenance "$net.1"

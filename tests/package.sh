@@ -1,0 +1,50 @@
+#!/bin/sh
+# The Debian packages, on a throwaway copy of this machine, which has Debian's aoetools and vblade. And scripts/install.
+. "$(dirname -- "$0")/lib.sh"
+private_mounts
+requires dpkg-deb strip /sbin/aoeping /usr/sbin/vblade
+COMPRESSION=1 "$top/scripts/package" --built "$BIN" --out "$tmp/packages" >/dev/null
+mkdir "$tmp/layer" "$tmp/root"
+mount -t tmpfs none "$tmp/layer"
+cleanup "umount $tmp/layer"
+mkdir "$tmp/layer/upper" "$tmp/layer/work"
+mount -t overlay -o "lowerdir=/,upperdir=$tmp/layer/upper,workdir=$tmp/layer/work" none "$tmp/root" || skip 'needs overlayfs'
+cleanup "umount -R $tmp/root"
+mount -t tmpfs none "$tmp/root/run"
+cp "$tmp"/packages/*.deb "$tmp/root/run/"
+# Its /proc shows no process of this machine.
+there() { unshare --pid --fork --mount-proc="$tmp/root/proc" chroot "$tmp/root" env -i PATH=/usr/sbin:/usr/bin sh -c "$1"; }
+originals() { there 'cd /usr/sbin; cksum aoe-stat aoeping vblade vbladed; ls aoe* vblade*; dpkg-divert --list'; }
+before=$(originals)
+
+echo 'they install and upgrade beside aoetools and vblade'
+for round in install upgrade; do
+    there 'dpkg --force-depends -i /run/*.deb' >"$tmp/dpkg.log" 2>&1 || fail "$round: $(cat "$tmp/dpkg.log")"
+done
+there 'aoe-stat --help && aoeping -h; test /usr/sbin/vblade -ef /usr/sbin/aoe-vblade && xm help && domu-new --help' >/dev/null 2>&1
+equal "Debian's aoe-stat" "$(there 'cksum </sbin/aoe-stat.distrib')" "$(cksum </sbin/aoe-stat)"
+equal 'units that are enabled' "$(there 'cd /etc/systemd/system; ls fivenines.target.wants multi-user.target.wants/fivenines*' | grep '[.][a-z]*$' | sed 's|.*/||' | xargs)" \
+    'fivenines.target aoe-boot.service aoe-vblade.service cluster-join.service node-drain.service vg-extender.service vg-keeper.service xen-keeper.service xen-receive.service'
+if command -v systemd-analyze >/dev/null; then
+    equal "systemd's complaints" "$(there 'systemd-analyze verify --man=no /lib/systemd/system/fivenines.target 2>&1' | grep -E 'aoe-[bv]|cluster-|vg-|xen-[kr]|node-')" ''
+fi
+equal 'lines that are too long for init' "$(there 'grep -v "^#" /usr/share/fivenines/inittab' | awk 'length > 127')" ''
+completes() {
+    bash -c '. "$0"; COMP_WORDS=("$@") COMP_CWORD=$(($# - 1)); "_fivenines_$1"; echo "${COMPREPLY[*]}"' \
+        "$tmp/root/usr/share/bash-completion/completions/$1" "$@"
+}
+equal 'completions' "$(completes xen-domctl mig), $(completes vg-tool lvcreate --mirrorl), $(completes node-drain --e)" 'migrate, --mirrorlog, --end'
+
+echo 'they are not removed under a running domain, and leave what was there before'
+remove='dpkg --force-depends --purge fivenines-xen fivenines-vg fivenines-cluster fivenines-aoe'
+fails 1 there "mkdir /run/xen-domctl; : >/run/xen-domctl/web.cfg; $remove"
+grep -q 'guests may need this host' "$tmp/err" || fail "$(cat "$tmp/err")"
+there "rm /run/xen-domctl/web.cfg; xm help >/dev/null && $remove" >"$tmp/dpkg.log" 2>&1 || fail "$(cat "$tmp/dpkg.log")"
+equal 'programs and diversions' "$(originals)" "$before"
+equal 'what is left' "$(there 'ls -d /etc/cluster /etc/systemd/system/*/fivenines* /etc/systemd/system/fivenines*/* /usr/*/fivenines 2>/dev/null' || :)" ''
+
+echo 'scripts/install takes back all that it has installed'
+"$top/scripts/install" DESTDIR="$tmp/layer/plain" PREFIX=/opt/x BUILT="$BIN" PARTS='cluster vg'
+grep -q '^ExecStart=/opt/x/sbin/vg-keeper$' "$tmp/layer/plain/lib/systemd/system/vg-keeper.service"
+"$top/scripts/install" DESTDIR="$tmp/layer/plain" PREFIX=/opt/x uninstall
+equal 'files' "$(find "$tmp/layer/plain" ! -type d)" ''
