@@ -76,11 +76,15 @@ impl fmt::Display for Traffic {
     }
 }
 
-/// The bridge that the interface is a port of. sysfs may be that of another network namespace, so the index is compared.
-fn bridge_of(name: &str, index: u32) -> Option<String> {
-    let folder = std::path::Path::new("/sys/class/net").join(name);
+/// Why the interface gets no frames, if it is a port of a bridge. sysfs may be that of another network namespace, so the
+/// index is compared.
+#[must_use]
+pub fn deafness(name: &str) -> Option<String> {
+    let (folder, index) = (std::path::Path::new("/sys/class/net").join(name), Link::named(name).ok()?.index);
     std::fs::read_to_string(folder.join("ifindex")).ok().filter(|text| text.trim() == index.to_string())?;
-    Some(std::fs::read_link(folder.join("brport/bridge")).ok()?.file_name()?.to_string_lossy().into_owned())
+    let bridge = std::fs::read_link(folder.join("brport/bridge")).ok()?;
+    let bridge = bridge.file_name()?.display();
+    Some(format!("{name}: is a port of the bridge {bridge}, which gets all its frames: name {bridge} instead"))
 }
 
 impl Interface {
@@ -91,9 +95,6 @@ impl Interface {
     pub fn open(name: &str, only: Option<Address>) -> anyhow::Result<Self> {
         let named = |error: io::Error| anyhow::Error::msg(format!("{name}: {}", nines_cli::cause(&error)));
         let link = Link::named(name).map_err(named)?;
-        if let Some(bridge) = bridge_of(name, link.index) {
-            anyhow::bail!("{name}: is a port of the bridge {bridge}, which gets all its frames: name {bridge} instead");
-        }
         let socket = PacketSocket::open(ETHERTYPE, &filter(only)).map_err(named)?;
         let probes = PacketSocket::open(ETHERTYPE, &ABOUT_ADDRESSES).map_err(named)?;
         // A kernel that refuses this sends through the queueing discipline, which is slower.

@@ -155,6 +155,11 @@ impl Server {
     }
 
     fn open_interfaces(&mut self, options: &ExportOptions) -> anyhow::Result<Vec<InterfaceId>> {
+        let deaf: Vec<_> = options.interfaces.iter().filter_map(|name| crate::interface::deafness(name)).collect();
+        anyhow::ensure!(deaf.len() < options.interfaces.len(), "{}", deaf.join("; "));
+        for why in deaf {
+            nines_cli::warn(format_args!("{why}"));
+        }
         let mut ids = Vec::new();
         for name in &options.interfaces {
             let open = self.interfaces.iter().find(|(_, interface)| interface.name() == name).map(|(id, _)| id);
