@@ -93,9 +93,13 @@ fn run(args: &Args) -> anyhow::Result<Exit> {
     let connect = || Client::connect(args.socket.as_deref()).map_err(anyhow::Error::from);
     match &args.subject {
         Subject::Check { file, agents, strict, no_lookup } => {
-            let report = cluster_conf::check::check(&read(file)?, Some(&agents::Installed::new(*agents, !no_lookup)));
+            let text = read(file)?;
+            let check = |looks_up| cluster_conf::check::check(&text, Some(&agents::Installed::new(*agents, looks_up)));
+            let report = check(!no_lookup);
             check::print(file, &report, args.json)?;
-            Ok(if check::is_good(&report, *strict) { Exit::Ok } else { Exit::No })
+            // A name without an address is a fault of this host, and not of the file.
+            let is_good = check::is_good(&report, *strict) || *strict && check::is_good(&check(false), true);
+            Ok(if is_good { Exit::Ok } else { Exit::No })
         }
         Subject::Update { file, agents } => change::update(&mut connect()?, file, *agents, args.json),
         Subject::Diff { what, version } => show::diff(&mut connect()?, what.as_deref(), *version, args.json),
