@@ -298,7 +298,7 @@ impl Daemon {
                     return Ok(false);
                 }
                 let mut command = Command::new("xen-domctl");
-                command.args(["heal", "--kept", domain]).stdin(Stdio::null());
+                command.args(["heal", "--kept", domain]).env_remove(nines_cli::LOG).stdin(Stdio::null());
                 self.healing = Some(thread::spawn(move || unblock_signals(&mut command).output()));
                 return Ok(false);
             }

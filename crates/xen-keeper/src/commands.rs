@@ -30,6 +30,8 @@ impl Domctl {
     #[must_use]
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
+        // Its messages are read here.
+        command.env_remove(nines_cli::LOG);
         if let Some(socket) = &self.socket {
             command.arg("--socket").arg(socket);
         }

@@ -2,21 +2,24 @@
 //! table is replaced. vg-tool needs the group's lock for that, and the command that has the lock may itself wait for one of
 //! those writes.
 
+use std::thread::{self, JoinHandle};
+
 use anyhow::Context as _;
 use copies::mirror::{LEGS, Stored};
-use nines_cli::now;
+use nines_cli::{log, now};
 use nines_sys::dm::{By, Control, Event, Target};
 
 use crate::Gates;
 use crate::cluster::Cluster;
 
-/// Returns the name of the leg. `None`: the volume holds no writes, or has no leg to go on with.
+/// Returns the name of the leg, and the thread that changes the table: that waits for requests in the gates, which only
+/// the caller can end. `None`: the volume holds no writes, or has no leg to go on with.
 pub fn go_on(
     control: &Control,
     cluster: &mut Cluster,
     stored: &mut Stored,
     gates: &Gates,
-) -> anyhow::Result<Option<String>> {
+) -> anyhow::Result<Option<(String, JoinHandle<()>)>> {
     let uuid = format!("LVM-{}{LEGS}", stored.id);
     let legs = By::Uuid(&uuid);
     // vg-tool suspends the device before it reads the record.
@@ -38,6 +41,10 @@ pub fn go_on(
     let Some(length) = running()? else { return Ok(None) };
     let params = format!("{}:{} 0", image.major, image.minor);
     control.load(legs, &[Target { start: 0, length, kind: "linear".into(), params }], false)?;
-    control.swap(legs, Event::OURS)?;
-    Ok(Some(leg.volume))
+    let swap = move || {
+        if let Err(error) = Control::open().and_then(|control| control.swap(By::Uuid(&uuid), Event::OURS)) {
+            log(format_args!("{uuid}: does not take its table with one leg: {error}"));
+        }
+    };
+    Ok(Some((leg.volume, thread::Builder::new().name("alone".into()).spawn(swap)?)))
 }

@@ -7,6 +7,7 @@ mod refresh;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use copies::mirror::{Health, LEGS, Stored, Top};
@@ -32,6 +33,8 @@ const AT_ONCE: usize = 2;
 pub struct Mirrors {
     /// Since when a step has been due, by the id of the volume, and the revision of its record at that time.
     due: BTreeMap<String, (u64, Step, Instant)>,
+    /// The threads of [`alone::go_on`], by the id of the volume.
+    swaps: BTreeMap<String, JoinHandle<()>>,
 }
 
 /// The device of a volume.
@@ -137,9 +140,11 @@ impl Mirrors {
                         }
                     }
                 }
+                Step::Reload if self.swaps.get(&stored.id).is_some_and(|swap| !swap.is_finished()) => {}
                 Step::Reload if stored.mirror.parts().any(is_let_go) && since.elapsed() >= HELD => {
                     match alone::go_on(control, cluster, stored, gates) {
-                        Ok(Some(leg)) => {
+                        Ok(Some((leg, swap))) => {
+                            self.swaps.insert(stored.id.clone(), swap);
                             log(format_args!("{path}: goes on with {leg} alone, without waiting for vg-tool"));
                         }
                         Ok(None) => {}
