@@ -6,7 +6,7 @@ use lvm2_format::{Lv, Vg};
 use super::intent::Intent;
 use super::mirror::not_shared;
 use super::settle::{Own, Work, active};
-use super::snapshot::{COW, is_merging};
+use super::snapshot::{COW, has_expired, is_merging};
 use super::stack::{Layer, Stack, Table, mappable, possible};
 use super::{Activation, device, dm_uuid, flush, has_devices, targets, working_uuid};
 use crate::limits;
@@ -184,6 +184,10 @@ impl<'a> Activation<'a> {
         let mut work = self.begin(vg, vg.root(store))?;
         // A merge that has ended needs its store until the origin has its next table, and does not write to it.
         if snapshot.is_merging && is_merging(self.mapper, vg, snapshot.origin)? {
+            return Ok(());
+        }
+        // Without its device it would look like a new snapshot, if it stayed after all.
+        if has_expired(self.mapper, vg, snapshot).at(&store.name)? {
             return Ok(());
         }
         if let Some(origin) = working_uuid(self.mapper, vg, snapshot.origin).at(&store.name)? {

@@ -103,10 +103,13 @@ impl Activation<'_> {
                 crate::say::error(format_args!("WARNING: {}/{}: {UNKEPT}", vg.name, lv.name));
             }
         }
-        if let Some(top) = &running {
-            if self.is_up_to_date(vg, lv, mirrored, top)? {
-                return Ok(false);
-            }
+        if running.as_ref().map_or(Ok(false), |top| self.is_up_to_date(vg, lv, mirrored, top))? {
+            return Ok(false);
+        }
+        // The kernel reads the bitmaps and the log only once. The volume goes on during this wait.
+        let is_new = |part: &&Lv| self.state_of(vg, part, running.as_ref()).is_ok_and(|state| state == State::InReach);
+        self.wait_for_late_writes(vg, mirrored.parts().filter(is_new))?;
+        if running.is_some() {
             // vg-keeper calls no leg current while the device is suspended, and a table that is loaded after this reads
             // superblocks and logs that do not change any more.
             work.pause(&layer.uuid, false)?;
@@ -120,9 +123,6 @@ impl Activation<'_> {
         // Type `mirror` makes its first leg the only current one. That must not be a leg whose disk is gone, although no
         // request has shown that yet.
         order.sort_by_key(|index| (record.is_old(*index), self.is_missing(vg, mirrored.legs[*index].image)));
-        // The kernel reads the bitmaps and the log only once.
-        let parts = order.iter().flat_map(|index| mirrored.legs[*index].parts()).chain(log);
-        self.wait_for_late_writes(vg, parts.filter(|part| state(part).is_ok_and(|state| state == State::InReach)))?;
         let (rebuilt, unreadable) = self.judge_old_legs(vg, mirrored, &record, &order)?;
         // The kernel does not let a volume grow with a table that has it rebuild a leg. So such a leg waits for the next.
         let has_size = running.is_some() && self.length(&layer.uuid)? == vg.sectors(lv);

@@ -32,7 +32,7 @@ pub use intent::Intent;
 pub use kernel::{Kernel, Udev};
 pub use mirror::{numbers, top};
 pub use nodes::Nodes;
-pub use snapshot::{has_expired, is_merging};
+pub use snapshot::{TRANSIENT, has_expired, is_merging};
 pub use stack::mappable;
 pub use table::targets;
 pub use thin::TPOOL;

@@ -22,7 +22,7 @@ pub const REAL: &str = "-real";
 pub const COW: &str = "-cow";
 /// A snapshot with this tag lives only as long as its origin stays active. So the origin can be activated without the
 /// snapshot's disk, and nobody has to remember that it was.
-const TRANSIENT: &str = "vg-tool.transient";
+pub const TRANSIENT: &str = "vg-tool.transient";
 
 impl<'a> Stack<'a> {
     /// Adds the layers of a volume's snapshots, and returns its own. `table` maps its data.

@@ -4,7 +4,7 @@ use lvm2_edit::Retag;
 use lvm2_format::roles::Roles;
 use lvm2_format::{Lv, Vg};
 
-use crate::active::mappable;
+use crate::active::{TRANSIENT, has_expired, mappable};
 use crate::change::{Change, change_group};
 use crate::cmd::{Command, no_such_syntax};
 use crate::each::{each, exit_code};
@@ -12,7 +12,7 @@ use crate::lock::{LvMode, resizing};
 use crate::opened::{Opened, Purpose};
 use crate::opts::{Opt, opt};
 use crate::session::Session;
-use crate::stop::{Result, Stop};
+use crate::stop::{Context, Result, Stop};
 use crate::switch::{OPTIONS, switch};
 use crate::target::Selection;
 use crate::values::{self, TAG_OPTIONS};
@@ -70,6 +70,14 @@ fn change_tags(session: &Session, selection: &Selection, retag: &Retag) -> Resul
         let old = opened.vg();
         let mut changed = Vec::new();
         let complete = each_visible(&old, selection, |lv| {
+            if let Some(snapshot) = old.snapshot(lv).filter(|_| retag.remove.iter().any(|tag| tag == TRANSIENT))
+                && has_expired(session.need_mapper()?, &old, snapshot).at(&lv.name)?
+            {
+                return Err(Stop::failed(format_args!(
+                    "Snapshot {}/{} is invalid, and keeps this tag.",
+                    old.name, lv.name
+                )));
+            }
             changed.push(lv.name.clone());
             Ok(())
         });
