@@ -1,6 +1,7 @@
 //! How a domain boots: its type, its kernel and the kernel's arguments, with the meaning that xm gave to its keys.
 
 use std::fmt::Write as _;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use super::text;
@@ -48,6 +49,11 @@ impl<'a> Boot<'a> {
         self.find(key).map(text).transpose()
     }
 
+    /// The value of one of xm's keys for the network. One that is no string has no effect.
+    fn network(&self, key: &str) -> Option<&'a str> {
+        self.text(key).ok().flatten()
+    }
+
     /// xm's files name the firmware of an HVM guest as its kernel. xl always takes its own.
     fn has_firmware_as_kernel(&self) -> bool {
         self.text("kernel").is_ok_and(|kernel| kernel.is_some_and(|path| path.rsplit('/').next() == Some("hvmloader")))
@@ -89,10 +95,7 @@ impl<'a> Boot<'a> {
         let mut files = vec![("kernel", text(kernel)?.to_owned())];
         files.extend(self.text("ramdisk")?.map(|path| ("ramdisk", path.to_owned())));
         // A boot loader takes them from the guest's disk.
-        if has_loader {
-            return Ok(files);
-        }
-        if let Some((key, path)) = files.iter().find(|(_, path)| !(self.exists)(Path::new(path))) {
+        if let Some((key, path)) = files.iter().find(|(_, path)| !has_loader && !(self.exists)(Path::new(path))) {
             return Err(SyntaxError::new(self.find(key).unwrap_or(kernel).value_at, format!("{path}: no such {key}")));
         }
         let paired = paired_ramdisk(Path::new(&files[0].1)).filter(|path| files.len() == 1 && (self.exists)(path));
@@ -112,8 +115,8 @@ impl<'a> Boot<'a> {
             let root = self.text("root")?.map(|root| format!("root={root}"));
             // Only a kernel that xl starts takes an address.
             let ip = self.address(is_hvm && (self.find("kernel").is_none() || self.has_firmware_as_kernel()))?;
-            let server = self.text("nfs_server")?.map(|server| format!("{server}:")).unwrap_or_default();
-            let nfs = self.text("nfs_root")?.map(|path| format!("nfsroot={server}{path}"));
+            let server = self.network("nfs_server").map(|server| format!("{server}:")).unwrap_or_default();
+            let nfs = self.network("nfs_root").map(|path| format!("nfsroot={server}{path}"));
             let parts = [root, ip.map(|ip| format!("ip={ip}")), nfs, self.text("extra")?.map(str::to_owned)];
             parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
         };
@@ -126,12 +129,14 @@ impl<'a> Boot<'a> {
 
     /// The value of the kernel's `ip=`: see Linux, `Documentation/admin-guide/nfs/nfsroot.rst`.
     fn address(&self, only_as_given: bool) -> Result<Option<String>, SyntaxError> {
-        let (ip, dhcp) = (self.text("ip")?, self.text("dhcp")?.filter(|how| *how != "off"));
-        let mut fields = Vec::new();
-        for key in ["nfs_server", "gateway", "netmask", "hostname", "interface"] {
-            fields.push(self.text(key)?.unwrap_or_default());
-        }
-        let is_complete = ip.is_none_or(|ip| ip.contains(':') || fields.concat().is_empty()) && dhcp.is_none();
+        let (ip, dhcp) = (self.text("ip")?, self.network("dhcp").filter(|how| *how != "off"));
+        let keys = ["nfs_server", "gateway", "netmask", "hostname", "interface"];
+        let mut fields = keys.map(|key| self.network(key).unwrap_or_default());
+        // `ip` may also be a whole value, such as `dhcp`.
+        let is_complete = match ip {
+            Some(ip) => ip.parse::<Ipv4Addr>().is_err() || dhcp.is_none() && fields.concat().is_empty(),
+            None => dhcp.is_none(),
+        };
         if is_complete || only_as_given {
             return Ok(ip.map(str::to_owned));
         }

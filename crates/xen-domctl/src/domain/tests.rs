@@ -123,6 +123,7 @@ fn xms_keys_for_the_network_become_arguments_of_the_kernel() {
         ("ip='10.0.0.2'\nnetmask='255.0.0.0'\ngateway='10.0.0.1'", "ip=10.0.0.2::10.0.0.1:255.0.0.0::eth0:off"),
         ("dhcp='dhcp'\nhostname='g'\ninterface='eth1'", "ip=::::g:eth1:dhcp"),
         ("ip='1::2'\nnfs_server='s'\nnfs_root='/r'\nroot='/dev/nfs'", "root=/dev/nfs ip=1::2 nfsroot=s:/r"),
+        ("ip='dhcp'\nhostname='g'\nnetmask=24\ndhcp=1", "ip=dhcp"),
         ("hostname='g'\ndhcp='off'\nextra='ro'", "ro"),
     ] {
         let domain = resolve(&format!("name='g'\nkernel='/k'\n{lines}")).unwrap();
