@@ -1,0 +1,25 @@
+//! The values of the cluster's keys for mirrored volumes and lockspaces: any text is a record or an error, and a record
+//! that was read reads back the same.
+#![no_main]
+
+use copies::mirror::{Mirror, Top};
+use libfuzzer_sys::fuzz_target;
+use nines_proto::ctl::KeyEntry;
+use nines_sys::dm::Target;
+
+fuzz_target!(|text: &str| {
+    if let Ok(mirror) = serde_json::from_str::<Mirror>(text) {
+        let _ = mirror.with_only(&vec![true; mirror.legs.len()], 1);
+        let again: Mirror = serde_json::from_str(&serde_json::to_string(&mirror).unwrap()).expect("it was written");
+        assert_eq!(again.parts().collect::<Vec<_>>(), mirror.parts().collect::<Vec<_>>());
+    }
+    if let Ok(entries) = serde_json::from_str::<Vec<KeyEntry>>(text) {
+        let _ = cluster_dlm::keys::read(&entries);
+    }
+    // The kernel's lines about a mirrored volume.
+    let (table, status) = text.split_once('\n').unwrap_or((text, text));
+    for kind in ["raid", "mirror", "linear"] {
+        let target = |params: &str| [Target { start: 0, length: 8, kind: kind.into(), params: params.into() }];
+        let _ = Top::read(&target(table), &target(status));
+    }
+});
