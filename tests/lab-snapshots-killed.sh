@@ -1,3 +1,3 @@
 #!/bin/sh
-# The commands for snapshots, thin volumes and clones, killed at each of their steps: tests/volumes/killed.sh.
+# The commands for snapshots, thin volumes, clones and mirrors, killed at each of their steps: tests/volumes/killed.sh.
 exec "$(dirname -- "$0")/lab-snapshots.sh" killed

@@ -31,8 +31,10 @@ once() {
     equal "$step: both programs" "$(listed vg-tool)" "$state"
     [ "$state" = "$old" ] || [ "$state" = "$new" ] || echo "$state" | grep -q "$between" || fail "$step: $state"
     vg-tool lvchange -an v/other 2>err
-    equal "$step: warnings" "$(cat err)" ''
-    equal "$step: devices that do not run" "$(dmsetup info -c --noheadings -o attr,name | grep -v -e '^L--' -e '^No dev')" ''
+    equal "$step: warnings" "$(grep -v 'vg-keeper does not run' err)" ''
+    # A parked volume is suspended.
+    equal "$step: devices that do not run" \
+        "$(dmsetup info -c --noheadings -o attr,name | grep -v -e '^L--' -e '^No dev' -e "^L-sw:$parked\$")" ''
     equal "$step: unfinished work" "$(find /run/lock/lvm -name 'U_*')" ''
     vg-tool vgchange -q -ay v
     $prepare
@@ -73,7 +75,7 @@ image() {
 }
 # apart ORIGIN SNAPSHOT: a write to the origin does not reach the snapshot.
 apart() { put "$1" newest && echo "=$(got "$1") $(got "$2")"; }
-cases=$* prepare=: between='^$'
+cases=$* prepare=: between='^$' parked=
 
 new_group 1M
 vg-tool lvcreate -q -y -n o -L 2M v
@@ -125,3 +127,40 @@ killed thinsnapshot 'apart t s' lvcreate -s -n s v/t
 data=768
 metadata() { echo "=$(dmsetup status v-p-tpool | cut -d' ' -f5 | cut -d/ -f2)"; }
 killed poolextend metadata lvextend --poolmetadatasize 3M v/p
+
+# Mirrored volumes, with all legs on the one disk.
+content() { echo "=$(got m)"; }
+written() { put m newest && content; }
+for type in raid1 mirror; do
+    new_group 1M
+    image
+    data=newest
+    killed "$type" written lvcreate -y --type "$type" -m 1 --alloc anywhere -n m -L 2M v
+    restore
+    vg-tool lvremove -q -y v/other
+    vg-tool lvcreate -q -y --type "$type" -m 1 --alloc anywhere -n m -L 2M v 2>/dev/null
+    put m old
+    image
+    data=old
+    killed "${type}extend" content lvextend -L 3M v/m
+    data=
+    killed "${type}remove" 'echo =' lvremove -y v/m
+done
+
+# In a clustered group they have gates and a record. LVM2 does not read such a group.
+lvm2() { vg-tool "$@"; }
+new_group 1M y
+image
+data=newest
+killed clustered written lvcreate -y -m 1 --alloc anywhere -n m -L 2M v
+restore
+vg-tool lvremove -q -y v/other
+vg-tool lvcreate -q -y -m 1 --alloc anywhere -n m -L 2M v 2>/dev/null
+put m old
+image
+data=old
+killed clusteredextend content lvextend -L 3M v/m
+parked=v-m
+killed park content lvchange --park v/m
+prepare='vg-tool lvchange --park v/m'
+killed unpark content lvchange -aey v/m

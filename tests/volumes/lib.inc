@@ -31,10 +31,10 @@ got() { dd if="/dev/v/$1" bs=4096 skip=1 count=1 iflag=direct status=none | tr -
 column() { vg-tool lvs -a --noheadings -o "$2" "v/$1" | xargs; }
 devices() { dmsetup info -c --noheadings -o name --sort name | xargs; }
 
-# new_group EXTENT-SIZE: a new, empty group, whatever an earlier script has left.
+# new_group EXTENT-SIZE [CLUSTERED]: a new, empty group, whatever an earlier script has left.
 new_group() {
     dmsetup remove_all
     rm -rf /dev/v /dev/mapper/v-* /run/lock/lvm/U_*
     dd if=/dev/zero of=/dev/vdb bs=1M count=1 oflag=direct status=none
-    vg-tool vgcreate -q -c n -s "$1" v /dev/vdb
+    vg-tool vgcreate -q -c "${2:-n}" -s "$1" v /dev/vdb
 }
