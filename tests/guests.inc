@@ -20,6 +20,28 @@ exec grub-install.real --install-modules='normal linux' "$@"
 END
 }
 
+# give_debootstrap NODE: with the programs that it needs, and Debian's packages in /var/mirror.
+give_debootstrap() {
+    extra=$("$top/tests/lab/image/extra" debian)
+    on "$1" 'tar -C /var -xf -' <"$extra/mirror.tar"
+    mkdir -p "$tmp/debootstrap/bin"
+    for program in dash perl dpkg-deb chroot tar sha256sum grep sed sort; do
+        program=$(command -v "$program")
+        cp "$program" "$tmp/debootstrap/bin/"
+        ldd "$program" | awk '$3 ~ /^\// && $1 !~ /^lib[cm][.]/ { print $3 }' | xargs -r cp -t "$tmp/debootstrap"
+    done
+    cp -r /usr/share/debootstrap "$tmp/debootstrap/share"
+    cp /usr/sbin/debootstrap "$tmp/debootstrap/"
+    # debootstrap also runs programs with the usual PATH, where chroot would be that of busybox.
+    tar -C "$tmp" -c debootstrap | on "$1" 'tar -C /opt -x; cd /opt/debootstrap; cp -n lib* /usr/lib/x86_64-linux-gnu/
+        rm -f /usr/sbin/chroot /usr/bin/chroot; mv bin/chroot /usr/sbin/; mv bin/perl /usr/bin/
+        ln -s /usr/bin/busybox bin/wget; mkdir -p /usr/share; ln -s /opt/debootstrap/share /usr/share/debootstrap'
+    on "$1" 'cat >/opt/fivenines/debootstrap; chmod +x /opt/fivenines/debootstrap' <<'END'
+#!/bin/sh
+PATH=/opt/debootstrap/bin:$PATH exec dash /opt/debootstrap/debootstrap --arch amd64 "$@"
+END
+}
+
 # a_template NODE VG/LV [DISK]: a new volume with a Debian that debootstrap has installed on this machine.
 a_template() {
     extra=$("$top/tests/lab/image/extra" debian)

@@ -2,16 +2,13 @@
 # An enrolled domain with a mirror lives through one failure after the other, and loses no record that it has
 # acknowledged: tests/lab-failures.sh [FAILURE...]
 #
-# Each failure is a file in tests/failures; without arguments those of $FAILURES happen, or else all. They share two
-# hosts and a witness. Before and after each one the domain runs on $here with a whole mirror, and $other is the second
-# host.
+# Each failure is a file in tests/failures; without arguments all happen. They share two hosts and a witness. Before
+# and after each one the domain runs on $here with a whole mirror, and $other is the second host.
 # TOKEN is the cluster's token time in milliseconds. With VOTES=2 there is no witness, and failures that need one are
 # left out.
 . "$(dirname -- "$0")/lib.sh"
 . "$(dirname -- "$0")/lib-lab.sh"
 . "$(dirname -- "$0")/lib-failures.sh"
-# shellcheck disable=SC2086 # a list of names
-[ $# -gt 0 ] || set -- ${FAILURES-}
 [ $# -gt 0 ] || set -- "$top"/tests/failures/*.sh
 
 cleanup "tail -n 3 $tmp/client $tmp/power.log"

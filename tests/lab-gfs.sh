@@ -6,8 +6,8 @@
 . "$(dirname -- "$0")/lib.sh"
 . "$(dirname -- "$0")/lib-lab.sh"
 hosts_up 2 --no-xen
+more_programs="cluster-dlm cman_tool fence_tool"
 give_programs node1 node2
-tar -C "$lab_bin" -cf "$tmp/more.tar" cluster-dlm cman_tool fence_tool
 (umask 077 && head -c 64 /dev/urandom >"$tmp/cluster.key")
 {
     # Emulated hosts on a busy machine answer late. That must not look like a loss.
@@ -64,8 +64,7 @@ is_locked_out() {
 
 echo 'joining; init runs cluster-dlm on node1, and nothing on node2'
 for host in node1 node2; do
-    on "$host" 'tar -C /opt/fivenines -x; mkdir -p /var/log/cluster' <"$tmp/more.tar"
-    tar -C "$tmp" -c cluster.conf cluster.key | on "$host" 'tar -C /etc/cluster -x; sync'
+    tar -C "$tmp" -c cluster.conf cluster.key | on "$host" 'tar -C /etc/cluster -x; mkdir -p /var/log/cluster; sync'
     joins "$host"
 done
 on node1 'cat >>/etc/inittab; kill -HUP 1' <<'END'

@@ -21,10 +21,14 @@ hosts_up() {
     export LAB_BIN="${LAB_BIN:-$top/target/static/x86_64-unknown-linux-gnu/lab/nines-lab}"
 }
 
-# give_programs NODE...: ours into /opt/fivenines, which stands first in the PATH of `on`.
+# give_programs NODE...: ours into /opt/fivenines, which stands first in the PATH of `on`. A test names those that few need
+# in $more_programs.
+more_programs=
 give_programs() {
+    # shellcheck disable=SC2086 # a list of names
     tar -C "$lab_bin" -cf "$tmp/programs.tar" aoe-vblade aoe-discover aoe-flush aoe-interfaces aoe-stat aoe-warm \
-        cluster-join cluster-stat cluster-conf cluster-fence cluster-leave clvm-lock vg-keeper vg-tool xen-domctl xen-keeper fence_lab
+        cluster-join cluster-stat cluster-conf cluster-fence cluster-leave clvm-lock vg-keeper vg-tool xen-domctl xen-keeper fence_lab \
+        $more_programs
     for node in "$@"; do
         "$LAB" push "$node" "$tmp/programs.tar" /run/programs.tar
         "$LAB" exec "$node" sh -c 'mkdir -p /opt/fivenines && tar -C /opt/fivenines -xf /run/programs.tar && rm /run/programs.tar && sync'

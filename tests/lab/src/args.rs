@@ -70,6 +70,9 @@ pub enum Command {
         /// Do not wait until it is ready.
         #[arg(long)]
         no_wait: bool,
+        /// With the hypervisor this time, in a lab that was brought up without it. That needs --mem 1280.
+        #[arg(long)]
+        xen: bool,
     },
     /// Wait until a host is ready, or off.
     Wait {

@@ -57,7 +57,7 @@ pub fn main(args: Args) -> Result<Exit> {
             Ok(Exit::Ok)
         }
         Command::Break { node, disk } => host::break_disk(&lab, node, &disk).map(|()| Exit::Ok),
-        Command::Start { node, no_wait } => start(&lab, node, no_wait),
+        Command::Start { node, no_wait, xen } => start(&lab, node, no_wait, xen),
         Command::Wait { node, state, timeout } => wait(&lab, node, state, Duration::from_secs(timeout)),
         Command::Cut { node, interface } => cable(&lab, node, interface, false),
         Command::Join { node, interface } => cable(&lab, node, interface, true),
@@ -104,8 +104,9 @@ fn down(lab: &Lab) -> Result<()> {
     Ok(())
 }
 
-fn start(lab: &Lab, node: Node, no_wait: bool) -> Result<Exit> {
-    let settings = node.of(lab)?;
+fn start(lab: &Lab, node: Node, no_wait: bool, xen: bool) -> Result<Exit> {
+    let mut settings = node.of(lab)?;
+    settings.xen |= xen;
     let lock = lab.lock()?;
     let began = Instant::now();
     let mut watch = power_on(lab, node, &settings)?;
