@@ -28,7 +28,7 @@ for command in 'cman_tool status' 'cman_tool wait' 'cman_tool leave' 'cman_tool 
     fails 1 $command
 done
 fails 1 joins join -n nobody
-grep -q '^cluster-join: .*nobody' "$tmp/err" || fail "the daemon's reason is missing: $(cat "$tmp/err")"
+grep -q ' UTC cluster-join: .*nobody' "$tmp/err" || fail "the daemon's reason is missing: $(cat "$tmp/err")"
 
 # Alone, there is no quorum.
 fails 2 joins -t 1 -w join -n "$net.1"

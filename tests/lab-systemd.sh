@@ -1,6 +1,7 @@
 #!/bin/sh
 # The README's two hosts, as containers with systemd: from the packages to a cluster, a restart of daemons, and a reboot.
 # They share this machine's kernel, which has no Xen, AoE driver or device-mapper. So xl and vg-tool are the tests' own.
+# shellcheck disable=SC2016 # commands for the hosts, and for the end
 . "$(dirname -- "$0")/lib.sh"
 private_mounts
 requires systemd-nspawn dpkg-deb jq nsenter

@@ -129,8 +129,8 @@ metadata() { echo "=$(dmsetup status v-p-tpool | cut -d' ' -f5 | cut -d/ -f2)"; 
 killed poolextend metadata lvextend --poolmetadatasize 3M v/p
 
 # Mirrored volumes, with all legs on the one disk.
-content() { echo "=$(got m)"; }
-written() { put m newest && content; }
+mirrored() { echo "=$(got m)"; }
+written() { put m newest && mirrored; }
 for type in raid1 mirror; do
     new_group 1M
     image
@@ -142,7 +142,7 @@ for type in raid1 mirror; do
     put m old
     image
     data=old
-    killed "${type}extend" content lvextend -L 3M v/m
+    killed "${type}extend" mirrored lvextend -L 3M v/m
     data=
     killed "${type}remove" 'echo =' lvremove -y v/m
 done
@@ -159,8 +159,8 @@ vg-tool lvcreate -q -y -m 1 --alloc anywhere -n m -L 2M v 2>/dev/null
 put m old
 image
 data=old
-killed clusteredextend content lvextend -L 3M v/m
+killed clusteredextend mirrored lvextend -L 3M v/m
 parked=v-m
-killed park content lvchange --park v/m
+killed park mirrored lvchange --park v/m
 prepare='vg-tool lvchange --park v/m'
-killed unpark content lvchange -aey v/m
+killed unpark mirrored lvchange -aey v/m
