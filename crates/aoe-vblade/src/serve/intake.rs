@@ -39,8 +39,11 @@ impl Server {
     /// job, which is faster than two jobs in spite of the wait.
     pub(super) fn await_neighbours(&mut self) {
         wait_while_growing(Instant::now, || {
-            let interface = self.requests.continued_on(&self.exports, &self.interfaces)?;
-            self.receive(interface);
+            let export = self.requests.continued_on(&self.exports, &self.interfaces)?;
+            for at in 0..self.exports[export].interfaces().len() {
+                self.receive(*self.exports[export].interfaces().get(at)?);
+            }
+            self.requests.line_up();
             self.requests.takes_more(&self.exports).then_some(self.requests.ready())
         });
     }

@@ -12,8 +12,8 @@ use nines_sys::disk::{Job, PARTS, Part};
 
 use super::request::{Request, Work};
 use super::{Requests, token};
-use crate::export::Export;
-use crate::interface::{InterfaceId, Interfaces};
+use crate::export::{Export, ExportId};
+use crate::interface::Interfaces;
 use crate::serve::exports::Exports;
 use crate::serve::frames::FrameId;
 use crate::store::Durability;
@@ -40,20 +40,21 @@ impl Requests {
         !exports[export].store.position(extent.range().end).is_multiple_of(BLOCK)
     }
 
-    /// The interface over which the host will probably continue the last request. `None`: the last request does not
-    /// fill its frame, so it is complete, or it does not have to wait for the disk.
-    pub fn continued_on(&self, exports: &Exports, interfaces: &Interfaces) -> Option<InterfaceId> {
+    /// The export of the last request, if the host will probably continue it. `None`: the request does not fill its
+    /// frame, so it is complete, or it does not have to wait for the disk.
+    pub fn continued_on(&self, exports: &Exports, interfaces: &Interfaces) -> Option<ExportId> {
         let Request { export, interface, work, progress: 0, .. } = self.table[*self.ready.last()?]? else {
             return None;
         };
         let waits = exports[export].store.asks_the_disk(matches!(work, Work::Write(_)));
         let most = sectors_per_frame(interfaces[interface].link()?.mtu);
-        (waits && work.extent()?.sectors == most && self.frames.free() > 0).then_some(interface)
+        (waits && work.extent()?.sectors == most && self.frames.free() > 0).then_some(export)
     }
 
     /// Starts the requests that are ready. If some of them end at once, also starts those that waited for them.
     pub(super) fn start_ready(&mut self, exports: &mut Exports) {
         while !self.ready.is_empty() {
+            self.line_up();
             let mut starting = std::mem::take(&mut self.spare.starting);
             std::mem::swap(&mut starting, &mut self.ready);
             let mut rest = &starting[..];
@@ -67,8 +68,21 @@ impl Requests {
         }
     }
 
+    /// Puts the ready requests into the order of their sectors, if they came over several interfaces. Linux uses those in
+    /// turn, frame by frame, and they are read one after the other. Ready requests may run in any order.
+    pub fn line_up(&mut self) {
+        let table = &self.table;
+        let interface = |frame: &FrameId| table[*frame].map(|request| request.interface);
+        if self.ready.windows(2).any(|pair| interface(&pair[0]) != interface(&pair[1])) {
+            self.ready.sort_unstable_by_key(|frame| {
+                let Request { export, work, .. } = table[*frame]?;
+                Some((export, matches!(work, Work::Write(_)), work.extent()?.first))
+            });
+        }
+    }
+
     /// How many of these requests, from the first on, make one job.
-    fn side_by_side(&self, frames: &[FrameId]) -> usize {
+    pub(super) fn side_by_side(&self, frames: &[FrameId]) -> usize {
         let joins = |pair: &[FrameId]| match (self.table[pair[0]], self.table[pair[1]]) {
             (Some(one), Some(next)) => one.joins(&next),
             _ => false,

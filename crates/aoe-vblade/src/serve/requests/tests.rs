@@ -171,3 +171,19 @@ fn a_repeated_trim_is_counted_like_any_repeated_request() {
     }
     assert_eq!(server.exports[EXPORT.into()].clients.together().duplicates, 1);
 }
+
+#[test]
+fn neighbours_make_one_job_although_two_interfaces_take_turns() {
+    let Some(mut server) = server() else { return };
+    let folder = tempfile::tempdir().unwrap();
+    serve(&mut server, &[line(3, folder.path())]);
+    let [first, third, second, fourth] = [8, 12, 10, 14].map(|sector| receive(&mut server, &write(ONE, sector, 2)));
+    server.requests.line_up();
+    assert_eq!(ready(&server), [first, third, second, fourth], "one interface keeps its order");
+    for frame in [second, fourth] {
+        server.requests.table[frame].as_mut().unwrap().interface = 1.into();
+    }
+    server.requests.line_up();
+    assert_eq!(ready(&server), [first, second, third, fourth]);
+    assert_eq!(server.requests.side_by_side(ready(&server)), 4);
+}
