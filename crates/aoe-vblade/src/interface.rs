@@ -19,9 +19,11 @@ mod send;
 
 use filter::{ABOUT_ADDRESSES, filter};
 
-/// How many received frames can wait in the ring. This is enough for eight hosts that each send as many requests as a
-/// target can queue, and a small machine has the memory for it.
-const RING_FRAMES: usize = 1024;
+/// How many received frames can wait in the ring: enough for two hosts, and for eight, that each send as many requests as
+/// a target can queue. The ring is locked memory, so one for jumbo frames is small until it has overflowed.
+const RING_FRAMES: (usize, usize) = (256, 1024);
+/// The largest MTU that gets the large ring at once.
+const USUAL_MTU: usize = 1500;
 /// The smallest and the largest size of a socket's buffers, in bytes.
 const BUFFER_BYTES: (usize, usize) = (1 << 20, 64 << 20);
 
@@ -39,6 +41,8 @@ pub struct Interface {
     name: String,
     /// `None` if there was no memory for it. Then each received frame takes a system call.
     ring: Option<ReceiveRing>,
+    /// How many frames the ring is for.
+    ring_frames: usize,
     socket: PacketSocket,
     /// The socket on which targets ask each other about addresses, and answer.
     probes: PacketSocket,
@@ -102,6 +106,7 @@ impl Interface {
         let mut interface = Self {
             name: name.to_owned(),
             ring: None,
+            ring_frames: if link.mtu > USUAL_MTU { RING_FRAMES.0 } else { RING_FRAMES.1 },
             socket,
             probes,
             addresses: AddressLocks::open(name),
@@ -157,10 +162,14 @@ impl Interface {
         if self.ring.as_ref().is_some_and(|ring| ring.fits(mtu)) {
             return Ok(());
         }
+        self.new_ring(mtu)
+    }
+
+    fn new_ring(&mut self, mtu: usize) -> io::Result<()> {
         if self.ring.take().is_some() {
             self.socket.unshare()?;
         }
-        match self.socket.share(RING_FRAMES, mtu) {
+        match self.socket.share(self.ring_frames, mtu) {
             Ok(ring) => self.ring = Some(ring),
             Err(error) => {
                 log(format_args!(
@@ -203,9 +212,21 @@ impl Interface {
     /// Copies the next received frame into `bytes`, if there is one. Returns the frame's length on the network. If that
     /// is more than the length of `bytes`, the frame was cut.
     pub fn receive(&mut self, bytes: &mut [u8]) -> Option<usize> {
-        match &mut self.ring {
-            Some(ring) => ring.take(bytes),
-            None => self.socket.receive(bytes).ok(),
+        let Some(ring) = &mut self.ring else { return self.socket.receive(bytes).ok() };
+        let length = ring.take(bytes);
+        if length.is_none() && self.ring_frames < RING_FRAMES.1 && (ring.has_overflowed() || self.traffic.dropped > 0) {
+            self.enlarge_ring();
+        }
+        length
+    }
+
+    /// Frames are lost while the ring is replaced. So this is done when hosts are repeating requests anyway.
+    fn enlarge_ring(&mut self) {
+        let Some(link) = self.link else { return };
+        self.ring_frames = RING_FRAMES.1;
+        match self.new_ring(link.mtu) {
+            Ok(()) => log(format_args!("{}: frames came too fast; now {} can wait", self.name, self.ring_frames)),
+            Err(error) => log(format_args!("{}: no room for more frames: {error}", self.name)),
         }
     }
 

@@ -10,11 +10,12 @@ use nines_proto::aoe::mask::{self, Directive, Mask, Verb};
 use nines_proto::aoe::{Address, Command, Shelf, Slot};
 use nix::fcntl::{Flock, FlockArg};
 
-use super::fixture::{ONE, TWO, line, message, read, receive, serve, server, settle, write};
+use super::fixture::{ONE, TWO, line, message, read, receive, run, serve, server, settle, write};
 use super::requests::tests::{begin, end, flush, ready, waits};
 use super::*;
 use crate::args::ExportOptions;
 use crate::args::table::MOST as EXPORTS;
+use crate::interface::Interface;
 
 /// The number of free frames.
 fn free(server: &Server) -> usize {
@@ -261,4 +262,20 @@ fn every_target_answers_a_question_to_all_however_few_frames_are_free() {
     receive(&mut server, &message(0xff, ONE, Command::Config, &[0; 8]));
     server.send();
     assert_eq!((server.interfaces[0.into()].traffic().sent, free(&server)), (5, 2));
+}
+
+#[test]
+fn the_ring_for_jumbo_frames_grows_when_it_has_overflowed() {
+    let Some(_server) = server() else { return };
+    run("ip link set target0 mtu 9000 address 02:00:00:00:00:09");
+    let mut target = Interface::open("target0", None).unwrap();
+    let client = Interface::open("client0", None).unwrap();
+    let mut received_of = |count| {
+        (0..count).for_each(|_| client.send_probe(&read(ONE, 0, 1)));
+        std::iter::from_fn(|| target.receive(&mut [0; 100])).count()
+    };
+    assert_eq!(received_of(256), 256);
+    assert!(received_of(1024) < 300);
+    assert_eq!(received_of(1), 1, "a repeated request");
+    assert_eq!(received_of(1024), 1024);
 }

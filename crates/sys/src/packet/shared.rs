@@ -32,6 +32,7 @@ pub struct ReceiveRing {
     count: usize,
     /// The slot of the next frame.
     next: usize,
+    has_overflowed: bool,
 }
 
 impl PacketSocket {
@@ -64,7 +65,16 @@ impl PacketSocket {
                 return Err(errno.into());
             }
         };
-        Ok(ReceiveRing { memory, mapped, block, slot, per_block, count: blocks * per_block, next: 0 })
+        Ok(ReceiveRing {
+            memory,
+            mapped,
+            block,
+            slot,
+            per_block,
+            count: blocks * per_block,
+            next: 0,
+            has_overflowed: false,
+        })
     }
 
     /// Lets the kernel put frames into the socket's queue again. Drop the ring first.
@@ -84,6 +94,13 @@ impl ReceiveRing {
         self.slot >= BEFORE + ETHERNET_HEADER + mtu
     }
 
+    /// Whether the kernel has found no free slot for a frame. It says so with the frames after that one, until
+    /// [`PacketSocket::statistics`] is called.
+    #[must_use]
+    pub fn has_overflowed(&self) -> bool {
+        self.has_overflowed
+    }
+
     /// Copies the next frame to `into`, and frees its slot. Returns the frame's length on the wire. If that is more
     /// than the length of `into`, the frame was cut. Returns `None` if there is no frame.
     pub fn take(&mut self, into: &mut [u8]) -> Option<usize> {
@@ -99,6 +116,7 @@ impl ReceiveRing {
         // SAFETY: the status says that the slot is ours, with the header the kernel has written
         // there; slots are larger than it and aligned for it.
         let header = unsafe { slot.cast::<libc::tpacket2_hdr>().read() };
+        self.has_overflowed |= header.tp_status & libc::TP_STATUS_LOSING != 0;
         let length = (header.tp_snaplen as usize).min(into.len()).min(self.slot.saturating_sub(header.tp_mac.into()));
         // SAFETY: the kernel has put the frame at `tp_mac`, inside the slot.
         let frame = unsafe { slot.add(header.tp_mac.into()) };
