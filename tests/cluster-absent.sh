@@ -30,6 +30,7 @@ boots() {
 }
 told() { stat "$1" | grep -q -- "$2"; }
 tells() { wait_for 10 told "$@"; }
+# shellcheck disable=SC2016 # expanded at the end
 cleanup '[ "$status" = 0 ] || { stat 1; tail -n 5 "$tmp"/join?.log; }'
 
 echo 'no daemon there, and then a firewall'
@@ -78,6 +79,13 @@ tells 1 '^well     yes'
 has_address() { [ "$(cluster-stat --socket "$tmp/$1.sock" nodes --json | jq -r "select(.id == $2).address")" = "$net.$2:$port" ]; }
 wait_for 10 has_address 1 2
 wait_for 10 has_address 2 1
+head -c 64 /dev/urandom >"$tmp/move.key" && chmod 600 "$tmp/move.key"
+start receive.log ip netns exec "$(ns node1)" env XEN_DOMCTL_RUN="$tmp/run" XL="$top/tests/xen/xl" XL_STATE="$tmp/xl" \
+    unshare -u "$tmp/as" 1 xen-domctl --socket "$tmp/1.sock" receive --key "$tmp/move.key"
+wait_for 10 grep -qF 'receiving domains on [fd00:77::1]:8002' "$tmp/receive.log"
+wait_for 10 in_ns node2 python3 -c "import socket; socket.create_connection(('$net.1', 8002))"
+wait_for 10 grep -qF "$net.2:" "$tmp/receive.log"
+end "$pid"
 
 echo 'an edited file is noticed'
 sed -i 's/config_version="1"/config_version="2"/' "$tmp/1.conf"

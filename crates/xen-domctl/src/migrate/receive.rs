@@ -1,7 +1,7 @@
 //! `xen-domctl receive`: the daemon that receives domains from other hosts. Each migration has a thread.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,6 +12,7 @@ use anyhow::{Context as _, anyhow};
 use copies::Keeper;
 use nines_cli::{Exit, No, Ready, log};
 use nines_proto::session::{Keyring, Session};
+use nines_sys::poll::poll_until;
 use nix::poll::{PollFd, PollFlags};
 
 use super::late;
@@ -19,7 +20,6 @@ use super::link;
 use super::message::{Hello, Lock, Outcome, PURPOSE, ToSource, VERSION, Welcome};
 use super::sweep::{sweep, sweep_later};
 use super::target_driver::Admitted;
-use super::waits::readable;
 use crate::identity::Identity;
 use crate::lock::Cluster;
 use crate::state::{Guard, RunDir};
@@ -45,7 +45,9 @@ pub struct Options {
 /// Serves until a signal asks it to end. Then it calls off each migration that has not had its "go", and finishes the
 /// others.
 pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
-    let Some(own_address) = late::wait_for(context, || late::own_address(context))? else { return Ok(Exit::Ok) };
+    let Some((node, own_address)) = late::wait_for(context, || late::own_address(context))? else {
+        return Ok(Exit::Ok);
+    };
     // The keys are read again for each connection, so that a new key counts at once. They are also read here, so that a
     // bad key is an error at the start.
     let keys = || conf::keys(options.key.clone(), options.conf.clone());
@@ -55,8 +57,14 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
     let swept = sweep(context, &run);
     let address = SocketAddr::new(options.listen.unwrap_or(own_address), options.port);
     let Some(listener) = late::wait_for(context, || late::listen(address))? else { return Ok(Exit::Ok) };
-    listener.set_nonblocking(true)?;
-    log(format_args!("receiving domains on {}", listener.local_addr()?));
+    let mut listeners = vec![listener];
+    if options.listen.is_none() {
+        listeners.extend(late::listen_at_others(&node, address));
+    }
+    for listener in &listeners {
+        listener.set_nonblocking(true)?;
+        log(format_args!("receiving domains on {}", listener.local_addr()?));
+    }
     Ready::new(options.ready_fd).announce().context("ready-fd")?;
 
     let (connections, migrations) = (AtomicUsize::new(0), AtomicUsize::new(0));
@@ -68,9 +76,7 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
             let later = || sweep_later(context, &run, &stopped);
             thread::Builder::new().name("sweep".into()).spawn_scoped(scope, later)?;
         }
-        let fds =
-            [PollFd::new(listener.as_fd(), PollFlags::POLLIN), PollFd::new(context.signals.as_fd(), PollFlags::POLLIN)];
-        while readable(&fds) {
+        while let Some(listener) = next_caller(context, &listeners) {
             let (stream, peer) = match listener.accept() {
                 Ok(accepted) => accepted,
                 // The connection may be gone already, or there is no file descriptor left. The next one may succeed.
@@ -103,6 +109,14 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
         anyhow::Ok(())
     })?;
     Ok(Exit::Ok)
+}
+
+/// Waits for a listener that has a connection. `None`: a signal asks this program to end.
+fn next_caller<'a>(context: &Context, listeners: &'a [TcpListener]) -> Option<&'a TcpListener> {
+    let fds = std::iter::once(context.signals.as_fd()).chain(listeners.iter().map(AsFd::as_fd));
+    let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
+    poll_until(&mut fds, None).ok()?;
+    listeners.get(fds.iter().position(|fd| fd.any().unwrap_or(false))?.checked_sub(1)?)
 }
 
 /// One of a limited number of places. Dropping it gives it back.
