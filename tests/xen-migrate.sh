@@ -63,6 +63,7 @@ for round in 1 2; do
     equal "memory" "$(cksum <"$tmp/$here/xl/memory-$domain")" "$sum"
     grep -q "runs on $(address "$here") now: 300[0-9]* bytes in .* s of it to change hands" "$tmp/migrate.out" || fail "$(cat "$tmp/migrate.out")"
     [ -e "$tmp/$here/run/$domain.cfg" ] || fail "no resolved file here"
+    [ -s "$tmp/$here/run/$domain.lock" ] || fail "a command right after the move would not have waited for its end"
     [ ! -e "$tmp/$(other "$here")/run/$domain.cfg" ] || fail "a resolved file is left there"
 done
 

@@ -31,7 +31,7 @@ pub struct Guard(Flock<File>);
 
 impl Guard {
     /// Makes other commands for the domain wait instead of failing. This is for work that vg-keeper begins by itself, at
-    /// times that nobody can foresee. The mark is a byte in the lock's file.
+    /// times that nobody can foresee, and for the end of a migration. The mark is a byte in the lock's file.
     pub fn mark_brief(&self) -> io::Result<()> {
         self.0.set_len(1)
     }
@@ -93,13 +93,16 @@ impl RunDir {
         let named = || path.display().to_string();
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(&path);
         let (mut file, until) = (file.with_context(named)?, Instant::now() + BRIEF);
+        // At the first look a brief command may not have set its mark yet, or `is_guarded` may have the lock.
+        let mut was_unmarked = false;
         loop {
             file = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
                 Ok(lock) => return lock.set_len(0).map(|()| Guard(lock)).with_context(named),
                 Err((file, Errno::EWOULDBLOCK)) => file,
                 Err((_, errno)) => return Err(anyhow!(errno).context(named())),
             };
-            if file.metadata().with_context(named)?.len() == 0 || Instant::now() >= until {
+            let is_unmarked = file.metadata().with_context(named)?.len() == 0;
+            if std::mem::replace(&mut was_unmarked, is_unmarked) && is_unmarked || Instant::now() >= until {
                 return Err(No(format!("{domain}: another xen-domctl on this host is at work on it")).into());
             }
             // flock(2) cannot wait with a time limit.

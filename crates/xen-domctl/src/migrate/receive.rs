@@ -166,10 +166,9 @@ fn welcome(
         Ok((run, guard, cluster)) => {
             session.sender.send(&ToSource::Admitted.encode()).with_context(|| peer.to_string())?;
             log(format_args!("{name}: arriving from {}", hello.from));
-            let admitted = Admitted { context, name: name.clone(), from: hello.from, run, cluster, session, stopped };
-            let ended = admitted.run().context(name);
-            drop(guard);
-            ended
+            let admitted =
+                Admitted { context, name: name.clone(), from: hello.from, run, guard, cluster, session, stopped };
+            admitted.run().context(name)
         }
         Err(error) => {
             let reason = format!("{error:#}");

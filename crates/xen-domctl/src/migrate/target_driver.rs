@@ -18,13 +18,13 @@ use nix::poll::{PollFd, PollFlags};
 use super::arrival::{inspect, prepare};
 use super::driver::{Driver, Moving, accept, told};
 use super::handshake;
-use super::message::{MAX_MESSAGE, Start, ToTarget};
+use super::message::{MAX_MESSAGE, Start, ToSource, ToTarget};
 use super::target::{Action, End, Event, Target};
 use super::waits::{lengthen, named, readable, write_within};
 use super::watch;
 use crate::lock::Cluster;
 use crate::program::Process;
-use crate::state::RunDir;
+use crate::state::{Guard, RunDir};
 use crate::{Context, seen};
 
 /// How long the source may take to deactivate the volumes, once it has been told to.
@@ -44,6 +44,7 @@ pub struct Admitted<'a> {
     pub name: String,
     pub from: String,
     pub run: RunDir,
+    pub guard: Guard,
     pub cluster: Cluster,
     pub session: Session,
     /// Readable when the daemon ends.
@@ -84,7 +85,8 @@ impl Admitted<'_> {
             }
         })?;
         let socket = self.context.socket.clone();
-        TargetDriver { driver, socket, start, input: None, hurry: None, _ending: ending }.drive(machine)
+        TargetDriver { driver, socket, start, input: None, hurry: None, _ending: ending, guard: self.guard }
+            .drive(machine)
     }
 }
 
@@ -98,6 +100,7 @@ struct TargetDriver {
     hurry: Option<PipeWriter>,
     /// Dropping it ends the thread that waits for the daemon's end.
     _ending: PipeWriter,
+    guard: Guard,
 }
 
 impl TargetDriver {
@@ -157,7 +160,13 @@ impl TargetDriver {
                 }
             }
             Action::CloseXl => self.close_xl(),
-            Action::Send(message) => driver.send(&message.encode()),
+            Action::Send(message) => {
+                // `migrate` ends with this message, and the next command may come before this host has finished.
+                if matches!(message, ToSource::Outcome(_)) {
+                    let _ = self.guard.mark_brief();
+                }
+                driver.send(&message.encode());
+            }
             Action::Accept(offer) => {
                 driver.ask(move |cluster, domain| Event::Accepted(accept(cluster, domain, offer)));
             }
