@@ -25,7 +25,7 @@ boots() {
 has_ended() { ! running "$(cat "$tmp/$1.pid")"; }
 # block WORD: the lines of the README's block of commands that has this word.
 block() { awk -v word="$1" '/^    / { text = text substr($0, 5) "\n"; next } index(text, word) { printf "%s", text; exit } { text = "" }' "$top/README.md"; }
-cleanup '[ "$status" = 0 ] || for host in node1 node2; do on $host "journalctl -n 30 --no-pager; systemctl --failed"; done'
+cleanup '[ "$status" = 0 ] || for host in node1 node2; do journalctl -D "$tmp/layers/$host/var/log/journal" | grep -E "xen|drain|cluster" | tail -n 60; done'
 
 for host in node1 node2; do
     root=$tmp/layers/$host
@@ -34,7 +34,7 @@ for host in node1 node2; do
     ip -n "$(ns "$host")" address add "10.0.0.${host#node}/24" dev eth1
     # Nothing that this machine has enabled may run there.
     rm -rf "$root/etc/systemd/system" "$root"/etc/rc?.d/* "$root/etc/fstab"
-    mkdir -p "$root/etc/systemd/system.conf.d" "$root/etc/systemd/system"
+    mkdir -p "$root/etc/systemd/system.conf.d" "$root/etc/systemd/system" "$root/var/log/journal"
     echo "$host" >"$root/etc/hostname"
     tr -d - </proc/sys/kernel/random/uuid >"$root/etc/machine-id"
     printf '127.0.0.1 localhost\n10.0.0.1 node1\n10.0.0.2 node2\n' >"$root/etc/hosts"
@@ -45,7 +45,6 @@ for host in node1 node2; do
     truncate -s 8M "$root/var/disk"
     boots "$host"
 done
-cleanup 'for host in node1 node2; do kill -KILL "$(init_of $host)"; done'
 
 echo "the README's commands"
 on node1 "$(block cluster.key | sed 's|^scp .*|cp -rp /etc/cluster /mnt/|')"

@@ -6,7 +6,7 @@
 . "$(dirname -- "$0")/xen/keepers.sh"
 mkdir "$tmp/bin"
 ln -s "$BIN/xen-domctl" "$tmp/bin/xend"
-PATH=$PATH:$tmp/bin:$top/scripts
+PATH=$tmp/bin:$PATH:$top/scripts
 cluster_of 3
 receive 2
 receive 3
@@ -16,8 +16,17 @@ on 1 xen-domctl enroll "$tmp/web.cfg" --prefer "$net.1,$net.2" >/dev/null
 wait_for 30 runs web 1
 has_left() { case $(place "$1") in 2 | 3) ;; *) return 1 ;; esac }
 
+echo 'a restart of the unit moves nothing'
+# shellcheck disable=SC2016 # for that script
+printf '#!/bin/sh\ncat "$0.state"\n' >"$tmp/bin/systemctl"
+chmod +x "$tmp/bin/systemctl"
+echo running >"$tmp/bin/systemctl.state"
+on 1 node-drain --if-going-down
+runs web 1 || fail "web is on '$(place web)'"
+
 echo 'a domain moves, and the maintenance ends with the boot'
-on 1 node-drain
+echo stopping >"$tmp/bin/systemctl.state"
+on 1 node-drain --if-going-down
 has_left web || fail "web is on '$(place web)'"
 on 2 xen-domctl maintenance "$net.1"
 rm "$tmp/h1/run/.xend.stopped"

@@ -59,7 +59,7 @@ read_options() {
             *) case $1:$without in "--$option:"*" $option "*) value=1 ;; *) die "$1: no such option: see $program --help" ;; esac ;;
         esac
         [ -n "$value" ] || die "--$option needs a value"
-        case $option in *-*) option=${option%-*}_${option#*-} ;; esac
+        until [ "$option" = "${option#*-}" ]; do option=${option%%-*}_${option#*-}; done
         eval "$option=\$value"
         shift
     done
