@@ -115,7 +115,7 @@ strace -f -qq -o trace -e trace=fallocate -e inject=fallocate:signal=STOP:when=1
 until grep -qs 'stopped by SIGSTOP' trace; do sleep 0.1; done
 put virgin meanwhile
 # Each of its threads stops it once.
-while kill -CONT "$(pidof vg-tool)"; do sleep 0.1; done 2>/dev/null
+while clone=$(pidof vg-tool); do kill -CONT "$clone" 2>/dev/null || :; sleep 0.1; done
 ! wait $! || fail "a source that has changed was cloned"
 equal "a torn clone" "$(grep -c 'has changed while it was copied' err) $(vg-tool lvs v | grep -c torn)" '1 0'
 
