@@ -1,4 +1,4 @@
-//! Lines for people on stderr, prefixed with the program's name. Under init they go to its log: see [`Home`].
+//! Prints messages on stderr, after the program's name. A daemon writes them to its log: see [`Home`].
 
 use std::fmt::Arguments;
 use std::os::fd::AsFd;

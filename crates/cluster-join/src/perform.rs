@@ -117,7 +117,7 @@ impl Daemon {
         Ok(())
     }
 
-    /// Goes on to another address of each node that does not answer. A name may have one that no route leads to.
+    /// Tries the next address of each node that does not answer, because some addresses may be unreachable.
     pub fn try_other_addresses(&mut self) -> anyhow::Result<()> {
         if self.known.values().flat_map(|place| &place.choices).all(|addresses| addresses.len() < 2) {
             return Ok(());

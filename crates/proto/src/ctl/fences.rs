@@ -98,7 +98,7 @@ pub struct FenceTested {
 }
 
 impl FenceOperation {
-    /// Its number for people. The number of a fencing that a pair decides outside the log has bit 52 set.
+    /// The short number that a person types. A fencing that a pair decides outside the log has bit 52 set.
     #[must_use]
     pub fn short_number(&self) -> u64 {
         self.operation & !(1 << 52)

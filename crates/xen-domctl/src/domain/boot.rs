@@ -49,7 +49,7 @@ impl<'a> Boot<'a> {
         self.find(key).map(text).transpose()
     }
 
-    /// The value of one of xm's keys for the network. One that is no string has no effect.
+    /// Returns the value of one of xm's network keys. A value that is not a string is ignored.
     fn network(&self, key: &str) -> Option<&'a str> {
         self.text(key).ok().flatten()
     }

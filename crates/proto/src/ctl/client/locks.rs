@@ -47,7 +47,7 @@ impl Client {
         }
     }
 
-    /// The name of a lock and who has it, for a person who waits for it.
+    /// Describes a lock and its holder, for the message that a waiting command prints.
     #[must_use]
     pub fn told_of_lock(socket: Option<&std::path::Path>, resource: &str) -> String {
         let locks = Self::connect(socket).and_then(|mut client| client.locks()).unwrap_or_default();
