@@ -1,4 +1,4 @@
-# Sourced by node-layout and the domu programs: their command lines and their messages.
+# Sourced by the programs that are scripts: their command lines and their messages.
 # shellcheck shell=sh
 export LC_ALL=C
 program=${0##*/}
@@ -25,6 +25,16 @@ quote() {
         done
         quoted="$quoted$rest'"
     done
+}
+
+# no_such_option WORD: suggests the options that begin with the same two letters.
+no_such_option() {
+    near=
+    for known in $with_value $without; do
+        case $known in "${option%"${option#??}"}"*) near="${near:+$near or }--$known" ;; esac
+    done
+    case $option in ??*) [ -z "$near" ] || die "$1: no such option: did you mean $near?" ;; esac
+    die "$1: no such option: see $program --help"
 }
 
 # read_options WITH-VALUE WITHOUT ARGUMENT...: the first two are lists of long options. --no-enroll sets $no_enroll, and
@@ -56,7 +66,7 @@ read_options() {
         case $option in *[!a-z0-9-]* | '') option='?' ;; esac
         case $with_value in
             *" $option "*) case $1 in --*=*) value=${1#*=} ;; *) value=${2-} && shift $(($# > 1)) ;; esac ;;
-            *) case $1:$without in "--$option:"*" $option "*) value=1 ;; *) die "$1: no such option: see $program --help" ;; esac ;;
+            *) case $1:$without in "--$option:"*" $option "*) value=1 ;; *) no_such_option "$1" ;; esac ;;
         esac
         [ -n "$value" ] || die "--$option needs a value"
         until [ "$option" = "${option#*-}" ]; do option=${option%%-*}_${option#*-}; done
@@ -77,6 +87,9 @@ megabytes() {
         *) echo "$number" ;;
     esac
 }
+
+# exports FILE: prints shelf, slot and interfaces of each line of a table of aoe-vblade, which ends with these and a file.
+exports() { sed 's/\r$//; s/"[^"]*"/word/g; s/\(^\|[[:space:]]\)#.*//' "$1" | awk 'NF >= 4 { print $(NF - 3), $(NF - 2), $(NF - 1) }'; }
 
 # quietly COMMAND...: shows what it prints only if it fails.
 quietly() { said=$("$@" 2>&1) || die "$1: $said"; }

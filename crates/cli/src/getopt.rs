@@ -42,9 +42,9 @@ pub enum Wrong {
     /// The letter's argument is missing.
     #[error("option requires an argument -- '{0}'")]
     LetterAlone(char),
-    /// The name is unknown. Contains everything after the dashes.
-    #[error("unrecognized option '--{0}'")]
-    Name(String),
+    /// The name is unknown. Contains everything after the dashes, and a suggestion.
+    #[error("unrecognized option '--{0}'{1}")]
+    Name(String, String),
     /// The name's argument is missing.
     #[error("option '--{0}' requires an argument")]
     NameAlone(String),
@@ -98,7 +98,10 @@ impl Grammar<'_> {
             None => (*known == name).then_some(false),
         });
         let value = match (takes, given) {
-            (None, _) => return Err(Wrong::Name(String::from_utf8_lossy(text).into_owned())),
+            (None, _) => {
+                let hint = crate::did_you_mean("--", &name, self.names.iter().map(|known| known.trim_end_matches(':')));
+                return Err(Wrong::Name(String::from_utf8_lossy(text).into_owned(), hint));
+            }
             (Some(false), Some(_)) => return Err(Wrong::NameWithArgument(name)),
             (Some(false), None) => OsString::new(),
             (Some(true), Some(value)) => OsStr::from_bytes(value).to_owned(),

@@ -129,21 +129,23 @@ fn dispatch(called: &str, args: &[String]) -> Result<u8> {
         ("help" | "--help" | "-h", None) => help::overview(),
         ("help", Some(name)) => match cmd::find(name) {
             Some(command) => help::command(command),
-            None => return Err(no_such_command()),
+            None => return Err(no_such_command(name)),
         },
         ("version" | "--version", _) => help::version(),
         _ => {
             return match cmd::find(word) {
                 Some(command) => run(command, rest),
-                None => Err(no_such_command()),
+                None => Err(no_such_command(word)),
             };
         }
     }
     Ok(OK)
 }
 
-fn no_such_command() -> Stop {
-    Stop { code: NO_COMMAND, message: "No such command.  Try 'lvm help'.".into() }
+fn no_such_command(name: &str) -> Stop {
+    let hint = say::hint("", name, cmd::COMMANDS.iter().map(|command| command.name));
+    let end = if hint.is_empty() { ".  Try 'lvm help'." } else { &hint };
+    Stop { code: NO_COMMAND, message: format!("No such command{end}") }
 }
 
 fn run(command: &'static cmd::Command, args: &[String]) -> Result<u8> {

@@ -2,6 +2,7 @@
 //! arguments in any order, `-aey` or `-a ey`, `--size=4m` or `--size 4m`, and long names cut short as
 //! long as they are unique.
 
+use crate::say;
 use crate::stop::{Result, Stop};
 
 /// An option of a command.
@@ -139,7 +140,7 @@ fn find_long<'a>(known: &[&'a Opt], name: &str) -> std::result::Result<&'a Opt, 
     }
     let close: Vec<&Opt> = known.iter().filter(|opt| opt.long.starts_with(name)).copied().collect();
     match close.as_slice() {
-        [] => Err(format!("unrecognized option '--{name}'")),
+        [] => Err(format!("unrecognized option '--{name}'{}", say::hint("--", name, known.iter().map(|opt| opt.long)))),
         [opt] => Ok(opt),
         many => {
             let names: Vec<String> = many.iter().map(|opt| format!("'--{}'", opt.long)).collect();

@@ -1,7 +1,7 @@
 //! Prints lines for people and for scripts, indented by two spaces as LVM2 does.
 
 use std::fmt::Display;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 
 /// How much a command prints.
 #[derive(Debug, Clone, Copy, Default)]
@@ -31,6 +31,11 @@ impl Say {
     pub fn warning(self, line: impl Display) {
         error(format_args!("WARNING: {line}"));
     }
+}
+
+/// A suggestion for a mistyped name. Only a person gets one: scripts get LVM2's words.
+pub fn hint<'a>(prefix: &str, name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
+    if io::stderr().is_terminal() { nines_cli::did_you_mean(prefix, name, known) } else { String::new() }
 }
 
 /// An error, on stderr. Control characters, which may come from a disk, are shown escaped.

@@ -3,7 +3,10 @@
 use std::ffi::OsString;
 
 use anyhow::anyhow;
+use clap::CommandFactory;
+use nines_cli::did_you_mean;
 
+use crate::args::Args;
 use crate::xl::Xl;
 
 /// By their subject.
@@ -54,7 +57,12 @@ pub fn pass(xl: &Xl, words: &[OsString]) -> anyhow::Error {
     match REFUSED.iter().find(|(refused, _)| *refused == verb) {
         Some((_, why)) => anyhow!("{verb}: is not offered: {why}"),
         None if is_passed(&verb) => xl.exec(words),
-        None => anyhow!("`{verb}' is not a command; see xen-domctl help"),
+        None => {
+            let ours = Args::command();
+            let passed = PASSED.iter().flat_map(|(_, verbs)| verbs.split(' '));
+            let hint = did_you_mean("", &verb, ours.get_subcommands().map(clap::Command::get_name).chain(passed));
+            anyhow!("`{verb}' is not a command{}", if hint.is_empty() { "; see xen-domctl help" } else { &hint })
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Compares names and values with the schema.
 
+use nines_cli::did_you_mean;
 use roxmltree::Node;
 
 use super::{Findings, MAX_FINDINGS, Severity, child};
@@ -23,7 +24,8 @@ fn check_element<'a>(node: Node<'a, '_>, element: &Element, deeper: usize, findi
         let name = attribute.name();
         let Some((_, kind)) = element.attributes.iter().find(|(known, _)| *known == name) else {
             let known = element.attributes.iter().map(|(known, _)| *known);
-            let what = format!("`{name}' of <{}> is unknown and ignored{}", element.name, suggestion(name, known));
+            let what =
+                format!("`{name}' of <{}> is unknown and ignored{}", element.name, did_you_mean("", name, known));
             findings.add(Severity::Warning, attribute.range().start, what);
             continue;
         };
@@ -44,16 +46,12 @@ fn check_element<'a>(node: Node<'a, '_>, element: &Element, deeper: usize, findi
                 let elsewhere = schema::ELEMENTS.iter().find(|other| other.children.contains(&name));
                 let hint = match elsewhere {
                     Some(parent) => format!(": it belongs in <{}>", parent.name),
-                    None => suggestion(name, element.children.iter().copied()),
+                    None => did_you_mean("", name, element.children.iter().copied()),
                 };
                 findings.warning(child, format!("<{name}> is unknown in <{}> and ignored{hint}", element.name));
             }
         }
     }
-}
-
-fn suggestion<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
-    schema::nearest(name, known).map(|known| format!(": did you mean `{known}'?")).unwrap_or_default()
 }
 
 /// Whether cluster-join reads this value and refuses the file if it is wrong.
