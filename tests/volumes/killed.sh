@@ -161,6 +161,10 @@ image
 data=old
 killed clusteredextend mirrored lvextend -L 3M v/m
 parked=v-m
+# The first command that parks a volume makes the host's flush sink, and so has more ioctls than the later ones.
+restore
+vg-tool lvchange --park v/m
+vg-tool vgchange -q -an v
 killed park mirrored lvchange --park v/m
 prepare='vg-tool lvchange --park v/m'
 killed unpark mirrored lvchange -aey v/m
