@@ -1,8 +1,9 @@
 #!/bin/sh
 # The Debian packages, on a throwaway copy of this machine, which has Debian's aoetools and vblade. And scripts/install.
+# shellcheck disable=SC2016 # commands for other shells
 . "$(dirname -- "$0")/lib.sh"
 private_mounts
-requires dpkg-deb strip /sbin/aoeping /usr/sbin/vblade
+requires dpkg-deb strip zsh fish /sbin/aoeping /usr/sbin/vblade
 COMPRESSION=1 "$top/scripts/package" --built "$BIN" --out "$tmp/packages" >/dev/null
 mkdir "$tmp/layer" "$tmp/root"
 mount -t tmpfs none "$tmp/layer"
@@ -29,11 +30,22 @@ if command -v systemd-analyze >/dev/null; then
     equal "systemd's complaints" "$(there 'systemd-analyze verify --man=no /lib/systemd/system/fivenines.target 2>&1' | grep -E 'aoe-[bv]|cluster-|vg-|xen-[kr]|node-')" ''
 fi
 equal 'lines that are too long for init' "$(there 'grep -v "^#" /usr/share/fivenines/inittab' | awk 'length > 127')" ''
-completes() {
+bash_completes() {
     bash -c '. "$0"; COMP_WORDS=("$@") COMP_CWORD=$(($# - 1)); "_fivenines_$1"; echo "${COMPREPLY[*]}"' \
         "$tmp/root/usr/share/bash-completion/completions/$1" "$@"
 }
-equal 'completions' "$(completes xen-domctl mig), $(completes vg-tool lvcreate --mirrorl), $(completes node-drain --e)" 'migrate, --mirrorlog, --end'
+# zsh completes only on a terminal, so a function stands in for its compadd.
+zsh_completes() {
+    zsh -fc 'file=$1; shift; words=("$@") CURRENT=$# PREFIX=$@[-1]; compadd() { shift; print -r -- ${(M)@:#$PREFIX*} }; . $file' \
+        zsh "$tmp/root/usr/share/zsh/vendor-completions/_$1" "$@"
+}
+fish_completes() {
+    HOME=$tmp fish -c 'source $argv[1]; complete -C "$argv[2]"' -- "$tmp/root/usr/share/fish/vendor_completions.d/$1.fish" "$*" | cut -f 1
+}
+for shell in bash zsh fish; do
+    equal "completions of $shell" "$(${shell}_completes xen-domctl mig), $(${shell}_completes vg-tool lvcreate --mirrorl)" 'migrate, --mirrorlog'
+    equal "a script's completions" "$(${shell}_completes node-drain --e)" --end
+done
 
 echo 'they are not removed under a running domain, and leave what was there before'
 remove='dpkg --force-depends --purge fivenines-xen fivenines-vg fivenines-cluster fivenines-aoe'
