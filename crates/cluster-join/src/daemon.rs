@@ -33,9 +33,6 @@ use crate::watchdog::Guard;
 
 /// How long a stopping daemon may go on, so that another node can become the leader.
 const HANDOVER: Duration = Duration::from_millis(500);
-/// How long leaving the cluster may take when the whole host goes down. Init kills the processes that are left after
-/// three seconds.
-const LEAVE: Duration = Duration::from_secs(2);
 /// How often the greeting for new sessions is renewed, because the facts in it change.
 const HELLO_MS: u64 = 50;
 /// The pause before a write is tried again that failed because the disk is full.
@@ -117,7 +114,7 @@ impl Daemon {
             let (mut readable, mut writable) = (Vec::new(), Vec::new());
             let found = self.wait(&mut readable, &mut writable)?;
             if found.signals && self.told_to_stop()? && leave_by.is_none() {
-                leave_by = Some(Instant::now() + if self.leaves_with_host() { LEAVE } else { Duration::ZERO });
+                leave_by = Some(Instant::now() + self.leaves_with_host().unwrap_or_default());
             }
             self.stop |= leave_by.is_some_and(|deadline| Instant::now() >= deadline);
             if self.stop && stop_by.is_none() {
@@ -187,12 +184,10 @@ impl Daemon {
         self.engine.step(now, Event::Closed { connection });
     }
 
-    /// Checks whether the whole host shuts down, and not only this daemon. If so, tells the other nodes. Returns
-    /// whether this node leaves the cluster before the daemon ends.
-    fn leaves_with_host(&mut self) -> bool {
-        if !ending::host_goes_down() {
-            return false;
-        }
+    /// Checks whether the whole host shuts down, and not only this daemon. If so, tells the other nodes. If this node
+    /// leaves the cluster before the daemon ends, returns how long that may take.
+    fn leaves_with_host(&mut self) -> Option<Duration> {
+        let limit = ending::host_goes_down()?;
         log(format_args!("this host goes down"));
         let now = self.now();
         let leaves = self.engine.host_goes_down(now);
@@ -201,7 +196,7 @@ impl Daemon {
             let call = Call { id: 0, request: Request::Leave { remove: false, force: false } };
             self.engine.step(now, Event::Call { caller, call });
         }
-        leaves
+        leaves.then_some(limit)
     }
 
     /// Reads the signals that have arrived, and loads the keys again after SIGHUP. Returns whether a signal tells the

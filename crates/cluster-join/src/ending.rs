@@ -13,6 +13,13 @@ use nix::libc::{RUN_LVL, utmpx};
 const UTMP: &str = "/run/utmp";
 /// This directory exists where systemd runs.
 const SYSTEMD: &str = "/run/systemd/system";
+/// The daemon's unit makes this file before it ends the daemon in a shutdown. systemd is busy then, and may not answer
+/// within [`DEADLINE`].
+const ANNOUNCED: &str = "/run/cluster/going-down";
+/// How long leaving the cluster may take. sysvinit kills the processes that are left after three seconds, and systemd
+/// waits for them.
+const LEAVE: Duration = Duration::from_secs(2);
+const LEAVE_UNHURRIED: Duration = Duration::from_secs(15);
 /// How long `systemctl` may take to say whether the host shuts down. The ending daemon has little time.
 const DEADLINE: Duration = Duration::from_millis(700);
 
@@ -35,9 +42,14 @@ fn systemd_stops() -> bool {
     matches!(child::output(&mut systemctl, 80, DEADLINE), Ok(Some((_, state))) if state.trim_ascii() == b"stopping")
 }
 
-/// Asks systemd whether the host shuts down. Without systemd, looks for the new runlevel in the utmp file.
-pub fn host_goes_down() -> bool {
-    if Path::new(SYSTEMD).is_dir() { systemd_stops() } else { fs::read(UTMP).is_ok_and(|utmp| halts(&utmp)) }
+/// If the host shuts down, returns how long the daemon may take to leave the cluster. Without systemd, the new runlevel
+/// in the utmp file tells.
+pub fn host_goes_down() -> Option<Duration> {
+    if Path::new(SYSTEMD).is_dir() {
+        (Path::new(ANNOUNCED).exists() || systemd_stops()).then_some(LEAVE_UNHURRIED)
+    } else {
+        fs::read(UTMP).is_ok_and(|utmp| halts(&utmp)).then_some(LEAVE)
+    }
 }
 
 #[cfg(test)]
