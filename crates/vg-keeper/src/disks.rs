@@ -90,7 +90,8 @@ impl Disks {
         let has_gate = |name: &str| users(name).iter().any(|uuid| uuid.ends_with(BEHIND));
         for name in new.into_iter().filter(|name| known.macs.contains_key(&mac(name)) || has_gate(name)) {
             let mut command = Command::new("aoe-warm");
-            command.args(["--interval", READS, &name]).stdin(Stdio::null());
+            // systemd complains if a child of the daemon says that it is ready.
+            command.args(["--interval", READS, &name]).stdin(Stdio::null()).env_remove("NOTIFY_SOCKET");
             match unblock_signals(die_with_parent(&mut command, Signal::SIGTERM)).spawn() {
                 Ok(warm) => drop(self.disks.insert(name, Disk { warm, busy: None })),
                 Err(error) => self.report(format!("aoe-warm: {error}: a lost host may stop guests for 15 seconds")),
