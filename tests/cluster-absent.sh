@@ -37,6 +37,7 @@ echo 'no daemon there, and then a firewall'
 FIVENINES_LOG='time' boots 1
 grep -qE '^[0-9-]{10} [0-9:]{8} UTC cluster-join: node XEN1 of' "$tmp/join1.log" || fail 'the log has no time'
 tells 1 "xen2-hb has not joined: nothing listens at $net.2:$port"
+! told 1 'XEN1 has not joined' || fail 'a node asks whether it runs itself'
 ! told 1 '# cluster-fence' || fail 'a node with an empty log cannot go on alone'
 in_ns node2 nft 'add table inet d; add chain inet d in { type filter hook input priority 0; policy drop; }'
 tells 1 "or a firewall drops TCP port $port"
@@ -106,7 +107,8 @@ ip -n "$(ns switch)" link set port2 mtu 1400
 fails 1 ip netns exec "$(ns node1)" unshare -u "$tmp/as" 1 env CLUSTER_SOCKET="$tmp/1.sock" CLUSTER_CONF="$tmp/1.conf" XL=false \
     "$top/scripts/node-setup" --check
 for line in 'ok    all hosts are members' "FIX   packets of 1500 bytes do not reach $net.2" 'FIX   one network only' \
-    'FIX   two_node="1" without fencing' 'FIX   this host does not run Xen' 'ok    memory for the domains'; do
+    'FIX   two_node="1" without fencing' 'FIX   this host does not run Xen' 'ok    memory for the domains' \
+    'FIX   there is no /etc/cluster/cluster.key'; do
     grep -qF "$line" "$tmp/out" || fail "not said: $line: $(cat "$tmp/out" "$tmp/err")"
 done
 

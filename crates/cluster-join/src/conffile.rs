@@ -226,6 +226,6 @@ mod tests {
         file.done.recv().unwrap();
         let Done::Stored { result, .. } = file.done.recv().unwrap() else { panic!("not stored") };
         let wrong = result.unwrap();
-        assert_eq!(wrong, "cluster-join will not start again: /no/such/key: No such file or directory (os error 2)");
+        assert!(wrong.starts_with("cluster-join will not start again: /no/such/key: No such file: copy it"), "{wrong}");
     }
 }

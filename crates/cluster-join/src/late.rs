@@ -63,7 +63,8 @@ pub fn own_address(found: anyhow::Result<[Option<SocketAddr>; 2]>) -> anyhow::Re
             let text = cause.downcast_ref::<io::Error>().map(io::Error::to_string).unwrap_or_default();
             text.ends_with("Temporary failure in name resolution") || text.ends_with("Try again")
         };
-        if error.chain().any(asked) { NotYet(format!("{error:#}")).into() } else { error }
+        let text = format!("{error:#}: is the name in /etc/hosts?");
+        if error.chain().any(asked) { NotYet(text).into() } else { anyhow::anyhow!(text) }
     })?;
     // Only the address on the first network is needed now. The second network may come up later.
     let Some(address) = own[0] else { return Ok(()) };

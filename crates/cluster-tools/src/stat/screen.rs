@@ -38,6 +38,7 @@ pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
                 notes.push(note(NoteKind::Lost, format!("{name} is lost; it is fenced if it held a lock or a key")));
             }
             MemberState::Lost => notes.push(note(NoteKind::Lost, format!("{name} is lost"))),
+            MemberState::Absent if *name == status.node => {}
             MemberState::Absent if member.links.iter().any(|link| link.up) => {
                 notes.push(note(NoteKind::Lost, format!("{name} is connected, and joins when there is a majority")));
             }
@@ -45,7 +46,7 @@ pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
                 notes.push(note(NoteKind::Lost, format!("{name} has not joined: is cluster-join running there?")));
             }
             MemberState::Fenced => {
-                let what = format!("{name} was fenced and has not come back: does somebody have to start it?");
+                let what = format!("{name} was fenced and has not come back: switch it on, or reboot it");
                 notes.push(note(NoteKind::Lost, what));
             }
             MemberState::Held => {

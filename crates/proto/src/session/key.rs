@@ -25,6 +25,8 @@ pub struct Keyring(Vec<Key>);
 pub enum KeyError {
     #[error("{}", .0.display())]
     Read(PathBuf, #[source] io::Error),
+    #[error("{}: No such file: copy it from another host of the cluster; for a new cluster see cluster-join(8)", .0.display())]
+    Missing(PathBuf),
     #[error("{}: mode {mode:04o} lets others read the cluster's key; chmod 0600 it", path.display())]
     Mode { path: PathBuf, mode: u32 },
     #[error("{}: a key file holds 32 to 4096 random bytes, this one {length}; make one with: head -c 64 /dev/urandom > {}", path.display(), path.display())]
@@ -38,7 +40,10 @@ impl Key {
     /// [`KeyError`], each naming the file.
     pub fn load(path: &Path) -> Result<Self, KeyError> {
         let fail = |source| KeyError::Read(path.to_path_buf(), source);
-        let file = File::open(path).map_err(fail)?;
+        let file = match File::open(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(KeyError::Missing(path.to_path_buf())),
+            opened => opened.map_err(fail)?,
+        };
         let mode = file.metadata().map_err(fail)?.mode() & 0o7777;
         if mode & 0o077 != 0 {
             return Err(KeyError::Mode { path: path.to_path_buf(), mode });
@@ -75,7 +80,7 @@ impl Keyring {
             match Key::load(Path::new(&name)) {
                 Ok(key) if keys.contains(&key) => {}
                 Ok(key) => keys.push(key),
-                Err(KeyError::Read(_, error)) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(KeyError::Missing(_)) => {}
                 Err(error) => return Err(error),
             }
         }

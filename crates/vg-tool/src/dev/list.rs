@@ -155,6 +155,8 @@ pub fn named<'a>(candidates: &'a [Device], path: &str) -> Result<&'a Device> {
     .ok_or_else(|| {
         if rdev.is_some() {
             Stop::failed(format_args!("Cannot use {path}: device is rejected by filter config"))
+        } else if path.starts_with("/dev/etherd/") {
+            Stop::failed(format_args!("No device found for {path}.\nAoE disks appear after aoe-boot: see aoe-stat."))
         } else {
             Stop::failed(format_args!("No device found for {path}."))
         }

@@ -17,7 +17,7 @@ impl Pair {
         let acknowledge = format!("when it is certainly off: cluster-fence --ack {name}");
         let Some(work) = &self.work else {
             if view.applied() == 0 {
-                return Some(format!("this node's log is empty: start {name}"));
+                return Some(format!("a new cluster begins only with both nodes, so it waits for {name}"));
             }
             if self.met != Some((peer, view.committed_run(peer))) || view.may_be_outvoted() {
                 return Some(format!(
@@ -28,7 +28,7 @@ impl Pair {
         };
         let methods = view.conf.node(peer).is_some_and(|node| !node.methods.is_empty());
         Some(if !methods {
-            format!("{name} has no fence method; {acknowledge}")
+            format!("{name} has no fence method; if it is on, start cluster-join there; {acknowledge}")
         } else if work.attempts > 0 {
             format!("{name} is not fenced after attempt {} ({}); {acknowledge}", work.attempts, work.last)
         } else if fencer.runs(view.pair_operation()) {
