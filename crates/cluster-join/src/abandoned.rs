@@ -56,9 +56,8 @@ impl Connection {
             return false;
         };
         let Some(left) = programs.try_iter().last() else { return false };
-        let pid = self.holder.pid;
-        // A client may close its connection a moment before it ends. That is not worth a line.
-        if left.iter().any(|program| !program.starts_with(&format!("pid {pid} "))) {
+        if !left.is_empty() {
+            let pid = self.holder.pid;
             log(format_args!(
                 "pid {pid} has ended without releasing its locks; they stay held until these have ended too: {}",
                 left.join(", ")

@@ -45,8 +45,11 @@ fn is_one_of(process: &Process, holders: &[Holder]) -> bool {
         return true;
     }
     let itself = |holder: &&Holder| (holder.pid, holder.start) == (process.pid, process.start);
-    let Ok(files) = fs::read_dir(format!("/proc/{}/fd", process.pid)) else {
-        return holders.iter().any(|holder| itself(&holder));
+    let files = match fs::read_dir(format!("/proc/{}/fd", process.pid)) {
+        Ok(files) => files,
+        // It has ended since it was listed.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return false,
+        Err(_) => return holders.iter().any(|holder| itself(&holder)),
     };
     // If the number of the program's socket is not known, it cannot be checked whether the program still has its
     // connection. So it counts for as long as it runs.
@@ -200,6 +203,17 @@ mod tests {
             thread::sleep(Duration::from_millis(1));
         }
         assert_eq!(find(&holders), []);
+    }
+
+    #[test]
+    fn a_program_that_has_ended_since_it_was_listed_is_none_of_them() {
+        let mut child = Command::new("sleep").arg("1000").spawn().unwrap();
+        let holders = [holder(child.id())];
+        let listed = Process::read(holders[0].pid).unwrap();
+        assert!(is_one_of(&listed, &holders));
+        child.kill().unwrap();
+        child.wait().unwrap();
+        assert!(!is_one_of(&listed, &holders));
     }
 
     #[test]
