@@ -26,7 +26,14 @@ runs web 1 || fail "web is on '$(place web)'"
 
 echo 'a domain moves, and the maintenance ends with the boot'
 echo stopping >"$tmp/bin/systemctl.state"
-on 1 node-drain --if-going-down
+# The host must not go down while it cleans up after the move.
+: >"$tmp/h1/xl/hold-destroy"
+start drain.log on 1 node-drain --if-going-down
+drain=$pid
+wait_for 30 grep -q 'web: waiting for xen-domctl' "$tmp/drain.log"
+running "$drain" || fail "$(cat "$tmp/drain.log")"
+rm "$tmp/h1/xl/hold-destroy"
+wait "$drain"
 has_left web || fail "web is on '$(place web)'"
 on 2 xen-domctl maintenance "$net.1"
 rm "$tmp/h1/run/.xend.stopped"
