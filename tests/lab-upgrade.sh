@@ -17,7 +17,10 @@ old=${FIVENINES_CACHE:-$HOME/.cache/fivenines}/released-$released
 is_whole() { stat "$1" | grep -q '^well     yes'; }
 
 conf 3
-for node in 1 2 3; do join "$node" env PATH="$old"; done
+for node in 1 2 3; do
+    cp "$tmp/cluster.conf" "$tmp/$node.conf"
+    join "$node" env PATH="$old"
+done
 wait_for 20 is_whole 1
 "$old/clvm-lock" take --socket "$tmp/3.sock" --host D_web
 for node in 1 2 3; do
@@ -27,7 +30,7 @@ for node in 1 2 3; do
     for seen in 1 2 3; do wait_for 20 is_whole "$seen"; done
     fails 1 lock 1 -n D_web -- true
     "$old/clvm-lock" --socket "$tmp/$node.sock" -w 20 turn -- true
-    sed "s/config_version=\"[0-9]*\"/config_version=\"$((node + 1))\"/" "$tmp/cluster.conf" | cluster-conf --socket "$tmp/$node.sock" update - 2>/dev/null
+    sed "s/config_version=\"[0-9]*\"/config_version=\"$((node + 1))\"/" "$tmp/cluster.conf" | cluster-conf --socket "$tmp/$node.sock" update -
 done
 clvm-lock drop --socket "$tmp/3.sock" --host D_web
 lock 1 -n D_web -- true
