@@ -39,11 +39,11 @@ for tool in aoe-stat "aoe-stat e0.0" "aoe-stat nothing"; do
 done
 
 # To udev the disk has the name it gives itself, and so has a partition; the first sector is a table of one.
-on node2 '{ head -c 446 /dev/zero; printf "\0\0\0\0\203\0\0\0\1\0\0\0\0\10\0\0"; head -c 48 /dev/zero; printf "\125\252"; } >/dev/etherd/e0.0 &&
+on node2 '{ head -c 446 /dev/zero; printf "\0\0\0\0\203\0\0\0\1\0\0\0\0\200\0\0"; head -c 48 /dev/zero; printf "\125\252"; } >/dev/etherd/e0.0 &&
     blockdev --rereadpt /dev/etherd/e0.0 && udevadm settle'
 on node2 'mkfs.ext4 -q -O ^has_journal -U 11111111-2222-3333-4444-555555555555 /dev/etherd/e0.0p1 &&
     udevadm trigger -w /dev/etherd/e0.0p1 && test /dev/disk/by-uuid/11111111-2222-3333-4444-555555555555 -ef /dev/etherd/e0.0p1'
-on node2 'wipefs -q -a /dev/etherd/e0.0p1; mdadm -q --create /dev/md9 --run -l 1 -n 2 -e 1.2 /dev/etherd/e0.0p1 missing; mdadm -q --stop /dev/md9
+on node2 'set -e; wipefs -q -a /dev/etherd/e0.0p1; mdadm -q --create /dev/md9 --run -l 1 -n 2 -e 1.2 /dev/etherd/e0.0p1 missing; mdadm -q --stop /dev/md9
     udevadm trigger -w /dev/etherd/e0.0p1; udevadm info /dev/etherd/e0.0p1' >"$tmp/out"
 ! grep 'by-uuid\|ID_FS_TYPE' "$tmp/out" || fail "other rules would start a guest's array"
 equal "groups and modes" "$(on node2 'cd /dev/etherd && stat -c "%n %G %a" discover err e0.0 e0.0p1' | tr '\n' ' ')" \
