@@ -23,8 +23,6 @@ boots() {
     wait_for 30 on "$1" 'systemctl is-active basic.target'
 }
 has_ended() { ! running "$(cat "$tmp/$1.pid")"; }
-# block WORD: the lines of the README's block of commands that has this word.
-block() { awk -v word="$1" '/^    / { text = text substr($0, 5) "\n"; next } index(text, word) { printf "%s", text; exit } { text = "" }' "$top/README.md"; }
 cleanup '[ "$status" = 0 ] || for host in node1 node2; do journalctl -D "$tmp/layers/$host/var/log/journal" | grep -E "xen|drain|cluster" | tail -n 60; done'
 
 for host in node1 node2; do
@@ -47,14 +45,17 @@ for host in node1 node2; do
 done
 
 echo "the README's commands"
-on node1 "$(block cluster.key | sed 's|^scp .*|cp -rp /etc/cluster /mnt/|')"
+on node1 "$(readme_block cluster.key | sed 's|^scp .*|cp -rp /etc/cluster /mnt/|')"
 on node2 'cp -rp /mnt/cluster /etc/'
 for host in node1 node2; do
-    on "$host" "cd /mnt; $(block fivenines.target | sed 's/^apt-get -y install/dpkg --force-depends -i/; /xendomains/d; s|/dev/md3|/var/disk|')" >/dev/null
+    on "$host" "cd /mnt; $(readme_block fivenines.target | sed 's/^apt-get -y install/dpkg --force-depends -i/; /xendomains/d; s|/dev/md3|/var/disk|')" >/dev/null
 done
 is_well() { on "$1" cluster-stat | grep -q '^well     yes'; }
 wait_for 30 is_well node1
 on node1 'aoe-stat --interface eth1' | grep -q 'e0\.2 .* up' || fail "node2's disk is not exported"
+setup() { on node1 'node-setup --check' 2>&1 | grep 'e0\.. .*exported' | xargs; }
+on node1 'echo 0 7 eth1 /var/none >>/etc/cluster/exports; systemctl reload aoe-vblade'
+equal 'node-setup' "$(setup)" 'ok e0.1 is exported FIX e0.7 of /etc/cluster/exports is not exported'
 equal 'the priority of a line in the journal' "$(on node1 'journalctl -u cluster-join -o json' | jq -r 'select(.MESSAGE | test("node node1 of")).PRIORITY')" 5
 
 echo 'a domain, and what xl leaves running for it, outlive a restart of the daemons'

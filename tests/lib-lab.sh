@@ -49,6 +49,9 @@ await() {
     wait_for "$await_seconds" on "$await_node" "$*"
 }
 
+# has_started NODE: waits for the end of the boot, on a host with systemd.
+has_started() { await "$1" 60 "systemctl is-system-running --wait | grep -E 'running|degraded'"; }
+
 # daemon NODE NAME COMMAND: started there in the background, its log in /run/NAME.log.
 daemon() {
     node=$1 name=$2

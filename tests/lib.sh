@@ -150,3 +150,8 @@ private_mounts() {
         exec env private="$0" unshare -m "$0"
     }
 }
+
+# readme_block WORD: the lines of the README's block of commands that has this word.
+readme_block() {
+    awk -v word="$1" '/^    / { text = text substr($0, 5) "\n"; next } index(text, word) { printf "%s", text; exit } { text = "" }' "$top/README.md"
+}

@@ -30,6 +30,9 @@ pub enum Command {
         /// Megabytes of memory of a host; dom0 takes 768 of them.
         #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(512..=65536))]
         mem: Option<u32>,
+        /// Boot the installed Debian in this folder, which `image/extra system` makes.
+        #[arg(long, value_name = "DIR")]
+        system: Option<PathBuf>,
     },
     /// Take everything down and remove it.
     Down,

@@ -34,10 +34,10 @@ const LAB_FAILED: u8 = 125;
 pub fn main(args: Args) -> Result<Exit> {
     let lab = Lab::open()?;
     match args.command {
-        Command::Up { nodes, no_xen, disks, mem } => {
+        Command::Up { nodes, no_xen, disks, mem, system } => {
             let disks = if disks.is_empty() { vec![512 << 20; 2] } else { disks };
             let mem = mem.unwrap_or(if no_xen { host::DEFAULT_PLAIN_MEM } else { host::DEFAULT_MEM });
-            up(&lab, &Settings { xen: !no_xen, nodes, mem, disks })
+            up(&lab, &Settings { xen: !no_xen, nodes, mem, disks, system })
         }
         Command::Down => {
             let lock = lab.lock()?;
@@ -73,7 +73,7 @@ pub fn main(args: Args) -> Result<Exit> {
 fn up(lab: &Lab, settings: &Settings) -> Result<Exit> {
     let _lock = lab.lock()?;
     down(lab)?;
-    image::provide(lab)?;
+    image::provide(lab, settings.system.as_deref())?;
     let began = Instant::now();
     lab.remember(settings)?;
     lab.make_run_dir()?;

@@ -7,6 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
+use crate::image;
 use crate::state::{Lab, Node, Settings};
 
 /// The size of the system disk, which is mounted on /var. Its image is a sparse file.
@@ -44,7 +45,12 @@ pub fn create(lab: &Lab, node: Node, settings: &Settings) -> Result<()> {
         file.set_len(size).with_context(|| disk.image.display().to_string())?;
     }
     let system = lab.node_dir(node).join("vda.img");
-    run(Command::new("mkfs.ext4").args(["-q", "-F", "-L", "system"]).arg(&system))
+    let Some(installed) = &settings.system else {
+        return run(Command::new("mkfs.ext4").args(["-q", "-F", "-L", "system"]).arg(&system));
+    };
+    run(Command::new("cp").arg("--sparse=always").arg(installed.join("system.img")).arg(&system))?;
+    let write = format!("write \"{}\" /usr/local/sbin/lab-agent", image::program("lab-agent")?.display());
+    run(Command::new("debugfs").args(["-w", "-R", &write]).arg(&system))
 }
 
 /// Serves one disk in the background. Returns when clients can connect.

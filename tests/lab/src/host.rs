@@ -39,9 +39,10 @@ const XEN_PROCESSORS: &str = "2";
 const CPU: &str = "max,-pku,-smap,-smep,-xsave,-avx,-avx2,-erms";
 
 /// Arguments of the hosts' kernel. QEMU translates a program again when it runs at another address, so addresses are not
-/// random. The others leave out protections, accounting and self-tests, which take long under emulation.
+/// random. The others leave out protections, accounting and self-tests, which take long under emulation. On a busy machine
+/// Linux would distrust the time stamp counter, and then each look at the clock would be a system call.
 const LINUX: &str = "panic=-1 quiet nokaslr norandmaps mitigations=off init_on_alloc=0 rodata=off cryptomgr.notests \
-                     cgroup_disable=memory psi=0 audit=0 lsm=landlock nowatchdog";
+                     cgroup_disable=memory psi=0 audit=0 lsm=landlock nowatchdog tsc=reliable";
 
 /// Makes a host's directories and disks.
 ///
@@ -102,6 +103,7 @@ fn qemu(lab: &Lab, node: Node, settings: &Settings, disks: &[Disk]) -> Command {
     let socket = |name: &str| format!("path={},server=on,wait=off", sockets.join(name).display());
     let [xen, vmlinux, initrd] = image::FILES.map(file);
     let number = node.number();
+    let root = if settings.system.is_some() { " root=/dev/vda ro net.ifnames=0" } else { "" };
 
     let mut command = net::inside(lab);
     command.args(["qemu-system-x86_64", "-name", &node.to_string(), "-daemonize", "-no-user-config", "-nodefaults"]);
@@ -109,13 +111,13 @@ fn qemu(lab: &Lab, node: Node, settings: &Settings, disks: &[Disk]) -> Command {
     // A host that resets stays off, as if its power had been cut: `lab start` switches it on.
     command.args(["-no-reboot", "-device", "i6300esb", "-action", "watchdog=reset", "-rtc", "base=utc"]);
     if settings.xen {
-        let linux = format!("{vmlinux} console=hvc0 {LINUX} node={number}");
+        let linux = format!("{vmlinux} console=hvc0 {LINUX} node={number}{root}");
         let options = "com1=115200,8n1 console=com1 loglvl=warning spec-ctrl=no bootscrub=0";
         let hypervisor = format!("dom0_mem={DOM0_MEM}M,max:{DOM0_MEM}M dom0_max_vcpus=1 dom0_vcpus_pin {options}");
         command.args(["-smp", XEN_PROCESSORS]);
         command.args(["-kernel", &xen, "-append", &hypervisor, "-initrd", &format!("{linux},{initrd}")]);
     } else {
-        let linux = format!("console=ttyS0 {LINUX} node={number}");
+        let linux = format!("console=ttyS0 {LINUX} node={number}{root}");
         command.args(["-kernel", &vmlinux, "-append", &linux, "-initrd", &initrd]);
     }
     let log = sockets.join("console.log");

@@ -17,11 +17,19 @@ const RECIPE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/image");
 /// The files a host boots from.
 pub const FILES: [&str; 3] = ["xen", "vmlinux", "initrd"];
 
-/// Puts the files into the lab's boot directory. Builds those that are not in the cache.
+/// Puts the files into the lab's boot directory: those in the folder `system`, or else those of the lab's own image.
 ///
 /// # Errors
 /// A layer cannot be built. The error names it, and the script has printed the reason.
-pub fn provide(lab: &Lab) -> Result<()> {
+pub fn provide(lab: &Lab, system: Option<&Path>) -> Result<()> {
+    match system {
+        Some(system) => link(lab, FILES.map(|name| system.join(name))),
+        None => provide_own(lab),
+    }
+}
+
+/// Builds the layers that are not in the cache.
+fn provide_own(lab: &Lab) -> Result<()> {
     let cache = cache_dir()?;
     fs::create_dir_all(&cache).with_context(|| cache.display().to_string())?;
     let lock = File::create(cache.join("lock")).with_context(|| cache.display().to_string())?;
@@ -48,10 +56,13 @@ pub fn provide(lab: &Lab) -> Result<()> {
         let programs = [&host.join("host.cpio"), &agent, &records];
         script("add-programs").args(programs).arg(out).status().context("add-programs").and_then(succeeded)
     })?;
+    link(lab, [host.join("xen"), host.join("vmlinux"), initrd])
+}
 
+fn link(lab: &Lab, files: [PathBuf; 3]) -> Result<()> {
     let boot = lab.boot_dir();
     fs::create_dir_all(&boot).with_context(|| boot.display().to_string())?;
-    for (name, from) in FILES.into_iter().zip([host.join("xen"), host.join("vmlinux"), initrd]) {
+    for (name, from) in FILES.into_iter().zip(files) {
         let to = boot.join(name);
         // With a hard link the file stays when the cache deletes it. If the cache is on another file system, the file
         // is copied.
@@ -69,7 +80,10 @@ fn cache_dir() -> Result<PathBuf> {
 }
 
 /// A program built along with this one, statically linked.
-fn program(name: &str) -> Result<PathBuf> {
+///
+/// # Errors
+/// It is not built.
+pub fn program(name: &str) -> Result<PathBuf> {
     let path = std::env::current_exe().context("this program")?.with_file_name(name);
     if !path.exists() {
         bail!("{}: not there; tests/lab/lab builds it", path.display());

@@ -27,6 +27,8 @@ pub struct Settings {
     pub mem: u32,
     /// The size of each data disk, in bytes.
     pub disks: Vec<u64>,
+    /// The folder with an installed system, if the hosts boot one instead of the lab's initramfs.
+    pub system: Option<PathBuf>,
 }
 
 /// A lab, whether its hosts are up or not.
