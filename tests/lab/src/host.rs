@@ -39,8 +39,8 @@ const XEN_PROCESSORS: &str = "2";
 const CPU: &str = "max,-pku,-smap,-smep,-xsave,-avx,-avx2,-erms";
 
 /// Arguments of the hosts' kernel. QEMU translates a program again when it runs at another address, so addresses are not
-/// random. The others leave out protections, accounting and self-tests, which take long under emulation. On a busy machine
-/// Linux would distrust the time stamp counter, and then each look at the clock would be a system call.
+/// random. The others leave out protections, accounting and self-tests, which take long under emulation. On a busy
+/// machine Linux would distrust the time stamp counter, and then each look at the clock would be a system call.
 const LINUX: &str = "panic=-1 quiet nokaslr norandmaps mitigations=off init_on_alloc=0 rodata=off cryptomgr.notests \
                      cgroup_disable=memory psi=0 audit=0 lsm=landlock nowatchdog tsc=reliable";
 

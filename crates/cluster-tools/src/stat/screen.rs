@@ -38,7 +38,7 @@ pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
                 notes.push(note(NoteKind::Lost, format!("{name} is lost; it is fenced if it held a lock or a key")));
             }
             MemberState::Lost => notes.push(note(NoteKind::Lost, format!("{name} is lost"))),
-            MemberState::Absent if *name == status.node => {}
+            MemberState::Absent if *name == status.node && !status.quorate => {}
             MemberState::Absent if member.links.iter().any(|link| link.up) => {
                 notes.push(note(NoteKind::Lost, format!("{name} is connected, and joins when there is a majority")));
             }

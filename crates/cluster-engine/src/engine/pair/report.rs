@@ -17,7 +17,7 @@ impl Pair {
         let acknowledge = format!("when it is certainly off: cluster-fence --ack {name}");
         let Some(work) = &self.work else {
             if view.applied() == 0 {
-                return Some(format!("a new cluster begins only with both nodes, so it waits for {name}"));
+                return Some(format!("this node's log is empty, so it waits for {name}"));
             }
             if self.met != Some((peer, view.committed_run(peer))) || view.may_be_outvoted() {
                 return Some(format!(
