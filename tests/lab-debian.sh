@@ -26,7 +26,8 @@ host_of_web() { on "$asked" 'xen-domctl list --cluster --json' | jq -r 'select(.
 in_guest() { "$top/tests/lab/guest-login" "$password" "$1" "$LAB" exec "$(host_of_web)" script -qc 'xen-domctl console web' /dev/null; }
 this_boot='cat /proc/sys/kernel/random/boot_id'
 all_is_well() {
-    wait_for 150 answers
+    # A guest that boots while its mirror is filled takes a quarter of an hour.
+    wait_for 400 answers
     wait_for 150 is_well node1
     wait_for 30 is_well node2
     for host in node1 node2; do
@@ -114,8 +115,8 @@ if [ "$(host_of_web)" = node1 ]; then dead=node1 asked=node2; else dead=node2 as
 "$LAB" kill "$dead"
 await "$asked" 30 "cluster-stat | grep 'cluster-fence --ack $dead'"
 types "$asked" 'cluster-stat || :'
-types "$asked" "cluster-fence --ack $dead"
-wait_for 150 answers
+types "$asked" "cluster-fence --ack $dead --yes"
+wait_for 400 answers
 types "$asked" 'xen-domctl list --cluster; xen-domctl explain web'
 equal "the guest's file" "$(in_guest 'cat note')" remembered
 step 'all is done'
