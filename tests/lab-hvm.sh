@@ -11,8 +11,8 @@ has_started node1
 on node1 'hostname node1; echo 10.0.0.1 node1 >>/etc/hosts; ip address add 10.0.0.1/24 dev eth1; ip link set eth1 up; mkdir /etc/cluster'
 a_cluster node1
 
-# The guest is a boot sector that prints a dot on its serial port at each tick of the timer.
-{ printf '\373\272\370\003\260.\356\364\353\372' && head -c 500 /dev/zero && printf '\125\252'; } >"$tmp/sector"
+# The guest is a boot sector that prints B on its serial port, and then a dot at each tick of the timer.
+{ printf '\373\272\370\003\260B\356\260.\356\364\353\374' && head -c 497 /dev/zero && printf '\125\252'; } >"$tmp/sector"
 on node1 'vg-tool vgcreate vg /dev/vdb && vg-tool lvcreate -n dos -L 4M vg && dd of=/dev/vg/dos conv=fsync && vg-tool vgchange -an vg' <"$tmp/sector"
 on node1 'cat >/etc/xen/dos.cfg' <<'END'
 kernel = "/usr/lib/xen/boot/hvmloader"
@@ -24,12 +24,14 @@ serial = "file:/run/dots"
 vnc = 0
 END
 prints() { await node1 60 'grep -q "[.]\{20\}" /run/dots'; }
+boots() { on node1 'cat /run/dots' | grep -ac 'B[.]' || :; }
 
 on node1 'xen-domctl create dos'
 prints
+equal 'boots' "$(boots)" 1
 on node1 'xen-domctl save dos /var/tmp/dos.xen && rm /run/dots && ! dmsetup ls | grep vg-'
 on node1 'xen-domctl restore /var/tmp/dos.xen'
 prints
-equal 'boots after the restore' "$(on node1 'xl dmesg' | grep -c 'Booting from Hard Disk')" 1
+equal 'boots after the restore' "$(boots)" 0
 on node1 'xen-domctl destroy dos && ! dmsetup ls | grep vg-'
 equal 'domains' "$(on node1 'xen-domctl list --cluster --json')" ''
