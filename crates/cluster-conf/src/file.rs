@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow, ensure};
 
 use crate::conf::{KEY, MAX_FILE};
-use crate::reader::{document, keyfile};
+use crate::reader::keyfile;
+use crate::syntax::document;
 
 /// The path of cluster.conf: `$CLUSTER_CONF`, or the usual one.
 #[must_use]

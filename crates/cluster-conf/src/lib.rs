@@ -13,6 +13,7 @@ mod node_id;
 mod reader;
 pub mod schema;
 pub mod secret;
+mod syntax;
 
 pub use bound::Bound;
 pub use conf::{ClusterNode, Conf, ConfError, MAX_FILE, MAX_NODES, MAX_VOTERS};

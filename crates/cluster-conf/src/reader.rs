@@ -5,11 +5,12 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use roxmltree::{Attribute, Document, Error, Node, TextPos};
+use roxmltree::{Attribute, Document, Node};
 
 use crate::conf::{ClusterNode, Conf, ConfError, MAX_NODES};
 use crate::fence::{Device, Method, Watchdog, agent_name, leaves_running};
 use crate::node_id::NodeId;
+use crate::syntax::document;
 
 /// The longest name of a cluster. Longer ones do not fit into the lock tables of gfs2 and the kernel's DLM.
 const MAX_NAME: usize = 15;
@@ -405,30 +406,4 @@ pub(crate) fn keyfile(cman: Node<'_, '_>) -> Option<PathBuf> {
 pub(crate) fn fence_devices<'a, 'input>(root: Node<'a, 'input>) -> BTreeMap<&'a str, Node<'a, 'input>> {
     let devices = root.descendants().filter(|node| node.has_tag_name("fencedevice"));
     devices.filter_map(|device| Some((device.attribute("name")?, device))).collect()
-}
-
-/// Parses the XML of `text`. Errors name `file`.
-pub(crate) fn document<'a>(file: &str, text: &'a str) -> Result<Document<'a>, ConfError> {
-    Document::parse(text).map_err(|error| {
-        let end = end_of(text);
-        // If the text ends with `<`, the library reports the position of this `<` instead of the end.
-        let ends = [end, end_of(text.strip_suffix('<').unwrap_or(text))];
-        if matches!(error, Error::NoRootNode | Error::UnclosedRootNode | Error::UnexpectedEndOfStream)
-            || ends.contains(&error.pos())
-        {
-            let what = "the file ends before <cluster> is complete: is a part of it missing?";
-            return ConfError { file: file.into(), at: end, what: what.into() };
-        }
-        // The library's message ends with the position. Ours begins with it, so it is cut off here.
-        let what = error.to_string();
-        let what = what.rsplit_once(" at ").map_or(what.as_str(), |(what, _)| what);
-        ConfError { file: file.into(), at: error.pos(), what: what.into() }
-    })
-}
-
-/// The position after the last character of `text`.
-fn end_of(text: &str) -> TextPos {
-    let last = text.rsplit('\n').next().unwrap_or_default();
-    let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-    TextPos::new(number(text.matches('\n').count() + 1), number(last.chars().count() + 1))
 }
