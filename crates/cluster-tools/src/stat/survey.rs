@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nines_cli::age;
-use nines_proto::ctl::{AuditRecord, Client, Fences, Note, NoteKind, Status};
-use xen_plan::{Situation, Wanted, keys};
+use nines_proto::ctl::{AuditRecord, Client, Fences, MemberState, Note, NoteKind, Status};
+use xen_plan::{Node, Situation, Wanted, keys};
 
 use super::screen;
 
@@ -71,7 +71,7 @@ impl Survey {
         self.domains().into_iter().filter_map(|domain| self.copies.get(domain)).flatten().filter(|copy| !copy.current)
     }
 
-    /// Notes about domains that do not run although they should, and about old copies.
+    /// Notes about domains that do not run although they should or could not fail over, and about old copies.
     pub fn notes_on_domains(&self) -> Vec<Note> {
         let situation = &self.situation;
         let mut notes = Vec::new();
@@ -96,6 +96,28 @@ impl Survey {
                 notes.push(Note::new(NoteKind::Domain, what));
             }
         }
+        notes.extend(self.notes_on_failovers());
         notes
+    }
+
+    /// A note for each host whose domains would not all find another one.
+    fn notes_on_failovers(&self) -> Vec<Note> {
+        let situation = &self.situation;
+        let is_missed = |node: &Node| !matches!(node.state, MemberState::Member | MemberState::Left);
+        // A missing host has its own note, which says more.
+        if !situation.quorate || situation.nodes.values().any(is_missed) {
+            return Vec::new();
+        }
+        let mut hosts: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (host, domain) in situation.clone().homeless().into_iter().filter_map(|one| Some((one.lost?, one.domain))) {
+            hosts.entry(host).or_default().push(domain);
+        }
+        let note = |(host, domains): (&String, &Vec<String>)| {
+            let (first, others) = domains.split_first()?;
+            let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+            let what = format!("if {host} fails, no other host can take {first}{more}");
+            Some(Note::new(NoteKind::Domain, what).with(format!("xen-domctl explain {first}")))
+        };
+        hosts.iter().filter_map(note).collect()
     }
 }

@@ -99,6 +99,24 @@ fn the_page_shows_domains_with_their_hosts_copies_and_outages() {
 }
 
 #[test]
+fn a_domain_that_could_not_fail_over_is_a_thing_to_look_at() {
+    let told = |survey: &Survey| -> Vec<_> {
+        let notes = survey.notes_on_domains().into_iter().filter(|note| note.what.starts_with("if "));
+        notes.map(|note| format!("{} # {}", note.what, note.command.unwrap())).collect()
+    };
+    let mut survey = survey();
+    survey.situation.held.get_mut("db").unwrap().node = "xen1.san".into();
+    let mut without_keeper = survey.situation.clone();
+    without_keeper.nodes.get_mut("xen2.san").unwrap().report = None;
+    survey.situation.nodes.get_mut("xen3.san").unwrap().state = MemberState::Left;
+    assert_eq!(told(&survey), [""; 0], "there is room");
+    survey.situation = without_keeper;
+    assert_eq!(told(&survey), [""; 0], "a host is lost");
+    survey.situation.nodes.get_mut("xen3.san").unwrap().state = MemberState::Member;
+    assert_eq!(told(&survey), ["if xen1.san fails, no other host can take db and 1 more # xen-domctl explain db"]);
+}
+
+#[test]
 fn a_host_without_an_answer_says_so_on_its_page() {
     let page = trouble("cluster-join <does not answer>.", NOW);
     assert!(page.contains("This host does not know") && page.contains("&lt;does not answer&gt;"), "{page}");
