@@ -195,18 +195,21 @@ cleanup "end $pid"
 wait_for 10 test -s "$tmp/ready"
 lines() { [ "$(wc -l <"$tmp/warm")" -ge "$1" ]; }
 lines 1
-[ -n "$(find "/proc/$pid/fd" -lname "*/etherd/e7.3")" ] || fail "it does not keep the device open"
+is_open() { [ -n "$(find "/proc/$pid/fd" -lname "*/etherd/e7.3")" ]; }
+is_open || fail "it does not keep the device open"
 # The driver has lost its estimate. aoe-warm reads until the estimate is small again; here the script makes it
 # small.
 echo "$cold" >"$estimate"
 wait_for 10 lines 2
 echo "$warm" >"$estimate"
-# The device fails. aoe-warm must not keep it open, or it could not come back.
-echo down,closewait >"$tmp/sys/block/etherd!e7.3/state"
+# Reads fail while the target answers. If the device were closed, the death of that host would cost 15 seconds.
 truncate -s 0 "$tmp/etherd/e7.3"
+wait_for 10 grep -q "e7.3: read: the device has no size" "$tmp/warm"
+is_open || fail "it closes a device that is up"
+# The driver gives the device up. aoe-warm must not keep it open, or it could not come back.
+echo down,closewait >"$tmp/sys/block/etherd!e7.3/state"
 wait_for 10 grep -q "e7.3: down,closewait: waiting until it is up" "$tmp/warm"
-grep -q "e7.3: read: the device has no size" "$tmp/warm" || fail "$(cat "$tmp/warm")"
-[ -z "$(find "/proc/$pid/fd" -lname "*/etherd/e7.3")" ] || fail "it keeps a failed device open"
+wait_for 10 eval '! is_open'
 truncate -s 3M "$tmp/etherd/e7.3"
 said=$(grep -c "after 1 ms" "$tmp/warm" || :)
 echo up >"$tmp/sys/block/etherd!e7.3/state"

@@ -139,12 +139,11 @@ impl Keeper {
         let mut waiting = false;
         // A broken disk fails every read while its target is up.
         let mut logged: Option<Instant> = None;
+        let mut held = None;
         loop {
             if sysfs::is_up(&self.name) {
                 waiting = false;
-                // When the device fails, this closes it, because the driver revives a device only after its last user
-                // has closed it.
-                if let Err(error) = self.keep_open()
+                if let Err(error) = self.keep_open(&mut held)
                     && logged.is_none_or(|logged| logged.elapsed() >= QUIET)
                 {
                     logged = Some(Instant::now());
@@ -155,6 +154,11 @@ impl Keeper {
                 let state = sysfs::state(&self.name);
                 let state = if state.is_empty() { "not there" } else { &state };
                 log(format_args!("{}: {state}: waiting until it is up", self.name));
+            }
+            // The driver revives a device only after its last user has closed it. One with a broken disk stays open: its
+            // host may die next.
+            if !sysfs::is_up(&self.name) {
+                held = None;
             }
             self.report(COLD);
             thread::sleep(self.interval);
@@ -168,12 +172,13 @@ impl Keeper {
         }
     }
 
-    /// Keeps the device open until it fails.
-    fn keep_open(&mut self) -> anyhow::Result<()> {
+    /// Opens the device, and reads it until that fails. What is in `held` is closed only after the open.
+    fn keep_open(&mut self, held: &mut Option<File>) -> anyhow::Result<()> {
         let path = paths::etherd().join(&self.name);
         let mut options = OpenOptions::new();
         options.read(true).custom_flags(OFlag::O_DIRECT.bits());
         let device = options.open(&path).map_err(|error| anyhow::anyhow!("{}: {error}", path.display()))?;
+        let device = &*held.insert(device);
         let mut buffer = Aligned::new(0, PAGE);
         if RoundTrip::of(&self.name).is_none() {
             let file = paths::debug(&self.name);
@@ -183,15 +188,15 @@ impl Keeper {
                 self.name
             ));
         }
-        self.burst(&device, &mut buffer)?;
+        self.burst(device, &mut buffer)?;
         loop {
             if self.once {
                 return Ok(());
             }
             thread::sleep(self.interval);
-            read(&device, &mut buffer)?;
+            read(device, &mut buffer)?;
             if RoundTrip::of(&self.name).is_some_and(|estimate| estimate.patience() >= FORGOTTEN) {
-                self.burst(&device, &mut buffer)?;
+                self.burst(device, &mut buffer)?;
             }
         }
     }
