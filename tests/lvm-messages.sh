@@ -96,3 +96,6 @@ grep -q "WARNING: ext4 signature detected on $disk at offset 1080. Wipe it?" "$t
 equal "still there" "$(dd if="$disk" bs=1 skip=1080 count=2 status=none | od -An -tx1)" " 53 ef"
 vg-tool pvcreate -y "$disk" >/dev/null
 equal "gone" "$(dd if="$disk" bs=1 skip=1080 count=2 status=none | od -An -tx1)" " 00 00"
+
+fails 5 vg-tool pvcreate /dev/etherd/e99.9
+grep -q 'AoE disks appear after aoe-boot' "$tmp/err" || fail "$(cat "$tmp/err")"
