@@ -44,7 +44,7 @@ trap 'kill "${extender-}" 2>/dev/null || :' EXIT
 
 # theirs NAME SETTINGS: dmeventd reads lvm.conf itself.
 theirs() (
-    export LVM_SYSTEM_DIR=/run/theirs
+    export LVM_SYSTEM_DIR=/run/settings
     mkdir -p "$LVM_SYSTEM_DIR"
     echo "activation { $2 }" >"$LVM_SYSTEM_DIR/lvm.conf"
     lvm lvcreate -qq -s -n s -L 16M v/o
