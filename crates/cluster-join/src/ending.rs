@@ -9,13 +9,13 @@ use std::time::Duration;
 use nines_sys::child;
 use nix::libc::{RUN_LVL, utmpx};
 
-/// sysvinit writes the new runlevel into this file before it ends the processes of the old one.
-const UTMP: &str = "/run/utmp";
-/// This directory exists where systemd runs.
-const SYSTEMD: &str = "/run/systemd/system";
-/// The daemon's unit makes this file before it ends the daemon in a shutdown. systemd is busy then, and may not answer
-/// within [`DEADLINE`].
-const ANNOUNCED: &str = "/run/cluster/going-down";
+/// sysvinit writes the new runlevel into this file of /run before it ends the processes of the old one.
+const UTMP: &str = "utmp";
+/// /run has this directory where systemd runs.
+const SYSTEMD: &str = "systemd/system";
+/// The daemon's unit makes this file in /run before it ends the daemon in a shutdown. systemd is busy then, and may not
+/// answer within [`DEADLINE`].
+const ANNOUNCED: &str = "cluster/going-down";
 /// How long leaving the cluster may take. sysvinit kills the processes that are left after three seconds, and systemd
 /// waits for them.
 const LEAVE: Duration = Duration::from_secs(2);
@@ -45,10 +45,14 @@ fn systemd_stops() -> bool {
 /// If the host shuts down, returns how long the daemon may take to leave the cluster. Without systemd, the new runlevel
 /// in the utmp file tells.
 pub fn host_goes_down() -> Option<Duration> {
-    if Path::new(SYSTEMD).is_dir() {
-        (Path::new(ANNOUNCED).exists() || systemd_stops()).then_some(LEAVE_UNHURRIED)
+    goes_down(Path::new("/run"), systemd_stops)
+}
+
+fn goes_down(run: &Path, systemd_stops: fn() -> bool) -> Option<Duration> {
+    if run.join(SYSTEMD).is_dir() {
+        (run.join(ANNOUNCED).exists() || systemd_stops()).then_some(LEAVE_UNHURRIED)
     } else {
-        fs::read(UTMP).is_ok_and(|utmp| halts(&utmp)).then_some(LEAVE)
+        fs::read(run.join(UTMP)).is_ok_and(|utmp| halts(&utmp)).then_some(LEAVE)
     }
 }
 
@@ -61,6 +65,21 @@ mod tests {
         record[..2].copy_from_slice(&kind.to_ne_bytes());
         record[4..6].copy_from_slice(&[level, b'2']);
         record
+    }
+
+    #[test]
+    fn systemd_leaves_more_time_than_sysvinit_and_need_not_answer() {
+        let run = tempfile::tempdir().unwrap();
+        let run = run.path();
+        fs::write(run.join(UTMP), record(RUN_LVL, b'6')).unwrap();
+        assert_eq!(goes_down(run, || false), Some(LEAVE));
+        fs::create_dir_all(run.join(SYSTEMD)).unwrap();
+        assert_eq!((goes_down(run, || false), goes_down(run, || true)), (None, Some(LEAVE_UNHURRIED)));
+        fs::create_dir(run.join("cluster")).unwrap();
+        fs::write(run.join(ANNOUNCED), "").unwrap();
+        assert_eq!(goes_down(run, || false), Some(LEAVE_UNHURRIED));
+        let unit = include_str!("../../../scripts/system/cluster-join.service");
+        assert!(unit.contains(&format!(">/run/{ANNOUNCED}'")));
     }
 
     #[test]
