@@ -3,7 +3,6 @@
 # what no longer exists. Sizes are megabytes where the paper has gigabytes.
 #
 # The hosts boot Xen only before the first domain, and not in step 3: an emulated dom0 is several times slower.
-# debootstrap takes ten minutes on such a host. So it runs on this machine, unless $SLOW is set.
 # shellcheck disable=SC2016 # commands for the hosts
 . "$(dirname -- "$0")/lib.sh"
 . "$(dirname -- "$0")/lib-lab.sh"
@@ -130,13 +129,9 @@ step 11: a virgin volume, and clones
 types node1 'lvcreate -n virgin -L 300M vg' created
 types node1 'mkfs -t xfs -q /dev/vg/virgin'
 types node1 '/usr/bin/mount /dev/vg/virgin /mnt'
-if [ -n "${SLOW-}" ]; then
-    give_debootstrap node1
-    types node1 'debootstrap --variant=minbase --include=sysvinit-core bookworm /mnt file:///var/mirror 2>&1 | tail -n 3' 'installed successfully'
-    on node1 'cd /mnt; rm -r var/cache/apt/archives/*.deb usr/share/locale usr/share/doc'
-else
-    on node1 'tar -C /mnt -x' <"$("$top/tests/lab/image/extra" debian)/root.tar"
-fi
+give_debootstrap node1
+types node1 'debootstrap --variant=minbase --include=sysvinit-core bookworm /mnt file:///var/mirror 2>&1 | tail -n 3' 'installed successfully'
+on node1 'cd /mnt; rm -r var/cache/apt/archives/*.deb usr/share/locale usr/share/doc'
 types node1 'echo "/dev/md0 / ext4 defaults 0 0" >/mnt/etc/fstab; umount /mnt'
 types node1 'lvcreate -s -n myclonedisk1 -L 4M /dev/vg/virgin' created
 types node1 'lvextend +4M /dev/vg/myclonedisk1' 'to 8.00 MiB'
