@@ -27,11 +27,13 @@ quote() {
     done
 }
 
-# no_such_option WORD: suggests the options that begin with the same two letters.
+letters() { echo "$1" | fold -w 1 | sort; }
+# no_such_option WORD: suggests the options that begin with the same two letters, or have the same ones in another order.
 no_such_option() {
     near=
-    for known in $with_value $without; do
-        case $known in "${option%"${option#??}"}"*) near="${near:+$near or }--$known" ;; esac
+    for known in $with_value $without help; do
+        case $known in "${option%"${option#??}"}"*) ;; *) [ "$(letters "$known")" = "$(letters "$option")" ] || continue ;; esac
+        near="${near:+$near or }--$known"
     done
     case $option in ??*) [ -z "$near" ] || die "$1: no such option: did you mean $near?" ;; esac
     die "$1: no such option: see $program --help"
@@ -42,6 +44,7 @@ no_such_option() {
 read_options() {
     with_value=" $1 " without=" $2 " operands=
     shift 2
+    [ "$*" != help ] || set -- --help
     while [ $# -gt 0 ]; do
         option=${1%%=*}
         option=${option#--}

@@ -70,6 +70,7 @@ fn starts_with(argument: &OsStr, beginning: &str) -> bool {
 /// # Errors
 /// The driver refuses the command, or an interface fails.
 pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
+    crate::refuse_mistyped(arguments, HELP)?;
     let Some(raw) = raw(arguments)? else {
         return control::command(&paths::etherd().join("discover"), b"\n");
     };

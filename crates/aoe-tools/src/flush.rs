@@ -43,6 +43,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     {
         return Ok(dead::read_one(node));
     }
+    crate::refuse_mistyped(arguments, HELP)?;
     deadsecs::put_right();
     if arguments.iter().any(|argument| argument == "--dead") {
         return fail(arguments);

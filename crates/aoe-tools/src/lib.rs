@@ -31,7 +31,7 @@ pub mod warm;
 use std::ffi::{OsStr, OsString};
 use std::io::Write;
 
-use nines_cli::{Exit, log};
+use nines_cli::{Exit, did_you_mean, report};
 
 /// Returns `original` if this process was called by that name, through a link, and `usual` otherwise. Under its
 /// original name a program behaves exactly like the one of aoetools.
@@ -42,7 +42,7 @@ pub fn called(usual: &'static str, original: &'static str) -> &'static str {
     if name == Some(OsStr::new(original)) { original } else { usual }
 }
 
-/// Runs a program. Handles `--help` and `--version` if one of them is the only argument. After an error the exit status
+/// Runs a program. Handles `--help`, `help` and `--version` if one of them is the only argument. After an error the exit status
 /// is 1, as in the originals.
 ///
 /// # Errors
@@ -50,16 +50,29 @@ pub fn called(usual: &'static str, original: &'static str) -> &'static str {
 pub fn main(name: &str, help: &str, run: impl FnOnce(&[OsString]) -> anyhow::Result<Exit>) -> anyhow::Result<Exit> {
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     match arguments.as_slice() {
-        [only] if only == "--help" => nines_cli::stdout().write_all(help.as_bytes())?,
+        [only] if only == "--help" || only == "help" => nines_cli::stdout().write_all(help.as_bytes())?,
         [only] if only == "--version" => writeln!(nines_cli::stdout(), "{name} {}", env!("CARGO_PKG_VERSION"))?,
         arguments => match run(arguments) {
             Ok(exit) => return Ok(exit),
             Err(error) if nines_cli::is_stdout_closed(&error) => return Err(error),
             Err(error) => {
-                log(format_args!("{error:#}"));
+                report(&error);
                 return Ok(Exit::No);
             }
         },
     }
     Ok(Exit::Ok)
+}
+
+/// Refuses a word that is nearly one of the long options in `help`. As their originals do, some programs ignore other
+/// words, or take them for a pattern.
+fn refuse_mistyped(arguments: &[OsString], help: &str) -> anyhow::Result<()> {
+    let options = || help.lines().filter_map(|line| line.strip_prefix("  --")?.split(' ').next());
+    let words = arguments.iter().filter_map(|word| word.to_str()?.strip_prefix("--")?.split('=').next());
+    // getopt takes the beginning of an option for all of it.
+    for word in words.take_while(|word| !word.is_empty()).filter(|word| !options().any(|name| name.starts_with(word))) {
+        let hint = did_you_mean("--", word, options());
+        anyhow::ensure!(hint.is_empty(), "--{word}: no such option{hint}");
+    }
+    Ok(())
 }

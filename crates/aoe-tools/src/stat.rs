@@ -40,6 +40,7 @@ const MISSING: &str = "(NA)";
 /// # Errors
 /// sysfs or grep(1) fails.
 pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
+    crate::refuse_mistyped(arguments, HELP)?;
     if target::is_meant(arguments) {
         return target::run(arguments);
     }

@@ -38,15 +38,16 @@ use args::{HELP, Invocation, USAGE, Wrong};
 /// # Errors
 /// The help, the version or the usage line cannot be written.
 pub fn main() -> anyhow::Result<Exit> {
-    let mut arguments = std::env::args_os();
+    let words: Vec<OsString> = std::env::args_os().collect();
+    let mut arguments = nines_cli::as_help(&words).unwrap_or(words).into_iter();
     let name = arguments.next().unwrap_or_default();
     let name = Path::new(&name).file_name().map_or("aoe-vblade".into(), |name| name.to_string_lossy());
-    match args::parse(arguments.collect::<Vec<OsString>>()) {
+    match args::parse(arguments) {
         Ok(Invocation::Help) => writeln!(nines_cli::stdout(), "usage: {name} {USAGE}\n{}", HELP.trim_end())?,
         Ok(Invocation::Version) => writeln!(nines_cli::stdout(), "aoe-vblade {}", env!("CARGO_PKG_VERSION"))?,
         Ok(Invocation::Serve(options)) => {
             if let Err(error) = start::serve(*options) {
-                log(format_args!("{error:#}"));
+                nines_cli::report(&error);
                 return Ok(Exit::Code(1));
             }
         }

@@ -82,21 +82,19 @@ pub fn run(program: &'static str, main: impl FnOnce() -> anyhow::Result<Exit>) -
         Ok(exit) => exit.into(),
         Err(error) if is_stdout_closed(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            let needs_root = !nix::unistd::geteuid().is_root() && is_denied(&error);
-            log::at(
-                home::Priority::Error,
-                format_args!("{error:#}{}", if needs_root { "; this needs root" } else { "" }),
-            );
+            report(&error);
             if error.downcast_ref::<No>().is_some() { Exit::No.into() } else { Exit::Error.into() }
         }
     }
 }
 
-fn is_denied(error: &anyhow::Error) -> bool {
-    error.chain().any(|cause| {
-        cause.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
-            || matches!(cause.downcast_ref(), Some(Errno::EACCES | Errno::EPERM))
-    })
+/// Logs the error that ends the program.
+pub fn report(error: &anyhow::Error) {
+    let text = format!("{error:#}");
+    // Many errors have only the text of their cause.
+    let is_denied = [Errno::EACCES, Errno::EPERM].iter().any(|errno| text.contains(errno.desc()));
+    let hint = if is_denied && !nix::unistd::geteuid().is_root() { "; this needs root" } else { "" };
+    log::at(home::Priority::Error, format_args!("{text}{hint}"));
 }
 
 /// The command line with `--help` at its end, if it begins with the word `help`.

@@ -41,13 +41,14 @@ const STATUS_OFF: u8 = 2;
 pub fn main() -> ExitCode {
     nines_cli::set_program("fence_aoemask");
     let arguments: Vec<_> = std::env::args_os().collect();
+    let arguments = nines_cli::as_help(&arguments).unwrap_or(arguments);
     let done = options::read(&arguments, io::stdin().lock()).and_then(|options| run(&options));
     done.unwrap_or_else(|error| match error.downcast_ref::<clap::Error>() {
         // The caller of a fence agent takes 1 for a failure, and 2 for "off".
         Some(usage) if nines_cli::print(usage) == ExitCode::SUCCESS => ExitCode::SUCCESS,
         Some(_) => ExitCode::FAILURE,
         None => {
-            log(format_args!("{error:#}"));
+            nines_cli::report(&error);
             ExitCode::FAILURE
         }
     })
