@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use clap::Parser;
 use cluster_dlm::keys::space_of;
-use nines_cli::{Exit, No, clean, record};
+use nines_cli::{Exit, No, clean, record, saying_what_for};
 use nines_proto::ctl::{Client, Failure, KeyEntry, LockState};
 use nines_sys::poll::poll_until;
 use nix::poll::{PollFd, PollFlags};
@@ -61,7 +61,8 @@ fn leave(args: &Args) -> anyhow::Result<Exit> {
     let until = Instant::now() + timeout;
     let mut domains = GivenUp::default();
     let marked = if args.force { domains.mark(&mut client, &node) } else { Ok(()) };
-    if let Err(error) = marked.and_then(|()| client.leave(args.remove, args.force, Some(timeout))) {
+    let leave = || client.leave(args.remove, args.force, Some(timeout));
+    if let Err(error) = marked.and_then(|()| saying_what_for(|| "the other hosts to agree".into(), leave)) {
         let Some(refusal) = error.refusal().cloned() else {
             domains.may_stay();
             return Err(error.into());
@@ -101,7 +102,7 @@ fn leave_lockspace(space: &str) -> String {
 /// Waits until the daemon closes the connection, which it does when it ends.
 pub(crate) fn wait_for_end(client: &Client, until: Instant) -> anyhow::Result<()> {
     let mut fds = [PollFd::new(client.as_fd(), PollFlags::POLLIN)];
-    if !poll_until(&mut fds, Some(until)).context("poll")? {
+    if !saying_what_for(|| "cluster-join to end".into(), || poll_until(&mut fds, Some(until))).context("poll")? {
         bail!("this host has left, but cluster-join has not ended yet");
     }
     Ok(())
