@@ -29,6 +29,7 @@ see $net.$last
 run kill -KILL $(daemon "$last")
 see well     no
 see lost
+see lost    $net.$last
 size 6 40
 see more lines
 size 30 100

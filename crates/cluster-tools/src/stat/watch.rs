@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use nines_cli::{Exit, age, clean, wait_readable};
-use nines_proto::ctl::{Client, ClientError, Request, Value, utc};
+use nines_cli::{Exit, age, aligned, clean, wait_readable};
+use nines_proto::ctl::{AuditRecord, Client, ClientError, Request, Value, utc};
 use nix::sys::signal::{SigSet, Signal, raise};
 use nix::sys::signalfd::SignalFd;
 
@@ -21,6 +21,8 @@ use super::view::{self, View};
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long the daemon may take for an answer that does not wait for an event.
 const ANSWER: Duration = Duration::from_secs(5);
+/// How many records of the audit log are shown below the overview.
+const RECENT: usize = 5;
 /// Signals that end the program. Before that, the terminal has to be restored.
 const ENDS: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT];
 
@@ -29,7 +31,7 @@ const ENDS: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Sign
 /// # Errors
 /// Standard output cannot be written, or the first look fails.
 pub fn run(socket: Option<&Path>, view: &View, every: Duration, json: bool) -> anyhow::Result<Exit> {
-    let mut daemon = Daemon { socket: socket.map(Path::to_path_buf), client: None, log: None };
+    let mut daemon = Daemon { socket: socket.map(Path::to_path_buf), client: None, log: None, recent: Vec::new() };
     // An error in the first look ends the program, so that people notice a wrong path at once.
     let first = daemon.look(view)?;
     if json || !io::stdout().is_terminal() {
@@ -47,6 +49,8 @@ struct Daemon {
     /// A second connection, which waits for the next record of the audit log. With it are the number of the waiting
     /// call, and the number of the last known record.
     log: Option<(Client, u64, u64)>,
+    /// The last records of the audit log, the oldest first.
+    recent: Vec<AuditRecord>,
 }
 
 impl Daemon {
@@ -60,7 +64,11 @@ impl Daemon {
                 client
             }
         };
-        let picture = view::take(view, &mut client, nines_cli::now())?;
+        let now = nines_cli::now();
+        let mut picture = view::take(view, &mut client, now)?;
+        if matches!(view, View::Screen { .. }) {
+            picture.text += &timeline(&self.recent, now);
+        }
         self.client = Some(client);
         Ok(picture)
     }
@@ -69,9 +77,13 @@ impl Daemon {
     fn watch_log(&mut self) {
         let Ok(mut client) = Client::connect(self.socket.as_deref()) else { return };
         let mut after = 0;
+        self.recent.clear();
         while let Ok(records) = client.log(after, false, Some(ANSWER)) {
             match records.last() {
-                Some(last) if last.number > after => after = last.number,
+                Some(last) if last.number > after => {
+                    after = last.number;
+                    self.remember(records);
+                }
                 _ => {
                     self.log = ask(client, after);
                     return;
@@ -86,6 +98,7 @@ impl Daemon {
         match client.wait_for(id, Some(ANSWER)) {
             Ok(Value::Log(records)) => {
                 self.log = ask(client, records.last().map_or(after, |last| last.number.max(after)));
+                self.remember(records);
             }
             // If the daemon has ended, the next look at the cluster finds that out. If the daemon refuses to show its
             // log, changes are found only by the looks at regular intervals.
@@ -93,6 +106,20 @@ impl Daemon {
             Err(ClientError::Slow { .. }) => self.log = Some((client, id, after)),
         }
     }
+
+    fn remember(&mut self, records: Vec<AuditRecord>) {
+        self.recent.extend(records);
+        self.recent.drain(..self.recent.len().saturating_sub(RECENT));
+    }
+}
+
+/// What has happened last, the newest first.
+fn timeline(records: &[AuditRecord], now: u64) -> String {
+    let mut rows = vec![["  ago", "what", "about", "why"].map(str::to_owned).to_vec()];
+    for AuditRecord { time, kind, subject, why, .. } in records.iter().rev() {
+        rows.push(vec![format!("  {}", age(now, *time)), clean(kind).into(), clean(subject).into(), clean(why).into()]);
+    }
+    if records.is_empty() { String::new() } else { format!("\n{}", aligned(&rows, &[0, 1, 2, 3])) }
 }
 
 fn ask(mut client: Client, after: u64) -> Option<(Client, u64, u64)> {

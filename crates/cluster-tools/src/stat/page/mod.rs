@@ -181,9 +181,9 @@ fn host(page: &mut Markup, survey: &Survey, member: &Member, board: &Board<'_>) 
         page.add(", in maintenance");
     }
     page.add("</span></p>");
-    let down = member.links.iter().filter(|link| !link.up).count();
-    if down > 0 && member.state == MemberState::Member {
-        page.add("<p class=warning>").text(format_args!("{down} of {} links are down", member.links.len())).add("</p>");
+    for link in member.links.iter().filter(|_| member.state == MemberState::Member) {
+        page.add(if link.up { "<p class=link>" } else { "<p class=\"link warning\">" });
+        page.text(format_args!("link to {} is {}", link.address, if link.up { "up" } else { "down" })).add("</p>");
     }
     if let Some(report) = node.and_then(|node| node.report.as_ref()).filter(|_| member.state == MemberState::Member) {
         let (room, free) = (report.value.room, board.free(&member.name));

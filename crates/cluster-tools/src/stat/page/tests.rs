@@ -9,7 +9,9 @@ use crate::stat::tests::{NOW, pending, status};
 
 /// Three hosts, one of which is lost, and a domain in each possible state.
 fn survey() -> Survey {
-    let status = status([MemberState::Member, MemberState::Lost], true);
+    let mut status = status([MemberState::Member, MemberState::Lost], true);
+    status.members[1].links =
+        vec![nines_proto::ctl::LinkState { address: "10.0.0.2:5405".into(), up: true, since: None }];
     let fences = pending();
     let ledger = Ledger::begin(NOW - 17 * DAY).down(NOW - 9 * DAY, Why::Host).up(NOW - 9 * DAY + 42);
     let ledger = ledger.down(NOW - 4 * DAY, Why::Crash).up(NOW - 4 * DAY + 900);
@@ -91,6 +93,7 @@ fn the_page_shows_domains_with_their_hosts_copies_and_outages() {
         "<b>scratch</b> <span>on xen2.san, not enrolled</span>",
         "<b>old</b> <span>stopped: a person has stopped it; xen-domctl create old starts it</span>",
         "<b>&lt;b&gt;</b> <span>given-up: it has ended by itself",
+        "<p class=link>link to 10.0.0.2:5405 is up</p>",
         "3579 of 4096 MiB are free for domains",
         "<b class=bad>lost</b> <span>xen3.san: silent for 1 s",
     ] {
