@@ -107,10 +107,15 @@ pub fn create_mirror(
     };
     let mut sets = places.apart(how.legs);
     let is_crowded = how.anywhere && sets.len() < how.legs;
-    let mut names = Vec::new();
+    let (mut names, mut used) = (Vec::new(), Vec::new());
+    let host = |runs: &[Run]| &places.hosts[runs[0].pv];
     for index in 0..how.legs {
-        let within = match sets.iter().position(|runs| total(&free(&vg, runs)) >= needed) {
-            Some(at) => sets.remove(at),
+        let roomy = (0..sets.len()).filter(|at| total(&free(&vg, &sets[*at])) >= needed);
+        let within = match roomy.min_by_key(|at| used.iter().filter(|used| **used == host(&sets[*at])).count()) {
+            Some(at) => {
+                used.push(host(&sets[at]));
+                sets.remove(at)
+            }
             None if is_crowded => places.within.to_vec(),
             None => return Err(Refusal::NoRoomForLeg { lv: new.name.clone(), legs: how.legs, needed }),
         };
@@ -260,6 +265,8 @@ mod tests {
         for (hosts, how, extents, wanted) in [
             ("aab", RAID1, 4, Ok("0 0 2 2")),
             ("aa", RAID1, 4, Ok("0 0 1 1")),
+            ("aaab", Mirroring { legs: 3, ..RAID1 }, 4, Ok("0 0 3 3 1 1")),
+            ("aaabb", Mirroring { legs: 4, ..RAID1 }, 4, Ok("0 0 3 3 1 1 4 4")),
             ("aab", RAID1, 15, Err("needs 2 hosts")),
             ("aab", anywhere, 16, Err("needs 2 hosts")),
             ("aabc", MIRROR, 4, Ok("0 2 3")),
