@@ -1,4 +1,4 @@
-//! Resizes the ext2, ext3 or ext4 file system on a volume, with the programs of e2fsprogs.
+//! Resizes the ext2, ext3, ext4 or XFS file system on a volume, with the programs of e2fsprogs and xfsprogs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,6 +12,7 @@ use crate::stop::{Context, Result, Stop};
 /// Where the superblock of ext2, ext3 and ext4 has its magic number, in bytes.
 const MAGIC_AT: usize = 1080;
 const MAGIC: [u8; 2] = [0x53, 0xef];
+const XFS_MAGIC: &[u8] = b"XFSB";
 const BY_HAND: &str = "Resize the volume without --resizefs, and the file system with its own program.";
 
 /// A file system that this host may resize.
@@ -19,6 +20,8 @@ const BY_HAND: &str = "Resize the volume without --resizefs, and the file system
 pub struct FileSystem {
     path: PathBuf,
     is_mounted: bool,
+    /// XFS cannot shrink, and grows only while it is mounted.
+    is_xfs: bool,
 }
 
 impl FileSystem {
@@ -40,14 +43,20 @@ impl FileSystem {
             return refuse("in use, perhaps by a domain, and not mounted on this host");
         }
         let disk = Disk::open(path, false, false).at(path.display())?;
-        if disk.read(0, 4096).at(path.display())?.get(MAGIC_AT..MAGIC_AT + 2) != Some(&MAGIC) {
-            return refuse("has no ext2, ext3 or ext4 file system");
+        let start = disk.read(0, 4096).at(path.display())?;
+        let is_xfs = start.starts_with(XFS_MAGIC);
+        if !is_xfs && start.get(MAGIC_AT..MAGIC_AT + 2) != Some(&MAGIC) {
+            return refuse("has no ext2, ext3, ext4 or XFS file system");
         }
         // With md's superblock at its end, half of a mirror looks like a plain file system.
         if md::is_at_end(&disk, None).at(path.display())? {
             return refuse("is a member of an md array");
         }
-        Ok(Self { path: path.to_owned(), is_mounted })
+        if is_xfs && !is_mounted {
+            let why = "XFS cannot shrink, and grows only while it is mounted.";
+            return Err(Stop::failed(format_args!("{}: {why}", path.display())));
+        }
+        Ok(Self { path: path.to_owned(), is_mounted, is_xfs })
     }
 
     /// Checks the file system unless it is mounted, and repairs what is safe to repair.
@@ -66,8 +75,11 @@ impl FileSystem {
     /// Makes the file system end within `sectors`. Call this before the volume shrinks.
     ///
     /// # Errors
-    /// The file system is mounted, or its files need more space.
+    /// The file system is XFS or mounted, or its files need more space.
     pub fn shrink(&self, sectors: u64) -> Result<()> {
+        if self.is_xfs {
+            return Err(Stop::failed(format_args!("{}: XFS cannot shrink.", self.path.display())));
+        }
         if self.is_mounted {
             return Err(Stop::failed(format_args!(
                 "{}: a mounted file system cannot shrink. Unmount it first.",
@@ -80,10 +92,15 @@ impl FileSystem {
     /// Makes the file system fill `sectors`. Call this when the volume has grown.
     ///
     /// # Errors
-    /// resize2fs fails.
+    /// resize2fs or `xfs_growfs` fails.
     pub fn grow(&self, sectors: u64) -> Result<()> {
-        self.resize(sectors).map_err(|stop| {
-            stop.then(format_args!("The volume has grown. To try again: resize2fs {}", self.path.display()))
+        let (program, grown) = if self.is_xfs {
+            ("xfs_growfs", run(Command::new("xfs_growfs").arg(&self.path), 0))
+        } else {
+            ("resize2fs", self.resize(sectors))
+        };
+        grown.map_err(|stop| {
+            stop.then(format_args!("The volume has grown. To try again: {program} {}", self.path.display()))
         })
     }
 
@@ -124,6 +141,8 @@ mod tests {
         assert!(why(true, false).contains("perhaps by a domain"));
         let mounted = FileSystem::examine(file.path(), true, true).unwrap();
         assert!(mounted.check().is_ok() && mounted.shrink(8192).unwrap_err().message.contains("Unmount it first"));
+        file.as_file().write_all_at(XFS_MAGIC, 0).unwrap();
+        assert!(why(false, false).contains("only while it is mounted"));
         file.as_file().write_all_at(&0xa92b_4efc_u32.to_le_bytes(), 8 * MIB - 8192).unwrap();
         assert!(why(false, false).contains("md array"));
     }

@@ -19,7 +19,7 @@ pub const OPTIONS: &[Opt] = &[
         "the new size, or with a sign the difference; in MiB, or with a unit: 10g",
     ),
     opt("extents", Some('l'), Some("[+|-]N"), "the same in extents, or in percent: 50%VG, 100%FREE, 100%PVS, 20%LV"),
-    opt("resizefs", Some('r'), None, "also resize the ext2, ext3 or ext4 file system on the active volume"),
+    opt("resizefs", Some('r'), None, "also resize the ext2, ext3, ext4 or XFS file system on the active volume"),
     opt("nofsck", Some('n'), None, "with --resizefs: do not check the file system first"),
     opt("force", Some('f'), None, "do not ask before an active volume shrinks"),
     opt("noudevsync", None, None, "do not wait until udev has handled the change"),
