@@ -147,7 +147,8 @@ pub fn settle(
     let volumes = volumes(domain, surveyed, missing)?;
     let mut gated = uses(domain, surveyed);
     let timeouts: Vec<_> = domain.disks.iter().map(|disk| domain.timeouts.get(&disk.vdev).copied()).collect();
-    let start = choose(known, &volumes, stale, now()).map_err(|refusal| No(refused(&name, &refusal, &volumes)))?;
+    let start =
+        choose(known, &volumes, stale, now()).map_err(|refusal| No(refused(&name, &refusal, known, &volumes)))?;
     for (id, why) in &start.without {
         let Some(volume) = volumes.iter().find(|volume| volume.id == *id) else { continue };
         log(format_args!("{name}: starts without {}: {why}", volume.name));
@@ -231,13 +232,17 @@ fn superblock(path: &Path) -> anyhow::Result<Option<Superblock>> {
     Disk::open(path, false, false).and_then(|disk| Superblock::of(&disk)).with_context(|| path.display().to_string())
 }
 
-fn refused(name: &str, refusal: &Refusal, volumes: &[Volume]) -> String {
+fn refused(name: &str, refusal: &Refusal, record: Option<&Record>, volumes: &[Volume]) -> String {
+    let old = record.iter().flat_map(|record| &record.copies).filter(|copy| !copy.current);
+    let since = old.map(|copy| copy.since).min().map_or_else(|| "the older copy".into(), nines_proto::ctl::utc);
     let is_mirrored = volumes.iter().any(|volume| matches!(volume.state, State::Member(_)));
     let hint = match refusal {
         Refusal::Missing { .. } if !is_mirrored => return format!("{name}: {refusal}"),
         Refusal::Missing { .. } => "if it is one of several copies, and the others have everything",
         Refusal::Unfinished { .. } => "if the one that it was filled from is lost for good: some data is then missing",
-        Refusal::OnlyOld { .. } => "if that one is lost for good: what was written since the older copy is then lost",
+        Refusal::OnlyOld { .. } => {
+            &format!("if that one is lost for good: what was written since {since} is then lost")
+        }
         Refusal::Parted { .. } | Refusal::Contradicted { .. } => {
             "to keep the one with more changes: what the other one alone has is then lost"
         }
