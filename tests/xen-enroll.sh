@@ -95,6 +95,22 @@ at a xen-domctl balance --dry-run >"$tmp/out"
 grep -q "^big  *$(address a)  *$(address b)  *$(address b) is preferred" "$tmp/out" || fail "$(cat "$tmp/out")"
 fails 2 at a xen-domctl balance
 
+echo 'a maintenance is told what it costs, and more memory is refused if it would cost a place'
+fails 0 at a xen-domctl maintenance "$(address b)" on
+says "during its maintenance big would have no place if $(address a) were lost"
+at a xen-domctl maintenance "$(address b)" off
+fails 1 at a xen-domctl mem-set web 2000
+says "web: not changed: .*would have no place if $(address a) were lost"
+at a xen-domctl mem-set web 80
+
+echo 'the order of starts is kept, and the account of a period'
+at a xen-domctl enroll "$tmp/web.cfg" --class 2 --delay 7
+equal 'class and delay' "$(at a cluster-stat keys xen/domain/web --json | jq -c '.value | fromjson | [.class, .delay]')" '[2,7]'
+counted() { at a cluster-stat availability --json "$@" | jq 'select(.domain == "web").seconds'; }
+is_older() { [ "$(counted)" -gt 1 ]; }
+wait_for 30 is_older
+equal 'seconds since a second ago' "$(counted --since 1s)" 1
+
 echo 'a domain that would take others their place is refused'
 sed 's/big/x/; s/3000/2000/; s|xen/guest|vg/spare|' "$tmp/big.cfg" >"$tmp/x.cfg"
 fails 1 at a xen-domctl enroll "$tmp/x.cfg"

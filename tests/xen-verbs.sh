@@ -62,6 +62,9 @@ fails 2 xm mem-set web 0
 : >a/xl/fail-mem-max
 fails 2 xm mem-max web 16
 equal 'maxmem' "$(noted maxmem)" 64
+rm -f a/xl/fail-mem-max
+xm mem-max web 96
+equal 'maxmem' "$(noted maxmem)" 96
 
 echo 'a new disk is claimed, activated and gated, and a disk that the guest does not get is given up again'
 guest db '' 'phy:/dev/xen/guest,xvda,w'

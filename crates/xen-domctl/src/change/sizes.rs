@@ -7,6 +7,7 @@ use nines_cli::{Exit, log};
 
 use crate::Context;
 use crate::domain::Domain;
+use crate::kept::check_growth;
 use crate::typed::is_host;
 
 /// A guest whose memory has not changed for this time has done what it can.
@@ -34,7 +35,7 @@ pub fn mebibytes(text: &str) -> Result<u32, String> {
 }
 
 pub fn mem_set(context: &Context, typed: &str, size: u32) -> anyhow::Result<Exit> {
-    let (name, id) = set(context, typed, &["mem-set"], &format!("{size}m"), |domain| {
+    let (name, id) = set(context, typed, &["mem-set"], &format!("{size}m"), Some(size), |domain| {
         keep_limit(domain, ("memory", "maxmem"), 32);
         domain.set_number("memory", size);
     })?;
@@ -57,13 +58,13 @@ pub fn mem_set(context: &Context, typed: &str, size: u32) -> anyhow::Result<Exit
 }
 
 pub fn mem_max(context: &Context, typed: &str, size: u32) -> anyhow::Result<Exit> {
-    set(context, typed, &["mem-max"], &format!("{size}m"), |domain| domain.set_number("maxmem", size))?;
+    set(context, typed, &["mem-max"], &format!("{size}m"), None, |domain| domain.set_number("maxmem", size))?;
     Ok(Exit::Ok)
 }
 
 pub fn vcpu_set(context: &Context, typed: &str, count: u32, ignore_host: bool) -> anyhow::Result<Exit> {
     let verb = if ignore_host { &["vcpu-set", "--ignore-host"][..] } else { &["vcpu-set"] };
-    set(context, typed, verb, &count.to_string(), |domain| {
+    set(context, typed, verb, &count.to_string(), None, |domain| {
         keep_limit(domain, ("vcpus", "maxvcpus"), 1);
         domain.set_number("vcpus", count);
     })?;
@@ -77,18 +78,23 @@ fn keep_limit(domain: &mut Domain, (size, limit): (&str, &str), default: u32) {
     }
 }
 
-/// Runs xl's `verb` with `value`, and changes the domain's note with `note`. Returns the domain's name and id.
+/// Runs xl's `verb` with `value`, and changes the domain's note with `note`. `memory` is the domain's new size in
+/// MiB, if that changes. Returns the domain's name and id.
 fn set(
     context: &Context,
     typed: &str,
     verb: &[&str],
     value: &str,
+    memory: Option<u32>,
     note: impl FnOnce(&mut Domain),
 ) -> anyhow::Result<(String, u32)> {
     if is_host(typed) {
         return Err(context.xl.exec(&[verb, &["0", value]].concat()));
     }
     let mut running = context.running(typed)?;
+    if let Some(size) = memory {
+        check_growth(&mut running.cluster, &running.name, size.into())?;
+    }
     let changed = context.xl.change(&[verb, &[&running.id(), value]].concat(), &running.guard);
     changed.with_context(|| format!("{}: not changed", running.name))?;
     note(&mut running.domain);

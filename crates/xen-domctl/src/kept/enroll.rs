@@ -258,13 +258,35 @@ fn check_place(situation: &Situation, name: &str, enrolment: &Enrolment) -> Resu
 
 /// Names the domains that would have no place because of this one.
 fn crowd(situation: &Situation, name: &str, enrolment: &Enrolment) -> Option<String> {
-    let victims = situation.crowded_out_by(name, enrolment);
+    named(&situation.crowded_out_by(name, enrolment))
+}
+
+/// Names the domains that have a place in `now`, and would have none in `next`.
+pub fn displaced(now: &Situation, next: Situation) -> Option<String> {
+    named(next.homeless().difference(&now.clone().homeless()))
+}
+
+fn named<'a>(victims: impl IntoIterator<Item = &'a Homeless>) -> Option<String> {
     let told = |victim: &Homeless| match &victim.lost {
         Some(lost) => format!("{} would have no place if {lost} were lost", victim.domain),
         None => format!("{} has no place", victim.domain),
     };
-    let told: Vec<_> = victims.iter().take(NAMED).map(told).collect();
+    let told: Vec<_> = victims.into_iter().take(NAMED).map(told).collect();
     (!told.is_empty()).then(|| told.join(", "))
+}
+
+/// Refuses to give an enrolled domain `size` MiB if it or others would then have no place after the loss of a host.
+pub fn check_growth(cluster: &mut Cluster, name: &str, size: u64) -> anyhow::Result<()> {
+    let grows = |enrolled: Keyed<Enrolment>| !enrolled.value.best_effort && size > enrolled.value.memory;
+    if !cluster.enrolment(name, true)?.is_some_and(grows) {
+        return Ok(());
+    }
+    let now = lock::situation(&mut cluster.client)?;
+    let mut next = now.clone();
+    next.domains.entry(name.to_owned()).and_modify(|enrolled| enrolled.value.memory = size);
+    displaced(&now, next).map_or(Ok(()), |victims| {
+        Err(No(format!("{name}: not changed: {victims}; enroll --best-effort keeps nothing free for {name}")).into())
+    })
 }
 
 /// Warns if others have no place because of a domain that a person has started again.

@@ -4,9 +4,10 @@ use std::io::Write;
 
 use clap::ValueEnum;
 use copies::{Copy, Entry, Record};
-use nines_cli::{Exit, No, clean};
-use xen_plan::{Maintenance, Situation, keys};
+use nines_cli::{Exit, No, clean, log};
+use xen_plan::{Keyed, Maintenance, Situation, keys};
 
+use super::enroll::displaced;
 use crate::Context;
 use crate::lock::{Cluster, situation};
 
@@ -38,9 +39,24 @@ pub fn maintenance(context: &Context, node: &str, switch: Option<Switch>) -> any
         }
         let value = (now.on || !now.moves.is_empty()).then(|| serde_json::to_string(&now)).transpose()?;
         if cluster.replace(keys::maintenance(node), value, former.revision)? {
+            if now.on {
+                warn_of_homeless(&situation, node, now);
+            }
             return Ok(Exit::Ok);
         }
         cluster.catch_up()?;
+    }
+}
+
+/// A maintenance is never refused because it leaves too little room for a failover.
+fn warn_of_homeless(situation: &Situation, node: &str, maintenance: Maintenance) {
+    let mut next = situation.clone();
+    next.held.retain(|_, holder| holder.node != node);
+    next.nodes
+        .entry(node.to_owned())
+        .and_modify(|host| host.maintenance = Some(Keyed { revision: 0, value: maintenance }));
+    if let Some(victims) = displaced(situation, next) {
+        log(format_args!("{node}: during its maintenance {}", clean(&victims)));
     }
 }
 

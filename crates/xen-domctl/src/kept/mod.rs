@@ -15,7 +15,7 @@ use xen_plan::{Enrolment, Keyed, Wanted, keys};
 use crate::lock::Cluster;
 
 pub use balance::balance;
-pub use enroll::{Options, enroll, unenroll};
+pub use enroll::{Options, check_growth, enroll, unenroll};
 pub use explain::explain;
 pub use maintenance::{Switch, maintenance};
 pub use starts::{admit, check_memory, file, started};
