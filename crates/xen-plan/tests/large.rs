@@ -30,6 +30,8 @@ fn a_thousand_domains_on_sixteen_hosts_are_planned_in_a_moment() {
     assert_eq!(decisions.len(), 1, "{decisions:?}");
     // 100 ms are promised. The limit is higher here, because tests run without optimisation and beside other programs.
     assert!(took < Duration::from_millis(500), "{took:?}");
+    let before = world.locks.clone();
     world.pass_slowly(60);
+    assert!(before.iter().all(|(domain, holder)| world.locks.get(domain) == Some(holder)), "a domain has moved");
     assert_eq!(world.locks.len(), 1000, "all run again");
 }
