@@ -47,11 +47,19 @@ for shell in bash zsh fish; do
     equal "a script's completions" "$(${shell}_completes node-drain --e)" --end
 done
 
-echo 'they are not removed under a running domain, and leave what was there before'
+echo 'they are not removed under a running domain or target, and leave what was there before'
 remove='dpkg --force-depends --purge fivenines-xen fivenines-vg fivenines-cluster fivenines-aoe'
 fails 1 there "mkdir /run/xen-domctl; : >/run/xen-domctl/web.cfg; $remove"
 grep -q 'guests may need this host' "$tmp/err" || fail "$(cat "$tmp/err")"
-there "rm /run/xen-domctl/web.cfg; xm help >/dev/null && $remove" >"$tmp/dpkg.log" 2>&1 || fail "$(cat "$tmp/dpkg.log")"
+there 'rm /run/xen-domctl/web.cfg; truncate -s 1M /run/disk'
+# The target runs until the shell ends.
+exports='mkfifo /run/ready; vblade --ready-fd 3 0 0 eth1 /run/disk 3>/run/ready & read -r _ </run/ready; rm /run/ready'
+netns target
+netns client
+veth target client
+fails 1 nsenter --net="/run/netns/$(ns target)" unshare --pid --fork --mount-proc="$tmp/root/proc" chroot "$tmp/root" sh -c "$exports; $remove"
+grep -q 'guests may need this host' "$tmp/err" || fail "$(cat "$tmp/err")"
+there "xm help >/dev/null && $remove" >"$tmp/dpkg.log" 2>&1 || fail "$(cat "$tmp/dpkg.log")"
 equal 'programs and diversions' "$(originals)" "$before"
 equal 'what is left' "$(there 'ls -d /etc/cluster /etc/systemd/system/*/fivenines* /etc/systemd/system/fivenines*/* /usr/*/fivenines 2>/dev/null' || :)" ''
 
