@@ -70,3 +70,13 @@ equal 'what was run' "$(cat "$tmp/upgraded")" "$net.1 apt-get upgrade"
 equal 'where the domains were' "$(tr '\n\t' '  ' <"$tmp/during")" "D_own granted $net.2 D_web granted $net.2 "
 wait_for 20 runs web 1
 wait_for 20 runs own 1
+
+echo 'the line that it has printed does its own host'
+wait_for 20 no_key
+fails 2 on 2 "$top/scripts/rolling-upgrade" true "$net.2"
+line=$(tail -n 1 "$tmp/upgrade.log")
+equal 'that line' "$line" "rolling-upgrade 'apt-get upgrade' $net.2"
+echo >"$tmp/finish" &
+cleanup "end $!"
+on 1 env PAUSE=0.2 RSH="$tmp/rsh" sh -c "$top/scripts/$line" 2>"$tmp/err" || fail "$(cat "$tmp/err")"
+equal 'what was run' "$(tail -n +2 "$tmp/upgraded")" "$net.2 apt-get upgrade"
