@@ -74,10 +74,24 @@ only "$a" "$b" "$c"
 killed vgck --updatemetadata v
 only "$a" "$b"
 killed vgrename v w
-# These write as lvcreate does, and LVM2 has read each of its steps above.
-readers=ours
 killed vgchange --addtag t w
 killed lvchange --addtag t w/old
 killed lvextend -l +2 w/old
 killed lvreduce -l 1 w/old
 killed lvrename w old other
+
+# Groups and physical volumes come and go whole.
+state() { $1 vgs --noheadings --separator ' ' -o vg_name,vg_attr,pv_count,lv_count 2>/dev/null; }
+# As with LVM2, a disk is marked as used before its group is there, and until after it is gone. Then it takes -ff.
+settle() {
+    if vg-tool vgs w; then vg-tool lvcreate -an -l 1 -n next w; else vg-tool pvcreate -ff -y "$a" "$b"; fi
+}
+for volume in $(ours lvs --noheadings -o lv_name w); do ours lvremove -q -y "w/$volume"; done
+killed vgremove w
+killed vgcreate w "$a" "$b"
+ours vgremove -q w
+state() { $1 pvs --noheadings -o pv_name 2>/dev/null; }
+fewest=2
+killed pvremove "$a"
+# shellcheck disable=SC2086 # options
+killed pvcreate $small "$a"

@@ -19,7 +19,7 @@ state() {
 
 # killed COMMAND...: kills vg-tool before each of its writes to the disks. What is left must be the state before the
 # command or after it, for each of $readers, and `settle' must succeed. In the end the command has run completely.
-readers='ours lvm2'
+readers='ours lvm2' fewest=4
 killed() {
     save
     old=$(state ours)
@@ -40,7 +40,7 @@ killed() {
         settle >"$tmp/out" 2>&1 || fail "$*: write $write: no change after the crash: $(cat "$tmp/out")"
         write=$((write + 1))
     done
-    [ "$write" -gt 3 ] || fail "$*: only $((write - 1)) writes"
+    [ "$write" -ge "$fewest" ] || fail "$*: only $((write - 1)) writes"
     equal "$*: in the end" "$(state ours)" "$new"
 }
 
