@@ -48,7 +48,7 @@ began=$(date +%s)
 hosts_up 2 --system "$system" --mem 1536 --disk 5G
 cleanup '[ "$status" = 0 ] || for host in node1 node2; do on $host "cluster-stat; journalctl -n 60 || :"; done'
 "$LAB" net ip address add 192.0.2.254/24 dev public
-COMPRESSION=1 "$top/scripts/package" --built "$lab_bin" --out "$tmp/packages" >/dev/null 2>&1
+COMPRESSION=1 "$top/scripts/package" --from "file://$top" --built "$lab_bin" --out "$tmp/packages" >/dev/null 2>&1
 
 step 'what the README takes for granted: names, networks and a spare disk'
 prepares() {
