@@ -4,7 +4,7 @@
 . "$(dirname -- "$0")/lib.sh"
 . "$(dirname -- "$0")/lib-lab.sh"
 . "$(dirname -- "$0")/guests.inc"
-hosts_up 2 --no-xen --disk 64M --disk 512M
+hosts_up 2 --no-xen --disk 64M --disk 1G
 a_group
 
 # things: all that these programs could leave on node1.
@@ -106,3 +106,10 @@ equal 'its file' "$(sed 's/"[0-9a-f-]\{36\}"/UUID/; s/mac=[0-9a-f:]\{17\}/MAC/' 
 uuid = UUID
 vif = [ 'MAC, bridge=xenbr0' ]
 disk = [ 'phy:/dev/vg/copy0,xvda,w', \"vdev=xvdb, target=/dev/vg/copy1\", '/srv/cd.iso,,xvdc,cdrom' ]"
+
+echo "a larger clone of an XFS, as the paper's, and no address"
+on node1 'set -e; vg-tool lvcreate -q -y -n virgin -L 300M vg; mkfs.xfs -q /dev/vg/virgin; mount -t xfs /dev/vg/virgin /mnt; cd /mnt
+    mkdir bin sbin etc; cp /usr/bin/busybox bin/sh; ln -s /bin/sh sbin/init; cd /; umount /mnt; vg-tool lvchange -an vg/virgin'
+on node1 'domu-new paper --from vg/virgin --size 400M --no-enroll && vg-tool lvchange -aey vg/paper_mirror1'
+equal 'the guest' "$(on node1 'mount -t xfs -o ro /dev/vg/paper_mirror1 /mnt; cd /mnt; cut -d " " -f 2,3 etc/fstab
+    tail -n 1 etc/network/interfaces; df -Pm . | awk "END { print (\$2 > 310) }"' | xargs)" '/ xfs iface eth0 inet dhcp 1'
