@@ -122,6 +122,10 @@ vg-tool lvcreate -q -T -L 2M --poolmetadataspare n -V 1M -n t v/p
 put t old
 image
 killed thinremove empty lvremove -y v/t
+data=old
+thin() { echo "=$(got t)"; }
+killed thincreate thin lvcreate -V 1M -n u -T v/p
+killed pooldata thin lvextend -L 3M v/p
 data='newest old'
 killed thinsnapshot 'apart t s' lvcreate -s -n s v/t
 data=768
