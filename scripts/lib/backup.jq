@@ -50,6 +50,8 @@ def plan($name; $targets; $given; $found; $note):
     | ($own | group_by(.copy.array // .lv_full_name) | map(source_first)) as $parts
     | ($own | map(.host) | unique) as $hosts
     | if $parts == [] then "has no volume of its own" | refuse else . end
+    | (first($parts[][0] | select($domain.running and (.lv_attr[0:1] | ascii_downcase) == "s")
+             | "its disk \(.lv_full_name) is a snapshot, and cannot have one: shut the domain down first" | refuse) // .)
     | {
         state: ($domain.state // ""),
         sources: [$parts[][0] | "\(.lv_full_name):\(.lv_size)"],
