@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use crate::cause::without_numbers;
 use crate::home::{Home, Priority};
 
 static HOME: OnceLock<Home> = OnceLock::new();
@@ -48,7 +47,7 @@ pub fn warn(message: Arguments<'_>) {
 pub fn at(priority: Priority, message: Arguments<'_>) {
     let program = PROGRAM.get().map_or_else(String::new, |program| format!("{program}: "));
     let mut line = program.clone();
-    for c in without_numbers(&message.to_string()).chars() {
+    for c in message.to_string().chars() {
         if c.is_control() && c != '\n' && c != '\t' {
             line.extend(c.escape_default());
         } else {
