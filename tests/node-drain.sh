@@ -49,6 +49,17 @@ on 1 node-drain --move 5
 wait_for 30 has_left web
 equal 'what the cluster wants, and where db is' "$(kept web) $(place db)" 'up '
 
+echo 'guests that do not shut down are all asked at once, and destroyed after their time'
+rm "$tmp/h1/run/.xend.stopped"
+on 1 node-drain --end
+guest deaf 64 vg/template
+for domain in db deaf; do on 1 xen-domctl create "$tmp/$domain.cfg"; done
+: >"$tmp/h1/xl/log"
+: >"$tmp/h1/xl/hold-shutdown"
+on 1 node-drain --move 0 --stop 3
+rm "$tmp/h1/xl/hold-shutdown"
+equal 'what xl was asked' "$(grep -o '^shutdown\|^destroy' "$tmp/h1/xl/log" | xargs)" 'shutdown shutdown destroy destroy'
+
 echo "a person's maintenance does not end with the boot"
 rm "$tmp/h1/run/.xend.stopped"
 on 1 node-drain --end
