@@ -68,3 +68,13 @@ on 1 node-drain
 rm "$tmp/h1/run/.xend.stopped"
 on 1 node-drain --end
 on 2 xen-domctl maintenance "$net.1"
+
+echo 'without cluster-join the guests are shut down, but only if the host goes down'
+# shellcheck disable=SC2016 # for that script
+printf '#!/bin/sh\necho "$*" >"$0.log"\n' >"$tmp/bin/plain-xl"
+chmod +x "$tmp/bin/plain-xl"
+alone() { on 1 env CLUSTER_SOCKET="$tmp/none" XL="$tmp/bin/plain-xl" node-drain "$@"; }
+fails 2 alone
+grep -q 'cluster-join does not answer, so the domains stay' "$tmp/err" || fail "$(cat "$tmp/err")"
+alone --if-going-down
+equal 'what xl was asked' "$(cat "$tmp/bin/plain-xl.log")" 'shutdown -a -w -F'
