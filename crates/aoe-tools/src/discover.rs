@@ -65,7 +65,7 @@ fn starts_with(argument: &OsStr, beginning: &str) -> bool {
     argument.as_encoded_bytes().starts_with(beginning.as_bytes())
 }
 
-/// Runs the program. Without --interface it ignores its arguments, like the original.
+/// Runs the program. Without --interface it ignores its arguments, like the original, but refuses a mistyped option.
 ///
 /// # Errors
 /// The driver refuses the command, or an interface fails.

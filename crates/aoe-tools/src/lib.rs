@@ -42,8 +42,8 @@ pub fn called(usual: &'static str, original: &'static str) -> &'static str {
     if name == Some(OsStr::new(original)) { original } else { usual }
 }
 
-/// Runs a program. Handles `--help`, `help` and `--version` if one of them is the only argument. After an error the exit status
-/// is 1, as in the originals.
+/// Runs a program. Handles `--help`, `help` and `--version` if one of them is the only argument. After an error the exit
+/// status is 1, as in the originals.
 ///
 /// # Errors
 /// Standard output is closed.
