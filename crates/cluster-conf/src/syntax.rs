@@ -1,4 +1,4 @@
-//! Parses XML, and tells a person who has edited it by hand what is wrong.
+//! Parses the XML of cluster.conf. An error names the likely mistake, such as a missing quote.
 
 use roxmltree::{Document, Error, TextPos};
 
