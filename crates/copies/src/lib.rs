@@ -26,6 +26,7 @@ mod medium;
 pub mod mirror;
 pub mod partitions;
 mod record;
+mod replaced;
 pub mod start;
 pub mod superblock;
 
@@ -34,4 +35,5 @@ pub use fill::Fill;
 pub use keeper::{Keeper, grown};
 pub use medium::Medium;
 pub use record::{Copy, Entry, Last, PREFIX, Record, Single, entries, key, with_legs};
+pub use replaced::REPLACED;
 pub use superblock::Superblock;

@@ -66,6 +66,10 @@ pub struct Copy {
     /// Before this resync the copy was current, so it has all writes that were reported as done.
     #[serde(default, skip_serializing_if = "is_false")]
     pub was_whole: bool,
+    /// A new disk has taken the place of this old copy's disk. Nothing that is on it counts, nor does a device that still
+    /// maps the former disk.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub replaced: bool,
     /// When this old copy was attached to the guest again, in seconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attached: Option<u64>,
@@ -177,7 +181,7 @@ impl Record {
         let mut record = self.clone();
         for copy in record.copies.iter_mut().filter(|copy| copy.id == id && copy.current != current) {
             (copy.current, copy.resync, copy.since, copy.why) = (current, false, now, why.into());
-            (copy.was_whole, copy.attached, copy.fill) = (false, None, None);
+            (copy.was_whole, copy.replaced, copy.attached, copy.fill) = (false, false, None, None);
         }
         record
     }

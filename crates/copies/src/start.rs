@@ -180,6 +180,7 @@ fn choose_in(
         (copy.volume, copy.id, copy.array) = (volume.name.clone(), volume.id.clone(), array.to_owned());
         (copy.current, copy.disk) = (is_current, volume.disk.clone());
         (copy.attached, copy.fill) = (None, None);
+        copy.replaced &= !is_current;
         copy.resync = filled.iter().any(|(filled, _)| filled.id == volume.id);
         copy.was_whole = copy.resync && old.is_some_and(|old| old.array == array && (old.current || old.was_whole));
         let why = match &volume.state {

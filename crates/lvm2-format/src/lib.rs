@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! sector 0..3   label: id, size, where the data and the metadata areas are        [Label]
+//! sector 7      stamp: only on a disk that was given the id of another one        [Identity]
 //! area          header: which text is committed                                   [mda::Header]
 //!               ring: the committed text, and room for the next
 //! text          the volume group: its physical and logical volumes                [Vg]
@@ -15,6 +16,7 @@ mod bytes;
 mod crc;
 pub mod family;
 mod id;
+pub mod identity;
 pub mod label;
 pub mod mda;
 pub mod mirrored;
@@ -25,6 +27,7 @@ pub mod vg;
 
 pub use crc::{crc, crc_of_pieces};
 pub use id::{BadId, Id};
+pub use identity::Identity;
 pub use label::{Label, LabelError, Region};
 pub use mda::MdaError;
 pub use vg::{Area, Lv, Mapping, Pv, ReadError, Segment, Vg};

@@ -13,6 +13,7 @@ use lvm2_format::{Id, Vg};
 use crate::conf::Conf;
 use crate::dev::member::{Checks, Whole};
 use crate::dev::{self, Device, Filter};
+use crate::replaced::is_replaced;
 use crate::scan::{Content, Found, Texts};
 use crate::stop::{Result, Stop};
 
@@ -39,6 +40,8 @@ pub struct Group {
     pub devices: Vec<Option<usize>>,
     /// Indexes of devices that have old metadata of the group and no longer belong to it.
     pub outdated: Vec<usize>,
+    /// The ids of the physical volumes whose device is not the disk that their extents were written to.
+    pub replaced: Vec<Id>,
     pub warnings: Vec<String>,
     /// A contradiction on the disks that forbids to change the group.
     pub unsafe_to_change: Option<String>,
@@ -118,11 +121,14 @@ impl World {
 
 impl Group {
     /// Indexes of missing physical volumes. One that was missing during an earlier change is marked in
-    /// the metadata, and counts as missing while a volume lies on it: its data may be old.
+    /// the metadata, and counts as missing while a volume lies on it: its data may be old. So does a replaced one.
     #[must_use]
     pub fn missing(&self) -> Vec<usize> {
         let used = self.vg.used();
-        let marked = |index: usize| self.vg.pvs[index].flags.has("MISSING") || self.vg.pvs[index].status.has("MISSING");
+        let marked = |index: usize| {
+            let pv = &self.vg.pvs[index];
+            pv.flags.has("MISSING") || pv.status.has("MISSING") || self.replaced.contains(&pv.id)
+        };
         (0..self.devices.len())
             .filter(|index| {
                 self.devices[*index].is_none() || (marked(*index) && used.iter().any(|(pv, _, _)| pv == index))
@@ -222,6 +228,7 @@ fn group(vg: &Rc<Vg>, pvs: &[Found], by_id: &HashMap<Id, usize>, duplicates: &[F
     let mut group = Group {
         devices,
         outdated: Vec::new(),
+        replaced: Vec::new(),
         warnings: Vec::new(),
         unsafe_to_change: None,
         unsettled: false,
@@ -278,6 +285,17 @@ fn group(vg: &Rc<Vg>, pvs: &[Found], by_id: &HashMap<Id, usize>, duplicates: &[F
     for index in group.missing().into_iter().filter(|index| group.devices[*index].is_some()) {
         let id = vg.pvs[index].id;
         group.warnings.push(format!("WARNING: VG {name} was previously updated while PV {id} was missing."));
+    }
+    let used = vg.used();
+    for (index, pv) in vg.pvs.iter().enumerate().filter(|(index, _)| used.iter().any(|(pv, ..)| pv == index)) {
+        if let Some(found) = group.devices[index].map(|at| &pvs[at]).filter(|found| is_replaced(pv, found)) {
+            group.replaced.push(pv.id);
+            group.warnings.push(format!(
+                "WARNING: {} has the id of PV {}, but not its data. To use it in that place: vgcfgrestore {name}",
+                found.device.name(),
+                pv.id
+            ));
+        }
     }
     if duplicates.iter().any(|other| vg.pvs.iter().any(|pv| pv.id == other.label.id)) {
         let cause = format!("Cannot update volume group {name} with duplicate PV devices.");

@@ -61,6 +61,7 @@ mod owner;
 mod progress;
 mod ranges;
 mod removal;
+mod replaced;
 mod report;
 mod resize;
 mod restack;

@@ -144,11 +144,12 @@ impl Opened {
         std::mem::replace(&mut group.vg, Rc::new(vg))
     }
 
-    /// Makes `vg` fit for being written without the disks that this host does not find.
+    /// Makes `vg` fit for being written without the disks that this host does not find, or that were replaced.
     #[must_use]
     pub fn with_missing(&self, vg: Vg) -> Vg {
         let group = self.group();
-        let gone = group.vg.pvs.iter().zip(&group.devices).filter(|(_, device)| device.is_none());
+        let pvs = group.vg.pvs.iter().zip(&group.devices);
+        let gone = pvs.filter(|(pv, device)| device.is_none() || group.replaced.contains(&pv.id));
         let vg = gone.fold(vg, |vg, (pv, _)| lvm2_edit::mark_missing(vg, pv.id, true));
         // A host may have died after it committed the next number to a missing disk alone. If that disk comes back,
         // its text must be the older one.

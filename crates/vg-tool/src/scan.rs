@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use lvm2_format::label::{Label, LabelError};
 use lvm2_format::mda::Header;
-use lvm2_format::{Region, SECTOR, Vg};
+use lvm2_format::{Identity, Region, SECTOR, Vg};
 
 use crate::dev::member::{Checks, is_inside_member};
 use crate::dev::{Device, Disk, md};
@@ -22,6 +22,7 @@ pub struct Found {
     /// The device's size in bytes as the kernel says it.
     pub size: u64,
     pub label: Label,
+    pub identity: Identity,
     pub areas: Vec<Area>,
 }
 
@@ -96,7 +97,8 @@ impl Texts {
             return Ok(Content::Member);
         }
         let areas = label.metadata.iter().map(|region| self.area(&disk, &start, *region)).collect();
-        let found = Found { device: device.clone(), size: disk.size(), label, areas };
+        let identity = Identity::of(&label, &start);
+        let found = Found { device: device.clone(), size: disk.size(), label, identity, areas };
         Ok(Content::PhysicalVolume(Box::new(found)))
     }
 

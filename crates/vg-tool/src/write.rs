@@ -8,7 +8,7 @@ use crate::groups::World;
 use crate::lock::Cluster;
 use crate::session::Session;
 use crate::stop::{Result, Stop};
-use crate::{archive, backup};
+use crate::{archive, backup, replaced};
 
 /// Writes the group with the next sequence number to all its disks.
 ///
@@ -37,7 +37,7 @@ fn write_with(
             pv.flags.set(lvm2_format::vg::PV_FLAGS, "MISSING", false);
         }
     }
-    let mut writer = open(world, &devices.into_iter().flatten().collect::<Vec<_>>())?;
+    let mut writer = open(world, &replaced::adopt(session, world, vg)?)?;
     writer.set_used(true);
     let description = format!("Write from {}.", session.host.command);
     writer.commit(vg, &session.host, &description, session.say, lock)

@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use lvm2_format::{Label, crc};
+use lvm2_format::{Identity, Label, crc};
 
 fuzz_target!(|bytes: &[u8]| {
     let _ = Label::find(bytes);
@@ -17,6 +17,9 @@ fuzz_target!(|bytes: &[u8]| {
     sector[16..20].copy_from_slice(&sum.to_le_bytes());
     let Ok(label) = Label::parse(1, &sector) else { return };
     assert!(!label.data.is_empty());
+    let stamp = [&[0; 3584][..], b"fivenines stamp ", label.id.as_bytes(), &bytes[length..]].concat();
+    let identity = Identity::of(&label, &stamp);
+    assert_eq!(identity.to_string().parse(), Ok(identity));
     if let Ok(written) = label.encode() {
         assert_eq!(Label::parse(1, &written).as_ref(), Ok(&label));
     }

@@ -9,7 +9,7 @@ mod rejoin;
 
 pub use health::{Health, Top};
 use nines_proto::ctl::{Client, ClientError, KeyEntry};
-pub use rejoin::{RAID_HEADER, needs_rebuild};
+pub use rejoin::{RAID_HEADER, events, needs_rebuild};
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
 

@@ -12,6 +12,12 @@ fn read(header: &[u8; RAID_HEADER]) -> Option<(u64, bool)> {
     header.starts_with(MAGIC).then_some((events, header[24..] != [0; 8]))
 }
 
+/// The count of events of a leg. `None`: it has no superblock.
+#[must_use]
+pub fn events(header: &[u8; RAID_HEADER]) -> Option<u64> {
+    read(header).map(|(events, _)| events)
+}
+
 /// Whether everything has to be copied to the leg with the header `old`, from the one with the header `current`.
 #[must_use]
 pub fn needs_rebuild(old: &[u8; RAID_HEADER], current: &[u8; RAID_HEADER]) -> bool {

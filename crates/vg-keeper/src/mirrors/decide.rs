@@ -79,6 +79,9 @@ impl Situation<'_> {
         if leg.parts().any(|id| self.is_broken(id)) {
             return Some("its disk failed");
         }
+        if leg.copy.replaced {
+            return Some(copies::REPLACED);
+        }
         self.known.vacated.contains(&leg.copy.home).then_some("its host is in maintenance")
     }
 

@@ -200,11 +200,12 @@ impl Activation<'_> {
     }
 
     fn usable(&self, vg: &Vg, mirrored: &Mirrored<'_>, record: &Record<'_>, top: Option<&Top>) -> Result<Vec<bool>> {
-        let is_usable = |leg: &Leg<'_>| {
+        let is_usable = |(index, leg): (usize, &Leg<'_>)| {
             let states = leg.parts().map(|part| self.state_of(vg, part, top)).collect::<Result<Vec<_>>>()?;
-            Ok(states.into_iter().all(State::is_usable))
+            let maps_former_disk = record.is_replaced(index) && states.contains(&State::Running);
+            Ok(!maps_former_disk && states.into_iter().all(State::is_usable))
         };
-        let usable = mirrored.legs.iter().map(is_usable).collect::<Result<Vec<_>>>()?;
+        let usable = mirrored.legs.iter().enumerate().map(is_usable).collect::<Result<Vec<_>>>()?;
         // A leg rests only beside a current one. Otherwise a person may need it.
         let has_current = usable.iter().enumerate().any(|(index, usable)| *usable && !record.is_old(index));
         let rests = |index| has_current && record.rests(index);

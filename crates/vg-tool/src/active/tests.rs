@@ -124,6 +124,7 @@ fn group() -> (World, Group) {
         device,
         size: 64 << 20,
         label: lvm2_format::Label::find(&head).unwrap(),
+        identity: lvm2_format::Identity::find(&head).unwrap(),
         areas: Vec::new(),
     };
     let world = World {
@@ -138,6 +139,7 @@ fn group() -> (World, Group) {
         vg,
         devices: vec![Some(0)],
         outdated: Vec::new(),
+        replaced: Vec::new(),
         warnings: Vec::new(),
         unsafe_to_change: None,
         unsettled: false,

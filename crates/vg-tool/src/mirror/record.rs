@@ -69,6 +69,10 @@ impl<'a> Record<'a> {
         self.mirror.legs[leg].rests
     }
 
+    pub fn is_replaced(&self, leg: usize) -> bool {
+        self.mirror.legs[leg].copy.replaced
+    }
+
     pub fn needs_rebuild(&self, leg: usize) -> bool {
         self.mirror.legs[leg].rebuild
     }
@@ -97,8 +101,12 @@ impl<'a> Record<'a> {
             Ok(_) if is_mirror && !self.has_current() => Err(Unusable::Unknown),
             chosen => chosen,
         };
+        order.sort_by_key(|leg| self.is_replaced(*leg));
         self.mirror = match (chosen, stale) {
             (Ok(next), _) => next,
+            (Err(_), _) if self.is_replaced(order[0]) => {
+                return Err(Stop::failed(format_args!("Refusing activation of {name}: no leg with data is in reach.")));
+            }
             (Err(_), Some(reason)) => self.mirror.accepting(order[0], now(), reason),
             (Err(why), None) => return Err(self.refusal(&why, order[0])),
         };
@@ -129,6 +137,7 @@ impl<'a> Record<'a> {
     pub fn write(mut self, order: &[usize], rebuilt: &[usize], has_log: bool) -> Result<()> {
         for (index, leg) in self.mirror.legs.iter_mut().enumerate() {
             leg.rebuild |= rebuilt.contains(&index);
+            leg.copy.replaced &= !order.contains(&index);
             // Type `mirror` writes regions that may differ to its first leg alone.
             if self.mirrored.kind == Kind::Mirror && index != order[0] {
                 leg.mark(false, now(), "it is being compared with the first leg");

@@ -189,6 +189,10 @@ fn prepare(domain: &str, copy: &Copy, newest: &Newest, overwrite: bool, used: &U
         ))
         .into());
     }
+    if copy.replaced {
+        // md would believe the superblock, and copy only what its bitmap lists.
+        return Superblock::erase(&Disk::open(path.as_ref(), true, false)?).context(path);
+    }
     // Before the guest has noted the loss of this copy, both copies look as if they had the same data.
     if !newest.await_loss_of(&own)? {
         return Err(

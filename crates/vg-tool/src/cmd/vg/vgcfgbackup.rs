@@ -61,7 +61,9 @@ fn back_up(session: &Session, name: &str, file: Option<&Path>) -> Result<()> {
     let group = world.group(name)?;
     session.check_access(&group.vg)?;
     check_known(&group.vg, "back up")?;
-    let missing = group.missing();
+    let mut missing = group.missing();
+    // The backup may be wanted for the vgcfgrestore that puts a new disk to use.
+    missing.retain(|index| !group.replaced.contains(&group.vg.pvs[*index].id));
     let mut vg = missing.iter().fold(Vg::clone(&group.vg), |vg, index| mark_missing(vg, group.vg.pvs[*index].id, true));
     for (index, pv) in vg.pvs.iter_mut().enumerate() {
         pv.device = group.device_name(&world, index);

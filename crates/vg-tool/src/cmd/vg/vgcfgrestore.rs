@@ -18,7 +18,7 @@ use crate::{archive, target};
 pub const COMMAND: Command = Command {
     name: "vgcfgrestore",
     about: "write the metadata of a volume group back from a file",
-    usage: "[-f FILE] [--force] VG, or -l VG, or -l -f FILE",
+    usage: "[-f FILE] [--force] [--has-data DEVICE] VG, or -l VG, or -l -f FILE",
     examples: &[
         ("vgcfgrestore -l pool", "this host's files of the group, and the command that wrote each"),
         ("vgcfgrestore -f /etc/lvm/archive/pool_00007-1234.vg pool", "undo that command and all later ones"),
@@ -27,6 +27,7 @@ pub const COMMAND: Command = Command {
         opt("file", Some('f'), Some("FILE"), "the file to read; default /etc/lvm/backup/VG"),
         opt("list", Some('l'), None, "describe the files, and change nothing"),
         opt("force", None, None, "also with thin volumes, or with active volumes whose metadata is lost"),
+        opt("has-data", None, Some("DEVICE"), "pvcreate --uuid has labelled this disk, but its copies are intact"),
     ]],
     run,
 };

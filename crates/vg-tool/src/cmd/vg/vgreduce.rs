@@ -81,8 +81,10 @@ fn remove_missing(session: &Session, name: &str) -> Result<u8> {
     let removed = change_opened(session, opened, |opened| {
         let old = opened.vg();
         let group = opened.group();
-        let (back, gone): (Vec<usize>, Vec<usize>) =
-            group.missing().into_iter().partition(|index| group.devices[*index].is_some());
+        let (back, gone): (Vec<usize>, Vec<usize>) = group
+            .missing()
+            .into_iter()
+            .partition(|index| group.devices[*index].is_some() && !group.replaced.contains(&old.pvs[*index].id));
         // A disk that is back keeps its volumes.
         for index in back {
             let device = group.device_name(&opened.world, index);

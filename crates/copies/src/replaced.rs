@@ -1,0 +1,75 @@
+//! A copy is in sync only on the disk that it was written to. These are the records after a new disk has taken the
+//! place of an old one. `lost` has the ids of the volumes on it.
+
+use crate::mirror::Mirror;
+use crate::{Copy, Last, Record};
+
+/// The reason in the record of such a copy.
+pub const REPLACED: &str = "its disk was replaced";
+
+impl Copy {
+    fn replace(&mut self, now: u64) {
+        self.since = if self.current { now } else { self.since };
+        (self.current, self.resync, self.was_whole, self.replaced) = (false, false, false, true);
+        (self.attached, self.fill, self.why) = (None, None, REPLACED.into());
+    }
+}
+
+impl Record {
+    /// # Errors
+    /// No current copy of an array would be left.
+    pub fn after_replacing(&self, lost: &[String], now: u64) -> Result<Self, Last> {
+        let mut next = self.clone();
+        next.copies.iter_mut().filter(|copy| lost.contains(&copy.id)).for_each(|copy| copy.replace(now));
+        let has_source = |copy: &Copy| !lost.contains(&copy.id) || next.partners(copy).next().is_some();
+        if next.copies.iter().all(has_source) { Ok(next) } else { Err(Last) }
+    }
+}
+
+impl Mirror {
+    /// # Errors
+    /// No current leg would be left.
+    pub fn after_replacing(&self, lost: &[String], now: u64) -> Result<Self, Last> {
+        let (mut next, mut any) = (self.clone(), false);
+        for leg in next.legs.iter_mut().filter(|leg| leg.parts().any(|id| lost.contains(id))) {
+            leg.copy.replace(now);
+            (leg.rebuild, any) = (true, true);
+        }
+        // Type `mirror` copies everything only after its log was cleared.
+        next.log_is_old |= any || self.log.as_ref().is_some_and(|log| lost.contains(log));
+        if any && next.legs.iter().all(|leg| !leg.copy.current) { Err(Last) } else { Ok(next) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mirror::Leg;
+
+    fn copies(second_is_current: bool) -> Vec<Copy> {
+        let copy = |id: &str, current| Copy { id: id.into(), current, resync: !current, ..Copy::default() };
+        vec![copy("a", true), copy("b", second_is_current)]
+    }
+
+    #[test]
+    fn a_half_on_a_new_disk_is_old_and_the_record_says_why() {
+        let record = Record { copies: copies(false), ..Record::default() };
+        let next = record.after_replacing(&["b".into()], 9).unwrap();
+        let text = r#"{"volume":"","id":"b","array":"","current":false,"replaced":true,"disk":"","since":0,"why":"its disk was replaced"}"#;
+        assert_eq!(serde_json::to_string(&next.copies[1]).unwrap(), text);
+        assert_eq!(serde_json::from_str::<Copy>(text).unwrap(), next.copies[1]);
+        assert!(!next.with_whole("b", 10).copies[1].replaced);
+        assert_eq!(record.after_replacing(&["a".into()], 9), Err(Last));
+        assert_eq!(record.after_replacing(&["c".into()], 9), Ok(record));
+    }
+
+    #[test]
+    fn a_leg_with_any_part_on_a_new_disk_is_copied_whole() {
+        let leg = |copy: Copy| Leg { meta: Some(format!("{}-meta", copy.id)), copy, ..Leg::default() };
+        let mirror = Mirror { legs: copies(true).into_iter().map(leg).collect(), ..Mirror::default() };
+        let next = mirror.after_replacing(&["a-meta".into()], 9).unwrap();
+        let states: Vec<_> = next.legs.iter().map(|leg| (leg.copy.current, leg.rebuild)).collect();
+        assert_eq!((states, next.log_is_old), (vec![(false, true), (true, false)], true));
+        assert_eq!(next.after_replacing(&["b".into()], 9), Err(Last));
+    }
+}

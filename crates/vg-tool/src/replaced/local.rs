@@ -1,0 +1,51 @@
+//! A group that is not clustered has no record of its legs. There the kernel copies the first leg of a mirrored volume
+//! over the others if the volume looks new. So a leg with data becomes the first one, and the volume is made to look new.
+
+use copies::mirror::RAID_HEADER;
+use lvm2_edit::disks;
+use lvm2_format::mirrored::{Leg, Mirrored};
+use lvm2_format::{Lv, Vg};
+
+use crate::active::{clear_on_disk, read_on_disk};
+use crate::groups::World;
+use crate::inactive;
+use crate::session::Session;
+use crate::stop::Result;
+
+/// `blank` has the indexes of the replaced disks in [`Vg::pvs`].
+///
+/// # Errors
+/// Such a volume is active, or a disk cannot be written.
+pub fn resync(session: &Session, world: &World, vg: &mut Vg, blank: &[usize]) -> Result<()> {
+    let old = vg.clone();
+    let is_lost = |leg: &Leg<'_>| leg.parts().flat_map(|part| disks(&old, part)).any(|pv| blank.contains(&pv));
+    for (lv, mirrored) in old.lvs.iter().filter_map(|lv| Some((lv, Mirrored::of(&old, lv)?))) {
+        // The newest superblock of a leg of `raid1` counts. That leg may be on a disk that has only lost its label.
+        let mut legs = Vec::new();
+        for leg in &mirrored.legs {
+            let header = leg.meta.map(|meta| read_on_disk::<RAID_HEADER>(world, &old, meta)).transpose()?;
+            legs.push((leg, (header.as_ref().and_then(copies::mirror::events), !is_lost(leg))));
+        }
+        let is_blank = |(_, rank): &(_, (Option<u64>, bool))| *rank == (None, false);
+        if !legs.iter().any(is_blank) {
+            continue;
+        }
+        let source = legs.iter().rev().filter(|leg| !is_blank(leg)).max_by_key(|(_, rank)| *rank);
+        let Some((source, _)) = source else { continue };
+        inactive::everywhere(session, None, &old, &[lv])?;
+        let mut states = mirrored.legs.iter().filter_map(|leg| leg.meta).chain(mirrored.log);
+        states.try_for_each(|part| clear_on_disk(world, &old, part))?;
+        for (first, other) in mirrored.legs[0].parts().zip(source.parts()) {
+            take_extents(vg, first, other);
+            take_extents(vg, other, first);
+        }
+        session.say.warning(format_args!("{}/{} has a new disk, and resyncs when it is activated.", old.name, lv.name));
+    }
+    Ok(())
+}
+
+fn take_extents(vg: &mut Vg, part: &Lv, from: &Lv) {
+    if let Some(lv) = vg.lvs.iter_mut().find(|lv| lv.id == part.id) {
+        lv.segments.clone_from(&from.segments);
+    }
+}

@@ -1,0 +1,80 @@
+//! A disk that was given the id of another one has none of that disk's data. It counts as missing until the group's
+//! metadata is written to it. Before that write, the copies on it become old, and it gets a stamp (see
+//! `lvm2_format::identity`). A clustered group has the stamp in a tag too, in case the former disk comes back.
+
+mod local;
+mod records;
+
+use lvm2_format::identity::{Life, STAMP_AT, Stamp};
+use lvm2_format::{Pv, Vg};
+
+use crate::dev::{self, Disk};
+use crate::groups::World;
+use crate::host::Host;
+use crate::scan::Found;
+use crate::session::Session;
+use crate::stop::{Context, Result};
+
+/// The tag of a physical volume is this and the stamp of its disk.
+const TAG: &str = "vg-tool.stamp.";
+
+/// Whether `found` has the id of `pv`, and is not the disk that the group's volumes were written to.
+#[must_use]
+pub fn is_replaced(pv: &Pv, found: &Found) -> bool {
+    let recorded = pv.tags.iter().find_map(|tag| Stamp::parse(tag.strip_prefix(TAG)?.as_bytes()));
+    match found.identity.life {
+        Life::Unused => found.areas.iter().all(|area| area.text.is_none()),
+        life => recorded.is_some_and(|stamp| life != Life::Stamped(stamp)),
+    }
+}
+
+/// Prepares the replaced disks of `vg`, which is about to be written. Returns the indexes in [`World::pvs`] of the disks
+/// to write it to. A replaced disk that is marked as missing is left out, so it is still recognised later.
+///
+/// # Errors
+/// A mirror has its only current copy on such a disk, or the cluster has no majority.
+pub fn adopt(session: &Session, world: &World, vg: &mut Vg) -> Result<Vec<usize>> {
+    // A file that is restored may be older than the last stamp.
+    let now = world.groups.iter().find(|group| group.vg.id == vg.id).map_or(&vg.pvs, |group| &group.vg.pvs);
+    let (used, devices) = (vg.used(), world.devices_of(vg));
+    let present = devices.iter().enumerate().filter_map(|(index, device)| Some((index, (*device)?)));
+    let is_new = |(index, device): &(usize, usize)| {
+        let pv = now.iter().find(|pv| pv.id == vg.pvs[*index].id).unwrap_or(&vg.pvs[*index]);
+        used.iter().any(|(pv, ..)| pv == index) && is_replaced(pv, &world.pvs[*device])
+    };
+    let (mut new, known): (Vec<_>, Vec<_>) = present.partition(is_new);
+    new.retain(|(index, _)| !vg.pvs[*index].flags.has("MISSING"));
+
+    let intact = session.options.values("has-data").map(|path| Ok(world.pv_on(dev::find(&world.devices, path)?)));
+    let intact = intact.collect::<Result<Vec<_>>>()?;
+    let blank: Vec<_> =
+        new.iter().filter(|(_, device)| !intact.contains(&Some(*device))).map(|(index, _)| *index).collect();
+    match (blank.is_empty(), vg.is_clustered()) {
+        (true, _) => {}
+        (false, true) => records::mark_old(session, vg, &blank)?,
+        (false, false) => local::resync(session, world, vg, &blank)?,
+    }
+
+    let mut written = Vec::new();
+    for (index, device) in known.iter().chain(&new).copied() {
+        let found = &world.pvs[device];
+        let life = if new.contains(&(index, device)) { stamp(found)? } else { found.identity.life };
+        let (is_clustered, tags) = (vg.is_clustered(), &mut vg.pvs[index].tags);
+        tags.retain(|tag| !tag.starts_with(TAG));
+        if let (Life::Stamped(stamp), true) = (life, is_clustered) {
+            tags.push(format!("{TAG}{stamp}"));
+        }
+        written.push((index, device));
+    }
+    written.sort_unstable();
+    Ok(written.into_iter().map(|(_, device)| device).collect())
+}
+
+fn stamp(found: &Found) -> Result<Life> {
+    let (stamp, name) = (Stamp::from_random(Host::new_id()?), found.device.name());
+    let sector =
+        stamp.encode(&found.label).ok_or("has no room for a stamp; label it with vg-tool pvcreate").at(&name)?;
+    let disk = Disk::open(&found.device.path, true, false).at(&name)?;
+    disk.write(STAMP_AT, &sector).and_then(|()| disk.sync()).at(&name)?;
+    Ok(Life::Stamped(stamp))
+}
