@@ -11,7 +11,7 @@ tar -C "$top/tests" -c volumes | on node1 'tar -C /run -x'
 (cd /usr/lib/x86_64-linux-gnu && tar -ch liblvm2cmd.so.* libdevmapper-event-lvm2.so.* libdevmapper-event-lvm2snapshot.so) |
     on node1 'tar -C /usr/lib/x86_64-linux-gnu -x'
 a_cluster node1
-[ $# -gt 0 ] || set -- same data xfs clone-speed 'extender 2048'
+[ $# -gt 0 ] || set -- same data guards xfs clone-speed 'extender 2048'
 for name in "$@"; do
     script=volumes/${name%% *}.sh
     on node1 "sh /run/$script ${name#"${name%% *}"}" || fail "tests/$script"

@@ -47,9 +47,33 @@ equal "copies" "$(on 1 lvs --noheadings --separator , -o name,copy_state,copy_si
   two,old,1970-01-01 00:01:00 UTC,40'
 ctl 1 '{"id":1,"op":"delete","key":"xen/copies/web"}' >"$tmp/out"
 
+# LVM2 does not put its disks into a devices file, so it is said why the group is gone.
+mkdir "$LVM_SYSTEM_DIR/devices"
+echo VERSION=1.1.1 >"$LVM_SYSTEM_DIR/devices/system.devices"
+fails 5 on 1 vgs --config devices/use_devicesfile=1 v
+grep -q "lvmdevices --adddev $disk" "$tmp/err" || fail "$(cat "$tmp/err")"
+
 # LVM2 leaves the group alone, so it does not activate the volumes on every host.
 lvm2 lvs >"$tmp/out" 2>"$tmp/err" || :
 grep -q 'Skipping clustered VG v' "$tmp/err" || fail "LVM2 says: $(cat "$tmp/out" "$tmp/err")"
+
+# A copy that the cluster has recorded does not grow onto the disk of the other one.
+new_disk other 32M
+on 1 vgextend -q v "$disk"
+on 1 lvcreate -q -an -l 1 -n twin v "$disk" 2>/dev/null
+# shellcheck disable=SC2046 # two ids
+python3 -c 'import json, sys
+copies = [dict(volume="v/x", id=id, array="1", current=True, since=60) for id in sys.argv[1:]]
+print(json.dumps(dict(id=1, op="put", key="xen/copies/web", value=json.dumps(dict(generation=1, copies=copies)))))' \
+    $(on 1 lvs --noheadings -o vg_uuid,lv_uuid v/two v/twin | tr -d ' -') >"$tmp/put"
+ctl 1 "$(cat "$tmp/put")" >"$tmp/out"
+CLUSTER_SOCKET="$tmp/2.sock" denied 'is mirrored with v/twin' lvextend -l +15 v/two
+on 2 lvextend -q -t -l +15 v/one 2>/dev/null || fail "a volume that is no copy"
+ctl 1 '{"id":1,"op":"delete","key":"xen/copies/web"}' >"$tmp/out"
+on 1 lvremove -q v/twin
+on 1 vgreduce -q v "$disk"
+only "${disks% *}"
+disk=${disks# }
 
 # A change waits for a change by another node, and holds up nobody on its own host meanwhile.
 mkfifo "$tmp/end"
@@ -75,7 +99,7 @@ for number in 1 2 3 4; do
     done
 done
 for job in $jobs; do wait "$job" || fail "a change failed: $(cat "$tmp"/err?.?)"; done
-equal "all changes" "$(on 1 vgs --noheadings -o lv_count,vg_seqno v | tr -s ' ')" " 11 12"
+equal "all changes" "$(on 1 vgs --noheadings -o lv_count,vg_seqno v | tr -s ' ')" " 11 16"
 
 # A volume active on one node is not removed by the other.
 resource=$(on 1 lvs --noheadings -o vg_uuid,lv_uuid v/one | tr -d ' -')
@@ -87,6 +111,7 @@ grep -q "Logical volume v/one is busy on another node: $net.2 holds it EX (v/one
 export CLUSTER_SOCKET="$tmp/1.sock"
 elsewhere="Logical volume v/one is active on $net.2"
 denied "$elsewhere" vgchange -cn v
+denied "$elsewhere" lvremove -t -y v/one
 denied "$elsewhere" lvrename v one other
 denied "$elsewhere" vgrename v w
 denied 'must be active for this host alone' lvextend -r -l +1 v/one

@@ -98,3 +98,27 @@ only() {
     disks=$*
     lvm_conf ''
 }
+
+# bytes: a checksum of all disks, backups and archives.
+bytes() { find "$tmp"/*.img "$LVM_SYSTEM_DIR" -type f -exec cksum {} + | sort; }
+
+# untouched TOOL STATUS COMMAND...: the command ends with this status, and writes no byte.
+untouched() {
+    tool=$1 wanted=$2 before=$(bytes)
+    shift 2
+    fails "$wanted" "$tool" "$@" </dev/null
+    equal "after $tool $*" "$(bytes)" "$before"
+}
+
+# kept TEXT COMMAND...: LVM2 and vg-tool refuse it with this text, and write no byte.
+kept() {
+    text=$1
+    shift
+    for program in lvm2 ours; do
+        untouched $program 5 "$@"
+        grep -q -e "$text" "$tmp/err" || fail "$program $*: $(cat "$tmp/err")"
+    done
+}
+
+# field COMMAND...: a report of vg-tool, on one line.
+field() { ours "$@" --noheadings 2>/dev/null | xargs; }

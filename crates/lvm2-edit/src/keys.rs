@@ -50,7 +50,10 @@ pub(crate) fn find_mut<'a>(vg: &'a mut Vg, name: &str) -> Result<&'a mut Lv, Ref
 pub(crate) fn create_hidden(vg: Vg, new: NewVolume, within: &[Run]) -> Result<Vg, Refusal> {
     let (max_lv, name) = (vg.max_lv, new.name.clone());
     let mut vg = Vg { max_lv, ..create_volume(Vg { max_lv: 0, ..vg }, new, within)? };
-    find_mut(&mut vg, &name)?.status.set(LV_STATUS, "VISIBLE", false);
+    let lv = find_mut(&mut vg, &name)?;
+    lv.status.set(LV_STATUS, "VISIBLE", false);
+    // It follows the policy of the volume that it belongs to.
+    lv.allocation_policy = None;
     // LVM2 lists hidden volumes last.
     vg.lvs.sort_by_key(|lv| lv.name == name);
     Ok(vg)

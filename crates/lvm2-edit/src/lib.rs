@@ -4,6 +4,7 @@
 //!
 //! ```text
 //! space      which extents are free, and taking some of them
+//! policy     which of the free extents a volume may get
 //! length     how many extents a volume gets: bytes, extents or percent
 //! volume     create and remove logical volumes
 //! snapshot   create snapshots, and merge them
@@ -25,6 +26,7 @@ mod length;
 mod member;
 mod mirror;
 mod new_size;
+mod policy;
 mod property;
 mod refusal;
 mod rename;
@@ -40,6 +42,7 @@ pub use length::Length;
 pub use member::{Disk, add_pv, check_resizeable, mark_missing, remove_pv, volumes_on};
 pub use mirror::{Mirroring, Places, create_mirror, disks, longest_mirror, repair_mirror, resize_mirror};
 pub use new_size::{Amount, NewSize, Sign};
+pub use policy::{Alloc, Policy};
 pub use property::{GroupProperty, VolumeProperty, set_clustered, set_group, set_volume};
 pub use refusal::Refusal;
 pub use rename::{rename_group, rename_volume};

@@ -27,10 +27,12 @@ pub fn add_pv(mut vg: Vg, disk: Disk<'_>) -> Result<Vg, Refusal> {
         return Err(Refusal::TooManyPvs { max: vg.max_pv, vg: vg.name, device: disk.device.to_owned() });
     }
     let start = label.data_start() / 512;
-    let dev_size = disk.size / 512;
-    // A second metadata area lies at the end of the disk, behind the extents.
-    let behind: u64 = label.metadata.iter().filter(|area| area.offset / 512 >= start).map(|area| area.size / 512).sum();
-    let extents = dev_size.saturating_sub(start).saturating_sub(behind) / vg.extent_size;
+    // The label may leave the end of the disk to something else, or the disk has grown since.
+    let dev_size = if label.device_size == 0 { disk.size } else { disk.size.min(label.device_size) } / 512;
+    // A second metadata area lies behind the extents.
+    let end =
+        label.metadata.iter().map(|area| area.offset / 512).filter(|area| *area >= start).fold(dev_size, u64::min);
+    let extents = end.saturating_sub(start) / vg.extent_size;
     let pe_count = u32::try_from(extents).ok().filter(|count| *count > 0);
     let pe_count = pe_count.ok_or_else(|| Refusal::BadPvSize(disk.device.to_owned()))?;
     let bootloader = label.extension.as_ref().and_then(|extension| extension.bootloader.first());
@@ -125,6 +127,14 @@ mod tests {
         let vg = add_pv(group(), Disk { device: "/dev/b", size: 32 * MIB, label: &label(1) }).unwrap();
         let pv = &vg.pvs[1];
         assert_eq!((pv.key.as_str(), pv.pe_start, pv.pe_count), ("pv1", 2048, 7));
+    }
+
+    #[test]
+    fn extents_end_where_the_label_says_although_the_disk_is_larger() {
+        let count =
+            |label: &Label| add_pv(group(), Disk { device: "/dev/b", size: 64 * MIB, label }).unwrap().pvs[1].pe_count;
+        assert_eq!(count(&label(1)), 7, "at the second metadata area");
+        assert_eq!(count(&Label { device_size: 16 * MIB, metadata: Vec::new(), ..label(1) }), 3);
     }
 
     #[test]

@@ -4,6 +4,7 @@ use lvm2_format::mirrored::{Kind, Leg, Mirrored};
 use lvm2_format::{Id, Lv, Segment, Vg};
 
 use crate::keys::{create_hidden, find, find_mut};
+use crate::policy::{Alloc, Policy};
 use crate::refusal::Refusal;
 use crate::resize::{check_kind, resize_linear};
 use crate::space::{Run, free, total};
@@ -23,8 +24,6 @@ pub struct Mirroring {
     pub legs: usize,
     /// Whether type `mirror` gets a log on disk.
     pub has_log: bool,
-    /// Whether parts may share a disk if there are too few.
-    pub anywhere: bool,
 }
 
 /// The extents that a change may use, and the host of each physical volume of the group.
@@ -106,7 +105,8 @@ pub fn create_mirror(
         create_hidden(vg, NewVolume { id, extents, ..new.part(name.to_owned()) }, within)
     };
     let mut sets = places.apart(how.legs);
-    let is_crowded = how.anywhere && sets.len() < how.legs;
+    let anywhere = new.alloc.policy_for(&vg, None) == Policy::Anywhere;
+    let is_crowded = anywhere && sets.len() < how.legs;
     let (mut names, mut used) = (Vec::new(), Vec::new());
     let host = |runs: &[Run]| &places.hosts[runs[0].pv];
     for index in 0..how.legs {
@@ -133,7 +133,7 @@ pub fn create_mirror(
         let own = places.away_from(&vg, names.iter().filter_map(|(image, _)| vg.lv(image)));
         let within = match () {
             () if total(&free(&vg, &own)) >= bitmap => own,
-            () if how.anywhere => places.within.to_vec(),
+            () if anywhere => places.within.to_vec(),
             () => return Err(Refusal::NoRoomForLog(new.name)),
         };
         vg = add(vg, &log, bitmap, &within)?;
@@ -148,11 +148,7 @@ pub fn create_mirror(
     let region_size = REGION.min(1 << vg.extent_size.trailing_zeros()).max(smallest);
     let segment =
         Mirrored { kind: how.kind, region_size, legs, log: vg.lv(&log).filter(|_| how.has_log) }.segment(count);
-    let mut lv = new.into_lv(vec![segment]);
-    if how.anywhere {
-        lv.allocation_policy = Some("anywhere".into());
-    }
-    vg.insert_lv(lv);
+    vg.insert_lv(new.into_lv(vec![segment]));
     Ok(vg)
 }
 
@@ -164,7 +160,7 @@ fn mirrored<'a>(vg: &'a Vg, name: &str) -> Result<Mirrored<'a>, Refusal> {
 ///
 /// # Errors
 /// The volume is not mirrored, its bitmap is too small, or a host has too few free extents.
-pub fn resize_mirror(old: &Vg, name: &str, extents: u64, places: Places<'_>) -> Result<Vg, Refusal> {
+pub fn resize_mirror(old: &Vg, name: &str, extents: u64, places: Places<'_>, alloc: &Alloc) -> Result<Vg, Refusal> {
     let (mut vg, mirrored) = (old.clone(), mirrored(old, name)?);
     check_kind(old, find(old, name)?, extents)?;
     let room = |part: &Lv| old.sectors(part).saturating_sub(16).saturating_mul(512 * 8);
@@ -182,7 +178,7 @@ pub fn resize_mirror(old: &Vg, name: &str, extents: u64, places: Places<'_>) -> 
                 || own.iter().any(|pv| places.hosts[*pv] == places.hosts[run.pv]) && !taken.contains(&run.pv)
         };
         let within: Vec<_> = places.within.iter().filter(fits).copied().collect();
-        vg = resize_linear(vg, &leg.image.name, extents, &within, false)?;
+        vg = resize_linear(vg, &leg.image.name, extents, &within, alloc)?;
     }
     find_mut(&mut vg, name)?.segments[0].count = u32::try_from(extents).map_err(|_| Refusal::TooLong(extents))?;
     Ok(vg)
@@ -193,7 +189,13 @@ pub fn resize_mirror(old: &Vg, name: &str, extents: u64, places: Places<'_>) -> 
 ///
 /// # Errors
 /// The volume is not mirrored, all its legs are lost, or there is no room away from the other legs.
-pub fn repair_mirror(old: &Vg, name: &str, lost: &[usize], places: Places<'_>) -> Result<(Vg, Vec<String>), Refusal> {
+pub fn repair_mirror(
+    old: &Vg,
+    name: &str,
+    lost: &[usize],
+    places: Places<'_>,
+    alloc: &Alloc,
+) -> Result<(Vg, Vec<String>), Refusal> {
     let (mut vg, mirrored) = (old.clone(), mirrored(old, name)?);
     let is_lost = |part: &Lv| disks(old, part).iter().any(|pv| lost.contains(pv));
     let (gone, whole): (Vec<Leg<'_>>, Vec<_>) = mirrored.legs.iter().partition(|leg| leg.parts().any(is_lost));
@@ -207,7 +209,7 @@ pub fn repair_mirror(old: &Vg, name: &str, lost: &[usize], places: Places<'_>) -
     let mut relocate = |mut vg: Vg, part: &Lv, within: &[Run]| {
         find_mut(&mut vg, &part.name)?.segments.clear();
         moved.push(part.name.clone());
-        resize_linear(vg, &part.name, part.extents(), within, false)
+        resize_linear(vg, &part.name, part.extents(), within, alloc)
     };
     for leg in gone {
         let needed = leg.parts().map(Lv::extents).sum();
@@ -234,8 +236,9 @@ mod tests {
     use super::*;
     use crate::allocatable;
 
-    const RAID1: Mirroring = Mirroring { kind: Kind::Raid1, legs: 2, has_log: false, anywhere: false };
-    const MIRROR: Mirroring = Mirroring { kind: Kind::Mirror, has_log: true, ..RAID1 };
+    const TWO: Mirroring = Mirroring { kind: Kind::Raid1, legs: 2, has_log: false };
+    const RAID1: (Mirroring, Policy) = (TWO, Policy::Normal);
+    const MIRROR: (Mirroring, Policy) = (Mirroring { kind: Kind::Mirror, has_log: true, ..TWO }, Policy::Normal);
 
     /// A group with an empty disk of 15 extents on each of these hosts.
     fn group(hosts: &str) -> (Vg, Vec<String>) {
@@ -245,10 +248,11 @@ mod tests {
         (Vg { pvs, lvs: Vec::new(), ..vg }, hosts.chars().map(String::from).collect())
     }
 
-    fn create(vg: &Vg, hosts: &[String], how: Mirroring, extents: u64) -> Result<Vg, Refusal> {
+    fn create(vg: &Vg, hosts: &[String], (how, policy): (Mirroring, Policy), extents: u64) -> Result<Vg, Refusal> {
         let mut ids = (20..).map(|number| Id::from_random([number; 32]));
         let (id, creation) = (ids.next().unwrap(), (1, "h".into()));
-        let new = NewVolume { name: "m".into(), id, creation, extents, contiguous: false, tags: Vec::new() };
+        let alloc = Alloc { policy: Some(policy), tags: Vec::new() };
+        let new = NewVolume { name: "m".into(), id, creation, extents, alloc, tags: Vec::new() };
         create_mirror(vg.clone(), new, how, Places { within: &allocatable(vg), hosts }, ids)
     }
 
@@ -261,12 +265,12 @@ mod tests {
 
     #[test]
     fn no_two_legs_are_on_one_host_if_there_is_another() {
-        let anywhere = Mirroring { anywhere: true, ..MIRROR };
+        let anywhere = (MIRROR.0, Policy::Anywhere);
         for (hosts, how, extents, wanted) in [
             ("aab", RAID1, 4, Ok("0 0 2 2")),
             ("aa", RAID1, 4, Ok("0 0 1 1")),
-            ("aaab", Mirroring { legs: 3, ..RAID1 }, 4, Ok("0 0 3 3 1 1")),
-            ("aaabb", Mirroring { legs: 4, ..RAID1 }, 4, Ok("0 0 3 3 1 1 4 4")),
+            ("aaab", (Mirroring { legs: 3, ..TWO }, Policy::Normal), 4, Ok("0 0 3 3 1 1")),
+            ("aaabb", (Mirroring { legs: 4, ..TWO }, Policy::Normal), 4, Ok("0 0 3 3 1 1 4 4")),
             ("aab", RAID1, 15, Err("needs 2 hosts")),
             ("aab", anywhere, 16, Err("needs 2 hosts")),
             ("aabc", MIRROR, 4, Ok("0 2 3")),
@@ -287,9 +291,9 @@ mod tests {
 
     #[test]
     fn the_longest_volume_fits() {
-        for (hosts, how) in [("aab", RAID1), ("abc", MIRROR), ("ab", Mirroring { anywhere: true, ..MIRROR })] {
+        for (hosts, how) in [("aab", RAID1), ("abc", MIRROR), ("ab", (MIRROR.0, Policy::Anywhere))] {
             let (vg, hosts) = group(hosts);
-            let longest = longest_mirror(&vg, how, Places { within: &allocatable(&vg), hosts: &hosts });
+            let longest = longest_mirror(&vg, how.0, Places { within: &allocatable(&vg), hosts: &hosts });
             assert!(create(&vg, &hosts, how, longest).is_ok() && create(&vg, &hosts, how, longest + 1).is_err());
         }
     }
@@ -299,10 +303,28 @@ mod tests {
         let (vg, hosts) = group("ababc");
         let places = Places { within: &allocatable(&vg), hosts: &hosts };
         let vg = create(&vg, &hosts, RAID1, 4).unwrap();
-        assert_eq!(layout(&resize_mirror(&vg, "m", 20, places).unwrap()), "0 02 1 13");
-        assert!(resize_mirror(&vg, "m", 30, places).is_err(), "the third host has room, but no leg");
-        let (repaired, moved) = repair_mirror(&vg, "m", &[1, 3], places).unwrap();
+        assert_eq!(layout(&resize_mirror(&vg, "m", 20, places, &Alloc::default()).unwrap()), "0 02 1 13");
+        assert!(resize_mirror(&vg, "m", 30, places, &Alloc::default()).is_err(), "the third host has room, but no leg");
+        let (repaired, moved) = repair_mirror(&vg, "m", &[1, 3], places, &Alloc::default()).unwrap();
         assert_eq!((layout(&repaired), moved), ("0 0 4 4".into(), vec!["m_rmeta_1".into(), "m_rimage_1".into()]));
-        assert!(repair_mirror(&vg, "m", &[0, 1], places).is_err());
+        assert!(repair_mirror(&vg, "m", &[0, 1], places, &Alloc::default()).is_err());
+    }
+
+    #[test]
+    fn a_leg_keeps_to_one_disk_if_its_volume_says_so() {
+        let (vg, hosts) = group("ababcc");
+        let (all, inherit) = (allocatable(&vg), Alloc::default());
+        let places = Places { within: &all, hosts: &hosts };
+        for policy in [Policy::Cling, Policy::Contiguous] {
+            assert!(create(&vg, &hosts, (TWO, policy), 16).is_err());
+            let vg = create(&vg, &hosts, (TWO, policy), 10).unwrap();
+            assert_eq!(layout(&resize_mirror(&vg, "m", 14, places, &inherit).unwrap()), "0 0 1 1");
+            assert!(resize_mirror(&vg, "m", 15, places, &inherit).is_err());
+            let halves = [4, 5].map(|pv| Run { pv, start: 0, count: 8 });
+            let places = Places { within: &halves, hosts: &hosts };
+            assert!(repair_mirror(&vg, "m", &[1], places, &inherit).is_err());
+            let normal = Alloc { policy: Some(Policy::Normal), tags: Vec::new() };
+            assert_eq!(layout(&repair_mirror(&vg, "m", &[1], places, &normal).unwrap().0), "0 0 4 45");
+        }
     }
 }

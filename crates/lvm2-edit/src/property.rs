@@ -23,6 +23,8 @@ pub enum VolumeProperty {
     ActivationSkip,
     /// Hosts activate the volume when they start.
     AutoActivation,
+    /// Writes to a full pool fail at once.
+    ErrorWhenFull,
 }
 
 impl VolumeProperty {
@@ -32,6 +34,7 @@ impl VolumeProperty {
             Self::Writeable => lv.status.set(LV_STATUS, "WRITE", on),
             Self::ActivationSkip => lv.flags.set(LV_FLAGS, "ACTIVATION_SKIP", on),
             Self::AutoActivation => lv.flags.set(LV_FLAGS, "NOAUTOACTIVATE", !on),
+            Self::ErrorWhenFull => lv.flags.set(LV_FLAGS, "ERROR_WHEN_FULL", on),
         }
     }
 }

@@ -1,34 +1,35 @@
 //! Making volumes longer and shorter. The extents that a volume keeps stay where they are.
 
-use lvm2_format::{Lv, Segment, Vg};
+use lvm2_format::{Lv, Vg};
 
 use crate::keys::{find, find_mut};
+use crate::policy::Alloc;
 use crate::refusal::Refusal;
 use crate::snapshot::longest_store;
-use crate::space::{Run, free, linear, total};
+use crate::space::{Run, free, last_run, linear, run_of, total};
 use crate::thin::{LONGEST_METADATA, spare};
 
 /// Gives the volume `name` the length `extents`. It grows onto free extents of the runs of `within`: first onto those
-/// right after its end, then onto others of the same physical volume, then onto the rest. With `contiguous`, only onto
-/// the first kind.
+/// right after its end, then onto others of the same physical volume, then onto the rest. Its policy may allow only
+/// the first kinds.
 ///
 /// # Errors
 /// The group has no such volume, its kind does not allow the change, `extents` is 0, or too few extents are free.
-pub fn resize_volume(mut vg: Vg, name: &str, extents: u64, within: &[Run], contiguous: bool) -> Result<Vg, Refusal> {
+pub fn resize_volume(mut vg: Vg, name: &str, extents: u64, within: &[Run], alloc: &Alloc) -> Result<Vg, Refusal> {
     let lv = find(&vg, name)?;
     check_kind(&vg, lv, extents)?;
     let pool = if lv.is_pool() { Some(lv) } else { vg.whole(lv).filter(|whole| whole.is_pool()) };
     let has_no_extents = match pool {
         Some(pool) if pool.text("metadata") == Some(name) => {
-            return resize_metadata(vg, name, extents, within, contiguous);
+            return resize_metadata(vg, name, extents, within, alloc);
         }
         Some(pool) => {
             let (pool, data) = (pool.name.clone(), pool.text("pool").unwrap_or_default().to_owned());
-            vg = resize_linear(vg, &data, extents, within, contiguous)?;
+            vg = resize_linear(vg, &data, extents, within, alloc)?;
             pool
         }
         None if lv.kind() == "thin" && extents > 0 => name.to_owned(),
-        None => return resize_linear(vg, name, extents, within, contiguous),
+        None => return resize_linear(vg, name, extents, within, alloc),
     };
     let count = u32::try_from(extents).map_err(|_| Refusal::TooLong(extents))?;
     find_mut(&mut vg, &has_no_extents)?.segments[0].count = count;
@@ -56,10 +57,10 @@ pub(crate) fn check_kind(vg: &Vg, lv: &Lv, extents: u64) -> Result<(), Refusal> 
 }
 
 /// The spare metadata grows too if there is room, because LVM2 repairs a pool into it.
-fn resize_metadata(vg: Vg, name: &str, extents: u64, within: &[Run], contiguous: bool) -> Result<Vg, Refusal> {
-    let vg = resize_linear(vg, name, extents, within, contiguous)?;
+fn resize_metadata(vg: Vg, name: &str, extents: u64, within: &[Run], alloc: &Alloc) -> Result<Vg, Refusal> {
+    let vg = resize_linear(vg, name, extents, within, alloc)?;
     let Some(spare) = spare(&vg).filter(|spare| spare.extents() < extents) else { return Ok(vg) };
-    Ok(resize_linear(vg.clone(), &spare.name, extents, within, false).unwrap_or(vg))
+    Ok(resize_linear(vg.clone(), &spare.name, extents, within, alloc).unwrap_or(vg))
 }
 
 pub(crate) fn resize_linear(
@@ -67,7 +68,7 @@ pub(crate) fn resize_linear(
     name: &str,
     extents: u64,
     within: &[Run],
-    contiguous: bool,
+    alloc: &Alloc,
 ) -> Result<Vg, Refusal> {
     let Some(at) = vg.lvs.iter().position(|lv| lv.name == name) else {
         return Err(Refusal::NoSuchVolume { vg: vg.name, lv: name.to_owned() });
@@ -85,8 +86,14 @@ pub(crate) fn resize_linear(
         return Err(Refusal::TooFewFree { needed, free: total(&runs) });
     }
     let length = u32::try_from(extents).map_err(|_| Refusal::TooLong(extents))?;
-    if needed > 0 {
-        grow(&vg, &mut lv, length, runs, contiguous)?;
+    if lv.segments.is_empty() {
+        lv.segments = alloc.place(&vg, name, length, within)?;
+    } else if needed > 0 {
+        let room = alloc.room(&vg, &lv, within);
+        if needed > total(&room) {
+            return Err(alloc.policy_for(&vg, Some(&lv)).too_few(name, needed - total(&room)));
+        }
+        grow(&vg, &mut lv, length, room);
     } else {
         lv.segments.retain(|segment| segment.start < length);
         if let Some(last) = lv.segments.last_mut() {
@@ -97,29 +104,18 @@ pub(crate) fn resize_linear(
     Ok(vg)
 }
 
-/// The extents of a linear segment on a physical volume.
-fn run_of(vg: &Vg, segment: &Segment) -> Option<Run> {
-    let area = segment.linear_area()?;
-    Some(Run { pv: vg.pvs.iter().position(|pv| pv.key == area.on)?, start: area.extent, count: segment.count })
-}
-
-fn grow(vg: &Vg, lv: &mut Lv, length: u32, mut runs: Vec<Run>, contiguous: bool) -> Result<(), Refusal> {
+/// Adds extents of `runs` to a volume until it has `length`, or `runs` has no more.
+fn grow(vg: &Vg, lv: &mut Lv, length: u32, mut runs: Vec<Run>) {
     loop {
         let end = lv.segments.last().map_or(0, |last| last.start + last.count);
-        if end >= length {
-            return Ok(());
-        }
         let missing = length - end;
-        let last = lv.segments.last().and_then(|last| run_of(vg, last));
+        let last = last_run(vg, lv);
         let is_same_pv = |run: &Run| last.is_some_and(|last| last.pv == run.pv);
         let follows = |run: &Run| is_same_pv(run) && last.is_some_and(|last| last.end() == run.start);
         // To keep the number of segments small, a tie goes to the first run that is long enough, or else to the longest.
         let best = (0..runs.len())
-            .filter(|at| !contiguous || follows(&runs[*at]))
             .min_by_key(|at| (!follows(&runs[*at]), !is_same_pv(&runs[*at]), missing.saturating_sub(runs[*at].count)));
-        let Some(run) = best.map(|at| runs.remove(at)) else {
-            return Err(Refusal::NoLongRun { lv: lv.name.clone(), missing: missing.into() });
-        };
+        let Some(run) = best.filter(|_| missing > 0).map(|at| runs.remove(at)) else { return };
         let count = run.count.min(missing);
         match lv.segments.last_mut() {
             Some(last) if follows(&run) => last.count += count,
@@ -137,7 +133,8 @@ mod tests {
         let mut vg = Vg::parse(include_bytes!("../../../tests/golden/lvm/01-single.vgcfgbackup")).unwrap();
         vg.lvs.retain(|lv| lv.name == "a");
         let within: Vec<Run> = within.iter().map(|&(start, count)| Run { pv: 0, start, count }).collect();
-        let vg = resize_volume(vg, "a", extents, &within, contiguous).map_err(|refusal| refusal.to_string())?;
+        let alloc = Alloc { policy: contiguous.then_some(crate::Policy::Contiguous), tags: Vec::new() };
+        let vg = resize_volume(vg, "a", extents, &within, &alloc).map_err(|refusal| refusal.to_string())?;
         vg.check().unwrap();
         Ok(vg.lvs[0].segments.iter().map(|segment| (segment.areas()[0].extent, segment.count)).collect())
     }

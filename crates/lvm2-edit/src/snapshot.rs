@@ -5,6 +5,7 @@ use lvm2_format::vg::LV_STATUS;
 use lvm2_format::{Id, Lv, Vg};
 
 use crate::keys::{self, find, find_mut, number, text};
+use crate::policy::Alloc;
 use crate::refusal::Refusal;
 use crate::space::Run;
 use crate::volume::{NewVolume, create_volume};
@@ -49,11 +50,8 @@ pub fn create_snapshot(
 
     let name = (0u32..).map(|number| format!("snapshot{number}")).find(|name| vg.lv(name).is_none());
     let keys = vec![number("chunk_size", chunk), text("origin", origin), text("cow_store", &new.name)];
-    let tie = NewVolume { id: tie, ..new.part(name.unwrap_or_default()) }.into_lv(vec![keys::segment(
-        "snapshot",
-        source.extents(),
-        keys,
-    )?]);
+    let tie = NewVolume { id: tie, alloc: Alloc::default(), ..new.part(name.unwrap_or_default()) }
+        .into_lv(vec![keys::segment("snapshot", source.extents(), keys)?]);
     let store = new.name.clone();
     let mut vg = create_volume(vg, new, &within)?;
     find_mut(&mut vg, &store)?.status.set(LV_STATUS, "VISIBLE", false);

@@ -1,6 +1,6 @@
 //! Free extents, and taking some of them for a volume.
 
-use lvm2_format::{Area, Mapping, Segment, Vg};
+use lvm2_format::{Area, Lv, Mapping, Segment, Vg};
 
 /// Neighbouring extents of one physical volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,13 +57,10 @@ pub(crate) fn total(runs: &[Run]) -> u64 {
 }
 
 /// Takes `count` extents from the first free run that is long enough, or else from several runs in order. Returns
-/// `None` if too few are free, or if they must be `contiguous` and no run is long enough.
-pub(crate) fn take(vg: &Vg, free: &[Run], count: u32, contiguous: bool) -> Option<Vec<Segment>> {
+/// `None` if too few are free.
+pub(crate) fn take(vg: &Vg, free: &[Run], count: u32) -> Option<Vec<Segment>> {
     if let Some(run) = free.iter().find(|run| run.count >= count) {
         return Some(vec![linear(vg, *run, 0, count)]);
-    }
-    if contiguous {
-        return None;
     }
     let mut segments = Vec::new();
     let mut done = 0;
@@ -76,6 +73,17 @@ pub(crate) fn take(vg: &Vg, free: &[Run], count: u32, contiguous: bool) -> Optio
         }
     }
     None
+}
+
+/// The extents of a volume's last segment, if that is linear and on a physical volume.
+pub(crate) fn last_run(vg: &Vg, lv: &Lv) -> Option<Run> {
+    run_of(vg, lv.segments.last()?)
+}
+
+/// The extents of a linear segment on a physical volume.
+pub(crate) fn run_of(vg: &Vg, segment: &Segment) -> Option<Run> {
+    let area = segment.linear_area()?;
+    Some(Run { pv: vg.pvs.iter().position(|pv| pv.key == area.on)?, start: area.extent, count: segment.count })
 }
 
 /// Maps `count` extents of a volume, from its extent `start` on, to the beginning of `run`.
@@ -114,10 +122,9 @@ mod tests {
     fn a_run_that_holds_all_is_taken_before_several() {
         let vg = group();
         let runs = [run(0, 2), run(6, 4)];
-        assert_eq!(take(&vg, &runs, 3, false).unwrap().len(), 1);
-        let two = take(&vg, &runs, 6, false).unwrap();
+        assert_eq!(take(&vg, &runs, 3).unwrap().len(), 1);
+        let two = take(&vg, &runs, 6).unwrap();
         assert_eq!(two.iter().map(|segment| (segment.start, segment.count)).collect::<Vec<_>>(), [(0, 2), (2, 4)]);
-        assert_eq!(take(&vg, &runs, 6, true), None);
-        assert_eq!(take(&vg, &runs, 7, false), None);
+        assert_eq!(take(&vg, &runs, 7), None);
     }
 }

@@ -8,6 +8,7 @@ use lvm2_format::text::{Content, Node, Section};
 use lvm2_format::{Id, Lv, Vg};
 
 use crate::keys::{self, create_hidden, find, find_mut, number, text};
+use crate::mirror::disks;
 use crate::refusal::Refusal;
 use crate::space::Run;
 use crate::volume::{NewVolume, check_room, remove_volumes, unused_name};
@@ -26,6 +27,10 @@ pub struct NewPool {
     pub metadata: Option<u64>,
     /// Whether a chunk is filled with zeros before a volume gets it.
     pub zeroes: bool,
+    /// Whether the metadata must not be on a disk of the data.
+    pub is_apart: bool,
+    /// What the pool does with discards: `passdown`, `nopassdown` or `ignore`.
+    pub discards: &'static str,
     /// The ids of the hidden volumes for data and metadata.
     pub ids: [Id; 2],
     /// The id of the spare metadata, which LVM2 needs for a repair. `None`: the group gets none.
@@ -47,7 +52,9 @@ pub fn create_pool(vg: Vg, new: NewVolume, pool: NewPool, within: &[Run]) -> Res
     let (data_name, metadata_name) = (format!("{}_tdata", new.name), format!("{}_tmeta", new.name));
     let part = |name: &str, id, extents| NewVolume { id, extents, ..new.part(name.to_owned()) };
     let mut vg = create_hidden(vg, part(&data_name, pool.ids[0], new.extents), within)?;
-    vg = create_hidden(vg, part(&metadata_name, pool.ids[1], metadata), within)?;
+    let taken = if pool.is_apart { disks(&vg, find(&vg, &data_name)?) } else { Vec::new() };
+    let others: Vec<Run> = within.iter().filter(|run| !taken.contains(&run.pv)).copied().collect();
+    vg = create_hidden(vg, part(&metadata_name, pool.ids[1], metadata), &others)?;
     if let Some(id) = pool.spare.filter(|_| spare(&vg).is_none()) {
         let name = format!("{}_pmspare", unused_name(&vg));
         vg = create_hidden(vg, part(&name, id, metadata), within)?;
@@ -57,7 +64,7 @@ pub fn create_pool(vg: Vg, new: NewVolume, pool: NewPool, within: &[Run]) -> Res
         text("pool", &data_name),
         number("transaction_id", 0),
         number("chunk_size", chunk),
-        text("discards", "passdown"),
+        text("discards", pool.discards),
     ];
     keys.extend(pool.zeroes.then(|| number("zero_new_blocks", 1)));
     let segment = keys::segment("thin-pool", new.extents, keys)?;

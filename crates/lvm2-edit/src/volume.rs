@@ -7,8 +7,9 @@ use lvm2_format::vg::{Flags, LV_STATUS};
 use lvm2_format::{Id, Lv, Segment, Vg};
 
 use crate::keys::{self, find, number};
+use crate::policy::Alloc;
 use crate::refusal::Refusal;
-use crate::space::{Run, allocatable, free, take, total};
+use crate::space::{Run, allocatable, free, total};
 use crate::thin::{begin_transaction, spare};
 
 /// A volume to be created. It is writeable and activated with its group. [`set_volume`](crate::set_volume) can
@@ -20,8 +21,8 @@ pub struct NewVolume {
     /// When it is created (seconds since 1970), and on which host.
     pub creation: (u64, String),
     pub extents: u64,
-    /// Whether all extents must lie in one run.
-    pub contiguous: bool,
+    /// The volume keeps a policy that is given here.
+    pub alloc: Alloc,
     pub tags: Vec<String>,
 }
 
@@ -40,7 +41,7 @@ impl NewVolume {
             tags: self.tags,
             creation: Some(self.creation),
             lock_args: None,
-            allocation_policy: self.contiguous.then(|| "contiguous".to_owned()),
+            allocation_policy: self.alloc.policy.map(|policy| policy.word().to_owned()),
             profile: None,
             read_ahead: None,
             major: None,
@@ -68,15 +69,7 @@ pub fn create_volume(mut vg: Vg, new: NewVolume, within: &[Run]) -> Result<Vg, R
         return Err(Refusal::GroupFull { vg: vg.name, free: free_in_group, needed: new.extents.max(1) });
     }
     let count = u32::try_from(new.extents).map_err(|_| Refusal::TooLong(new.extents))?;
-    let runs = free(&vg, within);
-    let Some(segments) = take(&vg, &runs, count, new.contiguous) else {
-        let longest = runs.iter().map(|run| u64::from(run.count)).max().unwrap_or(0);
-        return Err(if new.contiguous {
-            Refusal::NoLongRun { lv: new.name, missing: new.extents.saturating_sub(longest) }
-        } else {
-            Refusal::TooFewExtents { lv: new.name, missing: new.extents.saturating_sub(total(&runs)) }
-        });
-    };
+    let segments = new.alloc.place(&vg, &new.name, count, within)?;
     vg.insert_lv(new.into_lv(segments));
     Ok(vg)
 }
@@ -135,7 +128,14 @@ mod tests {
 
     fn new(name: &str, extents: u64) -> NewVolume {
         let id = Id::from_random([7; 32]);
-        NewVolume { name: name.into(), id, creation: (1, "h".into()), extents, contiguous: false, tags: Vec::new() }
+        NewVolume {
+            name: name.into(),
+            id,
+            creation: (1, "h".into()),
+            extents,
+            alloc: Alloc::default(),
+            tags: Vec::new(),
+        }
     }
 
     fn create(vg: Vg, new: NewVolume) -> Result<Vg, Refusal> {
@@ -146,7 +146,8 @@ mod tests {
     #[test]
     fn a_refusal_says_what_is_missing_in_lvm2s_words() {
         let part = [Run { pv: 0, start: 6, count: 2 }, Run { pv: 0, start: 9, count: 3 }];
-        let long = NewVolume { contiguous: true, ..new("n", 4) };
+        let alloc = Alloc { policy: Some(crate::Policy::Contiguous), tags: Vec::new() };
+        let long = NewVolume { alloc, ..new("n", 4) };
         let full = Vg { max_lv: 1, ..group() };
         for (result, wanted) in [
             (create(group(), new("a", 1)), "Logical Volume \"a\" already exists in volume group \"fx1\""),
@@ -162,7 +163,7 @@ mod tests {
             ),
             (
                 create_volume(group(), long, &part),
-                "Insufficient suitable contiguous allocatable extents for logical volume n: 1 more required",
+                "Insufficient suitable contiguous allocatable extents for logical volume n: 4 more required",
             ),
             (remove_volumes(group(), &["a".into(), "n".into()]), "Failed to find logical volume \"fx1/n\""),
         ] {

@@ -1,8 +1,8 @@
 //! After any series of changes the group can still be read, and a change that is undone leaves the group as it was.
 
 use lvm2_edit::{
-    Disk, NewVolume, Run, VolumeProperty, add_pv, allocatable, create_volume, free, remove_pv, remove_volumes,
-    resize_volume, set_volume,
+    Alloc, Disk, NewVolume, Policy, Run, VolumeProperty, add_pv, allocatable, create_volume, free, remove_pv,
+    remove_volumes, resize_volume, set_volume,
 };
 use lvm2_format::{Id, Label, Region, Vg};
 use proptest::prelude::*;
@@ -46,7 +46,8 @@ fn with_disk(vg: Vg, extents: u64, id: Id) -> Vg {
 
 fn new_volume(number: u8, extents: u64, contiguous: bool) -> NewVolume {
     let name = format!("volume{number}");
-    NewVolume { name, id: id(number), creation: (1, "host".into()), extents, contiguous, tags: Vec::new() }
+    let alloc = Alloc { policy: contiguous.then_some(Policy::Contiguous), tags: Vec::new() };
+    NewVolume { name, id: id(number), creation: (1, "host".into()), extents, alloc, tags: Vec::new() }
 }
 
 fn total(runs: &[Run]) -> u64 {
@@ -73,7 +74,8 @@ fn apply(vg: &Vg, number: u8, step: Step) -> Vg {
         }
         Step::Remove(lv) => any_lv(lv).map(|name| remove_volumes(vg.clone(), &[name]).unwrap()),
         Step::Resize(lv, extents) => any_lv(lv).and_then(|name| {
-            let resize = |vg: &Vg, extents| resize_volume(vg.clone(), &name, extents, &allocatable(vg), false);
+            let resize =
+                |vg: &Vg, extents| resize_volume(vg.clone(), &name, extents, &allocatable(vg), &Alloc::default());
             let resized = resize(vg, extents).ok()?;
             assert_eq!(resized.lv(&name).unwrap().extents(), extents);
             // The extents that both have are in the same places.

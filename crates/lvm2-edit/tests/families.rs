@@ -1,8 +1,8 @@
 //! Edits of snapshots and thin volumes, on a group that LVM2 has written.
 
 use lvm2_edit::{
-    NewVolume, allocatable, create_snapshot, create_thin, longest_store, merge_thin, remove_volumes, rename_volume,
-    resize_volume,
+    Alloc, NewVolume, allocatable, create_snapshot, create_thin, longest_store, merge_thin, remove_volumes,
+    rename_volume, resize_volume,
 };
 use lvm2_format::family::Message;
 use lvm2_format::{Id, Vg};
@@ -13,7 +13,7 @@ fn group() -> Vg {
 
 fn new(name: &str) -> NewVolume {
     let (id, creation) = (Id::from_random([7; 32]), (1, "h".into()));
-    NewVolume { name: name.into(), id, creation, extents: 1, contiguous: false, tags: Vec::new() }
+    NewVolume { name: name.into(), id, creation, extents: 1, alloc: Alloc::default(), tags: Vec::new() }
 }
 
 fn removed_with(name: &str) -> String {
@@ -75,6 +75,11 @@ fn a_snapshot_stays_on_the_disk_of_its_origin() {
 #[test]
 fn what_would_lose_data_inside_the_kernel_is_not_reduced() {
     for name in ["org", "pool", "pool_tdata"] {
-        assert!(resize_volume(group(), name, 1, &[], false).unwrap_err().to_string().ends_with("cannot be reduced."));
+        assert!(
+            resize_volume(group(), name, 1, &[], &Alloc::default())
+                .unwrap_err()
+                .to_string()
+                .ends_with("cannot be reduced.")
+        );
     }
 }

@@ -14,6 +14,7 @@
 
 mod bytes;
 mod crc;
+pub mod devices;
 pub mod family;
 mod id;
 pub mod identity;

@@ -11,6 +11,8 @@
 //! 8. activate a new or renamed volume,
 //! 9. give back the locks.
 //!
+//! In test mode the steps 3 to 8 are left out.
+//!
 //! If a step fails, the metadata stays as it was, or is written again as it was. Volumes that were
 //! deactivated for a removal stay inactive, and a volume that has grown keeps its new extents.
 
@@ -18,17 +20,16 @@ use lvm2_edit::remove_volumes;
 use lvm2_format::{Lv, Pv, Vg};
 
 use crate::active::FirstActivation;
-use crate::backup;
 use crate::commit::Writer;
 use crate::each::each;
 use crate::groups::World;
 use crate::lock::{Cluster, Kind};
 use crate::mirror::record;
 use crate::opened::{Opened, Purpose};
-use crate::restack;
 use crate::session::Session;
 use crate::stop::{Result, Stop};
 use crate::write::{left, release, rewrite, write};
+use crate::{apart, backup, restack};
 
 /// What a command changes.
 #[derive(Debug)]
@@ -84,6 +85,12 @@ pub fn change_opened<T>(
 }
 
 fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
+    if let Change::Write(vg) | Change::WriteAndActivate(vg, _) = &change {
+        apart::check(session, &opened.vg(), vg)?;
+    }
+    if session.is_test {
+        return Ok(());
+    }
     match change {
         Change::Nothing => Ok(()),
         Change::Write(vg) => commit(session, opened, vg),
@@ -172,6 +179,9 @@ fn reactivate(session: &Session, opened: &mut Opened, vg: Vg, active: &[Lv]) -> 
 
 fn remove(session: &Session, opened: &mut Opened) -> Result<()> {
     opened.archive(session)?;
+    // These disks go first: if the group were gone and their old metadata not, that would be the group.
+    let outdated = opened.world.unowned(&opened.group().outdated);
+    Writer::open(&opened.world, &outdated)?.remove(&opened.vg().name, opened.cluster.as_ref())?;
     let pvs: Vec<usize> = opened.group().devices.iter().flatten().copied().collect();
     Writer::open(&opened.world, &pvs)?.remove(&opened.vg().name, opened.cluster.as_ref())?;
     record::forget(&opened.vg(), &Vg { lvs: Vec::new(), ..Vg::clone(&opened.vg()) });
@@ -180,7 +190,7 @@ fn remove(session: &Session, opened: &mut Opened) -> Result<()> {
 }
 
 /// Creates the group `name`. `build` gets what is on all disks. It labels those that are no physical
-/// volumes yet, and returns the group and what is on the disks then.
+/// volumes yet, and returns the group.
 ///
 /// # Errors
 /// There is no new group. Disks that were labelled stay physical volumes.
@@ -188,7 +198,7 @@ pub fn create_group(
     session: &Session,
     name: &str,
     is_clustered: bool,
-    build: impl FnOnce(&World) -> Result<(World, Vg)>,
+    build: impl FnOnce(&World) -> Result<Vg>,
 ) -> Result<()> {
     let global = session.lock_global()?;
     if is_clustered && global.cluster.is_none() {
@@ -201,7 +211,15 @@ pub fn create_group(
     if world.groups.iter().any(|group| group.vg.name == name) {
         return Err(Stop::failed(format_args!("A volume group called {name} already exists.")));
     }
-    let (world, mut vg) = build(&world)?;
+    let mut vg = build(&world)?;
+    if session.is_test {
+        return Ok(());
+    }
+    // The first scan did not see the new labels.
+    let world = World::scan(&session.conf, &session.filter);
+    if let Some((pv, _)) = vg.pvs.iter().zip(world.devices_of(&vg)).find(|(_, device)| device.is_none()) {
+        return Err(Stop::failed(format_args!("{}: its new label is not there", pv.device)));
+    }
     write(session, &world, &mut vg, global.cluster.as_ref())?;
     backup::backup(&session.conf, &session.host, &vg, session.say);
     Ok(())

@@ -30,6 +30,8 @@ struct Target {
 pub struct Writer {
     disks: Vec<(String, Disk)>,
     targets: Vec<Target>,
+    /// The areas that are marked as not in use.
+    spares: Vec<Target>,
     labels: Vec<(usize, Label)>,
 }
 
@@ -39,7 +41,7 @@ impl Writer {
     /// # Errors
     /// One of them cannot be opened.
     pub fn open(world: &World, pvs: &[usize]) -> Result<Self> {
-        let mut writer = Self { disks: Vec::new(), targets: Vec::new(), labels: Vec::new() };
+        let mut writer = Self { disks: Vec::new(), targets: Vec::new(), spares: Vec::new(), labels: Vec::new() };
         for pv in pvs {
             writer.add(&world.pvs[*pv])?;
         }
@@ -50,9 +52,10 @@ impl Writer {
         let name = found.device.name();
         let disk = Disk::open(&found.device.path, true, false).at(&name)?;
         let at = self.disks.len();
-        // An area with a damaged header is left as it is, for a repair. So is an area that LVM2 was told not to use.
-        for header in found.areas.iter().filter_map(|area| area.header).filter(|header| !header.is_ignored()) {
-            self.targets.push(Target { disk: at, name: name.clone(), old: header, new: Slot::default() });
+        // An area with a damaged header is left as it is, for a repair.
+        for header in found.areas.iter().filter_map(|area| area.header) {
+            let list = if header.is_ignored() { &mut self.spares } else { &mut self.targets };
+            list.push(Target { disk: at, name: name.clone(), old: header, new: Slot::default() });
         }
         self.labels.push((at, found.label.clone()));
         self.disks.push((name, disk));
@@ -91,6 +94,7 @@ impl Writer {
         let text = to_disk(vg, &host.origin(description));
         let size = text.len() as u64;
         let sum = crc(&text);
+        self.use_spares(vg.metadata_copies, size);
         if self.targets.is_empty() {
             return Err(Stop::failed(format_args!("VG {} has no metadata area that can be written", vg.name)));
         }
@@ -147,6 +151,18 @@ impl Writer {
             say.warning(format_args!("Failed to commit VG {}: {message}", vg.name));
         }
         Ok(())
+    }
+
+    /// Takes spare areas into use until the group has as many `copies` as it asks for, and at least one. The commit
+    /// removes their mark.
+    fn use_spares(&mut self, copies: u32, size: u64) {
+        self.spares.retain(|spare| spare.old.max_text() >= size);
+        while self.targets.len() < usize::try_from(copies.max(1)).unwrap_or(usize::MAX) {
+            // Two copies on one disk are lost together.
+            let has_copy = |at: &usize| self.targets.iter().any(|target| target.disk == self.spares[*at].disk);
+            let Some(at) = (0..self.spares.len()).min_by_key(has_copy) else { return };
+            self.targets.push(self.spares.remove(at));
+        }
     }
 
     /// Empties every metadata area of the group. Then says in the labels that the disks are free.

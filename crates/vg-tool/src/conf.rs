@@ -3,10 +3,13 @@
 
 use std::path::{Path, PathBuf};
 
+use lvm2_format::Vg;
 use lvm2_format::text::{Content, Section, Value, parse};
 
 use crate::stop::{Context, Result, Stop};
 
+mod known;
+mod system_id;
 mod tags;
 
 use tags::BadTag;
@@ -17,7 +20,7 @@ const SYSTEM_DIR: &str = "/etc/lvm";
 const MAX_CONF: u64 = 4 << 20;
 
 /// The settings in force.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Conf {
     /// The settings from the command line. The last `--config` comes first.
     overrides: Vec<Section<'static>>,
@@ -66,17 +69,29 @@ impl Conf {
 
     fn add_file(&mut self, name: &str, host: &str) -> Result<()> {
         let file = self.system_dir.join(name);
-        match std::fs::metadata(&file) {
-            Ok(metadata) if metadata.len() > MAX_CONF => {
-                return Err(Stop::failed(format_args!("{}: larger than {MAX_CONF} bytes", file.display())));
-            }
-            Ok(_) => {}
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-            Err(error) => return Err(error).at(file.display()),
-        }
-        let bytes = std::fs::read(&file).at(file.display())?;
-        let text = String::from_utf8_lossy(&bytes);
+        let Some(text) = read(&file)? else { return Ok(()) };
         self.add(parse(&text).at(file.display())?.into_owned(), host).at(file.display())
+    }
+
+    /// These settings with those of the group's profile, which count before the files.
+    ///
+    /// # Errors
+    /// The group has a profile that cannot be read.
+    pub fn for_group(&self, vg: &Vg) -> Result<Self> {
+        let mut conf = self.clone();
+        let Some(name) = &vg.profile else { return Ok(conf) };
+        lvm2_format::name::check(name).at(format_args!("profile of VG {}", vg.name))?;
+        let dir = self.path("config", "profile_dir", &self.system_dir.join("profile").to_string_lossy());
+        let file = dir.join(format!("{name}.profile"));
+        let text = read(&file)?.ok_or_else(|| format!("the profile of VG {} is missing", vg.name)).at(file.display())?;
+        conf.files.insert(0, parse(&text).at(file.display())?.into_owned());
+        Ok(conf)
+    }
+
+    /// The name of a setting that is there and that LVM2 does not have.
+    #[must_use]
+    pub fn unknown(&self) -> Option<String> {
+        self.overrides.iter().chain(&self.files).find_map(|layer| known::first_unknown(layer, ""))
     }
 
     /// Puts a file's settings before those of the files so far.
@@ -116,6 +131,7 @@ impl Conf {
 
     /// Every value of a setting. The first one is in force.
     fn values(&self, section: &str, key: &str) -> impl Iterator<Item = &Value<'static>> {
+        debug_assert!(known::is_read(&format!("{section}/{key}")), "settings.txt does not say {section}/{key} is read");
         self.overrides.iter().chain(&self.files).filter_map(move |layer| in_layer(layer, section, key))
     }
 
@@ -134,9 +150,14 @@ impl Conf {
         self.value(section, key).and_then(Value::as_text)
     }
 
+    /// A setting that is on or off. It is a number, or one of LVM2's words for yes and no.
     #[must_use]
     pub fn flag(&self, section: &str, key: &str, default: bool) -> bool {
-        self.number(section, key).map_or(default, |number| number != 0)
+        match self.word(section, key).map(str::to_ascii_lowercase).as_deref() {
+            Some("y" | "yes" | "on" | "true") => true,
+            Some("n" | "no" | "off" | "false") => false,
+            _ => self.number(section, key).map_or(default, |number| number != 0),
+        }
     }
 
     #[must_use]
@@ -180,29 +201,24 @@ impl Conf {
         self.path("backup", "archive_dir", &self.system_dir.join("archive").to_string_lossy())
     }
 
-    /// This host's system id, as `global/system_id_source` says to make it.
+    /// LVM2's list of the devices that it uses, if lvm.conf asks for one.
     #[must_use]
-    pub fn system_id(&self) -> Option<String> {
-        let line = |path: &Path| {
-            let text = std::fs::read_to_string(path).ok()?;
-            let line = text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'))?;
-            Some(line.to_owned())
-        };
-        match self.text("global", "system_id_source")? {
-            "uname" => nix::unistd::gethostname().ok().map(|name| name.to_string_lossy().into_owned()),
-            "machineid" => line(Path::new("/etc/machine-id")),
-            "lvmlocal" => self.text("local", "system_id").map(str::to_owned),
-            "file" => line(Path::new(self.text("global", "system_id_file")?)),
-            _ => None,
-        }
+    pub fn devices_file(&self) -> Option<PathBuf> {
+        let name = self.text("devices", "devicesfile").unwrap_or("system.devices");
+        self.flag("devices", "use_devicesfile", false).then(|| self.system_dir.join("devices").join(name))
     }
+}
 
-    /// Whether a volume group with this system id is this host's.
-    #[must_use]
-    pub fn owns(&self, system_id: Option<&str>) -> bool {
-        let Some(id) = system_id.filter(|id| !id.is_empty()) else { return true };
-        self.system_id().as_deref() == Some(id)
-            || self.list("local", "extra_system_ids").is_some_and(|extra| extra.contains(&id))
+/// The text of one of LVM2's files with settings. `None`: there is no such file.
+///
+/// # Errors
+/// The file cannot be read, or is too large.
+pub fn read(file: &Path) -> Result<Option<String>> {
+    match std::fs::metadata(file) {
+        Ok(metadata) if metadata.len() > MAX_CONF => Err(format!("larger than {MAX_CONF} bytes")).at(file.display()),
+        Ok(_) => Ok(Some(String::from_utf8_lossy(&std::fs::read(file).at(file.display())?).into_owned())),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error).at(file.display()),
     }
 }
 
@@ -243,7 +259,9 @@ mod tests {
         let conf = Conf::from_text("backup/archive=0 backup { backup = 0 }");
         assert!(!conf.flag("backup", "archive", true));
         assert!(!conf.flag("backup", "backup", true));
-        assert!(conf.flag("devices", "sysfs_scan", true));
+        assert!(conf.flag("global", "activation", true));
+        let words = Conf::from_text(r#"backup { archive = "No" backup = on }"#);
+        assert!(!words.flag("backup", "archive", true) && words.flag("backup", "backup", false));
     }
 
     #[test]

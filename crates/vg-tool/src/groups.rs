@@ -10,6 +10,7 @@ use std::rc::Rc;
 
 use lvm2_format::{Id, Vg};
 
+use crate::claims;
 use crate::conf::Conf;
 use crate::dev::member::{Checks, Whole};
 use crate::dev::{self, Device, Filter};
@@ -59,7 +60,14 @@ impl World {
         let mut found = Vec::new();
         let mut unreadable = Vec::new();
         for device in devices.iter_mut().filter(|device| device.part_of.is_none()) {
-            match texts.scan(device) {
+            let content = texts.scan(device);
+            let pv = if let Ok(Content::PhysicalVolume(pv)) = &content { Some(pv) } else { None };
+            if !filter.lists(device, pv.map(|pv| pv.label.id)) {
+                warnings.extend(pv.and_then(|pv| claims::unlisted(pv)));
+                device.part_of = Some(Whole::Unlisted);
+                continue;
+            }
+            match content {
                 Ok(Content::PhysicalVolume(pv)) => found.push(*pv),
                 Ok(Content::Member) => device.part_of = Some(Whole::Md),
                 Ok(Content::Other) => {}
@@ -70,6 +78,9 @@ impl World {
             }
         }
         let mut world = assemble(found);
+        if conf.flag("metadata", "check_pv_device_sizes", true) {
+            world.groups.iter_mut().for_each(|group| claims::warn_of_sizes(group, &world.pvs));
+        }
         world.devices = devices;
         world.unreadable = unreadable;
         world.warnings.splice(0..0, warnings);
@@ -110,6 +121,12 @@ impl World {
     #[must_use]
     pub fn devices_of(&self, vg: &Vg) -> Vec<Option<usize>> {
         vg.pvs.iter().map(|pv| self.pvs.iter().position(|found| found.label.id == pv.id)).collect()
+    }
+
+    /// Those of the physical volumes `pvs` that no group has.
+    #[must_use]
+    pub fn unowned(&self, pvs: &[usize]) -> Vec<usize> {
+        pvs.iter().copied().filter(|pv| self.group_of(*pv).is_none()).collect()
     }
 
     /// The index of the physical volume on a device.
@@ -211,17 +228,6 @@ fn choose(found: Vec<Found>, newest: &BTreeMap<Id, Rc<Vg>>, warnings: &mut Vec<S
     (chosen, others)
 }
 
-/// The group that a physical volume belongs to now, if not to `vg` any more. This happens when a disk returns that was
-/// away while `vg` was removed: it still has the metadata of `vg`.
-fn taken<'p>(pv: &'p Found, vg: &Vg) -> Option<&'p Vg> {
-    let areas = pv.areas.iter().filter(|area| area.header.is_some_and(|header| !header.is_ignored()));
-    let mut texts = areas.filter_map(|area| area.text.as_deref());
-    if texts.clone().any(|text| text.id == vg.id) {
-        return None;
-    }
-    texts.find(|text| text.pvs.iter().any(|own| own.id == pv.label.id))
-}
-
 fn group(vg: &Rc<Vg>, pvs: &[Found], by_id: &HashMap<Id, usize>, duplicates: &[Found]) -> Group {
     let name = vg.name.clone();
     let devices: Vec<Option<usize>> = vg.pvs.iter().map(|pv| by_id.get(&pv.id).copied()).collect();
@@ -234,12 +240,7 @@ fn group(vg: &Rc<Vg>, pvs: &[Found], by_id: &HashMap<Id, usize>, duplicates: &[F
         unsettled: false,
         vg: Rc::clone(vg),
     };
-    for device in &mut group.devices {
-        let Some((index, other)) = device.and_then(|index| Some((index, taken(&pvs[index], vg)?))) else { continue };
-        let (id, device_name) = (pvs[index].label.id, pvs[index].device.name());
-        group.warnings.push(format!("WARNING: PV {id} on {device_name} belongs to VG {} now.", other.name));
-        *device = None;
-    }
+    claims::give_up_lost(&mut group, pvs);
     let mut newest_on = None;
     for (index, pv) in pvs.iter().enumerate() {
         for text in pv.areas.iter().filter_map(|area| area.text.as_ref()).filter(|text| text.id == vg.id) {

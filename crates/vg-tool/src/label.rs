@@ -1,18 +1,17 @@
 //! Makes devices physical volumes.
 
-use std::path::PathBuf;
-
 use lvm2_edit::add_pv;
 use lvm2_format::label::{EXTENSION_VERSION, Extension, SECTORS};
 use lvm2_format::mda::Header;
 use lvm2_format::{Id, Label, Region, SECTOR, Vg};
 
 use crate::active::wipe_signatures;
-use crate::dev::{self, Device, Disk};
+use crate::dev::{self, Device, Disk, sectors};
 use crate::groups::World;
 use crate::host::Host;
 use crate::opts::{Opt, bad_value, opt};
 use crate::owner::{Owner, check_free};
+use crate::scan::Found;
 use crate::session::Session;
 use crate::size;
 use crate::stop::{Context, Result, Stop};
@@ -61,7 +60,11 @@ impl Layout {
             None => Ok(default),
             Some(text) => size::parse(name, text),
         };
-        let copies = options.value("metadatacopies").or(options.value("pvmetadatacopies"));
+        let set = |key| session.conf.number("metadata", key).and_then(|number| u64::try_from(number).ok());
+        let default_copies = set("pvmetadatacopies").map(|copies| copies.to_string());
+        let copies =
+            options.value("metadatacopies").or(options.value("pvmetadatacopies")).or(default_copies.as_deref());
+        let default_area = set("pvmetadatasize").filter(|sectors| (1..1 << 40).contains(sectors));
         let alignment = sized("dataalignment", ALIGNMENT)?;
         if alignment == 0 || alignment % SECTOR as u64 != 0 {
             return Err(bad_value("dataalignment", options.value("dataalignment").unwrap_or_default()));
@@ -73,7 +76,7 @@ impl Layout {
                 Some("2") => 2,
                 Some(other) => return Err(bad_value("metadatacopies", other)),
             },
-            area: sized("metadatasize", ALIGNMENT - PAGE)?.max(MIN_AREA),
+            area: sized("metadatasize", default_area.map_or(ALIGNMENT - PAGE, |sectors| sectors * 512))?.max(MIN_AREA),
             alignment,
             sector: match options.value("labelsector") {
                 None => 1,
@@ -113,7 +116,7 @@ impl Layout {
     ///
     /// # Errors
     /// The device is in use, too small, or cannot be written.
-    pub fn apply(&self, session: &Session, device: &Device, id: Id) -> Result<()> {
+    pub fn apply(&self, session: &Session, device: &Device, id: Id) -> Result<Label> {
         let name = device.name();
         // Opened exclusively, which fails if the device is in use: nothing is erased before that is known.
         let disk = Disk::open(&device.path, true, true).map_err(|error| match error.raw_os_error() {
@@ -122,36 +125,42 @@ impl Layout {
             }
             _ => Stop::failed(format_args!("{name}: {error}")),
         })?;
-        wipe_signatures(&device.path, &name, session.options.has("yes"), session.say)?;
+        session.filter.check_stays_listed(device, id)?;
         let label = self.label(id, disk.size(), &name)?;
-        let cleared = vec![0; usize::try_from(LABEL_SECTORS).at(&name)?];
+        if !session.is_test {
+            wipe_signatures(&device.path, &name, session.options.has("yes"), session.say)?;
+            self.write(&disk, &label, &name)?;
+        }
+        session.say.result(format_args!("Physical volume \"{name}\" successfully created."));
+        Ok(label)
+    }
+
+    fn write(&self, disk: &Disk, label: &Label, name: &str) -> Result<()> {
         if self.clear {
-            disk.write(0, &cleared).at(&name)?;
+            disk.write(0, &vec![0; usize::try_from(LABEL_SECTORS).at(name)?]).at(name)?;
         }
         for region in &label.metadata {
-            disk.write(region.offset, &[0; 8 * SECTOR]).at(&name)?;
-            disk.write(region.offset, &Header::empty(region.offset, region.size).encode()).at(&name)?;
+            disk.write(region.offset, &[0; 8 * SECTOR]).at(name)?;
+            disk.write(region.offset, &Header::empty(region.offset, region.size).encode()).at(name)?;
         }
-        disk.sync().at(&name)?;
-        disk.write(label.sector * SECTOR as u64, &label.encode().at(&name)?).at(&name)?;
-        disk.sync().at(&name)?;
-        session.say.result(format_args!("Physical volume \"{name}\" successfully created."));
-        Ok(())
+        disk.sync().at(name)?;
+        disk.write(label.sector * SECTOR as u64, &label.encode().at(name)?).at(name)?;
+        disk.sync().at(name)
     }
 }
 
-/// Makes every device a physical volume that is none yet. Returns the paths of all.
+/// Adds devices to a group, and makes those physical volumes that are none yet. `world` does not get their labels.
 ///
 /// # Errors
-/// A device belongs to somebody, and no device was written. Or writing a device failed.
-pub fn label_all(session: &Session, world: &World, devices: &[String], layout: &Layout) -> Result<Vec<PathBuf>> {
-    let mut chosen = Vec::new();
-    let mut new = Vec::new();
-    for path in devices {
+/// A device belongs to somebody or has other sectors than the group, and no device was written. Or writing a device
+/// failed, or the group cannot take it.
+pub fn add_all(session: &Session, world: &World, vg: Vg, paths: &[String], layout: &Layout) -> Result<Vg> {
+    let mut chosen: Vec<(&Device, Option<&Found>)> = Vec::new();
+    for path in paths {
         let device = dev::find(&world.devices, path)
             .map_err(|stop| stop.then(format_args!("{path}: physical volume not initialized.")))?;
         let name = device.name();
-        if chosen.contains(&device.path) {
+        if chosen.iter().any(|(other, _)| *other == device) {
             return Err(Stop::failed(format_args!("Physical volume '{name}' is named twice")));
         }
         let owner = Owner::of(world, device);
@@ -161,27 +170,16 @@ pub fn label_all(session: &Session, world: &World, devices: &[String], layout: &
         check_free(session, world, device)
             .map_err(|stop| stop.then(format_args!("{name}: physical volume not initialized.")))?;
         // With `-ff` the device may be another group's. Its label leads to that group's metadata, so it gets a new one.
-        if owner != Owner::Nobody || world.pv_on(device).is_none() {
-            new.push(device);
-        }
-        chosen.push(device.path.clone());
+        chosen.push((device, world.pv_on(device).filter(|_| owner == Owner::Nobody).map(|at| &world.pvs[at])));
     }
-    for device in new {
-        layout.apply(session, device, Host::new_id()?)?;
-    }
-    Ok(chosen)
-}
-
-/// Adds the devices that [`label_all`] returned to a group. `world` must be read after they got their labels.
-///
-/// # Errors
-/// A label is not there, or the group cannot take a device.
-pub fn add_all(world: &World, vg: Vg, paths: &[PathBuf]) -> Result<Vg> {
-    paths.iter().try_fold(vg, |vg, path| {
-        let found = world.pvs.iter().find(|found| found.device.path == *path);
-        let found =
-            found.ok_or_else(|| Stop::failed(format_args!("{}: its new label is not there", path.display())))?;
-        Ok(add_pv(vg, lvm2_edit::Disk { device: &found.device.name(), size: found.size, label: &found.label })?)
+    sectors::check(&session.conf, world, &vg, chosen.iter().map(|(device, _)| *device))?;
+    let label = |(device, found): &(&Device, Option<&Found>)| match found {
+        Some(found) => Ok(found.label.clone()),
+        None => layout.apply(session, device, Host::new_id()?),
+    };
+    let labels = chosen.iter().map(label).collect::<Result<Vec<_>>>()?;
+    chosen.iter().zip(&labels).try_fold(vg, |vg, ((device, _), label)| {
+        Ok(add_pv(vg, lvm2_edit::Disk { device: &device.name(), size: device.size * 512, label })?)
     })
 }
 

@@ -12,11 +12,13 @@
 //! each           what a command does for several things, and how it ends then
 //! dev, scan      disks, and what is on each
 //! groups         volume groups out of what is on the disks
+//! claims         disks that a group lists, and that are not as it says
 //! owner, label   whether a disk is free, and making it a physical volume
 //! change         one change of a group, in one transaction:
 //!   opened         lock and read the group (lock)
 //!   inactive       check that no host uses the volumes that change
 //!   removal        deactivate volumes that the change removes
+//!   apart          check that the legs of a mirror are as far apart as lvm.conf says
 //!   archive        keep the old metadata
 //!   restack        prepare the devices of active volumes that change
 //!   write          choose the disks that get the new metadata, and those that lose it
@@ -35,9 +37,11 @@
 #![forbid(unsafe_code)]
 
 mod active;
+mod apart;
 mod archive;
 mod backup;
 mod change;
+mod claims;
 mod cmd;
 mod commit;
 mod conf;

@@ -1,9 +1,13 @@
-//! Which volumes lvm.conf lets this host activate, and how: `volume_list`, `auto_activation_volume_list` and
-//! `read_only_volume_list`. With them two hosts that see the same disks each start their own volumes.
+//! Which volumes lvm.conf lets this host activate, and how: `volume_list`, `auto_activation_volume_list`,
+//! `read_only_volume_list` and `activation_mode`. With the lists two hosts that see the same disks each start their own
+//! volumes.
 
+use lvm2_edit::disks;
 use lvm2_format::{Lv, Vg};
 
 use crate::conf::Conf;
+use crate::groups::Group;
+use crate::stop::{Result, Stop};
 
 /// Whether this host may activate the volume at all.
 #[must_use]
@@ -25,6 +29,23 @@ pub fn starts_by_itself(conf: &Conf, vg: &Vg, lv: &Lv) -> bool {
 #[must_use]
 pub fn is_read_only(conf: &Conf, vg: &Vg, lv: &Lv) -> bool {
     listed(conf, "read_only_volume_list", vg, lv).unwrap_or(false)
+}
+
+/// Checks that a mirrored volume has all its disks, if lvm.conf asks for that.
+///
+/// # Errors
+/// The volume would be degraded.
+pub fn check_complete(conf: &Conf, group: &Group, lv: &Lv) -> Result<()> {
+    if conf.text("activation", "activation_mode") != Some("complete") {
+        return Ok(());
+    }
+    let (vg, missing) = (&group.vg, group.missing());
+    if vg.parts(vg.root(lv)).into_iter().flat_map(|part| disks(vg, part)).any(|pv| missing.contains(&pv)) {
+        return Err(Stop::failed(format_args!("Refusing activation of partial LV {}/{}.", vg.name, lv.name)).then(
+            "lvm.conf has activation_mode = \"complete\". Use --config 'activation/activation_mode=\"degraded\"'.",
+        ));
+    }
+    Ok(())
 }
 
 fn listed(conf: &Conf, key: &str, vg: &Vg, lv: &Lv) -> Option<bool> {

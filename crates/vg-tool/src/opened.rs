@@ -11,7 +11,7 @@ use crate::groups::{Group, World};
 use crate::lock::{Cluster, FileLock, Kind, LvMode};
 use crate::session::{Session, WaitForUdev};
 use crate::stop::{Context, Result, Stop};
-use crate::{archive, limits};
+use crate::{archive, claims, limits};
 
 /// What a command does with the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +36,8 @@ pub struct Opened {
     /// The connection that holds the cluster's lock of a clustered group.
     pub cluster: Option<Cluster>,
     is_archived: bool,
+    /// See [`Session::is_test`].
+    is_test: bool,
     /// Volumes whose locks in the cluster this host has for a change, although they may be inactive.
     deactivated: Vec<Lv>,
     // These fields are dropped in this order: udev has made and removed all names in /dev before another command on
@@ -65,6 +67,9 @@ impl Opened {
     ) -> Result<Self> {
         lvm2_format::name::check(name)
             .map_err(|error| Stop::usage(format_args!("Volume group name \"{name}\" is invalid: {error}")))?;
+        if purpose != Purpose::Activate {
+            session.check_may_change()?;
+        }
         let mut cluster: Option<Cluster> = None;
         let lock_name = format!("V_{name}");
         loop {
@@ -94,6 +99,7 @@ impl Opened {
                 at,
                 cluster,
                 is_archived: false,
+                is_test: session.is_test,
                 deactivated: Vec::new(),
                 _names: session.wait_for_udev(),
                 _lock: file,
@@ -103,6 +109,9 @@ impl Opened {
                 session.say.warning(format_args!("The work of an earlier command is not finished: {}", stop.message));
             }
             check(session, opened.group(), purpose)?;
+            if purpose != Purpose::Activate {
+                claims::check_unshared(&opened.world, opened.group())?;
+            }
             return Ok(opened);
         }
     }
@@ -161,7 +170,7 @@ impl Opened {
     /// # Errors
     /// The copy cannot be written, so nothing may be changed.
     pub fn archive(&mut self, session: &Session) -> Result<()> {
-        if !self.is_archived {
+        if !self.is_archived && !self.is_test {
             archive::archive(&session.conf, &session.host, &self.vg())?;
             self.is_archived = true;
         }
@@ -171,8 +180,9 @@ impl Opened {
     /// Everything that is needed to activate and deactivate volumes of the group.
     ///
     /// # Errors
-    /// Device-mapper cannot be used.
+    /// Device-mapper cannot be used, or the command runs in test mode.
     pub fn activation<'a>(&'a mut self, session: &'a Session) -> Result<Activation<'a>> {
+        session.refuse_test()?;
         let mapper = session.need_mapper()?;
         let group = &self.world.groups[self.at];
         let cluster = self.cluster.as_mut();
@@ -195,7 +205,7 @@ impl Opened {
     pub fn finish_devices(&mut self, session: &Session) -> Result<()> {
         let vg = self.vg();
         let roots = Intent::unfinished(&session.conf, &vg)?;
-        if roots.is_empty() || session.mapper().is_none() {
+        if roots.is_empty() || self.is_test || session.mapper().is_none() {
             return Ok(());
         }
         let mut activation = self.activation(session)?;
@@ -210,10 +220,12 @@ impl Opened {
     /// The family is active on another host.
     pub fn lock_alone(&mut self, lv: &Lv) -> Result<()> {
         let vg = self.vg();
-        if let Some(cluster) = &mut self.cluster {
-            cluster.lock_lv(&vg, lv, LvMode::Exclusive)?;
-            self.deactivated.push(vg.root(lv).clone());
+        let Some(cluster) = &mut self.cluster else { return Ok(()) };
+        if self.is_test {
+            return cluster.check_unlocked(&vg, &[lv], false);
         }
+        cluster.lock_lv(&vg, lv, LvMode::Exclusive)?;
+        self.deactivated.push(vg.root(lv).clone());
         Ok(())
     }
 
@@ -225,6 +237,9 @@ impl Opened {
     pub fn deactivate_for_good(&mut self, session: &Session, lv: &Lv) -> Result<()> {
         let vg = self.vg();
         self.lock_alone(lv)?;
+        if self.is_test {
+            return Ok(());
+        }
         if session.has_devices(&vg, lv)? {
             let mut activation = self.activation(session)?;
             // Without `cluster`, the volume keeps its lock in the cluster.

@@ -22,6 +22,7 @@ pub const COMMON: &[Opt] = &[
     opt("driverloaded", None, Some("y|n"), "n: do not use device-mapper, as if the kernel had none"),
     opt("nolocking", None, None, "take no file locks; for reports only"),
     opt("quiet", Some('q'), None, "do not print results"),
+    opt("test", Some('t'), None, "change nothing, and print what the command would have printed"),
     opt("verbose", Some('v'), None, "print more about what is done"),
     opt("yes", Some('y'), None, "answer every question with yes"),
     opt("help", Some('h'), None, "print this text"),

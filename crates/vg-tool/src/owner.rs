@@ -1,8 +1,8 @@
 //! Finds out who uses a disk. A disk is free if every metadata area on it could be read and is empty. What cannot be
 //! read counts as used.
 
-use crate::dev::Device;
 use crate::dev::member::check_whole;
+use crate::dev::{Device, foreign};
 use crate::groups::World;
 use crate::say::ask;
 use crate::session::Session;
@@ -84,6 +84,22 @@ impl Owner {
     }
 }
 
+/// Checks that no other device has the label of this one. The two may be a disk and its clone, or one disk under two
+/// names, and nothing on them tells which.
+///
+/// # Errors
+/// Another device has the label.
+pub fn check_single(world: &World, device: &Device) -> Result<()> {
+    let all = || world.pvs.iter().chain(&world.duplicates);
+    let Some(own) = all().find(|found| found.device == *device) else { return Ok(()) };
+    let Some(other) = all().find(|found| found.label.id == own.label.id && found.device != *device) else {
+        return Ok(());
+    };
+    let (name, other) = (device.name(), other.device.name());
+    Err(Stop::failed(format_args!("Cannot use device {name} with duplicates."))
+        .then(format_args!("{other} may be the same disk. If you are sure that it is not, add --devices {name}.")))
+}
+
 /// Whether a disk may get a new label: it is free, or `-ff` was given and the question answered with yes.
 ///
 /// # Errors
@@ -91,8 +107,9 @@ impl Owner {
 pub fn check_free(session: &Session, world: &World, device: &Device) -> Result<()> {
     let name = device.name();
     check_whole(&session.conf, device)?;
-    if world.duplicates.iter().any(|found| found.device == *device) {
-        return Err(Stop::failed(format_args!("Cannot use device {name} with duplicates.")));
+    check_single(world, device)?;
+    if world.pv_on(device).is_none() {
+        foreign::check(device)?;
     }
     let forced = session.options.count("force") > 1;
     let owner = Owner::of(world, device);

@@ -8,13 +8,19 @@ use crate::dev;
 use crate::opened::Opened;
 use crate::stop::{Result, Stop};
 
-/// The extents that the arguments name, in their order. Without arguments, all of the group.
+/// The extents that the arguments name, in their order. Without arguments, all of the group. Extents
+/// beyond the end of a disk that has shrunk are left out.
 ///
 /// # Errors
 /// A device is not in the group or not allocatable, a range cannot be read, or two overlap.
 pub fn named(opened: &Opened, devices: &[String]) -> Result<Vec<Run>> {
     let vg = opened.vg();
-    let all = allocatable(&vg);
+    let mut all = allocatable(&vg);
+    for run in &mut all {
+        let Some(found) = opened.group().devices[run.pv] else { continue };
+        let sectors = (opened.world.pvs[found].size / 512).saturating_sub(vg.pvs[run.pv].pe_start);
+        run.count = run.count.min(u32::try_from(sectors / vg.extent_size).unwrap_or(u32::MAX));
+    }
     if devices.is_empty() {
         return Ok(all);
     }

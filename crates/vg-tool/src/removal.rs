@@ -32,7 +32,8 @@ pub fn deactivate(session: &Session, opened: &mut Opened, names: &[String]) -> R
     for lv in chosen {
         let mut all = vg.with_dependents(lv);
         all.retain(|other| other.id == lv.id || roles.is_visible(other));
-        confirm(session, &vg, lv, &all)?;
+        let has_pool = || vg.lvs.iter().any(|pool| pool.is_pool() && !names.contains(&pool.name));
+        confirm(session, &vg, lv, &all, roles.role(lv) == Role::Spare && has_pool())?;
         opened.archive(session)?;
         for other in all.iter().skip(1).chain([&lv]).filter(|other| !removed.contains(&other.name)).collect::<Vec<_>>()
         {
@@ -49,7 +50,7 @@ pub fn deactivate(session: &Session, opened: &mut Opened, names: &[String]) -> R
 }
 
 /// Checks that none of `all`, which are `lv` and the volumes that depend on it, is in use, and asks.
-fn confirm(session: &Session, vg: &Vg, lv: &Lv, all: &[&Lv]) -> Result<()> {
+fn confirm(session: &Session, vg: &Vg, lv: &Lv, all: &[&Lv], is_needed_spare: bool) -> Result<()> {
     for other in all {
         if session.is_active(vg, other)?.is_some_and(|device| device.open_count > 0) {
             return Err(Stop::failed(format_args!("Logical volume {}/{} in use.", vg.name, other.name)));
@@ -58,6 +59,9 @@ fn confirm(session: &Session, vg: &Vg, lv: &Lv, all: &[&Lv]) -> Result<()> {
     let name = format!("{}/{}", vg.name, lv.name);
     let active = if session.is_active(vg, lv)?.is_some() { "active " } else { "" };
     let question = match all.len() - 1 {
+        0 if is_needed_spare => {
+            "Removal of pool metadata spare logical volume disables automatic recovery attempts. Proceed?".to_owned()
+        }
         0 if active.is_empty() => return Ok(()),
         0 => format!("Do you really want to remove active logical volume {name}?"),
         count if lv.is_pool() => format!("Removing pool {name} will remove {count} dependent volume(s). Proceed?"),

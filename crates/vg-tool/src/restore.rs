@@ -39,10 +39,10 @@ pub fn restore(session: &Session, vg: Vg, is_chosen: bool) -> Result<()> {
     check_disks(session, &world, &vg)?;
     let now = world.groups.iter().find(|group| group.vg.id == vg.id);
     match now {
-        Some(Group { vg: now, devices, .. }) => {
+        Some(Group { vg: now, .. }) => {
             check_same_group(session, now, &vg, is_chosen)?;
             // The disk may come back with newer metadata, which would undo the restore.
-            if let Some((pv, _)) = now.pvs.iter().zip(devices).find(|(_, device)| device.is_none()) {
+            if let Some((pv, _)) = now.pvs.iter().zip(world.devices_of(now)).find(|(_, device)| device.is_none()) {
                 return Err(Stop::failed(format_args!(
                     "Cannot restore VG {} while PV {} is missing.",
                     now.name, pv.id

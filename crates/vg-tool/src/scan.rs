@@ -34,6 +34,8 @@ pub struct Area {
     /// The volume group in the committed text.
     pub text: Option<Rc<Vg>>,
     pub problem: Option<Problem>,
+    /// Whether the area is known to have had a text since the disk got its label. A text stays when its header goes.
+    pub was_written: bool,
 }
 
 /// Why an area or its text cannot be read.
@@ -103,7 +105,8 @@ impl Texts {
     }
 
     fn area(&mut self, disk: &Disk, start: &[u8], region: Region) -> Area {
-        let mut area = Area { header: None, text: None, problem: None };
+        let first = usize::try_from(region.offset).ok().and_then(|at| start.get(at.checked_add(SECTOR)?));
+        let mut area = Area { header: None, text: None, problem: None, was_written: first.is_some_and(|it| *it != 0) };
         match self.read_area(disk, start, region) {
             Ok((header, text)) => {
                 area.header = Some(header);

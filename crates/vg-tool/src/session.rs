@@ -26,6 +26,8 @@ pub struct Session {
     pub say: Say,
     pub host: Host,
     pub nodes: Nodes,
+    /// Test mode: the command checks and prints as usual, and changes no disk, device, key or backup.
+    pub is_test: bool,
     driver: Rc<Driver>,
 }
 
@@ -65,7 +67,55 @@ impl Session {
         let filter = Filter::new(&conf, only)?;
         let say = Say { verbose: options.count("verbose"), quiet: options.has("quiet") };
         let nodes = Nodes::new(conf.dev_dir());
-        Ok(Self { command, options, filter, say, host: Host::new(line), nodes, conf, driver: Rc::default() })
+        let is_test = options.has("test") || conf.flag("global", "test", false);
+        if is_test {
+            error("TEST MODE: Metadata will NOT be updated and volumes will not be (de)activated.");
+        }
+        Ok(Self { command, options, filter, say, host: Host::new(line), nodes, is_test, conf, driver: Rc::default() })
+    }
+
+    /// Ends a command that cannot go on without a change, or whose caller relies on one.
+    ///
+    /// # Errors
+    /// The command runs in test mode.
+    pub fn refuse_test(&self) -> Result<()> {
+        if self.is_test {
+            return Err(Stop::failed(format_args!(
+                "{} cannot do this in test mode. Nothing was changed.",
+                self.command
+            )));
+        }
+        Ok(())
+    }
+
+    /// Checks that lvm.conf lets this host write labels and metadata.
+    ///
+    /// # Errors
+    /// A setting forbids it. The message names the setting.
+    pub fn check_may_change(&self) -> Result<()> {
+        let prohibited =
+            |setting: &str| Err(Stop::failed(format_args!("Operation prohibited while {setting} is set.")));
+        if self.conf.number("global", "locking_type") == Some(4) {
+            return prohibited("global/locking_type = 4");
+        }
+        if self.conf.flag("global", "metadata_read_only", false) {
+            return prohibited("global/metadata_read_only");
+        }
+        match self.conf.flag("config", "abort_on_errors", false).then(|| self.conf.unknown()).flatten() {
+            Some(name) => prohibited("config/abort_on_errors")
+                .map_err(|stop| stop.then(format_args!("Configuration setting \"{name}\" unknown."))),
+            None => Ok(()),
+        }
+    }
+
+    /// The system id for a group that becomes this host's. Warns if lvm.conf asks for one and there is none.
+    #[must_use]
+    pub fn id_for_new_group(&self) -> Option<String> {
+        let id = self.conf.system_id();
+        if let Some(source) = self.conf.text("global", "system_id_source").filter(|it| id.is_none() && *it != "none") {
+            self.say.warning(format_args!("No system ID found from system_id_source {source}."));
+        }
+        id
     }
 
     /// Whether the command may use device-mapper.
@@ -180,12 +230,18 @@ impl Session {
     /// Takes the lock that a command needs to add or remove physical volumes and groups.
     ///
     /// # Errors
-    /// The cluster has no quorum, or another command keeps the lock.
+    /// lvm.conf forbids changes, the cluster has no quorum, or another command keeps the lock.
     pub fn lock_global(&self) -> Result<GlobalLock> {
+        self.check_may_change()?;
         let cluster = if lock::configured() {
             let mut cluster = Cluster::join()?;
             cluster.lock("P_global", Mode::Pw, self.command)?;
             Some(cluster)
+        } else if self.conf.flag("global", "use_lvmlockd", false) {
+            return Err(Stop::failed(
+                "Global lock failed: lvm.conf has use_lvmlockd, and vg-tool cannot take its locks.",
+            )
+            .then("Use LVM2 for this command, or make this host a node of a cluster."));
         } else {
             None
         };

@@ -30,6 +30,9 @@ pub const OPTIONS: &[Opt] = &[
 pub fn switch(session: &Session, opened: &mut Opened, lv: &Lv, wanted: Option<LvMode>) -> Result<()> {
     // A deactivation is refused too, because it would let another host activate the volume.
     resizing::check_free(&session.conf, &opened.vg(), lv)?;
+    if session.is_test {
+        return Ok(());
+    }
     let Some(mode) = wanted else { return off(session, opened, lv) };
     if is_skipped(session, &opened.vg(), lv) {
         session.say.detail(format_args!("Skipping {}, which is not to be activated like this.", lv.name));
@@ -39,6 +42,13 @@ pub fn switch(session: &Session, opened: &mut Opened, lv: &Lv, wanted: Option<Lv
         let name = format!("{}/{}", opened.vg().name, lv.name);
         session.say.detail(format_args!("Not activating {name} since it does not pass activation filter."));
         return Ok(());
+    }
+    if session.is_active(&opened.vg(), lv)?.is_none() {
+        limits::check_complete(&session.conf, opened.group(), lv)?;
+        if lv.status.has("FIXED_MINOR") {
+            let name = format!("{}/{}", opened.vg().name, lv.name);
+            session.say.warning(format_args!("{name} does not get its persistent device number. Use it by its name."));
+        }
     }
     opened.activation(session)?.on(lv, mode)
 }
@@ -60,7 +70,8 @@ fn off(session: &Session, opened: &mut Opened, lv: &Lv) -> Result<()> {
 }
 
 /// Whether the volume is activated only if the command line asks for it explicitly.
-fn is_skipped(session: &Session, vg: &Vg, lv: &Lv) -> bool {
+#[must_use]
+pub fn is_skipped(session: &Session, vg: &Vg, lv: &Lv) -> bool {
     let options = &session.options;
     // `-aay` is what init scripts use when the host starts.
     let at_start = options.value("activate").is_some_and(|how| how.starts_with('a'));

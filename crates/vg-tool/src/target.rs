@@ -53,6 +53,18 @@ impl Named {
             _ => Err(Stop::usage(format_args!("\"{name}\": Invalid path for Logical Volume."))),
         }
     }
+
+    /// As [`Named::parse`], for a command that works on volumes. With `$LVM_VG_NAME`, a word without a slash is a volume
+    /// of that group, and never a whole group.
+    ///
+    /// # Errors
+    /// As [`Named::parse`].
+    pub fn volume(conf: &Conf, text: &str) -> Result<Self> {
+        match default_group(conf).filter(|_| !text.contains('/')) {
+            Some(vg) => Ok(Self { vg, lv: Some(text.to_owned()) }),
+            None => Self::parse(conf, text),
+        }
+    }
 }
 
 /// What a command line selects in one group. As with LVM2, the order does not matter, nor how often a volume is named.
@@ -72,7 +84,7 @@ impl Selection {
     pub fn parse(conf: &Conf, args: &[String]) -> Result<Vec<Self>> {
         let mut selections: Vec<Self> = Vec::new();
         for text in args {
-            let Named { vg, lv } = Named::parse(conf, text).map_err(|stop| Stop::failed(stop.message))?;
+            let Named { vg, lv } = Named::volume(conf, text).map_err(|stop| Stop::failed(stop.message))?;
             let at = selections.iter().position(|other| other.vg == vg).unwrap_or_else(|| {
                 selections.push(Self { vg, lvs: Some(Vec::new()) });
                 selections.len() - 1
@@ -192,10 +204,11 @@ fn what_is_wrong(error: &BadName) -> String {
     }
 }
 
-/// `$LVM_VG_NAME`, the group for a command line that names none.
+/// `$LVM_VG_NAME`, the group for a command line that names none. An empty value counts too, as in LVM2: it may come
+/// from a script's empty variable, and must not turn the name of a volume into that of a group.
 #[must_use]
-pub fn default_group() -> Option<String> {
-    std::env::var("LVM_VG_NAME").ok().filter(|name| !name.is_empty())
+pub fn default_group(conf: &Conf) -> Option<String> {
+    Some(below_dev(conf, &std::env::var_os("LVM_VG_NAME")?.to_string_lossy()).to_owned())
 }
 
 #[cfg(test)]

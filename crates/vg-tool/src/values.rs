@@ -1,7 +1,8 @@
 //! Option values that several commands read.
 
-use lvm2_edit::Retag;
+use lvm2_edit::{Alloc, Policy, Retag};
 
+use crate::conf::Conf;
 use crate::lock::LvMode;
 use crate::opts::{Opt, Options, bad_value, opt};
 use crate::stop::Result;
@@ -23,6 +24,20 @@ pub fn activation(options: &Options) -> Result<Option<LvMode>> {
         "n" | "en" | "ln" => Ok(None),
         other => Err(bad_value("activate", other)),
     }
+}
+
+/// Reads `--alloc` and `--contiguous`, and the tags in lvm.conf that say where a disk is.
+///
+/// # Errors
+/// LVM2 does not know the value.
+pub fn alloc(options: &Options, conf: &Conf) -> Result<Alloc> {
+    let word = options.value("alloc").filter(|word| *word != "inherit");
+    let policy = word.map(|word| Policy::parse(word).ok_or_else(|| bad_value("alloc", word))).transpose()?;
+    let tags = conf.list("allocation", "cling_tag_list").unwrap_or_default();
+    Ok(Alloc {
+        policy: if options.yes_no("contiguous")? == Some(true) { Some(Policy::Contiguous) } else { policy },
+        tags: tags.into_iter().filter_map(|tag| tag.strip_prefix('@')).map(str::to_owned).collect(),
+    })
 }
 
 /// Reads every `--addtag`.

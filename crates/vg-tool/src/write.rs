@@ -61,8 +61,10 @@ pub fn rewrite(
         check_fit(&vg, pv, Disk { device: &found.device.name(), size: found.size, label: &found.label })?;
     }
     let mut leaving = old.map(|old| left(world, old, &vg)).unwrap_or_default();
-    let is_free = |pv: &usize| world.group_of(*pv).is_none() && !devices.contains(&Some(*pv));
-    leaving.extend(outdated.iter().copied().filter(is_free));
+    leaving.extend(world.unowned(outdated).into_iter().filter(|pv| !devices.contains(&Some(*pv))));
+    if session.is_test {
+        return Ok(());
+    }
     if let Some(old) = old {
         archive::archive(&session.conf, &session.host, old)?;
         // Readers believe the highest sequence number, so the new text must be ahead of every text on the disks.
@@ -78,7 +80,10 @@ pub fn rewrite(
 pub fn left(world: &World, old: &Vg, new: &Vg) -> Vec<usize> {
     let kept = world.devices_of(new);
     // A disk may have become another group's since `old` was written.
-    let is_ours = |pv: &usize| world.pvs[*pv].areas.iter().flat_map(|area| &area.text).all(|text| text.id == old.id);
+    let is_ours = |pv: &usize| {
+        let listing = world.groups.iter().filter(|group| group.devices.contains(&Some(*pv))).map(|group| &group.vg);
+        world.pvs[*pv].areas.iter().flat_map(|area| &area.text).chain(listing).all(|vg| vg.id == old.id)
+    };
     world.devices_of(old).into_iter().filter(|pv| !kept.contains(pv)).flatten().filter(is_ours).collect()
 }
 

@@ -225,7 +225,8 @@ impl<'a> Activation<'a> {
 
     fn build(&self, work: &mut Work<'_>, vg: &Vg, layers: &[Layer<'_>]) -> Result<()> {
         let Some(legs) = layers.iter().find(|layer| layer.table == Table::Mirror) else {
-            let built = work.build(vg, layers, |layer| self.own(layer));
+            let built =
+                self.check_pool(work, vg, layers).and_then(|()| work.build(vg, layers, |layer| self.own(layer)));
             work.release();
             return built;
         };

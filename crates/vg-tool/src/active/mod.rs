@@ -25,6 +25,7 @@ mod snapshot;
 mod stack;
 mod table;
 mod thin;
+mod thin_check;
 mod wipe;
 
 pub use first::FirstActivation;

@@ -30,7 +30,7 @@ impl Nodes {
         self.dev_dir.join(vg).join(lv)
     }
 
-    fn mapper(&self, name: &str) -> PathBuf {
+    pub(super) fn mapper(&self, name: &str) -> PathBuf {
         self.dev_dir.join("mapper").join(name)
     }
 

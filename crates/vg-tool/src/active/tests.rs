@@ -304,7 +304,7 @@ fn an_active_volume_gets_a_new_table_and_so_does_its_gate() {
     let fake = Fake::default();
     with(&fake, |activation, vg| {
         let lv = vg.lv("a").unwrap();
-        let shorter = lvm2_edit::resize_volume(vg.clone(), "a", 2, &[], false)?;
+        let shorter = lvm2_edit::resize_volume(vg.clone(), "a", 2, &[], &lvm2_edit::Alloc::default())?;
         activation.reload(&shorter, &shorter.lvs[0], false)?;
         assert_eq!(fake.steps(), [""; 0], "an inactive volume stays inactive");
         activation.on(lv, LvMode::Exclusive)?;
@@ -333,7 +333,14 @@ fn the_device_behind_a_gate_is_paused_while_a_snapshot_begins_and_the_gate_is_no
         activation.gate(lv)?;
         let [id, tie] = [1, 2].map(|byte| lvm2_format::Id::from_random([byte; 32]));
         let (name, creation) = ("s".into(), (1, "h".into()));
-        let new = lvm2_edit::NewVolume { name, id, creation, extents: 1, contiguous: false, tags: Vec::new() };
+        let new = lvm2_edit::NewVolume {
+            name,
+            id,
+            creation,
+            extents: 1,
+            alloc: lvm2_edit::Alloc::default(),
+            tags: Vec::new(),
+        };
         let later = lvm2_edit::create_snapshot(vg.clone(), "a", new, 8, tie, &lvm2_edit::allocatable(vg))?;
         fake.log.take();
         activation.reload(&later, &later.lvs[0], false)?;
@@ -343,6 +350,29 @@ fn the_device_behind_a_gate_is_paused_while_a_snapshot_begins_and_the_gate_is_no
         Ok(())
     })
     .unwrap();
+}
+
+#[test]
+fn a_pool_starts_only_if_it_is_new_or_passes_the_check_that_lvm_conf_names() {
+    let starts = |program: &str, metadata: u8| {
+        let fake = Fake::default();
+        // The fake has no state of a pool, so this fails in any case.
+        let stop = configured(&format!("global/thin_check_executable = {program:?}"), &fake, |activation, vg| {
+            std::fs::write(activation.conf.locking_dir().join("dm-7"), [metadata; 64]).unwrap();
+            let [id, ids @ ..] = [1, 2, 3].map(|byte| lvm2_format::Id::from_random([byte; 32]));
+            let (name, creation, alloc) = ("p".into(), (1, "h".into()), lvm2_edit::Alloc::default());
+            let new = lvm2_edit::NewVolume { name, id, creation, extents: 1, alloc, tags: Vec::new() };
+            let (chunk, metadata, spare, discards) = (None, None, None, "passdown");
+            let pool = lvm2_edit::NewPool { chunk, metadata, zeroes: true, is_apart: false, discards, ids, spare };
+            let later = lvm2_edit::create_pool(vg.clone(), new, pool, &lvm2_edit::allocatable(vg))?;
+            activation.reload(&later, later.lv("p").unwrap(), true)
+        });
+        let is_loaded = fake.steps().iter().any(|step| step.contains("thin-pool"));
+        assert_ne!(stop.unwrap_err().message.starts_with("Check of pool fx1/p failed"), is_loaded);
+        is_loaded
+    };
+    assert!(!starts("false", 1));
+    assert!(starts("true", 1) && starts("false", 0) && starts("/nonexistent", 1) && starts("", 1));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::path::Path;
 use lvm2_format::{Lv, Segment, Vg};
 
 use super::signature::{REACH, at_end, find};
-use crate::dev::{Device, Disk};
+use crate::dev::{Device, Disk, foreign};
 use crate::groups::World;
 use crate::say::{Say, ask};
 use crate::stop::{Context, Result, Stop};
@@ -89,14 +89,14 @@ pub fn wipe_signatures(path: &Path, what: &str, yes: bool, say: Say) -> Result<(
             there.push(last);
         }
     }
-    for found in there {
+    for found in foreign::with_others(path, there.iter().map(|it| (it.name, it.offset, it.magic.len())))? {
         let text = format!("{} signature detected on {name} at offset {}", found.name, found.offset);
         if !yes && !ask(format_args!("WARNING: {text}. Wipe it?")) {
             crate::say::error(format_args!("Aborted wiping of {}.", found.name));
             left += 1;
             continue;
         }
-        disk.write(found.offset, &vec![0; found.magic.len()]).at(&name)?;
+        disk.write(found.offset, &vec![0; found.length]).at(&name)?;
         say.result(format_args!("Wiping {} signature on {name}.", found.name));
     }
     disk.sync().at(&name)?;

@@ -37,8 +37,7 @@ pub fn mirroring(options: &Options) -> Result<Option<Mirroring>> {
         Some("core") => false,
         Some(other) => return Err(bad_value("mirrorlog", other)),
     };
-    let anywhere = options.value("alloc") == Some("anywhere");
-    Ok(Some(Mirroring { kind, legs: copies.unwrap_or(1) + 1, has_log, anywhere }))
+    Ok(Some(Mirroring { kind, legs: copies.unwrap_or(1) + 1, has_log }))
 }
 
 /// Adds the volume and its parts to the group.

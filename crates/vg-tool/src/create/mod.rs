@@ -6,8 +6,8 @@ mod request;
 pub use request::{Kind, Request};
 
 use lvm2_edit::{
-    NewPool, NewVolume, Run, VolumeProperty, create_pool, create_snapshot, create_thin, create_volume, longest_store,
-    set_volume, unused_name,
+    NewPool, NewVolume, Policy, Run, VolumeProperty, create_pool, create_snapshot, create_thin, create_volume,
+    longest_store, set_volume, unused_name,
 };
 use lvm2_format::{Lv, Vg};
 
@@ -20,16 +20,16 @@ use crate::opened::Opened;
 use crate::session::Session;
 use crate::size::in_words;
 use crate::stop::{Result, Stop};
-use crate::{ranges, size};
+use crate::{ranges, size, switch, values};
 
 /// The size of a snapshot's chunks in sectors, unless the command line has another.
 const CHUNK: u64 = 8;
 
-/// Creates the volume, and returns its name.
+/// Creates the volume. Returns its name, and whether its start was cleared.
 ///
 /// # Errors
 /// There is no new volume.
-pub fn create(session: &Session, request: &Request) -> Result<String> {
+pub fn create(session: &Session, request: &Request) -> Result<(String, bool)> {
     change_group(session, &request.vg, |opened| {
         let old = opened.vg();
         let name = request.name.clone().unwrap_or_else(|| unused_name(&old));
@@ -41,15 +41,18 @@ pub fn create(session: &Session, request: &Request) -> Result<String> {
             vg = set_volume(vg, &name, property, on)?;
         }
         let has_device = match &request.kind {
-            Kind::Snapshot(_) if is_thin_snapshot => !is_skipped || session.options.has("ignoreactivationskip"),
             // Such a snapshot is active if and only if its origin is.
-            Kind::Snapshot(origin) => session.is_active(&old, find_origin(&old, origin)?)?.is_some(),
-            Kind::Linear | Kind::Mirrored(_) | Kind::Pool | Kind::Thin(_) => true,
+            Kind::Snapshot(origin) if !is_thin_snapshot => {
+                session.is_active(&old, find_origin(&old, origin)?)?.is_some()
+            }
+            Kind::Linear | Kind::Mirrored(_) | Kind::Snapshot(_) | Kind::Pool | Kind::Thin(_) => {
+                vg.lv(&name).is_some_and(|lv| !switch::is_skipped(session, &vg, lv))
+            }
         };
-        let Some(mode) = request.activate.filter(|_| has_device) else { return Ok((Change::Write(vg), name)) };
+        let Some(mode) = request.activate.filter(|_| has_device) else { return Ok((Change::Write(vg), (name, false))) };
         let (wipe, zero, yes) = (request.wipe, request.zero, session.options.has("yes"));
         let first = FirstActivation { volume: name.clone(), mode, wipe, zero, yes };
-        Ok((Change::WriteAndActivate(vg, first), name))
+        Ok((Change::WriteAndActivate(vg, first), (name, zero)))
     })
 }
 
@@ -59,7 +62,8 @@ pub fn create(session: &Session, request: &Request) -> Result<String> {
 /// The kernel gives no random numbers.
 pub fn new_volume(session: &Session, name: &str, extents: u64) -> Result<NewVolume> {
     let creation = (nines_cli::now(), session.host.name.clone());
-    Ok(NewVolume { name: name.into(), id: Host::new_id()?, creation, extents, contiguous: false, tags: Vec::new() })
+    let alloc = values::alloc(&session.options, &session.conf)?;
+    Ok(NewVolume { name: name.into(), id: Host::new_id()?, creation, extents, alloc, tags: Vec::new() })
 }
 
 fn edit(session: &Session, opened: &mut Opened, request: &Request, name: &str) -> Result<Vg> {
@@ -70,21 +74,11 @@ fn edit(session: &Session, opened: &mut Opened, request: &Request, name: &str) -
         Some(Size::Length(length)) => size::in_extents(session.say, length, &vg, &within),
         Some(Size::OfOrigin(_)) | None => 0,
     };
-    let new =
-        NewVolume { contiguous: request.contiguous, tags: request.tags.clone(), ..new_volume(session, name, extents)? };
+    let new = NewVolume { tags: request.tags.clone(), ..new_volume(session, name, extents)? };
     match &request.kind {
         Kind::Linear => Ok(create_volume(vg, new, &within)?),
         Kind::Mirrored(how) => mirrored::create(session, opened, request, new, *how, &within),
-        Kind::Pool => {
-            let pool = NewPool {
-                chunk: request.chunk,
-                metadata: request.metadata,
-                zeroes: session.options.yes_no("zero")? != Some(false),
-                ids: [Host::new_id()?, Host::new_id()?],
-                spare: Some(Host::new_id()?).filter(|_| request.has_spare),
-            };
-            Ok(create_pool(vg, new, pool, &within)?)
-        }
+        Kind::Pool => pool(session, vg, request, new, &within),
         Kind::Thin(pool) => thin(session, opened, new, pool, None),
         Kind::Snapshot(origin) => {
             let origin = find_origin(&old, origin)?;
@@ -97,6 +91,25 @@ fn edit(session: &Session, opened: &mut Opened, request: &Request, name: &str) -
             }
         }
     }
+}
+
+fn pool(session: &Session, vg: Vg, request: &Request, new: NewVolume, within: &[Run]) -> Result<Vg> {
+    let (conf, name) = (session.conf.for_group(&vg)?, new.name.clone());
+    let given = conf.text("allocation", "thin_pool_discards").unwrap_or("passdown");
+    let discards = ["passdown", "nopassdown", "ignore"].into_iter().find(|word| given.eq_ignore_ascii_case(word));
+    let pool = NewPool {
+        chunk: request.chunk,
+        metadata: request.metadata,
+        zeroes: session.options.yes_no("zero")? != Some(false),
+        is_apart: conf.flag("allocation", "thin_pool_metadata_require_separate_pvs", false)
+            && new.alloc.policy_for(&vg, None) != Policy::Anywhere,
+        discards: discards
+            .ok_or_else(|| Stop::failed(format_args!("Thin pool discards type \"{given}\" is unknown.")))?,
+        ids: [Host::new_id()?, Host::new_id()?],
+        spare: Some(Host::new_id()?).filter(|_| request.has_spare),
+    };
+    let fails_when_full = conf.flag("activation", "error_when_full", false);
+    Ok(set_volume(create_pool(vg, new, pool, within)?, &name, VolumeProperty::ErrorWhenFull, fails_when_full)?)
 }
 
 fn find_origin<'a>(vg: &'a Vg, name: &str) -> Result<&'a Lv> {

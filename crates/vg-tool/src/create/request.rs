@@ -51,7 +51,6 @@ pub struct Request {
     /// The size of a pool's metadata, in sectors.
     pub metadata: Option<u64>,
     pub has_spare: bool,
-    pub contiguous: bool,
     pub tags: Vec<String>,
     pub properties: [(VolumeProperty, bool); 2],
     pub is_skipped: Option<bool>,
@@ -68,17 +67,19 @@ impl Request {
     /// The command line is wrong, or asks for a device that cannot be made.
     pub fn parse(session: &Session) -> Result<Vec<Self>> {
         let options = &session.options;
+        values::alloc(options, &session.conf)?;
         let pool = options.value("thinpool").map(|text| in_group(session, text)).transpose()?;
+        let given = options.value("type");
+        let is_snapshot = options.has("snapshot") || given == Some("snapshot");
         let (group, devices) = match &pool {
             Some((Some(vg), _)) if options.args.first().is_none_or(|first| is_device(session, first, vg)) => {
                 (Named { vg: vg.clone(), lv: None }, options.args.clone())
             }
-            _ => group_and_devices(session)?,
+            _ => group_and_devices(session, is_snapshot)?,
         };
         let (size, name) = (length(options)?, options.value("name").and_then(|name| name.rsplit('/').next()));
         let name = name.map(str::to_owned);
         let thin_size = options.value("virtualsize").map(|text| bytes("virtualsize", text)).transpose()?;
-        let given = options.value("type");
         if given.is_some_and(|kind| {
             !matches!(kind, "linear" | "striped" | "snapshot" | "thin" | "thin-pool" | "raid1" | "mirror")
         }) {
@@ -87,7 +88,6 @@ impl Request {
                  lvcreate.",
             ));
         }
-        let is_snapshot = options.has("snapshot") || given == Some("snapshot");
         let is_thin = options.has("thin") || pool.is_some() || matches!(given, Some("thin" | "thin-pool"));
         let pool = pool.map(|(_, pool)| pool).or_else(|| group.lv.clone());
         let one = |kind, name, size| Self::one(session, &group.vg, &devices, kind, name, size);
@@ -136,12 +136,14 @@ impl Request {
         let is_linear = kind.has_old_data();
         let zero = options.yes_no("zero")?;
         let wipe = options.yes_no("wipesignatures")?;
-        if is_linear && activate.is_none() && (zero == Some(true) || wipe == Some(true)) {
+        let is_skipped = options.yes_no("setactivationskip")?;
+        let stays_off = activate.is_none() || (is_skipped == Some(true) && !options.has("ignoreactivationskip"));
+        if is_linear && stays_off && (zero == Some(true) || wipe == Some(true)) {
             return Err(Stop::failed("Cannot zero or wipe inactive logical volume with option -Zy or -Wy."));
         }
-        let contiguous = options.yes_no("contiguous")? == Some(true);
         name.iter().try_for_each(|name| check_new_volume("lvcreate", vg, name))?;
         let metadata = options.value("poolmetadatasize").map(|text| bytes("poolmetadatasize", text)).transpose()?;
+        let wipes_with_zeros = session.conf.flag("allocation", "wipe_signatures_when_zeroing_new_lvs", true);
         let request = Self {
             vg: vg.to_owned(),
             devices: devices.to_vec(),
@@ -150,23 +152,18 @@ impl Request {
             chunk: options.value("chunksize").map(|text| chunk(&kind, text)).transpose()?,
             metadata: metadata.map(|bytes| bytes.div_ceil(512)),
             has_spare: options.yes_no("poolmetadataspare")? != Some(false),
-            contiguous: match options.value("alloc") {
-                None | Some("normal" | "inherit" | "anywhere" | "cling") => contiguous,
-                Some("contiguous") => true,
-                Some(other) => return Err(bad_value("alloc", other)),
-            },
             tags: values::tags(options)?,
             properties: [
                 (VolumeProperty::Writeable, is_writeable(session)?),
                 (VolumeProperty::AutoActivation, options.yes_no("setautoactivation")? != Some(false)),
             ],
-            is_skipped: options.yes_no("setactivationskip")?,
+            is_skipped,
             zero: is_linear && activate.is_some() && zero.unwrap_or(true),
-            wipe: is_linear && activate.is_some() && wipe.or(zero).unwrap_or(true),
+            wipe: is_linear && activate.is_some() && wipe.unwrap_or(wipes_with_zeros && zero != Some(false)),
             activate,
             kind,
         };
-        if request.activate.is_some() {
+        if !stays_off {
             // Without device-mapper the command would fail after it has written the group.
             session.need_mapper().map_err(|stop| stop.then("Use -an to make the volume without its device."))?;
         }
@@ -238,16 +235,17 @@ fn is_writeable(session: &Session) -> Result<bool> {
     }
 }
 
-/// The group, from the first argument, `-n vg/name` or `$LVM_VG_NAME`, and the other arguments.
-fn group_and_devices(session: &Session) -> Result<(Named, Vec<String>)> {
+/// The group, from the first argument, `-n vg/name` or `$LVM_VG_NAME`, and the other arguments. For a snapshot,
+/// the first argument is a volume.
+fn group_and_devices(session: &Session, is_snapshot: bool) -> Result<(Named, Vec<String>)> {
     let options = &session.options;
     let from_name = options.value("name").filter(|name| name.contains('/'));
     let from_name = from_name.map(|name| Named::parse(&session.conf, name)).transpose()?;
     let Some((first, rest)) = options.args.split_first() else {
-        let group = from_name.or_else(|| default_group().map(|vg| Named { vg, lv: None }));
+        let group = from_name.or_else(|| default_group(&session.conf).map(|vg| Named { vg, lv: None }));
         return group.map(|group| (group, Vec::new())).ok_or_else(|| no_such_syntax("lvcreate"));
     };
-    let named = Named::parse(&session.conf, first)?;
+    let named = if is_snapshot { Named::volume(&session.conf, first) } else { Named::parse(&session.conf, first) }?;
     if named.lv.as_deref() == Some("") {
         return Err(
             Stop::usage("Volume group name expected (no slash)").then("Run `lvcreate --help' for more information.")

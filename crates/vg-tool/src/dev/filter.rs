@@ -2,8 +2,11 @@
 //! each name of a device, the first pattern that matches the name decides. The device passes the list if one of its
 //! names is accepted, or if none is rejected.
 
+use lvm2_format::Id;
 use regex_lite::Regex;
 
+use super::Device;
+use super::devices_file::DevicesFile;
 use crate::conf::Conf;
 use crate::stop::{Context, Result, Stop};
 
@@ -17,13 +20,15 @@ pub struct Filter {
     lists: Vec<Patterns>,
     /// The devices from `--devices`. If there are any, only these pass, whatever the lists say.
     only: Vec<String>,
+    /// `None` if no devices file is in force.
+    file: Option<DevicesFile>,
 }
 
 impl Filter {
     /// Reads the lists.
     ///
     /// # Errors
-    /// A pattern is not valid.
+    /// A pattern is not valid, or the devices file cannot be read.
     pub fn new(conf: &Conf, only: Vec<String>) -> Result<Self> {
         let mut lists = Vec::new();
         for key in ["global_filter", "filter"] {
@@ -31,7 +36,26 @@ impl Filter {
                 lists.push(Patterns(patterns.into_iter().map(pattern).collect::<Result<_>>()?));
             }
         }
-        Ok(Self { lists, only })
+        let file = if only.is_empty() { DevicesFile::load(conf)? } else { None };
+        Ok(Self { lists, only, file })
+    }
+
+    /// Whether the devices file, if there is one, has a device. `id` is that of the device's label.
+    #[must_use]
+    pub fn lists(&self, device: &Device, id: Option<Id>) -> bool {
+        self.file.as_ref().is_none_or(|file| file.lists(device, id))
+    }
+
+    /// Checks that a device passes with a new label too. Only LVM2 writes the devices file.
+    ///
+    /// # Errors
+    /// The file knows the device only by its present label.
+    pub fn check_stays_listed(&self, device: &Device, id: Id) -> Result<()> {
+        if self.lists(device, Some(id)) {
+            return Ok(());
+        }
+        Err(Stop::failed(format_args!("The devices file would lose {} with its label.", device.name()))
+            .then("Use LVM2's pvcreate, which changes that file too."))
     }
 
     /// Whether every device passes. Then its other names need not be looked up.

@@ -1,5 +1,6 @@
 //! Finds the block devices in /sys.
 
+use std::cell::OnceCell;
 use std::collections::HashMap;
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -23,6 +24,7 @@ pub fn candidates(conf: &Conf, filter: &Filter) -> Vec<Device> {
     let min = u64::try_from(conf.number("devices", "pv_min_size").unwrap_or(MIN_SIZE)).unwrap_or_default() * 2;
     let scan_lvs = conf.flag("devices", "scan_lvs", false);
     let aliases = if filter.is_open() { HashMap::new() } else { aliases(&dev_dir) };
+    let scanned = Scanned::of(conf);
     let wwids = member::wwids(conf);
     let mut found = Vec::new();
     for name in names(block) {
@@ -42,7 +44,8 @@ pub fn candidates(conf: &Conf, filter: &Filter) -> Vec<Device> {
             let others = aliases.get(&(device.major, device.minor));
             let all: Vec<&str> =
                 std::iter::once(name.as_str()).chain(others.into_iter().flatten().map(String::as_str)).collect();
-            if filter.accepts(&all) && device.size >= min && usable(&device, scan_lvs) && is_node(&device) {
+            let is_wanted = filter.accepts(&all) && scanned.as_ref().is_none_or(|scanned| scanned.has(&device));
+            if is_wanted && device.size >= min && usable(&device, scan_lvs) && is_node(&device) {
                 device.part_of = member::known(conf, &wwids, &device);
                 found.push(device);
             }
@@ -50,6 +53,24 @@ pub fn candidates(conf: &Conf, filter: &Filter) -> Vec<Device> {
     }
     found.sort_by(|a, b| a.path.cmp(&b.path));
     found
+}
+
+/// The folders of `devices/scan`. LVM2 sees only devices that have a name in one of them.
+struct Scanned(Vec<(PathBuf, OnceCell<Names>)>);
+
+/// Names of devices, by the devices' numbers.
+type Names = HashMap<(u32, u32), Vec<String>>;
+
+impl Scanned {
+    fn of(conf: &Conf) -> Option<Self> {
+        Some(Self(conf.list("devices", "scan")?.into_iter().map(|dir| (dir.into(), OnceCell::new())).collect()))
+    }
+
+    fn has(&self, device: &Device) -> bool {
+        let numbers = (device.major, device.minor);
+        self.0.iter().any(|(dir, _)| device.path.starts_with(dir))
+            || self.0.iter().any(|(dir, names)| names.get_or_init(|| aliases(dir)).contains_key(&numbers))
+    }
 }
 
 fn device(sysfs: &Path, dev_dir: &Path) -> Option<Device> {
@@ -100,9 +121,9 @@ fn usable(device: &Device, scan_lvs: bool) -> bool {
     true
 }
 
-/// The links to devices below /dev, by the devices' numbers.
-fn aliases(dev_dir: &Path) -> HashMap<(u32, u32), Vec<String>> {
-    let mut found: HashMap<(u32, u32), Vec<String>> = HashMap::new();
+/// The nodes of devices below a folder, and the links to them.
+fn aliases(dev_dir: &Path) -> Names {
+    let mut found = Names::new();
     let mut dirs = vec![(dev_dir.to_path_buf(), 0)];
     while let Some((dir, depth)) = dirs.pop() {
         let Ok(entries) = fs::read_dir(&dir) else { continue };
@@ -114,7 +135,7 @@ fn aliases(dev_dir: &Path) -> HashMap<(u32, u32), Vec<String>> {
                 && !matches!(entry.file_name().to_str(), Some("shm" | "pts" | "mqueue" | "char"))
             {
                 dirs.push((path, depth + 1));
-            } else if kind.is_symlink()
+            } else if (kind.is_symlink() || kind.is_block_device())
                 && let Ok(metadata) = fs::metadata(&path)
                 && metadata.file_type().is_block_device()
             {

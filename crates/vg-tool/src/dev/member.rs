@@ -15,6 +15,8 @@ pub enum Whole {
     Md,
     Multipath,
     FirmwareRaid,
+    /// The disks that LVM2's devices file leaves to others.
+    Unlisted,
 }
 
 impl fmt::Display for Whole {
@@ -23,6 +25,7 @@ impl fmt::Display for Whole {
             Self::Md => "device is an md component",
             Self::Multipath => "device is a multipath component",
             Self::FirmwareRaid => "device is a fwraid component",
+            Self::Unlisted => "device is not in devices file",
         })
     }
 }
@@ -155,6 +158,7 @@ pub fn cannot_use(name: &str, whole: Whole) -> Stop {
         )),
         Whole::Multipath => stop.then("Use the multipath device. If there is none, see multipath -w in multipath(8)."),
         Whole::FirmwareRaid => stop,
+        Whole::Unlisted => stop.then(format_args!("Add it with LVM2: lvmdevices --adddev {name}")),
     }
 }
 

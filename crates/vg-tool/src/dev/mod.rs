@@ -1,10 +1,13 @@
 //! Block devices: which ones there are, which may be physical volumes, and how to read and write them without any
 //! cache.
 
+mod devices_file;
 mod filter;
+pub mod foreign;
 mod list;
 pub mod md;
 pub mod member;
+pub mod sectors;
 
 pub use filter::Filter;
 pub use list::{candidates, find, named};

@@ -186,6 +186,22 @@ impl Cluster {
         Ok(())
     }
 
+    /// The ids of the volumes that a guest mirrors with this one, as the cluster has recorded them.
+    ///
+    /// # Errors
+    /// The cluster has no majority.
+    pub fn other_copies(&mut self, vg: &Vg, lv: &Lv) -> Result<Vec<String>> {
+        let (_, entries) =
+            self.client.keys(copies::PREFIX, false).map_err(|error| Stop::failed(error.with_causes()))?;
+        let (id, mut others) = (format!("{}{}", vg.id.compact(), lv.id.compact()), Vec::new());
+        for record in entries.iter().filter_map(|entry| copies::Entry::read(entry).ok()).map(|entry| entry.record) {
+            let Some(own) = record.copies.iter().find(|copy| copy.id == id) else { continue };
+            let same = record.copies.iter().filter(|copy| copy.array == own.array && copy.id != id);
+            others.extend(same.map(|copy| copy.id.clone()));
+        }
+        Ok(others)
+    }
+
     /// Gives the lock of a logical volume back. It is no error if this host does not have it.
     ///
     /// # Errors

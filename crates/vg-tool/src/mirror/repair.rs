@@ -7,9 +7,9 @@ use super::{hosts, record, warn_of_one_host};
 use crate::active::{clear_on_disk, dm_uuid};
 use crate::change::{Change, change_opened};
 use crate::opened::{Opened, Purpose};
-use crate::ranges;
 use crate::session::Session;
 use crate::stop::{Context, Result, Stop};
+use crate::{ranges, values};
 
 /// Moves the parts on missing disks to `devices`, or to any disk of the group.
 ///
@@ -18,6 +18,7 @@ use crate::stop::{Context, Result, Stop};
 /// room.
 pub fn repair(session: &Session, group: &str, volume: &str, devices: &[String]) -> Result<()> {
     let name = format!("{group}/{volume}");
+    let alloc = values::alloc(&session.options, &session.conf)?;
     let opened = Opened::lock_and_read(session, group, Purpose::Repair)?;
     let is_repaired = change_opened(session, opened, |opened| {
         let old = opened.vg();
@@ -30,7 +31,7 @@ pub fn repair(session: &Session, group: &str, volume: &str, devices: &[String]) 
         };
         let (within, hosts) = (ranges::named(opened, devices)?, hosts(opened));
         let (vg, moved) =
-            repair_mirror(&old, volume, &opened.group().missing(), Places { within: &within, hosts: &hosts })?;
+            repair_mirror(&old, volume, &opened.group().missing(), Places { within: &within, hosts: &hosts }, &alloc)?;
         if moved.is_empty() {
             return Ok((Change::Nothing, false));
         }

@@ -3,18 +3,20 @@
 mod elsewhere;
 mod filesystem;
 mod request;
+mod room;
 
 pub use request::{GROW_OPTIONS, OPTIONS};
 
 use std::cmp::Ordering;
 
-use lvm2_edit::{Amount, Length, Places, Sign, free, longest_useful, resize_mirror, resize_volume, volumes_on};
+use lvm2_edit::{Amount, Length, Places, Sign, longest_useful, resize_mirror, resize_volume, volumes_on};
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Info;
 
 use self::filesystem::FileSystem;
 use self::request::Request;
+use self::room::Room;
 use crate::active::mappable;
 use crate::change::{Change, change_group};
 use crate::lock::resizing;
@@ -105,6 +107,9 @@ fn with_file_system(session: &Session, request: &Request, first: &Plan) -> Resul
         return Err(Stop::failed(format_args!("Logical volume {name} must be activated before resizing filesystem.")));
     };
     let file_system = FileSystem::on(&session.nodes.path(&request.vg, &request.lv), device)?;
+    if session.is_test {
+        return carry_out(session, request, |opened| plan(session, opened, request, first.extents));
+    }
     if !session.options.has("nofsck") {
         file_system.check()?;
     }
@@ -135,7 +140,7 @@ fn carry_out(session: &Session, request: &Request, make: impl FnOnce(&mut Opened
         let changed = plan.lv.text("pool").unwrap_or(&plan.lv.name);
         let sizes =
             format!("{}/{changed} changed from {} to {}", request.vg, size(plan.lv.extents()), size(plan.extents));
-        let asked = elsewhere::Asked::ask(&plan.vg, &plan.lv, &plan.hosts)?;
+        let asked = elsewhere::Asked::ask(&plan.vg, &plan.lv, if session.is_test { &[] } else { &plan.hosts })?;
         Ok((Change::Write(plan.vg), Some((sizes, asked))))
     })?;
     let name = format!("{}/{}", request.vg, request.lv);
@@ -186,7 +191,7 @@ fn new_length(session: &Session, opened: &Opened, request: &Request, direction: 
 }
 
 /// Cuts a new length down to what the volume can use, and with `--or-less` to what is free.
-fn limit(session: &Session, opened: &Opened, request: &Request, mut extents: u64) -> Result<u64> {
+fn limit(session: &Session, opened: &mut Opened, request: &Request, mut extents: u64) -> Result<u64> {
     let vg = opened.vg();
     let lv = find(&vg, request)?;
     if let Some(longest) =
@@ -198,7 +203,7 @@ fn limit(session: &Session, opened: &Opened, request: &Request, mut extents: u64
         extents = longest;
     }
     if session.options.has("or-less") && lv.kind() != "thin" {
-        let runs = free(&vg, &ranges::named(opened, &request.devices)?);
+        let runs = request.alloc.room(&vg, lv, &Room::of(opened, lv, request)?.within);
         extents = extents.min(lv.extents() + runs.iter().map(|run| u64::from(run.count)).sum::<u64>());
     }
     Ok(extents)
@@ -219,13 +224,15 @@ fn plan(session: &Session, opened: &mut Opened, request: &Request, extents: u64)
     if extents < lv.extents() || session.options.has("resizefs") {
         inactive::check_no_gate(session, &old, lv)?;
     }
-    let policy = lv.allocation_policy.as_ref().filter(|policy| *policy != "inherit").or(old.allocation_policy.as_ref());
-    let contiguous = request.contiguous.unwrap_or(policy.is_some_and(|policy| policy == "contiguous"));
-    let within = ranges::named(opened, &request.devices)?;
+    let room = Room::of(opened, lv, request)?;
     let vg = match Mirrored::of(&old, lv) {
-        Some(_) => resize_mirror(&old, &lv.name, extents, Places { within: &within, hosts: &hosts(opened) })?,
-        None => resize_volume(Vg::clone(&old), &lv.name, extents, &within, contiguous)?,
+        Some(_) => {
+            let places = Places { within: &room.within, hosts: &hosts(opened) };
+            resize_mirror(&old, &lv.name, extents, places, &request.alloc)
+        }
+        None => resize_volume(Vg::clone(&old), &lv.name, extents, &room.within, &request.alloc),
     };
+    let vg = vg.map_err(|refusal| room.explain(refusal))?;
     Ok(Plan { vg, lv: lv.clone(), extents, device, hosts: others })
 }
 
@@ -245,8 +252,7 @@ fn confirm(session: &Session, plan: &Plan) -> Result<()> {
     Err(Stop::failed(format_args!("Logical volume {name} NOT reduced.")))
 }
 
-/// Warns if a volume of a clustered group grows onto another disk. That may be the disk of the other half of a guest's
-/// mirror, and then the loss of one host would take both halves.
+/// Warns if a volume of a clustered group grows onto another disk. It is lost with either of them then.
 fn warn_of_new_disks(session: &Session, opened: &Opened, plan: &Plan) {
     let old = opened.vg();
     for (index, pv) in old.pvs.iter().enumerate().filter(|_| old.is_clustered()) {

@@ -1,14 +1,14 @@
 //! The command line of lvextend, lvreduce and lvresize.
 
-use lvm2_edit::{Amount, Length, NewSize, Sign};
+use lvm2_edit::{Alloc, Amount, Length, NewSize, Sign};
 
 use super::Direction;
 use crate::cmd::{no_more, no_such_syntax, wrong_usage};
 use crate::opts::{Opt, bad_value, opt};
 use crate::session::Session;
-use crate::size;
 use crate::stop::{Result, Stop};
 use crate::target::Named;
+use crate::{size, values};
 
 /// The options of all three commands.
 pub const OPTIONS: &[Opt] = &[
@@ -27,7 +27,12 @@ pub const OPTIONS: &[Opt] = &[
 
 /// The options of the commands that can make a volume longer.
 pub const GROW_OPTIONS: &[Opt] = &[
-    opt("alloc", None, Some("POLICY"), "contiguous: use only the extents right after the volume; normal: any"),
+    opt(
+        "alloc",
+        None,
+        Some("POLICY"),
+        "contiguous: only right after the volume; cling: only its disk; normal, anywhere",
+    ),
     opt("poolmetadatasize", None, Some("[+]SIZE"), "the new size of a thin pool's metadata, or the difference"),
     opt("or-less", None, None, "if too few extents are free, take those that are; it is no error if none is"),
 ];
@@ -39,8 +44,7 @@ pub struct Request {
     pub size: NewSize,
     /// The part of the group to allocate, as [`ranges::named`](crate::ranges::named) reads it.
     pub devices: Vec<String>,
-    /// Whether new extents must follow the old ones. `None`: as the volume or its group says.
-    pub contiguous: Option<bool>,
+    pub alloc: Alloc,
 }
 
 impl Request {
@@ -76,17 +80,12 @@ impl Request {
         if direction == Direction::Shrink {
             no_more(devices)?;
         }
-        let Named { vg, lv: Some(lv) } = Named::parse(&session.conf, path)? else {
+        let Named { vg, lv: Some(lv) } = Named::volume(&session.conf, path)? else {
             return Err(wrong_usage(command, "Please specify a logical volume path."));
         };
-        let contiguous = match options.value("alloc") {
-            None | Some("inherit") => None,
-            Some("normal" | "anywhere" | "cling") => Some(false),
-            Some("contiguous") => Some(true),
-            Some(other) => return Err(bad_value("alloc", other)),
-        };
+        let alloc = values::alloc(options, &session.conf)?;
         let one = |(lv, size): (String, Option<NewSize>)| {
-            Some(Self { vg: vg.clone(), lv, size: size?, devices: devices.to_vec(), contiguous })
+            Some(Self { vg: vg.clone(), lv, size: size?, devices: devices.to_vec(), alloc: alloc.clone() })
         };
         Ok([(format!("{lv}_tmeta"), metadata), (lv, size)].into_iter().filter_map(one).collect())
     }

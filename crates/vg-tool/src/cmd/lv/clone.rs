@@ -46,7 +46,9 @@ type Name = (String, String);
 
 fn run(session: &Session) -> Result<u8> {
     let [from, to, devices @ ..] = session.options.args.as_slice() else { return Err(no_such_syntax("clone")) };
-    let name = |text| match Named::parse(&session.conf, text)? {
+    session.refuse_test()?;
+    session.check_may_change()?;
+    let name = |text| match Named::volume(&session.conf, text)? {
         Named { vg, lv: Some(lv) } => Ok((vg, lv)),
         Named { .. } => Err(wrong_usage("clone", "Please specify a logical volume path.")),
     };

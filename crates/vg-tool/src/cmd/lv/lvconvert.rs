@@ -21,6 +21,7 @@ pub const COMMAND: Command = Command {
         opt("merge", None, None, "give the origin the content of the snapshot, and remove the snapshot"),
         opt("background", Some('b'), None, "do not wait; vg-extender or a second lvconvert --merge ends the merge"),
         opt("repair", None, None, "move the legs on missing disks to other disks; vg-keeper fills them"),
+        opt("alloc", None, Some("POLICY"), "with --repair: as for lvcreate; default: the policy of the volume"),
     ]],
     run,
 };
@@ -30,7 +31,8 @@ fn run(session: &Session) -> Result<u8> {
     if options.has("merge") == options.has("repair") || options.args.is_empty() {
         return Err(no_such_syntax("lvconvert"));
     }
-    let name = |text: &String| match Named::parse(&session.conf, text)? {
+    session.refuse_test()?;
+    let name = |text: &String| match Named::volume(&session.conf, text)? {
         Named { vg, lv: Some(lv) } => Ok((vg, lv)),
         Named { .. } => Err(wrong_usage("lvconvert", "Please specify a logical volume path.")),
     };

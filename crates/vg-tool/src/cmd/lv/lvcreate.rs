@@ -29,7 +29,7 @@ pub const COMMAND: Command = Command {
         opt("wipesignatures", Some('W'), Some("y|n"), "y: erase signatures of old file systems; default as --zero"),
         opt("permission", Some('p'), Some("r|rw"), "r: read-only; default rw"),
         opt("contiguous", Some('C'), Some("y|n"), "y: use only neighbouring extents"),
-        opt("alloc", None, Some("POLICY"), "contiguous: as -C y; anywhere: the parts of a mirror may share disks"),
+        opt("alloc", None, Some("POLICY"), "contiguous: as -C y; cling: on one disk; anywhere: parts may share disks"),
         opt("addtag", None, Some("TAG"), "give the volume a tag; may be repeated"),
         opt("setactivationskip", Some('k'), Some("y|n"), "y: activate it only with -K"),
         opt("setautoactivation", None, Some("y|n"), "n: do not activate it when a host starts"),
@@ -56,8 +56,8 @@ pub const COMMAND: Command = Command {
 
 fn run(session: &Session) -> Result<u8> {
     for request in Request::parse(session)? {
-        let volume = create(session, &request)?;
-        if request.kind.has_old_data() && !request.zero {
+        let (volume, is_zeroed) = create(session, &request)?;
+        if request.kind.has_old_data() && !is_zeroed {
             session.say.warning(format_args!("Logical volume {}/{volume} not zeroed.", request.vg));
         }
         session.say.result(format_args!("Logical volume \"{volume}\" created."));

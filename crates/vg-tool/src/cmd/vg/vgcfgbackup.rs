@@ -69,12 +69,14 @@ fn back_up(session: &Session, name: &str, file: Option<&Path>) -> Result<()> {
         pv.device = group.device_name(&world, index);
     }
     match (file, &group.unsafe_to_change) {
+        (Some(_), _) if session.is_test => Ok(()),
         (Some(file), _) => write(session, &vg, file),
         // The last good backup is what a repair needs.
         (None, _) if !missing.is_empty() => {
             Err(Stop::failed("No backup taken: specify filename with -f to backup with missing PVs."))
         }
         (None, Some(cause)) => Err(Stop::failed(cause).then("No backup taken: specify filename with -f.")),
+        (None, None) if session.is_test => Ok(()),
         (None, None) => write_backup(&session.conf, &session.host, &vg),
     }
 }

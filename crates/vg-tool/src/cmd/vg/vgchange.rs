@@ -86,7 +86,7 @@ fn change(session: &Session, name: &str, retag: &Retag, clustered: Option<bool>)
 /// Activates or deactivates the volumes of one group; returns whether all of them are as wanted.
 fn switch_group(session: &Session, name: &str, wanted: Option<LvMode>) -> Result<bool> {
     let mut opened = Opened::lock_and_read(session, name, Purpose::Activate)?;
-    if wanted.is_some() {
+    if wanted.is_some() && !session.is_test {
         session.need_mapper()?;
     }
     let vg = opened.vg();

@@ -6,9 +6,8 @@ use lvm2_format::vg::{Flags, VG_STATUS};
 
 use crate::change::create_group;
 use crate::cmd::{Command, no_such_syntax, wrong_usage};
-use crate::groups::World;
 use crate::host::Host;
-use crate::label::{Layout, OPTIONS, add_all, label_all};
+use crate::label::{Layout, OPTIONS, add_all};
 use crate::opts::{bad_value, opt};
 use crate::session::Session;
 use crate::stop::{OK, Result, Stop};
@@ -62,11 +61,7 @@ fn run(session: &Session) -> Result<u8> {
             return Err(Stop::failed(format_args!("{}: already exists in filesystem", dir.display()))
                 .then(format_args!("New volume group name \"{name}\" is invalid.")));
         }
-        let chosen = label_all(session, world, devices, &layout)?;
-        // The scan above did not see the new labels.
-        let world = World::scan(&session.conf, &session.filter);
-        let vg = add_all(&world, empty, &chosen)?;
-        Ok((world, vg))
+        add_all(session, world, empty, devices, &layout)
     })?;
     let kind = if is_clustered { "Clustered volume group" } else { "Volume group" };
     session.say.result(format_args!("{kind} \"{name}\" successfully created"));
@@ -96,7 +91,7 @@ fn empty_group(session: &Session, name: &str) -> Result<Vg> {
         status: Flags::of(VG_STATUS, &["RESIZEABLE", "READ", "WRITE"]),
         flags: Flags::default(),
         tags: values::tags(options)?,
-        system_id: session.conf.system_id().filter(|_| !is_clustered),
+        system_id: if is_clustered { None } else { session.id_for_new_group() },
         lock_type: None,
         lock_args: None,
         extent_size,

@@ -2,12 +2,11 @@
 
 use lvm2_edit::{check_resizeable, mark_missing};
 use lvm2_format::Vg;
-use nines_sys::blk;
 
 use crate::change::{Change, change_opened};
 use crate::cmd::{Command, no_such_syntax};
-use crate::dev::{self, Device};
-use crate::label::{Layout, OPTIONS, add_all, already_in, label_all};
+use crate::dev;
+use crate::label::{Layout, OPTIONS, add_all, already_in};
 use crate::opened::{Opened, Purpose};
 use crate::opts::opt;
 use crate::session::Session;
@@ -56,24 +55,10 @@ fn extend(session: &Session, opened: &mut Opened, paths: &[String], layout: &Lay
         if opened.member(device).is_some() {
             return Err(already_in(&device.name(), &vg.name));
         }
-        check_block_size(session, opened, device)?;
     }
-    let chosen = label_all(session, &opened.world, paths, layout)?;
+    let vg = add_all(session, &opened.world, Vg::clone(&vg), paths, layout)?;
     opened.read_again(session)?;
-    Ok(opened.with_missing(add_all(&opened.world, Vg::clone(&vg), &chosen)?))
-}
-
-/// Checks that the device has the sector size of the group's other devices. Otherwise a volume that grows onto it would
-/// get another sector size, and its file system could not be mounted any more.
-fn check_block_size(session: &Session, opened: &Opened, device: &Device) -> Result<()> {
-    let size = |device: &Device| blk::queue(&device.sysfs, "logical_block_size");
-    let first = opened.group().devices.iter().flatten().find_map(|pv| size(&opened.world.pvs[*pv].device));
-    match first.zip(size(device)) {
-        Some((ours, new)) if ours != new && !session.conf.flag("devices", "allow_mixed_block_sizes", false) => {
-            Err(Stop::failed(format_args!("Devices have inconsistent logical block sizes ({ours} and {new}).")))
-        }
-        _ => Ok(()),
-    }
+    Ok(opened.with_missing(vg))
 }
 
 fn restore(session: &Session, opened: &Opened, paths: &[String]) -> Result<Vg> {

@@ -1,0 +1,110 @@
+//! Allocation policies: which free extents a volume may get. A policy from the command line counts before that of the
+//! volume, and that before the group's.
+
+use lvm2_format::{Lv, Segment, Vg};
+
+use crate::refusal::Refusal;
+use crate::space::{Run, free, last_run, take, total};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Policy {
+    /// Only extents that follow each other.
+    Contiguous,
+    /// Only the disk on which the volume ends, and the disks that share a listed tag with that disk.
+    Cling,
+    /// LVM2's second name for [`Policy::Cling`].
+    ClingByTags,
+    Normal,
+    /// As [`Policy::Normal`], and the parts of a volume may share a disk.
+    Anywhere,
+}
+
+impl Policy {
+    /// The word for it on the command line and in the metadata.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Contiguous => "contiguous",
+            Self::Cling => "cling",
+            Self::ClingByTags => "cling_by_tags",
+            Self::Normal => "normal",
+            Self::Anywhere => "anywhere",
+        }
+    }
+
+    /// `None` for `inherit`, and for a word that is no policy.
+    #[must_use]
+    pub fn parse(word: &str) -> Option<Self> {
+        let all = [Self::Contiguous, Self::Cling, Self::ClingByTags, Self::Normal, Self::Anywhere];
+        all.into_iter().find(|policy| policy.word() == word)
+    }
+
+    /// The refusal for a volume that lacks `missing` extents under this policy.
+    pub(crate) fn too_few(self, name: &str, missing: u64) -> Refusal {
+        let lv = name.to_owned();
+        if self == Self::Contiguous {
+            Refusal::NoLongRun { lv, missing }
+        } else {
+            Refusal::TooFewExtents { lv, missing }
+        }
+    }
+}
+
+/// What a command says about the allocation of extents.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Alloc {
+    /// `None`: as the volume or its group says.
+    pub policy: Option<Policy>,
+    /// The tags that say where a disk is, without `@`. `*` stands for every tag.
+    pub tags: Vec<String>,
+}
+
+impl Alloc {
+    /// The policy for `lv`, or for a new volume. A part has the policy of the volume that it belongs to.
+    #[must_use]
+    pub fn policy_for(&self, vg: &Vg, lv: Option<&Lv>) -> Policy {
+        let volumes = lv.into_iter().flat_map(|lv| [Some(lv), vg.whole(lv)]).flatten();
+        let mut words = volumes.map(|lv| &lv.allocation_policy).chain([&vg.allocation_policy]).flatten();
+        self.policy.or_else(|| words.find_map(|word| Policy::parse(word))).unwrap_or(Policy::Normal)
+    }
+
+    /// A listed tag that both physical volumes have.
+    #[must_use]
+    pub fn shared_tag<'v>(&self, vg: &'v Vg, a: usize, b: usize) -> Option<&'v String> {
+        let is_listed = |tag: &String| self.tags.iter().any(|listed| listed == "*" || listed == tag);
+        vg.pvs[a].tags.iter().find(|tag| is_listed(tag) && vg.pvs[b].tags.contains(tag))
+    }
+
+    fn clinging(&self, vg: &Vg, pv: usize, runs: &[Run]) -> Vec<Run> {
+        runs.iter().filter(|run| run.pv == pv || self.shared_tag(vg, pv, run.pv).is_some()).copied().collect()
+    }
+
+    /// The free extents of `within` that the policy lets a volume grow onto. A pool grows with its data.
+    #[must_use]
+    pub fn room(&self, vg: &Vg, lv: &Lv, within: &[Run]) -> Vec<Run> {
+        let lv = vg.named_by(lv, "pool").unwrap_or(lv);
+        let runs = free(vg, within);
+        let Some(last) = last_run(vg, lv) else { return runs };
+        match self.policy_for(vg, Some(lv)) {
+            Policy::Contiguous => runs.into_iter().filter(|run| (run.pv, run.start) == (last.pv, last.end())).collect(),
+            Policy::Cling | Policy::ClingByTags => self.clinging(vg, last.pv, &runs),
+            Policy::Normal | Policy::Anywhere => runs,
+        }
+    }
+
+    /// The segments for `count` extents of the volume `name`, which has none yet.
+    pub(crate) fn place(&self, vg: &Vg, name: &str, count: u32, within: &[Run]) -> Result<Vec<Segment>, Refusal> {
+        let (policy, runs) = (self.policy_for(vg, vg.lv(name)), free(vg, within));
+        let choices: Vec<Vec<Run>> = match policy {
+            Policy::Contiguous => runs.iter().map(|run| vec![*run]).collect(),
+            Policy::Cling | Policy::ClingByTags => runs.iter().map(|run| self.clinging(vg, run.pv, &runs)).collect(),
+            Policy::Normal | Policy::Anywhere => vec![runs],
+        };
+        choices.iter().find_map(|runs| take(vg, runs, count)).ok_or_else(|| {
+            // LVM2 counts a run that is too short as none.
+            let most =
+                choices.iter().map(|runs| total(runs)).max().filter(|_| policy != Policy::Contiguous).unwrap_or(0);
+            policy.too_few(name, u64::from(count) - most)
+        })
+    }
+}

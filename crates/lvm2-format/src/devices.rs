@@ -1,0 +1,31 @@
+//! LVM2's devices file (lvmdevices(8)), in which a line names one device:
+//!
+//! ```text
+//! IDTYPE=sys_wwid IDNAME=naa.600508b4 DEVNAME=/dev/sda2 PVID=S5dUH66sUNVySzk2UQF2jfjHxjtkddgS PART=2
+//! ```
+
+/// One device. A field is `None` if the line lacks it, or has a dot for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Entry<'a> {
+    /// The kind of `id_name`, such as `sys_wwid`.
+    pub id_type: Option<&'a str>,
+    pub id_name: Option<&'a str>,
+    /// The path at which the device was last seen.
+    pub dev_name: Option<&'a str>,
+    /// The id in its label, without dashes.
+    pub pv_id: Option<&'a str>,
+    /// The number of the partition.
+    pub part: Option<&'a str>,
+}
+
+/// The devices in a file. Lines that are about no device are left out.
+pub fn entries(text: &str) -> impl Iterator<Item = Entry<'_>> {
+    text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
+        let field = |key: &str| {
+            let value = line.split_whitespace().find_map(|word| word.strip_prefix(key));
+            value.filter(|value| !matches!(*value, "" | "."))
+        };
+        let [id_type, id_name, dev_name, pv_id, part] = ["IDTYPE=", "IDNAME=", "DEVNAME=", "PVID=", "PART="].map(field);
+        id_name.or(dev_name).or(pv_id).map(|_| Entry { id_type, id_name, dev_name, pv_id, part })
+    })
+}

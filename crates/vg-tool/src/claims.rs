@@ -1,0 +1,88 @@
+//! Disks that a group's metadata lists, and that are not as it says: they have shrunk, or have left the group. A disk
+//! that was away while its group was removed brings the group back, and that still lists its former disks.
+
+use lvm2_format::Vg;
+use lvm2_format::label::EXTENSION_VERSION;
+
+use crate::groups::{Group, World};
+use crate::scan::Found;
+use crate::stop::{Result, Stop};
+
+/// Counts the disks as missing that are free now, or another group's.
+pub fn give_up_lost(group: &mut Group, pvs: &[Found]) {
+    for device in &mut group.devices {
+        let Some(pv) = device.map(|index| &pvs[index]) else { continue };
+        let fate = match taken(pv, &group.vg) {
+            Some(other) => format!("belongs to VG {} now", other.name),
+            None if was_released(pv) => {
+                format!("has left VG {}, whose metadata on the other disks is old", group.vg.name)
+            }
+            None => continue,
+        };
+        group.warnings.push(format!("WARNING: PV {} on {} {fate}.", pv.label.id, pv.device.name()));
+        *device = None;
+    }
+}
+
+/// The group that a physical volume belongs to now, if not to `vg` any more.
+fn taken<'p>(pv: &'p Found, vg: &Vg) -> Option<&'p Vg> {
+    let mut texts = pv.areas.iter().filter_map(|area| area.text.as_deref());
+    if texts.clone().any(|text| text.id == vg.id) {
+        return None;
+    }
+    texts.find(|text| text.pvs.iter().any(|own| own.id == pv.label.id))
+}
+
+/// Whether a disk was in a group, and was made free. A new disk that got the id of a lost one is free too, but has never
+/// had a text.
+fn was_released(pv: &Found) -> bool {
+    let tells = pv.label.extension.as_ref().is_some_and(|extension| extension.version >= EXTENSION_VERSION);
+    let is_empty = pv.areas.iter().all(|area| area.text.is_none() && area.problem.is_none());
+    tells && !pv.label.is_used() && is_empty && pv.areas.iter().any(|area| area.was_written)
+}
+
+/// Checks that no other group lists a disk of this one. If the disk has no metadata, nothing tells whose it is.
+///
+/// # Errors
+/// A change could give the other group's extents to a volume.
+pub fn check_unshared(world: &World, group: &Group) -> Result<()> {
+    for other in world.groups.iter().filter(|other| other.vg.id != group.vg.id) {
+        if let Some(pv) = group.devices.iter().flatten().find(|pv| other.devices.contains(&Some(**pv))) {
+            let (name, device) = (&group.vg.name, world.pvs[*pv].device.name());
+            return Err(Stop::failed(format_args!(
+                "Cannot change VG {name}: VG {} lists {device} too.",
+                other.vg.name
+            ))
+            .then("If one of them was removed, an old disk has brought it back. Use pvremove -ff on that disk."));
+        }
+    }
+    Ok(())
+}
+
+/// Warns of disks that are smaller than the metadata says, in LVM2's words.
+pub fn warn_of_sizes(group: &mut Group, pvs: &[Found]) {
+    let before = group.warnings.len();
+    for (pv, found) in group.vg.pvs.iter().zip(&group.devices).filter_map(|(pv, at)| Some((pv, &pvs[(*at)?]))) {
+        let (name, sectors) = (found.device.name(), found.size / 512);
+        if sectors < pv.dev_size {
+            group.warnings.push(format!(
+                "WARNING: Device {name} has size of {sectors} sectors which is smaller than corresponding PV size of {} \
+                 sectors. Was device resized?",
+                pv.dev_size
+            ));
+        }
+    }
+    if group.warnings.len() > before {
+        let name = &group.vg.name;
+        group.warnings.push(format!("WARNING: One or more devices used as PVs in VG {name} have changed sizes."));
+    }
+}
+
+/// The warning for a disk that the devices file lacks, if its group is clustered. LVM2 leaves such disks out of the file
+/// by itself, so nobody may have meant to hide it.
+#[must_use]
+pub fn unlisted(pv: &Found) -> Option<String> {
+    let vg = pv.areas.iter().flat_map(|area| &area.text).find(|vg| vg.is_clustered())?;
+    let name = pv.device.name();
+    Some(format!("WARNING: {name} of clustered VG {} is not in the devices file: lvmdevices --adddev {name}", vg.name))
+}

@@ -1,0 +1,28 @@
+//! The settings that LVM2 has, from `settings.txt`.
+
+use lvm2_format::text::{Content, Section};
+
+/// The first word of the line that has this setting.
+fn verdict(name: &str) -> Option<&'static str> {
+    let fits = |word: &str| word.strip_suffix('*').map_or(word == name, |start| name.starts_with(start));
+    include_str!("settings.txt").lines().filter(|line| !line.starts_with('#')).find_map(|line| {
+        let mut words = line.split_whitespace();
+        words.next().filter(|_| words.any(fits))
+    })
+}
+
+/// Whether this program says that it reads the setting.
+pub fn is_read(name: &str) -> bool {
+    matches!(verdict(name), Some("obeyed" | "refused"))
+}
+
+/// The first setting of a section that LVM2 does not have. `path` is empty, or the section's name and a slash.
+pub fn first_unknown(section: &Section<'_>, path: &str) -> Option<String> {
+    section.0.iter().find_map(|node| {
+        let name = format!("{path}{}", node.key);
+        match &node.content {
+            Content::Section(inner) => first_unknown(inner, &(name + "/")),
+            Content::Value(_) => verdict(&name).is_none().then_some(name),
+        }
+    })
+}
