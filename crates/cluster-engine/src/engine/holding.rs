@@ -93,10 +93,21 @@ impl Engine {
         if reason.is_none() {
             self.out.extend(self.leases.arm(now, &self.view));
             if !self.leases.is_guarded(&self.view) && !self.leases.is_arming() {
-                reason = Some((ErrorKind::Inquorate, "not quorate: this host has no lease yet".to_owned()));
+                reason = self.cannot_arm(now).map(|why| (ErrorKind::Inquorate, format!("not quorate: {why}")));
             }
         }
         self.out.extend(self.calls.check_early(now, reason.as_ref()));
+    }
+
+    /// Why the watchdog is not about to be armed. `None`: only the next lease is missing, and every call waits for it.
+    fn cannot_arm(&self, now: Now) -> Option<String> {
+        if self.view.stopping || self.view.is_leaving() {
+            Some("this host is leaving the cluster".into())
+        } else if !self.view.admitted() {
+            Some("this host has not joined yet".into())
+        } else {
+            self.leases.lease_overdue(now, &self.view)
+        }
     }
 
     /// The reason to wait may be gone: handles the early calls again.

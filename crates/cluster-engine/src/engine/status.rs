@@ -79,6 +79,8 @@ impl Engine {
             reason = Some("electing a leader".into());
         } else if reason.is_none() && !view.admitted() {
             reason = Some("joining: the leader has not entered this node yet".into());
+        } else if reason.is_none() {
+            reason = self.leases.lease_overdue(now, view);
         }
         Status {
             version: VERSION,

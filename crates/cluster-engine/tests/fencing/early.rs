@@ -128,3 +128,16 @@ fn who_waits_for_a_lease_waits_no_longer_than_it_said() {
     let waited = cluster.until(3000, |cluster| cluster.answered(node, 1));
     assert!((1900..2300).contains(&waited), "{waited} ms");
 }
+
+#[test]
+fn a_host_that_says_quorate_grants_its_first_lock() {
+    let mut cluster = Cluster::new(2, watchdog);
+    cluster.start(3);
+    let is_quorate = |cluster: &mut Cluster| matches!(cluster.call(3, 99, Request::Status), Ok(Value::Status(status)) if status.quorate);
+    let joined = (0..500).any(|_| {
+        cluster.pass(10);
+        is_quorate(&mut cluster)
+    });
+    assert!(joined);
+    cluster.call(3, 1, waits(0)).unwrap();
+}

@@ -40,6 +40,8 @@ use crate::peer::Peer;
 pub use arming::Watchdog;
 use arming::{Guard, LINGER_MS};
 
+const NO_LEASE: &str = "this host has no lease: no leader with a majority answers it";
+
 /// The reset that this host expects. It is on disk before it happens.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reset {
@@ -72,6 +74,8 @@ pub struct Leases {
     outdated: bool,
     /// The watchdog could not be opened. Before this time it is not tried again for what this host already holds.
     again: u64,
+    /// Since when this node is a member of a majority and has no lease.
+    expected_since: Option<u64>,
 }
 
 impl Default for Leases {
@@ -88,6 +92,7 @@ impl Default for Leases {
             announced: None,
             outdated: false,
             again: 0,
+            expected_since: None,
         }
     }
 }
@@ -200,6 +205,8 @@ impl Leases {
     pub fn due(&mut self, now: Now, view: &View, blocked: Option<String>) -> Vec<Action> {
         let Some(watchdog) = &view.conf.watchdog else { return Vec::new() };
         let grace = ms(watchdog.quorum_grace);
+        let expects = blocked.is_none() && view.admitted() && !self.has_lease(now, view);
+        self.expected_since = expects.then(|| self.expected_since.unwrap_or(now.ms));
         if !self.is_open() {
             // Either an earlier run armed the watchdog, or the configuration had no watchdog when this host was granted
             // what it holds.
@@ -236,7 +243,14 @@ impl Leases {
     /// Why nothing is granted to this host, if its watchdog is armed and its lease is over.
     pub fn lease_over(&self, now: Now, view: &View) -> Option<String> {
         let over = self.is_open() && !self.has_lease(now, view);
-        over.then(|| "this host has no lease: no leader with a majority answers it".to_owned())
+        over.then(|| NO_LEASE.to_owned())
+    }
+
+    /// Why the watchdog cannot be armed, if the lease for it is overdue. A host that has just joined, or has a new
+    /// leader, gets its lease with the answer to its next ping.
+    pub fn lease_overdue(&self, now: Now, view: &View) -> Option<String> {
+        let is_late = self.expected_since.is_some_and(|since| now.ms >= since + view.token_ms);
+        (is_late && !self.is_guarded(view) && !self.has_lease(now, view)).then(|| NO_LEASE.to_owned())
     }
 
     pub fn notes(&self) -> Vec<Note> {
