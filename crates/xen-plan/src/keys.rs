@@ -264,6 +264,9 @@ pub struct Refusal {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Maintenance {
     pub on: bool,
+    /// A person has asked for it, so node-drain does not end it when the host boots.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lasting: bool,
     /// The domains that the maintenance moves.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub moves: BTreeMap<String, Moved>,
@@ -274,7 +277,7 @@ pub struct Maintenance {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moved {
     pub to: String,
-    /// Why the domain could not be moved.
+    /// Why the domain could not be moved there. No other host is left to try.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub failed: String,
 }
@@ -293,5 +296,15 @@ mod tests {
         assert_eq!((&written["alarm"]["port"], &written["state"]), (&80.into(), &"stopped".into()));
         let report: Report = serde_json::from_str(r#"{"load":3}"#).unwrap();
         assert_eq!(serde_json::to_string(&report).unwrap(), r#"{"room":0,"checked":0,"load":3}"#);
+    }
+
+    #[test]
+    fn a_maintenance_reads_back_with_and_without_the_mark_of_a_person() {
+        for (text, lasting) in
+            [(r#"{"on":true,"moves":{"web":{"to":"n2"}}}"#, false), (r#"{"on":true,"lasting":true}"#, true)]
+        {
+            let maintenance: Maintenance = serde_json::from_str(text).unwrap();
+            assert_eq!((maintenance.lasting, serde_json::to_string(&maintenance).unwrap().as_str()), (lasting, text));
+        }
     }
 }

@@ -181,7 +181,18 @@ impl<'a> Board<'a> {
     /// with the lowest id.
     #[must_use]
     pub fn choose(&self, domain: &str, enrolment: &Enrolment) -> Option<&'a str> {
-        let able = self.situation.nodes.iter().filter(|(name, _)| self.hindrance(domain, enrolment, name).is_none());
+        self.choose_except(domain, enrolment, |_| false)
+    }
+
+    /// As [`Self::choose`], without the hosts for which `is_out` is true.
+    pub(crate) fn choose_except(
+        &self,
+        domain: &str,
+        enrolment: &Enrolment,
+        is_out: impl Fn(&str) -> bool,
+    ) -> Option<&'a str> {
+        let others = self.situation.nodes.iter().filter(|(name, _)| !is_out(name));
+        let able = others.filter(|(name, _)| self.hindrance(domain, enrolment, name).is_none());
         let best =
             able.min_by_key(|(name, node)| (self.rank(domain, enrolment, name), Reverse(self.free(name)), node.id));
         best.map(|(name, _)| name.as_str())

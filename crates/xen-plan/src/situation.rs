@@ -34,6 +34,13 @@ pub struct Node {
     pub maintenance: Option<Keyed<Maintenance>>,
 }
 
+impl Node {
+    #[must_use]
+    pub fn is_in_maintenance(&self) -> bool {
+        self.maintenance.as_ref().is_some_and(|maintenance| maintenance.value.on)
+    }
+}
+
 /// The part of `xen/copies/NAME`, the record of a domain's data, that matters for the choice of a host.
 #[derive(Debug, Default, Deserialize)]
 struct Copies {
@@ -228,10 +235,10 @@ impl Situation {
     /// The hosts in maintenance that run no domain any more.
     #[must_use]
     pub fn vacated(&self) -> BTreeSet<String> {
-        let is_on = |node: &Node| node.maintenance.as_ref().is_some_and(|maintenance| maintenance.value.on);
         let has_domain = |name: &str| self.held.values().any(|holder| holder.node == name);
         let is_known = |name: &str| !self.is_unreadable(&keys::maintenance(name));
-        let vacated = self.nodes.iter().filter(|(name, node)| is_on(node) && !has_domain(name) && is_known(name));
+        let vacated =
+            self.nodes.iter().filter(|(name, node)| node.is_in_maintenance() && !has_domain(name) && is_known(name));
         vacated.map(|(name, _)| name.clone()).collect()
     }
 

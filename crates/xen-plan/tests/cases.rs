@@ -112,6 +112,12 @@ fn command(world: &mut World, line: &str) {
         }
         ["fails", name, "on", host] => drop(world.hosts.get_mut(host).unwrap().fails.insert(name.into())),
         ["works", name, "on", host] => drop(world.hosts.get_mut(host).unwrap().fails.remove(name)),
+        ["deaf", host] => world.hosts.get_mut(host).unwrap().is_deaf = true,
+        // As `xen-domctl mem-set`.
+        ["grow", name, memory] => {
+            let host = world.hosts.get_mut(&world.locks[name].0).unwrap();
+            host.found.insert(name.into(), Found::Running { memory: size(memory) });
+        }
         ["busy", name, "on", host] => drop(world.hosts.get_mut(host).unwrap().busy.insert(name.into())),
         ["refused", name, "on", host] => drop(world.hosts.get_mut(host).unwrap().refuses.insert(name.into())),
         ["possible", name, "on", host] => drop(world.hosts.get_mut(host).unwrap().refuses.remove(name)),
@@ -172,7 +178,9 @@ fn check(world: &mut World, words: &[&str]) {
         // The host that has the domain now, or `-`.
         ["place", name, host] => assert_eq!(world.locks.get(name).map_or("-", |(host, _)| host), host, "{name}"),
         ["maintenance-over", host] => assert_eq!(world.keys.get(&keys::maintenance(host)), None),
-        ["key", key, "has", text] => assert!(world.keys[key].1.contains(text), "{:?}", world.keys[key]),
+        ["key", key, "has", ref text @ ..] => {
+            assert!(world.keys[key].1.contains(&text.join(" ")), "{:?}", world.keys[key]);
+        }
         // The word for the domain in `xen-domctl list --cluster`.
         ["shown", name, word] => assert_eq!(world.situation("n2").standing(name).0, word, "{name}"),
         // What keeps a host from taking the domain, such as `NoRoom`.

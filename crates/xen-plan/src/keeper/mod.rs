@@ -348,7 +348,7 @@ impl Keeper {
                 self.fault.ended(domain, &outcome);
                 self.refusals.ended(now, domain, outcome);
             }
-            Decision::Move { .. } => self.moves.ended(domain, outcome),
+            Decision::Move { to, .. } => self.moves.ended(domain, to, outcome),
             Decision::PutAway { .. } | Decision::Write { .. } => {}
         }
     }

@@ -1,7 +1,7 @@
 //! Moves domains away from a host in maintenance, and back afterwards. Each move is noted in the maintenance's key
-//! before it begins.
+//! before it begins. A domain that could not move to one host tries the others, each of them once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{Change, Decision, Found, Outcome, View};
@@ -16,11 +16,15 @@ const FILLED: Duration = Duration::from_secs(600);
 /// For this time an offer of a domain's lock keeps the domain from being moved. A migration that broke off can leave its
 /// offer open. If the migration is still under way, xen-domctl refuses a second one.
 const OFFER: Duration = Duration::from_secs(60);
+/// The reasons of all failed moves together have at most this many bytes, because the size of a key is limited.
+const REASONS: usize = 6 << 10;
 
 #[derive(Debug, Clone, Default)]
 pub struct Moves {
-    /// Why the move of a domain has failed, until that is noted in the maintenance's key.
-    failed: BTreeMap<String, String>,
+    /// The moves that have failed, until that is noted in the maintenance's key.
+    failed: BTreeMap<String, Moved>,
+    /// The hosts that each domain could not move to in this maintenance.
+    tried: BTreeMap<String, BTreeSet<String>>,
     /// Domains that are to go back, each with the host that it goes to.
     returning: BTreeMap<String, String>,
     /// The host that each domain goes back to, and how often that was tried. The host may have just booted, and not all
@@ -31,7 +35,7 @@ pub struct Moves {
 }
 
 impl Moves {
-    pub fn ended(&mut self, domain: &str, outcome: Outcome) {
+    pub fn ended(&mut self, domain: &str, to: String, outcome: Outcome) {
         let returned = self.tries.remove(domain);
         if let Outcome::Refused(why) | Outcome::Failed(why) = outcome {
             match returned {
@@ -40,7 +44,7 @@ impl Moves {
                     self.returning.insert(domain.to_owned(), node);
                 }
                 Some(_) => {}
-                None => drop(self.failed.insert(domain.to_owned(), why)),
+                None => drop(self.failed.insert(domain.to_owned(), Moved { to, failed: why })),
             }
         }
     }
@@ -54,6 +58,7 @@ impl Moves {
             return self.leave(view, own);
         }
         self.failed.clear();
+        self.tried.clear();
         let nodes = situation.nodes.iter();
         let over = nodes.filter_map(|(name, node)| Some((name, node.maintenance.as_ref().filter(|of| !of.value.on)?)));
         let mut over = over.peekable();
@@ -94,10 +99,21 @@ impl Moves {
         // While a domain's lock is offered, another migration may be under way. Then a refused move does not count as
         // failed.
         let is_offered = |domain: &String| situation.held.get(domain).is_some_and(|holder| holder.moving);
-        let is_open = |domain: &String| moves.get(domain).is_some_and(|moved| moved.failed.is_empty());
-        self.failed.retain(|domain, _| is_open(domain) && !is_offered(domain));
-        if let Some((domain, why)) = self.failed.first_key_value() {
-            return note(domain, Moved { failed: why.clone(), ..moves[domain].clone() });
+        let is_open = |domain: &String, to: &str| {
+            moves.get(domain).is_some_and(|moved| moved.failed.is_empty() && moved.to == to)
+        };
+        self.failed.retain(|domain, moved| is_open(domain, &moved.to) && !is_offered(domain));
+        // `xen-domctl maintenance on` takes failed moves off the list, so that all hosts are tried again.
+        self.tried.retain(|domain, _| moves.contains_key(domain));
+        for (domain, moved) in moves.iter().chain(&self.failed).filter(|(_, moved)| !moved.failed.is_empty()) {
+            self.tried.entry(domain.clone()).or_default().insert(moved.to.clone());
+        }
+        let board = Board::new(situation);
+        if let Some((domain, moved)) = self.failed.first_key_value() {
+            let room = REASONS / moves.len().max(view.here.domains.len());
+            let failed = moved.failed.char_indices().take_while(|(at, _)| *at <= room).map(|(_, letter)| letter);
+            let last = Moved { failed: failed.collect(), to: moved.to.clone() };
+            return note(domain, self.next_move(view, &board, domain).unwrap_or(last));
         }
         if view.work.moves() > 0 {
             return None;
@@ -106,15 +122,22 @@ impl Moves {
         if let Some((domain, moved)) = begun {
             return Some(Decision::Move { domain: domain.clone(), to: moved.to.clone() });
         }
-        let board = Board::new(situation);
-        let others = view.here.domains.iter().filter(|(domain, _)| !moves.contains_key(*domain));
-        others.filter(|(domain, _)| movable(view, domain)).find_map(|(domain, found)| {
-            let Found::Running { memory } = *found else { return None };
-            let stranger = Enrolment { memory, ..Enrolment::default() };
-            let enrolment = situation.domains.get(domain).map_or(&stranger, |enrolled| &enrolled.value);
-            let to = board.choose(domain, enrolment)?.to_owned();
-            note(domain, Moved { to, failed: String::new() })
-        })
+        // A domain whose moves have all failed comes last. It moves when a further host can take it.
+        let new = view.here.domains.keys().filter(|domain| !moves.contains_key(*domain));
+        let mut left = new.chain(self.tried.keys()).filter(|domain| movable(view, domain));
+        left.find_map(|domain| note(domain, self.next_move(view, &board, domain)?))
+    }
+
+    /// The move to the best host that was not tried yet.
+    fn next_move(&self, view: View<'_>, board: &Board<'_>, domain: &str) -> Option<Moved> {
+        let Found::Running { memory } = *view.here.domains.get(domain)? else { return None };
+        let mut enrolment =
+            view.situation.domains.get(domain).map(|enrolled| enrolled.value.clone()).unwrap_or_default();
+        // After `xen-domctl mem-set` the guest has more than its file says.
+        enrolment.memory = enrolment.memory.max(memory);
+        let was_tried = |node: &str| self.tried.get(domain).is_some_and(|tried| tried.contains(node));
+        let to = board.choose_except(domain, &enrolment, was_tried)?.to_owned();
+        Some(Moved { to, failed: String::new() })
     }
 
     /// Takes the next domain off the list of a maintenance that is over. If the domain is still where it was moved to,

@@ -33,6 +33,8 @@ pub struct Refusals {
     tried: BTreeMap<String, Tried>,
     /// When starts of a domain have failed here.
     failures: BTreeMap<String, Vec<Duration>>,
+    /// Why the last of these starts has failed. `tried` forgets that as soon as another host tries.
+    causes: BTreeMap<String, String>,
     /// The members of the cluster at the last look, and the domains that were up.
     known: Option<(BTreeSet<String>, BTreeSet<String>)>,
     now: Duration,
@@ -58,6 +60,7 @@ impl Refusals {
             Outcome::Refused(why) => why,
             Outcome::Failed(why) => {
                 self.failures.entry(domain.to_owned()).or_default().push(now);
+                self.causes.insert(domain.to_owned(), why.clone());
                 why
             }
         };
@@ -98,6 +101,7 @@ impl Refusals {
             // A domain that runs here can be started here after all.
             !times.is_empty() && situation.wanted(domain).is_some() && !view.runs_here(domain)
         });
+        self.causes.retain(|domain, _| self.failures.contains_key(domain));
     }
 
     /// Takes over what an earlier keeper of this host has published.
@@ -108,6 +112,7 @@ impl Refusals {
             self.tried.insert(domain.clone(), Tried { why: refusal.why.clone(), times: 1, again: view.now + PAUSE });
             if refusal.failures > 0 {
                 self.failures.insert(domain.clone(), vec![view.now; refusal.failures.min(FAILURES)]);
+                self.causes.insert(domain.clone(), refusal.why.clone());
             }
         }
     }
@@ -129,7 +134,7 @@ impl Refusals {
             let enrolled = situation.domains.get(domain).filter(|enrolled| enrolled.value.state == Wanted::Up)?;
             let mut now = Box::new(enrolled.value.clone());
             now.state = Wanted::GivenUp;
-            let why = self.tried.get(domain).map_or("", |tried| &tried.why);
+            let why = self.causes.get(domain).map_or("", String::as_str);
             now.why = format!("{FAILURES} starts in ten minutes have failed: {why}");
             let change = Change::Enrolment { domain: domain.clone(), now };
             Some(Decision::Write { change, revision: enrolled.revision })

@@ -35,6 +35,8 @@ pub struct Host {
     pub commands: Vec<(Duration, Decision)>,
     /// Domains that cannot be started on this host, and cannot be moved away from it.
     pub fails: BTreeSet<String>,
+    /// `xen-domctl receive` does not answer here.
+    pub is_deaf: bool,
     /// Domains whose start is refused here.
     pub refuses: BTreeSet<String>,
     /// Domains whose volumes stay open here after their end.
@@ -85,6 +87,7 @@ impl World {
             paused: Duration::ZERO,
             commands: Vec::new(),
             fails: BTreeSet::new(),
+            is_deaf: false,
             refuses: BTreeSet::new(),
             busy: BTreeSet::new(),
             unplugged: BTreeSet::new(),
@@ -403,7 +406,7 @@ impl World {
                 }
             }
             Decision::Move { domain, to } => {
-                let there = self.hosts[to].state == MemberState::Member;
+                let there = self.hosts[to].state == MemberState::Member && !self.hosts[to].is_deaf;
                 if mine(self, domain) && there && !self.hosts[name].fails.contains(domain) {
                     let found = self.hosts.get_mut(name).unwrap().found.remove(domain).unwrap();
                     self.find(domain, to, found);
