@@ -36,6 +36,10 @@ fn of_cluster(out: &mut Metrics, survey: &Survey) {
     for member in &status.members {
         out.add("node_member", &[("node", &member.name)], u8::from(member.state == MemberState::Member));
     }
+    out.family("node_maintenance", "gauge", "Whether the node is in maintenance.");
+    for (name, node) in &survey.situation.nodes {
+        out.add("node_maintenance", &[("node", name)], u8::from(node.is_in_maintenance()));
+    }
     out.family("link_up", "gauge", "Whether this host hears a node at this address.");
     for (member, link) in status.members.iter().flat_map(|member| member.links.iter().map(move |link| (member, link))) {
         out.add("link_up", &[("node", &member.name), ("address", &link.address)], u8::from(link.up));

@@ -71,7 +71,8 @@ impl Survey {
         self.domains().into_iter().filter_map(|domain| self.copies.get(domain)).flatten().filter(|copy| !copy.current)
     }
 
-    /// Notes about domains that do not run although they should or could not fail over, and about old copies.
+    /// Notes about domains that do not run although they should or could not fail over, about old copies, and about hosts
+    /// that take no domains.
     pub fn notes_on_domains(&self) -> Vec<Note> {
         let situation = &self.situation;
         let mut notes = Vec::new();
@@ -94,6 +95,15 @@ impl Survey {
                 let why = if copy.why.is_empty() { String::new() } else { format!(": {}", copy.why) };
                 let what = format!("{domain} has an old copy, {}, for {}{why}", copy.volume, age(self.now, copy.since));
                 notes.push(Note::new(NoteKind::Domain, what));
+            }
+        }
+        for (name, node) in &situation.nodes {
+            let no_starts = node.report.as_ref().map(|report| &report.value.no_starts).filter(|why| !why.is_empty());
+            if node.is_in_maintenance() {
+                let note = Note::new(NoteKind::Domain, format!("{name} is in maintenance, and takes no domains"));
+                notes.push(note.about(name).with(format!("xen-domctl maintenance {name}")));
+            } else if let Some(why) = no_starts {
+                notes.push(Note::new(NoteKind::Domain, format!("{name} starts no domains: {why}")).about(name));
             }
         }
         notes.extend(self.notes_on_failovers());

@@ -85,7 +85,7 @@ pub enum NoteKind {
     Network,
     /// The disk with the node's log is nearly full, or cannot be written.
     Disk,
-    /// A domain that does not run although it should, or whose data has an old copy.
+    /// A domain that does not run although it should, or whose data has an old copy; a host that takes no domains.
     Domain,
     /// A kind that this version does not know.
     #[default]

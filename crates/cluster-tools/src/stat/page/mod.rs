@@ -177,7 +177,7 @@ fn host(page: &mut Markup, survey: &Survey, member: &Member, board: &Board<'_>) 
         page.add(" for ").text(age(*now, since));
     }
     let node = situation.nodes.get(&member.name);
-    if node.and_then(|node| node.maintenance.as_ref()).is_some_and(|maintenance| maintenance.value.on) {
+    if node.is_some_and(xen_plan::Node::is_in_maintenance) {
         page.add(", in maintenance");
     }
     page.add("</span></p>");
