@@ -54,6 +54,51 @@ wait_for 20 stopped
 at a xen-domctl enroll "$tmp/web.cfg"
 equal "state" "$(state)" up
 
+echo "a copy of another domain's file is refused"
+guest own "vif = ['mac=00:16:3e:00:00:01']
+uuid = '11111111-2222-3333-4444-555555555555'" phy:/dev/xen/guest,xvda,w
+# copies_refused WHO: files with the volume, the address or the UUID of the domain own.
+copies_refused() {
+    refused "its volume xen/guest belongs to own, which is $1" '' phy:xen/guest,xvda,w
+    refused "its Ethernet address 00:16:3e:00:00:01 is that of own, which is $1" "vif = ['mac=00:16:3E:00:00:01']" phy:vg/spare,xvda,w
+    refused "uuid.* is that of own, which is $1" "uuid = '11111111-2222-3333-4444-555555555555'" phy:vg/spare,xvda,w
+}
+at a xen-domctl create "$tmp/own.cfg"
+copies_refused "on $(address a)"
+at a xen-domctl enroll "$tmp/own.cfg"
+at a xen-domctl destroy own
+copies_refused enrolled
+at a xen-domctl unenroll own
+
+echo 'the options stay when it is enrolled again, and nothing forgets them without a word'
+options="--prefer $(address a) --apart twin --class 1 --delay 9 --probe 127.0.0.1:9"
+# shellcheck disable=SC2086 # a list of options
+fails 0 at a xen-domctl enroll "$tmp/web.cfg" $options
+says 'twin. only when that is enrolled too'
+fails 0 at a xen-domctl enroll "$tmp/web.cfg"
+says "web: is enrolled with $options;"
+fails 0 at b xen-domctl enroll web --reset probe
+fails 0 at a xen-domctl unenroll web
+says "web: was enrolled with ${options% --probe*}, which is forgotten now"
+
+echo "a host's device is no reason to refuse, but to warn"
+{ cat "$tmp/web.cfg" && echo 'pci = ["03:00.0"]'; } >"$tmp/card.cfg"
+fails 0 at a xen-domctl enroll "$tmp/card.cfg"
+says 'pci. names devices of a host'
+
+echo 'a domain that a person stops while it is being enrolled stays stopped'
+guest late "ramdisk = '$tmp/key'" phy:/dev/vg/spare,xvda,w
+at a xen-domctl create "$tmp/late.cfg"
+kill -STOP "$(cat "$tmp/b/keeper.pid")"
+start err at a xen-domctl enroll "$tmp/late.cfg"
+is_drafted() { at a cluster-stat keys xen/domain/late | grep -q interrupted; }
+wait_for 10 is_drafted
+at a xen-domctl destroy late
+kill -CONT "$(cat "$tmp/b/keeper.pid")"
+! wait "$pid" || fail 'it is to run again'
+says 'somebody else has just'
+at a xen-domctl unenroll late
+
 echo 'a host without Xen can enroll it too'
 at b env XL=/nonexistent xen-domctl enroll "$tmp/web.cfg"
 

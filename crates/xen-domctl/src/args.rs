@@ -214,7 +214,7 @@ pub(crate) enum Command {
         #[arg(value_name = "FILE|NAME")]
         file: PathBuf,
         #[command(flatten)]
-        options: kept::Options,
+        rules: kept::Rules,
     },
     /// Keep a domain running no longer; it is not stopped
     Unenroll { domain: String },
@@ -230,12 +230,7 @@ pub(crate) enum Command {
         json: bool,
     },
     /// Move all domains away from a host, and back afterwards
-    Maintenance {
-        /// The host's name in cluster.conf
-        node: String,
-        /// Without it, show which domains are still there
-        switch: Option<kept::Switch>,
-    },
+    Maintenance(kept::Order),
     /// Ordered by xen-keeper: free the volumes and the lock of a domain that has ended
     #[command(hide = true)]
     PutAway {

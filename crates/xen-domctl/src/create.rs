@@ -207,13 +207,13 @@ impl Started<'_> {
             }
             return Err(error);
         }
-        let record = Record { uuid: domain.uuid().unwrap_or_default(), volumes: volumes.clone() };
+        let record = Record::of(domain, volumes.clone());
         let node = cluster.client.status()?.node;
         // A domain that an early version has started has no entry in the cluster, only a note on its host.
         let noted = |held: &Held| {
             let domain = run.read(&held.domain).ok().flatten().filter(|_| held.holder.node == node)?;
             let volumes = context.vg_tool.uses(&domain).unwrap_or_default();
-            Some(Record { uuid: domain.uuid().unwrap_or_default(), volumes })
+            Some(Record::of(&domain, volumes))
         };
         cluster.claim(&domain.name, &record, noted)?;
         run.unmark(&domain.name, Mark::Paused)?;

@@ -162,11 +162,11 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
             let Some(_presence) = xend::Daemon::Receive.attend(&context.signals)? else { return Ok(Exit::Ok) };
             migrate::receive(&context, &migrate::Receive { listen, port, conf, key, ready_fd })
         }
-        Command::Enroll { file, options } => kept::enroll(&context, &file, options),
+        Command::Enroll { file, rules } => kept::enroll(&context, &file, &rules),
         Command::Unenroll { domain } => kept::unenroll(&context, &domain),
         Command::Explain { domain } => kept::explain(&context, &domain),
         Command::Balance { dry_run: _, json } => kept::balance(&context, json),
-        Command::Maintenance { node, switch } => kept::maintenance(&context, &node, switch),
+        Command::Maintenance(order) => kept::maintenance(&context, &order),
         Command::PutAway { domain, state, why } => {
             let state = match state.as_deref() {
                 None => Wanted::Up,

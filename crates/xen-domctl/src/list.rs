@@ -107,7 +107,10 @@ pub fn cluster(context: &Context, json: bool) -> anyhow::Result<Exit> {
     let situation = situation(&mut cluster.client)?;
     for entry in entries.iter_mut().filter(|entry| entry.id.is_some()) {
         let is_enrolled = situation.domains.contains_key(&entry.name);
-        entry.untended = find(&entry.name).is_some_and(|row| tend::due(&run, &entry.name, &row, is_enrolled).is_some());
+        let is_left_offered = entry.offered_to.is_some() && !run.is_guarded(&entry.name);
+        entry.untended = find(&entry.name).is_some_and(|row| {
+            tend::due(&run, &entry.name, &row, is_enrolled).is_some() || is_left_offered && tend::has_stayed(&row)
+        });
     }
     add_enrolled(&mut entries, &situation);
     add_saved(&mut entries, &situation);

@@ -82,7 +82,7 @@ impl Cluster {
                 }
                 Err(elsewhere(domain, holder).into())
             }
-            Err(error) => Err(anyhow::Error::from(error).context(resource(domain))),
+            Err(error) => Err(about(resource(domain), error)),
         }
     }
 
@@ -93,7 +93,7 @@ impl Cluster {
         self.change(request).map(drop).map_err(|error| {
             let later = matches!(error, ClientError::Slow { .. } | ClientError::Broken { .. });
             let hint = if later { "; the cluster frees it once it has a majority, if it got the request" } else { "" };
-            anyhow!("{}: {}{hint}", resource(domain), error.with_causes())
+            anyhow!("{:#}{hint}", about(resource(domain), error))
         })
     }
 
@@ -201,6 +201,28 @@ impl Cluster {
     }
 }
 
+/// The error of a call about a lock or a key. It names `subject` once, although most refusals begin with it.
+pub fn about(subject: impl Into<String>, error: ClientError) -> anyhow::Error {
+    let subject = subject.into();
+    let is_named = error.refusal().is_some_and(|failure| failure.message.starts_with(&format!("{subject}: ")));
+    if is_named { error.into() } else { anyhow::Error::from(error).context(subject) }
+}
+
 fn elsewhere(domain: &str, holder: &LockHolder) -> No {
     No(format!("{domain}: is on {} since {}; see xen-domctl list --cluster", holder.node, utc(holder.since)))
+}
+
+#[cfg(test)]
+mod tests {
+    use nines_proto::ctl::Failure;
+
+    use super::*;
+
+    #[test]
+    fn a_refusal_names_its_lock_once() {
+        for message in ["D_web: not quorate", "not quorate"] {
+            let failure = Failure { kind: ErrorKind::Inquorate, message: message.into(), holders: Vec::new() };
+            assert_eq!(format!("{:#}", about("D_web", ClientError::Refused(failure))), "D_web: not quorate");
+        }
+    }
 }

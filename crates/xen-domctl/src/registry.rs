@@ -2,19 +2,23 @@
 //! next, and lists its volumes. The volumes belong to the domain while some host holds its lock or the domain is saved,
 //! so nothing has to be cleaned up.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::fs;
 
 use anyhow::{Context as _, anyhow};
 use nines_cli::No;
-use nines_proto::ctl::{ClientError, KeyOwner, utc};
+use nines_proto::ctl::{ClientError, KeyEntry, KeyOwner, utc};
 use serde::{Deserialize, Serialize};
 use xen_plan::Keyed;
 
-use crate::lock::{Cluster, Held};
+use crate::disk::{Access, Disk};
+use crate::domain::Domain;
+use crate::lock::{Cluster, Held, about};
 use crate::volume::Use;
 
 const PREFIX: &str = "xen-domctl/";
+/// Disks below this path are reached over AoE, and are the same on every host.
+pub const AOE: &str = "/dev/etherd/";
 
 /// A domain's entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +26,30 @@ pub struct Record {
     pub uuid: String,
     #[serde(default)]
     pub volumes: Vec<Use>,
+    /// The AoE disks that it uses without a volume, by their paths.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub disks: BTreeMap<String, Access>,
+    /// The Ethernet addresses in its file, each with its bridge if the file names one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub cards: BTreeMap<String, String>,
+}
+
+impl Record {
+    #[must_use]
+    pub fn of(domain: &Domain, volumes: Vec<Use>) -> Self {
+        let disk =
+            |disk: &Disk| Some((disk.path().filter(|path| path.starts_with(AOE))?.display().to_string(), disk.access));
+        let card = |vif: &String| {
+            let value = |key| vif.split(',').find_map(|part| part.trim().strip_prefix(key)).map(str::trim);
+            Some((value("mac=")?.to_ascii_lowercase(), value("bridge=").unwrap_or_default().to_owned()))
+        };
+        Self {
+            uuid: domain.uuid().unwrap_or_default(),
+            volumes,
+            disks: domain.disks.iter().filter_map(disk).collect(),
+            cards: domain.vifs().iter().filter_map(card).collect(),
+        }
+    }
 }
 
 /// The key with the entry of a domain.
@@ -43,14 +71,33 @@ impl Cluster {
     /// The cluster has no majority.
     pub fn registered(&mut self, domain: &str) -> anyhow::Result<Keyed<Record>> {
         let key = key(domain);
-        let (_, Some(entry)) = self.client.get(&key, false).context(key.clone())? else { return Ok(Keyed::default()) };
+        let (_, Some(entry)) = self.client.get(&key, false).map_err(|error| about(&key, error))? else {
+            return Ok(Keyed::default());
+        };
         let value = serde_json::from_str(&entry.value).map_err(|error| anyhow!("{key}: cannot be read: {error}"))?;
         Ok(Keyed { revision: entry.revision, value })
     }
 
+    /// The entries of all domains that were ever started.
+    ///
+    /// # Errors
+    /// The cluster has no majority.
+    pub fn records(&mut self) -> anyhow::Result<BTreeMap<String, Keyed<Record>>> {
+        let (_, entries) = self.client.keys(PREFIX, false).map_err(|error| about(PREFIX, error))?;
+        let read = |entry: &KeyEntry| {
+            let value = serde_json::from_str(&entry.value).with_context(|| entry.key.clone())?;
+            let name = entry.key.strip_prefix(PREFIX).unwrap_or(&entry.key);
+            Ok((name.to_owned(), Keyed { revision: entry.revision, value }))
+        };
+        entries.iter().map(read).collect()
+    }
+
     pub fn register(&mut self, domain: &str, record: &Record) -> anyhow::Result<()> {
         let key = key(domain);
-        self.client.put(&key, &serde_json::to_string(record)?, None, KeyOwner::Cluster).context(key).map(drop)
+        self.client
+            .put(&key, &serde_json::to_string(record)?, None, KeyOwner::Cluster)
+            .map_err(|error| about(&key, error))
+            .map(drop)
     }
 
     /// The domain's UUID: that of its last start, or a new one. It is not computed from the name, because domains of
@@ -96,23 +143,17 @@ impl Cluster {
         record: &Record,
         unknown: impl Fn(&Held) -> Option<Record>,
     ) -> anyhow::Result<()> {
-        let (_, entries) = self.client.keys(PREFIX, false).context(PREFIX)?;
-        let mut records: HashMap<&str, Record> = HashMap::new();
-        for entry in &entries {
-            let name = entry.key.strip_prefix(PREFIX).unwrap_or(&entry.key);
-            records.insert(name, serde_json::from_str(&entry.value).with_context(|| entry.key.clone())?);
-        }
+        let mut records = self.records()?;
         // This host's keys and locks are at least as new as the answer above.
         for (owner, saved) in self.all_saved()?.iter().filter(|(owner, _)| owner != domain) {
-            let is_valid = entries.iter().any(|entry| entry.key == key(owner) && entry.revision == saved.start);
-            if let Some(why) =
-                records.get(owner.as_str()).filter(|_| is_valid).and_then(|other| conflict(record, other))
-            {
+            let other = records.get(owner).filter(|other| other.revision == saved.start);
+            if let Some(why) = other.and_then(|other| conflict(record, &other.value)) {
                 return Err(No(format!("{domain}: {why} {owner}, which is {}", saved.told())).into());
             }
         }
         for held in self.domains()?.into_iter().filter(|held| held.domain != domain) {
-            let other = records.remove(held.domain.as_str()).or_else(|| unknown(&held)).unwrap_or_default();
+            let other =
+                records.remove(&held.domain).map(|other| other.value).or_else(|| unknown(&held)).unwrap_or_default();
             if let Some(why) = conflict(record, &other) {
                 let (owner, since) = (&held.domain, utc(held.holder.since));
                 return Err(
@@ -125,7 +166,7 @@ impl Cluster {
 }
 
 /// Why two domains cannot run at the same time. The other domain's name has to follow the text.
-fn conflict(own: &Record, other: &Record) -> Option<String> {
+pub fn conflict(own: &Record, other: &Record) -> Option<String> {
     for used in &own.volumes {
         let taken = other.volumes.iter().find(|taken| taken.id == used.id);
         if taken.is_some_and(|taken| !taken.access.compatible(used.access)) {
@@ -139,7 +180,6 @@ fn conflict(own: &Record, other: &Record) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::Access;
 
     fn record(uuid: &str, volumes: &[(&str, Access)]) -> Record {
         let used = |(name, access): &(&str, Access)| Use {
@@ -147,7 +187,7 @@ mod tests {
             access: *access,
             ..Use::alone(name.parse().unwrap())
         };
-        Record { uuid: uuid.into(), volumes: volumes.iter().map(used).collect() }
+        Record { uuid: uuid.into(), volumes: volumes.iter().map(used).collect(), ..Record::default() }
     }
 
     #[test]

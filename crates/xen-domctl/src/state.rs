@@ -155,19 +155,24 @@ impl RunDir {
         remove(&self.config(domain))
     }
 
+    #[must_use]
+    pub fn path_of(&self, domain: &str, mark: Mark) -> PathBuf {
+        self.0.join(format!("{domain}{}", mark.ending()))
+    }
+
     pub fn mark(&self, domain: &str, mark: Mark, text: &str) -> anyhow::Result<()> {
-        let path = self.0.join(format!("{domain}{}", mark.ending()));
+        let path = self.path_of(domain, mark);
         replace(&path, 0o600, |file| file.write_all(text.as_bytes())).with_context(|| path.display().to_string())
     }
 
     /// The text of a mark, if the domain has it.
     #[must_use]
     pub fn marked(&self, domain: &str, mark: Mark) -> Option<String> {
-        fs::read_to_string(self.0.join(format!("{domain}{}", mark.ending()))).ok()
+        fs::read_to_string(self.path_of(domain, mark)).ok()
     }
 
     pub fn unmark(&self, domain: &str, mark: Mark) -> anyhow::Result<()> {
-        remove(&self.0.join(format!("{domain}{}", mark.ending())))
+        remove(&self.path_of(domain, mark))
     }
 
     /// The names of all domains that have this mark.
@@ -191,6 +196,8 @@ pub enum Mark {
     Work,
     /// The name that xl gives the domain again when it reboots.
     FormerName,
+    /// How far a migration has come, see [`crate::migrate::Migration`].
+    Moving,
 }
 
 impl Mark {
@@ -199,6 +206,7 @@ impl Mark {
             Self::Paused => ".paused",
             Self::Work => ".work",
             Self::FormerName => ".was",
+            Self::Moving => ".moving",
         }
     }
 }

@@ -4,9 +4,11 @@
 use std::fs;
 use std::path::Path;
 
+use anyhow::bail;
 use nines_cli::{Exit, log};
 
 use crate::domain::Domain;
+use crate::lock::Ownership;
 use crate::row::Row;
 use crate::running::Running;
 use crate::state::{Mark, RunDir};
@@ -60,8 +62,22 @@ pub fn tend(context: &Context, typed: &str) -> anyhow::Result<Exit> {
     if run.marked(&name, Mark::Work).is_some() {
         return crate::unfinished::take_over(context, &run, &name, &guard).map(|()| Exit::Ok);
     }
-    see_to(context, &mut context.listed_with(run, name, guard)?)?;
+    let mut running = context.listed_with(run, name, guard)?;
+    // A killed migration leaves its offer open, and the other host would never be called empty.
+    if let Some((_, offer)) = running.cluster.require_ours(&running.name)?.offered_to
+        && has_stayed(&running.row)
+        && let Ownership::Unknown(why) = running.cluster.retract(&running.name, offer)
+    {
+        bail!("{}: the offer of its lock stays: {why}", running.name);
+    }
+    see_to(context, &mut running)?;
     Ok(Exit::Ok)
+}
+
+/// Whether xl has not handed the domain over in a migration that is over. The other host then has no use for its lock.
+#[must_use]
+pub fn has_stayed(row: &Row) -> bool {
+    !row.is_half_moved() && !row.state.contains('s')
 }
 
 pub fn see_to(context: &Context, running: &mut Running) -> anyhow::Result<()> {

@@ -119,6 +119,19 @@ impl VgTool {
         Ok(uses(domain, &self.look_up(domain)?.0))
     }
 
+    /// As [`Self::uses`] for several domains, with one look at the disks.
+    pub fn uses_of_each(&self, domains: &[Domain]) -> anyhow::Result<Vec<Vec<Use>>> {
+        let mut paths = domains.iter().flat_map(|domain| &domain.disks).filter_map(|disk| disk.path());
+        let table = if paths.any(paths::may_be_volume) { self.list()? } else { Vec::new() };
+        let of = |domain: &Domain| {
+            let on = |disk: usize| {
+                Some(Surveyed { disk, on: paths::volume_at(domain.disks[disk].path()?, &table)?.clone() })
+            };
+            uses(domain, &(0..domain.disks.len()).filter_map(on).collect::<Vec<_>>())
+        };
+        Ok(domains.iter().map(of).collect())
+    }
+
     /// The UUIDs of the group and the volume that has this name now.
     pub fn id_of(&self, volume: &Volume) -> anyhow::Result<Option<String>> {
         Ok(self.list()?.into_iter().find(|row| row.volume == *volume).map(|row| row.id))

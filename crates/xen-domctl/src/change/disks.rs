@@ -156,6 +156,7 @@ pub fn change_cd(context: &Context, typed: &str, vdev: &str, medium: Option<&Pat
     running.domain.remove_disk(&former.specification);
     running.domain.push_disk(disk);
     running.write_note()?;
+    running.warn_if_enrolled();
     Ok(Exit::Ok)
 }
 

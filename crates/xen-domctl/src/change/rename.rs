@@ -87,6 +87,7 @@ pub fn finish(context: &Context, run: &RunDir, identity: &Identity, to: &str, wa
         }
         move_copies(&mut cluster, name, to)?;
         move_enrolment(&mut cluster, name, to, was_up)?;
+        cluster.rename_moves(name, to)?;
         cluster.replace(registry::key(name), None, record.revision)?;
         run.forget(name)?;
     }

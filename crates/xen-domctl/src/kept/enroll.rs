@@ -2,22 +2,24 @@
 //! also refuses a domain if the hosts would then have too little memory for all domains after one host is lost.
 
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
-use nines_cli::{Exit, No, log};
-use nines_proto::ctl::MemberState;
+use nines_cli::{Exit, No, clean, log};
 use xen_plan::keys::{self, BEING_ENROLLED, MAX_ENROLMENT};
-use xen_plan::{Enrolment, Homeless, Keyed, Need, Node, Situation, Wanted};
+use xen_plan::{Enrolment, Keyed, Need, Situation, Wanted};
 
+use super::rivals;
+use super::room::check_place;
+use super::rules::{Rules, typed};
 use crate::disk::Backing;
 use crate::domain::Domain;
 use crate::file::Value;
 use crate::identity::Identity;
 use crate::lock::{self, Cluster};
+use crate::registry::AOE;
 use crate::state::RunDir;
 use crate::typed::look_up;
 use crate::volume::Surveyed;
@@ -27,37 +29,18 @@ use crate::{Context, mirror, needs, state};
 const CHECK: Duration = Duration::from_secs(10);
 /// Time between two looks at their answers.
 const LOOK: Duration = Duration::from_millis(100);
-/// A message names at most this many domains.
-const NAMED: usize = 5;
-/// Disks below this path are reached over AoE, and are the same on every host.
-const SHARED: &str = "/dev/etherd/";
+/// Settings that give the guest a device of its host.
+const DEVICES: [&str; 6] = ["pci", "usbdev", "dtdev", "iomem", "ioports", "irqs"];
 
-/// The command's options.
-#[derive(Debug, Clone, clap::Args)]
-pub struct Options {
-    /// Hosts that are taken before others, the best one first
-    #[arg(long, value_name = "NODES", value_delimiter = ',')]
-    prefer: Vec<String>,
-    /// Domains that are to run on other hosts than this one, if possible
-    #[arg(long, value_name = "DOMAINS", value_delimiter = ',')]
-    apart: Vec<String>,
-    /// Domains of a lower class start first
-    #[arg(long, value_name = "N", default_value_t = 5)]
-    class: u32,
-    /// Higher classes wait so many seconds for this domain at most
-    #[arg(long, value_name = "SECS", default_value_t = 120)]
-    delay: u64,
-    /// Count the domain as away while this TCP port takes no connections
-    #[arg(long, value_name = "ADDRESS:PORT")]
-    probe: Option<SocketAddr>,
-    /// Keep no memory free for this domain
-    #[arg(long)]
-    best_effort: bool,
-}
-
-pub fn enroll(context: &Context, file: &Path, options: Options) -> anyhow::Result<Exit> {
-    let path = look_up(file)?;
-    let bytes = state::read_bounded(&path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
+pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<Exit> {
+    let (path, bytes) = match look_up(file) {
+        Ok(path) => {
+            let bytes = state::read_bounded(&path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
+            (path, bytes)
+        }
+        // The file is often on one host only, and a rule can be changed on all.
+        Err(error) => super::file(context, file)?.ok_or(error)?,
+    };
     let domain = state::parse(&bytes, &path, Path::exists)?;
     for warning in &domain.warnings {
         log(format_args!("{}:{warning}", path.display()));
@@ -67,36 +50,25 @@ pub fn enroll(context: &Context, file: &Path, options: Options) -> anyhow::Resul
     let surveyed = context.vg_tool.survey(&domain)?;
     check_disks(&domain, &surveyed)?;
     let text = String::from_utf8(bytes).map_err(|_| anyhow!("{}: is not UTF-8", path.display()))?;
+
+    let mut cluster = context.cluster()?;
+    cluster.catch_up()?;
+    let situation = lock::situation(&mut cluster.client)?;
+    rules.check(name, &situation)?;
+    rivals::refuse(context, &mut cluster, &situation, &domain, &surveyed)?;
+    check_lock(context, &situation, &domain)?;
+    let former = situation.domains.get(name);
     let mut enrolment = Enrolment {
         file: text,
         // If the file does not have these numbers, xl's defaults count.
         memory: domain.number("memory").unwrap_or(32),
         vcpus: domain.number("vcpus").unwrap_or(1),
-        class: options.class,
-        delay: options.delay,
-        prefer: options.prefer,
-        apart: options.apart,
-        best_effort: options.best_effort,
-        probe: options.probe,
         needs: needs::of(&domain),
-        ..Enrolment::default()
+        ..rules.applied_to(former.map(|former| &former.value))
     };
-
-    let mut cluster = context.cluster()?;
-    cluster.catch_up()?;
-    let situation = lock::situation(&mut cluster.client)?;
-    check_lock(context, &situation, &domain)?;
-    let former = situation.domains.get(name);
-    if let Some(former) = former {
-        // A domain that a person has stopped stays stopped.
-        if !situation.held.contains_key(name) && former.value.why != BEING_ENROLLED {
-            enrolment.state = former.value.state;
-            enrolment.why.clone_from(&former.value.why);
-        }
-        enrolment.unknown.clone_from(&former.value.unknown);
-    }
-    if let Some(node) = enrolment.prefer.iter().find(|node| !situation.nodes.contains_key(*node)) {
-        return Err(No(format!("{node}: not one of the cluster's nodes")).into());
+    // A domain that a person has stopped stays stopped.
+    if situation.held.contains_key(name) || enrolment.why == BEING_ENROLLED {
+        (enrolment.state, enrolment.why) = (Wanted::Up, String::new());
     }
     if !enrolment.best_effort {
         check_place(&situation, name, &enrolment)?;
@@ -108,17 +80,37 @@ pub fn enroll(context: &Context, file: &Path, options: Options) -> anyhow::Resul
     let revision = former.map_or(0, |former| former.revision);
     let revision = ask_others(&mut cluster, &situation, name, &enrolment)?.unwrap_or(revision);
     write(&mut cluster, name, Some(&enrolment), revision)?;
+    if let Some(all) = typed(&enrolment).filter(|all| typed(&rules.applied_to(None)).as_ref() != Some(all)) {
+        log(format_args!("{name}: is enrolled with {}; --reset takes an option back", clean(&all)));
+    }
+    warn_of_devices(&domain);
     if let Err(error) = mirror::advise(&mut cluster, &domain, &surveyed) {
         log(format_args!("{name}: is enrolled, but nothing can be said about its mirrors: {error:#}"));
     }
     Ok(Exit::Ok)
 }
 
+/// Other hosts may have the same devices, so they are no reason to refuse.
+fn warn_of_devices(domain: &Domain) {
+    let is_set = |key: &&str| matches!(domain.get(key), Some(Value::List(items)) if !items.is_empty());
+    for key in DEVICES.into_iter().filter(is_set) {
+        log(format_args!(
+            "{}: `{key}' names devices of a host: the domain cannot move, and fails over only to a host that has the \
+             same ones; name those with --prefer",
+            domain.name
+        ));
+    }
+}
+
 fn write(cluster: &mut Cluster, name: &str, now: Option<&Enrolment>, revision: u64) -> anyhow::Result<()> {
     if cluster.replace(keys::domain(name), now.map(serde_json::to_string).transpose()?, revision)? {
         return Ok(());
     }
-    Err(No(format!("{name}: somebody else has just enrolled or stopped it: try again")).into())
+    Err(overtaken(name).into())
+}
+
+fn overtaken(name: &str) -> No {
+    No(format!("{name}: somebody else has just enrolled, unenrolled or stopped it: try again"))
 }
 
 /// Has the keepers of the other hosts check whether they have what the domain needs, unless they have done so already.
@@ -144,7 +136,8 @@ fn ask_others(
     let until = Instant::now() + CHECK;
     loop {
         let now = lock::situation(&mut cluster.client)?;
-        let revision = now.domains.get(name).map_or(0, |enrolled| enrolled.revision);
+        let unchanged = now.domains.get(name).filter(|enrolled| enrolled.value == draft);
+        let revision = unchanged.ok_or_else(|| overtaken(name))?.revision;
         if now.is_checked() || Instant::now() >= until {
             if let Err(error) = refuse_missing(&now, name, enrolment) {
                 write(cluster, name, former.map(|former| &former.value), revision)?;
@@ -174,6 +167,9 @@ pub fn unenroll(context: &Context, name: &str) -> anyhow::Result<Exit> {
             return Err(No(format!("{name}: is not enrolled")).into());
         };
         if cluster.replace(keys::domain(name), None, enrolled.revision)? {
+            if let Some(options) = typed(&enrolled.value) {
+                log(format_args!("{name}: was enrolled with {}, which is forgotten now", clean(&options)));
+            }
             return Ok(Exit::Ok);
         }
     }
@@ -229,72 +225,13 @@ fn check_disks(domain: &Domain, surveyed: &[Surveyed]) -> anyhow::Result<()> {
         let local = match &disk.backing {
             _ if surveyed.iter().any(|surveyed| surveyed.disk == index) => continue,
             Backing::Nothing => continue,
-            Backing::Path(path) if path.starts_with(SHARED) => continue,
+            Backing::Path(path) if path.starts_with(AOE) => continue,
             Backing::Path(path) => path.display().to_string(),
             Backing::Script(target) | Backing::Foreign(target) => target.clone(),
         };
         return Err(
             No(format!("{name}: its disk {local} may be missing on other hosts: use a clustered volume")).into()
         );
-    }
-    Ok(())
-}
-
-/// Refuses a domain if it or others would have no place after the loss of a host.
-fn check_place(situation: &Situation, name: &str, enrolment: &Enrolment) -> Result<(), No> {
-    let silent = |(_, node): &(&String, &Node)| node.state == MemberState::Member && node.report.is_none();
-    let silent: Vec<_> = situation.nodes.iter().filter(silent).map(|(name, _)| name.as_str()).collect();
-    let hint = if silent.is_empty() { String::new() } else { format!(" (no xen-keeper on {})", silent.join(", ")) };
-    if situation.nodes.values().all(|node| node.report.is_none()) {
-        return Err(No(format!("{name}: not enrolled: no host would start it{hint}")));
-    }
-    match crowd(situation, name, enrolment) {
-        None => Ok(()),
-        Some(victims) => {
-            Err(No(format!("{name}: not enrolled: {victims}{hint}; --best-effort keeps nothing free for {name}")))
-        }
-    }
-}
-
-/// Names the domains that would have no place because of this one.
-fn crowd(situation: &Situation, name: &str, enrolment: &Enrolment) -> Option<String> {
-    named(&situation.crowded_out_by(name, enrolment))
-}
-
-/// Names the domains that have a place in `now`, and would have none in `next`.
-pub fn displaced(now: &Situation, next: Situation) -> Option<String> {
-    named(next.homeless().difference(&now.clone().homeless()))
-}
-
-fn named<'a>(victims: impl IntoIterator<Item = &'a Homeless>) -> Option<String> {
-    let told = |victim: &Homeless| match &victim.lost {
-        Some(lost) => format!("{} would have no place if {lost} were lost", victim.domain),
-        None => format!("{} has no place", victim.domain),
-    };
-    let told: Vec<_> = victims.into_iter().take(NAMED).map(told).collect();
-    (!told.is_empty()).then(|| told.join(", "))
-}
-
-/// Refuses to give an enrolled domain `size` MiB if it or others would then have no place after the loss of a host.
-pub fn check_growth(cluster: &mut Cluster, name: &str, size: u64) -> anyhow::Result<()> {
-    let grows = |enrolled: Keyed<Enrolment>| !enrolled.value.best_effort && size > enrolled.value.memory;
-    if !cluster.enrolment(name, true)?.is_some_and(grows) {
-        return Ok(());
-    }
-    let now = lock::situation(&mut cluster.client)?;
-    let mut next = now.clone();
-    next.domains.entry(name.to_owned()).and_modify(|enrolled| enrolled.value.memory = size);
-    displaced(&now, next).map_or(Ok(()), |victims| {
-        Err(No(format!("{name}: not changed: {victims}; enroll --best-effort keeps nothing free for {name}")).into())
-    })
-}
-
-/// Warns if others have no place because of a domain that a person has started again.
-pub fn warn_if_crowded(context: &Context, name: &str) -> anyhow::Result<()> {
-    let situation = lock::situation(&mut context.cluster()?.client)?;
-    let enrolled = situation.domains.get(name).filter(|enrolled| !enrolled.value.best_effort);
-    if let Some(victims) = enrolled.and_then(|enrolled| crowd(&situation, name, &enrolled.value)) {
-        log(format_args!("{name}: leaves too little memory: {victims}"));
     }
     Ok(())
 }

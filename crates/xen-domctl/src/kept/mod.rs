@@ -2,9 +2,13 @@
 //! people: a domain that a person has stopped stays stopped, and one that a person has started is kept running.
 
 mod balance;
+mod emptiness;
 mod enroll;
 mod explain;
 mod maintenance;
+mod rivals;
+mod room;
+mod rules;
 mod starts;
 mod stops;
 
@@ -12,12 +16,14 @@ use anyhow::Context as _;
 use nines_proto::ctl::{ClientError, ErrorKind};
 use xen_plan::{Enrolment, Keyed, Wanted, keys};
 
-use crate::lock::Cluster;
+use crate::lock::{Cluster, about};
 
 pub use balance::balance;
-pub use enroll::{Options, check_growth, enroll, unenroll};
+pub use enroll::{enroll, unenroll};
 pub use explain::explain;
-pub use maintenance::{Switch, maintenance};
+pub use maintenance::{Order, maintenance};
+pub use room::check_growth;
+pub use rules::Rules;
 pub use starts::{admit, check_memory, file, started};
 pub use stops::{cancel, clear_ended, put_away, stopping};
 
@@ -25,7 +31,7 @@ impl Cluster {
     /// The enrolment of a domain, if it has one. `stale`: as this host last saw it.
     pub fn enrolment(&mut self, domain: &str, stale: bool) -> anyhow::Result<Option<Keyed<Enrolment>>> {
         let key = keys::domain(domain);
-        let (_, entry) = self.client.get(&key, stale).context(key.clone())?;
+        let (_, entry) = self.client.get(&key, stale).map_err(|error| about(&key, error))?;
         let Some(entry) = entry else { return Ok(None) };
         let value = serde_json::from_str(&entry.value).with_context(|| format!("{key}: cannot be read"))?;
         Ok(Some(Keyed { revision: entry.revision, value }))
@@ -39,7 +45,7 @@ impl Cluster {
             Err(ClientError::Refused(failure)) if matches!(failure.kind, ErrorKind::Changed | ErrorKind::Unknown) => {
                 Ok(false)
             }
-            Err(error) => Err(anyhow::Error::from(error).context(key)),
+            Err(error) => Err(about(key, error)),
         }
     }
 
@@ -49,7 +55,8 @@ impl Cluster {
             let Some(Keyed { revision, value: mut enrolment }) = self.enrolment(domain, false)? else {
                 return Ok(false);
             };
-            if enrolment.state == state {
+            // An `enroll` that is under way must notice that a person has stopped the domain meanwhile.
+            if enrolment.state == state && enrolment.why != keys::BEING_ENROLLED {
                 return Ok(false);
             }
             (enrolment.state, enrolment.why) = (state, why.to_owned());

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use nines_cli::{No, log};
 use xen_plan::{Wanted, keys};
 
-use super::enroll::warn_if_crowded;
+use super::room::warn_if_crowded;
 use crate::lock::Cluster;
 use crate::typed::look_up;
 use crate::{Context, domain, memory, state};
@@ -47,8 +47,10 @@ pub fn check_memory(context: &Context, file: &Path) -> anyhow::Result<()> {
     Err(No(format!("{name}: needs {needed} MiB, and {free} MiB are free on this host")).into())
 }
 
-/// Checks, under the domain's lock, that a start which a keeper has ordered is still wanted.
+/// Checks, under the domain's lock, that this host takes domains, and that a start which a keeper has ordered is still
+/// wanted.
 pub fn admit(context: &Context, cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
+    cluster.refuse_own_maintenance(name)?;
     if !context.kept || cluster.enrolment(name, false)?.is_some_and(|enrolled| enrolled.value.state == Wanted::Up) {
         return Ok(());
     }

@@ -1,6 +1,6 @@
 //! Prepares this host for a domain that arrives, and finds out what xl has made of it.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::bail;
@@ -10,9 +10,16 @@ use nines_cli::log;
 use super::driver::Moving;
 use super::message::Start;
 use super::target::Found;
+use crate::lock::Cluster;
 use crate::needs;
 use crate::state::{self, RunDir};
 use crate::volume::Active;
+
+/// The source has asked this before it offered the lock, unless it has an older version. The offer keeps this host from
+/// being called empty, so a maintenance that begins after this question waits for the domain.
+pub fn refuse_maintenance(domain: &Moving, socket: Option<PathBuf>) -> anyhow::Result<()> {
+    Cluster::connect(socket)?.refuse_own_maintenance(&domain.name)
+}
 
 /// Checks the configuration and the disks, writes the domain's note, and activates its volumes.
 pub fn prepare(domain: &Moving, start: &Start) -> anyhow::Result<()> {

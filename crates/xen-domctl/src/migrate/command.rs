@@ -14,6 +14,7 @@ use super::link;
 use super::message::{Hello, MAX_MESSAGE, Outcome, PURPOSE, Start, ToSource, VERSION, Welcome};
 use super::source::{End, Source};
 use super::source_driver::{Moved, SourceDriver};
+use super::underway::Underway;
 use crate::disk::{Access, Backing};
 use crate::identity::Identity;
 use crate::mirror::{detach_let_go, gates};
@@ -35,6 +36,7 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: Options) -> 
     let started = Instant::now();
     let (run, name, _guard) = context.guard(typed)?;
     let name = name.as_str();
+    let mut underway = Underway::begin(&run, name, node)?;
     let mut cluster = context.cluster()?;
     let status = cluster.client.status()?;
     cluster.require_ours(name)?;
@@ -43,6 +45,7 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: Options) -> 
         let reason = status.reason.as_deref().unwrap_or("no reason given");
         return Err(No(format!("{name}: cannot be moved while the cluster is not quorate: {reason}")).into());
     }
+    cluster.refuse_maintenance(name, node)?;
     let identity = Identity::of(&run, name)?;
     let id = match context.xl.find(&identity)?.as_slice() {
         [row] if row.state.contains(['s', 'p']) => {
@@ -100,7 +103,7 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: Options) -> 
     }
     link::established(session.sender.stream())?;
     let driver = SourceDriver::new(context, name, node, &run, (&volumes, &start), (cluster, session))?;
-    let driven = driver.drive(Source::new(start));
+    let driven = driver.drive(Source::new(start), &mut underway);
     let Moved { end, confirmed, bytes, paused } =
         driven.with_context(|| format!("{name}: the migration was broken off: {}", context.seen(&run, name)))?;
     match end {

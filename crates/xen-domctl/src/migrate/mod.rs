@@ -20,6 +20,7 @@ mod sweep;
 mod target;
 mod target_driver;
 mod transport;
+mod underway;
 mod waits;
 mod watch;
 #[cfg(test)]
@@ -31,6 +32,7 @@ pub use command::{Options as Migrate, migrate};
 pub use drain::{check_gates, drain};
 pub use receive::{Options as Receive, receive};
 pub use transport::pipe;
+pub use underway::{Migration, migrations};
 
 /// TCP port of `xen-domctl receive`. It was xend's relocation port.
 pub const PORT: u16 = 8002;

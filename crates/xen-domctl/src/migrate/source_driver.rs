@@ -20,6 +20,7 @@ use super::handshake;
 use super::message::{DATA, Outcome, PIECE, Start, ToSource, ToTarget};
 use super::source::{Action, End, Event, Source};
 use super::transport::{Stream, Transport};
+use super::underway::Underway;
 use super::waits::{lengthen, named, readable};
 use crate::Context;
 use crate::lock::Cluster;
@@ -122,7 +123,7 @@ impl SourceDriver {
         })
     }
 
-    pub fn drive(mut self, mut machine: Source) -> anyhow::Result<Moved> {
+    pub fn drive(mut self, mut machine: Source, underway: &mut Underway) -> anyhow::Result<Moved> {
         let mut actions = Vec::new();
         let mut progress = Progress::new(&self.driver.domain.name);
         machine.begin(&mut actions);
@@ -136,6 +137,7 @@ impl SourceDriver {
                 self.act(action)?;
             }
             progress.show(self.bytes);
+            underway.has_sent(self.bytes);
             let event = match self.driver.next() {
                 None => Event::Retry,
                 Some(Input::Event(Event::PeerGone(why))) => Event::PeerGone(self.driver.gone(why)),

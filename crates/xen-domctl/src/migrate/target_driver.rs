@@ -15,7 +15,7 @@ use nines_proto::session::Session;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags};
 
-use super::arrival::{inspect, prepare};
+use super::arrival::{inspect, prepare, refuse_maintenance};
 use super::driver::{Driver, Moving, accept, told};
 use super::handshake;
 use super::message::{MAX_MESSAGE, Start, ToSource, ToTarget};
@@ -140,8 +140,10 @@ impl TargetDriver {
         let driver = &mut self.driver;
         match action {
             Action::Activate => {
-                let start = self.start.clone();
-                driver.later(move |domain| Event::Activated(told(prepare(domain, &start))))?;
+                let (start, socket) = (self.start.clone(), self.socket.clone());
+                driver.later(move |domain| {
+                    Event::Activated(told(refuse_maintenance(domain, socket).and_then(|()| prepare(domain, &start))))
+                })?;
             }
             Action::StartXl => {
                 if let Err(error) = self.start_xl() {

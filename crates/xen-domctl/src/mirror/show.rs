@@ -11,7 +11,7 @@ use crate::Context;
 
 pub fn show(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Result<Exit> {
     let (entries, broken) = entries(&mut context.cluster()?.client)?;
-    for why in broken {
+    for why in &broken {
         log(format_args!("{why}"));
     }
     let mut out = nines_cli::stdout();
@@ -41,5 +41,6 @@ pub fn show(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Resu
             }
         }
     }
-    Ok(Exit::Ok)
+    // A script must not take a record that cannot be read for one without old copies.
+    Ok(if broken.is_empty() || domain.is_some() { Exit::Ok } else { Exit::Code(2) })
 }

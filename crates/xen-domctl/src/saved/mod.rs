@@ -17,7 +17,7 @@ use nines_cli::{No, log};
 use nines_proto::ctl::{KeyEntry, MemberState};
 use xen_plan::{Keyed, Saved, Wanted, keys};
 
-use crate::lock::Cluster;
+use crate::lock::{Cluster, about};
 use crate::volume::Surveyed;
 use trailer::Trailer;
 
@@ -46,7 +46,7 @@ impl Cluster {
     /// The cluster has no majority.
     pub fn saved(&mut self, name: &str) -> anyhow::Result<Option<Keyed<Saved>>> {
         let key = keys::saved(name);
-        let (_, Some(entry)) = self.ask(|client| client.get(&key, false)).context(key.clone())? else {
+        let (_, Some(entry)) = self.ask(|client| client.get(&key, false)).map_err(|error| about(&key, error))? else {
             return Ok(None);
         };
         let value = read(&entry)?;

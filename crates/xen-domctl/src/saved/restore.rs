@@ -45,6 +45,7 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
     if saved.host != node {
         refuse_foreign_disks(&domain, &saved)?;
     }
+    cluster.refuse_maintenance(name, &node)?;
     cluster.take_saved(name)?;
     // Another host may have restored the domain before it gave back the lock.
     let saved = admit(&mut cluster, &trailer, file).inspect_err(|_| {
@@ -55,6 +56,8 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
 
     Work::Restore { resume: !paused }.begin(&run, name)?;
     let mut steps = || {
+        // Until this host had the lock, it could be called empty.
+        cluster.refuse_maintenance(name, &node)?;
         prepare_disks(context, &mut cluster, &run, &domain, &saved)?;
         run.mark(name, Mark::Paused, "")?;
         let copy = || context.xl.copy(&["restore", "-p"], file, &guard, Some(context.signals.as_fd()));

@@ -16,7 +16,7 @@ use super::trailer::Trailer;
 use super::{WHY, refuse_merges};
 use crate::identity::Identity;
 use crate::image::Image;
-use crate::lock::Cluster;
+use crate::lock::{Cluster, about};
 use crate::migrate::{check_gates, drain};
 use crate::mirror::{detach_let_go, gates};
 use crate::registry::new_uuid;
@@ -94,7 +94,10 @@ fn write_and_destroy(
     let mut saved = Saved { token, file: path, host, since: now(), start, disks, volumes, ..Saved::default() };
     let key = keys::saved(name);
     let announce = |cluster: &mut Cluster, saved: &Saved| {
-        cluster.client.put(&key, &serde_json::to_string(saved)?, None, KeyOwner::Cluster).context(key.clone())
+        cluster
+            .client
+            .put(&key, &serde_json::to_string(saved)?, None, KeyOwner::Cluster)
+            .map_err(|error| about(&key, error))
     };
     image.complete(cluster, &file, |cluster| {
         if !context.xl.is_paused(row.id)? {

@@ -1,0 +1,128 @@
+//! The options of `xen-domctl enroll`. They stay until a person changes or resets them, because a domain is enrolled
+//! again each time its file changes.
+
+use std::net::SocketAddr;
+
+use clap::ValueEnum;
+use nines_cli::{No, log};
+use xen_plan::{Enrolment, Situation};
+
+const CLASS: u32 = 5;
+const DELAY: u64 = 120;
+
+/// The options as they were typed.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Rules {
+    /// Hosts that are taken before others, the best one first
+    #[arg(long, value_name = "NODES", value_delimiter = ',')]
+    prefer: Option<Vec<String>>,
+    /// Domains that are to run on other hosts than this one, if possible
+    #[arg(long, value_name = "DOMAINS", value_delimiter = ',')]
+    apart: Option<Vec<String>>,
+    /// Domains of a lower class start first [default: 5]
+    #[arg(long, value_name = "N")]
+    class: Option<u32>,
+    /// Higher classes wait so many seconds for this domain at most [default: 120]
+    #[arg(long, value_name = "SECS")]
+    delay: Option<u64>,
+    /// Count the domain as away while this TCP port takes no connections
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    probe: Option<SocketAddr>,
+    /// Keep no memory free for this domain
+    #[arg(long)]
+    best_effort: bool,
+    /// Take back these options of an earlier enrolment; the others stay
+    #[arg(long, value_name = "OPTIONS", value_delimiter = ',')]
+    reset: Vec<Rule>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Rule {
+    Prefer,
+    Apart,
+    Class,
+    Delay,
+    Probe,
+    BestEffort,
+    All,
+}
+
+impl Rules {
+    /// The former enrolment with these options, or a new one.
+    pub fn applied_to(&self, former: Option<&Enrolment>) -> Enrolment {
+        let new = Enrolment { class: CLASS, delay: DELAY, ..Enrolment::default() };
+        let former = former.unwrap_or(&new);
+        let base = |rule| if self.reset.contains(&rule) || self.reset.contains(&Rule::All) { &new } else { former };
+        Enrolment {
+            prefer: self.prefer.as_ref().unwrap_or(&base(Rule::Prefer).prefer).clone(),
+            apart: self.apart.as_ref().unwrap_or(&base(Rule::Apart).apart).clone(),
+            class: self.class.unwrap_or(base(Rule::Class).class),
+            delay: self.delay.unwrap_or(base(Rule::Delay).delay),
+            probe: self.probe.or(base(Rule::Probe).probe),
+            best_effort: self.best_effort || base(Rule::BestEffort).best_effort,
+            ..former.clone()
+        }
+    }
+
+    /// Checks the names that were typed. One that has stayed may be that of a host which was removed since.
+    pub fn check(&self, name: &str, situation: &Situation) -> Result<(), No> {
+        if let Some(node) = self.prefer.iter().flatten().find(|node| !situation.nodes.contains_key(*node)) {
+            return Err(No(match node.as_str() {
+                "" => "--prefer needs a node; --reset prefer takes the option back".into(),
+                node => format!("{node}: not one of the cluster's nodes"),
+            }));
+        }
+        for other in self.apart.iter().flatten().filter(|other| !situation.domains.contains_key(*other)) {
+            log(format_args!("{name}: is kept apart from `{other}' only when that is enrolled too"));
+        }
+        Ok(())
+    }
+}
+
+/// The options that give an enrolment, as a person types them. `None`: it has only defaults.
+pub fn typed(enrolment: &Enrolment) -> Option<String> {
+    let Enrolment { prefer, apart, class, delay, probe, best_effort, .. } = enrolment;
+    let options = [
+        (!prefer.is_empty()).then(|| format!("--prefer {}", prefer.join(","))),
+        (!apart.is_empty()).then(|| format!("--apart {}", apart.join(","))),
+        (*class != CLASS).then(|| format!("--class {class}")),
+        (*delay != DELAY).then(|| format!("--delay {delay}")),
+        probe.map(|probe| format!("--probe {probe}")),
+        best_effort.then(|| "--best-effort".to_owned()),
+    ];
+    options.into_iter().flatten().reduce(|all, one| format!("{all} {one}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        rules: Rules,
+    }
+
+    fn after(former: Option<&Enrolment>, line: &str) -> Enrolment {
+        Line::parse_from(std::iter::once("enroll").chain(line.split_whitespace())).rules.applied_to(former)
+    }
+
+    #[test]
+    fn each_option_stays_until_it_is_changed_or_reset() {
+        let all = ["prefer a,b", "apart db", "class 1", "delay 7", "probe 192.0.2.1:80", "best-effort"]
+            .map(|one| format!("--{one}"));
+        let first = after(None, &all.join(" "));
+        assert_eq!(typed(&first), Some(all.join(" ")));
+        assert_eq!(after(Some(&first), ""), first);
+        assert_eq!(after(Some(&first), "--prefer c"), Enrolment { prefer: vec!["c".into()], ..first.clone() });
+        for option in &all {
+            let reset = format!("--reset {}", option[2..].split(' ').next().unwrap());
+            let others: Vec<_> = all.iter().filter(|other| *other != option).cloned().collect();
+            assert_eq!(typed(&after(Some(&first), &reset)), Some(others.join(" ")), "{reset}");
+        }
+        assert_eq!(after(Some(&first), "--reset all"), after(None, ""));
+        assert_eq!(typed(&after(Some(&first), "--reset all --class 2")).unwrap(), "--class 2");
+    }
+}

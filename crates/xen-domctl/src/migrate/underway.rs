@@ -1,0 +1,97 @@
+//! The file `NAME.moving` says which process moves a domain away from this host, and how much it has sent. node-drain
+//! waits while that number grows. The process keeps the file locked, so the file of a killed one says nothing.
+
+use std::fs::{self, File, OpenOptions};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use nix::fcntl::{Flock, FlockArg};
+use serde::{Deserialize, Serialize};
+
+use crate::state::{Mark, RunDir};
+
+/// The file is written when the migration has sent this many further bytes.
+const STEP: u64 = 64 << 10;
+
+/// A migration that is under way.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Migration {
+    pub domain: String,
+    pub to: String,
+    /// SIGTERM to this process calls the migration off.
+    pub pid: u32,
+    pub bytes: u64,
+}
+
+/// The file of this process's migration. Dropping this value removes it.
+#[derive(Debug)]
+pub struct Underway {
+    path: PathBuf,
+    file: Flock<File>,
+    told: Migration,
+}
+
+impl Underway {
+    /// The caller has the domain's guard.
+    pub fn begin(run: &RunDir, domain: &str, to: &str) -> anyhow::Result<Self> {
+        let path = run.path_of(domain, Mark::Moving);
+        let open = || {
+            let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
+            anyhow::Ok(Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?)
+        };
+        let file = open().with_context(|| path.display().to_string())?;
+        let told = Migration { domain: domain.into(), to: to.into(), pid: std::process::id(), bytes: 0 };
+        let underway = Self { path, file, told };
+        underway.write();
+        Ok(underway)
+    }
+
+    pub fn has_sent(&mut self, bytes: u64) {
+        if bytes >= self.told.bytes + STEP {
+            self.told.bytes = bytes;
+            self.write();
+        }
+    }
+
+    /// The text never gets shorter, so it covers the one before. A migration does not fail because /run is full.
+    fn write(&self) {
+        let _ = self.file.write_all_at(&serde_json::to_vec(&self.told).unwrap_or_default(), 0);
+    }
+}
+
+impl Drop for Underway {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+/// The migrations that leave this host now.
+pub fn migrations(run: &RunDir) -> anyhow::Result<Vec<Migration>> {
+    let read = |domain: &String| {
+        let file = File::open(run.path_of(domain, Mark::Moving)).ok()?;
+        let (file, _) = Flock::lock(file, FlockArg::LockSharedNonblock).err()?;
+        serde_json::from_reader(std::io::BufReader::new(file)).ok()
+    };
+    Ok(run.with_mark(Mark::Moving)?.iter().filter_map(read).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_migration_is_listed_with_its_bytes_while_its_process_has_the_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let run = RunDir::at(directory.path().into()).unwrap();
+        let mut underway = Underway::begin(&run, "web", "n2").unwrap();
+        underway.has_sent(1 << 20);
+        let text = format!(r#"{{"domain":"web","to":"n2","pid":{},"bytes":1048576}}"#, std::process::id());
+        assert_eq!(serde_json::to_string(&migrations(&run).unwrap()).unwrap(), format!("[{text}]"));
+        drop(underway);
+        assert_eq!(run.marked("web", Mark::Moving), None);
+        // A killed process has left its file, and another process may have its number now.
+        run.mark("web", Mark::Moving, &text).unwrap();
+        assert_eq!(migrations(&run).unwrap(), []);
+    }
+}
