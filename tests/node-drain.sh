@@ -6,7 +6,7 @@
 . "$(dirname -- "$0")/xen/keepers.sh"
 mkdir "$tmp/bin"
 ln -s "$BIN/xen-domctl" "$tmp/bin/xend"
-PATH=$tmp/bin:$PATH:$top/scripts
+PATH=$tmp/bin:$PATH:${SCRIPTS:-$top/scripts}
 cluster_of 3
 receive 2
 receive 3
@@ -27,12 +27,12 @@ runs web 1 || fail "web is on '$(place web)'"
 echo 'a domain moves, and the maintenance ends with the boot'
 echo stopping >"$tmp/bin/systemctl.state"
 # The host must not go down while it cleans up after the move.
-: >"$tmp/h1/xl/hold-destroy"
+: >"$tmp/h2/xl/hold-report"
 start drain.log on 1 node-drain --if-going-down
 drain=$pid
 wait_for 30 grep -q 'web: waiting for xen-domctl' "$tmp/drain.log"
 running "$drain" || fail "$(cat "$tmp/drain.log")"
-rm "$tmp/h1/xl/hold-destroy"
+rm "$tmp/h2/xl/hold-report"
 wait "$drain"
 has_left web || fail "web is on '$(place web)'"
 on 2 xen-domctl maintenance "$net.1"
@@ -60,9 +60,33 @@ on 1 node-drain --move 0 --stop 3
 rm "$tmp/h1/xl/hold-shutdown"
 equal 'what xl was asked' "$(grep -o '^shutdown\|^destroy' "$tmp/h1/xl/log" | xargs)" 'shutdown shutdown destroy destroy'
 
-echo "a person's maintenance does not end with the boot"
+echo 'domains that cannot be listed are not taken for none'
 rm "$tmp/h1/run/.xend.stopped"
 on 1 node-drain --end
+for domain in db deaf; do on 1 xen-domctl create "$tmp/$domain.cfg"; done
+: >"$tmp/h1/xl/fail-list"
+fails 2 on 1 node-drain --move 0
+grep -q 'the domains cannot be listed, so the domains stay' "$tmp/err" || fail "$(cat "$tmp/err")"
+rm "$tmp/h1/xl/fail-list"
+
+echo 'a guest is asked to shut down although it is paused, xen-domctl is stuck on it, or xl alone has started it'
+on 1 xen-domctl pause db
+guest plain 64 vg/none
+on 1 xl create "$tmp/plain.cfg"
+: >"$tmp/h1/xl/log"
+exec 7>>"$tmp/h1/run/deaf.lock"
+flock 7
+fails 1 on 1 node-drain --move 0 --stop 8 7>&-
+exec 7>&-
+equal 'what xl was asked' "$(grep -o '^unpause\|^shutdown\|^destroy' "$tmp/h1/xl/log" | sort | xargs)" 'shutdown shutdown shutdown unpause'
+on 1 xen-domctl destroy deaf
+
+echo "a person's maintenance does not end with the boot, whether it was typed after node-drain or before"
+on 2 xen-domctl maintenance "$net.1" on
+rm "$tmp/h1/run/.xend.stopped"
+on 1 node-drain --end
+on 2 xen-domctl maintenance "$net.1"
+on 2 xen-domctl maintenance "$net.1" off
 on 1 xen-domctl maintenance "$net.1" on
 on 1 node-drain
 rm "$tmp/h1/run/.xend.stopped"
@@ -73,7 +97,7 @@ echo 'without cluster-join the guests are shut down, but only if the host goes d
 # shellcheck disable=SC2016 # for that script
 printf '#!/bin/sh\necho "$*" >"$0.log"\n' >"$tmp/bin/plain-xl"
 chmod +x "$tmp/bin/plain-xl"
-alone() { on 1 env CLUSTER_SOCKET="$tmp/none" XL="$tmp/bin/plain-xl" node-drain "$@"; }
+alone() { on 1 env CLUSTER_SOCKET="$tmp/none" XL="$tmp/bin/plain-xl" node-drain --move 0 "$@"; }
 fails 2 alone
 grep -q 'cluster-join does not answer, so the domains stay' "$tmp/err" || fail "$(cat "$tmp/err")"
 alone --if-going-down
