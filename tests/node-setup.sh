@@ -14,7 +14,7 @@ tells() {
 }
 # cluster FENCE-STATUS HOMELESS
 cluster() {
-    plays cluster-stat "case \$1 in --json) echo '{\"node\": \"a\", \"members\": []}' ;; *) echo 'fivenines_homeless_domains{node=\"b\"} $2' ;; esac"
+    plays cluster-stat "case \$1 in --json) echo '{\"node\": \"a\", \"members\": []}' ;; *) echo fivenines_up 1; echo 'fivenines_homeless_domains{node=\"b\"} $2' ;; esac"
     plays cluster-fence "case \$1 in list) echo '{\"node\": {\"node\": \"b\", \"methods\": [\"ipmi\"]}}' ;; *) echo no route; exit $1 ;; esac"
 }
 cat >"$tmp/cluster.conf" <<END

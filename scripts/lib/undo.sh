@@ -38,7 +38,8 @@ end_group() {
 
 # unmount DIRECTORY: with all that is mounted below it.
 unmount() {
-    findmnt -rno TARGET | sort -r | while read -r mounted; do
+    listed=$(findmnt -rno TARGET) || return
+    printf '%s\n' "$listed" | sort -r | while read -r mounted; do
         case $mounted in "$1" | "$1"/*) umount "$mounted" || exit ;; esac
     done
 }
@@ -53,7 +54,10 @@ stop_array() {
 }
 
 # remove_mapping NAME
-remove_mapping() { ! dmsetup info "$1" >/dev/null 2>&1 || dmsetup remove --retry "$1"; }
+remove_mapping() {
+    listed=$(dmsetup info -c --noheadings -o name) || return
+    ! echo "$listed" | grep -qxF "$1" || dmsetup remove --retry "$1"
+}
 
 # blank_disk DISK PARTITION...
 blank_disk() {
