@@ -62,6 +62,12 @@ for setting in global/locking_type=4 global/metadata_read_only=1 'config/abort_o
 done
 lvm_conf ''
 
+echo 'a line that only begins with y is no yes'
+for tool in lvm2 ours; do
+    echo yellow | fails 5 $tool vgremove v
+done
+echo Yes | fails 0 ours vgremove -t v
+
 echo 'with LVM_VG_NAME a word is a volume, and not the group of that name'
 ours vgcreate -q x "$free"
 ours lvcreate -q -an -l 1 -n precious x 2>/dev/null

@@ -61,5 +61,6 @@ pub fn ask(question: impl Display) -> bool {
         eprintln!("[n]");
         return false;
     }
-    answer.trim_start().starts_with(['y', 'Y'])
+    // In a script's loop the line may be the next name of its list, and that may begin with y.
+    matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "ye" | "yes")
 }
