@@ -82,6 +82,14 @@ impl Gate {
     /// The gate is gone.
     pub fn let_go(&self, control: &Control) -> io::Result<()> {
         self.tell(control, LET_GO)?;
+        self.close(control)
+    }
+
+    /// Lets no request pass, as if the disk had failed.
+    ///
+    /// # Errors
+    /// The gate is gone.
+    pub fn close(&self, control: &Control) -> io::Result<()> {
         self.tell(control, &format!("fail_path {}:{}", self.path.0, self.path.1))
     }
 

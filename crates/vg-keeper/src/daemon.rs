@@ -24,7 +24,7 @@ use crate::compare::Comparisons;
 use crate::decide::{Seen, Step};
 use crate::keeper::{Gates, Keeper};
 use crate::look::Reader;
-use crate::mirrors::{Mirrors, Refreshes, parked};
+use crate::mirrors::{Mirrors, Refreshes, hold, parked};
 use crate::pause::Pauses;
 use crate::revive::{close_idle, exports, restore, revive, targets};
 use crate::silence::is_cut_off;
@@ -135,6 +135,8 @@ impl Daemon {
             self.keeper.forget_news();
         }
         let (gates, parked) = (self.look()?, parked(&self.control)?);
+        // This comes before the cluster is asked, which may take seconds.
+        hold(&self.control, &mut self.keeper, &gates);
         if parked.is_empty() && (gates.is_empty() || self.can_rest(&gates)) {
             return Ok(ROUND);
         }
@@ -160,6 +162,7 @@ impl Daemon {
         {
             gates = self.look()?;
         }
+        hold(&self.control, &mut self.keeper, &gates);
         let steps = self.steps(&gates);
         let done = self.perform_all(&steps, &gates);
         // Guests wait for what follows from a new record. So that is done before the cluster is asked again.

@@ -1,13 +1,14 @@
 //! What vg-keeper remembers from one round to the next, and which steps are due. This file uses no clock, disk or
 //! cluster. Its times count from the start of vg-keeper.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use copies::gate::Gate;
 
 use crate::decide::{Seen, Situation, Step, decide};
 use crate::known::{Known, View};
+use crate::legs::Table;
 
 /// The cluster's keys and locks are read at least this often, and always before something is done.
 const READ: Duration = Duration::from_secs(30);
@@ -54,6 +55,8 @@ pub struct Keeper {
     healing: Option<String>,
     /// Why a domain could not be healed, and how often that has failed since a host last returned.
     ailments: BTreeMap<String, (String, u32)>,
+    /// The legs whose gates stay closed, see [`Keeper::hold`].
+    held: BTreeSet<String>,
 }
 
 impl Keeper {
@@ -86,6 +89,17 @@ impl Keeper {
             self.settled = self.settled.max(now + CUT_OFF);
         }
         self.is_cut_off = is_cut_off;
+    }
+
+    /// Notes which gates must stay closed, see [`Table::waiting`]. Returns those that are still open. `tables` are the
+    /// mirrored volumes of this host, with their ids.
+    pub fn hold<'a>(&mut self, tables: impl Iterator<Item = (&'a str, &'a Table)>, gates: &Gates) -> Vec<String> {
+        // If the cluster has lost a record, it calls no leg current, and there is nothing to wait for.
+        let is_known = self.read.is_some() && self.view.quorate;
+        let is_lost = |id: &str| is_known && self.view.known.mirrors.iter().all(|stored| stored.id != id);
+        let tables = tables.filter(|(id, _)| !is_lost(id));
+        self.held = tables.flat_map(|(_, table)| table.waiting(gates)).cloned().collect();
+        self.held.iter().filter(|id| gates.get(*id).is_some_and(|seen| !seen.gate.failed)).cloned().collect()
     }
 
     /// Whether this round can end here: nothing is due, and the cluster was asked not long ago. Otherwise the cluster
@@ -140,13 +154,16 @@ impl Keeper {
         let View { known: Known { domains, vacated, .. }, unsure, quorate } = &self.view;
         let mut steps = decide(&Situation { gates, domains, unsure, quorate: *quorate, paused, vacated, now: unix });
         let is_due = |name: &str, pause| self.tried.get(name).is_none_or(|tried| now >= *tried + pause);
-        steps.retain(|step| match step {
+        steps.retain_mut(|step| match step {
             Step::Heal { .. } if self.healing.is_some() => false,
             Step::Heal { domain } => {
                 let failures = self.ailments.get(domain).map_or(0, |(_, failures)| *failures);
                 is_due(domain, HEAL * (1 << failures.min(5))) && self.is_worth_healing(domain, gates)
             }
-            Step::Revive { ids } => ids.iter().any(|id| is_due(id, AGAIN)),
+            Step::Revive { ids } => {
+                ids.retain(|id| !self.held.contains(id));
+                ids.iter().any(|id| is_due(id, AGAIN))
+            }
             Step::Record { .. } | Step::LetGo { .. } | Step::Pause { .. } | Step::Resume { .. } => true,
         });
         steps

@@ -39,6 +39,7 @@ use std::path::PathBuf;
 
 use clap::Parser;
 pub use keeper::{Gates, Keeper};
+pub use mirrors::decide as legs;
 use nines_cli::{Exit, No};
 
 /// Keep the copies of this host's domains, and record which ones are current.

@@ -25,6 +25,8 @@ pub struct Top {
     pub synced: (u64, u64),
     /// The device only stands in for the volume, which another host may have active.
     pub is_parked: bool,
+    /// The volume has the type `raid1`, which goes on writing when it has dropped a leg.
+    pub is_raid: bool,
 }
 
 impl Top {
@@ -75,7 +77,7 @@ fn raid(params: &[&str], state: &[&str]) -> Option<Top> {
     };
     let legs = devices.chunks_exact(2).zip(letters.chars()).filter(|(leg, _)| leg[1] != "-");
     let parts = legs.map(|(leg, letter)| (leg[1].into(), health(letter))).collect();
-    Some(Top { parts, synced, is_parked: false })
+    Some(Top { parts, synced, is_raid: true, ..Top::default() })
 }
 
 fn mirror(state: &[&str]) -> Option<Top> {
@@ -94,7 +96,7 @@ fn mirror(state: &[&str]) -> Option<Top> {
     if let ["disk", device, letter] = log {
         parts.insert((*device).into(), if *letter == "A" { Health::Whole } else { Health::Dead });
     }
-    Some(Top { parts, synced, is_parked: false })
+    Some(Top { parts, synced, ..Top::default() })
 }
 
 #[cfg(test)]

@@ -5,11 +5,13 @@
 //! vg-tool whenever it loads a table, and vg-keeper in between.
 
 mod health;
-mod rejoin;
+mod meta;
+mod plan;
 
 pub use health::{Health, Top};
+pub use meta::Meta;
 use nines_proto::ctl::{Client, ClientError, KeyEntry};
-pub use rejoin::{RAID_HEADER, events, needs_rebuild};
+pub use plan::{Found, Plan};
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
@@ -79,6 +81,26 @@ impl Mirror {
     /// The ids of all parts of the volume.
     pub fn parts(&self) -> impl Iterator<Item = &String> {
         self.legs.iter().flat_map(Leg::parts).chain(&self.log)
+    }
+
+    /// Whether some leg is known to be current. None is if the cluster has lost the record.
+    #[must_use]
+    pub fn has_current(&self) -> bool {
+        self.legs.iter().any(|leg| leg.copy.current)
+    }
+
+    /// Whether the leg is known to be behind another one.
+    #[must_use]
+    pub fn is_old(&self, index: usize) -> bool {
+        self.has_current() && !self.legs[index].copy.current
+    }
+
+    /// Which of the legs that are `in_reach` may be used. A leg rests only beside a current one. Otherwise a person may
+    /// need it.
+    #[must_use]
+    pub fn usable(&self, in_reach: &[bool]) -> Vec<bool> {
+        let has_current = (0..in_reach.len()).any(|index| in_reach[index] && !self.is_old(index));
+        self.legs.iter().zip(in_reach).map(|(leg, in_reach)| *in_reach && !(has_current && leg.rests)).collect()
     }
 
     /// The record for going on with the legs that are `usable`: all others are old then.
@@ -161,12 +183,12 @@ impl Stored {
 mod tests {
     use super::*;
 
-    fn mirror(current: &[bool]) -> Mirror {
+    pub fn mirror(current: &[bool]) -> Mirror {
         let leg = |current: &bool| Leg { copy: Copy { current: *current, ..Copy::default() }, ..Leg::default() };
         Mirror { legs: current.iter().map(leg).collect(), ..Mirror::default() }
     }
 
-    fn current(mirror: &Mirror) -> Vec<bool> {
+    pub fn current(mirror: &Mirror) -> Vec<bool> {
         mirror.legs.iter().map(|leg| leg.copy.current).collect()
     }
 

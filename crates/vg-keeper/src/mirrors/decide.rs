@@ -9,13 +9,45 @@ use crate::Gates;
 use crate::decide::Seen;
 use crate::known::Known;
 
+const FAILED: &str = "its disk failed";
+
+/// What the kernel says of a mirrored volume.
+#[derive(Debug, Clone, Default)]
+pub struct Table {
+    /// The parts in the table, by id.
+    pub parts: BTreeMap<String, Health>,
+    /// The volume has the type `raid1`.
+    pub is_raid: bool,
+    /// vg-tool is changing the table, or was ended while it did that.
+    pub is_changing: bool,
+}
+
+impl Table {
+    /// Whether the kernel goes on writing without this leg. An error of the medium passes the gate, so the kernel can drop
+    /// a leg before the loss is recorded.
+    fn has_dropped(&self, id: &str) -> bool {
+        self.is_raid && self.parts.get(id) == Some(&Health::Dead)
+    }
+
+    fn survivors(&self) -> impl Iterator<Item = &String> {
+        self.parts.keys().filter(|id| !self.has_dropped(id))
+    }
+
+    /// The legs whose gates must be closed, so that the volume stands still until the loss of another leg is recorded.
+    /// This needs no record and no cluster: a gate is let go only after the loss is recorded.
+    pub fn waiting(&self, gates: &Gates) -> impl Iterator<Item = &String> {
+        let is_unrecorded = |id: &String| self.has_dropped(id) && gates.get(id).is_some_and(|seen| seen.gate.holds);
+        let must_wait = self.parts.keys().any(is_unrecorded);
+        self.survivors().filter(move |_| must_wait)
+    }
+}
+
 /// A mirrored volume that is active on this host.
 #[derive(Debug)]
 pub struct Situation<'a> {
     pub mirror: &'a Mirror,
     pub gates: &'a Gates,
-    /// The parts in the volume's table, by id. `None`: vg-tool is changing the table, or was ended while it did that.
-    pub table: Option<&'a BTreeMap<String, Health>>,
+    pub table: &'a Table,
     pub known: &'a Known,
     /// Seconds since 1970.
     pub now: u64,
@@ -45,17 +77,19 @@ pub fn decide(situation: &Situation<'_>, quorate: bool) -> Option<Step> {
         return None;
     }
     let is_old = |leg: &&Leg| !leg.copy.current;
-    let lost = mirror.legs.iter().filter(is_old).filter(|leg| situation.loss(leg).is_some() && situation.has_truth());
+    let is_lost =
+        |leg: &&Leg| table.has_dropped(&leg.copy.id) || situation.loss(leg).is_some() && situation.has_truth();
+    let lost = mirror.legs.iter().filter(is_old).filter(is_lost);
     let log = mirror.log.iter().filter(|log| situation.is_broken(log));
     let holds = |id: &&String| gates.get(*id).is_some_and(|seen| seen.gate.holds);
     let going: Vec<_> = lost.flat_map(Leg::parts).chain(log).filter(holds).cloned().collect();
     if !going.is_empty() {
         return Some(Step::LetGo(going));
     }
-    if let Some(step) = situation.drop_leg() {
+    if let Some(step) = situation.follow_drop().or_else(|| situation.drop_leg()) {
         return Some(step);
     }
-    if table.is_none() || mirror.parts().any(|id| gates.get(id).is_some_and(|seen| !seen.gate.holds)) {
+    if table.is_changing || mirror.parts().any(|id| gates.get(id).is_some_and(|seen| !seen.gate.holds)) {
         return situation.has_truth().then_some(Step::Reload);
     }
     let may_be_back = |leg: &Leg| !leg.rests && !gates.contains_key(&leg.copy.id) && !known.is_away(&leg.copy.home);
@@ -65,19 +99,21 @@ pub fn decide(situation: &Situation<'_>, quorate: bool) -> Option<Step> {
 
 impl Situation<'_> {
     fn health(&self, id: &str) -> Option<Health> {
-        self.table?.get(id).copied()
+        self.table.parts.get(id).copied().filter(|_| !self.table.is_changing)
     }
 
     /// Whether nobody should wait for this part any longer.
     fn is_broken(&self, id: &str) -> bool {
         let has_failed = |seen: &Seen| !seen.gate.holds || seen.gate.failed && seen.tried;
-        self.gates.get(id).is_some_and(has_failed) || self.health(id) == Some(Health::Dead)
+        self.gates.get(id).is_some_and(has_failed)
+            || self.health(id) == Some(Health::Dead)
+            || self.table.has_dropped(id)
     }
 
     /// Why the volume has to go on without this leg.
     fn loss(&self, leg: &Leg) -> Option<&'static str> {
         if leg.parts().any(|id| self.is_broken(id)) {
-            return Some("its disk failed");
+            return Some(FAILED);
         }
         if leg.copy.replaced {
             return Some(copies::REPLACED);
@@ -102,6 +138,20 @@ impl Situation<'_> {
         leg.mark(current, self.now, why);
         leg.rests = !current && self.known.vacated.contains(&leg.copy.home);
         next
+    }
+
+    /// Records a leg that the kernel has dropped. It misses writes, whether the other legs work now or not.
+    fn follow_drop(&self) -> Option<Step> {
+        let Self { mirror, table, gates, .. } = self;
+        let index = mirror.legs.iter().position(|leg| leg.copy.current && table.has_dropped(&leg.copy.id))?;
+        let mut next = self.changed(index, false, FAILED);
+        if !next.legs.iter().any(|leg| leg.copy.current && !table.has_dropped(&leg.copy.id)) {
+            // The kernel never drops its last whole leg. So it has just filled another one.
+            let is_whole = |id: &&String| table.parts[*id] == Health::Whole || table.survivors().count() == 1;
+            let heir = table.survivors().filter(is_whole).find(|id| gates.get(*id).is_some_and(|it| it.gate.holds))?;
+            next.legs.iter_mut().find(|leg| leg.copy.id == *heir)?.mark(true, self.now, "");
+        }
+        Some(Step::Record(next, format!("goes on without {}: {FAILED}", mirror.legs[index].copy.volume)))
     }
 
     /// The last current leg is never given up: requests wait for it.

@@ -2,7 +2,7 @@
 //! [`decide`] says.
 
 mod alone;
-mod decide;
+pub mod decide;
 mod refresh;
 
 use std::collections::BTreeMap;
@@ -10,15 +10,15 @@ use std::io;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use copies::mirror::{Health, LEGS, Stored, Top};
-use decide::{Situation, Step, decide};
+use copies::mirror::{Health, LEGS, Top};
+use decide::{Situation, Step, Table, decide};
 use nines_cli::{log, now};
 use nines_sys::dm::{By, Control};
 pub use refresh::Refreshes;
 
-use crate::Gates;
 use crate::cluster::Cluster;
 use crate::known::{Known, View};
+use crate::{Gates, Keeper};
 
 /// How long a leg must look whole before it counts.
 const STEADY: Duration = Duration::from_millis(900);
@@ -39,10 +39,11 @@ pub struct Mirrors {
 
 /// The device of a volume.
 struct Device {
+    /// The id of the volume.
+    id: String,
     /// Its path below /dev/mapper.
     path: String,
-    /// See [`Situation::table`].
-    table: Option<BTreeMap<String, Health>>,
+    table: Table,
 }
 
 fn top(control: &Control, id: &str) -> Option<Top> {
@@ -51,18 +52,34 @@ fn top(control: &Control, id: &str) -> Option<Top> {
     Top::read(&table(false)?, &table(true)?)
 }
 
-fn device(control: &Control, stored: &Stored) -> Option<Device> {
+/// The volumes of this host that have a table with legs. One that is just being removed may be missing.
+fn devices(control: &Control) -> Vec<Device> {
+    let listed = control.list().unwrap_or_default();
+    let ids = listed.iter().filter_map(|it| Some((it.uuid.as_deref()?.strip_prefix("LVM-")?, it)));
+    let ids: BTreeMap<_, _> = ids.map(|(id, device)| (format!("{}:{}", device.major, device.minor), id)).collect();
     let status = |id: &str| control.status(By::Uuid(&format!("LVM-{id}"))).ok().flatten();
-    let info = status(&stored.id)?;
-    let is_running = !info.suspended && status(&format!("{}{LEGS}", stored.id)).is_some_and(|legs| !legs.suspended);
-    let table = top(control, &stored.id).filter(|_| is_running).map(|top| {
-        let health = |id: &String| {
-            let part = status(id)?;
-            Some((id.clone(), *top.parts.get(&format!("{}:{}", part.major, part.minor))?))
-        };
-        stored.mirror.parts().filter_map(health).collect()
-    });
-    Some(Device { path: format!("/dev/mapper/{}", info.name), table })
+    let device = |legs: &str| {
+        let id = legs.strip_suffix(LEGS)?;
+        let (info, is_suspended) = (status(id)?, status(legs)?.suspended);
+        let top = top(control, id)?;
+        let parts = top.parts.iter().filter_map(|(numbers, health)| Some((ids.get(numbers)?.to_string(), *health)));
+        let parts = parts.collect();
+        let table = Table { parts, is_raid: top.is_raid, is_changing: info.suspended || is_suspended };
+        Some(Device { id: id.to_owned(), path: format!("/dev/mapper/{}", info.name), table })
+    };
+    ids.values().copied().filter_map(device).collect()
+}
+
+/// Stops the volumes whose kernel has dropped a leg, until that is recorded.
+pub fn hold(control: &Control, keeper: &mut Keeper, gates: &Gates) {
+    let devices = if gates.is_empty() { Vec::new() } else { devices(control) };
+    for id in keeper.hold(devices.iter().map(|device| (device.id.as_str(), &device.table)), gates) {
+        let path = devices.iter().find(|device| device.table.parts.contains_key(&id)).map_or(&id, |it| &it.path);
+        match gates[&id].gate.close(control) {
+            Ok(()) => log(format_args!("{path}: stands still until the loss of a leg is recorded")),
+            Err(error) => log(format_args!("gate of {id}: {error}")),
+        }
+    }
 }
 
 /// The parked volumes of this host: their ids and their paths.
@@ -83,14 +100,16 @@ pub fn parked(control: &Control) -> io::Result<Vec<(String, String)>> {
 
 /// The step for each volume that has a part on this host, with the volume's index in `known.mirrors` and its path.
 fn steps(control: &Control, known: &Known, quorate: bool, gates: &Gates) -> Vec<(usize, String, Step)> {
-    let is_here = |(_, stored): &(usize, &Stored)| stored.mirror.parts().any(|id| gates.contains_key(id));
-    let here = known.mirrors.iter().enumerate().filter(is_here);
-    let here: Vec<_> = here.filter_map(|(index, stored)| Some((index, device(control, stored)?))).collect();
-    let tables = here.iter().filter_map(|(_, device)| device.table.as_ref());
-    let filling = tables.filter(|table| table.values().any(|health| matches!(health, Health::Filling(_)))).count();
-    let step = |(index, Device { path, table }): (usize, Device)| {
+    let record = |device: Device| {
+        let index = known.mirrors.iter().position(|stored| stored.id == device.id)?;
+        known.mirrors[index].mirror.parts().any(|id| gates.contains_key(id)).then_some((index, device))
+    };
+    let here: Vec<_> = devices(control).into_iter().filter_map(record).collect();
+    let tables = here.iter().map(|(_, device)| &device.table).filter(|table| !table.is_changing);
+    let filling = tables.filter(|table| table.parts.values().any(|it| matches!(it, Health::Filling(_)))).count();
+    let step = |(index, Device { path, table, .. }): (usize, Device)| {
         let mirror = &known.mirrors[index].mirror;
-        let step = decide(&Situation { mirror, gates, table: table.as_ref(), known, now: now() }, quorate)?;
+        let step = decide(&Situation { mirror, gates, table: &table, known, now: now() }, quorate)?;
         (step != Step::Heal || filling < AT_ONCE).then_some((index, path, step))
     };
     here.into_iter().filter_map(step).collect()

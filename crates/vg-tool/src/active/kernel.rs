@@ -57,10 +57,10 @@ pub struct Kernel {
 /// While this exists, signals wait. One that ended the command would leave a device suspended, and one that interrupted
 /// the suspension of a gate would leave the gate without its hold.
 #[derive(Debug)]
-struct Undisturbed(SigSet);
+pub struct Undisturbed(SigSet);
 
 impl Undisturbed {
-    fn begin() -> io::Result<Self> {
+    pub fn begin() -> io::Result<Self> {
         Ok(Self(SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?))
     }
 }

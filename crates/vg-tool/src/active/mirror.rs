@@ -6,15 +6,16 @@
 //! ```
 
 use copies::gate::BEHIND;
-use copies::mirror::{Health, LEGS, RAID_HEADER, Top, needs_rebuild};
+use copies::mirror::{Health, LEGS, Top};
 use lvm2_edit::disks;
 use lvm2_format::mirrored::{Kind, Leg, Mirrored};
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Info;
 
+use super::kernel::Undisturbed;
 use super::settle::Work;
 use super::stack::{Layer, Stack, Table};
-use super::{Activation, Mapper, clear_on_disk, dm_uuid, read_on_disk};
+use super::{Activation, Mapper, dm_uuid};
 use crate::lock::{Cluster, LvMode};
 use crate::mirror::record::Record;
 use crate::stop::{Context, Result, Stop};
@@ -109,28 +110,21 @@ impl Activation<'_> {
         // The kernel reads the bitmaps and the log only once. The volume goes on during this wait.
         let is_new = |part: &&Lv| self.state_of(vg, part, running.as_ref()).is_ok_and(|state| state == State::InReach);
         self.wait_for_late_writes(vg, mirrored.parts().filter(is_new))?;
-        if running.is_some() {
-            // vg-keeper calls no leg current while the device is suspended, and a table that is loaded after this reads
-            // superblocks and logs that do not change any more.
-            work.pause(&layer.uuid, false)?;
-        }
+        let is_running = running.is_some();
+        self.stand_still(work, vg, layer, running.as_ref())?;
+        // A signal between the two records would cost a copy of the whole volume.
+        let _undisturbed = Undisturbed::begin().at(&lv.name)?;
         let running = top(self.mapper, vg, lv)?;
         let state = |part: &Lv| self.state_of(vg, part, running.as_ref());
         let mut record = Record::read(vg, lv, mirrored)?;
         let usable = self.usable(vg, mirrored, &record, running.as_ref())?;
         let log = mirrored.log.filter(|log| !usable.contains(&false) && state(log).is_ok_and(State::is_usable));
-        let mut order = record.choose(&usable, self.accept_stale)?;
-        // Type `mirror` makes its first leg the only current one. That must not be a leg whose disk is gone, although no
-        // request has shown that yet.
-        order.sort_by_key(|index| (record.is_old(*index), self.is_missing(vg, mirrored.legs[*index].image)));
-        let (rebuilt, unreadable) = self.judge_old_legs(vg, mirrored, &record, &order)?;
-        // The kernel does not let a volume grow with a table that has it rebuild a leg. So such a leg waits for the next.
-        let has_size = running.is_some() && self.length(&layer.uuid)? == vg.sectors(lv);
-        order.retain(|index| !unreadable.contains(index) && (has_size || !rebuilt.contains(index)));
-        let log = log.filter(|log| !record.log_is_old() || clear_on_disk(self.world, vg, log).is_ok());
-        record.write(&order, &rebuilt, log.is_some())?;
+        let (plan, log) = match mirrored.kind {
+            Kind::Raid1 => (self.prepare_raid(vg, lv, mirrored, &mut record, usable, is_running)?, None),
+            Kind::Mirror => self.prepare_mirror(vg, mirrored, &mut record, &usable, log)?,
+        };
 
-        let used: Vec<_> = order.iter().flat_map(|index| mirrored.legs[*index].parts()).chain(log).collect();
+        let used: Vec<_> = plan.legs.iter().flat_map(|index| mirrored.legs[*index].parts()).chain(log).collect();
         let stack = Stack::new(vg, self.mapper);
         let mut layers = Vec::new();
         for part in &used {
@@ -141,9 +135,14 @@ impl Activation<'_> {
                 lines.into_iter().map(|layer| if stays { Layer { table: Table::Part, ..layer } } else { layer }),
             );
         }
-        let table = table(vg, lv, mirrored, &order, &rebuilt, log);
+        let table = table(vg, lv, mirrored, &plan.legs, &plan.rebuilt, log);
         layers.push(Layer { table, is_forced: true, ..layer.clone() });
         work.build(vg, &layers, |layer| self.own(layer))?;
+        if plan.running != plan.loading
+            && let Err(stop) = record.write(plan.running, &plan.legs)
+        {
+            crate::say::error(format_args!("WARNING: {} An old leg will be copied whole.", stop.message));
+        }
         let mut has_failed = false;
         for part in mirrored.parts().filter(|part| used.iter().all(|other| other.id != part.id)) {
             has_failed |= state(part)? == State::Failed;
@@ -152,36 +151,25 @@ impl Activation<'_> {
         Ok(has_failed)
     }
 
+    /// Makes sure that no table writes to the legs' superblocks, bitmaps and logs before the next one reads them.
+    fn stand_still(&self, work: &mut Work<'_>, vg: &Vg, layer: &Layer<'_>, running: Option<&Top>) -> Result<()> {
+        let Some(info) = self.mapper.status(&layer.uuid).at(&layer.name)? else { return Ok(()) };
+        if let Some(top) = running {
+            // Linux 6.1 writes the bitmap of the old table once more, after the new one has begun to run. That would
+            // erase the bits of the first writes, so these wait in the volume's own device.
+            if top.is_raid && !info.suspended {
+                work.pause(&dm_uuid(vg, layer.lv), false)?;
+            }
+            // vg-keeper calls no leg current while the device is suspended.
+            work.pause(&layer.uuid, false)?;
+        }
+        if info.inactive_table { self.mapper.clear(&layer.uuid).at(&layer.name) } else { Ok(()) }
+    }
+
     fn wait_for_late_writes<'l>(&self, vg: &Vg, parts: impl Iterator<Item = &'l Lv>) -> Result<()> {
         let devices = self.world.devices_of(vg);
         let found = parts.filter(|_| vg.is_clustered()).flat_map(|part| disks(vg, part)).filter_map(|pv| devices[pv]);
         copies::late_writes::wait_for(found.map(|at| self.world.pvs[at].device.path.clone())).map_err(Stop::failed)
-    }
-
-    /// The old legs among `order` that need all data, and those whose superblock cannot be read.
-    fn judge_old_legs(
-        &self,
-        vg: &Vg,
-        mirrored: &Mirrored<'_>,
-        record: &Record<'_>,
-        order: &[usize],
-    ) -> Result<(Vec<usize>, Vec<usize>)> {
-        let (mut rebuilt, mut unreadable) = (Vec::new(), Vec::new());
-        for index in order.iter().copied().filter(|index| record.is_old(*index)) {
-            let (Some(old), Some(current)) = (mirrored.legs[index].meta, mirrored.legs[order[0]].meta) else {
-                continue;
-            };
-            let header = |meta| read_on_disk::<RAID_HEADER>(self.world, vg, meta);
-            match header(old) {
-                Ok(old) if record.needs_rebuild(index) || needs_rebuild(&old, &header(current)?) => rebuilt.push(index),
-                Ok(_) => {}
-                Err(stop) => {
-                    crate::say::error(format_args!("WARNING: {}/{}: is left out: {}", vg.name, old.name, stop.message));
-                    unreadable.push(index);
-                }
-            }
-        }
-        Ok((rebuilt, unreadable))
     }
 
     /// Whether the running table has the volume's length and just the legs that can be used.
@@ -205,11 +193,7 @@ impl Activation<'_> {
             let maps_former_disk = record.is_replaced(index) && states.contains(&State::Running);
             Ok(!maps_former_disk && states.into_iter().all(State::is_usable))
         };
-        let usable = mirrored.legs.iter().enumerate().map(is_usable).collect::<Result<Vec<_>>>()?;
-        // A leg rests only beside a current one. Otherwise a person may need it.
-        let has_current = usable.iter().enumerate().any(|(index, usable)| *usable && !record.is_old(index));
-        let rests = |index| has_current && record.rests(index);
-        Ok(usable.iter().enumerate().map(|(index, usable)| *usable && !rests(index)).collect())
+        Ok(record.mirror().usable(&mirrored.legs.iter().enumerate().map(is_usable).collect::<Result<Vec<_>>>()?))
     }
 
     fn state_of(&self, vg: &Vg, part: &Lv, top: Option<&Top>) -> Result<State> {
@@ -222,7 +206,7 @@ impl Activation<'_> {
         Ok(if is_dead || is_let_go { State::Failed } else { State::Running })
     }
 
-    fn is_missing(&self, vg: &Vg, part: &Lv) -> bool {
+    pub(super) fn is_missing(&self, vg: &Vg, part: &Lv) -> bool {
         let missing = self.group.missing();
         disks(vg, part).iter().any(|pv| missing.contains(pv))
     }
@@ -255,7 +239,6 @@ fn table(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, order: &[usize], rebuilt: &[
             let device = |index, part| if order.contains(&index) { dm_uuid(vg, part) } else { "-".into() };
             let parts = legs.iter().enumerate().flat_map(|(index, leg)| leg.parts().map(move |part| (index, part)));
             let devices: Vec<_> = parts.map(|(index, part)| device(index, part)).collect();
-            let rebuilt: Vec<_> = rebuilt.iter().filter(|index| order.contains(index)).collect();
             let rebuild: String = rebuilt.iter().map(|index| format!(" rebuild {index}")).collect();
             let count = 3 + 2 * rebuilt.len();
             ("raid", format!("raid1 {count} 0{rebuild} region_size {region_size} {} {}", legs.len(), devices.join(" ")))

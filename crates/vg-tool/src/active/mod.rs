@@ -4,6 +4,7 @@
 //! ```text
 //! family     on, off, gate, refresh: which volumes of a family are to be active
 //! stack      the layers that these volumes need; `table`, `snapshot`, `thin` and `mirror` have those of each kind
+//! legs       which legs a mirrored volume gets, and what is written before
 //! park       the device of a mirrored volume while its domain moves
 //! settle     makes the kernel's devices agree with the layers
 //! intent     lets the next command go on if this one is killed
@@ -16,6 +17,7 @@ mod flush;
 pub mod gate;
 mod intent;
 mod kernel;
+mod legs;
 mod mirror;
 mod nodes;
 mod park;
@@ -37,7 +39,7 @@ pub use snapshot::{TRANSIENT, has_expired, is_merging};
 pub use stack::mappable;
 pub use table::targets;
 pub use thin::TPOOL;
-pub use wipe::{clear_on_disk, clear_start, read_on_disk, wipe_signatures};
+pub use wipe::{clear_on_disk, clear_start, read_start_on_disk, wipe_signatures};
 
 use std::collections::HashMap;
 use std::io;

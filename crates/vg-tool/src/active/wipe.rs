@@ -47,22 +47,39 @@ pub fn clear_on_disk(world: &World, vg: &Vg, lv: &Lv) -> Result<()> {
 /// # Errors
 /// The disk is missing, or cannot be written.
 pub fn invalidate_on_disk(world: &World, vg: &Vg, store: &Lv) -> Result<()> {
-    let mut header = read_on_disk::<512>(world, vg, store)?;
-    header[..8].copy_from_slice(b"SnAp\0\0\0\0");
-    let (device, sector) = place(world, vg, store, &store.segments[0])?;
-    let disk = Disk::open(&device.path, true, false).at(device.name())?;
-    disk.write(sector * 512, &header).and_then(|()| disk.sync()).at(device.name())
+    let mut header = read_start_on_disk(world, vg, store, 512)?;
+    header.splice(..header.len().min(8), *b"SnAp\0\0\0\0");
+    write_start_on_disk(world, vg, store, &header)
 }
 
-/// Reads the first bytes of a volume directly from its disk, where no gate can hold the request.
+/// Reads the first `length` bytes of a volume directly from its disk, where no gate can hold the request. They end with
+/// the first segment.
 ///
 /// # Errors
 /// The disk is missing, or cannot be read.
-pub fn read_on_disk<const N: usize>(world: &World, vg: &Vg, lv: &Lv) -> Result<[u8; N]> {
-    let empty = || Stop::failed(format_args!("{}/{}: has no extents", vg.name, lv.name));
-    let (device, sector) = place(world, vg, lv, lv.segments.first().ok_or_else(empty)?)?;
-    let bytes = Disk::open(&device.path, false, false).and_then(|disk| disk.read(sector * 512, N as u64));
-    bytes.at(device.name())?.try_into().map_err(|_| empty())
+pub fn read_start_on_disk(world: &World, vg: &Vg, lv: &Lv, length: u64) -> Result<Vec<u8>> {
+    let segment = first_segment(vg, lv)?;
+    let (device, sector) = place(world, vg, lv, segment)?;
+    let length = length.min(u64::from(segment.count) * vg.extent_size * 512);
+    Disk::open(&device.path, false, false).and_then(|disk| disk.read(sector * 512, length)).at(device.name())
+}
+
+/// Replaces what [`read_start_on_disk`] has read. The first 4 KiB are written last, because they say how to read the rest.
+///
+/// # Errors
+/// The disk is missing, or cannot be written.
+pub fn write_start_on_disk(world: &World, vg: &Vg, lv: &Lv, bytes: &[u8]) -> Result<()> {
+    let (device, sector) = place(world, vg, lv, first_segment(vg, lv)?)?;
+    let disk = Disk::open(&device.path, true, false).at(device.name())?;
+    let (header, rest) = bytes.split_at(bytes.len().min(4096));
+    for (offset, bytes) in [(4096, rest), (0, header)].into_iter().filter(|(_, bytes)| !bytes.is_empty()) {
+        disk.write(sector * 512 + offset, bytes).and_then(|()| disk.sync()).at(device.name())?;
+    }
+    Ok(())
+}
+
+fn first_segment<'a>(vg: &Vg, lv: &'a Lv) -> Result<&'a Segment> {
+    lv.segments.first().ok_or_else(|| Stop::failed(format_args!("{}/{}: has no extents", vg.name, lv.name)))
 }
 
 /// The disk and the sector where a linear segment begins.

@@ -56,29 +56,12 @@ impl<'a> Record<'a> {
         self.cluster.as_ref().is_some_and(|(_, stored)| stored.revision == 0)
     }
 
-    fn has_current(&self) -> bool {
-        self.mirror.legs.iter().any(|leg| leg.copy.current)
-    }
-
-    /// Whether the leg is known to be behind another one.
-    pub fn is_old(&self, leg: usize) -> bool {
-        self.has_current() && !self.mirror.legs[leg].copy.current
-    }
-
-    pub fn rests(&self, leg: usize) -> bool {
-        self.mirror.legs[leg].rests
+    pub fn mirror(&self) -> &Mirror {
+        &self.mirror
     }
 
     pub fn is_replaced(&self, leg: usize) -> bool {
         self.mirror.legs[leg].copy.replaced
-    }
-
-    pub fn needs_rebuild(&self, leg: usize) -> bool {
-        self.mirror.legs[leg].rebuild
-    }
-
-    pub fn log_is_old(&self) -> bool {
-        self.mirror.log_is_old
     }
 
     /// Decides to go on with the legs that are `usable`, and returns their indexes, a current one first. `stale` is a
@@ -98,7 +81,7 @@ impl<'a> Record<'a> {
         }
         let chosen = match self.mirror.with_only(usable, now()) {
             // Nothing on the disks says which leg of this type has missed writes.
-            Ok(_) if is_mirror && !self.has_current() => Err(Unusable::Unknown),
+            Ok(_) if is_mirror && !self.mirror.has_current() => Err(Unusable::Unknown),
             chosen => chosen,
         };
         order.sort_by_key(|leg| self.is_replaced(*leg));
@@ -108,16 +91,20 @@ impl<'a> Record<'a> {
                 return Err(Stop::failed(format_args!("Refusing activation of {name}: no leg with data is in reach.")));
             }
             (Err(_), Some(reason)) => self.mirror.accepting(order[0], now(), reason),
-            (Err(why), None) => return Err(self.refusal(&why, order[0])),
+            (Err(why), None) => return Err(self.refusal(&why, usable, order[0])),
         };
         order.sort_by_key(|leg| !self.mirror.legs[*leg].copy.current);
         Ok(order)
     }
 
-    fn refusal(&self, why: &Unusable, first: usize) -> Stop {
+    fn refusal(&self, why: &Unusable, usable: &[bool], first: usize) -> Stop {
         let (name, first) = (&self.name, &self.mirror.legs[first].copy.volume);
         let why = match why {
-            Unusable::Unknown => "nobody knows which of its legs are current".to_owned(),
+            Unusable::Unknown => {
+                let away = self.mirror.legs.iter().zip(usable).find(|(_, usable)| !**usable);
+                let away = away.map(|(leg, _)| format!(", and {} is not in reach", leg.copy.volume));
+                format!("nobody knows which of its legs are current{}", away.unwrap_or_default())
+            }
             Unusable::OnlyOld(current) => {
                 let Copy { volume, home, .. } = &self.mirror.legs[current[0]].copy;
                 let on = if home.is_empty() { String::new() } else { format!(" on {home}") };
@@ -129,28 +116,21 @@ impl<'a> Record<'a> {
         ))
     }
 
-    /// Writes the record for a table with the legs `order`. It gets a new revision even if nothing has changed, so that
-    /// no vg-keeper can write what it has concluded from an earlier table.
+    /// Writes the record before or after a new table with these `legs`. It gets a new revision even if nothing has
+    /// changed, so that no vg-keeper can write what it has concluded from an earlier table.
     ///
     /// # Errors
-    /// The record was not written, so the table must not be loaded.
-    pub fn write(mut self, order: &[usize], rebuilt: &[usize], has_log: bool) -> Result<()> {
-        for (index, leg) in self.mirror.legs.iter_mut().enumerate() {
-            leg.rebuild |= rebuilt.contains(&index);
-            leg.copy.replaced &= !order.contains(&index);
-            // Type `mirror` writes regions that may differ to its first leg alone.
-            if self.mirrored.kind == Kind::Mirror && index != order[0] {
-                leg.mark(false, now(), "it is being compared with the first leg");
-            }
-        }
-        self.mirror.log_is_old = !has_log;
+    /// The record was not written.
+    pub fn write(&mut self, mirror: Mirror, legs: &[usize]) -> Result<()> {
+        self.mirror = mirror;
+        legs.iter().for_each(|index| self.mirror.legs[*index].copy.replaced = false);
         self.put()
     }
 
-    fn put(self) -> Result<()> {
-        let Some((mut client, mut stored)) = self.cluster else { return Ok(()) };
+    fn put(&mut self) -> Result<()> {
+        let Some((client, stored)) = &mut self.cluster else { return Ok(()) };
         let failed = |why| Stop::failed(format_args!("{}: the record of its legs: {why}", self.name));
-        stored.put(&mut client, Some(self.mirror)).map_err(|error| failed(error.with_causes()))
+        stored.put(client, Some(self.mirror.clone())).map_err(|error| failed(error.with_causes()))
     }
 
     /// Refuses a change of the volume unless all legs and the log are current.

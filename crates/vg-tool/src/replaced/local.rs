@@ -1,12 +1,12 @@
 //! A group that is not clustered has no record of its legs. There the kernel copies the first leg of a mirrored volume
 //! over the others if the volume looks new. So a leg with data becomes the first one, and the volume is made to look new.
 
-use copies::mirror::RAID_HEADER;
+use copies::mirror::Meta;
 use lvm2_edit::disks;
 use lvm2_format::mirrored::{Leg, Mirrored};
 use lvm2_format::{Lv, Vg};
 
-use crate::active::{clear_on_disk, read_on_disk};
+use crate::active::{clear_on_disk, read_start_on_disk};
 use crate::groups::World;
 use crate::inactive;
 use crate::session::Session;
@@ -23,8 +23,8 @@ pub fn resync(session: &Session, world: &World, vg: &mut Vg, blank: &[usize]) ->
         // The newest superblock of a leg of `raid1` counts. That leg may be on a disk that has only lost its label.
         let mut legs = Vec::new();
         for leg in &mirrored.legs {
-            let header = leg.meta.map(|meta| read_on_disk::<RAID_HEADER>(world, &old, meta)).transpose()?;
-            legs.push((leg, (header.as_ref().and_then(copies::mirror::events), !is_lost(leg))));
+            let start = leg.meta.map(|meta| read_start_on_disk(world, &old, meta, Meta::SUPERBLOCK)).transpose()?;
+            legs.push((leg, (start.as_deref().and_then(Meta::events), !is_lost(leg))));
         }
         let is_blank = |(_, rank): &(_, (Option<u64>, bool))| *rank == (None, false);
         if !legs.iter().any(is_blank) {

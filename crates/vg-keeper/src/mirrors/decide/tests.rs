@@ -7,7 +7,7 @@ use super::*;
 struct Case {
     mirror: Mirror,
     gates: Gates,
-    table: Option<BTreeMap<String, Health>>,
+    table: Table,
     known: Known,
     quorate: bool,
 }
@@ -21,7 +21,8 @@ impl Case {
         };
         let mirror = Mirror { legs: [("a", "n1"), ("b", "n2")].map(leg).into(), ..Mirror::default() };
         let gates = mirror.parts().map(|id| (id.clone(), well())).collect();
-        let table = Some(["a", "b"].map(|id| (id.to_owned(), Health::Whole)).into());
+        let parts = ["a", "b"].map(|id| (id.to_owned(), Health::Whole)).into();
+        let table = Table { parts, is_raid: true, is_changing: false };
         Self { mirror, gates, table, known: Known::default(), quorate: true }
     }
 
@@ -31,7 +32,7 @@ impl Case {
     }
 
     fn set(&mut self, id: &str, health: Health) {
-        self.table.as_mut().unwrap().insert(id.into(), health);
+        self.table.parts.insert(id.into(), health);
     }
 
     /// Carries out the steps until none is left, or until vg-tool has to run.
@@ -39,7 +40,7 @@ impl Case {
         let mut told = Vec::new();
         loop {
             let Self { mirror, gates, table, known, quorate } = self;
-            match decide(&Situation { mirror, gates, table: table.as_ref(), known, now: 9 }, *quorate) {
+            match decide(&Situation { mirror, gates, table, known, now: 9 }, *quorate) {
                 Some(Step::Record(next, why) | Step::Confirm(next, why)) => {
                     *mirror = next;
                     told.push(why);
@@ -59,7 +60,7 @@ impl Case {
     /// What vg-tool does at a reload.
     fn remove(&mut self, id: &str) {
         self.gates.retain(|part, _| !part.starts_with(id));
-        self.table.as_mut().unwrap().remove(id);
+        self.table.parts.remove(id);
     }
 }
 
@@ -96,7 +97,7 @@ fn requests_wait_without_a_majority_and_for_the_last_current_leg() {
     assert_eq!(case.steps(), [""; 0], "both disks have failed");
     let mut case = Case::new();
     case.mirror.legs[1].copy.current = false;
-    case.table = None;
+    case.table.is_changing = true;
     case.fail("a");
     assert_eq!(case.steps(), [""; 0], "b is old");
 }
@@ -112,6 +113,32 @@ fn a_leg_that_the_kernel_drops_by_itself_is_recorded() {
 }
 
 #[test]
+fn the_volume_stands_still_until_a_dropped_leg_is_recorded() {
+    for is_changing in [false, true] {
+        let mut case = Case::new();
+        case.set("a", Health::Dead);
+        (case.quorate, case.table.is_changing) = (false, is_changing);
+        assert_eq!(case.steps(), [""; 0]);
+        assert_eq!(case.table.waiting(&case.gates).collect::<Vec<_>>(), ["b"]);
+        case.fail("b");
+        case.quorate = true;
+        assert_eq!(case.steps(), ["goes on without a: its disk failed", "let go a a-meta"]);
+        assert_eq!(case.table.waiting(&case.gates).count(), 0);
+    }
+}
+
+#[test]
+fn a_leg_that_was_just_filled_takes_over_from_one_that_the_kernel_drops() {
+    let mut case = Case::new();
+    case.mirror.legs[1].copy.current = false;
+    case.set("a", Health::Dead);
+    case.set("b", Health::Filling(0));
+    case.fail("b");
+    assert_eq!(case.steps(), ["goes on without a: its disk failed", "let go a a-meta"]);
+    assert!(case.mirror.legs[1].copy.current);
+}
+
+#[test]
 fn no_leg_becomes_current_while_the_table_changes_or_after_it_was_let_go() {
     let mut case = Case::new();
     case.mirror.legs[1].copy.current = false;
@@ -119,7 +146,7 @@ fn no_leg_becomes_current_while_the_table_changes_or_after_it_was_let_go() {
     assert_eq!(case.steps(), ["let go b-meta", "Reload"]);
     let mut case = Case::new();
     case.mirror.legs[1].copy.current = false;
-    case.table = None;
+    case.table.is_changing = true;
     assert_eq!(case.steps(), ["Reload"]);
 }
 

@@ -1,0 +1,91 @@
+use super::*;
+use crate::mirror::tests::{current, mirror};
+
+const SECTORS: u64 = 1 << 16;
+
+#[expect(clippy::unnecessary_wraps, reason = "a leg may be blank")]
+fn meta(events: u64, failed: u64) -> Option<Meta> {
+    Some(Meta { events, failed, sectors: SECTORS, events_cleared: events, ..Meta::default() })
+}
+
+fn dirty(events: u64, failed: u64) -> Option<Meta> {
+    meta(events, failed).map(|meta| Meta { is_dirty: true, ..meta })
+}
+
+fn start(was: &[bool], legs: &[usize], metas: &[Option<Meta>]) -> Plan {
+    mirror(was).plan(&Found { legs, metas, is_running: false, sectors: SECTORS, now: 9 })
+}
+
+/// The source, and its events, failed legs and `events_cleared`.
+fn source(plan: &Plan) -> Option<(usize, [u64; 3])> {
+    plan.source.map(|(index, meta)| (index, [meta.events, meta.failed, meta.events_cleared]))
+}
+
+fn rebuilds(mirror: &Mirror) -> Vec<bool> {
+    mirror.legs.iter().map(|leg| leg.rebuild).collect()
+}
+
+#[test]
+fn equal_legs_stay_current_and_untouched() {
+    let plan = start(&[true, true], &[0, 1], &[meta(7, 0), meta(7, 0)]);
+    assert_eq!((source(&plan), current(&plan.running)), (None, vec![true, true]));
+    assert_eq!(plan.loading, plan.running, "one record is enough");
+}
+
+#[test]
+fn after_a_crash_one_leg_counts_and_the_bitmap_is_copied_from_it() {
+    for was in [[true, true], [false, false]] {
+        let plan = start(&was, &[0, 1], &[dirty(7, 0), dirty(7, 0)]);
+        assert_eq!((source(&plan), current(&plan.running)), (Some((0, [8, 2, 0])), vec![true, false]));
+        assert_eq!((plan.legs, plan.rebuilt), (vec![0, 1], vec![]));
+    }
+}
+
+#[test]
+fn a_start_with_one_leg_keeps_the_bitmap() {
+    let plan = start(&[false, true], &[1], &[None, dirty(7, 0)]);
+    assert_eq!(source(&plan), Some((1, [8, 1, 0])));
+    assert_eq!((rebuilds(&plan.loading), rebuilds(&plan.running)), (vec![true, false], vec![false, false]));
+}
+
+#[test]
+fn a_leg_that_the_kernel_has_dropped_is_not_the_source() {
+    let plan = start(&[true, true], &[0, 1], &[dirty(8, 0), dirty(8, 1)]);
+    assert_eq!((source(&plan), current(&plan.running)), (Some((1, [9, 1, 0])), vec![false, true]));
+    let plan = start(&[true, true], &[0, 1], &[None, meta(8, 0)]);
+    assert_eq!((current(&plan.running), plan.rebuilt), (vec![false, true], vec![0]), "a blank leg");
+}
+
+#[test]
+fn only_the_record_makes_a_half_filled_leg_the_source() {
+    let filling = meta(7, 0).map(|meta| Meta { is_filling: true, ..meta });
+    assert_eq!(start(&[false, false], &[1], &[None, filling]).source, None);
+    assert!(!start(&[false, true], &[1], &[None, filling]).source.unwrap().1.is_filling);
+}
+
+#[test]
+fn a_running_volume_has_not_crashed() {
+    let found = Found { legs: &[0, 1], metas: &[dirty(9, 2), meta(7, 0)], is_running: true, sectors: SECTORS, now: 9 };
+    let plan = mirror(&[true, false]).plan(&found);
+    assert_eq!((source(&plan), rebuilds(&plan.loading), plan.rebuilt), (None, vec![false, true], vec![]));
+}
+
+#[test]
+fn a_rebuild_waits_until_the_volume_has_grown_and_takes_all_old_legs() {
+    let metas = [meta(9, 6), None, meta(7, 0)];
+    assert_eq!(start(&[true, false, false], &[0, 1, 2], &metas).rebuilt, [1, 2]);
+    let found = Found { legs: &[0, 1, 2], metas: &metas, is_running: false, sectors: 2 * SECTORS, now: 9 };
+    let plan = mirror(&[true, false, false]).plan(&found);
+    assert_eq!((rebuilds(&plan.running), plan.legs, plan.rebuilt), (vec![false, true, false], vec![0, 2], vec![]));
+}
+
+#[test]
+fn the_bitmap_is_enough_only_if_the_kernel_knows_which_leg_is_behind() {
+    assert!(!needs_rebuild(meta(7, 0), meta(9, 1)), "the usual return");
+    assert!(needs_rebuild(meta(7, 0), meta(7, 0)), "the host died before it marked the leg");
+    assert!(needs_rebuild(meta(7, 0), meta(7, 1)), "the kernel could believe either");
+    assert!(needs_rebuild(meta(9, 0), meta(7, 1)));
+    assert!(needs_rebuild(meta(7, 2), meta(9, 1)), "both have run alone");
+    assert!(needs_rebuild(None, meta(9, 1)), "a new disk");
+    assert!(!needs_rebuild(None, None));
+}

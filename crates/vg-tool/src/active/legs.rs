@@ -1,0 +1,75 @@
+//! Chooses the legs for the next table of a mirrored volume, and writes what has to be durable before that table is
+//! loaded: first the record, then the metadata on the disks.
+
+use copies::mirror::{Found, Meta, Plan};
+use lvm2_format::mirrored::Mirrored;
+use lvm2_format::{Lv, Vg};
+use nines_cli::now;
+
+use super::wipe::{read_start_on_disk, write_start_on_disk};
+use super::{Activation, clear_on_disk};
+use crate::mirror::record::Record;
+use crate::stop::Result;
+
+impl Activation<'_> {
+    /// For type `raid1`. `copies::mirror::Mirror::plan` has the reasons.
+    pub(super) fn prepare_raid(
+        &self,
+        vg: &Vg,
+        lv: &Lv,
+        mirrored: &Mirrored<'_>,
+        record: &mut Record<'_>,
+        mut usable: Vec<bool>,
+        is_running: bool,
+    ) -> Result<Plan> {
+        let (sectors, is_needed) = (vg.sectors(lv), record.mirror().needs_metas(&usable, is_running));
+        let mut starts = vec![Vec::new(); usable.len()];
+        for ((leg, usable), start) in mirrored.legs.iter().zip(&mut usable).zip(&mut starts) {
+            let Some(part) = leg.meta.filter(|_| is_needed && *usable) else { continue };
+            match read_start_on_disk(self.world, vg, part, Meta::LENGTH) {
+                Ok(bytes) => *start = bytes,
+                Err(stop) => {
+                    crate::say::error(format_args!(
+                        "WARNING: {}/{}: is left out: {}",
+                        vg.name, part.name, stop.message
+                    ));
+                    *usable = false;
+                }
+            }
+        }
+        let metas: Vec<_> = starts.iter().map(|bytes| Meta::read(bytes, sectors)).collect();
+        let legs = record.choose(&usable, self.accept_stale)?;
+        let plan = record.mirror().plan(&Found { legs: &legs, metas: &metas, is_running, sectors, now: now() });
+        record.write(plan.loading.clone(), &plan.legs)?;
+        if let Some((index, meta)) = plan.source
+            && let Some(part) = mirrored.legs[index].meta
+        {
+            meta.write(&mut starts[index], sectors);
+            write_start_on_disk(self.world, vg, part, &starts[index])?;
+        }
+        Ok(plan)
+    }
+
+    /// For type `mirror`. Also returns the `log`, if the table can have it.
+    pub(super) fn prepare_mirror<'l>(
+        &self,
+        vg: &Vg,
+        mirrored: &Mirrored<'_>,
+        record: &mut Record<'_>,
+        usable: &[bool],
+        log: Option<&'l Lv>,
+    ) -> Result<(Plan, Option<&'l Lv>)> {
+        let mut legs = record.choose(usable, self.accept_stale)?;
+        let mut next = record.mirror().clone();
+        // The kernel writes regions that may differ to the first leg alone, so that leg is the only current one. It must not
+        // be a leg whose disk is gone, although no request has shown that yet.
+        legs.sort_by_key(|index| (next.is_old(*index), self.is_missing(vg, mirrored.legs[*index].image)));
+        for (_, leg) in next.legs.iter_mut().enumerate().filter(|(index, _)| *index != legs[0]) {
+            leg.mark(false, now(), "it is being compared with the first leg");
+        }
+        let log = log.filter(|log| !next.log_is_old || clear_on_disk(self.world, vg, log).is_ok());
+        next.log_is_old = log.is_none();
+        record.write(next.clone(), &legs)?;
+        Ok((Plan { loading: next.clone(), source: None, legs, rebuilt: Vec::new(), running: next }, log))
+    }
+}

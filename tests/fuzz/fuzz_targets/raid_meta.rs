@@ -1,0 +1,16 @@
+//! The metadata part of a raid1 leg from any bytes; what is written to it is read again, and no dirty bitmap becomes clean.
+#![no_main]
+
+use copies::mirror::Meta;
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|bytes: &[u8]| {
+    let Some((sectors, rest)) = bytes.split_first_chunk::<8>() else { return };
+    let sectors = u64::from_le_bytes(*sectors) >> (sectors[0] % 64);
+    let Some((superblock, bitmap)) = rest.split_at_checked(92) else { return };
+    let mut part = [b"DmRd", superblock, &[0; 4000], b"bitm", bitmap].concat();
+    let Some(meta) = Meta::read(&part, sectors) else { return };
+    let meta = Meta { failed: 2, is_filling: false, events_cleared: 0, ..meta };
+    meta.write(&mut part, sectors);
+    assert_eq!(Meta::read(&part, sectors), Some(meta));
+});
