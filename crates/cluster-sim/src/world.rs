@@ -215,6 +215,8 @@ pub struct World {
     pub(crate) conf: Conf,
     /// The volumes of enrolled domains.
     pub(crate) volumes: BTreeMap<String, Volume>,
+    /// The data on those two of them that are the legs of one volume.
+    pub(crate) legs: [kept::Disk; 2],
     /// The host that is in maintenance, with the start of its maintenance. Then the host before it, with the end of its
     /// maintenance.
     pub(crate) maintained: Option<(u64, u64)>,
@@ -295,6 +297,7 @@ impl World {
             arrived: BTreeSet::new(),
             kept_off: BTreeSet::new(),
             volumes: kept::volumes(conf.nodes.len() as u64),
+            legs: Default::default(),
             maintained: None,
             last_maintained: None,
             conf,

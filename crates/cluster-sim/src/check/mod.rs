@@ -6,6 +6,7 @@ pub mod consensus;
 pub mod domains;
 pub mod fencing;
 pub mod keys;
+pub mod legs;
 pub mod locks;
 pub mod membership;
 pub mod queues;
@@ -17,6 +18,7 @@ pub use consensus::Consensus;
 pub use domains::Domains;
 pub use fencing::Fencing;
 pub use keys::Keys;
+pub use legs::Legs;
 pub use locks::{Held, Storage};
 pub use membership::Membership;
 pub use replay::{Replay, Truth};
@@ -50,6 +52,7 @@ pub struct Check {
     pub values: Values,
     pub keys: Keys,
     pub domains: Domains,
+    pub legs: Legs,
 }
 
 impl Check {

@@ -2,13 +2,13 @@
 //! the same order as in the real commands.
 
 use copies::start::{State, Volume, choose};
-use copies::{Copy, Entry, Record};
+use copies::{Copy, Entry, Record, Single};
 use nines_proto::ctl::{KeyEntry, Mode, Outcome, Request, Value};
 use xen_plan::{Enrolment, Wanted, keys};
 
 use super::calls::{lock, write};
 use super::mirror::Gate;
-use super::{Next, What};
+use super::{Next, What, raid};
 use crate::clock::{MS, SECOND};
 use crate::world::World;
 
@@ -22,6 +22,8 @@ pub enum Create {
     Record,
     Enrolment(Box<Entry>),
     Volumes(Box<Entry>),
+    /// The volume that the host mirrors is active.
+    Mirrored(Box<Entry>),
     /// Writes the new record. The domain starts with these copies.
     Recorded(Vec<String>),
     Build(Vec<String>),
@@ -111,6 +113,17 @@ impl World {
                 let after = self.extra_random.between(50 * MS, 400 * MS);
                 self.kept_after(id, after, What::GoOn(Next::Create(domain, Create::Volumes(entry)), None));
             }
+            (Create::Volumes(entry), None) if domain == raid::DOMAIN => {
+                if !self.load_legs(id, Some(Create::Mirrored(entry))) {
+                    self.undo_create(id, domain, refused("vg-tool is at work"));
+                }
+            }
+            (Create::Mirrored(entry), None) if let Some((generation, _)) = self.own_lock(id, &domain) => {
+                let singles = vec![Single { volume: "vg/root".into(), id: raid::VOLUME.into(), ..Single::default() }];
+                let value = serde_json::to_string(&Record { generation, singles, ..entry.record }).ok();
+                let request = write(copies::key(&domain), value, entry.revision);
+                self.ask_cluster(id, Next::Create(domain, Create::Recorded(Vec::new())), request);
+            }
             (Create::Volumes(entry), None) => self.choose_copies(id, domain, &entry),
             (Create::Recorded(copies), Some(Outcome::Ok(_))) => {
                 let gates = &mut self.host(id).kept.gates;
@@ -165,15 +178,14 @@ impl World {
         self.ask_cluster(id, Next::Create(domain, Create::Recorded(copies)), request);
     }
 
-    fn undo_create(&mut self, id: u64, domain: String, outcome: xen_plan::Outcome) {
+    pub(super) fn undo_create(&mut self, id: u64, domain: String, outcome: xen_plan::Outcome) {
         let request = self.free(id, &domain);
         self.ask_cluster(id, Next::Create(domain, Create::Undone(outcome)), request);
     }
 
     /// Deactivates the domain's volumes on this host. Returns the request that gives the domain's lock back.
     fn free(&mut self, id: u64, domain: &str) -> Request {
-        let ids = self.volumes_of(domain);
-        self.host(id).kept.gates.retain(|id, _| !ids.contains(id));
+        self.deactivate(id, domain);
         Request::Unlock { resource: lock(domain), sticky: true, session: None, value: None }
     }
 

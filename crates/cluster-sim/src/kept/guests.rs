@@ -1,7 +1,7 @@
 //! Guests. Each guest writes numbered records, one after the other, to all its disks.
 
-use super::What;
 use super::mirror::Written;
+use super::{What, raid};
 use crate::check::Domains;
 use crate::clock::{MS, SECOND};
 use crate::host::Host;
@@ -40,8 +40,10 @@ impl World {
         self.check_alone(id, domain);
         let (filled, whole): (Vec<_>, Vec<_>) = copies.iter().partition(|id| self.volumes[*id].superblock.is_filled);
         let have: Vec<u64> = whole.iter().map(|id| self.volumes[*id].has).collect();
-        let verdict = self.check.domains.d2_starts_with_everything(domain, &have);
-        self.check.record(verdict);
+        if domain != raid::DOMAIN {
+            let verdict = self.check.domains.d2_starts_with_everything(domain, &have);
+            self.check.record(verdict);
+        }
         let last = self.check.domains.acknowledged(domain);
         let number = self.number();
         self.trace.note(self.time, || format!("n{id} runs {domain} with {copies:?} from record {last}"));
@@ -55,6 +57,7 @@ impl World {
             self.kept_after(id, 2 * SECOND, What::Filled { volume: volume.clone(), number });
         }
         self.note_members(copies);
+        self.unpark(id);
         let after = self.extra_random.between(500 * MS, 3 * SECOND);
         self.kept_after(id, after, What::Write { domain: domain.to_owned(), number });
     }
@@ -68,6 +71,9 @@ impl World {
         self.kept_after(id, after, What::Write { domain: domain.to_owned(), number });
         if guest.stands_still() {
             return;
+        }
+        if domain == raid::DOMAIN {
+            return self.guest_uses_legs(id, number);
         }
         let record = guest.last + 1;
         let used = self.used_copies(id, domain);

@@ -111,6 +111,17 @@ impl World {
 
     /// Sends the record with this number through the gate of a volume.
     pub(super) fn write_to(&mut self, id: u64, volume: &str, record: u64) -> Written {
+        let written = self.pass_gate(id, volume);
+        if let Some(volume) =
+            self.volumes.get_mut(volume).filter(|it| written == Written::Done && !it.superblock.is_filled)
+        {
+            volume.has = record;
+        }
+        written
+    }
+
+    /// What happens to a request at the gate of a volume.
+    pub(super) fn pass_gate(&mut self, id: u64, volume: &str) -> Written {
         let (time, reaches) = (self.time, self.reaches(id, volume));
         let Some(gate) = self.host(id).kept.gates.get_mut(volume) else { return Written::Error };
         if !gate.failed && !reaches {
@@ -122,9 +133,6 @@ impl World {
             (false, _) if !reaches => Written::Waits,
             (false, _) => {
                 gate.silent = None;
-                if let Some(volume) = self.volumes.get_mut(volume).filter(|volume| !volume.superblock.is_filled) {
-                    volume.has = record;
-                }
                 Written::Done
             }
         }

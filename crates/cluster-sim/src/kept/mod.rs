@@ -2,7 +2,8 @@
 //!
 //! Everything around the keepers is simulated: guests that mirror their data to volumes on two hosts, the gates in
 //! front of these volumes, and the steps of `xen-domctl`. When a simulated guest boots, it waits for all its disks. A
-//! real guest might start without one, and vg-keeper could record that only a moment later.
+//! real guest might start without one, and vg-keeper could record that only a moment later. One domain has a
+//! volume that its host mirrors instead, see [`raid`].
 
 mod calls;
 mod create;
@@ -11,6 +12,7 @@ mod heal;
 mod mirror;
 mod moves;
 mod persons;
+mod raid;
 mod vg_keeper;
 mod xen_keeper;
 
@@ -29,6 +31,7 @@ use guests::Guest;
 use mirror::Gate;
 pub use mirror::{Volume, volumes};
 use moves::Move;
+pub use raid::Disk;
 use vg_keeper::Round;
 
 /// The enrolled domains. Each has a disk on two hosts.
@@ -40,6 +43,7 @@ pub struct Kept {
     pub guests: BTreeMap<String, Guest>,
     /// The gates in front of the copies, by volume.
     gates: BTreeMap<String, Gate>,
+    raid: raid::Raid,
     /// Domains whose guest has ended, and why. Their volumes and locks are not free yet.
     ended: BTreeMap<String, Cause>,
     /// The host has left the cluster, but its domains still run.
@@ -75,6 +79,12 @@ pub enum Next {
     Move(String, Move),
     Heal(String),
     Round(Round),
+    /// This run of vg-tool goes on. `xen-domctl create` may wait for it.
+    Legs {
+        run: u64,
+        stage: raid::Stage,
+        then: Option<Create>,
+    },
 }
 
 /// An event of an enrolled domain, of a keeper or of a command on a host.
@@ -139,6 +149,7 @@ impl World {
             Next::PutAway(domain, stage) => self.put_away_goes_on(id, domain, stage, outcome),
             Next::Move(domain, stage) => self.move_goes_on(id, domain, stage, outcome),
             Next::Heal(domain) => self.heal_goes_on(id, &domain, outcome),
+            Next::Legs { run, stage, then } => self.legs_go_on(id, run, (stage, then), outcome),
             Next::Round(stage) => self.round_goes_on(id, stage, outcome),
         }
     }

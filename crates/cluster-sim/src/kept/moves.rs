@@ -7,7 +7,7 @@ use nines_proto::ctl::{ErrorKind, Outcome, Request, Value};
 use super::calls::{lock, write};
 use super::guests::Guest;
 use super::mirror::Gate;
-use super::{Next, What, name};
+use super::{Next, What, name, raid};
 use crate::clock::{MS, SECOND};
 use crate::world::World;
 
@@ -135,11 +135,13 @@ impl World {
             return self.stays(id, &domain);
         };
         guest.suspended = true;
-        if !calm || !there {
+        let is_mirrored = domain == raid::DOMAIN;
+        if !calm || !there || is_mirrored && !self.park(id) {
             let request = Request::Retract { resource: lock(&domain), offer };
             return self.ask_cluster(id, Next::Move(domain, Move::Retraction(offer)), request);
         }
         self.trace.note(self.time, || format!("n{id} sends {domain} to n{to}"));
+        let copies = if is_mirrored { Vec::new() } else { copies };
         let arrival = Next::Move(domain.clone(), Move::Arrival { from: id, offer, copies });
         self.kept_after(to, 20 * MS, What::GoOn(arrival, None));
         self.kept_after(id, PATIENCE, What::GoOn(Next::Move(domain, Move::Late(offer)), None));
@@ -158,10 +160,8 @@ impl World {
     /// The domain runs on the target, so the source removes its own copy of the guest.
     fn has_left(&mut self, id: u64, domain: &str) {
         if self.host(id).kept.guests.get(domain).is_some_and(|guest| guest.suspended) {
-            let volumes = self.volumes_of(domain);
-            let kept = &mut self.host(id).kept;
-            kept.guests.remove(domain);
-            kept.gates.retain(|volume, _| !volumes.contains(volume));
+            self.host(id).kept.guests.remove(domain);
+            self.deactivate(id, domain);
             self.command_ends(id, domain, xen_plan::Outcome::Done);
         }
     }

@@ -7,7 +7,7 @@ use xen_plan::{Cause, Enrolment, Maintenance, Need, Report, Wanted, keys};
 
 use super::calls::{lock, write};
 use super::xen_keeper::{BRIDGE, MEMORY};
-use super::{DOMAINS, Next, What, name};
+use super::{DOMAINS, Next, What, name, raid};
 use crate::check::must;
 use crate::clock::{MS, SECOND};
 use crate::plan::Faults;
@@ -274,6 +274,10 @@ impl World {
             let on = self.runs_on(domain);
             let [host] = on[..] else { return Err(format!("{domain} runs on {on:?}")) };
             let guest = &self.hosts[at(host)].kept.guests[domain];
+            if domain == raid::DOMAIN && !guest.stands_still() {
+                self.legs_are_at_rest(&self.hosts[at(host)].kept.raid)?;
+                continue;
+            }
             let (_, record) = value::<Option<copies::Record>>(keys, &copies::key(domain));
             let record = record.ok_or_else(|| format!("{domain} has no record"))?;
             let last = self.check.domains.acknowledged(domain);

@@ -3,6 +3,7 @@
 
 use copies::Record;
 use copies::gate::Gate;
+use copies::mirror::Mirror;
 use nines_proto::ctl::{Outcome, Request, Status, Value};
 use vg_keeper::Gates;
 use vg_keeper::decide::{Seen, Step};
@@ -11,7 +12,7 @@ use vg_keeper::known::Known;
 use super::calls::write;
 use super::mirror::Volume;
 use super::xen_keeper::mac;
-use super::{Next, What};
+use super::{Next, What, raid};
 use crate::clock::{MS, SECOND};
 use crate::world::World;
 
@@ -25,6 +26,8 @@ const FRESH: u64 = 3 * SECOND;
 pub enum Round {
     Keys(Box<Status>),
     Recorded(Box<Record>, Steps),
+    /// The record of the volume that the host mirrors is being written.
+    Legs(Box<Mirror>),
     /// A disk was not found, and the search for it takes some time.
     Search(Steps),
 }
@@ -44,16 +47,19 @@ impl World {
             self.trace.note(self.time, || format!("n{id}: vg-keeper starts again"));
             self.host(id).kept.vg_keeper = vg_keeper::Keeper::default();
         }
+        self.unpark(id);
+        self.hold_legs(id);
         let gates = self.gates(id);
         self.read_superblocks(id);
+        let legs_rest = self.step_for_legs(id, &gates).is_none();
         let (now, unix) = (self.uptime(), self.unix(id));
         let kept = &self.host(id).kept;
-        if gates.is_empty() || kept.vg_keeper.can_rest(now, unix, &gates, &kept.paused) {
+        if gates.is_empty() || legs_rest && kept.vg_keeper.can_rest(now, unix, &gates, &kept.paused) {
             return self.kept_after(id, ROUND, What::Round);
         }
         let Some(status) = self.status(id) else {
             self.host(id).kept.vg_keeper.learn(now, None);
-            return self.take_steps(id);
+            return self.keep_legs(id);
         };
         let request = Request::Keys { prefix: xen_plan::keys::PREFIX.into(), stale: !status.quorate };
         self.ask_cluster(id, Next::Round(Round::Keys(Box::new(status))), request);
@@ -66,13 +72,14 @@ impl World {
                 let news = locks.map(|locks| (Known::read(&status, &entries, &locks).0, status.quorate));
                 let now = self.uptime();
                 self.host(id).kept.vg_keeper.learn(now, news);
-                self.take_steps(id);
+                self.keep_legs(id);
             }
             (Round::Keys(_), _) => {
                 let now = self.uptime();
                 self.host(id).kept.vg_keeper.learn(now, None);
-                self.take_steps(id);
+                self.keep_legs(id);
             }
+            (Round::Legs(mirror), outcome) => self.legs_are_recorded(id, *mirror, outcome.as_ref()),
             (Round::Recorded(record, mut steps), outcome) => {
                 let Some(Step::Record { domain, .. }) = steps.rest.pop() else { return };
                 let view = &mut self.host(id).kept.vg_keeper.view;
@@ -90,7 +97,7 @@ impl World {
     }
 
     /// The gates of this host, as vg-keeper sees them.
-    fn gates(&mut self, id: u64) -> Gates {
+    pub(super) fn gates(&mut self, id: u64) -> Gates {
         let (time, now) = (self.time, self.uptime());
         let was_equal = |volume: &String, of: &Volume| {
             let mut all = self.volumes.iter().filter(|(_, other)| other.domain == of.domain);
@@ -125,14 +132,14 @@ impl World {
         let open: Vec<_> = gates.filter(|(_, gate)| !gate.failed).map(|(volume, _)| volume.clone()).collect();
         self.host(id).kept.superblocks.retain(|volume, _| open.contains(volume));
         for volume in open {
-            if self.reaches(id, &volume) {
+            if self.volumes[&volume].domain != raid::DOMAIN && self.reaches(id, &volume) {
                 let read = (self.time, self.volumes[&volume].superblock.clone());
                 self.host(id).kept.superblocks.insert(volume, read);
             }
         }
     }
 
-    fn take_steps(&mut self, id: u64) {
+    pub(super) fn take_steps(&mut self, id: u64) {
         let gates = self.gates(id);
         let (now, unix) = (self.uptime(), self.unix(id));
         let kept = &self.host(id).kept;

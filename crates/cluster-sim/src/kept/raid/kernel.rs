@@ -1,0 +1,173 @@
+//! A model of dm-raid in Linux 6.1, with two legs. It has the habits that cost data: it does not resync after a crash, it
+//! may forget the bitmap when it starts without a leg, and it zeroes the bitmap when a table is dropped that never ran.
+
+use copies::mirror::{Health, Meta};
+
+/// The regions of the volume. A `u16` has a bit for each.
+pub const REGIONS: usize = 16;
+/// The number of the last write to each region.
+pub type Data = [u64; REGIONS];
+
+/// What is durable on a leg.
+#[derive(Debug, Clone, Default)]
+pub struct Disk {
+    pub data: Data,
+    pub superblock: Meta,
+    bitmap: u16,
+}
+
+impl Disk {
+    /// What vg-tool reads.
+    pub fn meta(&self) -> Meta {
+        Meta { is_dirty: self.bitmap != 0, ..self.superblock }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum State {
+    Absent,
+    InSync,
+    /// These regions have yet to be copied to the leg.
+    Filling(u16),
+    Dead,
+}
+
+/// A write that is not acknowledged yet.
+#[derive(Debug, Clone, Copy)]
+pub struct Write {
+    pub region: usize,
+    pub number: u64,
+}
+
+/// A table that runs, or is suspended.
+#[derive(Debug, Clone)]
+pub struct Array {
+    pub legs: [State; 2],
+    pub write: Option<Write>,
+    pub is_suspended: bool,
+    events: u64,
+    events_cleared: u64,
+    /// The bitmap, and those of its regions that some leg lacks.
+    bitmap: u16,
+    needed: u16,
+    /// The superblocks lack a change of the legs. No write is acknowledged until they have it.
+    is_unsaved: bool,
+}
+
+impl Array {
+    /// Starts a table with `legs`, of which the `rebuilt` ones get all data. `None`: no leg is in sync.
+    pub fn start(disks: &[Disk; 2], legs: &[usize], rebuilt: &[usize]) -> Option<Self> {
+        let known = legs.iter().filter(|leg| !rebuilt.contains(leg)).map(|leg| disks[*leg].superblock);
+        let freshest = known.rev().max_by_key(|meta| meta.events)?;
+        let is_behind = |leg: usize| rebuilt.contains(&leg) || freshest.misses(leg) || disks[leg].superblock.is_filling;
+        let first = &disks[*legs.iter().filter(|leg| !is_behind(**leg)).min()?];
+        let (events, events_cleared) = (freshest.events, first.superblock.events_cleared);
+        let bitmap = if rebuilt.is_empty() { first.bitmap } else { 0 };
+        let is_degraded = (0..2).any(|leg| !legs.contains(&leg) || is_behind(leg));
+        let needed = if is_degraded && events_cleared != events { bitmap } else { 0 };
+        let legs = [0, 1].map(|leg| match () {
+            () if !legs.contains(&leg) => State::Absent,
+            () if !is_behind(leg) => State::InSync,
+            () if freshest.misses(leg) && !rebuilt.contains(&leg) => State::Filling(needed),
+            () => State::Filling(u16::MAX),
+        });
+        let is_unsaved = !rebuilt.is_empty();
+        Some(Self { legs, write: None, is_suspended: false, events, events_cleared, bitmap, needed, is_unsaved })
+    }
+
+    /// Drops a table with these legs that has never run.
+    pub fn discard(disks: &mut [Disk; 2], legs: impl IntoIterator<Item = usize>) {
+        legs.into_iter().for_each(|leg| disks[leg].bitmap = 0);
+    }
+
+    /// The legs that get writes.
+    pub fn live(&self) -> impl Iterator<Item = usize> + use<> {
+        let legs = self.legs;
+        (0..2).filter(move |leg| matches!(legs[*leg], State::InSync | State::Filling(_)))
+    }
+
+    pub fn health(&self, leg: usize) -> Option<Health> {
+        match self.legs[leg] {
+            State::Absent => None,
+            State::InSync => Some(Health::Whole),
+            State::Filling(_) => Some(Health::Filling(0)),
+            State::Dead => Some(Health::Dead),
+        }
+    }
+
+    /// A request to the leg has failed. Returns false if it is the last one in sync, which the kernel keeps.
+    pub fn fail(&mut self, leg: usize) -> bool {
+        let has_other = self.legs[1 - leg] == State::InSync;
+        if has_other {
+            (self.legs[leg], self.is_unsaved) = (State::Dead, true);
+        }
+        has_other
+    }
+
+    /// Carries the write to the legs that `work`, once its bit is on all legs. Returns it when it is acknowledged.
+    pub fn advance(&mut self, disks: &mut [Disk; 2], works: [bool; 2]) -> Option<Write> {
+        let all_work = self.live().all(|leg| works[leg]);
+        if self.is_unsaved && all_work {
+            self.save_superblocks(disks);
+        }
+        let write @ Write { region, number } = self.write?;
+        if self.bitmap & 1 << region == 0 {
+            if !all_work {
+                return None;
+            }
+            self.bitmap |= 1 << region;
+            self.save_bitmap(disks);
+        }
+        self.live().filter(|leg| works[*leg]).for_each(|leg| disks[leg].data[region] = number);
+        if self.is_unsaved || self.live().any(|leg| disks[leg].data[region] != number) {
+            return None;
+        }
+        if self.live().count() < 2 {
+            self.needed |= 1 << region;
+        } else if self.legs == [State::InSync; 2] {
+            self.events_cleared = self.events;
+        }
+        self.write = None;
+        Some(write)
+    }
+
+    /// Copies one region to a leg that is being filled. Returns whether that leg has become whole. All legs must work.
+    pub fn fill(&mut self, disks: &mut [Disk; 2]) -> bool {
+        for leg in 0..2 {
+            let State::Filling(regions) = self.legs[leg] else { continue };
+            if regions == 0 {
+                self.legs[leg] = State::InSync;
+                self.save_superblocks(disks);
+                return true;
+            }
+            let region = regions.trailing_zeros() as usize;
+            disks[leg].data[region] = disks[1 - leg].data[region];
+            self.legs[leg] = State::Filling(regions & !(1 << region));
+            self.needed &= !(1 << region);
+        }
+        false
+    }
+
+    /// Clears the bits that no leg needs. All legs must work, and no write may be under way.
+    pub fn clear_bitmap(&mut self, disks: &mut [Disk; 2]) {
+        self.bitmap = self.needed;
+        self.save_bitmap(disks);
+    }
+
+    /// The kernel also does this after a pause of the writes. All legs must work.
+    pub fn save_superblocks(&mut self, disks: &mut [Disk; 2]) {
+        (self.events, self.is_unsaved) = (self.events + 1, false);
+        let failed = (0..2).filter(|leg| matches!(self.legs[*leg], State::Absent | State::Dead)).map(Meta::bit).sum();
+        for leg in self.live() {
+            let is_filling = self.legs[leg] != State::InSync;
+            disks[leg].superblock = Meta { events: self.events, failed, is_filling, ..disks[leg].superblock };
+        }
+        self.save_bitmap(disks);
+    }
+
+    fn save_bitmap(&self, disks: &mut [Disk; 2]) {
+        for leg in self.live() {
+            (disks[leg].bitmap, disks[leg].superblock.events_cleared) = (self.bitmap, self.events_cleared);
+        }
+    }
+}
