@@ -3,15 +3,20 @@
 # Looking into an emulated host slows it down. So the guest reports its records to a client on this machine, and the
 # witness on this machine answers the questions about the cluster.
 # shellcheck shell=sh disable=SC2154,SC2034 # variables are shared with the other libraries and the failures
+# shellcheck source=lib-legs.sh
+. "$top/tests/lib-legs.sh"
 between_looks=0.3
 votes=${VOTES:-3}
 here=node1 other=node2
+# Who mirrors the domain's data: md in the guest, or its host with a volume of the type raid1.
+mirror=md
+is_raid() { [ "$mirror" = raid1 ]; }
 
 clues() {
     [ "$status" != 0 ] || return 0
     for host in node1 node2; do
         "$LAB" exec -n --timeout 20 "$host" sh -c 'hostname; tail -n 4 /var/log/xen/console/*; dmesg | grep -v "connect to" | tail -n 16
-            dmsetup status | grep multipath'
+            dmsetup status | grep -E "multipath|raid"'
     done
 }
 
@@ -19,7 +24,7 @@ clues() {
 a_kept_domain() {
     start client "$LAB" net "$lab_bin/records" listen 192.168.100.254:9999
     a_kept_cluster 'xen-domctl receive' xen-keeper
-    a_mirror
+    if is_raid; then a_raid_guest; else a_mirror; fi
     enroll xenU
     all_is_whole
 }
@@ -77,14 +82,16 @@ witness_starts() {
 
 # domain_file [INITRD [DISKS [LINE]]]: with this initrd, more disks, and one more line.
 domain_file() {
+    disks="'phy:vg/m0,sda1,w', 'phy:vg/m1,sda2,w'" root=md0
+    ! is_raid || disks="'phy:vg/root,sda1,w'" root=xvda1
     cat <<END
 name = "web"
 kernel = "/boot/vmlinuz-6.1-xenU"
 ramdisk = "/boot/initrd.img-6.1-${1:-xenU}"
 memory = $([ "${1-}" = debian ] && echo 256 || echo 128)
-disk = [ 'phy:vg/m0,sda1,w', 'phy:vg/m1,sda2,w'${2:+, $2} ]
+disk = [ $disks${2:+, $2} ]
 vif = [ 'mac=aa:00:0a:00:00:0a, bridge=xenbr0' ]
-root = "/dev/md0 rw"
+root = "/dev/$root rw"
 extra = "$guest_arguments net.ifnames=0 sysrq_always_enabled address=192.168.100.101 client=192.168.100.254:9999"
 ${3-}
 END
@@ -107,6 +114,17 @@ happens() {
     . "$file"
     all_is_whole
     echo "    all is whole after $((($(now) - began) / 1000)) s"
+    ! is_raid || legs_are_equal
+}
+
+# The guest stands still for the comparison, and its host flushes its own disk.
+legs_are_equal() {
+    # shellcheck disable=SC2016 # for that shell
+    on "$here" 'xl pause web && device=$(stat -Lc %T /dev/vg/root) &&
+        until grep -qx " *0 *0" /sys/block/dm-$((0x$device))/inflight; do :; done && sync /dev/vdc'
+    have_equal_bytes root || fail 'both legs are current, and differ'
+    on "$here" 'xl unpause web'
+    goes_on
 }
 
 # --- The cluster
@@ -122,14 +140,14 @@ ask() {
 all_joined() { lets_in && ask cluster-stat --json | jq -e '.quorate and all(.members[]; .state == "member")' | grep -q true; }
 # stands PATTERN: xen-domctl explain says that of the domain.
 stands() { ask xen-domctl explain web | grep "$1" >/dev/null; }
-# half HOST: the volume on its disk.
-half() { echo "vg/m$((${1#node} - 1))"; }
+# half HOST: the volume or the leg on its disk.
+half() { echo "vg/$(is_raid && echo root_rimage_ || echo m)$((${1#node} - 1))"; }
 # are_current VOLUME...: these copies, and no others.
 are_current() { [ "$(ask xen-domctl copies web --json | jq -r 'select(.current) | .volume' | xargs)" = "$*" ]; }
 # only_current HOST: waits until only the half there is current.
 only_current() { wait_for 30 are_current "$(half "$1")"; }
-# waits_at_gate HOST VOLUME
-waits_at_gate() { await "$1" 30 "dmsetup status vg-${2#vg/} | grep -q ' F '"; }
+# waits_at_gate HOST VOLUME: a leg has a second gate, for its metadata.
+waits_at_gate() { await "$1" 30 "dmsetup status | sed s/_rmeta_/_rimage_/ | grep -q '^vg-${2#vg/}: .* F '"; }
 boots() { "$LAB" start --no-wait "$1"; }
 # The cluster keeps a host out that it has fenced twice in ten minutes, until a person lets it in.
 lets_in() {
@@ -148,7 +166,7 @@ cables() { "$LAB" "$1" "$2" eth1 && "$LAB" "$1" "$2" eth0; }
 # Waits until all hosts are members, both halves are current and the guest writes. Finds out where it runs.
 all_is_whole() {
     wait_for 60 all_joined
-    wait_for 60 are_current vg/m0 vg/m1
+    wait_for 60 are_current "$(half node1)" "$(half node2)"
     goes_on
     if stands 'up: on node1'; then here=node1 other=node2; else here=node2 other=node1; fi
     stands "up: on $here" || fail "$(ask xen-domctl explain web)"

@@ -10,10 +10,12 @@ mark
 "$LAB" kill "$here"
 comes_back "$other"
 in_guest 'ls /run' | grep -q initramfs || fail "this is not Debian's initramfs"
-# Debian's script gives a missing half up after 20 seconds.
-waited=$(in_guest dmesg | awk -F '[][]' '/blkfront: xvd/ { disk = $2 } /md0: active/ { printf "%d", ($2 - disk) * 1000 }')
-measured 'from its disk to its mirror' "$waited"
-[ "$waited" -lt 15000 ] || fail 'the guest has waited for the missing half'
+if ! is_raid; then
+    # Debian's script gives a missing half up after 20 seconds.
+    waited=$(in_guest dmesg | awk -F '[][]' '/blkfront: xvd/ { disk = $2 } /md0: active/ { printf "%d", ($2 - disk) * 1000 }')
+    measured 'from its disk to its mirror' "$waited"
+    [ "$waited" -lt 15000 ] || fail 'the guest has waited for the missing half'
+fi
 boots "$here"
 all_is_whole
 enroll

@@ -3,7 +3,7 @@
 ask xen-domctl maintenance "$other" on
 wait_for 30 ask xen-domctl maintenance "$other"
 are_current "$(half "$here")" || fail 'its half still counts'
-await "$here" 30 "dmsetup table vg-m$((${other#node} - 1)) | grep -qv queue_if_no_path"
+await "$here" 30 "! dmsetup table $(half "$other" | tr / -) | grep -q queue_if_no_path"
 on "$other" 'cluster-leave --wait'
 "$LAB" kill "$other"
 runs_on 5000

@@ -1,6 +1,7 @@
 # The storage cable of the domain's host is pulled, and the client still reaches the guest. The guest goes on with its
 # own half when that is recorded. Then the host dies: the other half lacks records, and is not started. A person gives
-# them up. When the host returns, the halves are not joined until the person says so.
+# them up. When the host returns, the halves are not joined until the person says so. For a volume that the host
+# mirrors, giving the records up has said so.
 # shellcheck shell=sh disable=SC2154,SC2034 # see lib-failures.sh
 "$LAB" cut "$here" eth1
 only_current "$here"
@@ -8,12 +9,18 @@ runs_on
 "$LAB" kill "$here"
 stays_off
 given_up=$(($(reports) + 1))
-await "$other" 30 "xen-domctl create web --accept-stale '$here burnt'"
+if is_raid; then
+    await "$other" 30 "vg-tool lvchange -aey --accept-stale '$here burnt' vg/root"
+else
+    await "$other" 30 "xen-domctl create web --accept-stale '$here burnt'"
+fi
 comes_back "$other"
 ask xen-domctl copies | grep -q "$here burnt" || fail 'the reason is not recorded'
 "$LAB" join "$here" eth1
 boots "$here"
-await "$other" 60 'dmesg | grep -q "has run alone"'
-are_current "$(half "$other")" || fail 'the halves were joined'
-# vg-keeper may be at work on the domain.
-await "$other" 30 "xen-domctl heal web --overwrite $(half "$here")"
+if ! is_raid; then
+    await "$other" 60 'dmesg | grep -q "has run alone"'
+    are_current "$(half "$other")" || fail 'the halves were joined'
+    # vg-keeper may be at work on the domain.
+    await "$other" 30 "xen-domctl heal web --overwrite $(half "$here")"
+fi
