@@ -65,6 +65,7 @@ impl Leg {
             self.copy.fill = None;
         }
         self.rebuild &= !current;
+        self.rests &= !current;
     }
 }
 
@@ -131,7 +132,6 @@ impl Mirror {
             leg.mark(place == index, now, &format!("--accept-stale: {reason}"));
             leg.rebuild = place != index;
         }
-        next.legs[index].rests = false;
         next.log_is_old = true;
         next
     }

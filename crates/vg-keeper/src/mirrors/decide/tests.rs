@@ -130,12 +130,12 @@ fn the_volume_stands_still_until_a_dropped_leg_is_recorded() {
 #[test]
 fn a_leg_that_was_just_filled_takes_over_from_one_that_the_kernel_drops() {
     let mut case = Case::new();
-    case.mirror.legs[1].copy.current = false;
+    (case.mirror.legs[1].copy.current, case.mirror.legs[1].rests) = (false, true);
     case.set("a", Health::Dead);
     case.set("b", Health::Filling(0));
     case.fail("b");
     assert_eq!(case.steps(), ["goes on without a: its disk failed", "let go a a-meta"]);
-    assert!(case.mirror.legs[1].copy.current);
+    assert!(case.mirror.legs[1].copy.current && !case.mirror.legs[1].rests);
 }
 
 #[test]
