@@ -33,3 +33,11 @@ fails 1 "$scripts/volumes"
 equal 'what is left' "$(cat "$tmp/out")" 'the active volume vg/web'
 echo "  wz--n- -wi-a----- vg web $group" >"$tmp/vg-tool.says"
 fails 0 "$scripts/volumes"
+
+echo "nor does the package's guard"
+sed 's/@SCRIPT@/prerm/; s|/run/xen-domctl|'"$tmp/run"'|' "${scripts%/*}/system/maintainer-script" >"$tmp/prerm"
+for statuses in 1:0 0:1 127:1; do
+    printf '#!/bin/sh\nexit %s\n' "${statuses%:*}" >"$tmp/bin/pidof"
+    chmod +x "$tmp/bin/pidof"
+    fails "${statuses#*:}" sh "$tmp/prerm" remove
+done

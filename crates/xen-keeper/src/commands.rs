@@ -67,22 +67,26 @@ impl Domctl {
     }
 }
 
-/// Runs `xen-domctl` to its end, and logs what it writes. The reason for a failure is in its last line.
+/// Runs `xen-domctl` to its end, and logs what it writes. The reason for a failure is in its last line. If xl
+/// could not build the domain, that line has only xl's exit status, and xl's first error has the cause.
 fn run(mut command: Command) -> Outcome {
     let mut group = match Group::start(command.stdout(Stdio::null()).stderr(Stdio::piped())) {
         Ok(group) => group,
         Err(error) => return Outcome::Refused(format!("{}: {error}", command.get_program().display())),
     };
-    let mut why = String::new();
+    let (mut why, mut cause) = (String::new(), None);
     if let Some(stderr) = group.leader.stderr.take() {
         each_line(stderr, |line| {
             log(format_args!("{line}"));
             line.strip_prefix("xen-domctl: ").unwrap_or(line).clone_into(&mut why);
+            if cause.is_none() {
+                cause = why.split_once("libxl: error: ").map(|(_, cause)| format!(": {cause}"));
+            }
         });
     }
     match group.leader.wait() {
         Ok(status) if status.success() => Outcome::Done,
-        Ok(status) if status.code() == Some(NOT_BUILT.into()) => Outcome::Failed(why),
+        Ok(status) if status.code() == Some(NOT_BUILT.into()) => Outcome::Failed(why + &cause.unwrap_or_default()),
         // Something that the start needs is missing, such as a disk or the majority. The domain is not to blame.
         Ok(status) if why.is_empty() => Outcome::Refused(status.to_string()),
         Ok(_) => Outcome::Refused(why),
@@ -107,6 +111,11 @@ mod tests {
             assert_eq!(sh(&format!("{says} exit {status}")), Outcome::Refused("web: is on n3".into()));
         }
         assert_eq!(sh(&format!("{says} exit 3")), Outcome::Failed("web: is on n3".into()));
+        let xl = "for error in 'no kernel' 'no domain'; do echo xen-domctl: xl: libxl: error: $error >&2; done;";
+        assert_eq!(
+            sh(&format!("{xl} echo web: xl create >&2; exit 3")),
+            Outcome::Failed("web: xl create: no kernel".into())
+        );
         assert_eq!(sh("kill -9 $$"), Outcome::Refused("signal: 9 (SIGKILL)".into()));
     }
 }
