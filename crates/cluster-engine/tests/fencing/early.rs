@@ -131,13 +131,20 @@ fn who_waits_for_a_lease_waits_no_longer_than_it_said() {
 
 #[test]
 fn a_host_that_says_quorate_grants_its_first_lock() {
-    let mut cluster = Cluster::new(2, watchdog);
-    cluster.start(3);
-    let is_quorate = |cluster: &mut Cluster| matches!(cluster.call(3, 99, Request::Status), Ok(Value::Status(status)) if status.quorate);
-    let joined = (0..500).any(|_| {
-        cluster.pass(10);
-        is_quorate(&mut cluster)
-    });
-    assert!(joined);
-    cluster.call(3, 1, waits(0)).unwrap();
+    // The moment of its start decides whether a ping is answered between the host's join and its first call.
+    let has_waited = |later: &u64| {
+        let mut cluster = Cluster::new(2, watchdog);
+        cluster.slow.extend([1, 2, 3].map(|node| (node, 10)));
+        cluster.pass(*later);
+        cluster.start(3);
+        let is_quorate = (0..500).any(|_| {
+            cluster.pass(10);
+            matches!(cluster.call(3, 99, Request::Status), Ok(Value::Status(status)) if status.quorate)
+        });
+        assert!(is_quorate);
+        let asked = cluster.now;
+        cluster.call(3, 1, waits(0)).unwrap();
+        cluster.hosts[&3].orders[0].0 > asked
+    };
+    assert!((0..300).step_by(30).filter(has_waited).count() > 0, "each had its lease already");
 }
