@@ -113,7 +113,7 @@ on "$ran" "xen-domctl destroy $domain"
 
 # Every record that was acknowledged, on either half, its journal replayed as after a power cut.
 for half in m0 m1; do
-    on "$ran" "vg-tool lvchange -aey vg/$half && mkdir -p /run/half && mount /dev/vg/$half /run/half && records check /run/half/var/records --upto $acknowledged && umount /run/half && vg-tool lvchange -an vg/$half"
+    on "$ran" "vg-tool lvchange -aey vg/$half && blockdev --setrw /dev/vg/$half && mkdir -p /run/half && mount /dev/vg/$half /run/half && records check /run/half/var/records --upto $acknowledged && umount /run/half && vg-tool lvchange -an vg/$half"
 done
 # By now xl would have started the guest again, two seconds after its reboot.
 equal 'domains left' "$(lists "$ran")" ''

@@ -219,5 +219,5 @@ acknowledged=$(last node2 "$web")
 types node2 "xm destroy $web"
 equal 'boots' "$({ on node1 'cat /var/log/xen/console/guest-*' && on node2 'cat /var/log/xen/console/guest-*'; } | grep -ac 'runs Debian')" 1
 types node2 "for half in /dev/vg/${web}_mirror0 /dev/vg/${web}_mirror1; do
-    lvchange -aey \$half && mount -t ext4 \$half /mnt && records check /mnt/var/records --upto $acknowledged && umount /mnt || exit; done"
+    lvchange -aey \$half && blockdev --setrw \$half && mount -t ext4 \$half /mnt && records check /mnt/var/records --upto $acknowledged && umount /mnt || exit; done"
 step 'none is left'

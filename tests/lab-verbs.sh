@@ -76,5 +76,5 @@ on node2 'grep "xl does not watch it any more" /var/log/xen/xend.log'
 writes node2 www
 on node2 "xm network-detach www $card && xm shutdown www"
 on node2 "vg-tool vgchange -aey vg && for half in m0 m1; do
-    mount -t ext4 -o ro /dev/vg/\$half /mnt && records check /mnt/var/records --upto $(last node2 www) && umount /mnt || exit
+    blockdev --setrw /dev/vg/\$half && mount -t ext4 -o ro /dev/vg/\$half /mnt && records check /mnt/var/records --upto $(last node2 www) && umount /mnt || exit
 done"

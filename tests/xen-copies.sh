@@ -126,3 +126,42 @@ equal 'volumes on the source' "$(volumes a)" ''
 gates b "$m0 vg/spare"
 move b a
 gates a "$m0 vg/spare"
+
+echo 'a mirror without its superblocks, or with other modes, starts only after a person has given it up'
+at a xen-domctl destroy web
+for half in "$m0" "$m1"; do truncate -s +4M "$tmp/vg/data-${half#vg/}" && dd if=/dev/zero of="$tmp/vg/data-${half#vg/}" count=1 conv=notrunc status=none; done
+fails 1 at a xen-domctl create web
+says "is on $m0, and no md superblock is found there"
+cp "$tmp/web.cfg" "$tmp/whole.cfg"
+guest web '' "phy:/dev/$m0,xvda,w!" "phy:/dev/$m1,xvdb,w!"
+fails 1 at a xen-domctl create "$tmp/web.cfg"
+says 'must be a clustered volume with the mode w'
+at a xen-domctl unenroll web
+at a xen-domctl copies --forget web
+at a xen-domctl create "$tmp/whole.cfg"
+at a xen-domctl destroy web
+
+echo 'copies are recorded before the first start, and an old one stays old under another name'
+data "$m0" 1.2-0
+data "$m1" 1.2-1
+at a xen-domctl copies --record "$tmp/whole.cfg"
+record '.copies[0].current = false'
+guest www '' "phy:/dev/$m0,xvda,w"
+fails 1 at a xen-domctl create "$tmp/www.cfg"
+says "$m0 is one copy in the mirror of web"
+guest www '' "phy:/dev/$m0,xvda,w" "phy:/dev/$m1,xvdb,w"
+at a xen-domctl create "$tmp/www.cfg" 2>"$tmp/err"
+says "starts without $m0"
+at a xen-domctl destroy www
+
+echo 'a half that was removed, or that the file does not name, leaves a degraded mirror'
+: >"$tmp/vg/removed-${m0#vg/}"
+at a xen-domctl create "$tmp/www.cfg" 2>"$tmp/err"
+says "starts without $m0: its volume was removed"
+at a xen-domctl destroy www
+guest www '' "phy:/dev/$m1,xvdb,w"
+at a xen-domctl create "$tmp/www.cfg"
+at a xen-domctl enroll --best-effort "$tmp/www.cfg"
+at a cluster-stat >"$tmp/out"
+prints "www has a degraded mirror on $m1"
+prints 'www .* 1/2 '

@@ -6,7 +6,7 @@ only_current "$here"
 goes_on
 on "$here" "sed 's|\"phy:/dev/$(half "$other"),[^\"]*\", ||' /run/xen-domctl/web.cfg >/root/plain"
 await "$here" 30 "xen-domctl shutdown web"
-on "$here" "vg-tool lvchange -aey $(half "$here")"
+on "$here" "vg-tool lvchange -aey $(half "$here") && blockdev --setrw /dev/$(half "$here")"
 for initrd in xenU debian; do
     domain_file "$initrd" | grep '^ramdisk\|^memory' | on "$here" 'sed -i "/^ramdisk/d; /^memory/d" /root/plain; cat >>/root/plain'
     mark

@@ -120,6 +120,9 @@ install_domain() {
     on_failure remove_link "$domain_file" "$domain_file.$$"
     ln "$domain_file.$$" "$domain_file"
     sync /etc/xen
+    # From now on vg-tool guards the halves. Without vg-keeper nothing is recorded, and a start would not do that either.
+    on_failure forget_copies "$name"
+    xen-domctl copies --record "$domain_file" 2>"$work/said" || [ $? = 1 ] || say "$(cat "$work/said")"
 }
 
 # keep_domain: the last step.

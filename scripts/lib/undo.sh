@@ -82,3 +82,6 @@ unenroll() { xen-domctl unenroll "$1" || [ $? = 1 ]; }
 
 # remove_link LINK FILE: only if it is a link to that file, and not what somebody else has put there.
 remove_link() { [ "$(stat -c %i "$1" 2>/dev/null)" != "$(stat -c %i "$2")" ] || rm "$1"; }
+
+# forget_copies DOMAIN. Exit status 1 means that it has no record.
+forget_copies() { xen-domctl copies --forget "$1" || [ $? = 1 ]; }

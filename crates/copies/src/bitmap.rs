@@ -2,8 +2,8 @@
 //! some seconds after all members have the same data there. All numbers are little endian.
 //!
 //! ```text
-//!   0  magic, version        48  flags                   256  the bits, the lowest one of each byte first
-//!  24  events                52  bytes of a chunk
+//!   0  magic, version        48  flags                    60  how many writes may be behind
+//!  24  events                52  bytes of a chunk        256  the bits, the lowest one of each byte first
 //! ```
 
 use std::io;
@@ -33,6 +33,12 @@ pub enum Stretch {
     Clean(u64),
     /// They may differ up to this byte.
     Dirty(u64),
+}
+
+/// Whether the bitmap at `place` lets md report writes as done that write-mostly members do not have yet.
+pub(crate) fn has_write_behind(volume: &impl Medium, place: u64) -> io::Result<bool> {
+    let header = volume.read(place, HEADER)?;
+    Ok(u32_at(&header, 0) == Some(MAGIC) && u32_at(&header, 60).is_some_and(|writes| writes > 0))
 }
 
 impl Bitmap {

@@ -30,10 +30,13 @@ mod replaced;
 pub mod start;
 pub mod superblock;
 
+/// xen-domctl sets this variable for vg-tool. Without it, a copy in a guest's mirror is activated read-only.
+pub const FOR_DOMAIN: &str = "VG_TOOL_FOR_DOMAIN";
+
 pub use comparison::{Compared, Comparison};
 pub use fill::Fill;
 pub use keeper::{Keeper, grown};
 pub use medium::Medium;
-pub use record::{Copy, Entry, Last, PREFIX, Record, Single, entries, key, with_legs};
+pub use record::{Copy, Entry, Last, PREFIX, Record, Single, entries, key, owner, with_legs};
 pub use replaced::REPLACED;
 pub use superblock::Superblock;

@@ -1,6 +1,6 @@
 //! The cluster's record of a domain's copies: the key `xen/copies/NAME`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use nines_proto::ctl::{Client, ClientError, KeyEntry};
 use serde::{Deserialize, Serialize};
@@ -26,6 +26,9 @@ pub struct Record {
     /// The domain's other clustered volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub singles: Vec<Single>,
+    /// How many members of a mirror were not among the domain's disks at its start, by the name of a volume that was.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub absent: BTreeMap<String, u32>,
     /// Fields that only later versions know. They are written back unchanged.
     #[serde(flatten)]
     pub other: Map<String, serde_json::Value>,
@@ -70,12 +73,22 @@ pub struct Copy {
     /// maps the former disk.
     #[serde(default, skip_serializing_if = "is_false")]
     pub replaced: bool,
+    /// md's bitmap does not know all differences between this old copy and the current ones. So the guest must not
+    /// have it until it is made a spare, and what only this copy has is given up.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub overwrite: bool,
+    /// vg-keeper finds no superblock on the copy, so the domain could not start from it.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub blank: bool,
     /// When this old copy was attached to the guest again, in seconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attached: Option<u64>,
     /// How far the guest has filled this old copy. `None`: it is not filling the copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fill: Option<Fill>,
+    /// The highest progress since the copy was attached. A guest can make `fill` go back and forth.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub furthest: Option<Fill>,
     /// Whether the guest soon began to fill this copy when it was last attached again. `None`: that has never happened.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken_back: Option<bool>,
@@ -177,11 +190,30 @@ impl Record {
         self.with(id, true, now, "")
     }
 
+    /// The new record when somebody is about to change the copy `id` alone: it is the only current one of its array.
+    #[must_use]
+    pub fn with_only(&self, id: &str, now: u64, why: &str) -> Self {
+        let array = self.copy(id).map(|copy| &copy.array);
+        let others = self.copies.iter().filter(|copy| Some(&copy.array) == array && copy.id != id);
+        others.fold(self.with_whole(id, now), |record, other| record.with_spoiled(&other.id, now, why))
+    }
+
+    /// The new record when the copy `id` is old, and has to be overwritten as a whole.
+    #[must_use]
+    pub fn with_spoiled(&self, id: &str, now: u64, why: &str) -> Self {
+        let mut record = self.with(id, false, now, why);
+        for copy in record.copies.iter_mut().filter(|copy| copy.id == id) {
+            (copy.overwrite, copy.resync, copy.was_whole, copy.why) = (true, false, false, why.into());
+        }
+        record
+    }
+
     fn with(&self, id: &str, current: bool, now: u64, why: &str) -> Self {
         let mut record = self.clone();
         for copy in record.copies.iter_mut().filter(|copy| copy.id == id && copy.current != current) {
             (copy.current, copy.resync, copy.since, copy.why) = (current, false, now, why.into());
-            (copy.was_whole, copy.replaced, copy.attached, copy.fill) = (false, false, None, None);
+            (copy.was_whole, copy.replaced, copy.overwrite) = (false, false, false);
+            (copy.attached, copy.fill, copy.furthest) = (None, None, None);
         }
         record
     }
@@ -204,6 +236,14 @@ impl Entry {
     pub fn get(client: &mut Client, domain: &str) -> Result<Option<Self>, String> {
         let (_, entry) = client.get(&key(domain), false).map_err(|error| error.to_string())?;
         entry.map(|entry| Self::read(&entry)).transpose()
+    }
+
+    /// Reads the records of all domains as they are stored, except those that this version cannot read.
+    ///
+    /// # Errors
+    /// The cluster has no majority.
+    pub fn all(client: &mut Client) -> Result<Vec<Self>, ClientError> {
+        Ok(client.keys(PREFIX, false)?.1.iter().filter_map(|entry| Self::read(entry).ok()).collect())
     }
 
     /// An empty record for a domain that has none yet.
@@ -233,6 +273,13 @@ impl Entry {
         self.record = record;
         Ok(())
     }
+}
+
+/// The record that lists the volume `id` as a copy. A domain that had the volume earlier may list it too. Then the newest
+/// record counts.
+#[must_use]
+pub fn owner<'a>(entries: &'a [Entry], id: &str) -> Option<&'a Entry> {
+    entries.iter().filter(|entry| entry.record.copy(id).is_some()).max_by_key(|entry| entry.revision)
 }
 
 /// Reads all records, as [`with_legs`] does. Returns also a message for each record that cannot be read.
@@ -281,6 +328,24 @@ mod tests {
         assert_eq!(record.without("c", 9, ""), Err(Last));
         assert_eq!(alone.without("a", 10, "again").unwrap(), alone, "the first reason stays");
         assert!(alone.with_whole("a", 11).without("b", 12, "").is_ok());
+    }
+
+    #[test]
+    fn a_copy_that_changes_alone_has_the_others_of_its_array_overwritten() {
+        let record = Record { copies: vec![copy("a", "1"), copy("b", "1"), copy("c", "2")], ..Record::default() };
+        let told =
+            |record: &Record| record.copies.iter().map(|copy| (copy.current, copy.overwrite)).collect::<Vec<_>>();
+        let alone = record.with_only("a", 9, "");
+        assert_eq!(told(&alone), [(true, false), (false, true), (true, false)]);
+        assert_eq!(told(&alone.with_only("b", 10, "")), [(false, true), (true, false), (true, false)]);
+    }
+
+    #[test]
+    fn the_fields_of_a_degraded_mirror_keep_their_names() {
+        let text = r#"{"generation":3,"copies":[{"volume":"vg/a","id":"a","array":"1","current":false,"overwrite":true,"blank":true,"furthest":{"percent":5,"noted":2,"began":1,"from":0},"disk":"","since":0,"why":""}],"absent":{"vg/a":1}}"#;
+        let record: Record = serde_json::from_str(text).unwrap();
+        assert!(record.other.is_empty() && record.copies[0].other.is_empty());
+        assert_eq!(serde_json::to_string(&record).unwrap(), text);
     }
 
     #[test]

@@ -1,9 +1,12 @@
 //! Which copies a domain may start from.
 //!
 //! A copy counts as current if the record says so, and no other copy says that it has failed. At a domain's
-//! first start there is no record. Then all copies must be there.
+//! first start there is no record. Then all copies must be there. A recorded copy stays one when its superblock is gone:
+//! only a person dissolves a mirror, by deleting the record.
 
-use std::collections::BTreeSet;
+mod choice;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::record::{Copy, Record};
 use crate::superblock::Superblock;
@@ -35,6 +38,8 @@ pub struct Start {
     pub copies: Vec<Copy>,
     /// Volumes that the domain starts without, by id, and why.
     pub without: Vec<(String, String)>,
+    /// See [`Record::absent`].
+    pub absent: BTreeMap<String, u32>,
 }
 
 /// Why a domain cannot start.
@@ -46,6 +51,10 @@ pub enum Refusal {
     OnlyOld { volumes: Vec<String>, why: String },
     #[error("{} has not got all data yet", volumes.join(" and "))]
     Unfinished { volumes: Vec<String> },
+    #[error("the newest copy of its data is on {}, and no md superblock is found there", volumes.join(" and "))]
+    Blank { volumes: Vec<String> },
+    #[error("{} may lack the guest's last writes, because its mirror uses write-behind", volumes.join(" and "))]
+    Lagging { volumes: Vec<String> },
     #[error("{} have both run alone, and each has writes that the other lacks", volumes.join(" and "))]
     Parted { volumes: Vec<String> },
     #[error("the record calls {newer} old, but the guest has gone on with it and without {recorded}")]
@@ -79,11 +88,18 @@ pub fn choose(record: Option<&Record>, volumes: &[Volume], stale: Option<&str>, 
         let copies: Vec<_> =
             volumes.iter().filter(|volume| self::array(record, volumes, volume).as_ref() == Some(&array)).collect();
         let known = record.is_some_and(|record| record.copies.iter().any(|copy| copy.array == array));
+        let count = u32::try_from(copies.len()).unwrap_or(u32::MAX);
+        let members = copies.iter().filter_map(|volume| Some((member(volume)?, &volume.name)));
+        if let Some((newest, name)) = members.max_by_key(|(member, _)| member.events)
+            && newest.members > count
+        {
+            start.absent.insert(name.clone(), newest.members - count);
+        }
         // The array's other members are not among the domain's volumes, so nothing can be said about them.
         if copies.len() < 2 && !known {
             continue;
         }
-        choose_in(&mut start, record, &array, &copies, stale, now)?;
+        choice::choose_in(&mut start, record, &array, &copies, stale, now)?;
     }
     // Even a person's word cannot start a domain without any volume.
     if !volumes.is_empty() && volumes.iter().all(|volume| start.without.iter().any(|(id, _)| *id == volume.id)) {
@@ -93,8 +109,8 @@ pub fn choose(record: Option<&Record>, volumes: &[Volume], stale: Option<&str>, 
     Ok(start)
 }
 
-/// The array that a volume belongs to. What the volume itself says counts more than the record, because somebody may
-/// have made a new array on it since.
+/// The array that a volume belongs to. What several volumes say counts more than the record, because somebody may have
+/// made a new array on them since. A new volume with the name of a copy that is gone takes the place of that copy.
 ///
 /// Volumes with several arrays go by the name of one of them. The recorded name stays when the guest adds an array.
 #[must_use]
@@ -113,101 +129,20 @@ pub fn array(record: Option<&Record>, volumes: &[Volume], volume: &Volume) -> Op
             let is_outside = |other: &Volume| record.is_none_or(|record| record.copy(&other.id).is_none());
             let mut outside = volumes.iter().filter(|other| is_outside(other)).filter_map(member);
             let recorded = recorded.filter(|_| are_alike || !outside.any(|other| other.shares_array(own)));
+            let recorded = recorded.or_else(|| place(record?, volumes, volume).filter(|_| related.len() == 1));
             recorded.map(|copy| copy.array.clone()).or_else(|| all.pop_first().filter(|_| are_alike))
         }
-        State::Missing(_) => record?.copy(&volume.id).map(|copy| copy.array.clone()),
-        State::Single => None,
+        State::Missing(_) | State::Single => place(record?, volumes, volume).map(|copy| copy.array.clone()),
     }
 }
 
-/// Chooses among the copies of one array, and adds the result to `start`.
-fn choose_in(
-    start: &mut Start,
-    record: Option<&Record>,
-    array: &str,
-    copies: &[&Volume],
-    stale: Option<&str>,
-    now: u64,
-) -> Result<(), Refusal> {
-    let recorded: Vec<_> = record.iter().flat_map(|record| &record.copies).filter(|copy| copy.array == array).collect();
-    let listed =
-        |volume: &Volume| recorded.is_empty() || recorded.iter().any(|copy| copy.id == volume.id && copy.current);
-    let here = || copies.iter().filter_map(|volume| Some((*volume, member(volume)?)));
-    let candidates: Vec<_> = here().filter(|(volume, _)| listed(volume)).collect();
-    let counts = |member: &Superblock| candidates.iter().all(|(_, other)| other.counts(member));
-    let mut current: Vec<_> =
-        candidates.iter().filter(|(_, member)| !member.is_unfinished() && counts(member)).copied().collect();
-    if current.iter().any(|(_, member)| !member.lacks_data()) {
-        current.retain(|(_, member)| !member.lacks_data());
-    }
-    // A copy that was restored from a backup is in all tables, and only its number of events shows its age.
-    let listed_whole = current.clone();
-    current.retain(|(_, own)| listed_whole.iter().all(|(_, other)| !other.is_ahead_of(own)));
-    // The record may be older than the disks, for instance in a log that was restored.
-    let contradiction = current.iter().find_map(|(volume, own)| {
-        let (newer, _) =
-            here().find(|(_, other)| own.counts(other) && !other.counts(own) && !own.is_ahead_of(other))?;
-        Some(Refusal::Contradicted { recorded: volume.name.clone(), newer: newer.name.clone() })
-    });
-    let mut reason = String::new();
-    if current.is_empty() || contradiction.is_some() {
-        let names = || candidates.iter().map(|(volume, _)| volume.name.clone()).collect();
-        let refusal = match candidates.len() {
-            0 => only_old(&recorded, copies),
-            1 => Refusal::Unfinished { volumes: names() },
-            _ => Refusal::Parted { volumes: names() },
-        };
-        let newest = here().max_by_key(|(_, member)| {
-            (!member.is_unfinished(), member.parts().map(|part| u128::from(part.events)).sum::<u128>())
-        });
-        let (Some(word), Some(newest)) = (stale, newest) else { return Err(contradiction.unwrap_or(refusal)) };
-        current = vec![newest];
-        reason = format!("started from an old copy: {word}");
-    }
-    // If the array is new, or was not shut down cleanly, the guest's md copies its first member over the others. So
-    // only the first member counts as current. md goes on with that if the domain has ended before it was done.
-    current.sort_by_key(|(_, member)| member.role());
-    let (first, source) = current[0];
-    let was_resync = |volume: &Volume| recorded.iter().any(|copy| copy.id == volume.id && copy.resync && !copy.current);
-    current.extend(here().filter(|(volume, own)| volume.id != first.id && was_resync(volume) && own.equals(source)));
-    let is_clean = current.iter().all(|(_, member)| member.is_all_clean());
-    let filled = if is_clean { Vec::new() } else { current.split_off(1) };
-    for volume in copies {
-        let is_current = current.iter().any(|(chosen, _)| chosen.id == volume.id);
-        let old = record.and_then(|record| record.copy(&volume.id));
-        let mut copy = old.cloned().unwrap_or_default();
-        let changed = old.is_none_or(|old| old.current != is_current || old.resync);
-        (copy.volume, copy.id, copy.array) = (volume.name.clone(), volume.id.clone(), array.to_owned());
-        (copy.current, copy.disk) = (is_current, volume.disk.clone());
-        (copy.attached, copy.fill) = (None, None);
-        copy.replaced &= !is_current;
-        copy.resync = filled.iter().any(|(filled, _)| filled.id == volume.id);
-        copy.was_whole = copy.resync && old.is_some_and(|old| old.array == array && (old.current || old.was_whole));
-        let why = match &volume.state {
-            _ if is_current => reason.clone(),
-            _ if copy.resync => "the guest may still be filling it".to_owned(),
-            State::Missing(why) => why.clone(),
-            _ => "it has missed writes".to_owned(),
-        };
-        if !is_current && !copy.resync {
-            start.without.push((volume.id.clone(), why.clone()));
-        }
-        if changed || !reason.is_empty() {
-            (copy.since, copy.why) = (now, why);
-        }
-        start.copies.push(copy);
-    }
-    Ok(())
-}
-
-fn only_old(recorded: &[&Copy], copies: &[&Volume]) -> Refusal {
-    let newest: Vec<_> = recorded.iter().filter(|copy| copy.current).collect();
-    let why = newest.iter().find_map(|copy| match copies.iter().find(|volume| volume.id == copy.id) {
-        Some(Volume { state: State::Missing(why), .. }) => Some(why.clone()),
-        _ => None,
-    });
-    let why = why.unwrap_or_else(|| "it is not among the domain's disks".into());
-    Refusal::OnlyOld { volumes: newest.iter().map(|copy| copy.volume.clone()).collect(), why }
+/// The volume's copy in the record, or the copy that it replaces.
+fn place<'a>(record: &'a Record, volumes: &[Volume], volume: &Volume) -> Option<&'a Copy> {
+    let is_there = |copy: &Copy| volumes.iter().any(|volume| volume.id == copy.id);
+    // If all volumes are new, the record is that of a deleted domain.
+    let has_partner = |copy: &Copy| record.copies.iter().any(|other| other.array == copy.array && is_there(other));
+    let is_replaced = |copy: &&Copy| copy.volume == volume.name && !is_there(copy) && has_partner(copy);
+    record.copy(&volume.id).or_else(|| record.copies.iter().find(is_replaced))
 }
 
 fn member(volume: &Volume) -> Option<&Superblock> {

@@ -12,6 +12,8 @@ use pausing::{could_boot_alone, pauses};
 
 /// The reason in the record for a copy that the guest has stopped using by itself.
 const DROPPED: &str = "the guest has dropped it";
+/// The reason in the record for a copy whose superblock has gone while the guest used it.
+const BLANK: &str = "it has no md superblock";
 
 /// A gate, and what the copy behind it says of itself.
 #[derive(Debug, Clone, Default)]
@@ -95,10 +97,12 @@ pub fn decide(situation: &Situation<'_>) -> Vec<Step> {
     }
     // Let go of old copies on a host in maintenance before its disks are switched off. So the guest goes on with its
     // other copies at once, and does not have to wait for a silent disk. Also let go of an old copy that the guest
-    // could boot from.
+    // could boot from, and of one that only a full resync can bring up to date.
     let goes = |id: &str| {
         let old = owner(id).filter(|(_, copy)| !copy.current);
-        old.is_some_and(|(domain, copy)| vacated.contains(&copy.home) || could_boot_alone(gates, domain, copy))
+        old.is_some_and(|(domain, copy)| {
+            vacated.contains(&copy.home) || copy.overwrite || could_boot_alone(gates, domain, copy)
+        })
     };
     let passing = gates.iter().filter(|(_, seen)| seen.gate.holds && !seen.gate.failed);
     steps.extend(passing.filter(|(id, _)| goes(id)).map(|(id, _)| Step::LetGo { id: id.clone() }));
@@ -107,14 +111,14 @@ pub fn decide(situation: &Situation<'_>) -> Vec<Step> {
         steps.push(Step::Revive { ids });
     }
     if *quorate {
-        let has_room = filling::has_room(situation);
+        let busy = filling::busy(situation);
         for domain in *domains {
             let changed = change(situation, domain);
             let is_old = |copy: &Copy| !vacated.contains(&copy.home) && is_away(gates, domain, copy);
             let has_old = || domain.entry.record.copies.iter().any(is_old);
             if let Some((record, why)) = changed {
                 steps.push(Step::Record { domain: domain.entry.domain.clone(), record, why });
-            } else if has_room && has_old() {
+            } else if filling::has_room(&busy, domain) && has_old() {
                 steps.push(Step::Heal { domain: domain.entry.domain.clone() });
             }
         }
@@ -142,6 +146,10 @@ fn change(situation: &Situation<'_>, domain: &Domain) -> Option<(Record, String)
                 "its disk failed"
             } else if is_lost(gates, domain, copy) || superblock(gates, copy).is_none() && has_dropped(copy) {
                 DROPPED
+            } else if seen.is_blank {
+                BLANK
+            } else if superblock(gates, copy).is_some_and(Superblock::lags) {
+                "the guest uses write-behind for it"
             } else if vacated.contains(&copy.home) {
                 "its host is in maintenance"
             } else {
@@ -150,6 +158,8 @@ fn change(situation: &Situation<'_>, domain: &Domain) -> Option<(Record, String)
             if has_working_partner(gates, domain, copy)
                 && let Ok(record) = record.without(&copy.id, *now, why)
             {
+                // md writes its superblock there again from memory, and the copy would look whole.
+                let record = if why == BLANK { record.with_spoiled(&copy.id, *now, why) } else { record };
                 return Some((record, format!("goes on without {volume}: {why}")));
             }
         } else if !vacated.contains(&copy.home) && filling::is_done(situation, domain, copy) {
@@ -178,6 +188,13 @@ fn change(situation: &Situation<'_>, domain: &Domain) -> Option<(Record, String)
     now.copies = record.copies.iter().map(|copy| filling::follow(situation, domain, copy)).collect();
     let changed = now.copies.iter().find(|copy| !record.copies.contains(copy))?;
     let idle = if changed.attached.is_some() { "attached" } else { "not being filled" };
+    let idle = if changed.blank {
+        "without a superblock"
+    } else if changed.current {
+        "a member again"
+    } else {
+        idle
+    };
     let why = format!("{} is {}", changed.volume, changed.progress().unwrap_or_else(|| idle.into()));
     Some((now, why))
 }
@@ -229,7 +246,7 @@ fn is_lost(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool
 /// Whether the superblocks of this copy and of all current ones say that this copy has all data.
 fn is_whole(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
     let holds = gates.get(&copy.id).is_some_and(|seen| seen.gate.holds);
-    let Some(own) = superblock(gates, copy).filter(|_| holds) else { return false };
+    let Some(own) = superblock(gates, copy).filter(|own| holds && !own.lags() && !copy.overwrite) else { return false };
     let partners: Vec<_> = domain.entry.record.partners(copy).collect();
     let equals = |partner: &Superblock| partner.equals(own);
     !partners.is_empty() && partners.iter().all(|partner| superblock(gates, partner).is_some_and(equals))

@@ -166,6 +166,8 @@ impl Keeper {
             }
             Step::Record { .. } | Step::LetGo { .. } | Step::Pause { .. } | Step::Resume { .. } => true,
         });
+        // Only the first domain is healed, and a guest can make that take long. So it is the one that has waited longest.
+        steps.sort_by_key(|step| if let Step::Heal { domain } = step { Some(self.tried.get(domain)) } else { None });
         steps
     }
 

@@ -13,6 +13,8 @@ use nines_sys::blk::Disk;
 const PAUSE: Duration = Duration::from_secs(1);
 /// A superblock that was read longer ago does not count.
 const FRESH: Duration = Duration::from_secs(3);
+/// A copy counts as blank after this many looks in a row. One look can fall on the moment when md writes its superblock.
+const BLANK: u32 = 3;
 
 /// The last successful look, and the superblock that it has found.
 type Latest = Mutex<Option<(Instant, Option<Superblock>)>>;
@@ -43,11 +45,14 @@ impl Reader {
 }
 
 fn look(path: &Path, place: &Weak<Latest>) {
+    let mut blank = 0;
     loop {
         // The device is opened for each look, because lvchange needs it to be closed in between.
         let read = Disk::open(path, false, false).and_then(|disk| Superblock::of(&disk));
         let Some(latest) = place.upgrade() else { return };
-        *latest.lock().unwrap_or_else(PoisonError::into_inner) = read.ok().map(|found| (Instant::now(), found));
+        blank = if matches!(read, Ok(None)) { BLANK.min(blank + 1) } else { 0 };
+        let found = read.ok().filter(|found| found.is_some() || blank == BLANK);
+        *latest.lock().unwrap_or_else(PoisonError::into_inner) = found.map(|found| (Instant::now(), found));
         drop(latest);
         thread::sleep(PAUSE);
     }

@@ -23,6 +23,7 @@ use crate::active::FirstActivation;
 use crate::commit::Writer;
 use crate::each::each;
 use crate::groups::World;
+use crate::halves;
 use crate::lock::{Cluster, Kind};
 use crate::mirror::record;
 use crate::opened::{Opened, Purpose};
@@ -89,7 +90,8 @@ fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
         apart::check(session, &opened.vg(), vg)?;
     }
     if session.is_test {
-        return Ok(());
+        let (Change::Write(vg), old) = (&change, opened.vg()) else { return Ok(()) };
+        return halves::prepare(session, opened.cluster.as_mut(), &opened.world, &old, vg);
     }
     match change {
         Change::Nothing => Ok(()),
@@ -116,7 +118,9 @@ fn commit(session: &Session, opened: &mut Opened, mut vg: Vg) -> Result<()> {
         return Err(Stop::failed(format_args!("{}: physical volume {} not found", pv.device, pv.id)));
     }
     opened.archive(session)?;
-    record::prepare(&opened.vg(), &vg)?;
+    let old = opened.vg();
+    halves::prepare(session, opened.cluster.as_mut(), &opened.world, &old, &vg)?;
+    record::prepare(&old, &vg)?;
     let pools = restack::prepare(session, opened, &vg).and_then(|pools| {
         write(session, &opened.world, &mut vg, opened.cluster.as_ref())?;
         Ok(pools)
@@ -179,12 +183,15 @@ fn reactivate(session: &Session, opened: &mut Opened, vg: Vg, active: &[Lv]) -> 
 
 fn remove(session: &Session, opened: &mut Opened) -> Result<()> {
     opened.archive(session)?;
+    let old = opened.vg();
+    let empty = Vg { lvs: Vec::new(), ..Vg::clone(&old) };
+    halves::prepare(session, opened.cluster.as_mut(), &opened.world, &old, &empty)?;
     // These disks go first: if the group were gone and their old metadata not, that would be the group.
     let outdated = opened.world.unowned(&opened.group().outdated);
     Writer::open(&opened.world, &outdated)?.remove(&opened.vg().name, opened.cluster.as_ref())?;
     let pvs: Vec<usize> = opened.group().devices.iter().flatten().copied().collect();
     Writer::open(&opened.world, &pvs)?.remove(&opened.vg().name, opened.cluster.as_ref())?;
-    record::forget(&opened.vg(), &Vg { lvs: Vec::new(), ..Vg::clone(&opened.vg()) });
+    record::forget(&old, &empty);
     backup::forget(&session.conf, &opened.vg());
     Ok(())
 }

@@ -27,6 +27,7 @@
 //!   backup         keep a copy of the new metadata
 //! create         lvcreate: linear volumes, snapshots, thin pools and their volumes
 //! copy           clone: the data, with `progress` on a terminal
+//! halves         copies in a guest's mirror: what changes one alone is recorded first, or refused
 //! merge          lvconvert: a snapshot into its origin
 //! resize         lvextend, lvreduce and lvresize
 //! restore        earlier metadata in place of what is on the disks
@@ -51,6 +52,7 @@ mod dev;
 mod display;
 mod each;
 mod groups;
+mod halves;
 mod help;
 mod host;
 mod inactive;

@@ -10,6 +10,7 @@ use nines_sys::dm::Usage;
 
 use crate::active::{has_expired, is_merging, mappable, usage};
 use crate::change::{Change, change_group};
+use crate::halves::Alone;
 use crate::inactive;
 use crate::lock::resizing;
 use crate::opened::Opened;
@@ -36,7 +37,13 @@ pub fn merge(session: &Session, group: &str, name: &str) -> Result<()> {
         if let (Some(cluster), Some(origin)) = (&mut opened.cluster, origin) {
             cluster.check_unsaved(&vg, &[origin, lv])?;
         }
-        Ok((mark(session, opened, &vg, lv)?, (vg.clone(), lv.clone())))
+        let is_new = !vg.snapshot(lv).is_some_and(|snapshot| snapshot.is_merging);
+        let alone = origin.filter(|_| is_new).map(|origin| Alone::for_merge(opened, origin)).transpose()?.flatten();
+        let change = mark(session, opened, &vg, lv)?;
+        if let Some(alone) = alone {
+            alone.record(session, opened, &format!("{group}/{name} was merged into another copy"))?;
+        }
+        Ok((change, (vg.clone(), lv.clone())))
     })?;
     let Some(snapshot) = vg.snapshot(&store) else {
         session.say.result(format_args!(

@@ -11,7 +11,7 @@ use crate::groups::{Group, World};
 use crate::lock::{Cluster, FileLock, Kind, LvMode};
 use crate::session::{Session, WaitForUdev};
 use crate::stop::{Context, Result, Stop};
-use crate::{archive, claims, limits};
+use crate::{archive, claims, halves, limits};
 
 /// What a command does with the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -273,7 +273,9 @@ impl Opened {
                 .warning(format_args!("{name} is inactive now: volume_list in lvm.conf does not have this name."));
         }
         // The mode counts only for a new lock.
-        Activation { cluster: None, ..self.activation(session)? }.on(lv, LvMode::Exclusive)
+        let on =
+            |opened: &mut Self| Activation { cluster: None, ..opened.activation(session)? }.on(lv, LvMode::Exclusive);
+        halves::activate(session, self, lv, LvMode::Exclusive, on)
     }
 
     /// Gives back the cluster locks of volumes that were deactivated for a change. A volume that is

@@ -6,6 +6,7 @@ use lvm2_format::Vg;
 use nines_proto::ctl::Mode;
 
 use crate::groups::{Group, World};
+use crate::halves;
 use crate::inactive;
 use crate::lock::{Cluster, Kind};
 use crate::opened::check_known;
@@ -50,6 +51,8 @@ pub fn restore(session: &Session, vg: Vg, is_chosen: bool) -> Result<()> {
                 .then("If it is gone for good, see vgreduce --removemissing."));
             }
             inactive::everywhere(session, cluster.as_mut(), now, &changed_volumes(now, &vg))?;
+            halves::check_places(cluster.as_mut(), &world, now, &vg)?;
+            halves::prepare(session, cluster.as_mut(), &world, now, &vg)?;
         }
         None => {
             // The group may have joined the cluster after the file was written.

@@ -2,6 +2,7 @@
 
 use lvm2_format::{Lv, Vg};
 
+use crate::halves;
 use crate::limits;
 use crate::lock::{LvMode, resizing};
 use crate::opened::Opened;
@@ -50,7 +51,7 @@ pub fn switch(session: &Session, opened: &mut Opened, lv: &Lv, wanted: Option<Lv
             session.say.warning(format_args!("{name} does not get its persistent device number. Use it by its name."));
         }
     }
-    opened.activation(session)?.on(lv, mode)
+    halves::activate(session, opened, lv, mode, |opened| opened.activation(session)?.on(lv, mode))
 }
 
 fn off(session: &Session, opened: &mut Opened, lv: &Lv) -> Result<()> {

@@ -52,7 +52,10 @@ pub(crate) enum Command {
     /// List the copies of the domains' data, and which ones are current
     Copies {
         domain: Option<String>,
-        /// Remove the record of a deleted domain's copies
+        /// Record the copies of a domain that has not run yet
+        #[arg(long, requires = "domain", conflicts_with_all = ["json", "forget"])]
+        record: bool,
+        /// Remove the record of a domain that is deleted, or has no mirror any more
         #[arg(long, requires = "domain", conflicts_with = "json")]
         forget: bool,
         /// Print one JSON object a line
@@ -62,7 +65,7 @@ pub(crate) enum Command {
     /// Give a running domain its old copies back, so that the guest fills them
     Heal {
         domain: String,
-        /// Give up what only this copy has, because it ran alone
+        /// Give up what only this copy has, and fill all of it
         #[arg(long, value_name = "VG/LV")]
         overwrite: Option<String>,
         /// Ordered by vg-keeper: attach only one copy, and none that the guest has already

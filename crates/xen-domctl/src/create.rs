@@ -190,10 +190,11 @@ impl Started<'_> {
         losses: &Losses,
     ) -> anyhow::Result<()> {
         let stop = context.signals.as_fd();
-        let copies = cluster.copies_of(&domain.name)?;
+        let mut copies = cluster.copies_of(&domain.name)?;
         let denials = copies.as_ref().map(|entry| wait_for_denials(cluster, &entry.record));
         let mut missing = denials.transpose()?.unwrap_or_default();
-        let surveyed = context.vg_tool.survey(domain)?;
+        let recorded = copies.as_ref().map_or(&[][..], |entry| &entry.record.copies);
+        let (surveyed, removed) = context.vg_tool.survey_degraded(domain, recorded)?;
         use_own_names(domain, &surveyed);
         let volumes = uses(domain, &surveyed);
         self.clear_former(context, &domain.name, run, &volumes)?;
@@ -216,6 +217,7 @@ impl Started<'_> {
             Some(Record::of(&domain, volumes))
         };
         cluster.claim(&domain.name, &record, noted)?;
+        mirror::admit(cluster, domain, &surveyed, copies.as_mut())?;
         run.unmark(&domain.name, Mark::Paused)?;
         run.write(&domain.name, &domain.to_xl())?;
         if copies.is_some() {
@@ -230,7 +232,7 @@ impl Started<'_> {
                 &context.vg_tool,
                 cluster,
                 domain,
-                &surveyed,
+                (&surveyed, &removed),
                 &missing,
                 (entry, losses.accept_stale.as_deref()),
             )?;

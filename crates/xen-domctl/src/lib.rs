@@ -127,6 +127,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         Command::List { cluster: false, domains, json } => list::local(&context, &domains, json),
         Command::List { cluster: true, json, .. } => list::cluster(&context, json),
         Command::Copies { domain: Some(domain), forget: true, .. } => mirror::forget(&context, &domain),
+        Command::Copies { domain: Some(domain), record: true, .. } => mirror::record(&context, &domain),
         Command::Copies { domain, json, .. } => mirror::show(&context, domain.as_deref(), json),
         Command::Heal { domain, overwrite, kept } => mirror::heal(&context, &domain, overwrite.as_deref(), kept),
         Command::Shutdown { domain, again, patience } => {

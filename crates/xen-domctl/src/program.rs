@@ -30,19 +30,27 @@ const AFTERMATH: Duration = Duration::from_secs(1);
 pub struct Program {
     path: OsString,
     label: &'static str,
+    /// A variable that is set to 1 for the program.
+    flag: Option<&'static str>,
 }
 
 impl Program {
     /// The program that `$variable` names, else `name` from the PATH.
     #[must_use]
     pub fn from_env(variable: &str, name: &'static str) -> Self {
-        Self { path: std::env::var_os(variable).unwrap_or_else(|| name.into()), label: name }
+        Self { path: std::env::var_os(variable).unwrap_or_else(|| name.into()), label: name, flag: None }
+    }
+
+    /// The same program, with this variable set to 1.
+    #[must_use]
+    pub fn with_flag(self, variable: &'static str) -> Self {
+        Self { flag: Some(variable), ..self }
     }
 
     #[must_use]
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.path);
-        command.args(arguments);
+        command.args(arguments).envs(self.flag.map(|variable| (variable, "1")));
         command
     }
 
@@ -207,7 +215,7 @@ mod tests {
     use super::*;
 
     fn sh() -> Program {
-        Program { path: "sh".into(), label: "sh" }
+        Program { path: "sh".into(), label: "sh", flag: None }
     }
 
     const LONG: Duration = Duration::from_secs(30);
@@ -237,7 +245,7 @@ mod tests {
 
     #[test]
     fn a_missing_program_is_named() {
-        let missing = Program { path: "/nonexistent/xl".into(), label: "xl" };
+        let missing = Program { path: "/nonexistent/xl".into(), label: "xl", flag: None };
         let error = missing.run(&["list"], LONG, None).unwrap_err();
         assert_eq!(format!("{error:#}"), "xl list: /nonexistent/xl: No such file or directory (os error 2)");
     }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
+use copies::Copy;
 use serde::{Deserialize, Serialize};
 
 use crate::disk::{Access, Volume};
@@ -67,6 +68,15 @@ pub struct Surveyed {
     pub on: Listed,
 }
 
+/// A disk of a domain that names a volume that its group lacks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Removed {
+    /// The disk's index in the domain's list.
+    pub disk: usize,
+    /// VG/LV.
+    pub volume: String,
+}
+
 /// vg-tool, or the program that `$VG_TOOL` names.
 #[derive(Debug, Clone)]
 pub struct VgTool {
@@ -76,7 +86,7 @@ pub struct VgTool {
 impl VgTool {
     #[must_use]
     pub fn from_env() -> Self {
-        Self { program: Program::from_env("VG_TOOL", "vg-tool") }
+        Self { program: Program::from_env("VG_TOOL", "vg-tool").with_flag(copies::FOR_DOMAIN) }
     }
 
     /// Finds the domain's disks that are volumes.
@@ -84,15 +94,20 @@ impl VgTool {
     /// # Errors
     /// vg-tool has no answer, or a disk names a volume that its group lacks.
     pub fn survey(&self, domain: &Domain) -> anyhow::Result<Vec<Surveyed>> {
-        let (found, missing) = self.look_up(domain)?;
-        match missing.first() {
-            Some(name) => bail!("{name}: the volume group has no such volume"),
-            None => Ok(found),
+        self.survey_degraded(domain, &[]).map(|(found, _)| found)
+    }
+
+    /// As [`Self::survey`], but the volumes of these copies may have been removed. Returns the disks that name them too.
+    pub fn survey_degraded(&self, domain: &Domain, copies: &[Copy]) -> anyhow::Result<(Vec<Surveyed>, Vec<Removed>)> {
+        let (found, removed) = self.look_up(domain)?;
+        match removed.iter().find(|removed| copies.iter().all(|copy| copy.volume != removed.volume)) {
+            Some(Removed { volume, .. }) => bail!("{volume}: the volume group has no such volume"),
+            None => Ok((found, removed)),
         }
     }
 
-    /// The domain's disks that are volumes, and the names of volumes that their groups lack.
-    fn look_up(&self, domain: &Domain) -> anyhow::Result<(Vec<Surveyed>, Vec<String>)> {
+    /// The domain's disks that are volumes, and those that name volumes that their groups lack.
+    fn look_up(&self, domain: &Domain) -> anyhow::Result<(Vec<Surveyed>, Vec<Removed>)> {
         let paths = domain.disks.iter().enumerate().filter_map(|(disk, entry)| Some((disk, entry.path()?)));
         let candidates: Vec<_> = paths.filter(|(_, path)| paths::may_be_volume(path)).collect();
         if candidates.is_empty() {
@@ -104,7 +119,7 @@ impl VgTool {
             if let Some(row) = paths::volume_at(path, &table) {
                 found.push(Surveyed { disk, on: row.clone() });
             } else {
-                missing.extend(paths::missing_volume(path, &table));
+                missing.extend(paths::missing_volume(path, &table).map(|volume| Removed { disk, volume }));
             }
         }
         Ok((found, missing))

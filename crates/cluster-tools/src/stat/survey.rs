@@ -21,6 +21,8 @@ pub struct Survey {
     pub situation: Situation,
     /// For each domain that has copies, the list of them.
     pub copies: BTreeMap<String, Vec<copies::Copy>>,
+    /// For each domain, the members of its mirrors that it has started without: see [`copies::Record::absent`].
+    pub absent: BTreeMap<String, BTreeMap<String, u32>>,
     /// The last records of the audit log, the newest first.
     pub log: Vec<AuditRecord>,
 }
@@ -49,9 +51,20 @@ impl Survey {
     pub fn of_domains(client: &mut Client, now: u64) -> anyhow::Result<Self> {
         let (status, entries, locks) = client.snapshot(keys::PREFIX)?;
         let situation = Situation::read(&status, &entries, &locks);
-        let copies = copies::with_legs(&entries).0.into_iter().filter(|entry| !entry.record.copies.is_empty());
+        let (records, _) = copies::with_legs(&entries);
+        let absent = records.iter().map(|entry| (entry.domain.clone(), entry.record.absent.clone())).collect();
+        let copies = records.into_iter().filter(|entry| !entry.record.copies.is_empty());
         let copies = copies.map(|entry| (entry.domain, entry.record.copies)).collect();
-        Ok(Self { now, status, fences: Fences::default(), notes: Vec::new(), situation, copies, log: Vec::new() })
+        Ok(Self {
+            now,
+            status,
+            fences: Fences::default(),
+            notes: Vec::new(),
+            situation,
+            copies,
+            absent,
+            log: Vec::new(),
+        })
     }
 
     /// All domains, enrolled or not.
@@ -60,10 +73,11 @@ impl Survey {
         domains.keys().chain(held.keys()).map(String::as_str).collect()
     }
 
-    /// How many copies of the domain are current, and how many there are.
+    /// How many copies of the domain are current, and how many there should be.
     pub fn current(&self, domain: &str) -> Option<(usize, usize)> {
         let copies = self.copies.get(domain)?;
-        Some((copies.iter().filter(|copy| copy.current).count(), copies.len()))
+        let absent: usize = self.absent.get(domain).into_iter().flatten().map(|(_, count)| *count as usize).sum();
+        Some((copies.iter().filter(|copy| copy.current).count(), copies.len() + absent))
     }
 
     /// The old copies of the domains that exist.
@@ -94,6 +108,16 @@ impl Survey {
             for copy in copies.iter().filter(|copy| !copy.current && !copy.resync) {
                 let why = if copy.why.is_empty() { String::new() } else { format!(": {}", copy.why) };
                 let what = format!("{domain} has an old copy, {}, for {}{why}", copy.volume, age(self.now, copy.since));
+                notes.push(Note::new(NoteKind::Domain, what));
+            }
+            for copy in copies.iter().filter(|copy| copy.blank) {
+                let what = format!("{domain} could not start again: {} has no md superblock any more", copy.volume);
+                notes.push(Note::new(NoteKind::Domain, what));
+            }
+        }
+        for (domain, absent) in self.absent.iter().filter(|(domain, _)| self.domains().contains(domain.as_str())) {
+            for (volume, count) in absent {
+                let what = format!("{domain} has a degraded mirror on {volume}: its disks lack {count} of the members");
                 notes.push(Note::new(NoteKind::Domain, what));
             }
         }

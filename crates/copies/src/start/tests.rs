@@ -104,11 +104,12 @@ fn volumes_that_are_no_copies_are_left_alone() {
     let swap = volume("swap", State::Single);
     assert_eq!(choose(None, std::slice::from_ref(&swap), None, 1).unwrap(), Start::default());
     // One member of an array whose other members are elsewhere.
-    assert_eq!(choose(None, &[m0.clone(), swap], None, 1).unwrap(), Start::default());
-    // Somebody has reinstalled the guest without a mirror.
+    let degraded = Start { absent: [("vg/m0".into(), 1)].into(), ..Start::default() };
+    assert_eq!(choose(None, &[m0.clone(), swap], None, 1).unwrap(), degraded);
+    // The record is that of a deleted domain, whose volumes had the same names.
     let record = record(&[m0, m1]);
-    let plain = [volume("m0", State::Single), volume("m1", State::Single)];
-    assert_eq!(choose(Some(&record), &plain, None, 1).unwrap(), Start::default());
+    let new = ["m0", "m1"].map(|name| Volume { id: format!("new {name}"), ..volume(name, State::Single) });
+    assert_eq!(choose(Some(&record), &new, None, 1).unwrap(), Start::default());
     let gone = [volume("m0", State::Single), volume("other", missing())];
     assert!(choose(Some(&record), &gone, None, 1).is_err());
     assert!(choose(None, &[volume("m0", missing())], Some("because"), 1).is_err(), "nothing is left");
@@ -167,4 +168,80 @@ fn a_copy_that_also_mirrors_a_third_volume_is_not_started_without_it() {
     let m1 = volume("m1", State::Member(Superblock { further: vec![added(0)], ..Superblock::sample(1, 7) }));
     let third = volume("third", State::Member(added(1).without(0)));
     assert!(choose(Some(&record), &[m0, m1, third], None, 10).is_err());
+}
+
+/// The copy with this number, after its superblock was changed.
+fn changed(number: u32, change: impl FnOnce(&mut Superblock)) -> Volume {
+    let mut member = Superblock { is_clean: true, ..Superblock::sample(number, 7) };
+    change(&mut member);
+    volume(&format!("m{number}"), State::Member(member))
+}
+
+#[test]
+fn a_mirror_whose_superblocks_are_gone_does_not_start_as_plain_disks() {
+    let record = record(&whole()).without("m1", 9, "").unwrap();
+    let plain = ["m0", "m1"].map(|name| volume(name, State::Single));
+    for word in [None, Some("because")] {
+        let refused = chosen(choose(Some(&record), &plain, word, 10)).unwrap_err();
+        assert_eq!(refused, "the newest copy of its data is on vg/m0, and no md superblock is found there");
+    }
+    let only_old = [plain[0].clone(), whole()[1].clone()];
+    assert!(matches!(choose(Some(&record), &only_old, None, 10), Err(Refusal::Blank { .. })));
+    assert_eq!(chosen(choose(Some(&record), &only_old, Some("because"), 10)).unwrap(), ["m1"]);
+}
+
+#[test]
+fn a_blank_or_new_or_absent_half_leaves_a_degraded_mirror() {
+    let ([m0, _], record) = (whole(), record(&whole()));
+    let blank = volume("m1", State::Single);
+    for half in [Volume { id: "new".into(), ..blank.clone() }, blank] {
+        let start = choose(Some(&record), &[m0.clone(), half.clone()], None, 10).unwrap();
+        assert_eq!((&start.copies[1].id, start.copies[1].why.as_str()), (&half.id, "it has no md superblock"));
+        assert_eq!(chosen(Ok(start)).unwrap(), ["m0"]);
+    }
+    assert_eq!(choose(Some(&record), &[m0], None, 10).unwrap().absent["vg/m0"], 1);
+    // Somebody has copied the disk of another guest onto one half.
+    let foreign = [changed(0, |_| ()), changed(1, |member| member.array = 2)];
+    assert!(choose(Some(&record), &foreign, None, 10).is_err());
+    assert_eq!(chosen(choose(Some(&record.with_only("m1", 9, "")), &foreign, None, 10)).unwrap(), ["m1"]);
+}
+
+#[test]
+fn a_half_that_was_rolled_back_or_cloned_is_overwritten_although_its_events_are_equal() {
+    let record = record(&whole());
+    let at = |number, updated| changed(number, |member| member.updated = updated);
+    let twin = Volume { state: at(0, 5).state, ..at(1, 5) };
+    for (record, volumes, newest) in [
+        (Some(&record), [at(0, 4), at(1, 5)], 1),
+        (None, [at(0, 5), at(1, 4)], 0),
+        (Some(&record), [at(0, 5), twin], 0),
+        // The only current copy was rolled back to a time before the other one became old.
+        (Some(&record.without("m1", 9, "").unwrap()), [at(0, 4), at(1, 5)], 0),
+    ] {
+        let start = choose(record, &volumes, None, 10).unwrap();
+        assert!(start.copies[1 - newest].overwrite && !start.copies[newest].overwrite);
+        assert_eq!(chosen(Ok(start)).unwrap(), [format!("m{newest}")]);
+    }
+    let missed = choose(Some(&record.without("m1", 9, "").unwrap()), &[at(0, 5), at(1, 4)], None, 10).unwrap();
+    assert!(!missed.copies[1].overwrite, "the bitmap knows what it has missed");
+}
+
+#[test]
+fn a_copy_that_is_to_be_overwritten_contradicts_nothing_and_a_spare_never_starts() {
+    let record = record(&whole()).with_only("m0", 9, "");
+    let newer = [changed(0, |_| ()), changed(1, |member| member.roles[0] = 0xfffe)];
+    assert_eq!(chosen(choose(Some(&record), &newer, None, 10)).unwrap(), ["m0"]);
+    let spare = [volume("m0", missing()), changed(1, |member| member.number = 2)];
+    assert!(choose(Some(&record), &spare, Some("because"), 10).is_err());
+}
+
+#[test]
+fn a_half_with_write_behind_does_not_start_after_a_crash() {
+    let record = record(&whole());
+    let lagging = |is_clean| changed(1, |member| (member.has_write_behind, member.is_clean) = (true, is_clean));
+    let failover = |half| chosen(choose(Some(&record), &[volume("m0", missing()), half], None, 10));
+    assert!(failover(lagging(false)).unwrap_err().starts_with("vg/m1 may lack the guest's last writes"));
+    assert_eq!(failover(lagging(true)).unwrap(), ["m1"]);
+    let alone = Superblock { has_write_behind: true, ..Superblock::sample(1, 7).without(0) };
+    assert_eq!(failover(volume("m1", State::Member(alone))).unwrap(), ["m1"]);
 }

@@ -7,13 +7,13 @@ use nines_sys::blk::Disk;
 
 use super::{LENGTH, Superblock, v0, v1};
 use crate::medium::{Medium, SECTOR};
-use crate::partitions;
+use crate::{bitmap, partitions};
 
 /// A member of a mirror. All places are in bytes from the start of the volume.
 pub(crate) struct Member {
     pub superblock: Superblock,
     /// Where the superblock is.
-    place: u64,
+    pub place: u64,
     /// Where the mirror's data begins.
     pub data: u64,
     /// Where the bitmap is, if the member has one.
@@ -32,7 +32,14 @@ impl Superblock {
     /// The volume cannot be read.
     pub fn of(volume: &impl Medium) -> io::Result<Option<Self>> {
         let (found, unmirrored) = find(volume)?;
-        let mut members = found.into_iter().map(|member| member.superblock);
+        let mut members = Vec::new();
+        for Member { mut superblock, bitmap, .. } in found {
+            if let Some(place) = bitmap.filter(|_| superblock.is_write_mostly) {
+                superblock.has_write_behind = bitmap::has_write_behind(volume, place)?;
+            }
+            members.push(superblock);
+        }
+        let mut members = members.into_iter();
         Ok(members.next().map(|first| Self { further: members.collect(), unmirrored, ..first }))
     }
 

@@ -4,10 +4,12 @@
 //! any more. Only then md reports the write as done.
 
 mod find;
+mod rewrite;
 pub mod v0;
 pub mod v1;
 
 pub(crate) use find::{Member, members};
+pub use rewrite::Patch;
 pub use v1::at_end;
 
 const MAGIC: u32 = 0xa92b_4efc;
@@ -27,8 +29,10 @@ pub struct Superblock {
     pub members: u32,
     /// This member's number, which is its place in the table of every member.
     pub number: u32,
-    /// Grows with each change of the array's state.
+    /// Grows when a member fails or is added. A healthy array only goes up by 1 and down again, so this is no age.
     pub events: u64,
+    /// When md wrote this, in seconds by the guest's clock. All members get the same time.
+    pub updated: u64,
     /// The member is being filled from the others, and does not have all data yet.
     pub is_filled: bool,
     pub has_bad_blocks: bool,
@@ -43,6 +47,10 @@ pub struct Superblock {
     pub recovered: Option<u64>,
     /// md notes which regions change, and copies only those to a member that returns.
     pub has_bitmap: bool,
+    /// md reads from this member only if no other one has the data.
+    pub is_write_mostly: bool,
+    /// md may report a write as done before this write-mostly member has it. The bitmap says that.
+    pub has_write_behind: bool,
     /// The members of mirrors in later partitions of the volume.
     pub further: Vec<Superblock>,
     /// How many partitions of the volume belong to no mirror.
@@ -82,12 +90,34 @@ impl Superblock {
         self.pairs(other).all(|(own, other)| other.is_none_or(|other| !own.lists(other)))
     }
 
-    /// Whether this volume has counted more events than `other` in some array. The number of events grows with each
+    /// Whether this volume has counted more events than `other` in some array. The number of events changes with each
     /// pause of the writes, and two superblocks are not written or read at the same moment. So a difference of 1 does
     /// not count.
     #[must_use]
     pub fn is_ahead_of(&self, other: &Self) -> bool {
         self.pairs(other).any(|(own, other)| other.is_some_and(|other| own.events.saturating_sub(other.events) > 1))
+    }
+
+    /// When md last wrote a superblock to this volume.
+    #[must_use]
+    pub fn last_update(&self) -> u64 {
+        self.parts().map(|part| part.updated).max().unwrap_or_default()
+    }
+
+    /// Whether the two volumes are different members, and md wrote their last superblocks together. Otherwise one was
+    /// rolled back, restored or cloned, or the guest ended between two writes. This is only for a guest that does not run.
+    #[must_use]
+    pub fn was_written_with(&self, other: &Self) -> bool {
+        let is_pair = |own: &Self, other: &Self| own.updated == other.updated && own.number != other.number;
+        self.pairs(other).all(|(own, other)| other.is_some_and(|other| is_pair(own, other)))
+            && !self.is_ahead_of(other)
+            && !other.is_ahead_of(self)
+    }
+
+    /// Whether md reports writes as done before this volume has them, while another member works.
+    #[must_use]
+    pub fn lags(&self) -> bool {
+        self.parts().any(|part| part.has_write_behind)
     }
 
     /// How many members md uses now, in the array with the fewest. It stops using a member that has failed.

@@ -95,3 +95,25 @@ fn the_superblocks_in_all_partitions_are_marked_and_erased() {
         assert_eq!((Superblock::of(&disk).unwrap(), crate::partitions::of(&disk).unwrap().len()), (None, 3));
     }
 }
+
+#[test]
+fn write_behind_counts_only_for_a_write_mostly_member() {
+    let lags = |is_write_mostly: bool, writes: u8| {
+        let mut disk = golden("gpt-0");
+        let member = members(&&disk[..]).unwrap().remove(1);
+        let [place, bitmap] = [member.place, member.bitmap.unwrap()].map(|at| usize::try_from(at).unwrap());
+        (disk[place + 184], disk[bitmap + 60]) = (is_write_mostly.into(), writes);
+        let sum = v1::checksum(&disk[place..place + 256 + 2 * member.superblock.roles.len()]);
+        disk[place + 216..place + 220].copy_from_slice(&sum.to_le_bytes());
+        Superblock::of(&&disk[..]).unwrap().unwrap().lags()
+    };
+    assert_eq!([lags(true, 1), lags(true, 0), lags(false, 1)], [true, false, false]);
+}
+
+#[test]
+fn md_writes_the_same_time_to_all_members() {
+    for kind in ["0.90", "1.2", "mbr", "gpt"] {
+        let [first, second] = [0, 1].map(|number| Superblock::golden(&format!("{kind}-{number}")));
+        assert!(first.updated > 1_700_000_000 && first.was_written_with(&second), "{kind}");
+    }
+}

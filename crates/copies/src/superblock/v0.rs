@@ -3,7 +3,7 @@
 //! ```text
 //!   0  magic, version             40  members               156  events
 //!  20  the UUID's first word      52  the UUID's others     512  table: 128 bytes for each of 27 members
-//!  28  level                     132  flags                      (0 number, 12 role, 16 state)
+//!  28  level                     128  time, flags                (0 number, 12 role, 16 state)
 //!  32  KiB of data               152  checksum             3968  own entry of the table
 //! ```
 
@@ -15,13 +15,14 @@ const TABLE: usize = 512;
 const ENTRY: usize = 128;
 const OWN: usize = 3968;
 /// The superblock is at the start of the disk's last whole block of this size.
-const RESERVED: u64 = 64 << 10;
+pub(super) const RESERVED: u64 = 64 << 10;
 /// Flags of the array.
 const CLEAN: u32 = 1;
 const BITMAP: u32 = 1 << 8;
 /// States of a member: it has all data; it has failed or was removed.
 const IN_SYNC: u32 = 4;
 const GONE: u32 = 1 | 8;
+const WRITE_MOSTLY: u32 = 1 << 9;
 
 /// Where the superblock is on a disk of `size` bytes.
 pub(super) fn place(size: u64) -> Option<u64> {
@@ -44,6 +45,8 @@ pub fn parse(bytes: &[u8]) -> Option<Superblock> {
         members,
         number: word(OWN)?,
         events: u64_at(bytes, 156)?,
+        updated: word(128)?.into(),
+        is_write_mostly: word(OWN + 16)? & WRITE_MOSTLY != 0,
         is_filled: word(OWN + 16)? & IN_SYNC == 0,
         is_clean: flags & CLEAN != 0,
         roles: roles(&bytes[TABLE..OWN], u16::try_from(members).ok()?)?,
@@ -94,7 +97,8 @@ mod tests {
         }
         put(32, u32::try_from(member.size / 2).unwrap());
         put(132, u32::from(member.is_clean) * CLEAN + u32::from(member.has_bitmap) * BITMAP);
-        put(OWN + 16, u32::from(!member.is_filled) * IN_SYNC);
+        put(128, u32::try_from(member.updated).unwrap());
+        put(OWN + 16, u32::from(!member.is_filled) * IN_SYNC + u32::from(member.is_write_mostly) * WRITE_MOSTLY);
         for (at, role) in (TABLE..).step_by(ENTRY).zip(&member.roles) {
             put(at + 12, u32::from(*role));
             put(at + 16, if *role == FAILED { GONE } else { IN_SYNC });
@@ -107,12 +111,13 @@ mod tests {
     proptest! {
         #[test]
         fn what_is_written_is_read_back_and_a_changed_byte_is_noticed(
-            (array, number, events, kib) in any::<(u128, u32, u64, u32)>(),
-            [is_filled, is_clean, has_bitmap] in any::<[bool; 3]>(),
+            (array, number, events, kib, updated) in any::<(u128, u32, u64, u32, u32)>(),
+            [is_filled, is_clean, has_bitmap, is_write_mostly] in any::<[bool; 4]>(),
             roles in proptest::collection::vec(prop_oneof![0..27u16, Just(FAILED)], 27),
             (members, at, bit) in (1..28u32, 0..LENGTH, 0..8u8),
         ) {
             let (size, sample) = (u64::from(kib) * 2, Superblock::sample(number, events));
+            let sample = Superblock { updated: updated.into(), is_write_mostly, ..sample };
             let member = Superblock { array, members, size, is_filled, is_clean, has_bitmap, roles, ..sample };
             let mut bytes = encode(&member);
             prop_assert_eq!(parse(&bytes), Some(member));

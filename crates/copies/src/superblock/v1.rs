@@ -1,11 +1,13 @@
 //! md's superblock of version 1. All numbers are little endian.
 //!
 //! ```text
-//!   0  magic, version, features        96  the bitmap's place    200  events
-//!  16  the array's UUID               128  the data's place      208  resynced up to here
-//!  72  level                          144  own sector            216  checksum, length of the table
-//!  80  sectors of data                152  filled up to here     256  table: the role of each member, 2 bytes each
-//!  92  members                        160  own number
+//!   0  magic, version, features       136  room for data         188  the place of the list of bad blocks
+//!  16  the array's UUID               144  own sector            192  time
+//!  72  level                          152  filled up to here     200  events
+//!  80  sectors of data                160  own number            208  resynced up to here
+//!  92  members                        168  own UUID              216  checksum, length of the table
+//!  96  the bitmap's place             184  own flags             256  table: the role of each member, 2 bytes each
+//! 128  the data's place
 //! ```
 
 use super::{FAILED, MAGIC, Superblock, sum};
@@ -20,6 +22,10 @@ const BITMAP: u32 = 1;
 const RECOVERY: u32 = 2;
 /// A flag among the features: some blocks of the member are missing writes.
 const BAD_BLOCKS: u32 = 8;
+/// One of the member's own flags.
+const WRITE_MOSTLY: u8 = 1;
+/// The role of a spare, and of a number that no member has.
+const SPARE: u16 = 0xffff;
 
 /// Reads a superblock. `sector` is where the bytes were found. A superblock that names another place belongs to a
 /// partition, or is left from an earlier use of the disk, and does not count.
@@ -40,6 +46,9 @@ pub fn parse(bytes: &[u8], sector: u64) -> Option<Superblock> {
         members: u32_at(bytes, 92)?,
         number: u32_at(bytes, 160)?,
         events: u64_at(bytes, 200)?,
+        // The bits above these are microseconds, which md leaves at 0.
+        updated: u64_at(bytes, 192)? & ((1 << 40) - 1),
+        is_write_mostly: bytes.get(184)? & WRITE_MOSTLY != 0,
         is_filled: features & RECOVERY != 0,
         has_bad_blocks: features & BAD_BLOCKS != 0,
         is_clean: u64_at(bytes, 208)? == u64::MAX,
@@ -69,7 +78,55 @@ pub(super) fn without_others(mut bytes: Vec<u8>, present: &[u32]) -> Option<Vec<
         return None;
     }
     others.iter().for_each(|at| bytes[*at..at + 2].copy_from_slice(&FAILED.to_le_bytes()));
-    let sum = checksum(&bytes[..TABLE + 2 * own.roles.len()]);
+    sealed(bytes)
+}
+
+/// Whether this superblock is of version 1.0, which comes after the data.
+pub(super) fn is_at_end(bytes: &[u8]) -> bool {
+    u64_at(bytes, 144) > u64_at(bytes, 128)
+}
+
+/// How many bytes in front of a superblock of version 1.0 have its bitmap and its list of bad blocks.
+pub(super) fn reserved(bytes: &[u8]) -> Option<u64> {
+    let bitmap = if u32_at(bytes, 8)? & BITMAP == 0 { 0 } else { u32_at(bytes, 96)?.cast_signed() };
+    Some(u64::from(bitmap.min(u32_at(bytes, 188)?.cast_signed()).min(0).unsigned_abs()) * 512)
+}
+
+/// Returns the `bytes` of a superblock for a disk of `size` bytes. `None`: the array's data does not fit there.
+pub(super) fn placed(mut bytes: Vec<u8>, size: u64) -> Option<Vec<u8>> {
+    let room = if is_at_end(&bytes) {
+        let (old, new) = (u64_at(&bytes, 144)?, at_end(size)? / 512);
+        bytes[144..152].copy_from_slice(&new.to_le_bytes());
+        u64_at(&bytes, 136)?.checked_add(new)?.checked_sub(old)?
+    } else {
+        (size / 512).checked_sub(u64_at(&bytes, 128)?)?
+    };
+    if room < u64_at(&bytes, 80)? {
+        return None;
+    }
+    bytes[136..144].copy_from_slice(&room.to_le_bytes());
+    sealed(bytes)
+}
+
+/// Returns the `bytes` of a superblock as `mdadm --add` writes them to a new disk. `None`: the table is full.
+pub(super) fn as_spare(mut bytes: Vec<u8>, uuid: [u8; 16]) -> Option<Vec<u8>> {
+    let source = parse(&bytes, u64_at(&bytes, 144)?)?;
+    // A failed member keeps its number until the guest removes it. Before Linux 4.15 unused numbers count as failed.
+    let first = |wanted| (0..).zip(&source.roles).skip(source.members as usize).find(|(_, role)| **role == wanted);
+    let (number, _): (u32, _) = first(SPARE).or_else(|| first(FAILED))?;
+    let mut put = |at: usize, value: &[u8]| bytes[at..at + value.len()].copy_from_slice(value);
+    put(8, &u32::from(source.has_bitmap).to_le_bytes());
+    put(152, &[0; 33]);
+    put(160, &number.to_le_bytes());
+    put(168, &uuid);
+    put(200, &[0; 8]);
+    put(TABLE + 2 * number as usize, &SPARE.to_le_bytes());
+    sealed(bytes)
+}
+
+/// Returns the `bytes` of a superblock with the right checksum.
+fn sealed(mut bytes: Vec<u8>) -> Option<Vec<u8>> {
+    let sum = checksum(bytes.get(..TABLE + 2 * u32_at(&bytes, 220)? as usize)?);
     bytes[CHECKSUM..CHECKSUM + 4].copy_from_slice(&sum.to_le_bytes());
     Some(bytes)
 }
@@ -107,6 +164,8 @@ mod tests {
             put(144, &sector.to_le_bytes());
             put(152, &self.recovered.unwrap_or(0).to_le_bytes());
             put(160, &self.number.to_le_bytes());
+            put(184, &[u8::from(self.is_write_mostly)]);
+            put(192, &self.updated.to_le_bytes());
             put(200, &self.events.to_le_bytes());
             put(208, &if self.is_clean { u64::MAX } else { 0 }.to_le_bytes());
             put(220, &u32::try_from(self.roles.len()).unwrap().to_le_bytes());
@@ -132,6 +191,7 @@ mod tests {
             Superblock {
                 array,
                 events: 4,
+                updated: 1_797_777_423,
                 is_clean: true,
                 roles,
                 size: 130_944,
@@ -176,15 +236,17 @@ mod tests {
 
     fn members() -> impl Strategy<Value = Superblock> {
         let numbers = (any::<u128>(), any::<i32>(), any::<u32>(), any::<u32>(), any::<u64>());
-        let rest = (any::<[bool; 3]>(), any::<(u64, Option<u64>)>(), proptest::collection::vec(any::<u16>(), 0..400));
+        let rest = (any::<[bool; 4]>(), any::<(u64, Option<u64>)>(), proptest::collection::vec(any::<u16>(), 0..400));
         (numbers, rest).prop_map(|((array, level, members, number, events), (flags, (size, recovered), roles))| {
-            let [has_bitmap, has_bad_blocks, is_clean] = flags;
+            let [has_bitmap, has_bad_blocks, is_clean, is_write_mostly] = flags;
             Superblock {
                 array,
                 level,
                 members,
                 number,
                 events,
+                updated: events >> 24,
+                is_write_mostly,
                 is_filled: recovered.is_some(),
                 has_bad_blocks,
                 is_clean,

@@ -13,6 +13,7 @@ use std::path::Path;
 
 mod ioctl {
     nix::ioctl_read!(blkgetsize64, 0x12, 114, u64);
+    nix::ioctl_write_ptr_bad!(blkroset, nix::request_code_none!(0x12, 93), libc::c_int);
     nix::ioctl_read_bad!(blksszget, nix::request_code_none!(0x12, 104), libc::c_int);
     nix::ioctl_read_bad!(blkpbszget, nix::request_code_none!(0x12, 123), libc::c_uint);
 }
@@ -55,6 +56,18 @@ pub fn physical_block_size(device: &File) -> io::Result<u32> {
     // SAFETY: BLKPBSZGET writes one unsigned int through the pointer, which is to `bytes`.
     unsafe { ioctl::blkpbszget(device.as_raw_fd(), &raw mut bytes) }?;
     Ok(bytes)
+}
+
+/// Makes a block device refuse writes, or take them again, as `blockdev --setro` and `--setrw` do. A device that its
+/// driver has made read-only stays so.
+///
+/// # Errors
+/// The file is not a block device, or the caller is not root.
+pub fn set_read_only(device: &File, is_read_only: bool) -> io::Result<()> {
+    let flag = libc::c_int::from(is_read_only);
+    // SAFETY: BLKROSET reads one int through the pointer, which is to `flag`.
+    unsafe { ioctl::blkroset(device.as_raw_fd(), &raw const flag) }?;
+    Ok(())
 }
 
 /// A property of a block device's queue, such as `rotational`. `device` is the device's folder in sysfs. A partition

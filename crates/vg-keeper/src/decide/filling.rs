@@ -14,17 +14,23 @@ const STUCK: u64 = 3600;
 /// superblock with one from before the guest began to fill the copy.
 const STEADY: u64 = 2;
 
-/// Whether one more old copy may be attached to a guest of this host.
-pub fn has_room(situation: &Situation<'_>) -> bool {
+/// The domains that take their turn at filling a copy now. A guest cannot make its turn longer than its progress does:
+/// only a new highest percentage counts, and a copy that the guest has dropped and added by itself has no turn.
+pub fn busy<'a>(situation: &Situation<'a>) -> Vec<&'a str> {
     let is_recent = |time: u64, limit| situation.now.abs_diff(time) < limit;
-    let is_busy = |copy: &Copy| match copy.fill {
-        Some(fill) => is_recent(fill.noted, STUCK),
-        None => copy.attached.is_some_and(|attached| is_recent(attached, BEGINS)),
+    let is_busy = |copy: Copy| {
+        let is_at_work = copy.fill.is_some() || copy.attached.is_some_and(|attached| is_recent(attached, BEGINS));
+        is_at_work && copy.why != DROPPED && copy.furthest.is_none_or(|furthest| is_recent(furthest.noted, STUCK))
     };
-    let busy = |domain: &Domain| {
-        domain.entry.record.copies.iter().filter(|copy| is_busy(&follow(situation, domain, copy))).count()
-    };
-    situation.domains.iter().map(busy).sum::<usize>() < AT_ONCE
+    let has_turn =
+        |domain: &&Domain| domain.entry.record.copies.iter().any(|copy| is_busy(follow(situation, domain, copy)));
+    situation.domains.iter().filter(has_turn).map(|domain| domain.entry.domain.as_str()).collect()
+}
+
+/// Whether an old copy may be attached to this domain. Each one fills a single copy at a time, so that a guest with many
+/// disks leaves room for another.
+pub fn has_room(busy: &[&str], domain: &Domain) -> bool {
+    busy.len() < AT_ONCE && !busy.contains(&domain.entry.domain.as_str())
 }
 
 /// Whether an old copy can be listed as current again.
@@ -51,7 +57,9 @@ pub fn follow(situation: &Situation<'_>, domain: &Domain, copy: &Copy) -> Copy {
         return Copy { resync: false, was_whole: false, why: why.into(), ..copy.clone() };
     }
     if copy.current || copy.resync || !is_open(gates, copy) || vacated.contains(&copy.home) {
-        return Copy { attached: None, fill: None, ..copy.clone() };
+        let known = gates.get(&copy.id).filter(|seen| seen.is_blank || seen.superblock.is_some());
+        let blank = copy.current && known.map_or(copy.blank, |seen| seen.is_blank);
+        return Copy { attached: None, fill: None, furthest: None, blank, ..copy.clone() };
     }
     let mut next = copy.clone();
     if let Some((own, source)) = superblock(gates, copy).zip(source) {
@@ -63,6 +71,9 @@ pub fn follow(situation: &Situation<'_>, domain: &Domain, copy: &Copy) -> Copy {
         } else {
             None
         };
+    }
+    if next.fill.is_some_and(|fill| copy.furthest.is_none_or(|furthest| furthest.percent < fill.percent)) {
+        next.furthest = next.fill;
     }
     let is_late = now.abs_diff(*next.attached.get_or_insert(now)) >= BEGINS;
     // A disk that the guest has dropped was attached all the time. It does not show what the guest does with a new one.

@@ -338,18 +338,7 @@ fn the_record_notes_a_guest_that_does_not_take_its_copy_back() {
 
 #[test]
 fn a_third_copy_waits_for_two_that_are_being_filled_but_not_for_ever() {
-    let is_healed = |worlds: &[World], now| {
-        let (mut gates, mut domains) = (BTreeMap::new(), Vec::new());
-        for (index, world) in worlds.iter().enumerate() {
-            gates.extend(world.gates.iter().map(|(id, seen)| (format!("{id}{index}"), seen.clone())));
-            domains.push(world.domain.clone());
-            domains[index].entry.record.copies.iter_mut().for_each(|copy| copy.id += &index.to_string());
-        }
-        let World { paused, vacated, .. } = &worlds[0];
-        let situation =
-            Situation { gates: &gates, domains: &domains, unsure: &[], quorate: true, paused, vacated, now };
-        decide(&situation).iter().any(|step| matches!(step, Step::Heal { .. }))
-    };
+    let is_healed = |worlds: &[World], now| !healed(&worlds.iter().collect::<Vec<_>>(), now).is_empty();
     let mut worlds = [(); 3].map(|()| World::with_old_copy());
     worlds[0].gates.remove("m1");
     worlds[0].record();
@@ -418,4 +407,102 @@ fn a_resync_after_a_crash_ends_when_the_data_is_equal_unless_the_copy_is_let_go(
         world.gate("m1").gate.holds = holds;
         assert_eq!((world.record().len(), world.old().progress()), (current, None));
     }
+}
+
+/// The domains among these that get an old copy attached now, by their places in the list.
+fn healed(worlds: &[&World], now: u64) -> Vec<String> {
+    let (mut gates, mut domains) = (BTreeMap::new(), Vec::new());
+    for (index, world) in worlds.iter().enumerate() {
+        gates.extend(world.gates.iter().map(|(id, seen)| (format!("{id}{index}"), seen.clone())));
+        domains.push(world.domain.clone());
+        domains[index].entry.domain = index.to_string();
+        domains[index].entry.record.copies.iter_mut().for_each(|copy| copy.id += &index.to_string());
+    }
+    let World { paused, vacated, .. } = worlds[0];
+    let steps =
+        decide(&Situation { gates: &gates, domains: &domains, unsure: &[], quorate: true, paused, vacated, now });
+    steps.into_iter().filter_map(|step| if let Step::Heal { domain } = step { Some(domain) } else { None }).collect()
+}
+
+impl World {
+    /// m1 is old, and waits to be attached.
+    fn waiting() -> Self {
+        let mut world = Self::with_old_copy();
+        world.gates.remove("m1");
+        world.record();
+        world
+    }
+
+    /// The guest gets a second mirror, in the state of the one in `other`.
+    fn add_mirror(&mut self, other: &Self) {
+        self.gates.extend(other.gates.iter().map(|(id, seen)| (format!("{id}b"), seen.clone())));
+        let renamed = |copy: &Copy| Copy { id: format!("{}b", copy.id), array: "2".into(), ..copy.clone() };
+        self.domain.entry.record.copies.extend(other.domain.entry.record.copies.iter().map(renamed));
+    }
+}
+
+#[test]
+fn a_guest_with_two_old_copies_takes_one_turn() {
+    let mut greedy = World::with_old_copy();
+    greedy.add_mirror(&World::with_old_copy());
+    assert_eq!(healed(&[&World::waiting(), &greedy], 10), ["0"]);
+    let mut greedy = World::with_old_copy();
+    greedy.add_mirror(&World::waiting());
+    assert_eq!(healed(&[&greedy, &World::waiting()], 10), ["1"]);
+}
+
+#[test]
+fn a_guest_does_not_keep_its_turn_by_going_back_or_by_dropping_a_copy() {
+    let (waiting, mut greedy) = (World::waiting(), World::with_old_copy());
+    for (now, sectors) in [(10, 500), (1800, 100), (3500, 500)] {
+        greedy.now = now;
+        greedy.fill(sectors);
+        greedy.record();
+    }
+    assert!(healed(&[&waiting, &greedy, &greedy], 3500).is_empty());
+    assert_eq!(healed(&[&waiting, &greedy, &greedy], 3700), ["0"]);
+    let mut dropping = World::new();
+    dropping.fill(100);
+    dropping.record();
+    dropping.record();
+    assert_eq!(healed(&[&waiting, &dropping, &dropping], 10), ["0"]);
+}
+
+#[test]
+fn the_domain_that_has_waited_longest_is_healed_first() {
+    let (mut keeper, world) = (crate::Keeper::default(), World::waiting());
+    let mut second = world.domain.clone();
+    second.entry.domain = "www".into();
+    (keeper.view.quorate, keeper.view.known.domains) = (true, vec![world.domain.clone(), second]);
+    assert!(keeper.heals(std::time::Duration::ZERO, "web") && keeper.healed(Some("the guest keeps the disk")));
+    let steps = keeper.steps(std::time::Duration::from_secs(120), 9, &world.gates, &world.paused);
+    assert_eq!(steps, ["www", "web"].map(|domain| Step::Heal { domain: domain.into() }));
+}
+
+#[test]
+fn a_copy_that_loses_its_superblock_is_old_until_it_was_overwritten() {
+    let mut world = World::new();
+    (world.gate("m1").superblock, world.gate("m1").is_blank) = (None, true);
+    assert_eq!(world.record(), ["m0"]);
+    // md has written its superblock there again.
+    (world.gate("m1").superblock, world.gate("m1").is_blank) = (Some(superblock(1)), false);
+    assert_eq!(world.steps()[0], Step::LetGo { id: "m1".into() });
+    world.gates.remove("m1");
+    (world.gate("m0").superblock, world.gate("m0").is_blank) = (None, true);
+    assert_eq!(world.record(), ["m0"]);
+    assert!(world.domain.entry.record.copies[0].blank && world.old().overwrite);
+}
+
+#[test]
+fn a_copy_with_write_behind_is_old_until_that_is_switched_off() {
+    let mut world = World::new();
+    world.gate("m1").superblock = Some(Superblock { has_write_behind: true, ..superblock(1) });
+    assert_eq!(world.record(), ["m0"]);
+    world.record();
+    world.now += 10;
+    assert_eq!(world.steps(), []);
+    world.gate("m1").superblock = Some(superblock(1));
+    world.record();
+    world.now += 2;
+    assert_eq!(world.record(), ["m0", "m1"]);
 }

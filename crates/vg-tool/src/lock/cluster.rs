@@ -48,7 +48,9 @@ impl From<LvMode> for Mode {
 /// A connection to cluster-join. The locks of the command end with it.
 #[derive(Debug)]
 pub struct Cluster {
-    client: Client,
+    pub client: Client,
+    /// The records of the domains' copies, once this command has read them.
+    pub records: Option<Vec<copies::Entry>>,
     /// This host's name in the cluster.
     node: String,
 }
@@ -63,7 +65,7 @@ impl Cluster {
             let reason = status.reason.unwrap_or_else(|| "no quorum".into());
             return Err(Stop::failed(format_args!("cluster {}: not quorate: {reason}", status.cluster)));
         }
-        Ok(Self { client, node: status.node })
+        Ok(Self { client, records: None, node: status.node })
     }
 
     /// Whether cluster-join still runs. If it has ended, this command has lost its locks.
@@ -284,7 +286,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("socket");
         let listener = UnixListener::bind(&path).unwrap();
-        let cluster = Cluster { client: Client::connect(Some(&path)).unwrap(), node: "xen1".into() };
+        let cluster = Cluster { client: Client::connect(Some(&path)).unwrap(), records: None, node: "xen1".into() };
         let (daemon, _) = listener.accept().unwrap();
         assert!(still_locked(Some(&cluster), "v").is_ok() && still_locked(None, "v").is_ok());
         drop(daemon);

@@ -13,7 +13,7 @@ use crate::disk::{Access, Disk};
 use crate::domain::Domain;
 use crate::identity::Identity;
 use crate::late_writes::wait_for_late_writes;
-use crate::lock::Cluster;
+use crate::mirror;
 use crate::running::Running;
 use crate::state::{Mark, RunDir};
 use crate::stop::CLOSE;
@@ -38,6 +38,7 @@ pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Resul
             let hint = "xen-domctl heal attaches an old copy of its data";
             return Err(No(format!("{name}: {} is one of its volumes already; {hint}", used.volume)).into());
         }
+        mirror::admit_one(&mut running.cluster, &name, used)?;
         if on.open && used.access == Access::Write {
             return Err(No(format!("{name}: {} is in use on this host", used.volume)).into());
         }
@@ -70,9 +71,9 @@ fn give(context: &Context, running: &mut Running, disk: Disk, volume: Option<(Us
         wait_for_late_writes(std::slice::from_ref(&used))?;
         if is_clustered && running.cluster.copies_of(&name)?.is_some() {
             let single = Single { volume: used.volume.to_string(), id: used.id, ..Single::default() };
-            change_singles(&mut running.cluster, &name, |singles| {
-                singles.retain(|former| former.id != single.id);
-                singles.push(single.clone());
+            running.cluster.change_copies(&name, |record| {
+                record.singles.retain(|former| former.id != single.id);
+                record.singles.push(single.clone());
             })?;
             context.vg_tool.gate(&[single.volume])?;
         }
@@ -130,7 +131,7 @@ pub fn finish(context: &Context, run: &RunDir, identity: &Identity, specificatio
             context.vg_tool.deactivate(run, name, &volumes, CLOSE)?;
         }
         let mut cluster = context.cluster()?;
-        change_singles(&mut cluster, name, |singles| singles.retain(|single| single.id != used.id))?;
+        cluster.change_copies(name, |record| record.singles.retain(|single| single.id != used.id))?;
         let mut record = cluster.registered(name)?.value;
         record.volumes.retain(|own| own.id != used.id);
         cluster.register(name, &record)?;
@@ -170,21 +171,4 @@ fn disk_of(domain: &Domain, vdev: &str) -> Result<Disk, No> {
         let all: Vec<_> = domain.disks.iter().map(|disk| disk.vdev.as_str()).collect();
         No(format!("{}: `{vdev}' is not one of its disks: {}", domain.name, all.join(", ")))
     })
-}
-
-/// Changes the unmirrored volumes in the record of the domain's copies. vg-keeper may change the record at the same time.
-fn change_singles(cluster: &mut Cluster, name: &str, change: impl Fn(&mut Vec<Single>)) -> anyhow::Result<()> {
-    loop {
-        let entry =
-            Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)?.unwrap_or_else(|| Entry::new(name));
-        let mut record = entry.record.clone();
-        change(&mut record.singles);
-        if record == entry.record {
-            return Ok(());
-        }
-        record.generation = cluster.require_ours(name)?.generation;
-        if cluster.replace(copies::key(name), Some(serde_json::to_string(&record)?), entry.revision)? {
-            return Ok(());
-        }
-    }
 }

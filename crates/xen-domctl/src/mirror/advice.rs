@@ -3,16 +3,18 @@
 use std::io::{self, Write};
 
 use copies::start::{State, Volume, array};
-use copies::{Entry, Record, Superblock};
+use copies::{Entry, Record};
 
-use super::inactive::Layout;
-use crate::disk::Access;
+use super::inactive;
 use crate::domain::Domain;
 use crate::lock::Cluster;
 use crate::state::noted_at;
 use crate::volume::Surveyed;
 
 const BITMAP: &str = "  In the guest, for each such array:
+    mdadm --grow --bitmap=internal /dev/md0";
+const WRITE_BEHIND: &str = "  In the guest:
+    mdadm --grow --bitmap=none /dev/md0
     mdadm --grow --bitmap=internal /dev/md0";
 const RE_ADD: &str = r#"  In the guest:
     echo 'POLICY action=re-add' >>/etc/mdadm/mdadm.conf
@@ -33,20 +35,7 @@ pub fn advise(cluster: &mut Cluster, domain: &Domain, surveyed: &[Surveyed]) -> 
         return Ok(());
     }
     let entry = Entry::get(&mut cluster.client, &domain.name).map_err(anyhow::Error::msg)?;
-    let layout = Layout::read()?;
-    let volume = |Surveyed { disk, on }: &Surveyed| {
-        let name = on.volume.to_string();
-        let state = match layout.volume(&name) {
-            _ if domain.disks[*disk].access != Access::Write => State::Single,
-            None => State::Missing("its disk is missing, or it is not linear".into()),
-            Some(volume) => match Superblock::of(&volume) {
-                Ok(found) => found.map_or(State::Single, State::Member),
-                Err(error) => State::Missing(error.to_string()),
-            },
-        };
-        Volume { name, id: on.id.clone(), disk: String::new(), state }
-    };
-    let volumes: Vec<_> = surveyed.into_iter().map(volume).collect();
+    let volumes = inactive::volumes(domain, &surveyed)?;
     let record = entry.map(|entry| entry.record).unwrap_or_default();
     Ok(write(&mut nines_cli::stdout(), &domain.name, &record, &volumes)?)
 }
@@ -87,6 +76,10 @@ fn write(out: &mut impl Write, domain: &str, record: &Record, volumes: &[Volume]
     if !partly.is_empty() {
         writeln!(out, "{domain}: some partitions of {} are in no mirror", partly.join(", "))?;
         writeln!(out, "  They give errors while their disk is away: keep no data and no swap there.")?;
+    }
+    let lags = |volume: &&Volume| matches!(&volume.state, State::Member(member) if member.lags());
+    for Volume { name, .. } in volumes.iter().filter(lags) {
+        writeln!(out, "{domain}: uses write-behind for {name}, which never counts as current\n{WRITE_BEHIND}")?;
     }
     if !no_bitmap.is_empty() {
         writeln!(out, "{domain}: needs a bitmap on {} to take a disk back\n{BITMAP}", no_bitmap.join(", "))?;

@@ -1,33 +1,25 @@
 //! Attaches the old copies of a running domain again, so that the guest fills them.
 
-use std::path::PathBuf;
+use std::collections::BTreeSet;
 use std::process::Command;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow};
 use copies::gate::Gate;
-use copies::{Copy, Entry, Record, Superblock};
+use copies::{Copy, Entry, Record, owner};
 use nines_cli::{Exit, No, log};
-use nines_sys::blk::Disk;
 use nines_sys::child::output;
 use nines_sys::dm::Control;
 
+use super::refill::Newest;
 use super::{CLOSE, all_gates, superblock};
 use crate::Context;
 use crate::disk;
 use crate::domain::Domain;
 use crate::identity::Identity;
 use crate::late_writes::wait_for_late_writes;
-use crate::lock::situation;
+use crate::lock::{Cluster, situation};
 use crate::state::RunDir;
 use crate::volume::{Active, Use};
-
-/// How long to wait until the guest has noted the loss of a copy. A guest that writes needs less time. Other commands
-/// for the domain wait meanwhile.
-const NOTED: Duration = Duration::from_secs(3);
-/// Time between two looks at the newest copy.
-const LOOK: Duration = Duration::from_millis(250);
 
 /// Heals the domain that a person calls `typed`. `overwrite` names a copy that may be overwritten although it has
 /// writes that no other copy has. With `only_one` a single copy is attached, because vg-keeper limits how many are
@@ -62,13 +54,13 @@ pub fn heal(context: &Context, typed: &str, overwrite: Option<&str>, only_one: b
         let newest =
             newest.ok_or_else(|| No(format!("{name}: has no working copy that another one could be filled from")))?;
         // The guest has this copy already, and is filling it.
-        if let Some(gate) = gate(copy).filter(|gate| gate.holds && !gate.failed)
+        if let Some(gate) = gate(copy).filter(|gate| gate.holds && !gate.failed && !copy.overwrite)
             && superblock(&gate.device())?.is_some_and(|own| newest.superblock.counts(&own))
         {
             continue;
         }
         let overwrite = overwrite == Some(copy.volume.as_str());
-        match attach(context, &run, (row.id, &mut domain), copy, &newest, overwrite) {
+        match attach(context, (&run, &mut cluster), (row.id, &mut domain), copy, &newest, overwrite) {
             Ok(()) => {
                 log(format_args!("{name}: has {} again; it is current when the guest has filled it", copy.volume));
                 attached += 1;
@@ -84,50 +76,63 @@ pub fn heal(context: &Context, typed: &str, overwrite: Option<&str>, only_one: b
     Ok(Exit::Ok)
 }
 
-/// The copy that another one is filled from.
-struct Newest {
-    /// The device behind its gate.
-    device: PathBuf,
-    superblock: Superblock,
-}
-
-impl Newest {
-    /// `None`: it has no superblock.
-    fn read(device: PathBuf) -> anyhow::Result<Option<Self>> {
-        Ok(superblock(&device)?.map(|superblock| Self { device, superblock }))
+/// Makes the volume that has the copy's name now take its place, if that is a new one. Returns the copy.
+fn follow_name(
+    context: &Context,
+    cluster: &mut Cluster,
+    name: &str,
+    copy: &Copy,
+    overwrite: bool,
+) -> anyhow::Result<Copy> {
+    let volume = copy.volume.parse().map_err(anyhow::Error::msg)?;
+    let command = format!("xen-domctl heal {name} --overwrite {}", copy.volume);
+    let id = match context.vg_tool.id_of(&volume)? {
+        Some(id) if id == copy.id => return Ok(copy.clone()),
+        Some(id) if overwrite => id,
+        Some(_) => return Err(No(format!("is another volume now; {command} fills it")).into()),
+        None => return Err(No(format!("was removed; create it again, and then: {command}")).into()),
+    };
+    if let Some(other) = owner(&Entry::all(&mut cluster.client)?, &id) {
+        return Err(No(format!("is a copy in the mirror of {} now", other.domain)).into());
     }
-
-    /// Waits a moment until the guest has noted that it does not use the copy `own` any more. It notes that when it
-    /// writes for the first time after the copy's disk has gone.
-    fn await_loss_of(&self, own: &Superblock) -> anyhow::Result<bool> {
-        let until = Instant::now() + NOTED;
-        while superblock(&self.device)?.is_none_or(|newest| !newest.has_dropped(own)) {
-            if Instant::now() >= until {
-                return Ok(false);
-            }
-            sleep(LOOK);
-        }
-        Ok(true)
-    }
+    let mut registered = cluster.registered(name)?.value;
+    registered.volumes.retain(|used| used.id != copy.id && used.id != id);
+    registered.volumes.push(Use { id: id.clone(), ..Use::alone(volume) });
+    cluster.claim(name, &registered, |_| None)?;
+    let why = "it is a new volume".into();
+    let new = Copy { id, home: String::new(), exports: BTreeSet::new(), overwrite: true, why, ..copy.clone() };
+    cluster.change_copies(name, |record| {
+        record.copies.iter_mut().filter(|own| own.id == copy.id).for_each(|own| own.clone_from(&new));
+    })?;
+    Ok(new)
 }
 
 fn attach(
     context: &Context,
-    run: &RunDir,
+    (run, cluster): (&RunDir, &mut Cluster),
     (id, domain): (u32, &mut Domain),
     copy: &Copy,
     newest: &Newest,
     overwrite: bool,
 ) -> anyhow::Result<()> {
+    let copy = &follow_name(context, cluster, &domain.name, copy, overwrite)?;
     let used = Use::alone(copy.volume.parse().map_err(anyhow::Error::msg)?);
-    if context.vg_tool.id_of(&used.volume)?.is_some_and(|id| id != copy.id) {
-        return Err(No("is another volume now; the domain's next start takes it".into()).into());
-    }
     // If a disk has refused a flush once, the guest's front end never sends it a flush again. So the guest gets a new
     // disk.
     detach(context, run, (id, domain), copy)?;
     context.vg_tool.set(&used, Active::Exclusive, None)?;
-    if let Err(error) = prepare(&domain.name, copy, newest, overwrite, &used) {
+    let mut prepare = || {
+        wait_for_late_writes(std::slice::from_ref(&used))?;
+        newest.prepare(&domain.name, copy, overwrite)?;
+        if !copy.overwrite {
+            return Ok(());
+        }
+        // vg-keeper would let the copy go again.
+        cluster.change_copies(&domain.name, |record| {
+            record.copies.iter_mut().filter(|own| own.id == copy.id).for_each(|own| own.overwrite = false);
+        })
+    };
+    if let Err(error) = prepare() {
         context.vg_tool.set(&used, Active::No, None)?;
         return Err(error);
     }
@@ -169,35 +174,4 @@ fn detach(context: &Context, run: &RunDir, (id, domain): (u32, &mut Domain), cop
     context.vg_tool.set_all(&[used], Active::No, CLOSE).context(hint)?;
     domain.remove_disk(&copy.disk);
     run.write(&domain.name, &domain.to_xl()).map(drop)
-}
-
-/// Makes sure that md will fill this copy, which is active but not attached yet.
-fn prepare(domain: &str, copy: &Copy, newest: &Newest, overwrite: bool, used: &Use) -> anyhow::Result<()> {
-    wait_for_late_writes(std::slice::from_ref(used))?;
-    let path = format!("/dev/{}", copy.volume);
-    let Some(own) = superblock(path.as_ref())? else { return Ok(()) };
-    // The newest copy is read again, because beside its earlier numbers the old copy could seem newer.
-    let present = superblock(&newest.device)?;
-    if !own.counts(&newest.superblock) || present.is_some_and(|newest| own.is_ahead_of(&newest)) {
-        if overwrite {
-            return Superblock::erase(&Disk::open(path.as_ref(), true, false)?).context(path);
-        }
-        return Err(No(format!(
-            "has run alone, and has writes that the current copy lacks; xen-domctl heal {domain} --overwrite {} gives \
-             them up",
-            copy.volume
-        ))
-        .into());
-    }
-    if copy.replaced {
-        // md would believe the superblock, and copy only what its bitmap lists.
-        return Superblock::erase(&Disk::open(path.as_ref(), true, false)?).context(path);
-    }
-    // Before the guest has noted the loss of this copy, both copies look as if they had the same data.
-    if !newest.await_loss_of(&own)? {
-        return Err(
-            No("the guest has not noticed yet that this copy's disk was away; it does when it writes".into()).into()
-        );
-    }
-    Ok(())
 }

@@ -6,26 +6,48 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use copies::Medium;
+use copies::start::{State, Volume};
+use copies::{Medium, Superblock};
 use nines_sys::blk::Disk;
 
+use crate::disk::Access;
+use crate::domain::Domain;
 use crate::program::Program;
+use crate::volume::Surveyed;
 
 /// How long a report of vg-tool may take.
 const LIMIT: Duration = Duration::from_secs(120);
 
+/// These volumes of the domain, with what is on them.
+pub fn volumes(domain: &Domain, surveyed: &[&Surveyed]) -> anyhow::Result<Vec<Volume>> {
+    let layout = Layout::read()?;
+    let volume = |Surveyed { disk, on }: &Surveyed| {
+        let (name, disk) = (on.volume.to_string(), &domain.disks[*disk]);
+        let state = match layout.volume(&name) {
+            _ if disk.access != Access::Write => State::Single,
+            None => State::Missing("its disk is missing, or it is not linear".into()),
+            Some(volume) => match Superblock::of(&volume) {
+                Ok(found) => found.map_or(State::Single, State::Member),
+                Err(error) => State::Missing(error.to_string()),
+            },
+        };
+        Volume { name, id: on.id.clone(), disk: disk.specification.clone(), state }
+    };
+    Ok(surveyed.iter().copied().map(volume).collect())
+}
+
 /// vg-tool's reports of the segments of all volumes, and of the disks.
-pub struct Layout {
+struct Layout {
     segments: String,
     disks: String,
 }
 
 /// The segments of a volume, in their order: a disk, and the bytes on it.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Inactive(Vec<(PathBuf, Range<u64>)>);
+struct Inactive(Vec<(PathBuf, Range<u64>)>);
 
 impl Layout {
-    pub fn read() -> anyhow::Result<Self> {
+    fn read() -> anyhow::Result<Self> {
         let report = |command, columns| {
             let arguments = [command, "--units", "b", "--nosuffix", "--noheadings", "--separator", "|", "-o", columns];
             let output = Program::from_env("VG_TOOL", "vg-tool").run(&arguments, LIMIT, None)?;
@@ -36,7 +58,7 @@ impl Layout {
     }
 
     /// The volume VG/LV. `None`: it is not linear, or one of its disks is missing.
-    pub fn volume(&self, name: &str) -> Option<Inactive> {
+    fn volume(&self, name: &str) -> Option<Inactive> {
         let segment = |row: &str| {
             let ["linear", extent, size, device] = row.split('|').collect::<Vec<_>>()[..] else { return None };
             let (disk, first) = device.strip_suffix(')')?.rsplit_once('(').filter(|(disk, _)| disk.starts_with('/'))?;

@@ -5,9 +5,12 @@ mod advice;
 mod forget;
 mod heal;
 mod inactive;
+mod record;
+mod refill;
+mod shared;
 mod show;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::time::Duration;
 
@@ -26,11 +29,13 @@ use crate::domain::Domain;
 use crate::identity::Identity;
 use crate::lock::Cluster;
 use crate::state::RunDir;
-use crate::volume::{Active, Surveyed, Use, VgTool, uses};
+use crate::volume::{Active, Removed, Surveyed, Use, VgTool, uses};
 
 pub use advice::advise;
 pub use forget::forget;
 pub use heal::{detach_let_go, heal};
+pub use record::record;
+pub use shared::{admit, admit_one};
 pub use show::show;
 
 /// How long the back end of an ended domain may keep a volume open.
@@ -49,11 +54,24 @@ impl Cluster {
         }
         match entry.filter(|entry| !entry.record.copies.is_empty()) {
             None => Ok(None),
-            Some(_) => Err(No(format!(
-                "{domain}: its data has copies on several hosts, and vg-keeper, which keeps them, does not run here: see \
-                 vg-keeper(8)"
-            ))
-            .into()),
+            Some(_) => Err(not_kept(domain).into()),
+        }
+    }
+
+    /// Changes the record of a domain that runs here. vg-keeper may change it at the same time.
+    pub fn change_copies(&mut self, domain: &str, change: impl Fn(&mut Record)) -> anyhow::Result<()> {
+        loop {
+            let entry = Entry::get(&mut self.client, domain).map_err(anyhow::Error::msg)?;
+            let entry = entry.unwrap_or_else(|| Entry::new(domain));
+            let mut record = entry.record.clone();
+            change(&mut record);
+            if record == entry.record {
+                return Ok(());
+            }
+            record.generation = self.require_ours(domain)?.generation;
+            if self.replace(copies::key(domain), Some(serde_json::to_string(&record)?), entry.revision)? {
+                return Ok(());
+            }
         }
     }
 
@@ -77,6 +95,12 @@ impl Cluster {
             put => Ok(put?),
         }
     }
+}
+
+fn not_kept(domain: &str) -> No {
+    No(format!(
+        "{domain}: its data has copies on several hosts, and vg-keeper, which keeps them, does not run here: see vg-keeper(8)"
+    ))
 }
 
 /// Deactivates the volumes whose gates are still closed since the domain last ran. Behind a closed gate, they could not
@@ -138,13 +162,19 @@ pub fn settle(
     vg_tool: &VgTool,
     cluster: &mut Cluster,
     domain: &mut Domain,
-    surveyed: &[Surveyed],
+    (surveyed, removed): (&[Surveyed], &[Removed]),
     missing: &HashMap<String, String>,
     (mut entry, stale): (Entry, Option<&str>),
 ) -> anyhow::Result<()> {
     let name = domain.name.clone();
-    let known = Some(&entry.record).filter(|_| entry.revision > 0);
-    let volumes = volumes(domain, surveyed, missing)?;
+    let known = Some(&entry.record);
+    let mut volumes = volumes(domain, surveyed, missing)?;
+    volumes.extend(removed.iter().filter_map(|Removed { disk, volume }| {
+        let id = entry.record.copies.iter().find(|copy| copy.volume == *volume)?.id.clone();
+        let (disk, state) =
+            (domain.disks[*disk].specification.clone(), State::Missing("its volume was removed".into()));
+        Some(Volume { name: volume.clone(), id, disk, state })
+    }));
     let mut gated = uses(domain, surveyed);
     let timeouts: Vec<_> = domain.disks.iter().map(|disk| domain.timeouts.get(&disk.vdev).copied()).collect();
     let start =
@@ -152,7 +182,7 @@ pub fn settle(
     for (id, why) in &start.without {
         let Some(volume) = volumes.iter().find(|volume| volume.id == *id) else { continue };
         log(format_args!("{name}: starts without {}: {why}", volume.name));
-        if !missing.contains_key(id) {
+        if !matches!(volume.state, State::Missing(_)) {
             vg_tool.set(&Use::alone(volume.name.parse().map_err(anyhow::Error::msg)?), Active::No, None)?;
         }
         domain.remove_disk(&volume.disk);
@@ -173,24 +203,24 @@ pub fn settle(
         return Some(entry.revision).filter(|revision| *revision > 0).map_or(Ok(()), delete).context(name.clone());
     }
     let generation = cluster.require_ours(&name)?.generation;
-    let record = Record { generation, copies: start.copies, singles, other: entry.record.other.clone() };
+    let attached = volumes.iter().filter(|volume| is_attached(&volume.id));
+    // If the guest has a disk that is not among these volumes, that disk may be a member of its mirror as well.
+    let knows_all = attached.clone().count() == domain.disks.iter().filter(|disk| disk.access == Access::Write).count();
+    let absent = if knows_all { start.absent } else { BTreeMap::new() };
+    let record = Record { generation, copies: start.copies, singles, absent, other: entry.record.other.clone() };
     // After a crash the gates of the last run are still there, and vg-keeper may have noted a copy's progress meanwhile.
     // Only a change of the current copies makes the choice above wrong.
-    let current =
-        |entry: &Entry| entry.record.copies.iter().map(|copy| (copy.id.clone(), copy.current)).collect::<Vec<_>>();
+    let current = |entry: &Entry| {
+        entry.record.copies.iter().map(|copy| (copy.id.clone(), copy.current, copy.overwrite)).collect::<Vec<_>>()
+    };
     if let Some(newer) = Entry::get(&mut cluster.client, &name).map_err(anyhow::Error::msg)?
         && current(&newer) == current(&entry)
     {
         entry.revision = newer.revision;
     }
     entry.put(&mut cluster.client, record).with_context(|| format!("{name}: the record of its copies"))?;
-    let known = volumes.iter().filter(|volume| is_attached(&volume.id));
-    // `expect_only` marks all other members as failed. If the guest has a disk that is not among these volumes, that
-    // disk may be a member as well. Then nothing is marked.
-    if !entry.record.copies.is_empty()
-        && known.clone().count() == domain.disks.iter().filter(|disk| disk.access == Access::Write).count()
-    {
-        expect_only(known, surveyed)?;
+    if !entry.record.copies.is_empty() && knows_all {
+        expect_only(attached, surveyed)?;
     }
     // The gates come after the record, because vg-keeper changes the record as soon as there are gates.
     vg_tool.gate(&gated.iter().map(|used| used.volume.to_string()).collect::<Vec<_>>())
@@ -238,6 +268,15 @@ fn refused(name: &str, refusal: &Refusal, record: Option<&Record>, volumes: &[Vo
     let is_mirrored = volumes.iter().any(|volume| matches!(volume.state, State::Member(_)));
     let hint = match refusal {
         Refusal::Missing { .. } if !is_mirrored => return format!("{name}: {refusal}"),
+        Refusal::Blank { .. } => {
+            let old = "xen-domctl create --accept-stale REASON starts from an old copy; ";
+            return format!(
+                "{name}: {refusal}; after an lvextend, vg-tool lvreduce to the former size brings it back; {}xen-domctl \
+                 copies --forget {name} makes plain disks of all copies, current or not",
+                if is_mirrored { old } else { "" }
+            );
+        }
+        Refusal::Lagging { .. } => "if the other copies are lost for good: its last writes may then be missing",
         Refusal::Missing { .. } => "if it is one of several copies, and the others have everything",
         Refusal::Unfinished { .. } => "if the one that it was filled from is lost for good: some data is then missing",
         Refusal::OnlyOld { .. } => {

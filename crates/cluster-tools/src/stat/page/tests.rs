@@ -63,6 +63,7 @@ fn survey() -> Survey {
         notes: screen::notes(&status, &fences, NOW),
         situation: Situation::read(&status, &entries, &locks),
         copies: entries[5..6].iter().map(read).map(|entry| (entry.domain, entry.record.copies)).collect(),
+        absent: std::collections::BTreeMap::new(),
         log: vec![
             record(9, "fence-asked", "silent for 1 s"),
             record(8, "lost", "silent for 1 s"),

@@ -18,7 +18,7 @@ use crate::session::Session;
 use crate::size::in_words;
 use crate::stop::{OK, Result, Stop};
 use crate::target::{Named, check_new_volume};
-use crate::{create, inactive, ranges, values};
+use crate::{create, halves, inactive, ranges, values};
 
 pub const COMMAND: Command = Command {
     name: "clone",
@@ -87,7 +87,8 @@ fn open_source(session: &Session, name: &Name) -> Result<(Side, bool)> {
     // Several hosts may read a volume that none of them can write.
     let is_shared = !lv.is_writeable() && vg.with_dependents(vg.root(lv)).len() == 1;
     if device.is_none() {
-        opened.activation(session)?.on(lv, if is_shared { LvMode::Shared } else { LvMode::Exclusive })?;
+        let mode = if is_shared { LvMode::Shared } else { LvMode::Exclusive };
+        halves::activate(session, &mut opened, lv, mode, |opened| opened.activation(session)?.on(lv, mode))?;
     } else if let Some(cluster) = opened.cluster.as_mut().filter(|_| !is_shared) {
         cluster.check_exclusive(&vg, lv)?;
     }

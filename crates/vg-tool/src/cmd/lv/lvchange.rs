@@ -8,6 +8,7 @@ use crate::active::{TRANSIENT, has_expired, mappable};
 use crate::change::{Change, change_group};
 use crate::cmd::{Command, no_such_syntax};
 use crate::each::{each, exit_code};
+use crate::halves::Alone;
 use crate::lock::{LvMode, resizing};
 use crate::opened::{Opened, Purpose};
 use crate::opts::{Opt, opt};
@@ -40,7 +41,7 @@ const DEVICE_OPTIONS: &[Opt] = &[
         "accept-stale",
         None,
         Some("REASON"),
-        "with -a: activate a mirrored volume although no current leg is in reach",
+        "with -a: go on with the leg in reach, or write to one half of a guest's mirror; the others are overwritten",
     ),
 ];
 
@@ -96,7 +97,12 @@ fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<Lv
     let mut opened = Opened::lock_and_read(session, &selection.vg, Purpose::Activate)?;
     Ok(each_visible(&opened.vg(), selection, |lv| {
         if let Some(wanted) = wanted {
-            switch(session, &mut opened, lv, wanted)?;
+            let switch = |opened: &mut Opened| switch(session, opened, lv, wanted);
+            // A person gives up the other copies of a guest's mirror only by naming the one that stays.
+            match session.options.value("accept-stale").filter(|_| wanted.is_some() && selection.lvs.is_some()) {
+                Some(reason) => Alone::for_writing(session, &mut opened, (lv, reason), switch)?,
+                None => switch(&mut opened)?,
+            }
         }
         if session.options.has("gate") {
             resizing::check_free(&session.conf, &opened.vg(), lv)?;

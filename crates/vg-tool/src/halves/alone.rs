@@ -1,0 +1,141 @@
+//! Who may write to one copy of a guest's mirror: its domain, and a person who gives the other copies up.
+
+use std::fs::File;
+
+use copies::Superblock;
+use lvm2_format::{Lv, Vg};
+use nines_cli::now;
+use nines_sys::blk;
+
+use super::extents::Extents;
+use super::{Half, volume_of};
+use crate::lock::LvMode;
+use crate::opened::Opened;
+use crate::session::Session;
+use crate::stop::{Context, Result};
+
+/// Calls `on`, which activates `lv` in this mode. If that gives a copy its device, the device is read-only, unless it is
+/// for the domain. The kernel keeps that flag through all new tables.
+///
+/// # Errors
+/// `on` has failed, or the cluster has no majority.
+pub fn activate(
+    session: &Session,
+    opened: &mut Opened,
+    lv: &Lv,
+    mode: LvMode,
+    on: impl FnOnce(&mut Opened) -> Result<()>,
+) -> Result<()> {
+    let vg = &opened.vg();
+    let Some(cluster) = &mut opened.cluster else { return on(opened) };
+    // A snapshot brings its origin along.
+    let origin = vg.snapshot(lv).map_or(lv, |snapshot| snapshot.origin);
+    let was_active = session.is_active(vg, origin)?.is_some();
+    if origin.id == lv.id && !lv.is_pool() && std::env::var_os(copies::FOR_DOMAIN).is_some() {
+        on(opened)?;
+        return if was_active { set_read_only(session, vg, lv, false) } else { Ok(()) };
+    }
+    let half = if was_active { None } else { Half::of(cluster, vg, origin)? };
+    let Some(half) = half else { return on(opened) };
+    // The domain moves here. A `xen-domctl receive` that runs since before an upgrade does not set the variable.
+    if mode == LvMode::Shared && half.host(cluster)?.is_some() && !cluster.other_holders(vg, lv)?.is_empty() {
+        return on(opened);
+    }
+    on(opened)?;
+    if session.is_active(vg, origin)?.is_some() {
+        set_read_only(session, vg, origin, true)?;
+        if !session.options.has("accept-stale") {
+            let Half { name, domain, .. } = &half;
+            session.say.result(format_args!("{name} is read-only, because it is a copy in the mirror of {domain}."));
+        }
+    }
+    Ok(())
+}
+
+fn set_read_only(session: &Session, vg: &Vg, lv: &Lv, is_read_only: bool) -> Result<()> {
+    let path = session.nodes.path(&vg.name, &lv.name);
+    File::open(&path).and_then(|device| blk::set_read_only(&device, is_read_only)).at(path.display())
+}
+
+/// A copy that is about to change alone.
+#[derive(Debug)]
+pub struct Alone(Half);
+
+impl Alone {
+    /// Checks that a snapshot may be merged into `origin`. `None`: nothing has to be recorded for that.
+    ///
+    /// # Errors
+    /// The origin is a copy, and its domain runs or another copy has newer data.
+    pub fn for_merge(opened: &mut Opened, origin: &Lv) -> Result<Option<Self>> {
+        let Some(Self(half)) = Self::of(opened, origin)? else { return Ok(None) };
+        match (half.copy.current, half.copy.overwrite) {
+            (true, _) => Ok(Some(Self(half))),
+            // A snapshot of another copy was merged before.
+            (false, true) => Ok(None),
+            (false, false) => Err(half.refusal("and is old").then(format_args!(
+                "To give up the newer copies, run this first: vg-tool lvchange -aey --accept-stale REASON {}",
+                half.name
+            ))),
+        }
+    }
+
+    /// Calls `on`, which activates `lv`. If that is a copy, it becomes the only current one for a person's `reason`, and
+    /// can be written.
+    ///
+    /// # Errors
+    /// The domain runs or is saved, another copy is active, or `on` has failed.
+    pub fn for_writing(
+        session: &Session,
+        opened: &mut Opened,
+        (lv, reason): (&Lv, &str),
+        on: impl FnOnce(&mut Opened) -> Result<()>,
+    ) -> Result<()> {
+        let vg = opened.vg();
+        let (Some(alone), Some(cluster)) = (Self::of(opened, lv)?, &mut opened.cluster) else { return on(opened) };
+        // Somebody may be writing to another copy in the same way.
+        let others: Vec<_> = alone.0.others().filter_map(|other| volume_of(&vg, other)).collect();
+        cluster.check_unlocked(&vg, &others, true)?;
+        on(opened)?;
+        if session.is_test || session.is_active(&vg, lv)?.is_none() {
+            return Ok(());
+        }
+        alone.record(session, opened, &format!("{} was opened for writing: {reason}", alone.0.name))?;
+        set_read_only(session, &vg, lv, false)
+    }
+
+    fn of(opened: &mut Opened, lv: &Lv) -> Result<Option<Self>> {
+        let vg = opened.vg();
+        let Some(cluster) = &mut opened.cluster else { return Ok(None) };
+        let Some(half) = Half::of(cluster, &vg, lv)? else { return Ok(None) };
+        cluster.check_unsaved(&vg, &[lv])?;
+        match half.host(cluster)? {
+            Some(host) => Err(half.refusal(format_args!("which is on {host}")).then("Shut the domain down first.")),
+            None => Ok(Some(Self(half))),
+        }
+    }
+
+    /// Records that this copy is the only current one, and that the guest has to overwrite the others.
+    ///
+    /// # Errors
+    /// The record was not written, so the copy must not change.
+    pub fn record(&self, session: &Session, opened: &mut Opened, why: &str) -> Result<()> {
+        let (Self(half), vg) = (self, opened.vg());
+        if let Some(cluster) = &mut opened.cluster {
+            half.change(cluster, |record| record.with_only(&half.copy.id, now(), why))?;
+        }
+        for other in half.others() {
+            session.say.result(format_args!("{} is old now, and gets a full resync from {}.", other.volume, half.name));
+            // A host of an earlier version knows only that the copy is old, but md never trusts a spare. A write to the
+            // disk would change the copy's snapshots too.
+            if let Some(lv) = volume_of(&vg, other).filter(|lv| half.copy.current && vg.snapshots_of(lv).is_empty())
+                && let Some(extents) = Extents::of(&opened.world, &vg, lv)
+            {
+                let spare = Superblock::spare(&extents, copies::Medium::size(&extents));
+                if let Err(cause) = spare.and_then(|spare| spare.map_or(Ok(()), |spare| extents.write(&spare))) {
+                    session.say.warning(format_args!("{} keeps its superblock for now: {cause}", other.volume));
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,97 @@
+//! A linear volume, straight on its disks. So it need not be active here, no gate holds the requests, and extents can be
+//! written before the volume gets them.
+
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+
+use copies::Medium;
+use copies::superblock::Patch;
+use lvm2_format::{Lv, Vg};
+
+use crate::dev::Disk;
+use crate::groups::World;
+
+/// Each segment's disk, and its bytes there.
+#[derive(Debug)]
+pub struct Extents<'a>(Vec<(&'a Path, Range<u64>)>);
+
+impl<'a> Extents<'a> {
+    /// `None`: the volume is not linear, or one of its disks is missing.
+    pub fn of(world: &'a World, vg: &Vg, lv: &Lv) -> Option<Self> {
+        let devices = world.devices_of(vg);
+        let segments = lv.segments.iter().map(|segment| {
+            let area = segment.linear_area()?;
+            let at = vg.pvs.iter().position(|pv| pv.key == area.on)?;
+            let start = (vg.pvs[at].pe_start + u64::from(area.extent) * vg.extent_size) * 512;
+            let length = u64::from(segment.count) * vg.extent_size * 512;
+            Some((world.pvs[devices[at]?].device.path.as_path(), start..start + length))
+        });
+        segments.collect::<Option<_>>().map(Self)
+    }
+
+    /// Where `length` bytes from `offset` on are. Neighbours on a disk are joined.
+    fn pieces(&self, mut offset: u64, mut length: u64) -> Vec<(&'a Path, Range<u64>)> {
+        let mut pieces: Vec<(&Path, Range<u64>)> = Vec::new();
+        for (disk, range) in &self.0 {
+            let size = range.end - range.start;
+            let (start, taken) = (range.start + offset.min(size), size.saturating_sub(offset).min(length));
+            match pieces.last_mut() {
+                _ if taken == 0 => {}
+                Some((last, piece)) if last == disk && piece.end == start => piece.end += taken,
+                _ => pieces.push((disk, start..start + taken)),
+            }
+            (offset, length) = (offset.saturating_sub(size), length - taken);
+        }
+        pieces
+    }
+
+    /// Whether the shorter volume lies where the start of the longer one does.
+    pub fn lies_like(&self, other: &Self) -> bool {
+        let common = self.size().min(other.size());
+        self.pieces(0, common) == other.pieces(0, common)
+    }
+
+    /// Writes durably.
+    pub fn write(&self, patch: &Patch) -> io::Result<()> {
+        let mut rest = &patch.bytes[..];
+        for (disk, piece) in self.pieces(patch.place, rest.len() as u64) {
+            let (bytes, later) = rest.split_at(usize::try_from(piece.end - piece.start).map_err(io::Error::other)?);
+            let disk = Disk::open(disk, true, false)?;
+            disk.write(piece.start, bytes).and_then(|()| disk.sync())?;
+            rest = later;
+        }
+        Ok(())
+    }
+}
+
+impl Medium for Extents<'_> {
+    fn size(&self) -> u64 {
+        self.0.iter().map(|(_, range)| range.end - range.start).sum()
+    }
+
+    fn read(&self, offset: u64, length: u64) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        for (disk, piece) in self.pieces(offset, length) {
+            bytes.extend(Disk::open(disk, false, false)?.read(piece.start, piece.end - piece.start)?);
+        }
+        Ok(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_patch_is_written_across_segments() {
+        let file = tempfile::NamedTempFile::new_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
+        file.as_file().set_len(16384).unwrap();
+        let volume = Extents(vec![(file.path(), 8192..16384), (file.path(), 0..4096)]);
+        volume.write(&Patch { place: 8191, bytes: vec![1, 2] }).unwrap();
+        let disk = std::fs::read(file.path()).unwrap();
+        assert_eq!((disk[16383], disk[0], volume.read(8190, 4).unwrap()), (1, 2, vec![0, 1, 2, 0]));
+        assert!(volume.lies_like(&Extents(vec![(file.path(), 8192..12288), (file.path(), 12288..16384)])));
+        assert!(!volume.lies_like(&Extents(vec![(file.path(), 8192..20480)])));
+    }
+}

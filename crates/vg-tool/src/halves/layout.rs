@@ -1,0 +1,118 @@
+//! What a change of a group's metadata does to the copies of guests' mirrors. Every command passes here before it writes.
+
+use std::cmp::Ordering;
+use std::collections::HashMap;
+
+use copies::{Copy, Superblock};
+use lvm2_edit::changed_volumes;
+use lvm2_format::mirrored::Mirrored;
+use lvm2_format::{Lv, Vg};
+use nines_cli::now;
+
+use super::extents::Extents;
+use super::{Half, failed, grow, volume_of};
+use crate::groups::World;
+use crate::lock::Cluster;
+use crate::session::Session;
+use crate::stop::{Context, Result, Stop};
+
+/// Makes the records and the superblocks fit the group `new`, which is about to be written. In test mode this only
+/// checks.
+///
+/// # Errors
+/// A guest would lose its mirror or its newest data, or the cluster has no majority.
+pub fn prepare(session: &Session, cluster: Option<&mut Cluster>, world: &World, old: &Vg, new: &Vg) -> Result<()> {
+    let Some(cluster) = cluster else { return Ok(()) };
+    let afterwards: HashMap<_, _> = new.lvs.iter().map(|lv| (lv.id, lv)).collect();
+    let mut removed = Vec::new();
+    for lv in &old.lvs {
+        let Some(after) = afterwards.get(&lv.id) else {
+            if let Some(half) = Half::of(cluster, old, lv)? {
+                cluster.check_unsaved(old, &[lv])?;
+                check_removal(cluster, &half, new)?;
+                removed.push(lv);
+            }
+            continue;
+        };
+        match after.extents().cmp(&lv.extents()) {
+            Ordering::Equal => {}
+            // The extents of these volumes have no guest's disk.
+            _ if old.snapshot(lv).is_some() || old.whole(lv).is_some() || lv.is_pool() => {}
+            Ordering::Greater => grow::prepare(session, cluster, world, (old, lv), (new, after))?,
+            Ordering::Less => check_shrinking(cluster, world, (old, lv), (new, after))?,
+        }
+    }
+    for lv in removed.into_iter().filter(|_| !session.is_test) {
+        // If all copies go, the record stays as it is: it is true again when vgcfgrestore brings them back.
+        if let Some(half) = Half::of(cluster, old, lv)?.filter(|half| half.others().any(|other| stays(new, other))) {
+            half.change(cluster, |record| record.with_spoiled(&half.copy.id, now(), "its volume was removed"))?;
+            let Half { name, domain, .. } = &half;
+            session
+                .say
+                .warning(format_args!("The mirror of domain {domain} is degraded until {name} is created again."));
+        }
+    }
+    Ok(())
+}
+
+/// Whether the copy is a volume of this group, or belongs to another group.
+fn stays(vg: &Vg, copy: &Copy) -> bool {
+    !copy.id.starts_with(vg.id.compact()) || volume_of(vg, copy).is_some()
+}
+
+/// The last current copy goes only with all others, and only when the domain need not start again.
+fn check_removal(cluster: &mut Cluster, half: &Half, new: &Vg) -> Result<()> {
+    let domain = &half.domain;
+    if !half.copy.current || half.others().any(|other| other.current && stays(new, other)) {
+        return Ok(());
+    }
+    if let Some(Copy { volume, .. }) = half.others().find(|other| stays(new, other)) {
+        return Err(half.refusal("and the only current one").then(format_args!(
+            "To go on with the old data in {volume}: xen-domctl create --accept-stale REASON {domain}\n\
+             To give the mirror up: xen-domctl copies --forget {domain}"
+        )));
+    }
+    match cluster.client.get(&xen_plan::keys::domain(domain), false).map_err(|error| failed(&error))? {
+        (_, None) => Ok(()),
+        (_, Some(_)) => Err(half
+            .refusal("which is enrolled and would have no data left")
+            .then(format_args!("Run this first: xen-domctl unenroll {domain}"))),
+    }
+}
+
+/// A copy shrinks only back to its superblock, which the lvextend of LVM2 or of an earlier version has left behind.
+fn check_shrinking(cluster: &mut Cluster, world: &World, (vg, lv): (&Vg, &Lv), new: (&Vg, &Lv)) -> Result<()> {
+    let Some(half) = Half::of(cluster, vg, lv)? else { return Ok(()) };
+    if let (Some(before), Some(after)) = (Extents::of(world, vg, lv), Extents::of(world, new.0, new.1))
+        && Superblock::of(&before).at(&half.name)?.is_none()
+        && Superblock::of(&after).at(&half.name)?.is_some()
+    {
+        return Ok(());
+    }
+    Err(half.refusal("which would not find its array on a smaller volume").then(format_args!(
+        "If the guest has made its array smaller, or has none any more: xen-domctl copies --forget {}",
+        half.domain
+    )))
+}
+
+/// Checks that the metadata `earlier` gives no copy and no leg other extents than it has `now`. They would have old
+/// data, and the copy would still count as current.
+///
+/// # Errors
+/// It does, or the cluster has no majority.
+pub fn check_places(cluster: Option<&mut Cluster>, world: &World, now: &Vg, earlier: &Vg) -> Result<()> {
+    let Some(cluster) = cluster else { return Ok(()) };
+    for lv in changed_volumes(now, earlier) {
+        let then = earlier.lvs.iter().find(|then| then.id == lv.id).and_then(|then| Extents::of(world, earlier, then));
+        let moves = then.zip(Extents::of(world, now, lv)).is_some_and(|(then, now)| !then.lies_like(&now));
+        let is_leg = now.whole(lv).is_some_and(|whole| Mirrored::of(now, whole).is_some());
+        if moves && (is_leg || Half::of(cluster, now, lv)?.is_some()) {
+            let name = format!("{}/{}", now.name, lv.name);
+            return Err(Stop::failed(format_args!(
+                "{name} is a part of a mirror, and has moved since the file was written."
+            ))
+            .then("Its former extents have old data. Use a newer file."));
+        }
+    }
+    Ok(())
+}

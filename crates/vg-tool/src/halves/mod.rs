@@ -1,0 +1,97 @@
+//! Volumes that are copies in a guest's mirror (see the crate `copies`). md does not notice it when one of them changes
+//! alone, and the guest would read a mixture of both. So such a change is recorded first, or refused.
+//!
+//! ```text
+//! alone      read-only activation, and who may write to one copy: --accept-stale, and a merge
+//! layout     copies that are removed, shrink or move
+//! grow       the superblock at the end of a volume that grows
+//! extents    an inactive volume, straight on its disks
+//! ```
+
+mod alone;
+mod extents;
+mod grow;
+mod layout;
+
+pub use alone::{Alone, activate};
+pub use layout::{check_places, prepare};
+
+use copies::{Copy, Entry, Record};
+use lvm2_format::{Lv, Vg};
+use nines_cli::clean;
+use nines_proto::ctl::{ClientError, ErrorKind};
+
+use crate::lock::Cluster;
+use crate::stop::{Result, Stop};
+
+/// The id of a volume in records.
+fn id_of(vg: &Vg, lv: &Lv) -> String {
+    format!("{}{}", vg.id.compact(), lv.id.compact())
+}
+
+/// The volume of this group that is the copy.
+fn volume_of<'a>(vg: &'a Vg, copy: &Copy) -> Option<&'a Lv> {
+    vg.lvs.iter().find(|lv| id_of(vg, lv) == copy.id)
+}
+
+fn failed(error: &ClientError) -> Stop {
+    Stop::failed(format_args!("The records of the guests' mirrors: {}", error.with_causes()))
+}
+
+/// A volume that the record of a domain lists as a copy.
+#[derive(Debug)]
+struct Half {
+    /// VG/LV.
+    name: String,
+    domain: String,
+    copy: Copy,
+    record: Record,
+}
+
+impl Half {
+    /// `None`: the volume is no copy.
+    fn of(cluster: &mut Cluster, vg: &Vg, lv: &Lv) -> Result<Option<Self>> {
+        if cluster.records.is_none() {
+            cluster.records = Some(Entry::all(&mut cluster.client).map_err(|error| failed(&error))?);
+        }
+        let (id, name) = (id_of(vg, lv), format!("{}/{}", vg.name, lv.name));
+        Ok(copies::owner(cluster.records.as_deref().unwrap_or_default(), &id).and_then(|entry| {
+            let copy = entry.record.copy(&id)?.clone();
+            Some(Self { name, domain: entry.domain.clone(), copy, record: entry.record.clone() })
+        }))
+    }
+
+    /// The other copies of the same data, current or not.
+    fn others(&self) -> impl Iterator<Item = &Copy> {
+        self.record.copies.iter().filter(|other| other.array == self.copy.array && other.id != self.copy.id)
+    }
+
+    /// The host that has the domain.
+    fn host(&self, cluster: &mut Cluster) -> Result<Option<String>> {
+        let lock = xen_plan::lock::resource(&self.domain);
+        Ok(cluster.granted()?.into_iter().find(|(name, _)| *name == lock).map(|(_, holder)| holder.node))
+    }
+
+    /// The first line of a refusal, which goes on with `what`.
+    fn refusal(&self, what: impl std::fmt::Display) -> Stop {
+        let (name, domain) = (&self.name, clean(&self.domain));
+        Stop::failed(format_args!("Logical volume {name} is a copy in the mirror of domain {domain}, {what}."))
+    }
+
+    /// Writes the record. It may have changed since it was read, but not in which copies are current.
+    fn change(&self, cluster: &mut Cluster, change: impl Fn(&Record) -> Record) -> Result<()> {
+        let current = |record: &Record| record.copies.iter().map(|copy| copy.current).collect::<Vec<_>>();
+        cluster.records = None;
+        loop {
+            let entry = Entry::get(&mut cluster.client, &self.domain).map_err(Stop::failed)?;
+            let Some(mut entry) = entry.filter(|entry| current(&entry.record) == current(&self.record)) else {
+                return Err(self.refusal("whose record has just changed").then("Try again."));
+            };
+            let record = change(&entry.record);
+            match entry.put(&mut cluster.client, record) {
+                Err(error) if error.refusal().is_some_and(|failure| failure.kind == ErrorKind::Changed) => {}
+                put => return put.map_err(|error| failed(&error)),
+            }
+        }
+    }
+}

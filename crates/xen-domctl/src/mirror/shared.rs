@@ -1,0 +1,102 @@
+//! Keeps a domain from writing to a recorded copy in a way that no record would follow: to one half of another domain's
+//! mirror, or to its own copies as shared disks.
+
+use copies::{Copy, Entry, owner};
+use nines_cli::No;
+
+use crate::disk::Access;
+use crate::domain::Domain;
+use crate::lock::Cluster;
+use crate::volume::{Surveyed, Use, uses};
+
+/// Checks the volumes of a domain that starts. `entry` is its record, if this host keeps one. It gets the mirrors that
+/// the domain has under another name in another record, so that their old copies stay old.
+pub fn admit(
+    cluster: &mut Cluster,
+    domain: &Domain,
+    surveyed: &[Surveyed],
+    entry: Option<&mut Entry>,
+) -> anyhow::Result<()> {
+    let (name, volumes) = (&domain.name, uses(domain, surveyed));
+    if volumes.is_empty() {
+        return Ok(());
+    }
+    let is_clustered = |used: &Use| surveyed.iter().any(|disk| disk.on.id == used.id && disk.on.clustered);
+    let is_own = |used: &&Use| entry.as_ref().is_some_and(|entry| entry.record.copy(&used.id).is_some());
+    if let Some(used) = volumes.iter().filter(is_own).find(|used| used.access != Access::Write || !is_clustered(used)) {
+        return Err(No(format!(
+            "{name}: {} is a copy in its mirror, and must be a clustered volume with the mode w; xen-domctl copies \
+             --forget {name} gives the mirror up",
+            used.volume
+        ))
+        .into());
+    }
+    let taken = from_others(&Entry::all(&mut cluster.client)?, name, &volumes)?;
+    match entry {
+        Some(entry) => {
+            entry.record.copies.retain(|own| taken.iter().all(|copy| copy.id != own.id));
+            entry.record.copies.extend(taken);
+            Ok(())
+        }
+        None if taken.is_empty() => Ok(()),
+        None => Err(super::not_kept(name).into()),
+    }
+}
+
+/// Checks a volume that a running domain is about to get.
+pub fn admit_one(cluster: &mut Cluster, name: &str, used: &Use) -> anyhow::Result<()> {
+    let (entries, volume) = (Entry::all(&mut cluster.client)?, used.volume.to_string());
+    let mut own = entries.iter().filter(|entry| entry.domain == name).flat_map(|entry| &entry.record.copies);
+    if own.any(|copy| copy.volume == volume) {
+        let hint = format!("xen-domctl heal {name} --overwrite {volume} attaches it");
+        return Err(No(format!("{name}: {volume} is a copy in its mirror; {hint}")).into());
+    }
+    Ok(from_others(&entries, name, std::slice::from_ref(used)).map(drop)?)
+}
+
+/// The copies of other domains' mirrors that the domain `name` takes over with these volumes.
+fn from_others(entries: &[Entry], name: &str, volumes: &[Use]) -> Result<Vec<Copy>, No> {
+    let is_written = |copy: &Copy| volumes.iter().any(|used| used.id == copy.id && used.access == Access::Write);
+    let mut taken = Vec::new();
+    for used in volumes.iter().filter(|used| used.access != Access::Read) {
+        let Some(entry) = owner(entries, &used.id).filter(|entry| entry.domain != name) else { continue };
+        let Some(copy) = entry.record.copy(&used.id) else { continue };
+        let others = || entry.record.copies.iter().filter(|other| other.array == copy.array && other.id != copy.id);
+        if others().any(|other| !is_written(other) && !other.overwrite) {
+            let (volume, theirs) = (&used.volume, &entry.domain);
+            return Err(No(format!(
+                "{name}: {volume} is one copy in the mirror of {theirs}, and would change without the others; vg-tool \
+                 lvchange -aey --accept-stale REASON {volume} gives them up, xen-domctl copies --forget {theirs} the mirror"
+            )));
+        }
+        taken.extend(others().any(is_written).then(|| copy.clone()));
+    }
+    Ok(taken)
+}
+
+#[cfg(test)]
+mod tests {
+    use copies::Record;
+
+    use super::*;
+
+    #[test]
+    fn another_domain_gets_a_whole_mirror_with_its_record_or_a_half_that_was_given_to_it() {
+        let copy = |id: &str, current| Copy { id: id.into(), current, ..Copy::default() };
+        let record = Record { copies: vec![copy("a", true), copy("b", false)], ..Record::default() };
+        let taken = |record: &Record, ids: &[&str], access| {
+            let entries = [Entry { domain: "web".into(), revision: 1, record: record.clone() }];
+            let used = |id: &&str| Use { id: (*id).into(), access, ..Use::alone("vg/a".parse().unwrap()) };
+            from_others(&entries, "www", &ids.iter().map(used).collect::<Vec<_>>()).ok()
+        };
+        assert_eq!(taken(&record, &["a", "b"], Access::Write), Some(record.copies.clone()));
+        assert_eq!(taken(&record, &["a", "b"], Access::WriteShared), None);
+        assert_eq!(taken(&record, &["a"], Access::Write), None);
+        assert_eq!(taken(&record, &["a"], Access::Read), Some(Vec::new()));
+        let given = record.with_only("a", 1, "");
+        assert_eq!(
+            (taken(&given, &["a"], Access::Write), taken(&given, &["b"], Access::Write)),
+            (Some(Vec::new()), None)
+        );
+    }
+}
