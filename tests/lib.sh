@@ -155,3 +155,9 @@ private_mounts() {
 readme_block() {
     awk -v word="$1" '/^    / { text = text substr($0, 5) "\n"; next } index(text, word) { printf "%s", text; exit } { text = "" }' "$top/README.md"
 }
+
+# example_of PAGE NAME: the commands of that example in a man page, each after its prompt and a tab. See examples.awk.
+example_of() {
+    awk -f "$top/tests/examples.awk" "$top/man/$1" | awk -F '\t' -v name="$2" '$2 == name' | cut -f 3- | grep . ||
+        fail "$1 has no example $2"
+}
