@@ -91,8 +91,24 @@ megabytes() {
     esac
 }
 
+# text FILE: prints it as UTF-8 with plain line ends, however an editor has saved it.
+text() {
+    case $(od -An -N4 -tx1 "$1") in
+        ' ff fe'* | ' fe ff'*) iconv -f utf-16 -t utf-8 "$1" ;;
+        ' '??' 00 '??' 00') iconv -f utf-16le -t utf-8 "$1" ;;
+        ' 00 '??' 00 '??) iconv -f utf-16be -t utf-8 "$1" ;;
+        *)
+            if ! grep -q '[^[:print:][:space:]]' "$1" || iconv -f utf-8 -t utf-8 "$1" >/dev/null 2>&1; then
+                cat "$1"
+            else
+                iconv -f latin1 -t utf-8 "$1"
+            fi
+            ;;
+    esac | sed "1s/^$(printf '\357\273\277')//; s/\r\$//" | tr '\r' '\n'
+}
+
 # exports FILE: prints shelf, slot and interfaces of each line of a table of aoe-vblade, which ends with these and a file.
-exports() { sed 's/\r$//; s/"[^"]*"/word/g; s/\(^\|[[:space:]]\)#.*//' "$1" | awk 'NF >= 4 { print $(NF - 3), $(NF - 2), $(NF - 1) }'; }
+exports() { text "$1" | sed 's/"[^"]*"/word/g; s/\(^\|[[:space:]]\)#.*//' | awk 'NF >= 4 { print $(NF - 3), $(NF - 2), $(NF - 1) }'; }
 
 # quietly COMMAND...: shows what it prints only if it fails.
 quietly() { said=$("$@" 2>&1) || die "$1: $said"; }

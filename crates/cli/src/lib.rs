@@ -22,7 +22,7 @@ pub use age::{age, now};
 pub use boot::{NotYet, wait_until_there};
 pub use cause::cause;
 pub use clean::clean;
-pub use encoding::{UTF16, is_utf16};
+pub use encoding::{decode, is_utf16};
 pub use home::LOG;
 pub use lines::each_line;
 pub use log::{log, never_wait_for_stderr, set_program, warn};

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, ensure};
 
 use crate::conf::{KEY, MAX_FILE};
 use crate::reader::keyfile;
@@ -19,7 +19,7 @@ pub fn path() -> PathBuf {
 /// The text of the file at `path`.
 ///
 /// # Errors
-/// The file cannot be read, is longer than a configuration may be, or is not UTF-8.
+/// The file cannot be read, or is longer than a configuration may be.
 pub fn read(path: &Path) -> anyhow::Result<String> {
     read_from(File::open(path).with_context(|| path.display().to_string())?, path)
 }
@@ -27,18 +27,18 @@ pub fn read(path: &Path) -> anyhow::Result<String> {
 /// Reads the text of a configuration from `source`. Error messages name `path` as its file.
 ///
 /// # Errors
-/// The text cannot be read, is longer than a configuration may be, or is not UTF-8.
+/// The text cannot be read, or is longer than a configuration may be.
 pub fn read_from(source: impl Read, path: &Path) -> anyhow::Result<String> {
     let name = path.display();
-    let mut text = Vec::new();
-    source.take(MAX_FILE + 1).read_to_end(&mut text).with_context(|| name.to_string())?;
-    ensure!(text.len() as u64 <= MAX_FILE, "{name}: longer than {MAX_FILE} bytes");
-    ensure!(!nines_cli::is_utf16(&text), "{name}: {}", nines_cli::UTF16);
-    String::from_utf8(text).map_err(|error| {
-        let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        let line = valid.iter().filter(|byte| **byte == b'\n').count() + 1;
-        anyhow!("{name}:{line}: not UTF-8: if it is Latin-1, convert it with iconv -f latin1 -t utf8")
-    })
+    let mut bytes = Vec::new();
+    source.take(MAX_FILE + 1).read_to_end(&mut bytes).with_context(|| name.to_string())?;
+    let text = match std::str::from_utf8(&bytes) {
+        // Nodes compare their texts, so UTF-8 stays as it is, with its byte-order mark.
+        Ok(text) if !nines_cli::is_utf16(&bytes) => text.to_owned(),
+        _ => nines_cli::decode(&bytes),
+    };
+    ensure!(bytes.len().max(text.len()) as u64 <= MAX_FILE, "{name}: longer than {MAX_FILE} bytes");
+    Ok(text)
 }
 
 /// The path of the cluster's key, according to the configuration at `path`. The rest of the file may have errors, so
@@ -90,11 +90,24 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_no_text_is_named_with_what_helps() {
-        let read = |bytes: &[u8]| read_from(bytes, Path::new("new.conf")).map_err(|error| error.to_string());
-        assert_eq!(read(b"<a/>"), Ok("<a/>".into()));
-        assert!(read(b"a\n\xfc").unwrap_err().starts_with("new.conf:2: not UTF-8"));
-        assert!(read(b"\xff\xfe<\0").unwrap_err().contains("this is UTF-16"));
+    fn a_file_means_the_same_however_an_editor_saves_it() {
+        let text = "<?xml version='1.0' encoding='UTF-16'?>\r\n<!-- Büro -->\r\n<cluster\tname='a' config_version='1'>\
+                    <cman keyfile='/schlüssel'/><clusternodes><clusternode name='n1' nodeid='1'/></clusternodes></cluster>";
+        let marked = format!("\u{feff}{text}");
+        let read = |bytes: &[u8]| read_from(bytes, Path::new("new.conf")).unwrap();
+        assert_eq!(read(marked.as_bytes()), marked);
+        for bytes in [
+            marked.clone().into_bytes(),
+            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            text.chars().map(|c| u8::try_from(c).unwrap()).collect(),
+        ] {
+            assert_eq!(Conf::parse("a", &read(&bytes)).unwrap().key(), Path::new("/schlüssel"));
+        }
+    }
+
+    #[test]
+    fn an_endless_file_is_refused() {
         let endless = read_from(std::io::repeat(b' '), Path::new("new.conf")).unwrap_err();
         assert_eq!(endless.to_string(), format!("new.conf: longer than {MAX_FILE} bytes"));
     }

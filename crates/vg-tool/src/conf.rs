@@ -216,7 +216,7 @@ impl Conf {
 pub fn read(file: &Path) -> Result<Option<String>> {
     match std::fs::metadata(file) {
         Ok(metadata) if metadata.len() > MAX_CONF => Err(format!("larger than {MAX_CONF} bytes")).at(file.display()),
-        Ok(_) => Ok(Some(String::from_utf8_lossy(&std::fs::read(file).at(file.display())?).into_owned())),
+        Ok(_) => Ok(Some(nines_cli::decode(&std::fs::read(file).at(file.display())?))),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error).at(file.display()),
     }
@@ -252,6 +252,23 @@ mod tests {
         );
         assert_eq!(conf.list("devices", "filter").unwrap(), ["a|/dev/etherd/.*|", "r|.*|"]);
         assert_eq!(conf.number("global", "locking_type"), Some(2));
+    }
+
+    #[test]
+    fn a_file_means_the_same_however_an_editor_saves_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let text = "backup {\r\n\t# Büro\r\n\tarchive\t=\t0\r\n}";
+        let marked = format!("\u{feff}{text}");
+        for bytes in [
+            marked.clone().into_bytes(),
+            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            text.chars().map(|c| u8::try_from(c).unwrap()).collect(),
+        ] {
+            std::fs::write(folder.path().join("lvm.conf"), bytes).unwrap();
+            let mut conf = Conf { system_dir: folder.path().into(), ..Conf::default() };
+            conf.add_file("lvm.conf", "here").unwrap();
+            assert!(!conf.flag("backup", "archive", true));
+        }
     }
 
     #[test]

@@ -142,7 +142,7 @@ impl RunDir {
     pub fn read(&self, domain: &str) -> anyhow::Result<Option<Domain>> {
         let path = self.config(domain);
         match read_bounded(&path) {
-            Ok(bytes) => parse(&bytes, &path, |_| true).map(Some),
+            Ok(bytes) => parse_note(&bytes, &path).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error).with_context(|| path.display().to_string()),
         }
@@ -229,6 +229,12 @@ pub fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
 /// Reads a domain file. Errors have the form `FILE:LINE:COL: cause`.
 pub fn parse(bytes: &[u8], path: &Path, exists: impl Fn(&Path) -> bool) -> anyhow::Result<Domain> {
     let parsed = file::parse(bytes).and_then(|file| Domain::resolve(&file, exists));
+    parsed.map_err(|error| anyhow!("{}:{error}", path.display()))
+}
+
+/// Reads a note: that of this host, of a host that the domain comes from, or of a saved domain.
+pub fn parse_note(bytes: &[u8], path: &Path) -> anyhow::Result<Domain> {
+    let parsed = file::parse(bytes).and_then(|file| Domain::resolved(&file));
     parsed.map_err(|error| anyhow!("{}:{error}", path.display()))
 }
 

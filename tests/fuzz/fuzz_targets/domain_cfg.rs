@@ -8,8 +8,8 @@ use xen_domctl::file::parse;
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(file) = parse(bytes) else { return };
-    let Ok(domain) = Domain::resolve(&file, |_| true) else { return };
+    let Ok(domain) = Domain::resolve(&file, |path| !path.to_string_lossy().contains("initrd")) else { return };
     let again = parse(domain.to_xl().as_bytes()).expect("xl's own configuration is read");
-    let again = Domain::resolve(&again, |_| true).expect("and resolves");
+    let again = Domain::resolved(&again).expect("and resolves");
     assert_eq!((again.to_xl(), again.disks), (domain.to_xl(), domain.disks));
 });

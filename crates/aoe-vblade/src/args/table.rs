@@ -21,12 +21,12 @@ pub const MOST: usize = 1024;
 /// The file cannot be read, or a line is wrong. The error names the first wrong line.
 pub fn read(path: &Path) -> anyhow::Result<Vec<ExportOptions>> {
     let what = || path.display().to_string();
-    let mut text = String::new();
-    File::open(path).and_then(|file| file.take(LONGEST + 1).read_to_string(&mut text)).with_context(what)?;
-    if text.len() as u64 > LONGEST {
+    let mut bytes = Vec::new();
+    File::open(path).and_then(|file| file.take(LONGEST + 1).read_to_end(&mut bytes)).with_context(what)?;
+    if bytes.len() as u64 > LONGEST {
         bail!("{}: over {LONGEST} bytes", what());
     }
-    parse(&text).with_context(what)
+    parse(&nines_cli::decode(&bytes)).with_context(what)
 }
 
 fn parse(text: &str) -> anyhow::Result<Vec<ExportOptions>> {
@@ -90,6 +90,23 @@ mod tests {
 
     fn refusal(text: &str) -> String {
         format!("{:#}", parse(text).unwrap_err())
+    }
+
+    #[test]
+    fn a_table_means_the_same_however_an_editor_saves_it() {
+        let text = "# Büro\r\n7\t3\teth1\t/srv/für\r\n7 4 eth1 /srv/b";
+        let marked = format!("\u{feff}{text}");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for bytes in [
+            marked.clone().into_bytes(),
+            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            text.chars().map(|c| u8::try_from(c).unwrap()).collect(),
+            text.replace('\n', "").into_bytes(),
+        ] {
+            std::fs::write(&file, bytes).unwrap();
+            let paths: Vec<_> = read(file.path()).unwrap().into_iter().map(|export| export.opening.path).collect();
+            assert_eq!(paths, ["/srv/für", "/srv/b"].map(Path::new));
+        }
     }
 
     #[test]

@@ -18,6 +18,8 @@ const WITHIN: [&str; 5] = ["ipport", "target", "switch", "managed", "suborg"];
 /// Agents that find the machine by the node's name, so that they need no plug.
 const BY_NODE: [&str; 6] =
     ["fence_aoemask", "fence_scsi", "fence_mpath", "fence_kdump", "fence_sanlock", "fence_dummy"];
+/// Programs that people name as agents to try a cluster without a fence device.
+const PRETEND: [&str; 8] = ["true", "echo", "cat", "logger", "sleep", "fence_dummy", "fence_true", "fence_null"];
 
 /// What identifies a power outlet: agent, address, plug, and the [`WITHIN`] attributes.
 ///
@@ -28,6 +30,7 @@ type Outlet<'a> = (&'a str, &'a str, Option<&'a str>, Vec<&'a str>);
 pub fn check<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_>) {
     wrong_nodes(root, findings);
     hidden_secrets(root, findings);
+    false_agents(root, findings);
     missing_methods(root, conf, findings);
     two_node(root, conf, findings);
 }
@@ -112,6 +115,24 @@ fn wrong_nodes<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
                 }
             }
         }
+    }
+}
+
+/// Reports agents that may report success without switching anything off. Then a lost node's domains run twice.
+fn false_agents<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
+    for device in clusternodes(root).flat_map(methods).flat_map(devices) {
+        let agent = findings.agent_of(device);
+        let why = match agent {
+            _ if PRETEND.contains(&agent) => "switches nothing off",
+            _ if !agent.starts_with("fence") => "is not named fence_*, and may be no fence agent",
+            _ => continue,
+        };
+        let Some(declared) = device.attribute("name").and_then(|name| findings.declared.get(name)) else { continue };
+        let what = format!(
+            "`{agent}' {why}: if it reports success while a lost node still runs, that node's domains start a second \
+             time; name the agent of a power switch, or fence_manual"
+        );
+        findings.add_at_attribute(Severity::Warning, *declared, "agent", what);
     }
 }
 

@@ -47,6 +47,19 @@ fn a_good_file_has_no_findings() {
 }
 
 #[test]
+fn an_agent_that_only_reports_success_is_named_once() {
+    for (agent, wanted) in [
+        ("/bin/true", "18:29: warning: `true' switches nothing off"),
+        ("/usr/bin/echo", "18:29: warning: `echo' switches nothing off"),
+        ("fence_dummy", "18:29: warning: `fence_dummy' switches nothing off"),
+        ("mail-the-admin.sh", "18:29: warning: `mail-the-admin.sh' is not named fence_*"),
+    ] {
+        let messages = messages_with("fence_apc", agent);
+        assert!(messages.len() == 1 && messages[0].starts_with(wanted), "{messages:#?}");
+    }
+}
+
+#[test]
 fn an_unknown_name_is_reported_with_a_suggestion() {
     let wanted =
         "2:17: warning: `post_jon_delay' of <fence_daemon> is unknown and ignored: did you mean `post_join_delay'?";

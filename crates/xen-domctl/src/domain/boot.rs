@@ -24,7 +24,8 @@ pub const ARGUMENTS: [&str; 11] = [
 
 pub struct Boot<'a> {
     pub file: &'a [Assignment],
-    pub exists: &'a dyn Fn(&Path) -> bool,
+    /// Whether this host has a file. `None`: the configuration is resolved, and the host is not asked.
+    pub exists: Option<&'a dyn Fn(&Path) -> bool>,
     pub warnings: &'a mut Vec<SyntaxError>,
 }
 
@@ -49,6 +50,19 @@ impl<'a> Boot<'a> {
         self.find(key).map(text).transpose()
     }
 
+    fn lacks(&self, path: &str) -> bool {
+        self.exists.is_some_and(|exists| !exists(Path::new(path)))
+    }
+
+    /// The one of `words` that the value of `key` stands for. As for xl, the beginning of a word is enough.
+    fn word(&self, key: &str, words: &[&'static str]) -> Result<Option<&'static str>, SyntaxError> {
+        let Some(assignment) = self.find(key) else { return Ok(None) };
+        let given = text(assignment)?;
+        let word = words.iter().copied().find(|word| word.starts_with(&given.to_ascii_lowercase()));
+        let cause = || format!("`{given}' is no {key} of a domain: there are {}", words.join(", "));
+        word.map(Some).ok_or_else(|| SyntaxError::new(assignment.value_at, cause()))
+    }
+
     /// Returns the value of one of xm's network keys. A value that is not a string is ignored.
     fn network(&self, key: &str) -> Option<&'a str> {
         self.text(key).ok().flatten()
@@ -61,8 +75,18 @@ impl<'a> Boot<'a> {
 
     /// The values of `type` and `builder`.
     fn kind(&mut self) -> Result<(Option<&'a str>, Option<&'a str>), SyntaxError> {
-        match (self.text("type")?, self.text("builder")?) {
+        let builder = self.word("builder", &["hvm", "generic", "linux", "pv", "pvh"])?;
+        match (self.word("type", &["hvm", "pv", "pvh"])?, builder) {
             (kind, Some("linux")) => return Ok((kind.or(Some("pv")), None)),
+            (Some(kind), Some(builder)) if kind != builder && (kind, builder) != ("pv", "generic") => {
+                let at = self.find("builder").map_or(At { line: 1, column: 1 }, |builder| builder.value_at);
+                return Err(SyntaxError::new(
+                    at,
+                    format!("builder `{builder}' contradicts type `{kind}': leave it out"),
+                ));
+            }
+            // xl takes these two only as a type.
+            (_, kind @ Some("pv" | "pvh")) => return Ok((kind, None)),
             (None, None) if self.has_firmware_as_kernel() => return Ok((Some("hvm"), None)),
             (None, None) => {}
             given => return Ok(given),
@@ -82,7 +106,7 @@ impl<'a> Boot<'a> {
 
     /// The path of pygrub has changed with each version of Xen. xl finds it by its name.
     fn loader(&self) -> Result<Option<&'a str>, SyntaxError> {
-        let has_moved = |path: &str| path.ends_with("/pygrub") && !(self.exists)(Path::new(path));
+        let has_moved = |path: &str| path.ends_with("/pygrub") && self.lacks(path);
         Ok(self.text("bootloader")?.map(|path| if has_moved(path) { "pygrub" } else { path }))
     }
 
@@ -95,10 +119,11 @@ impl<'a> Boot<'a> {
         let mut files = vec![("kernel", text(kernel)?.to_owned())];
         files.extend(self.text("ramdisk")?.map(|path| ("ramdisk", path.to_owned())));
         // A boot loader takes them from the guest's disk.
-        if let Some((key, path)) = files.iter().find(|(_, path)| !has_loader && !(self.exists)(Path::new(path))) {
+        if let Some((key, path)) = files.iter().find(|(_, path)| !has_loader && self.lacks(path)) {
             return Err(SyntaxError::new(self.find(key).unwrap_or(kernel).value_at, format!("{path}: no such {key}")));
         }
-        let paired = paired_ramdisk(Path::new(&files[0].1)).filter(|path| files.len() == 1 && (self.exists)(path));
+        let is_here = |path: &PathBuf| self.exists.is_some_and(|exists| exists(path));
+        let paired = paired_ramdisk(Path::new(&files[0].1)).filter(|path| files.len() == 1 && is_here(path));
         files.extend(paired.map(|path| ("ramdisk", path.display().to_string())));
         Ok(files)
     }

@@ -58,6 +58,19 @@ impl Domain {
     /// # Errors
     /// The first assignment that makes no sense.
     pub fn resolve(file: &[Assignment], exists: impl Fn(&Path) -> bool) -> Result<Self, SyntaxError> {
+        Self::read(file, Some(&exists))
+    }
+
+    /// Reads what [`Self::to_xl`] has written, perhaps on another host. It is resolved already, so the files of this host
+    /// add nothing to it and take nothing away.
+    ///
+    /// # Errors
+    /// As [`Self::resolve`].
+    pub fn resolved(file: &[Assignment]) -> Result<Self, SyntaxError> {
+        Self::read(file, None)
+    }
+
+    fn read(file: &[Assignment], exists: Option<&dyn Fn(&Path) -> bool>) -> Result<Self, SyntaxError> {
         let find = |key: &str| file.iter().find(|assignment| assignment.key == key);
         let start = At { line: 1, column: 1 };
         let name = find("name").ok_or_else(|| SyntaxError::new(start, "a domain needs a `name'"))?;
@@ -71,7 +84,7 @@ impl Domain {
             set("uuid", uuid.value.clone());
         }
         let mut warnings = Vec::new();
-        for (key, value) in (Boot { file, exists: &exists, warnings: &mut warnings }).settings()? {
+        for (key, value) in (Boot { file, exists, warnings: &mut warnings }).settings()? {
             set(key, Value::Text(value));
         }
         for key in ["memory", "vcpus"] {

@@ -47,6 +47,19 @@ fn what_was_resolved_resolves_to_itself() {
 }
 
 #[test]
+fn what_was_resolved_owes_nothing_to_the_host_that_reads_it() {
+    for lines in [
+        "kernel='/boot/vmlinuz-6.1'",
+        "kernel='/boot/vmlinuz-6.1'\ntype='hvm'",
+        "kernel='/boot/vmlinuz-6.1'\nbootloader='/usr/lib/xen-4.17/bin/pygrub'",
+    ] {
+        let file = parse(format!("name='g'\n{lines}").as_bytes()).unwrap();
+        let note = Domain::resolve(&file, |path| !path.ends_with("initrd.img-6.1")).unwrap().to_xl();
+        assert_eq!(Domain::resolved(&parse(note.as_bytes()).unwrap()).unwrap().to_xl(), note);
+    }
+}
+
+#[test]
 fn the_ramdisk_beside_the_kernel_is_found_where_there_is_one() {
     let domain = resolve("name='g'\nkernel='/boot/vmlinuz-6.1'").unwrap();
     assert!(domain.to_xl().contains("ramdisk = \"/boot/initrd.img-6.1\"\n"));
@@ -92,6 +105,10 @@ fn the_type_is_what_the_file_needs() {
         ("kernel='/k'\nvnc=1", "pv"),
         ("kernel='/k'\npci=['03:00.0']", "pv"),
         ("kernel='/k'\nbuilder='linux'", "pv"),
+        ("kernel='/k'\nbuilder='pv'", "pv"),
+        ("kernel='/k'\nbuilder='pvh'\ntype='pvh'", "pvh"),
+        ("kernel='/k'\ntype='PVH'", "pvh"),
+        ("type='h'", "hvm"),
         ("kernel='/k'\nvnc=1\ntype='pvh'", "pvh"),
         ("kernel='/usr/lib/xen/boot/hvmloader'", "hvm"),
     ] {
@@ -135,14 +152,25 @@ fn xms_keys_for_the_network_become_arguments_of_the_kernel() {
 fn a_file_from_an_editor_or_a_web_page_means_the_same() {
     let pasted = format!("\u{feff}{}", PAPER.replace(" = ", "\u{a0}=\u{a0}").replace('\n', "\r\n"));
     assert_eq!(resolve(&pasted).unwrap().to_xl(), resolve(PAPER).unwrap().to_xl());
-    let wide: Vec<u8> = PAPER.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    assert!(parse(&wide).unwrap_err().cause.contains("UTF-16"));
+    let text = format!("{pasted}\r\n# Büro\r\nvncpasswd\t=\t'grün'");
+    let wide = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let latin1: Vec<u8> = text.chars().filter_map(|c| u8::try_from(c).ok()).collect();
+    for bytes in [wide, latin1] {
+        let domain = Domain::resolve(&parse(&bytes).unwrap(), |_| true).unwrap();
+        assert_eq!(domain.to_xl(), resolve(PAPER).unwrap().to_xl() + "vncpasswd = \"grün\"\n");
+    }
 }
 
 #[test]
 fn what_cannot_be_meant_is_refused_where_it_stands() {
     for (text, wanted) in [
         ("kernel='/k'", "1:1: a domain needs a `name'"),
+        ("name='g'\ntype='kvm'", "2:6: `kvm' is no type of a domain: there are hvm, pv, pvh"),
+        (
+            "name='g'\nbuilder='netbsd'",
+            "2:9: `netbsd' is no builder of a domain: there are hvm, generic, linux, pv, pvh",
+        ),
+        ("name='g'\ntype='pvh'\nbuilder='hvm'", "3:9: builder `hvm' contradicts type `pvh': leave it out"),
         ("name='g'", "1:1: a domain needs a `kernel'"),
         ("name=3", "1:6: `name' is a string"),
         ("name='g'\nkernel='/missing'", "2:8: /missing: no such kernel"),

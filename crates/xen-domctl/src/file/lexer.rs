@@ -1,5 +1,4 @@
-//! Splits the bytes of a domain file into tokens. Comments may hold any bytes, because files from 2005 are rarely
-//! UTF-8. Strings must be UTF-8 without NUL.
+//! Splits the text of a domain file into tokens.
 
 use std::fmt;
 
@@ -47,9 +46,8 @@ pub struct Lexer<'a> {
 }
 
 impl<'a> Lexer<'a> {
-    pub fn new(bytes: &'a [u8]) -> Self {
-        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-        Self { bytes, position: 0, at: At { line: 1, column: 1 } }
+    pub fn new(text: &'a str) -> Self {
+        Self { bytes: text.as_bytes(), position: 0, at: At { line: 1, column: 1 } }
     }
 
     /// Returns the next token and its place.
@@ -111,7 +109,7 @@ impl<'a> Lexer<'a> {
     fn skip_blanks(&mut self) {
         while let Some(byte) = self.peek() {
             match byte {
-                // Text that was copied from a web page has no-break spaces, in Latin-1 or in UTF-8.
+                // Text that was copied from a web page has no-break spaces.
                 b' ' | b'\t' | b'\r' | 0xa0 => {
                     self.bump();
                 }
@@ -152,7 +150,8 @@ impl<'a> Lexer<'a> {
                 Some(byte) => bytes.push(byte),
             }
         }
-        String::from_utf8(bytes).map_err(|_| SyntaxError::new(at, "this string is not UTF-8"))
+        // Nothing is lost: the text is UTF-8, and escapes give ASCII.
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
     fn escape(&mut self, at: At) -> Result<u8, SyntaxError> {

@@ -72,10 +72,8 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Assignment>, SyntaxError> {
     if bytes.len() > MAX_FILE {
         return Err(SyntaxError::new(At { line: 1, column: 1 }, "a domain file of more than 1 MiB"));
     }
-    if nines_cli::is_utf16(bytes) {
-        return Err(SyntaxError::new(At { line: 1, column: 1 }, nines_cli::UTF16));
-    }
-    let mut lexer = Lexer::new(bytes);
+    let text = nines_cli::decode(bytes);
+    let mut lexer = Lexer::new(&text);
     let mut assignments: Vec<Assignment> = Vec::new();
     loop {
         let (token, at) = lexer.next()?;

@@ -75,7 +75,6 @@ fn errors_say_where_and_what() {
         (b"a = 12k", "1:5: `12k' is not a number"),
         (b"a = 99999999999999999999", "1:5: `99999999999999999999' is not a number"),
         (b"import os\n", "1:8: `os' after `import', where `=' belongs"),
-        (b"a = \"\xff\"", "1:5: this string is not UTF-8"),
         (b"a = '\\q'", "1:6: an escape other than \\\\ \\' \\\" \\a \\b \\f \\n \\r \\t \\v \\xHH \\OOO"),
         (b"a = '\\x4'", "1:6: a numeric escape that is not an ASCII character"),
         (b"a=[[[[[[[[[1]]]]]]]]]", "1:11: lists nested more than 8 deep"),

@@ -49,7 +49,7 @@ pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<E
     check_endings(&domain)?;
     let surveyed = context.vg_tool.survey(&domain)?;
     check_disks(&domain, &surveyed)?;
-    let text = String::from_utf8(bytes).map_err(|_| anyhow!("{}: is not UTF-8", path.display()))?;
+    let text = nines_cli::decode(&bytes);
 
     let mut cluster = context.cluster()?;
     cluster.catch_up()?;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use nines_cli::{No, log};
+use nines_cli::{No, decode, log};
 use xen_plan::{Wanted, keys};
 
 use super::room::warn_if_crowded;
@@ -27,7 +27,7 @@ pub fn file(context: &Context, typed: &Path) -> anyhow::Result<Option<(PathBuf, 
 
 /// Warns if a file is not the one that its domain was enrolled with.
 fn compare(name: &str, path: &Path, enrolled: &[u8]) {
-    if state::read_bounded(path).is_ok_and(|text| text != enrolled) {
+    if state::read_bounded(path).is_ok_and(|text| decode(&text) != decode(enrolled)) {
         let path = path.display();
         log(format_args!(
             "{name}: {path} differs from the enrolled file; `xen-domctl enroll {path}' takes the new one"

@@ -33,7 +33,7 @@ pub fn prepare(domain: &Moving, start: &Start) -> anyhow::Result<()> {
 
 fn check_and_note(run: &RunDir, name: &str, start: &Start) -> anyhow::Result<()> {
     let config = run.config(name);
-    let domain = state::parse(start.config.as_bytes(), &config, |_| true)?;
+    let domain = state::parse_note(start.config.as_bytes(), &config)?;
     if domain.name != name {
         bail!("its configuration is that of {}", domain.name);
     }

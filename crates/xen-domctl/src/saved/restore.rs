@@ -33,7 +33,7 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
     if let Some(typed) = typed.filter(|typed| typed != name) {
         return Err(No(format!("{}: has the domain {name}, not {typed}", file.display())).into());
     }
-    let domain = state::parse(trailer.config.as_bytes(), file, |_| true)?;
+    let domain = state::parse_note(trailer.config.as_bytes(), file)?;
     let run = RunDir::open()?;
     let guard = run.guard(name)?;
     unfinished::take_over(context, &run, name, &guard)?;
