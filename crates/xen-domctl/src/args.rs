@@ -232,6 +232,12 @@ pub(crate) enum Command {
         #[arg(long)]
         json: bool,
     },
+    /// Compare the hosts' processors, and print the line for domain files that levels them
+    Cpuid {
+        /// Print one JSON object
+        #[arg(long)]
+        json: bool,
+    },
     /// Move all domains away from a host, and back afterwards
     Maintenance(kept::Order),
     /// Ordered by xen-keeper: free the volumes and the lock of a domain that has ended

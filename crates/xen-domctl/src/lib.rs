@@ -24,6 +24,7 @@ pub mod needs;
 mod passed;
 mod paths;
 mod pause;
+pub mod processor;
 mod program;
 mod progress;
 mod reboot;
@@ -108,6 +109,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         | Command::Console { .. }
         | Command::Consoles { .. }
         | Command::Explain { .. }
+        | Command::Cpuid { .. }
         | Command::Balance { .. } => &[],
         // Under nohup(1), a command has to outlive its terminal. SIGHUP is left out, because a signalfd would report it
         // although it is ignored.
@@ -167,6 +169,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         Command::Unenroll { domain } => kept::unenroll(&context, &domain),
         Command::Explain { domain } => kept::explain(&context, &domain),
         Command::Balance { dry_run: _, json } => kept::balance(&context, json),
+        Command::Cpuid { json } => kept::cpuid(&context, json),
         Command::Maintenance(order) => kept::maintenance(&context, &order),
         Command::PutAway { domain, state, why } => {
             let state = match state.as_deref() {

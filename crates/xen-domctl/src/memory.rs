@@ -1,17 +1,15 @@
 //! How much memory a new domain could have on this host.
 
 use std::fs;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
-use nines_sys::child;
+use anyhow::anyhow;
 
 use crate::file::{self, Value};
+use crate::xl::Xl;
 
 /// How long xl may take. It answers within milliseconds, but on an emulated machine under load within seconds.
 const LIMIT: Duration = Duration::from_secs(60);
-const OUTPUT: usize = 1 << 20;
 const XL_CONF: &str = "/etc/xen/xl.conf";
 /// Memory of domain 0 that does not count as free, in MiB. For a new domain, xl takes memory away from domain 0, unless
 /// it is told not to. It would leave domain 0 only 128 MiB.
@@ -52,15 +50,7 @@ fn balloons(xl_conf: &[u8], command_line: &str) -> bool {
 }
 
 fn xl(arguments: &[&str]) -> anyhow::Result<String> {
-    let what = || format!("xl {}", arguments[0]);
-    let program = std::env::var_os("XL").unwrap_or_else(|| "xl".into());
-    let mut command = Command::new(program);
-    let output = child::output(command.args(arguments).stderr(Stdio::null()), OUTPUT, LIMIT).with_context(what)?;
-    match output {
-        Some((status, output)) if status.success() => Ok(String::from_utf8_lossy(&output).into_owned()),
-        Some((status, _)) => Err(anyhow!("{}: {status}", what())),
-        None => Err(anyhow!("{}: not done after {} s", what(), LIMIT.as_secs())),
-    }
+    Xl::from_env().program.ask(arguments, LIMIT)
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
 use nines_cli::{each_line, log};
+use nines_sys::child;
 use nines_sys::group::Group;
 use nines_sys::poll::poll_until;
 use nix::poll::{PollFd, PollFlags};
@@ -19,6 +20,8 @@ use nix::sys::signal::Signal;
 
 /// Longest output that is kept, in bytes.
 const MAX_OUTPUT: u64 = 16 << 20;
+/// The same for [`Program::ask`].
+const MAX_ANSWER: usize = 1 << 20;
 /// Time between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(5);
 /// How long to wait for the end of stderr after the program has ended. A daemon that the program left behind may keep
@@ -60,6 +63,16 @@ impl Program {
     /// The program cannot be started, has failed, or was ended because of `limit` or `stop`.
     pub fn run(&self, arguments: &[&str], limit: Duration, stop: Option<BorrowedFd<'_>>) -> anyhow::Result<Vec<u8>> {
         self.run_with(Stdio::null(), arguments, limit, stop)
+    }
+
+    /// As [`Self::run`], for a question that a daemon repeats: stderr is dropped.
+    pub fn ask(&self, arguments: &[&str], limit: Duration) -> anyhow::Result<String> {
+        let what = || format!("{} {}", self.label, arguments.first().copied().unwrap_or_default());
+        match child::output(self.command(arguments).stderr(Stdio::null()), MAX_ANSWER, limit).with_context(what)? {
+            Some((status, output)) if status.success() => Ok(String::from_utf8_lossy(&output).into_owned()),
+            Some((status, _)) => Err(anyhow!("{}: {status}", what())),
+            None => Err(anyhow!("{}: {}", what(), CalledOff::TimedOut(limit))),
+        }
     }
 
     /// As [`Self::run`], with this standard input.

@@ -12,6 +12,7 @@ use xen_plan::{Cause, Found, Here, Need, Situation};
 use crate::booting::Booting;
 use crate::commands::Domctl;
 use crate::probes::Probes;
+use crate::processors::Processors;
 use crate::stalls::Stalls;
 use crate::suspended::Suspended;
 use crate::{cause, network};
@@ -40,6 +41,18 @@ struct Listed {
     untended: bool,
 }
 
+impl Listed {
+    /// Whether xl lists the domain, and it has not shut down.
+    fn runs(&self) -> bool {
+        self.state.as_ref().is_some_and(|state| state.ends_with("---"))
+    }
+
+    /// xl lists a domain as paused while it builds it.
+    fn is_built(&self) -> bool {
+        self.state.as_ref().is_some_and(|state| state.ends_with("----"))
+    }
+}
+
 /// This host. Its domains and its free memory are remembered from one look to the next, because only other programs can
 /// list them.
 #[derive(Debug)]
@@ -51,6 +64,7 @@ pub struct Host {
     trouble: Option<String>,
     suspended: Suspended,
     booting: Booting,
+    processors: Processors,
     stalls: Stalls,
     probes: Probes,
     last_alive: Option<u64>,
@@ -59,8 +73,18 @@ pub struct Host {
 impl Host {
     /// `last_alive` is for [`Here::last_alive`].
     pub fn new(stalls: Stalls, probes: Probes, last_alive: Option<u64>) -> Self {
-        let (suspended, booting) = Default::default();
-        Self { domains: Vec::new(), free: None, trouble: None, suspended, booting, stalls, probes, last_alive }
+        let (suspended, booting, processors) = Default::default();
+        Self {
+            domains: Vec::new(),
+            free: None,
+            trouble: None,
+            suspended,
+            booting,
+            processors,
+            stalls,
+            probes,
+            last_alive,
+        }
     }
 
     /// Lists this host's domains and its free memory.
@@ -72,6 +96,8 @@ impl Host {
         self.domains = if has_any { list_cluster(domctl)? } else { Vec::new() };
         self.domains.retain(|listed| situation.is_on(&listed.name, &situation.node));
         self.booting.keep(&self.domains.iter().filter_map(|listed| listed.id).collect());
+        self.processors
+            .look(self.domains.iter().filter_map(|listed| Some((&*listed.name, listed.id?, listed.is_built()))));
         let still = self.domains.iter().filter(|listed| is_suspended(listed)).map(|listed| listed.name.clone());
         let suspended = self.suspended.look(now, still.collect());
         (self.free, self.trouble) = match memory::free() {
@@ -88,8 +114,7 @@ impl Host {
 
     /// The domains that did not run at the last listing. Nobody reports when they run again.
     pub fn unsettled(&self) -> impl Iterator<Item = &str> {
-        let runs = |listed: &Listed| listed.state.as_ref().is_some_and(|state| state.ends_with("---"));
-        self.domains.iter().filter(move |listed| !runs(listed)).map(|listed| listed.name.as_str())
+        self.domains.iter().filter(|listed| !listed.runs()).map(|listed| listed.name.as_str())
     }
 
     /// The domains that needed `xen-domctl tend` at the last listing.
@@ -106,6 +131,8 @@ impl Host {
             time: nines_cli::now(),
             macs: network::cards(),
             unplugged: network::unplugged(),
+            cpu: self.processors.host(),
+            guest_cpus: self.processors.guests(),
             last_alive: self.last_alive,
             ..Here::default()
         };

@@ -11,6 +11,7 @@ mod network;
 mod news;
 mod overdue;
 mod probes;
+mod processors;
 mod restarts;
 mod serve;
 mod stalls;

@@ -7,6 +7,8 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::processor::{GuestCpu, HostCpu};
+
 /// Longest enrolment, in bytes. The value of a key can have 16 KiB. The rest is for changes of the state and its
 /// reason.
 pub const MAX_ENROLMENT: usize = 15 << 10;
@@ -226,11 +228,24 @@ pub struct Report {
     /// Bridges that enrolled domains need, and whose cables are all out on this host.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unplugged: BTreeSet<String>,
+    /// What this host's processor offers to guests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu: Option<HostCpu>,
+    /// The domains that run here and use features that some other host lacks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tied: Vec<Tied>,
     /// The boot of the host in which this report was written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot: Option<Boot>,
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
+}
+
+/// Running domains that have booted with the same processor.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tied {
+    pub cpu: GuestCpu,
+    pub domains: Vec<String>,
 }
 
 /// What a keeper knows about the present boot of its host. It tells a cold start of the cluster from the loss of a host.

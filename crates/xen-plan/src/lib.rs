@@ -14,6 +14,7 @@ pub mod lock;
 pub mod outages;
 mod place;
 mod plan;
+pub mod processor;
 mod situation;
 mod spare;
 

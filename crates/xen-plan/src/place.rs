@@ -7,6 +7,7 @@ use std::fmt;
 use nines_proto::ctl::MemberState;
 
 use crate::keys::Enrolment;
+use crate::processor::Mismatch;
 use crate::situation::{Node, Situation};
 
 /// Why a host cannot take a domain.
@@ -25,6 +26,8 @@ pub enum Hindrance {
     Refused(String),
     /// The host lacks something that each boot of the domain needs.
     Lacks(String),
+    /// The running guest cannot go on with the host's processor. It could boot there.
+    Processor(Mismatch),
     /// The host has too little memory left. Both numbers are in MiB.
     NoRoom {
         needed: u64,
@@ -47,6 +50,7 @@ impl fmt::Display for Hindrance {
             Self::NoStarts(why) => write!(f, "starts no domains: {why}"),
             Self::Refused(why) => write!(f, "could not start it: {why}"),
             Self::Lacks(what) => write!(f, "has no {what}"),
+            Self::Processor(mismatch) => write!(f, "could start it, but it cannot move there: {mismatch}"),
             Self::NoRoom { needed, free } => write!(f, "has {free} MiB free, and the domain needs {needed} MiB"),
         }
     }
@@ -158,6 +162,9 @@ impl<'a> Board<'a> {
         }
         if let Some(need) = enrolment.needs.iter().find(|need| report.lacks.contains(need)) {
             return Some(Hindrance::Lacks(format!("{} {}", need.what, need.name)));
+        }
+        if let Some(mismatch) = self.situation.mismatch(domain, node) {
+            return Some(Hindrance::Processor(mismatch));
         }
         let (needed, free) = (enrolment.takes(), self.free(node));
         (needed > free).then_some(Hindrance::NoRoom { needed, free })

@@ -50,6 +50,12 @@ fn command(world: &mut World, line: &str) {
         // A domain takes a little more memory than its size. So each host gets 100 MiB more than the case says. Then
         // domains fit if their sizes add up to the size of the host.
         ["host", name, memory] => world.host(name, size(memory) + 100),
+        // The host's processor has these bits of the first word: 1 is fpu, 2 is vme, 4 is de.
+        ["cpu", host, vendor, bits] => {
+            let cpu = json!({"vendor": vendor, "hvm": {"default": bits, "max": bits}});
+            world.hosts.get_mut(host).unwrap().cpu = serde_json::from_value(cpu).unwrap();
+        }
+        ["boot", name, "on", host] => world.boot(name, host),
         ["domain", name, ref rest @ ..] => {
             let (enrolment, host) = enrolment(rest);
             world.enrol(name, &enrolment);

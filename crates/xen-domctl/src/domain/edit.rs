@@ -31,6 +31,11 @@ impl Domain {
         self.text("type").or(self.text("builder")) == Some("hvm")
     }
 
+    #[must_use]
+    pub fn is_pv(&self) -> bool {
+        matches!(self.text("type").or(self.text("builder")), Some("pv" | "generic"))
+    }
+
     /// xl's specifications of the network cards.
     #[must_use]
     pub fn vifs(&self) -> Vec<String> {

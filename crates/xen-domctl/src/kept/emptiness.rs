@@ -107,7 +107,10 @@ fn look<'a>(cluster: &mut Cluster, node: &'a str) -> anyhow::Result<(Emptiness<'
         }));
     } else {
         domains.extend(maintenance.moves.iter().map(|(name, moved)| {
-            let why = format!("returns from {} when its copies on {node} are filled", moved.to);
+            let why = match situation.mismatch(name, node) {
+                Some(mismatch) => format!("cannot return from {}: {mismatch}", moved.to),
+                None => format!("returns from {} when its copies on {node} are filled", moved.to),
+            };
             Listed { name: name.clone(), state: State::Returns, why }
         }));
     }

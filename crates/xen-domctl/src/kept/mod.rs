@@ -2,6 +2,7 @@
 //! people: a domain that a person has stopped stays stopped, and one that a person has started is kept running.
 
 mod balance;
+mod cpuid;
 mod emptiness;
 mod enroll;
 mod explain;
@@ -19,6 +20,7 @@ use xen_plan::{Enrolment, Keyed, Wanted, keys};
 use crate::lock::{Cluster, about};
 
 pub use balance::balance;
+pub use cpuid::cpuid;
 pub use enroll::{enroll, unenroll};
 pub use explain::explain;
 pub use maintenance::{Order, maintenance};

@@ -21,7 +21,7 @@ use crate::mirror::{detach_let_go, gates};
 use crate::needs::{self, Need};
 use crate::state::RunDir;
 use crate::volume::{Use, uses};
-use crate::{Context, conf, seen};
+use crate::{Context, conf, processor, seen};
 
 /// The command's options.
 #[derive(Debug, Clone)]
@@ -70,7 +70,8 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: Options) -> 
     check_gates(&gates(&volumes)).map_err(|why| No(format!("{name}: cannot be moved now: {why}")))?;
     let key = conf::key(options.key, options.conf)?;
     let address = conf::with_port(&member.address, options.port)?;
-    let mut hello = Hello { version: VERSION, from: status.node, domain: name.into(), needs };
+    let cpu = processor::to_travel_with(name, id);
+    let mut hello = Hello { version: VERSION, from: status.node, domain: name.into(), needs, cpu };
     if link::encode_hello(&hello).len() > MAX_HELLO {
         log(format_args!("{name}: needs so many files that {node} cannot check them"));
         hello.needs.clear();

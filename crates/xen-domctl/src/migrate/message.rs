@@ -4,6 +4,7 @@
 use nines_proto::session::CHUNK;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use xen_plan::processor::GuestCpu;
 
 use crate::disk::Access;
 use crate::needs::Need;
@@ -31,6 +32,9 @@ pub struct Hello {
     /// What the domain's next boot needs of the target.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<Need>,
+    /// The processor that the guest has booted with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu: Option<GuestCpu>,
 }
 
 /// The target's greeting.
@@ -253,6 +257,14 @@ mod tests {
         let read: Start = serde_json::from_str(start).unwrap();
         assert_eq!(serde_json::to_string(&read).unwrap(), start);
         assert_eq!(read.uses().unwrap()[0].access, Access::Write);
+    }
+
+    #[test]
+    fn a_greeting_names_the_guests_processor() {
+        let hello =
+            r#"{"version":1,"from":"a","domain":"g","cpu":{"vendor":"GenuineIntel","pv":false,"features":"1:f0"}}"#;
+        let read: Hello = serde_json::from_str(hello).unwrap();
+        assert_eq!(serde_json::to_string(&read).unwrap(), hello);
     }
 
     #[test]

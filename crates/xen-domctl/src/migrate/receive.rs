@@ -23,7 +23,7 @@ use super::target_driver::Admitted;
 use crate::identity::Identity;
 use crate::lock::Cluster;
 use crate::state::{Guard, RunDir};
-use crate::{Context, conf, domain, needs, xendomains};
+use crate::{Context, conf, domain, needs, processor, xendomains};
 
 /// At most this many migrations run at a time. Each builds a domain, and all share one network.
 const MAX_MIGRATIONS: usize = 4;
@@ -191,6 +191,7 @@ fn admit(context: &Context, hello: &Hello, node: &str) -> anyhow::Result<(RunDir
         let domain = &hello.domain;
         return Err(No(format!("{domain}: its next boot there would fail without {missing}")).into());
     }
+    processor::admit(&hello.domain, hello.cpu.as_ref(), node)?;
     match cluster.holder(&hello.domain)? {
         Some(holder) if holder.node == hello.from => {}
         Some(holder) => {

@@ -24,7 +24,7 @@ use crate::state::{self, Mark, RunDir};
 use crate::stop::free_volumes;
 use crate::unfinished::{self, Work, conclude};
 use crate::volume::{Active, Use, uses};
-use crate::{Context, needs, pause, progress};
+use crate::{Context, needs, pause, processor, progress};
 
 /// Restores the domain in `file`. `typed` is the name that a person expects it to have.
 pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool) -> anyhow::Result<Exit> {
@@ -42,6 +42,7 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
     let identity = Identity::of(&run, name)?.with(domain.uuid());
     refuse_running(&context.xl.list_with(&identity)?, &identity)?;
     let node = cluster.client.status()?.node;
+    processor::admit(name, trailer.cpu.as_ref(), &node)?;
     if saved.host != node {
         refuse_foreign_disks(&domain, &saved)?;
     }

@@ -25,7 +25,7 @@ use crate::state::{Mark, RunDir, remove};
 use crate::stop::free_volumes;
 use crate::unfinished::{Work, conclude};
 use crate::volume::{Surveyed, uses};
-use crate::{Context, needs, pause};
+use crate::{Context, needs, pause, processor};
 
 /// How long the last writes of the guest may take.
 const LAST_WRITES: Duration = Duration::from_secs(60);
@@ -74,6 +74,7 @@ fn write_and_destroy(
     surveyed: &[Surveyed],
 ) -> anyhow::Result<()> {
     running.run.mark(&running.name, Mark::Paused, "")?;
+    let cpu = processor::to_travel_with(&running.name, running.row.id);
     let mut file = image.write(context, running, &["save", "-p"])?;
     let Running { run, name, guard, cluster, identity, row, domain } = running;
     let paths: Vec<PathBuf> = domain.disks.iter().filter_map(|disk| disk.path().map(Into::into)).collect();
@@ -82,7 +83,7 @@ fn write_and_destroy(
     let disks = written.fingerprints()?;
     let token = new_uuid()?;
     let trailer =
-        Trailer { name: name.clone(), token: token.clone(), config: domain.to_xl(), needs: needs::of(domain) };
+        Trailer { name: name.clone(), token: token.clone(), config: domain.to_xl(), needs: needs::of(domain), cpu };
     let appended = file.metadata().and_then(|image| file.write_all(&trailer.to_bytes(image.len())));
     appended.with_context(|| image.part.display().to_string())?;
     Trailer::of(&file).context("what xl has written")?;

@@ -13,6 +13,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 
 use serde::{Deserialize, Serialize};
 use xen_plan::Need;
+use xen_plan::processor::GuestCpu;
 
 use crate::domain::check_name;
 
@@ -33,6 +34,9 @@ pub struct Trailer {
     /// What the domain's next boot needs.
     #[serde(default)]
     pub needs: Vec<Need>,
+    /// The processor that the guest has booted with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu: Option<GuestCpu>,
 }
 
 /// Why a file cannot be restored.
@@ -104,9 +108,16 @@ mod tests {
 
     #[test]
     fn the_format_stays_as_it_is() {
-        let trailer = Trailer { name: "g".into(), token: "t".into(), config: "c".into(), needs: Vec::new() };
+        let trailer = Trailer { name: "g".into(), token: "t".into(), config: "c".into(), ..Trailer::default() };
         assert_eq!(trailer.to_bytes(38), GOLDEN[38..]);
         assert_eq!(of(GOLDEN).unwrap(), trailer);
+    }
+
+    #[test]
+    fn the_guests_processor_stays_as_it_is() {
+        let json = r#"{"name":"g","token":"","config":"","needs":[],"cpu":{"vendor":"v","pv":true,"features":"1:f0"}}"#;
+        let trailer: Trailer = serde_json::from_str(json).unwrap();
+        assert!(trailer.to_bytes(0).starts_with(json.as_bytes()));
     }
 
     #[test]
@@ -123,7 +134,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_trailer_reads_back(name in "[a-z]{1,9}", token: String, config: String, memory: Vec<u8>) {
-            let trailer = Trailer { name, token, config, needs: Vec::new() };
+            let trailer = Trailer { name, token, config, ..Trailer::default() };
             let image = [XL, &memory].concat();
             let file = [&image[..], &trailer.to_bytes(image.len() as u64)].concat();
             prop_assert_eq!(of(&file).unwrap(), trailer);

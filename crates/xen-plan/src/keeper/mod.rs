@@ -21,6 +21,7 @@ use nines_proto::ctl::MemberState;
 
 use crate::keys::{self, Enrolment, Maintenance, Need, Plan, Report, Wanted};
 use crate::outages::{Ledger, Stall};
+use crate::processor::{GuestCpu, HostCpu};
 use crate::situation::Situation;
 
 use cables::Cables;
@@ -58,6 +59,10 @@ pub struct Here {
     pub macs: BTreeSet<String>,
     /// The bridges that have physical ports, but no carrier on any of them.
     pub unplugged: BTreeSet<String>,
+    /// What this host's processor offers to guests. `None`: Xen does not say.
+    pub cpu: Option<HostCpu>,
+    /// The processor that each running domain has booted with.
+    pub guest_cpus: BTreeMap<String, GuestCpu>,
     /// Domains that run, but whose guests have not written to their disks yet, or have not answered their probe.
     pub booting: BTreeSet<String>,
     /// The last times in which each running guest did not work, the newest at the end.

@@ -177,5 +177,7 @@ impl Moves {
 /// Whether the domain runs on this host and nothing else is being done with it.
 pub fn movable(view: View<'_>, domain: &str) -> bool {
     let is_offered = view.work.offered.get(domain).is_some_and(|since| view.now < *since + OFFER);
-    view.runs_here(domain) && view.is_here(domain) && !is_offered && view.work.is_free(domain, view.now)
+    let is_free = !is_offered && view.work.is_free(domain, view.now);
+    // The target is chosen by this host's report, so that has to name the domain's processor first.
+    view.runs_here(domain) && view.is_here(domain) && is_free && view.situation.has_reported(&view.here.guest_cpus)
 }

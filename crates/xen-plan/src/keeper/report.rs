@@ -67,6 +67,8 @@ impl Reporting {
             lacks: lacks(&view.here.lacks),
             checked: view.here.checked,
             unplugged: view.here.unplugged.iter().filter(is_needed).cloned().collect(),
+            cpu: view.here.cpu.clone(),
+            tied: situation.tied(&view.here.guest_cpus),
             boot,
             unknown: former.map(|former| former.unknown.clone()).unwrap_or_default(),
         };

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use nines_proto::ctl::{KeyEntry, LockHolder, LockState, Member, MemberState, Mode, Role, Status};
 use xen_plan::outages::Stall;
+use xen_plan::processor::{GuestCpu, HostCpu};
 use xen_plan::{Cause, Change, Decision, Enrolment, Found, Here, Keeper, Outcome, Situation, Wanted, keys, lock};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -43,6 +44,7 @@ pub struct Host {
     pub busy: BTreeSet<String>,
     /// Bridges whose cable is out.
     pub unplugged: BTreeSet<String>,
+    pub cpu: Option<HostCpu>,
     /// Hosts that have been away ever since this host's cluster-join has started.
     pub unmet: BTreeSet<String>,
     /// When the keeper last worked before the host was lost, in seconds since 1970.
@@ -62,6 +64,8 @@ pub struct World {
     /// What the keepers did with domains, such as `n2 starts web`.
     pub actions: Vec<String>,
     pub stalls: BTreeMap<String, Vec<Stall>>,
+    /// The processor that each domain has booted with.
+    cpus: BTreeMap<String, GuestCpu>,
     pub writes: usize,
     /// Writes that were refused because another keeper had changed the key before.
     pub late_writes: usize,
@@ -91,6 +95,7 @@ impl World {
             refuses: BTreeSet::new(),
             busy: BTreeSet::new(),
             unplugged: BTreeSet::new(),
+            cpu: None,
             unmet: BTreeSet::new(),
             last_alive: None,
         };
@@ -118,6 +123,12 @@ impl World {
             self.locks.insert(name.to_owned(), (host.to_owned(), false));
             self.find(name, host, Found::Running { memory: 0 });
         }
+    }
+
+    /// The guest boots on `host`, and gets all features of its processor.
+    pub fn boot(&mut self, name: &str, host: &str) {
+        let cpu = self.hosts[host].cpu.as_ref().and_then(|cpu| cpu.guest(false, &cpu.hvm.as_ref()?.default));
+        self.cpus.extend(cpu.map(|cpu| (name.to_owned(), cpu)));
     }
 
     fn find(&mut self, name: &str, host: &str, found: Found) {
@@ -294,6 +305,12 @@ impl World {
             checked: 0,
             macs: BTreeSet::new(),
             unplugged: host.unplugged.clone(),
+            cpu: host.cpu.clone(),
+            guest_cpus: host
+                .found
+                .keys()
+                .filter_map(|name| Some((name.clone(), self.cpus.get(name)?.clone())))
+                .collect(),
             stalls: self.stalls.clone(),
             last_alive: host.last_alive,
             booting: BTreeSet::new(),
@@ -434,6 +451,7 @@ impl World {
             return Outcome::Failed("xl create has failed".into());
         }
         self.find(domain, name, Found::Running { memory: 0 });
+        self.boot(domain, name);
         Outcome::Done
     }
 }

@@ -1,0 +1,54 @@
+//! The processors of this host and of its guests. Neither changes before its next boot, so each is asked for once.
+
+use std::collections::BTreeMap;
+
+use nines_cli::log;
+use xen_domctl::processor;
+use xen_plan::processor::{GuestCpu, HostCpu};
+
+#[derive(Debug, Default)]
+pub struct Processors {
+    host: Option<HostCpu>,
+    /// By the domain's name and id. A guest that reboots gets a new id.
+    guests: BTreeMap<(String, u32), GuestCpu>,
+    /// What was last logged, so that it is logged once.
+    trouble: String,
+}
+
+impl Processors {
+    /// Takes this host's domains: the name, the id, and whether xl has finished building it.
+    pub fn look<'a>(&mut self, domains: impl Iterator<Item = (&'a str, u32, bool)>) {
+        if self.host.is_none() {
+            self.host = self.logged(processor::of_host());
+        }
+        let Some(host) = self.host.clone() else { return };
+        let mut known = std::mem::take(&mut self.guests);
+        for (name, id, is_built) in domains {
+            let key = (name.to_owned(), id);
+            let ask = || is_built.then(|| self.logged(processor::of_guest(&host, name, id))).flatten();
+            if let Some(cpu) = known.remove(&key).or_else(ask) {
+                self.guests.insert(key, cpu);
+            }
+        }
+    }
+
+    fn logged<T>(&mut self, result: anyhow::Result<T>) -> Option<T> {
+        let trouble = match result {
+            Ok(value) => return Some(value),
+            Err(error) => format!("{error:#}"),
+        };
+        if self.trouble != trouble {
+            log(format_args!("domains are placed without regard to processor features: {trouble}"));
+            self.trouble = trouble;
+        }
+        None
+    }
+
+    pub fn host(&self) -> Option<HostCpu> {
+        self.host.clone()
+    }
+
+    pub fn guests(&self) -> BTreeMap<String, GuestCpu> {
+        self.guests.iter().map(|((name, _), cpu)| (name.clone(), cpu.clone())).collect()
+    }
+}

@@ -1,0 +1,114 @@
+//! A set of processor features.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::names::{NO_FEATURES, Register, WORDS, name};
+
+/// The words of [`WORDS`]. As text they are hexadecimal with colons between them, which xen-cpuid(1) can decode. Another
+/// version may know more words or fewer, and only those count that both sides know.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Features(Vec<u32>);
+
+impl Features {
+    /// The features of a processor whose registers have these values.
+    pub fn read(value: impl Fn(Register) -> u32) -> Self {
+        let word = |(word, (register, _)): (usize, &(Register, &str))| {
+            let is_feature = |bit: &u32| name(word, *bit).is_none_or(|name| !NO_FEATURES.contains(&name));
+            value(*register) & (0..32).filter(is_feature).fold(0, |mask, bit| mask | 1 << bit)
+        };
+        Self(WORDS.iter().enumerate().map(word).collect())
+    }
+
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.iter().all(|word| *word == 0)
+    }
+
+    #[must_use]
+    pub(super) fn without(&self, other: &Self) -> Self {
+        Self(self.0.iter().zip(&other.0).map(|(own, other)| own & !other).collect())
+    }
+
+    #[must_use]
+    pub(super) fn within(&self, other: &Self) -> Self {
+        Self(self.0.iter().zip(&other.0).map(|(own, other)| own & other).collect())
+    }
+
+    pub(super) fn add(&mut self, other: &Self) {
+        self.0.resize(self.0.len().max(other.0.len()), 0);
+        self.0.iter_mut().zip(&other.0).for_each(|(own, other)| *own |= other);
+    }
+
+    /// The line of a domain file that hides these features from the guest. `None`: xl has a name for none of them.
+    #[must_use]
+    pub fn hiding_line(&self) -> Option<String> {
+        let hidden: Vec<_> = self.bits().filter_map(|(word, bit)| name(word, bit)).collect();
+        (!hidden.is_empty()).then(|| format!("cpuid = \"host,{}=0\"", hidden.join("=0,")))
+    }
+
+    /// A feature that only a later Xen knows is named by its place, as `xen-cpuid -v` shows it.
+    #[must_use]
+    pub fn names(&self) -> Vec<String> {
+        let told = |(word, bit)| name(word, bit).map_or_else(|| format!("[{word:02}]<{bit}>"), str::to_owned);
+        self.bits().map(told).collect()
+    }
+
+    fn bits(&self) -> impl Iterator<Item = (usize, u32)> {
+        let words = self.0.iter().enumerate();
+        words.flat_map(|(word, value)| (0..32).filter(move |bit| value >> bit & 1 == 1).map(move |bit| (word, bit)))
+    }
+}
+
+impl fmt::Display for Features {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.names().join(", "))
+    }
+}
+
+impl From<Features> for String {
+    fn from(features: Features) -> Self {
+        features.0.iter().map(|word| format!("{word:x}")).collect::<Vec<_>>().join(":")
+    }
+}
+
+impl TryFrom<String> for Features {
+    type Error = std::num::ParseIntError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.split_terminator(':').map(|word| u32::from_str_radix(word, 16)).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn features(text: &str) -> Features {
+        text.to_owned().try_into().unwrap()
+    }
+
+    #[test]
+    fn features_have_xls_names_and_a_line_that_hides_them() {
+        let some = features("400:0:0:0:0:20080000");
+        assert_eq!(some.to_string(), "[00]<10>, adx, sha");
+        assert_eq!(some.hiding_line().unwrap(), r#"cpuid = "host,adx=0,sha=0""#);
+        assert_eq!(features("400").hiding_line(), None);
+    }
+
+    #[test]
+    fn what_is_no_feature_is_left_out() {
+        let all = Features::read(|_| u32::MAX).names();
+        let known: Vec<_> = WORDS.iter().flat_map(|(_, names)| names.split([' ', ':'])).collect();
+        assert!(NO_FEATURES.iter().all(|name| known.contains(name) && !all.contains(&(*name).to_owned())));
+        assert_eq!(all.len(), 32 * WORDS.len() - NO_FEATURES.len());
+    }
+
+    #[test]
+    fn a_word_that_one_version_does_not_know_is_not_missed() {
+        assert!(features("1:1").without(&features("1")).is_empty());
+        assert!(!features("1:1").without(&features("1:0")).is_empty());
+    }
+}

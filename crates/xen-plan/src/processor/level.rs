@@ -1,0 +1,46 @@
+//! Compares the processors of all hosts, and finds the features that guests have to do without to move everywhere.
+
+use std::collections::BTreeMap;
+
+use super::Features;
+use crate::situation::Situation;
+
+/// How the hosts differ. Hosts that are away count, as they last were.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Level {
+    /// For each host that lacks some, the features that a guest gets when it boots on another host.
+    pub lacks: BTreeMap<String, Features>,
+    /// All these features.
+    pub hide: Features,
+    /// The vendor of each host's processor, if they are not all the same.
+    pub vendors: BTreeMap<String, String>,
+    /// The hosts whose keepers do not report their processors.
+    pub unknown: Vec<String>,
+    /// The running domains that cannot move to every host.
+    pub tied: Vec<String>,
+}
+
+impl Situation {
+    #[must_use]
+    pub fn level(&self) -> Level {
+        let mut level = Level::default();
+        for (node, host) in self.cpus() {
+            for (_, other) in self.cpus() {
+                if other.vendor != host.vendor {
+                    level.vendors.insert(node.clone(), host.vendor.clone());
+                    continue;
+                }
+                let lacking = |pv| Some(other.offer(pv)?.default.without(&host.offer(pv)?.max));
+                for lacking in [false, true].into_iter().filter_map(lacking).filter(|lacking| !lacking.is_empty()) {
+                    level.lacks.entry(node.clone()).or_default().add(&lacking);
+                    level.hide.add(&lacking);
+                }
+            }
+        }
+        let is_unknown = |node: &&String| self.report(node).is_some_and(|report| report.cpu.is_none());
+        level.unknown = self.nodes.keys().filter(is_unknown).cloned().collect();
+        let is_tied = |domain: &&String| self.nodes.keys().any(|node| self.mismatch(domain, node).is_some());
+        level.tied = self.held.keys().filter(is_tied).cloned().collect();
+        level
+    }
+}
