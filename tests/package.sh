@@ -23,6 +23,7 @@ for round in install upgrade; do
     there 'dpkg --force-depends -i /run/*.deb' >"$tmp/dpkg.log" 2>&1 || fail "$round: $(cat "$tmp/dpkg.log")"
 done
 there 'aoe-stat --help && aoeping -h; test /usr/sbin/vblade -ef /usr/sbin/aoe-vblade && xm help && domu-new --help' >/dev/null 2>&1
+equal "apt's complaints" "$(there 'apt-config dump 2>&1' | grep -c 'boot-guard apt\|^[NWE]: ')" 1
 equal "Debian's aoe-stat" "$(there 'cksum </sbin/aoe-stat.distrib')" "$(cksum </sbin/aoe-stat)"
 equal 'units that are enabled' "$(there 'cd /etc/systemd/system; ls fivenines.target.wants multi-user.target.wants/fivenines*' | grep '[.][a-z]*$' | sed 's|.*/||' | xargs)" \
     'fivenines.target aoe-boot.service aoe-vblade.service cluster-join.service node-drain.service vg-extender.service vg-keeper.service xen-keeper.service xen-receive.service'
@@ -61,7 +62,7 @@ fails 1 nsenter --net="/run/netns/$(ns target)" unshare --pid --fork --mount-pro
 grep -q 'guests may need this host' "$tmp/err" || fail "$(cat "$tmp/err")"
 there "xm help >/dev/null && $remove" >"$tmp/dpkg.log" 2>&1 || fail "$(cat "$tmp/dpkg.log")"
 equal 'programs and diversions' "$(originals)" "$before"
-equal 'what is left' "$(there 'ls -d /etc/cluster /etc/systemd/system/*/fivenines* /etc/systemd/system/fivenines*/* /usr/*/fivenines 2>/dev/null' || :)" ''
+equal 'what is left' "$(there 'ls -d /etc/cluster /etc/systemd/system/*/fivenines* /etc/systemd/system/fivenines*/* /usr/*/fivenines /etc/apt/*/*fivenines* /etc/dpkg/*/fivenines /etc/kernel/*/*fivenines /var/lib/xen-keeper/apt.conf 2>/dev/null' || :)" ''
 
 echo 'scripts/install takes back all that it has installed'
 "$top/scripts/install" DESTDIR="$tmp/layer/plain" PREFIX=/opt/x BUILT="$BIN" PARTS='cluster vg'

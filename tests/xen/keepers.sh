@@ -17,7 +17,7 @@ on() {
     env PATH="$top/tests/xen:$PATH" CLUSTER_SOCKET="$tmp/$on_host.sock" CLUSTER_CONF="$tmp/cluster.conf" XL="$tools/xl" \
         XL_STATE="$tmp/h$on_host/xl" XL_LOGS="$tmp/h$on_host/log" XEN_DOMCTL_RUN="$tmp/h$on_host/run" \
         XEN_KEEPER_RUN="$tmp/h$on_host/keeper" XEN_KEEPER_STATE="$tmp/h$on_host/lib" \
-        VG_TOOL="$tools/vg-tool" VG_HOST="$on_host" VG_STATE="$tmp/vg" "$@"
+        DPKG_ADMINDIR="$tmp/no-packages" VG_TOOL="$tools/vg-tool" VG_HOST="$on_host" VG_STATE="$tmp/vg" "$@"
 }
 # keeper NUMBER: start that host's keeper. It ends with the host's power.
 keeper() {

@@ -238,6 +238,8 @@ pub(crate) enum Command {
         #[arg(long)]
         json: bool,
     },
+    /// List the files that enrolled domains boot from, and keep their packages on this host
+    BootFiles,
     /// Move all domains away from a host, and back afterwards
     Maintenance(kept::Order),
     /// Ordered by xen-keeper: free the volumes and the lock of a domain that has ended

@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod args;
+pub mod boot_files;
 mod change;
 mod conf;
 mod console;
@@ -110,6 +111,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         | Command::Consoles { .. }
         | Command::Explain { .. }
         | Command::Cpuid { .. }
+        | Command::BootFiles
         | Command::Balance { .. } => &[],
         // Under nohup(1), a command has to outlive its terminal. SIGHUP is left out, because a signalfd would report it
         // although it is ignored.
@@ -170,6 +172,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         Command::Explain { domain } => kept::explain(&context, &domain),
         Command::Balance { dry_run: _, json } => kept::balance(&context, json),
         Command::Cpuid { json } => kept::cpuid(&context, json),
+        Command::BootFiles => boot_files::show(&situation(&mut context.cluster()?.client)?),
         Command::Maintenance(order) => kept::maintenance(&context, &order),
         Command::PutAway { domain, state, why } => {
             let state = match state.as_deref() {

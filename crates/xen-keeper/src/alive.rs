@@ -2,20 +2,16 @@
 //! the domains have not run.
 
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 use std::{fs, io, thread};
 
 use nines_cli::log;
 use nines_sys::file::replace;
+use xen_domctl::boot_files::folder;
 
 /// Time between two notes. A power cut is counted as up to this much longer than it was.
 const PAUSE: Duration = Duration::from_secs(10);
-
-/// `/var/lib/xen-keeper`, or `$XEN_KEEPER_STATE`.
-fn folder() -> PathBuf {
-    std::env::var_os("XEN_KEEPER_STATE").map_or_else(|| "/var/lib/xen-keeper".into(), PathBuf::from)
-}
 
 /// The time in the last note, in seconds since 1970.
 pub fn read() -> Option<u64> {

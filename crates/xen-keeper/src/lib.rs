@@ -10,6 +10,7 @@ mod here;
 mod network;
 mod news;
 mod overdue;
+mod packages;
 mod probes;
 mod processors;
 mod restarts;

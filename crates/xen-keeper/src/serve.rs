@@ -19,6 +19,7 @@ use crate::freshness::Freshness;
 use crate::here::Host;
 use crate::news::{self, Ended, News};
 use crate::overdue::{self, Overdue};
+use crate::packages::Packages;
 use crate::probes::Probes;
 use crate::restarts::{self, uptime};
 use crate::stalls::Stalls;
@@ -60,6 +61,7 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
         freshness: Freshness::default(),
         overdue: Overdue::default(),
         tending: Tending::default(),
+        packages: Packages::start(),
         hears_ends,
         sender,
     };
@@ -93,6 +95,7 @@ struct Serving {
     freshness: Freshness,
     overdue: Overdue,
     tending: Tending,
+    packages: Packages,
     /// Whether xenstored reports when a domain ends.
     hears_ends: Arc<AtomicBool>,
     sender: Sender<News>,
@@ -138,6 +141,7 @@ impl Serving {
             |decision| write(&mut client, &now, decision),
             |command| self.domctl.begin(command, self.sender.clone()),
         )?;
+        self.packages.look(&now);
         Ok(self.host.trouble().map(str::to_owned).or(now.unreadable.into_iter().next()))
     }
 

@@ -1,0 +1,51 @@
+//! Keeps this host's list of the packages that enrolled domains boot from, see [`xen_domctl::boot_files`]. A thread
+//! writes it, because dpkg may be slow and no failover must wait for that.
+
+use std::path::PathBuf;
+use std::sync::mpsc::{self, Sender};
+use std::time::SystemTime;
+use std::{fs, thread};
+
+use nines_cli::log;
+use xen_domctl::boot_files::{self, Needed};
+use xen_plan::Situation;
+
+/// dpkg replaces this file whenever it has changed a package.
+const STATUS: &str = "/var/lib/dpkg/status";
+
+#[derive(Debug)]
+pub struct Packages {
+    /// What the last list was made of: the files, where they led, and the time of dpkg's last change.
+    seen: Option<(Needed, Vec<Option<PathBuf>>, Option<SystemTime>)>,
+    writer: Sender<Needed>,
+}
+
+impl Packages {
+    pub fn start() -> Self {
+        let (writer, lists) = mpsc::channel::<Needed>();
+        thread::spawn(move || {
+            while let Ok(next) = lists.recv() {
+                let newest = lists.try_iter().last().unwrap_or(next);
+                if let Err(error) = boot_files::table(&newest).and_then(|table| boot_files::protect(&table)) {
+                    log(format_args!("apt may remove the kernels of enrolled domains: {error:#}"));
+                }
+            }
+        });
+        Self { seen: None, writer }
+    }
+
+    pub fn look(&mut self, situation: &Situation) {
+        // Without a majority, this host may not have heard of any enrolment yet.
+        if !situation.quorate {
+            return;
+        }
+        let needed = boot_files::needed(situation);
+        let places = needed.keys().map(|file| fs::canonicalize(file).ok()).collect();
+        let now = (needed, places, fs::metadata(STATUS).and_then(|status| status.modified()).ok());
+        if self.seen.as_ref() != Some(&now) {
+            // The thread lives as long as the sender.
+            let _ = self.writer.send(now.0.clone());
+            self.seen = Some(now);
+        }
+    }
+}
