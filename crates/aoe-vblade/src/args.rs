@@ -7,6 +7,7 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use lvm2_format::Identity;
 use nines_cli::getopt::{self, Grammar};
 use nines_proto::aoe::{Address, Shelf, Slot};
 use nines_proto::mac::Mac;
@@ -78,6 +79,8 @@ pub struct ExportOptions {
     pub network_edits: bool,
     /// `--disk-id`
     pub disk_id: Option<String>,
+    /// `--replaces`
+    pub replaces: Option<Identity>,
 }
 
 /// What is wrong with the command line, as text. The usage line is printed after it, or alone if there is no text.
@@ -93,6 +96,7 @@ const GRAMMAR: Grammar<'_> = Grammar {
         "fixed-mask",
         "exclusive",
         "disk-id:",
+        "replaces:",
         "write-back",
         "engine:",
         "config:",
@@ -118,6 +122,7 @@ struct Given {
     fixed_mask: bool,
     exclusive: bool,
     disk_id: Option<String>,
+    replaces: Option<Identity>,
     config: Option<PathBuf>,
     process: Process,
     operands: Vec<OsString>,
@@ -176,10 +181,11 @@ impl Given {
     /// Whether the command line has an operand or an option that describes an export.
     fn has_export(&self) -> bool {
         let Self { buffers, offset, length, direct, sync, read_only, write_back, mask, fixed_mask, .. } = self;
-        let Self { exclusive, disk_id, .. } = self;
+        let Self { exclusive, disk_id, replaces, .. } = self;
         let flags = [*direct, *sync, *read_only, *write_back, *fixed_mask, *exclusive, !mask.is_empty()];
         flags.contains(&true)
             || disk_id.is_some()
+            || replaces.is_some()
             || buffers.is_some()
             || offset.is_some()
             || length.is_some()
@@ -200,6 +206,9 @@ impl Given {
             }
             "disk-id" if value.is_empty() => return Err(wrong("--disk-id `': not a name")),
             "disk-id" => self.disk_id = Some(value.to_owned()),
+            "replaces" => {
+                self.replaces = Some(value.parse().map_err(|bad| wrong(format!("--replaces `{value}': {bad}")))?);
+            }
             "engine" => {
                 self.process.engine = Some(match value {
                     "io_uring" => Kind::Ring,
@@ -262,6 +271,7 @@ impl Given {
             mask: self.mask,
             network_edits: !self.fixed_mask,
             disk_id: self.disk_id,
+            replaces: self.replaces,
         })
     }
 }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -22,7 +23,7 @@ use crate::interface::InterfaceId;
 use crate::order::Order;
 use crate::slots::id;
 use crate::stats::{Clients, Counters};
-use crate::store::{Medium, Store};
+use crate::store::{Head, Medium, Store};
 use crate::target::{Settings, Target};
 
 id! {
@@ -50,6 +51,8 @@ pub struct Export {
     pub clients: Clients,
     /// Other targets that answer from the same address.
     pub doubles: Doubles,
+    /// Reads the disk's label.
+    pub head: Arc<Head>,
     options: ExportOptions,
     disk_id: DiskId,
     medium: Medium,
@@ -80,6 +83,7 @@ impl Export {
         };
         Ok(Self {
             target: Target::new(settings).context("-m")?,
+            head: Arc::new(store.head()?),
             store,
             order: Order::new(most),
             commit: Commit::new(most),

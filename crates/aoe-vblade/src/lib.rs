@@ -14,6 +14,7 @@ pub mod denied;
 pub mod doubles;
 pub mod export;
 pub mod interface;
+pub mod labels;
 pub mod missing;
 pub mod order;
 pub mod sandbox;

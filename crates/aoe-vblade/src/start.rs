@@ -21,6 +21,7 @@ use nix::unistd::getppid;
 
 use crate::args::{ExportOptions, Options, Source, table};
 use crate::control::Control;
+use crate::labels::{OtherDisk, TooEarly};
 use crate::missing::{Reminder, missing};
 use crate::sandbox::Sandbox;
 use crate::serve::{AddressTaken, DiskTaken, Server, Setup};
@@ -79,7 +80,7 @@ pub fn serve(options: Options) -> anyhow::Result<()> {
     server.run(&signals)
 }
 
-/// Raises the limit of open files: an export needs two, and a table may have a thousand exports.
+/// Raises the limit of open files: an export needs up to four, and a table may have a thousand exports.
 pub(crate) fn raise_descriptors() {
     if let Ok((_, most)) = getrlimit(Resource::RLIMIT_NOFILE) {
         // If this is refused, the last exports of a long table are not served, and the log says so.
@@ -136,6 +137,12 @@ fn open(server: &mut Server, export: &ExportOptions, signals: &SignalFd) -> anyh
             Some(missing) => (missing, SEARCH),
             None => match server.open(export).and_then(|()| server.claim()) {
                 Err(error) if by_init && error.is::<DiskTaken>() => (format!("{error:#}"), RETRY),
+                Err(error) if error.is::<TooEarly>() => (error.to_string(), RETRY),
+                // The target stays, so that its control socket can say why it serves nothing.
+                Err(error) if by_init && error.is::<OtherDisk>() => {
+                    log(format_args!("{address}: not served until SIGHUP: {error}"));
+                    return Ok(true);
+                }
                 other => return other.map(|()| true),
             },
         };

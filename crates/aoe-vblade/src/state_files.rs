@@ -78,6 +78,11 @@ impl StateFolder {
         Ok(Self { folder: folder.to_owned() })
     }
 
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.folder
+    }
+
     fn file(&self, address: Address) -> PathBuf {
         self.folder.join(format!("{address}.json"))
     }

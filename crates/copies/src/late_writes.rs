@@ -59,7 +59,7 @@ fn ask_targets(folder: &Path, used: impl Fn(&str) -> bool) -> Result<(), String>
                  {error}"
             )
         };
-        let Answer::Exports { exports } = target.ask(&Request::Exports).map_err(silent)? else { continue };
+        let Answer::Exports { exports, .. } = target.ask(&Request::Exports).map_err(silent)? else { continue };
         for export in exports.into_iter().filter(|export| used(&export.path)) {
             // An error is an answer too: a target that does not know this request does not prevent the start.
             target.ask(&Request::Settle { export: Some(export.export) }).map_err(silent)?;

@@ -41,7 +41,7 @@ pub fn exports(folder: &Path, timeout: Duration) -> Vec<Local> {
 
 fn list_exports(client: &mut Client) -> Result<Vec<Export>, Unanswered> {
     match client.ask(&Request::Exports)? {
-        Answer::Exports { exports } => Ok(exports),
+        Answer::Exports { exports, .. } => Ok(exports),
         _ => Ok(Vec::new()),
     }
 }

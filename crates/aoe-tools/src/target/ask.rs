@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Reads all counters, one export at a time, so that no answer gets very long.
 pub(super) fn statistics(socket: &Path) -> anyhow::Result<Report> {
     let mut client = Client::connect(socket, TIMEOUT)?;
-    let Answer::Exports { exports: known } = client.ask(&Request::Exports)? else {
+    let Answer::Exports { exports: known, .. } = client.ask(&Request::Exports)? else {
         bail!("unexpected answer");
     };
     let (mut exports, mut interfaces) = (Vec::new(), Vec::new());

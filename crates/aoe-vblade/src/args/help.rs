@@ -23,14 +23,15 @@ again.
                    can use it then
   --disk-id NAME   name of the disk, the same on every host that exports this very
                    disk at this address
+  --replaces PV    serve this disk although the address had that physical volume
   --write-back     unsafe: answer writes before they are on stable storage
   --engine NAME    how to use the disk: io_uring or threads (io_uring where
                    the kernel allows it)
   --config FILE    serve the exports that FILE lists, one on each line, written as
                    on the command line
   --control PATH   listen on this socket, for fence_aoemask, aoe-stat and others
-  --state DIR      keep the mask list, the reservation, the config string and the
-                   denied hosts over a restart
+  --state DIR      keep the mask list, the reservation, the config string, the
+                   denied hosts and each address's physical volume over a restart
   --no-sandbox     keep all rights that the process has
   --ready-fd N     write a newline to descriptor N when serving
   --help           print this

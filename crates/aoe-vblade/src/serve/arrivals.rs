@@ -72,8 +72,8 @@ pub(super) struct Arrivals {
     /// Lines that have not been opened yet.
     lines: Vec<Line>,
     candidates: Vec<Candidate>,
-    /// Lines whose file, device or interface does not exist.
-    missing: Vec<(ExportOptions, Reminder)>,
+    /// Lines whose file, device or interface does not exist, each with the earliest time to open it.
+    missing: Vec<(ExportOptions, Reminder, Instant)>,
     next_search: Instant,
     /// Frames for exports that are not served yet. They are kept, so that no request is lost when a line has changed.
     held: Vec<Held>,
@@ -104,9 +104,10 @@ impl Arrivals {
         self.lines.iter().any(|line| line.options.interfaces.iter().any(|name| name == interface))
     }
 
-    /// Remembers a line whose file, device or interface does not exist. It is served as soon as that exists.
-    pub fn add_missing(&mut self, options: ExportOptions) {
-        self.missing.push((options, Reminder::default()));
+    /// Remembers a line whose file, device or interface does not exist. It is served as soon as that exists, but not
+    /// before `earliest`.
+    pub fn add_missing(&mut self, options: ExportOptions, earliest: Instant) {
+        self.missing.push((options, Reminder::default(), earliest));
     }
 
     /// Looks for what is missing, if it is time. Lines that lack nothing any more are opened next. Calls `remind` for
@@ -117,8 +118,8 @@ impl Arrivals {
             return;
         }
         self.next_search = now + SEARCH;
-        let found = self.missing.extract_if(.., |(options, reminder)| match missing(options) {
-            None => true,
+        let found = self.missing.extract_if(.., |(options, reminder, earliest)| match missing(options) {
+            None => now >= *earliest,
             Some(what) => {
                 if reminder.is_due(now) {
                     remind(options, &what);
@@ -127,7 +128,7 @@ impl Arrivals {
             }
         });
         // Another target may have taken the address in the meantime.
-        self.lines.extend(found.map(|(options, _)| Line { options, asks: true }));
+        self.lines.extend(found.map(|(options, ..)| Line { options, asks: true }));
     }
 
     /// Lets the next [`search`](Self::search) look for what is missing, even if the last one was a moment ago.

@@ -4,7 +4,7 @@
 //! Nothing that comes over the network and nothing that happens to an interface ends the loop.
 //!
 //! The server consists of parts with private fields: `exports` and `interfaces`, `requests` with the memory for frames,
-//! `exclusions`, `settling`, `state`, `arrivals`, `addresses` and `events`. The parts do not know the server. The
+//! `exclusions`, `settling`, `state`, `labels`, `arrivals`, `addresses` and `events`. The parts do not know the server. The
 //! methods of [`Server`] decide which part acts when.
 
 mod addresses;
@@ -43,6 +43,7 @@ use nix::sys::signalfd::SignalFd;
 
 use crate::control::Control;
 use crate::interface::{Interface, InterfaceId, Interfaces};
+use crate::labels::Labels;
 use crate::state_files::StateFolder;
 use crate::target::ANSWER;
 use addresses::AddressWatch;
@@ -96,6 +97,7 @@ pub struct Server {
     settling: Settling,
     control: Option<Control>,
     state: State,
+    labels: Labels,
     unsaved: UnsavedReplies,
     changes: LogLimit,
     arrivals: Arrivals,
@@ -127,6 +129,7 @@ impl Server {
             exclusions: Exclusions::default(),
             settling: Settling::default(),
             control,
+            labels: Labels::new(state.as_ref().map(|folder| folder.path().into())),
             state: State::new(state, table.is_some())?,
             unsaved: UnsavedReplies::default(),
             changes: LogLimit::default(),
@@ -136,11 +139,15 @@ impl Server {
         })
     }
 
-    /// Starts the threads that use the disks, unless io_uring does. They get the rights that the process has now.
+    /// Starts the threads that read labels and, unless io_uring does that, use the disks. They get the rights that the process has now.
     ///
     /// # Errors
     /// The kernel refuses threads.
     pub fn launch(&mut self) -> anyhow::Result<()> {
+        // Otherwise no other disk can come to an address that this process remembers.
+        if self.table.is_some() || self.state.has_files() {
+            self.labels.launch().context("thread")?;
+        }
         let engine = &mut self.requests.frames.engine;
         engine.launch().context(engine.kind())
     }
@@ -178,6 +185,7 @@ impl Server {
             self.busy()?;
         }
         self.finish()?;
+        self.labels.look();
         self.report();
         Ok(())
     }

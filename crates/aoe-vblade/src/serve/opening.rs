@@ -1,6 +1,7 @@
 //! What an export needs before it is served: its disk, its interfaces and its address.
 
 use std::thread;
+use std::time::Instant;
 
 use anyhow::{Context, anyhow};
 use nines_cli::log;
@@ -13,6 +14,7 @@ use super::arrivals::{Candidate, LOOK};
 use crate::args::ExportOptions;
 use crate::export::{Export, ExportId};
 use crate::interface::{Interface, InterfaceId};
+use crate::labels::TooEarly;
 use crate::missing::missing;
 
 /// Another process has the disk.
@@ -57,6 +59,7 @@ impl Server {
         for Candidate { id, .. } in self.arrivals.take_candidates() {
             self.enter(id);
         }
+        self.labels.look();
         Ok(())
     }
 
@@ -134,15 +137,21 @@ impl Server {
         // opened.
         let was_missing = self.table.is_some() && missing(options).is_some();
         let opened = self.open_disk(options).and_then(|mut export| {
+            // This comes before the interfaces, where requests for the former disk would queue up.
+            self.labels.check(options, &export.head, Instant::now())?;
             export.set_interfaces(self.open_interfaces(options)?);
             Ok(self.exports.add(export))
         });
         opened.map_err(|error| {
             self.close_idle_interfaces();
+            if let (Some(TooEarly(until)), true) = (error.downcast_ref(), self.table.is_some()) {
+                self.arrivals.add_missing(options.clone(), *until);
+                return error;
+            }
             if self.table.is_none() || !was_missing && missing(options).is_none() {
                 return error;
             }
-            self.arrivals.add_missing(options.clone());
+            self.arrivals.add_missing(options.clone(), Instant::now());
             anyhow!("{error:#}; served as soon as it is there")
         })
     }
@@ -198,6 +207,7 @@ impl Server {
         if address.shelf.0 == 0xfff {
             log(format_args!("{address}: Linux initiators ignore shelf 4095"));
         }
+        self.labels.serve(address, &export.head);
         self.requests.frames.fit(&self.interfaces);
         self.exports.serve(id);
         // `save` has logged any error. Even then, the process keeps the state as long as it runs.

@@ -37,7 +37,7 @@ impl Server {
             Request::Exports => {
                 let served = self.exports.served().iter();
                 let exports = served.map(|(_, id)| self.describe(&self.exports[*id])).collect();
-                Ok(Some(Answer::Exports { exports }))
+                Ok(Some(Answer::Exports { exports, refused: self.labels.refused().cloned().collect() }))
             }
             Request::Statistics { export } => {
                 let exports = self.served(export.as_deref())?;

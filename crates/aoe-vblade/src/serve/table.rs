@@ -31,6 +31,9 @@ impl Server {
 
     /// Reads the table again, and measures the disks again.
     pub(super) fn reload(&mut self) {
+        self.labels.look();
+        // The only export was refused. Init starts the target again, perhaps with another line.
+        self.ending |= self.table.is_none() && self.labels.refused().next().is_some();
         if let Some(path) = &self.table {
             match table::read(path) {
                 Ok(wanted) => self.follow(wanted),
@@ -81,6 +84,7 @@ impl Server {
             let asks = !gone.iter().any(replaces);
             Line { options, asks }
         });
+        self.labels.forget_refusals();
         self.arrivals.set_lines(lines.collect());
         for id in gone {
             log(format_args!("{}: no longer served as before", self.exports[id].address()));

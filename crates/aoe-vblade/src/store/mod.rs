@@ -22,8 +22,10 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
 mod claim;
+mod head;
 mod medium;
 
+pub use head::Head;
 pub use medium::Medium;
 
 use claim::Claim;

@@ -67,6 +67,9 @@ pub enum Answer {
     Exports {
         /// Sorted by address.
         exports: Vec<Export>,
+        /// Sorted by address.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        refused: Vec<Refused>,
     },
     /// The answer to [`Request::Statistics`].
     Statistics {
@@ -111,4 +114,17 @@ pub struct Export {
     /// Other targets that answer at this address with a different disk.
     #[serde(default)]
     pub doubles: Vec<String>,
+}
+
+/// An export that is not served, because its address had another disk.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Refused {
+    /// Such as `e7.3`.
+    pub export: String,
+    /// The file or block device.
+    pub path: String,
+    /// The physical volume that the address had.
+    pub expected: String,
+    /// The physical volume that is there. `None`: the disk has no label.
+    pub found: Option<String>,
 }

@@ -63,7 +63,7 @@ impl Targets {
             // A target that has ended may leave its socket.
             let Ok(mut target) = Client::connect(socket, LIMIT) else { continue };
             let answer = target.ask(&Request::Exports).map_err(|error| failed(&socket.display(), error));
-            let Ok(Answer::Exports { exports }) = answer else { continue };
+            let Ok(Answer::Exports { exports, .. }) = answer else { continue };
             for export in exports {
                 // A late answer would be taken for the answer to the next request, so each export has its own connection.
                 match Client::connect(socket, LIMIT)

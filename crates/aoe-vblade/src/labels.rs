@@ -1,0 +1,240 @@
+//! Remembers which physical volume each address had, and keeps other disks away from that address. Hosts do not notice
+//! a restart of the target, and Linux does not identify an open disk again. So their writes would land on whichever disk
+//! has got the name `/dev/sdb` this time.
+//!
+//! A disk usually gets its label while it is served. So a thread reads the labels again and again: the disk may hang.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, ErrorKind, Write};
+use std::path::PathBuf;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use lvm2_format::Identity;
+use nines_cli::log;
+use nines_proto::aoe::Address;
+use nines_proto::aoe::control::Refused;
+use nines_sys::file::replace;
+
+use crate::args::ExportOptions;
+use crate::store::Head;
+
+/// Time between two looks at the labels. A table with many exports has `EACH` for each one.
+const PAUSE: Duration = Duration::from_secs(1);
+const EACH: Duration = Duration::from_millis(20);
+/// How long an address is silent before it gets a new disk. By then the driver of a host that keeps the former disk warm
+/// has given it up, which takes at most 15 seconds with `aoe_deadsecs=8`.
+const SILENCE: Duration = Duration::from_secs(20);
+
+/// Another disk than the remembered one is to be served.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{path} has {found}, but the address had PV {expected}: name the right disk, best in /dev/disk/by-id; if that is gone \
+     for good, begin the line with --replaces {expected}",
+    path = .0.path,
+    found = .0.found.as_ref().map_or_else(|| "no PV".into(), |found| format!("PV {found}")),
+    expected = .0.expected
+)]
+pub struct OtherDisk(Refused);
+
+/// A person has allowed the new disk, and it is served from this time on.
+#[derive(Debug, thiserror::Error)]
+#[error("the new disk is served after {} seconds of silence, so that the hosts give up the former one", SILENCE.as_secs())]
+pub struct TooEarly(pub Instant);
+
+#[derive(Debug)]
+pub struct Labels {
+    memory: Arc<Memory>,
+    /// Asks the thread for a look, and takes the channel for its answer. `None`: there is no thread.
+    looks: Option<Sender<Sender<()>>>,
+    refused: BTreeMap<Address, Refused>,
+    /// Since when each address has been refused.
+    silent: BTreeMap<Address, Instant>,
+}
+
+#[derive(Debug)]
+struct Memory {
+    /// The folder of `--state`.
+    folder: Option<PathBuf>,
+    slots: Mutex<BTreeMap<Address, Slot>>,
+}
+
+/// An address that this process has served.
+#[derive(Debug, Default)]
+struct Slot {
+    disk: Weak<Head>,
+    /// `None`: the disk is no physical volume.
+    identity: Option<Identity>,
+    /// The last attempt to save it has failed, and the log has said so.
+    is_unsaved: bool,
+}
+
+impl Labels {
+    /// Without a `folder` the labels are forgotten when the process ends.
+    #[must_use]
+    pub fn new(folder: Option<PathBuf>) -> Self {
+        let memory = Arc::new(Memory { folder, slots: Mutex::default() });
+        Self { memory, looks: None, refused: BTreeMap::new(), silent: BTreeMap::new() }
+    }
+
+    /// Starts the thread. It ends when this value is dropped.
+    ///
+    /// # Errors
+    /// The kernel refuses threads.
+    pub fn launch(&mut self) -> io::Result<()> {
+        let (memory, (looks, asked)) = (Arc::clone(&self.memory), mpsc::channel());
+        thread::Builder::new().name("labels".into()).spawn(move || memory.follow(&asked))?;
+        self.looks = Some(looks);
+        // The sandbox would refuse what a thread does at its start.
+        self.look();
+        Ok(())
+    }
+
+    /// Has the labels read and saved now. Waits for that, but not for a disk that hangs.
+    pub fn look(&self) {
+        let (done, answer) = mpsc::channel();
+        if self.looks.as_ref().is_some_and(|looks| looks.send(done).is_ok()) {
+            let _ = answer.recv_timeout(PAUSE);
+        }
+    }
+
+    /// Checks that `disk` may be served as `options` say.
+    ///
+    /// # Errors
+    /// [`OtherDisk`], [`TooEarly`], or the label or the saved one cannot be read.
+    pub fn check(&mut self, options: &ExportOptions, disk: &Head, now: Instant) -> anyhow::Result<()> {
+        let (address, path) = (options.address, options.opening.path.display().to_string());
+        let Some(expected) = self.memory.recall(address)? else { return Ok(()) };
+        let found = disk.identity().with_context(|| format!("{path}: its label"))?;
+        if expected.is(found) {
+            return Ok(());
+        }
+        let until = *self.silent.entry(address).or_insert(now) + SILENCE;
+        if options.replaces == Some(expected) {
+            return if now < until { Err(TooEarly(until).into()) } else { Ok(()) };
+        }
+        let (expected, found) = (expected.to_string(), found.map(|found| found.to_string()));
+        let refused = Refused { export: address.to_string(), path, expected, found };
+        self.refused.insert(address, refused.clone());
+        Err(OtherDisk(refused).into())
+    }
+
+    /// Notes that `disk` is served from now on.
+    pub fn serve(&mut self, address: Address, disk: &Arc<Head>) {
+        self.silent.remove(&address);
+        // A file that cannot be read has stopped the export before.
+        let identity = self.memory.recall(address).unwrap_or_default();
+        self.memory.slots().entry(address).or_insert(Slot { identity, ..Slot::default() }).disk = Arc::downgrade(disk);
+    }
+
+    /// The exports that were refused since the table was last read.
+    pub fn refused(&self) -> impl Iterator<Item = &Refused> {
+        self.refused.values()
+    }
+
+    pub fn forget_refusals(&mut self) {
+        self.refused.clear();
+    }
+}
+
+impl Memory {
+    fn slots(&self) -> MutexGuard<'_, BTreeMap<Address, Slot>> {
+        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// It is apart from the address's other state, because earlier versions refuse fields that they do not know.
+    fn file(&self, address: Address) -> Option<PathBuf> {
+        Some(self.folder.as_ref()?.join(format!("{address}.pv")))
+    }
+
+    fn recall(&self, address: Address) -> anyhow::Result<Option<Identity>> {
+        if let Some(slot) = self.slots().get(&address) {
+            return Ok(slot.identity);
+        }
+        let Some(file) = self.file(address) else { return Ok(None) };
+        let read = match fs::read_to_string(&file) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(anyhow::Error::from).and_then(|text| Ok(text.trim_end().parse()?)),
+        };
+        read.map(Some).with_context(|| format!("remove it to start afresh: {}", file.display()))
+    }
+
+    fn follow(&self, asked: &Receiver<Sender<()>>) {
+        loop {
+            let count = u32::try_from(self.slots().len()).unwrap_or(u32::MAX);
+            let asker = match asked.recv_timeout(PAUSE.max(EACH * count)) {
+                Err(RecvTimeoutError::Disconnected) => return,
+                asker => asker.ok(),
+            };
+            let disks: Vec<_> = self.slots().iter().map(|(address, slot)| (*address, slot.disk.clone())).collect();
+            for (address, disk) in disks {
+                // A disk that fails keeps its last label.
+                if let Some(Ok(identity)) = disk.upgrade().map(|disk| disk.identity()) {
+                    self.note(address, &disk, identity);
+                }
+            }
+            if let Some(asker) = asker {
+                let _ = asker.send(());
+            }
+        }
+    }
+
+    fn note(&self, address: Address, disk: &Weak<Head>, identity: Option<Identity>) {
+        let mut slots = self.slots();
+        let Some(slot) = slots.get_mut(&address).filter(|slot| slot.disk.ptr_eq(disk)) else { return };
+        let is_due = std::mem::replace(&mut slot.identity, identity) != identity || slot.is_unsaved;
+        drop(slots);
+        let Some(file) = self.file(address).filter(|_| is_due) else { return };
+        let saved = match identity {
+            Some(identity) => replace(&file, 0o666, |file| writeln!(file, "{identity}")),
+            None => fs::remove_file(&file).or_else(|error| if file.exists() { Err(error) } else { Ok(()) }),
+        };
+        let was_unsaved = std::mem::replace(&mut self.slots().entry(address).or_default().is_unsaved, saved.is_err());
+        if let (Err(error), false) = (saved, was_unsaved) {
+            log(format_args!("{}: {error}", file.display()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::args::{self, Invocation, Source};
+    use crate::store::Store;
+
+    const ID: &str = "fZWnQj-3giP-9JNe-xyTJ-iXgK-3sfI-eG5yoN";
+
+    /// Checks a blank disk at e7.3, which had the physical volume in `saved`.
+    fn check(saved: &str, more: &[&str], seconds: &[u64]) -> Vec<Result<(), String>> {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = folder.path().join("disk");
+        fs::write(&disk, [0; 8192]).unwrap();
+        fs::write(folder.path().join("e7.3.pv"), saved).unwrap();
+        let words = ["7", "3", "eth1", disk.to_str().unwrap()].into_iter().chain(more.iter().copied());
+        let Ok(Invocation::Serve(options)) = args::parse(words.map(Into::into)) else { panic!("a command line") };
+        let Source::One(options) = options.exports else { panic!("one export") };
+        let head = Store::open(&options.opening).unwrap().0.head().unwrap();
+        let (mut labels, start) = (Labels::new(Some(folder.path().into())), Instant::now());
+        let at = |seconds: &u64| labels.check(&options, &head, start + Duration::from_secs(*seconds));
+        seconds.iter().map(at).map(|checked| checked.map_err(|error| error.to_string())).collect()
+    }
+
+    #[test]
+    fn a_new_disk_needs_a_word_that_names_the_former_one_and_then_some_silence() {
+        let served = |more| check(&format!("{ID}\n"), more, &[0, 19, 20]).iter().map(Result::is_ok).collect::<Vec<_>>();
+        assert_eq!(served(&["--replaces", ID]), [false, false, true]);
+        assert_eq!(served(&["--replaces", "fZWnQj-3giP-9JNe-xyTJ-iXgK-3sfI-eG5yoX"]), [false; 3]);
+        assert_eq!(served(&[]), [false; 3]);
+    }
+
+    #[test]
+    fn a_file_that_is_cut_off_allows_no_disk() {
+        for length in 0..ID.len() {
+            assert!(check(&ID[..length], &[], &[0])[0].as_ref().unwrap_err().starts_with("remove it to start afresh"));
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! The first sectors of an export, where LVM2 has its label.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+
+use lvm2_format::Identity;
+use lvm2_format::identity::START;
+use nines_sys::blk::Aligned;
+
+use super::Store;
+
+/// Reads the label of an export. Another thread can do that while the export is served.
+#[derive(Debug)]
+pub struct Head {
+    file: File,
+    /// Where the export begins in the file, in bytes.
+    start: u64,
+}
+
+impl Store {
+    /// # Errors
+    /// The process has no descriptor left.
+    pub fn head(&self) -> io::Result<Head> {
+        Ok(Head { file: self.file.try_clone()?, start: self.start })
+    }
+}
+
+impl Head {
+    /// `None`: the export is no physical volume.
+    ///
+    /// # Errors
+    /// The disk cannot be read.
+    pub fn identity(&self) -> io::Result<Option<Identity>> {
+        let mut start = Aligned::new(0, usize::try_from(START).map_err(io::Error::other)?);
+        let length = self.file.read_at(&mut start, self.start)?;
+        Ok(Identity::find(&start[..length]))
+    }
+}
