@@ -4,14 +4,20 @@
 //! The volume's device has a table with the one target `multipath`, whose only path is a second device with the
 //! volume's real table. A failed request makes the path fail and stays in the gate (Linux, `drivers/md/dm-mpath.c`,
 //! `multipath_end_io_bio`). Never suspend a gate: that makes the waiting requests fail (`multipath_presuspend`).
+//!
+//! A thin pool or a snapshot does not recover from an error of its own disks. So there are gates below it as well. While
+//! one of those has failed, the gates above it count as failed too, although their requests wait further down.
 
+use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use nines_sys::dm::{By, Control, Listed, Target};
 
 /// The device behind a gate has the name and the uuid of the volume, with this at the end.
 pub const BEHIND: &str = "-path";
+/// The uuid of a gate below a thin pool or a snapshot ends with one of these.
+const BELOW: [&str; 4] = ["-tdata", "-tmeta", "-real", "-cow"];
 /// The message that lets a copy go: from then on, failed requests fail for the guest as well.
 const LET_GO: &str = "fail_if_no_path";
 const HOLDS: &str = "queue_if_no_path";
@@ -57,7 +63,31 @@ impl Gate {
             let state = |status| control.table(By::Uuid(&uuid), status).unwrap_or_default();
             Self::read(id, (device.major, device.minor), &state(false), &state(true))
         };
-        Ok(behind.filter_map(gate).collect())
+        let mut gates: Vec<_> = behind.filter_map(gate).collect();
+        let stalled: Vec<_> =
+            gates.iter().filter(|gate| gate.failed && gate.is_below()).flat_map(Self::above).collect();
+        gates.iter_mut().for_each(|gate| gate.failed |= stalled.contains(&gate.id));
+        Ok(gates)
+    }
+
+    /// Whether the gate is below a thin pool or a snapshot.
+    #[must_use]
+    pub fn is_below(&self) -> bool {
+        BELOW.iter().any(|layer| self.id.ends_with(layer))
+    }
+
+    /// The ids of the failed gates below that no gate above holds for. Letting such a gate go is the only way to end the
+    /// requests in it, and the pool or snapshot does not survive that.
+    #[must_use]
+    pub fn needless(gates: &[Self]) -> Vec<String> {
+        let holds = |id: &String| gates.iter().any(|gate| gate.id == *id && gate.holds && !gate.is_below());
+        let failed = gates.iter().filter(|gate| gate.failed && gate.is_below());
+        failed.filter(|gate| !gate.above().iter().any(holds)).map(|gate| gate.id.clone()).collect()
+    }
+
+    /// The uuids of all devices that are built on the device behind the gate, without `LVM-`.
+    fn above(&self) -> Vec<String> {
+        built_on(Path::new(&format!("/sys/dev/block/{}:{}", self.path.0, self.path.1)))
     }
 
     fn read(id: &str, path: (u32, u32), table: &[Target], status: &[Target]) -> Option<Self> {
@@ -104,6 +134,13 @@ impl Gate {
     fn tell(&self, control: &Control, message: &str) -> io::Result<()> {
         control.message(By::Uuid(&format!("LVM-{}", self.id)), message)
     }
+}
+
+fn built_on(device: &Path) -> Vec<String> {
+    let holders = fs::read_dir(device.join("holders")).into_iter().flatten().flatten().map(|holder| holder.path());
+    let id =
+        |holder: &Path| Some(fs::read_to_string(holder.join("dm/uuid")).ok()?.trim_end().strip_prefix("LVM-")?.into());
+    holders.flat_map(|holder| id(&holder).into_iter().chain(built_on(&holder))).collect()
 }
 
 /// The id of the volume, if this is the device behind a volume's gate.

@@ -12,6 +12,7 @@
 //! comparison   whether md has made the copies equal after a crash                       [Comparison]
 //! start        which copies a domain may start from                                     [start]
 //! late_writes  what a failed host has sent must land before a copy is used              [late_writes]
+//! mapped       which disks a device was made on, so that it gets no other one           [mapped]
 //! mirror       the same for volumes that the host mirrors                               [mirror]
 //! ```
 #![forbid(unsafe_code)]
@@ -22,6 +23,7 @@ mod fill;
 pub mod gate;
 mod keeper;
 pub mod late_writes;
+pub mod mapped;
 mod medium;
 pub mod mirror;
 pub mod partitions;
@@ -29,6 +31,7 @@ mod record;
 mod replaced;
 pub mod start;
 pub mod superblock;
+pub mod wrong_disks;
 
 /// xen-domctl sets this variable for vg-tool. Without it, a copy in a guest's mirror is activated read-only.
 pub const FOR_DOMAIN: &str = "VG_TOOL_FOR_DOMAIN";

@@ -23,10 +23,13 @@ use crate::cluster::Cluster;
 use crate::compare::Comparisons;
 use crate::decide::{Seen, Step};
 use crate::keeper::{Gates, Keeper};
+use crate::labels::Labels;
+use crate::labels::report::Report;
 use crate::look::Reader;
 use crate::mirrors::{Mirrors, Refreshes, hold, parked};
 use crate::pause::Pauses;
-use crate::revive::{close_idle, exports, restore, revive, targets};
+use crate::refusing::restore;
+use crate::revive::{close_exchanged, close_idle, exports, revive, targets};
 use crate::silence::is_cut_off;
 use crate::{deny, disks, elsewhere};
 
@@ -49,6 +52,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     disks::watch(args.socket.clone()).context("AoE disks")?;
     deny::watch(args.socket.clone()).context("AoE targets")?;
     elsewhere::watch(args.socket.clone()).context("volumes that grow")?;
+    let report = Report::start(args.socket.clone()).context("wrong disks")?;
     thread::spawn(load_modules);
     let Some(control) = wait_until_there(open, pause)? else { return Ok(()) };
     let mut daemon = Daemon {
@@ -60,6 +64,8 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         copies: BTreeMap::new(),
         comparisons: Comparisons::default(),
         healing: None,
+        labels: Labels::default(),
+        report,
         mirrors: Mirrors::default(),
         refreshes: Refreshes::default(),
     };
@@ -70,9 +76,10 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         // This takes a while for each volume, so guests that can go on come first. A volume may just be deactivated,
         // which fails this. The next round looks again.
         if !pause.is_zero()
-            && let Err(error) = close_idle(&daemon.control)
+            && let Err(error) = close_idle(&daemon.control, &mut daemon.labels)
+                .and_then(|()| close_exchanged(&daemon.control, &mut daemon.labels))
         {
-            log(format_args!("volumes on a disk that is down: {error}"));
+            log(format_args!("volumes on a disk that is down or exchanged: {error}"));
         }
         let until = Instant::now() + pause;
         if is_over(&signals, Some(&daemon.control), until)? {
@@ -102,7 +109,7 @@ fn is_over(signals: &SignalFd, control: Option<&Control>, until: Instant) -> any
 struct Watched {
     id: String,
     path: (u32, u32),
-    /// `None`: it is a part of a volume that this host mirrors, which no guest writes a superblock to.
+    /// `None`: it is a part of another volume, which no guest writes a superblock to.
     reader: Option<Reader>,
     /// The AoE targets of its disks, see [`targets`].
     disks: Vec<Option<String>>,
@@ -120,6 +127,8 @@ struct Daemon {
     comparisons: Comparisons,
     /// The thread that waits for `xen-domctl heal`.
     healing: Option<JoinHandle<io::Result<Output>>>,
+    labels: Labels,
+    report: Report,
     mirrors: Mirrors,
     refreshes: Refreshes,
 }
@@ -130,7 +139,7 @@ impl Daemon {
         if let Some(thread) = self.healing.take_if(|thread| thread.is_finished()) {
             self.healed(thread);
         }
-        restore(&self.control).context("tables of volumes")?;
+        self.report.tell(restore(&self.control, &mut self.labels).context("tables of volumes")?);
         if self.refreshes.collect() {
             self.keeper.forget_news();
         }
@@ -230,9 +239,10 @@ impl Daemon {
         }
         let is_cut_off = gates.iter().any(|gate| gate.failed) && is_cut_off(&self.keeper.view.known, &disks::states());
         self.keeper.note_cut_off(self.started.elapsed(), is_cut_off);
+        let needless = Gate::needless(&gates);
         let mut seen = BTreeMap::new();
         for gate in gates {
-            let is_part = self.keeper.view.known.mirrors_with(&gate.id).next().is_some();
+            let is_part = gate.is_below() || self.keeper.view.known.mirrors_with(&gate.id).next().is_some();
             if let Some(copy) = self.copies.get_mut(&gate.id) {
                 copy.reader.take_if(|_| is_part);
             } else {
@@ -250,6 +260,7 @@ impl Daemon {
             seen.insert(
                 gate.id.clone(),
                 Seen {
+                    is_needless: needless.contains(&gate.id),
                     gate,
                     superblock,
                     is_blank,
@@ -283,7 +294,7 @@ impl Daemon {
                 let is_away = |id: &String| gates[id].home.as_ref().is_some_and(|home| view.known.is_away(home));
                 let patience = if !view.quorate || ids.iter().any(is_away) { HURRY } else { FOUND };
                 let gates: Vec<_> = ids.iter().map(|id| &gates[id].gate).collect();
-                let revived = revive(&self.control, &gates, patience);
+                let revived = revive(&self.control, &mut self.labels, &gates, patience);
                 // The time is taken after the attempt, so that the whole pause lies between two attempts.
                 self.keeper.revived(self.started.elapsed(), ids);
                 revived.context("disks behind gates")?;

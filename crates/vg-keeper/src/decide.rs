@@ -25,6 +25,8 @@ pub struct Seen {
     pub is_blank: bool,
     /// The guest need not wait for the disk any more, see [`crate::Keeper::was_tried`].
     pub tried: bool,
+    /// See [`Gate::needless`].
+    pub is_needless: bool,
     /// For how many seconds the disk has been failing.
     pub failing: u64,
     /// The host that has the copy on its disks, if that is known.
@@ -89,7 +91,7 @@ pub fn decide(situation: &Situation<'_>) -> Vec<Step> {
         match owner(id) {
             Some((_, copy)) if !copy.current => steps.push(Step::LetGo { id: id.clone() }),
             Some((domain, copy)) if *quorate && seen.tried && has_working_partner(gates, domain, copy) => {}
-            None if has_timed_out(domains, seen) => steps.push(Step::LetGo { id: id.clone() }),
+            None if seen.is_needless || has_timed_out(domains, seen) => steps.push(Step::LetGo { id: id.clone() }),
             // Try to get the disk back: the network may have failed and work again. Nothing else can be done if this is
             // the last current copy, or if its loss cannot be recorded now.
             _ => ids.push(id.clone()),

@@ -111,7 +111,9 @@ impl Keeper {
         // before the host has the domain's lock.
         let known = &self.view.known;
         let has_owner = |id: &String| {
-            known.domains.iter().any(|of| of.entry.record.has(id)) || known.mirrors_with(id).next().is_some()
+            gates[id].gate.is_below()
+                || known.domains.iter().any(|of| of.entry.record.has(id))
+                || known.mirrors_with(id).next().is_some()
         };
         let is_waiting = |seen: &Seen| seen.gate.failed && seen.gate.holds;
         let is_calm = paused.is_empty() && gates.keys().all(has_owner) && !gates.values().any(is_waiting);

@@ -15,6 +15,8 @@
 //! cluster     reads and writes the records through cluster-join
 //! mirrors     the same for the volumes that this host mirrors
 //! revive      gets back a disk that the aoe driver has given up
+//! refusing    keeps the table of a volume until its disks are back
+//! labels      knows these disks from others, and reports those     (threads)
 //! pause       pauses a domain whose guest must not go on yet
 //! daemon      the loop around them
 //! ```
@@ -29,9 +31,11 @@ mod disks;
 mod elsewhere;
 mod keeper;
 pub mod known;
+mod labels;
 mod look;
 mod mirrors;
 mod pause;
+mod refusing;
 mod revive;
 pub mod silence;
 

@@ -3,11 +3,11 @@
 //! The driver uses such a disk again only after everybody has closed it (its state is `down,closewait` until then). So
 //! each volume on the disk gets a table that refuses all requests, and its own table back when the driver has found the
 //! disk. Guests on volumes with gates notice nothing, because their requests wait in the gates. Volumes without gates
-//! refuse all requests anyway while their disk is away.
+//! refuse all requests anyway while their disk is away. No request goes to a disk again before its label has been read.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
@@ -15,12 +15,11 @@ use std::time::{Duration, Instant};
 
 use copies::gate::{BEHIND, Gate};
 use nines_sys::child::output;
-use nines_sys::dm::{By, Control, Event, Target};
-use nines_sys::file::replace;
+use nines_sys::dm::{By, Control, Target};
 
-/// While a volume has the table that refuses all requests, its own table is in a file of this folder. The file's name
-/// is the uuid of the volume's device.
-const TABLES: &str = "/run/vg-keeper";
+use crate::labels::{Labels, Verdict};
+use crate::refusing::{Mapping, refuse, refuses, restore};
+
 const LOOK: Duration = Duration::from_millis(50);
 /// How long aoe-discover may take to send its question.
 const ASKED: Duration = Duration::from_secs(5);
@@ -30,12 +29,12 @@ const ASKED: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// Device-mapper refuses a step.
-pub fn revive(control: &Control, gates: &[&Gate], patience: Duration) -> io::Result<()> {
+pub fn revive(control: &Control, labels: &mut Labels, gates: &[&Gate], patience: Duration) -> io::Result<()> {
     let path = |gate: &Gate| format!("LVM-{}{BEHIND}", gate.id);
     for gate in gates {
         for disk in data_disks(control, &path(gate))? {
             if is_down(&disk) {
-                close(control, whole(&disk))?;
+                close(control, labels, whole(&disk))?;
             }
         }
     }
@@ -45,14 +44,20 @@ pub fn revive(control: &Control, gates: &[&Gate], patience: Duration) -> io::Res
         let until = Instant::now() + patience;
         while gates.iter().any(|gate| is_away(&gate)) && Instant::now() < until {
             thread::sleep(LOOK);
-            restore(control)?;
+            restore(control, labels)?;
         }
     }
-    gates.iter().filter(|gate| !is_away(gate)).try_for_each(|gate| gate.open(control))
+    // A target whose disk has died answers with errors. So the driver stays with it while that disk is replaced.
+    let mut is_known = |uuid: &String| {
+        let verdicts = Mapping::of(control, uuid).map(|mapping| mapping.verdicts(labels, uuid, patience));
+        verdicts.is_ok_and(|verdicts| verdicts.iter().all(|verdict| *verdict == Verdict::Same))
+    };
+    let mut back = gates.iter().filter(|gate| !is_away(gate) && layers(control, &path(gate)).iter().all(&mut is_known));
+    back.try_for_each(|gate| gate.open(control))
 }
 
 /// The folders in /sys/block of the disks and partitions that a volume's table uses.
-fn disks(control: &Control, uuid: &str) -> io::Result<Vec<PathBuf>> {
+pub fn disks(control: &Control, uuid: &str) -> io::Result<Vec<PathBuf>> {
     let folder = |(major, minor)| fs::canonicalize(format!("/sys/dev/block/{major}:{minor}"));
     control.deps(By::Uuid(uuid))?.into_iter().map(folder).collect()
 }
@@ -122,22 +127,33 @@ fn whole(disk: &Path) -> &Path {
 /// # Errors
 /// The disk is gone.
 pub fn holders(disk: &Path) -> io::Result<Vec<String>> {
-    let parts = fs::read_dir(disk)?.flatten().map(|entry| entry.path()).filter(|part| part.join("partition").exists());
-    let mut uuids = Vec::new();
-    for folder in parts.chain([disk.to_owned()]) {
-        for holder in fs::read_dir(folder.join("holders"))? {
-            let uuid = fs::read_to_string(holder?.path().join("dm/uuid")).unwrap_or_default();
-            uuids.push(uuid.trim_end().to_owned());
-        }
-    }
+    let mut uuids: Vec<_> = uses(disk)?.into_iter().map(|(uuid, _)| uuid).collect();
     // A volume may lie on several partitions.
     uuids.sort();
     uuids.dedup();
     Ok(uuids)
 }
 
+/// As [`holders`], each with the folder of the disk or partition that it is built on.
+fn uses(disk: &Path) -> io::Result<Vec<(String, PathBuf)>> {
+    let parts = fs::read_dir(disk)?.flatten().map(|entry| entry.path()).filter(|part| part.join("partition").exists());
+    let mut uses = Vec::new();
+    for folder in parts.chain([disk.to_owned()]) {
+        for holder in fs::read_dir(folder.join("holders"))? {
+            uses.push((uuid_of(&holder?.path()).unwrap_or_default(), folder.clone()));
+        }
+    }
+    Ok(uses)
+}
+
+/// The folders of the AoE disks.
+fn aoe_disks() -> io::Result<impl Iterator<Item = PathBuf>> {
+    let all = fs::read_dir("/sys/block")?.flatten();
+    Ok(all.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"etherd!")).map(|entry| entry.path()))
+}
+
 /// Whether the aoe driver has given up this disk. Disks of other drivers have no file `state`, and count as working.
-fn is_down(disk: &Path) -> bool {
+pub fn is_down(disk: &Path) -> bool {
     fs::read_to_string(whole(disk).join("state")).is_ok_and(|state| state.starts_with("down"))
 }
 
@@ -146,14 +162,27 @@ fn is_down(disk: &Path) -> bool {
 ///
 /// # Errors
 /// Device-mapper refuses a step.
-pub fn close_idle(control: &Control) -> io::Result<()> {
-    for entry in fs::read_dir("/sys/block")?.flatten() {
-        let disk = entry.path();
-        if entry.file_name().as_encoded_bytes().starts_with(b"etherd!")
-            && is_down(&disk)
-            && holders(&disk)?.iter().all(|uuid| is_shielded(control, uuid))
-        {
-            close(control, &disk)?;
+pub fn close_idle(control: &Control, labels: &mut Labels) -> io::Result<()> {
+    for disk in aoe_disks()?.filter(|disk| is_down(disk)) {
+        if holders(&disk)?.iter().all(|uuid| is_shielded(control, uuid)) {
+            close(control, labels, &disk)?;
+        }
+    }
+    Ok(())
+}
+
+/// Closes the disks that were exchanged while they were open. A target that remembers its disks does not allow that.
+///
+/// # Errors
+/// Device-mapper refuses a step.
+pub fn close_exchanged(control: &Control, labels: &mut Labels) -> io::Result<()> {
+    let listed: BTreeSet<_> = control.list()?.into_iter().filter_map(|device| device.uuid).collect();
+    labels.tidy(|uuid| listed.contains(uuid) || !matches!(control.status(By::Uuid(uuid)), Ok(None)));
+    for disk in aoe_disks()?.filter(|disk| !is_down(disk)) {
+        for (uuid, part) in uses(&disk)? {
+            if uuid.starts_with("LVM-") && labels.has_changed(&uuid, &part) && !refuses(control, &uuid) {
+                refuse(control, &uuid)?;
+            }
         }
     }
     Ok(())
@@ -171,7 +200,8 @@ pub fn is_shielded(control: &Control, uuid: &str) -> bool {
 }
 
 /// Gives all volumes on a disk a table that refuses all requests, so that nobody has the disk open.
-fn close(control: &Control, disk: &Path) -> io::Result<()> {
+fn close(control: &Control, labels: &mut Labels, disk: &Path) -> io::Result<()> {
+    labels.forget(disk);
     let devices = holders(disk)?;
     // If something other than a volume has the disk open as well, the disk would stay open, so the volumes keep their
     // tables.
@@ -181,107 +211,18 @@ fn close(control: &Control, disk: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn refuses(control: &Control, uuid: &str) -> bool {
-    control.table(By::Uuid(uuid), false).is_ok_and(|table| table.first().is_some_and(|target| target.kind == "error"))
-}
-
-/// Gives a volume a table that refuses all requests, and keeps its own table in a file. The file begins with a line for
-/// each disk of the table, because the disk may have another number when it is back.
-fn refuse(control: &Control, uuid: &str) -> io::Result<()> {
-    let table = control.table(By::Uuid(uuid), false)?;
-    let length = table.iter().map(|target| target.length).sum();
-    let mut text = String::new();
-    for disk in disks(control, uuid)? {
-        text += &format!("disk {} {}\n", fs::read_to_string(disk.join("dev"))?.trim_end(), disk.display());
-    }
-    for Target { start, length, kind, params } in &table {
-        text += &format!("{start} {length} {kind} {params}\n");
-    }
-    fs::create_dir_all(TABLES)?;
-    replace(&Path::new(TABLES).join(uuid), 0o600, |file| file.write_all(text.as_bytes()))?;
-    load(control, uuid, &[Target { start: 0, length, kind: "error".into(), params: String::new() }])
-}
-
-/// Gives volumes their own tables again if their disks are back, also if an earlier vg-keeper has replaced the tables.
-///
-/// # Errors
-/// The folder cannot be read.
-pub fn restore(control: &Control) -> io::Result<()> {
-    let entries = match fs::read_dir(TABLES) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        entries => entries?,
-    };
-    for entry in entries {
-        let path = entry?.path();
-        let Some(uuid) = path.file_name().and_then(|name| name.to_str()).filter(|name| name.starts_with("LVM-")) else {
-            continue;
-        };
-        // The volume may have been deactivated and activated again meanwhile. Then it has its own table already.
-        let is_done = !refuses(control, uuid) || {
-            let table = kept(&fs::read_to_string(&path)?, |disk| {
-                let number = fs::read_to_string(disk.join("dev")).ok()?;
-                (!is_down(disk)).then(|| number.trim_end().to_owned())
-            });
-            table.is_some_and(|table| load(control, uuid, &table).is_ok())
-        };
-        if is_done {
-            fs::remove_file(&path)?;
-        }
-    }
-    Ok(())
-}
-
-/// Reads a volume's own table from the file that [`refuse`] has written. A disk may have another number now, which
-/// replaces the old one in the table. `None`: a disk is still away.
-fn kept(text: &str, number: impl Fn(&Path) -> Option<String>) -> Option<Vec<Target>> {
-    let mut numbers = Vec::new();
-    let mut table = Vec::new();
-    for line in text.lines() {
-        let mut words = line.splitn(4, ' ');
-        let (first, second, third) = (words.next()?, words.next()?, words.next()?);
-        if first == "disk" {
-            numbers.push((second, number(Path::new(third))?));
-            continue;
-        }
-        let present = |word: &str| {
-            let moved = numbers.iter().find(|(old, _)| *old == word);
-            moved.map_or_else(|| word.to_owned(), |(_, new)| new.clone())
-        };
-        let params: Vec<_> = words.next()?.split(' ').map(present).collect();
-        let (start, length) = (first.parse().ok()?, second.parse().ok()?);
-        table.push(Target { start, length, kind: third.into(), params: params.join(" ") });
-    }
-    Some(table)
-}
-
-fn load(control: &Control, uuid: &str, table: &[Target]) -> io::Result<()> {
-    let by = By::Uuid(uuid);
-    let read_only = control.status(by)?.is_some_and(|info| info.read_only);
-    control.load(by, table, read_only)?;
-    // Suspend the device without freezing a file system on it. `resume` alone would freeze the file system before it
-    // changes the table, and that can wait for the disk for ever.
-    control.suspend(by, false)?;
-    control.resume(by, Event::OURS).map(drop)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn the_sink_for_flushes_is_not_a_disk_of_the_volume() {
-        let table = kept("0 8192 delay 152:16 2048 0 152:16 2048 0 7:0 0 0", |_| None).unwrap();
+        let table = [Target {
+            start: 0,
+            length: 8,
+            kind: "delay".into(),
+            params: "152:16 2048 0 152:16 2048 0 7:0 0 0".into(),
+        }];
         assert!(is_sink(&table, "7:0") && !is_sink(&table, "152:16"));
-    }
-
-    #[test]
-    fn a_disk_that_is_back_under_another_number_is_found_by_its_name() {
-        let text = "disk 152:16 /sys/devices/virtual/block/etherd!e0.1\ndisk 7:0 /sys/devices/virtual/block/loop0\n\
-                    0 8192 delay 152:16 2048 0 152:16 2048 0 7:0 0 0\n8192 16 linear 152:16 99\n";
-        let numbers = |disk: &Path| Some(if disk.ends_with("loop0") { "7:0" } else { "152:32" }.to_owned());
-        let told: Vec<_> = kept(text, numbers).unwrap().into_iter().map(|target| target.params).collect();
-        assert_eq!(told, ["152:32 2048 0 152:32 2048 0 7:0 0 0", "152:32 99"]);
-        assert_eq!(kept(text, |_| None), None);
-        assert_eq!(kept("0 8192 linear", |_| None), None);
     }
 }

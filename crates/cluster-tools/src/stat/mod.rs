@@ -16,6 +16,7 @@ mod tables;
 mod terminal;
 pub(crate) mod view;
 mod watch;
+mod wrong_disks;
 
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;

@@ -6,7 +6,7 @@ use nines_cli::age;
 use nines_proto::ctl::{AuditRecord, Client, Fences, MemberState, Note, NoteKind, Status};
 use xen_plan::{Node, Situation, Wanted, keys};
 
-use super::screen;
+use super::{screen, wrong_disks};
 
 /// How many records of the audit log are shown.
 const LOG: usize = 40;
@@ -23,6 +23,8 @@ pub struct Survey {
     pub copies: BTreeMap<String, Vec<copies::Copy>>,
     /// For each domain, the members of its mirrors that it has started without: see [`copies::Record::absent`].
     pub absent: BTreeMap<String, BTreeMap<String, u32>>,
+    /// Notes about addresses that have another disk than the one that belongs there.
+    pub wrong_disks: Vec<Note>,
     /// The last records of the audit log, the newest first.
     pub log: Vec<AuditRecord>,
 }
@@ -55,7 +57,9 @@ impl Survey {
         let absent = records.iter().map(|entry| (entry.domain.clone(), entry.record.absent.clone())).collect();
         let copies = records.into_iter().filter(|entry| !entry.record.copies.is_empty());
         let copies = copies.map(|entry| (entry.domain, entry.record.copies)).collect();
+        let wrong_disks = wrong_disks::notes(&status, &entries);
         Ok(Self {
+            wrong_disks,
             now,
             status,
             fences: Fences::default(),
@@ -85,11 +89,11 @@ impl Survey {
         self.domains().into_iter().filter_map(|domain| self.copies.get(domain)).flatten().filter(|copy| !copy.current)
     }
 
-    /// Notes about domains that do not run although they should or could not fail over, about old copies, and about hosts
-    /// that take no domains.
+    /// Notes about domains that do not run although they should or could not fail over, about old copies, about wrong
+    /// disks, and about hosts that take no domains.
     pub fn notes_on_domains(&self) -> Vec<Note> {
         let situation = &self.situation;
-        let mut notes = Vec::new();
+        let mut notes = self.wrong_disks.clone();
         for (domain, enrolled) in situation.domains.iter().filter(|(domain, _)| !situation.held.contains_key(*domain)) {
             let command = match enrolled.value.state {
                 Wanted::Up if !situation.plan.value.starts.contains_key(domain) => {

@@ -506,3 +506,13 @@ fn a_copy_with_write_behind_is_old_until_that_is_switched_off() {
     world.now += 2;
     assert_eq!(world.record(), ["m0", "m1"]);
 }
+
+#[test]
+fn a_gate_below_a_pool_holds_as_long_as_a_gate_above_it_does() {
+    let mut world = World::new();
+    let gate = Gate { id: "p-tmeta".into(), path: (253, 9), failed: true, holds: true };
+    world.gates.insert(gate.id.clone(), Seen { gate, tried: true, ..Seen::default() });
+    assert_eq!(world.steps(), [revive(&["p-tmeta"])]);
+    world.gate("p-tmeta").is_needless = true;
+    assert_eq!(world.steps(), [Step::LetGo { id: "p-tmeta".into() }]);
+}

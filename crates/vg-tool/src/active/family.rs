@@ -1,5 +1,6 @@
 //! Activates, deactivates and refreshes volumes, each together with what its family needs.
 
+use copies::gate::BEHIND;
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
 
@@ -8,7 +9,7 @@ use super::mirror::not_shared;
 use super::settle::{Own, Work, active};
 use super::snapshot::{COW, has_expired, is_merging};
 use super::stack::{Layer, Stack, Table, mappable, possible};
-use super::{Activation, device, dm_uuid, flush, has_devices, targets, working_uuid};
+use super::{Activation, device, dm_uuid, flush, gate, has_devices, targets, working_uuid};
 use crate::limits;
 use crate::lock::LvMode;
 use crate::stop::{Context, Result, Stop};
@@ -38,11 +39,10 @@ impl<'a> Activation<'a> {
         if let Some(cluster) = self.cluster.as_deref_mut() {
             cluster.lock_lv(vg, lv, mode)?;
         }
-        let mut is_running = true;
-        for layer in &layers {
-            is_running &=
-                self.mapper.status(&layer.uuid).at(&lv.name)?.is_some_and(|info| info.live_table && !info.suspended);
+        if gate::is_let_go_below(self.mapper, vg, root).at(&lv.name)? {
+            return self.renew(lv, mode);
         }
+        let is_running = self.are_running(&layers)?;
         if let Some(info) = device(self.mapper, vg, lv).at(&lv.name)?.filter(|_| is_running) {
             // The tables stay as they are. vg-keeper may have replaced one while its disk is away.
             let added = if lv.is_pool() { Ok(()) } else { self.nodes.add(&vg.name, &lv.name, info.major, info.minor) };
@@ -61,6 +61,30 @@ impl<'a> Activation<'a> {
         })
     }
 
+    fn are_running(&self, layers: &[Layer<'_>]) -> Result<bool> {
+        let status = |layer: &Layer<'_>| self.mapper.status(&layer.uuid).at(&layer.name);
+        let devices = layers.iter().map(status).collect::<Result<Vec<_>>>()?;
+        Ok(devices.into_iter().all(|info| info.is_some_and(|info| info.live_table && !info.suspended)))
+    }
+
+    /// Activates a volume whose family has got errors from its disks. It needs new devices, and keeps its lock.
+    fn renew(&mut self, lv: &Lv, mode: LvMode) -> Result<()> {
+        let (vg, root) = (&*self.group.vg, self.group.vg.root(lv));
+        let before = active(self.mapper, vg, root)?;
+        for other in &before {
+            if let Some(open) = self.open_relative(other)? {
+                return Err(Stop::failed(format_args!(
+                    "{0}/{1} has failed with its disk, and cannot start again while {0}/{2} is in use.",
+                    vg.name, root.name, open.name
+                )));
+            }
+        }
+        let work = self.begin(vg, root)?;
+        work.prune(&possible(vg, root), &[])?;
+        work.intent.end()?;
+        before.into_iter().chain([lv]).try_for_each(|lv| self.on(lv, mode))
+    }
+
     /// Puts a gate in front of a volume that is active here.
     ///
     /// # Errors
@@ -74,11 +98,19 @@ impl<'a> Activation<'a> {
         mappable(vg, lv)?;
         let layers = self.layers(vg, &[lv], Some(lv))?;
         // The parts of a mirrored volume have gates already.
-        if Mirrored::of(vg, lv).is_some() || super::gate::is_there(self.mapper, vg, lv).at(&name)? {
+        if Mirrored::of(vg, lv).is_some() {
+            return Ok(());
+        }
+        if vg.root(lv).is_pool() {
+            gate::keep_writes_in_full_pools().at(&name)?;
+        }
+        // An earlier version has made no gates below.
+        let has_gate = gate::is_there(self.mapper, vg, lv).at(&name)?;
+        if has_gate && self.are_running(&layers)? {
             return Ok(());
         }
         let mut work = self.begin(vg, vg.root(lv))?;
-        if is_merging(self.mapper, vg, lv)? {
+        if !has_gate && is_merging(self.mapper, vg, lv)? {
             // The kernel does not hand a merge over to another device. It goes on where the store says.
             work.remove(&dm_uuid(vg, lv))?;
         }
@@ -86,11 +118,14 @@ impl<'a> Activation<'a> {
         let stop =
             stop.then(format_args!("{name}: cannot put a gate in front of it (modprobe dm-multipath dm-round-robin?)"));
         // A snapshot has handed its state over to the device behind the gate, so it is built again from its store.
-        let removed = if vg.snapshot(lv).is_some() {
+        let removed = if has_gate {
+            Ok(())
+        } else if vg.snapshot(lv).is_some() {
             self.detach(lv)
         } else {
-            work.remove(&(dm_uuid(vg, lv) + copies::gate::BEHIND))
+            work.remove(&(dm_uuid(vg, lv) + BEHIND))
         };
+        let removed = removed.and_then(|()| gate::remove_unfinished(&work, vg, vg.root(lv)));
         Err(match removed.and_then(|()| self.refresh(vg.root(lv))) {
             Ok(()) => stop,
             Err(also) => stop.then(also.message),
@@ -120,6 +155,10 @@ impl<'a> Activation<'a> {
         // A pool that stayed would keep its volumes from every other host.
         if vg.is_clustered() && others.iter().all(|other| other.is_pool()) {
             others.clear();
+        }
+        // The kernel would wait for the pool's disk, and this command would keep the group locked meanwhile.
+        if !others.is_empty() && gate::waits_below(self.mapper, vg, root).at(&lv.name)? {
+            return Err(Stop::failed(format_args!("Thin pool {}/{} waits for its disk.", vg.name, root.name)));
         }
         self.keep_only(self.begin(vg, root)?, root, &others)
     }
@@ -193,7 +232,9 @@ impl<'a> Activation<'a> {
         if let Some(origin) = working_uuid(self.mapper, vg, snapshot.origin).at(&store.name)? {
             work.pause(&origin, false)?;
         }
-        ["", copies::gate::BEHIND, COW].iter().try_for_each(|suffix| work.remove(&(dm_uuid(vg, store) + suffix)))
+        ["", BEHIND, COW, &format!("{COW}{BEHIND}")]
+            .iter()
+            .try_for_each(|suffix| work.remove(&(dm_uuid(vg, store) + suffix)))
     }
 
     /// Begins a change of a family's devices, or goes on with one.
@@ -220,7 +261,10 @@ impl<'a> Activation<'a> {
         let extents =
             if layer.table == Table::Extents { targets(self.world, self.group, lv, flush::sink)? } else { Vec::new() };
         let as_volume = || !lv.is_writeable() || !vg.is_writeable() || limits::is_read_only(self.conf, vg, lv);
-        Ok(Own { extents, read_only: layer.read_only.unwrap_or_else(as_volume) })
+        let pvs = lvm2_edit::disks(vg, lv).into_iter().filter(|_| !extents.is_empty());
+        let found = pvs.filter_map(|pv| Some(&self.world.pvs[self.group.devices[pv]?]));
+        let disks = found.filter_map(|pv| Some((pv.device.sysfs.file_name()?.to_str()?.into(), pv.identity))).collect();
+        Ok(Own { extents, disks, read_only: layer.read_only.unwrap_or_else(as_volume) })
     }
 
     fn build(&self, work: &mut Work<'_>, vg: &Vg, layers: &[Layer<'_>]) -> Result<()> {

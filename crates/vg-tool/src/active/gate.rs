@@ -3,13 +3,22 @@
 //!
 //! A gate gets a new table only when the volume's length changes, and only by a suspension without a flush. The kernel
 //! then hands the requests that wait in the gate to the new table (Linux, `drivers/md/dm-mpath.c`, `__must_push_back`).
+//!
+//! A thin volume or a snapshot with a gate has further gates below it, in front of each layer with extents.
 
 use std::io;
 
+use copies::gate::{BEHIND, is_let_go};
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Target;
 
-use super::{Mapper, dm_uuid};
+use super::settle::Work;
+use super::snapshot::{COW, REAL};
+use super::{Mapper, dm_uuid, own_uuid};
+use crate::stop::{Context, Result};
+
+/// For how many seconds writes wait in a full pool. 0: until it has room.
+const FULL_POOL: &str = "/sys/module/dm_thin_pool/parameters/no_space_timeout";
 
 pub fn is_one(table: &[Target]) -> bool {
     table.iter().any(|target| target.kind == "multipath")
@@ -29,9 +38,71 @@ pub fn is_there(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<bool> {
 /// # Errors
 /// The kernel does not answer.
 pub fn stays(mapper: &dyn Mapper, uuid: &str, live: &[Target], length: u64) -> io::Result<bool> {
-    let has = |table: &[Target], word| table.iter().any(|target| target.params.split(' ').any(|other| other == word));
     if live.iter().map(|target| target.length).sum::<u64>() == length {
         return Ok(true);
     }
     Ok(!has(live, "queue_if_no_path") && has(&mapper.state(uuid)?, "F"))
+}
+
+/// Makes writes wait in a full pool until it is extended. Otherwise they fail with ENOSPC, which no gate holds (Linux,
+/// `blk_path_error`). The kernel has only one such setting for all pools.
+///
+/// # Errors
+/// The kernel refuses.
+pub fn keep_writes_in_full_pools() -> io::Result<()> {
+    std::fs::write(FULL_POOL, "0").map_err(|error| io::Error::new(error.kind(), format!("{FULL_POOL}: {error}")))
+}
+
+/// The uuids of the layers that all volumes of a family lie on, and that can be gates.
+fn below(vg: &Vg, root: &Lv) -> Vec<String> {
+    if root.is_pool() {
+        return vg.parts(root).into_iter().map(|part| own_uuid(vg, part)).collect();
+    }
+    vec![dm_uuid(vg, root) + REAL]
+}
+
+/// The table of a layer. It is empty unless the layer has a device behind it.
+fn table_before_path(mapper: &dyn Mapper, uuid: &str) -> io::Result<Vec<Target>> {
+    let has_both = mapper.status(&format!("{uuid}{BEHIND}"))?.is_some() && mapper.status(uuid)?.is_some();
+    if has_both { mapper.table(uuid) } else { Ok(Vec::new()) }
+}
+
+/// Whether requests wait in a gate below the family.
+///
+/// # Errors
+/// The kernel does not answer.
+pub fn waits_below(mapper: &dyn Mapper, vg: &Vg, root: &Lv) -> io::Result<bool> {
+    for uuid in below(vg, root) {
+        let table = table_before_path(mapper, &uuid)?;
+        if is_one(&table) && !is_let_go(&table) && has(&mapper.state(&uuid)?, "F") {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Whether a gate below the family was let go.
+///
+/// # Errors
+/// The kernel does not answer.
+pub fn is_let_go_below(mapper: &dyn Mapper, vg: &Vg, root: &Lv) -> io::Result<bool> {
+    below(vg, root).iter().try_fold(false, |any, uuid| Ok(any || is_let_go(&table_before_path(mapper, uuid)?)))
+}
+
+/// Removes the devices that were to be behind gates below the family, if the kernel has refused these gates.
+///
+/// # Errors
+/// The kernel refuses.
+pub fn remove_unfinished(work: &Work<'_>, vg: &Vg, root: &Lv) -> Result<()> {
+    let stores = vg.with_dependents(root).into_iter().map(|lv| dm_uuid(vg, lv) + COW);
+    for uuid in below(vg, root).into_iter().chain(stores) {
+        if !is_one(&table_before_path(work.mapper, &uuid).at(&root.name)?) {
+            work.remove(&(uuid + BEHIND))?;
+        }
+    }
+    Ok(())
+}
+
+fn has(table: &[Target], word: &str) -> bool {
+    table.iter().any(|target| target.params.split(' ').any(|other| other == word))
 }

@@ -10,6 +10,7 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::time::Duration;
 
+use copies::mapped;
 use nines_sys::dm::{By, Control, Cookie, Event, Info, Listed, Target};
 use nix::sys::signal::{SigSet, SigmaskHow};
 
@@ -175,6 +176,14 @@ impl Mapper for Kernel {
 
     fn message(&self, uuid: &str, text: &str) -> io::Result<()> {
         self.control.message(By::Uuid(uuid), text)
+    }
+
+    fn disks(&self, uuid: &str) -> mapped::Disks {
+        mapped::read(uuid)
+    }
+
+    fn note_disks(&self, uuid: &str, disks: &mapped::Disks) -> io::Result<()> {
+        mapped::write(uuid, disks)
     }
 
     fn table(&self, uuid: &str) -> io::Result<Vec<Target>> {

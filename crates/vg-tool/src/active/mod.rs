@@ -44,6 +44,7 @@ pub use wipe::{clear_on_disk, clear_start, read_start_on_disk, wipe_signatures};
 use std::collections::HashMap;
 use std::io;
 
+use copies::mapped;
 use lvm2_format::name::dm_name;
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::{Info, Listed, Target, Usage};
@@ -69,6 +70,10 @@ pub trait Mapper {
     /// The status line of each target.
     fn state(&self, uuid: &str) -> io::Result<Vec<Target>>;
     fn message(&self, uuid: &str, text: &str) -> io::Result<()>;
+
+    /// The disks that a device was made on, see [`mapped`].
+    fn disks(&self, uuid: &str) -> mapped::Disks;
+    fn note_disks(&self, uuid: &str, disks: &mapped::Disks) -> io::Result<()>;
 
     fn usage(&self, uuid: &str) -> io::Result<Option<Usage>> {
         Ok(self.state(uuid)?.first().and_then(Usage::of))
@@ -126,6 +131,10 @@ pub fn working_uuid(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<Option<
 /// # Errors
 /// The kernel does not answer.
 pub fn usage(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<Option<Usage>> {
+    // A pool would not answer before its disk is back.
+    if vg.root(lv).is_pool() && gate::waits_below(mapper, vg, vg.root(lv))? {
+        return Ok(None);
+    }
     if let Some(snapshot) = vg.snapshot(lv)
         && working_uuid(mapper, vg, lv)?.is_some()
         && has_expired(mapper, vg, snapshot)?

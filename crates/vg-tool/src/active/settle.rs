@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use copies::mapped::Disks;
 use lvm2_format::name::split_dm_name;
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::{Info, Target};
@@ -30,6 +31,8 @@ pub struct Work<'a> {
 pub struct Own {
     /// The table for [`Table::Extents`].
     pub extents: Vec<Target>,
+    /// The disks in that table.
+    pub disks: Disks,
     pub read_only: bool,
 }
 
@@ -41,6 +44,9 @@ impl Work<'_> {
     pub fn build(&mut self, vg: &Vg, layers: &[Layer<'_>], own: impl Fn(&Layer<'_>) -> Result<Own>) -> Result<()> {
         // A missing disk shows here, before a device has changed.
         let owns = layers.iter().map(own).collect::<Result<Vec<_>>>()?;
+        // Extents may be about to move to another layer, such as the one behind a new gate.
+        let disks: Disks = owns.iter().flat_map(|own| own.disks.clone()).collect();
+        layers.iter().try_for_each(|layer| self.check_disks(vg, layer, &disks))?;
         let mut numbers = HashMap::new();
         let mut last = (0, 0);
         for (layer, own) in layers.iter().zip(owns) {
@@ -58,11 +64,28 @@ impl Work<'_> {
             };
             let name = format!("{}/{}", vg.name, layer.lv.name);
             let info = self.layer(&name, layer, &targets, own.read_only)?;
+            if !matches!(layer.table, Table::Part) {
+                self.mapper.note_disks(&layer.uuid, &own.disks).at(&name)?;
+            }
             last = (info.major, info.minor);
             numbers.insert(layer.uuid.as_str(), format!("{}:{}", info.major, info.minor));
             self.add_names(&info, layer.is_public).at(&name)?;
             if layer.uuid.ends_with(TPOOL) {
                 self.deliver(vg, layer.lv)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that a device does not go on with a disk that has only the id of the one that it was made on.
+    fn check_disks(&self, vg: &Vg, layer: &Layer<'_>, disks: &Disks) -> Result<()> {
+        let name = format!("{}/{}", vg.name, layer.lv.name);
+        for former in self.mapper.disks(&layer.uuid).values() {
+            if disks.values().any(|disk| disk.id == former.id && !former.is(Some(*disk)))
+                && self.mapper.status(&layer.uuid).at(&name)?.is_some()
+            {
+                return Err(Stop::failed(format_args!("{name} is active on a former disk of PV {}.", former.id))
+                    .then("The new one has none of its data. Shut down its domain, or deactivate it first."));
             }
         }
         Ok(())
@@ -172,7 +195,9 @@ impl Work<'_> {
         self.remove_names(&info).at(&info.name)?;
         let until = Instant::now() + if is_own(&info) { Duration::ZERO } else { OPEN };
         loop {
-            let Err(error) = self.mapper.remove(uuid, is_own(&info)) else { return Ok(()) };
+            let Err(error) = self.mapper.remove(uuid, is_own(&info)) else {
+                return self.mapper.note_disks(uuid, &Disks::new()).at(&info.name);
+            };
             let is_busy = error.raw_os_error() == Some(Errno::EBUSY as i32);
             if is_busy && Instant::now() < until {
                 std::thread::sleep(RETRY);

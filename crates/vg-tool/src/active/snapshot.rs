@@ -36,7 +36,10 @@ impl<'a> Stack<'a> {
         // The legs of a read-only volume are filled too.
         let real = Layer { read_only: is_mirrored.then_some(false), ..self.inner(lv, REAL, table) };
         let below = real.uuid.clone();
-        self.layers.push(real);
+        // Other snapshots may become invalid with their disks, so that the origin need not wait for them.
+        let gated = self.new_gate.map(|gated| gated.id);
+        let is_gated = |it: &Snapshot<'_>| gated == Some(it.store.id) || it.is_merging && gated == Some(lv.id);
+        self.push_below(real, snapshots.iter().any(is_gated))?;
         if snapshots.is_empty() {
             return Ok(self.own(lv, Table::line(vg.sectors(lv), "linear", format!("{below} 0"))));
         }
@@ -49,7 +52,7 @@ impl<'a> Stack<'a> {
             }
             let cow = Layer { read_only: Some(false), ..self.inner(snapshot.store, COW, Table::Extents) };
             let params = format!("{below} {} P {}", cow.uuid, snapshot.chunk);
-            self.layers.push(cow);
+            self.push_below(cow, is_gated(&snapshot))?;
             let table = if self.merges(snapshot)? {
                 own = Table::line(vg.sectors(lv), "snapshot-merge", params);
                 Table::line(vg.sectors(snapshot.tie), "error", String::new())

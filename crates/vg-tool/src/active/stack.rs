@@ -132,6 +132,9 @@ impl<'a> Stack<'a> {
     /// Adds a volume's own device. If the volume has a gate, its table goes to the device behind the gate.
     pub fn push_own(&mut self, own: Layer<'a>) -> Result<()> {
         let lv = own.lv;
+        if self.vg.whole(lv).is_some_and(Lv::is_pool) {
+            return self.push_below(own, self.new_gate.is_some());
+        }
         let mut behind =
             Layer { pauses: own.pauses.clone(), follows: own.follows, ..self.inner(lv, BEHIND, own.table.clone()) };
         if self.new_gate.is_none_or(|gated| gated.id != lv.id)
@@ -149,6 +152,17 @@ impl<'a> Stack<'a> {
             Table::Extents | Table::Gate(_) | Table::Mirror | Table::Part => self.vg.sectors(lv),
         };
         self.layers.extend([behind, Layer { table: Table::Gate(length), pauses: Vec::new(), follows: false, ..own }]);
+        Ok(())
+    }
+
+    /// Adds a layer below a pool or a snapshot. If it has extents, it gets a gate with `is_gated`, and keeps one.
+    pub fn push_below(&mut self, layer: Layer<'a>, is_gated: bool) -> Result<()> {
+        let behind = Layer { name: layer.name.clone() + BEHIND, uuid: layer.uuid.clone() + BEHIND, ..layer.clone() };
+        if layer.table == Table::Extents && (is_gated || self.mapper.status(&behind.uuid).at(&layer.name)?.is_some()) {
+            self.layers.extend([behind, Layer { table: Table::Gate(self.vg.sectors(layer.lv)), ..layer }]);
+        } else {
+            self.layers.push(layer);
+        }
         Ok(())
     }
 
@@ -188,9 +202,13 @@ fn add_possible<'a>(vg: &'a Vg, lv: &'a Lv, seen: &mut Vec<&'a str>, uuids: &mut
         uuids.extend([inner(lv, TPOOL), own_uuid(vg, lv)]);
         return vg.thin_volumes(lv).into_iter().for_each(|thin| add_possible(vg, thin, seen, uuids));
     }
-    uuids.push(inner(lv, REAL));
+    if vg.whole(lv).is_some_and(Lv::is_pool) {
+        return uuids.extend([own_uuid(vg, lv) + BEHIND, own_uuid(vg, lv)]);
+    }
+    uuids.extend([inner(lv, REAL) + BEHIND, inner(lv, REAL)]);
     // An origin that could be written without its snapshots would spoil them. So it goes first.
     for snapshot in vg.snapshots_of(lv) {
+        uuids.push(inner(snapshot.store, COW) + BEHIND);
         uuids.extend([COW, BEHIND, ""].map(|suffix| inner(snapshot.store, suffix)));
     }
     uuids.extend([inner(lv, BEHIND), own_uuid(vg, lv)]);

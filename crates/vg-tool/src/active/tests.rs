@@ -11,6 +11,7 @@ struct Fake {
     log: RefCell<Vec<String>>,
     devices: RefCell<BTreeMap<String, Info>>,
     tables: RefCell<BTreeMap<String, Vec<Target>>>,
+    disks: RefCell<BTreeMap<String, mapped::Disks>>,
     refuse_load: bool,
 }
 
@@ -100,6 +101,15 @@ impl Mapper for Fake {
     fn remove(&self, uuid: &str, _: bool) -> io::Result<()> {
         self.note("remove");
         self.devices.borrow_mut().remove(uuid);
+        Ok(())
+    }
+
+    fn disks(&self, uuid: &str) -> mapped::Disks {
+        self.disks.borrow().get(uuid).cloned().unwrap_or_default()
+    }
+
+    fn note_disks(&self, uuid: &str, disks: &mapped::Disks) -> io::Result<()> {
+        self.disks.borrow_mut().insert(uuid.into(), disks.clone());
         Ok(())
     }
 
@@ -373,6 +383,47 @@ fn a_pool_starts_only_if_it_is_new_or_passes_the_check_that_lvm_conf_names() {
     };
     assert!(!starts("false", 1));
     assert!(starts("true", 1) && starts("false", 0) && starts("/nonexistent", 1) && starts("", 1));
+}
+
+#[test]
+fn a_snapshot_with_a_gate_has_gates_below_it_and_the_snapshot_of_a_gated_origin_has_none() {
+    let (fake, vg) = (Fake::default(), Vg::clone(&group().1.vg));
+    let [id, tie] = [1, 2].map(|byte| lvm2_format::Id::from_random([byte; 32]));
+    let (name, creation) = ("s".into(), (1, "h".into()));
+    let new =
+        lvm2_edit::NewVolume { name, id, creation, extents: 1, alloc: lvm2_edit::Alloc::default(), tags: Vec::new() };
+    let vg = lvm2_edit::create_snapshot(vg.clone(), "a", new, 8, tie, &lvm2_edit::allocatable(&vg)).unwrap();
+    let gates = |name| {
+        let (lv, mut stack) = (vg.lv(name).unwrap(), stack::Stack::new(&vg, &fake));
+        stack.new_gate = Some(lv);
+        stack.volume(lv).unwrap();
+        let possible = stack::possible(&vg, vg.root(lv));
+        assert!(stack.layers.iter().map(|layer| possible.iter().position(|it| *it == layer.uuid).unwrap()).is_sorted());
+        let gates = stack.layers.into_iter().filter(|layer| matches!(layer.table, stack::Table::Gate(_)));
+        gates.map(|layer| layer.name).collect::<Vec<_>>()
+    };
+    assert_eq!(gates("s"), ["fx1-a-real", "fx1-s-cow", "fx1-s"]);
+    assert_eq!(gates("a"), ["fx1-a"]);
+}
+
+#[test]
+fn an_active_volume_does_not_go_on_with_a_disk_that_has_only_the_id_of_its_own() {
+    let fake = Fake::default();
+    with(&fake, |activation, vg| {
+        let lv = vg.lv("a").unwrap();
+        activation.on(lv, LvMode::Exclusive)?;
+        let mut disks = fake.disks(&dm_uuid(vg, lv));
+        *disks.get_mut("loop0").unwrap() = format!("{}+aB3dE5gH", vg.pvs[0].id).parse().unwrap();
+        fake.note_disks(&dm_uuid(vg, lv), &disks).unwrap();
+        fake.log.take();
+        for refused in [activation.refresh(lv), activation.gate(lv)] {
+            assert!(refused.unwrap_err().message.starts_with("fx1/a is active on a former disk"));
+        }
+        assert_eq!(fake.steps(), [""; 0]);
+        activation.off(lv)?;
+        activation.on(lv, LvMode::Exclusive)
+    })
+    .unwrap();
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! VG-pool   linear ──> VG-pool-tpool   only says that the pool was activated by its name
 //! ```
 
+use copies::gate::BEHIND;
 use lvm2_format::family::Message;
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Usage;
@@ -30,7 +31,8 @@ impl<'a> Stack<'a> {
             (pool.number("zero_new_blocks") != Some(1), " skip_block_zeroing"),
             (pool.text("discards") == Some("ignore"), " ignore_discard"),
             (pool.text("discards") == Some("nopassdown"), " no_discard_passdown"),
-            (pool.flags.has("ERROR_WHEN_FULL"), " error_if_no_space"),
+            // That error would pass the gates.
+            (pool.flags.has("ERROR_WHEN_FULL") && !self.has(&(data.clone() + BEHIND)), " error_if_no_space"),
         ];
         let features: Vec<&str> = features.into_iter().filter(|(is_on, _)| *is_on).map(|(_, word)| word).collect();
         let chunk = self.number(pool, "chunk_size")?;

@@ -21,11 +21,14 @@ const TAG: &str = "vg-tool.stamp.";
 /// Whether `found` has the id of `pv`, and is not the disk that the group's volumes were written to.
 #[must_use]
 pub fn is_replaced(pv: &Pv, found: &Found) -> bool {
-    let recorded = pv.tags.iter().find_map(|tag| Stamp::parse(tag.strip_prefix(TAG)?.as_bytes()));
     match found.identity.life {
         Life::Unused => found.areas.iter().all(|area| area.text.is_none()),
-        life => recorded.is_some_and(|stamp| life != Life::Stamped(stamp)),
+        life => recorded(pv).is_some_and(|stamp| life != Life::Stamped(stamp)),
     }
+}
+
+fn recorded(pv: &Pv) -> Option<Stamp> {
+    pv.tags.iter().find_map(|tag| Stamp::parse(tag.strip_prefix(TAG)?.as_bytes()))
 }
 
 /// Prepares the replaced disks of `vg`, which is about to be written. Returns the indexes in [`World::pvs`] of the disks
@@ -36,11 +39,11 @@ pub fn is_replaced(pv: &Pv, found: &Found) -> bool {
 pub fn adopt(session: &Session, world: &World, vg: &mut Vg) -> Result<Vec<usize>> {
     // A file that is restored may be older than the last stamp.
     let now = world.groups.iter().find(|group| group.vg.id == vg.id).map_or(&vg.pvs, |group| &group.vg.pvs);
+    let pvs: Vec<_> = vg.pvs.iter().map(|pv| now.iter().find(|now| now.id == pv.id).unwrap_or(pv).clone()).collect();
     let (used, devices) = (vg.used(), world.devices_of(vg));
     let present = devices.iter().enumerate().filter_map(|(index, device)| Some((index, (*device)?)));
     let is_new = |(index, device): &(usize, usize)| {
-        let pv = now.iter().find(|pv| pv.id == vg.pvs[*index].id).unwrap_or(&vg.pvs[*index]);
-        used.iter().any(|(pv, ..)| pv == index) && is_replaced(pv, &world.pvs[*device])
+        used.iter().any(|(pv, ..)| pv == index) && is_replaced(&pvs[*index], &world.pvs[*device])
     };
     let (mut new, known): (Vec<_>, Vec<_>) = present.partition(is_new);
     new.retain(|(index, _)| !vg.pvs[*index].flags.has("MISSING"));
@@ -58,7 +61,12 @@ pub fn adopt(session: &Session, world: &World, vg: &mut Vg) -> Result<Vec<usize>
     let mut written = Vec::new();
     for (index, device) in known.iter().chain(&new).copied() {
         let found = &world.pvs[device];
-        let life = if new.contains(&(index, device)) { stamp(found)? } else { found.identity.life };
+        let life = match recorded(&pvs[index]) {
+            _ if blank.contains(&index) => stamp(found, Stamp::from_random(Host::new_id()?))?,
+            // A disk that has its data is the same disk as before, so the volumes that wait for it go on.
+            Some(former) if new.contains(&(index, device)) => stamp(found, former)?,
+            _ => found.identity.life,
+        };
         let (is_clustered, tags) = (vg.is_clustered(), &mut vg.pvs[index].tags);
         tags.retain(|tag| !tag.starts_with(TAG));
         if let (Life::Stamped(stamp), true) = (life, is_clustered) {
@@ -70,8 +78,8 @@ pub fn adopt(session: &Session, world: &World, vg: &mut Vg) -> Result<Vec<usize>
     Ok(written.into_iter().map(|(_, device)| device).collect())
 }
 
-fn stamp(found: &Found) -> Result<Life> {
-    let (stamp, name) = (Stamp::from_random(Host::new_id()?), found.device.name());
+fn stamp(found: &Found, stamp: Stamp) -> Result<Life> {
+    let name = found.device.name();
     let sector =
         stamp.encode(&found.label).ok_or("has no room for a stamp; label it with vg-tool pvcreate").at(&name)?;
     let disk = Disk::open(&found.device.path, true, false).at(&name)?;

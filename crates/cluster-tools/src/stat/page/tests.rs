@@ -59,6 +59,7 @@ fn survey() -> Survey {
     };
     let read = |entry: &KeyEntry| copies::Entry::read(entry).unwrap();
     let mut survey = Survey {
+        wrong_disks: Vec::new(),
         now: NOW,
         notes: screen::notes(&status, &fences, NOW),
         situation: Situation::read(&status, &entries, &locks),

@@ -170,3 +170,10 @@ fn a_log_is_let_go_without_a_record() {
     case.fail("log");
     assert_eq!(case.steps(), ["let go log", "Reload"]);
 }
+
+#[test]
+fn a_leg_whose_disk_was_replaced_is_let_go_although_the_kernel_calls_it_whole() {
+    let mut case = Case::new();
+    case.mirror = case.mirror.after_replacing(&["a".into()], 8).unwrap();
+    assert_eq!(case.steps(), ["let go a a-meta", "Reload"]);
+}

@@ -1,0 +1,60 @@
+//! Which disks a device of device-mapper was made on. Its table has only their numbers, which the next disk at the same
+//! address gets as well. vg-tool writes a note for each device with extents, and vg-keeper for those that other programs
+//! have made. A note has the name of the device's uuid, and a line for each disk: its name in sysfs and its identity.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, Write};
+use std::path::Path;
+
+use lvm2_format::Identity;
+use nines_sys::file::replace;
+
+/// It is in memory, so the notes end with the devices.
+pub const FOLDER: &str = "/run/lvm/mapped";
+
+/// By their names in sysfs, such as `etherd!e0.1`.
+pub type Disks = BTreeMap<String, Identity>;
+
+/// The disks of the device with this uuid. Empty: they are not known.
+#[must_use]
+pub fn read(uuid: &str) -> Disks {
+    parse(&fs::read_to_string(Path::new(FOLDER).join(uuid)).unwrap_or_default())
+}
+
+/// Replaces the note of a device. Without disks it is removed.
+///
+/// # Errors
+/// The folder cannot be written.
+pub fn write(uuid: &str, disks: &Disks) -> io::Result<()> {
+    let path = Path::new(FOLDER).join(uuid);
+    if disks.is_empty() {
+        return fs::remove_file(&path).or_else(|error| if path.exists() { Err(error) } else { Ok(()) });
+    }
+    fs::create_dir_all(FOLDER)?;
+    replace(&path, 0o644, |file| file.write_all(text(disks).as_bytes()))
+}
+
+fn text(disks: &Disks) -> String {
+    disks.iter().map(|(name, identity)| format!("{name} {identity}\n")).collect()
+}
+
+fn parse(text: &str) -> Disks {
+    let disk = |line: &str| {
+        let (name, identity) = line.strip_suffix('\n')?.split_once(' ')?;
+        Some((name.to_owned(), identity.parse().ok()?))
+    };
+    text.split_inclusive('\n').filter_map(disk).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_note_reads_back_and_a_cut_line_names_no_disk() {
+        let note = "etherd!e0.1 fZWnQj-3giP-9JNe-xyTJ-iXgK-3sfI-eG5yoN+aB3dE5gH\n";
+        assert_eq!(text(&parse(note)), note);
+        assert!((0..note.len()).all(|end| parse(&note[..end]).is_empty()));
+    }
+}

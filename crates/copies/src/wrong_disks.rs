@@ -1,0 +1,25 @@
+//! The key `xen/wrong-disks/NODE`: the AoE addresses at which a host has found another disk than the one that belongs
+//! there. vg-keeper writes it, and deletes it when there is none. It is only for people: nothing is decided by it.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+pub const PREFIX: &str = "xen/wrong-disks/";
+
+/// The value of the key is a list of these.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WrongDisk {
+    /// Such as `e0.1`.
+    pub address: String,
+    /// The identity of the disk that belongs there. `None`: an earlier version has not noted it.
+    pub expected: Option<String>,
+    /// The identity of the disk that is there. `None`: it has no label.
+    pub found: Option<String>,
+    /// The device that the host's own target refuses to export.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    /// The first volumes of the host that wait for the disk, as VG/LV.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub volumes: BTreeSet<String>,
+}

@@ -1,0 +1,143 @@
+//! Knows an AoE disk by its label. The driver takes whatever answers at an address for the disk that was there before.
+
+mod read;
+pub mod report;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use copies::mapped;
+use copies::wrong_disks::WrongDisk;
+use lvm2_format::identity::Life;
+use lvm2_format::{Id, Identity, Mapping, Vg};
+use nines_sys::dm::Target;
+use read::Readings;
+
+/// The names of AoE disks and of their partitions in sysfs begin with this.
+const AOE: &str = "etherd!";
+
+#[derive(Debug, Default)]
+pub struct Labels {
+    readings: Readings,
+    /// Since when a disk has not looked as the note of a device says, by the device's uuid and the disk's name.
+    doubts: BTreeMap<(String, String), Instant>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    /// The device was made on this disk.
+    Same,
+    Other(WrongDisk),
+    /// The disk fails or is silent.
+    Unread,
+}
+
+/// A disk in the table of a device.
+#[derive(Debug, Clone, Copy)]
+pub struct Place<'a> {
+    /// The uuid of the device.
+    pub uuid: &'a str,
+    pub table: &'a [Target],
+    /// The disk's folder in sysfs.
+    pub disk: &'a Path,
+    /// The disk's numbers in the table.
+    pub number: &'a str,
+}
+
+/// The name of an AoE disk in sysfs, its address, and its path. Other disks cannot change while they are open.
+fn names(disk: &Path) -> Option<(&str, &str, String)> {
+    let name = disk.file_name()?.to_str()?;
+    let address = name.strip_prefix(AOE)?;
+    Some((name, address, aoe_tools::paths::etherd().join(address).display().to_string()))
+}
+
+impl Labels {
+    /// Whether requests may be sent to a disk that was away or has failed. The disk has the time `patience` to answer.
+    pub fn recognise(&mut self, place: Place<'_>, patience: Duration) -> Verdict {
+        let Some((name, address, path)) = names(place.disk) else { return Verdict::Same };
+        let noted = mapped::read(place.uuid).remove(name);
+        let Some(reading) = self.readings.get(&path, noted.is_none(), patience) else { return Verdict::Unread };
+        // Without a note, a disk that has replaced another one may be newer than the device.
+        let listed = || Some(Identity { id: listed(reading.group.as_ref()?.as_ref()?, place)?, life: Life::First });
+        if noted.or_else(listed).is_some_and(|expected| expected.is(reading.identity)) {
+            return Verdict::Same;
+        }
+        let [expected, found] = [noted, reading.identity].map(|identity| identity.map(|it| it.to_string()));
+        Verdict::Other(WrongDisk { address: address.into(), expected, found, ..WrongDisk::default() })
+    }
+
+    /// Whether another disk has come to the address of `disk` while the device `uuid` had it open. If the device has no
+    /// note of the disk, it gets one.
+    pub fn has_changed(&mut self, uuid: &str, disk: &Path) -> bool {
+        let Some((name, _, path)) = names(disk) else { return false };
+        let Some(reading) = self.readings.get(&path, false, Duration::ZERO) else { return false };
+        let (mut noted, doubt) = (mapped::read(uuid), (uuid.to_owned(), name.to_owned()));
+        if noted.get(name).is_some_and(|expected| expected.is(reading.identity)) {
+            self.doubts.remove(&doubt);
+            return false;
+        }
+        // The label may have been read before the disk joined its group and the device was made.
+        if reading.began <= *self.doubts.entry(doubt.clone()).or_insert_with(Instant::now) {
+            return false;
+        }
+        self.doubts.remove(&doubt);
+        if noted.contains_key(name) {
+            return true;
+        }
+        noted.extend(reading.identity.map(|identity| (name.to_owned(), identity)));
+        // Without the note, the metadata decides.
+        let _ = mapped::write(uuid, &noted);
+        false
+    }
+
+    /// Forgets what was read of a disk and its partitions, because the driver has given it up.
+    pub fn forget(&mut self, disk: &Path) {
+        let Some((.., whole)) = names(disk) else { return };
+        self.readings
+            .forget(|path| path.strip_prefix(&whole).is_some_and(|rest| rest.is_empty() || rest.starts_with('p')));
+    }
+
+    /// Forgets the devices that are gone. Other programs than vg-tool leave their notes behind.
+    pub fn tidy(&mut self, exists: impl Fn(&str) -> bool) {
+        self.doubts.retain(|(uuid, _), _| exists(uuid));
+        for note in std::fs::read_dir(mapped::FOLDER).into_iter().flatten().flatten() {
+            if note.file_name().to_str().is_some_and(|uuid| uuid.starts_with("LVM-") && !exists(uuid)) {
+                let _ = std::fs::remove_file(note.path());
+            }
+        }
+    }
+}
+
+/// The physical volume that the metadata `vg` has in this place of a volume's table.
+fn listed(vg: &Vg, Place { uuid, table, number, .. }: Place<'_>) -> Option<Id> {
+    let ids = uuid.strip_prefix("LVM-")?.strip_prefix(vg.id.compact())?;
+    let lv = vg.lvs.iter().find(|lv| ids.starts_with(lv.id.compact()))?;
+    lv.segments.iter().zip(table).find_map(|(segment, target)| {
+        let Mapping::Striped { areas, .. } = &segment.mapping else { return None };
+        let numbers = target.params.split(' ').filter(|word| word.contains(':'));
+        let (area, _) = areas.iter().zip(numbers).find(|(_, word)| *word == number)?;
+        Some(vg.pvs.iter().find(|pv| pv.key == area.on)?.id)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_metadata_says_which_disk_belongs_in_which_place_of_a_table() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/lvm/01-single.vgcfgbackup");
+        let mut vg = Vg::parse(&std::fs::read(path).unwrap()).unwrap();
+        let second = lvm2_format::Pv { key: "pv1".into(), id: Id::from_random([1; 32]), ..vg.pvs[0].clone() };
+        vg.pvs.push(second);
+        let Mapping::Striped { areas, .. } = &mut vg.lvs[0].segments[0].mapping else { panic!("a linear volume") };
+        areas.push(lvm2_format::Area { on: "pv1".into(), extent: 0 });
+        let params = "2 128 152:16 2048 152:32 2048".into();
+        let table = [Target { start: 0, length: 8, kind: "striped".into(), params }];
+        let of = |uuid: &str, number| listed(&vg, Place { uuid, table: &table, disk: Path::new(""), number });
+        let uuid = format!("LVM-{}{}-path", vg.id.compact(), vg.lvs[0].id.compact());
+        assert_eq!(["152:16", "152:32", "7:0"].map(|at| of(&uuid, at)), [Some(vg.pvs[0].id), Some(vg.pvs[1].id), None]);
+        assert_eq!(of(&uuid.replacen(vg.id.compact(), vg.pvs[1].id.compact(), 1), "152:16"), None, "another group");
+    }
+}

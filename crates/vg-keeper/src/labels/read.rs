@@ -1,0 +1,93 @@
+//! Reads the labels of AoE disks, each in a thread of its own: a silent disk answers only when the driver gives it up.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use lvm2_format::identity::START;
+use lvm2_format::mda::Header;
+use lvm2_format::{Identity, Label, SECTOR, Vg};
+use nines_sys::blk::Disk;
+
+/// A label is read again after this time.
+const AGAIN: Duration = Duration::from_secs(1);
+
+/// What was on a disk.
+#[derive(Debug)]
+pub struct Reading {
+    pub began: Instant,
+    /// `None`: the disk has no label.
+    pub identity: Option<Identity>,
+    /// The metadata on the disk. The outer `None`: nobody has asked for it.
+    pub group: Option<Option<Vg>>,
+}
+
+/// By the path of the disk.
+#[derive(Debug, Default)]
+pub struct Readings(BTreeMap<String, Reads>);
+
+#[derive(Debug, Default)]
+struct Reads {
+    /// Somebody has asked for the metadata since the disk came.
+    with_group: bool,
+    last: Option<Reading>,
+    under_way: Option<(Instant, Receiver<Option<Reading>>)>,
+}
+
+impl Readings {
+    /// What is on a disk. This waits for a read until `patience` after its start. For a slower disk it returns what the
+    /// read before has found, so that a busy host gets on too. `None`: that one has failed, or there was none.
+    pub fn get(&mut self, path: &str, with_group: bool, patience: Duration) -> Option<&Reading> {
+        let reads = self.0.entry(path.to_owned()).or_default();
+        reads.with_group |= with_group;
+        reads.collect(Duration::ZERO);
+        let serves = |last: &&Reading| !with_group || last.group.is_some();
+        let last = reads.last.as_ref().filter(serves);
+        if reads.under_way.is_none() && last.is_none_or(|last| last.began.elapsed() >= AGAIN) {
+            let ((done, answer), path, with_group) = (mpsc::channel(), path.to_owned(), reads.with_group);
+            let read = move || done.send(read(path.as_ref(), with_group)).is_ok();
+            let thread = thread::Builder::new().name("label".into()).spawn(read);
+            reads.under_way = thread.ok().map(|_| (Instant::now(), answer));
+        }
+        reads.collect(patience);
+        reads.last.as_ref().filter(serves)
+    }
+
+    /// Forgets all that was read, because other disks may have come.
+    pub fn forget(&mut self, is_meant: impl Fn(&str) -> bool) {
+        self.0.retain(|path, _| !is_meant(path));
+    }
+}
+
+impl Reads {
+    fn collect(&mut self, patience: Duration) {
+        let Some((began, answer)) = &self.under_way else { return };
+        match answer.recv_timeout(patience.saturating_sub(began.elapsed())) {
+            Err(RecvTimeoutError::Timeout) => {}
+            answer => (self.last, self.under_way) = (answer.unwrap_or_default(), None),
+        }
+    }
+}
+
+fn read(path: &Path, with_group: bool) -> Option<Reading> {
+    let began = Instant::now();
+    let disk = Disk::open(path, false, false).ok()?;
+    // The driver has found a disk before it knows its size.
+    let start = disk.read(0, START).ok().filter(|start| !start.is_empty())?;
+    let group = with_group.then(|| group(&disk, &Label::find(&start).ok()?));
+    Some(Reading { began, identity: Identity::find(&start), group })
+}
+
+fn group(disk: &Disk, label: &Label) -> Option<Vg> {
+    label.metadata.iter().find_map(|area| {
+        let header = Header::parse(area.offset, &disk.read(area.offset, SECTOR as u64).ok()?).ok()?;
+        let slot = header.committed()?;
+        let mut text = Vec::new();
+        for range in header.ranges(slot.offset, slot.size).ok()? {
+            text.extend(disk.read(range.start, range.end - range.start).ok()?);
+        }
+        Vg::parse(slot.check(&text).ok()?).ok()
+    })
+}

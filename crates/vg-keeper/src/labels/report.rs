@@ -1,0 +1,98 @@
+//! Tells the cluster of wrong disks: those that this host's volumes have found, and those that its targets refuse.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::thread;
+use std::time::Duration;
+
+use copies::wrong_disks::{PREFIX, WrongDisk};
+use nines_cli::log;
+use nines_proto::aoe::client::{self, sockets};
+use nines_proto::aoe::control::{Answer, FOLDER, Refused, Request};
+use nines_proto::ctl::{Client, ClientError};
+
+/// Time between two questions to the targets, and how long they may take to answer.
+const PAUSE: Duration = Duration::from_secs(3);
+/// The value of a key has room for this many disks, each with this many volumes.
+const MOST: usize = 16;
+const VOLUMES: usize = 3;
+
+/// The way to the thread that writes the key.
+#[derive(Debug)]
+pub struct Report {
+    news: Sender<Vec<WrongDisk>>,
+    told: Vec<WrongDisk>,
+}
+
+impl Report {
+    /// Starts the thread. It ends when this value is dropped.
+    ///
+    /// # Errors
+    /// The system allows no more threads.
+    pub fn start(socket: Option<PathBuf>) -> io::Result<Self> {
+        let (news, received) = mpsc::channel();
+        let run = move || {
+            let (mut found, mut written) = (Vec::new(), None);
+            loop {
+                match received.recv_timeout(PAUSE) {
+                    Ok(news) => found = news,
+                    Err(RecvTimeoutError::Timeout) => {}
+                    Err(RecvTimeoutError::Disconnected) => return,
+                }
+                let all: Vec<_> = refused().chain(found.iter().cloned()).take(MOST).collect();
+                if written.as_ref() != Some(&all) {
+                    // The main loop logs it if cluster-join does not answer.
+                    written = write(socket.as_deref(), &all).ok().map(|()| all);
+                }
+            }
+        };
+        thread::Builder::new().name("report".into()).spawn(run)?;
+        Ok(Self { news, told: Vec::new() })
+    }
+
+    /// Takes all wrong disks that volumes have found, each with the name of its volume.
+    pub fn tell(&mut self, mut found: Vec<(WrongDisk, String)>) {
+        found.sort_by(|(a, first), (b, second)| {
+            (&a.address, &a.expected, first).cmp(&(&b.address, &b.expected, second))
+        });
+        let mut disks: Vec<WrongDisk> = Vec::new();
+        for of_one in found.chunk_by(|(a, _), (b, _)| a == b) {
+            let volumes = of_one.iter().take(VOLUMES).map(|(_, volume)| volume.clone()).collect();
+            disks.push(WrongDisk { volumes, ..of_one[0].0.clone() });
+        }
+        for WrongDisk { address, expected, found, .. } in disks.iter().filter(|disk| !self.told.contains(disk)) {
+            let (expected, found) = (expected.as_deref().unwrap_or("another"), found.as_deref().unwrap_or("none"));
+            log(format_args!("{address}: wrong disk, which gets no request: expected PV {expected}, found {found}"));
+        }
+        if disks != self.told && self.news.send(disks.clone()).is_ok() {
+            self.told = disks;
+        }
+    }
+}
+
+fn refused() -> impl Iterator<Item = WrongDisk> {
+    let ask = |socket: PathBuf| match client::Client::connect(&socket, PAUSE).ok()?.ask(&Request::Exports).ok()? {
+        Answer::Exports { refused, .. } => Some(refused),
+        _ => None,
+    };
+    let disk = |Refused { export, path, expected, found }| WrongDisk {
+        address: export,
+        expected: Some(expected),
+        found,
+        path: Some(path),
+        ..WrongDisk::default()
+    };
+    sockets(Path::new(FOLDER)).unwrap_or_default().into_iter().filter_map(ask).flatten().map(disk)
+}
+
+fn write(socket: Option<&Path>, disks: &[WrongDisk]) -> Result<(), ClientError> {
+    let mut client = Client::connect(socket)?;
+    let key = format!("{PREFIX}{}", client.status()?.node);
+    let (_, entry) = client.get(&key, false)?;
+    let value = serde_json::to_string(disks).ok().filter(|_| !disks.is_empty());
+    if value.as_ref() != entry.as_ref().map(|entry| &entry.value) {
+        client.replace(&key, value, entry.map_or(0, |entry| entry.revision))?;
+    }
+    Ok(())
+}
