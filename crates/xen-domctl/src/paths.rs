@@ -13,6 +13,8 @@ use crate::disk::Volume;
 
 /// How many links are followed in one path, as in the kernel.
 const MAX_LINKS: usize = 40;
+/// The length of a group's UUID, with which the id of each of its devices begins.
+const GROUP_ID: usize = 32;
 /// udev links device-mapper's devices here, as `dm-name-NAME` and `dm-uuid-LVM-ID`.
 const BY_ID: &str = "/dev/disk/by-id";
 
@@ -89,6 +91,14 @@ pub fn missing_volume(path: &Path, table: &[Listed]) -> Option<String> {
         };
         Some(format!("{}/{name}", row.volume.vg))
     })
+}
+
+/// Whether the device with this id, see [`volume_id`], is a hidden one of a clustered group, such as a leg or the device
+/// behind a gate. A guest would change it without the rest of its volume.
+#[must_use]
+pub fn is_hidden(id: &str, table: &[Listed]) -> bool {
+    let is_in_group = |row: &Listed| row.clustered && row.id.get(..GROUP_ID).is_some_and(|group| id.starts_with(group));
+    table.iter().any(is_in_group) && table.iter().all(|row| row.id != id)
 }
 
 fn is_name(place: &Path, row: &Listed) -> bool {

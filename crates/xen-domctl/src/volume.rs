@@ -1,7 +1,7 @@
 //! Activates and deactivates a domain's volumes through vg-tool(8).
 
 use std::os::fd::BorrowedFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
@@ -99,30 +99,36 @@ impl VgTool {
 
     /// As [`Self::survey`], but the volumes of these copies may have been removed. Returns the disks that name them too.
     pub fn survey_degraded(&self, domain: &Domain, copies: &[Copy]) -> anyhow::Result<(Vec<Surveyed>, Vec<Removed>)> {
-        let (found, removed) = self.look_up(domain)?;
+        let (found, removed, hidden) = self.look_up(domain)?;
+        if let Some(path) = hidden.first() {
+            bail!("{}: is only a part of a volume; name the volume itself", path.display());
+        }
         match removed.iter().find(|removed| copies.iter().all(|copy| copy.volume != removed.volume)) {
             Some(Removed { volume, .. }) => bail!("{volume}: the volume group has no such volume"),
             None => Ok((found, removed)),
         }
     }
 
-    /// The domain's disks that are volumes, and those that name volumes that their groups lack.
-    fn look_up(&self, domain: &Domain) -> anyhow::Result<(Vec<Surveyed>, Vec<Removed>)> {
+    /// The domain's disks that are volumes, those that name volumes that their groups lack, and the paths of those that are
+    /// parts of volumes.
+    fn look_up(&self, domain: &Domain) -> anyhow::Result<(Vec<Surveyed>, Vec<Removed>, Vec<PathBuf>)> {
         let paths = domain.disks.iter().enumerate().filter_map(|(disk, entry)| Some((disk, entry.path()?)));
         let candidates: Vec<_> = paths.filter(|(_, path)| paths::may_be_volume(path)).collect();
         if candidates.is_empty() {
-            return Ok((Vec::new(), Vec::new()));
+            return Ok((Vec::new(), Vec::new(), Vec::new()));
         }
         let table = self.list()?;
-        let (mut found, mut missing) = (Vec::new(), Vec::new());
+        let (mut found, mut missing, mut hidden) = (Vec::new(), Vec::new(), Vec::new());
         for (disk, path) in candidates {
             if let Some(row) = paths::volume_at(path, &table) {
                 found.push(Surveyed { disk, on: row.clone() });
+            } else if paths::volume_id(path).is_some_and(|id| paths::is_hidden(&id, &table)) {
+                hidden.push(path.to_owned());
             } else {
                 missing.extend(paths::missing_volume(path, &table).map(|volume| Removed { disk, volume }));
             }
         }
-        Ok((found, missing))
+        Ok((found, missing, hidden))
     }
 
     /// The volumes of a domain that was started earlier. Each one is listed once, with the domain's strongest access to
@@ -304,6 +310,14 @@ mod tests {
         for text in ["vg a", "vg|a|wz--nc", "vg|a|wz--n|-wi-a-----|g|l|/dev/vg/a|m|1|2"] {
             assert!(parse_lvs(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn legs_and_layers_of_a_clustered_group_are_no_disks_for_guests() {
+        let (group, other) = ("g".repeat(32), "h".repeat(32));
+        let rows = parse_lvs(&TABLE.replace("gg-1", &group).replace("gg-2", &other)).unwrap();
+        let ids = [format!("{group}leg"), format!("{group}ll1-real"), format!("{group}ll1"), format!("{other}leg")];
+        assert_eq!(ids.map(|id| paths::is_hidden(&id, &rows)), [true, true, false, false]);
     }
 
     #[test]
