@@ -27,9 +27,10 @@ size_of() { on node1 "df -Pm /run/guests/$1" | awk 'END { print $2 }'; }
 a_group
 give_guests node1 node2
 daemon node1 xen-keeper xen-keeper
+daemon node2 xen-keeper xen-keeper
 daemon node2 second aoe-vblade --control /run/aoe-vblade/1.sock 2 1 eth1 /dev/vdb
 on node1 'vg-tool vgremove vg; vg-tool pvremove /dev/vdc /dev/etherd/e0.1; echo key >/root/key.pub; mkdir -p /srv/backup /etc/xen
-    cd /opt/fivenines; printf "#!/bin/sh\nexec gzip -1 \"\$@\"\n" >zstd; chmod +x zstd
+    cd /opt/fivenines; printf "#!/bin/sh\nexec cat\n" >zstd; chmod +x zstd
     printf "name = \"web\"\nkernel = \"/boot/vmlinuz-6.1-xenU\"\nmemory = 64\ndisk = [ \"phy:vg/web_mirror0,xvda,w\", \"phy:vg/web_mirror1,xvdb,w\" ]\n" >/etc/xen/web'
 
 # The stand-in for xl cannot move a domain with busybox's programs; tests/lab-migrate.sh does that with Xen.
@@ -38,6 +39,7 @@ on node1 'xen-domctl shutdown web && xen-domctl unenroll web'
 on node1 'vg-tool vgremove -y vg && vg-tool pvremove /dev/vdc /dev/etherd/e0.1'
 # From here on the test says where and when domains start.
 stop node1 xen-keeper
+stop node2 xen-keeper
 example vg-tool.8 group
 example cluster-dlm.8 mkfs
 on node1 'vg-tool lvremove -y vg/shared_smart'
