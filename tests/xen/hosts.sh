@@ -38,7 +38,8 @@ at() {
     shift
     in_ns "$at_host" env CLUSTER_SOCKET="$tmp/$at_host/join.sock" CLUSTER_CONF="$tmp/cluster.conf" \
         XEN_DOMCTL_RUN="$tmp/$at_host/run" XL="$top/tests/xen/xl" XL_STATE="$tmp/$at_host/xl" \
-        XEN_CPUID="$top/tests/xen/xen-cpuid" VG_TOOL="$top/tests/xen/vg-tool" VG_HOST="$at_host" VG_STATE="$tmp/vg" "$@"
+        XEN_CPUID="$top/tests/xen/xen-cpuid" XEN_KEEPER_STATE="$tmp/$at_host/lib" DPKG_ADMINDIR="$tmp/no-packages" \
+        VG_TOOL="$top/tests/xen/vg-tool" VG_HOST="$at_host" VG_STATE="$tmp/vg" "$@"
 }
 # start_join HOST: start cluster-join there; its process is in $tmp/HOST/join.pid.
 start_join() {
