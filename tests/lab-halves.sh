@@ -126,5 +126,5 @@ for command in "lvchange -ay $leg" "lvcreate -s -L 4M -n then $leg" "lvextend -L
 done
 fails 2 on node1 'xen-domctl block-attach idle phy:/dev/mapper/vg-db_rimage_1 xvdb w'
 says 'is only a part of a volume'
-on node1 'vg-tool lvchange -an vg/db; sed -i "/db_rimage_1 {/,/\]/s/\(\"pv[0-9]\", \)[0-9]*/\1100/" /run/vg'
+on node1 'vg-tool lvchange -an vg/db; sed -i "/db_rimage_1 {/,/\"pv/s/\(\"pv[0-9]\", \)[0-9]*/\1100/" /run/vg'
 refused 'has moved since' 'vgcfgrestore -f /run/vg vg'
