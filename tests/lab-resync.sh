@@ -27,24 +27,23 @@ has_cleared() {
         cmp -n 8 "$LAB_DIR/node2/vdc.img" "$LAB_DIR/node2/vdc.img" $(($(place "$lv" meta_1) + 16)) $(($(place "$lv" meta_1) + 4128))
 }
 a_volume() {
-    lv=$1
+    # Its extents may have been those of another case, so each text that is written ends with this.
+    lv=$1 unique=$(now)
     a_raid "$lv" 16
     is_idle node1
 }
 # writes HOST MIB TEXT
-writes() { on "$1" "echo $3 | dd of=/dev/vg/$lv bs=4k seek=$(($2 * 256)) conv=sync,fsync oflag=direct status=none"; }
+writes() { on "$1" "echo $3-$unique | dd of=/dev/vg/$lv bs=4k seek=$(($2 * 256)) conv=sync,fsync oflag=direct status=none"; }
 # leg_has LEG MIB TEXT
 leg_has() {
-    dd if="$LAB_DIR/node$(($1 + 1))/vdc.img" bs=4k skip=$(($(place "$lv" "image_$1") / 4096 + $2 * 256)) count=1 status=none | grep -aq "$3"
+    dd if="$LAB_DIR/node$(($1 + 1))/vdc.img" bs=4k skip=$(($(place "$lv" "image_$1") / 4096 + $2 * 256)) count=1 status=none | grep -aq "$3-$unique"
 }
 # crashes MIB...: node1 loses its power while writes have reached its own leg, and wait for the other one.
 crashes() {
     on node1 "kill -STOP \$(cat /run/vg-keeper.pid); dmsetup message vg-${lv}_rimage_1 0 fail_path /dev/mapper/vg-${lv}_rimage_1-path"
     for at in "$@"; do
-        # The extents may have been those of another case.
-        text=torn-$(now)
-        on node1 "echo $text | dd of=/dev/vg/$lv bs=4k seek=$((at * 256)) conv=sync oflag=direct >/dev/null 2>&1 &"
-        is_torn() { on node1 'sync /dev/vdc' && leg_has 0 "$at" "$text"; }
+        on node1 "echo torn-$unique | dd of=/dev/vg/$lv bs=4k seek=$((at * 256)) conv=sync oflag=direct >/dev/null 2>&1 &"
+        is_torn() { on node1 'sync /dev/vdc' && leg_has 0 "$at" torn; }
         wait_for 20 is_torn
     done
     "$LAB" kill node1
@@ -128,7 +127,7 @@ failover() {
     crashes 5
     activates node2
     # The kernel writes no superblock before the writes pause.
-    on node2 "while yes second | dd of=/dev/vg/$lv bs=4k seek=2304 count=256 iflag=fullblock oflag=direct; do :; done >/dev/null 2>&1 &"
+    on node2 "while yes second-$unique | dd of=/dev/vg/$lv bs=4k seek=2304 count=256 iflag=fullblock oflag=direct; do :; done >/dev/null 2>&1 &"
     is_written() { on node2 'sync /dev/vdc' && leg_has 1 9 second; }
     wait_for 20 is_written
     "$LAB" kill node2
