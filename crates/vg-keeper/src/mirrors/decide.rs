@@ -92,7 +92,9 @@ pub fn decide(situation: &Situation<'_>, quorate: bool) -> Option<Step> {
     if table.is_changing || mirror.parts().any(|id| gates.get(id).is_some_and(|seen| !seen.gate.holds)) {
         return situation.has_truth().then_some(Step::Reload);
     }
-    let may_be_back = |leg: &Leg| !leg.rests && !gates.contains_key(&leg.copy.id) && !known.is_away(&leg.copy.home);
+    // A leg outside the table may have gates all the same, if vg-tool was killed after it had made them.
+    let is_outside = |leg: &Leg| !table.parts.contains_key(&leg.copy.id);
+    let may_be_back = |leg: &Leg| !leg.rests && is_outside(leg) && !known.is_away(&leg.copy.home);
     let can_heal = situation.has_truth() && mirror.legs.iter().any(may_be_back);
     situation.take_leg().or_else(|| situation.follow()).or(can_heal.then_some(Step::Heal))
 }

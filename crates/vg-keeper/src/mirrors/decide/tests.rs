@@ -139,6 +139,14 @@ fn a_leg_that_was_just_filled_takes_over_from_one_that_the_kernel_drops() {
 }
 
 #[test]
+fn a_leg_that_has_gates_and_is_not_in_the_table_is_put_back() {
+    let mut case = Case::new();
+    case.mirror.legs[1].copy.current = false;
+    case.table.parts.remove("b");
+    assert_eq!(case.steps(), ["Heal"]);
+}
+
+#[test]
 fn no_leg_becomes_current_while_the_table_changes_or_after_it_was_let_go() {
     let mut case = Case::new();
     case.mirror.legs[1].copy.current = false;
