@@ -137,7 +137,7 @@ equal 'devices that are left' "$(on node1 'dmsetup ls' | awk '{ print $1 }' | so
 
 echo "a host's own target refuses another disk, until a person allows it"
 on node1 'vg-tool pvcreate /dev/vdb; echo "2 1 eth1 /dev/vdb" >/run/exports'
-own=$(id_of /dev/vdb)
+own=$(id_of /dev/vdb)+unused
 target() { daemon node1 target aoe-vblade --config /run/exports --control /run/aoe-vblade/0.sock --state /var/lib/aoe-vblade; }
 target
 await node1 30 'test -s /var/lib/aoe-vblade/e2.1.pv && echo "2 1 eth1 /dev/vdc" >/run/exports'
