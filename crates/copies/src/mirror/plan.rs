@@ -60,7 +60,8 @@ impl Mirror {
             running.legs[index].rebuild |= needs_rebuild(metas[index], source.map(|(_, meta)| meta));
         }
         // The kernel does not let a volume grow with a table that has it rebuild a leg. So such a leg waits for the next.
-        let has_size = source.is_some_and(|(_, meta)| meta.sectors == found.sectors);
+        // A volume that was never active has no size yet, and the kernel does not start it without a leg.
+        let has_size = source.map_or(metas.iter().all(Option::is_none), |(_, meta)| meta.sectors == found.sectors);
         // Only the record can vouch for a leg that was being filled.
         let source = source.filter(|(_, meta)| !found.is_running && (self.has_current() || !meta.is_filling));
         let source = source.and_then(|source| running.follow(source, &trusted, found));

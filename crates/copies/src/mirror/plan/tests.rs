@@ -89,3 +89,11 @@ fn the_bitmap_is_enough_only_if_the_kernel_knows_which_leg_is_behind() {
     assert!(needs_rebuild(None, meta(9, 1)), "a new disk");
     assert!(!needs_rebuild(None, None));
 }
+
+#[test]
+fn a_volume_that_was_never_active_starts_with_its_new_leg() {
+    let mut mirror = start(&[false, true], &[0, 1], &[None, None]).running;
+    mirror.legs[0].rebuild = true;
+    let plan = mirror.plan(&Found { legs: &[1, 0], metas: &[None, None], is_running: false, sectors: 8, now: 9 });
+    assert_eq!((plan.legs, plan.rebuilt), (vec![1, 0], vec![0]));
+}
