@@ -57,7 +57,7 @@ notes_say() { notes | grep -q -- "$1"; }
 is_well() { on node1 cluster-stat | grep '^well *yes'; }
 id_of() { on node1 "vg-tool pvs --noheadings -o pv_uuid $1" | xargs; }
 legs() { on node1 'vg-tool lvs -a --noheadings -o lv_name,copy_state vg 2>/dev/null' | awk '/image/ { print $2 }' | xargs; }
-are_current() { ! legs | grep old; }
+are_current() { legs | grep -x "current\( current\)*"; }
 
 truncate -s 160M "$tmp/a" "$tmp/b" "$tmp/new"
 a=/dev/etherd/e1.1 b=/dev/etherd/e1.2
