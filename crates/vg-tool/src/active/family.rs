@@ -290,6 +290,7 @@ impl<'a> Activation<'a> {
         let vg = &*self.group.vg;
         work.prune(&possible(vg, root), &self.layers(vg, volumes, None)?)?;
         if let Some(cluster) = self.cluster.as_deref_mut().filter(|_| volumes.is_empty()) {
+            flush::empty_caches(self.world, self.group);
             cluster.unlock_lv(vg, root)?;
         }
         work.intent.end()

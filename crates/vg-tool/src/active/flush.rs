@@ -20,6 +20,8 @@ use nines_sys::blk;
 use nix::fcntl::{Flock, FlockArg};
 
 use crate::dev::Device;
+use crate::groups::{Group, World};
+use crate::say;
 
 /// The sink's file. It is in memory, as all of /run, so a flush of it is done at once.
 const FILE: &str = "/run/lvm/flush-sink";
@@ -30,6 +32,17 @@ const LENGTH: u64 = 1 << 50;
 /// Whether the kernel sends flushes to the device.
 pub fn has_write_cache(device: &Device) -> bool {
     blk::queue(&device.sysfs, "write_cache").is_some_and(|cache| cache == "write back")
+}
+
+/// Empties the write caches of the group's disks. A host does that before it gives a volume up: the next host's flushes do
+/// not reach these caches, although it reads what is in them. A disk that fails must not keep the volume here.
+pub fn empty_caches(world: &World, group: &Group) {
+    let devices = group.devices.iter().flatten().map(|index| &world.pvs[*index].device);
+    for device in devices.filter(|device| has_write_cache(device)) {
+        if let Err(error) = File::open(&device.path).and_then(|file| file.sync_data()) {
+            say::error(format_args!("WARNING: Cannot flush the write cache of {}: {error}.", device.name()));
+        }
+    }
 }
 
 /// Returns the sink's major and minor number. Makes the sink if it does not exist. It stays until the next boot.

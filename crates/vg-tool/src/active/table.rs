@@ -1,6 +1,7 @@
 //! A logical volume's segments as device-mapper targets.
 
 use std::io;
+use std::ops::Range;
 
 use lvm2_format::{Lv, Mapping};
 use nines_sys::dm::Target;
@@ -29,7 +30,7 @@ pub fn targets(
             return Err(Stop::failed(format_args!("{}/{}: cannot map type {}", vg.name, lv.name, segment.kind)));
         };
         let mut places = Vec::new();
-        let mut cached = true;
+        let mut cached = false;
         for area in areas {
             let index = vg.pvs.iter().position(|pv| pv.key == area.on);
             let Some(index) = index else {
@@ -53,27 +54,53 @@ pub fn targets(
                     device.size
                 )));
             }
-            places.push(format!("{}:{} {start}", device.major, device.minor));
-            cached = has_write_cache(device);
+            places.push((format!("{}:{}", device.major, device.minor), start));
+            cached |= has_write_cache(device);
         }
-        let (kind, params) = match places.as_slice() {
-            // Reads, writes and flushes, each with its device, start and milliseconds of delay.
-            [place] if vg.is_clustered() && !cached => {
-                let (major, minor) = sink().at(format_args!("{}/{}: cannot make its flush sink", vg.name, lv.name))?;
-                ("delay", format!("{place} 0 {place} 0 {major}:{minor} 0 0"))
-            }
-            [place] => ("linear", place.clone()),
-            places => {
-                let chunk = stripe_size.unwrap_or_default();
-                ("striped", format!("{} {chunk} {}", places.len(), places.join(" ")))
-            }
-        };
-        targets.push(Target {
-            start: u64::from(segment.start) * size,
-            length: u64::from(segment.count) * size,
-            kind: kind.into(),
-            params,
-        });
+        let needs_sink = vg.is_clustered() && !cached;
+        let sink = needs_sink
+            .then(&sink)
+            .transpose()
+            .at(format_args!("{}/{}: cannot make its flush sink", vg.name, lv.name))?;
+        let sectors = u64::from(segment.start) * size..(u64::from(segment.start) + u64::from(segment.count)) * size;
+        targets.extend(lines(sectors, &places, stripe_size.unwrap_or_default(), sink));
     }
     Ok(targets)
+}
+
+/// The targets that map `sectors` of a volume to `places`, each a device and its first sector, in stripes of `chunk`.
+pub(super) fn lines(
+    sectors: Range<u64>,
+    places: &[(String, u64)],
+    chunk: u64,
+    sink: Option<(u32, u32)>,
+) -> Vec<Target> {
+    let target = |start, length, kind: &str, params| Target { start, length, kind: kind.into(), params };
+    let plain = |start, length, (device, first): &(String, u64)| match sink {
+        // Reads, writes and flushes, each with its device, start and milliseconds of delay.
+        Some((major, minor)) => {
+            target(start, length, "delay", format!("{device} {first} 0 {device} {first} 0 {major}:{minor} 0 0"))
+        }
+        None => target(start, length, "linear", format!("{device} {first}")),
+    };
+    if let [place] = places {
+        return vec![plain(sectors.start, sectors.end - sectors.start, place)];
+    }
+    // The target `striped` cannot have a sink. One line with a sink makes the whole device take flushes, so the first
+    // chunk of each stripe is mapped by itself.
+    let skipped = if sink.is_some() { chunk } else { 0 };
+    let first_row = (0..).zip(places).filter(|_| skipped > 0);
+    let mut lines: Vec<_> =
+        first_row.map(|(index, place)| plain(sectors.start + index * chunk, chunk, place)).collect();
+    let start = sectors.start + skipped * places.len() as u64;
+    if start < sectors.end {
+        let rest: Vec<_> = places.iter().map(|(device, first)| format!("{device} {}", first + skipped)).collect();
+        lines.push(target(
+            start,
+            sectors.end - start,
+            "striped",
+            format!("{} {chunk} {}", places.len(), rest.join(" ")),
+        ));
+    }
+    lines
 }

@@ -484,3 +484,20 @@ fn in_a_clustered_group_what_has_no_write_cache_sends_its_flushes_to_the_sink() 
         assert_eq!(line(&world, &group), wanted);
     }
 }
+
+#[test]
+fn a_striped_volume_without_a_write_cache_has_a_sink_and_every_sector_in_its_place() {
+    let places = [("152:0".to_owned(), 2048), ("152:16".to_owned(), 4096)];
+    let lines = |sectors, sink| {
+        let text = |it: Target| format!("{} {} {} {}", it.start, it.length, it.kind, it.params);
+        table::lines(sectors, &places, 128, sink).into_iter().map(text).collect::<Vec<_>>()
+    };
+    assert_eq!(lines(8192..24576, None), ["8192 16384 striped 2 128 152:0 2048 152:16 4096"]);
+    let wanted = [
+        "8192 128 delay 152:0 2048 0 152:0 2048 0 7:5 0 0",
+        "8320 128 delay 152:16 4096 0 152:16 4096 0 7:5 0 0",
+        "8448 16128 striped 2 128 152:0 2176 152:16 4224",
+    ];
+    assert_eq!(lines(8192..24576, Some((7, 5))), wanted);
+    assert_eq!(lines(8192..8448, Some((7, 5))), wanted[..2]);
+}
