@@ -12,6 +12,8 @@ pub mod fds;
 pub mod file;
 #[cfg(feature = "frames")]
 pub mod frames;
+#[cfg(feature = "blk")]
+pub mod gntdev;
 pub mod group;
 #[cfg(feature = "packet")]
 pub mod packet;

@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod args;
+pub mod blkfront;
 pub mod boot_files;
 mod change;
 mod conf;
@@ -161,7 +162,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         Command::NetworkDetach { domain, card } => network::detach(&context, &domain, &card),
         Command::Rename { domain, name } => rename::rename(&context, &domain, &name),
         Command::Migrate { domain, node, live: _, kept: _, port, session: Session { conf, key } } => {
-            move_to(&context, &domain, &node, migrate::Migrate { port, conf, key })
+            move_to(&context, &domain, &node, &migrate::Migrate { port, conf, key })
         }
         Command::Receive { listen, port, session: Session { conf, key }, ready_fd } => {
             let Some(_presence) = xend::Daemon::Receive.attend(&context.signals)? else { return Ok(Exit::Ok) };
@@ -193,7 +194,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
 }
 
 /// Moves a domain to the node that a person calls `typed`.
-fn move_to(context: &Context, domain: &str, typed: &str, options: migrate::Migrate) -> anyhow::Result<Exit> {
+fn move_to(context: &Context, domain: &str, typed: &str, options: &migrate::Migrate) -> anyhow::Result<Exit> {
     let members = context.cluster()?.client.status()?.members;
     let nodes: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
     migrate::migrate(context, domain, typed::node(&nodes, typed), options)

@@ -1,5 +1,6 @@
 //! One entry of `disk = [ ... ]`: where its data is, and who else may use it.
 
+pub mod cache;
 mod syntax;
 #[cfg(test)]
 mod tests;

@@ -10,6 +10,8 @@ use nines_cli::log;
 use super::driver::Moving;
 use super::message::Start;
 use super::target::Found;
+use crate::blkfront::queues::{self, Queues};
+use crate::disk::cache;
 use crate::lock::Cluster;
 use crate::needs;
 use crate::state::{self, RunDir};
@@ -40,11 +42,20 @@ fn check_and_note(run: &RunDir, name: &str, start: &Start) -> anyhow::Result<()>
     if let Some(missing) = start.paths.iter().find(|path| !Path::new(path).exists()) {
         bail!("its disk {missing} is not on this host");
     }
+    cache::check(&start.caches).map_err(anyhow::Error::msg)?;
     // A source of an older version has not asked whether these files are here.
     for path in needs::files(&domain).iter().filter(|path| !Path::new(path).exists()) {
         log(format_args!("{name}: {path} is not on this host, and its next boot will need it"));
     }
     run.write(name, &domain.to_xl()).map(drop)
+}
+
+/// Offers the domain, which is built and paused, the queues that its disks had on the source.
+pub fn keep_queues(domain: &Moving, queues: &Queues) -> anyhow::Result<()> {
+    if queues.is_empty() {
+        return Ok(());
+    }
+    domain.xl.find(&domain.identity()?.by_uuid())?.iter().try_for_each(|row| queues::offer(row.id, queues))
 }
 
 /// Finds the domain in xl's table, and unpauses it if xl was ended before it could do that.
@@ -79,12 +90,8 @@ mod tests {
         let mut start = Start {
             offer: 1,
             config: "name = \"g\"\nkernel = \"/k\"\n".into(),
-            volumes: Vec::new(),
-            shared: Vec::new(),
             paths: vec!["/nonexistent/disk".into()],
-            gated: Vec::new(),
-            singles: Vec::new(),
-            mirrored: Vec::new(),
+            ..Start::default()
         };
         let refused = |name: &str, start: &Start| format!("{:#}", check_and_note(&run, name, start).unwrap_err());
         assert_eq!(refused("other", &start), "its configuration is that of g");

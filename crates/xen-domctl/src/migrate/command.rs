@@ -15,7 +15,8 @@ use super::message::{Hello, MAX_MESSAGE, Outcome, PURPOSE, Start, ToSource, VERS
 use super::source::{End, Source};
 use super::source_driver::{Moved, SourceDriver};
 use super::underway::Underway;
-use crate::disk::{Access, Backing};
+use crate::blkfront::{TRIES, Watch, tell_retry};
+use crate::disk::{Access, Backing, cache};
 use crate::identity::Identity;
 use crate::mirror::{detach_let_go, gates};
 use crate::needs::{self, Need};
@@ -32,11 +33,22 @@ pub struct Options {
 }
 
 /// Moves the domain that a person calls `typed` to the host `node`.
-pub fn migrate(context: &Context, typed: &str, node: &str, options: Options) -> anyhow::Result<Exit> {
+pub fn migrate(context: &Context, typed: &str, node: &str, options: &Options) -> anyhow::Result<Exit> {
     let started = Instant::now();
     let (run, name, _guard) = context.guard(typed)?;
-    let name = name.as_str();
-    let mut underway = Underway::begin(&run, name, node)?;
+    let mut tried = 1;
+    loop {
+        let moved = try_once(context, &run, &name, node, options)?;
+        if !moved.mid_flush || !matches!(moved.end, End::Failed(_)) || tried == TRIES || context.is_interrupted() {
+            return report(context, &run, &name, node, moved, started);
+        }
+        tell_retry(&name, tried);
+        tried += 1;
+    }
+}
+
+fn try_once(context: &Context, run: &RunDir, name: &str, node: &str, options: &Options) -> anyhow::Result<Moved> {
+    let mut underway = Underway::begin(run, name, node)?;
     let mut cluster = context.cluster()?;
     let status = cluster.client.status()?;
     cluster.require_ours(name)?;
@@ -46,7 +58,7 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: Options) -> 
         return Err(No(format!("{name}: cannot be moved while the cluster is not quorate: {reason}")).into());
     }
     cluster.refuse_maintenance(name, node)?;
-    let identity = Identity::of(&run, name)?;
+    let identity = Identity::of(run, name)?;
     let id = match context.xl.find(&identity)?.as_slice() {
         [row] if row.state.contains(['s', 'p']) => {
             return Err(No(format!("{name}: cannot be moved: {}", seen::here(name, row))).into());
@@ -61,14 +73,16 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: Options) -> 
             log(format_args!("{name}: xl called it {}; it is renamed to {name}", row.name));
             row.id
         }
-        _ => return Err(No(format!("{name}: cannot be moved: {}", context.seen(&run, name))).into()),
+        _ => return Err(No(format!("{name}: cannot be moved: {}", context.seen(run, name))).into()),
     };
     let entry = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)?;
     let record = entry.map(|entry| entry.record).unwrap_or_default();
-    detach_let_go(context, &run, (id, name), &record).with_context(|| format!("{name}: cannot be moved"))?;
-    let (start, volumes, needs) = describe(context, &run, name, &record)?;
+    detach_let_go(context, run, (id, name), &record).with_context(|| format!("{name}: cannot be moved"))?;
+    let (mut start, volumes, needs) = describe(context, run, name, &record)?;
+    let watch = Watch::begin(id).with_context(|| format!("{name}: cannot be moved"))?;
+    start.queues = watch.queues();
     check_gates(&gates(&volumes)).map_err(|why| No(format!("{name}: cannot be moved now: {why}")))?;
-    let key = conf::key(options.key, options.conf)?;
+    let key = conf::key(options.key.clone(), options.conf.clone())?;
     let address = conf::with_port(&member.address, options.port)?;
     let cpu = processor::to_travel_with(name, id);
     let mut hello = Hello { version: VERSION, from: status.node, domain: name.into(), needs, cpu };
@@ -103,10 +117,20 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: Options) -> 
         Err(why) => bail!("{node}: {why}"),
     }
     link::established(session.sender.stream())?;
-    let driver = SourceDriver::new(context, name, node, &run, (&volumes, &start), (cluster, session))?;
+    let driver = SourceDriver::new(context, name, node, run, (&volumes, &start, watch), (cluster, session))?;
     let driven = driver.drive(Source::new(start), &mut underway);
-    let Moved { end, confirmed, bytes, paused } =
-        driven.with_context(|| format!("{name}: the migration was broken off: {}", context.seen(&run, name)))?;
+    driven.with_context(|| format!("{name}: the migration was broken off: {}", context.seen(run, name)))
+}
+
+fn report(
+    context: &Context,
+    run: &RunDir,
+    name: &str,
+    node: &str,
+    moved: Moved,
+    started: Instant,
+) -> anyhow::Result<Exit> {
+    let Moved { end, confirmed, bytes, paused, .. } = moved;
     match end {
         End::Moved if !confirmed => {
             log(format_args!(
@@ -121,9 +145,9 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: Options) -> 
             log(format_args!("{name}: runs on {node} now: {bytes} bytes in {total:.1} s{paused}"));
             Ok(Exit::Ok)
         }
-        End::Failed(reason) => bail!("{name}: not moved: {reason}; {}", context.seen(&run, name)),
+        End::Failed(reason) => bail!("{name}: not moved: {reason}; {}", context.seen(run, name)),
         End::Lost(reason) => {
-            bail!("{name}: {node} took it over and could not start it: {reason}; {}", context.seen(&run, name))
+            bail!("{name}: {node} took it over and could not start it: {reason}; {}", context.seen(run, name))
         }
     }
 }
@@ -177,14 +201,15 @@ fn describe(
     }
     let name = |used: &Use| used.volume.to_string();
     let start = Start {
-        offer: 0,
         config: domain.to_xl(),
         volumes: volumes.iter().map(name).collect(),
         shared: volumes.iter().filter(|used| used.access != Access::Write).map(name).collect(),
+        caches: cache::of(&domain, &surveyed),
         paths,
         gated: volumes.iter().filter(|used| record.copy(&used.id).is_some()).map(name).collect(),
         singles: volumes.iter().filter(|used| record.is_single(&used.id)).map(name).collect(),
         mirrored: surveyed.iter().filter(|disk| disk.on.mirrored).map(|disk| disk.on.volume.to_string()).collect(),
+        ..Start::default()
     };
     let needs = [needs::of(&domain), needs::of_disks(&start.paths)].concat();
     Ok((start, volumes, needs))

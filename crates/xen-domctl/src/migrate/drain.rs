@@ -1,17 +1,21 @@
-//! Waits until the last writes of a suspended guest are on its disks.
+//! Waits until the last writes of a suspended guest are on its disks, and makes them durable.
 //!
 //! The guest does not wait for them. On the other host its front end repeats every request that was not answered, and
-//! then writes newer data to the same place. An old write from this host must not come after that.
+//! then writes newer data to the same place. An old write from this host must not come after that. And its next flush
+//! goes to the other host, so it does not reach the write cache of this host's disk.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::ErrorKind;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use copies::gate::Gate;
 use nix::sys::stat::{major, minor};
 
+use super::waits::named;
 use crate::mirror::gates;
 use crate::volume::Use;
 
@@ -21,13 +25,32 @@ const LOOK: Duration = Duration::from_millis(10);
 /// does not report when it has finished.
 const QUIET: u32 = 5;
 
-/// Waits until no request to any of `disks` is under way. Files are left out.
+/// Waits until no request to any of `disks` is under way, and flushes them. Files are only flushed.
 ///
 /// # Errors
 /// Names the first disk that is not ready within `limit`, or one of the `volumes` whose gate is closed.
 pub fn drain(disks: &[PathBuf], volumes: &[Use], limit: Duration) -> Result<(), String> {
     let counters: Vec<(&PathBuf, PathBuf)> = disks.iter().filter_map(|disk| Some((disk, counter(disk)?))).collect();
-    settle(&counters, limit, || check_gates(&gates(volumes)))
+    settle(&counters, limit, || check_gates(&gates(volumes)))?;
+    flush(disks, limit)
+}
+
+/// Flushes all disks at once. A flush cannot be interrupted, so each has a thread that may be left behind.
+fn flush(disks: &[PathBuf], limit: Duration) -> Result<(), String> {
+    let until = Instant::now() + limit;
+    let begin = |disk: &PathBuf| {
+        let ((done, result), path) = (mpsc::channel(), disk.clone());
+        named("flush", move || drop(done.send(File::open(path).and_then(|file| file.sync_data())))).map(|()| result)
+    };
+    let results = disks.iter().map(begin).collect::<Result<Vec<_>, _>>().map_err(|error| format!("flush: {error}"))?;
+    disks.iter().zip(results).try_for_each(|(disk, result)| {
+        match result.recv_timeout(until.saturating_duration_since(Instant::now())) {
+            // The guest has written nothing to a disk that is missing.
+            Ok(Err(error)) if error.kind() != ErrorKind::NotFound => Err(format!("{}: flush: {error}", disk.display())),
+            Ok(_) => Ok(()),
+            Err(_) => Err(format!("{}: is not flushed after {} s", disk.display(), limit.as_secs())),
+        }
+    })
 }
 
 /// Refuses a move while a gate holds requests or was let go. A waiting request would be sent when the disk is back, after
@@ -104,7 +127,18 @@ mod tests {
         settle(&counters, Duration::from_secs(60), || Ok(())).unwrap();
         assert!(Instant::now() > done.join().unwrap());
         // A file has no counters, nor has a missing disk.
-        drain(&[folder.path().into(), "/nonexistent".into()], &[], Duration::ZERO).unwrap();
+        drain(&[folder.path().into(), "/nonexistent".into()], &[], Duration::from_secs(60)).unwrap();
+    }
+
+    #[test]
+    fn a_flush_that_fails_or_hangs_calls_the_move_off() {
+        let why = flush(&["/dev/null".into()], Duration::from_secs(60)).unwrap_err();
+        assert!(why.starts_with("/dev/null: flush: Invalid argument"), "{why}");
+        // Opening a pipe waits for its writer.
+        let folder = tempfile::tempdir().unwrap();
+        let pipe = folder.path().join("disk");
+        nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        assert!(flush(&[pipe], Duration::ZERO).unwrap_err().ends_with("disk: is not flushed after 0 s"));
     }
 
     #[test]

@@ -6,7 +6,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use xen_plan::processor::GuestCpu;
 
+use crate::blkfront::queues::Queues;
 use crate::disk::Access;
+use crate::disk::cache::Caches;
 use crate::needs::Need;
 use crate::volume::Use;
 
@@ -49,7 +51,7 @@ pub struct Welcome {
 }
 
 /// Everything that the target has to know before the memory comes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Start {
     /// The number of the offer of the domain's lock.
     pub offer: u64,
@@ -72,6 +74,11 @@ pub struct Start {
     /// The volumes that the host mirrors. They are parked on the target until it has the domain.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mirrored: Vec<String>,
+    #[serde(default, skip_serializing_if = "Queues::is_empty")]
+    pub queues: Queues,
+    /// For each of `paths` that the guest writes to, whether it has a write cache. Volumes have one on every host.
+    #[serde(default, skip_serializing_if = "Caches::is_empty")]
+    pub caches: Caches,
 }
 
 impl Start {
@@ -216,8 +223,9 @@ mod tests {
             shared: vec!["vg/a".into()],
             paths: vec!["/dev/sdb".into()],
             gated: vec!["vg/a".into()],
-            singles: Vec::new(),
-            mirrored: Vec::new(),
+            queues: [(51712, 2)].into(),
+            caches: [("/dev/sdb".into(), true)].into(),
+            ..Start::default()
         }
     }
 
@@ -265,6 +273,12 @@ mod tests {
             r#"{"version":1,"from":"a","domain":"g","cpu":{"vendor":"GenuineIntel","pv":false,"features":"1:f0"}}"#;
         let read: Hello = serde_json::from_str(hello).unwrap();
         assert_eq!(serde_json::to_string(&read).unwrap(), hello);
+    }
+
+    #[test]
+    fn queues_and_caches_have_golden_bytes() {
+        let golden = r#","gated":["vg/a"],"queues":{"51712":2},"caches":{"/dev/sdb":true}}"#;
+        assert!(ToTarget::Start(start()).encode().ends_with(golden.as_bytes()));
     }
 
     #[test]

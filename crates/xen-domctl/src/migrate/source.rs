@@ -60,7 +60,8 @@ pub enum Action {
     ToXl(Vec<u8>),
     /// Close xl's transport.
     CloseXl,
-    /// Wait until the last writes of the suspended domain are on its disks. Then park the volumes that the host mirrors.
+    /// Wait until the last writes of the suspended domain are durable, and check that it can resume elsewhere. Then park
+    /// the volumes that the host mirrors.
     Drain,
     Retract(u64),
     AcceptBack(u64),

@@ -23,6 +23,7 @@ use super::transport::{Stream, Transport};
 use super::underway::Underway;
 use super::waits::{lengthen, named, readable};
 use crate::Context;
+use crate::blkfront::{MID_FLUSH, Watch};
 use crate::lock::Cluster;
 use crate::program::Process;
 use crate::state::RunDir;
@@ -41,6 +42,8 @@ const PROGRESS: Duration = Duration::from_secs(1);
 enum Input {
     Event(Event),
     Transport(Stream),
+    /// The guest was suspended in the middle of a flush.
+    MidFlush,
 }
 
 impl From<Event> for Input {
@@ -53,6 +56,8 @@ pub struct Moved {
     pub end: End,
     /// The target has reported that the domain runs there.
     pub confirmed: bool,
+    /// The move was called off because the guest was suspended in the middle of a flush.
+    pub mid_flush: bool,
     pub bytes: u64,
     /// From the target's "ready" to its report that the domain runs.
     pub paused: Option<Duration>,
@@ -62,6 +67,8 @@ pub struct SourceDriver {
     driver: Driver<Input>,
     /// All disks that the domain may write to.
     disks: Vec<PathBuf>,
+    watch: Option<Watch>,
+    mid_flush: bool,
     transport: Option<Transport>,
     /// xl's stream, once its command has connected.
     stream: Option<(File, UnixStream, PipeWriter)>,
@@ -81,7 +88,7 @@ impl SourceDriver {
         name: &str,
         node: &str,
         run: &RunDir,
-        (volumes, start): (&[Use], &Start),
+        (volumes, start, watch): (&[Use], &Start, Watch),
         (cluster, session): (Cluster, Session),
     ) -> anyhow::Result<Self> {
         let transport = Transport::listen(&run.transport(name))?;
@@ -110,8 +117,10 @@ impl SourceDriver {
             disks: volumes
                 .iter()
                 .map(|used| format!("/dev/{}", used.volume).into())
-                .chain(start.paths.iter().map(Into::into))
+                .chain(start.caches.keys().map(Into::into))
                 .collect(),
+            watch: Some(watch),
+            mid_flush: false,
             transport: Some(transport),
             stream: None,
             closed: false,
@@ -132,7 +141,8 @@ impl SourceDriver {
                 if let Action::Finish(end) = action {
                     progress.end();
                     self.driver.close();
-                    return Ok(Moved { end, confirmed: self.confirmed, bytes: self.bytes, paused: self.paused });
+                    let Self { confirmed, mid_flush, bytes, paused, .. } = self;
+                    return Ok(Moved { end, confirmed, mid_flush, bytes, paused });
                 }
                 self.act(action)?;
             }
@@ -142,6 +152,10 @@ impl SourceDriver {
                 None => Event::Retry,
                 Some(Input::Event(Event::PeerGone(why))) => Event::PeerGone(self.driver.gone(why)),
                 Some(Input::Event(event)) => event,
+                Some(Input::MidFlush) => {
+                    self.mid_flush = true;
+                    Event::Drained(Err(MID_FLUSH.into()))
+                }
                 Some(Input::Transport(stream)) => {
                     self.connected(stream)?;
                     continue;
@@ -161,10 +175,15 @@ impl SourceDriver {
                 driver.later(|domain| Event::VolumesBack(domain.keep(RELEASE)))?;
             }
             Action::Drain => {
-                let disks = self.disks.clone();
+                let (disks, Some(watch)) = (self.disks.clone(), self.watch.take()) else {
+                    bail!("it is drained twice")
+                };
                 driver.later(move |domain| {
-                    let park = |()| told(domain.set_mirrored(Active::Parked));
-                    Event::Drained(drain(&disks, &domain.volumes, WRITTEN).and_then(park))
+                    match drain(&disks, &domain.volumes, WRITTEN).and_then(|()| told(watch.can_resume())) {
+                        Ok(true) => Event::Drained(told(domain.set_mirrored(Active::Parked))).into(),
+                        Ok(false) => Input::MidFlush,
+                        Err(why) => Input::from(Event::Drained(Err(why))),
+                    }
                 })?;
             }
             Action::Forget => {

@@ -15,7 +15,7 @@ use nines_proto::session::Session;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags};
 
-use super::arrival::{inspect, prepare, refuse_maintenance};
+use super::arrival::{inspect, keep_queues, prepare, refuse_maintenance};
 use super::driver::{Driver, Moving, accept, told};
 use super::handshake;
 use super::message::{MAX_MESSAGE, Start, ToSource, ToTarget};
@@ -162,6 +162,14 @@ impl TargetDriver {
                 }
             }
             Action::CloseXl => self.close_xl(),
+            Action::Send(ToSource::Ready) => match keep_queues(&driver.domain, &self.start.queues) {
+                Ok(()) => driver.send(&ToSource::Ready.encode()),
+                // xl then destroys its copy and exits, which calls the migration off.
+                Err(error) => {
+                    log(format_args!("{}: cannot keep the queues of its disks: {error:#}", driver.domain.name));
+                    self.close_xl();
+                }
+            },
             Action::Send(message) => {
                 // `migrate` ends with this message, and the next command may come before this host has finished.
                 if matches!(message, ToSource::Outcome(_)) {

@@ -100,16 +100,7 @@ const MEMORY: [&[u8]; 3] = [b"one", b"two", b"three"];
 
 impl World {
     fn new(seed: u64, faults: Faults) -> Self {
-        let start = Start {
-            offer: 0,
-            config: String::new(),
-            volumes: Vec::new(),
-            shared: Vec::new(),
-            paths: Vec::new(),
-            gated: Vec::new(),
-            singles: Vec::new(),
-            mirrored: Vec::new(),
-        };
+        let start = Start::default();
         Self {
             seed,
             now: 0,

@@ -14,8 +14,9 @@ use super::fingerprint::Written;
 use super::refuse_merges;
 use super::save::keep_running;
 use super::trailer::{Trailer, Unfit};
+use crate::blkfront::queues;
 use crate::create::refuse_running;
-use crate::disk::{Access, Backing};
+use crate::disk::{Access, Backing, cache};
 use crate::domain::Domain;
 use crate::identity::Identity;
 use crate::late_writes::{wait_for_denials, wait_for_late_writes};
@@ -47,6 +48,7 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
         refuse_foreign_disks(&domain, &saved)?;
     }
     cluster.refuse_maintenance(name, &node)?;
+    cache::check(&trailer.caches).map_err(|why| No(format!("{name}: {why}")))?;
     cluster.take_saved(name)?;
     // Another host may have restored the domain before it gave back the lock.
     let saved = admit(&mut cluster, &trailer, file).inspect_err(|_| {
@@ -68,9 +70,8 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
             || progress::position(file),
             copy,
         )?;
-        if context.xl.find(&identity)?.is_empty() {
-            bail!("xl does not list it");
-        }
+        let Some(id) = context.xl.find(&identity)?.first().map(|row| row.id) else { bail!("xl does not list it") };
+        queues::offer(id, &trailer.queues).context("cannot keep the queues of its disks")?;
         keep_running(&mut cluster, name)?;
         cluster.discard_saved(name)
     };

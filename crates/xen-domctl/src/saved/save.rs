@@ -1,6 +1,7 @@
 //! `xen-domctl save`. xl leaves the domain paused, and it is destroyed only when its file and the cluster's key are
 //! durable. So until then every failure ends with a domain that runs on.
 
+use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,6 +15,9 @@ use xen_plan::{Saved, Wanted, keys};
 use super::fingerprint::Written;
 use super::trailer::Trailer;
 use super::{WHY, refuse_merges};
+use crate::blkfront::queues::Queues;
+use crate::blkfront::{MID_FLUSH, TRIES, Watch, tell_retry};
+use crate::disk::{Access, cache};
 use crate::identity::Identity;
 use crate::image::Image;
 use crate::lock::{Cluster, about};
@@ -36,9 +40,21 @@ pub fn save(context: &Context, typed: &str, file: &Path) -> anyhow::Result<Exit>
     let failed = || format!("{name}: not saved");
     let image = Image::new(&running, file).with_context(failed)?;
     let surveyed = prepare(context, &mut running, &image).with_context(failed)?;
-    Work::Write { part: image.part.clone(), resume: true }.begin(&running.run, &name)?;
-    let done = write_and_destroy(context, &mut running, &image, &surveyed).with_context(failed);
-    conclude(context, &running.run, &name, &running.guard, done)?;
+    for tried in 1.. {
+        Work::Write { part: image.part.clone(), resume: true }.begin(&running.run, &name)?;
+        let done = match write(context, &running, &image, &surveyed) {
+            Ok(None) if tried < TRIES => {
+                conclude(context, &running.run, &name, &running.guard, Ok(()))?;
+                tell_retry(&name, tried);
+                continue;
+            }
+            Ok(None) => Err(anyhow::Error::msg(MID_FLUSH)),
+            Ok(Some(written)) => complete_and_destroy(context, &mut running, &image, &surveyed, written),
+            Err(error) => Err(error),
+        };
+        conclude(context, &running.run, &name, &running.guard, done.with_context(failed))?;
+        break;
+    }
     log(format_args!("{name}: saved to {}", image.file.display()));
     Ok(Exit::Ok)
 }
@@ -67,23 +83,44 @@ fn prepare(context: &Context, running: &mut Running, image: &Image) -> anyhow::R
     Ok(surveyed)
 }
 
-fn write_and_destroy(
+/// Has xl write the guest's memory. Returns the file and the guest's queues, or `None` if the guest was suspended in the
+/// middle of a flush.
+fn write(
+    context: &Context,
+    running: &Running,
+    image: &Image,
+    surveyed: &[Surveyed],
+) -> anyhow::Result<Option<(File, Queues)>> {
+    let watch = Watch::begin(running.row.id)?;
+    running.run.mark(&running.name, Mark::Paused, "")?;
+    let file = image.write(context, running, &["save", "-p"])?;
+    let written = running.domain.disks.iter().filter(|disk| disk.access != Access::Read);
+    let paths: Vec<PathBuf> = written.filter_map(|disk| disk.path().map(Into::into)).collect();
+    drain(&paths, &uses(&running.domain, surveyed), LAST_WRITES).map_err(anyhow::Error::msg)?;
+    let queues = watch.queues();
+    Ok(watch.can_resume()?.then_some((file, queues)))
+}
+
+fn complete_and_destroy(
     context: &Context,
     running: &mut Running,
     image: &Image,
     surveyed: &[Surveyed],
+    (mut file, queues): (File, Queues),
 ) -> anyhow::Result<()> {
-    running.run.mark(&running.name, Mark::Paused, "")?;
-    let cpu = processor::to_travel_with(&running.name, running.row.id);
-    let mut file = image.write(context, running, &["save", "-p"])?;
     let Running { run, name, guard, cluster, identity, row, domain } = running;
-    let paths: Vec<PathBuf> = domain.disks.iter().filter_map(|disk| disk.path().map(Into::into)).collect();
-    drain(&paths, &uses(domain, surveyed), LAST_WRITES).map_err(anyhow::Error::msg)?;
     let written = Written::of(domain, surveyed);
     let disks = written.fingerprints()?;
     let token = new_uuid()?;
-    let trailer =
-        Trailer { name: name.clone(), token: token.clone(), config: domain.to_xl(), needs: needs::of(domain), cpu };
+    let trailer = Trailer {
+        name: name.clone(),
+        token: token.clone(),
+        config: domain.to_xl(),
+        needs: needs::of(domain),
+        cpu: processor::to_travel_with(name, row.id),
+        queues,
+        caches: cache::of(domain, surveyed),
+    };
     let appended = file.metadata().and_then(|image| file.write_all(&trailer.to_bytes(image.len())));
     appended.with_context(|| image.part.display().to_string())?;
     Trailer::of(&file).context("what xl has written")?;

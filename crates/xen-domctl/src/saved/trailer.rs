@@ -15,6 +15,8 @@ use serde::{Deserialize, Serialize};
 use xen_plan::Need;
 use xen_plan::processor::GuestCpu;
 
+use crate::blkfront::queues::Queues;
+use crate::disk::cache::Caches;
 use crate::domain::check_name;
 
 const XL: &[u8] = b"Xen saved domain, xl format\n \0 \r";
@@ -37,6 +39,11 @@ pub struct Trailer {
     /// The processor that the guest has booted with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu: Option<GuestCpu>,
+    #[serde(default, skip_serializing_if = "Queues::is_empty")]
+    pub queues: Queues,
+    /// For each disk that the guest writes to and that is no volume, whether it has a write cache.
+    #[serde(default, skip_serializing_if = "Caches::is_empty")]
+    pub caches: Caches,
 }
 
 /// Why a file cannot be restored.

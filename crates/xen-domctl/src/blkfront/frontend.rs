@@ -1,0 +1,102 @@
+//! The disks of a guest as its front ends describe them in xenstore (Xen `xen/include/public/io/blkif.h`). The guest
+//! writes these keys, so each number has a limit.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use nines_sys::child;
+
+/// Where the kernel lists the devices that it serves to guests.
+const BACK_ENDS: &str = "/sys/bus/xen-backend/devices";
+/// How long xenstored may take to answer.
+const LIMIT: Duration = Duration::from_secs(20);
+/// Longest listing, in bytes. xenstored allows a guest 1,000 keys of 2 KiB, and each byte may be escaped.
+const MAX_LISTING: usize = 8 << 20;
+/// Most queues of one disk. A guest has at most one for each of its processors.
+pub const MAX_QUEUES: u32 = 512;
+/// A ring has at most 2 to this power of pages (`XENBUS_MAX_RING_GRANT_ORDER`).
+const MAX_ORDER: u32 = 4;
+/// `XenbusStateConnected`.
+const CONNECTED: &str = "4";
+
+/// The guest's side of one disk.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Frontend {
+    /// The disk's number in xenstore, which encodes its name in the guest.
+    pub device: u32,
+    /// The grants of each queue's ring, one for each page.
+    pub rings: Vec<Vec<u32>>,
+    /// The guest lays out its requests as a 32-bit kernel does.
+    pub is_32_bit: bool,
+}
+
+impl Frontend {
+    /// Lists the disks that the guest with this id has connected to this host's kernel.
+    pub fn all(id: u32) -> anyhow::Result<Vec<Self>> {
+        let prefix = format!("vbd-{id}-");
+        let names = match std::fs::read_dir(BACK_ENDS) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+            names => names.context(BACK_ENDS)?,
+        };
+        let devices = names.filter_map(|entry| entry.ok()?.file_name().to_str()?.strip_prefix(&prefix)?.parse().ok());
+        let devices: Vec<u32> = devices.collect();
+        if devices.is_empty() {
+            return Ok(Vec::new());
+        }
+        let listing = xenstore("ls", &["-f".into(), format!("/local/domain/{id}/device/vbd")])?;
+        Ok(devices.into_iter().filter_map(|device| Self::parse(&listing, device)).collect())
+    }
+
+    /// Finds one disk in the output of `xenstore-ls -f`. `None`: the guest has not connected it.
+    #[must_use]
+    pub fn parse(listing: &str, device: u32) -> Option<Self> {
+        let folder = format!("/device/vbd/{device}/");
+        let pairs = listing.lines().filter_map(|line| {
+            let (path, value) = line.split_once(" = \"")?;
+            Some((path.split_once(&folder)?.1, value.strip_suffix('"')?))
+        });
+        let keys: BTreeMap<&str, &str> = pairs.collect();
+        let number = |key: &str| keys.get(key)?.parse::<u32>().ok();
+        if keys.get("state") != Some(&CONNECTED) {
+            return None;
+        }
+        let pages = 1 << Some(number("ring-page-order").unwrap_or(0)).filter(|order| *order <= MAX_ORDER)?;
+        let ring = |queue: &str| {
+            // Linux leaves out the number of a ring's only page.
+            let only = number(&format!("{queue}ring-ref")).filter(|_| pages == 1);
+            (0..pages)
+                .map(|page| only.or_else(|| number(&format!("{queue}ring-ref{page}"))))
+                .collect::<Option<Vec<_>>>()
+        };
+        let rings = match number("multi-queue-num-queues").unwrap_or(1) {
+            0 | 1 => vec![ring("")?],
+            queues @ ..=MAX_QUEUES => {
+                (0..queues).map(|queue| ring(&format!("queue-{queue}/"))).collect::<Option<_>>()?
+            }
+            _ => return None,
+        };
+        Some(Self { device, rings, is_32_bit: keys.get("protocol") == Some(&"x86_32-abi") })
+    }
+
+    /// The folder of the disk's back end in sysfs.
+    pub(super) fn back_end(&self, id: u32) -> PathBuf {
+        format!("{BACK_ENDS}/vbd-{id}-{}", self.device).into()
+    }
+}
+
+/// Runs `xenstore-VERB`, and returns its output.
+pub(super) fn xenstore(verb: &str, arguments: &[String]) -> anyhow::Result<String> {
+    let program = format!("xenstore-{verb}");
+    let mut command = Command::new(&program);
+    match child::output(command.args(arguments).stderr(Stdio::inherit()), MAX_LISTING, LIMIT)
+        .context(program.clone())?
+    {
+        Some((status, output)) if status.success() => Ok(String::from_utf8_lossy(&output).into_owned()),
+        Some((status, _)) => bail!("{program}: {status}"),
+        None => bail!("{program}: not done after {} s", LIMIT.as_secs()),
+    }
+}

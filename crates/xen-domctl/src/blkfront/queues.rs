@@ -1,0 +1,34 @@
+//! Gives a guest that resumes as many queues for each disk as it had. A host offers one for each processor of its
+//! domain 0, and the guest takes up to four of them.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+
+use anyhow::{Context, bail};
+use nix::fcntl::{Flock, FlockArg};
+
+use super::frontend::{MAX_QUEUES, xenstore};
+
+/// The most queues that this host's back ends accept.
+const LIMIT: &str = "/sys/module/xen_blkback/parameters/max_queues";
+
+/// The number of queues of each disk, by the disk's number in xenstore.
+pub type Queues = BTreeMap<u32, u32>;
+
+/// Changes what the back ends offer to the domain with this id. It is built, and has not run on this host yet.
+pub fn offer(id: u32, queues: &Queues) -> anyhow::Result<()> {
+    let Some(&most) = queues.values().max() else { return Ok(()) };
+    if most > MAX_QUEUES {
+        bail!("a disk cannot have {most} queues");
+    }
+    // The lock keeps another arrival from lowering the limit that this one has raised.
+    let limit = File::open(LIMIT).context(LIMIT)?;
+    let _limit = Flock::lock(limit, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?;
+    if fs::read_to_string(LIMIT).context(LIMIT)?.trim().parse::<u32>().context(LIMIT)? < most {
+        fs::write(LIMIT, most.to_string()).context(LIMIT)?;
+    }
+    let pairs = queues.iter().flat_map(|(device, count)| {
+        [format!("/local/domain/0/backend/vbd/{id}/{device}/multi-queue-max-queues"), count.to_string()]
+    });
+    xenstore("write", &pairs.collect::<Vec<_>>()).map(drop)
+}

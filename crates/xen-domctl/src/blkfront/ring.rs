@@ -1,0 +1,69 @@
+//! The ring in which a guest's disk requests and their responses travel (Xen `xen/include/public/io/ring.h` and
+//! `blkif.h`). Numbers are little-endian.
+//!
+//! ```text
+//!  0  u32   requests so far
+//!  8  u32   responses so far
+//! 12  u32   the response at which the guest wants an interrupt: the first one that it has not taken, counted from 1
+//! 64        slots; their number is a power of two. A response has its operation at byte 8 of its slot
+//! ```
+
+const HEADER: usize = 64;
+const READ: u8 = 0;
+const WRITE: u8 = 1;
+const DISCARD: u8 = 5;
+
+/// The worst kind of request that a guest has sent and not seen completed. Later kinds are worse.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Pending {
+    /// Nothing, or only reads and discards.
+    Harmless,
+    /// The ring does not show whether a write goes with a flush.
+    Write,
+    /// The guest may take its response while it resumes, and send the write that waits for it to the old ring. An
+    /// unanswered request and a ring that makes no sense count as this kind too.
+    Flush,
+}
+
+/// The pages of one ring.
+#[derive(Debug, Clone, Copy)]
+pub struct Ring<'a> {
+    pub bytes: &'a [u8],
+    pub is_32_bit: bool,
+}
+
+impl Ring<'_> {
+    /// How many requests can be under way.
+    #[must_use]
+    pub fn slots(self) -> usize {
+        (self.bytes.len().saturating_sub(HEADER) / self.slot()).checked_ilog2().map_or(0, |power| 1 << power)
+    }
+
+    /// What the suspended guest takes to be under way.
+    #[must_use]
+    pub fn pending(self) -> Pending {
+        self.untaken().unwrap_or(Pending::Flush)
+    }
+
+    fn untaken(self) -> Option<Pending> {
+        let number = |at: usize| Some(u32::from_le_bytes(*self.bytes.get(at..)?.first_chunk()?));
+        let (requests, responses, taken) = (number(0)?, number(8)?, number(12)?.wrapping_sub(1));
+        let (count, slots) = (responses.wrapping_sub(taken), self.slots());
+        if requests != responses || slots == 0 || count as usize > slots {
+            return None;
+        }
+        let kinds = (0..count).map(|index| {
+            match self.bytes[HEADER + taken.wrapping_add(index) as usize % slots * self.slot() + 8] {
+                READ | DISCARD => Pending::Harmless,
+                WRITE => Pending::Write,
+                _ => Pending::Flush,
+            }
+        });
+        Some(kinds.max().unwrap_or(Pending::Harmless))
+    }
+
+    /// The size of a slot, which is that of a request.
+    fn slot(self) -> usize {
+        if self.is_32_bit { 108 } else { 112 }
+    }
+}

@@ -1,0 +1,163 @@
+//! Decides whether a guest was suspended at a moment from which it can resume on other rings.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use nines_cli::log;
+use nines_sys::gntdev;
+
+use super::frontend::Frontend;
+use super::queues::Queues;
+use super::ring::{Pending, Ring};
+
+/// How often one command suspends a guest before it gives up.
+pub const TRIES: u32 = 8;
+/// Time between two looks at the back ends' counters. The kernel does not report when they change.
+const LOOK: Duration = Duration::from_millis(100);
+/// A write that goes with a flush is sent right behind it. When this many ringfuls of writes have followed the last flush,
+/// the writes under way are plain ones. Without this rule a guest that copies a large file could never move.
+const RINGFULS: u64 = 4;
+
+/// Why the last try has failed.
+pub const MID_FLUSH: &str = "each time it was suspended in the middle of a flush, from which Linux cannot resume safely; try \
+                             again when it writes less";
+
+/// Tells the person that try number `tried` was called off.
+pub fn tell_retry(name: &str, tried: u32) {
+    log(format_args!("{name}: was suspended in the middle of a flush, and runs on; try {} of {TRIES}", tried + 1));
+}
+
+/// Follows the disks of a guest until it is suspended.
+#[derive(Debug)]
+pub struct Watch {
+    id: u32,
+    disks: Vec<Frontend>,
+    /// `None` for a guest without disks.
+    counter: Option<Counter>,
+}
+
+#[derive(Debug)]
+struct Counter {
+    gntdev: File,
+    /// Dropping it ends the thread.
+    stop: Sender<()>,
+    thread: JoinHandle<Vec<Requests>>,
+}
+
+impl Watch {
+    /// Begins to follow the guest with this id, which runs.
+    pub fn begin(id: u32) -> anyhow::Result<Self> {
+        let disks = Frontend::all(id)?;
+        if disks.is_empty() {
+            return Ok(Self { id, disks, counter: None });
+        }
+        let gntdev =
+            File::open(gntdev::DEVICE).with_context(|| format!("{} (modprobe xen-gntdev?)", gntdev::DEVICE))?;
+        let folders: Vec<_> = disks.iter().map(|disk| disk.back_end(id).join("statistics")).collect();
+        let (stop, stopped) = mpsc::channel();
+        let thread = thread::Builder::new().name("requests".into()).spawn(move || {
+            let mut disks = vec![Requests::default(); folders.len()];
+            let mut look = || disks.iter_mut().zip(&folders).for_each(|(disk, folder)| disk.note(counters(folder)));
+            look();
+            while stopped.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout) {
+                look();
+            }
+            look();
+            disks
+        })?;
+        Ok(Self { id, disks, counter: Some(Counter { gntdev, stop, thread }) })
+    }
+
+    pub fn queues(&self) -> Queues {
+        self.disks.iter().filter_map(|disk| Some((disk.device, u32::try_from(disk.rings.len()).ok()?))).collect()
+    }
+
+    /// Whether the suspended guest can resume on other rings. Its disks must be drained.
+    pub fn can_resume(self) -> anyhow::Result<bool> {
+        let Some(Counter { gntdev, stop, thread }) = self.counter else { return Ok(true) };
+        drop(stop);
+        let requests = thread.join().map_err(|_| anyhow!("its requests were not counted"))?;
+        for (disk, requests) in self.disks.iter().zip(requests) {
+            let (mut pending, mut slots) = (Pending::Harmless, 0);
+            for grants in &disk.rings {
+                let mut bytes = Vec::new();
+                for grant in grants {
+                    let page = gntdev::read_page(&gntdev, self.id.try_into()?, *grant);
+                    bytes.extend(page.with_context(|| format!("the ring of its disk {}", disk.device))?);
+                }
+                let ring = Ring { bytes: &bytes, is_32_bit: disk.is_32_bit };
+                (pending, slots) = (pending.max(ring.pending()), slots + ring.slots() as u64);
+            }
+            if !requests.allow(pending, slots) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// How many writes and flushes the back end has taken. Writes are read first, so a flush between the two is not missed.
+fn counters(folder: &Path) -> Option<(u64, u64)> {
+    let read = |name: &str| fs::read_to_string(folder.join(name)).ok()?.trim().parse().ok();
+    Some((read("wr_req")?, read("f_req")?))
+}
+
+/// What a disk's counters have shown.
+#[derive(Debug, Clone, Copy, Default)]
+struct Requests {
+    /// Writes and flushes at the last look.
+    last: Option<(u64, u64)>,
+    /// At least this many writes have followed the last flush.
+    since_flush: u64,
+}
+
+impl Requests {
+    fn note(&mut self, now: Option<(u64, u64)>) {
+        self.since_flush = match self.last.zip(now) {
+            Some((last, now)) if last.1 == now.1 => self.since_flush + now.0.saturating_sub(last.0),
+            _ => 0,
+        };
+        self.last = now;
+    }
+
+    /// Whether the guest can resume with these requests in rings of so many slots.
+    fn allow(self, pending: Pending, slots: u64) -> bool {
+        match pending {
+            Pending::Harmless => true,
+            Pending::Write => self.since_flush >= RINGFULS * slots,
+            Pending::Flush => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn after(looks: &[Option<(u64, u64)>]) -> Requests {
+        let mut requests = Requests::default();
+        looks.iter().for_each(|look| requests.note(*look));
+        requests
+    }
+
+    #[test]
+    fn a_write_is_plain_only_far_behind_the_last_flush() {
+        let allows = |looks: &[Option<(u64, u64)>]| after(looks).allow(Pending::Write, 32);
+        assert!(allows(&[Some((1000, 7)), Some((1100, 7)), Some((1128, 7))]));
+        assert!(!allows(&[Some((1000, 7)), Some((1127, 7))]));
+        // The flush may have come at the end of that interval, or just before the first look.
+        assert!(!allows(&[Some((1000, 7)), Some((5000, 7)), Some((9000, 8))]));
+        assert!(!allows(&[Some((9000, 8))]));
+        assert!(!allows(&[Some((1000, 7)), None, Some((9000, 7))]));
+    }
+
+    #[test]
+    fn a_flush_under_way_is_never_safe_and_an_idle_disk_always() {
+        assert!(!after(&[Some((0, 7)), Some((9000, 7))]).allow(Pending::Flush, 32));
+        assert!(after(&[None]).allow(Pending::Harmless, 32));
+    }
+}
