@@ -3,14 +3,6 @@
 # volumes are only where it runs, and it has lost no record.
 . "$(dirname -- "$0")/lib.sh"
 . "$(dirname -- "$0")/lib-lab.sh"
-# The guest's kernel may fail when it arrives (xen-domctl(8), CAVEATS). If that happens, the test begins again, once.
-again() {
-    [ -e "$tmp/spoiled" ] && [ -z "${second-}" ] || return 0
-    rm -rf "$tmp"
-    trap - INT TERM
-    exec env second=1 "$0"
-}
-cleanup again
 hosts_up 2
 give_programs node1 node2
 domain=web
@@ -22,8 +14,7 @@ clues() {
     done
     # A guest whose kernel fails is gone as well.
     for host in node1 node2; do
-        on "$host" "cat /var/log/xen/console/guest-*.log | grep -m 1 -B 2 -A 30 -E 'BUG:|Oops|general protection|invalid opcode|Kernel panic'" &&
-            : >"$tmp/spoiled"
+        on "$host" "cat /var/log/xen/console/guest-*.log | grep -m 1 -B 2 -A 30 -E 'BUG:|Oops|general protection|invalid opcode|Kernel panic'"
     done
 }
 cleanup clues

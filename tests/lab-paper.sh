@@ -146,9 +146,8 @@ web=blenke-web-00
 types node1 "lvcreate -n ${web}_mirror0 -L 160M vg /dev/md3" created
 types node1 "lvcreate -n ${web}_mirror1 -L 160M vg /dev/etherd/e0.1" created
 types node1 "mdadm --create /dev/md9 --run -l 1 -n 2 -e 1.0 --assume-clean --homehost any -N root /dev/vg/${web}_mirror[01]"
-# The initrd of the lab's guests has no XFS. A journal or a bitmap would bring out the fault of Linux that xen-domctl(8)
-# names under CAVEATS: on an emulated host its moment is long.
-types node1 'mkfs -t ext4 -q -O ^has_journal /dev/md9 && /usr/bin/mount /dev/md9 /mnt'
+# The initrd of the lab's guests has no XFS.
+types node1 'mkfs -t ext4 -q /dev/md9 && /usr/bin/mount /dev/md9 /mnt'
 types node1 'mkdir -p /virgin && /usr/bin/mount /dev/vg/virgin /virgin && cp -a /virgin/. /mnt/'
 types node1 "echo $web >/mnt/etc/hostname; echo $web >/mnt/etc/mailname"
 # Its service writes numbered records. It needs no udev, which would take most of its boot.
@@ -157,7 +156,6 @@ on node1 'cp /usr/sbin/records /mnt/usr/sbin/; sed -i /getty/d /mnt/etc/inittab;
     echo web:2:once:/etc/service >>/mnt/etc/inittab' <<'END'
 #!/bin/sh
 exec >/dev/console
-echo 0 >/sys/block/md0/md/safe_mode_delay
 echo "$(hostname) runs Debian $(cat /etc/debian_version)"
 exec records write /var/records --interval-ms 500
 END
