@@ -47,11 +47,10 @@ equal "copies" "$(on 1 lvs --noheadings --separator , -o name,copy_state,copy_si
   two,old,1970-01-01 00:01:00 UTC,40'
 ctl 1 '{"id":1,"op":"delete","key":"xen/copies/web"}' >"$tmp/out"
 
-# LVM2 does not put its disks into a devices file, so it is said why the group is gone.
+# LVM2 does not put its disks into a devices file, and the group is there all the same.
 mkdir "$LVM_SYSTEM_DIR/devices"
 echo VERSION=1.1.1 >"$LVM_SYSTEM_DIR/devices/system.devices"
-fails 5 on 1 vgs --config devices/use_devicesfile=1 v
-grep -q "lvmdevices --adddev $disk" "$tmp/err" || fail "$(cat "$tmp/err")"
+equal "with a devices file" "$(on 1 vgs --config devices/use_devicesfile=1 --noheadings -o vg_name v)" '  v'
 
 # LVM2 leaves the group alone, so it does not activate the volumes on every host.
 lvm2 lvs >"$tmp/out" 2>"$tmp/err" || :

@@ -77,12 +77,3 @@ pub fn warn_of_sizes(group: &mut Group, pvs: &[Found]) {
         group.warnings.push(format!("WARNING: One or more devices used as PVs in VG {name} have changed sizes."));
     }
 }
-
-/// The warning for a disk that the devices file lacks, if its group is clustered. LVM2 leaves such disks out of the file
-/// by itself, so nobody may have meant to hide it.
-#[must_use]
-pub fn unlisted(pv: &Found) -> Option<String> {
-    let vg = pv.areas.iter().flat_map(|area| &area.text).find(|vg| vg.is_clustered())?;
-    let name = pv.device.name();
-    Some(format!("WARNING: {name} of clustered VG {} is not in the devices file: lvmdevices --adddev {name}", vg.name))
-}

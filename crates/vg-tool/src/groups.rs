@@ -62,8 +62,10 @@ impl World {
         for device in devices.iter_mut().filter(|device| device.part_of.is_none()) {
             let content = texts.scan(device);
             let pv = if let Ok(Content::PhysicalVolume(pv)) = &content { Some(pv) } else { None };
-            if !filter.lists(device, pv.map(|pv| pv.label.id)) {
-                warnings.extend(pv.and_then(|pv| claims::unlisted(pv)));
+            // LVM2 leaves the disks of clustered groups out of its devices file, so nobody has meant to hide them.
+            let is_pooled =
+                pv.is_some_and(|pv| pv.areas.iter().flat_map(|area| &area.text).any(|vg| vg.is_clustered()));
+            if !is_pooled && !filter.lists(device, pv.map(|pv| pv.label.id)) {
                 device.part_of = Some(Whole::Unlisted);
                 continue;
             }
