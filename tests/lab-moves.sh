@@ -51,7 +51,7 @@ holds_a_write() {
     in_guest 'killall -STOP records; sync'
     on "$here" "place=\$(dmsetup table vg-m0 | cut -d ' ' -f 4,5)
         $(delay 600000)
-        timeout 60 sh -c 'until grep -q \"[1-9]\" /sys/block/\$0/inflight; do usleep 200000; done' \"\$(dmsetup info -co blkdevname --noheadings vg-m0)\" || exit
+        timeout 60 sh -c 'until dmsetup status vg-m0 | grep -q \"delay 0 [1-9]\"; do sleep 1; done' || exit
         $1 &
         until xl list web | grep -q -e ' ---ss- ' -e ' --p--- '; do kill -0 \$! || exit; sleep 1; done
         $(delay 0)
