@@ -121,10 +121,9 @@ fails 1 at a xen-domctl create --kept y
 says 'y: needs 5041 MiB, and [0-9]* MiB are free on this host'
 
 echo 'nor when somebody interrupts its start'
-sed -i 's/5000/64/' "$tmp/y.cfg"
-at a xen-domctl enroll --best-effort "$tmp/y.cfg"
+# Only this command finds enough memory, so no keeper starts the domain first.
 : >"$tmp/a/xl/hold-create"
-start create.log at a sh -c "echo \$\$ >'$tmp/create.pid'; exec xen-domctl create --kept y"
+start create.log at a env XL_MEMORY=9000 sh -c "echo \$\$ >'$tmp/create.pid'; exec xen-domctl create --kept y"
 creating=$pid
 wait_for 10 test -e "$tmp/a/xl/at-create"
 kill -INT "$(cat "$tmp/create.pid")"
