@@ -50,7 +50,7 @@ ctl 1 '{"id":1,"op":"delete","key":"xen/copies/web"}' >"$tmp/out"
 # LVM2 does not put its disks into a devices file, and the group is there all the same.
 mkdir "$LVM_SYSTEM_DIR/devices"
 echo VERSION=1.1.1 >"$LVM_SYSTEM_DIR/devices/system.devices"
-equal "with a devices file" "$(on 1 vgs --config devices/use_devicesfile=1 --noheadings -o vg_name v)" '  v'
+equal "with a devices file" "$(on 1 vgs --config devices/use_devicesfile=1 --noheadings -o vg_name v | tr -d ' ')" v
 
 # LVM2 leaves the group alone, so it does not activate the volumes on every host.
 lvm2 lvs >"$tmp/out" 2>"$tmp/err" || :
