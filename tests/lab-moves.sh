@@ -2,6 +2,7 @@
 # A stock Linux guest, with a journal and md's defaults, survives its moves: tests/lab-moves.sh [CASE...]
 #
 # Without arguments all cases run. MOVES is the number of moves in the case `many'.
+# shellcheck disable=SC2119 # runs_on is called without a limit
 . "$(dirname -- "$0")/lib.sh"
 . "$(dirname -- "$0")/lib-lab.sh"
 . "$(dirname -- "$0")/lib-failures.sh"
