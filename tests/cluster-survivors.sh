@@ -51,7 +51,9 @@ join 2
 # Meanwhile this host is a member that says what it waits for.
 stat 2 >"$tmp/out" 2>&1 && fail 'all is well although a program acts on a lost lock'
 grep -q "still uses locks of a former run" "$tmp/out" || fail "$(cat "$tmp/out")"
-grep -q "# kill -KILL .*$still" "$tmp/out" || fail "$(cat "$tmp/out")"
+# The daemon knows the process after its first look at all of them.
+is_named() { stat 2 | grep "# kill -KILL .*$still"; }
+wait_for 10 is_named
 clvm-lock list --socket "$tmp/1.sock" | grep -q "which outlived cluster-join" || fail "$(clvm-lock list --socket "$tmp/1.sock")"
 next 'a client that stood still'
 
