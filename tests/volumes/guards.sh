@@ -13,13 +13,16 @@ done
 refused 'test mode' lvchange -t --gate v/x
 equal 'after test mode' "$(devices) $(got x) $(blockdev --getsize64 /dev/v/x)" "v-x kept $((8 << 20))"
 
-# What a removed snapshot leaves is no reason for a question. What another program has left is one.
+# What a removed snapshot or a rare program leaves is no reason for a question. A common file system is one.
 vg-tool lvcreate -q -s -n s -L 4M v/x
 vg-tool lvremove -q -y v/s
 vg-tool lvcreate -q -n y -L 4M v </dev/null
 printf 'bluestore block device' | dd of=/dev/v/y conv=fsync status=none
 vg-tool lvremove -q -y v/y
-refused 'ceph_bluestore signature detected' lvcreate -n y -L 4M v
+vg-tool lvcreate -q -n y -L 4M v </dev/null
+printf XFSB | dd of=/dev/v/y conv=fsync status=none
+vg-tool lvremove -q -y v/y
+refused 'xfs signature detected' lvcreate -n y -L 4M v
 vg-tool lvcreate -q -n y -L 4M --config allocation/wipe_signatures_when_zeroing_new_lvs=0 v </dev/null
 vg-tool lvremove -q -y v
 vg-tool lvcreate -q -k y -L 4M v 2>/dev/null

@@ -5,7 +5,7 @@ use lvm2_format::label::{EXTENSION_VERSION, Extension, SECTORS};
 use lvm2_format::mda::Header;
 use lvm2_format::{Id, Label, Region, SECTOR, Vg};
 
-use crate::active::wipe_signatures;
+use crate::active::{Search, wipe_signatures};
 use crate::dev::{self, Device, Disk, sectors};
 use crate::groups::World;
 use crate::host::Host;
@@ -128,7 +128,7 @@ impl Layout {
         session.filter.check_stays_listed(device, id)?;
         let label = self.label(id, disk.size(), &name)?;
         if !session.is_test {
-            wipe_signatures(&device.path, &name, session.options.has("yes"), session.say)?;
+            wipe_signatures(&device.path, &name, Search::All, session.options.has("yes"), session.say)?;
             self.write(&disk, &label, &name)?;
         }
         session.say.result(format_args!("Physical volume \"{name}\" successfully created."));

@@ -3,7 +3,7 @@
 use lvm2_edit::VolumeProperty;
 use lvm2_format::{Lv, Vg};
 
-use super::{Activation, clear_start, wipe_signatures};
+use super::{Activation, Search, clear_start, wipe_signatures};
 use crate::conf::Conf;
 use crate::limits;
 use crate::lock::LvMode;
@@ -57,7 +57,7 @@ impl FirstActivation {
             activation.on(&writeable, self.mode)?;
             if self.wipe {
                 let name = format!("logical volume {}/{}", vg.name, lv.name);
-                wipe_signatures(&path, &name, self.yes, say)?;
+                wipe_signatures(&path, &name, Search::Common, self.yes, say)?;
             }
             if self.zero {
                 clear_start(&path)?;

@@ -39,7 +39,7 @@ pub use snapshot::{TRANSIENT, has_expired, is_merging};
 pub use stack::mappable;
 pub use table::targets;
 pub use thin::TPOOL;
-pub use wipe::{clear_on_disk, clear_start, read_start_on_disk, wipe_signatures};
+pub use wipe::{Search, clear_on_disk, clear_start, read_start_on_disk, wipe_signatures};
 
 use std::collections::HashMap;
 use std::io;

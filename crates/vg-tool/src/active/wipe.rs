@@ -6,10 +6,20 @@ use std::path::Path;
 use lvm2_format::{Lv, Segment, Vg};
 
 use super::signature::{REACH, at_end, find};
-use crate::dev::{Device, Disk, foreign};
+use crate::dev::foreign::{self, Mark};
+use crate::dev::{Device, Disk};
 use crate::groups::World;
 use crate::say::{Say, ask};
 use crate::stop::{Context, Result, Stop};
+
+/// Which signatures stop a command with a question.
+#[derive(Debug, Clone, Copy)]
+pub enum Search {
+    /// For a new volume. Its extents were free, and a removed volume leaves much that looks like a signature.
+    Common,
+    /// For a disk, which may have somebody's data.
+    All,
+}
 
 /// Writes zeros to the first 4 KiB.
 ///
@@ -96,7 +106,7 @@ fn place<'a>(world: &'a World, vg: &Vg, lv: &Lv, segment: &Segment) -> Result<(&
 ///
 /// # Errors
 /// The answer was no, or the device cannot be written.
-pub fn wipe_signatures(path: &Path, what: &str, yes: bool, say: Say) -> Result<()> {
+pub fn wipe_signatures(path: &Path, what: &str, search: Search, yes: bool, say: Say) -> Result<()> {
     let disk = Disk::open(path, true, false).at(path.display())?;
     let name = path.display();
     let mut left = 0;
@@ -106,7 +116,13 @@ pub fn wipe_signatures(path: &Path, what: &str, yes: bool, say: Say) -> Result<(
             there.push(last);
         }
     }
-    for found in foreign::with_others(path, there.iter().map(|it| (it.name, it.offset, it.magic.len())))? {
+    let common =
+        there.iter().map(|it| Mark { name: it.name.into(), offset: it.offset, length: it.magic.len() }).collect();
+    let marks = match search {
+        Search::Common => common,
+        Search::All => foreign::with_others(path, common)?,
+    };
+    for found in marks {
         let text = format!("{} signature detected on {name} at offset {}", found.name, found.offset);
         if !yes && !ask(format_args!("WARNING: {text}. Wipe it?")) {
             crate::say::error(format_args!("Aborted wiping of {}.", found.name));

@@ -46,13 +46,12 @@ pub struct Mark {
     pub length: usize,
 }
 
-/// The signatures `known`, each a name, an offset and a length, and then the others that wipefs finds on a disk: those
+/// The signatures `marks`, and then the others that wipefs finds on a disk: those
 /// of DRBD, ZFS, Ceph and many more. LVM2 asks the same library. On a host without wipefs there are no others.
 ///
 /// # Errors
 /// wipefs fails, so the disk may have a signature.
-pub fn with_others<'a>(path: &Path, known: impl Iterator<Item = (&'a str, u64, usize)>) -> Result<Vec<Mark>> {
-    let mut marks: Vec<Mark> = known.map(|(name, offset, length)| Mark { name: name.into(), offset, length }).collect();
+pub fn with_others(path: &Path, mut marks: Vec<Mark>) -> Result<Vec<Mark>> {
     let mut command = Command::new("wipefs");
     command.args(["--no-act", "--parsable", "--noheadings", "--output", "OFFSET,LENGTH,TYPE"]).arg(path);
     let failed =
@@ -66,7 +65,7 @@ pub fn with_others<'a>(path: &Path, known: impl Iterator<Item = (&'a str, u64, u
     };
     for line in String::from_utf8_lossy(&output).lines() {
         let mark = parse(line).ok_or_else(|| failed(format!("it prints '{line}'")))?;
-        // Every removed snapshot leaves the header of its store. LVM2 does not ask about that either.
+        // LVM2 does not ask about the header of a snapshot's store either.
         let is_known = |known: &Mark| known.offset < mark.end() && mark.offset < known.end();
         if mark.name != "DM_snapshot_cow" && !marks.iter().any(is_known) {
             marks.push(mark);
