@@ -143,8 +143,8 @@ types node1 'lvremove -y vg/myclonedisk1'
 
 step 11a to 11c: a domain on a mirror
 web=blenke-web-00
-types node1 "lvcreate -n ${web}_mirror0 -L 160M vg /dev/md3" created
-types node1 "lvcreate -n ${web}_mirror1 -L 160M vg /dev/etherd/e0.1" created
+types node1 "lvcreate -n ${web}_mirror0 -L 180M vg /dev/md3" created
+types node1 "lvcreate -n ${web}_mirror1 -L 180M vg /dev/etherd/e0.1" created
 types node1 "mdadm --create /dev/md9 --run -l 1 -n 2 -e 1.0 --assume-clean --homehost any -N root /dev/vg/${web}_mirror[01]"
 # The initrd of the lab's guests has no XFS.
 types node1 'mkfs -t ext4 -q /dev/md9 && /usr/bin/mount /dev/md9 /mnt'
