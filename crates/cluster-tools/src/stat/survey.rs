@@ -23,7 +23,7 @@ pub struct Survey {
     pub copies: BTreeMap<String, Vec<copies::Copy>>,
     /// For each domain, the members of its mirrors that it has started without: see [`copies::Record::absent`].
     pub absent: BTreeMap<String, BTreeMap<String, u32>>,
-    /// Notes about addresses that have another disk than the one that belongs there.
+    /// Notes about addresses that have the wrong disk.
     pub wrong_disks: Vec<Note>,
     /// The last records of the audit log, the newest first.
     pub log: Vec<AuditRecord>,

@@ -1,4 +1,4 @@
-//! Notes about AoE addresses at which another disk is than the one that belongs there.
+//! Notes about AoE addresses that have the wrong disk.
 
 use copies::wrong_disks::{PREFIX, WrongDisk};
 use nines_proto::ctl::{KeyEntry, MemberState, Note, NoteKind, Status};

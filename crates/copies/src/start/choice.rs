@@ -128,8 +128,7 @@ impl<'a> Array<'a> {
         self.members().max_by_key(|(_, member)| (!member.is_unfinished(), events(member), member.last_update()))
     }
 
-    /// Whether md takes this copy for one that its bitmap can bring up to date, although one of the two was changed
-    /// behind its back.
+    /// Whether md would resync this copy by its bitmap alone, although the copy or its source was changed outside md.
     fn differs_unknown_to_md(&self, volume: &Volume, source: &Superblock) -> bool {
         let is_paired = |own: &&Superblock| source.counts(own) && own.counts(source) && !own.is_unfinished();
         let Some(own) = member(volume).filter(is_paired) else { return false };

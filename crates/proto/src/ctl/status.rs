@@ -87,7 +87,7 @@ pub enum NoteKind {
     Disk,
     /// A domain that does not run although it should, or whose data has an old copy; a host that takes no domains.
     Domain,
-    /// An AoE address has another disk than the one that belongs there.
+    /// An AoE address has the wrong disk.
     WrongDisk,
     /// A kind that this version does not know.
     #[default]

@@ -132,7 +132,7 @@ impl Alone {
             {
                 let spare = Superblock::spare(&extents, copies::Medium::size(&extents));
                 if let Err(cause) = spare.and_then(|spare| spare.map_or(Ok(()), |spare| extents.write(&spare))) {
-                    session.say.warning(format_args!("{} keeps its superblock for now: {cause}", other.volume));
+                    session.say.warning(format_args!("{} is recorded as old, but could not be made a spare: {cause}", other.volume));
                 }
             }
         }
