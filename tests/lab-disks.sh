@@ -82,6 +82,13 @@ before=$(sums a b)
 # shellcheck disable=SC2086 # a list of names
 begins held $all
 for device in linear-path unnoted-path striped-path bare pool_tmeta-path; do is_closed $device; done
+# The keeper's own reads wait below the pool and the snapshot, and do not keep it from ending.
+for signal in TERM KILL; do
+    await node1 30 'readlink /proc/$(cat /run/vg-keeper.pid)/fd/* | grep -q /dev/dm-'
+    on node1 "kill -$signal \$(cat /run/vg-keeper.pid)"
+    await node1 10 'flock -n /run/vg-keeper.lock true && ! test -e /proc/$(cat /run/vg-keeper.pid)'
+    daemon node1 vg-keeper vg-keeper
+done
 # Earlier versions have saved their tables without such notes.
 on node1 'for lv in unnoted striped; do rm /run/lvm/mapped/$(dmsetup info -c --noheadings -o uuid vg-$lv-path); done'
 serves b a

@@ -67,7 +67,7 @@ fn compare(source: &Path, copy: &Path, was_whole: bool, place: &Weak<AtomicBool>
     while place.strong_count() > 0 {
         let began = Instant::now();
         // The devices are opened for each step, because lvchange needs them to be closed in between.
-        let open = |path| Disk::open(path, false, false);
+        let open = Disk::open_killable;
         match open(source)
             .and_then(|source| comparison.step(&source, &open(copy)?, was_whole.then(|| started.elapsed())))
         {

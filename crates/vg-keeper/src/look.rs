@@ -1,4 +1,5 @@
 //! Reads the superblocks of copies, each in a thread of its own: a silent disk answers only when the driver gives it up.
+//! A read through a pool or a snapshot even waits at the gate below it, which only the next vg-keeper may open.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -48,7 +49,7 @@ fn look(path: &Path, place: &Weak<Latest>) {
     let mut blank = 0;
     loop {
         // The device is opened for each look, because lvchange needs it to be closed in between.
-        let read = Disk::open(path, false, false).and_then(|disk| Superblock::of(&disk));
+        let read = Disk::open_killable(path).and_then(|disk| Superblock::of(&disk));
         let Some(latest) = place.upgrade() else { return };
         blank = if matches!(read, Ok(None)) { BLANK.min(blank + 1) } else { 0 };
         let found = read.ok().filter(|found| found.is_some() || blank == BLANK);

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use nix::fcntl::OFlag;
 
-use super::{Aligned, PAGE, logical_block_size, size};
+use super::{Aligned, PAGE, killable, logical_block_size, size};
 
 /// An open block device, or a file that stands for one in a test.
 #[derive(Debug)]
@@ -17,6 +17,7 @@ pub struct Disk {
     size: u64,
     /// The size of the device's blocks, in bytes.
     block: u64,
+    is_killable: bool,
 }
 
 impl Disk {
@@ -29,7 +30,15 @@ impl Disk {
         }
         let file = File::options().read(true).write(write).custom_flags(flags.bits()).open(path)?;
         let block = logical_block_size(&file).map_or(512, u64::from).clamp(512, PAGE as u64);
-        Ok(Self { size: size(&file)?, file, block })
+        Ok(Self { size: size(&file)?, file, block, is_killable: false })
+    }
+
+    /// Opens a device for reads that may wait for ever. The process can end while they do.
+    ///
+    /// # Errors
+    /// As open(2).
+    pub fn open_killable(path: &Path) -> io::Result<Self> {
+        Ok(Self { is_killable: true, ..Self::open(path, false, false)? })
     }
 
     /// The size in bytes.
@@ -58,8 +67,9 @@ impl Disk {
         let length = usize::try_from(end - start).map_err(io::Error::other)?;
         let mut memory = Aligned::new(0, length);
         let mut filled = 0;
+        let read_at = if self.is_killable { killable::read_at } else { File::read_at };
         while filled < length {
-            match self.file.read_at(&mut memory[filled..], start + filled as u64) {
+            match read_at(&self.file, &mut memory[filled..], start + filled as u64) {
                 Ok(0) => break,
                 Ok(read) => filled += read,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -114,5 +124,9 @@ mod tests {
         assert_eq!(disk.read(4095, 2).unwrap(), [7, 9]);
         assert_eq!(disk.read(8190, 100).unwrap(), [7, 7]);
         assert!(disk.write(8191, b"xy").is_err());
+        let killable = Disk::open_killable(file.path()).unwrap();
+        for (offset, length) in [(512, 6), (0, 8192), (4095, 2), (8190, 100)] {
+            assert_eq!(killable.read(offset, length).unwrap(), disk.read(offset, length).unwrap());
+        }
     }
 }

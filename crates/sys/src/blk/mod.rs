@@ -1,6 +1,7 @@
 //! Block devices and files: their size, their block sizes, and direct I/O.
 
 mod disk;
+mod killable;
 
 pub use disk::Disk;
 

@@ -73,7 +73,7 @@ impl Reads {
 
 fn read(path: &Path, with_group: bool) -> Option<Reading> {
     let began = Instant::now();
-    let disk = Disk::open(path, false, false).ok()?;
+    let disk = Disk::open_killable(path).ok()?;
     // The driver has found a disk before it knows its size.
     let start = disk.read(0, START).ok().filter(|start| !start.is_empty())?;
     let group = with_group.then(|| group(&disk, &Label::find(&start).ok()?));

@@ -1,0 +1,49 @@
+//! Reads that do not keep the process alive. A thread that waits in pread(2) for a block device cannot be killed, so its
+//! process keeps its locks, and init does not see it end. A read in an io_uring is simply left behind.
+
+use std::cell::RefCell;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileExt;
+
+use io_uring::types::Fd;
+use io_uring::{IoUring, opcode};
+
+/// A ring for one read at a time, and the memory that the kernel reads into.
+struct Ring {
+    ring: IoUring,
+    memory: super::Aligned,
+}
+
+thread_local! {
+    static RING: RefCell<Option<Ring>> = const { RefCell::new(None) };
+}
+
+/// As pread(2), which it falls back to if the kernel offers no io_uring.
+pub fn read_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+    let new = || IoUring::new(1).ok().map(|ring| Ring { ring, memory: super::Aligned::new(0, 0) });
+    let Some(Ring { mut ring, mut memory }) = RING.take().or_else(new) else { return file.read_at(buffer, offset) };
+    if memory.len() < buffer.len() {
+        memory = super::Aligned::new(0, buffer.len());
+    }
+    let length = u32::try_from(buffer.len()).map_err(io::Error::other)?;
+    let entry = opcode::Read::new(Fd(file.as_raw_fd()), memory.as_mut_ptr(), length).offset(offset).build();
+    // SAFETY: `memory` has room for `length` bytes. Below it is either kept until the read has ended, or never freed.
+    unsafe { ring.submission().push(&entry) }.map_err(io::Error::other)?;
+    let result = loop {
+        if let Some(done) = ring.completion().next() {
+            break done.result();
+        }
+        if let Err(error) = ring.submit_and_wait(1)
+            && error.kind() != io::ErrorKind::Interrupted
+        {
+            std::mem::forget(memory);
+            return Err(error);
+        }
+    };
+    let read = usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result))?;
+    buffer[..read].copy_from_slice(&memory[..read]);
+    RING.set(Some(Ring { ring, memory }));
+    Ok(read)
+}
