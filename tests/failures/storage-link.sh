@@ -9,11 +9,7 @@ runs_on
 "$LAB" kill "$here"
 stays_off
 given_up=$(($(reports) + 1))
-if is_raid; then
-    await "$other" 30 "vg-tool lvchange -aey --accept-stale '$here burnt' vg/root"
-else
-    await "$other" 30 "xen-domctl create web --accept-stale '$here burnt'"
-fi
+await "$other" 30 "xen-domctl create web --accept-stale '$here burnt'"
 comes_back "$other"
 ask xen-domctl copies | grep -q "$here burnt" || fail 'the reason is not recorded'
 "$LAB" join "$here" eth1

@@ -223,7 +223,8 @@ impl Started<'_> {
         if copies.is_some() {
             mirror::remove_closed_gates(&context.vg_tool, &volumes)?;
         }
-        self.activate(context, &volumes, &surveyed, copies.is_some(), &mut missing)?;
+        let record = copies.as_ref().map(|entry| &entry.record);
+        self.activate(context, (&volumes, &surveyed), record, losses.accept_stale.as_deref(), &mut missing)?;
         let present: Vec<_> = volumes.into_iter().filter(|used| !missing.contains_key(&used.id)).collect();
         context.vg_tool.check_active(&present)?;
         wait_for_late_writes(&present)?;
@@ -249,14 +250,14 @@ impl Started<'_> {
         })
     }
 
-    /// Activates the volumes that are not `missing`. If the domain's copies are kept, a volume that may be one of them is
-    /// added to `missing` when it cannot be used, with the reason.
+    /// Activates the volumes that are not `missing`. If the domain has a `record` of copies, a volume that may be one of
+    /// them is added to `missing` when it cannot be used, with the reason. `stale` is a person's reason to use an old leg.
     fn activate(
         &mut self,
         context: &Context,
-        volumes: &[Use],
-        surveyed: &[Surveyed],
-        keeps_copies: bool,
+        (volumes, surveyed): (&[Use], &[Surveyed]),
+        record: Option<&copies::Record>,
+        stale: Option<&str>,
         missing: &mut HashMap<String, String>,
     ) -> anyhow::Result<()> {
         // Shared volumes are used even if their host has not denied a fenced one.
@@ -265,7 +266,7 @@ impl Started<'_> {
             let Some(Surveyed { on, .. }) = surveyed.iter().find(|surveyed| surveyed.on.id == used.id) else {
                 continue;
             };
-            let may_be_copy = keeps_copies && used.access == Access::Write && on.clustered;
+            let may_be_copy = record.is_some() && used.access == Access::Write && on.clustered;
             if may_be_copy && on.lacks_disk && !on.active {
                 missing.insert(used.id.clone(), "one of its disks is missing on this host".to_owned());
             }
@@ -280,7 +281,14 @@ impl Started<'_> {
             if !self.active.contains(used) {
                 self.active.push(used.clone());
             }
-            match context.vg_tool.set(used, Active::Exclusive, Some(context.signals.as_fd())) {
+            let stop = Some(context.signals.as_fd());
+            let is_half = record.is_some_and(|record| record.copy(&used.id).is_some());
+            if let Some(reason) = stale.filter(|_| on.mirrored && used.access == Access::Write && !is_half) {
+                // The guest has no other copy of this volume, so the reason is no leave to start without it.
+                context.vg_tool.accept_stale(used, reason, stop)?;
+                continue;
+            }
+            match context.vg_tool.set(used, Active::Exclusive, stop) {
                 // If the volume is one of several copies, the domain may start from another one.
                 Err(error) if may_be_copy && error.downcast_ref::<CalledOff>().is_none() => {
                     missing.insert(used.id.clone(), format!("it cannot be activated on this host ({error:#})"));

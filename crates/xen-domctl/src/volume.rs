@@ -169,6 +169,12 @@ impl VgTool {
         self.program.run(&["lvchange", used.option(active), &name], LIMIT, stop).map(drop).context(name)
     }
 
+    /// Activates a volume that the host mirrors, with an old leg if no current one is in reach.
+    pub fn accept_stale(&self, used: &Use, reason: &str, stop: Option<BorrowedFd<'_>>) -> anyhow::Result<()> {
+        let name = used.volume.to_string();
+        self.program.run(&["lvchange", "-aey", "--accept-stale", reason, &name], LIMIT, stop).map(drop).context(name)
+    }
+
     /// Puts a gate in front of each of these active volumes: requests that fail wait there for vg-keeper.
     pub fn gate(&self, volumes: &[String]) -> anyhow::Result<()> {
         if volumes.is_empty() {
