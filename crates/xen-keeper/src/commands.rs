@@ -67,8 +67,11 @@ impl Domctl {
     }
 }
 
+/// What xl and vg-tool print in front of the cause of a failure.
+const CAUSES: [&str; 2] = ["libxl: error: ", "Refusing activation of "];
+
 /// Runs `xen-domctl` to its end, and logs what it writes. The reason for a failure is in its last line. If xl
-/// could not build the domain, that line has only xl's exit status, and xl's first error has the cause.
+/// or vg-tool has failed, that line has only an exit status, and the program's first error has the cause.
 fn run(mut command: Command) -> Outcome {
     let mut group = match Group::start(command.stdout(Stdio::null()).stderr(Stdio::piped())) {
         Ok(group) => group,
@@ -80,7 +83,7 @@ fn run(mut command: Command) -> Outcome {
             log(format_args!("{line}"));
             line.strip_prefix("xen-domctl: ").unwrap_or(line).clone_into(&mut why);
             if cause.is_none() {
-                cause = why.split_once("libxl: error: ").map(|(_, cause)| format!(": {cause}"));
+                cause = CAUSES.iter().find_map(|mark| why.split_once(mark)).map(|(_, cause)| format!(": {cause}"));
             }
         });
     }
@@ -89,7 +92,7 @@ fn run(mut command: Command) -> Outcome {
         Ok(status) if status.code() == Some(NOT_BUILT.into()) => Outcome::Failed(why + &cause.unwrap_or_default()),
         // Something that the start needs is missing, such as a disk or the majority. The domain is not to blame.
         Ok(status) if why.is_empty() => Outcome::Refused(status.to_string()),
-        Ok(_) => Outcome::Refused(why),
+        Ok(_) => Outcome::Refused(why + &cause.unwrap_or_default()),
         Err(error) => Outcome::Refused(error.to_string()),
     }
 }
@@ -115,6 +118,11 @@ mod tests {
         assert_eq!(
             sh(&format!("{xl} echo web: xl create >&2; exit 3")),
             Outcome::Failed("web: xl create: no kernel".into())
+        );
+        let vg_tool = "echo xen-domctl: vg-tool: Refusing activation of vg/a: its newest copy is away >&2;";
+        assert_eq!(
+            sh(&format!("{vg_tool} echo web: not started >&2; exit 1")),
+            Outcome::Refused("web: not started: vg/a: its newest copy is away".into())
         );
         assert_eq!(sh("kill -9 $$"), Outcome::Refused("signal: 9 (SIGKILL)".into()));
     }
