@@ -25,10 +25,10 @@ pub fn starts_by_itself(conf: &Conf, vg: &Vg, lv: &Lv) -> bool {
         && listed(conf, "auto_activation_volume_list", vg, lv).unwrap_or(true)
 }
 
-/// Whether this host activates the volume read-only, whatever its metadata says.
+/// Whether this host activates the volume read-only: its metadata says so, or lvm.conf.
 #[must_use]
 pub fn is_read_only(conf: &Conf, vg: &Vg, lv: &Lv) -> bool {
-    listed(conf, "read_only_volume_list", vg, lv).unwrap_or(false)
+    !lv.is_writeable() || !vg.is_writeable() || listed(conf, "read_only_volume_list", vg, lv).unwrap_or(false)
 }
 
 /// Checks that a mirrored volume has all its disks, if lvm.conf asks for that.

@@ -260,7 +260,7 @@ impl<'a> Activation<'a> {
         let (vg, lv) = (&self.group.vg, layer.lv);
         let extents =
             if layer.table == Table::Extents { targets(self.world, self.group, lv, flush::sink)? } else { Vec::new() };
-        let as_volume = || !lv.is_writeable() || !vg.is_writeable() || limits::is_read_only(self.conf, vg, lv);
+        let as_volume = || limits::is_read_only(self.conf, vg, lv);
         let pvs = lvm2_edit::disks(vg, lv).into_iter().filter(|_| !extents.is_empty());
         let found = pvs.filter_map(|pv| Some(&self.world.pvs[self.group.devices[pv]?]));
         let disks = found.filter_map(|pv| Some((pv.device.sysfs.file_name()?.to_str()?.into(), pv.identity))).collect();

@@ -9,6 +9,8 @@ use nines_sys::blk;
 
 use super::extents::Extents;
 use super::{Half, volume_of};
+use crate::active::dm_uuid;
+use crate::limits;
 use crate::lock::LvMode;
 use crate::opened::Opened;
 use crate::session::Session;
@@ -33,7 +35,7 @@ pub fn activate(
     let was_active = session.is_active(vg, origin)?.is_some();
     if origin.id == lv.id && !lv.is_pool() && std::env::var_os(copies::FOR_DOMAIN).is_some() {
         on(opened)?;
-        return if was_active { set_read_only(session, vg, lv, false) } else { Ok(()) };
+        return if was_active { unguard(session, vg, lv) } else { Ok(()) };
     }
     let half = if was_active { None } else { Half::of(cluster, vg, origin)? };
     let Some(half) = half else { return on(opened) };
@@ -50,6 +52,18 @@ pub fn activate(
         }
     }
     Ok(())
+}
+
+/// Lets an active volume take writes again. The kernel reports a guarded device as read-only, so a table that it has got
+/// meanwhile is read-only too.
+fn unguard(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
+    set_read_only(session, vg, lv, false)?;
+    if session.is_active(vg, lv)?.is_none_or(|info| !info.read_only) || limits::is_read_only(&session.conf, vg, lv) {
+        return Ok(());
+    }
+    let (mapper, uuid) = (session.need_mapper()?, dm_uuid(vg, lv));
+    let loaded = mapper.table(&uuid).and_then(|table| mapper.load(&uuid, &table, false));
+    loaded.and_then(|()| mapper.resume(&uuid, true)).map(drop).at(format_args!("{}/{}", vg.name, lv.name))
 }
 
 fn set_read_only(session: &Session, vg: &Vg, lv: &Lv, is_read_only: bool) -> Result<()> {
@@ -100,7 +114,7 @@ impl Alone {
             return Ok(());
         }
         alone.record(session, opened, &format!("{} was opened for writing: {reason}", alone.0.name))?;
-        set_read_only(session, &vg, lv, false)
+        unguard(session, &vg, lv)
     }
 
     fn of(opened: &mut Opened, lv: &Lv) -> Result<Option<Self>> {
@@ -132,7 +146,10 @@ impl Alone {
             {
                 let spare = Superblock::spare(&extents, copies::Medium::size(&extents));
                 if let Err(cause) = spare.and_then(|spare| spare.map_or(Ok(()), |spare| extents.write(&spare))) {
-                    session.say.warning(format_args!("{} is recorded as old, but could not be made a spare: {cause}", other.volume));
+                    session.say.warning(format_args!(
+                        "{} is recorded as old, but could not be made a spare: {cause}",
+                        other.volume
+                    ));
                 }
             }
         }
