@@ -65,6 +65,8 @@ are_equal web
 has_noted web second
 
 echo 'a person restores a half'
+# The snapshot gives the guarded device a new table.
+on node1 "vg-tool lvchange -aey $m1 && vg-tool lvcreate -s -L 4M -n then $m1 && vg-tool lvremove -y vg/then"
 on node1 "vg-tool lvchange -aey --accept-stale restore $m1 && dd if=/run/half of=/dev/$m1 bs=1M oflag=direct"
 equal 'current copies' "$(copies node2 web)" "$m1 "
 on node1 "vg-tool lvchange -an $m1"
@@ -89,7 +91,16 @@ equal 'current copies after a test' "$(copies node1 web)" "$m0 $m1 "
 on node1 "vg-tool lvremove $m1 && xen-domctl create web"
 stat_says 'its volume was removed'
 notes web third
-on node1 "xen-domctl shutdown web && vg-tool lvcreate -y -n web_mirror1 -L 12M vg /dev/etherd/e0.1 && xen-domctl create web"
+on node1 'xen-domctl enroll --best-effort web && xen-domctl unenroll web'
+# is_backed_up: the backup has one volume, for both halves.
+is_backed_up() {
+    equal 'the volumes of a backup' "$(on node1 'domu-backup web /run/backup && sed -n "2{p;q}" /run/backup' | jq -c '[.volumes[].copies]')" \
+        "[[\"$m0\",\"$m1\"]]"
+}
+is_backed_up
+on node1 "xen-domctl shutdown web && vg-tool lvcreate -y -n web_mirror1 -L 12M vg /dev/etherd/e0.1 && vg-tool lvchange -an $m1"
+is_backed_up
+on node1 'xen-domctl create web'
 is_whole web
 are_equal web
 has_noted web third

@@ -25,6 +25,12 @@ def with_disks($more; $volumes):
         ("disk += [ \($disk | tojson) ]\n") as $line
         | if ($line | volumes_of($volumes)) - volumes_of($volumes) == [] then . else rtrimstr("\n") + "\n" + $line end);
 
+# Stand-ins for the old copies whose volumes were removed, so that a restore makes the whole mirror.
+def removed_halves($record):
+    map(.lv_full_name) as $names
+    | [$record[] | select((.current | not) and (.volume | IN($names[]) | not))
+       | {lv_full_name: .volume, lv_uuid: .id, lv_attr: "-wi-----p-", segtype: "linear", devices: "", lv_tags: ""}];
+
 def is_readable: .lv_attr[8:9] != "p" or .segtype == "raid1";
 
 # The copies of a mirror, or one volume. The one to read comes first: a current one, on this host if possible.
@@ -40,13 +46,15 @@ def plan($name; $targets; $given; $found; $note):
       elif $domain.offered_to or ($domain.running and $domain.state == null) then "moves or reboots: try again" | refuse
       else . end
     | (key("xen/copies/" + $name).copies // []) as $record
-    | volumes as $volumes
+    | (volumes | . + removed_halves($record)) as $volumes
     | (first($given, key("xen/domain/" + $name).file, $found, $note | select(. != null and . != ""))
        // ("no such domain: name its file with --file" | refuse)
        | if $domain.running then with_disks(($note | disks) + ($record | map(.disk)); $volumes) else . end) as $file
     | ($file | volumes_of($volumes) | unique_by(.lv_full_name) | map(
         (.devices | sub("\\(.*"; "")) as $disk | (.lv_uuid | split("-") | join("")) as $id
-        | .host = ($all | host_of($disk; $targets)) | .copy = (first($record[] | select(.id | endswith($id))) // null))) as $own
+        | .lv_full_name as $volume | .host = ($all | host_of($disk; $targets))
+        # A new volume with the name of a removed copy stands for that copy until its resync.
+        | .copy = (first(($record[] | select(.id | endswith($id))), ($record[] | select(.volume == $volume and (.current | not)))) // null))) as $own
     | ($own | group_by(.copy.array // .lv_full_name) | map(source_first)) as $parts
     | ($own | map(.host) | unique) as $hosts
     | if $parts == [] then "has no volume of its own" | refuse else . end

@@ -7,6 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
+use copies::Entry;
 use nines_cli::{Exit, No, clean, log};
 use xen_plan::keys::{self, BEING_ENROLLED, MAX_ENROLMENT};
 use xen_plan::{Enrolment, Keyed, Need, Situation, Wanted};
@@ -22,7 +23,7 @@ use crate::lock::{self, Cluster};
 use crate::registry::AOE;
 use crate::state::RunDir;
 use crate::typed::look_up;
-use crate::volume::Surveyed;
+use crate::volume::{Removed, Surveyed};
 use crate::{Context, mirror, needs, state};
 
 /// How long the other hosts may take to check whether they have what the domain needs, such as files and bridges.
@@ -47,8 +48,8 @@ pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<E
     }
     let name = &domain.name;
     check_endings(&domain)?;
-    let surveyed = context.vg_tool.survey(&domain)?;
-    check_disks(&domain, &surveyed)?;
+    let (surveyed, removed) = survey(context, &domain)?;
+    check_disks(&domain, &surveyed, &removed)?;
     let text = nines_cli::decode(&bytes);
 
     let mut cluster = context.cluster()?;
@@ -88,6 +89,15 @@ pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<E
         log(format_args!("{name}: is enrolled, but nothing can be said about its mirrors: {error:#}"));
     }
     Ok(Exit::Ok)
+}
+
+/// The domain's volumes. A half of its mirror may be missing while a disk is replaced.
+fn survey(context: &Context, domain: &Domain) -> anyhow::Result<(Vec<Surveyed>, Vec<Removed>)> {
+    context.vg_tool.survey_degraded(domain, &[]).or_else(|error| {
+        let entry =
+            context.cluster().ok().and_then(|mut cluster| Entry::get(&mut cluster.client, &domain.name).ok()?);
+        context.vg_tool.survey_degraded(domain, &entry.ok_or(error)?.record.copies)
+    })
 }
 
 /// Other hosts may have the same devices, so they are no reason to refuse.
@@ -215,7 +225,7 @@ fn check_endings(domain: &Domain) -> Result<(), No> {
 }
 
 /// Refuses a disk that other hosts do not have.
-fn check_disks(domain: &Domain, surveyed: &[Surveyed]) -> anyhow::Result<()> {
+fn check_disks(domain: &Domain, surveyed: &[Surveyed], removed: &[Removed]) -> anyhow::Result<()> {
     let name = &domain.name;
     if let Some(local) = surveyed.iter().find(|surveyed| !surveyed.on.clustered) {
         let volume = &local.on.volume;
@@ -224,6 +234,7 @@ fn check_disks(domain: &Domain, surveyed: &[Surveyed]) -> anyhow::Result<()> {
     for (index, disk) in domain.disks.iter().enumerate() {
         let local = match &disk.backing {
             _ if surveyed.iter().any(|surveyed| surveyed.disk == index) => continue,
+            _ if removed.iter().any(|removed| removed.disk == index) => continue,
             Backing::Nothing => continue,
             Backing::Path(path) if path.starts_with(AOE) => continue,
             Backing::Path(path) => path.display().to_string(),
