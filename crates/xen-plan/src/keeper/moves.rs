@@ -113,7 +113,9 @@ impl Moves {
             let room = REASONS / moves.len().max(view.here.domains.len());
             let failed = moved.failed.char_indices().take_while(|(at, _)| *at <= room).map(|(_, letter)| letter);
             let last = Moved { failed: failed.collect(), to: moved.to.clone() };
-            return note(domain, self.next_move(view, &board, domain).unwrap_or(last));
+            // A move can take long to fail, and must not use up the time of a host that is going down.
+            let others_wait = view.here.domains.keys().any(|other| !moves.contains_key(other) && movable(view, other));
+            return note(domain, self.next_move(view, &board, domain).filter(|_| !others_wait).unwrap_or(last));
         }
         if view.work.moves() > 0 {
             return None;
@@ -128,7 +130,7 @@ impl Moves {
         left.find_map(|domain| note(domain, self.next_move(view, &board, domain)?))
     }
 
-    /// The move to the best host that was not tried yet.
+    /// The move to the best host that this domain has not tried yet. Hosts that have failed another domain come last.
     fn next_move(&self, view: View<'_>, board: &Board<'_>, domain: &str) -> Option<Moved> {
         let Found::Running { memory } = *view.here.domains.get(domain)? else { return None };
         let mut enrolment =
@@ -136,7 +138,9 @@ impl Moves {
         // After `xen-domctl mem-set` the guest has more than its file says.
         enrolment.memory = enrolment.memory.max(memory);
         let was_tried = |node: &str| self.tried.get(domain).is_some_and(|tried| tried.contains(node));
-        let to = board.choose_except(domain, &enrolment, was_tried)?.to_owned();
+        let has_failed = |node: &str| self.tried.values().any(|tried| tried.contains(node));
+        let to = board.choose_except(domain, &enrolment, has_failed);
+        let to = to.or_else(|| board.choose_except(domain, &enrolment, was_tried))?.to_owned();
         Some(Moved { to, failed: String::new() })
     }
 
