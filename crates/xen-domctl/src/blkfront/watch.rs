@@ -78,6 +78,10 @@ impl Watch {
 
     /// Whether the suspended guest can resume on other rings. Its disks must be drained.
     pub fn can_resume(self) -> anyhow::Result<bool> {
+        // A guest that boots has connected disks since, whose requests and queues are not known. The next try has them.
+        if Frontend::all(self.id)? != self.disks {
+            return Ok(false);
+        }
         let Some(Counter { gntdev, stop, thread }) = self.counter else { return Ok(true) };
         drop(stop);
         let requests = thread.join().map_err(|_| anyhow!("its requests were not counted"))?;
