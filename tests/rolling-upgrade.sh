@@ -35,7 +35,8 @@ did() { equal 'what was done' "$(paste -sd , "$tmp/done")" "$1" && : >"$tmp/done
 said() { grep -qF -- "$1" "$tmp/err"; }
 : >"$tmp/done"
 : >"$tmp/copies.json"
-echo '{"on": false, "domains": []}' >"$tmp/b.json"
+# A domain that can never return is not waited for.
+echo '{"on": false, "domains": [{"name": "web", "state": "stays", "why": "cannot return"}]}' >"$tmp/b.json"
 
 echo 'a host that is lost or in maintenance is named as not done'
 echo '{"on": true, "domains": []}' >"$tmp/c.json"

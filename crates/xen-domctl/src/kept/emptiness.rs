@@ -43,6 +43,7 @@ enum State {
     Failed,
     Arrives,
     Returns,
+    Stays,
 }
 
 /// A reason why a running domain would stand still, or lose its data, without the host's disks.
@@ -107,11 +108,11 @@ fn look<'a>(cluster: &mut Cluster, node: &'a str) -> anyhow::Result<(Emptiness<'
         }));
     } else {
         domains.extend(maintenance.moves.iter().map(|(name, moved)| {
-            let why = match situation.mismatch(name, node) {
-                Some(mismatch) => format!("cannot return from {}: {mismatch}", moved.to),
-                None => format!("returns from {} when its copies on {node} are filled", moved.to),
+            let (state, why) = match situation.mismatch(name, node) {
+                Some(mismatch) => (State::Stays, format!("cannot return from {}: {mismatch}", moved.to)),
+                None => (State::Returns, format!("returns from {} when its copies on {node} are filled", moved.to)),
             };
-            Listed { name: name.clone(), state: State::Returns, why }
+            Listed { name: name.clone(), state, why }
         }));
     }
     // Only root can read the folder, and others may ask for the rest.
