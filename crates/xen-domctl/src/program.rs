@@ -27,6 +27,8 @@ const GRACE: Duration = Duration::from_secs(5);
 /// How long to wait for the end of stderr after the program has ended. A daemon that the program left behind may keep
 /// stderr open.
 const AFTERMATH: Duration = Duration::from_secs(1);
+/// xl blames the other host with these words for every migration that we call off. Our own message has the reason.
+const ECHOES: [&str; 2] = ["Target reports startup failure", "due to problems at target"];
 
 /// A program, and its name in messages.
 #[derive(Debug, Clone)]
@@ -214,7 +216,7 @@ fn relay(stderr: impl Read + Send + 'static, label: &'static str) -> Receiver<()
         each_line(stderr, |line| {
             // libxl overwrites its progress line with carriage returns; only the last text counts.
             let text = line.rsplit('\r').next().unwrap_or_default();
-            if !text.is_empty() {
+            if !text.is_empty() && !ECHOES.iter().any(|echo| text.contains(echo)) {
                 log(format_args!("{label}: {text}"));
             }
         });
