@@ -1,6 +1,5 @@
 //! How a domain boots: its type, its kernel and the kernel's arguments, with the meaning that xm gave to its keys.
 
-use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
@@ -145,9 +144,12 @@ impl<'a> Boot<'a> {
             let parts = [root, ip.map(|ip| format!("ip={ip}")), nfs, self.text("extra")?.map(str::to_owned)];
             parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
         };
-        let has_console = line.split_ascii_whitespace().any(|word| word.starts_with("console="));
+        // What follows `--` is for init.
+        let end = format!(" {line} ").find(" -- ").unwrap_or(line.len());
+        let has_console = line[..end].split_ascii_whitespace().any(|word| word.starts_with("console="));
         if !is_hvm && self.find("kernel").is_some() && !has_console {
-            let _ = write!(line, "{}console=hvc0", if line.is_empty() { "" } else { " " });
+            let parts = [line[..end].trim_end(), "console=hvc0", &line[end..]];
+            line = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ");
         }
         Ok(Some(line).filter(|line| !line.is_empty()))
     }

@@ -134,6 +134,19 @@ fn a_boot_loader_takes_its_files_from_the_guest() {
 }
 
 #[test]
+fn the_console_is_an_argument_of_the_kernel_and_not_of_init() {
+    for (extra, wanted) in [
+        ("ro -- single", "ro console=hvc0 -- single"),
+        ("-- console=x", "console=hvc0 -- console=x"),
+        ("console=tty0 --", "console=tty0 --"),
+        ("", "console=hvc0"),
+    ] {
+        let domain = resolve(&format!("name='g'\nkernel='/k'\nextra='{extra}'")).unwrap();
+        assert_eq!(domain.text("cmdline"), Some(wanted));
+    }
+}
+
+#[test]
 fn xms_keys_for_the_network_become_arguments_of_the_kernel() {
     for (lines, wanted) in [
         ("ip='10.0.0.2'", "ip=10.0.0.2"),
