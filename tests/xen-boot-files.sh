@@ -65,6 +65,9 @@ enroll web 'kernel = "/boot/vmlinuz-6.1.0-1-amd64"'
 enroll db 'kernel = "/boot/vmlinuz-6.1-xenU"'
 enroll mail 'kernel = "/usr/lib/grub-xen/pvh.bin"'
 wait_for 20 keeps mail
+# These files outlast an upgrade.
+grep -qxF "$(printf '/usr/lib/grub-xen/pvh.bin\tgrub-xen++\tmail')" "$root/var/lib/xen-keeper/boot-files"
+grep -qxF 'APT::NeverAutoRemove:: "^grub-xen[+][+]$";' "$root/var/lib/xen-keeper/apt.conf"
 
 echo 'autoremove takes only the old kernel that no domain names'
 on 1 apt-get -y autoremove

@@ -121,8 +121,11 @@ mod tests {
     }
 
     #[test]
-    fn the_guests_processor_stays_as_it_is() {
-        let json = r#"{"name":"g","token":"","config":"","needs":[],"cpu":{"vendor":"v","pv":true,"features":"1:f0"}}"#;
+    fn the_guests_processor_queues_and_caches_stay_as_they_are() {
+        let json = concat!(
+            r#"{"name":"g","token":"","config":"","needs":[],"cpu":{"vendor":"v","pv":true,"features":"1:f0"},"#,
+            r#""queues":{"51712":2},"caches":{"/dev/sdb":true}}"#
+        );
         let trailer: Trailer = serde_json::from_str(json).unwrap();
         assert!(trailer.to_bytes(0).starts_with(json.as_bytes()));
     }
