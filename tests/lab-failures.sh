@@ -33,5 +33,6 @@ if is_raid; then
     volumes=root
 fi
 on "$here" "vg-tool vgchange -aey vg && for half in $volumes; do
-    mount -t ext4 -o ro /dev/vg/\$half /mnt && records check /mnt/var/records --upto $(acknowledged) && umount /mnt || exit
+    blockdev --setrw /dev/vg/\$half && mount -t ext4 -o ro /dev/vg/\$half /mnt &&
+        records check /mnt/var/records --upto $(acknowledged) && umount /mnt || exit
     done"

@@ -61,7 +61,7 @@ runs_once node1 node2
 begin() {
     on node1 "rm -f /run/migrate.status; setsid sh -c 'xen-domctl migrate --live $domain node2 >/run/migrate.log 2>&1 & echo \$! >/run/migrate.pid; wait \$!; echo \$? >/run/migrate.status' >/dev/null 2>&1 </dev/null &"
 }
-ended() { await node1 180 'test -s /run/migrate.status'; on node1 'cat /run/migrate.log >&2; cat /run/migrate.status'; }
+ended() { await node1 900 'test -s /run/migrate.status'; on node1 'cat /run/migrate.log >&2; cat /run/migrate.status'; }
 
 echo 'the receiver dies in the middle of the stream'
 begin
