@@ -1,5 +1,5 @@
 #!/bin/sh
-# scripts/aoe-fenced: when hosts are fenced, the survivors fail their AoE disks. The cluster and the targets
+# scripts/sbin/aoe-fenced: when hosts are fenced, the survivors fail their AoE disks. The cluster and the targets
 # are real, and a script plays the driver's files.
 . "$(dirname -- "$0")/lib.sh"
 # shellcheck source=tests/cluster/lib.sh
@@ -10,12 +10,12 @@ netns client
 veth target client
 # shellcheck source=tests/aoe/driver.sh
 . "$(dirname -- "$0")/aoe/driver.sh"
-fenced() { in_ns client env CLUSTER_SOCKET="$tmp/1.sock" "$top/scripts/aoe-fenced" "$@"; }
+fenced() { in_ns client env CLUSTER_SOCKET="$tmp/1.sock" "$top/scripts/sbin/aoe-fenced" "$@"; }
 # follow LOG PAIR...: runs aoe-fenced in the background; $pid is its process.
 follow() {
     log=$1
     shift
-    start "$log" ip netns exec "$(ns client)" env CLUSTER_SOCKET="$tmp/1.sock" "$top/scripts/aoe-fenced" "$@"
+    start "$log" ip netns exec "$(ns client)" env CLUSTER_SOCKET="$tmp/1.sock" "$top/scripts/sbin/aoe-fenced" "$@"
 }
 fenced --help | grep -q 'aoe-fenced NODE=eX.Y' || fail "$(fenced --help)"
 fails 2 fenced

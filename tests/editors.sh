@@ -25,9 +25,9 @@ big_endian() { iconv -f utf-8 -t utf-16be; }
 for editor in marked dos mac unended latin1 notepad big_endian; do
     echo "$editor"
     for file in exports cluster.conf backup; do tr -d '\0' <"$tmp/$file" | "$editor" >"$tmp/$file.saved"; done
-    equal 'the interfaces' "$(PATH=$tmp/bin:$PATH "$top/scripts/aoe-boot" --config "$tmp/exports.saved")" 'eth1 eth2'
+    equal 'the interfaces' "$(PATH=$tmp/bin:$PATH "$top/scripts/sbin/aoe-boot" --config "$tmp/exports.saved")" 'eth1 eth2'
     cluster-conf check --no-lookup "$tmp/cluster.conf.saved"
-    PATH=$tmp/bin:$PATH CLUSTER_CONF=$tmp/cluster.conf.saved "$top/scripts/node-setup" --check >"$tmp/out" 2>&1 || :
+    PATH=$tmp/bin:$PATH CLUSTER_CONF=$tmp/cluster.conf.saved "$top/scripts/sbin/node-setup" --check >"$tmp/out" 2>&1 || :
     grep -q "^ok    the key $tmp/key" "$tmp/out" || fail "$(cat "$tmp/out")"
     [ "$editor" = mac ] || LVM_SYSTEM_DIR=$tmp vg-tool vgcfgrestore --list -f "$tmp/backup.saved" | grep 'VG name'
 done

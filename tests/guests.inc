@@ -4,7 +4,7 @@
 # give_scripts NODE...: node-layout and the domu programs, beside our other programs.
 give_scripts() {
     for node in "$@"; do
-        tar -C "$top/scripts" -cf - lib node-layout domu-new domu-backup domu-restore |
+        tar -C "$top/scripts/sbin" -cf - lib node-layout domu-new domu-backup domu-restore |
             on "$node" 'mkdir -p /opt/fivenines && tar -C /opt/fivenines -xf -'
     done
 }

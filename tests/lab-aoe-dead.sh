@@ -114,7 +114,7 @@ on node2 'dd if=/dev/etherd/e0.0 of=/dev/null bs=1M skip=1 count=1'
 
 # --- a host loses its power and is fenced, here by a person's word
 await node2 60 "[ \$(grep -c 'round trip' /run/keeper.log) -gt $rounds ]"
-"$LAB" push node2 "$top/scripts/aoe-fenced" /opt/fivenines/
+"$LAB" push node2 "$top/scripts/sbin/aoe-fenced" /opt/fivenines/
 a_cluster node1 node2
 on node1 'setsid clvm-lock disk -- sleep 1000 >/dev/null 2>&1 </dev/null & until cluster-stat locks | grep -q "^disk	granted"; do :; done'
 daemon node2 fenced aoe-fenced node1=e0.0,e0.1

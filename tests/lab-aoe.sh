@@ -10,7 +10,7 @@ hosts_up 2 --no-xen
 give_programs node1 node2
 cleanup '"$LAB" exec -n --timeout 20 node2 sh -c "aoe-stat; tail -n 5 /run/*.log; dmesg | grep aoe: | tail -n 20"'
 
-on node2 'mkdir -p /run/udev/rules.d && cat >/run/udev/rules.d/60-fivenines-aoe.rules' <"$top/scripts/system/aoe.rules"
+on node2 'mkdir -p /run/udev/rules.d && cat >/run/udev/rules.d/60-fivenines-aoe.rules' <"$top/scripts/dist/aoe.rules"
 daemon node2 udevd udevd
 await node2 20 'udevadm control --ping'
 on node2 'modprobe aoe'
@@ -77,7 +77,7 @@ on node1 "kill -0 \$(cat /run/target.pid)" || fail "the target did not survive t
 
 # One target on two networks, and one of them is cut under load: the driver goes on by the other. So long
 # as it may take with the module's options, and with aoe-warm, which they count on.
-on node2 "aoe-interfaces xenbr0 eth1; echo $(sed -n 's/^options aoe aoe_deadsecs=//p' "$top/scripts/system/aoe.conf") >/sys/module/aoe/parameters/aoe_deadsecs"
+on node2 "aoe-interfaces xenbr0 eth1; echo $(sed -n 's/^options aoe aoe_deadsecs=//p' "$top/scripts/dist/aoe.conf") >/sys/module/aoe/parameters/aoe_deadsecs"
 daemon node1 both aoe-vblade 0 1 xenbr0,eth1 /dev/vdb
 await node2 30 'aoe-discover; aoe-stat "e0\.1 " | grep -E " (eth1,xenbr0|xenbr0,eth1) .* up "'
 on node2 'mountpoint -q /sys/kernel/debug || mount -t debugfs debugfs /sys/kernel/debug'

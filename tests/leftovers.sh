@@ -1,7 +1,7 @@
 #!/bin/sh
 # The scripts of leftovers.d never call a host clean that they could not look at.
 . "$(dirname -- "$0")/lib.sh"
-scripts=${SCRIPTS:-$top/scripts}/leftovers.d
+scripts=${SCRIPTS:-$top/scripts/dist}/leftovers.d
 mkdir "$tmp/bin"
 for program in xl vg-tool; do
     printf '#!/bin/sh\ncat "%s"\n' "$tmp/$program.says" >"$tmp/bin/$program"

@@ -23,7 +23,7 @@ for page in "$top"/man/*.8; do
     program=$(basename "$page" .8)
     # Some programs are scripts.
     path=$BIN/$program
-    [ -x "$path" ] || path=$top/scripts/$program
+    [ -x "$path" ] || path=$top/scripts/sbin/$program
     # Some are other names of a program.
     [ "$program" != xend ] || { path=$tmp/xend && ln -s "$BIN/xen-domctl" "$path"; }
     [ -x "$path" ] || { echo "$page is about no program of ours"; bad=1; continue; }
@@ -40,8 +40,8 @@ for page in "$top"/man/*.8; do
         grep -qE "(Cm|Ic|Ar) $sub\\b" "$page" || { echo "$program: its page does not name the command $sub"; bad=1; }
     done
 done
-# shellcheck source=scripts/system/parts.sh
-. "$top/scripts/system/parts.sh"
+# shellcheck source=scripts/dist/parts.sh
+. "$top/scripts/dist/parts.sh"
 for program in $(for part in aoe cluster vg xen; do describe "$part" && echo "$programs $scripts"; done); do
     [ -e "$top/man/$program.8" ] || { echo "$program has no man page"; bad=1; }
     grep -q "^\.Xr $program 8" "$top/man/fivenines.7" || { echo "$program is not in fivenines(7)"; bad=1; }

@@ -8,7 +8,7 @@ mkdir "$tmp/bin"
 ln -s "$BIN/xen-domctl" "$tmp/bin/xend"
 printf '#!/bin/sh\necho stopping\n' >"$tmp/bin/systemctl"
 chmod +x "$tmp/bin/systemctl"
-PATH=$tmp/bin:$PATH:${SCRIPTS:-$top/scripts}
+PATH=$tmp/bin:$PATH:${SCRIPTS:-$top/scripts/sbin}
 cluster_of 3
 cleanup 'on 1 xend stop'
 guest web 64 vg/spare

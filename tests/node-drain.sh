@@ -6,7 +6,7 @@
 . "$(dirname -- "$0")/xen/keepers.sh"
 mkdir "$tmp/bin"
 ln -s "$BIN/xen-domctl" "$tmp/bin/xend"
-PATH=$tmp/bin:$PATH:${SCRIPTS:-$top/scripts}
+PATH=$tmp/bin:$PATH:${SCRIPTS:-$top/scripts/sbin}
 cluster_of 3
 receive 2
 receive 3

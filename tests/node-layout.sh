@@ -3,7 +3,7 @@
 . "$(dirname -- "$0")/lib.sh"
 requires_root
 requires losetup mkfs.ext4 flock
-PATH=$top/scripts:$PATH
+PATH=$top/scripts/sbin:$PATH
 
 # new_disk SIZE: its name is in $disk.
 new_disk() {

@@ -9,7 +9,7 @@ mkdir "$tmp/bin"
 plays() { printf '#!/bin/sh\n%s\n' "$2" >"$tmp/bin/$1" && chmod +x "$tmp/bin/$1"; }
 # tells LINE...
 tells() {
-    PATH=$tmp/bin:$PATH CLUSTER_CONF=$tmp/cluster.conf "$top/scripts/node-setup" --check >"$tmp/out" 2>&1 || :
+    PATH=$tmp/bin:$PATH CLUSTER_CONF=$tmp/cluster.conf "$top/scripts/sbin/node-setup" --check >"$tmp/out" 2>&1 || :
     for line in "$@"; do grep -qF "$line" "$tmp/out" || fail "not said: $line: $(cat "$tmp/out")"; done
 }
 # cluster FENCE-STATUS HOMELESS

@@ -22,7 +22,7 @@ cat >"$tmp/bin/ssh" <<END
 case \$2 in *reboot*) echo "\$1 reboot" && rm "$tmp/status.json" ;; *) echo "\$*" ;; esac >>"$tmp/done"
 END
 chmod +x "$tmp/bin/"*
-export PATH="$tmp/bin:$PATH:${SCRIPTS:-$top/scripts}" PAUSE=0.05 RSH="$tmp/bin/ssh"
+export PATH="$tmp/bin:$PATH:${SCRIPTS:-$top/scripts/sbin}" PAUSE=0.05 RSH="$tmp/bin/ssh"
 
 # cluster STATE-OF-C BOOT-OF-B
 cluster() {

@@ -55,7 +55,7 @@ read -r _ <"$tmp/finish"
 END
 mkfifo "$tmp/finish"
 chmod +x "$tmp/rsh"
-start upgrade.log on 2 env PAUSE=0.2 RSH="$tmp/rsh" "$top/scripts/rolling-upgrade" 'apt-get upgrade'
+start upgrade.log on 2 env PAUSE=0.2 RSH="$tmp/rsh" "$top/scripts/sbin/rolling-upgrade" 'apt-get upgrade'
 upgrade=$pid
 wait_for 60 test -e "$tmp/during"
 
@@ -73,10 +73,10 @@ wait_for 20 runs own 1
 
 echo 'the line that it has printed does its own host'
 wait_for 20 no_key
-fails 2 on 2 "$top/scripts/rolling-upgrade" true "$net.2"
+fails 2 on 2 "$top/scripts/sbin/rolling-upgrade" true "$net.2"
 line=$(tail -n 1 "$tmp/upgrade.log")
 equal 'that line' "$line" "rolling-upgrade 'apt-get upgrade' $net.2"
 echo >"$tmp/finish" &
 cleanup "end $!"
-on 1 env PAUSE=0.2 RSH="$tmp/rsh" sh -c "$top/scripts/$line" 2>"$tmp/err" || fail "$(cat "$tmp/err")"
+on 1 env PAUSE=0.2 RSH="$tmp/rsh" sh -c "$top/scripts/sbin/$line" 2>"$tmp/err" || fail "$(cat "$tmp/err")"
 equal 'what was run' "$(tail -n +2 "$tmp/upgraded")" "$net.2 apt-get upgrade"

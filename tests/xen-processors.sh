@@ -20,7 +20,7 @@ for name in web db; do printf 'name = "%s"\nkernel = "%s"\nmemory = 64\n' "$name
 
 echo 'the hosts are compared before any domain runs'
 equal 'the line' "$(on 1 xen-domctl cpuid)" "$line"
-fails 1 on 1 "$top/scripts/node-setup" --check
+fails 1 on 1 "$top/scripts/sbin/node-setup" --check
 says "ok    $net.2 lacks sse4-2, aesni, adx: each domain file needs $line"
 
 echo 'a move is refused before xl hears of it'
@@ -42,7 +42,7 @@ on 1 xen-domctl create "$tmp/db.cfg"
 for name in web db; do on 1 xen-domctl enroll "$tmp/$name.cfg"; done
 explains() { on 2 xen-domctl explain web | grep -qF "cannot move there: $lacks"; }
 wait_for 20 explains
-fails 1 on 2 "$top/scripts/node-setup" --check
+fails 1 on 2 "$top/scripts/sbin/node-setup" --check
 says 'these domains may not move to every host: web'
 says "enroll and restart them: $line"
 on 2 xen-domctl maintenance "$net.1" on

@@ -78,7 +78,7 @@ mod tests {
         fs::create_dir(run.join("cluster")).unwrap();
         fs::write(run.join(ANNOUNCED), "").unwrap();
         assert_eq!(goes_down(run, || false), Some(LEAVE_UNHURRIED));
-        let unit = include_str!("../../../scripts/system/cluster-join.service");
+        let unit = include_str!("../../../scripts/dist/cluster-join.service");
         assert!(unit.contains(&format!(">/run/{ANNOUNCED}'")));
     }
 
