@@ -1,61 +1,90 @@
-# Sourced by tests/cluster-*.sh after cluster/lib.sh: two networks, and what must not change.
-# shellcheck shell=sh disable=SC2154 # tmp, net, port and token are lib.sh's
+#!/bin/sh
+# Two links between nodes: losing one is shown and changes nothing, losing both is losing the node.
+# Slow.
+. "$(dirname -- "$0")/../lib/base.sh"
+token=${token:-500}
+. "$top/tests/lib/cluster.sh"
+. "$top/tests/lib/links.sh"
+requires_root
 
-requires python3
-
-# two_networks COUNT: cluster.conf with an altname for each node, a namespace for each node and a
-# bridge for each network; the nodes' ends are eth1 and eth2.
-two_networks() {
-    net=10.77.0 second=10.78.0
-    conf "$1"
-    for number in $(seq "$1"); do
-        sed -i "s|nodeid=\"$number\"><fence/>|nodeid=\"$number\"><altname name=\"$second.$number\"/><fence/>|" \
-            "$tmp/cluster.conf"
-        netns "node$number"
+states_in_memory
+two_networks 3
+quorate 1 2 3
+# whole NODE...: wait until each hears every other one over both networks.
+whole() {
+    for at in "$@"; do
+        sees "$at" "all(m['state'] == 'member' and
+            (m['id'] == $at or [l['up'] for l in m['links']] == [True, True]) for m in s['members']) and not s.get('notes')"
     done
+}
+whole 1 2 3
+before=$(standing 1)
+leads=$(ask 1 's["leader"].rsplit(".", 1)[1]')
+for number in 1 2 3; do work "$number"; done
+
+# deaf FROM TO NETWORK ADDRESS: wait until node FROM hears node TO over the other network only, and
+# says so.
+deaf() {
+    sees "$1" "[[l['up'] for l in m['links']] == [$3 == 2, $3 == 1] for m in s['members'] if m['id'] == $2] == [True] and
+        any('nothing is heard over link $4' in n['what'] for n in s.get('notes', []))"
+}
+# told NODE TEXT COUNT: its log has that so many times.
+told() { equal "node $1 logs '$2'" "$(grep -c "$2" "$tmp/join$1.log" || :)" "$3"; }
+
+# Each network at the leader, then one at another node.
+follows=$((leads % 3 + 1))
+watches=$((follows % 3 + 1))
+for victim in "$leads" "$follows"; do
     for ring in 1 2; do
-        netns "bridge$ring"
-        ip -n "$(ns "bridge$ring")" link add br0 type bridge
-        ip -n "$(ns "bridge$ring")" link set br0 up
-        for number in $(seq "$1"); do
-            ip link add name "eth$ring" netns "$(ns "node$number")" type veth \
-                peer name "port$number" netns "$(ns "bridge$ring")"
-            ip -n "$(ns "bridge$ring")" link set "port$number" master br0 up
-            [ "$ring" = 1 ] && address=$net.$number || address=$second.$number
-            ip -n "$(ns "node$number")" addr add "$address/24" dev "eth$ring"
-            ip -n "$(ns "node$number")" link set "eth$ring" up
+        [ "$victim-$ring" != "$follows-2" ] || continue
+        [ "$ring" = 1 ] && address=$net.$victim || address=$second.$victim
+        unplug "$victim" "$ring"
+        deaf "$watches" "$victim" "$ring" "$address"
+        [ "$ring" = 1 ] && mirror=$net.$watches || mirror=$second.$watches
+        deaf "$victim" "$watches" "$ring" "$mirror"
+        plug "$victim" "$ring"
+        whole "$watches" "$victim"
+        told "$watches" "link $address:$port is lost" 1
+        told "$watches" "link $address:$port is back" 1
+    done
+done
+equal 'after losing one link at a time' "$(standing "$watches")" "$before"
+
+# One direction of one link: what goes from the leader to a wrong hardware address goes nowhere.
+ip -n "$(ns "node$leads")" neigh replace "$second.$watches" lladdr 02:00:00:00:00:99 dev eth2 nud permanent
+deaf "$watches" "$leads" 2 "$second.$leads"
+ip -n "$(ns "node$leads")" neigh del "$second.$watches" dev eth2
+whole 1 2 3
+equal 'after losing one direction' "$(standing "$watches")" "$before"
+
+# A network on which two nodes come and go around the token; then the other network.
+until=$(($(date +%s) + ${FLAP_SECONDS:-6}))
+ring=1
+while [ "$(date +%s)" -lt "$until" ]; do
+    ring=$((3 - ring))
+    for tenths in 5 8 10 12 15; do
+        for change in unplug plug; do
+            "$change" "$leads" "$ring"
+            "$change" "$follows" "$ring"
+            # The test is about exactly this duration.
+            sleep "$(awk "BEGIN { print $token * $tenths / 10000 }")"
         done
     done
-    for number in $(seq "$1"); do join "$number" ip netns exec "$(ns "node$number")"; done
-}
+    whole 1 2 3
+done
+for number in 1 2 3; do
+    equal "node $number after a flapping link" "$(standing "$number")" "$before"
+    told "$number" 'is lost; its locks' 0
+    told "$number" 'no leader' 0
+done
+# Each round is much shorter than that. The limit is long, because a busy machine is no lost link.
+for number in 1 2 3; do worked "$number" $((6 * token)); done
 
-# unplug and plug NODE NETWORK: its port on that network's bridge.
-unplug() { ip -n "$(ns "bridge$2")" link set "port$1" down; }
-plug() { ip -n "$(ns "bridge$2")" link set "port$1" up; }
-
-# ask NODE EXPRESSION: a Python expression over the status `s` of that node.
-ask() { python3 "$top/tests/cluster/ask.py" "$tmp/$1.sock" "$2"; }
-
-# sees NODE EXPRESSION: wait until it is so.
-sees() { python3 "$top/tests/cluster/ask.py" "$tmp/$1.sock" "$2" 80 >"$tmp/seen" || fail "node $1: never $2: $(cat "$tmp/seen")"; }
-
-# standing NODE: prints the facts that a broken link or a stranger must not change.
-standing() { ask "$1" '(s["leader"], s["term"], [(m["id"], m["state"], m["incarnation"]) for m in s["members"]])'; }
-
-# together NODE: wait until it sees every node as a member.
-together() { sees "$1" 'all(m["state"] == "member" for m in s["members"])'; }
-
-# work NODE: a client of that node that takes and frees a lock again and again.
-work() {
-    start "work$1.log" python3 "$top/tests/cluster/work.py" "$tmp/$1.sock" "$tmp/$1.work"
-    printf '%s\n' "$pid" >"$tmp/$1.worker"
-    wait_for 20 test -s "$tmp/$1.work"
-}
-
-# worked NODE MS: it still does, and no round took longer than that.
-worked() {
-    kill -0 "$(cat "$tmp/$1.worker")" 2>/dev/null || fail "the client of node $1 ended: $(cat "$tmp/work$1.log")"
-    read -r rounds worst <"$tmp/$1.work"
-    echo "node $1: $rounds rounds, the longest took $worst ms"
-    [ "$worst" -le "$2" ] || fail "a round of the client of node $1 took $worst ms: $(cat "$tmp/work$1.log")"
-}
+# Both links: the node is lost, and comes back with both.
+unplug "$follows" 1
+unplug "$follows" 2
+sees "$watches" "[m for m in s['members'] if m['id'] == $follows][0]['state'] == 'lost'"
+plug "$follows" 2
+plug "$follows" 1
+whole 1 2 3
+quorate 1 2 3

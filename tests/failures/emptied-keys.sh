@@ -1,6 +1,6 @@
 # One half is old, and the cluster forgets all its keys. The old half alone is not started. With both in reach, their
 # superblocks say which one is the newest.
-# shellcheck shell=sh disable=SC2154,SC2034 # see lib-failures.sh
+# shellcheck shell=sh disable=SC2154,SC2034 # see tests/lib/failures.sh
 "$LAB" cut "$here" eth1
 only_current "$here"
 runs_on

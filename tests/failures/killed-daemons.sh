@@ -1,7 +1,7 @@
 # The domain's host loses its power. On the other one all daemons are killed at each step of the failover, and once more
 # when the guest runs. It boots once.
 # Needs the witness.
-# shellcheck shell=sh disable=SC2154,SC2034,SC2016 # see lib-failures.sh
+# shellcheck shell=sh disable=SC2154,SC2034,SC2016 # see tests/lib/failures.sh
 on "$other" 'mkdir -p /run/first && cd /run/first && cat >step && chmod +x step && ln -s step vg-tool && ln -s step xl' <<'END'
 #!/bin/sh
 step="${0##*/} $1 $2"
@@ -14,7 +14,7 @@ PATH=${PATH#/run/first:}
 [ "${0##*/}" = step ] || exec "${0##*/}" "$@"
 END
 "$LAB" kill "$here"
-# A new cluster-join would give the silent host a minute to boot, see xen-keeper-overdue.sh.
+# A new cluster-join would give the silent host a minute to boot, see tests/xen/keeper-overdue.sh.
 on "$other" 'cd /run && kill -KILL $(cat xen-keeper.pid vg-keeper.pid aoe-vblade.pid)'
 comes_back "$other"
 equal 'steps' "$(on "$other" 'ls /run/first | grep -c ^at')" 4

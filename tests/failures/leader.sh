@@ -1,6 +1,6 @@
 # The host that leads the cluster loses its power, and the domain with it. The domain boots with Debian's own initramfs,
 # which must not wait for the missing half.
-# shellcheck shell=sh disable=SC2154,SC2034,SC2016 # see lib-failures.sh
+# shellcheck shell=sh disable=SC2154,SC2034,SC2016 # see tests/lib/failures.sh
 leads() { [ "$(ask cluster-stat --json | jq -r .leader)" = "$1" ]; }
 hands_over() { leads "$here" || { on "$other" 'kill $(cat /run/cluster-join.pid)' && wait_for 10 leads "$here"; }; }
 hands_over

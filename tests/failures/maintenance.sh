@@ -1,5 +1,5 @@
 # The other host is switched off as planned. The guest does not stand still; the limit is for slow machines.
-# shellcheck shell=sh disable=SC2154,SC2034 # see lib-failures.sh
+# shellcheck shell=sh disable=SC2154,SC2034 # see tests/lib/failures.sh
 ask xen-domctl maintenance "$other" on
 wait_for 30 ask xen-domctl maintenance "$other"
 are_current "$(half "$here")" || fail 'its half still counts'

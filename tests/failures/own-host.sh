@@ -1,5 +1,5 @@
 # The domain's host loses its power. The domain starts on the other one, and the mirror heals when the host returns.
-# shellcheck shell=sh disable=SC2154,SC2034 # see lib-failures.sh
+# shellcheck shell=sh disable=SC2154,SC2034 # see tests/lib/failures.sh
 away() { ask cluster-stat availability --json | jq '.away.host + 0'; }
 # The account begins some seconds after the first boot.
 has_account() { [ -n "$(away)" ]; }

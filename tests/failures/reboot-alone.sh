@@ -1,7 +1,7 @@
 # The guest reboots while its other half is silent and there is no majority. It acknowledges nothing until the loss is
 # recorded.
 # Needs the witness.
-# shellcheck shell=sh disable=SC2154,SC2034 # see lib-failures.sh
+# shellcheck shell=sh disable=SC2154,SC2034 # see tests/lib/failures.sh
 end "$witness"
 "$LAB" kill "$other"
 waits_at_gate "$here" "$(half "$other")"

@@ -1,6 +1,6 @@
 # The mirror drops the other half by itself. While it fills that half again, the domain's host dies. The domain waits for
 # that host.
-# shellcheck shell=sh disable=SC2154,SC2034 # see lib-failures.sh
+# shellcheck shell=sh disable=SC2154,SC2034 # see tests/lib/failures.sh
 if is_raid; then
     # The kernel copies one kilobyte a second, until the host boots again.
     on "$here" "echo 1 | tee /proc/sys/dev/raid/speed_limit_min >/proc/sys/dev/raid/speed_limit_max"

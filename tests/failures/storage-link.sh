@@ -2,7 +2,7 @@
 # own half when that is recorded. Then the host dies: the other half lacks records, and is not started. A person gives
 # them up. When the host returns, the halves are not joined until the person says so. For a volume that the host
 # mirrors, giving the records up has said so.
-# shellcheck shell=sh disable=SC2154,SC2034 # see lib-failures.sh
+# shellcheck shell=sh disable=SC2154,SC2034 # see tests/lib/failures.sh
 "$LAB" cut "$here" eth1
 only_current "$here"
 runs_on

@@ -1,6 +1,6 @@
 # Everything loses its power, and comes back in a random order, or in the one of $ORDER. Nobody types anything.
 # Needs the witness.
-# shellcheck shell=sh disable=SC2154,SC2034 # see lib-failures.sh
+# shellcheck shell=sh disable=SC2154,SC2034 # see tests/lib/failures.sh
 kill -KILL "$witness"
 "$LAB" kill "$other"
 "$LAB" kill "$here"

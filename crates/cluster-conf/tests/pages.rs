@@ -25,7 +25,7 @@ fn examples(text: &str) -> Vec<String> {
 fn no_example_has_an_error() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut count = 0;
-    for folder in ["man", "tests", "tests/lab", "scripts", "scripts/sbin"] {
+    for folder in ["man", "tests/cluster", "tests/lab", "tests/lib", "tests/node", "tests/xen", "scripts"] {
         let Ok(entries) = std::fs::read_dir(top.join(folder)) else { continue };
         for entry in entries.flatten().filter(|entry| entry.path().is_file()) {
             let Ok(text) = std::fs::read_to_string(entry.path()) else { continue };

@@ -1,6 +1,6 @@
 # xl alone starts the guest with each initramfs, as a failover would: on one half, while the other host is off. This shows
 # how much of a failover is the emulator's time.
-# shellcheck shell=sh disable=SC2154,SC2034 # see tests/lib-failures.sh
+# shellcheck shell=sh disable=SC2154,SC2034 # see tests/lib/failures.sh
 "$LAB" kill "$other"
 only_current "$here"
 goes_on

@@ -1,0 +1,38 @@
+#!/bin/sh
+# An enrolled domain with a mirror lives through one failure after the other, and loses no record that it has
+# acknowledged: tests/lab/failures.sh [--raid1] [FAILURE...]
+#
+# Each failure is a file in tests/failures; without arguments all happen. They share two hosts and a witness. Before
+# and after each one the domain runs on $here with a whole mirror, and $other is the second host.
+# The guest mirrors two volumes. With --raid1 its host mirrors one, whose legs must be equal after each failure.
+# TOKEN is the cluster's token time in milliseconds. With VOTES=2 there is no witness, and failures that need one are
+# left out.
+. "$(dirname -- "$0")/../lib/base.sh"
+. "$top/tests/lib/lab.sh"
+. "$top/tests/lib/failures.sh"
+if [ "${1-}" = --raid1 ]; then
+    mirror=raid1
+    shift
+fi
+[ $# -gt 0 ] || set -- "$top"/tests/failures/*.sh
+
+cleanup "tail -n 3 $tmp/client $tmp/power.log"
+hosts_up 2
+cleanup clues
+a_kept_domain
+for failure in "$@"; do
+    happens "$failure"
+done
+
+echo 'a guest that was powered off stays off, and each half has every record'
+in_guest poweroff
+wait_for 60 stands 'stopped'
+volumes='m0 m1'
+if is_raid; then
+    have_equal_bytes root
+    volumes=root
+fi
+on "$here" "vg-tool vgchange -aey vg && for half in $volumes; do
+    blockdev --setrw /dev/vg/\$half && mount -t ext4 -o ro /dev/vg/\$half /mnt &&
+        records check /mnt/var/records --upto $(acknowledged) && umount /mnt || exit
+    done"

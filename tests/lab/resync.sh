@@ -1,0 +1,211 @@
+#!/bin/sh
+# The legs of a raid1 volume are equal whenever both count as current: after a crash, after a failover, after a killed
+# vg-tool. And the volume stands still while the loss of a leg cannot be recorded. tests/lab/resync.sh [CASE...]
+# shellcheck disable=SC2016,SC2317 # commands for the hosts, and cases that are called by their names
+. "$(dirname -- "$0")/../lib/base.sh"
+. "$top/tests/lib/lab.sh"
+. "$top/tests/lib/failures.sh"
+hosts_up 2 --no-xen --disk 16M --disk 256M
+cleanup '[ "$status" = 0 ] || for host in node1 node2; do on $host "dmesg | tail -n 40; dmsetup status"; done'
+a_kept_cluster
+a_raid_group
+
+# The cases have a volume each, and $lv is its name.
+legs() {
+    ask cluster-stat keys xen/mirrors/ --json |
+        jq -r --arg leg "vg/${lv}_rimage_" '.value | fromjson | .legs[] | select(.volume | startswith($leg)) | .current' | xargs
+}
+has_legs() { [ "$(legs)" = "$*" ]; }
+# is_idle HOST: the kernel has nothing to copy, and has cleared the bitmap.
+is_idle() {
+    await "$1" 60 "dmsetup status vg-$lv-real | grep -q 'AA .* idle'"
+    wait_for 30 has_clean_bitmap 0
+}
+has_clean_bitmap() { cmp -n 1 "$LAB_DIR/node$(($1 + 1))/vdc.img" /dev/zero $(($(place "$lv" "meta_$1") + 4352)); }
+has_cleared() {
+    ! has_clean_bitmap 1 &&
+        cmp -n 8 "$LAB_DIR/node2/vdc.img" "$LAB_DIR/node2/vdc.img" $(($(place "$lv" meta_1) + 16)) $(($(place "$lv" meta_1) + 4128))
+}
+a_volume() {
+    # Its extents may have been those of another case, so each text that is written ends with this.
+    lv=$1 unique=$(now)
+    a_raid "$lv" 16
+    is_idle node1
+}
+# writes HOST MIB TEXT
+writes() { on "$1" "echo $3-$unique | dd of=/dev/vg/$lv bs=4k seek=$(($2 * 256)) conv=sync,fsync oflag=direct status=none"; }
+# leg_has LEG MIB TEXT
+leg_has() {
+    dd if="$LAB_DIR/node$(($1 + 1))/vdc.img" bs=4k skip=$(($(place "$lv" "image_$1") / 4096 + $2 * 256)) count=1 status=none | grep -aq "$3-$unique"
+}
+# crashes MIB...: node1 loses its power while writes have reached its own leg, and wait for the other one.
+crashes() {
+    on node1 "kill -STOP \$(cat /run/vg-keeper.pid); dmsetup message vg-${lv}_rimage_1 0 fail_path /dev/mapper/vg-${lv}_rimage_1-path"
+    for at in "$@"; do
+        on node1 "echo torn-$unique | dd of=/dev/vg/$lv bs=4k seek=$((at * 256)) conv=sync oflag=direct >/dev/null 2>&1 &"
+        is_torn() { on node1 'sync /dev/vdc' && leg_has 0 "$at" torn; }
+        wait_for 20 is_torn
+    done
+    "$LAB" kill node1
+    wait_for 60 is_fenced node1
+    ! have_equal_bytes "$lv" >/dev/null || fail 'the crash has left equal legs'
+}
+is_fenced() { ask cluster-stat --json | jq -e --arg host "$1" '.members[] | select(.name == $host) | .state == "fenced"'; }
+returns() {
+    boots "$1"
+    wait_for 120 all_joined
+    for host in node1 node2; do await $host 30 'aoe-discover && aoe-stat | grep -q up'; done
+}
+activates() { await "$1" 60 "vg-tool lvchange -aey vg/$lv"; }
+# heals HOST: both legs become current, and are equal then. The volume is removed.
+heals() {
+    wait_for 60 has_legs true true
+    on "$1" 'sync /dev/vdc'
+    have_equal_bytes "$lv" || fail 'both legs are current, and differ'
+    on "$1" "vg-tool lvremove -qq -y vg/$lv"
+}
+# rebuilds HOST: whether the kernel was told to copy everything.
+rebuilds() { on "$1" "dmsetup table vg-$lv-real" | grep -q rebuild; }
+slow() { on "$1" 'echo 1 | tee /proc/sys/dev/raid/speed_limit_min >/proc/sys/dev/raid/speed_limit_max'; }
+
+clean() {
+    echo 'a volume that has not crashed keeps both legs, also when it has grown meanwhile'
+    a_volume clean
+    writes node1 3 first
+    on node1 'vg-tool lvchange -an vg/clean'
+    activates node2
+    equal 'the legs' "$(legs)" 'true true'
+    on node2 'dmsetup status vg-clean-real' | grep -q 'AA .* idle' || fail 'it is resynced'
+    on node2 'vg-tool lvchange -an vg/clean && vg-tool lvextend -L +4M vg/clean'
+    activates node1
+    writes node1 19 grown
+    is_idle node1
+    heals node1
+}
+
+both() {
+    echo 'after a crash the regions that were being written are resynced'
+    a_volume both
+    crashes 5 11
+    returns node1
+    on node1 'vg-tool lvextend -L +4M vg/both'
+    activates node1
+    writes node1 19 grown
+    wait_for 60 has_legs true true
+    ! rebuilds node1 || fail 'everything was copied'
+    heals node1
+}
+
+source_dies() {
+    echo 'until then only their source counts, and the volume waits for it'
+    a_volume source
+    crashes 1 5 9 13
+    returns node1
+    on node2 'modprobe dm-raid'
+    slow node2
+    activates node2
+    equal 'the legs' "$(legs)" 'true false'
+    "$LAB" kill node1
+    on node2 "(echo waited | dd of=/dev/vg/$lv bs=4k conv=sync oflag=direct && touch /run/written) >/dev/null 2>&1 &"
+    waits_at_gate node2 vg/source_rimage_0
+    on node2 'echo 200000 >/proc/sys/dev/raid/speed_limit_max'
+    # vg-keeper gives a disk of a lost host up at once, if it may.
+    await node2 30 'cluster-stat --json | jq -e "any(.members[]; .state == \"lost\")"'
+    equal 'the legs without their source' "$(legs)" 'true false'
+    on node2 '! test -e /run/written'
+    returns node1
+    await node2 60 'test -e /run/written'
+    heals node2
+}
+
+failover() {
+    echo 'a failover with one leg remembers these regions, also through a second crash'
+    a_volume failover
+    # The kernel forgets the regions of a volume that was busy, and so has cleared a bit since its last superblock.
+    on node1 "while dd if=/dev/zero of=/dev/vg/$lv bs=4k count=512 oflag=direct; do :; done >/dev/null 2>&1 &"
+    wait_for 30 has_cleared
+    crashes 5
+    activates node2
+    # The kernel writes no superblock before the writes pause.
+    on node2 "while yes second-$unique | dd of=/dev/vg/$lv bs=4k seek=2304 count=256 iflag=fullblock oflag=direct; do :; done >/dev/null 2>&1 &"
+    is_written() { on node2 'sync /dev/vdc' && leg_has 1 9 second; }
+    wait_for 20 is_written
+    "$LAB" kill node2
+    boots node2
+    await node2 120 "vg-tool lvchange -aey vg/$lv"
+    writes node2 13 later
+    # The kernel clears a bit after three rounds of five seconds, and at once when it is suspended.
+    on node2 "vg-tool lvchange -an vg/$lv && vg-tool lvchange -aey vg/$lv"
+    returns node1
+    wait_for 60 has_legs true true
+    ! rebuilds node2 || fail 'everything was copied'
+    heals node2
+}
+
+killed() {
+    echo 'a vg-tool that is killed between the load and the start of a table costs no write'
+    a_volume killed
+    "$LAB" cut node2 eth1
+    writes node1 7 alone
+    await node1 60 '! dmsetup ls | grep -q killed_rimage_1'
+    on node1 'vg-tool lvchange -an vg/killed && strace -o /run/calls -e trace=ioctl vg-tool lvchange -aey vg/killed &&
+        vg-tool lvchange -an vg/killed'
+    call=$(on node1 'cat /run/calls' | awk '/DM_TABLE_LOAD/ && ++loads == 5 { print NR + 1 }')
+    on node1 "! strace -o /dev/null -e trace=ioctl -e inject=ioctl:signal=KILL:error=EIO:when=$call vg-tool lvchange -aey vg/killed"
+    on node1 'dmsetup table --inactive vg-killed-real' | grep -q raid1 || fail 'it was killed at another step'
+    activates node1
+    "$LAB" join node2 eth1
+    heals node1
+    leg_has 1 7 alone
+}
+
+dropped() {
+    echo 'without a majority, a volume stands still when the kernel has dropped a leg'
+    a_volume dropped
+    end "$witness"
+    on node2 'kill -STOP $(cat /run/cluster-join.pid)'
+    await node1 30 'cluster-stat --json | jq -e ".quorate | not"'
+    # The lab's disks have no errors of the medium, which pass a gate. A gate that holds nothing for a moment does the same.
+    on node1 'gate=vg-dropped_rimage_0; keeper=$(cat /run/vg-keeper.pid); kill -STOP $keeper
+        dmsetup message $gate 0 fail_if_no_path; dmsetup message $gate 0 fail_path /dev/mapper/$gate-path'
+    writes node1 3 first
+    on node1 'gate=vg-dropped_rimage_0; dmsetup message $gate 0 queue_if_no_path
+        dmsetup message $gate 0 reinstate_path /dev/mapper/$gate-path; kill -KILL $(cat /run/vg-keeper.pid)'
+    waits_at_gate node1 vg/dropped_rimage_1
+    on node1 "(echo waited | dd of=/dev/vg/$lv bs=4k conv=sync oflag=direct && touch /run/dropped) >/dev/null 2>&1 &"
+    # vg-keeper tries to open a closed gate every three seconds.
+    on node1 'sleep 7; ! test -e /run/dropped' || fail 'it writes without a leg, and that is not recorded'
+    witness_starts
+    on node2 'kill -CONT $(cat /run/cluster-join.pid)'
+    await node1 60 'test -e /run/dropped'
+    on node1 dmesg | grep -q 'goes on without vg/dropped_rimage_0' || fail 'the loss is not recorded'
+    heals node1
+    leg_has 0 3 first
+}
+
+local_group() {
+    echo 'a volume in a group that is not clustered is resynced too'
+    on node1 'for disk in 0 1; do truncate -s 32M /var/disk$disk; losetup /dev/loop$((disk + 6)) /var/disk$disk; done
+        vg-tool vgcreate -c n plain /dev/loop6 /dev/loop7 && vg-tool lvcreate -m 1 -n v -L 8M plain'
+    await node1 60 'dmsetup status plain-v | grep -q "AA .* idle"'
+    # The disks are copied while the bit of a write is set, as a crash leaves them. The write has missed one leg.
+    on node1 'vg-tool lvchange -an plain/v && vg-tool lvchange -aey plain/v && dmsetup suspend plain-v_rimage_1
+        echo torn | dd of=/dev/plain/v bs=4k seek=1280 conv=sync oflag=direct >/dev/null 2>&1 &'
+    # The leg begins after 1 MiB for the label and 4 MiB for its metadata.
+    has_write() { on node1 "dd if=/var/disk$1 bs=4k skip=$((1280 + 1280)) count=1 status=none" | grep -aq torn; }
+    wait_for 20 has_write 0
+    on node1 'for disk in 0 1; do cp /var/disk$disk /var/crash$disk; done; dmsetup resume plain-v_rimage_1'
+    await node1 20 'vg-tool lvchange -an plain/v'
+    on node1 'for disk in 0 1; do dd if=/var/crash$disk of=/dev/loop$((disk + 6)) bs=1M conv=fsync status=none; done'
+    ! has_write 1 || fail 'the crash has left equal legs'
+    on node1 'vg-tool lvchange -aey plain/v'
+    await node1 60 'dmsetup status plain-v | grep -q "AA .* idle"'
+    on node1 'vg-tool lvchange -an plain/v'
+    has_write 1 || fail 'the legs differ'
+    on node1 'vg-tool vgremove -qq -y plain && losetup -d /dev/loop6 /dev/loop7'
+}
+
+[ $# -gt 0 ] || set -- clean both source_dies failover killed dropped local_group
+for case in "$@"; do
+    "$case"
+done

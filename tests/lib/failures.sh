@@ -1,0 +1,222 @@
+# Sourced by tests/lab/failures.sh: its cluster, and the words that the files in tests/failures are written in.
+#
+# Looking into an emulated host slows it down. So the guest reports its records to a client on this machine, and the
+# witness on this machine answers the questions about the cluster.
+# shellcheck shell=sh disable=SC2154,SC2034 # variables are shared with the other libraries and the failures
+. "$top/tests/lib/legs.sh"
+between_looks=0.3
+votes=${VOTES:-3}
+here=node1 other=node2
+# Who mirrors the domain's data: md in the guest, or its host with a volume of the type raid1.
+mirror=md
+is_raid() { [ "$mirror" = raid1 ]; }
+
+clues() {
+    [ "$status" != 0 ] || return 0
+    for host in node1 node2; do
+        "$LAB" exec -n --timeout 20 "$host" sh -c 'hostname; tail -n 4 /var/log/xen/console/*; dmesg | grep -v "connect to" | tail -n 16
+            dmsetup status | grep -E "multipath|raid"'
+    done
+}
+
+# a_kept_domain: the domain web is enrolled and runs.
+a_kept_domain() {
+    start client "$LAB" net "$lab_bin/records" listen 192.168.100.254:9999
+    a_kept_cluster 'xen-domctl receive' xen-keeper
+    if is_raid; then a_raid_guest; else a_mirror; fi
+    enroll xenU
+    all_is_whole
+}
+
+# a_kept_cluster [DAEMON...]: init runs the daemons for disks and volumes, and these, so they come back by themselves.
+a_kept_cluster() {
+    give_programs node1 node2
+    a_power_switch
+    (umask 077 && head -c 64 /dev/urandom >"$tmp/cluster.key")
+    configuration >"$tmp/cluster.conf"
+    [ "$votes" = 2 ] || witness_starts
+    for host in node1 node2; do
+        tar -C "$tmp" -c cluster.conf cluster.key | on "$host" 'tar -C /etc/cluster -x'
+        on "$host" 'cat >/opt/daemon; chmod +x /opt/daemon' <<'END'
+#!/bin/bash
+export PATH=/run/first:/opt/fivenines:$PATH FENCE_PATH=/opt/fivenines
+echo $$ >/run/$1.pid
+# The kernel's log has times, and what the drivers say.
+echo on >/proc/sys/kernel/printk_devkmsg
+exec "$@" > >(exec cat >/dev/kmsg) 2>&1
+END
+        on "$host" 'cat >>/etc/inittab; modprobe aoe aoe_deadsecs=8 aoe_iflist=eth1; sync; kill -HUP 1' <<END
+::sysinit:/usr/sbin/modprobe aoe aoe_deadsecs=8 aoe_iflist=eth1
+::respawn:/opt/daemon aoe-vblade --control /run/aoe-vblade/0.sock 0 $((${host#node} - 1)) eth1 /dev/vdc
+::respawn:/opt/daemon cluster-join
+$(printf '::respawn:/opt/daemon %s\n' vg-keeper "$@")
+END
+    done
+    wait_for 60 all_joined
+}
+
+configuration() {
+    # Emulated hosts on a busy machine answer late. That must not look like a loss.
+    echo "<cluster name='lab' config_version='1'><totem token='${TOKEN:-3000}'/>"
+    [ "$votes" = 3 ] || echo '<cman two_node="1" expected_votes="1"/>'
+    echo '<clusternodes>'
+    for id in 1 2; do
+        echo "<clusternode name='node$id' nodeid='$id'><altname name='192.168.100.$id'/>"
+        echo "<fence><method name='power'><device name='switch' plug='node$id' action='off'/></method></fence></clusternode>"
+    done
+    [ "$votes" = 2 ] ||
+        echo '<clusternode name="10.0.0.254" nodeid="3" witness="1"><altname name="192.168.100.254"/></clusternode>'
+    echo '</clusternodes><fencedevices><fencedevice name="switch" agent="fence_lab" ip="192.168.100.254"/>'
+    echo '</fencedevices></cluster>'
+}
+
+# The witness gets the hosts' names in a mount namespace of its own.
+witness_starts() {
+    # shellcheck disable=SC2016 # for that shell
+    start witness.log "$LAB" net unshare -m sh -c 'mount --bind "$0" /etc/hosts && exec "$@"' \
+        "$top/tests/lab/image/host/etc/hosts" env FENCE_PATH="$lab_bin" "$lab_bin/cluster-join" --node 10.0.0.254 \
+        --conf "$tmp/cluster.conf" --key "$tmp/cluster.key" --state "$tmp/witness" --socket "$tmp/witness.sock"
+    witness=$pid
+}
+
+# domain_file [INITRD [DISKS [LINE]]]: with this initrd, more disks, and one more line.
+domain_file() {
+    disks="'phy:vg/m0,sda1,w', 'phy:vg/m1,sda2,w'" root=md0
+    ! is_raid || disks="'phy:vg/root,sda1,w'" root=xvda1
+    cat <<END
+name = "web"
+kernel = "/boot/vmlinuz-6.1-xenU"
+ramdisk = "/boot/initrd.img-6.1-${1:-xenU}"
+memory = $([ "${1-}" = debian ] && echo 256 || echo 128)
+disk = [ $disks${2:+, $2} ]
+vif = [ 'mac=aa:00:0a:00:00:0a, bridge=xenbr0' ]
+root = "/dev/$root rw"
+extra = "$guest_arguments net.ifnames=0 sysrq_always_enabled address=192.168.100.101 client=192.168.100.254:9999"
+${3-}
+END
+}
+# enroll [INITRD [DISKS [LINE]]]: the domain's next start is with this file.
+enroll() {
+    domain_file "$@" | on "$here" 'cat >/root/web'
+    await "$here" 20 "xen-domctl enroll /root/web --prefer $here"
+}
+
+# happens FAILURE: the name of a file in tests/failures, or the path of another one.
+happens() {
+    failure=$(basename "$1" .sh) file=$1
+    [ -f "$file" ] || file=$top/tests/failures/$failure.sh
+    [ "$votes" = 3 ] || ! grep -q '^# Needs the witness' "$file" || return 0
+    echo "$failure:"
+    began=$(now)
+    mark
+    # shellcheck disable=SC1090 # each failure is checked by itself
+    . "$file"
+    all_is_whole
+    echo "    all is whole after $((($(now) - began) / 1000)) s"
+    ! is_raid || legs_are_equal
+}
+
+# The guest stands still for the comparison, and its host flushes its own disk.
+legs_are_equal() {
+    # shellcheck disable=SC2016 # for that shell
+    on "$here" 'xl pause web && device=$(stat -Lc %T /dev/vg/root) &&
+        until grep -qx " *0 *0" /sys/block/dm-$((0x$device))/inflight; do :; done && sync /dev/vdc'
+    have_equal_bytes root || fail 'both legs are current, and differ'
+    on "$here" 'xl unpause web'
+    goes_on
+}
+
+# --- The cluster
+
+# ask PROGRAM ARGUMENT...: runs it beside the witness, or else on a host that is on.
+ask() {
+    if [ "$votes" = 3 ]; then
+        PATH=$lab_bin:$PATH CLUSTER_SOCKET=$tmp/witness.sock "$@"
+    else
+        on node1 "$*" || on node2 "$*"
+    fi </dev/null
+}
+all_joined() { lets_in && ask cluster-stat --json | jq -e '.quorate and all(.members[]; .state == "member")' | grep -q true; }
+# stands PATTERN: xen-domctl explain says that of the domain.
+stands() { ask xen-domctl explain web | grep "$1" >/dev/null; }
+# half HOST: the volume or the leg on its disk.
+half() { echo "vg/$(is_raid && echo root_rimage_ || echo m)$((${1#node} - 1))"; }
+# are_current VOLUME...: these copies, and no others.
+are_current() { [ "$(ask xen-domctl copies web --json | jq -r 'select(.current) | .volume' | xargs)" = "$*" ]; }
+# only_current HOST: waits until only the half there is current.
+only_current() { wait_for 30 are_current "$(half "$1")"; }
+# waits_at_gate HOST VOLUME: a leg has a second gate, for its metadata.
+waits_at_gate() { await "$1" 30 "dmsetup status | sed s/_rmeta_/_rimage_/ | grep -q '^vg-${2#vg/}: .* F '"; }
+boots() { "$LAB" start --no-wait "$1"; }
+# The cluster keeps a host out that it has fenced twice in ten minutes, until a person lets it in.
+lets_in() {
+    for held in $(ask cluster-stat --json | jq -r '.members[] | select(.state == "held") | .name'); do
+        ask cluster-fence unfence "$held"
+    done
+}
+# The domain's host is off when the other one has the domain's lock, which is the first step of a start.
+is_off_before_the_start() {
+    wait_for 30 stands "up: on $other"
+    "$LAB" status | grep "^$here	off" >/dev/null || fail 'the domain runs twice'
+}
+# cables cut|join HOST
+cables() { "$LAB" "$1" "$2" eth1 && "$LAB" "$1" "$2" eth0; }
+
+# Waits until all hosts are members, both halves are current and the guest writes. Finds out where it runs.
+all_is_whole() {
+    wait_for 60 all_joined
+    wait_for 60 are_current "$(half node1)" "$(half node2)"
+    goes_on
+    if stands 'up: on node1'; then here=node1 other=node2; else here=node2 other=node1; fi
+    stands "up: on $here" || fail "$(ask xen-domctl explain web)"
+}
+
+# --- The guest, as its client sees it. $tmp/client has a line for each record: number, time, and the sender's port,
+# which is another one in each boot.
+
+now() { date +%s%3N; }
+reports() { wc -l <"$tmp/client"; }
+has_reports() { [ "$(reports)" -ge "$1" ]; }
+acknowledged() { tail -n 1 "$tmp/client" | cut -d ' ' -f 1; }
+boot() { tail -n 1 "$tmp/client" | cut -d ' ' -f 3; }
+# mark: the next words are about the time from now on.
+mark() { marked=$(now) marked_line=$(reports) marked_boot=$(boot); }
+# measured WHAT MILLISECONDS: scripts/bench reads these lines.
+measured() { echo "    $1: $2 ms"; }
+is_new_boot() { [ "$(boot)" != "$marked_boot" ]; }
+
+# first_record: when the first record of the new boot came.
+first_record() { awk -v from="$marked_line" -v boot="$marked_boot" 'NR > from && $3 != boot { print $2; exit }' "$tmp/client"; }
+
+# goes_on: more records come. A guest goes on after the last record on its disk. So a number that comes twice means that a
+# record was lost, or that the domain has run twice. Only the line $given_up may show that.
+goes_on() {
+    wait_for 60 has_reports $(($(reports) + 5))
+    awk -v given_up="${given_up-0}" '$1 <= last && NR != given_up { print $1 " follows " last; bad = 1 }
+        { last = $1 } END { exit bad }' "$tmp/client" || fail 'an acknowledged record is lost'
+}
+# runs_on [MILLISECONDS]: the guest has not booted again, and has not stood still for longer than that.
+runs_on() {
+    goes_on
+    ! is_new_boot || fail 'the domain was started again'
+    pause=$(awk -v from="$marked_line" 'NR > from && $2 - at > most { most = $2 - at } { at = $2 } END { print most }' "$tmp/client")
+    measured 'longest time between two records' "$pause"
+    [ "$pause" -le "${1:-$pause}" ] || fail "the guest stood still for $pause ms"
+}
+# comes_back [HOST]: the guest boots again, there.
+comes_back() {
+    wait_for 60 is_new_boot
+    measured 'first new record' $(($(first_record) - marked))
+    goes_on
+    stands "up: on ${1-}" || fail "$(ask xen-domctl explain web)"
+}
+# stays_off: the keepers have refused to start the domain from an old copy.
+stays_off() {
+    wait_for 30 stands 'newest copy'
+    ! is_new_boot || fail 'the domain runs with an old copy'
+}
+# in_guest COMMAND
+in_guest() {
+    # shellcheck disable=SC2016 # for that shell
+    "$LAB" net timeout 60 bash -c 'exec 3<>/dev/tcp/192.168.100.101/23 && echo "$0; exit" >&3 && cat <&3' "$*"
+}

@@ -1,0 +1,142 @@
+# Sourced after base.sh by the tests on real hosts: a lab of their own, and ours and Debian's
+# programs side by side on its hosts.
+# shellcheck shell=sh disable=SC2154 # tmp and top are base.sh's
+LAB_DIR=$tmp/lab
+LAB=$top/tests/lab/lab
+export LAB_DIR
+# Each look starts programs on an emulated host, and would take the processor from what is waited for.
+# shellcheck disable=SC2034 # base.sh's wait_for reads it
+between_looks=1
+# What runs on the hosts is the optimised build.
+lab_bin=${LAB_PROGRAMS:-$top/target/lab}
+guest_arguments=$(cat "$top/tests/lab/image/guest/arguments")
+
+# hosts_up N [OPTION...]: boot hosts; they are taken down with the test.
+hosts_up() {
+    requires_root
+    [ -n "${LAB_PROGRAMS-}" ] || (cd "$top" && cargo build -q --profile lab --workspace --bins)
+    cleanup "$LAB down"
+    "$LAB" up "$@"
+    # It is built now, and cargo need not check that before each command.
+    export LAB_BIN="${LAB_BIN:-$top/target/static/x86_64-unknown-linux-gnu/lab/nines-lab}"
+}
+
+# give_programs NODE...: ours into /opt/fivenines, which stands first in the PATH of `on`. A test names those that few need
+# in $more_programs.
+more_programs=
+give_programs() {
+    # shellcheck disable=SC2086 # a list of names
+    tar -C "$lab_bin" -cf "$tmp/programs.tar" aoe-vblade aoe-discover aoe-flush aoe-interfaces aoe-stat aoe-warm \
+        cluster-join cluster-stat cluster-conf cluster-fence cluster-leave clvm-lock vg-keeper vg-tool xen-domctl xen-keeper fence_lab \
+        $more_programs
+    for node in "$@"; do
+        "$LAB" push "$node" "$tmp/programs.tar" /run/programs.tar
+        "$LAB" exec "$node" sh -c 'mkdir -p /opt/fivenines && tar -C /opt/fivenines -xf /run/programs.tar && rm /run/programs.tar && sync'
+    done
+}
+
+# on NODE COMMAND: a shell command there, ours before Debian's in the PATH.
+on() {
+    node=$1
+    shift
+    "$LAB" exec "$node" sh -c "PATH=/opt/fivenines:\$PATH; export LVM_SUPPRESS_FD_WARNINGS=1; $*"
+}
+
+# await NODE SECONDS COMMAND: waits until the command succeeds there.
+await() {
+    await_node=$1 await_seconds=$2
+    shift 2
+    wait_for "$await_seconds" on "$await_node" "$*"
+}
+
+# has_started NODE: waits for the end of the boot, on a host with systemd.
+has_started() { await "$1" 60 "systemctl is-system-running --wait | grep -E 'running|degraded'"; }
+
+# daemon NODE NAME COMMAND: started there in the background, its log in /run/NAME.log.
+daemon() {
+    node=$1 name=$2
+    shift 2
+    on "$node" "setsid $* >>/run/$name.log 2>&1 </dev/null & echo \$! >/run/$name.pid"
+}
+
+# stop NODE NAME [SIGNAL]: end a daemon and wait until it is gone.
+stop() {
+    on "$1" "pid=\$(cat /run/$2.pid); kill -${3:-TERM} \$pid; while kill -0 \$pid 2>/dev/null; do :; done"
+}
+
+# a_cluster NODE...: one key and cluster.conf on these hosts, and cluster-join running. Only a person can fence.
+a_cluster() {
+    head -c 64 /dev/urandom >"$tmp/key"
+    {
+        echo '<cluster name="lab" config_version="1">'
+        [ $# != 2 ] || echo '<cman two_node="1" expected_votes="1"/>'
+        # Emulated hosts on a busy machine answer late. That must not look like a loss.
+        echo '<totem token="5000"/>'
+        echo '<clusternodes>'
+        for node in "$@"; do
+            echo "<clusternode name=\"$node\" nodeid=\"${node#node}\"><fence/></clusternode>"
+        done
+        echo '</clusternodes></cluster>'
+    } >"$tmp/cluster.conf"
+    for node in "$@"; do
+        on "$node" 'umask 077; cat >/etc/cluster/cluster.key' <"$tmp/key"
+        on "$node" 'cat >/etc/cluster/cluster.conf' <"$tmp/cluster.conf"
+        daemon "$node" cluster-join cluster-join
+    done
+    for node in "$@"; do
+        await "$node" 60 cluster-stat
+    done
+}
+
+# a_power_switch: all hosts hang on it. It takes a second.
+a_power_switch() {
+    mkfifo "$tmp/ready"
+    "$LAB" net "$LAB" power --delay 1000 --ready-fd 3 >"$tmp/power.log" 2>&1 3>"$tmp/ready" </dev/null &
+    cleanup "end $!"
+    read -r _ <"$tmp/ready"
+}
+
+# exports NODE: its disk, for the other hosts.
+exports() { daemon "$1" target aoe-vblade --control /run/aoe-vblade/0.sock 0 $((${1#node} - 1)) eth1 /dev/vdc; }
+
+# a_mirror_group: node1 and node2 export a disk each, and a_mirror is on them.
+a_mirror_group() {
+    for node in node1 node2; do
+        on "$node" 'modprobe aoe aoe_deadsecs=8 && aoe-interfaces eth1'
+        exports "$node"
+    done
+    a_mirror
+}
+
+# a_mirror: the group vg is over both disks. Volumes m0 and m1 lie on one disk each, with a guest's system mirrored over
+# them.
+a_mirror() {
+    await node1 30 'aoe-discover && aoe-stat e0.1'
+    await node2 30 'aoe-discover && aoe-stat e0.0'
+    on node1 "vg-tool pvcreate /dev/vdc /dev/etherd/e0.1 && vg-tool vgcreate vg /dev/vdc /dev/etherd/e0.1
+        vg-tool lvcreate -n m0 -L 32M vg /dev/vdc && vg-tool lvcreate -n m1 -L 32M vg /dev/etherd/e0.1
+        /usr/lib/fivenines/make-guest /dev/vg/m0 /dev/vg/m1 && vg-tool vgchange -an vg"
+}
+
+# a_domain NAME: the file of a domain on these volumes, on both hosts.
+a_domain() {
+    for node in node1 node2; do
+        on "$node" "mkdir -p /etc/xen/auto; cat >/etc/xen/auto/$1" <<END
+kernel = "/boot/vmlinuz-6.1-xenU"
+memory = 128
+name = "$1"
+disk = [ 'phy:vg/m0,sda1,w', 'phy:vg/m1,sda2,w' ]
+root = "/dev/md0 ro"
+extra = "$guest_arguments"
+END
+    done
+}
+
+# last NODE NAME: the last record that the guest has reported there as durable.
+last() { on "$1" "cat /var/log/xen/console/guest-$2*.log | sed -n 's/.*record \([0-9]*\) .*/\1/p' | tail -n 1"; }
+passes() { [ "$(last "$1" "$2")" -ge "$3" ]; }
+# writes NODE NAME: the guest runs there, and goes on with its records.
+writes() { wait_for 240 passes "$1" "$2" $(($(last "$1" "$2") + 20)); }
+# copies NODE NAME: the domain's current copies.
+copies() { on "$1" "xen-domctl copies $2 --json" | jq -r 'select(.current) | .volume' | tr '\n' ' '; }
+current() { [ "$(copies "$1" "$2")" = "$3" ]; }

@@ -1,0 +1,47 @@
+# Sourced after lab.sh by the tests of volumes that the host mirrors. Leg 0 is on node1's vdc, and leg 1 on node2's.
+# shellcheck shell=sh disable=SC2154 # LAB_DIR and tmp are the other libraries'
+
+# a_raid_group: the group vg over both disks.
+a_raid_group() {
+    await node1 30 'aoe-discover && aoe-stat e0.1'
+    await node2 30 'aoe-discover && aoe-stat e0.0'
+    on node1 'vg-tool vgcreate vg /dev/vdc /dev/etherd/e0.1'
+}
+
+# a_raid VOLUME MIB: it is active on node1. $tmp/VOLUME.places gets the bytes where its parts begin on their disks.
+a_raid() {
+    on node1 "vg-tool lvcreate -qq -m 1 -n $1 -L $2M vg /dev/vdc /dev/etherd/e0.1 >&2 && dmsetup table" |
+        awk -v parts="^vg-$1_r.*-path:" '$1 ~ parts { sub(/.*_r/, "", $1); sub(/-path:/, "", $1); print $1, $6 * 512 }' >"$tmp/$1.places"
+    echo "size $(($2 << 20))" >>"$tmp/$1.places"
+}
+place() { awk -v part="$2" '$1 == part { print $2 }' "$tmp/$1.places"; }
+
+# have_equal_bytes VOLUME: compares what is durable on the two disks. Reading their images costs the hosts nothing.
+have_equal_bytes() {
+    cmp -n "$(place "$1" size)" "$LAB_DIR/node1/vdc.img" "$LAB_DIR/node2/vdc.img" "$(place "$1" image_0)" "$(place "$1" image_1)"
+}
+
+# a_raid_guest: a guest's system on vg/root. Beside its records, the guest writes without flushes behind its file system,
+# in each boot to another region. So a crash leaves legs that differ, and no later write hides that.
+a_raid_guest() {
+    a_raid_group
+    a_raid root 64
+    # Each half of a guest's mirror is a whole file system, as large as the smaller one.
+    on node1 'vg-tool lvcreate -n half -L 32M vg && /usr/lib/fivenines/make-guest /dev/vg/root /dev/vg/half &&
+        mdadm --zero-superblock /dev/vg/root && vg-tool lvremove -y vg/half && mount -t ext4 /dev/vg/root /mnt &&
+        cat >/mnt/etc/scatter && echo "::once:/bin/sh /etc/scatter" >>/mnt/etc/inittab && echo 0 >/mnt/var/boots &&
+        umount /mnt && vg-tool vgchange -an vg' <<'END'
+PATH=/bin
+read -r boots </var/boots
+echo $((boots + 1)) | dd of=/var/boots conv=notrunc,fsync status=none
+# Nobody writes to this pipe. Waiting for it needs no new process, which is slow under emulation.
+mkfifo /dev/pause
+count=0
+while :; do
+    printf '%4096s' "$boots $((count += 1))"
+    read -r -t 0.1 _ <>/dev/pause
+done | while :; do
+    dd of=/dev/xvda1 bs=4k seek=$(((16 + boots % 16) * 512)) count=512 iflag=fullblock oflag=direct status=none
+done
+END
+}

@@ -1,0 +1,32 @@
+#!/bin/sh
+# Every example in a man page that changes data has a name, and a test in the lab runs the example of that name.
+. "$(dirname -- "$0")/../lib/base.sh"
+
+# unrun PAGE...: the commands that change data, and that no test runs.
+unrun() {
+    awk -f "$top/tests/lib/examples.awk" "$@" | awk -F '\t' '
+        # A command of vg-tool changes data unless it is known to be harmless.
+        { text = " " $4 " "; gsub(/vg-tool ((pv|vg|lv)(s|scan|display)|(lv|vg)change -a[a-z]+) /, "", text) }
+        $2 != "-" || text ~ /[ \/](vg-tool|lvm|(pv|vg|lv)[a-z]+|mkfs[.a-z0-9]*|mdadm|dd|wipefs|resize2fs|domu-[a-z]+|node-layout) / ||
+            text ~ / --(accept-stale|overwrite|forget|discard-saved) /' |
+        while IFS='	' read -r page name _ command; do
+            grep -Eq "^[^#]*example $page $name([ |)]|\$)" "$top"/tests/lab/*.sh || echo "$page: $command"
+        done
+}
+
+cat >"$tmp/new.8" <<'END'
+.Bd -literal
+# vg-tool lvs
+# vg-tool lvreduce \e
+    -L 1g vg/a
+dd is not a command here
+.Ed
+.Dl vg-tool lvchange -aey vg/a
+.Dl vg-tool lvchange -aey --accept-stale why vg/a
+.\" run: forgotten
+.Dl true
+END
+equal 'in a new page' "$(unrun "$tmp/new.8")" 'new.8: vg-tool lvreduce -L 1g vg/a
+new.8: vg-tool lvchange -aey --accept-stale why vg/a
+new.8: true'
+equal 'examples that tests/lab/examples.sh has to run' "$(unrun "$top"/man/*)" ''

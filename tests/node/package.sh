@@ -1,0 +1,72 @@
+#!/bin/sh
+# The Debian packages, on a throwaway copy of this machine, which has Debian's aoetools and vblade. And scripts/install.
+# Slow.
+# shellcheck disable=SC2016 # commands for other shells
+. "$(dirname -- "$0")/../lib/base.sh"
+private_mounts
+requires dpkg-deb strip zsh fish /sbin/aoeping /usr/sbin/vblade
+COMPRESSION=1 "$top/scripts/package" --built "$BIN" --out "$tmp/packages" >/dev/null
+mkdir "$tmp/layer" "$tmp/root"
+mount -t tmpfs none "$tmp/layer"
+cleanup "umount $tmp/layer"
+mkdir "$tmp/layer/upper" "$tmp/layer/work"
+mount -t overlay -o "lowerdir=/,upperdir=$tmp/layer/upper,workdir=$tmp/layer/work" none "$tmp/root" || skip 'needs overlayfs'
+cleanup "umount -R $tmp/root"
+mount -t tmpfs none "$tmp/root/run"
+cp "$tmp"/packages/*.deb "$tmp/root/run/"
+# Its /proc shows no process of this machine.
+there() { unshare --pid --fork --mount-proc="$tmp/root/proc" chroot "$tmp/root" env -i PATH=/usr/sbin:/usr/bin sh -c "$1"; }
+originals() { there 'cd /usr/sbin; cksum aoe-stat aoeping vblade vbladed; ls aoe* vblade*; dpkg-divert --list'; }
+before=$(originals)
+
+echo 'they install and upgrade beside aoetools and vblade'
+for round in install upgrade; do
+    there 'dpkg --force-depends -i /run/*.deb' >"$tmp/dpkg.log" 2>&1 || fail "$round: $(cat "$tmp/dpkg.log")"
+done
+there 'aoe-stat --help && aoeping -h; test /usr/sbin/vblade -ef /usr/sbin/aoe-vblade && xm help && domu-new --help' >/dev/null 2>&1
+equal "apt's complaints" "$(there 'apt-config dump 2>&1' | grep -c 'boot-guard apt\|^[NWE]: ')" 1
+equal "Debian's aoe-stat" "$(there 'cksum </sbin/aoe-stat.distrib')" "$(cksum </sbin/aoe-stat)"
+equal 'units that are enabled' "$(there 'cd /etc/systemd/system; ls fivenines.target.wants multi-user.target.wants/fivenines*' | grep '[.][a-z]*$' | sed 's|.*/||' | xargs)" \
+    'fivenines.target aoe-boot.service aoe-vblade.service cluster-join.service node-drain.service vg-extender.service vg-keeper.service xen-keeper.service xen-receive.service'
+if command -v systemd-analyze >/dev/null; then
+    equal "systemd's complaints" "$(there 'systemd-analyze verify --man=no /lib/systemd/system/fivenines.target 2>&1' | grep -E 'aoe-[bv]|cluster-|vg-|xen-[kr]|node-')" ''
+fi
+equal 'lines that are too long for init' "$(there 'grep -v "^#" /usr/share/fivenines/inittab' | awk 'length > 127')" ''
+bash_completes() {
+    bash -c '. "$0"; COMP_WORDS=("$@") COMP_CWORD=$(($# - 1)); "_fivenines_$1"; echo "${COMPREPLY[*]}"' \
+        "$tmp/root/usr/share/bash-completion/completions/$1" "$@"
+}
+# zsh completes only on a terminal, so a function stands in for its compadd.
+zsh_completes() {
+    zsh -fc 'file=$1; shift; words=("$@") CURRENT=$# PREFIX=$@[-1]; compadd() { shift; print -r -- ${(M)@:#$PREFIX*} }; . $file' \
+        zsh "$tmp/root/usr/share/zsh/vendor-completions/_$1" "$@"
+}
+fish_completes() {
+    HOME=$tmp fish -c 'source $argv[1]; complete -C "$argv[2]"' -- "$tmp/root/usr/share/fish/vendor_completions.d/$1.fish" "$*" | cut -f 1
+}
+for shell in bash zsh fish; do
+    equal "completions of $shell" "$(${shell}_completes xen-domctl mig), $(${shell}_completes vg-tool lvcreate --mirrorl)" 'migrate, --mirrorlog'
+    equal "a script's completions" "$(${shell}_completes node-drain --e)" --end
+done
+
+echo 'they are not removed under a running domain or target, and leave what was there before'
+remove='dpkg --force-depends --purge fivenines-xen fivenines-vg fivenines-cluster fivenines-aoe'
+fails 1 there "mkdir /run/xen-domctl; : >/run/xen-domctl/web.cfg; $remove"
+grep -q 'guests may need this host' "$tmp/err" || fail "$(cat "$tmp/err")"
+there 'rm /run/xen-domctl/web.cfg; truncate -s 1M /run/disk'
+# The target runs until the shell ends.
+exports='mkfifo /run/ready; vblade --ready-fd 3 0 0 eth1 /run/disk 3>/run/ready & read -r _ </run/ready; rm /run/ready'
+netns target
+netns client
+veth target client
+fails 1 nsenter --net="/run/netns/$(ns target)" unshare --pid --fork --mount-proc="$tmp/root/proc" chroot "$tmp/root" sh -c "$exports; $remove"
+grep -q 'guests may need this host' "$tmp/err" || fail "$(cat "$tmp/err")"
+there "xm help >/dev/null && $remove" >"$tmp/dpkg.log" 2>&1 || fail "$(cat "$tmp/dpkg.log")"
+equal 'programs and diversions' "$(originals)" "$before"
+equal 'what is left' "$(there 'ls -d /etc/cluster /etc/systemd/system/*/fivenines* /etc/systemd/system/fivenines*/* /usr/*/fivenines /etc/apt/*/*fivenines* /etc/dpkg/*/fivenines /etc/kernel/*/*fivenines /var/lib/xen-keeper/apt.conf 2>/dev/null' || :)" ''
+
+echo 'scripts/install takes back all that it has installed'
+"$top/scripts/install" DESTDIR="$tmp/layer/plain" PREFIX=/opt/x BUILT="$BIN" PARTS='cluster vg'
+grep -q '^ExecStart=/opt/x/sbin/vg-keeper$' "$tmp/layer/plain/lib/systemd/system/vg-keeper.service"
+"$top/scripts/install" DESTDIR="$tmp/layer/plain" PREFIX=/opt/x uninstall
+equal 'files' "$(find "$tmp/layer/plain" ! -type d)" ''

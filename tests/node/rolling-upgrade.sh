@@ -1,0 +1,69 @@
+#!/bin/sh
+# rolling-upgrade takes nothing for done that it could not see. The cluster is played by files: NAME.json is an answer,
+# and without the file the program fails.
+. "$(dirname -- "$0")/../lib/base.sh"
+requires jq
+mkdir "$tmp/bin"
+cat >"$tmp/bin/cluster-stat" <<END
+#!/bin/sh
+cat "$tmp/status.json" || exit 2
+END
+cat >"$tmp/bin/xen-domctl" <<END
+#!/bin/sh
+case \$1:\${3-} in
+    maintenance:--json) cat "$tmp/\$2.json" && exit 1 || exit 2 ;;
+    maintenance:on | maintenance:off) echo "\$2 \$3" >>"$tmp/done" ;;
+    copies:) cat "$tmp/copies.json" || exit 2 ;;
+esac
+END
+# A host that reboots takes cluster-stat's answer away.
+cat >"$tmp/bin/ssh" <<END
+#!/bin/sh
+case \$2 in *reboot*) echo "\$1 reboot" && rm "$tmp/status.json" ;; *) echo "\$*" ;; esac >>"$tmp/done"
+END
+chmod +x "$tmp/bin/"*
+export PATH="$tmp/bin:$PATH:${SCRIPTS:-$top/scripts/sbin}" PAUSE=0.05 RSH="$tmp/bin/ssh"
+
+# cluster STATE-OF-C BOOT-OF-B
+cluster() {
+    jq -cn --arg c "$1" --arg boot "$2" '{node: "a", quorate: true, votes_needed: 2, votes_expected: 3,
+        votes: (if $c == "member" then 3 else 2 end),
+        members: [{name: "a", state: "member"}, {name: "b", state: "member", $boot}, {name: "c", state: $c}]}' >"$tmp/new"
+    mv "$tmp/new" "$tmp/status.json"
+}
+did() { equal 'what was done' "$(paste -sd , "$tmp/done")" "$1" && : >"$tmp/done"; }
+said() { grep -qF -- "$1" "$tmp/err"; }
+: >"$tmp/done"
+: >"$tmp/copies.json"
+# A domain that can never return is not waited for.
+echo '{"on": false, "domains": [{"name": "web", "state": "stays", "why": "cannot return"}]}' >"$tmp/b.json"
+
+echo 'a host that is lost or in maintenance is named as not done'
+echo '{"on": true, "domains": []}' >"$tmp/c.json"
+for state in lost member; do
+    cluster "$state" first
+    fails 1 rolling-upgrade true
+    said "rolling-upgrade 'true' c" || fail "$(cat "$tmp/err")"
+    did 'b on,b true,b off'
+done
+
+echo 'so is one whose state cannot be read'
+rm "$tmp/c.json"
+fails 2 rolling-upgrade true c
+did ''
+
+echo 'it waits for copies that it cannot read, for a majority without the host, and for a boot that it has seen'
+cluster lost first
+rm "$tmp/copies.json"
+start err rolling-upgrade --reboot true b
+wait_for 10 said copies.json
+did ''
+: >"$tmp/copies.json"
+wait_for 10 said 'would have no majority without b'
+did 'b on,b true'
+cluster member first
+wait_for 10 said status.json
+did 'b reboot'
+cluster member second
+wait "$pid" || fail "$(cat "$tmp/err")"
+did 'b off'

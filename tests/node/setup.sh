@@ -1,0 +1,46 @@
+#!/bin/sh
+# node-setup names each thing that a host lacks, and is content when it is there. Scripts play the host's programs;
+# tests/cluster/absent.sh has it with a real cluster.
+. "$(dirname -- "$0")/../lib/base.sh"
+requires_root
+requires jq ping
+mkdir "$tmp/bin"
+# plays PROGRAM SCRIPT
+plays() { printf '#!/bin/sh\n%s\n' "$2" >"$tmp/bin/$1" && chmod +x "$tmp/bin/$1"; }
+# tells LINE...
+tells() {
+    PATH=$tmp/bin:$PATH CLUSTER_CONF=$tmp/cluster.conf "$top/scripts/sbin/node-setup" --check >"$tmp/out" 2>&1 || :
+    for line in "$@"; do grep -qF "$line" "$tmp/out" || fail "not said: $line: $(cat "$tmp/out")"; done
+}
+# cluster FENCE-STATUS HOMELESS
+cluster() {
+    plays cluster-stat "case \$1 in --json) echo '{\"node\": \"a\", \"members\": []}' ;; *) echo fivenines_up 1; echo 'fivenines_homeless_domains{node=\"b\"} $2' ;; esac"
+    plays cluster-fence "case \$1 in list) echo '{\"node\": {\"node\": \"b\", \"methods\": [\"ipmi\"]}}' ;; *) echo no route; exit $1 ;; esac"
+}
+cat >"$tmp/cluster.conf" <<END
+<cluster name="lab" config_version="1"><cman keyfile="$tmp/key"/><watchdog device="$tmp/watchdog"/>
+<clusternodes><clusternode name="127.0.0.1" nodeid="1"/></clusternodes></cluster>
+END
+# processors CHANGE: what xen-domctl says of equal ones, with that change.
+processors() { plays xen-domctl "jq -n '{line: null, lacks: {}, vendors: {}, unknown: [], domains: []} + {$1}'"; }
+plays pidof 'exit 1'
+
+cluster 1 2
+processors 'unknown: ["c"], vendors: {a: "AuthenticAMD", b: "GenuineIntel"}'
+plays timedatectl 'echo no'
+plays systemctl 'exit 0'
+plays xl 'echo dom0_mem=512M'
+tells "FIX   there is no $tmp/key" "FIX   there is no watchdog $tmp/watchdog" 'FIX   the fence devices of b: no route' \
+    'FIX   no other host has memory, kernel and bridge for all domains of b' 'FIX   nothing keeps the clock right' \
+    'FIX   xendomains starts domains' 'FIX   each start of a domain has to take memory' \
+    'FIX   the xen-keeper of c does not report its processor' 'FIX   no guest can move between vendors: a is AuthenticAMD, b is'
+
+touch "$tmp/key" "$tmp/watchdog"
+cluster 0 0
+processors ''
+plays timedatectl 'echo yes'
+plays systemctl 'exit 1'
+plays xl 'echo dom0_mem=2G,max:2G'
+tells "ok    the key $tmp/key" "ok    the watchdog $tmp/watchdog" 'ok    the fence devices of b answer' 'ok    memory for the domains' \
+    'ok    the clock is kept right' 'ok    the memory of domain 0 is fixed' 'ok    the processors have the same features'
+ls /etc/rc[2-5].d/S*xendomains >/dev/null 2>&1 || tells 'ok    xendomains is off'
