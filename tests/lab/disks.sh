@@ -6,7 +6,7 @@
 . "$top/tests/lib/lab.sh"
 requires jq
 hosts_up 1 --no-xen --disk 32M --disk 32M
-cleanup '[ "$status" = 0 ] || on node1 "tail -n 30 /run/*.log; dmesg | tail -n 30; dmsetup table; cluster-stat"'
+cleanup '[ "$status" = 0 ] || on node1 "cat /proc/\$(cat /run/vg-keeper.pid)/task/*/stack; tail -n 30 /run/*.log; dmesg | tail -n 30; dmsetup table; cluster-stat"'
 give_programs node1
 on node1 'modprobe aoe aoe_deadsecs=8 aoe_iflist=eth1'
 a_cluster node1
@@ -84,7 +84,7 @@ begins held $all
 for device in linear-path unnoted-path striped-path bare pool_tmeta-path; do is_closed $device; done
 # The keeper's own reads wait below the pool and the snapshot, and do not keep it from ending.
 for signal in TERM KILL; do
-    await node1 30 'readlink /proc/$(cat /run/vg-keeper.pid)/fd/* | grep -q /dev/dm-'
+    await node1 30 'ls -l /proc/$(cat /run/vg-keeper.pid)/fd | grep -q /dev/dm-'
     on node1 "kill -$signal \$(cat /run/vg-keeper.pid)"
     await node1 10 'flock -n /run/vg-keeper.lock true && ! test -e /proc/$(cat /run/vg-keeper.pid)'
     daemon node1 vg-keeper vg-keeper

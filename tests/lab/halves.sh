@@ -46,7 +46,7 @@ has_noted web first
 
 echo 'another domain gets no single half'
 on node1 "sed 's/\"web\"/\"rescue\"/; s|, .phy:${m1}[^ ]*||' /etc/xen/web.cfg >/etc/xen/rescue.cfg
-    sed 's/\"web\"/\"idle\"/; /^disk/d' /etc/xen/web.cfg >/etc/xen/idle.cfg; xen-domctl create idle"
+    sed 's/\"web\"/\"idle\"/; /^disk/d; /^vif/d' /etc/xen/web.cfg >/etc/xen/idle.cfg; xen-domctl create idle"
 for command in 'create rescue' "block-attach idle phy:$m0 xvdb w"; do
     fails 1 on node1 "xen-domctl $command"
     says 'would change without the others'
@@ -85,7 +85,7 @@ on node1 "xen-domctl heal web --overwrite $m1"
 is_whole web
 on node1 'xen-domctl shutdown web'
 
-echo 'the guest starts without a half that was removed, and fills a new volume of its name'
+echo 'the guest starts without a half that was removed, and resyncs a new volume of its name'
 on node1 "vg-tool lvremove --test $m1"
 equal 'current copies after a test' "$(copies node1 web)" "$m0 $m1 "
 on node1 "vg-tool lvremove $m1 && xen-domctl create web"
