@@ -113,9 +113,14 @@ impl Labels {
 fn listed(vg: &Vg, Place { uuid, table, number, .. }: Place<'_>) -> Option<Id> {
     let ids = uuid.strip_prefix("LVM-")?.strip_prefix(vg.id.compact())?;
     let lv = vg.lvs.iter().find(|lv| ids.starts_with(lv.id.compact()))?;
-    lv.segments.iter().zip(table).find_map(|(segment, target)| {
+    lv.segments.iter().find_map(|segment| {
         let Mapping::Striped { areas, .. } = &segment.mapping else { return None };
-        let numbers = target.params.split(' ').filter(|word| word.contains(':'));
+        // A striped segment may begin with a line for each stripe. Such a line names its disk first, and then the flush sink.
+        let lines = table.iter().skip_while(|target| target.start < u64::from(segment.start) * vg.extent_size);
+        let numbers = lines.flat_map(|target| {
+            let count = if target.kind == "striped" { areas.len() } else { 1 };
+            target.params.split(' ').filter(|word| word.contains(':')).take(count)
+        });
         let (area, _) = areas.iter().zip(numbers).find(|(_, word)| *word == number)?;
         Some(vg.pvs.iter().find(|pv| pv.key == area.on)?.id)
     })
@@ -133,11 +138,21 @@ mod tests {
         vg.pvs.push(second);
         let Mapping::Striped { areas, .. } = &mut vg.lvs[0].segments[0].mapping else { panic!("a linear volume") };
         areas.push(lvm2_format::Area { on: "pv1".into(), extent: 0 });
-        let params = "2 128 152:16 2048 152:32 2048".into();
-        let table = [Target { start: 0, length: 8, kind: "striped".into(), params }];
-        let of = |uuid: &str, number| listed(&vg, Place { uuid, table: &table, disk: Path::new(""), number });
+        let line =
+            |start, kind: &str, params: &str| Target { start, length: 128, kind: kind.into(), params: params.into() };
+        let stripes = "2 128 152:16 2176 152:32 2176";
+        let with_sink = [
+            line(0, "delay", "152:16 2048 0 152:16 2048 0 7:0 0 0"),
+            line(128, "delay", "152:32 2048 0 152:32 2048 0 7:0 0 0"),
+            line(256, "striped", stripes),
+        ];
         let uuid = format!("LVM-{}{}-path", vg.id.compact(), vg.lvs[0].id.compact());
-        assert_eq!(["152:16", "152:32", "7:0"].map(|at| of(&uuid, at)), [Some(vg.pvs[0].id), Some(vg.pvs[1].id), None]);
-        assert_eq!(of(&uuid.replacen(vg.id.compact(), vg.pvs[1].id.compact(), 1), "152:16"), None, "another group");
+        let foreign = uuid.replacen(vg.id.compact(), vg.pvs[1].id.compact(), 1);
+        for table in [&[line(0, "striped", stripes)][..], &with_sink] {
+            let of = |uuid: &str, number| listed(&vg, Place { uuid, table, disk: Path::new(""), number });
+            let found = ["152:16", "152:32", "7:0"].map(|at| of(&uuid, at));
+            assert_eq!(found, [Some(vg.pvs[0].id), Some(vg.pvs[1].id), None]);
+            assert_eq!(of(&foreign, "152:16"), None, "another group");
+        }
     }
 }
