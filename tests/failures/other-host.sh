@@ -1,7 +1,7 @@
 # The other host loses its power. The guest goes on with its own half. If it waited for the aoe driver, it would stand
 # still for 12 seconds or more. An idle volume on the lost disk does not keep the disk from coming back.
 # shellcheck shell=sh disable=SC2154,SC2034 # see tests/lib/failures.sh
-on "$here" "vg-tool lvcreate -n idle -L 4M vg /dev/etherd/e0.$((${other#node} - 1))"
+on "$here" "vg-tool lvcreate -y -n idle -L 4M vg /dev/etherd/e0.$((${other#node} - 1))"
 mark
 "$LAB" kill "$other"
 runs_on 11000

@@ -1,7 +1,7 @@
 # The guest crashes, and is started again. It now has a volume without a mirror, on the other host. While that host's
 # storage cable is out, a write to the volume waits, and the domain is not moved. The guest sees no error.
 # shellcheck shell=sh disable=SC2154,SC2034 # see tests/lib/failures.sh
-on "$here" "vg-tool lvcreate -n single -L 4M vg /dev/etherd/e0.$((${other#node} - 1))"
+on "$here" "vg-tool lvcreate -y -n single -L 4M vg /dev/etherd/e0.$((${other#node} - 1))"
 enroll xenU "'phy:vg/single,sdb1,w'"
 on "$here" 'xl sysrq web c'
 comes_back "$here"
