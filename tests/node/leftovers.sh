@@ -35,7 +35,7 @@ echo "  wz--n- -wi-a----- vg web $group" >"$tmp/vg-tool.says"
 fails 0 "$scripts/volumes"
 
 echo "nor does the package's guard"
-sed 's/@SCRIPT@/prerm/; s|/run/xen-domctl|'"$tmp/run"'|' "${scripts%/*}/system/maintainer-script" >"$tmp/prerm"
+sed 's/@SCRIPT@/prerm/; s|/run/xen-domctl|'"$tmp/run"'|' "${scripts%/*}/maintainer-script" >"$tmp/prerm"
 for statuses in 1:0 0:1 127:1; do
     printf '#!/bin/sh\nexit %s\n' "${statuses%:*}" >"$tmp/bin/pidof"
     chmod +x "$tmp/bin/pidof"

@@ -59,7 +59,7 @@ moving=$pid
 wait_for 30 test -e "$tmp/a/xl/at-stream"
 refused 10.77.0.1 'spare CR spare CR'
 rm "$tmp/a/xl/hold-stream"
-wait "$moving" || fail "$(cat "$tmp/migrate.out")"
+wait "$moving" || fail "$(cat "$tmp/migrate.out" "$tmp"/receive-b-*.log)"
 moved() { [ "$(volumes a) $(volumes b)" = ' spare EX' ]; }
 wait_for 30 moved
 refused 10.77.0.2 ' spare EX'
