@@ -1,5 +1,5 @@
 # Sourced after lvm.sh by tests that run a command several times from the same state of the disks.
-# shellcheck shell=sh
+# shellcheck shell=sh disable=SC2154,SC2034 # variables are shared with the tests
 
 # With this layout, a disk's label and metadata are in its first 128 KiB.
 small='--metadatasize 124k --dataalignment 128k'

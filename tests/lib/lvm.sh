@@ -1,5 +1,5 @@
 # Sourced by tests/lvm/*.sh: disks of this test's own, and LVM2 and vg-tool confined to them.
-# shellcheck shell=sh
+# shellcheck shell=sh disable=SC2154,SC2119,SC2120 # top and tmp are base.sh's; tests give lvm_conf its arguments
 
 requires_root
 requires lvm losetup
