@@ -1,5 +1,5 @@
 //! The key `xen/wrong-disks/NODE`: the AoE addresses at which a host has found the wrong disk. vg-keeper writes it, and
-//! deletes it when there is none. It is only for people: nothing is decided by it.
+//! deletes it when there is none. cluster-stat shows it; no program acts on it.
 
 use std::collections::BTreeSet;
 
