@@ -112,7 +112,7 @@ fn run(args: &Args) -> anyhow::Result<Exit> {
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         // The process may end right after this hook, so the seed is printed here.
-        log(format_args!("seed {0}: panic: replay it with --seed {0} --trace", SEED.get()));
+        log(format_args!("seed {0}: panic: replay it with the same options and --seed {0} --trace", SEED.get()));
         usual(panic);
     }));
     if let Some(seed) = args.seed {
@@ -218,6 +218,6 @@ fn replay(plan: &Plan, all: bool) -> anyhow::Result<Exit> {
     // the same.
     let _ = writeln!(out, "{} nodes, {:?}\n{}", plan.conf.nodes.len(), plan.faults, lines[skipped..].join("\n"));
     log(format_args!("seed {seed}: {}: {}", violation.invariant, violation.what));
-    log(format_args!("seed {seed}: replay it with --seed {seed} --trace"));
+    log(format_args!("seed {seed}: replay it with the same options and --seed {seed} --trace"));
     Ok(Exit::No)
 }
