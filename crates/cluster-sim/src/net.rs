@@ -16,6 +16,17 @@ use crate::world::{Happening, World};
 /// The longest silence on a session that works: half a token time.
 pub(crate) const QUIET: u64 = 500 * MS;
 
+/// A silence that only a lost or late message explains: [`QUIET`], and more than the usual delay.
+const GAP: u64 = QUIET + 50 * MS;
+
+/// When the messages of one node arrived at another.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Arrivals {
+    last: u64,
+    /// When the last silence of more than [`GAP`] ended.
+    gap_ended: u64,
+}
+
 /// One direction between two nodes, over one network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Way {
@@ -175,6 +186,11 @@ impl World {
     /// Delivers a message. It is dropped if its session has ended, or if a copy came earlier over the other network.
     pub(crate) fn arrive(&mut self, way: Way, link: u64, number: u64, bytes: Vec<u8>) {
         if self.links.get(&way) == Some(&link) && (number == 0 || self.arrived.insert(number)) {
+            let arrivals = self.arrivals.entry((way.from, way.to)).or_default();
+            if self.time > arrivals.last + GAP {
+                arrivals.gap_ended = self.time;
+            }
+            arrivals.last = self.time;
             self.step(way.to, Event::Message { link, node: NodeId(way.from), bytes });
         }
     }
@@ -241,8 +257,18 @@ impl World {
         }
     }
 
+    /// Whether lost or late messages made `from` silent at `to` for a while during the last `span`.
+    fn had_gap(&self, from: u64, to: u64, span: u64) -> bool {
+        let Arrivals { last, gap_ended } = self.arrivals.get(&(from, to)).copied().unwrap_or_default();
+        let is_lossy = self.faults.drop || self.faults.reorder;
+        is_lossy && from != to && (self.time > last + GAP || gap_ended + span >= self.time)
+    }
+
     /// How many voters have been able to talk to both `node` and the leader `leads` during the last `span`. If `node`
     /// is a voter, it counts too.
+    ///
+    /// A voter does not count if the network lost its proof: the pings of `node` to it, or its own to the leader. The
+    /// leader then sees exactly what it would see if `node` had died.
     pub(crate) fn heard_for(&self, node: u64, leads: u64, span: u64) -> usize {
         let talk = |one: u64, other: u64| {
             let apart = self.last_apart.get(&(one.min(other), one.max(other))).copied().unwrap_or_default();
@@ -250,7 +276,9 @@ impl World {
         };
         let Some((_, engine)) = self.engines().find(|(id, _)| *id == leads) else { return 0 };
         let voters = engine.conf_state().voters;
-        voters.iter().filter(|voter| talk(**voter, node) && (**voter == node || talk(**voter, leads))).count()
+        let vouches =
+            |voter: u64| talk(voter, leads) && !self.had_gap(node, voter, span) && !self.had_gap(voter, leads, span);
+        voters.iter().filter(|voter| talk(**voter, node) && (**voter == node || vouches(**voter))).count()
     }
 
     /// Whether a node can talk to a majority of the voters that it knows, itself included. A voter that waits for its

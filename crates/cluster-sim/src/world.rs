@@ -17,7 +17,7 @@ use crate::count::Counts;
 use crate::disk::Disk;
 use crate::host::Host;
 use crate::kept::{self, Kept, Volume};
-use crate::net::Way;
+use crate::net::{Arrivals, Way};
 use crate::plan::{Faults, Plan};
 use crate::random::Random;
 use crate::trace::Trace;
@@ -208,6 +208,8 @@ pub struct World {
     pub(crate) severed: BTreeSet<(u64, u64)>,
     /// For each pair of nodes, when they were last unable to talk to each other.
     pub(crate) last_apart: BTreeMap<(u64, u64), u64>,
+    /// By sender and receiver.
+    pub(crate) arrivals: BTreeMap<(u64, u64), Arrivals>,
     /// The numbers of the messages that have arrived. A later copy with the same number is ignored.
     pub(crate) arrived: BTreeSet<u64>,
     /// Hosts that stay off until a script switches them on.
@@ -294,6 +296,7 @@ impl World {
             cut: BTreeSet::new(),
             severed: BTreeSet::new(),
             last_apart: BTreeMap::new(),
+            arrivals: BTreeMap::new(),
             arrived: BTreeSet::new(),
             kept_off: BTreeSet::new(),
             volumes: kept::volumes(conf.nodes.len() as u64),

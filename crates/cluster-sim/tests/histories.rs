@@ -43,6 +43,15 @@ fn nodes_that_crash_on_a_good_network_keep_their_promises() {
     run(5000..5006, 3, Faults { partition: false, drop: false, ..Faults::ALL });
 }
 
+/// A path breaks, and in the same second the third node's pings are lost too. The leader cannot tell that from a death.
+#[test]
+fn a_node_is_fenced_safely_if_the_proof_that_it_lives_is_lost() {
+    let mut world = World::new(Plan::kept(36404), true);
+    world.run();
+    assert_eq!(world.check.violation, None);
+    assert!(world.trace.lines().iter().any(|line| line.contains("node n2 is to be fenced (operation 1)")));
+}
+
 #[test]
 fn one_seed_is_one_history() {
     let history = |plan| {
