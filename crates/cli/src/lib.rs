@@ -3,10 +3,10 @@
 //! stdout has the program's data. stderr is for people, and every line on it has the form `program: object: cause`.
 #![forbid(unsafe_code)]
 
-mod age;
 mod boot;
 mod cause;
 mod clean;
+mod clock;
 mod encoding;
 pub mod getopt;
 mod home;
@@ -18,14 +18,15 @@ mod stdout;
 mod table;
 mod waiting;
 
-pub use age::{age, now};
 pub use boot::{NotYet, wait_until_there};
 pub use cause::cause;
 pub use clean::clean;
+pub use clock::now;
 pub use encoding::{decode, is_utf16};
 pub use home::LOG;
 pub use lines::each_line;
 pub use log::{log, never_wait_for_stderr, set_program, warn};
+pub use nines_proto::ctl::age;
 pub use ready::{Announcement, Ready};
 pub use spelling::did_you_mean;
 pub use stdout::{Stdout, StdoutClosed, is_stdout_closed, stdout, wait_readable};

@@ -9,11 +9,12 @@ use anyhow::Context;
 use nines_proto::ctl::{
     Client, ClientError, ErrorKind, KeyEntry, KeyOwner, Member, MemberState, Mode, Request, Status, Value,
 };
+use nines_proto::records::dlm::{self, Record};
+use nines_proto::records::keys;
 use nines_sys::poll::poll_until;
 use nix::poll::{PollFd, PollFlags};
 
 use crate::decide::{Cluster, Host, Standing};
-use crate::keys::{self, Record};
 
 /// How long a change may take. Without a majority it would wait, and the kernel's events with it.
 const ANSWER: Option<Duration> = Some(Duration::from_secs(10));
@@ -105,9 +106,9 @@ impl Link {
         self.watch.take()?;
         // The first reading asks the majority, so it has all that this host has written before. The later ones cannot
         // be older.
-        match self.client.keys(keys::PREFIX, self.entries.is_some()) {
+        match self.client.keys(keys::DLM_SPACES, self.entries.is_some()) {
             Ok((revision, entries)) => {
-                self.watch.ask(keys::PREFIX, revision)?;
+                self.watch.ask(keys::DLM_SPACES, revision)?;
                 self.entries = Some(entries);
             }
             Err(error) if is(&error, ErrorKind::Inquorate) => {}
@@ -131,7 +132,7 @@ impl Link {
             address: me.address,
             quorate: status.quorate,
             hosts: status.members.iter().filter_map(host).collect(),
-            spaces: keys::read(entries).map_err(anyhow::Error::msg)?,
+            spaces: dlm::read(entries).map_err(anyhow::Error::msg)?,
         };
         Ok((me, Some(cluster)))
     }
@@ -139,7 +140,7 @@ impl Link {
     /// Writes this host's key if it is still as it was read. So a key that the cluster has dropped does not come back.
     /// The lock of the same name is for [`crate::overdue`].
     pub fn publish(&mut self, space: &str, record: &Record) -> anyhow::Result<()> {
-        let key = keys::key(space, record.member.node);
+        let key = keys::dlm_space(space, record.member.node);
         let known = self.entries.iter().flatten().find(|entry| entry.key == key);
         let (value, if_revision) = (serde_json::to_string(record)?, Some(known.map_or(0, |entry| entry.revision)));
         self.client.call(Request::Put { key: key.clone(), value, if_revision, owner: KeyOwner::Host }, ANSWER)?;
@@ -149,7 +150,7 @@ impl Link {
     }
 
     pub fn withdraw(&mut self, space: &str, node: u32) -> anyhow::Result<()> {
-        let key = keys::key(space, node);
+        let key = keys::dlm_space(space, node);
         let unlock = Request::Unlock { resource: key.clone(), sticky: true, session: None, value: None };
         match self.client.call(unlock, ANSWER) {
             Err(error) if !is(&error, ErrorKind::NotHeld) => Err(error.into()),

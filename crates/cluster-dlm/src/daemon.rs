@@ -16,7 +16,7 @@ use crate::decide::{Action, Cluster, Decider, Kernel, Phase};
 use crate::kernel::{self, Events};
 use crate::overdue::Overdue;
 use crate::presence::Presence;
-use crate::{Args, keys, posix, targets};
+use crate::{Args, name, posix, targets};
 
 /// Time between two looks while there is a lockspace or trouble. No key changes when a host or the majority is lost.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -147,7 +147,7 @@ impl Daemon<'_> {
             Action::Release { space } => {
                 let waited_for = self.waits.remove(space).unwrap_or_else(|| "cluster-join".into());
                 let (error, what) = match kernel.spaces[space].phase {
-                    _ if !keys::is_name(space) => {
+                    _ if !name::is_name(space) => {
                         (Some(Errno::EINVAL), "refused: use only letters, digits and +-.:_".into())
                     }
                     Phase::Overdue => {

@@ -3,7 +3,7 @@
 //! A start makes the kernel drop the locks of each host that is no longer a member, and GFS2 replay its journal. Two
 //! rules make that safe:
 //!
-//! 1. The members are the hosts that have a key ([`crate::keys`]). A lost host has its key until it is fenced.
+//! 1. The members are the hosts that have a key ([`nines_proto::records::dlm`]). A lost host has its key until it is fenced.
 //! 2. All members stop before one starts. A host stops, and then writes a new round with the members into its key. It
 //!    starts when all keys have that round and those members, and only once for each round.
 //!
@@ -13,7 +13,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::keys::{self, Member, Record, Space, Spaces};
+use nines_proto::records::dlm::{Member, Record, Space, Spaces};
+
+use crate::name;
 
 /// How far a lockspace of this host's kernel is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -185,7 +187,7 @@ fn order(action: &Action) -> u8 {
 }
 
 fn is_used(name: &str, lockspace: &Lockspace) -> bool {
-    matches!(lockspace.phase, Phase::New | Phase::Joined) && keys::is_name(name)
+    matches!(lockspace.phase, Phase::New | Phase::Joined) && name::is_name(name)
 }
 
 /// Gives the kernel the addresses of the members, and removes those of boots that are over. The address of a host that

@@ -1,7 +1,7 @@
 //! Tells the kernel's lock manager, the DLM, which hosts are in each of its lockspaces. GFS2 and lvmlockd need that.
 //!
 //! ```text
-//! keys        the key that a host has for each of its lockspaces    (no clock, kernel or cluster)
+//! name        a lockspace's name and number
 //! decide      lockspaces and keys in, actions out                   (no clock, kernel or cluster)
 //! kernel      the DLM's files in sysfs and configfs, and its events
 //! cluster     reads and writes the keys through cluster-join
@@ -17,7 +17,7 @@ mod cluster;
 mod daemon;
 pub mod decide;
 pub mod kernel;
-pub mod keys;
+pub mod name;
 mod overdue;
 mod posix;
 pub mod presence;

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use nines_cli::log;
 use nines_proto::ctl::{Client, Mode};
+use nines_proto::records::keys;
 
 use crate::decide::{Cluster, Standing};
-use crate::keys;
 
 /// How long a lost member may take to finish its shutdown.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -27,7 +27,7 @@ impl Overdue {
         let mut due = BTreeMap::new();
         for (name, space) in cluster.spaces.iter().filter(|(_, space)| space.0.contains_key(&cluster.node)) {
             for member in space.members().iter().filter(|of| cluster.has(of.node, &of.boot, Standing::Lost)) {
-                let lock = keys::key(name, member.node);
+                let lock = keys::dlm_space(name, member.node);
                 let next = self.0.get(&lock).copied();
                 if next.is_some_and(|next| next <= now) {
                     log(format_args!("{name}: node {} is still lost, and has to be fenced", member.node));

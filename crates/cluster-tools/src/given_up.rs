@@ -4,8 +4,8 @@
 
 use nines_cli::log;
 use nines_proto::ctl::{Client, ClientError, ErrorKind};
+use nines_proto::records::{self, domain_lock, keys};
 use serde_json::{Map, Value};
-use xen_plan::{keys, lock};
 
 /// The domains that this program has marked.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ impl GivenUp {
     pub fn mark(&mut self, client: &mut Client, node: &str) -> Result<(), ClientError> {
         loop {
             let locks = client.locks()?;
-            let held = locks.iter().filter_map(lock::held).filter(|(_, holder)| holder.node == node);
+            let held = locks.iter().filter_map(domain_lock::held).filter(|(_, holder)| holder.node == node);
             let held: Vec<_> = held.map(|(name, _)| name).collect();
             let gone = self.0.extract_if(.., |domain| !held.contains(&domain.name.as_str())).collect();
             Self(gone).restore(client);
@@ -113,7 +113,7 @@ fn given_up(enrolment: &str, node: &str) -> Option<String> {
         return None;
     }
     enrolment.insert("state".into(), "given-up".into());
-    enrolment.insert("why".into(), keys::left_with(node).into());
+    enrolment.insert("why".into(), records::left_with(node).into());
     serde_json::to_string(&enrolment).ok()
 }
 
@@ -123,9 +123,10 @@ mod tests {
     use std::os::unix::net::UnixListener;
     use std::thread;
 
-    use super::*;
     use nines_proto::ctl::{Answer, Call, KeyEntry, LockHolder, LockState, Mode, Request, Value as Reply};
-    use xen_plan::{Enrolment, Wanted};
+    use nines_proto::records::{Enrolment, Wanted};
+
+    use super::*;
 
     /// Answers questions about two domains of the host n1, of which only `web` is to run. Ends at the first change.
     fn end_at_a_change(listener: &UnixListener) {
@@ -139,8 +140,11 @@ mod tests {
             offered_to: None,
             note: String::new(),
         };
-        let lock =
-            |domain| LockState { resource: lock::resource(domain), granted: vec![holder.clone()], waiting: Vec::new() };
+        let lock = |domain| LockState {
+            resource: domain_lock::resource(domain),
+            granted: vec![holder.clone()],
+            waiting: Vec::new(),
+        };
         let (mut stream, _) = listener.accept().unwrap();
         for line in BufReader::new(stream.try_clone().unwrap()).lines() {
             let Call { id, request } = serde_json::from_str(&line.unwrap()).unwrap();
@@ -177,7 +181,7 @@ mod tests {
             serde_json::from_str(&given_up(r#"{"file":"x","memory":64,"alarm":1}"#, "n2").unwrap()).unwrap();
         assert_eq!(given["alarm"], 1);
         let known: Enrolment = serde_json::from_value(given).unwrap();
-        assert_eq!((known.state, known.why), (Wanted::GivenUp, keys::left_with("n2")));
+        assert_eq!((known.state, known.why), (Wanted::GivenUp, records::left_with("n2")));
         for other in [r#"{"file":"x","memory":64,"state":"stopped"}"#, r#"{"state":"given-up"}"#, "[]", ""] {
             assert_eq!(given_up(other, "n2"), None, "{other}");
         }

@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::Parser;
-use cluster_dlm::keys::space_of;
 use nines_cli::{Exit, No, clean, record, saying_what_for};
 use nines_proto::ctl::{Client, Failure, KeyEntry, LockState};
+use nines_proto::records::dlm::space_of;
+use nines_proto::records::domain_lock;
 use nines_sys::poll::poll_until;
 use nix::poll::{PollFd, PollFlags};
 use serde_json::json;
-use xen_plan::lock;
 
 use crate::given_up::GivenUp;
 
@@ -156,7 +156,7 @@ fn obstacles(node: &str, locks: &[LockState], keys: &[KeyEntry]) -> Vec<Obstacle
 
 /// The command that releases a lock. The lock's name tells which program took it.
 fn release(resource: &str, session: Option<&str>) -> String {
-    if let Some(domain) = lock::domain(resource) {
+    if let Some(domain) = domain_lock::domain(resource) {
         return format!("xen-domctl migrate --live {domain} NODE, or xen-domctl shutdown {domain}");
     }
     if let Some(space) = space_of(resource) {

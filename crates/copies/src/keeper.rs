@@ -1,5 +1,5 @@
 //! Finds out whether vg-keeper runs on this host. Only then volumes get gates: without vg-keeper, failed requests would
-//! wait in a gate for ever. Also names the keys by which other hosts ask something of it.
+//! wait in a gate for ever.
 
 use std::fs::{self, File};
 use std::io;
@@ -39,13 +39,6 @@ impl Keeper {
         let Ok(file) = File::open(path()) else { return false };
         matches!(Flock::lock(file, FlockArg::LockSharedNonblock), Err((_, Errno::EWOULDBLOCK)))
     }
-}
-
-/// How the keys begin that ask the vg-keeper of `node` to give a volume its new table. Such a key goes on with the name of
-/// the volume's lock, and its value is `VG/LV`. vg-keeper deletes it when it is done.
-#[must_use]
-pub fn grown(node: &str) -> String {
-    format!("xen/grown/{node}/")
 }
 
 /// The file that the running vg-keeper has locked. `$VG_KEEPER_LOCK` replaces it, for tests.

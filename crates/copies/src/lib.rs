@@ -19,7 +19,6 @@
 
 pub mod bitmap;
 mod comparison;
-mod fill;
 pub mod gate;
 mod keeper;
 pub mod late_writes;
@@ -27,19 +26,13 @@ pub mod mapped;
 mod medium;
 pub mod mirror;
 pub mod partitions;
-mod record;
-mod replaced;
 pub mod start;
 pub mod superblock;
-pub mod wrong_disks;
 
 /// xen-domctl sets this variable for vg-tool. Without it, a copy in a guest's mirror is activated read-only.
 pub const FOR_DOMAIN: &str = "VG_TOOL_FOR_DOMAIN";
 
 pub use comparison::{Compared, Comparison};
-pub use fill::Fill;
-pub use keeper::{Keeper, grown};
+pub use keeper::Keeper;
 pub use medium::Medium;
-pub use record::{Copy, Entry, Last, PREFIX, Record, Single, entries, key, owner, with_legs};
-pub use replaced::REPLACED;
 pub use superblock::Superblock;

@@ -8,7 +8,8 @@ mod choice;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::record::{Copy, Record};
+use nines_proto::records::copies::{Copy, Record};
+
 use crate::superblock::Superblock;
 
 /// A volume that the domain writes to.

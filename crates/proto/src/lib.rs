@@ -7,5 +7,7 @@ pub mod aoe;
 #[cfg(feature = "ctl")]
 pub mod ctl;
 pub mod mac;
+#[cfg(feature = "ctl")]
+pub mod records;
 #[cfg(feature = "session")]
 pub mod session;

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use copies::Record;
-use copies::mirror::{Mirror, Stored};
 use nines_cli::log;
 use nines_proto::ctl::{Client, ClientError};
-use xen_plan::keys;
+use nines_proto::records::copies::Record;
+use nines_proto::records::keys;
+use nines_proto::records::mirrors::{Mirror, Stored};
 
 use crate::known::{Known, View};
 
@@ -80,7 +80,7 @@ impl Cluster {
 /// host last saw it. So the status is read first. It says whether the majority can be asked.
 fn read(client: &mut Client) -> Result<(Known, bool, Vec<String>), ClientError> {
     let status = client.status()?;
-    let (_, entries) = client.keys(keys::PREFIX, !status.quorate)?;
+    let (_, entries) = client.keys(keys::XEN, !status.quorate)?;
     let locks = client.locks()?;
     let (known, broken) = Known::read(&status, &entries, &locks);
     Ok((known, status.quorate, broken))

@@ -6,8 +6,10 @@ mod pausing;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use copies::Superblock;
 use copies::gate::Gate;
-use copies::{Copy, Entry, Record, Superblock};
+use nines_proto::records::copies::{Copy, Entry, Record};
+
 use pausing::{could_boot_alone, pauses};
 
 /// The reason in the record for a copy that the guest has stopped using by itself.

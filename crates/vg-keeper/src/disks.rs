@@ -4,23 +4,21 @@
 //! This has a thread of its own, because the main loop may wait seconds for xl or for the cluster's majority.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, io, thread};
 
 use aoe_tools::flush::in_use;
 use aoe_tools::{control, paths, sysfs};
 use copies::gate::BEHIND;
 use nines_cli::log;
 use nines_proto::ctl::{Client, ClientError};
+use nines_proto::records::keys;
 use nines_sys::child::Running;
 use nines_sys::dm::Control;
 use nines_sys::proc::{die_with_parent, unblock_signals};
 use nix::sys::signal::Signal;
-use xen_plan::keys;
 
 use crate::known::Known;
 use crate::revive::{holders, is_shielded};

@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use nines_proto::records::keys;
 use nines_cli::{clean, log};
 use nines_proto::ctl::{Client, ClientError, LockState};
 use nines_sys::proc::unblock_signals;
@@ -33,7 +34,7 @@ pub fn watch(socket: Option<PathBuf>) -> io::Result<()> {
 fn follow(socket: Option<&Path>, trouble: &mut String) -> Result<(), ClientError> {
     let mut client = Client::connect(socket)?;
     let node = client.status()?.node;
-    let prefix = copies::grown(&node);
+    let prefix = keys::grown(&node);
     loop {
         let (revision, entries) = client.keys(&prefix, false)?;
         let mut failures = Vec::new();

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use copies::mirror::Stored;
-use copies::{Entry, Record};
+use nines_proto::records::keys;
 use nines_proto::ctl::{KeyEntry, LockState, MemberState, Status};
-use xen_plan::{Situation, lock};
+use nines_proto::records::copies::{Entry, Record};
+use nines_proto::records::domain_lock;
+use nines_proto::records::mirrors::Stored;
+use nines_proto::records::{hosts_by_mac, vacated};
 
 use crate::decide::Domain;
 
@@ -33,7 +35,7 @@ pub struct Known {
 }
 
 impl Known {
-    /// Picks out what vg-keeper needs. `entries` are the keys that begin with [`xen_plan::keys::PREFIX`]. Also returns
+    /// Picks out what vg-keeper needs. `entries` are the keys that begin with [`nines_proto::records::keys::XEN`]. Also returns
     /// an error message for each record that cannot be understood.
     ///
     /// The locks must have been read last, so that they are at least as new as the records. Otherwise this host could take
@@ -42,7 +44,7 @@ impl Known {
     pub fn read(status: &Status, entries: &[KeyEntry], locks: &[LockState]) -> (Self, Vec<String>) {
         let own = own(locks, &status.node);
         let (mut domains, mut broken) = (Vec::new(), Vec::new());
-        for entry in entries.iter().filter(|entry| entry.key.starts_with(copies::PREFIX)) {
+        for entry in entries.iter().filter(|entry| entry.key.starts_with(keys::COPIES)) {
             match Entry::read(entry) {
                 Ok(entry) => {
                     let generation = own.get(entry.domain.as_str()).copied();
@@ -53,22 +55,13 @@ impl Known {
         }
         let mirrors = entries.iter().filter_map(Stored::read);
         let mirrors = mirrors.filter_map(|stored| stored.map_err(|why| broken.push(why)).ok()).collect();
-        let situation = Situation::read(status, entries, locks);
-        let leaving = situation.held.iter().filter(|(_, holder)| holder.moving && holder.node == status.node);
-        let leaving = leaving.map(|(domain, _)| domain.clone()).collect();
-        let mut macs = BTreeMap::new();
-        // A card may have been moved from a dead host to another one. Then the report of the member counts.
-        let mut nodes: Vec<_> = situation.nodes.iter().collect();
-        nodes.sort_by_key(|(_, node)| matches!(node.state, MemberState::Member | MemberState::Lost));
-        for (name, node) in nodes {
-            let addresses = node.report.iter().flat_map(|report| &report.value.macs);
-            macs.extend(addresses.map(|mac| (mac.clone(), name.clone())));
-        }
-        let hosts = |state| {
-            situation.nodes.iter().filter(|(_, node)| node.state == state).map(|(name, _)| name.clone()).collect()
-        };
+        let held = locks.iter().filter_map(domain_lock::held);
+        let leaving = held.filter(|(_, holder)| holder.offered_to.is_some() && holder.node == status.node);
+        let leaving = leaving.map(|(domain, _)| domain.to_owned()).collect();
+        let hosts = |state| status.members.iter().filter(|it| it.state == state).map(|it| it.name.clone()).collect();
         let [fenced, lost, members] = [MemberState::Fenced, MemberState::Lost, MemberState::Member].map(hosts);
-        let (vacated, node) = (situation.vacated(), status.node.clone());
+        let (vacated, macs) = (vacated(status, entries, locks), hosts_by_mac(status, entries));
+        let node = status.node.clone();
         (Self { domains, leaving, mirrors, vacated, fenced, lost, members, node, macs }, broken)
     }
 
@@ -105,7 +98,7 @@ impl Known {
 
 /// The domains that the host `node` has, and the generations of their locks.
 fn own<'a>(locks: &'a [LockState], node: &str) -> BTreeMap<&'a str, u64> {
-    let held = locks.iter().filter_map(lock::held).filter(|(_, holder)| holder.node == node);
+    let held = locks.iter().filter_map(domain_lock::held).filter(|(_, holder)| holder.node == node);
     held.map(|(domain, holder)| (domain, holder.generation)).collect()
 }
 
@@ -184,7 +177,7 @@ mod tests {
         let lock = |domain: &str, node: &str, sticky: bool| {
             let (node, mode, session, note) = (node.to_owned(), Mode::Ex, None, String::new());
             let holder = LockHolder { node, mode, generation: 4, since: 0, sticky, session, offered_to: None, note };
-            LockState { resource: lock::resource(domain), granted: vec![holder], waiting: Vec::new() }
+            LockState { resource: domain_lock::resource(domain), granted: vec![holder], waiting: Vec::new() }
         };
         let locks = [lock("web", "n1", true), lock("db", "n2", true), lock("taken-by-clvm-lock", "n1", false)];
         assert_eq!(own(&locks, "n1"), BTreeMap::from([("web", 4)]));

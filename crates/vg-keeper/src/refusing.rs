@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use copies::gate::BEHIND;
-use copies::wrong_disks::WrongDisk;
 use lvm2_format::name::split_dm_name;
+use nines_proto::records::WrongDisk;
 use nines_sys::dm::{By, Control, Event, Target};
 use nines_sys::file::replace;
 

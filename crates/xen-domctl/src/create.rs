@@ -8,20 +8,21 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
+use nines_proto::records::copies::Record;
 use nines_cli::{Exit, No, log};
+use nines_proto::records::{Access, Use};
 
-use crate::disk::Access;
+use crate::registry;
 use crate::domain::Domain;
 use crate::identity::Identity;
 use crate::late_writes::{wait_for_denials, wait_for_late_writes};
 use crate::lock::{Cluster, Held};
 use crate::program::CalledOff;
-use crate::registry::Record;
 use crate::row::Row;
 use crate::state::{self, Guard, Mark, RunDir};
 use crate::stop::CLOSE;
 use crate::typed::look_up;
-use crate::volume::{Active, Surveyed, Use, uses};
+use crate::volume::{Active, Surveyed, uses};
 use crate::{Context, kept, mirror, monitor, seen, unfinished, xendomains};
 
 /// Exit status of `create --kept` when xl could not build the domain.
@@ -208,13 +209,13 @@ impl Started<'_> {
             }
             return Err(error);
         }
-        let record = Record::of(domain, volumes.clone());
+        let record = registry::entry_of(domain, volumes.clone());
         let node = cluster.client.status()?.node;
         // A domain that an early version has started has no entry in the cluster, only a note on its host.
         let noted = |held: &Held| {
             let domain = run.read(&held.domain).ok().flatten().filter(|_| held.holder.node == node)?;
             let volumes = context.vg_tool.uses(&domain).unwrap_or_default();
-            Some(Record::of(&domain, volumes))
+            Some(registry::entry_of(&domain, volumes))
         };
         cluster.claim(&domain.name, &record, noted)?;
         mirror::admit(cluster, domain, &surveyed, copies.as_mut())?;
@@ -256,7 +257,7 @@ impl Started<'_> {
         &mut self,
         context: &Context,
         (volumes, surveyed): (&[Use], &[Surveyed]),
-        record: Option<&copies::Record>,
+        record: Option<&Record>,
         stale: Option<&str>,
         missing: &mut HashMap<String, String>,
     ) -> anyhow::Result<()> {

@@ -4,14 +4,13 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use copies::Record;
-use copies::mirror::{self, Stored};
 use nines_cli::No;
 use nines_proto::ctl::ClientError;
-use xen_plan::denials;
+use nines_proto::records::copies::Record;
+use nines_proto::records::mirrors::Stored;
+use nines_proto::records::{Use, denials, keys};
 
 use crate::lock::Cluster;
-use crate::volume::Use;
 
 /// How long a host may take to deny a fenced one. That is enough for a new start of its vg-keeper.
 const DENIED: Duration = Duration::from_secs(10);
@@ -20,13 +19,13 @@ const DENIED: Duration = Duration::from_secs(10);
 /// that have not done so in time, by id, each with the reason.
 pub fn wait_for_denials(cluster: &mut Cluster, record: &Record) -> Result<HashMap<String, String>, ClientError> {
     let until = Instant::now() + DENIED;
-    let (_, mirrors) = cluster.client.keys(mirror::PREFIX, true)?;
+    let (_, mirrors) = cluster.client.keys(keys::MIRRORS, true)?;
     let mirrors: Vec<_> = mirrors.iter().filter_map(|entry| Stored::read(entry)?.ok()).collect();
     let (own, record) = (record, record.with_legs(&mirrors));
     // A leg stands for its volume.
     let volume = |id: &str| record.copy(id).filter(|_| !own.has(id)).map_or(id, |leg| &leg.array).to_owned();
     loop {
-        let (revision, entries) = cluster.client.keys(denials::PREFIX, true)?;
+        let (revision, entries) = cluster.client.keys(keys::DENIALS, true)?;
         let status = cluster.client.status()?;
         let is_old = |id| record.copy(id).is_some_and(|copy| !copy.current && !copy.resync);
         let needed = record.places().filter(|(id, _, exports)| !exports.is_empty() && !is_old(*id));
@@ -36,7 +35,7 @@ pub fn wait_for_denials(cluster: &mut Cluster, record: &Record) -> Result<HashMa
         if volumes.is_empty() || left.is_zero() {
             return Ok(volumes);
         }
-        match cluster.client.watch(denials::PREFIX, revision, Some(left)) {
+        match cluster.client.watch(keys::DENIALS, revision, Some(left)) {
             Ok(_) | Err(ClientError::Slow { .. } | ClientError::Refused(_)) => {}
             Err(error) => return Err(error),
         }

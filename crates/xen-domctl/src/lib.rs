@@ -52,6 +52,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use nines_cli::Exit;
+use nines_proto::records::Wanted;
 use nines_sys::proc::hangup::ignores_hangups;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
@@ -69,7 +70,6 @@ use state::RunDir;
 pub use state::noted_at;
 pub use unfinished::interrupted;
 use volume::VgTool;
-use xen_plan::Wanted;
 use xl::Xl;
 
 /// What every command needs.

@@ -1,5 +1,5 @@
 //! Asks the cluster about domains: which host has which domain, and how a domain's lock changes hands (see
-//! [`xen_plan::lock`]).
+//! [`nines_proto::records::domain_lock`]).
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,8 +7,9 @@ use std::time::Duration;
 use anyhow::anyhow;
 use nines_cli::No;
 use nines_proto::ctl::{Client, ClientError, ErrorKind, LockHolder, Mode, Request, Value, utc};
-use xen_plan::lock::{held, resource};
-use xen_plan::{Situation, keys};
+use nines_proto::records::domain_lock::{held, resource};
+use nines_proto::records::keys;
+use xen_plan::Situation;
 
 /// How long cluster-join may take to change a lock. If the change is possible at all, it takes milliseconds.
 const ANSWER: Duration = Duration::from_secs(10);
@@ -34,7 +35,7 @@ pub enum Ownership {
 /// # Errors
 /// cluster-join does not answer.
 pub fn situation(client: &mut Client) -> Result<Situation, ClientError> {
-    let (status, entries, locks) = client.snapshot(keys::PREFIX)?;
+    let (status, entries, locks) = client.snapshot(keys::XEN)?;
     Ok(Situation::read(&status, &entries, &locks))
 }
 

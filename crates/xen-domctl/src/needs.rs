@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-pub use xen_plan::Need;
+pub use nines_proto::records::Need;
 
 use crate::domain::Domain;
 use crate::file::{self, Value};

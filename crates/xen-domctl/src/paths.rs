@@ -7,9 +7,8 @@ use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 
+use nines_proto::records::Volume;
 use nix::sys::stat::{major, minor};
-
-use crate::disk::Volume;
 
 /// How many links are followed in one path, as in the kernel.
 const MAX_LINKS: usize = 40;

@@ -1,6 +1,5 @@
-//! The cluster's entry for each domain, the key `xen-domctl/NAME`. It keeps the domain's UUID from one start to the
-//! next, and lists its volumes. The volumes belong to the domain while some host holds its lock or the domain is saved,
-//! so nothing has to be cleaned up.
+//! Reads and writes each domain's [`Registration`]. Its volumes belong to the domain while some host holds its lock or the
+//! domain is saved, so nothing has to be cleaned up.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,54 +7,31 @@ use std::fs;
 use anyhow::{Context as _, anyhow};
 use nines_cli::No;
 use nines_proto::ctl::{ClientError, KeyEntry, KeyOwner, utc};
-use serde::{Deserialize, Serialize};
-use xen_plan::Keyed;
+use nines_proto::records::{Keyed, Use};
+use nines_proto::records::{Registration, keys};
 
-use crate::disk::{Access, Disk};
+use crate::disk::Disk;
 use crate::domain::Domain;
 use crate::lock::{Cluster, Held, about};
-use crate::volume::Use;
 
-const PREFIX: &str = "xen-domctl/";
 /// Disks below this path are reached over AoE, and are the same on every host.
 pub const AOE: &str = "/dev/etherd/";
 
-/// A domain's entry.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Record {
-    pub uuid: String,
-    #[serde(default)]
-    pub volumes: Vec<Use>,
-    /// The AoE disks that it uses without a volume, by their paths.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub disks: BTreeMap<String, Access>,
-    /// The Ethernet addresses in its file, each with its bridge if the file names one.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub cards: BTreeMap<String, String>,
-}
-
-impl Record {
-    #[must_use]
-    pub fn of(domain: &Domain, volumes: Vec<Use>) -> Self {
-        let disk =
-            |disk: &Disk| Some((disk.path().filter(|path| path.starts_with(AOE))?.display().to_string(), disk.access));
-        let card = |vif: &String| {
-            let value = |key| vif.split(',').find_map(|part| part.trim().strip_prefix(key)).map(str::trim);
-            Some((value("mac=")?.to_ascii_lowercase(), value("bridge=").unwrap_or_default().to_owned()))
-        };
-        Self {
-            uuid: domain.uuid().unwrap_or_default(),
-            volumes,
-            disks: domain.disks.iter().filter_map(disk).collect(),
-            cards: domain.vifs().iter().filter_map(card).collect(),
-        }
-    }
-}
-
-/// The key with the entry of a domain.
+/// The entry of a domain that uses these volumes.
 #[must_use]
-pub fn key(domain: &str) -> String {
-    format!("{PREFIX}{domain}")
+pub fn entry_of(domain: &Domain, volumes: Vec<Use>) -> Registration {
+    let disk =
+        |disk: &Disk| Some((disk.path().filter(|path| path.starts_with(AOE))?.display().to_string(), disk.access));
+    let card = |vif: &String| {
+        let value = |key| vif.split(',').find_map(|part| part.trim().strip_prefix(key)).map(str::trim);
+        Some((value("mac=")?.to_ascii_lowercase(), value("bridge=").unwrap_or_default().to_owned()))
+    };
+    Registration {
+        uuid: domain.uuid().unwrap_or_default(),
+        volumes,
+        disks: domain.disks.iter().filter_map(disk).collect(),
+        cards: domain.vifs().iter().filter_map(card).collect(),
+    }
 }
 
 /// A random UUID.
@@ -69,8 +45,8 @@ impl Cluster {
     ///
     /// # Errors
     /// The cluster has no majority.
-    pub fn registered(&mut self, domain: &str) -> anyhow::Result<Keyed<Record>> {
-        let key = key(domain);
+    pub fn registered(&mut self, domain: &str) -> anyhow::Result<Keyed<Registration>> {
+        let key = keys::registry(domain);
         let (_, Some(entry)) = self.client.get(&key, false).map_err(|error| about(&key, error))? else {
             return Ok(Keyed::default());
         };
@@ -82,18 +58,18 @@ impl Cluster {
     ///
     /// # Errors
     /// The cluster has no majority.
-    pub fn records(&mut self) -> anyhow::Result<BTreeMap<String, Keyed<Record>>> {
-        let (_, entries) = self.client.keys(PREFIX, false).map_err(|error| about(PREFIX, error))?;
+    pub fn records(&mut self) -> anyhow::Result<BTreeMap<String, Keyed<Registration>>> {
+        let (_, entries) = self.client.keys(keys::REGISTRY, false).map_err(|error| about(keys::REGISTRY, error))?;
         let read = |entry: &KeyEntry| {
             let value = serde_json::from_str(&entry.value).with_context(|| entry.key.clone())?;
-            let name = entry.key.strip_prefix(PREFIX).unwrap_or(&entry.key);
+            let name = entry.key.strip_prefix(keys::REGISTRY).unwrap_or(&entry.key);
             Ok((name.to_owned(), Keyed { revision: entry.revision, value }))
         };
         entries.iter().map(read).collect()
     }
 
-    pub fn register(&mut self, domain: &str, record: &Record) -> anyhow::Result<()> {
-        let key = key(domain);
+    pub fn register(&mut self, domain: &str, record: &Registration) -> anyhow::Result<()> {
+        let key = keys::registry(domain);
         self.client
             .put(&key, &serde_json::to_string(record)?, None, KeyOwner::Cluster)
             .map_err(|error| about(&key, error))
@@ -115,7 +91,7 @@ impl Cluster {
     /// # Errors
     /// The cluster has no majority.
     pub fn catch_up(&mut self) -> Result<(), ClientError> {
-        self.client.keys(PREFIX, false).map(drop)
+        self.client.keys(keys::REGISTRY, false).map(drop)
     }
 
     /// Writes the entry of `domain`, and checks that no other running domain uses the same. `unknown` is asked for the
@@ -129,8 +105,8 @@ impl Cluster {
     pub fn claim(
         &mut self,
         domain: &str,
-        record: &Record,
-        unknown: impl Fn(&Held) -> Option<Record>,
+        record: &Registration,
+        unknown: impl Fn(&Held) -> Option<Registration>,
     ) -> anyhow::Result<()> {
         self.register(domain, record)?;
         self.refuse_conflicts(domain, record, unknown)
@@ -140,8 +116,8 @@ impl Cluster {
     pub fn refuse_conflicts(
         &mut self,
         domain: &str,
-        record: &Record,
-        unknown: impl Fn(&Held) -> Option<Record>,
+        record: &Registration,
+        unknown: impl Fn(&Held) -> Option<Registration>,
     ) -> anyhow::Result<()> {
         let mut records = self.records()?;
         // This host's keys and locks are at least as new as the answer above.
@@ -166,7 +142,7 @@ impl Cluster {
 }
 
 /// Why two domains cannot run at the same time. The other domain's name has to follow the text.
-pub fn conflict(own: &Record, other: &Record) -> Option<String> {
+pub fn conflict(own: &Registration, other: &Registration) -> Option<String> {
     for used in &own.volumes {
         let taken = other.volumes.iter().find(|taken| taken.id == used.id);
         if taken.is_some_and(|taken| !taken.access.compatible(used.access)) {
@@ -179,15 +155,17 @@ pub fn conflict(own: &Record, other: &Record) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use nines_proto::records::Access;
+
     use super::*;
 
-    fn record(uuid: &str, volumes: &[(&str, Access)]) -> Record {
+    fn record(uuid: &str, volumes: &[(&str, Access)]) -> Registration {
         let used = |(name, access): &(&str, Access)| Use {
             id: name.replace('/', ""),
             access: *access,
             ..Use::alone(name.parse().unwrap())
         };
-        Record { uuid: uuid.into(), volumes: volumes.iter().map(used).collect(), ..Record::default() }
+        Registration { uuid: uuid.into(), volumes: volumes.iter().map(used).collect(), ..Registration::default() }
     }
 
     #[test]
@@ -209,6 +187,6 @@ mod tests {
         let web = record("1", &[("vg/web", Access::Write)]);
         let text = serde_json::to_string(&web).unwrap();
         assert_eq!(text, r#"{"uuid":"1","volumes":[{"volume":"vg/web","id":"vgweb","access":"write"}]}"#);
-        assert_eq!(serde_json::from_str::<Record>(&text).unwrap(), web);
+        assert_eq!(serde_json::from_str::<Registration>(&text).unwrap(), web);
     }
 }

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use xen_plan::Saved;
+use nines_proto::records::Saved;
 
 use crate::identity::Identity;
 use crate::lock::Cluster;

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use nines_cli::{Exit, No, log};
+use nines_proto::records::Wanted;
 
 use crate::identity::Identity;
 use crate::lock::Cluster;
 use crate::mirror::abandon;
 use crate::state::RunDir;
 use crate::{Context, kept, monitor, seen, unfinished};
-use xen_plan::Wanted;
 
 /// How long xl's process may take to remove a domain that has shut down. After that `shutdown` removes it, because
 /// the process may have died.

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
-use copies::Copy;
-use serde::{Deserialize, Serialize};
+use nines_proto::records::Use;
+use nines_proto::records::copies::Copy;
+use nines_proto::records::{Access, Volume};
 
-use crate::disk::{Access, Volume};
 use crate::domain::Domain;
 use crate::paths::{self, Listed};
 use crate::program::Program;
@@ -32,27 +32,10 @@ pub enum Active {
     No,
 }
 
-/// A volume that a domain uses.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Use {
-    pub volume: Volume,
-    /// The UUIDs of the group and of the volume. Two hosts may have local groups of the same name.
-    #[serde(default)]
-    pub id: String,
-    #[serde(default)]
-    pub access: Access,
-}
-
-impl Use {
-    /// A volume that no other domain uses.
-    #[must_use]
-    pub fn alone(volume: Volume) -> Self {
-        Self { volume, id: String::new(), access: Access::Write }
-    }
-
-    fn option(&self, active: Active) -> &'static str {
-        match active {
-            Active::Exclusive if self.access == Access::Write => "-aey",
+impl Active {
+    fn option(self, used: &Use) -> &'static str {
+        match self {
+            Active::Exclusive if used.access == Access::Write => "-aey",
             Active::Exclusive | Active::Shared => "-asy",
             Active::Parked => "--park",
             Active::No => "-an",
@@ -166,7 +149,7 @@ impl VgTool {
 
     pub fn set(&self, used: &Use, active: Active, stop: Option<BorrowedFd<'_>>) -> anyhow::Result<()> {
         let name = used.volume.to_string();
-        self.program.run(&["lvchange", used.option(active), &name], LIMIT, stop).map(drop).context(name)
+        self.program.run(&["lvchange", active.option(used), &name], LIMIT, stop).map(drop).context(name)
     }
 
     /// Activates a volume that the host mirrors, with an old leg if no current one is in reach.
@@ -329,8 +312,8 @@ mod tests {
     #[test]
     fn what_others_may_have_is_never_taken_exclusively() {
         let mut used = Use::alone("vg/a".parse().unwrap());
-        assert_eq!((used.option(Active::Exclusive), used.option(Active::Shared)), ("-aey", "-asy"));
+        assert_eq!((Active::Exclusive.option(&used), Active::Shared.option(&used)), ("-aey", "-asy"));
         used.access = Access::Read;
-        assert_eq!((used.option(Active::Exclusive), used.option(Active::No)), ("-asy", "-an"));
+        assert_eq!((Active::Exclusive.option(&used), Active::No.option(&used)), ("-asy", "-an"));
     }
 }

@@ -8,9 +8,10 @@ use std::sync::mpsc::Sender;
 use std::thread;
 
 use nines_cli::{each_line, log};
+use nines_proto::records::Wanted;
 use nines_sys::group::Group;
 use xen_domctl::NOT_BUILT;
-use xen_plan::{Decision, Outcome, Wanted};
+use xen_plan::{Decision, Outcome};
 
 use crate::news::{Ended, News};
 

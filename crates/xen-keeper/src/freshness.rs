@@ -70,8 +70,9 @@ fn down(situation: &Situation) -> Vec<(String, bool)> {
 
 #[cfg(test)]
 mod tests {
+    use nines_proto::records::Keyed;
+
     use super::*;
-    use xen_plan::Keyed;
 
     #[test]
     fn a_failover_puts_off_a_listing_unless_this_hosts_locks_have_changed() {

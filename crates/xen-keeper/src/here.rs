@@ -4,10 +4,11 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
+use nines_proto::records::Need;
 use nines_sys::child;
 use serde::Deserialize;
 use xen_domctl::{memory, needs};
-use xen_plan::{Cause, Found, Here, Need, Situation};
+use xen_plan::{Cause, Found, Here, Situation};
 
 use crate::booting::Booting;
 use crate::commands::Domctl;

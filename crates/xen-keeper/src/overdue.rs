@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use nines_cli::log;
 use nines_proto::ctl::{Client, MemberState, Mode};
-use xen_plan::{COLD_START, Situation, lock};
+use nines_proto::records::domain_lock;
+use xen_plan::{COLD_START, Situation};
 
 /// How long the request for the lock stays, in milliseconds. A fencing that has begun goes on without it.
 const WAIT_MS: u64 = 10_000;
@@ -48,7 +49,7 @@ impl Overdue {
 /// Waits for the domain's lock in the background, and gives it back at once.
 pub fn ask_for(socket: Option<PathBuf>, domain: &str) {
     log(format_args!("{domain}: its host is still lost, and has to be fenced"));
-    let resource = lock::resource(domain);
+    let resource = domain_lock::resource(domain);
     thread::spawn(move || {
         // Only the request matters, not its result. The lock ends with the connection.
         let _ = Client::connect(socket.as_deref())

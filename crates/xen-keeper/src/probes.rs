@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread;
 use std::time::Duration;
 
-use xen_plan::outages::{LISTED, Stall, Why};
+use nines_proto::records::outages::{LISTED, Stall, Why};
 
 use crate::news::{News, tell};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use nines_cli::log;
+use nines_proto::records::processor::{GuestCpu, HostCpu};
 use xen_domctl::processor;
-use xen_plan::processor::{GuestCpu, HostCpu};
 
 #[derive(Debug, Default)]
 pub struct Processors {

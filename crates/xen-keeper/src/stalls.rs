@@ -3,14 +3,13 @@
 //! majority while they last.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
-use xen_plan::outages::{LISTED, Stall, Why};
+use nines_proto::records::outages::{LISTED, Stall, Why};
 
 use crate::news::{News, tell};
 

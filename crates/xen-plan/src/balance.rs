@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 
 use nines_proto::ctl::MemberState;
+use nines_proto::records::Wanted;
 
-use crate::keys::Wanted;
 use crate::place::Board;
 use crate::situation::Situation;
 

@@ -2,9 +2,9 @@
 //! other copy is back runs without that copy until it is filled again. So the domain waits a little for that host.
 
 use nines_proto::ctl::MemberState;
+use nines_proto::records::Boot;
+use nines_proto::records::outages::Ledger;
 
-use crate::keys::{Boot, COLD_START};
-use crate::outages::Ledger;
 use crate::situation::{Node, Situation};
 
 impl Node {
@@ -17,6 +17,9 @@ impl Node {
         self.reported_boot().filter(|boot| boot.id == self.boot)
     }
 }
+
+/// How long domains wait for a host after a cold start, in seconds.
+pub const COLD_START: u64 = 60;
 
 impl Situation {
     /// The members that have a keeper. After a cold start the log also lists hosts as members that are still off.

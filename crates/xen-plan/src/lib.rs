@@ -7,11 +7,7 @@
 
 mod balance;
 mod cold;
-pub mod denials;
 mod keeper;
-pub mod keys;
-pub mod lock;
-pub mod outages;
 mod place;
 mod plan;
 pub mod processor;
@@ -19,8 +15,8 @@ mod situation;
 mod spare;
 
 pub use balance::Proposal;
+pub use cold::COLD_START;
 pub use keeper::{Cause, Change, Decision, Found, Here, Keeper, Outcome};
-pub use keys::{COLD_START, Enrolment, Fingerprint, Maintenance, Moved, Need, Plan, Refusal, Report, Saved, Wanted};
 pub use place::{Board, Hindrance};
-pub use situation::{Holder, Keyed, Node, Situation};
+pub use situation::{Holder, Node, Situation};
 pub use spare::Homeless;

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use nines_proto::ctl::MemberState;
+use nines_proto::records::Enrolment;
+use nines_proto::records::processor::Mismatch;
 
-use crate::keys::Enrolment;
-use crate::processor::Mismatch;
 use crate::situation::{Node, Situation};
 
 /// Why a host cannot take a domain.
@@ -79,7 +79,7 @@ pub struct Board<'a> {
     places: BTreeMap<&'a str, &'a str>,
     /// For each domain, the other domains whose enrolment says that they are to run apart from it.
     apart: BTreeMap<&'a str, Vec<&'a str>>,
-    /// The silent hosts, as in [`crate::Plan`].
+    /// The silent hosts, as in [`nines_proto::records::Plan`].
     silent: &'a BTreeMap<String, u64>,
 }
 

@@ -3,7 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::keys::Plan;
+use nines_proto::records::Plan;
+
 use crate::place::Board;
 use crate::situation::Situation;
 

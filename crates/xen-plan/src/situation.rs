@@ -3,20 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nines_proto::ctl::{KeyEntry, LockState, Member, MemberState, Status};
-use serde::Deserialize;
+use nines_proto::records::Keyed;
+use nines_proto::records::copies::{Copy, Record};
+use nines_proto::records::domain_lock::held;
+use nines_proto::records::mirrors::{Mirror, Stored};
+use nines_proto::records::outages::Ledger;
+use nines_proto::records::{Enrolment, Maintenance, Plan, Report, Saved, Wanted, keys};
 use serde::de::DeserializeOwned;
 
-use crate::denials;
-use crate::keys::{self, COLD_START, Enrolment, Maintenance, Plan, Report, Saved, Wanted};
-use crate::lock::held;
-use crate::outages::Ledger;
-
-/// The value of a key and the revision of its last change; 0 if there is no such key.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct Keyed<T> {
-    pub revision: u64,
-    pub value: T,
-}
+use crate::COLD_START;
 
 /// A node of cluster.conf.
 #[derive(Debug, Clone, PartialEq)]
@@ -39,37 +34,6 @@ impl Node {
     pub fn is_in_maintenance(&self) -> bool {
         self.maintenance.as_ref().is_some_and(|maintenance| maintenance.value.on)
     }
-}
-
-/// The part of `xen/copies/NAME`, the record of a domain's data, that matters for the choice of a host.
-#[derive(Debug, Default, Deserialize)]
-struct Copies {
-    copies: Vec<Copy>,
-    #[serde(default)]
-    singles: Vec<Single>,
-}
-
-/// A volume that the guest does not mirror.
-#[derive(Debug, Deserialize)]
-struct Single {
-    #[serde(default)]
-    id: String,
-    #[serde(default)]
-    home: String,
-}
-
-/// The part of `xen/mirrors/ID` that matters here: the legs of a volume that its host mirrors count as copies.
-#[derive(Debug, Deserialize)]
-struct Mirror {
-    legs: Vec<Copy>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub struct Copy {
-    current: bool,
-    /// The host that has the copy on its disks. Empty if that is not known.
-    #[serde(default)]
-    home: String,
 }
 
 /// The host that has a domain's lock.
@@ -108,7 +72,7 @@ pub struct Situation {
 }
 
 impl Situation {
-    /// Builds the situation from the answers of cluster-join. `entries` are the keys that begin with [`keys::PREFIX`].
+    /// Builds the situation from the answers of cluster-join. `entries` are the keys that begin with [`keys::XEN`].
     #[must_use]
     pub fn read(status: &Status, entries: &[KeyEntry], locks: &[LockState]) -> Self {
         let node = |member: &Member| Node {
@@ -126,10 +90,11 @@ impl Situation {
             nodes: status.members.iter().map(|member| (member.name.clone(), node(member))).collect(),
             ..Self::default()
         };
-        let mut mirrors = BTreeMap::new();
+        let mut mirrors = Vec::new();
         for entry in entries {
             if let Some(id) = entry.key.strip_prefix(keys::MIRRORS) {
-                mirrors.extend(situation.parse(entry).map(|mirror| (id, mirror)));
+                let stored = |mirror: Mirror| Stored { id: id.into(), revision: entry.revision, mirror };
+                mirrors.extend(situation.parse(entry).map(stored));
             }
         }
         for entry in entries {
@@ -147,7 +112,7 @@ impl Situation {
         situation
     }
 
-    fn add(&mut self, entry: &KeyEntry, mirrors: &BTreeMap<&str, Mirror>) {
+    fn add(&mut self, entry: &KeyEntry, mirrors: &[Stored]) {
         let (key, revision) = (entry.key.as_str(), entry.revision);
         if key == keys::PLAN {
             self.plan = Keyed { revision, value: self.parse(entry).unwrap_or_default() };
@@ -164,12 +129,7 @@ impl Situation {
                 self.saved.insert(name.to_owned(), value);
             }
         } else if let Some(name) = key.strip_prefix(keys::COPIES) {
-            let Copies { mut copies, mut singles } = self.parse(entry).unwrap_or_default();
-            singles.retain(|single| {
-                let mirror = mirrors.get(single.id.as_str());
-                copies.extend(mirror.iter().flat_map(|mirror| &mirror.legs).cloned());
-                mirror.is_none()
-            });
+            let Record { copies, singles, .. } = self.parse::<Record>(entry).unwrap_or_default().with_legs(mirrors);
             if !singles.is_empty() {
                 self.singles.insert(name.to_owned(), singles.into_iter().map(|single| single.home).collect());
             }
@@ -187,7 +147,7 @@ impl Situation {
                 Some(node) => node.maintenance = Some(Keyed { revision, value }),
                 None => self.strays.push((key.to_owned(), revision)),
             }
-        } else if key.strip_prefix(denials::PREFIX).is_some_and(|name| !self.nodes.contains_key(name)) {
+        } else if key.strip_prefix(keys::DENIALS).is_some_and(|name| !self.nodes.contains_key(name)) {
             self.strays.push((key.to_owned(), revision));
         }
     }
@@ -230,16 +190,6 @@ impl Situation {
     pub fn unplugged<'a>(&self, enrolment: &'a Enrolment, node: &str) -> Option<&'a str> {
         let report = self.nodes.get(node)?.report.as_ref()?;
         enrolment.bridges().find(|bridge| report.value.unplugged.contains(*bridge))
-    }
-
-    /// The hosts in maintenance that run no domain any more.
-    #[must_use]
-    pub fn vacated(&self) -> BTreeSet<String> {
-        let has_domain = |name: &str| self.held.values().any(|holder| holder.node == name);
-        let is_known = |name: &str| !self.is_unreadable(&keys::maintenance(name));
-        let vacated =
-            self.nodes.iter().filter(|(name, node)| node.is_in_maintenance() && !has_domain(name) && is_known(name));
-        vacated.map(|(name, _)| name.clone()).collect()
     }
 
     /// The enrolment of a domain that is to run. `None`: the domain is not to run, or not enrolled.

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use nines_proto::ctl::MemberState;
+use nines_proto::records::{Enrolment, Keyed, Plan};
 
-use crate::keys::{Enrolment, Plan};
 use crate::plan::Insight;
-use crate::situation::{Holder, Keyed, Situation};
+use crate::situation::{Holder, Situation};
 
 /// A domain that would have no place.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,10 +9,12 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use nines_proto::records::outages::{Ledger, Stall, Why};
+use nines_proto::records::{self, Enrolment, Maintenance, Need, Saved, Wanted, keys};
 use serde_json::json;
+use xen_plan::{Board, Cause, Found};
+
 use world::{EPOCH, World};
-use xen_plan::outages::{Ledger, Stall, Why};
-use xen_plan::{Board, Cause, Enrolment, Found, Maintenance, Need, Saved, Wanted, keys};
 
 /// `4G` or `512M` in MiB.
 fn size(text: &str) -> u64 {
@@ -45,7 +47,10 @@ fn enrolment(words: &[&str]) -> (Enrolment, Option<String>) {
 fn command(world: &mut World, line: &str) {
     let words: Vec<_> = line.split_whitespace().collect();
     let time = EPOCH + world.now.as_secs();
-    let copy = |home: &&str| json!({"current": !home.starts_with("old:"), "home": home.trim_start_matches("old:")});
+    let copy = |word: &&str| {
+let (current, home) = (!word.starts_with("old:"), word.trim_start_matches("old:"));
+json!({"volume": "", "id": "", "array": "", "current": current, "home": home})
+};
     match words[..] {
         // A domain takes a little more memory than its size. So each host gets 100 MiB more than the case says. Then
         // domains fit if their sizes add up to the size of the host.
@@ -84,7 +89,7 @@ fn command(world: &mut World, line: &str) {
         }
         // As `xen-domctl enroll` of an enrolled domain, while it waits for the other hosts.
         ["being-enrolled", name] => {
-            let why = keys::BEING_ENROLLED.to_owned();
+            let why = records::BEING_ENROLLED.to_owned();
             let draft = Enrolment { state: Wanted::Stopped, why, ..world.enrolment(name).unwrap() };
             world.enrol(name, &draft);
         }
@@ -163,14 +168,15 @@ fn command(world: &mut World, line: &str) {
         }
         // The domain's data is on these hosts' disks. `old:HOST` has an old copy.
         ["data", name, ref homes @ ..] => {
-            let record = json!({"copies": homes.iter().map(copy).collect::<Vec<_>>()}).to_string();
+            let record = json!({"generation": 1, "copies": homes.iter().map(copy).collect::<Vec<_>>()}).to_string();
             world.put(&format!("xen/copies/{name}"), Some(record), None);
         }
         // The domain has one volume, which its host mirrors over these hosts' disks.
         ["legs", name, ref homes @ ..] => {
             let legs: Vec<_> = homes.iter().map(copy).collect();
             world.put(&format!("xen/mirrors/of-{name}"), Some(json!({"legs": legs}).to_string()), None);
-            let record = json!({"copies": [], "singles": [{"id": format!("of-{name}")}]});
+            let record =
+                json!({"generation": 1, "copies": [], "singles": [{"volume": "", "id": format!("of-{name}")}]});
             world.put(&format!("xen/copies/{name}"), Some(record.to_string()), None);
         }
         ["pass", seconds] => world.pass(seconds.parse().unwrap()),

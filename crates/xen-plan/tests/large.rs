@@ -4,8 +4,10 @@ mod world;
 
 use std::time::{Duration, Instant};
 
+use nines_proto::records::Enrolment;
+use xen_plan::{Here, Keeper};
+
 use world::World;
-use xen_plan::{Enrolment, Here, Keeper};
 
 #[test]
 fn a_thousand_domains_on_sixteen_hosts_are_planned_in_a_moment() {

@@ -3,9 +3,11 @@
 
 mod world;
 
+use nines_proto::records::{Enrolment, Maintenance, Wanted, keys};
 use proptest::prelude::*;
+use xen_plan::Cause;
+
 use world::World;
-use xen_plan::{Cause, Enrolment, Maintenance, Wanted, keys};
 
 const HOSTS: [&str; 4] = ["n1", "n2", "n3", "n4"];
 const DOMAINS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];

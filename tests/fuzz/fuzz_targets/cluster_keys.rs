@@ -2,7 +2,9 @@
 //! that was read reads back the same.
 #![no_main]
 
-use copies::mirror::{Mirror, Top};
+use nines_proto::records::dlm;
+use nines_proto::records::mirrors::Mirror;
+use copies::mirror::Top;
 use libfuzzer_sys::fuzz_target;
 use nines_proto::ctl::KeyEntry;
 use nines_sys::dm::Target;
@@ -14,7 +16,7 @@ fuzz_target!(|text: &str| {
         assert_eq!(again.parts().collect::<Vec<_>>(), mirror.parts().collect::<Vec<_>>());
     }
     if let Ok(entries) = serde_json::from_str::<Vec<KeyEntry>>(text) {
-        let _ = cluster_dlm::keys::read(&entries);
+        let _ = dlm::read(&entries);
     }
     // The kernel's lines about a mirrored volume.
     let (table, status) = text.split_once('\n').unwrap_or((text, text));

@@ -16,7 +16,7 @@ use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 
 use crate::decide::{Kernel, Lockspace, Phase};
-use crate::keys;
+use crate::name;
 pub(crate) use events::Events;
 pub(crate) use peers::{add_peer, introduce, remove_peer};
 
@@ -90,7 +90,7 @@ pub(crate) fn start(space: &str, nodes: &BTreeSet<u32>, is_new: bool) -> anyhow:
         set(&directory.join("nodeid"), node.to_string())?;
     }
     if is_new {
-        set(&attribute(space, "id"), keys::id(space).to_string())?;
+        set(&attribute(space, "id"), name::id(space).to_string())?;
     }
     set(&attribute(space, "control"), "1")?;
     if is_new { answer(space, None) } else { Ok(()) }

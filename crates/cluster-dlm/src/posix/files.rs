@@ -4,14 +4,15 @@
 use std::path::Path;
 
 use nines_proto::ctl::{Client, ClientError, ErrorKind, KeyEntry, MAX_VALUE};
+use nines_proto::records::dlm::ranges::{Range, Ranges};
+use nines_proto::records::dlm::{self, Member, Spaces};
+use nines_proto::records::keys;
+use nines_proto::records::keys::DLM_FILES;
 use nix::errno::Errno;
 
-use super::ranges::{Range, Ranges};
 use super::request::{GET, LOCK, Request, UNLOCK};
 use crate::cluster::{Identity, is};
-use crate::keys::{self, Member, Spaces};
-
-pub const PREFIX: &str = "dlm/files/";
+use crate::name;
 
 /// The most files with locks, and the most bytes in their keys. Any user can lock files, and the cluster's other
 /// programs need keys too.
@@ -27,19 +28,19 @@ impl Files {
     pub fn connect(socket: Option<&Path>) -> anyhow::Result<Self> {
         let mut client = Client::connect(socket)?;
         // This asks the majority, so no later reading lacks a key that this host has written.
-        client.get(PREFIX, false)?;
+        client.get(DLM_FILES, false)?;
         Ok(Self { node: Identity::of(&client.status()?)?.node, client })
     }
 
     /// The revision of the newest change of any key.
     pub fn revision(&mut self) -> anyhow::Result<u64> {
-        Ok(self.client.get(PREFIX, true)?.0)
+        Ok(self.client.get(DLM_FILES, true)?.0)
     }
 
     /// Carries out a request, and returns its answer. `None`: it waits for a lock. A request may be carried out twice.
     pub fn serve(&mut self, request: Request) -> anyhow::Result<Option<Request>> {
         let Some((space, member)) = self.member(request.space)? else { return Ok(Some(request.failed(Errno::ENOLCK))) };
-        let key = format!("{PREFIX}{space}/{}", request.inode);
+        let key = format!("{DLM_FILES}{space}/{}", request.inode);
         let Request { owner, pid, start, end, .. } = request;
         let range = Range { member, owner, pid, exclusive: request.exclusive != 0, start, end };
         loop {
@@ -76,7 +77,7 @@ impl Files {
 
     /// Deletes the keys that have only locks of former members.
     pub fn sweep(&mut self) -> anyhow::Result<()> {
-        let (_, entries) = self.client.keys(PREFIX, true)?;
+        let (_, entries) = self.client.keys(DLM_FILES, true)?;
         for (entry, ranges) in entries.iter().zip(self.valid(&entries)?) {
             if ranges.0.is_empty() {
                 self.write(&entry.key, &ranges, entry.revision)?;
@@ -86,13 +87,13 @@ impl Files {
     }
 
     fn spaces(&mut self) -> anyhow::Result<Spaces> {
-        keys::read(&self.client.keys(keys::PREFIX, true)?.1).map_err(anyhow::Error::msg)
+        dlm::read(&self.client.keys(keys::DLM_SPACES, true)?.1).map_err(anyhow::Error::msg)
     }
 
     /// The lockspace with this id, and this host as its member.
     fn member(&mut self, id: u32) -> anyhow::Result<Option<(String, Member)>> {
         let find = |spaces: Spaces, node| {
-            let (name, mut space) = spaces.into_iter().find(|(name, _)| keys::id(name) == id)?;
+            let (name, mut space) = spaces.into_iter().find(|(name, _)| name::id(name) == id)?;
             Some((name, space.0.remove(&node)?.member))
         };
         Ok(find(self.spaces()?, self.node))
@@ -103,8 +104,8 @@ impl Files {
     fn valid(&mut self, entries: &[KeyEntry]) -> anyhow::Result<Vec<Ranges>> {
         let spaces = self.spaces()?;
         let read = |entry: &KeyEntry| {
-            let name = entry.key.strip_prefix(PREFIX).and_then(|rest| rest.rsplit_once('/')).map(|(name, _)| name);
-            let members = name.and_then(|name| spaces.get(name)).map(keys::Space::members).unwrap_or_default();
+            let name = entry.key.strip_prefix(DLM_FILES).and_then(|rest| rest.rsplit_once('/')).map(|(name, _)| name);
+            let members = name.and_then(|name| spaces.get(name)).map(dlm::Space::members).unwrap_or_default();
             let mut ranges: Ranges = serde_json::from_str(&entry.value).unwrap_or_default();
             ranges.0.retain(|range| members.contains(&range.member));
             ranges
@@ -113,7 +114,7 @@ impl Files {
     }
 
     fn has_room(&mut self, ranges: &Ranges) -> anyhow::Result<bool> {
-        let (_, entries) = self.client.keys(PREFIX, true)?;
+        let (_, entries) = self.client.keys(DLM_FILES, true)?;
         let bytes: usize = entries.iter().map(|entry| entry.value.len()).sum();
         // The rest of the value is for numbers that get longer without a further range.
         let fits = serde_json::to_string(ranges)?.len() <= MAX_VALUE / 4 * 3;

@@ -1,7 +1,6 @@
 //! Serves the fcntl(2) locks of GFS2. The kernel passes each call to us through a device, and waits for the answer.
 
 mod files;
-mod ranges;
 mod request;
 
 use std::fs::{self, File};
@@ -13,21 +12,19 @@ use std::time::Duration;
 
 use anyhow::Context;
 use nines_cli::log;
+use nines_proto::records::keys;
 use nines_sys::poll::poll_until;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::cluster::Watch;
-use crate::keys;
 use files::Files;
 use request::{CANCEL, Request};
 
 const DEVICE: &str = "/dev/dlm_plock";
 /// The requests that were read and not answered. The kernel gives each only once, so the next run reads them here.
 const PENDING: &str = "/run/cluster-dlm/requests";
-/// The keys of locks and of members. A change of either may free a lock.
-const KEYS: &str = "dlm/";
 /// Time between two tries while cluster-join does not answer, or has no majority.
 const AGAIN: Duration = Duration::from_secs(1);
 
@@ -66,8 +63,8 @@ impl Server {
         let mut changed = Some(Vec::<String>::new());
         loop {
             if let Some(changed) = changed {
-                watch.ask(KEYS, files.revision()?)?;
-                if changed.is_empty() || changed.iter().any(|key| key.starts_with(keys::PREFIX)) {
+                watch.ask(keys::DLM, files.revision()?)?;
+                if changed.is_empty() || changed.iter().any(|key| key.starts_with(keys::DLM_SPACES)) {
                     files.sweep()?;
                 }
                 self.tried = 0;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_dlm::decide::{Kernel, Lockspace, Phase};
-use cluster_dlm::keys::Member;
+use nines_proto::records::dlm::Member;
 
 /// A node's directory in configfs. `number` is another one each time it is made.
 #[derive(Debug, Clone, PartialEq)]

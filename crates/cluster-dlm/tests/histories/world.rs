@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use cluster_dlm::decide::{Action, Cluster, Decider, Host, Phase, Standing};
-use cluster_dlm::keys::{Member, Spaces};
+use nines_proto::records::dlm::{Member, Spaces};
 use nines_testkit::random::splitmix64;
 
 use crate::kernel::{Directory, Dlm, Space};

@@ -1,5 +1,6 @@
 //! How this node goes away in an orderly way: its daemon ends, its host shuts down, or it leaves the cluster.
 
+use nines_proto::records::keys::HOSTS_DOWN;
 use cluster_conf::NodeId;
 use nines_proto::ctl::KeyOwner;
 
@@ -9,7 +10,7 @@ use crate::state::Op;
 /// The key that a host sets when it shuts down while it holds something. The key belongs to this run of the daemon, so
 /// a later run in the same boot does not count as shut down.
 fn down_key(node: NodeId) -> String {
-    format!("cluster/hosts-down/{node}")
+    format!("{HOSTS_DOWN}{node}")
 }
 
 /// The connection number in calls that this node makes for itself. No client's connection has it.

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_engine::state::keys::Keys;
-use copies::Record;
+use nines_proto::records::left_with;
+use nines_proto::records::keys;
+use nines_proto::records::copies::Record;
 
 use super::{Verdict, must};
 
@@ -69,7 +71,7 @@ impl Domains {
     ) -> Verdict {
         let last = self.acknowledged.entry(domain.to_owned()).or_default();
         *last = record.max(*last);
-        let key = copies::key(domain);
+        let key = keys::copies(domain);
         let entry = keys.list(&key).find(|(name, _)| *name == key).map(|(_, entry)| entry);
         let text = entry.map_or("", |entry| &entry.value);
         let (parsed, listed) = self.records.entry(domain.to_owned()).or_default();
@@ -98,7 +100,7 @@ impl Domains {
     /// # Errors
     /// The enrolment names another reason.
     pub fn d5_stops_have_a_cause(&self, domain: &str, why: &str) -> Verdict {
-        let has_left = self.left.iter().any(|host| why == xen_plan::keys::left_with(&format!("n{host}")));
+        let has_left = self.left.iter().any(|host| why == left_with(&format!("n{host}")));
         let reasons = ["it was powered off inside", "3 starts in ten minutes have failed", "it has ended by itself "];
         must("d5_stops_have_a_cause", has_left || reasons.iter().any(|reason| why.starts_with(reason)), || {
             format!("{domain} does not run: {why}")

@@ -2,7 +2,8 @@
 //! lists as current are equal. The data of a leg is the number of the last write to each region.
 
 use cluster_engine::state::keys::Keys;
-use copies::mirror::{Mirror, PREFIX};
+use nines_proto::records::keys::MIRRORS;
+use nines_proto::records::mirrors::Mirror;
 
 use super::{Verdict, must};
 
@@ -51,7 +52,7 @@ impl Legs {
         self.known.resize(legs[0].len(), 0);
         self.known[region] = number;
         if let Some((_, entry)) =
-            keys.list(&format!("{PREFIX}{volume}")).next().filter(|(_, it)| it.revision != self.record.0)
+            keys.list(&format!("{MIRRORS}{volume}")).next().filter(|(_, it)| it.revision != self.record.0)
         {
             let mirror: Mirror = serde_json::from_str(&entry.value).unwrap_or_default();
             self.record = (entry.revision, [0, 1].map(|leg| mirror.legs.get(leg).is_some_and(|leg| leg.copy.current)));

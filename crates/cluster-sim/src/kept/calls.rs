@@ -1,6 +1,7 @@
 //! How keepers and commands on a host talk to its cluster-join.
 
 use cluster_engine::engine::{Caller, Event};
+use nines_proto::records::keys;
 use nines_proto::ctl::{Answer, Call, KeyEntry, KeyOwner, LockState, Outcome, Request, Status, Value};
 
 use super::{Next, What};
@@ -75,7 +76,7 @@ impl World {
 
     /// The keys of the keepers, as this host's daemon knows them.
     pub(super) fn known_keys(&mut self, id: u64) -> Option<Vec<KeyEntry>> {
-        match self.read(id, Request::Keys { prefix: xen_plan::keys::PREFIX.into(), stale: true })? {
+        match self.read(id, Request::Keys { prefix: keys::XEN.into(), stale: true })? {
             Value::Keys { entries, .. } => Some(entries),
             _ => None,
         }

@@ -2,9 +2,9 @@
 //! the same order as in the real commands.
 
 use copies::start::{State, Volume, choose};
-use copies::{Copy, Entry, Record, Single};
 use nines_proto::ctl::{KeyEntry, Mode, Outcome, Request, Value};
-use xen_plan::{Enrolment, Wanted, keys};
+use nines_proto::records::copies::{Copy, Entry, Record, Single};
+use nines_proto::records::{Enrolment, Wanted, keys};
 
 use super::calls::{lock, write};
 use super::mirror::Gate;
@@ -88,7 +88,7 @@ impl World {
     pub(super) fn create_goes_on(&mut self, id: u64, domain: String, stage: Create, outcome: Option<Outcome>) {
         match (stage, outcome) {
             (Create::Lock, Some(Outcome::Ok(_))) | (Create::Retraction, Some(Outcome::Ok(_))) => {
-                let request = Request::Get { key: copies::key(&domain), stale: false };
+                let request = Request::Get { key: keys::copies(&domain), stale: false };
                 self.ask_cluster(id, Next::Create(domain, Create::Record), request);
             }
             (Create::Lock, Some(Outcome::Error(failure)))
@@ -121,7 +121,7 @@ impl World {
             (Create::Mirrored(entry), None) if let Some((generation, _)) = self.own_lock(id, &domain) => {
                 let singles = vec![Single { volume: "vg/root".into(), id: raid::VOLUME.into(), ..Single::default() }];
                 let value = serde_json::to_string(&Record { generation, singles, ..entry.record }).ok();
-                let request = write(copies::key(&domain), value, entry.revision);
+                let request = write(keys::copies(&domain), value, entry.revision);
                 self.ask_cluster(id, Next::Create(domain, Create::Recorded(Vec::new())), request);
             }
             (Create::Volumes(entry), None) => self.choose_copies(id, domain, &entry),
@@ -174,7 +174,7 @@ impl World {
         self.host(id).kept.gates.retain(|id, _| !ids.contains(id) || copies.contains(id));
         let record = Record { generation, copies: start.copies, ..entry.record.clone() };
         let value = serde_json::to_string(&record).ok();
-        let request = write(copies::key(&domain), value, entry.revision);
+        let request = write(keys::copies(&domain), value, entry.revision);
         self.ask_cluster(id, Next::Create(domain, Create::Recorded(copies)), request);
     }
 

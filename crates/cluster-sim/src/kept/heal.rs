@@ -1,8 +1,9 @@
 //! `xen-domctl heal`: attaches old copies to a running domain again, and the guest copies its data to them.
 
-use copies::{Entry, Record};
+use nines_proto::records::keys;
 use nines_proto::ctl::{Outcome, Request, Value};
-use xen_plan::Situation;
+use nines_proto::records::copies::{Entry, Record};
+use nines_proto::records::vacated;
 
 use super::mirror::Gate;
 use super::{Next, What};
@@ -18,7 +19,7 @@ impl World {
         if !runs || self.own_lock(id, domain).is_none() {
             self.host(id).kept.vg_keeper.healed(Some("it does not run"));
         } else if self.guard(id, domain) {
-            let request = Request::Get { key: copies::key(domain), stale: false };
+            let request = Request::Get { key: keys::copies(domain), stale: false };
             self.ask_cluster(id, Next::Heal(domain.to_owned()), request);
         } else {
             self.host(id).kept.vg_keeper.healed(Some("another command is at work"));
@@ -49,7 +50,7 @@ impl World {
         let guest = self.host(id).kept.guests.get(domain).filter(|guest| !guest.suspended);
         let number = guest.ok_or("it does not run any more")?.number;
         let (status, entries, locks) = self.situation(id).ok_or("cluster-join does not answer")?;
-        let vacated = Situation::read(&status, &entries, &locks).vacated();
+        let vacated = vacated(&status, &entries, &locks);
         for copy in record.copies.iter().filter(|copy| !copy.current && !vacated.contains(&copy.home)) {
             let gates = &self.host(id).kept.gates;
             let works = |id: &str| gates.get(id).is_some_and(|gate| !gate.failed && gate.holds);

@@ -1,8 +1,9 @@
 //! A short form of `xen-domctl migrate`. Another simulation tests its two state machines. This one moves domains while
 //! the keepers run.
 
-use copies::{Entry, Record};
+use nines_proto::records::keys;
 use nines_proto::ctl::{ErrorKind, Outcome, Request, Value};
+use nines_proto::records::copies::{Entry, Record};
 
 use super::calls::{lock, write};
 use super::guests::Guest;
@@ -92,13 +93,17 @@ impl World {
                 }
                 self.guest_starts(id, &domain, &copies);
                 self.kept_after(from, 10 * MS, later(Move::Report));
-                let request = Request::Get { key: copies::key(&domain), stale: false };
+                let request = Request::Get { key: keys::copies(&domain), stale: false };
                 self.ask_cluster(id, Next::Move(domain, Move::Adoption(generation)), request);
             }
             (Move::Adoption(generation), Some(Outcome::Ok(Value::Key { entry: Some(entry), .. }))) => {
                 let Ok(entry) = Entry::read(&entry) else { return };
                 let record = Record { generation, ..entry.record };
-                let request = write(copies::key(&domain), serde_json::to_string(&record).ok(), entry.revision);
+                let request = write(
+                    keys::copies(&domain),
+                    serde_json::to_string(&record).ok(),
+                    entry.revision,
+                );
                 self.ask_cluster(id, Next::Nothing, request);
             }
             // If the record cannot be read now, vg-keeper writes the new generation later.

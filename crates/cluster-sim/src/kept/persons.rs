@@ -2,8 +2,10 @@
 //! hosts fail. At the end, every domain must run with all its copies.
 
 use cluster_engine::state::keys::Keys;
+use nines_proto::records::copies::Record;
 use nines_proto::ctl::Request;
-use xen_plan::{Cause, Enrolment, Maintenance, Need, Report, Wanted, keys};
+use nines_proto::records::{self, Enrolment, Maintenance, Need, Report, Wanted, keys};
+use xen_plan::Cause;
 
 use super::calls::{lock, write};
 use super::xen_keeper::{BRIDGE, MEMORY};
@@ -155,7 +157,7 @@ impl World {
         self.check.domains.note_left(id);
         for domain in self.locked_by(id) {
             let (revision, known) = value::<Enrolment>(&self.check.replay.state.keys, &keys::domain(&domain));
-            let now = Enrolment { state: Wanted::GivenUp, why: keys::left_with(&name(id)), ..known };
+            let now = Enrolment { state: Wanted::GivenUp, why: records::left_with(&name(id)), ..known };
             let request = write(keys::domain(&domain), serde_json::to_string(&now).ok(), revision);
             self.ask_cluster(id, Next::Nothing, request);
         }
@@ -278,7 +280,10 @@ impl World {
                 self.legs_are_at_rest(&self.hosts[at(host)].kept.raid)?;
                 continue;
             }
-            let (_, record) = value::<Option<copies::Record>>(keys, &copies::key(domain));
+            let (_, record) = value::<Option<Record>>(
+                keys,
+                &keys::copies(domain),
+            );
             let record = record.ok_or_else(|| format!("{domain} has no record"))?;
             let last = self.check.domains.acknowledged(domain);
             if self.volumes.values().any(|volume| volume.domain == domain && volume.has < last) {

@@ -1,10 +1,12 @@
 //! vg-keeper's main loop: looks at the gates, reads what the cluster knows, and carries out the steps that vg-keeper
 //! decides.
 
-use copies::Record;
 use copies::gate::Gate;
-use copies::mirror::Mirror;
+use nines_proto::records::keys;
+use nines_proto::records::copies::Entry;
 use nines_proto::ctl::{Outcome, Request, Status, Value};
+use nines_proto::records::copies::Record;
+use nines_proto::records::mirrors::Mirror;
 use vg_keeper::Gates;
 use vg_keeper::decide::{Seen, Step};
 use vg_keeper::known::Known;
@@ -61,7 +63,7 @@ impl World {
             self.host(id).kept.vg_keeper.learn(now, None);
             return self.keep_legs(id);
         };
-        let request = Request::Keys { prefix: xen_plan::keys::PREFIX.into(), stale: !status.quorate };
+        let request = Request::Keys { prefix: keys::XEN.into(), stale: !status.quorate };
         self.ask_cluster(id, Next::Round(Round::Keys(Box::new(status))), request);
     }
 
@@ -84,7 +86,7 @@ impl World {
                 let Some(Step::Record { domain, .. }) = steps.rest.pop() else { return };
                 let view = &mut self.host(id).kept.vg_keeper.view;
                 if let (Some(Outcome::Ok(Value::Revision { revision })), Some(entry)) = (outcome, view.entry(&domain)) {
-                    view.recorded(copies::Entry { revision, record: *record, ..entry.clone() });
+                    view.recorded(Entry { revision, record: *record, ..entry.clone() });
                     steps.done = true;
                 } else {
                     view.doubt(&domain, &record);
@@ -156,7 +158,11 @@ impl World {
                     steps.rest.pop();
                     continue;
                 };
-                let request = write(copies::key(&domain), serde_json::to_string(&record).ok(), entry.revision);
+                let request = write(
+                    keys::copies(&domain),
+                    serde_json::to_string(&record).ok(),
+                    entry.revision,
+                );
                 return self.ask_cluster(id, Next::Round(Round::Recorded(Box::new(record), steps)), request);
             }
             steps.rest.pop();

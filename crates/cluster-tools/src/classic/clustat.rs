@@ -9,7 +9,8 @@ use anyhow::ensure;
 use clap::Parser;
 use nines_cli::{Exit, clean};
 use nines_proto::ctl::{Client, Member, Status, ctime};
-use xen_plan::{Situation, keys};
+use nines_proto::records::keys;
+use xen_plan::Situation;
 
 use super::{is_present, print};
 use crate::stat::cman::cluster_id;
@@ -69,7 +70,7 @@ pub fn main() -> ExitCode {
 }
 
 fn show(args: &Args) -> anyhow::Result<Exit> {
-    let (status, entries, locks) = Client::connect(None)?.snapshot(keys::PREFIX)?;
+    let (status, entries, locks) = Client::connect(None)?.snapshot(keys::XEN)?;
     if args.quorum {
         return Ok(if status.quorate { Exit::Ok } else { Exit::No });
     }

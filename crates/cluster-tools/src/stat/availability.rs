@@ -2,9 +2,9 @@
 
 use nines_cli::{age, aligned};
 use nines_proto::ctl::utc;
+use nines_proto::records::outages::{Share, Why};
 use serde_json::json;
 use xen_plan::Situation;
-use xen_plan::outages::{Share, Why};
 
 use super::picture::Picture;
 

@@ -4,9 +4,11 @@ use std::fmt::Write;
 use std::net::SocketAddr;
 
 use cluster_conf::Conf;
-use cluster_dlm::keys::{self, Spaces};
+use cluster_dlm::name;
 use nines_cli::clean;
 use nines_proto::ctl::{Client, Fences, LockState, Member, MemberState, Status, utc};
+use nines_proto::records::dlm::{self, Spaces};
+use nines_proto::records::keys;
 use serde::Serialize;
 
 /// The version of cman whose output is copied here.
@@ -26,7 +28,7 @@ pub fn conf(client: &mut Client) -> Option<Conf> {
 
 /// The lockspaces of the kernels' DLM, if they are known.
 pub fn lockspaces(client: &mut Client) -> Spaces {
-    client.keys(keys::PREFIX, true).ok().and_then(|(_, entries)| keys::read(&entries).ok()).unwrap_or_default()
+    client.keys(keys::DLM_SPACES, true).ok().and_then(|(_, entries)| dlm::read(&entries).ok()).unwrap_or_default()
 }
 
 /// For cman a pair expects one vote.
@@ -164,7 +166,7 @@ pub fn services(status: &Status, locks: &[LockState], fences: &Fences, spaces: &
         (true, false) => "none",
     };
     let mut list = vec![service(1, "fence", 0, "default", fencing)];
-    if locks.iter().any(|lock| keys::space_of(&lock.resource).is_none()) {
+    if locks.iter().any(|lock| dlm::space_of(&lock.resource).is_none()) {
         let state = match (status.quorate, failed) {
             (false, _) => "FAIL_STOP_WAIT",
             (true, true) => "FAIL_ALL_STOPPED",
@@ -180,7 +182,7 @@ pub fn services(status: &Status, locks: &[LockState], fences: &Fences, spaces: &
             (true, true) if space.is_agreed() => "none",
             (true, true) => "JOIN_STOP_WAIT",
         };
-        list.push(Service { id: keys::id(name), members: nodes, ..service(0, "dlm", 1, &clean(name), state) });
+        list.push(Service { id: name::id(name), members: nodes, ..service(0, "dlm", 1, &clean(name), state) });
     }
     list
 }

@@ -2,8 +2,9 @@
 
 use std::fmt::{Display, Write};
 
+use nines_proto::records::copies::Copy;
 use nines_proto::ctl::MemberState;
-use xen_plan::Wanted;
+use nines_proto::records::Wanted;
 
 use super::availability::REASONS;
 use super::survey::Survey;
@@ -76,7 +77,7 @@ fn of_domains(out: &mut Metrics, survey: &Survey) {
             out.add("domain_away_seconds", &[("domain", domain), ("why", why.word())], seconds);
         }
     }
-    let mut of_copies = |name: &str, help: &str, value: &dyn Fn(&copies::Copy) -> Option<f64>| {
+    let mut of_copies = |name: &str, help: &str, value: &dyn Fn(&Copy) -> Option<f64>| {
         out.family(name, "gauge", help);
         for (domain, copies) in &survey.copies {
             for (copy, value) in copies.iter().filter_map(|copy| Some((copy, value(copy)?))) {

@@ -2,9 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use nines_proto::records::copies::Copy;
+use nines_proto::records::copies;
 use nines_cli::age;
 use nines_proto::ctl::{AuditRecord, Client, Fences, MemberState, Note, NoteKind, Status};
-use xen_plan::{Node, Situation, Wanted, keys};
+use nines_proto::records::{Wanted, keys};
+use xen_plan::{Node, Situation};
 
 use super::{screen, wrong_disks};
 
@@ -20,8 +23,8 @@ pub struct Survey {
     pub notes: Vec<Note>,
     pub situation: Situation,
     /// For each domain that has copies, the list of them.
-    pub copies: BTreeMap<String, Vec<copies::Copy>>,
-    /// For each domain, the members of its mirrors that it has started without: see [`copies::Record::absent`].
+    pub copies: BTreeMap<String, Vec<Copy>>,
+    /// For each domain, the members of its mirrors that it has started without: see [`nines_proto::records::copies::Record::absent`].
     pub absent: BTreeMap<String, BTreeMap<String, u32>>,
     /// Notes about addresses that have the wrong disk.
     pub wrong_disks: Vec<Note>,
@@ -51,7 +54,7 @@ impl Survey {
 
     /// Reads only the status and the domains. The other fields stay empty.
     pub fn of_domains(client: &mut Client, now: u64) -> anyhow::Result<Self> {
-        let (status, entries, locks) = client.snapshot(keys::PREFIX)?;
+        let (status, entries, locks) = client.snapshot(keys::XEN)?;
         let situation = Situation::read(&status, &entries, &locks);
         let (records, _) = copies::with_legs(&entries);
         let absent = records.iter().map(|entry| (entry.domain.clone(), entry.record.absent.clone())).collect();
@@ -85,7 +88,7 @@ impl Survey {
     }
 
     /// The old copies of the domains that exist.
-    pub fn old_copies(&self) -> impl Iterator<Item = &copies::Copy> {
+    pub fn old_copies(&self) -> impl Iterator<Item = &Copy> {
         self.domains().into_iter().filter_map(|domain| self.copies.get(domain)).flatten().filter(|copy| !copy.current)
     }
 

@@ -1,7 +1,8 @@
 //! Notes about AoE addresses that have the wrong disk.
 
-use copies::wrong_disks::{PREFIX, WrongDisk};
 use nines_proto::ctl::{KeyEntry, MemberState, Note, NoteKind, Status};
+use nines_proto::records::WrongDisk;
+use nines_proto::records::keys::WRONG_DISKS;
 
 /// Shows the id of each disk of a host.
 const FIND: &str = "vg-tool pvs -o pv_name,pv_uuid";
@@ -10,7 +11,7 @@ const FIND: &str = "vg-tool pvs -o pv_name,pv_uuid";
 pub fn notes(status: &Status, entries: &[KeyEntry]) -> Vec<Note> {
     let is_member = |node: &str| status.members.iter().any(|it| it.name == node && it.state == MemberState::Member);
     let of_host = |entry: &KeyEntry| {
-        let node = entry.key.strip_prefix(PREFIX).filter(|node| is_member(node))?;
+        let node = entry.key.strip_prefix(WRONG_DISKS).filter(|node| is_member(node))?;
         let disks: Vec<WrongDisk> = serde_json::from_str(&entry.value).ok()?;
         Some(disks.iter().map(|disk| note(node, disk)).collect::<Vec<_>>())
     };

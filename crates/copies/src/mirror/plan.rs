@@ -6,7 +6,9 @@
 //! as failed in the source's superblock. The kernel then treats them as legs that return: it reads nothing from them
 //! until it has copied the bitmap's regions.
 
-use super::{Meta, Mirror};
+use nines_proto::records::mirrors::Mirror;
+
+use super::Meta;
 
 /// What is known before a table is loaded.
 #[derive(Debug)]
@@ -39,66 +41,69 @@ pub struct Plan {
     pub running: Mirror,
 }
 
-impl Mirror {
-    /// Whether a table with the legs that are `usable` depends on their metadata.
-    #[must_use]
-    pub fn needs_metas(&self, usable: &[bool], is_running: bool) -> bool {
-        !is_running || (0..usable.len()).any(|index| usable[index] && self.is_old(index))
-    }
+/// Whether a table with the legs that are `usable` depends on their metadata.
+#[must_use]
+pub fn needs_metas(mirror: &Mirror, usable: &[bool], is_running: bool) -> bool {
+    !is_running || (0..usable.len()).any(|index| usable[index] && mirror.is_old(index))
+}
 
-    /// Plans the next table of a `raid1` volume.
-    #[must_use]
-    pub fn plan(&self, found: &Found<'_>) -> Plan {
-        let Found { legs, metas, .. } = found;
-        let (old, trusted): (Vec<usize>, Vec<usize>) = legs.iter().partition(|index| self.is_old(**index));
-        // The kernel may have dropped a leg just before a crash, when there was no time to record that.
-        let is_missed = |index| trusted.iter().any(|other| metas[*other].is_some_and(|meta| meta.misses(index)));
-        let rank = |index: &usize| metas[*index].map(|meta| (!meta.is_filling, !is_missed(*index), meta.events));
-        let source = trusted.iter().copied().rev().max_by_key(rank).and_then(|index| Some((index, metas[index]?)));
-        let mut running = self.clone();
-        for index in old {
-            running.legs[index].rebuild |= needs_rebuild(metas[index], source.map(|(_, meta)| meta));
-        }
-        // The kernel does not let a volume grow with a table that has it rebuild a leg. So such a leg waits for the next.
-        // A volume that was never active has no size yet, and the kernel does not start it without a leg.
-        let has_size = source.map_or(metas.iter().all(Option::is_none), |(_, meta)| meta.sectors == found.sectors);
-        // Only the record can vouch for a leg that was being filled.
-        let source = source.filter(|(_, meta)| !found.is_running && (self.has_current() || !meta.is_filling));
-        let source = source.and_then(|source| running.follow(source, &trusted, found));
-        let rebuilds = |index: &usize| running.is_old(*index) && running.legs[*index].rebuild;
-        let legs: Vec<_> = legs.iter().copied().filter(|index| has_size || !rebuilds(index)).collect();
-        let rebuilt: Vec<_> = legs.iter().copied().filter(rebuilds).collect();
-        let loading = running.without_bitmap();
-        // A table that rebuilds a leg zeroes the bitmap too, before it reads it.
-        let running = if rebuilt.is_empty() { running } else { loading.clone() };
-        let rebuilt = legs.iter().copied().filter(|index| !rebuilt.is_empty() && running.is_old(*index)).collect();
-        Plan { loading, source, legs, rebuilt, running }
+/// Plans the next table of a `raid1` volume.
+#[must_use]
+pub fn plan(mirror: &Mirror, found: &Found<'_>) -> Plan {
+    let Found { legs, metas, .. } = found;
+    let (old, trusted): (Vec<usize>, Vec<usize>) = legs.iter().partition(|index| mirror.is_old(**index));
+    // The kernel may have dropped a leg just before a crash, when there was no time to record that.
+    let is_missed = |index| trusted.iter().any(|other| metas[*other].is_some_and(|meta| meta.misses(index)));
+    let rank = |index: &usize| metas[*index].map(|meta| (!meta.is_filling, !is_missed(*index), meta.events));
+    let source = trusted.iter().copied().rev().max_by_key(rank).and_then(|index| Some((index, metas[index]?)));
+    let mut running = mirror.clone();
+    for index in old {
+        running.legs[index].rebuild |= needs_rebuild(metas[index], source.map(|(_, meta)| meta));
     }
+    // The kernel does not let a volume grow with a table that has it rebuild a leg. So such a leg waits for the next.
+    // A volume that was never active has no size yet, and the kernel does not start it without a leg.
+    let has_size = source.map_or(metas.iter().all(Option::is_none), |(_, meta)| meta.sectors == found.sectors);
+    // Only the record can vouch for a leg that was being filled.
+    let source = source.filter(|(_, meta)| !found.is_running && (mirror.has_current() || !meta.is_filling));
+    let source = source.and_then(|source| follow(&mut running, source, &trusted, found));
+    let rebuilds = |index: &usize| running.is_old(*index) && running.legs[*index].rebuild;
+    let legs: Vec<_> = legs.iter().copied().filter(|index| has_size || !rebuilds(index)).collect();
+    let rebuilt: Vec<_> = legs.iter().copied().filter(rebuilds).collect();
+    let loading = without_bitmap(&running);
+    // A table that rebuilds a leg zeroes the bitmap too, before it reads it.
+    let running = if rebuilt.is_empty() { running } else { loading.clone() };
+    let rebuilt = legs.iter().copied().filter(|index| !rebuilt.is_empty() && running.is_old(*index)).collect();
+    Plan { loading, source, legs, rebuilt, running }
+}
 
-    /// Of the `trusted` legs, only those stay current that equal the source. Returns the metadata with which the kernel
-    /// copies to all others, if there are any.
-    fn follow(&mut self, (source, lead): (usize, Meta), trusted: &[usize], found: &Found<'_>) -> Option<(usize, Meta)> {
-        let why = format!("it needs a resync from {}", self.legs[source].copy.volume);
-        for index in trusted.iter().copied() {
-            let is_apart = found.metas[index].is_none_or(|meta| meta.is_filling || meta.misses(source));
-            let is_equal = !is_apart && !lead.is_dirty && !lead.misses(index);
-            let leg = &mut self.legs[index];
-            leg.rebuild |= is_apart;
-            leg.mark(index == source || is_equal, found.now, &why);
-        }
-        let failed = (0..self.legs.len()).filter(|index| self.is_old(*index)).map(Meta::bit).sum();
-        let events = found.metas.iter().flatten().map(|meta| meta.events).max()?.saturating_add(1);
-        (failed != 0).then_some((source, Meta { events, failed, is_filling: false, events_cleared: 0, ..lead }))
+/// Of the `trusted` legs, only those stay current that equal the source. Returns the metadata with which the kernel
+/// copies to all others, if there are any.
+fn follow(
+    mirror: &mut Mirror,
+    (source, lead): (usize, Meta),
+    trusted: &[usize],
+    found: &Found<'_>,
+) -> Option<(usize, Meta)> {
+    let why = format!("it needs a resync from {}", mirror.legs[source].copy.volume);
+    for index in trusted.iter().copied() {
+        let is_apart = found.metas[index].is_none_or(|meta| meta.is_filling || meta.misses(source));
+        let is_equal = !is_apart && !lead.is_dirty && !lead.misses(index);
+        let leg = &mut mirror.legs[index];
+        leg.rebuild |= is_apart;
+        leg.mark(index == source || is_equal, found.now, &why);
     }
+    let failed = (0..mirror.legs.len()).filter(|index| mirror.is_old(*index)).map(Meta::bit).sum();
+    let events = found.metas.iter().flatten().map(|meta| meta.events).max()?.saturating_add(1);
+    (failed != 0).then_some((source, Meta { events, failed, is_filling: false, events_cleared: 0, ..lead }))
+}
 
-    /// The record for the case that the bitmap is lost.
-    fn without_bitmap(&self) -> Self {
-        let mut next = self.clone();
-        for (index, leg) in next.legs.iter_mut().enumerate() {
-            leg.rebuild |= self.is_old(index);
-        }
-        next
+/// The record for the case that the bitmap is lost.
+fn without_bitmap(mirror: &Mirror) -> Mirror {
+    let mut next = mirror.clone();
+    for (index, leg) in next.legs.iter_mut().enumerate() {
+        leg.rebuild |= mirror.is_old(index);
     }
+    next
 }
 
 /// Whether everything has to be copied to an `old` leg, because the `source`'s bitmap may not know all that differs.

@@ -1,7 +1,8 @@
 //! Chooses among the copies of one array, by the record and by what their superblocks say of each other.
 
+use nines_proto::records::copies::{Copy, Record};
+
 use super::{Refusal, Start, State, Volume, member};
-use crate::record::{Copy, Record};
 use crate::superblock::Superblock;
 
 /// A volume that can be read, and its superblock.

@@ -7,6 +7,7 @@
 
 use std::path::{Path, PathBuf};
 
+mod age;
 mod call;
 mod client;
 mod fences;
@@ -15,6 +16,7 @@ mod mode;
 mod status;
 mod utc;
 
+pub use age::age;
 pub use call::{Answer, Call, ErrorKind, Failure, Outcome, Request, Value};
 pub use client::{Client, ClientError, Granted, Whose};
 pub use fences::{FenceEnd, FenceNode, FenceOperation, FenceTested, Fences};

@@ -1,6 +1,7 @@
 //! Follows the guests while they fill their old copies, and limits how many do that at a time.
 
-use copies::{Copy, Fill, Superblock};
+use copies::Superblock;
+use nines_proto::records::copies::{Copy, Fill};
 
 use super::{DROPPED, Domain, Situation, is_open, is_whole, superblock};
 

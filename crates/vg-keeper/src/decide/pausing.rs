@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use copies::{Copy, Superblock};
+use copies::Superblock;
+use nines_proto::records::copies::Copy;
 
 use super::{DROPPED, Domain, Seen, Situation, Step, has_dropped_one, is_open, superblock};
 

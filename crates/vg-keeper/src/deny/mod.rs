@@ -1,24 +1,24 @@
 //! Has this host's AoE targets ignore a host from its fencing until it has joined again. Its last writes may still wait in a
 //! target or in the network, and a host that was confirmed as off by mistake would go on writing. The key of
-//! [`xen_plan::denials`] tells other hosts when that is done.
+//! [`nines_proto::records::denials`] tells other hosts when that is done.
 //!
 //! Only exports with volumes of domains are concerned. A host may need other exports to boot.
 
 mod targets;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::path::{Path, PathBuf};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
-use copies::Entry;
+use nines_proto::records::copies;
 use nines_cli::log;
 use nines_proto::aoe::client::sockets;
 use nines_proto::aoe::control::FOLDER;
 use nines_proto::ctl::{Client, ClientError};
-use xen_plan::denials::{self, Denials};
-use xen_plan::keys;
+use nines_proto::records::copies::Entry;
+use nines_proto::records::denials::{self, Denials};
+use nines_proto::records::keys;
 
 use crate::known::Known;
 use targets::{Targets, Wanted};
@@ -77,9 +77,9 @@ impl Denier {
     fn check(&mut self) -> Result<Option<BTreeMap<String, u64>>, ClientError> {
         let mut client = Client::connect(self.socket.as_deref())?;
         // This asks the majority, so the status below is at least as new.
-        let (_, entries) = client.keys(denials::PREFIX, false)?;
+        let (_, entries) = client.keys(keys::DENIALS, false)?;
         let status = client.status()?;
-        let (key, due) = (denials::key(&status.node), denials::due(&status));
+        let (key, due) = (keys::denials(&status.node), denials::due(&status));
         let entry = entries.iter().find(|entry| entry.key == key);
         let sockets = sockets(Path::new(FOLDER)).unwrap_or_default();
         if sockets.is_empty() && entry.is_none() {
@@ -89,13 +89,14 @@ impl Denier {
         let mut next = former.clone().unwrap_or_default();
         let mut wanted = Wanted { is_new: next.hosts != due || next.only.is_some(), ..Wanted::default() };
         if !due.is_empty() {
-            let (_, entries) = client.keys(keys::PREFIX, true)?;
+            let (_, entries) = client.keys(keys::XEN, true)?;
             wanted.hosts = Known::read(&status, &entries, &[]).0.macs;
             wanted.hosts.retain(|_, host| due.contains_key(host));
             let exports = |entry: Entry| -> BTreeSet<_> {
                 entry.record.places().flat_map(|(_, _, exports)| exports).cloned().collect()
             };
-            wanted.exports = copies::with_legs(&entries).0.into_iter().flat_map(exports).collect();
+            wanted.exports =
+                copies::with_legs(&entries).0.into_iter().flat_map(exports).collect();
         }
         let (done, trouble) = self.targets.adjust(&sockets, &wanted);
         let trouble = trouble.join("; ");

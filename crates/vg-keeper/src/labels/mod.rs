@@ -8,10 +8,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use copies::mapped;
-use copies::wrong_disks::WrongDisk;
 use lvm2_format::identity::Life;
 use lvm2_format::{Id, Identity, Mapping, Vg};
+use nines_proto::records::WrongDisk;
 use nines_sys::dm::Target;
+
 use read::Readings;
 
 /// The names of AoE disks and of their partitions in sysfs begin with this.

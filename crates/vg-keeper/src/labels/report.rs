@@ -1,16 +1,16 @@
 //! Tells the cluster of wrong disks: those that this host's volumes have found, and those that its targets refuse.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
-use copies::wrong_disks::{PREFIX, WrongDisk};
 use nines_cli::log;
 use nines_proto::aoe::client::{self, sockets};
 use nines_proto::aoe::control::{Answer, FOLDER, Refused, Request};
 use nines_proto::ctl::{Client, ClientError};
+use nines_proto::records::WrongDisk;
+use nines_proto::records::keys::WRONG_DISKS;
 
 /// Time between two questions to the targets, and how long they may take to answer.
 const PAUSE: Duration = Duration::from_secs(3);
@@ -88,7 +88,7 @@ fn refused() -> impl Iterator<Item = WrongDisk> {
 
 fn write(socket: Option<&Path>, disks: &[WrongDisk]) -> Result<(), ClientError> {
     let mut client = Client::connect(socket)?;
-    let key = format!("{PREFIX}{}", client.status()?.node);
+    let key = format!("{WRONG_DISKS}{}", client.status()?.node);
     let (_, entry) = client.get(&key, false)?;
     let value = serde_json::to_string(disks).ok().filter(|_| !disks.is_empty());
     if value.as_ref() != entry.as_ref().map(|entry| &entry.value) {

@@ -5,8 +5,9 @@
 use std::thread::{self, JoinHandle};
 
 use anyhow::Context as _;
-use copies::mirror::{LEGS, Stored};
+use copies::mirror::LEGS;
 use nines_cli::{log, now};
+use nines_proto::records::mirrors::Stored;
 use nines_sys::dm::{By, Control, Event, Target};
 
 use crate::Gates;

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use copies::Fill;
-use copies::mirror::{Health, Leg, Mirror};
+use copies::mirror::Health;
+use nines_proto::records::copies::REPLACED;
+use nines_proto::records::copies::Fill;
+use nines_proto::records::mirrors::{Leg, Mirror};
 
 use crate::Gates;
 use crate::decide::Seen;
@@ -118,7 +120,7 @@ impl Situation<'_> {
             return Some(FAILED);
         }
         if leg.copy.replaced {
-            return Some(copies::REPLACED);
+            return Some(REPLACED);
         }
         self.known.vacated.contains(&leg.copy.home).then_some("its host is in maintenance")
     }

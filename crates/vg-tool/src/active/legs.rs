@@ -1,7 +1,7 @@
 //! Chooses the legs for the next table of a mirrored volume, and writes what has to be durable before that table is
 //! loaded: first the record, then the metadata on the disks.
 
-use copies::mirror::{Found, Meta, Plan};
+use copies::mirror::{Found, Meta, Plan, needs_metas, plan};
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
 use nines_cli::now;
@@ -12,7 +12,7 @@ use crate::mirror::record::Record;
 use crate::stop::Result;
 
 impl Activation<'_> {
-    /// For type `raid1`. `copies::mirror::Mirror::plan` has the reasons.
+    /// For type `raid1`. `nines_proto::records::mirrors::Mirror::plan` has the reasons.
     pub(super) fn prepare_raid(
         &self,
         vg: &Vg,
@@ -22,7 +22,7 @@ impl Activation<'_> {
         mut usable: Vec<bool>,
         is_running: bool,
     ) -> Result<Plan> {
-        let (sectors, is_needed) = (vg.sectors(lv), record.mirror().needs_metas(&usable, is_running));
+        let (sectors, is_needed) = (vg.sectors(lv), needs_metas(record.mirror(), &usable, is_running));
         let mut starts = vec![Vec::new(); usable.len()];
         for ((leg, usable), start) in mirrored.legs.iter().zip(&mut usable).zip(&mut starts) {
             let Some(part) = leg.meta.filter(|_| is_needed && *usable) else { continue };
@@ -39,7 +39,7 @@ impl Activation<'_> {
         }
         let metas: Vec<_> = starts.iter().map(|bytes| Meta::read(bytes, sectors)).collect();
         let legs = record.choose(&usable, self.accept_stale)?;
-        let plan = record.mirror().plan(&Found { legs: &legs, metas: &metas, is_running, sectors, now: now() });
+        let plan = plan(record.mirror(), &Found { legs: &legs, metas: &metas, is_running, sectors, now: now() });
         record.write(plan.loading.clone(), &plan.legs)?;
         if let Some((index, meta)) = plan.source
             && let Some(part) = mirrored.legs[index].meta

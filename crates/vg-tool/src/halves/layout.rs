@@ -3,11 +3,13 @@
 use std::cmp::Ordering;
 use std::collections::HashMap;
 
-use copies::{Copy, Superblock};
+use copies::Superblock;
 use lvm2_edit::changed_volumes;
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
+use nines_proto::records::keys;
 use nines_cli::now;
+use nines_proto::records::copies::Copy;
 
 use super::extents::Extents;
 use super::{Half, failed, grow, volume_of};
@@ -72,7 +74,7 @@ fn check_removal(cluster: &mut Cluster, half: &Half, new: &Vg) -> Result<()> {
              To give the mirror up: xen-domctl copies --forget {domain}"
         )));
     }
-    match cluster.client.get(&xen_plan::keys::domain(domain), false).map_err(|error| failed(&error))? {
+    match cluster.client.get(&keys::domain(domain), false).map_err(|error| failed(&error))? {
         (_, None) => Ok(()),
         (_, Some(_)) => Err(half
             .refusal("which is enrolled and would have no data left")

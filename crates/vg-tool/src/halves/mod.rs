@@ -13,16 +13,17 @@ mod extents;
 mod grow;
 mod layout;
 
-pub use alone::{Alone, activate};
-pub use layout::{check_places, prepare};
-
-use copies::{Copy, Entry, Record};
 use lvm2_format::{Lv, Vg};
+use nines_proto::records::domain_lock;
+use nines_proto::records::copies;
 use nines_cli::clean;
 use nines_proto::ctl::{ClientError, ErrorKind};
+use nines_proto::records::copies::{Copy, Entry, Record};
 
 use crate::lock::Cluster;
 use crate::stop::{Result, Stop};
+pub use alone::{Alone, activate};
+pub use layout::{check_places, prepare};
 
 /// The id of a volume in records.
 fn id_of(vg: &Vg, lv: &Lv) -> String {
@@ -68,7 +69,7 @@ impl Half {
 
     /// The host that has the domain.
     fn host(&self, cluster: &mut Cluster) -> Result<Option<String>> {
-        let lock = xen_plan::lock::resource(&self.domain);
+        let lock = domain_lock::resource(&self.domain);
         Ok(cluster.granted()?.into_iter().find(|(name, _)| *name == lock).map(|(_, holder)| holder.node))
     }
 

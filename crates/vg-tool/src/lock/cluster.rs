@@ -13,10 +13,12 @@ use std::collections::HashMap;
 use std::os::fd::AsFd;
 
 use lvm2_format::{Lv, Vg};
+use nines_proto::records::keys;
+use nines_proto::records::copies::Entry;
 use nines_proto::ctl::{Client, ErrorKind, Failure, LockHolder, MemberState, Mode, Status};
+use nines_proto::records::Saved;
+use nines_proto::records::keys::SAVED;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use xen_plan::Saved;
-use xen_plan::keys::SAVED;
 
 use crate::stop::{Result, Stop};
 
@@ -50,7 +52,7 @@ impl From<LvMode> for Mode {
 pub struct Cluster {
     pub client: Client,
     /// The records of the domains' copies, once this command has read them.
-    pub records: Option<Vec<copies::Entry>>,
+    pub records: Option<Vec<Entry>>,
     /// This host's name in the cluster.
     node: String,
 }
@@ -193,10 +195,16 @@ impl Cluster {
     /// # Errors
     /// The cluster has no majority.
     pub fn other_copies(&mut self, vg: &Vg, lv: &Lv) -> Result<Vec<String>> {
-        let (_, entries) =
-            self.client.keys(copies::PREFIX, false).map_err(|error| Stop::failed(error.with_causes()))?;
+        let (_, entries) = self
+            .client
+            .keys(keys::COPIES, false)
+            .map_err(|error| Stop::failed(error.with_causes()))?;
         let (id, mut others) = (format!("{}{}", vg.id.compact(), lv.id.compact()), Vec::new());
-        for record in entries.iter().filter_map(|entry| copies::Entry::read(entry).ok()).map(|entry| entry.record) {
+        for record in entries
+            .iter()
+            .filter_map(|entry| Entry::read(entry).ok())
+            .map(|entry| entry.record)
+        {
             let Some(own) = record.copies.iter().find(|copy| copy.id == id) else { continue };
             let same = record.copies.iter().filter(|copy| copy.array == own.array && copy.id != id);
             others.extend(same.map(|copy| copy.id.clone()));

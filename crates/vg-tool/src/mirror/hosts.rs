@@ -6,7 +6,8 @@ use lvm2_edit::disks;
 use lvm2_format::Vg;
 use lvm2_format::mirrored::Mirrored;
 use nines_proto::ctl::Client;
-use xen_plan::{Situation, keys};
+use nines_proto::records::hosts_by_mac;
+use nines_proto::records::keys;
 
 use crate::opened::Opened;
 use crate::session::Session;
@@ -15,17 +16,14 @@ use crate::session::Session;
 /// xen-keeper has reported the Ethernet address of its target, or else that address stands for its host.
 #[must_use]
 pub fn hosts(opened: &Opened) -> Vec<String> {
-    let situation = opened.cluster.as_ref().and_then(|_| {
-        let (status, entries, _) = Client::connect(None).ok()?.snapshot(&keys::host("")).ok()?;
-        Some(Situation::read(&status, &entries, &[]))
-    });
-    let nodes = situation.map(|situation| situation.nodes).unwrap_or_default();
+    let ask = |_| Client::connect(None).ok()?.snapshot(keys::HOST).ok();
+    let hosts = opened.cluster.as_ref().and_then(ask).map(|(status, entries, _)| hosts_by_mac(&status, &entries));
+    let hosts = hosts.unwrap_or_default();
     let host = |device: &Option<usize>| {
         let folder = fs::canonicalize(&opened.world.pvs[(*device)?].device.sysfs).ok()?;
         // A partition has no such file, but its disk has.
         let mac = folder.ancestors().take(2).find_map(|folder| fs::read_to_string(folder.join("mac")).ok())?;
-        let has = |node: &xen_plan::Node| node.report.as_ref().is_some_and(|it| it.value.macs.contains(mac.trim()));
-        Some(nodes.iter().find(|(_, node)| has(node)).map_or(mac, |(name, _)| name.clone()))
+        Some(hosts.get(mac.trim()).cloned().unwrap_or(mac))
     };
     opened.group().devices.iter().map(|device| host(device).unwrap_or_default()).collect()
 }

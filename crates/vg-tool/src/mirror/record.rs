@@ -1,12 +1,12 @@
 //! The cluster's record of which legs are current (see `copies::mirror`). Volumes of other groups have none: `raid1`
 //! then has only its superblocks, and `mirror` needs all legs, as with LVM2.
 
-use copies::Copy;
-use copies::mirror::{Leg, Mirror, Stored, Unusable};
 use lvm2_format::mirrored::{Kind, Mirrored};
 use lvm2_format::{Lv, Vg};
 use nines_cli::now;
 use nines_proto::ctl::Client;
+use nines_proto::records::copies::Copy;
+use nines_proto::records::mirrors::{Leg, Mirror, Stored, Unusable};
 
 use crate::stop::{Result, Stop};
 

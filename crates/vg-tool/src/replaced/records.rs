@@ -2,14 +2,15 @@
 //! of guests. This is the one change of these records by a host that does not have their lock. It only takes copies off
 //! the list of current ones, by compare-and-set.
 
-use copies::mirror::Stored;
-use copies::{Copy, Entry};
 use lvm2_edit::disks;
 use lvm2_format::family::MAX_DEPTH;
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
+use nines_proto::records::keys;
 use nines_cli::now;
 use nines_proto::ctl::Client;
+use nines_proto::records::copies::{Copy, Entry};
+use nines_proto::records::mirrors::Stored;
 
 use crate::session::Session;
 use crate::stop::{Context, Result, Stop};
@@ -35,7 +36,7 @@ pub fn mark_old(session: &Session, vg: &Vg, blank: &[usize]) -> Result<()> {
         let next = next.ok_or_else(|| last(&name, &format!("vg-tool lvchange -aey --accept-stale REASON {name}")))?;
         mirrors.push((name, stored, next));
     }
-    for key in client.keys(copies::PREFIX, false).at(&vg.name)?.1 {
+    for key in client.keys(keys::COPIES, false).at(&vg.name)?.1 {
         let entry = Entry::read(&key).at(&vg.name)?;
         let name = format!("domain {}", entry.domain);
         let next = entry.record.after_replacing(&lost, now());

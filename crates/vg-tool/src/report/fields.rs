@@ -1,5 +1,6 @@
 //! All columns, with LVM2's names, headings, widths and meanings. LVM2 lacks those about a guest's copies.
 
+use nines_proto::records::copies::Copy;
 use lvm2_format::{Mapping, Segment};
 
 use super::{Cell, Row, attr, usage};
@@ -68,7 +69,7 @@ fn of_lv(row: &Row<'_>, cell: impl FnOnce(&lvm2_format::Lv) -> Cell) -> Cell {
     row.lv.map_or_else(empty, cell)
 }
 
-fn of_copy(row: &Row<'_>, cell: impl FnOnce(&copies::Copy) -> Cell) -> Cell {
+fn of_copy(row: &Row<'_>, cell: impl FnOnce(&Copy) -> Cell) -> Cell {
     row.copy().map_or_else(empty, |(_, copy)| cell(copy))
 }
 

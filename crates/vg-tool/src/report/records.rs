@@ -4,10 +4,11 @@ use std::cell::OnceCell;
 use std::collections::HashMap;
 use std::time::Duration;
 
-use copies::mirror::Stored;
-use copies::{Copy, Entry};
 use lvm2_format::{Lv, Vg};
+use nines_proto::records::keys;
 use nines_proto::ctl::{Client, Request, Value};
+use nines_proto::records::copies::{Copy, Entry};
+use nines_proto::records::mirrors::Stored;
 
 /// How long a report waits for this host's cluster-join.
 const ANSWER: Duration = Duration::from_secs(1);
@@ -32,7 +33,8 @@ fn read() -> Option<HashMap<String, (String, Copy)>> {
         Ok(Value::Keys { entries, .. }) => Some(entries),
         _ => None,
     };
-    let (mut entries, mirrors) = (keys(copies::PREFIX)?, keys(copies::mirror::PREFIX)?);
+    let (mut entries, mirrors) =
+        (keys(keys::COPIES)?, keys(keys::MIRRORS)?);
     // A volume may still be in the record of a domain that had it earlier. The newest record counts.
     entries.sort_by_key(|entry| entry.revision);
     let mut all = HashMap::new();

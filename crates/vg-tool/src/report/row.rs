@@ -2,6 +2,7 @@
 
 use lvm2_format::roles::Roles;
 use lvm2_format::{Lv, Segment};
+use nines_proto::records::copies::Copy;
 use nines_sys::dm::Info;
 
 use super::records::Records;
@@ -110,7 +111,7 @@ impl<'a> Row<'a> {
 
     /// The domain whose guest mirrors the volume, and the cluster's record of this copy.
     #[must_use]
-    pub fn copy(&self) -> Option<&'a (String, copies::Copy)> {
+    pub fn copy(&self) -> Option<&'a (String, Copy)> {
         self.records.of(self.vg()?, self.lv?)
     }
 

@@ -4,22 +4,22 @@
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow};
-use copies::{Entry, Single};
 use nines_cli::{Exit, No};
+use nines_proto::records::copies::{Entry, Single};
+use nines_proto::records::{Access, Use};
 
-use crate::Context;
 use crate::create::use_own_names;
-use crate::disk::{Access, Disk};
+use crate::disk::Disk;
 use crate::domain::Domain;
 use crate::identity::Identity;
 use crate::late_writes::wait_for_late_writes;
-use crate::mirror;
 use crate::running::Running;
 use crate::state::{Mark, RunDir};
 use crate::stop::CLOSE;
 use crate::unfinished::{self, Work, conclude};
-use crate::volume::{Active, Surveyed, Use, uses};
+use crate::volume::{Active, Surveyed, uses};
 use crate::xl::{BlockDevice, utf8};
+use crate::{Context, mirror};
 
 /// `words` are the parts of a disk's specification, as xl and xm take them.
 pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Result<Exit> {

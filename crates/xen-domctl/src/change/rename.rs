@@ -4,10 +4,11 @@
 use std::fs;
 
 use anyhow::Context as _;
-use copies::Entry;
+use nines_proto::records::copies::Record;
 use nines_cli::{Exit, No, log};
 use nines_proto::ctl::KeyOwner;
-use xen_plan::{Enrolment, Keyed, Wanted, keys};
+use nines_proto::records::copies::Entry;
+use nines_proto::records::{Enrolment, Keyed, Wanted, keys};
 
 use crate::domain::check_name;
 use crate::identity::Identity;
@@ -15,7 +16,7 @@ use crate::lock::{Cluster, situation};
 use crate::running::Running;
 use crate::state::{Mark, RunDir};
 use crate::unfinished::{self, Work};
-use crate::{Context, monitor, pause, registry};
+use crate::{Context, monitor, pause};
 
 pub fn rename(context: &Context, typed: &str, to: &str) -> anyhow::Result<Exit> {
     check_name(to).map_err(anyhow::Error::msg)?;
@@ -88,7 +89,7 @@ pub fn finish(context: &Context, run: &RunDir, identity: &Identity, to: &str, wa
         move_copies(&mut cluster, name, to)?;
         move_enrolment(&mut cluster, name, to, was_up)?;
         cluster.rename_moves(name, to)?;
-        cluster.replace(registry::key(name), None, record.revision)?;
+        cluster.replace(keys::registry(name), None, record.revision)?;
         run.forget(name)?;
     }
     if cluster.require_ours(name).is_ok() { cluster.release(name) } else { Ok(()) }
@@ -113,13 +114,14 @@ fn rename_here(context: &Context, run: &RunDir, identity: &Identity, to: &str) -
 fn move_copies(cluster: &mut Cluster, name: &str, to: &str) -> anyhow::Result<()> {
     let mut new = Entry::new(to);
     while let Some(former) = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)? {
-        let record = copies::Record { generation: cluster.require_ours(to)?.generation, ..former.record };
+        let record =
+            Record { generation: cluster.require_ours(to)?.generation, ..former.record };
         if let Err(error) = new.put(&mut cluster.client, record)
             && error.refusal().is_none_or(|refusal| refusal.kind != nines_proto::ctl::ErrorKind::Changed)
         {
-            return Err(error).context(copies::key(to));
+            return Err(error).context(keys::copies(to));
         }
-        cluster.replace(copies::key(name), None, former.revision)?;
+        cluster.replace(keys::copies(name), None, former.revision)?;
     }
     Ok(())
 }

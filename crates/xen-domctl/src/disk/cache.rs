@@ -7,10 +7,10 @@ use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 
+use nines_proto::records::Access;
 use nines_sys::blk;
 use nix::sys::stat::{major, minor};
 
-use super::Access;
 use crate::domain::Domain;
 use crate::volume::Surveyed;
 

@@ -5,82 +5,12 @@ mod syntax;
 #[cfg(test)]
 mod tests;
 
-use std::fmt;
 use std::ops::Range;
 use std::path::{Component, Path, PathBuf};
-use std::str::FromStr;
 
-use serde::{Deserialize, Serialize};
+use nines_proto::records::Access;
 
 use syntax::Parameters;
-
-/// A logical volume, written VG/LV.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct Volume {
-    pub vg: String,
-    pub lv: String,
-}
-
-impl fmt::Display for Volume {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.vg, self.lv)
-    }
-}
-
-impl FromStr for Volume {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let named = text.split_once('/').filter(|(vg, lv)| is_lvm_name(vg) && is_lvm_name(lv));
-        let (vg, lv) = named.ok_or_else(|| format!("`{text}' is not VG/LV"))?;
-        Ok(Self { vg: vg.into(), lv: lv.into() })
-    }
-}
-
-impl TryFrom<String> for Volume {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        text.parse()
-    }
-}
-
-impl From<Volume> for String {
-    fn from(volume: Volume) -> Self {
-        volume.to_string()
-    }
-}
-
-/// LVM's rule for the names of groups and volumes.
-fn is_lvm_name(name: &str) -> bool {
-    (1..128).contains(&name.len())
-        && !name.starts_with('-')
-        && name != "."
-        && name != ".."
-        && name.bytes().all(|c| c.is_ascii_alphanumeric() || matches!(c, b'+' | b'_' | b'.' | b'-'))
-}
-
-/// What a domain may do with a disk, which decides who else may use the disk. The weakest access comes first.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Access {
-    /// Reads. Any number of domains may do so.
-    Read,
-    /// Writes together with other domains that say the same: xm's `w!`.
-    WriteShared,
-    /// Writes. No other domain has the disk.
-    #[default]
-    Write,
-}
-
-impl Access {
-    /// Whether two domains with these accesses may have the same disk.
-    #[must_use]
-    pub fn compatible(self, other: Self) -> bool {
-        self != Self::Write && other != Self::Write
-    }
-}
 
 /// Where a disk's data is.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use super::Access;
+use nines_proto::records::Access;
 
 /// What the text says. A range is a place in the text.
 #[derive(Debug, Default)]

@@ -1,7 +1,9 @@
 //! Reads and changes the settings of a resolved domain.
 
+use nines_proto::records::Access;
+
 use super::{Domain, SHARED, list};
-use crate::disk::{Access, Disk};
+use crate::disk::Disk;
 use crate::file::Value;
 
 impl Domain {

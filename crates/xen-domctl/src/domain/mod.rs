@@ -9,11 +9,12 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
-use boot::{ARGUMENTS, Boot};
+use nines_proto::records::Access;
 
-use crate::disk::{Access, Disk};
+use crate::disk::Disk;
 use crate::file::{Assignment, At, Item, SyntaxError, Value};
 use crate::keys::known_to_xl;
+use boot::{ARGUMENTS, Boot};
 
 /// Keys that are written first, in this order. Their values are computed, not copied.
 const LEADING: [&str; 13] = [

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use nines_cli::{Exit, clean, log};
+use nines_proto::records::Enrolment;
 use serde_json::json;
-use xen_plan::Enrolment;
 
 use crate::lock::situation;
 use crate::{Context, file};

@@ -2,10 +2,12 @@
 
 use std::io::Write;
 
-use copies::{Copy, Entry, Record};
+use nines_proto::records::copies;
 use nines_cli::{Exit, clean};
+use nines_proto::records::copies::{Copy, Entry, Record};
+use nines_proto::records::{Enrolment, Maintenance};
 use serde::Serialize;
-use xen_plan::{Board, Enrolment, Maintenance, Situation};
+use xen_plan::{Board, Situation};
 
 use crate::lock::{Cluster, situation};
 use crate::migrate::{Migration, migrations};

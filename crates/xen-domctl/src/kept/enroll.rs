@@ -7,10 +7,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
-use copies::Entry;
 use nines_cli::{Exit, No, clean, log};
-use xen_plan::keys::{self, BEING_ENROLLED, MAX_ENROLMENT};
-use xen_plan::{Enrolment, Keyed, Need, Situation, Wanted};
+use nines_proto::records::copies::Entry;
+use nines_proto::records::{BEING_ENROLLED, Enrolment, Keyed, MAX_ENROLMENT, Need, Wanted, keys};
+use xen_plan::Situation;
 
 use super::rivals;
 use super::room::check_place;
@@ -21,10 +21,10 @@ use crate::file::Value;
 use crate::identity::Identity;
 use crate::lock::{self, Cluster};
 use crate::registry::AOE;
-use crate::state::RunDir;
+use crate::state::{self, RunDir};
 use crate::typed::look_up;
 use crate::volume::{Removed, Surveyed};
-use crate::{Context, mirror, needs, state};
+use crate::{Context, mirror, needs};
 
 /// How long the other hosts may take to check whether they have what the domain needs, such as files and bridges.
 const CHECK: Duration = Duration::from_secs(10);

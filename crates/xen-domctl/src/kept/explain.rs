@@ -4,8 +4,8 @@ use std::io::Write;
 
 use nines_cli::{Exit, No, clean};
 use nines_proto::ctl::utc;
+use nines_proto::records::outages::CableMove;
 use xen_plan::Board;
-use xen_plan::outages::CableMove;
 
 use crate::Context;
 use crate::lock::situation;

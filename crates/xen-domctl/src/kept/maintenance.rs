@@ -1,9 +1,11 @@
 //! `xen-domctl maintenance`: has the keepers empty a host, and bring back afterwards what they moved.
 
 use clap::ValueEnum;
-use copies::{Copy, Entry};
+use nines_proto::records::copies;
 use nines_cli::{Exit, No, clean, log};
-use xen_plan::{Keyed, Maintenance, Situation, keys};
+use nines_proto::records::copies::{Copy, Entry};
+use nines_proto::records::{Keyed, Maintenance, keys};
+use xen_plan::Situation;
 
 use super::emptiness::{last_copy, show};
 use super::room::displaced;

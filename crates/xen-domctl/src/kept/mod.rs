@@ -15,10 +15,9 @@ mod stops;
 
 use anyhow::Context as _;
 use nines_proto::ctl::{ClientError, ErrorKind};
-use xen_plan::{Enrolment, Keyed, Wanted, keys};
+use nines_proto::records::{self, Enrolment, Keyed, Wanted, keys};
 
 use crate::lock::{Cluster, about};
-
 pub use balance::balance;
 pub use cpuid::cpuid;
 pub use enroll::{enroll, unenroll};
@@ -58,7 +57,7 @@ impl Cluster {
                 return Ok(false);
             };
             // An `enroll` that is under way must notice that a person has stopped the domain meanwhile.
-            if enrolment.state == state && enrolment.why != keys::BEING_ENROLLED {
+            if enrolment.state == state && enrolment.why != records::BEING_ENROLLED {
                 return Ok(false);
             }
             (enrolment.state, enrolment.why) = (state, why.to_owned());

@@ -4,11 +4,12 @@
 use std::path::Path;
 
 use nines_cli::No;
+use nines_proto::records::Registration;
 use xen_plan::Situation;
 
 use crate::domain::Domain;
 use crate::lock::Cluster;
-use crate::registry::{Record, conflict};
+use crate::registry::{conflict, entry_of};
 use crate::volume::{Surveyed, uses};
 use crate::{Context, state};
 
@@ -20,8 +21,8 @@ pub fn refuse(
     surveyed: &[Surveyed],
 ) -> anyhow::Result<()> {
     let name = &domain.name;
-    let own = Record::of(domain, uses(domain, surveyed));
-    let refuse = |other: &Record, told: String| match conflict(&own, other).or_else(|| shared(&own, other)) {
+    let own = entry_of(domain, uses(domain, surveyed));
+    let refuse = |other: &Registration, told: String| match conflict(&own, other).or_else(|| shared(&own, other)) {
         Some(why) => Err(No(format!("{name}: not enrolled: {why} {told}"))),
         None => Ok(()),
     };
@@ -38,7 +39,7 @@ pub fn refuse(
     let read = |file: &str| state::parse(file.as_bytes(), Path::new(""), |_| true).ok();
     let others: Vec<_> = others.filter_map(|(_, enrolled)| read(&enrolled.value.file)).collect();
     for (other, volumes) in others.iter().zip(context.vg_tool.uses_of_each(&others)?) {
-        let mut record = Record::of(other, volumes);
+        let mut record = entry_of(other, volumes);
         if let Some(last) = started.get(&other.name).filter(|_| record.uuid.is_empty()) {
             record.uuid.clone_from(&last.value.uuid);
         }
@@ -48,7 +49,7 @@ pub fn refuse(
 }
 
 /// As [`conflict`], for what a start does not refuse: a domain that shares it today must still be able to fail over.
-fn shared(own: &Record, other: &Record) -> Option<String> {
+fn shared(own: &Registration, other: &Registration) -> Option<String> {
     let is_taken =
         |(path, access): &(&String, &_)| other.disks.get(*path).is_some_and(|taken| !taken.compatible(**access));
     if let Some((path, _)) = own.disks.iter().find(is_taken) {
@@ -65,9 +66,9 @@ fn shared(own: &Record, other: &Record) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn record(line: &str) -> Record {
+    fn record(line: &str) -> Registration {
         let text = format!("name='g'\nkernel='/k'\n{line}");
-        Record::of(&state::parse(text.as_bytes(), Path::new("g"), |_| true).unwrap(), Vec::new())
+        entry_of(&state::parse(text.as_bytes(), Path::new("g"), |_| true).unwrap(), Vec::new())
     }
 
     #[test]
@@ -91,6 +92,6 @@ mod tests {
         let web = record("vif=['mac=00:16:3e:00:00:01,bridge=a']\ndisk=['phy:/dev/etherd/e1.1,xvda,w']");
         let text = r#"{"uuid":"","volumes":[],"disks":{"/dev/etherd/e1.1":"write"},"cards":{"00:16:3e:00:00:01":"a"}}"#;
         assert_eq!(serde_json::to_string(&web).unwrap(), text);
-        assert_eq!(serde_json::from_str::<Record>(text).unwrap(), web);
+        assert_eq!(serde_json::from_str::<Registration>(text).unwrap(), web);
     }
 }

@@ -2,7 +2,8 @@
 
 use nines_cli::{No, log};
 use nines_proto::ctl::MemberState;
-use xen_plan::{Enrolment, Homeless, Keyed, Node, Situation};
+use nines_proto::records::{Enrolment, Keyed};
+use xen_plan::{Homeless, Node, Situation};
 
 use crate::Context;
 use crate::lock::{self, Cluster};

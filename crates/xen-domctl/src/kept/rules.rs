@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 
 use clap::ValueEnum;
 use nines_cli::{No, log};
-use xen_plan::{Enrolment, Situation};
+use nines_proto::records::Enrolment;
+use xen_plan::Situation;
 
 const CLASS: u32 = 5;
 const DELAY: u64 = 120;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use nines_cli::{No, decode, log};
-use xen_plan::{Wanted, keys};
+use nines_proto::records::{Wanted, keys};
 
 use super::room::warn_if_crowded;
 use crate::lock::Cluster;

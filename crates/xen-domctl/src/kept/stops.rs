@@ -1,7 +1,7 @@
 //! What `xen-domctl shutdown` and `destroy` mean for an enrolled domain, and what is left to do when it ends by itself.
 
 use nines_cli::{No, log};
-use xen_plan::Wanted;
+use nines_proto::records::Wanted;
 
 use crate::identity::Identity;
 use crate::lock::Cluster;

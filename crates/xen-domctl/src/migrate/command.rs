@@ -4,9 +4,10 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::{Context as _, anyhow, bail};
-use copies::{Entry, Record};
 use nines_cli::{Exit, No, log};
 use nines_proto::ctl::{Member, MemberState};
+use nines_proto::records::copies::{Entry, Record};
+use nines_proto::records::{Access, Use};
 use nines_proto::session::{MAX_HELLO, Session};
 
 use super::drain::check_gates;
@@ -16,12 +17,12 @@ use super::source::{End, Source};
 use super::source_driver::{Moved, SourceDriver};
 use super::underway::Underway;
 use crate::blkfront::{TRIES, Watch, tell_retry};
-use crate::disk::{Access, Backing, cache};
+use crate::disk::{Backing, cache};
 use crate::identity::Identity;
 use crate::mirror::{detach_let_go, gates};
 use crate::needs::{self, Need};
 use crate::state::RunDir;
-use crate::volume::{Use, uses};
+use crate::volume::uses;
 use crate::{Context, conf, processor, seen};
 
 /// The command's options.

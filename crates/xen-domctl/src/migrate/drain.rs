@@ -13,11 +13,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use copies::gate::Gate;
+use nines_proto::records::Use;
 use nix::sys::stat::{major, minor};
 
 use super::waits::named;
 use crate::mirror::gates;
-use crate::volume::Use;
 
 /// Time between two looks.
 const LOOK: Duration = Duration::from_millis(10);

@@ -7,6 +7,7 @@ use std::sync::mpsc::{self, Receiver, Sender, SyncSender};
 use std::time::{Duration, Instant};
 
 use nines_cli::log;
+use nines_proto::records::Use;
 use nines_proto::session;
 
 use super::link;
@@ -14,7 +15,7 @@ use super::waits::named;
 use crate::identity::Identity;
 use crate::lock::{Cluster, Ownership};
 use crate::state::RunDir;
-use crate::volume::{Active, Use, VgTool};
+use crate::volume::{Active, VgTool};
 use crate::xl::Xl;
 
 /// How many events may wait for the main thread. Most are pieces of memory.

@@ -1,16 +1,15 @@
 //! The messages between the two hosts of a migration, in one Noise session. The first byte is the kind of the
 //! message. Memory follows as raw bytes, everything else as JSON.
 
+use nines_proto::records::processor::GuestCpu;
+use nines_proto::records::{Access, Use};
 use nines_proto::session::CHUNK;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use xen_plan::processor::GuestCpu;
 
 use crate::blkfront::queues::Queues;
-use crate::disk::Access;
 use crate::disk::cache::Caches;
 use crate::needs::Need;
-use crate::volume::Use;
 
 /// The session layer checks that both ends use the same text.
 pub const PURPOSE: &str = "fivenines migration";

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use nines_cli::log;
+use nines_proto::records::Use;
 use nines_proto::session::Session;
 use nix::poll::{PollFd, PollFlags};
 
@@ -27,7 +28,7 @@ use crate::blkfront::{MID_FLUSH, Watch};
 use crate::lock::Cluster;
 use crate::program::Process;
 use crate::state::RunDir;
-use crate::volume::{Active, Use};
+use crate::volume::Active;
 
 /// How long the target may take to deactivate the volumes, once it has been told to.
 const RELEASE: Duration = Duration::from_secs(60);

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use copies::start::{State, Volume, array};
-use copies::{Entry, Record};
+use nines_proto::records::copies::{Entry, Record};
 
 use super::inactive;
 use crate::domain::Domain;

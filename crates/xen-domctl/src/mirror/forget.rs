@@ -1,13 +1,14 @@
 //! `xen-domctl copies DOMAIN --forget`: removes the record of a domain that is deleted.
 
 use anyhow::Context as _;
+use nines_proto::records::keys;
 use nines_cli::{Exit, No};
 
 use crate::Context;
 
 pub fn forget(context: &Context, domain: &str) -> anyhow::Result<Exit> {
     let mut cluster = context.cluster()?;
-    let key = copies::key(domain);
+    let key = keys::copies(domain);
     let (_, Some(entry)) = cluster.client.get(&key, false)? else {
         return Err(No(format!("{domain}: there is no record of its copies")).into());
     };

@@ -5,21 +5,22 @@ use std::process::Command;
 
 use anyhow::{Context as _, anyhow};
 use copies::gate::Gate;
-use copies::{Copy, Entry, Record, owner};
 use nines_cli::{Exit, No, log};
+use nines_proto::records::Use;
+use nines_proto::records::copies::{Copy, Entry, Record, owner};
+use nines_proto::records::{keys, vacated};
 use nines_sys::child::output;
 use nines_sys::dm::Control;
 
 use super::refill::Newest;
 use super::{CLOSE, all_gates, superblock};
-use crate::Context;
-use crate::disk;
 use crate::domain::Domain;
 use crate::identity::Identity;
 use crate::late_writes::wait_for_late_writes;
-use crate::lock::{Cluster, situation};
+use crate::lock::Cluster;
 use crate::state::RunDir;
-use crate::volume::{Active, Use};
+use crate::volume::Active;
+use crate::{Context, disk};
 
 /// Heals the domain that a person calls `typed`. `overwrite` names a copy that may be overwritten although it has
 /// writes that no other copy has. With `only_one` a single copy is attached, because vg-keeper limits how many are
@@ -43,7 +44,8 @@ pub fn heal(context: &Context, typed: &str, overwrite: Option<&str>, only_one: b
     let gates = Gate::all(&Control::open()?)?;
     let gate = |copy: &Copy| gates.iter().find(|gate| gate.id == copy.id);
     let (mut attached, mut failure) = (0, Ok(()));
-    let vacated = situation(&mut cluster.client)?.vacated();
+    let (status, entries, locks) = cluster.client.snapshot(keys::MAINTENANCE)?;
+    let vacated = vacated(&status, &entries, &locks);
     let is_back = |copy: &&Copy| !copy.current && !vacated.contains(&copy.home);
     for copy in entry.record.copies.iter().filter(is_back) {
         if only_one && (attached > 0 || gate(copy).is_some_and(|gate| gate.holds)) {

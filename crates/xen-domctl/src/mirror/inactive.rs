@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use copies::start::{State, Volume};
 use copies::{Medium, Superblock};
+use nines_proto::records::Access;
 use nines_sys::blk::Disk;
 
-use crate::disk::Access;
 use crate::domain::Domain;
 use crate::program::Program;
 use crate::volume::Surveyed;

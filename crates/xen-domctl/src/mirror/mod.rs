@@ -17,20 +17,21 @@ use std::time::Duration;
 use anyhow::Context as _;
 use copies::gate::Gate;
 use copies::start::{Refusal, State, Volume, choose};
-use copies::{Entry, Keeper, Record, Single, Superblock};
+use copies::{Keeper, Superblock};
+use nines_proto::records::keys;
 use nines_cli::{No, log, now};
 use nines_proto::ctl::{ClientError, ErrorKind};
+use nines_proto::records::copies::{Entry, Record, Single};
+use nines_proto::records::{Access, Use};
 use nines_sys::blk::Disk;
 use nines_sys::dm::Control;
 
 use crate::Context;
-use crate::disk::Access;
 use crate::domain::Domain;
 use crate::identity::Identity;
 use crate::lock::Cluster;
 use crate::state::RunDir;
-use crate::volume::{Active, Removed, Surveyed, Use, VgTool, uses};
-
+use crate::volume::{Active, Removed, Surveyed, VgTool, uses};
 pub use advice::advise;
 pub use forget::forget;
 pub use heal::{detach_let_go, heal};
@@ -69,7 +70,11 @@ impl Cluster {
                 return Ok(());
             }
             record.generation = self.require_ours(domain)?.generation;
-            if self.replace(copies::key(domain), Some(serde_json::to_string(&record)?), entry.revision)? {
+            if self.replace(
+                keys::copies(domain),
+                Some(serde_json::to_string(&record)?),
+                entry.revision,
+            )? {
                 return Ok(());
             }
         }
@@ -77,7 +82,7 @@ impl Cluster {
 
     /// Deletes the record of a domain that has ended, if it lists no copies. A record that stays does no harm.
     pub fn forget_singles(&mut self, domain: &str) {
-        if let Ok((_, Some(key))) = self.client.get(&copies::key(domain), true)
+        if let Ok((_, Some(key))) = self.client.get(&keys::copies(domain), true)
             && Entry::read(&key).is_ok_and(|entry| entry.record.copies.is_empty())
         {
             let _ = self.client.delete(&key.key, Some(key.revision));
@@ -199,7 +204,8 @@ pub fn settle(
     let singles = gated.iter().filter(|used| start.copies.iter().all(|copy| copy.id != used.id)).map(single).collect();
     if gated.is_empty() {
         // The domain has no clustered volume. If it had some at its last start, their record is deleted.
-        let delete = |revision| cluster.client.delete(&copies::key(&name), Some(revision)).map(drop);
+        let delete =
+            |revision| cluster.client.delete(&keys::copies(&name), Some(revision)).map(drop);
         return Some(entry.revision).filter(|revision| *revision > 0).map_or(Ok(()), delete).context(name.clone());
     }
     let generation = cluster.require_ours(&name)?.generation;

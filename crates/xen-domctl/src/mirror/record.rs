@@ -3,9 +3,10 @@
 use std::path::Path;
 
 use anyhow::Context as _;
+use copies::Keeper;
 use copies::start::choose;
-use copies::{Entry, Keeper, Record};
 use nines_cli::{Exit, No, now};
+use nines_proto::records::copies::{Entry, Record};
 
 use super::inactive;
 use crate::create::use_own_names;

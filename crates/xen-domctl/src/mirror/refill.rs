@@ -6,8 +6,9 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use copies::{Copy, Superblock};
+use copies::Superblock;
 use nines_cli::No;
+use nines_proto::records::copies::Copy;
 use nines_sys::blk::Disk;
 
 use super::superblock;

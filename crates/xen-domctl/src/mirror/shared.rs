@@ -1,13 +1,13 @@
 //! Keeps a domain from writing to a recorded copy in a way that no record would follow: to one half of another domain's
 //! mirror, or to its own copies as shared disks.
 
-use copies::{Copy, Entry, owner};
 use nines_cli::No;
+use nines_proto::records::copies::{Copy, Entry, owner};
+use nines_proto::records::{Access, Use};
 
-use crate::disk::Access;
 use crate::domain::Domain;
 use crate::lock::Cluster;
-use crate::volume::{Surveyed, Use, uses};
+use crate::volume::{Surveyed, uses};
 
 /// Checks the volumes of a domain that starts. `entry` is its record, if this host keeps one. It gets the mirrors that
 /// the domain has under another name in another record, so that their old copies stay old.
@@ -76,7 +76,7 @@ fn from_others(entries: &[Entry], name: &str, volumes: &[Use]) -> Result<Vec<Cop
 
 #[cfg(test)]
 mod tests {
-    use copies::Record;
+    use nines_proto::records::copies::Record;
 
     use super::*;
 

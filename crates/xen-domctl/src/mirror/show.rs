@@ -2,9 +2,9 @@
 
 use std::io::Write;
 
-use copies::entries;
 use nines_cli::{Exit, clean, log};
 use nines_proto::ctl::utc;
+use nines_proto::records::copies::entries;
 use serde_json::json;
 
 use crate::Context;

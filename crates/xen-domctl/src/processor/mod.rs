@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use nines_cli::{No, log};
-use xen_plan::processor::{GuestCpu, HostCpu, Mismatch};
+use nines_proto::records::processor::{GuestCpu, HostCpu, Mismatch};
 
 use crate::program::Program;
 use crate::state::RunDir;

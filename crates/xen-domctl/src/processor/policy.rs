@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail, ensure};
-use xen_plan::processor::{Features, HostCpu, Offer, Register};
+use nines_proto::records::processor::{Features, HostCpu, Offer, Register};
 
 /// The registers of one policy.
 #[derive(Debug, Default)]

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use copies::{Medium, partitions};
+use nines_proto::records::{Access, Fingerprint};
 use nines_sys::blk;
-use xen_plan::Fingerprint;
 
-use crate::disk::{Access, Disk};
+use crate::disk::Disk;
 use crate::domain::Domain;
 use crate::volume::Surveyed;
 

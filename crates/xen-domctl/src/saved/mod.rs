@@ -15,14 +15,13 @@ use std::path::Path;
 use anyhow::Context as _;
 use nines_cli::{No, log};
 use nines_proto::ctl::{KeyEntry, MemberState};
-use xen_plan::{Keyed, Saved, Wanted, keys};
+use nines_proto::records::{Keyed, Saved, Wanted, keys};
 
 use crate::lock::{Cluster, about};
 use crate::volume::Surveyed;
-use trailer::Trailer;
-
 pub use restore::{finish as finish_restore, restore};
 pub use save::{finish as finish_save, save};
+use trailer::Trailer;
 
 /// The reason in the enrolment of a saved domain.
 const WHY: &str = "xen-domctl save";

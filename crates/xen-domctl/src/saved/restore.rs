@@ -6,9 +6,9 @@ use std::os::fd::AsFd;
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
-use copies::Entry;
 use nines_cli::{Exit, No, log};
-use xen_plan::Saved;
+use nines_proto::records::copies::Entry;
+use nines_proto::records::{Access, Saved, Use};
 
 use super::fingerprint::Written;
 use super::refuse_merges;
@@ -16,7 +16,7 @@ use super::save::keep_running;
 use super::trailer::{Trailer, Unfit};
 use crate::blkfront::queues;
 use crate::create::refuse_running;
-use crate::disk::{Access, Backing, cache};
+use crate::disk::{Backing, cache};
 use crate::domain::Domain;
 use crate::identity::Identity;
 use crate::late_writes::{wait_for_denials, wait_for_late_writes};
@@ -24,7 +24,7 @@ use crate::lock::Cluster;
 use crate::state::{self, Mark, RunDir};
 use crate::stop::free_volumes;
 use crate::unfinished::{self, Work, conclude};
-use crate::volume::{Active, Use, uses};
+use crate::volume::{Active, uses};
 use crate::{Context, needs, pause, processor, progress};
 
 /// Restores the domain in `file`. `typed` is the name that a person expects it to have.

@@ -7,17 +7,17 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use copies::Entry;
 use nines_cli::{Exit, No, log, now};
 use nines_proto::ctl::KeyOwner;
-use xen_plan::{Saved, Wanted, keys};
+use nines_proto::records::copies::Entry;
+use nines_proto::records::{Access, Saved, Wanted, keys};
 
 use super::fingerprint::Written;
 use super::trailer::Trailer;
 use super::{WHY, refuse_merges};
 use crate::blkfront::queues::Queues;
 use crate::blkfront::{MID_FLUSH, TRIES, Watch, tell_retry};
-use crate::disk::{Access, cache};
+use crate::disk::cache;
 use crate::identity::Identity;
 use crate::image::Image;
 use crate::lock::{Cluster, about};

@@ -11,9 +11,9 @@
 
 use std::io::{self, Read, Seek, SeekFrom};
 
+use nines_proto::records::Need;
+use nines_proto::records::processor::GuestCpu;
 use serde::{Deserialize, Serialize};
-use xen_plan::Need;
-use xen_plan::processor::GuestCpu;
 
 use crate::blkfront::queues::Queues;
 use crate::disk::cache::Caches;

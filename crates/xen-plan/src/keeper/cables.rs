@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use nines_proto::records::outages::{CableMove, Ledger};
+
 use super::moves::movable;
 use super::{Change, Decision, View, longer};
-use crate::outages::{CableMove, Ledger};
 use crate::place::Board;
 
 /// For this long the cable must be out here and in on another host. When a switch restarts, its ports do not all come

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use nines_proto::ctl::MemberState;
+use nines_proto::records::outages::{CLOCKS, Ledger, Open, Place, Stall, Why};
+use nines_proto::records::{self, Enrolment, Wanted, keys};
 
 use super::{Cause, Change, Decision, Found, View};
-use crate::keys::{self, Enrolment, Wanted};
-use crate::outages::{CLOCKS, Ledger, Open, Place, Stall, Why};
 use crate::place::Board;
 use crate::situation::Situation;
 
@@ -134,7 +134,7 @@ impl Counting {
                     if is_noted && lacks_room(domain, enrolment) { Seen::Down(time, Why::NoRoom) } else { left() }
                 }
                 // The domain was down before it was enrolled again. The reason that was noted then still counts.
-                Enrolment { why, .. } if why == keys::BEING_ENROLLED => return None,
+                Enrolment { why, .. } if why == records::BEING_ENROLLED => return None,
                 Enrolment { state: Wanted::Stopped, .. } => Seen::Down(time, Why::Planned),
                 // If a reason was noted when the domain ended, it stays: an unknown reason does not replace it.
                 Enrolment { state: Wanted::GivenUp, .. } => Seen::Down(time, Why::Unknown),

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use nines_proto::ctl::MemberState;
+use nines_proto::records::{self, Enrolment, Wanted};
 
 use super::{Change, Decision, View};
-use crate::keys::{self, Enrolment, Wanted};
 
 #[derive(Debug, Clone, Default)]
 pub struct Departed {
@@ -30,7 +30,7 @@ impl Departed {
         self.doubtful.retain(|domain, _| situation.wanted(domain).is_some() && !situation.held.contains_key(domain));
         let mark = |(domain, node): (&String, &String)| {
             let enrolled = situation.domains.get(domain)?;
-            let now = Enrolment { state: Wanted::GivenUp, why: keys::left_with(node), ..enrolled.value.clone() };
+            let now = Enrolment { state: Wanted::GivenUp, why: records::left_with(node), ..enrolled.value.clone() };
             let now = Box::new(now);
             let change = Change::Enrolment { domain: domain.clone(), now };
             Some(Decision::Write { change, revision: enrolled.revision })

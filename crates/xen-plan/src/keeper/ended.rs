@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use nines_proto::records::Wanted;
+
 use super::refusals::Refusals;
 use super::{Cause, Decision, Found, Outcome, REST, View, longer};
-use crate::keys::Wanted;
 
 /// The pauses before the first, the second and the third restart.
 const PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(10), Duration::from_secs(60)];

@@ -18,12 +18,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use nines_proto::ctl::MemberState;
+use nines_proto::records::outages::{Ledger, Stall};
+use nines_proto::records::processor::{GuestCpu, HostCpu};
+use nines_proto::records::{Enrolment, Maintenance, Need, Plan, Report, Wanted, keys};
 
-use crate::keys::{self, Enrolment, Maintenance, Need, Plan, Report, Wanted};
-use crate::outages::{Ledger, Stall};
-use crate::processor::{GuestCpu, HostCpu};
 use crate::situation::Situation;
-
 use cables::Cables;
 use counting::Counting;
 use departed::Departed;

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use nines_proto::records::{Enrolment, Keyed, Maintenance, Moved};
+
 use super::{Change, Decision, Found, Outcome, View};
-use crate::keys::{Enrolment, Maintenance, Moved};
 use crate::place::Board;
-use crate::situation::Keyed;
 
 /// How often the keeper tries to move a domain back, with pauses of 5 seconds.
 const TRIES: u32 = 6;

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use nines_proto::ctl::MemberState;
+use nines_proto::records::{Refusal, Wanted};
 
 use super::{Change, Decision, Outcome, View, longer};
-use crate::keys::{Refusal, Wanted};
 
 /// The pause after the first try. Each further pause is twice as long.
 const PAUSE: Duration = Duration::from_secs(10);

@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use nines_proto::records::{Need, Report};
+
 use super::fault::Fault;
 use super::refusals::Refusals;
 use super::{Change, Decision, View};
-use crate::keys::{Need, Report};
 
 /// Smallest change of a host's room that is published, in MiB.
 const SMALL: u64 = 64;

@@ -1,8 +1,9 @@
 //! A saved domain keeps its lock until another host wants to restore it, or its host is to be empty. The domain stays
 //! saved without the lock.
 
+use nines_proto::records::Wanted;
+
 use super::{Decision, View};
-use crate::keys::Wanted;
 
 pub fn look(view: View<'_>) -> Vec<Decision> {
     let situation = view.situation;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::Features;
+use nines_proto::records::processor::Features;
+
 use crate::situation::Situation;
 
 /// How the hosts differ. Hosts that are away count, as they last were.

@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use nines_proto::ctl::{KeyEntry, LockHolder, LockState, Member, MemberState, Mode, Role, Status};
-use xen_plan::outages::Stall;
-use xen_plan::processor::{GuestCpu, HostCpu};
-use xen_plan::{Cause, Change, Decision, Enrolment, Found, Here, Keeper, Outcome, Situation, Wanted, keys, lock};
+use nines_proto::records::outages::Stall;
+use nines_proto::records::processor::{GuestCpu, HostCpu};
+use nines_proto::records::{Enrolment, Wanted, domain_lock, keys};
+use xen_plan::{Cause, Change, Decision, Found, Here, Keeper, Outcome, Situation};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The time at which the world begins, in seconds since 1970.
@@ -275,7 +276,7 @@ impl World {
         };
         let entries: Vec<_> = self.keys.iter().map(entry).collect();
         let lock = |(domain, (node, offered)): (&String, &(String, bool))| LockState {
-            resource: lock::resource(domain),
+            resource: domain_lock::resource(domain),
             granted: vec![LockHolder {
                 node: node.clone(),
                 mode: Mode::Ex,

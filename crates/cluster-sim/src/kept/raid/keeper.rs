@@ -1,7 +1,7 @@
 //! What vg-keeper does about the volume, in the order of `vg-keeper/src/mirrors/mod.rs`.
 
-use copies::mirror::{Mirror, Stored};
 use nines_proto::ctl::{Outcome, Value};
+use nines_proto::records::mirrors::{Mirror, Stored};
 use vg_keeper::Gates;
 use vg_keeper::legs::{Situation, Step, Table, decide};
 

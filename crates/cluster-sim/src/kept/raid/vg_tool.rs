@@ -1,8 +1,10 @@
 //! How vg-tool gives the volume a table, in the order of `vg-tool/src/active/mirror.rs`. It may be killed on the way.
 
-use copies::Copy;
-use copies::mirror::{Found, Leg, Mirror, PREFIX, Plan, Stored};
+use copies::mirror::{needs_metas, plan, Found, Plan};
 use nines_proto::ctl::{Outcome, Request, Value};
+use nines_proto::records::copies::Copy;
+use nines_proto::records::keys::MIRRORS;
+use nines_proto::records::mirrors::{Leg, Mirror, Stored};
 
 use super::kernel::{Array, State};
 use super::{DOMAIN, LEGS, VOLUME};
@@ -38,11 +40,11 @@ fn stored(outcome: Option<Outcome>) -> Option<Stored> {
 }
 
 pub fn put(mirror: &Mirror, revision: u64) -> Request {
-    write(format!("{PREFIX}{VOLUME}"), serde_json::to_string(mirror).ok(), revision)
+    write(format!("{MIRRORS}{VOLUME}"), serde_json::to_string(mirror).ok(), revision)
 }
 
 fn get() -> Request {
-    Request::Get { key: format!("{PREFIX}{VOLUME}"), stale: false }
+    Request::Get { key: format!("{MIRRORS}{VOLUME}"), stale: false }
 }
 
 impl World {
@@ -129,20 +131,17 @@ impl World {
     fn plan_legs(&mut self, id: u64, mirror: &Mirror) -> Option<Plan> {
         let (mut usable, is_running) = (self.usable_legs(id, mirror), self.host(id).kept.raid.array.is_some());
         let mut metas = [None; 2];
-        if mirror.needs_metas(&usable, is_running) {
+        if needs_metas(mirror, &usable, is_running) {
             for leg in 0..2 {
                 usable[leg] &= self.reaches(id, LEGS[leg]);
                 metas[leg] = usable[leg].then(|| self.legs[leg].meta());
             }
         }
         let (legs, now): (Vec<_>, _) = ((0..2).filter(|leg| usable[*leg]).collect(), self.unix(id));
-        let plan = mirror.with_only(&usable, now).ok()?.plan(&Found {
-            legs: &legs,
-            metas: &metas,
-            is_running,
-            sectors: 0,
-            now,
-        });
+        let plan = plan(
+            &mirror.with_only(&usable, now).ok()?,
+            &Found { legs: &legs, metas: &metas, is_running, sectors: 0, now },
+        );
         let is_torn =
             !is_running && mirror.legs.iter().all(|leg| leg.copy.current) && self.legs[0].data != self.legs[1].data;
         self.counts.add("crashes between the writes to two legs", is_torn.into());

@@ -2,7 +2,7 @@
 
 use nines_cli::age;
 use nines_proto::ctl::utc;
-use xen_plan::outages::{Ledger, Why};
+use nines_proto::records::outages::{Ledger, Why};
 
 use super::markup::Markup;
 

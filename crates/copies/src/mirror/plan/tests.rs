@@ -1,5 +1,15 @@
 use super::*;
-use crate::mirror::tests::{current, mirror};
+use nines_proto::records::copies::Copy;
+use nines_proto::records::mirrors::Leg;
+
+fn mirror(current: &[bool]) -> Mirror {
+    let leg = |current: &bool| Leg { copy: Copy { current: *current, ..Copy::default() }, ..Leg::default() };
+    Mirror { legs: current.iter().map(leg).collect(), ..Mirror::default() }
+}
+
+fn current(mirror: &Mirror) -> Vec<bool> {
+    mirror.legs.iter().map(|leg| leg.copy.current).collect()
+}
 
 const SECTORS: u64 = 1 << 16;
 
@@ -13,7 +23,7 @@ fn dirty(events: u64, failed: u64) -> Option<Meta> {
 }
 
 fn start(was: &[bool], legs: &[usize], metas: &[Option<Meta>]) -> Plan {
-    mirror(was).plan(&Found { legs, metas, is_running: false, sectors: SECTORS, now: 9 })
+    plan(&mirror(was), &Found { legs, metas, is_running: false, sectors: SECTORS, now: 9 })
 }
 
 /// The source, and its events, failed legs and `events_cleared`.
@@ -66,7 +76,7 @@ fn only_the_record_makes_a_half_filled_leg_the_source() {
 #[test]
 fn a_running_volume_has_not_crashed() {
     let found = Found { legs: &[0, 1], metas: &[dirty(9, 2), meta(7, 0)], is_running: true, sectors: SECTORS, now: 9 };
-    let plan = mirror(&[true, false]).plan(&found);
+    let plan = plan(&mirror(&[true, false]), &found);
     assert_eq!((source(&plan), rebuilds(&plan.loading), plan.rebuilt), (None, vec![false, true], vec![]));
 }
 
@@ -75,7 +85,7 @@ fn a_rebuild_waits_until_the_volume_has_grown_and_takes_all_old_legs() {
     let metas = [meta(9, 6), None, meta(7, 0)];
     assert_eq!(start(&[true, false, false], &[0, 1, 2], &metas).rebuilt, [1, 2]);
     let found = Found { legs: &[0, 1, 2], metas: &metas, is_running: false, sectors: 2 * SECTORS, now: 9 };
-    let plan = mirror(&[true, false, false]).plan(&found);
+    let plan = plan(&mirror(&[true, false, false]), &found);
     assert_eq!((rebuilds(&plan.running), plan.legs, plan.rebuilt), (vec![false, true, false], vec![0, 2], vec![]));
 }
 
@@ -94,6 +104,6 @@ fn the_bitmap_is_enough_only_if_the_kernel_knows_which_leg_is_behind() {
 fn a_volume_that_was_never_active_starts_with_its_new_leg() {
     let mut mirror = start(&[false, true], &[0, 1], &[None, None]).running;
     mirror.legs[0].rebuild = true;
-    let plan = mirror.plan(&Found { legs: &[1, 0], metas: &[None, None], is_running: false, sectors: 8, now: 9 });
+    let plan = plan(&mirror, &Found { legs: &[1, 0], metas: &[None, None], is_running: false, sectors: 8, now: 9 });
     assert_eq!((plan.legs, plan.rebuilt), (vec![1, 0], vec![0]));
 }

@@ -1,21 +1,18 @@
 //! The cluster's record of a domain's copies: the key `xen/copies/NAME`.
 
+mod fill;
+mod replaced;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use nines_proto::ctl::{Client, ClientError, KeyEntry};
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
-use crate::Fill;
-use crate::mirror::{self, Stored};
-
-pub const PREFIX: &str = "xen/copies/";
-
-/// The key with the record of a domain.
-#[must_use]
-pub fn key(domain: &str) -> String {
-    format!("{PREFIX}{domain}")
-}
+use crate::ctl::{Client, ClientError, KeyEntry};
+use crate::records::keys;
+use crate::records::mirrors::Stored;
+pub use fill::Fill;
+pub use replaced::REPLACED;
 
 /// The record of a domain's copies. Only the host that has the domain's lock changes it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -234,7 +231,7 @@ impl Entry {
     /// # Errors
     /// The cluster has no majority, or a later version has written a record that this one cannot read.
     pub fn get(client: &mut Client, domain: &str) -> Result<Option<Self>, String> {
-        let (_, entry) = client.get(&key(domain), false).map_err(|error| error.to_string())?;
+        let (_, entry) = client.get(&keys::copies(domain), false).map_err(|error| error.to_string())?;
         entry.map(|entry| Self::read(&entry)).transpose()
     }
 
@@ -243,7 +240,7 @@ impl Entry {
     /// # Errors
     /// The cluster has no majority.
     pub fn all(client: &mut Client) -> Result<Vec<Self>, ClientError> {
-        Ok(client.keys(PREFIX, false)?.1.iter().filter_map(|entry| Self::read(entry).ok()).collect())
+        Ok(client.keys(keys::COPIES, false)?.1.iter().filter_map(|entry| Self::read(entry).ok()).collect())
     }
 
     /// An empty record for a domain that has none yet.
@@ -252,13 +249,13 @@ impl Entry {
         Self { domain: domain.into(), revision: 0, record: Record::default() }
     }
 
-    /// Reads a key that begins with [`PREFIX`].
+    /// Reads a key that begins with [`keys::COPIES`].
     ///
     /// # Errors
     /// A later version has written a record that this one cannot read.
     pub fn read(entry: &KeyEntry) -> Result<Self, String> {
         let record = serde_json::from_str(&entry.value).map_err(|error| format!("{}: {error}", entry.key))?;
-        let domain = entry.key.strip_prefix(PREFIX).unwrap_or(&entry.key).to_owned();
+        let domain = entry.key.strip_prefix(keys::COPIES).unwrap_or(&entry.key).to_owned();
         Ok(Self { domain, revision: entry.revision, record })
     }
 
@@ -269,7 +266,7 @@ impl Entry {
     /// record were written.
     pub fn put(&mut self, client: &mut Client, record: Record) -> Result<(), ClientError> {
         let value = serde_json::to_string(&record).unwrap_or_default();
-        self.revision = client.replace(&key(&self.domain), Some(value), self.revision)?;
+        self.revision = client.replace(&keys::copies(&self.domain), Some(value), self.revision)?;
         self.record = record;
         Ok(())
     }
@@ -287,8 +284,8 @@ pub fn owner<'a>(entries: &'a [Entry], id: &str) -> Option<&'a Entry> {
 /// # Errors
 /// The cluster has no majority.
 pub fn entries(client: &mut Client) -> Result<(Vec<Entry>, Vec<String>), ClientError> {
-    let (_, mut entries) = client.keys(PREFIX, false)?;
-    entries.extend(client.keys(mirror::PREFIX, false)?.1);
+    let (_, mut entries) = client.keys(keys::COPIES, false)?;
+    entries.extend(client.keys(keys::MIRRORS, false)?.1);
     Ok(with_legs(&entries))
 }
 
@@ -299,7 +296,7 @@ pub fn with_legs(entries: &[KeyEntry]) -> (Vec<Entry>, Vec<String>) {
     let (mut read, mut broken) = (Vec::new(), Vec::new());
     let mirrors = entries.iter().filter_map(Stored::read);
     let mirrors: Vec<_> = mirrors.filter_map(|stored| stored.map_err(|why| broken.push(why)).ok()).collect();
-    for entry in entries.iter().filter(|entry| entry.key.starts_with(PREFIX)) {
+    for entry in entries.iter().filter(|entry| entry.key.starts_with(keys::COPIES)) {
         match Entry::read(entry) {
             Ok(entry) => read.push(Entry { record: entry.record.with_legs(&mirrors), ..entry }),
             Err(why) => broken.push(why),

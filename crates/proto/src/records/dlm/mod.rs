@@ -3,36 +3,20 @@
 //! The key belongs to the host's boot. So the cluster fences the host when it is lost, and the key is gone only when
 //! the host has left the lockspace or is certainly off. The keys of a lockspace are therefore its members.
 
+pub mod ranges;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use nines_proto::ctl::KeyEntry;
 use serde::{Deserialize, Serialize};
 
-pub const PREFIX: &str = "dlm/spaces/";
-
-/// The name of a host's key, and of the sticky lock that it holds beside the key.
-#[must_use]
-pub fn key(space: &str, node: u32) -> String {
-    format!("{PREFIX}{space}/{node}")
-}
+use super::keys::{self, DLM_SPACES};
+use crate::ctl::KeyEntry;
 
 /// The lockspace that a key or a lock is about.
 #[must_use]
 pub fn space_of(key: &str) -> Option<&str> {
-    Some(key.strip_prefix(PREFIX)?.rsplit_once('/')?.0)
-}
-
-/// Whether a lockspace may have this name. It becomes a part of keys and of paths.
-#[must_use]
-pub fn is_name(name: &str) -> bool {
-    name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.:_".contains(&byte))
-}
-
-/// The number by which the kernels know a lockspace. It is never 0 or [`u32::MAX`], which have other meanings.
-#[must_use]
-pub fn id(space: &str) -> u32 {
-    crc32fast::hash(space.as_bytes()).clamp(1, u32::MAX - 1)
+    Some(key.strip_prefix(DLM_SPACES)?.rsplit_once('/')?.0)
 }
 
 /// One stay of a host in a lockspace, such as from a mount to its umount.
@@ -87,7 +71,7 @@ impl Space {
 /// The lockspaces of the cluster, by name.
 pub type Spaces = BTreeMap<String, Space>;
 
-/// Reads the keys that begin with [`PREFIX`].
+/// Reads the keys that begin with [`DLM_SPACES`].
 ///
 /// # Errors
 /// A key is not one of ours. It may stand for a host that has locks, so it cannot be left out.
@@ -95,7 +79,7 @@ pub fn read(entries: &[KeyEntry]) -> Result<Spaces, String> {
     let mut spaces = Spaces::new();
     for entry in entries {
         let record: Option<Record> = serde_json::from_str(&entry.value).ok();
-        let is_its_key = |(space, record): &(&str, Record)| key(space, record.member.node) == entry.key;
+        let is_its_key = |(space, record): &(&str, Record)| keys::dlm_space(space, record.member.node) == entry.key;
         let Some((space, record)) = space_of(&entry.key).zip(record).filter(is_its_key) else {
             return Err(format!("{}: cluster-dlm has not written this key: delete it, see cluster-ctl(5)", entry.key));
         };
@@ -115,11 +99,10 @@ mod tests {
     }
 
     #[test]
-    fn hosts_with_other_versions_rely_on_the_record_and_the_id() {
+    fn hosts_with_other_versions_rely_on_the_record() {
         let spaces = read(&[entry("dlm/spaces/home/2", VALUE)]).unwrap();
         assert!(spaces["home"].is_agreed());
         assert_eq!(serde_json::to_string(&spaces["home"].0[&2]).unwrap(), VALUE);
-        assert_eq!(id("123456789"), 0xcbf4_3926);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The cluster lock `D_NAME` says which host has the domain NAME. It is exclusive and sticky: it belongs to the host, not
 //! to a program.
 
-use nines_proto::ctl::{LockHolder, LockState, Mode};
+use crate::ctl::{LockHolder, LockState, Mode};
 
 const PREFIX: &str = "D_";
 

@@ -1,8 +1,8 @@
-//! The locked ranges of one file, with the rules of fcntl(2).
+//! The value of `dlm/files/LOCKSPACE/INODE`: the locked ranges of one file, with the rules of fcntl(2).
 
 use serde::{Deserialize, Serialize};
 
-use crate::keys::Member;
+use crate::records::dlm::Member;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Range {

@@ -1,14 +1,8 @@
 //! Formats how long ago something was, for people.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
-/// The present time, in seconds since 1970.
-pub fn now() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
-}
-
 /// The time from `then` to `now`: `12s`, `5m12s`, `3h12m`, `4d3h`. If `then` is later, because another host's clock is
 /// ahead, the result is `0s`.
+#[must_use]
 pub fn age(now: u64, then: u64) -> String {
     let seconds = now.saturating_sub(then);
     match seconds {

@@ -1,8 +1,8 @@
 //! A copy is in sync only on the disk that it was written to. These are the records after a new disk has taken the
 //! place of an old one. `lost` has the ids of the volumes on it.
 
-use crate::mirror::Mirror;
-use crate::{Copy, Last, Record};
+use crate::records::copies::{Copy, Last, Record};
+use crate::records::mirrors::Mirror;
 
 /// The reason in the record of such a copy.
 pub const REPLACED: &str = "its disk was replaced";
@@ -44,7 +44,7 @@ impl Mirror {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mirror::Leg;
+    use crate::records::mirrors::Leg;
 
     fn copies(second_is_current: bool) -> Vec<Copy> {
         let copy = |id: &str, current| Copy { id: id.into(), current, resync: !current, ..Copy::default() };

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 /// thousands of domains only if each key is small.
 pub const LISTED: usize = 40;
 /// Clocks of two hosts differ by less than this, in seconds.
-pub(crate) const CLOCKS: u64 = 60;
+pub const CLOCKS: u64 = 60;
 
 /// Why a domain did not run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -123,13 +123,15 @@ impl Ledger {
     }
 
     /// When the last outage ended, or else when the ledger began.
-    pub(crate) fn last_end(&self) -> u64 {
+    #[must_use]
+    pub fn last_end(&self) -> u64 {
         self.outages.last().map_or(self.from, Outage::end)
     }
 
     /// The ledger of a running domain, with those of these stalls that it does not have yet. They are sorted by their
     /// beginnings. Where two overlap, the time counts for the first one.
-    pub(crate) fn stalled(mut self, stalls: &[Stall]) -> Self {
+    #[must_use]
+    pub fn stalled(mut self, stalls: &[Stall]) -> Self {
         for stall in stalls {
             if stall.until.is_none_or(|until| until > self.last_end()) {
                 let from = self.open.map_or(stall.from, |open| open.from);

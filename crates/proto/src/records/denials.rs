@@ -3,16 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nines_proto::ctl::{KeyEntry, Member, MemberState, Status};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-pub const PREFIX: &str = "xen/denials/";
-
-#[must_use]
-pub fn key(node: &str) -> String {
-    format!("{PREFIX}{node}")
-}
+use super::{keys, value_of};
+use crate::ctl::{KeyEntry, Member, MemberState, Status};
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Denials {
@@ -34,13 +29,11 @@ pub fn due(status: &Status) -> BTreeMap<String, u64> {
 }
 
 /// Why this host cannot start a domain on these exports of the host `home` yet. `entries` are the keys that begin with
-/// [`PREFIX`]. A host without a key has no target that could be asked.
+/// [`keys::DENIALS`]. A host without a key has no target that could be asked.
 #[must_use]
 pub fn hindrance(status: &Status, entries: &[KeyEntry], home: &str, exports: &BTreeSet<String>) -> Option<String> {
     status.members.iter().find(|member| member.name == home && member.state == MemberState::Member)?;
-    let key = key(home);
-    let Denials { hosts, only, .. } =
-        serde_json::from_str(&entries.iter().find(|entry| entry.key == key)?.value).ok()?;
+    let Denials { hosts, only, .. } = value_of(entries, &keys::denials(home))?;
     let have_answered = only.is_none_or(|only| exports.is_subset(&only));
     // A held node is not waited for. It looks held only to those who hear it, so the other host may not deny it.
     let mut fenced = status.members.iter().filter(|member| member.state == MemberState::Fenced);

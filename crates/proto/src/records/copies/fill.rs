@@ -2,8 +2,9 @@
 
 use std::fmt;
 
-use nines_cli::age;
 use serde::{Deserialize, Serialize};
+
+use crate::ctl::age;
 
 /// The progress is noted in steps of this many percent, because each change of a record goes into the cluster's log.
 const STEP: u8 = 5;

@@ -1,0 +1,96 @@
+//! The key `xen/domain/NAME`: a domain that the cluster keeps running.
+
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+/// Longest enrolment, in bytes. The value of a key can have 16 KiB. The rest is for changes of the state and its
+/// reason.
+pub const MAX_ENROLMENT: usize = 15 << 10;
+/// Why an enrolment has its domain as stopped while `xen-domctl enroll` asks the other hosts whether they could run it.
+/// It stays only if that command is interrupted.
+pub const BEING_ENROLLED: &str = "its enrolment was interrupted";
+
+/// A domain that the cluster keeps running.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Enrolment {
+    /// The text of the domain file.
+    pub file: String,
+    /// The guest's memory according to the domain file, in MiB.
+    pub memory: u64,
+    #[serde(default)]
+    pub vcpus: u64,
+    #[serde(default)]
+    pub state: Wanted,
+    /// Why the domain is not to run, for people.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub why: String,
+    /// Domains of a lower class start first.
+    #[serde(default)]
+    pub class: u32,
+    /// Domains of higher classes wait for this domain, but not longer than this, in seconds.
+    #[serde(default)]
+    pub delay: u64,
+    /// Hosts that are taken before others, the best one first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub prefer: Vec<String>,
+    /// Domains that should not run on the same host as this domain, if that is possible.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub apart: Vec<String>,
+    /// No memory is kept free for this domain in case a host is lost.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub best_effort: bool,
+    /// A TCP port that takes connections while the guest works.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probe: Option<SocketAddr>,
+    /// What each boot of the domain needs of its host.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub needs: Vec<Need>,
+    #[serde(flatten)]
+    pub unknown: Map<String, Value>,
+}
+
+impl Enrolment {
+    /// What the domain takes of a host's memory, in MiB. Beside the guest's own memory libxl reserves 1 MiB a vcpu and
+    /// two pages for each MiB (Xen 4.17 `libxl__get_required_paging_memory`).
+    #[must_use]
+    pub fn takes(&self) -> u64 {
+        self.memory.saturating_add(self.memory / 128).saturating_add(self.vcpus).saturating_add(1)
+    }
+
+    /// The bridges of the domain's network cards.
+    pub fn bridges(&self) -> impl Iterator<Item = &str> {
+        self.needs.iter().filter(|need| need.kind == "bridge").map(|need| need.name.as_str())
+    }
+}
+
+/// The reason for giving up a domain when `node` has left the cluster while it had the domain. The domain's lock is
+/// free then, but nobody knows whether the domain has ended. So no keeper may start it.
+#[must_use]
+pub fn left_with(node: &str) -> String {
+    format!("{node} has left the cluster while it had the domain: make sure that it has ended there")
+}
+
+/// Whether a domain is to run.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Wanted {
+    #[default]
+    Up,
+    /// A person has stopped it, or it was powered off inside.
+    Stopped,
+    /// It failed too often.
+    GivenUp,
+}
+
+/// One thing that each boot of a domain needs of its host. If a host does not know the kind of thing, it counts the
+/// thing as present.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Need {
+    /// `file`, `disk`, `bridge`, or `xen` for a part of Xen.
+    pub kind: String,
+    /// What the domain uses it as, for messages: `kernel`, `vif script`.
+    pub what: String,
+    pub name: String,
+}

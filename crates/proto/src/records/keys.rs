@@ -1,0 +1,74 @@
+//! The names of all keys. Each constant but [`PLAN`] is how some keys begin.
+
+/// All keys about domains and their disks, except those of the [`REGISTRY`].
+pub const XEN: &str = "xen/";
+pub const COPIES: &str = "xen/copies/";
+pub const DENIALS: &str = "xen/denials/";
+pub const DOMAIN: &str = "xen/domain/";
+pub const HOST: &str = "xen/host/";
+pub const MAINTENANCE: &str = "xen/maintenance/";
+pub const MIRRORS: &str = "xen/mirrors/";
+pub const OUTAGES: &str = "xen/outages/";
+pub const PLAN: &str = "xen/plan";
+pub const SAVED: &str = "xen/saved/";
+pub const WRONG_DISKS: &str = "xen/wrong-disks/";
+pub const REGISTRY: &str = "xen-domctl/";
+/// Hosts that were shut down in an orderly way. cluster-join writes these keys itself.
+pub const HOSTS_DOWN: &str = "cluster/hosts-down/";
+/// All keys of cluster-dlm.
+pub const DLM: &str = "dlm/";
+pub const DLM_FILES: &str = "dlm/files/";
+pub const DLM_SPACES: &str = "dlm/spaces/";
+
+#[must_use]
+pub fn copies(domain: &str) -> String {
+    format!("{COPIES}{domain}")
+}
+
+#[must_use]
+pub fn denials(node: &str) -> String {
+    format!("{DENIALS}{node}")
+}
+
+#[must_use]
+pub fn domain(name: &str) -> String {
+    format!("{DOMAIN}{name}")
+}
+
+#[must_use]
+pub fn host(node: &str) -> String {
+    format!("{HOST}{node}")
+}
+
+#[must_use]
+pub fn maintenance(node: &str) -> String {
+    format!("{MAINTENANCE}{node}")
+}
+
+#[must_use]
+pub fn outages(domain: &str) -> String {
+    format!("{OUTAGES}{domain}")
+}
+
+#[must_use]
+pub fn registry(domain: &str) -> String {
+    format!("{REGISTRY}{domain}")
+}
+
+#[must_use]
+pub fn saved(domain: &str) -> String {
+    format!("{SAVED}{domain}")
+}
+
+/// How the keys begin that ask the vg-keeper of `node` to give a volume its new table. Such a key goes on with the name of
+/// the volume's lock, and its value is `VG/LV`. vg-keeper deletes it when it is done.
+#[must_use]
+pub fn grown(node: &str) -> String {
+    format!("xen/grown/{node}/")
+}
+
+/// The name of a host's key in a lockspace, and of the sticky lock that it holds beside the key.
+#[must_use]
+pub fn dlm_space(space: &str, node: u32) -> String {
+    format!("{DLM_SPACES}{space}/{node}")
+}

@@ -1,0 +1,212 @@
+//! The key `xen/mirrors/ID`: which legs are current of a volume that the host mirrors. Only the host that has the volume's
+//! exclusive lock changes the key: vg-tool whenever it loads a table, and vg-keeper in between.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Map;
+
+use super::copies::Copy;
+use super::keys::MIRRORS;
+use crate::ctl::{Client, ClientError, KeyEntry};
+
+/// The record of a mirrored volume. Its legs are in the order of the group's metadata.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mirror {
+    pub legs: Vec<Leg>,
+    /// The id of the log on disk, if the volume has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log: Option<String>,
+    /// The volume was written without its log, so the log must be cleared before it is used again.
+    #[serde(default)]
+    pub log_is_old: bool,
+    /// Fields that only later versions know. They are written back unchanged.
+    #[serde(flatten)]
+    pub other: Map<String, serde_json::Value>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Leg {
+    /// The id of the part that has the leg's superblock and bitmap. Only `raid1` has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub meta: Option<String>,
+    /// The bitmap does not know all that differs on this old leg, so everything has to be copied.
+    #[serde(default)]
+    pub rebuild: bool,
+    /// The host of this old leg is in maintenance, so the leg is not used even if its disk answers.
+    #[serde(default)]
+    pub rests: bool,
+    /// The part with the data. Its `array` is the id of the whole volume.
+    #[serde(flatten)]
+    pub copy: Copy,
+}
+
+impl Leg {
+    /// The ids of the leg's parts.
+    pub fn parts(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.copy.id).chain(&self.meta)
+    }
+
+    /// Makes the leg current or old. If it is so already, it keeps its time and its reason.
+    pub fn mark(&mut self, current: bool, now: u64, why: &str) {
+        if self.copy.current != current {
+            (self.copy.current, self.copy.since, self.copy.why) = (current, now, why.into());
+            self.copy.fill = None;
+        }
+        self.rebuild &= !current;
+        self.rests &= !current;
+    }
+}
+
+/// Why a volume cannot be used with the legs that are in reach.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Unusable {
+    /// Only the legs with these indexes are current, and none of them is in reach.
+    OnlyOld(Vec<usize>),
+    /// Nobody knows which legs are current, and not all are in reach.
+    Unknown,
+}
+
+impl Mirror {
+    /// The ids of all parts of the volume.
+    pub fn parts(&self) -> impl Iterator<Item = &String> {
+        self.legs.iter().flat_map(Leg::parts).chain(&self.log)
+    }
+
+    /// Whether some leg is known to be current. None is if the cluster has lost the record.
+    #[must_use]
+    pub fn has_current(&self) -> bool {
+        self.legs.iter().any(|leg| leg.copy.current)
+    }
+
+    /// Whether the leg is known to be behind another one.
+    #[must_use]
+    pub fn is_old(&self, index: usize) -> bool {
+        self.has_current() && !self.legs[index].copy.current
+    }
+
+    /// Which of the legs that are `in_reach` may be used. A leg rests only beside a current one. Otherwise a person may
+    /// need it.
+    #[must_use]
+    pub fn usable(&self, in_reach: &[bool]) -> Vec<bool> {
+        let has_current = (0..in_reach.len()).any(|index| in_reach[index] && !self.is_old(index));
+        self.legs.iter().zip(in_reach).map(|(leg, in_reach)| *in_reach && !(has_current && leg.rests)).collect()
+    }
+
+    /// The record for going on with the legs that are `usable`: all others are old then.
+    ///
+    /// # Errors
+    /// Writes that were reported as done could be lost.
+    pub fn with_only(&self, usable: &[bool], now: u64) -> Result<Self, Unusable> {
+        let current: Vec<_> = (0..self.legs.len()).filter(|index| self.legs[*index].copy.current).collect();
+        if current.is_empty() && usable.contains(&false) {
+            return Err(Unusable::Unknown);
+        }
+        if !current.is_empty() && current.iter().all(|index| !usable[*index]) {
+            return Err(Unusable::OnlyOld(current));
+        }
+        let mut next = self.clone();
+        for (leg, _) in next.legs.iter_mut().zip(usable).filter(|(_, usable)| !**usable) {
+            leg.mark(false, now, "its disk was missing");
+            leg.copy.fill = None;
+        }
+        Ok(next)
+    }
+
+    /// The record after a person has decided that the leg `index` is the truth. All others are overwritten with it.
+    #[must_use]
+    pub fn accepting(&self, index: usize, now: u64, reason: &str) -> Self {
+        let mut next = self.clone();
+        for (place, leg) in next.legs.iter_mut().enumerate() {
+            leg.mark(place == index, now, &format!("--accept-stale: {reason}"));
+            leg.rebuild = place != index;
+        }
+        next.log_is_old = true;
+        next
+    }
+}
+
+/// The record of a mirrored volume as it was read.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Stored {
+    /// The UUIDs of the group and of the volume.
+    pub id: String,
+    /// The revision of the record's key. 0: there is no such key.
+    pub revision: u64,
+    pub mirror: Mirror,
+}
+
+impl Stored {
+    /// Reads the record of a volume from the majority. It has no legs if there is none.
+    ///
+    /// # Errors
+    /// The cluster has no majority, or a later version has written a record that this one cannot read.
+    pub fn get(client: &mut Client, id: &str) -> Result<Self, String> {
+        let (_, entry) = client.get(&format!("{MIRRORS}{id}"), false).map_err(|error| error.to_string())?;
+        entry.and_then(|entry| Self::read(&entry)).unwrap_or_else(|| Ok(Self { id: id.into(), ..Self::default() }))
+    }
+
+    /// `None`: the key is not the record of a mirrored volume. An error: a later version has written a record that this
+    /// one cannot read.
+    #[must_use]
+    pub fn read(entry: &KeyEntry) -> Option<Result<Self, String>> {
+        let id = entry.key.strip_prefix(MIRRORS)?.to_owned();
+        let mirror = serde_json::from_str(&entry.value).map_err(|error| format!("{}: {error}", entry.key));
+        Some(mirror.map(|mirror| Self { id, revision: entry.revision, mirror }))
+    }
+
+    /// Replaces the record, or deletes it, unless somebody else has changed it since it was read.
+    ///
+    /// # Errors
+    /// Somebody else has changed the record, or the cluster has no majority. The caller must not go on as if the new
+    /// record were written.
+    pub fn put(&mut self, client: &mut Client, mirror: Option<Mirror>) -> Result<(), ClientError> {
+        let value = mirror.as_ref().map(|mirror| serde_json::to_string(mirror).unwrap_or_default());
+        self.revision = client.replace(&format!("{MIRRORS}{}", self.id), value, self.revision)?;
+        self.mirror = mirror.unwrap_or_default();
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn mirror(current: &[bool]) -> Mirror {
+        let leg = |current: &bool| Leg { copy: Copy { current: *current, ..Copy::default() }, ..Leg::default() };
+        Mirror { legs: current.iter().map(leg).collect(), ..Mirror::default() }
+    }
+
+    fn current(mirror: &Mirror) -> Vec<bool> {
+        mirror.legs.iter().map(|leg| leg.copy.current).collect()
+    }
+
+    #[test]
+    fn a_volume_is_used_only_with_a_current_leg() {
+        let with = |was: &[bool], usable: &[bool]| mirror(was).with_only(usable, 9).map(|next| current(&next));
+        assert_eq!(with(&[true, true], &[true, true]), Ok(vec![true, true]));
+        assert_eq!(with(&[true, true], &[false, true]), Ok(vec![false, true]));
+        assert_eq!(with(&[false, true], &[true, true]), Ok(vec![false, true]), "it has to be filled first");
+        assert_eq!(with(&[false, true], &[true, false]), Err(Unusable::OnlyOld(vec![1])));
+        assert_eq!(with(&[true, true], &[false, false]), Err(Unusable::OnlyOld(vec![0, 1])));
+        assert_eq!(with(&[false, false], &[true, false]), Err(Unusable::Unknown));
+        assert_eq!(with(&[false, false], &[true, true]), Ok(vec![false, false]));
+    }
+
+    #[test]
+    fn a_leg_that_was_passed_over_is_overwritten_whole() {
+        let mut next = mirror(&[false, true]).accepting(0, 9, "burnt");
+        assert_eq!((current(&next), next.legs[1].rebuild, next.log_is_old), (vec![true, false], true, true));
+        next.legs[1].mark(false, 10, "its disk failed");
+        assert_eq!((next.legs[1].rebuild, next.legs[1].copy.why.as_str()), (true, "--accept-stale: burnt"));
+        next.legs[1].mark(true, 11, "");
+        assert!(!next.legs[1].rebuild);
+    }
+
+    #[test]
+    fn what_a_later_version_adds_is_kept() {
+        let text = r#"{"legs":[{"meta":"m","rebuild":true,"rests":false,"volume":"vg/a_rimage_0","id":"i","array":"a","current":false,"disk":"","since":7,"why":"","x":1}],"log_is_old":false,"y":[2]}"#;
+        let mirror: Mirror = serde_json::from_str(text).unwrap();
+        assert_eq!(mirror.parts().collect::<Vec<_>>(), ["i", "m"]);
+        assert_eq!(serde_json::to_string(&mirror).unwrap(), text);
+        assert!((0..text.len()).all(|end| serde_json::from_str::<Mirror>(&text[..end]).is_err()));
+    }
+}

@@ -1,0 +1,45 @@
+//! The cluster's keys, through which the programs of all hosts share what they know; see fivenines-keys(5).
+//!
+//! Hosts of different versions read each other's keys. So a field never changes its name or its meaning, and fields that
+//! this version does not know are written back unchanged. `tests/records_golden.rs` has a released value of each key.
+//!
+//! The keys below `xen/` belong to the cluster: a host that owned a key would have to be fenced when it is lost.
+
+pub mod copies;
+pub mod denials;
+pub mod dlm;
+pub mod domain_lock;
+mod enrolment;
+pub mod keys;
+mod maintenance;
+pub mod mirrors;
+pub mod outages;
+mod plan;
+pub mod processor;
+mod registry;
+mod report;
+mod saved;
+mod wrong_disks;
+
+use serde::de::DeserializeOwned;
+
+use crate::ctl::KeyEntry;
+pub use enrolment::{BEING_ENROLLED, Enrolment, MAX_ENROLMENT, Need, Wanted, left_with};
+pub use maintenance::{Maintenance, Moved, vacated};
+pub use plan::Plan;
+pub use registry::{Access, Registration, Use, Volume};
+pub use report::{Boot, Refusal, Report, Tied, hosts_by_mac};
+pub use saved::{Fingerprint, Saved};
+pub use wrong_disks::WrongDisk;
+
+/// The value of a key and the revision of its last change; 0 if there is no such key.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Keyed<T> {
+    pub revision: u64,
+    pub value: T,
+}
+
+/// The value of `key`, if it is among `entries` and this version can read it.
+fn value_of<T: DeserializeOwned>(entries: &[KeyEntry], key: &str) -> Option<T> {
+    serde_json::from_str(&entries.iter().find(|entry| entry.key == key)?.value).ok()
+}

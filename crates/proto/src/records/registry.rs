@@ -1,0 +1,107 @@
+//! The key `xen-domctl/NAME`. It keeps a domain's UUID from one start to the next, and lists what the domain uses.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Registration {
+    pub uuid: String,
+    #[serde(default)]
+    pub volumes: Vec<Use>,
+    /// The AoE disks that it uses without a volume, by their paths.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub disks: BTreeMap<String, Access>,
+    /// The Ethernet addresses in its file, each with its bridge if the file names one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub cards: BTreeMap<String, String>,
+}
+
+/// A volume that a domain uses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Use {
+    pub volume: Volume,
+    /// The UUIDs of the group and of the volume. Two hosts may have local groups of the same name.
+    #[serde(default)]
+    pub id: String,
+    #[serde(default)]
+    pub access: Access,
+}
+
+impl Use {
+    /// A volume that no other domain uses.
+    #[must_use]
+    pub fn alone(volume: Volume) -> Self {
+        Self { volume, id: String::new(), access: Access::Write }
+    }
+}
+
+/// A logical volume, written VG/LV.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Volume {
+    pub vg: String,
+    pub lv: String,
+}
+
+impl fmt::Display for Volume {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.vg, self.lv)
+    }
+}
+
+impl FromStr for Volume {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let named = text.split_once('/').filter(|(vg, lv)| is_lvm_name(vg) && is_lvm_name(lv));
+        let (vg, lv) = named.ok_or_else(|| format!("`{text}' is not VG/LV"))?;
+        Ok(Self { vg: vg.into(), lv: lv.into() })
+    }
+}
+
+impl TryFrom<String> for Volume {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl From<Volume> for String {
+    fn from(volume: Volume) -> Self {
+        volume.to_string()
+    }
+}
+
+/// LVM's rule for the names of groups and volumes.
+fn is_lvm_name(name: &str) -> bool {
+    (1..128).contains(&name.len())
+        && !name.starts_with('-')
+        && name != "."
+        && name != ".."
+        && name.bytes().all(|c| c.is_ascii_alphanumeric() || matches!(c, b'+' | b'_' | b'.' | b'-'))
+}
+
+/// What a domain may do with a disk, which decides who else may use the disk. The weakest access comes first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Access {
+    /// Reads. Any number of domains may do so.
+    Read,
+    /// Writes together with other domains that say the same: xm's `w!`.
+    WriteShared,
+    /// Writes. No other domain has the disk.
+    #[default]
+    Write,
+}
+
+impl Access {
+    /// Whether two domains with these accesses may have the same disk.
+    #[must_use]
+    pub fn compatible(self, other: Self) -> bool {
+        self != Self::Write && other != Self::Write
+    }
+}

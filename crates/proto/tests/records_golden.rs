@@ -1,0 +1,69 @@
+//! What released versions have stored in the cluster's keys is read, and written back byte for byte.
+#![cfg(feature = "ctl")]
+
+use nines_proto::records::denials::Denials;
+use nines_proto::records::dlm::ranges::Ranges;
+use nines_proto::records::mirrors::Mirror;
+use nines_proto::records::outages::Ledger;
+use nines_proto::records::{Enrolment, Maintenance, Plan, Registration, Report, Saved, copies, dlm, keys};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+const RELEASED: &str = include_str!("../../../tests/golden/records/8502d55.txt");
+
+/// Reads a value and writes it again. `None`: it cannot be read.
+type Again = fn(&str) -> Option<String>;
+
+fn again<T: Serialize + DeserializeOwned>(value: &str) -> Option<String> {
+    serde_json::to_string(&serde_json::from_str::<T>(value).ok()?).ok()
+}
+
+const KINDS: [(&str, Again); 12] = [
+    (keys::DOMAIN, again::<Enrolment>),
+    (keys::HOST, again::<Report>),
+    (keys::PLAN, again::<Plan>),
+    (keys::COPIES, again::<copies::Record>),
+    (keys::OUTAGES, again::<Ledger>),
+    (keys::MAINTENANCE, again::<Maintenance>),
+    (keys::MIRRORS, again::<Mirror>),
+    (keys::SAVED, again::<Saved>),
+    (keys::DENIALS, again::<Denials>),
+    (keys::REGISTRY, again::<Registration>),
+    (keys::DLM_SPACES, again::<dlm::Record>),
+    (keys::DLM_FILES, again::<Ranges>),
+];
+
+fn released(prefix: &str) -> &'static str {
+    RELEASED.lines().find(|line| line.starts_with(prefix)).and_then(|line| line.split_once(' ')).expect(prefix).1
+}
+
+#[test]
+fn each_released_value_is_written_back_unchanged_and_no_part_of_it_is_read() {
+    for (prefix, again) in KINDS {
+        let value = released(prefix);
+        assert_eq!(again(value).as_deref(), Some(value));
+        assert!((0..value.len()).all(|end| again(&value[..end]).is_none()), "{prefix}");
+    }
+}
+
+#[test]
+fn a_field_of_a_later_version_is_kept_in_the_keys_that_several_hosts_change() {
+    for (prefix, again) in KINDS.into_iter().filter(|(prefix, _)| prefix.starts_with(keys::XEN)) {
+        let value = format!(r#"{},"later":{{"port":80}}}}"#, released(prefix).strip_suffix('}').unwrap());
+        assert_eq!(again(&value), Some(value));
+    }
+}
+
+#[test]
+fn fields_that_a_value_lacks_have_their_defaults() {
+    let web = again::<Enrolment>(r#"{"file":"","memory":64}"#).unwrap();
+    assert_eq!(web, r#"{"file":"","memory":64,"vcpus":0,"state":"up","class":0,"delay":0}"#);
+    assert_eq!(again::<Report>("{}").unwrap(), r#"{"room":0,"checked":0}"#);
+}
+
+#[test]
+fn a_maintenance_keeps_the_mark_of_a_person() {
+    let text = r#"{"on":true,"lasting":true}"#;
+    assert!(serde_json::from_str::<Maintenance>(text).unwrap().lasting);
+    assert_eq!(again::<Maintenance>(text).unwrap(), text);
+}
