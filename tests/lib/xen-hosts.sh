@@ -21,7 +21,7 @@ cat >"$tmp/cluster.conf" <<END
   </clusternodes>
 </cluster>
 END
-sed "s|/boot/vmlinuz-2.6-xenU|$tmp/vmlinuz|" "$top/crates/xen-domctl/tests/blenke-web-00.cfg" >"$tmp/$domain.cfg"
+sed "s|/boot/vmlinuz-2.6-xenU|$tmp/vmlinuz|" "$top/crates/xen-host/tests/blenke-web-00.cfg" >"$tmp/$domain.cfg"
 : >"$tmp/vmlinuz"
 
 netns a

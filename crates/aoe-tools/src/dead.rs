@@ -12,6 +12,8 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use aoe_driver::paths;
+use aoe_driver::sysfs::{self, Device, Load};
 use nines_cli::{Exit, log};
 use nines_proto::aoe::config::{self, Action};
 use nines_proto::aoe::{Address, Command as Ask, Flags, SECTOR};
@@ -22,10 +24,9 @@ use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 use nix::sys::signal::{SigmaskHow, Signal, pthread_sigmask};
 
+use crate::deadsecs;
 use crate::exchange::{self, Port, Question, USER_TAG};
 use crate::signals::{Signals, end_by};
-use crate::sysfs::{self, Device, Load};
-use crate::{deadsecs, paths};
 
 /// A target that has not answered for this long is dead.
 const DEAD: Duration = Duration::from_millis(700);

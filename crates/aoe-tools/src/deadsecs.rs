@@ -13,10 +13,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
 use anyhow::Context;
+use aoe_driver::{control, paths};
 use nines_cli::log;
 use nix::fcntl::{Flock, FlockArg, OFlag};
-
-use crate::{control, paths};
 
 /// The lowered value, in seconds. It is not 0, because 0 would mean that the driver never gives up a device.
 const LOWERED: i64 = 1;

@@ -5,10 +5,11 @@ use std::io::Write;
 use std::time::Duration;
 
 use anyhow::Context;
+use aoe_driver::{control, paths};
 use nines_cli::getopt::{self, Grammar};
 use nines_cli::{Exit, clean};
 
-use crate::{control, exchange, json, paths, survey};
+use crate::{exchange, json, survey};
 
 pub const HELP: &str = "usage: aoe-discover
        aoe-discover --interface IF... [--timeout SECS] [--json]

@@ -1,18 +1,17 @@
 //! aoe-flush: makes the driver forget devices that are down, or named ones, or give up dead ones.
 
-use std::ffi::{OsStr, OsString};
-use std::fs::OpenOptions;
+use std::ffi::OsString;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::time::Duration;
 
 use anyhow::Context;
+use aoe_driver::in_use;
+use aoe_driver::sysfs::{self, Device};
+use aoe_driver::{control, paths};
 use nines_cli::getopt::{self, Grammar};
 use nines_cli::{Exit, log};
-use nix::fcntl::OFlag;
 
-use crate::sysfs::{self, Device};
-use crate::{control, dead, deadsecs, paths};
+use crate::{dead, deadsecs};
 
 pub const HELP: &str = "usage: aoe-flush [-a | eX.Y ...]
        aoe-flush --dead [--timeout SECS] eX.Y ...
@@ -81,18 +80,6 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
         }
     }
     Ok(exit)
-}
-
-/// Whether a mount, a mapping, a RAID or a guest uses the device. The driver would nevertheless flush such a device if
-/// it is named, and would fail its requests.
-#[must_use]
-pub fn in_use(name: &OsStr) -> bool {
-    if name.to_str().is_some_and(sysfs::has_guest) {
-        return true;
-    }
-    let flags = OFlag::O_EXCL | OFlag::O_NONBLOCK;
-    let opened = OpenOptions::new().read(true).custom_flags(flags.bits()).open(paths::etherd().join(name));
-    opened.is_err_and(|error| error.raw_os_error() == Some(nix::libc::EBUSY))
 }
 
 /// All devices of the driver. If one of `names` is not among them, prints that and returns `None`.

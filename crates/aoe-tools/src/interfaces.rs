@@ -4,9 +4,8 @@ use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::io::{self, Write};
 
+use aoe_driver::{control, paths};
 use nines_cli::Exit;
-
-use crate::{control, paths};
 
 pub const HELP: &str = "usage: aoe-interfaces [interface ...]
        aoe-interfaces -c

@@ -5,7 +5,6 @@
 
 pub mod aoemask;
 pub mod cfg;
-pub mod control;
 pub mod dead;
 pub mod deadsecs;
 pub mod discover;
@@ -14,7 +13,6 @@ pub mod flush;
 pub mod interfaces;
 pub mod json;
 pub mod mkdevs;
-pub mod paths;
 pub mod ping;
 pub mod revalidate;
 pub mod roundtrip;
@@ -23,7 +21,6 @@ pub mod signals;
 pub mod smart;
 pub mod stat;
 pub mod survey;
-pub mod sysfs;
 pub mod target;
 pub mod version;
 pub mod warm;

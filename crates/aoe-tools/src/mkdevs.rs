@@ -6,11 +6,10 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use anyhow::Context;
+use aoe_driver::paths;
 use nines_cli::{Exit, log};
 use nix::errno::Errno;
 use nix::sys::stat::{Mode, SFlag, fchmodat, makedev, mknod};
-
-use crate::paths;
 
 pub const DEVS_HELP: &str = "usage: aoe-mkdevs {dir}
        n_partitions=16 aoe-mkdevs {dir}

@@ -3,9 +3,8 @@
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write};
 
+use aoe_driver::{control, paths};
 use nines_cli::{Exit, log};
-
-use crate::{control, paths};
 
 pub const HELP: &str = "usage: aoe-revalidate e{major}.{minor}
 

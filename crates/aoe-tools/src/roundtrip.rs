@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::paths;
+use aoe_driver::paths;
 
 /// The smoothed mean and deviation in debugfs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

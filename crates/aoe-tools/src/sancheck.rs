@@ -8,6 +8,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use anyhow::Context;
+use aoe_driver::paths;
 use nines_cli::getopt::{self, Grammar};
 use nines_cli::{Exit, log};
 use nines_proto::aoe::ata::{Registers, flag, op, status};
@@ -18,8 +19,8 @@ use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 
 use crate::exchange::{self, Path, Port, USER_TAG};
+use crate::json;
 use crate::survey::{self, Survey};
-use crate::{json, paths};
 
 pub const HELP: &str = "usage: aoe-sancheck [-v] [--interface IF]... [--timeout SECS]
        aoe-sancheck --json [--interface IF]... [--timeout SECS]

@@ -7,12 +7,13 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::process::{Command, Stdio};
 
 use anyhow::Context;
+use aoe_driver::paths;
+use aoe_driver::sysfs::{self, Device};
 use nines_cli::Exit;
 use nix::sys::stat::minor;
 
 use crate::discover::{self, Raw};
-use crate::sysfs::{self, Device};
-use crate::{exchange, json, paths, survey, target};
+use crate::{exchange, json, survey, target};
 
 pub const HELP: &str = "usage: aoe-stat [regex]
        aoe-stat --json

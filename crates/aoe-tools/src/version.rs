@@ -5,9 +5,8 @@ use std::fs;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
+use aoe_driver::paths;
 use nines_cli::Exit;
-
-use crate::paths;
 
 pub const HELP: &str = "usage: aoe-version
 

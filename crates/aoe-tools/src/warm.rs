@@ -14,6 +14,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use aoe_driver::{paths, sysfs};
 use nines_cli::getopt::{self, Grammar};
 use nines_cli::{Exit, Ready, log};
 use nines_sys::blk::{Aligned, PAGE};
@@ -23,7 +24,6 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use crate::roundtrip::RoundTrip;
 use crate::signals::Signals;
-use crate::{paths, sysfs};
 
 pub const HELP: &str = "usage: aoe-warm [--interval SECS] [--ready-fd N] eX.Y ...
        aoe-warm --once eX.Y ...

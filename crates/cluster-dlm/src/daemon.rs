@@ -5,6 +5,8 @@ use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use dlm_host::presence::Presence;
+use dlm_host::{lockspaces, name};
 use nines_cli::{Ready, log};
 use nines_sys::poll::poll_until;
 use nix::errno::Errno;
@@ -15,8 +17,7 @@ use crate::cluster::{Identity, Link};
 use crate::decide::{Action, Cluster, Decider, Kernel, Phase};
 use crate::kernel::{self, Events};
 use crate::overdue::Overdue;
-use crate::presence::Presence;
-use crate::{Args, name, posix, targets};
+use crate::{Args, posix, targets};
 
 /// Time between two looks while there is a lockspace or trouble. No key changes when a host or the majority is lost.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -46,7 +47,7 @@ pub fn run(args: &Args, presence: &Presence) -> anyhow::Result<()> {
         let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
         poll_until(&mut fds, pause.map(|pause| Instant::now() + pause)).context("poll")?;
     }
-    for space in kernel::lockspaces() {
+    for space in lockspaces() {
         log(format_args!("{space}: stands still until cluster-dlm runs again"));
     }
     Ok(())

@@ -13,9 +13,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use dlm_host::name;
 use nines_proto::records::dlm::{Member, Record, Space, Spaces};
-
-use crate::name;
 
 /// How far a lockspace of this host's kernel is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

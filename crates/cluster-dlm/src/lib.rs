@@ -1,14 +1,12 @@
 //! Tells the kernel's lock manager, the DLM, which hosts are in each of its lockspaces. GFS2 and lvmlockd need that.
 //!
 //! ```text
-//! name        a lockspace's name and number
 //! decide      lockspaces and keys in, actions out                   (no clock, kernel or cluster)
 //! kernel      the DLM's files in sysfs and configfs, and its events
 //! cluster     reads and writes the keys through cluster-join
 //! overdue     has a lost host fenced that the cluster expects to boot
 //! targets     waits for a dead host's last writes
 //! posix       serves the fcntl(2) locks of GFS2                     (a thread)
-//! presence    whether this daemon runs, for other programs
 //! daemon      the loop around them
 //! ```
 #![forbid(unsafe_code)]
@@ -16,16 +14,15 @@
 mod cluster;
 mod daemon;
 pub mod decide;
-pub mod kernel;
-pub mod name;
+mod kernel;
 mod overdue;
 mod posix;
-pub mod presence;
 mod targets;
 
 use std::path::PathBuf;
 
 use clap::Parser;
+use dlm_host::presence;
 use nines_cli::{Exit, No};
 
 /// Run the kernel's lock manager in the cluster.

@@ -87,7 +87,7 @@ fn leave(args: &Args) -> anyhow::Result<Exit> {
 
 /// If this host lost its keys, the others would replay the journals of file systems that it still writes to.
 fn refuse_with_lockspaces() -> anyhow::Result<()> {
-    match cluster_dlm::kernel::lockspaces().first() {
+    match dlm_host::lockspaces().first() {
         Some(space) => {
             bail!(No(format!("the lockspace {space} cannot be given up by force: {}", leave_lockspace(space))))
         }

@@ -10,9 +10,12 @@
 #![forbid(unsafe_code)]
 
 pub mod conform;
+mod golden;
 pub mod initiator;
 pub mod load;
 pub mod middlebox;
 pub mod null;
 pub mod random;
 pub mod slow;
+
+pub use golden::md_disk;

@@ -93,7 +93,7 @@ impl Holds {
 
     fn release(&self, uuid: &str) -> io::Result<()> {
         if self.control.status(By::Uuid(uuid))?.is_some_and(|device| device.suspended) {
-            let event = if uuid.ends_with(copies::gate::BEHIND) { Event::HIDDEN } else { Event::NAMED };
+            let event = if uuid.ends_with(replica::gate::BEHIND) { Event::HIDDEN } else { Event::NAMED };
             self.control.resume(By::Uuid(uuid), event)?;
         }
         match fs::remove_file(self.folder.join(uuid)) {

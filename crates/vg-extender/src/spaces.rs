@@ -2,10 +2,10 @@
 
 use std::io;
 
-use copies::gate::BEHIND;
 use lvm2_format::family::full_store;
 use lvm2_format::name::split_dm_name;
 use nines_sys::dm::{By, Control, Listed, Usage};
+use replica::gate::BEHIND;
 
 use crate::decide::Look;
 

@@ -1,14 +1,13 @@
 //! Compares the copies that a guest makes equal after a crash with their sources, each in a thread of its own.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
-use copies::{Compared, Comparison};
+use md_format::{Compared, Comparison};
 use nines_sys::blk::Disk;
 
 use crate::decide::Domain;

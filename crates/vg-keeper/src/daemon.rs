@@ -9,7 +9,6 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use copies::gate::Gate;
 use nines_cli::{NotYet, Ready, log, now, wait_until_there};
 use nines_sys::dm::{CONTROL, Control};
 use nines_sys::poll::poll_until;
@@ -17,8 +16,8 @@ use nines_sys::proc::{signal_fd, unblock_signals};
 use nix::poll::{PollFd, PollFlags};
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
+use replica::gate::Gate;
 
-use crate::Args;
 use crate::cluster::Cluster;
 use crate::compare::Comparisons;
 use crate::decide::{Seen, Step};
@@ -31,7 +30,7 @@ use crate::pause::Pauses;
 use crate::refusing::restore;
 use crate::revive::{close_exchanged, close_idle, exports, revive, targets};
 use crate::silence::is_cut_off;
-use crate::{deny, disks, elsewhere};
+use crate::{Args, deny, disks, elsewhere};
 
 /// Time between two rounds when nothing happens.
 const ROUND: Duration = Duration::from_secs(1);

@@ -6,9 +6,9 @@ mod pausing;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use copies::Superblock;
-use copies::gate::Gate;
+use md_format::Superblock;
 use nines_proto::records::copies::{Copy, Entry, Record};
+use replica::gate::Gate;
 
 use pausing::{could_boot_alone, pauses};
 

@@ -9,9 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
-use aoe_tools::flush::in_use;
-use aoe_tools::{control, paths, sysfs};
-use copies::gate::BEHIND;
+use aoe_driver::{control, in_use, paths, sysfs};
 use nines_cli::log;
 use nines_proto::ctl::{Client, ClientError};
 use nines_proto::records::keys;
@@ -19,6 +17,7 @@ use nines_sys::child::Running;
 use nines_sys::dm::Control;
 use nines_sys::proc::{die_with_parent, unblock_signals};
 use nix::sys::signal::Signal;
+use replica::gate::BEHIND;
 
 use crate::known::Known;
 use crate::revive::{holders, is_shielded};

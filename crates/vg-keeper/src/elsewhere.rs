@@ -6,9 +6,9 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use nines_proto::records::keys;
 use nines_cli::{clean, log};
 use nines_proto::ctl::{Client, ClientError, LockState};
+use nines_proto::records::keys;
 use nines_sys::proc::unblock_signals;
 
 /// Time between two tries while cluster-join does not answer, there is no majority, or vg-tool fails.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use copies::gate::Gate;
+use replica::gate::Gate;
 
 use crate::decide::{Seen, Situation, Step, decide};
 use crate::known::{Known, View};

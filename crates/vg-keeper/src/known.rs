@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nines_proto::records::keys;
 use nines_proto::ctl::{KeyEntry, LockState, MemberState, Status};
 use nines_proto::records::copies::{Entry, Record};
 use nines_proto::records::domain_lock;
+use nines_proto::records::keys;
 use nines_proto::records::mirrors::Stored;
 use nines_proto::records::{hosts_by_mac, vacated};
 

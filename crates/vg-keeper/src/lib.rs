@@ -67,7 +67,7 @@ pub struct Args {
 /// Another one runs, or device-mapper cannot be used.
 pub fn main(args: &Args) -> anyhow::Result<Exit> {
     nines_cli::never_wait_for_stderr();
-    let Some(_keeper) = copies::Keeper::become_it()? else {
+    let Some(_keeper) = replica::KeeperLock::take()? else {
         return Err(No("another vg-keeper runs on this host".into()).into());
     };
     daemon::run(args)?;

@@ -1,13 +1,12 @@
 //! Reads the superblocks of copies, each in a thread of its own: a silent disk answers only when the driver gives it up.
 //! A read through a pool or a snapshot even waits at the gate below it, which only the next vg-keeper may open.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
-use copies::Superblock;
+use md_format::Superblock;
 use nines_sys::blk::Disk;
 
 /// Time between two looks at a copy.

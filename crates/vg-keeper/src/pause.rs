@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use nines_sys::child::output;
+use xen_host::notes::{Mark, RunDir};
+use xen_host::xl::Xl;
 
 /// This folder has an empty file for each paused domain, because vg-keeper may end before the domain goes on.
 const PAUSED: &str = "/run/vg-keeper/paused";
-/// `xen-domctl` has the file NAME.paused here while a person or a command wants the domain to stand still.
-const NOTES: &str = "/run/xen-domctl";
 /// How long xl may take. It waits for other calls of xl.
 const LIMIT: Duration = Duration::from_secs(20);
 const OUTPUT: usize = 64 << 10;
@@ -74,11 +73,11 @@ impl Pauses {
 /// Pauses a domain, or lets it go on. If the domain is gone, nothing has to be done.
 fn xl(domain: &str, paused: bool) -> io::Result<()> {
     let run = |arguments: &[&str]| {
-        let ended = output(Command::new("xl").args(arguments), OUTPUT, LIMIT)?;
+        let ended = output(&mut Xl::from_env().program.command(arguments), OUTPUT, LIMIT)?;
         let ended = ended.ok_or_else(|| io::Error::other(format!("xl {}: takes too long", arguments.join(" "))));
         ended.map(|(status, output)| status.success().then(|| String::from_utf8_lossy(&output).into_owned()))
     };
-    set(run, &Path::new(NOTES).join(format!("{domain}.paused")), domain, paused)
+    set(run, &RunDir::from_env().path_of(domain, Mark::Paused), domain, paused)
 }
 
 /// As [`xl`]. `run` returns xl's output if xl succeeds. `wish` is the file that says that a person has paused the domain.

@@ -6,11 +6,11 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use copies::gate::BEHIND;
 use lvm2_format::name::split_dm_name;
 use nines_proto::records::WrongDisk;
 use nines_sys::dm::{By, Control, Event, Target};
 use nines_sys::file::replace;
+use replica::gate::BEHIND;
 
 use crate::labels::{Labels, Place, Verdict};
 use crate::revive::{disks, is_down};

@@ -6,16 +6,14 @@
 //! refuse all requests anyway while their disk is away. No request goes to a disk again before its label has been read.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, io, thread};
 
-use copies::gate::{BEHIND, Gate};
 use nines_sys::child::output;
 use nines_sys::dm::{By, Control, Target};
+use replica::gate::{BEHIND, Gate};
 
 use crate::labels::{Labels, Verdict};
 use crate::refusing::{Mapping, refuse, refuses, restore};

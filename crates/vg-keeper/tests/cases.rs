@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
-use copies::Superblock;
-use copies::gate::Gate;
+use md_format::Superblock;
 use nines_proto::records::copies::{Copy, Entry, Record};
+use replica::gate::Gate;
 use vg_keeper::decide::{Domain, Seen, Step};
 use vg_keeper::known::Known;
 use vg_keeper::silence::{Silent, is_cut_off};

@@ -1,158 +1,20 @@
-//! The files that enrolled domains boot from, and the Debian packages that they belong to on this host. Two files keep
-//! these packages: `apt.conf` hides them from `apt autoremove`, and by `boot-files` the hooks of apt and dpkg refuse their
-//! removal. Both last, because packages are also removed while the cluster does not run.
+//! `xen-domctl boot-files`: lists the files that enrolled domains boot from, and keeps their packages installed.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
-use std::fs;
-use std::io::{ErrorKind, Write};
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::io::Write;
 
-use anyhow::{Context as _, bail};
-use nines_cli::{Exit, record};
-use nines_sys::child;
-use nines_sys::file::replace;
-use xen_plan::Situation;
+use nines_cli::Exit;
+use xen_host::boot_files::{is_noted, needed, protect, table};
 
-const TABLE: &str = "boot-files";
-const APT_CONF: &str = "apt.conf";
-/// How long dpkg-query may take to read the lists of all packages.
-const LIMIT: Duration = Duration::from_secs(120);
-const OUTPUT: usize = 1 << 20;
+use crate::Context;
+use crate::lock::situation;
 
-/// The domains that boot from each file.
-pub type Needed = BTreeMap<String, BTreeSet<String>>;
-
-/// What xen-keeper keeps over a reboot: `/var/lib/xen-keeper`, or `$XEN_KEEPER_STATE`.
-#[must_use]
-pub fn folder() -> PathBuf {
-    std::env::var_os("XEN_KEEPER_STATE").map_or_else(|| "/var/lib/xen-keeper".into(), PathBuf::from)
-}
-
-/// Stopped domains count too, because they may be started again.
-#[must_use]
-pub fn needed(situation: &Situation) -> Needed {
-    let mut needed = Needed::new();
-    for (domain, enrolled) in &situation.domains {
-        for need in enrolled.value.needs.iter().filter(|need| need.kind == "file") {
-            needed.entry(need.name.clone()).or_default().insert(domain.clone());
-        }
-    }
-    needed
-}
-
-/// `xen-domctl boot-files`.
-pub(crate) fn show(situation: &Situation) -> anyhow::Result<Exit> {
-    let table = table(&needed(situation))?;
+pub fn show(context: &Context) -> anyhow::Result<Exit> {
+    let situation = situation(&mut context.cluster()?.client)?;
+    let table = table(&needed(&situation.domains))?;
     // Without a majority, this host may not have heard of any enrolment yet.
-    if situation.quorate || !folder().join(TABLE).exists() {
+    if situation.quorate || !is_noted() {
         protect(&table)?;
     }
     write!(nines_cli::stdout(), "{table}")?;
     Ok(Exit::Ok)
-}
-
-/// A line for each file: its path, its packages and its domains. A file that is gone keeps the packages that it had.
-///
-/// # Errors
-/// dpkg-query fails.
-pub fn table(needed: &Needed) -> anyhow::Result<String> {
-    let sources: Vec<_> = needed.keys().map(|file| sources(Path::new(file))).collect();
-    let owned = search(&sources.iter().flatten().collect())?;
-    let former = fs::read_to_string(folder().join(TABLE)).unwrap_or_default();
-    let mut table = String::new();
-    for ((file, domains), sources) in needed.iter().zip(&sources) {
-        let mut packages: BTreeSet<_> = owners(&owned, sources).collect();
-        if !Path::new(file).exists() {
-            packages.extend(former.lines().filter(|line| line.split('\t').next() == Some(file)).flat_map(packages_in));
-        }
-        let domains = Vec::from_iter(domains.iter().map(String::as_str));
-        writeln!(table, "{}", record([file, &Vec::from_iter(packages).join(","), &domains.join(",")]))?;
-    }
-    Ok(table)
-}
-
-/// Writes both files, unless they have this content already.
-///
-/// # Errors
-/// The disk does not take them.
-pub fn protect(table: &str) -> anyhow::Result<()> {
-    let mut apt = String::from("// Enrolled domains boot from these packages: see xen-domctl boot-files.\n");
-    for package in table.lines().flat_map(packages_in).collect::<BTreeSet<_>>() {
-        writeln!(apt, "APT::NeverAutoRemove:: \"^{}$\";", package.replace('.', "[.]").replace('+', "[+]"))?;
-    }
-    for (name, text) in [(APT_CONF, &*apt), (TABLE, table)] {
-        let path = folder().join(name);
-        if !fs::read_to_string(&path).is_ok_and(|former| former == text) {
-            let write = |()| replace(&path, 0o644, |file| file.write_all(text.as_bytes()));
-            fs::create_dir_all(folder()).and_then(write).with_context(|| path.display().to_string())?;
-        }
-    }
-    Ok(())
-}
-
-fn packages_in(line: &str) -> impl Iterator<Item = &str> {
-    line.split('\t').nth(1).unwrap_or_default().split(',').filter(|name| is_package(name))
-}
-
-/// Anything else in apt's configuration could keep apt from running.
-fn is_package(name: &str) -> bool {
-    name.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && name.bytes().all(|c| c.is_ascii_alphanumeric() || b"+-.".contains(&c))
-}
-
-/// The paths by which dpkg may know what `file` depends on.
-fn sources(file: &Path) -> BTreeSet<String> {
-    let mut sources = BTreeSet::new();
-    for path in [Some(file.to_owned()), fs::canonicalize(file).ok()].iter().flatten().filter_map(|path| path.to_str()) {
-        // A ramdisk belongs to no package, but is deleted with its kernel.
-        for path in [path, &path.replace("/initrd.img-", "/vmlinuz-")] {
-            sources.insert(path.to_owned());
-            // /lib is a link to /usr/lib, and packages use both names.
-            sources.extend(path.strip_prefix("/usr/").map(|rest| format!("/{rest}")));
-        }
-    }
-    sources
-}
-
-/// What `dpkg-query --search` says of these paths. Nothing on a host without dpkg.
-fn search(paths: &BTreeSet<&String>) -> anyhow::Result<String> {
-    if paths.is_empty() {
-        return Ok(String::new());
-    }
-    let mut command = Command::new("dpkg-query");
-    command.arg("--search").args(paths).env("LC_ALL", "C").stderr(Stdio::null());
-    match child::output(&mut command, OUTPUT, LIMIT) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
-        // 1 means that some path belongs to no package.
-        Ok(Some((status, output))) if matches!(status.code(), Some(0 | 1)) => {
-            Ok(String::from_utf8_lossy(&output).into())
-        }
-        Ok(Some((status, _))) => bail!("dpkg-query --search: {status}"),
-        Ok(None) => bail!("dpkg-query --search: not done after {} s", LIMIT.as_secs()),
-        Err(error) => Err(error).context("dpkg-query"),
-    }
-}
-
-/// The packages that have one of the paths, from lines such as `one, other:amd64: /path`.
-fn owners<'a>(owned: &'a str, paths: &'a BTreeSet<String>) -> impl Iterator<Item = &'a str> {
-    let lines = owned.lines().filter_map(|line| line.split_once(": ")).filter(|(_, path)| paths.contains(*path));
-    let names = lines.flat_map(|(packages, _)| packages.split(", ")).filter_map(|package| package.split(':').next());
-    names.filter(|name| is_package(name))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_file_depends_on_the_packages_of_its_other_names() {
-        let owned =
-            "diversion by other from: /lib/x/vmlinuz-1\nlibstdc++, linux-1:amd64: /lib/x/vmlinuz-1\nx: /lib/x\n";
-        let of = |file: &str| owners(owned, &sources(Path::new(file))).map(str::to_owned).collect::<Vec<_>>();
-        assert_eq!(of("/usr/lib/x/initrd.img-1"), ["libstdc++", "linux-1"]);
-        assert_eq!(of("/lib/x/vmlinuz-2"), [""; 0]);
-    }
 }

@@ -8,10 +8,10 @@ use anyhow::{Context as _, bail};
 use nines_cli::{Exit, aligned};
 use nines_sys::child;
 use serde::Serialize;
+use xen_host::identity::Identity;
+use xen_host::notes::RunDir;
 
 use crate::Context;
-use crate::identity::Identity;
-use crate::state::RunDir;
 
 /// How long xenstored may take to answer.
 const LIMIT: Duration = Duration::from_secs(60);

@@ -8,25 +8,23 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
-use nines_proto::records::copies::Record;
 use nines_cli::{Exit, No, log};
+use nines_proto::records::copies::Record;
 use nines_proto::records::{Access, Use};
+use xen_host::domain::Domain;
+use xen_host::identity::Identity;
+use xen_host::notes::{self, Guard, Mark, RunDir};
+use xen_host::program::CalledOff;
+use xen_host::row::Row;
+use xen_host::{NOT_BUILT, monitor};
 
-use crate::registry;
-use crate::domain::Domain;
-use crate::identity::Identity;
 use crate::late_writes::{wait_for_denials, wait_for_late_writes};
 use crate::lock::{Cluster, Held};
-use crate::program::CalledOff;
-use crate::row::Row;
-use crate::state::{self, Guard, Mark, RunDir};
 use crate::stop::CLOSE;
 use crate::typed::look_up;
 use crate::volume::{Active, Surveyed, uses};
-use crate::{Context, kept, mirror, monitor, seen, unfinished, xendomains};
+use crate::{Context, kept, mirror, registry, seen, unfinished, xendomains};
 
-/// Exit status of `create --kept` when xl could not build the domain.
-pub const NOT_BUILT: u8 = 3;
 /// Time between two checks whether volumes are open.
 const LOOK: Duration = Duration::from_millis(250);
 
@@ -47,10 +45,10 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
         enrolled
     } else {
         let path = look_up(file)?;
-        let bytes = state::read_bounded(&path).with_context(|| path.display().to_string())?;
+        let bytes = notes::read_bounded(&path).with_context(|| path.display().to_string())?;
         (path, bytes)
     };
-    let mut domain = state::parse(&bytes, &path, Path::exists)?;
+    let mut domain = notes::parse(&bytes, &path, Path::exists)?;
     for warning in &domain.warnings {
         log(format_args!("{}:{warning}", path.display()));
     }

@@ -9,13 +9,13 @@ use anyhow::Context as _;
 use nines_cli::{Exit, No, log};
 use nines_proto::ctl::Mode;
 use nix::sys::statvfs::statvfs;
+use xen_host::notes::remove;
+use xen_host::program::CalledOff;
+use xen_host::xl::utf8;
 
 use crate::lock::Cluster;
-use crate::program::CalledOff;
 use crate::running::Running;
-use crate::state::remove;
 use crate::unfinished::{Work, conclude};
-use crate::xl::utf8;
 use crate::{Context, pause, progress};
 
 /// The cluster's lock under which a file gets its name, and how long another command may have it.

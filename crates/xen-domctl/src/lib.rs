@@ -3,47 +3,35 @@
 
 mod args;
 pub mod blkfront;
-pub mod boot_files;
+mod boot_files;
 mod change;
 mod conf;
 mod console;
 mod create;
-pub mod disk;
-pub mod domain;
-pub mod file;
-mod identity;
 mod image;
 mod kept;
-mod keys;
 mod late_writes;
 mod list;
 mod lock;
-pub mod memory;
 mod migrate;
 mod mirror;
-mod monitor;
-pub mod needs;
 mod passed;
 mod paths;
 mod pause;
-pub mod processor;
-mod program;
 mod progress;
 mod reboot;
 mod registry;
-mod row;
 mod running;
 mod saved;
 mod seen;
-mod state;
 mod stop;
 mod tend;
 mod typed;
 mod unfinished;
 mod volume;
+mod write_cache;
 pub mod xend;
 mod xendomains;
-mod xl;
 
 use std::io::Write;
 use std::os::fd::AsFd;
@@ -57,20 +45,16 @@ use nines_sys::proc::hangup::ignores_hangups;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
+use xen_host::notes::RunDir;
+use xen_host::presence::Daemon;
+use xen_host::xl::Xl;
 
 pub use args::Args;
 use args::{Command, Session};
 use change::{disks, network, rename, sizes};
-pub use create::NOT_BUILT;
 use lock::Cluster;
-pub use lock::situation;
-pub use monitor::{is_log, log_folder};
 pub use saved::trailer::Trailer;
-use state::RunDir;
-pub use state::noted_at;
-pub use unfinished::interrupted;
 use volume::VgTool;
-use xl::Xl;
 
 /// What every command needs.
 struct Context {
@@ -165,7 +149,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
             move_to(&context, &domain, &node, &migrate::Migrate { port, conf, key })
         }
         Command::Receive { listen, port, session: Session { conf, key }, ready_fd } => {
-            let Some(_presence) = xend::Daemon::Receive.attend(&context.signals)? else { return Ok(Exit::Ok) };
+            let Some(_presence) = Daemon::Receive.attend(&context.signals)? else { return Ok(Exit::Ok) };
             migrate::receive(&context, &migrate::Receive { listen, port, conf, key, ready_fd })
         }
         Command::Enroll { file, rules } => kept::enroll(&context, &file, &rules),
@@ -173,7 +157,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         Command::Explain { domain } => kept::explain(&context, &domain),
         Command::Balance { dry_run: _, json } => kept::balance(&context, json),
         Command::Cpuid { json } => kept::cpuid(&context, json),
-        Command::BootFiles => boot_files::show(&situation(&mut context.cluster()?.client)?),
+        Command::BootFiles => boot_files::show(&context),
         Command::Maintenance(order) => kept::maintenance(&context, &order),
         Command::PutAway { domain, state, why } => {
             let state = match state.as_deref() {

@@ -3,15 +3,16 @@
 use std::io::Write;
 
 use nines_cli::{Exit, No, clean, log};
-use serde::Serialize;
-
-use crate::identity::Identity;
-use crate::lock::{Held, situation};
-use crate::row::Row;
-use crate::state::RunDir;
-use crate::{Context, monitor, tend};
 use nines_proto::ctl::utc;
+use serde::Serialize;
+use xen_host::identity::Identity;
+use xen_host::monitor;
+use xen_host::notes::RunDir;
+use xen_host::row::Row;
 use xen_plan::{Board, Situation};
+
+use crate::lock::{Held, situation};
+use crate::{Context, tend};
 
 /// Lists the domains with these names or ids, or all if there are none.
 pub fn local(context: &Context, wanted: &[String], json: bool) -> anyhow::Result<Exit> {

@@ -5,9 +5,9 @@ use std::ffi::OsString;
 use anyhow::anyhow;
 use clap::CommandFactory;
 use nines_cli::did_you_mean;
+use xen_host::xl::Xl;
 
 use crate::args::Args;
-use crate::xl::Xl;
 
 /// By their subject.
 const PASSED: [(&str, &str); 8] = [

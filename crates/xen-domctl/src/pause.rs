@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use nines_cli::{Exit, No};
+use xen_host::identity::Identity;
+use xen_host::notes::{Mark, RunDir};
 
 use crate::Context;
-use crate::identity::Identity;
 use crate::running::Running;
-use crate::state::{Mark, RunDir};
 
 /// Xen counts how often a domain was paused, and each `xl unpause` takes back one pause. At most this many are taken
 /// back.

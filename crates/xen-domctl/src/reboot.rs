@@ -5,13 +5,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use nines_cli::{Exit, No};
+use xen_host::identity::Identity;
+use xen_host::monitor;
+use xen_host::notes::{Guard, Mark, RunDir};
 
-use crate::identity::Identity;
 use crate::running::Running;
-use crate::state::{Guard, Mark, RunDir};
 use crate::stop::TEAR_DOWN;
 use crate::unfinished::{Work, conclude};
-use crate::{Context, monitor, tend};
+use crate::{Context, tend};
 
 /// How long xl may take to build the domain again.
 const BUILT: Duration = Duration::from_secs(300);

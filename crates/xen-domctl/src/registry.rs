@@ -7,11 +7,10 @@ use std::fs;
 use anyhow::{Context as _, anyhow};
 use nines_cli::No;
 use nines_proto::ctl::{ClientError, KeyEntry, KeyOwner, utc};
-use nines_proto::records::{Keyed, Use};
-use nines_proto::records::{Registration, keys};
+use nines_proto::records::{Keyed, Registration, Use, keys};
+use xen_host::disk::Disk;
+use xen_host::domain::Domain;
 
-use crate::disk::Disk;
-use crate::domain::Domain;
 use crate::lock::{Cluster, Held, about};
 
 /// Disks below this path are reached over AoE, and are the same on every host.

@@ -2,12 +2,12 @@
 
 use anyhow::anyhow;
 use nines_cli::{No, log};
+use xen_host::domain::Domain;
+use xen_host::identity::Identity;
+use xen_host::notes::{Guard, RunDir};
+use xen_host::row::Row;
 
-use crate::domain::Domain;
-use crate::identity::Identity;
 use crate::lock::Cluster;
-use crate::row::Row;
-use crate::state::{Guard, RunDir};
 use crate::{Context, seen};
 
 /// This host has the domain's lock, and this process its guard.

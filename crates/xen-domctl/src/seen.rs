@@ -4,12 +4,12 @@
 use std::path::Path;
 
 use nines_proto::records::Saved;
+use xen_host::identity::Identity;
+use xen_host::notes::RunDir;
+use xen_host::row::Row;
+use xen_host::xl::Xl;
 
-use crate::identity::Identity;
 use crate::lock::Cluster;
-use crate::row::Row;
-use crate::state::RunDir;
-use crate::xl::Xl;
 
 /// Where the domain is now and whether it runs, with the command that helps.
 pub fn now(xl: &Xl, socket: Option<&Path>, run: &RunDir, name: &str) -> String {

@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use nines_cli::{Exit, No, log};
 use nines_proto::records::Wanted;
+use xen_host::identity::Identity;
+use xen_host::monitor;
+use xen_host::notes::RunDir;
 
-use crate::identity::Identity;
 use crate::lock::Cluster;
 use crate::mirror::abandon;
-use crate::state::RunDir;
-use crate::{Context, kept, monitor, seen, unfinished};
+use crate::{Context, kept, seen, unfinished};
 
 /// How long xl's process may take to remove a domain that has shut down. After that `shutdown` removes it, because
 /// the process may have died.

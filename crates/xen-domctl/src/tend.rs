@@ -6,13 +6,14 @@ use std::path::Path;
 
 use anyhow::bail;
 use nines_cli::{Exit, log};
+use xen_host::domain::Domain;
+use xen_host::monitor;
+use xen_host::notes::{Mark, RunDir};
+use xen_host::row::Row;
 
-use crate::domain::Domain;
 use crate::lock::Ownership;
-use crate::row::Row;
 use crate::running::Running;
-use crate::state::{Mark, RunDir};
-use crate::{Context, image, monitor, reboot};
+use crate::{Context, image, reboot};
 
 /// Where xl puts the memory of guests that have crashed.
 const DUMPS: &str = "/var/lib/xen/dump";
@@ -108,7 +109,7 @@ mod tests {
     fn the_domain_file_says_what_follows_an_end() {
         let after = |line: &str, reason| {
             let text = format!("name='g'\nkernel='/k'\n{line}");
-            after_end(&crate::state::parse(text.as_bytes(), Path::new("g"), |_| true).unwrap(), reason)
+            after_end(&xen_host::notes::parse(text.as_bytes(), Path::new("g"), |_| true).unwrap(), reason)
         };
         let end = |dumps, restarts| Some(Due::End { dumps, restarts });
         assert_eq!(

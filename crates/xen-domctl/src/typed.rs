@@ -6,11 +6,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use nines_cli::No;
+use xen_host::domain::check_name;
+use xen_host::notes::{Guard, RunDir};
+use xen_host::row::Row;
+use xen_host::xl::Xl;
 
-use crate::domain::check_name;
-use crate::row::Row;
-use crate::state::{Guard, RunDir};
-use crate::xl::Xl;
 use crate::{Context, unfinished};
 
 /// Where a domain file is looked up by its name. xm's users keep their domain files there.

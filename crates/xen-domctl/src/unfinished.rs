@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use anyhow::{Context as _, anyhow};
 use nines_cli::log;
 use serde::{Deserialize, Serialize};
+use xen_host::identity::Identity;
+use xen_host::notes::{Guard, Mark, RunDir, remove};
 
 use crate::change::{disks, rename};
-use crate::identity::Identity;
-use crate::state::{Guard, Mark, RunDir, remove};
 use crate::{Context, pause, reboot, saved};
 
 /// What a command has begun.
@@ -144,13 +144,4 @@ pub fn abandon(context: &Context, run: &RunDir, name: &str, guard: &Guard) -> an
         Some(Work::Restore { .. } | Work::Disk { .. } | Work::Reboot) | None => {}
     }
     run.unmark(name, Mark::Work)
-}
-
-/// The domains with work that no process is doing any more.
-#[must_use]
-pub fn interrupted() -> Vec<String> {
-    let Ok(run) = RunDir::open() else { return Vec::new() };
-    let mut names = run.with_mark(Mark::Work).unwrap_or_default();
-    names.retain(|name| !run.is_guarded(name));
-    names
 }

@@ -5,14 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
-use nines_proto::records::Use;
 use nines_proto::records::copies::Copy;
-use nines_proto::records::{Access, Volume};
+use nines_proto::records::{Access, Use, Volume};
+use xen_host::domain::Domain;
+use xen_host::notes::RunDir;
+use xen_host::program::Program;
 
-use crate::domain::Domain;
 use crate::paths::{self, Listed};
-use crate::program::Program;
-use crate::state::RunDir;
 
 /// How long vg-tool may take. It waits up to a minute for a group's lock.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -69,7 +68,7 @@ pub struct VgTool {
 impl VgTool {
     #[must_use]
     pub fn from_env() -> Self {
-        Self { program: Program::from_env("VG_TOOL", "vg-tool").with_flag(copies::FOR_DOMAIN) }
+        Self { program: Program::from_env("VG_TOOL", "vg-tool").with_flag(replica::FOR_DOMAIN) }
     }
 
     /// Finds the domain's disks that are volumes.

@@ -1,14 +1,14 @@
 //! Notes on this host's disk when the keeper last worked. After a power cut of all hosts, nothing else says since when
 //! the domains have not run.
 
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
-use std::{fs, io, thread};
+use std::{fs, thread};
 
 use nines_cli::log;
 use nines_sys::file::replace;
-use xen_domctl::boot_files::folder;
+use xen_host::boot_files::folder;
 
 /// Time between two notes. A power cut is counted as up to this much longer than it was.
 const PAUSE: Duration = Duration::from_secs(10);

@@ -5,7 +5,8 @@ use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
 use std::time::SystemTime;
 
-use xen_domctl::{is_log, log_folder, noted_at};
+use xen_host::monitor::{is_log, log_folder};
+use xen_host::notes::noted_at;
 use xen_plan::Cause;
 
 /// How much of the log's end is read, in bytes.

@@ -10,7 +10,7 @@ use std::thread;
 use nines_cli::{each_line, log};
 use nines_proto::records::Wanted;
 use nines_sys::group::Group;
-use xen_domctl::NOT_BUILT;
+use xen_host::NOT_BUILT;
 use xen_plan::{Decision, Outcome};
 
 use crate::news::{Ended, News};

@@ -7,7 +7,7 @@ use anyhow::{Context as _, anyhow};
 use nines_proto::records::Need;
 use nines_sys::child;
 use serde::Deserialize;
-use xen_domctl::{memory, needs};
+use xen_host::{memory, needs};
 use xen_plan::{Cause, Found, Here, Situation};
 
 use crate::booting::Booting;

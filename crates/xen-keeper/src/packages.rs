@@ -1,4 +1,4 @@
-//! Keeps this host's list of the packages that enrolled domains boot from, see [`xen_domctl::boot_files`]. A thread
+//! Keeps this host's list of the packages that enrolled domains boot from, see [`xen_host::boot_files`]. A thread
 //! writes it, because dpkg may be slow and no failover must wait for that.
 
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use std::{fs, thread};
 
 use nines_cli::log;
-use xen_domctl::boot_files::{self, Needed};
+use xen_host::boot_files::{self, Needed};
 use xen_plan::Situation;
 
 /// dpkg replaces this file whenever it has changed a package.
@@ -39,7 +39,7 @@ impl Packages {
         if !situation.quorate {
             return;
         }
-        let needed = boot_files::needed(situation);
+        let needed = boot_files::needed(&situation.domains);
         let places = needed.keys().map(|file| fs::canonicalize(file).ok()).collect();
         let now = (needed, places, fs::metadata(STATUS).and_then(|status| status.modified()).ok());
         if self.seen.as_ref() != Some(&now) {

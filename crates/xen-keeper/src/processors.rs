@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use nines_cli::log;
 use nines_proto::records::processor::{GuestCpu, HostCpu};
-use xen_domctl::processor;
+use xen_host::processor;
 
 #[derive(Debug, Default)]
 pub struct Processors {

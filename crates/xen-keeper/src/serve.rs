@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 
 use nines_cli::{Exit, Ready, log};
 use nines_proto::ctl::{Client, ClientError};
+use nines_proto::records::keys;
 use nix::sys::signal::Signal;
-use xen_domctl::xend::Daemon;
-use xen_domctl::{interrupted, situation};
+use xen_host::notes::interrupted;
+use xen_host::presence::Daemon;
 use xen_plan::{Decision, Keeper, Situation};
 
 use crate::alive;
@@ -230,6 +231,12 @@ fn write(client: &mut Client, situation: &Situation, decision: &Decision) -> Res
         Ok(_) | Err(ClientError::Refused(_)) => Ok(()),
         Err(error) => Err(error),
     }
+}
+
+/// Reads what this host knows of the cluster's domains. This needs no majority.
+fn situation(client: &mut Client) -> Result<Situation, ClientError> {
+    let (status, entries, locks) = client.snapshot(keys::XEN)?;
+    Ok(Situation::read(&status, &entries, &locks))
 }
 
 #[cfg(test)]

@@ -48,9 +48,9 @@ fn command(world: &mut World, line: &str) {
     let words: Vec<_> = line.split_whitespace().collect();
     let time = EPOCH + world.now.as_secs();
     let copy = |word: &&str| {
-let (current, home) = (!word.starts_with("old:"), word.trim_start_matches("old:"));
-json!({"volume": "", "id": "", "array": "", "current": current, "home": home})
-};
+        let (current, home) = (!word.starts_with("old:"), word.trim_start_matches("old:"));
+        json!({"volume": "", "id": "", "array": "", "current": current, "home": home})
+    };
     match words[..] {
         // A domain takes a little more memory than its size. So each host gets 100 MiB more than the case says. Then
         // domains fit if their sizes add up to the size of the host.

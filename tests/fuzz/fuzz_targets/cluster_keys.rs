@@ -4,7 +4,7 @@
 
 use nines_proto::records::dlm;
 use nines_proto::records::mirrors::Mirror;
-use copies::mirror::Top;
+use replica::host_raid::Top;
 use libfuzzer_sys::fuzz_target;
 use nines_proto::ctl::KeyEntry;
 use nines_sys::dm::Target;

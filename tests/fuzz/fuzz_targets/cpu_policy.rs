@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use xen_domctl::processor::policy;
+use xen_host::processor::policy;
 
 fuzz_target!(|text: &str| {
     let _ = policy::domain(text, 1).map(|features| (features.names(), features.hiding_line()));

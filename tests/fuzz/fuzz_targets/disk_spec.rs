@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use xen_domctl::disk::Disk;
+use xen_host::disk::Disk;
 
 fuzz_target!(|text: &str| {
     let Ok(mut disk) = Disk::parse(text) else { return };

@@ -3,8 +3,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use xen_domctl::domain::Domain;
-use xen_domctl::file::parse;
+use xen_host::domain::Domain;
+use xen_host::file::parse;
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(file) = parse(bytes) else { return };

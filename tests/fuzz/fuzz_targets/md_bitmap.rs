@@ -1,7 +1,7 @@
 //! A mirror's bitmap from any bytes; each stretch ends after its beginning.
 #![no_main]
 
-use copies::bitmap::{Bitmap, Stretch};
+use md_format::bitmap::{Bitmap, Stretch};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

@@ -1,7 +1,7 @@
 //! The superblock of a member of an array from any bytes, also with its checksum put right.
 #![no_main]
 
-use copies::superblock::{v0, v1};
+use md_format::superblock::{v0, v1};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

@@ -4,10 +4,10 @@
 use libfuzzer_sys::fuzz_target;
 
 fn read(volume: &[u8]) {
-    for partition in copies::partitions::of(&volume).unwrap() {
+    for partition in md_format::partitions::of(&volume).unwrap() {
         assert!(partition.start < partition.end && partition.end <= volume.len() as u64);
     }
-    copies::Superblock::of(&volume).unwrap();
+    md_format::Superblock::of(&volume).unwrap();
 }
 
 fuzz_target!(|bytes: &[u8]| {

@@ -1,7 +1,7 @@
 //! The metadata part of a raid1 leg from any bytes; what is written to it is read again, and no dirty bitmap becomes clean.
 #![no_main]
 
-use copies::mirror::Meta;
+use md_format::Meta;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

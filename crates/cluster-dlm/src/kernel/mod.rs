@@ -12,27 +12,20 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, bail};
+use dlm_host::{SYSFS, lockspaces, name};
 use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 
 use crate::decide::{Kernel, Lockspace, Phase};
-use crate::name;
 pub(crate) use events::Events;
 pub(crate) use peers::{add_peer, introduce, remove_peer};
 
-const SYSFS: &str = "/sys/kernel/dlm";
 const CONFIGFS: &str = "/sys/kernel/config";
 const CLUSTER: &str = "/sys/kernel/config/dlm/cluster";
 const MONITOR: &str = "/dev/dlm-monitor";
 
 /// The `id` of a lockspace that was released. A new lockspace has 0. So each run of the daemon can read the phase.
 const GONE: u32 = u32::MAX;
-
-/// The names of this host's lockspaces.
-#[must_use]
-pub fn lockspaces() -> Vec<String> {
-    names(Path::new(SYSFS))
-}
 
 /// Makes the DLM usable, and returns its monitor device. When that is closed, the kernel stops all lockspaces and
 /// refuses new ones. So nothing goes on without the daemon.

@@ -1,16 +1,15 @@
 //! The addresses of the nodes, in configfs. The kernel has no place for a node's boot, so a file beside our lock has it.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use anyhow::Context;
+use dlm_host::presence::DIRECTORY;
 use nix::libc;
 
 use super::{CLUSTER, make, numbers, remove, set, unless};
-use crate::presence::DIRECTORY;
 
 fn comms() -> PathBuf {
     Path::new(CLUSTER).join("comms")

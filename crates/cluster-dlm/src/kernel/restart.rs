@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use dlm_host::lockspaces;
 use nines_cli::log;
 use nix::errno::Errno;
 
-use super::{answer, lockspaces, mark_gone, names, numbers, spaces};
+use super::{answer, mark_gone, names, numbers, spaces};
 use crate::decide::Phase;
 
 /// How long the kernel may take for a step that waits for no other host.

@@ -3,16 +3,15 @@
 
 use std::path::Path;
 
+use dlm_host::name;
 use nines_proto::ctl::{Client, ClientError, ErrorKind, KeyEntry, MAX_VALUE};
 use nines_proto::records::dlm::ranges::{Range, Ranges};
 use nines_proto::records::dlm::{self, Member, Spaces};
-use nines_proto::records::keys;
-use nines_proto::records::keys::DLM_FILES;
+use nines_proto::records::keys::{self, DLM_FILES};
 use nix::errno::Errno;
 
 use super::request::{GET, LOCK, Request, UNLOCK};
 use crate::cluster::{Identity, is};
-use crate::name;
 
 /// The most files with locks, and the most bytes in their keys. Any user can lock files, and the cluster's other
 /// programs need keys too.

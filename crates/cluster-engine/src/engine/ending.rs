@@ -1,8 +1,8 @@
 //! How this node goes away in an orderly way: its daemon ends, its host shuts down, or it leaves the cluster.
 
-use nines_proto::records::keys::HOSTS_DOWN;
 use cluster_conf::NodeId;
 use nines_proto::ctl::KeyOwner;
+use nines_proto::records::keys::HOSTS_DOWN;
 
 use super::{Engine, Now, View};
 use crate::state::Op;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_engine::state::keys::Keys;
-use nines_proto::records::left_with;
-use nines_proto::records::keys;
 use nines_proto::records::copies::Record;
+use nines_proto::records::keys;
+use nines_proto::records::left_with;
 
 use super::{Verdict, must};
 

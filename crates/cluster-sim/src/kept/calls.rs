@@ -1,8 +1,8 @@
 //! How keepers and commands on a host talk to its cluster-join.
 
 use cluster_engine::engine::{Caller, Event};
-use nines_proto::records::keys;
 use nines_proto::ctl::{Answer, Call, KeyEntry, KeyOwner, LockState, Outcome, Request, Status, Value};
+use nines_proto::records::keys;
 
 use super::{Next, What};
 use crate::clock::{MS, SECOND};

@@ -1,10 +1,10 @@
 //! `xen-domctl create` and `put-away`, which the keepers run. Only the steps that matter for the data are simulated, in
 //! the same order as in the real commands.
 
-use copies::start::{State, Volume, choose};
 use nines_proto::ctl::{KeyEntry, Mode, Outcome, Request, Value};
 use nines_proto::records::copies::{Copy, Entry, Record, Single};
 use nines_proto::records::{Enrolment, Wanted, keys};
+use replica::guest_md::{State, Volume, choose};
 
 use super::calls::{lock, write};
 use super::mirror::Gate;

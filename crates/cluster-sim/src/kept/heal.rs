@@ -1,8 +1,8 @@
 //! `xen-domctl heal`: attaches old copies to a running domain again, and the guest copies its data to them.
 
-use nines_proto::records::keys;
 use nines_proto::ctl::{Outcome, Request, Value};
 use nines_proto::records::copies::{Entry, Record};
+use nines_proto::records::keys;
 use nines_proto::records::vacated;
 
 use super::mirror::Gate;

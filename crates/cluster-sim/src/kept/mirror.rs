@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use copies::Superblock;
+use md_format::Superblock;
 
 use super::{DOMAINS, What};
 use crate::clock::SECOND;

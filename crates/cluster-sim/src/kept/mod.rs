@@ -19,13 +19,12 @@ mod xen_keeper;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use copies::Superblock;
+use md_format::Superblock;
 use nines_proto::ctl::{Outcome, Status};
 use xen_plan::{Cause, Situation};
 
 use crate::clock::{MS, SECOND};
 use crate::world::{Happening, World};
-
 use create::{Create, PutAway};
 use guests::Guest;
 use mirror::Gate;

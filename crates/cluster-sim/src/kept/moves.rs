@@ -1,9 +1,9 @@
 //! A short form of `xen-domctl migrate`. Another simulation tests its two state machines. This one moves domains while
 //! the keepers run.
 
-use nines_proto::records::keys;
 use nines_proto::ctl::{ErrorKind, Outcome, Request, Value};
 use nines_proto::records::copies::{Entry, Record};
+use nines_proto::records::keys;
 
 use super::calls::{lock, write};
 use super::guests::Guest;
@@ -99,11 +99,7 @@ impl World {
             (Move::Adoption(generation), Some(Outcome::Ok(Value::Key { entry: Some(entry), .. }))) => {
                 let Ok(entry) = Entry::read(&entry) else { return };
                 let record = Record { generation, ..entry.record };
-                let request = write(
-                    keys::copies(&domain),
-                    serde_json::to_string(&record).ok(),
-                    entry.revision,
-                );
+                let request = write(keys::copies(&domain), serde_json::to_string(&record).ok(), entry.revision);
                 self.ask_cluster(id, Next::Nothing, request);
             }
             // If the record cannot be read now, vg-keeper writes the new generation later.

@@ -2,8 +2,8 @@
 //! hosts fail. At the end, every domain must run with all its copies.
 
 use cluster_engine::state::keys::Keys;
-use nines_proto::records::copies::Record;
 use nines_proto::ctl::Request;
+use nines_proto::records::copies::Record;
 use nines_proto::records::{self, Enrolment, Maintenance, Need, Report, Wanted, keys};
 use xen_plan::Cause;
 
@@ -280,10 +280,7 @@ impl World {
                 self.legs_are_at_rest(&self.hosts[at(host)].kept.raid)?;
                 continue;
             }
-            let (_, record) = value::<Option<Record>>(
-                keys,
-                &keys::copies(domain),
-            );
+            let (_, record) = value::<Option<Record>>(keys, &keys::copies(domain));
             let record = record.ok_or_else(|| format!("{domain} has no record"))?;
             let last = self.check.domains.acknowledged(domain);
             if self.volumes.values().any(|volume| volume.domain == domain && volume.has < last) {

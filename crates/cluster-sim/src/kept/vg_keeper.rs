@@ -1,12 +1,11 @@
 //! vg-keeper's main loop: looks at the gates, reads what the cluster knows, and carries out the steps that vg-keeper
 //! decides.
 
-use copies::gate::Gate;
-use nines_proto::records::keys;
-use nines_proto::records::copies::Entry;
 use nines_proto::ctl::{Outcome, Request, Status, Value};
-use nines_proto::records::copies::Record;
+use nines_proto::records::copies::{Entry, Record};
+use nines_proto::records::keys;
 use nines_proto::records::mirrors::Mirror;
+use replica::gate::Gate;
 use vg_keeper::Gates;
 use vg_keeper::decide::{Seen, Step};
 use vg_keeper::known::Known;
@@ -158,11 +157,7 @@ impl World {
                     steps.rest.pop();
                     continue;
                 };
-                let request = write(
-                    keys::copies(&domain),
-                    serde_json::to_string(&record).ok(),
-                    entry.revision,
-                );
+                let request = write(keys::copies(&domain), serde_json::to_string(&record).ok(), entry.revision);
                 return self.ask_cluster(id, Next::Round(Round::Recorded(Box::new(record), steps)), request);
             }
             steps.rest.pop();

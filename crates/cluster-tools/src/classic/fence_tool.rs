@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::{Parser, Subcommand};
-use cluster_dlm::presence::{self, Stage};
+use dlm_host::presence::{self, Stage};
 use nines_cli::Exit;
 use nines_proto::ctl::{Client, FenceEnd, Fences, Status};
 use nix::sys::signal::{Signal, kill};
@@ -61,7 +61,7 @@ pub fn main() -> ExitCode {
 }
 
 fn leave() -> anyhow::Result<()> {
-    let spaces = cluster_dlm::kernel::lockspaces();
+    let spaces = dlm_host::lockspaces();
     ensure!(spaces.is_empty(), "cannot leave due to active systems: found dlm lockspace {}", spaces.join(", "));
     if let Some(pid) = presence::daemon(Stage::Runs)? {
         kill(pid, Signal::SIGTERM).context("cluster-dlm")?;

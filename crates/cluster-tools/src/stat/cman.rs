@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::net::SocketAddr;
 
 use cluster_conf::Conf;
-use cluster_dlm::name;
+use dlm_host::name;
 use nines_cli::clean;
 use nines_proto::ctl::{Client, Fences, LockState, Member, MemberState, Status, utc};
 use nines_proto::records::dlm::{self, Spaces};

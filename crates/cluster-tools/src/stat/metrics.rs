@@ -2,9 +2,9 @@
 
 use std::fmt::{Display, Write};
 
-use nines_proto::records::copies::Copy;
 use nines_proto::ctl::MemberState;
 use nines_proto::records::Wanted;
+use nines_proto::records::copies::Copy;
 
 use super::availability::REASONS;
 use super::survey::Survey;

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nines_proto::records::copies::Copy;
-use nines_proto::records::copies;
 use nines_cli::age;
 use nines_proto::ctl::{AuditRecord, Client, Fences, MemberState, Note, NoteKind, Status};
+use nines_proto::records::copies;
+use nines_proto::records::copies::Copy;
 use nines_proto::records::{Wanted, keys};
 use xen_plan::{Node, Situation};
 

@@ -1,6 +1,6 @@
 //! Follows the guests while they fill their old copies, and limits how many do that at a time.
 
-use copies::Superblock;
+use md_format::Superblock;
 use nines_proto::records::copies::{Copy, Fill};
 
 use super::{DROPPED, Domain, Situation, is_open, is_whole, superblock};

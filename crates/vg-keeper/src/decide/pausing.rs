@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use copies::Superblock;
+use md_format::Superblock;
 use nines_proto::records::copies::Copy;
 
 use super::{DROPPED, Domain, Seen, Situation, Step, has_dropped_one, is_open, superblock};

@@ -272,11 +272,7 @@ fn an_old_copy_is_let_go_before_a_guest_can_boot_from_it_alone() {
 fn a_volume_without_a_mirror_gets_its_host_noted_and_is_let_go_only_after_its_timeout() {
     let mut world = World::new();
     let record = &mut world.domain.entry.record;
-    record.singles = record
-        .copies
-        .drain(..)
-        .map(|copy| Single { id: copy.id, ..Default::default() })
-        .collect();
+    record.singles = record.copies.drain(..).map(|copy| Single { id: copy.id, ..Default::default() }).collect();
     world.gate("m1").home = Some("n2".into());
     world.record();
     assert_eq!(world.domain.entry.record.singles[1].home, "n2");

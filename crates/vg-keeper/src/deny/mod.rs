@@ -11,11 +11,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use nines_proto::records::copies;
 use nines_cli::log;
 use nines_proto::aoe::client::sockets;
 use nines_proto::aoe::control::FOLDER;
 use nines_proto::ctl::{Client, ClientError};
+use nines_proto::records::copies;
 use nines_proto::records::copies::Entry;
 use nines_proto::records::denials::{self, Denials};
 use nines_proto::records::keys;
@@ -95,8 +95,7 @@ impl Denier {
             let exports = |entry: Entry| -> BTreeSet<_> {
                 entry.record.places().flat_map(|(_, _, exports)| exports).cloned().collect()
             };
-            wanted.exports =
-                copies::with_legs(&entries).0.into_iter().flat_map(exports).collect();
+            wanted.exports = copies::with_legs(&entries).0.into_iter().flat_map(exports).collect();
         }
         let (done, trouble) = self.targets.adjust(&sockets, &wanted);
         let trouble = trouble.join("; ");

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use copies::mapped;
 use lvm2_format::identity::Life;
 use lvm2_format::{Id, Identity, Mapping, Vg};
 use nines_proto::records::WrongDisk;
 use nines_sys::dm::Target;
+use replica::mapped;
 
 use read::Readings;
 
@@ -50,7 +50,7 @@ pub struct Place<'a> {
 fn names(disk: &Path) -> Option<(&str, &str, String)> {
     let name = disk.file_name()?.to_str()?;
     let address = name.strip_prefix(AOE)?;
-    Some((name, address, aoe_tools::paths::etherd().join(address).display().to_string()))
+    Some((name, address, aoe_driver::paths::etherd().join(address).display().to_string()))
 }
 
 impl Labels {

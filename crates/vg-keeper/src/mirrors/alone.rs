@@ -5,10 +5,10 @@
 use std::thread::{self, JoinHandle};
 
 use anyhow::Context as _;
-use copies::mirror::LEGS;
 use nines_cli::{log, now};
 use nines_proto::records::mirrors::Stored;
 use nines_sys::dm::{By, Control, Event, Target};
+use replica::host_raid::LEGS;
 
 use crate::Gates;
 use crate::cluster::Cluster;

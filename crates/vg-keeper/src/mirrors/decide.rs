@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use copies::mirror::Health;
-use nines_proto::records::copies::REPLACED;
-use nines_proto::records::copies::Fill;
+use nines_proto::records::copies::{Fill, REPLACED};
 use nines_proto::records::mirrors::{Leg, Mirror};
+use replica::host_raid::Health;
 
 use crate::Gates;
 use crate::decide::Seen;

@@ -1,4 +1,4 @@
-//! Keeps the volumes that this host mirrors (see `copies::mirror`): looks at their tables, and carries out what
+//! Keeps the volumes that this host mirrors (see `replica::host_raid`): looks at their tables, and carries out what
 //! [`decide`] says.
 
 mod alone;
@@ -10,15 +10,15 @@ use std::io;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use copies::mirror::{Health, LEGS, Top};
-use decide::{Situation, Step, Table, decide};
 use nines_cli::{log, now};
 use nines_sys::dm::{By, Control};
-pub use refresh::Refreshes;
+use replica::host_raid::{Health, LEGS, Top};
 
 use crate::cluster::Cluster;
 use crate::known::{Known, View};
 use crate::{Gates, Keeper};
+use decide::{Situation, Step, Table, decide};
+pub use refresh::Refreshes;
 
 /// How long a leg must look whole before it counts.
 const STEADY: Duration = Duration::from_millis(900);

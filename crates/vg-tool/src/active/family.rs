@@ -1,8 +1,8 @@
 //! Activates, deactivates and refreshes volumes, each together with what its family needs.
 
-use copies::gate::BEHIND;
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
+use replica::gate::BEHIND;
 
 use super::intent::Intent;
 use super::mirror::not_shared;

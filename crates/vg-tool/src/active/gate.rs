@@ -8,9 +8,9 @@
 
 use std::io;
 
-use copies::gate::{BEHIND, is_let_go};
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Target;
+use replica::gate::{BEHIND, is_let_go};
 
 use super::settle::Work;
 use super::snapshot::{COW, REAL};

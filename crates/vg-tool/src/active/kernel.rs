@@ -10,9 +10,9 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::time::Duration;
 
-use copies::mapped;
 use nines_sys::dm::{By, Control, Cookie, Event, Info, Listed, Target};
 use nix::sys::signal::{SigSet, SigmaskHow};
+use replica::mapped;
 
 use super::Mapper;
 

@@ -1,10 +1,11 @@
 //! Chooses the legs for the next table of a mirrored volume, and writes what has to be durable before that table is
 //! loaded: first the record, then the metadata on the disks.
 
-use copies::mirror::{Found, Meta, Plan, needs_metas, plan};
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
+use md_format::Meta;
 use nines_cli::now;
+use replica::host_raid::{Found, Plan, needs_metas, plan};
 
 use super::wipe::{read_start_on_disk, write_start_on_disk};
 use super::{Activation, clear_on_disk};

@@ -5,12 +5,12 @@
 //! VG-web   linear ──> VG-web-real   raid or mirror ──> VG-web_rimage_0   gate ──> VG-web_rimage_0-path   extents
 //! ```
 
-use copies::gate::BEHIND;
-use copies::mirror::{Health, LEGS, Top};
 use lvm2_edit::disks;
 use lvm2_format::mirrored::{Kind, Leg, Mirrored};
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Info;
+use replica::gate::BEHIND;
+use replica::host_raid::{Health, LEGS, Top};
 
 use super::kernel::Undisturbed;
 use super::settle::Work;
@@ -100,7 +100,7 @@ impl Activation<'_> {
         let running = top(self.mapper, vg, lv)?.filter(|top| !top.is_parked);
         if running.is_none() && vg.is_clustered() {
             Cluster::join()?.lock_lv(vg, lv, LvMode::Exclusive)?;
-            if !copies::Keeper::is_running() {
+            if !replica::KeeperLock::is_running() {
                 crate::say::error(format_args!("WARNING: {}/{}: {UNKEPT}", vg.name, lv.name));
             }
         }
@@ -169,7 +169,7 @@ impl Activation<'_> {
     fn wait_for_late_writes<'l>(&self, vg: &Vg, parts: impl Iterator<Item = &'l Lv>) -> Result<()> {
         let devices = self.world.devices_of(vg);
         let found = parts.filter(|_| vg.is_clustered()).flat_map(|part| disks(vg, part)).filter_map(|pv| devices[pv]);
-        copies::late_writes::wait_for(found.map(|at| self.world.pvs[at].device.path.clone())).map_err(Stop::failed)
+        replica::late_writes::wait_for(found.map(|at| self.world.pvs[at].device.path.clone())).map_err(Stop::failed)
     }
 
     /// Whether the running table has the volume's length and just the legs that can be used.
@@ -202,7 +202,7 @@ impl Activation<'_> {
             return Ok(if self.is_missing(vg, part) { State::Missing } else { State::InReach });
         };
         let is_dead = top.is_some_and(|top| top.parts.get(&numbers(&info)) == Some(&Health::Dead));
-        let is_let_go = copies::gate::is_let_go(&self.mapper.table(&uuid).at(&part.name)?);
+        let is_let_go = replica::gate::is_let_go(&self.mapper.table(&uuid).at(&part.name)?);
         Ok(if is_dead || is_let_go { State::Failed } else { State::Running })
     }
 

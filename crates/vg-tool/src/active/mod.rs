@@ -30,6 +30,17 @@ mod thin;
 mod thin_check;
 mod wipe;
 
+use std::collections::HashMap;
+use std::io;
+
+use lvm2_format::name::dm_name;
+use lvm2_format::{Lv, Vg};
+use nines_sys::dm::{Info, Listed, Target, Usage};
+use replica::mapped;
+
+use crate::conf::Conf;
+use crate::groups::{Group, World};
+use crate::lock::Cluster;
 pub use first::FirstActivation;
 pub use intent::Intent;
 pub use kernel::{Kernel, Udev};
@@ -40,18 +51,6 @@ pub use stack::mappable;
 pub use table::targets;
 pub use thin::TPOOL;
 pub use wipe::{Search, clear_on_disk, clear_start, read_start_on_disk, wipe_signatures};
-
-use std::collections::HashMap;
-use std::io;
-
-use copies::mapped;
-use lvm2_format::name::dm_name;
-use lvm2_format::{Lv, Vg};
-use nines_sys::dm::{Info, Listed, Target, Usage};
-
-use crate::conf::Conf;
-use crate::groups::{Group, World};
-use crate::lock::Cluster;
 
 /// The device-mapper calls that activation needs, each with the errors of its ioctl. Tests have their own, which
 /// records the calls. `is_public` tells udev whether the device has a name in its group's folder.
@@ -118,7 +117,7 @@ pub fn device(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<Option<Info>>
 /// # Errors
 /// The kernel does not answer.
 pub fn working_uuid(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<Option<String>> {
-    for uuid in [dm_uuid(vg, lv) + if lv.is_pool() { TPOOL } else { copies::gate::BEHIND }, own_uuid(vg, lv)] {
+    for uuid in [dm_uuid(vg, lv) + if lv.is_pool() { TPOOL } else { replica::gate::BEHIND }, own_uuid(vg, lv)] {
         if mapper.status(&uuid)?.is_some_and(|info| info.live_table) {
             return Ok(Some(uuid));
         }

@@ -1,9 +1,9 @@
 //! Parks a mirrored volume while its domain moves. The volume is not active then, and has no lock. But it has a device
 //! that a domain can have open, and in which requests wait until the volume is activated again.
 
-use copies::mirror::{LEGS, Top};
 use lvm2_format::Lv;
 use lvm2_format::mirrored::Mirrored;
+use replica::host_raid::{LEGS, Top};
 
 use super::family::check_alone;
 use super::mirror::top;

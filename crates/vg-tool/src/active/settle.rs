@@ -4,11 +4,11 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use copies::mapped::Disks;
 use lvm2_format::name::split_dm_name;
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::{Info, Target};
 use nix::errno::Errno;
+use replica::mapped::Disks;
 
 use super::intent::{Fact, Intent};
 use super::stack::{Layer, Table};
@@ -55,7 +55,7 @@ impl Work<'_> {
                     continue;
                 }
                 Table::Extents | Table::Mirror | Table::Part => own.extents,
-                Table::Gate(length) => vec![copies::gate::table(*length, last)],
+                Table::Gate(length) => vec![replica::gate::table(*length, last)],
                 Table::Line(target) => {
                     let word = |word| numbers.get(word).map_or(word, String::as_str);
                     let params = target.params.split(' ').map(word).collect::<Vec<_>>().join(" ");

@@ -8,10 +8,10 @@
 
 use std::io;
 
-use copies::gate::BEHIND;
 use lvm2_format::family::Snapshot;
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Usage;
+use replica::gate::BEHIND;
 
 use super::stack::{Layer, Stack, Table};
 use super::wipe::invalidate_on_disk;

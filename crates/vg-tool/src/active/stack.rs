@@ -3,13 +3,13 @@
 //!
 //! A new kind of volume needs its arm in [`Stack::table`], and its name in [`KINDS`].
 
-use copies::gate::BEHIND;
 use lvm2_format::family::MAX_DEPTH;
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::name::dm_name;
 use lvm2_format::roles::{Role, Roles};
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Target;
+use replica::gate::BEHIND;
 
 use super::snapshot::{COW, REAL};
 use super::thin::TPOOL;

@@ -5,11 +5,11 @@
 //! VG-pool   linear ──> VG-pool-tpool   only says that the pool was activated by its name
 //! ```
 
-use copies::gate::BEHIND;
 use lvm2_format::family::Message;
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Usage;
 use nix::errno::Errno;
+use replica::gate::BEHIND;
 
 use super::settle::Work;
 use super::stack::{Layer, Stack, Table};

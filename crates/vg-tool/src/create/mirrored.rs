@@ -1,10 +1,10 @@
 //! `lvcreate -m`: a volume that its host mirrors.
 
-use copies::gate::BEHIND;
 use lvm2_edit::{Length, Mirroring, NewVolume, Places, Refusal, Run, create_mirror, longest_mirror};
 use lvm2_format::Vg;
 use lvm2_format::mirrored::Kind;
 use lvm2_format::name::{MAX_NAME, dm_name};
+use replica::gate::BEHIND;
 
 use super::request::{Request, Size};
 use crate::cmd::wrong_usage;

@@ -22,7 +22,7 @@ const START: u64 = 8192;
 pub fn places_at_end(size: u64) -> impl Iterator<Item = (u64, &'static [u8])> {
     let old = (size / 0x1_0000).checked_sub(1).map(|block| block * 0x1_0000);
     let old = old.into_iter().flat_map(|place| [(place, MAGIC), (place, MAGIC_BIG_ENDIAN)]);
-    old.chain(copies::superblock::at_end(size).map(|place| (place, MAGIC)))
+    old.chain(md_format::superblock::at_end(size).map(|place| (place, MAGIC)))
 }
 
 /// Whether a disk that begins with `start` is a member of an array, version 1.1 or 1.2.

@@ -2,8 +2,8 @@
 
 use std::fs::File;
 
-use copies::Superblock;
 use lvm2_format::{Lv, Vg};
+use md_format::Superblock;
 use nines_cli::now;
 use nines_sys::blk;
 
@@ -33,7 +33,7 @@ pub fn activate(
     // A snapshot brings its origin along.
     let origin = vg.snapshot(lv).map_or(lv, |snapshot| snapshot.origin);
     let was_active = session.is_active(vg, origin)?.is_some();
-    if origin.id == lv.id && !lv.is_pool() && std::env::var_os(copies::FOR_DOMAIN).is_some() {
+    if origin.id == lv.id && !lv.is_pool() && std::env::var_os(replica::FOR_DOMAIN).is_some() {
         on(opened)?;
         return if was_active { unguard(session, vg, lv) } else { Ok(()) };
     }
@@ -144,7 +144,7 @@ impl Alone {
             if let Some(lv) = volume_of(&vg, other).filter(|lv| half.copy.current && vg.snapshots_of(lv).is_empty())
                 && let Some(extents) = Extents::of(&opened.world, &vg, lv)
             {
-                let spare = Superblock::spare(&extents, copies::Medium::size(&extents));
+                let spare = Superblock::spare(&extents, md_format::Medium::size(&extents));
                 if let Err(cause) = spare.and_then(|spare| spare.map_or(Ok(()), |spare| extents.write(&spare))) {
                     session.say.warning(format_args!(
                         "{} is recorded as old, but could not be made a spare: {cause}",

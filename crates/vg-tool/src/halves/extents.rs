@@ -5,9 +5,9 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 
-use copies::Medium;
-use copies::superblock::Patch;
 use lvm2_format::{Lv, Vg};
+use md_format::Medium;
+use md_format::superblock::Patch;
 
 use crate::dev::Disk;
 use crate::groups::World;

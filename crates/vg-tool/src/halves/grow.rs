@@ -2,8 +2,8 @@
 //! end, or the guest's next boot finds two plain file systems. So they are written there before the volume gets its new
 //! extents. A guest that uses the volume would go on writing its superblock to the former place.
 
-use copies::{Medium, Superblock};
 use lvm2_format::{Lv, Vg};
+use md_format::{Medium, Superblock};
 
 use super::extents::Extents;
 use super::{Half, volume_of};

@@ -3,13 +3,13 @@
 use std::cmp::Ordering;
 use std::collections::HashMap;
 
-use copies::Superblock;
 use lvm2_edit::changed_volumes;
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
-use nines_proto::records::keys;
+use md_format::Superblock;
 use nines_cli::now;
 use nines_proto::records::copies::Copy;
+use nines_proto::records::keys;
 
 use super::extents::Extents;
 use super::{Half, failed, grow, volume_of};

@@ -14,11 +14,11 @@ mod grow;
 mod layout;
 
 use lvm2_format::{Lv, Vg};
-use nines_proto::records::domain_lock;
-use nines_proto::records::copies;
 use nines_cli::clean;
 use nines_proto::ctl::{ClientError, ErrorKind};
+use nines_proto::records::copies;
 use nines_proto::records::copies::{Copy, Entry, Record};
+use nines_proto::records::domain_lock;
 
 use crate::lock::Cluster;
 use crate::stop::{Result, Stop};

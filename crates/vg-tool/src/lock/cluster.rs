@@ -13,10 +13,10 @@ use std::collections::HashMap;
 use std::os::fd::AsFd;
 
 use lvm2_format::{Lv, Vg};
-use nines_proto::records::keys;
-use nines_proto::records::copies::Entry;
 use nines_proto::ctl::{Client, ErrorKind, Failure, LockHolder, MemberState, Mode, Status};
 use nines_proto::records::Saved;
+use nines_proto::records::copies::Entry;
+use nines_proto::records::keys;
 use nines_proto::records::keys::SAVED;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
@@ -195,16 +195,9 @@ impl Cluster {
     /// # Errors
     /// The cluster has no majority.
     pub fn other_copies(&mut self, vg: &Vg, lv: &Lv) -> Result<Vec<String>> {
-        let (_, entries) = self
-            .client
-            .keys(keys::COPIES, false)
-            .map_err(|error| Stop::failed(error.with_causes()))?;
+        let (_, entries) = self.client.keys(keys::COPIES, false).map_err(|error| Stop::failed(error.with_causes()))?;
         let (id, mut others) = (format!("{}{}", vg.id.compact(), lv.id.compact()), Vec::new());
-        for record in entries
-            .iter()
-            .filter_map(|entry| Entry::read(entry).ok())
-            .map(|entry| entry.record)
-        {
+        for record in entries.iter().filter_map(|entry| Entry::read(entry).ok()).map(|entry| entry.record) {
             let Some(own) = record.copies.iter().find(|copy| copy.id == id) else { continue };
             let same = record.copies.iter().filter(|copy| copy.array == own.array && copy.id != id);
             others.extend(same.map(|copy| copy.id.clone()));

@@ -1,10 +1,10 @@
 //! A group that is not clustered has no record of its legs. There the kernel copies the first leg of a mirrored volume
 //! over the others if the volume looks new. So a leg with data becomes the first one, and the volume is made to look new.
 
-use copies::mirror::Meta;
 use lvm2_edit::disks;
 use lvm2_format::mirrored::{Leg, Mirrored};
 use lvm2_format::{Lv, Vg};
+use md_format::Meta;
 
 use crate::active::{clear_on_disk, read_start_on_disk};
 use crate::groups::World;

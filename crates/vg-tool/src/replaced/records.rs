@@ -6,10 +6,10 @@ use lvm2_edit::disks;
 use lvm2_format::family::MAX_DEPTH;
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
-use nines_proto::records::keys;
 use nines_cli::now;
 use nines_proto::ctl::Client;
 use nines_proto::records::copies::{Copy, Entry};
+use nines_proto::records::keys;
 use nines_proto::records::mirrors::Stored;
 
 use crate::session::Session;

@@ -115,7 +115,7 @@ pub fn lv(row: &Row<'_>) -> String {
     };
     let is_merging =
         role == Role::Merging || (role == Role::Origin && vg.snapshots_of(lv).iter().any(|it| it.is_merging));
-    let is_whole = role == Role::Image && row.leg_health() == Some(copies::mirror::Health::Whole);
+    let is_whole = role == Role::Image && row.leg_health() == Some(replica::host_raid::Health::Whole);
     let letter = if is_whole { 'i' } else { kind_letter(role, kind, lv) };
     [
         if is_merging { letter.to_ascii_uppercase() } else { letter },

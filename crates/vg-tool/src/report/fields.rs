@@ -1,7 +1,7 @@
 //! All columns, with LVM2's names, headings, widths and meanings. LVM2 lacks those about a guest's copies.
 
-use nines_proto::records::copies::Copy;
 use lvm2_format::{Mapping, Segment};
+use nines_proto::records::copies::Copy;
 
 use super::{Cell, Row, attr, usage};
 

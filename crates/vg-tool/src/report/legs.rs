@@ -1,8 +1,8 @@
 //! How far the legs of a mirrored volume are equal.
 
-use copies::mirror::{Health, Top};
 use lvm2_format::Lv;
 use nines_sys::dm::Fill;
+use replica::host_raid::{Health, Top};
 
 use super::usage::percent;
 use super::{Cell, Row};

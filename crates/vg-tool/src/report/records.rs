@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use lvm2_format::{Lv, Vg};
-use nines_proto::records::keys;
 use nines_proto::ctl::{Client, Request, Value};
 use nines_proto::records::copies::{Copy, Entry};
+use nines_proto::records::keys;
 use nines_proto::records::mirrors::Stored;
 
 /// How long a report waits for this host's cluster-join.
@@ -33,8 +33,7 @@ fn read() -> Option<HashMap<String, (String, Copy)>> {
         Ok(Value::Keys { entries, .. }) => Some(entries),
         _ => None,
     };
-    let (mut entries, mirrors) =
-        (keys(keys::COPIES)?, keys(keys::MIRRORS)?);
+    let (mut entries, mirrors) = (keys(keys::COPIES)?, keys(keys::MIRRORS)?);
     // A volume may still be in the record of a domain that had it earlier. The newest record counts.
     entries.sort_by_key(|entry| entry.revision);
     let mut all = HashMap::new();

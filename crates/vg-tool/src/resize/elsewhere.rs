@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use lvm2_format::{Lv, Vg};
-use nines_proto::records::keys;
 use nines_proto::ctl::{Client, ClientError, KeyOwner};
+use nines_proto::records::keys;
 
 use crate::lock::lv_resource;
 use crate::stop::{Result, Stop};
@@ -28,10 +28,7 @@ impl Asked {
     /// The cluster has no majority.
     pub fn ask(vg: &Vg, lv: &Lv, hosts: &[String]) -> Result<Self> {
         let volume = format!("{}/{}", vg.name, vg.root(lv).name);
-        let keys: Vec<_> = hosts
-            .iter()
-            .map(|host| (host.clone(), keys::grown(host) + &lv_resource(vg, lv)))
-            .collect();
+        let keys: Vec<_> = hosts.iter().map(|host| (host.clone(), keys::grown(host) + &lv_resource(vg, lv))).collect();
         for (_, key) in &keys {
             let put = Client::connect(None).and_then(|mut client| client.put(key, &volume, None, KeyOwner::Cluster));
             put.map_err(|error| Stop::failed(format_args!("{volume}: {}", error.with_causes())))?;

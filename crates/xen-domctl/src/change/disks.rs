@@ -7,18 +7,18 @@ use anyhow::{Context as _, anyhow};
 use nines_cli::{Exit, No};
 use nines_proto::records::copies::{Entry, Single};
 use nines_proto::records::{Access, Use};
+use xen_host::disk::Disk;
+use xen_host::domain::Domain;
+use xen_host::identity::Identity;
+use xen_host::notes::{Mark, RunDir};
+use xen_host::xl::{BlockDevice, utf8};
 
 use crate::create::use_own_names;
-use crate::disk::Disk;
-use crate::domain::Domain;
-use crate::identity::Identity;
 use crate::late_writes::wait_for_late_writes;
 use crate::running::Running;
-use crate::state::{Mark, RunDir};
 use crate::stop::CLOSE;
 use crate::unfinished::{self, Work, conclude};
 use crate::volume::{Active, Surveyed, uses};
-use crate::xl::{BlockDevice, utf8};
 use crate::{Context, mirror};
 
 /// `words` are the parts of a disk's specification, as xl and xm take them.

@@ -4,19 +4,19 @@
 use std::fs;
 
 use anyhow::Context as _;
-use nines_proto::records::copies::Record;
 use nines_cli::{Exit, No, log};
 use nines_proto::ctl::KeyOwner;
-use nines_proto::records::copies::Entry;
+use nines_proto::records::copies::{Entry, Record};
 use nines_proto::records::{Enrolment, Keyed, Wanted, keys};
+use xen_host::domain::check_name;
+use xen_host::identity::Identity;
+use xen_host::monitor;
+use xen_host::notes::{Mark, RunDir};
 
-use crate::domain::check_name;
-use crate::identity::Identity;
 use crate::lock::{Cluster, situation};
 use crate::running::Running;
-use crate::state::{Mark, RunDir};
 use crate::unfinished::{self, Work};
-use crate::{Context, monitor, pause};
+use crate::{Context, pause};
 
 pub fn rename(context: &Context, typed: &str, to: &str) -> anyhow::Result<Exit> {
     check_name(to).map_err(anyhow::Error::msg)?;
@@ -114,8 +114,7 @@ fn rename_here(context: &Context, run: &RunDir, identity: &Identity, to: &str) -
 fn move_copies(cluster: &mut Cluster, name: &str, to: &str) -> anyhow::Result<()> {
     let mut new = Entry::new(to);
     while let Some(former) = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)? {
-        let record =
-            Record { generation: cluster.require_ours(to)?.generation, ..former.record };
+        let record = Record { generation: cluster.require_ours(to)?.generation, ..former.record };
         if let Err(error) = new.put(&mut cluster.client, record)
             && error.refusal().is_none_or(|refusal| refusal.kind != nines_proto::ctl::ErrorKind::Changed)
         {

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use nines_cli::{Exit, log};
+use xen_host::domain::Domain;
 
 use crate::Context;
-use crate::domain::Domain;
 use crate::kept::check_growth;
 use crate::typed::is_host;
 

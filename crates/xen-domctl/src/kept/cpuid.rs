@@ -6,9 +6,10 @@ use std::io::Write;
 use nines_cli::{Exit, clean, log};
 use nines_proto::records::Enrolment;
 use serde_json::json;
+use xen_host::file;
 
+use crate::Context;
 use crate::lock::situation;
-use crate::{Context, file};
 
 pub fn cpuid(context: &Context, json: bool) -> anyhow::Result<Exit> {
     let situation = situation(&mut context.cluster()?.client)?;

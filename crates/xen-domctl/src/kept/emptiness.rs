@@ -2,16 +2,15 @@
 
 use std::io::Write;
 
-use nines_proto::records::copies;
 use nines_cli::{Exit, clean};
-use nines_proto::records::copies::{Copy, Entry, Record};
+use nines_proto::records::copies::{self, Copy, Entry, Record};
 use nines_proto::records::{Enrolment, Maintenance};
 use serde::Serialize;
+use xen_host::notes::RunDir;
 use xen_plan::{Board, Situation};
 
 use crate::lock::{Cluster, situation};
 use crate::migrate::{Migration, migrations};
-use crate::state::RunDir;
 
 /// The answer. Its fields are those of `--json`.
 #[derive(Debug, Serialize)]

@@ -10,21 +10,22 @@ use anyhow::anyhow;
 use nines_cli::{Exit, No, clean, log};
 use nines_proto::records::copies::Entry;
 use nines_proto::records::{BEING_ENROLLED, Enrolment, Keyed, MAX_ENROLMENT, Need, Wanted, keys};
+use xen_host::disk::Backing;
+use xen_host::domain::Domain;
+use xen_host::file::Value;
+use xen_host::identity::Identity;
+use xen_host::needs;
+use xen_host::notes::{self, RunDir};
 use xen_plan::Situation;
 
 use super::rivals;
 use super::room::check_place;
 use super::rules::{Rules, typed};
-use crate::disk::Backing;
-use crate::domain::Domain;
-use crate::file::Value;
-use crate::identity::Identity;
 use crate::lock::{self, Cluster};
 use crate::registry::AOE;
-use crate::state::{self, RunDir};
 use crate::typed::look_up;
 use crate::volume::{Removed, Surveyed};
-use crate::{Context, mirror, needs};
+use crate::{Context, mirror};
 
 /// How long the other hosts may take to check whether they have what the domain needs, such as files and bridges.
 const CHECK: Duration = Duration::from_secs(10);
@@ -36,13 +37,13 @@ const DEVICES: [&str; 6] = ["pci", "usbdev", "dtdev", "iomem", "ioports", "irqs"
 pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<Exit> {
     let (path, bytes) = match look_up(file) {
         Ok(path) => {
-            let bytes = state::read_bounded(&path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
+            let bytes = notes::read_bounded(&path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
             (path, bytes)
         }
         // The file is often on one host only, and a rule can be changed on all.
         Err(error) => super::file(context, file)?.ok_or(error)?,
     };
-    let domain = state::parse(&bytes, &path, Path::exists)?;
+    let domain = notes::parse(&bytes, &path, Path::exists)?;
     for warning in &domain.warnings {
         log(format_args!("{}:{warning}", path.display()));
     }

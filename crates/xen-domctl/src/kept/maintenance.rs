@@ -1,8 +1,8 @@
 //! `xen-domctl maintenance`: has the keepers empty a host, and bring back afterwards what they moved.
 
 use clap::ValueEnum;
-use nines_proto::records::copies;
 use nines_cli::{Exit, No, clean, log};
+use nines_proto::records::copies;
 use nines_proto::records::copies::{Copy, Entry};
 use nines_proto::records::{Keyed, Maintenance, keys};
 use xen_plan::Situation;

@@ -5,13 +5,14 @@ use std::path::Path;
 
 use nines_cli::No;
 use nines_proto::records::Registration;
+use xen_host::domain::Domain;
+use xen_host::notes;
 use xen_plan::Situation;
 
-use crate::domain::Domain;
+use crate::Context;
 use crate::lock::Cluster;
 use crate::registry::{conflict, entry_of};
 use crate::volume::{Surveyed, uses};
-use crate::{Context, state};
 
 pub fn refuse(
     context: &Context,
@@ -36,7 +37,7 @@ pub fn refuse(
     }
     // A file that cannot be read here starts no domain either.
     let others = situation.domains.iter().filter(|(other, _)| *other != name);
-    let read = |file: &str| state::parse(file.as_bytes(), Path::new(""), |_| true).ok();
+    let read = |file: &str| notes::parse(file.as_bytes(), Path::new(""), |_| true).ok();
     let others: Vec<_> = others.filter_map(|(_, enrolled)| read(&enrolled.value.file)).collect();
     for (other, volumes) in others.iter().zip(context.vg_tool.uses_of_each(&others)?) {
         let mut record = entry_of(other, volumes);
@@ -68,7 +69,7 @@ mod tests {
 
     fn record(line: &str) -> Registration {
         let text = format!("name='g'\nkernel='/k'\n{line}");
-        entry_of(&state::parse(text.as_bytes(), Path::new("g"), |_| true).unwrap(), Vec::new())
+        entry_of(&notes::parse(text.as_bytes(), Path::new("g"), |_| true).unwrap(), Vec::new())
     }
 
     #[test]

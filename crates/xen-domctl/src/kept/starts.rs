@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 
 use nines_cli::{No, decode, log};
 use nines_proto::records::{Wanted, keys};
+use xen_host::{domain, memory, notes};
 
 use super::room::warn_if_crowded;
+use crate::Context;
 use crate::lock::Cluster;
 use crate::typed::look_up;
-use crate::{Context, domain, memory, state};
 
 /// The file of an enrolled domain that a person calls by its name. None: no such domain is enrolled, or `typed` is the
 /// path of a file.
@@ -27,7 +28,7 @@ pub fn file(context: &Context, typed: &Path) -> anyhow::Result<Option<(PathBuf, 
 
 /// Warns if a file is not the one that its domain was enrolled with.
 fn compare(name: &str, path: &Path, enrolled: &[u8]) {
-    if state::read_bounded(path).is_ok_and(|text| decode(&text) != decode(enrolled)) {
+    if notes::read_bounded(path).is_ok_and(|text| decode(&text) != decode(enrolled)) {
         let path = path.display();
         log(format_args!(
             "{name}: {path} differs from the enrolled file; `xen-domctl enroll {path}' takes the new one"

@@ -2,10 +2,11 @@
 
 use nines_cli::{No, log};
 use nines_proto::records::Wanted;
+use xen_host::identity::Identity;
+use xen_host::monitor;
 
-use crate::identity::Identity;
 use crate::lock::Cluster;
-use crate::{Context, monitor, seen};
+use crate::{Context, seen};
 
 /// Ends a domain with `end`, for a person. If it is enrolled and there is a `command`, it is first marked as stopped, so that no keeper starts
 /// it again.

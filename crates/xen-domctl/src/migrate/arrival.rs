@@ -4,18 +4,18 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::bail;
-use copies::Keeper;
 use nines_cli::log;
+use replica::KeeperLock;
+use xen_host::needs;
+use xen_host::notes::{self, RunDir};
 
 use super::driver::Moving;
 use super::message::Start;
 use super::target::Found;
 use crate::blkfront::queues::{self, Queues};
-use crate::disk::cache;
 use crate::lock::Cluster;
-use crate::needs;
-use crate::state::{self, RunDir};
 use crate::volume::Active;
+use crate::write_cache;
 
 /// The source has asked this before it offered the lock, unless it has an older version. The offer keeps this host from
 /// being called empty, so a maintenance that begins after this question waits for the domain.
@@ -29,20 +29,20 @@ pub fn prepare(domain: &Moving, start: &Start) -> anyhow::Result<()> {
     domain.share(Duration::ZERO)?;
     domain.set_mirrored(Active::Parked)?;
     domain.vg_tool.check_active(&domain.volumes)?;
-    let singles = if Keeper::is_running() { &start.singles[..] } else { &[] };
+    let singles = if KeeperLock::is_running() { &start.singles[..] } else { &[] };
     domain.vg_tool.gate(&[&start.gated[..], singles].concat())
 }
 
 fn check_and_note(run: &RunDir, name: &str, start: &Start) -> anyhow::Result<()> {
     let config = run.config(name);
-    let domain = state::parse_note(start.config.as_bytes(), &config)?;
+    let domain = notes::parse_note(start.config.as_bytes(), &config)?;
     if domain.name != name {
         bail!("its configuration is that of {}", domain.name);
     }
     if let Some(missing) = start.paths.iter().find(|path| !Path::new(path).exists()) {
         bail!("its disk {missing} is not on this host");
     }
-    cache::check(&start.caches).map_err(anyhow::Error::msg)?;
+    write_cache::check(&start.caches).map_err(anyhow::Error::msg)?;
     // A source of an older version has not asked whether these files are here.
     for path in needs::files(&domain).iter().filter(|path| !Path::new(path).exists()) {
         log(format_args!("{name}: {path} is not on this host, and its next boot will need it"));

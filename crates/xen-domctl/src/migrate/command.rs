@@ -9,6 +9,11 @@ use nines_proto::ctl::{Member, MemberState};
 use nines_proto::records::copies::{Entry, Record};
 use nines_proto::records::{Access, Use};
 use nines_proto::session::{MAX_HELLO, Session};
+use xen_host::disk::Backing;
+use xen_host::identity::Identity;
+use xen_host::needs::{self, Need};
+use xen_host::notes::RunDir;
+use xen_host::processor;
 
 use super::drain::check_gates;
 use super::link;
@@ -17,13 +22,9 @@ use super::source::{End, Source};
 use super::source_driver::{Moved, SourceDriver};
 use super::underway::Underway;
 use crate::blkfront::{TRIES, Watch, tell_retry};
-use crate::disk::{Backing, cache};
-use crate::identity::Identity;
 use crate::mirror::{detach_let_go, gates};
-use crate::needs::{self, Need};
-use crate::state::RunDir;
 use crate::volume::uses;
-use crate::{Context, conf, processor, seen};
+use crate::{Context, conf, seen, write_cache};
 
 /// The command's options.
 #[derive(Debug, Clone)]
@@ -205,7 +206,7 @@ fn describe(
         config: domain.to_xl(),
         volumes: volumes.iter().map(name).collect(),
         shared: volumes.iter().filter(|used| used.access != Access::Write).map(name).collect(),
-        caches: cache::of(&domain, &surveyed),
+        caches: write_cache::of(&domain, &surveyed),
         paths,
         gated: volumes.iter().filter(|used| record.copy(&used.id).is_some()).map(name).collect(),
         singles: volumes.iter().filter(|used| record.is_single(&used.id)).map(name).collect(),

@@ -12,9 +12,9 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use copies::gate::Gate;
 use nines_proto::records::Use;
 use nix::sys::stat::{major, minor};
+use replica::gate::Gate;
 
 use super::waits::named;
 use crate::mirror::gates;

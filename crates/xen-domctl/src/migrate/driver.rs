@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 use nines_cli::log;
 use nines_proto::records::Use;
 use nines_proto::session;
+use xen_host::identity::Identity;
+use xen_host::notes::RunDir;
+use xen_host::xl::Xl;
 
 use super::link;
 use super::waits::named;
-use crate::identity::Identity;
 use crate::lock::{Cluster, Ownership};
-use crate::state::RunDir;
 use crate::volume::{Active, VgTool};
-use crate::xl::Xl;
 
 /// How many events may wait for the main thread. Most are pieces of memory.
 const QUEUE: usize = 8;

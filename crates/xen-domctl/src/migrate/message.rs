@@ -6,10 +6,10 @@ use nines_proto::records::{Access, Use};
 use nines_proto::session::CHUNK;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use xen_host::needs::Need;
 
 use crate::blkfront::queues::Queues;
-use crate::disk::cache::Caches;
-use crate::needs::Need;
+use crate::write_cache::Caches;
 
 /// The session layer checks that both ends use the same text.
 pub const PURPOSE: &str = "fivenines migration";

@@ -1,29 +1,28 @@
 //! `xen-domctl receive`: the daemon that receives domains from other hosts. Each migration has a thread.
 
-use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use anyhow::{Context as _, anyhow};
-use copies::Keeper;
 use nines_cli::{Exit, No, Ready, log};
 use nines_proto::session::{Keyring, Session};
 use nines_sys::poll::poll_until;
 use nix::poll::{PollFd, PollFlags};
+use replica::KeeperLock;
+use xen_host::identity::Identity;
+use xen_host::notes::{Guard, RunDir};
+use xen_host::{domain, needs, processor};
 
-use super::late;
-use super::link;
 use super::message::{Hello, Lock, Outcome, PURPOSE, ToSource, VERSION, Welcome};
 use super::sweep::{sweep, sweep_later};
 use super::target_driver::Admitted;
-use crate::identity::Identity;
+use super::{late, link};
 use crate::lock::Cluster;
-use crate::state::{Guard, RunDir};
-use crate::{Context, conf, domain, needs, processor, xendomains};
+use crate::{Context, conf, xendomains};
 
 /// At most this many migrations run at a time. Each builds a domain, and all share one network.
 const MAX_MIGRATIONS: usize = 4;
@@ -149,7 +148,7 @@ fn welcome(
     // This greeting is sent before the source's greeting has been read, so it cannot refuse anything. It only says
     // which host this is. A refusal is the first message after it.
     let node = context.cluster()?.client.status()?.node;
-    let welcome = Welcome { version: VERSION, node: node.clone(), keeps_copies: Keeper::is_running() };
+    let welcome = Welcome { version: VERSION, node: node.clone(), keeps_copies: KeeperLock::is_running() };
     let session = Session::accept_any(stream, keys.keys(), PURPOSE, &link::encode_hello(&welcome))
         .with_context(|| peer.to_string())?;
     let hello: Hello = link::decode_hello(&session.hello).with_context(|| format!("{peer}: its greeting"))?;

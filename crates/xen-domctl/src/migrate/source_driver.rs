@@ -14,6 +14,8 @@ use nines_cli::log;
 use nines_proto::records::Use;
 use nines_proto::session::Session;
 use nix::poll::{PollFd, PollFlags};
+use xen_host::notes::RunDir;
+use xen_host::program::Process;
 
 use super::drain::drain;
 use super::driver::{Driver, Moving, accept, told};
@@ -26,8 +28,6 @@ use super::waits::{lengthen, named, readable};
 use crate::Context;
 use crate::blkfront::{MID_FLUSH, Watch};
 use crate::lock::Cluster;
-use crate::program::Process;
-use crate::state::RunDir;
 use crate::volume::Active;
 
 /// How long the target may take to deactivate the volumes, once it has been told to.

@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use nines_cli::{No, log};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use xen_host::identity::Identity;
+use xen_host::notes::RunDir;
+use xen_host::row::{Row, incoming};
+use xen_host::xl::Xl;
 
-use crate::identity::Identity;
 use crate::lock::Cluster;
-use crate::row::{Row, incoming};
-use crate::state::RunDir;
 use crate::volume::Active;
-use crate::xl::Xl;
 use crate::{Context, seen};
 
 /// How long the source of a finished migration may take to deactivate the volumes.

@@ -14,17 +14,16 @@ use nines_cli::log;
 use nines_proto::session::Session;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags};
+use xen_host::notes::{Guard, RunDir};
+use xen_host::program::Process;
 
 use super::arrival::{inspect, keep_queues, prepare, refuse_maintenance};
 use super::driver::{Driver, Moving, accept, told};
-use super::handshake;
 use super::message::{MAX_MESSAGE, Start, ToSource, ToTarget};
 use super::target::{Action, End, Event, Target};
 use super::waits::{lengthen, named, readable, write_within};
-use super::watch;
+use super::{handshake, watch};
 use crate::lock::Cluster;
-use crate::program::Process;
-use crate::state::{Guard, RunDir};
 use crate::{Context, seen};
 
 /// How long the source may take to deactivate the volumes, once it has been told to.

@@ -8,8 +8,7 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
-
-use crate::state::{Mark, RunDir};
+use xen_host::notes::{Mark, RunDir};
 
 /// The file is written when the migration has sent this many further bytes.
 const STEP: u64 = 64 << 10;

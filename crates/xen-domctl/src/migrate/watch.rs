@@ -10,11 +10,12 @@ use nines_cli::log;
 use nines_sys::poll::poll_until;
 use nines_sys::proc::open_process;
 use nix::poll::{PollFd, PollFlags};
+use xen_host::identity::Identity;
+use xen_host::monitor;
+use xen_host::notes::RunDir;
+use xen_host::xl::Xl;
 
-use crate::identity::Identity;
-use crate::state::RunDir;
-use crate::xl::Xl;
-use crate::{monitor, seen};
+use crate::seen;
 
 /// A domain that ends later than this does not end because it moved.
 const SOON: Duration = Duration::from_secs(600);

@@ -2,13 +2,13 @@
 
 use std::io::{self, Write};
 
-use copies::start::{State, Volume, array};
 use nines_proto::records::copies::{Entry, Record};
+use replica::guest_md::{State, Volume, array};
+use xen_host::domain::Domain;
+use xen_host::notes::noted_at;
 
 use super::inactive;
-use crate::domain::Domain;
 use crate::lock::Cluster;
-use crate::state::noted_at;
 use crate::volume::Surveyed;
 
 const BITMAP: &str = "  In the guest, for each such array:

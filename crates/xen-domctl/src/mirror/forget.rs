@@ -1,8 +1,8 @@
 //! `xen-domctl copies DOMAIN --forget`: removes the record of a domain that is deleted.
 
 use anyhow::Context as _;
-use nines_proto::records::keys;
 use nines_cli::{Exit, No};
+use nines_proto::records::keys;
 
 use crate::Context;
 

@@ -4,23 +4,23 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use anyhow::{Context as _, anyhow};
-use copies::gate::Gate;
 use nines_cli::{Exit, No, log};
-use nines_proto::records::Use;
 use nines_proto::records::copies::{Copy, Entry, Record, owner};
-use nines_proto::records::{keys, vacated};
+use nines_proto::records::{Use, keys, vacated};
 use nines_sys::child::output;
 use nines_sys::dm::Control;
+use replica::gate::Gate;
+use xen_host::disk;
+use xen_host::domain::Domain;
+use xen_host::identity::Identity;
+use xen_host::notes::RunDir;
 
 use super::refill::Newest;
 use super::{CLOSE, all_gates, superblock};
-use crate::domain::Domain;
-use crate::identity::Identity;
+use crate::Context;
 use crate::late_writes::wait_for_late_writes;
 use crate::lock::Cluster;
-use crate::state::RunDir;
 use crate::volume::Active;
-use crate::{Context, disk};
 
 /// Heals the domain that a person calls `typed`. `overwrite` names a copy that may be overwritten although it has
 /// writes that no other copy has. With `only_one` a single copy is attached, because vg-keeper limits how many are

@@ -6,13 +6,13 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use copies::start::{State, Volume};
-use copies::{Medium, Superblock};
+use md_format::{Medium, Superblock};
 use nines_proto::records::Access;
 use nines_sys::blk::Disk;
+use replica::guest_md::{State, Volume};
+use xen_host::domain::Domain;
+use xen_host::program::Program;
 
-use crate::domain::Domain;
-use crate::program::Program;
 use crate::volume::Surveyed;
 
 /// How long a report of vg-tool may take.

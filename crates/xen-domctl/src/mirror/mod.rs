@@ -15,22 +15,22 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use copies::gate::Gate;
-use copies::start::{Refusal, State, Volume, choose};
-use copies::{Keeper, Superblock};
-use nines_proto::records::keys;
+use md_format::Superblock;
 use nines_cli::{No, log, now};
 use nines_proto::ctl::{ClientError, ErrorKind};
 use nines_proto::records::copies::{Entry, Record, Single};
-use nines_proto::records::{Access, Use};
+use nines_proto::records::{Access, Use, keys};
 use nines_sys::blk::Disk;
 use nines_sys::dm::Control;
+use replica::KeeperLock;
+use replica::gate::Gate;
+use replica::guest_md::{Refusal, State, Volume, choose};
+use xen_host::domain::Domain;
+use xen_host::identity::Identity;
+use xen_host::notes::RunDir;
 
 use crate::Context;
-use crate::domain::Domain;
-use crate::identity::Identity;
 use crate::lock::Cluster;
-use crate::state::RunDir;
 use crate::volume::{Active, Removed, Surveyed, VgTool, uses};
 pub use advice::advise;
 pub use forget::forget;
@@ -50,7 +50,7 @@ impl Cluster {
     /// [`No`]: copies are recorded, but vg-keeper does not run here. Otherwise the cluster has no majority.
     pub fn copies_of(&mut self, domain: &str) -> anyhow::Result<Option<Entry>> {
         let entry = Entry::get(&mut self.client, domain).map_err(anyhow::Error::msg)?;
-        if Keeper::is_running() {
+        if KeeperLock::is_running() {
             return Ok(Some(entry.unwrap_or_else(|| Entry::new(domain))));
         }
         match entry.filter(|entry| !entry.record.copies.is_empty()) {
@@ -70,11 +70,7 @@ impl Cluster {
                 return Ok(());
             }
             record.generation = self.require_ours(domain)?.generation;
-            if self.replace(
-                keys::copies(domain),
-                Some(serde_json::to_string(&record)?),
-                entry.revision,
-            )? {
+            if self.replace(keys::copies(domain), Some(serde_json::to_string(&record)?), entry.revision)? {
                 return Ok(());
             }
         }
@@ -204,8 +200,7 @@ pub fn settle(
     let singles = gated.iter().filter(|used| start.copies.iter().all(|copy| copy.id != used.id)).map(single).collect();
     if gated.is_empty() {
         // The domain has no clustered volume. If it had some at its last start, their record is deleted.
-        let delete =
-            |revision| cluster.client.delete(&keys::copies(&name), Some(revision)).map(drop);
+        let delete = |revision| cluster.client.delete(&keys::copies(&name), Some(revision)).map(drop);
         return Some(entry.revision).filter(|revision| *revision > 0).map_or(Ok(()), delete).context(name.clone());
     }
     let generation = cluster.require_ours(&name)?.generation;

@@ -3,23 +3,24 @@
 use std::path::Path;
 
 use anyhow::Context as _;
-use copies::Keeper;
-use copies::start::choose;
 use nines_cli::{Exit, No, now};
 use nines_proto::records::copies::{Entry, Record};
+use replica::KeeperLock;
+use replica::guest_md::choose;
+use xen_host::notes;
 
 use super::inactive;
+use crate::Context;
 use crate::create::use_own_names;
 use crate::typed::look_up;
-use crate::{Context, state};
 
 pub fn record(context: &Context, typed: &str) -> anyhow::Result<Exit> {
     let path = look_up(Path::new(typed))?;
-    let bytes = state::read_bounded(&path).with_context(|| path.display().to_string())?;
-    let mut domain = state::parse(&bytes, &path, |_| true)?;
+    let bytes = notes::read_bounded(&path).with_context(|| path.display().to_string())?;
+    let mut domain = notes::parse(&bytes, &path, |_| true)?;
     let (name, mut cluster) = (domain.name.clone(), context.cluster()?);
     // With a record, the domain would not start on this host.
-    if !Keeper::is_running() {
+    if !KeeperLock::is_running() {
         return Err(No(format!("{name}: its copies are not recorded, because vg-keeper does not run here")).into());
     }
     let mut entry =

@@ -6,7 +6,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use copies::Superblock;
+use md_format::Superblock;
 use nines_cli::No;
 use nines_proto::records::copies::Copy;
 use nines_sys::blk::Disk;

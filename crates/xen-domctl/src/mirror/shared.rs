@@ -4,8 +4,8 @@
 use nines_cli::No;
 use nines_proto::records::copies::{Copy, Entry, owner};
 use nines_proto::records::{Access, Use};
+use xen_host::domain::Domain;
 
-use crate::domain::Domain;
 use crate::lock::Cluster;
 use crate::volume::{Surveyed, uses};
 

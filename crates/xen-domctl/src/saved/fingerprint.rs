@@ -5,12 +5,12 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use copies::{Medium, partitions};
+use md_format::{Medium, partitions};
 use nines_proto::records::{Access, Fingerprint};
 use nines_sys::blk;
+use xen_host::disk::Disk;
+use xen_host::domain::Domain;
 
-use crate::disk::Disk;
-use crate::domain::Domain;
 use crate::volume::Surveyed;
 
 /// How many bytes are read at the start. The superblock of btrfs is at 64 KiB, the first label of ZFS ends at 256 KiB.

@@ -9,6 +9,11 @@ use anyhow::{Context as _, bail};
 use nines_cli::{Exit, No, log};
 use nines_proto::records::copies::Entry;
 use nines_proto::records::{Access, Saved, Use};
+use xen_host::disk::Backing;
+use xen_host::domain::Domain;
+use xen_host::identity::Identity;
+use xen_host::notes::{self, Mark, RunDir};
+use xen_host::{needs, processor};
 
 use super::fingerprint::Written;
 use super::refuse_merges;
@@ -16,16 +21,12 @@ use super::save::keep_running;
 use super::trailer::{Trailer, Unfit};
 use crate::blkfront::queues;
 use crate::create::refuse_running;
-use crate::disk::{Backing, cache};
-use crate::domain::Domain;
-use crate::identity::Identity;
 use crate::late_writes::{wait_for_denials, wait_for_late_writes};
 use crate::lock::Cluster;
-use crate::state::{self, Mark, RunDir};
 use crate::stop::free_volumes;
 use crate::unfinished::{self, Work, conclude};
 use crate::volume::{Active, uses};
-use crate::{Context, needs, pause, processor, progress};
+use crate::{Context, pause, progress, write_cache};
 
 /// Restores the domain in `file`. `typed` is the name that a person expects it to have.
 pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool) -> anyhow::Result<Exit> {
@@ -34,7 +35,7 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
     if let Some(typed) = typed.filter(|typed| typed != name) {
         return Err(No(format!("{}: has the domain {name}, not {typed}", file.display())).into());
     }
-    let domain = state::parse_note(trailer.config.as_bytes(), file)?;
+    let domain = notes::parse_note(trailer.config.as_bytes(), file)?;
     let run = RunDir::open()?;
     let guard = run.guard(name)?;
     unfinished::take_over(context, &run, name, &guard)?;
@@ -48,7 +49,7 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
         refuse_foreign_disks(&domain, &saved)?;
     }
     cluster.refuse_maintenance(name, &node)?;
-    cache::check(&trailer.caches).map_err(|why| No(format!("{name}: {why}")))?;
+    write_cache::check(&trailer.caches).map_err(|why| No(format!("{name}: {why}")))?;
     cluster.take_saved(name)?;
     // Another host may have restored the domain before it gave back the lock.
     let saved = admit(&mut cluster, &trailer, file).inspect_err(|_| {

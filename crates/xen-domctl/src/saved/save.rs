@@ -11,25 +11,25 @@ use nines_cli::{Exit, No, log, now};
 use nines_proto::ctl::KeyOwner;
 use nines_proto::records::copies::Entry;
 use nines_proto::records::{Access, Saved, Wanted, keys};
+use xen_host::identity::Identity;
+use xen_host::notes::{Mark, RunDir, remove};
+use xen_host::{needs, processor};
 
 use super::fingerprint::Written;
 use super::trailer::Trailer;
 use super::{WHY, refuse_merges};
 use crate::blkfront::queues::Queues;
 use crate::blkfront::{MID_FLUSH, TRIES, Watch, tell_retry};
-use crate::disk::cache;
-use crate::identity::Identity;
 use crate::image::Image;
 use crate::lock::{Cluster, about};
 use crate::migrate::{check_gates, drain};
 use crate::mirror::{detach_let_go, gates};
 use crate::registry::new_uuid;
 use crate::running::Running;
-use crate::state::{Mark, RunDir, remove};
 use crate::stop::free_volumes;
 use crate::unfinished::{Work, conclude};
 use crate::volume::{Surveyed, uses};
-use crate::{Context, needs, pause, processor};
+use crate::{Context, pause, write_cache};
 
 /// How long the last writes of the guest may take.
 const LAST_WRITES: Duration = Duration::from_secs(60);
@@ -119,7 +119,7 @@ fn complete_and_destroy(
         needs: needs::of(domain),
         cpu: processor::to_travel_with(name, row.id),
         queues,
-        caches: cache::of(domain, surveyed),
+        caches: write_cache::of(domain, surveyed),
     };
     let appended = file.metadata().and_then(|image| file.write_all(&trailer.to_bytes(image.len())));
     appended.with_context(|| image.part.display().to_string())?;

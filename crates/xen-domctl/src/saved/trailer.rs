@@ -14,10 +14,10 @@ use std::io::{self, Read, Seek, SeekFrom};
 use nines_proto::records::Need;
 use nines_proto::records::processor::GuestCpu;
 use serde::{Deserialize, Serialize};
+use xen_host::domain::check_name;
 
 use crate::blkfront::queues::Queues;
-use crate::disk::cache::Caches;
-use crate::domain::check_name;
+use crate::write_cache::Caches;
 
 const XL: &[u8] = b"Xen saved domain, xl format\n \0 \r";
 const MAGIC: &[u8; 16] = b"fivenines save 1";

@@ -1,7 +1,8 @@
 //! A model of dm-raid in Linux 6.1, with two legs. It has the habits that cost data: it does not resync after a crash, it
 //! may forget the bitmap when it starts without a leg, and it zeroes the bitmap when a table is dropped that never ran.
 
-use copies::mirror::{Health, Meta};
+use md_format::Meta;
+use replica::host_raid::Health;
 
 /// The regions of the volume. A `u16` has a bit for each.
 pub const REGIONS: usize = 16;

@@ -1,10 +1,10 @@
 //! How vg-tool gives the volume a table, in the order of `vg-tool/src/active/mirror.rs`. It may be killed on the way.
 
-use copies::mirror::{needs_metas, plan, Found, Plan};
 use nines_proto::ctl::{Outcome, Request, Value};
 use nines_proto::records::copies::Copy;
 use nines_proto::records::keys::MIRRORS;
 use nines_proto::records::mirrors::{Leg, Mirror, Stored};
+use replica::host_raid::{Found, Plan, needs_metas, plan};
 
 use super::kernel::{Array, State};
 use super::{DOMAIN, LEGS, VOLUME};

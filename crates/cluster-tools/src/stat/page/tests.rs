@@ -1,6 +1,6 @@
-use nines_proto::records::copies::Fill;
-use nines_proto::records::copies::Entry;
 use nines_proto::ctl::{KeyEntry, LockHolder, LockState, Mode};
+use nines_proto::records::copies::Entry;
+use nines_proto::records::copies::Fill;
 use nines_proto::records::outages::{Ledger, Why};
 use serde_json::json;
 use xen_plan::Situation;

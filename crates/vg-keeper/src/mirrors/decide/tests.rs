@@ -1,5 +1,5 @@
-use copies::gate::Gate;
 use nines_proto::records::copies::Copy;
+use replica::gate::Gate;
 
 use super::*;
 

@@ -1,0 +1,24 @@
+//! The kernel's aoe driver, as programs see it: its control devices, its parameters, and its devices in sysfs.
+#![forbid(unsafe_code)]
+
+pub mod control;
+pub mod paths;
+pub mod sysfs;
+
+use std::ffi::OsStr;
+use std::fs::OpenOptions;
+use std::os::unix::fs::OpenOptionsExt;
+
+use nix::fcntl::OFlag;
+
+/// Whether a mount, a mapping, a RAID or a guest uses the device. The driver would nevertheless flush such a device if
+/// it is named, and would fail its requests.
+#[must_use]
+pub fn in_use(name: &OsStr) -> bool {
+    if name.to_str().is_some_and(sysfs::has_guest) {
+        return true;
+    }
+    let flags = OFlag::O_EXCL | OFlag::O_NONBLOCK;
+    let opened = OpenOptions::new().read(true).custom_flags(flags.bits()).open(paths::etherd().join(name));
+    opened.is_err_and(|error| error.raw_os_error() == Some(nix::libc::EBUSY))
+}

@@ -1,0 +1,63 @@
+//! Shows other programs whether cluster-dlm runs, and whether it is ready. It locks one byte of a file for each. These
+//! are fcntl(2) locks, because a program can ask for their holder without taking them.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+
+use anyhow::Context;
+use nix::errno::Errno;
+use nix::fcntl::{FcntlArg, fcntl};
+use nix::libc;
+use nix::unistd::Pid;
+
+/// The directory of all files that last from one run to the next, but not longer than the boot.
+pub const DIRECTORY: &str = "/run/cluster-dlm";
+const FILE: &str = "/run/cluster-dlm/lock";
+
+/// How far the daemon is. The number is its byte in the file.
+#[derive(Debug, Clone, Copy)]
+pub enum Stage {
+    Runs = 0,
+    /// File systems can be mounted.
+    Ready = 1,
+}
+
+fn byte(stage: Stage) -> libc::flock {
+    let short = |number| libc::c_short::try_from(number).unwrap_or_default();
+    let (l_type, l_whence) = (short(libc::F_WRLCK), short(libc::SEEK_SET));
+    libc::flock { l_type, l_whence, l_start: stage as libc::off_t, l_len: 1, l_pid: 0 }
+}
+
+/// The daemon's process, if it has reached this stage.
+///
+/// # Errors
+/// The file cannot be read.
+pub fn daemon(stage: Stage) -> anyhow::Result<Option<Pid>> {
+    let file = match File::open(FILE) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        other => other.context(FILE)?,
+    };
+    let mut lock = byte(stage);
+    fcntl(&file, FcntlArg::F_GETLK(&mut lock)).context(FILE)?;
+    Ok((lock.l_pid > 0).then_some(Pid::from_raw(lock.l_pid)))
+}
+
+#[derive(Debug)]
+pub struct Presence(File);
+
+impl Presence {
+    /// `None`: another daemon runs.
+    pub fn take() -> anyhow::Result<Option<Self>> {
+        fs::create_dir_all(DIRECTORY).context(DIRECTORY)?;
+        let file = File::options().create(true).append(true).mode(0o600).open(FILE).context(FILE)?;
+        match fcntl(&file, FcntlArg::F_SETLK(&byte(Stage::Runs))) {
+            Err(Errno::EAGAIN | Errno::EACCES) => Ok(None),
+            other => other.map(|_| Some(Self(file))).context(FILE),
+        }
+    }
+
+    pub fn show_ready(&self) -> anyhow::Result<()> {
+        fcntl(&self.0, FcntlArg::F_SETLK(&byte(Stage::Ready))).map(drop).context(FILE)
+    }
+}

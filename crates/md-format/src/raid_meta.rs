@@ -1,0 +1,182 @@
+//! The metadata part of a `raid1` leg: dm-raid's superblock (`dm_raid_superblock` in Linux, `drivers/md/dm-raid.c`), and
+//! behind it md's bitmap (see [`crate::bitmap`]). All numbers are little endian, and nothing has a checksum.
+//!
+//! ```text
+//!  0  "DmRd"                    40  the legs are resynced up to here    4096 + 32  events when a bit was last cleared
+//! 16  events                    88  sectors of the volume               4096 + 48  flags
+//! 24  failed legs, a bit each   4096       "bitm"                       4096 + 52  bytes of a region
+//! 32  filled up to here         4096 + 24  events                       4096 + 256 a bit for each region
+//! ```
+
+use std::ops::Range;
+
+use crate::medium::{SECTOR, u32_at, u64_at};
+
+const EVENTS: usize = 16;
+const FAILED: usize = 24;
+const FILLED: usize = 32;
+const RESYNCED: usize = 40;
+const SECTORS: usize = 88;
+const BITMAP: usize = 4096;
+const BITMAP_EVENTS: usize = BITMAP + 24;
+const CLEARED: usize = BITMAP + 32;
+const FLAGS: usize = BITMAP + 48;
+const REGION: usize = BITMAP + 52;
+const BITS: usize = BITMAP + 256;
+/// Flags with which md does not trust the bits: they are stale, or could not be written.
+const UNTRUSTED: u8 = 2 | 4;
+/// In place of an offset: the work is done.
+const DONE: u64 = u64::MAX;
+
+/// What the metadata part of a leg says.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Meta {
+    /// The kernel believes the leg with the most events, whichever leg is current.
+    pub events: u64,
+    /// A bit for each leg that the kernel has gone on without. It copies the bitmap's regions to such a leg.
+    pub failed: u64,
+    /// The kernel was still copying to this leg.
+    pub is_filling: bool,
+    /// The size of the volume when it was last active.
+    pub sectors: u64,
+    /// The legs may differ somewhere: the host has crashed, a leg was away, or the first resync has not ended.
+    pub is_dirty: bool,
+    /// If this equals `events`, the kernel forgets the bitmap's regions when it starts without a leg.
+    pub events_cleared: u64,
+}
+
+impl Meta {
+    /// The most bytes that a metadata part uses: the kernel allows 2^21 regions.
+    pub const LENGTH: u64 = 2 * 4096 + (1 << 18);
+
+    /// The bytes that [`events`](Self::events()) needs.
+    pub const SUPERBLOCK: u64 = SECTOR;
+
+    /// The events in the superblock, whatever has become of the bitmap. `None`: the leg has never been used.
+    #[must_use]
+    pub fn events(bytes: &[u8]) -> Option<u64> {
+        u64_at(bytes, EVENTS).filter(|_| bytes.starts_with(b"DmRd"))
+    }
+
+    /// Reads the start of a metadata part. `sectors` is the size of the volume. `None`: the leg has never been used, or the
+    /// kernel would refuse its bitmap.
+    #[must_use]
+    pub fn read(bytes: &[u8], sectors: u64) -> Option<Self> {
+        let unsynced = unsynced(bytes, sectors)?;
+        // Bits beyond the end of the bytes count as set.
+        let is_set = |region| place(region).and_then(|(at, bit)| Some(bytes.get(at)? & bit)) != Some(0);
+        Some(Self {
+            events: u64_at(bytes, EVENTS)?,
+            failed: u64_at(bytes, FAILED)?,
+            is_filling: u64_at(bytes, FILLED)? != DONE,
+            sectors: u64_at(bytes, SECTORS)?,
+            is_dirty: !unsynced.is_empty() || (0..unsynced.end).any(is_set),
+            events_cleared: u64_at(bytes, CLEARED)?,
+        })
+    }
+
+    /// Changes the `bytes` that [`read`](Self::read) has got, so that they say this. Regions that may differ without a
+    /// bit get one, because the kernel copies nothing else to a failed leg.
+    pub fn write(&self, bytes: &mut [u8], sectors: u64) {
+        let Some(unsynced) = unsynced(bytes, sectors) else { return };
+        let length = bytes.len();
+        for (at, bit) in unsynced.map_while(|region| place(region).filter(|(at, _)| *at < length)) {
+            bytes[at] |= bit;
+        }
+        bytes[FLAGS] &= !UNTRUSTED;
+        let Self { events, failed, events_cleared, .. } = *self;
+        let numbers = [(EVENTS, events), (BITMAP_EVENTS, events), (FAILED, failed), (CLEARED, events_cleared)];
+        for (at, number) in numbers.into_iter().chain((!self.is_filling).then_some((FILLED, DONE))) {
+            bytes[at..at + 8].copy_from_slice(&number.to_le_bytes());
+        }
+    }
+
+    /// Whether the kernel has gone on with this leg, and without the leg `index`.
+    #[must_use]
+    pub fn misses(&self, index: usize) -> bool {
+        self.failed & Self::bit(index) != 0
+    }
+
+    /// The bit of a leg in [`failed`](Self::failed).
+    #[must_use]
+    pub fn bit(index: usize) -> u64 {
+        if index < 64 { 1 << index } else { 0 }
+    }
+}
+
+/// The regions that may differ whatever their bits say. The range ends with the volume. `None`: the headers are not valid.
+fn unsynced(bytes: &[u8], sectors: u64) -> Option<Range<u64>> {
+    let region = u64::from(u32_at(bytes.get(..BITS)?, REGION)?) / SECTOR;
+    if !bytes[BITMAP..].starts_with(b"bitm") || !region.is_power_of_two() {
+        return None;
+    }
+    // The superblock may be one event ahead, because the two are not written at the same moment.
+    let is_stale = Meta::events(bytes)?.saturating_sub(u64_at(bytes, BITMAP_EVENTS)?) > 1;
+    let resynced = if is_stale || bytes[FLAGS] & UNTRUSTED != 0 { 0 } else { u64_at(bytes, RESYNCED)? };
+    let end = sectors.div_ceil(region);
+    Some(if resynced >= sectors { end..end } else { resynced / region..end })
+}
+
+/// The byte and the bit of a region.
+fn place(region: u64) -> Option<(usize, u8)> {
+    Some((usize::try_from(region / 8).ok()?.checked_add(BITS)?, 1 << (region % 8)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nines_testkit::md_disk;
+
+    /// The size of the volume that the golden files are from. It has eight regions.
+    const SIZE: u64 = 32768;
+
+    fn with(at: usize, value: &[u8]) -> Vec<u8> {
+        let mut bytes = md_disk("dm-raid-clean");
+        bytes[at..at + value.len()].copy_from_slice(value);
+        bytes
+    }
+
+    #[test]
+    fn what_linux_6_1_writes_is_read() {
+        let [clean, alone] = ["dm-raid-clean", "dm-raid-alone"].map(|name| Meta::read(&md_disk(name), SIZE).unwrap());
+        assert_eq!((clean.failed, clean.is_filling, clean.sectors, clean.is_dirty), (0, false, SIZE, false));
+        assert!(alone.is_dirty && alone.misses(1) && !alone.misses(0) && !alone.misses(64));
+        assert!(alone.events > clean.events && alone.events_cleared < alone.events);
+    }
+
+    #[test]
+    fn what_is_written_is_read_again() {
+        let mut bytes = with(FILLED, &[0; 8]);
+        let read = Meta::read(&bytes, SIZE).unwrap();
+        assert!(read.is_filling);
+        let meta = Meta { events: 77, failed: 6, is_filling: false, events_cleared: 0, ..read };
+        meta.write(&mut bytes, SIZE);
+        assert_eq!(Meta::read(&bytes, SIZE), Some(meta));
+    }
+
+    #[test]
+    fn regions_that_may_differ_without_a_bit_get_one() {
+        for (at, value, bits) in [
+            (RESYNCED, &(5 * 4096 + 8u64).to_le_bytes()[..], 0b1110_0000),
+            (FLAGS, &[2], 0xff),
+            (EVENTS, &[0, 0, 1], 0xff),
+        ] {
+            let mut bytes = with(at, value);
+            let meta = Meta::read(&bytes, SIZE).unwrap();
+            meta.write(&mut bytes, SIZE);
+            assert_eq!((meta.is_dirty, bytes[BITS], bytes[FLAGS]), (true, bits, 0), "byte {at}");
+        }
+    }
+
+    #[test]
+    fn a_part_that_is_cut_off_or_damaged_is_never_clean() {
+        let mut bytes = md_disk("dm-raid-clean");
+        for length in 0..=BITS {
+            assert!(Meta::read(&bytes[..length], SIZE).is_none_or(|meta| meta.is_dirty), "{length}");
+            Meta::default().write(&mut bytes[..length], u64::MAX);
+        }
+        for (at, value) in [(0, 0), (BITMAP, 0), (REGION + 2, 3), (REGION + 2, 0)] {
+            assert_eq!(Meta::read(&with(at, &[value]), SIZE), None, "byte {at}");
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! Chooses among the copies of one array, by the record and by what their superblocks say of each other.
+
+use md_format::superblock::Superblock;
+use nines_proto::records::copies::{Copy, Record};
+
+use super::{Refusal, Start, State, Volume, member};
+
+/// A volume that can be read, and its superblock.
+type Member<'a> = (&'a Volume, &'a Superblock);
+
+/// The copies of one array.
+struct Array<'a> {
+    volumes: &'a [&'a Volume],
+    recorded: Vec<&'a Copy>,
+}
+
+/// Chooses among `volumes`, the copies of one array, and adds the result to `start`.
+pub(super) fn choose_in(
+    start: &mut Start,
+    record: Option<&Record>,
+    name: &str,
+    volumes: &[&Volume],
+    stale: Option<&str>,
+    now: u64,
+) -> Result<(), Refusal> {
+    let recorded = record.iter().flat_map(|record| &record.copies).filter(|copy| copy.array == name).collect();
+    let array = Array { volumes, recorded };
+    let (mut current, reason) = match array.current() {
+        Ok(current) => (current, String::new()),
+        Err(refusal) => {
+            let (Some(word), Some(newest)) = (stale, array.newest()) else { return Err(refusal) };
+            (vec![newest], format!("started from an old copy: {word}"))
+        }
+    };
+    // If the array is new, or was not shut down cleanly, the guest's md copies its first member over the others. So
+    // only the first member counts as current. md goes on with that if the domain has ended before it was done.
+    current.sort_by_key(|(_, member)| member.role());
+    let (_, source) = current[0];
+    let goes_on =
+        |(volume, own): &Member<'_>| own.equals(source) && own.was_written_with(source) && array.was_resync(volume);
+    current.extend(array.members().filter(goes_on));
+    let is_clean = current.iter().all(|(_, member)| member.is_all_clean());
+    let filled = if is_clean { Vec::new() } else { current.split_off(1) };
+    for volume in volumes {
+        let is_among = |members: &[Member<'_>]| members.iter().any(|(chosen, _)| chosen.id == volume.id);
+        let old = record.and_then(|record| record.copy(&volume.id));
+        let mut copy = old.cloned().unwrap_or_default();
+        (copy.volume, copy.id, copy.array) = (volume.name.clone(), volume.id.clone(), name.to_owned());
+        (copy.current, copy.resync, copy.disk) = (is_among(&current), is_among(&filled), volume.disk.clone());
+        (copy.attached, copy.fill, copy.furthest, copy.blank) = (None, None, None, false);
+        copy.was_whole = copy.resync && old.is_some_and(|old| old.array == name && (old.current || old.was_whole));
+        copy.replaced &= !copy.current;
+        let is_left_out = !copy.current && !copy.resync;
+        // After a person's choice, the other copies keep their data until a person gives it up.
+        let differs = is_left_out && reason.is_empty() && array.differs_unknown_to_md(volume, source);
+        copy.overwrite = is_left_out && (copy.overwrite || differs);
+        let why = match &volume.state {
+            _ if copy.current => reason.clone(),
+            _ if copy.resync => "the guest may still be filling it".to_owned(),
+            State::Missing(why) => why.clone(),
+            State::Single => "it has no md superblock".to_owned(),
+            State::Member(_) if differs => "md did not write it together with the current copy".to_owned(),
+            State::Member(_) => "it has missed writes".to_owned(),
+        };
+        if is_left_out {
+            start.without.push((volume.id.clone(), why.clone()));
+        }
+        if old.is_none_or(|old| old.current != copy.current || old.resync) || !reason.is_empty() {
+            (copy.since, copy.why) = (now, why);
+        }
+        start.copies.push(copy);
+    }
+    Ok(())
+}
+
+impl<'a> Array<'a> {
+    fn recorded_as(&self, volume: &Volume, is: impl Fn(&Copy) -> bool) -> bool {
+        self.recorded.iter().any(|copy| copy.id == volume.id && is(copy))
+    }
+
+    fn is_listed(&self, volume: &Volume) -> bool {
+        self.recorded.is_empty() || self.recorded_as(volume, |copy| copy.current)
+    }
+
+    fn was_resync(&self, volume: &Volume) -> bool {
+        self.recorded_as(volume, |copy| copy.resync && !copy.current)
+    }
+
+    /// The copies that can be read, except spares.
+    fn members(&self) -> impl Iterator<Item = Member<'a>> {
+        self.volumes.iter().filter_map(|volume| Some((*volume, member(volume).filter(|own| own.counts(own))?)))
+    }
+
+    /// The copies that have all writes. There is at least one.
+    fn current(&self) -> Result<Vec<Member<'a>>, Refusal> {
+        let candidates: Vec<_> = self.members().filter(|(volume, _)| self.is_listed(volume)).collect();
+        let counts = |member: &Superblock| candidates.iter().all(|(_, other)| other.counts(member));
+        let is_whole = |member: &Member<'_>| !member.1.is_unfinished() && counts(member.1) && !self.has_lagged(member);
+        let mut current: Vec<_> = candidates.iter().copied().filter(is_whole).collect();
+        if current.iter().any(|(_, member)| !member.lacks_data()) {
+            current.retain(|(_, member)| !member.lacks_data());
+        }
+        // A copy that was rolled back or restored is in all tables. Only its events or its time show its age.
+        let whole = current.clone();
+        current.retain(|(_, own)| whole.iter().all(|(_, other)| !other.is_ahead_of(own)));
+        let latest = current.iter().rev().max_by_key(|(_, member)| member.last_update()).copied();
+        let (first, latest) = latest.ok_or_else(|| self.refusal(&candidates))?;
+        current.retain(|(volume, own)| volume.id == first.id || own.was_written_with(latest));
+        // The record may be older than the disks, for instance in a log that was restored.
+        let contradiction = current.iter().find_map(|(volume, own)| {
+            let mut others = self.members().filter(|(other, _)| !self.recorded_as(other, |copy| copy.overwrite));
+            let (newer, _) =
+                others.find(|(_, other)| own.counts(other) && !other.counts(own) && !own.is_ahead_of(other))?;
+            Some(Refusal::Contradicted { recorded: volume.name.clone(), newer: newer.name.clone() })
+        });
+        contradiction.map_or(Ok(current), Err)
+    }
+
+    /// Whether the guest may have ended while it was told of writes that only another copy had yet.
+    fn has_lagged(&self, (volume, own): &Member<'_>) -> bool {
+        let was_ahead =
+            |other: &&Volume| other.id != volume.id && !member(other).is_some_and(Superblock::is_unfinished);
+        own.parts().any(|part| part.lags() && !part.is_clean && part.active() > 1) && self.volumes.iter().any(was_ahead)
+    }
+
+    /// The copy that a person gets who accepts an old one.
+    fn newest(&self) -> Option<Member<'a>> {
+        let events = |member: &Superblock| member.parts().map(|part| u128::from(part.events)).sum::<u128>();
+        self.members().max_by_key(|(_, member)| (!member.is_unfinished(), events(member), member.last_update()))
+    }
+
+    /// Whether md would resync this copy by its bitmap alone, although the copy or its source was changed outside md.
+    fn differs_unknown_to_md(&self, volume: &Volume, source: &Superblock) -> bool {
+        let is_paired = |own: &&Superblock| source.counts(own) && own.counts(source) && !own.is_unfinished();
+        let Some(own) = member(volume).filter(is_paired) else { return false };
+        if self.is_listed(volume) || self.was_resync(volume) {
+            !own.was_written_with(source)
+        } else {
+            // A volume that the record does not know may have data that a person has put there.
+            self.recorded_as(volume, |_| true) && own.last_update() > source.last_update()
+        }
+    }
+
+    /// Why none of the `candidates`, which the record calls current, can be used.
+    fn refusal(&self, candidates: &[Member<'_>]) -> Refusal {
+        let volumes = candidates.iter().map(|(volume, _)| volume.name.clone()).collect();
+        match candidates.len() {
+            0 => self.only_old(),
+            _ if candidates.iter().all(|member| self.has_lagged(member)) => Refusal::Lagging { volumes },
+            1 => Refusal::Unfinished { volumes },
+            _ => Refusal::Parted { volumes },
+        }
+    }
+
+    fn only_old(&self) -> Refusal {
+        let newest = || self.volumes.iter().filter(|volume| self.is_listed(volume));
+        let missing = newest().find_map(|volume| match &volume.state {
+            State::Missing(why) => Some(why.clone()),
+            State::Single | State::Member(_) => None,
+        });
+        if missing.is_none() && newest().next().is_some() {
+            let volumes = newest().map(|volume| volume.name.clone()).collect();
+            let is_spare = newest().all(|volume| member(volume).is_some());
+            return if is_spare { Refusal::Unfinished { volumes } } else { Refusal::Blank { volumes } };
+        }
+        let volumes = self.recorded.iter().filter(|copy| copy.current).map(|copy| copy.volume.clone()).collect();
+        Refusal::OnlyOld { volumes, why: missing.unwrap_or_else(|| "it is not among the domain's disks".into()) }
+    }
+}

@@ -1,0 +1,156 @@
+//! Which copies a domain may start from.
+//!
+//! A copy counts as current if the record says so, and no other copy says that it has failed. At a domain's
+//! first start there is no record. Then all copies must be there. A recorded copy stays one when its superblock is gone:
+//! only a person dissolves a mirror, by deleting the record.
+
+mod choice;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use md_format::superblock::Superblock;
+use nines_proto::records::copies::{Copy, Record};
+
+/// A volume that the domain writes to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Volume {
+    /// As people call it: VG/LV.
+    pub name: String,
+    pub id: String,
+    /// xl's specification of the disk.
+    pub disk: String,
+    pub state: State,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum State {
+    /// It cannot be used on this host now, for this reason.
+    Missing(String),
+    /// Nothing on the volume says that it belongs to an md array.
+    Single,
+    Member(Superblock),
+}
+
+/// What a domain starts with.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Start {
+    /// The copies for the new record. Empty: the domain mirrors nothing.
+    pub copies: Vec<Copy>,
+    /// Volumes that the domain starts without, by id, and why.
+    pub without: Vec<(String, String)>,
+    /// See [`Record::absent`].
+    pub absent: BTreeMap<String, u32>,
+}
+
+/// Why a domain cannot start.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    #[error("{volume}: {why}")]
+    Missing { volume: String, why: String },
+    #[error("the newest copy of its data is on {}, which cannot be used here now: {why}", volumes.join(" and "))]
+    OnlyOld { volumes: Vec<String>, why: String },
+    #[error("{} has not got all data yet", volumes.join(" and "))]
+    Unfinished { volumes: Vec<String> },
+    #[error("the newest copy of its data is on {}, and no md superblock is found there", volumes.join(" and "))]
+    Blank { volumes: Vec<String> },
+    #[error("{} may lack the guest's last writes, because its mirror uses write-behind", volumes.join(" and "))]
+    Lagging { volumes: Vec<String> },
+    #[error("{} have both run alone, and each has writes that the other lacks", volumes.join(" and "))]
+    Parted { volumes: Vec<String> },
+    #[error("the record calls {newer} old, but the guest has gone on with it and without {recorded}")]
+    Contradicted { recorded: String, newer: String },
+}
+
+/// Chooses the copies that a domain starts with. `stale` is a person's reason to start from an old copy if there is no
+/// other. `now` is in seconds since 1970.
+///
+/// # Errors
+/// No current copy can be used on this host, or nobody can know which copy is current.
+pub fn choose(record: Option<&Record>, volumes: &[Volume], stale: Option<&str>, now: u64) -> Result<Start, Refusal> {
+    let mut start = Start::default();
+    let mut arrays: Vec<String> = Vec::new();
+    for volume in volumes {
+        match array(record, volumes, volume) {
+            Some(array) if !arrays.contains(&array) => arrays.push(array),
+            Some(_) => {}
+            None => {
+                if let State::Missing(why) = &volume.state {
+                    // A person who gives `stale` says that the missing volume is only one of several copies.
+                    if stale.is_none() {
+                        return Err(Refusal::Missing { volume: volume.name.clone(), why: why.clone() });
+                    }
+                    start.without.push((volume.id.clone(), why.clone()));
+                }
+            }
+        }
+    }
+    for array in arrays {
+        let copies: Vec<_> =
+            volumes.iter().filter(|volume| self::array(record, volumes, volume).as_ref() == Some(&array)).collect();
+        let known = record.is_some_and(|record| record.copies.iter().any(|copy| copy.array == array));
+        let count = u32::try_from(copies.len()).unwrap_or(u32::MAX);
+        let members = copies.iter().filter_map(|volume| Some((member(volume)?, &volume.name)));
+        if let Some((newest, name)) = members.max_by_key(|(member, _)| member.events)
+            && newest.members > count
+        {
+            start.absent.insert(name.clone(), newest.members - count);
+        }
+        // The array's other members are not among the domain's volumes, so nothing can be said about them.
+        if copies.len() < 2 && !known {
+            continue;
+        }
+        choice::choose_in(&mut start, record, &array, &copies, stale, now)?;
+    }
+    // Even a person's word cannot start a domain without any volume.
+    if !volumes.is_empty() && volumes.iter().all(|volume| start.without.iter().any(|(id, _)| *id == volume.id)) {
+        let (first, why) = (&volumes[0], &start.without[0].1);
+        return Err(Refusal::Missing { volume: first.name.clone(), why: why.clone() });
+    }
+    Ok(start)
+}
+
+/// The array that a volume belongs to. What several volumes say counts more than the record, because somebody may have
+/// made a new array on them since. A new volume with the name of a copy that is gone takes the place of that copy.
+///
+/// Volumes with several arrays go by the name of one of them. The recorded name stays when the guest adds an array.
+#[must_use]
+pub fn array(record: Option<&Record>, volumes: &[Volume], volume: &Volume) -> Option<String> {
+    match &volume.state {
+        State::Member(own) => {
+            let related: Vec<_> = volumes.iter().filter_map(member).filter(|other| other.shares_array(own)).collect();
+            let names = |member: &Superblock| -> BTreeSet<_> {
+                member.parts().map(|part| format!("{:032x}", part.array)).collect()
+            };
+            let mut all: BTreeSet<_> = related.iter().flat_map(|member| names(member)).collect();
+            let recorded = record.and_then(|record| record.copies.iter().find(|copy| all.contains(&copy.array)));
+            // Volumes that have only some arrays in common cannot replace each other.
+            let are_alike = related.iter().all(|member| names(member) == all);
+            // An array that reaches a volume outside the record could go on there alone, and nobody would record that.
+            let is_outside = |other: &Volume| record.is_none_or(|record| record.copy(&other.id).is_none());
+            let mut outside = volumes.iter().filter(|other| is_outside(other)).filter_map(member);
+            let recorded = recorded.filter(|_| are_alike || !outside.any(|other| other.shares_array(own)));
+            let recorded = recorded.or_else(|| place(record?, volumes, volume).filter(|_| related.len() == 1));
+            recorded.map(|copy| copy.array.clone()).or_else(|| all.pop_first().filter(|_| are_alike))
+        }
+        State::Missing(_) | State::Single => place(record?, volumes, volume).map(|copy| copy.array.clone()),
+    }
+}
+
+/// The volume's copy in the record, or the copy that it replaces.
+fn place<'a>(record: &'a Record, volumes: &[Volume], volume: &Volume) -> Option<&'a Copy> {
+    let is_there = |copy: &Copy| volumes.iter().any(|volume| volume.id == copy.id);
+    // If all volumes are new, the record is that of a deleted domain.
+    let has_partner = |copy: &Copy| record.copies.iter().any(|other| other.array == copy.array && is_there(other));
+    let is_replaced = |copy: &&Copy| copy.volume == volume.name && !is_there(copy) && has_partner(copy);
+    record.copy(&volume.id).or_else(|| record.copies.iter().find(is_replaced))
+}
+
+fn member(volume: &Volume) -> Option<&Superblock> {
+    match &volume.state {
+        State::Member(superblock) => Some(superblock),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,121 @@
+//! Decides how the legs of a `raid1` volume go into its next table, so that the kernel copies all that differs, and in
+//! the right direction. This file uses no disk and no connection.
+//!
+//! dm-raid does not do that by itself. Its superblock never says that the host has crashed, so it does not resync, and it
+//! forgets the bitmap's regions when it starts. So one leg becomes the source. All others are recorded as old, and marked
+//! as failed in the source's superblock. The kernel then treats them as legs that return: it reads nothing from them
+//! until it has copied the bitmap's regions.
+
+use nines_proto::records::mirrors::Mirror;
+
+use md_format::Meta;
+
+/// What is known before a table is loaded.
+#[derive(Debug)]
+pub struct Found<'a> {
+    /// The legs that can be used, as [`Mirror::with_only`] has accepted them.
+    pub legs: &'a [usize],
+    /// The metadata of each leg, by its index. Those of `legs` are needed if [`Mirror::needs_metas`] says so.
+    pub metas: &'a [Option<Meta>],
+    /// The volume has a table with legs on this host, which is suspended.
+    pub is_running: bool,
+    /// The size of the volume.
+    pub sectors: u64,
+    /// Seconds since 1970.
+    pub now: u64,
+}
+
+/// The steps for a new table, in the order of the fields.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Plan {
+    /// The record while the table is being loaded. Linux 6.1 zeroes the bitmap when it drops a table that has never run,
+    /// so this record has every old leg copied whole.
+    pub loading: Mirror,
+    /// This leg gets this metadata.
+    pub source: Option<(usize, Meta)>,
+    /// The legs of the table.
+    pub legs: Vec<usize>,
+    /// Those of them that get all data.
+    pub rebuilt: Vec<usize>,
+    /// The record when the table runs.
+    pub running: Mirror,
+}
+
+/// Whether a table with the legs that are `usable` depends on their metadata.
+#[must_use]
+pub fn needs_metas(mirror: &Mirror, usable: &[bool], is_running: bool) -> bool {
+    !is_running || (0..usable.len()).any(|index| usable[index] && mirror.is_old(index))
+}
+
+/// Plans the next table of a `raid1` volume.
+#[must_use]
+pub fn plan(mirror: &Mirror, found: &Found<'_>) -> Plan {
+    let Found { legs, metas, .. } = found;
+    let (old, trusted): (Vec<usize>, Vec<usize>) = legs.iter().partition(|index| mirror.is_old(**index));
+    // The kernel may have dropped a leg just before a crash, when there was no time to record that.
+    let is_missed = |index| trusted.iter().any(|other| metas[*other].is_some_and(|meta| meta.misses(index)));
+    let rank = |index: &usize| metas[*index].map(|meta| (!meta.is_filling, !is_missed(*index), meta.events));
+    let source = trusted.iter().copied().rev().max_by_key(rank).and_then(|index| Some((index, metas[index]?)));
+    let mut running = mirror.clone();
+    for index in old {
+        running.legs[index].rebuild |= needs_rebuild(metas[index], source.map(|(_, meta)| meta));
+    }
+    // The kernel does not let a volume grow with a table that has it rebuild a leg. So such a leg waits for the next.
+    // A volume that was never active has no size yet, and the kernel does not start it without a leg.
+    let has_size = source.map_or(metas.iter().all(Option::is_none), |(_, meta)| meta.sectors == found.sectors);
+    // Only the record can vouch for a leg that was being filled.
+    let source = source.filter(|(_, meta)| !found.is_running && (mirror.has_current() || !meta.is_filling));
+    let source = source.and_then(|source| follow(&mut running, source, &trusted, found));
+    let rebuilds = |index: &usize| running.is_old(*index) && running.legs[*index].rebuild;
+    let legs: Vec<_> = legs.iter().copied().filter(|index| has_size || !rebuilds(index)).collect();
+    let rebuilt: Vec<_> = legs.iter().copied().filter(rebuilds).collect();
+    let loading = without_bitmap(&running);
+    // A table that rebuilds a leg zeroes the bitmap too, before it reads it.
+    let running = if rebuilt.is_empty() { running } else { loading.clone() };
+    let rebuilt = legs.iter().copied().filter(|index| !rebuilt.is_empty() && running.is_old(*index)).collect();
+    Plan { loading, source, legs, rebuilt, running }
+}
+
+/// Of the `trusted` legs, only those stay current that equal the source. Returns the metadata with which the kernel
+/// copies to all others, if there are any.
+fn follow(
+    mirror: &mut Mirror,
+    (source, lead): (usize, Meta),
+    trusted: &[usize],
+    found: &Found<'_>,
+) -> Option<(usize, Meta)> {
+    let why = format!("it needs a resync from {}", mirror.legs[source].copy.volume);
+    for index in trusted.iter().copied() {
+        let is_apart = found.metas[index].is_none_or(|meta| meta.is_filling || meta.misses(source));
+        let is_equal = !is_apart && !lead.is_dirty && !lead.misses(index);
+        let leg = &mut mirror.legs[index];
+        leg.rebuild |= is_apart;
+        leg.mark(index == source || is_equal, found.now, &why);
+    }
+    let failed = (0..mirror.legs.len()).filter(|index| mirror.is_old(*index)).map(Meta::bit).sum();
+    let events = found.metas.iter().flatten().map(|meta| meta.events).max()?.saturating_add(1);
+    (failed != 0).then_some((source, Meta { events, failed, is_filling: false, events_cleared: 0, ..lead }))
+}
+
+/// The record for the case that the bitmap is lost.
+fn without_bitmap(mirror: &Mirror) -> Mirror {
+    let mut next = mirror.clone();
+    for (index, leg) in next.legs.iter_mut().enumerate() {
+        leg.rebuild |= mirror.is_old(index);
+    }
+    next
+}
+
+/// Whether everything has to be copied to an `old` leg, because the `source`'s bitmap may not know all that differs.
+fn needs_rebuild(old: Option<Meta>, source: Option<Meta>) -> bool {
+    match (old, source) {
+        // The volume has never been active.
+        (None, None) => false,
+        // The kernel writes no superblock when it starts without a leg. So equal ones do not show that the data is equal.
+        (Some(old), Some(source)) => old.failed != 0 || old.events >= source.events || source.failed == 0,
+        _ => true,
+    }
+}
+
+#[cfg(test)]
+mod tests;

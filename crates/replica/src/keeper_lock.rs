@@ -1,0 +1,47 @@
+//! Finds out whether vg-keeper runs on this host. Only then volumes get gates: without vg-keeper, failed requests would
+//! wait in a gate for ever.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::PathBuf;
+
+use nix::errno::Errno;
+use nix::fcntl::{Flock, FlockArg};
+
+/// The lock of the one vg-keeper that may run on this host. It is free again when the process ends.
+#[derive(Debug)]
+pub struct KeeperLock {
+    _lock: Flock<File>,
+}
+
+impl KeeperLock {
+    /// Makes this process the one vg-keeper of this host. `None`: another one runs.
+    ///
+    /// # Errors
+    /// The file cannot be made.
+    pub fn take() -> io::Result<Option<Self>> {
+        let path = path();
+        let open = || {
+            fs::create_dir_all(path.parent().unwrap_or(&path))?;
+            File::options().write(true).create(true).truncate(false).open(&path)
+        };
+        let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+        let file = open().map_err(named)?;
+        match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
+            Ok(lock) => Ok(Some(Self { _lock: lock })),
+            Err((_, Errno::EWOULDBLOCK)) => Ok(None),
+            Err((_, errno)) => Err(errno.into()),
+        }
+    }
+
+    #[must_use]
+    pub fn is_running() -> bool {
+        let Ok(file) = File::open(path()) else { return false };
+        matches!(Flock::lock(file, FlockArg::LockSharedNonblock), Err((_, Errno::EWOULDBLOCK)))
+    }
+}
+
+/// The file that the running vg-keeper has locked. `$VG_KEEPER_LOCK` replaces it, for tests.
+fn path() -> PathBuf {
+    std::env::var_os("VG_KEEPER_LOCK").map_or_else(|| "/run/vg-keeper.lock".into(), PathBuf::from)
+}

@@ -1,0 +1,30 @@
+//! Which copies of a domain's data are current.
+//!
+//! A guest mirrors its disks over volumes of several hosts. When one volume fails, the guest goes on with the others.
+//! From then on the copy on the failed volume is old: if the domain later started from it, everything that was written
+//! since would be lost. So the cluster has a record of the copies of each such domain, and a guest goes on without a
+//! copy only after the record says that this copy is old:
+//!
+//! ```text
+//! gate         holds the requests that failed, so that the guest does not know yet
+//! guest_md     a mirror of the guest's own md: which copies a domain may start from
+//! host_raid    a mirror of the host: the state of its legs, and how they go into its next table
+//! late_writes  what a failed host has sent must land before a copy is used
+//! mapped       which disks a device was made on, so that it gets no other one
+//! keeper_lock  whether vg-keeper runs, without which there are no gates
+//! ```
+//!
+//! The records are in [`nines_proto::records`], and the formats on the disks in [`md_format`].
+#![forbid(unsafe_code)]
+
+pub mod gate;
+pub mod guest_md;
+pub mod host_raid;
+mod keeper_lock;
+pub mod late_writes;
+pub mod mapped;
+
+pub use keeper_lock::KeeperLock;
+
+/// xen-domctl sets this variable for vg-tool. Without it, a copy in a guest's mirror is activated read-only.
+pub const FOR_DOMAIN: &str = "VG_TOOL_FOR_DOMAIN";

@@ -1,0 +1,114 @@
+//! One entry of `disk = [ ... ]`: where its data is, and who else may use it.
+
+mod syntax;
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+use std::path::{Component, Path, PathBuf};
+
+use nines_proto::records::Access;
+
+use syntax::Parameters;
+
+/// Where a disk's data is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Backing {
+    /// A device or a file.
+    Path(PathBuf),
+    /// A name for a block script or for qemu (iSCSI, NBD, DRBD, RBD).
+    Script(String),
+    /// A device of another domain, `backend=`.
+    Foreign(String),
+    /// A drive without a medium.
+    Nothing,
+}
+
+/// A disk as xl gets it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Disk {
+    /// xl's disk specification. `phy:vg/lv` has become `phy:/dev/vg/lv`.
+    pub specification: String,
+    pub backing: Backing,
+    pub access: Access,
+    /// The guest's name for the disk.
+    pub vdev: String,
+    /// Where the target is in the specification.
+    target: Range<usize>,
+}
+
+impl Disk {
+    /// Reads every form of xl-disk-configuration(5), and xm's mode `w!`. xl does not know that mode and gets `w`.
+    ///
+    /// # Errors
+    /// xl would refuse the text, or the text makes no sense.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let text = text.trim();
+        let Parameters { target, script, backend, access, shared, vdev, from_dev, .. } = Parameters::read(text)?;
+        let mut disk = Self {
+            specification: text.to_owned(),
+            backing: Backing::Nothing,
+            access,
+            vdev,
+            target: target.clone().unwrap_or_default(),
+        };
+        if let Some(mode) = shared {
+            disk.replace(mode, "w");
+        }
+        let Some(name) = target.map(|target| &text[target]) else { return Ok(disk) };
+        disk.backing = if backend.is_some_and(|domain| !matches!(domain.as_str(), "0" | "Domain-0")) {
+            Backing::Foreign(name.to_owned())
+        } else if from_dev && name.is_empty() {
+            return Err(format!("`{text}' names no device"));
+        } else if name.is_empty() {
+            Backing::Nothing
+        } else if script.is_some_and(|script| Path::new(&script).file_name().is_none_or(|file| file != "block")) {
+            Backing::Script(name.to_owned())
+        } else if name.starts_with('/') {
+            Backing::Path(name.into())
+        } else if from_dev {
+            let path = format!("/dev/{name}");
+            disk.point_to(&path);
+            Backing::Path(path.into())
+        } else {
+            Backing::Script(name.to_owned())
+        };
+        if let Backing::Path(path) = &disk.backing
+            && path.components().any(|part| matches!(part, Component::ParentDir))
+        {
+            return Err(format!("`{}' leads through `..'", path.display()));
+        }
+        Ok(disk)
+    }
+
+    /// The disk's path, also if a block script opens it.
+    #[must_use]
+    pub fn path(&self) -> Option<&Path> {
+        match &self.backing {
+            Backing::Path(path) => Some(path),
+            Backing::Script(target) if target.starts_with('/') => Some(Path::new(target)),
+            _ => None,
+        }
+    }
+
+    /// Replaces the path by another one to the same data.
+    pub fn point_to(&mut self, path: &str) {
+        self.replace(self.target.clone(), path);
+        self.target.end = self.target.start + path.len();
+        match &mut self.backing {
+            Backing::Path(old) => *old = path.into(),
+            Backing::Script(old) => path.clone_into(old),
+            _ => {}
+        }
+    }
+
+    fn replace(&mut self, part: Range<usize>, new: &str) {
+        let grown = new.len();
+        let length = part.len();
+        if part.end <= self.target.start {
+            // The target moves by the difference in length.
+            self.target = self.target.start + grown - length..self.target.end + grown - length;
+        }
+        self.specification.replace_range(part, new);
+    }
+}

@@ -1,0 +1,240 @@
+//! Turns a domain file into a configuration for xl.
+
+mod boot;
+mod edit;
+mod keys;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::path::Path;
+
+use nines_proto::records::Access;
+
+use crate::disk::Disk;
+use crate::domain::keys::known_to_xl;
+use crate::file::{Assignment, At, Item, SyntaxError, Value};
+use boot::{ARGUMENTS, Boot};
+
+/// Keys that are written first, in this order. Their values are computed, not copied.
+const LEADING: [&str; 13] = [
+    "name",
+    "uuid",
+    "type",
+    "builder",
+    "bootloader",
+    "kernel",
+    "ramdisk",
+    "cmdline",
+    "memory",
+    "vcpus",
+    "vif",
+    "disk",
+    SHARED,
+];
+/// A key of this program that xl ignores. It names the disks of mode `w!`, which xl gets as `w`.
+const SHARED: &str = "shared_disks";
+/// A key of this program that xl does not get. It says how long a guest waits for disks without a mirror.
+const TIMEOUTS: &str = "disk_timeouts";
+/// Longest domain name. The name of the domain's lock and xl's names during a migration are longer, and still below
+/// their limits.
+const MAX_NAME: usize = 100;
+
+/// A domain as xl can start it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Domain {
+    pub name: String,
+    pub disks: Vec<Disk>,
+    /// After how many seconds a failed disk gives errors, by the guest's name for the disk.
+    pub timeouts: BTreeMap<String, u64>,
+    /// The keys and values for xl, in this order.
+    pub settings: Vec<(String, Value)>,
+    /// Lines of the file that have no effect.
+    pub warnings: Vec<SyntaxError>,
+}
+
+impl Domain {
+    /// Resolves a file's assignments. `exists` says whether a file is there.
+    ///
+    /// # Errors
+    /// The first assignment that makes no sense.
+    pub fn resolve(file: &[Assignment], exists: impl Fn(&Path) -> bool) -> Result<Self, SyntaxError> {
+        Self::read(file, Some(&exists))
+    }
+
+    /// Reads what [`Self::to_xl`] has written, perhaps on another host. It is resolved already, so the files of this host
+    /// add nothing to it and take nothing away.
+    ///
+    /// # Errors
+    /// As [`Self::resolve`].
+    pub fn resolved(file: &[Assignment]) -> Result<Self, SyntaxError> {
+        Self::read(file, None)
+    }
+
+    fn read(file: &[Assignment], exists: Option<&dyn Fn(&Path) -> bool>) -> Result<Self, SyntaxError> {
+        let find = |key: &str| file.iter().find(|assignment| assignment.key == key);
+        let start = At { line: 1, column: 1 };
+        let name = find("name").ok_or_else(|| SyntaxError::new(start, "a domain needs a `name'"))?;
+        let name_text = text(name)?;
+        check_name(name_text).map_err(|cause| SyntaxError::new(name.value_at, cause))?;
+
+        let mut settings = vec![("name".to_owned(), Value::Text(name_text.to_owned()))];
+        let mut set = |key: &str, value: Value| settings.push((key.to_owned(), value));
+        if let Some(uuid) = find("uuid") {
+            check_uuid(text(uuid)?).map_err(|cause| SyntaxError::new(uuid.value_at, cause))?;
+            set("uuid", uuid.value.clone());
+        }
+        let mut warnings = Vec::new();
+        for (key, value) in (Boot { file, exists, warnings: &mut warnings }).settings()? {
+            set(key, Value::Text(value));
+        }
+        for key in ["memory", "vcpus"] {
+            if let Some(assignment) = find(key) {
+                set(key, Value::Number(positive(assignment)?));
+            }
+        }
+        if let Some(vif) = find("vif") {
+            texts(vif)?;
+            set("vif", vif.value.clone());
+        }
+        let mut disks = find("disk").map(disks).transpose()?.unwrap_or_default();
+        if !disks.is_empty() {
+            set("disk", list(disks.iter().map(|disk| disk.specification.as_str())));
+        }
+        let named = find(SHARED).map(texts).transpose()?.unwrap_or_default();
+        let mut shared: Vec<_> = named.into_iter().map(|(vdev, _)| vdev.to_owned()).collect();
+        shared.extend(disks.iter().filter(|disk| disk.access == Access::WriteShared).map(|disk| disk.vdev.clone()));
+        shared.retain(|vdev| disks.iter().any(|disk| disk.vdev == *vdev));
+        shared.sort();
+        shared.dedup();
+        for disk in disks.iter_mut().filter(|disk| disk.access == Access::Write && shared.contains(&disk.vdev)) {
+            disk.access = Access::WriteShared;
+        }
+        if !shared.is_empty() {
+            set(SHARED, list(shared.iter().map(String::as_str)));
+        }
+        let timeouts = find(TIMEOUTS).map(|assignment| timeouts(assignment, &disks)).transpose()?.unwrap_or_default();
+        for assignment in file.iter().filter(|a| !LEADING.contains(&a.key.as_str())) {
+            match assignment.key.as_str() {
+                key if ARGUMENTS.contains(&key) => {}
+                // xend counted interfaces by `nics`, xl counts the vifs.
+                "nics" | TIMEOUTS => {}
+                "cpu_cap" if find("cap").is_none() => settings.push(("cap".into(), assignment.value.clone())),
+                // xend's -1 means any processor, which is xl's default.
+                "cpu" if matches!(assignment.value, Value::Number(number) if number < 0) => {}
+                "cpu" if find("cpus").is_none() => {
+                    settings.push(("cpus".into(), Value::Text(assignment.value.to_string().replace('"', ""))));
+                }
+                key if key.starts_with("on_") && text(assignment).is_ok_and(|what| what == "rename-restart") => {
+                    let cause = format!("`{key}': the new domain could not have the disks, which the old one keeps");
+                    return Err(SyntaxError::new(assignment.value_at, cause));
+                }
+                key if known_to_xl(key) => settings.push((key.to_owned(), assignment.value.clone())),
+                // A later Xen may know it. xl ignores a key that it does not know, but refuses one with capitals.
+                key if key.starts_with(|c: char| c.is_ascii_lowercase()) && key == key.to_ascii_lowercase() => {
+                    settings.push((key.to_owned(), assignment.value.clone()));
+                    warnings.push(SyntaxError::new(assignment.at, format!("xl 4.20 does not know `{key}'; passed on")));
+                }
+                key => warnings.push(SyntaxError::new(assignment.at, format!("xl does not know `{key}'; ignored"))),
+            }
+        }
+        Ok(Self { name: name_text.to_owned(), disks, timeouts, settings, warnings })
+    }
+
+    /// The configuration in xl's syntax.
+    #[must_use]
+    pub fn to_xl(&self) -> String {
+        let mut out = String::from("# Written by xen-domctl; the domain runs from this, do not edit.\n");
+        for (key, value) in &self.settings {
+            // Writing to a String does not fail.
+            let _ = writeln!(out, "{key} = {value}");
+        }
+        out
+    }
+}
+
+/// Refuses a name that could be a path or an option, or that xl uses during a migration.
+///
+/// # Errors
+/// What is wrong with the name.
+pub fn check_name(name: &str) -> Result<(), String> {
+    let plain = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'_' | b'.' | b'+' | b'-');
+    if name.is_empty() || !name.bytes().all(plain) || name.starts_with(['-', '.']) {
+        return Err(format!("`{name}' is not a domain name: letters, digits and _ . + -, not first a dash or dot"));
+    }
+    if name.len() > MAX_NAME {
+        return Err(format!("a domain name of more than {MAX_NAME} characters"));
+    }
+    if name.ends_with("--incoming") || name.ends_with("--migratedaway") {
+        return Err(format!("`{name}' is what xl calls a domain during a migration"));
+    }
+    if name.bytes().all(|c| c.is_ascii_digit()) || name == "Domain-0" {
+        return Err(format!("`{name}' would be taken for a domain's number or for the host itself"));
+    }
+    Ok(())
+}
+
+/// Refuses a text that xl would not take for a UUID.
+fn check_uuid(uuid: &str) -> Result<(), String> {
+    let parts: Vec<_> = uuid.split('-').map(str::len).collect();
+    let plain = uuid.bytes().all(|c| c == b'-' || c.is_ascii_hexdigit());
+    let known = plain && parts == [8, 4, 4, 4, 12];
+    known.then_some(()).ok_or_else(|| format!("`{uuid}' is not a UUID: leave it out, and the domain gets one to keep"))
+}
+
+fn list<'a>(texts: impl Iterator<Item = &'a str>) -> Value {
+    let at = At { line: 1, column: 1 };
+    Value::List(texts.map(|text| Item { value: Value::Text(text.into()), at }).collect())
+}
+
+fn text(assignment: &Assignment) -> Result<&str, SyntaxError> {
+    match &assignment.value {
+        Value::Text(text) => Ok(text),
+        _ => Err(SyntaxError::new(assignment.value_at, format!("`{}' is a string", assignment.key))),
+    }
+}
+
+fn positive(assignment: &Assignment) -> Result<i64, SyntaxError> {
+    let number = match &assignment.value {
+        Value::Number(number) => Some(*number),
+        Value::Text(text) => text.trim().parse().ok(),
+        Value::List(_) => None,
+    };
+    number.filter(|number| *number > 0).ok_or_else(|| {
+        SyntaxError::new(assignment.value_at, format!("`{}' is a number greater than 0", assignment.key))
+    })
+}
+
+fn texts(assignment: &Assignment) -> Result<Vec<(&str, At)>, SyntaxError> {
+    let fail = |at| SyntaxError::new(at, format!("`{}' is a list of strings", assignment.key));
+    let Value::List(items) = &assignment.value else { return Err(fail(assignment.value_at)) };
+    items
+        .iter()
+        .map(|item| match &item.value {
+            Value::Text(text) => Ok((text.as_str(), item.at)),
+            _ => Err(fail(item.at)),
+        })
+        .collect()
+}
+
+fn disks(assignment: &Assignment) -> Result<Vec<Disk>, SyntaxError> {
+    let parse = |(text, at)| Disk::parse(text).map_err(|cause| SyntaxError::new(at, cause));
+    texts(assignment)?.into_iter().map(parse).collect()
+}
+
+fn timeouts(assignment: &Assignment, disks: &[Disk]) -> Result<BTreeMap<String, u64>, SyntaxError> {
+    let parse = |(text, at): (&str, At)| {
+        let parts = text.split_once('=').and_then(|(vdev, seconds)| Some((vdev.trim(), seconds.trim().parse().ok()?)));
+        let cause = match parts {
+            None => format!("`{text}' is not DISK=SECONDS, such as xvdb=60"),
+            Some((vdev, seconds)) => match disks.iter().find(|disk| disk.vdev == vdev).map(|disk| disk.access) {
+                Some(Access::Write) => return Ok((vdev.to_owned(), seconds)),
+                Some(_) => format!("`{vdev}' cannot have a timeout, because other domains may use it too"),
+                None => format!("`{vdev}' is not one of the domain's disks"),
+            },
+        };
+        Err(SyntaxError::new(at, cause))
+    };
+    texts(assignment)?.into_iter().map(parse).collect()
+}

@@ -1,0 +1,109 @@
+//! Tells the domains of a host apart. A domain keeps its UUID when it is renamed, reboots or moves; its name is for
+//! people. A domain that was started without a UUID in its configuration is known by its name.
+
+use crate::notes::RunDir;
+use crate::row::{Row, away, incoming};
+
+/// How this host recognises a domain.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Identity {
+    /// Its name in the cluster, which is in its lock's name.
+    pub name: String,
+    uuid: Option<String>,
+    /// The UUIDs of this host's other domains.
+    others: Vec<String>,
+    /// Only the UUID counts, because another domain may have the name by now.
+    uuid_only: bool,
+}
+
+impl Identity {
+    /// Reads what this host's notes say of the domain `name`.
+    ///
+    /// # Errors
+    /// The notes cannot be read.
+    pub fn of(run: &RunDir, name: &str) -> anyhow::Result<Self> {
+        let mut identity = Self { name: name.into(), ..Self::default() };
+        for noted in run.domains()? {
+            // Another domain's note may be damaged. That must not keep this domain from being found.
+            let Ok(Some(domain)) = run.read(&noted) else { continue };
+            if noted == name {
+                identity.uuid = domain.uuid();
+            } else {
+                identity.others.extend(domain.uuid());
+            }
+        }
+        Ok(identity)
+    }
+
+    /// The same domain, known by `uuid` if that is given.
+    #[must_use]
+    pub fn with(self, uuid: Option<String>) -> Self {
+        Self { uuid: uuid.or(self.uuid), ..self }
+    }
+
+    /// The same domain, known by its UUID alone if it has one. Use this before something is done that nobody has asked
+    /// for by name: it must not hit another domain that somebody has started by hand under the same name.
+    #[must_use]
+    pub fn by_uuid(self) -> Self {
+        Self { uuid_only: self.uuid.is_some(), ..self }
+    }
+
+    /// The same domain, known by the UUID that xl shows.
+    #[must_use]
+    pub fn seen_as(&self, row: &Row) -> Self {
+        Self { uuid: Some(row.uuid.clone()), uuid_only: true, ..self.clone() }
+    }
+
+    #[must_use]
+    pub fn has_uuid(&self) -> bool {
+        self.uuid.is_some()
+    }
+
+    /// Finds the domain's rows in xl's table: those with its UUID. If there are none, those with its name, except rows
+    /// that belong to another domain of this host.
+    #[must_use]
+    pub fn among(&self, rows: &[Row]) -> Vec<Row> {
+        // Domain 0 is the host itself.
+        let guests = || rows.iter().filter(|row| row.id != 0).cloned();
+        let own: Vec<_> = guests().filter(|row| Some(&row.uuid) == self.uuid.as_ref()).collect();
+        if self.uuid_only || !own.is_empty() {
+            return own;
+        }
+        let names = [self.name.clone(), incoming(&self.name), away(&self.name)];
+        guests().filter(|row| names.contains(&row.name) && !self.others.contains(&row.uuid)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row(name: &str, uuid: &str) -> Row {
+        let (name, uuid, state) = (name.into(), uuid.into(), "-b----".into());
+        Row { name, id: 1, memory: 64, vcpus: 1, state, time: 0.0, uuid }
+    }
+
+    #[test]
+    fn a_domain_is_found_under_any_name_and_never_taken_for_another() {
+        let run = tempfile::tempdir().unwrap();
+        let run = RunDir::at(run.path().into()).unwrap();
+        for (name, uuid) in [("web", "uuid='11111111-1111-1111-1111-11111111111A'\n"), ("db", "")] {
+            run.write(name, &format!("name='{name}'\nkernel='/k'\n{uuid}")).unwrap();
+        }
+        let web = row("www", "11111111-1111-1111-1111-11111111111a");
+        let named = |rows: &[Row], name: &str| -> Vec<String> {
+            Identity::of(&run, name).unwrap().among(rows).into_iter().map(|row| row.name).collect()
+        };
+        assert_eq!(named(&[web.clone(), row("web", "2")], "web"), ["www"]);
+        // Somebody has started another domain by hand from web's file.
+        assert_eq!(named(&[row("web", "2")], "web"), ["web"]);
+        assert!(Identity::of(&run, "web").unwrap().by_uuid().among(&[row("web", "2")]).is_empty());
+        assert_eq!(Identity::of(&run, "db").unwrap().by_uuid().among(&[row("db", "3")]).len(), 1);
+        // db has no UUID in its note. Below, web has been renamed to db.
+        assert_eq!(named(&[row("db", "3"), row("db--migratedaway", "3")], "db"), ["db", "db--migratedaway"]);
+        let swapped = Row { name: "db".into(), ..web.clone() };
+        assert!(named(&[swapped], "db").is_empty());
+        let gone = Identity::of(&run, "web").unwrap().seen_as(&web);
+        assert!(gone.among(&[row("web", "2")]).is_empty());
+    }
+}

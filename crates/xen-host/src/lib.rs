@@ -1,0 +1,35 @@
+//! One host's Xen, as `xen-domctl` and the keepers see it. This crate asks no other host.
+//!
+//! ```text
+//! file        the syntax of domain files
+//! domain      what a domain file means, and the configuration that xl gets
+//! disk        one entry of `disk = [ ... ]`
+//! needs       what each boot of a domain needs of its host
+//! boot_files  the packages that those files belong to
+//! notes       this host's note of each domain that it runs, and the lock on it
+//! identity    tells domains apart, whatever xl calls them
+//! xl          runs xl; `row` reads its table, and `monitor` finds its process for a domain
+//! program     runs a program with a time limit
+//! memory      how much memory is free
+//! processor   the processor's features
+//! presence    whether the daemons run, for `xend`
+//! ```
+#![forbid(unsafe_code)]
+
+pub mod boot_files;
+pub mod disk;
+pub mod domain;
+pub mod file;
+pub mod identity;
+pub mod memory;
+pub mod monitor;
+pub mod needs;
+pub mod notes;
+pub mod presence;
+pub mod processor;
+pub mod program;
+pub mod row;
+pub mod xl;
+
+/// Exit status of `xen-domctl create --kept` when xl could not build the domain.
+pub const NOT_BUILT: u8 = 3;

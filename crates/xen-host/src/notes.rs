@@ -1,0 +1,298 @@
+//! This host's notes of the domains that it runs: the configuration of each is in `/run/xen-domctl/NAME.cfg`.
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::thread;
+use std::time::{Duration, Instant, SystemTime};
+
+use anyhow::{Context, anyhow};
+use nines_cli::No;
+use nines_sys::file::replace;
+use nix::errno::Errno;
+use nix::fcntl::{Flock, FlockArg};
+
+use crate::domain::{Domain, check_name};
+use crate::file::{self, MAX_FILE};
+
+const RUN: &str = "/run/xen-domctl";
+/// How long a command waits for a brief one.
+const BRIEF: Duration = Duration::from_secs(60);
+
+/// The folder of the notes. `$XEN_DOMCTL_RUN` replaces it.
+#[derive(Debug, Clone)]
+pub struct RunDir(PathBuf);
+
+/// A lock on one domain of this host, or on all notes. Dropping this value frees the lock.
+#[derive(Debug)]
+pub struct Guard(Flock<File>);
+
+impl Guard {
+    /// Makes other commands for the domain wait instead of failing. This is for work that vg-keeper begins by itself, at
+    /// times that nobody can foresee, and for the end of a migration. The mark is a byte in the lock's file.
+    pub fn mark_brief(&self) -> io::Result<()> {
+        self.0.set_len(1)
+    }
+
+    /// An empty input for a program. If this process is killed, the lock stays until that program has ended as well.
+    pub fn as_input(&self) -> io::Result<Stdio> {
+        self.0.try_clone().map(Stdio::from)
+    }
+}
+
+/// When the domain's note was written, which each start does before it runs xl. `None`: this host has no note of it.
+#[must_use]
+pub fn noted_at(domain: &str) -> Option<SystemTime> {
+    fs::metadata(RunDir::open().ok()?.config(domain)).ok()?.modified().ok()
+}
+
+/// The domains with work that no process is doing any more.
+#[must_use]
+pub fn interrupted() -> Vec<String> {
+    let Ok(run) = RunDir::open() else { return Vec::new() };
+    let mut names = run.with_mark(Mark::Work).unwrap_or_default();
+    names.retain(|name| !run.is_guarded(name));
+    names
+}
+
+impl RunDir {
+    /// Opens the folder, and makes it if it is missing.
+    pub fn open() -> anyhow::Result<Self> {
+        Self::at(Self::from_env().0)
+    }
+
+    /// The folder, which may be missing.
+    #[must_use]
+    pub fn from_env() -> Self {
+        Self(std::env::var_os("XEN_DOMCTL_RUN").map_or_else(|| RUN.into(), PathBuf::from))
+    }
+
+    pub fn at(path: PathBuf) -> anyhow::Result<Self> {
+        DirBuilder::new().recursive(true).mode(0o700).create(&path).with_context(|| path.display().to_string())?;
+        Ok(Self(path))
+    }
+
+    #[must_use]
+    pub fn config(&self, domain: &str) -> PathBuf {
+        self.0.join(format!("{domain}.cfg"))
+    }
+
+    /// The names of all domains that this host has a note of.
+    pub fn domains(&self) -> anyhow::Result<Vec<String>> {
+        self.names(".cfg")
+    }
+
+    fn names(&self, ending: &str) -> anyhow::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for entry in fs::read_dir(&self.0).with_context(|| self.0.display().to_string())? {
+            let name = entry?.file_name();
+            let name = name.to_str().and_then(|name| name.strip_suffix(ending));
+            names.extend(name.filter(|name| check_name(name).is_ok()).map(str::to_owned));
+        }
+        names.sort();
+        Ok(names)
+    }
+
+    /// The socket through which `xen-domctl migrate` gets the stream of `xl migrate`.
+    #[must_use]
+    pub fn transport(&self, domain: &str) -> PathBuf {
+        self.0.join(format!("{domain}.migrate"))
+    }
+
+    /// Locks the domain against other `xen-domctl` processes on this host. Waits only for a brief command, see
+    /// [`Guard::mark_brief`].
+    pub fn guard(&self, domain: &str) -> anyhow::Result<Guard> {
+        let path = self.0.join(format!("{domain}.lock"));
+        let named = || path.display().to_string();
+        let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(&path);
+        let (mut file, until) = (file.with_context(named)?, Instant::now() + BRIEF);
+        // At the first look a brief command may not have set its mark yet, or `is_guarded` may have the lock.
+        let mut was_unmarked = false;
+        loop {
+            file = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
+                Ok(lock) => return lock.set_len(0).map(|()| Guard(lock)).with_context(named),
+                Err((file, Errno::EWOULDBLOCK)) => file,
+                Err((_, errno)) => return Err(anyhow!(errno).context(named())),
+            };
+            let is_unmarked = file.metadata().with_context(named)?.len() == 0;
+            if std::mem::replace(&mut was_unmarked, is_unmarked) && is_unmarked || Instant::now() >= until {
+                return Err(No(format!("{domain}: another xen-domctl on this host is at work on it")).into());
+            }
+            // flock(2) cannot wait with a time limit.
+            thread::sleep(Duration::from_millis(100));
+        }
+    }
+
+    /// Whether a process has the domain's guard.
+    #[must_use]
+    pub fn is_guarded(&self, domain: &str) -> bool {
+        let file = File::open(self.0.join(format!("{domain}.lock")));
+        file.is_ok_and(|file| Flock::lock(file, FlockArg::LockSharedNonblock).is_err())
+    }
+
+    /// Locks the notes of all domains, so that no domain can start to use a volume meanwhile. Waits until the lock is
+    /// free.
+    pub fn lock_notes(&self) -> anyhow::Result<Guard> {
+        let path = self.hidden("notes.lock");
+        let open = || -> io::Result<Guard> {
+            let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path)?;
+            let lock = Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?;
+            Ok(Guard(lock))
+        };
+        open().with_context(|| path.display().to_string())
+    }
+
+    /// Writes a domain's note. A power cut leaves either the old note or the new one. Only root can read it, because it
+    /// may hold a VNC password.
+    pub fn write(&self, domain: &str, text: &str) -> anyhow::Result<PathBuf> {
+        let path = self.config(domain);
+        let _lock = self.lock_notes()?;
+        replace(&path, 0o600, |file| file.write_all(text.as_bytes())).with_context(|| path.display().to_string())?;
+        Ok(path)
+    }
+
+    /// Reads the configuration that the domain was started with. `None`: this host has no note of it.
+    pub fn read(&self, domain: &str) -> anyhow::Result<Option<Domain>> {
+        let path = self.config(domain);
+        match read_bounded(&path) {
+            Ok(bytes) => parse_note(&bytes, &path).map(Some),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error).with_context(|| path.display().to_string()),
+        }
+    }
+
+    /// Removes the domain's note, and the marks that are about its present run.
+    pub fn forget(&self, domain: &str) -> anyhow::Result<()> {
+        self.unmark(domain, Mark::Paused)?;
+        self.unmark(domain, Mark::FormerName)?;
+        remove(&self.config(domain))
+    }
+
+    #[must_use]
+    pub fn path_of(&self, domain: &str, mark: Mark) -> PathBuf {
+        self.0.join(format!("{domain}{}", mark.ending()))
+    }
+
+    pub fn mark(&self, domain: &str, mark: Mark, text: &str) -> anyhow::Result<()> {
+        let path = self.path_of(domain, mark);
+        replace(&path, 0o600, |file| file.write_all(text.as_bytes())).with_context(|| path.display().to_string())
+    }
+
+    /// The text of a mark, if the domain has it.
+    #[must_use]
+    pub fn marked(&self, domain: &str, mark: Mark) -> Option<String> {
+        fs::read_to_string(self.path_of(domain, mark)).ok()
+    }
+
+    pub fn unmark(&self, domain: &str, mark: Mark) -> anyhow::Result<()> {
+        remove(&self.path_of(domain, mark))
+    }
+
+    /// The names of all domains that have this mark.
+    pub fn with_mark(&self, mark: Mark) -> anyhow::Result<Vec<String>> {
+        self.names(mark.ending())
+    }
+
+    /// A file that is not about one domain. No domain's file has its name, because no domain's name begins with a dot.
+    #[must_use]
+    pub fn hidden(&self, name: &str) -> PathBuf {
+        self.0.join(format!(".{name}"))
+    }
+}
+
+/// A small file beside a domain's note.
+#[derive(Debug, Clone, Copy)]
+pub enum Mark {
+    /// A person or a command has paused the domain. vg-keeper reads this mark, and leaves the domain paused.
+    Paused,
+    /// What a command has begun, and has to finish or undo.
+    Work,
+    /// The name that xl gives the domain again when it reboots.
+    FormerName,
+    /// How far a migration has come.
+    Moving,
+}
+
+impl Mark {
+    fn ending(self) -> &'static str {
+        match self {
+            Self::Paused => ".paused",
+            Self::Work => ".work",
+            Self::FormerName => ".was",
+            Self::Moving => ".moving",
+        }
+    }
+}
+
+/// Removes a file, if it is there.
+pub fn remove(path: &Path) -> anyhow::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error).with_context(|| path.display().to_string()),
+        _ => Ok(()),
+    }
+}
+
+/// Reads a file, but at most one byte more than a domain file may have. [`parse`] refuses a file with that many bytes.
+pub fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(MAX_FILE as u64 + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// Reads a domain file. Errors have the form `FILE:LINE:COL: cause`.
+pub fn parse(bytes: &[u8], path: &Path, exists: impl Fn(&Path) -> bool) -> anyhow::Result<Domain> {
+    let parsed = file::parse(bytes).and_then(|file| Domain::resolve(&file, exists));
+    parsed.map_err(|error| anyhow!("{}:{error}", path.display()))
+}
+
+/// Reads a note: that of this host, of a host that the domain comes from, or of a saved domain.
+pub fn parse_note(bytes: &[u8], path: &Path) -> anyhow::Result<Domain> {
+    let parsed = file::parse(bytes).and_then(|file| Domain::resolved(&file));
+    parsed.map_err(|error| anyhow!("{}:{error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn a_configuration_is_kept_for_root_alone_and_forgotten() {
+        let directory = tempfile::tempdir().unwrap();
+        let run = RunDir::at(directory.path().join("run")).unwrap();
+        let path = run.write("g", "name = \"g\"\nkernel = \"/k\"\n").unwrap();
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+        assert_eq!(run.read("g").unwrap().unwrap().name, "g");
+        assert_eq!(run.domains().unwrap(), ["g"]);
+        run.forget("g").unwrap();
+        run.forget("g").unwrap();
+        assert!(run.read("g").unwrap().is_none());
+    }
+
+    #[test]
+    fn a_brief_worker_is_waited_for_and_its_mark_goes_with_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let run = RunDir::at(directory.path().into()).unwrap();
+        let brief = run.guard("g").unwrap();
+        brief.mark_brief().unwrap();
+        let (sender, result) = std::sync::mpsc::channel();
+        thread::spawn(move || sender.send(run.guard("g")).unwrap());
+        assert!(result.recv_timeout(Duration::from_millis(200)).is_err());
+        drop(brief);
+        assert_eq!(result.recv().unwrap().unwrap().0.metadata().unwrap().len(), 0);
+    }
+
+    #[test]
+    fn a_second_worker_on_a_domain_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let run = RunDir::at(directory.path().into()).unwrap();
+        let first = run.guard("g").unwrap();
+        let error = run.guard("g").unwrap_err();
+        assert!(error.downcast_ref::<No>().is_some(), "{error}");
+        run.guard("other").unwrap();
+        drop(first);
+        run.guard("g").unwrap();
+    }
+}

@@ -1,0 +1,119 @@
+//! How `xend` finds the daemons, and keeps them stopped although init starts them again.
+//!
+//! Each daemon has a file, and locks some of its bytes. The kernel frees such a lock when its process ends, does not pass
+//! it on to children, and says which process has it.
+
+use std::fs::{File, OpenOptions};
+use std::os::fd::AsFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use nines_cli::log;
+use nix::fcntl::{FcntlArg, fcntl};
+use nix::libc::{F_RDLCK, F_UNLCK, F_WRLCK, c_int, c_short, flock};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signalfd::SignalFd;
+use nix::unistd::{Pid, setsid};
+
+use crate::notes::RunDir;
+
+/// A daemon that `xend` has started has this variable in its environment.
+pub const BY_XEND: &str = "STARTED_BY_XEND";
+/// Time between two looks whether `xend start` has been typed, in milliseconds.
+const AGAIN: u16 = 250;
+
+/// The daemons that do today what xend did.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Daemon {
+    Receive,
+    Keeper,
+}
+
+/// What the lock on a byte of a daemon's file says.
+#[derive(Debug, Clone, Copy)]
+pub enum Byte {
+    /// The process is there. It may be waiting for `xend start`.
+    Present,
+    Works,
+    /// `xend` has started the process, so nobody starts it again.
+    Unsupervised,
+}
+
+/// A daemon's open file. Dropping it frees this process's locks.
+#[derive(Debug)]
+pub struct Presence(File);
+
+/// While this file is there, no daemon begins to work.
+#[must_use]
+pub fn stop_file(run: &RunDir) -> PathBuf {
+    run.hidden("xend.stopped")
+}
+
+impl Daemon {
+    /// Its command line.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Receive => "xen-domctl receive",
+            Self::Keeper => "xen-keeper",
+        }
+    }
+
+    /// The daemon calls this when it starts, and keeps the result. After `xend stop` it waits here for `xend start`.
+    /// `None`: a signal asks it to end.
+    ///
+    /// # Errors
+    /// Its file cannot be made.
+    pub fn attend(self, signals: &SignalFd) -> anyhow::Result<Option<Presence>> {
+        let run = RunDir::open()?;
+        let presence = self.file(&run)?;
+        if std::env::var_os(BY_XEND).is_some() {
+            // This fails only for a process that leads a process group, and `xend` starts no such process.
+            let _ = setsid();
+            presence.lock(Byte::Unsupervised)?;
+        }
+        presence.lock(Byte::Present)?;
+        if stop_file(&run).exists() {
+            log(format_args!("stopped by xend stop; waiting for xend start"));
+        }
+        loop {
+            while stop_file(&run).exists() {
+                if poll(&mut [PollFd::new(signals.as_fd(), PollFlags::POLLIN)], PollTimeout::from(AGAIN))? > 0 {
+                    return Ok(None);
+                }
+            }
+            // `xend stop` first makes its file and then looks for this lock. So one of the two sees the other.
+            presence.lock(Byte::Works)?;
+            if !stop_file(&run).exists() {
+                return Ok(Some(presence));
+            }
+            fcntl(&presence.0, FcntlArg::F_SETLK(&region(F_UNLCK, Byte::Works)))?;
+        }
+    }
+
+    pub fn file(self, run: &RunDir) -> anyhow::Result<Presence> {
+        let path = run.hidden(&self.name().replace(' ', "-"));
+        let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(&path);
+        file.map(Presence).with_context(|| path.display().to_string())
+    }
+}
+
+impl Presence {
+    /// The lock is shared, because a host may run `xen-domctl receive` for several addresses.
+    fn lock(&self, byte: Byte) -> nix::Result<()> {
+        fcntl(&self.0, FcntlArg::F_SETLK(&region(F_RDLCK, byte))).map(drop)
+    }
+
+    /// Another process that has locked this byte.
+    pub fn holder(&self, byte: Byte) -> nix::Result<Option<Pid>> {
+        let mut region = region(F_WRLCK, byte);
+        fcntl(&self.0, FcntlArg::F_GETLK(&mut region))?;
+        // A process of another PID namespace has the number 0, which kill(2) would take for this process group.
+        Ok((c_int::from(region.l_type) != F_UNLCK && region.l_pid > 0).then(|| Pid::from_raw(region.l_pid)))
+    }
+}
+
+fn region(kind: c_int, byte: Byte) -> flock {
+    flock { l_type: c_short::try_from(kind).unwrap_or_default(), l_whence: 0, l_start: byte as i64, l_len: 1, l_pid: 0 }
+}

@@ -1,0 +1,57 @@
+//! Asks Xen for the processors of this host and of its guests. Xen keeps what a guest has booted with, after its `cpuid`
+//! setting, through moves and restores and until its next boot. So it also knows guests that an older version has started.
+
+pub mod policy;
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use nines_cli::{No, log};
+use nines_proto::records::processor::{GuestCpu, HostCpu, Mismatch};
+
+use crate::notes::RunDir;
+use crate::program::Program;
+
+/// xen-cpuid answers within milliseconds, but on an emulated machine under load within seconds.
+const LIMIT: Duration = Duration::from_secs(30);
+
+fn xen_cpuid(arguments: &[&str]) -> anyhow::Result<String> {
+    Program::from_env("XEN_CPUID", "xen-cpuid").ask(arguments, LIMIT)
+}
+
+/// # Errors
+/// xen-cpuid is missing, fails, or prints something else.
+pub fn of_host() -> anyhow::Result<HostCpu> {
+    policy::host(&xen_cpuid(&["--policy"])?).context("xen-cpuid --policy")
+}
+
+/// The processor of the domain that runs on `host` with this id.
+///
+/// # Errors
+/// As [`of_host`], or this host has no note of the domain.
+pub fn of_guest(host: &HostCpu, name: &str, id: u32) -> anyhow::Result<GuestCpu> {
+    let pv = RunDir::open()?.read(name)?.context("this host has no note of the domain")?.is_pv();
+    let option = format!("--policy={id}");
+    let seen = policy::domain(&xen_cpuid(&[&option])?, id).with_context(|| format!("xen-cpuid {option}"))?;
+    host.guest(pv, &seen).context("xen-cpuid --policy: knows no guests of its type")
+}
+
+/// The processor of a domain that is about to leave. A guest is not kept on a host because a question has failed.
+pub fn to_travel_with(name: &str, id: u32) -> Option<GuestCpu> {
+    of_host().and_then(|host| of_guest(&host, name, id)).inspect_err(|error| warn(name, error)).ok()
+}
+
+/// Refuses a guest that cannot go on with the processor of this host, `node`. An older version does not send `guest`.
+pub fn admit(name: &str, guest: Option<&GuestCpu>, node: &str) -> Result<(), No> {
+    let compare = |guest| of_host().inspect_err(|error| warn(name, error)).ok()?.mismatch(guest);
+    let Some(mismatch) = guest.and_then(compare) else { return Ok(()) };
+    let advice = match mismatch {
+        Mismatch::Vendor { .. } => "it can only boot there",
+        Mismatch::Lacks(_) => "xen-domctl cpuid prints the line for its file that hides them at its next start",
+    };
+    Err(No(format!("{name}: would fault on {node}: {mismatch}; {advice}")))
+}
+
+fn warn(name: &str, error: &anyhow::Error) {
+    log(format_args!("{name}: the features of its processor are not checked: {error:#}"));
+}

@@ -1,0 +1,242 @@
+//! Runs xl(1), which controls the hypervisor.
+
+use std::ffi::OsStr;
+use std::os::fd::BorrowedFd;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, anyhow, bail};
+use nines_cli::log;
+use nines_sys::proc::unblock_signals;
+use serde::Deserialize;
+
+use crate::identity::Identity;
+use crate::monitor;
+use crate::notes::Guard;
+use crate::program::Program;
+use crate::row::{Row, parse_list};
+
+/// How long xl may take to answer a question. It takes seconds on an emulated machine under load.
+const ASK: Duration = Duration::from_secs(60);
+/// How long xl may take to build or remove a domain. Each hotplug script alone may take 40 s.
+const BUILD: Duration = Duration::from_secs(300);
+/// How long xl may take to copy a domain's memory. That depends on the memory and on the disk, so this is no real limit.
+const COPY: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Time between two looks at xl's table while a domain ends or reboots. xl reports neither.
+const POLL: Duration = Duration::from_millis(100);
+/// How long xl may not list a domain that reboots. It takes longer while other domains are being built.
+const REBOOT: Duration = Duration::from_secs(60);
+/// After this time, a person at a terminal is told what the command waits for.
+const LONG: Duration = Duration::from_secs(4);
+/// How long a destroyed domain may still be listed.
+const STILL_LISTED: Duration = Duration::from_secs(30);
+
+/// A part of what `xl list -l` says of a domain. xl leaves out what has its default value.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Devices {
+    pub disks: Vec<BlockDevice>,
+    pub nics: Vec<Nic>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct BlockDevice {
+    pub vdev: String,
+    pub pdev_path: PathBuf,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Nic {
+    pub devid: u32,
+    pub mac: String,
+}
+
+pub fn utf8(path: &Path) -> anyhow::Result<&str> {
+    path.to_str().ok_or_else(|| anyhow!("{}: not UTF-8", path.display()))
+}
+
+/// xl, or the program that `$XL` names.
+#[derive(Debug, Clone)]
+pub struct Xl {
+    pub program: Program,
+}
+
+impl Xl {
+    #[must_use]
+    pub fn from_env() -> Self {
+        Self { program: Program::from_env("XL", "xl") }
+    }
+
+    /// Replaces this process by xl. Returns only if that fails.
+    pub fn exec(&self, arguments: &[impl AsRef<OsStr>]) -> anyhow::Error {
+        anyhow::Error::from(unblock_signals(self.program.command(&[]).args(arguments)).exec()).context("xl")
+    }
+
+    /// All domains of this host, and the host itself.
+    pub fn list(&self) -> anyhow::Result<Vec<Row>> {
+        let output = self.program.run(&["list", "-v"], ASK, None)?;
+        parse_list(&String::from_utf8_lossy(&output)).context("xl list")
+    }
+
+    /// Finds the domain's copies on this host. During a migration a copy may have a temporary name. Waits for a
+    /// domain that reboots, because xl does not list it meanwhile.
+    pub fn find(&self, identity: &Identity) -> anyhow::Result<Vec<Row>> {
+        Ok(identity.among(&self.list_with(identity)?))
+    }
+
+    /// All domains of this host, at a moment when this one is not in the middle of a reboot.
+    pub fn list_with(&self, identity: &Identity) -> anyhow::Result<Vec<Row>> {
+        let name = &identity.name;
+        let (asked, mut told) = (Instant::now(), false);
+        loop {
+            // xl's process for the domain is looked for first. If there is none, a domain that is missing in the list
+            // below will not come back.
+            let monitor = monitor::of(name)?;
+            let rows = self.list()?;
+            match monitor {
+                Some(pid) if identity.among(&rows).is_empty() => {
+                    if asked.elapsed() >= LONG && !told {
+                        log(format_args!("{name}: reboots; waiting until it is back"));
+                        told = true;
+                    }
+                    if asked.elapsed() >= REBOOT {
+                        let seconds = REBOOT.as_secs();
+                        bail!(
+                            "{name}: reboots, and is not back after {seconds} s; xl's process {pid} is to start it: try \
+                             again, or end that process"
+                        );
+                    }
+                }
+                _ => return Ok(rows),
+            }
+            std::thread::sleep(POLL);
+        }
+    }
+
+    /// xl shares the guard while it builds the domain, because it goes on if this process is killed. Until xl lists the
+    /// domain, another command would take it for ended and give back its lock. The process that xl leaves behind closes
+    /// its input (`do_daemonize`).
+    pub fn create(&self, config: &Path, guard: &Guard, stop: BorrowedFd<'_>) -> anyhow::Result<()> {
+        self.program.run_with(guard.as_input()?, &["create", utf8(config)?], BUILD, Some(stop)).map(drop)
+    }
+
+    /// Changes a domain. xl shares the guard, so that no other command sees the change half done.
+    pub fn change(&self, arguments: &[&str], guard: &Guard) -> anyhow::Result<()> {
+        self.program.run_with(guard.as_input()?, arguments, BUILD, None).map(drop)
+    }
+
+    /// Copies a domain's memory to a file or from it. `arguments` come before the file. Without `stop`, xl is never ended.
+    pub fn copy(
+        &self,
+        arguments: &[&str],
+        file: &Path,
+        guard: &Guard,
+        stop: Option<BorrowedFd<'_>>,
+    ) -> anyhow::Result<()> {
+        self.program.run_with(guard.as_input()?, &[arguments, &[utf8(file)?]].concat(), COPY, stop).map(drop)
+    }
+
+    /// Asks the guest to shut down or to reboot, which is `verb`, and waits until it has shut down. With `-F`, xl presses
+    /// the power button or the reset button of an HVM guest that has no drivers for Xen.
+    pub fn ask_guest(&self, verb: &str, id: u32, limit: Duration, stop: BorrowedFd<'_>) -> anyhow::Result<()> {
+        self.program.run(&[verb, "-w", "-F", &id.to_string()], limit, Some(stop)).map(drop)
+    }
+
+    /// The disks and the network cards that the domain has now.
+    pub fn devices(&self, id: u32) -> anyhow::Result<Devices> {
+        #[derive(Deserialize)]
+        struct Listed {
+            config: Devices,
+        }
+        let output = self.program.run(&["list", "-l", &id.to_string()], ASK, None)?;
+        let mut listed: Vec<Listed> = serde_json::from_slice(&output).context("xl list -l")?;
+        let mut devices = listed.pop().ok_or_else(|| anyhow!("xl list -l: knows nothing of the domain {id}"))?.config;
+        devices.nics.sort_by_key(|nic| nic.devid);
+        Ok(devices)
+    }
+
+    /// Gives a running domain one more disk.
+    pub fn attach(&self, id: u32, disk: &str) -> anyhow::Result<()> {
+        self.program.run(&["block-attach", &id.to_string(), disk], BUILD, None).map(drop)
+    }
+
+    /// Takes a disk away from a running domain.
+    pub fn detach(&self, id: u32, vdev: &str) -> anyhow::Result<()> {
+        self.program.run(&["block-detach", &id.to_string(), vdev], BUILD, None).map(drop)
+    }
+
+    /// Pauses the domain, and returns whether that has worked. xl's exit status does not say that.
+    pub fn pause(&self, id: u32) -> anyhow::Result<bool> {
+        self.program.run(&["pause", &id.to_string()], ASK, None)?;
+        self.is_paused(id)
+    }
+
+    pub fn is_paused(&self, id: u32) -> anyhow::Result<bool> {
+        Ok(self.list()?.iter().any(|row| row.id == id && row.is_paused()))
+    }
+
+    pub fn rename(&self, id: u32, name: &str) -> anyhow::Result<()> {
+        self.program.run(&["rename", &id.to_string(), name], ASK, None).map(drop)
+    }
+
+    /// Destroys the copies that a start or a migration has left, and logs each, because nobody asked for that by
+    /// name.
+    pub fn clear_away(&self, identity: Identity) -> anyhow::Result<()> {
+        self.end(identity.by_uuid(), |identity, row| {
+            log(format_args!("{}: destroying the copy {} with id {}", identity.name, row.name, row.id));
+        })
+    }
+
+    /// Destroys the domain's copies on this host, and waits until they are gone.
+    pub fn destroy(&self, identity: &Identity) -> anyhow::Result<()> {
+        self.end(identity.clone(), |_, _| {})
+    }
+
+    fn end(&self, mut identity: Identity, before: impl Fn(&Identity, &Row)) -> anyhow::Result<()> {
+        let (mut ended, mut failure, mut until) = (Vec::new(), Ok(()), Instant::now());
+        loop {
+            let rows = self.find(&identity)?;
+            let Some(row) = rows.first() else { return Ok(()) };
+            identity = identity.seen_as(row);
+            // Copies are destroyed by their ids, because two copies may have the same name for a moment. A domain that
+            // has rebooted has a new id.
+            for row in &rows {
+                if !ended.contains(&row.id) {
+                    ended.push(row.id);
+                    before(&identity, row);
+                    // A failure counts only if the domain is still there in the end, because it may end by itself
+                    // meanwhile.
+                    if let Err(error) = self.program.run(&["destroy", &row.id.to_string()], BUILD, None) {
+                        failure = Err(error);
+                    }
+                    until = Instant::now() + STILL_LISTED;
+                }
+            }
+            if Instant::now() >= until {
+                return failure.and_then(|()| {
+                    bail!("{}: still there {} s after it was destroyed", identity.name, STILL_LISTED.as_secs())
+                });
+            }
+            std::thread::sleep(POLL);
+        }
+    }
+
+    pub fn unpause(&self, id: u32) -> anyhow::Result<()> {
+        self.program.run(&["unpause", &id.to_string()], BUILD, None).map(drop)
+    }
+
+    /// Waits until the domain with this id is gone, at most `limit`. Returns the copies that are left.
+    pub fn wait_gone(&self, identity: &Identity, id: u32, limit: Duration) -> anyhow::Result<Vec<Row>> {
+        let until = Instant::now() + limit;
+        loop {
+            let rows = self.find(identity)?;
+            if rows.iter().all(|row| row.id != id) || Instant::now() >= until {
+                return Ok(rows);
+            }
+            std::thread::sleep(POLL);
+        }
+    }
+}
