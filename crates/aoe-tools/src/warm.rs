@@ -85,7 +85,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     let (mut results, writer) = io::pipe().map_err(|error| anyhow::anyhow!("pipe: {error}"))?;
     for name in &names {
         let writer = writer.try_clone().map_err(|error| anyhow::anyhow!("pipe: {error}"))?;
-        let keeper = Keeper { name: name.clone(), interval, once, result: Some(writer) };
+        let keeper = Warmer { name: name.clone(), interval, once, result: Some(writer) };
         // The thread is never joined, because it may hang in a read of a dead target. It ends with the process.
         let thread = thread::Builder::new().name(name.clone()).spawn(move || keeper.run());
         thread.map_err(|error| anyhow::anyhow!("{name}: thread: {error}"))?;
@@ -126,7 +126,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
 }
 
 /// Keeps one device open.
-struct Keeper {
+struct Warmer {
     name: String,
     interval: Duration,
     once: bool,
@@ -134,7 +134,7 @@ struct Keeper {
     result: Option<PipeWriter>,
 }
 
-impl Keeper {
+impl Warmer {
     fn run(mut self) {
         let mut waiting = false;
         // A broken disk fails every read while its target is up.

@@ -58,7 +58,7 @@ impl ConfFile {
         let (outbox, done) = channel();
         let (waker, wakeup) = wake::pair()?;
         let is_edited = Arc::<AtomicBool>::default();
-        let keeper = Keeper { path: path.into(), usual, inbox, outbox, waker, is_edited: Arc::clone(&is_edited) };
+        let keeper = Writer { path: path.into(), usual, inbox, outbox, waker, is_edited: Arc::clone(&is_edited) };
         thread::Builder::new().name("conf".into()).spawn(move || keeper.run(open.map(Box::new)))?;
         Ok(Self { jobs, done, wakeup, path: path.into(), is_edited })
     }
@@ -84,7 +84,7 @@ impl ConfFile {
     }
 }
 
-struct Keeper {
+struct Writer {
     path: PathBuf,
     /// The key file for a configuration that names none. `None`: the command line names the key file.
     usual: Option<PathBuf>,
@@ -94,7 +94,7 @@ struct Keeper {
     is_edited: Arc<AtomicBool>,
 }
 
-impl Keeper {
+impl Writer {
     /// `open` is as in [`ConfFile::start`].
     fn run(self, mut open: Option<Box<Conf>>) {
         let read = || cluster_conf::file::read(&self.path).ok();

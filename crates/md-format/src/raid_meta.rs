@@ -2,10 +2,10 @@
 //! behind it md's bitmap (see [`crate::bitmap`]). All numbers are little endian, and nothing has a checksum.
 //!
 //! ```text
-//!  0  "DmRd"                    40  the legs are resynced up to here    4096 + 32  events when a bit was last cleared
+//!  0  "DmRd"                    40  the legs are resynced up to here  4096 + 32  events when a bit was last cleared
 //! 16  events                    88  sectors of the volume               4096 + 48  flags
 //! 24  failed legs, a bit each   4096       "bitm"                       4096 + 52  bytes of a region
-//! 32  filled up to here         4096 + 24  events                       4096 + 256 a bit for each region
+//! 32  resynced up to here       4096 + 24  events                       4096 + 256 a bit for each region
 //! ```
 
 use std::ops::Range;
@@ -14,7 +14,7 @@ use crate::medium::{SECTOR, u32_at, u64_at};
 
 const EVENTS: usize = 16;
 const FAILED: usize = 24;
-const FILLED: usize = 32;
+const RECOVERY: usize = 32;
 const RESYNCED: usize = 40;
 const SECTORS: usize = 88;
 const BITMAP: usize = 4096;
@@ -36,7 +36,7 @@ pub struct Meta {
     /// A bit for each leg that the kernel has gone on without. It copies the bitmap's regions to such a leg.
     pub failed: u64,
     /// The kernel was still copying to this leg.
-    pub is_filling: bool,
+    pub is_resyncing: bool,
     /// The size of the volume when it was last active.
     pub sectors: u64,
     /// The legs may differ somewhere: the host has crashed, a leg was away, or the first resync has not ended.
@@ -68,7 +68,7 @@ impl Meta {
         Some(Self {
             events: u64_at(bytes, EVENTS)?,
             failed: u64_at(bytes, FAILED)?,
-            is_filling: u64_at(bytes, FILLED)? != DONE,
+            is_resyncing: u64_at(bytes, RECOVERY)? != DONE,
             sectors: u64_at(bytes, SECTORS)?,
             is_dirty: !unsynced.is_empty() || (0..unsynced.end).any(is_set),
             events_cleared: u64_at(bytes, CLEARED)?,
@@ -86,7 +86,7 @@ impl Meta {
         bytes[FLAGS] &= !UNTRUSTED;
         let Self { events, failed, events_cleared, .. } = *self;
         let numbers = [(EVENTS, events), (BITMAP_EVENTS, events), (FAILED, failed), (CLEARED, events_cleared)];
-        for (at, number) in numbers.into_iter().chain((!self.is_filling).then_some((FILLED, DONE))) {
+        for (at, number) in numbers.into_iter().chain((!self.is_resyncing).then_some((RECOVERY, DONE))) {
             bytes[at..at + 8].copy_from_slice(&number.to_le_bytes());
         }
     }
@@ -139,17 +139,17 @@ mod tests {
     #[test]
     fn what_linux_6_1_writes_is_read() {
         let [clean, alone] = ["dm-raid-clean", "dm-raid-alone"].map(|name| Meta::read(&md_disk(name), SIZE).unwrap());
-        assert_eq!((clean.failed, clean.is_filling, clean.sectors, clean.is_dirty), (0, false, SIZE, false));
+        assert_eq!((clean.failed, clean.is_resyncing, clean.sectors, clean.is_dirty), (0, false, SIZE, false));
         assert!(alone.is_dirty && alone.misses(1) && !alone.misses(0) && !alone.misses(64));
         assert!(alone.events > clean.events && alone.events_cleared < alone.events);
     }
 
     #[test]
     fn what_is_written_is_read_again() {
-        let mut bytes = with(FILLED, &[0; 8]);
+        let mut bytes = with(RECOVERY, &[0; 8]);
         let read = Meta::read(&bytes, SIZE).unwrap();
-        assert!(read.is_filling);
-        let meta = Meta { events: 77, failed: 6, is_filling: false, events_cleared: 0, ..read };
+        assert!(read.is_resyncing);
+        let meta = Meta { events: 77, failed: 6, is_resyncing: false, events_cleared: 0, ..read };
         meta.write(&mut bytes, SIZE);
         assert_eq!(Meta::read(&bytes, SIZE), Some(meta));
     }

@@ -1,4 +1,4 @@
-//! The gate in front of a volume. Requests that fail wait there until the disk is back, or until the copy is let go:
+//! The gate in front of a volume. Requests that fail wait there until the disk is back, or until the copy is failed:
 //! from then on the guest sees the errors.
 //!
 //! The volume's device has a table with the one target `multipath`, whose only path is a second device with the
@@ -18,8 +18,8 @@ use nines_sys::dm::{By, Control, Listed, Target};
 pub const BEHIND: &str = "-path";
 /// The uuid of a gate below a thin pool or a snapshot ends with one of these.
 const BELOW: [&str; 4] = ["-tdata", "-tmeta", "-real", "-cow"];
-/// The message that lets a copy go: from then on, failed requests fail for the guest as well.
-const LET_GO: &str = "fail_if_no_path";
+/// The message that fails a copy: from then on, failed requests fail for the guest as well.
+const FAIL: &str = "fail_if_no_path";
 const HOLDS: &str = "queue_if_no_path";
 
 /// The table of a volume with a gate. `length` is in sectors. `major` and `minor` are the numbers of the device behind
@@ -30,9 +30,9 @@ pub fn table(length: u64, (major, minor): (u32, u32)) -> Target {
     Target { start: 0, length, kind: "multipath".into(), params }
 }
 
-/// Whether this is the table of a gate that was let go.
+/// Whether this is the table of a gate that was failed.
 #[must_use]
-pub fn is_let_go(table: &[Target]) -> bool {
+pub fn is_failed(table: &[Target]) -> bool {
     table.iter().any(|target| target.kind == "multipath" && !target.params.split(' ').any(|word| word == HOLDS))
 }
 
@@ -45,7 +45,7 @@ pub struct Gate {
     pub path: (u32, u32),
     /// A request has failed, so no request passes the gate.
     pub failed: bool,
-    /// Whether failed requests wait in the gate. If not, the copy has been let go: the guest sees the errors.
+    /// Whether failed requests wait in the gate. If not, the copy has been failed: the guest sees the errors.
     pub holds: bool,
 }
 
@@ -96,7 +96,7 @@ impl Gate {
         let number = format!("{}:{}", path.0, path.1);
         // In the status, the path's number is followed by A (active) or F (failed).
         let state = status.params.split(' ').skip_while(|word| *word != number).nth(1)?;
-        let holds = !is_let_go(std::slice::from_ref(table));
+        let holds = !is_failed(std::slice::from_ref(table));
         (table.kind == "multipath").then(|| Self { id: id.into(), path, failed: state == "F", holds })
     }
 
@@ -106,12 +106,12 @@ impl Gate {
         format!("/dev/dm-{}", self.path.1).into()
     }
 
-    /// Lets the copy go: the requests that wait fail, and so do all later ones.
+    /// Fails the copy: the requests that wait fail, and so do all later ones.
     ///
     /// # Errors
     /// The gate is gone.
-    pub fn let_go(&self, control: &Control) -> io::Result<()> {
-        self.tell(control, LET_GO)?;
+    pub fn fail(&self, control: &Control) -> io::Result<()> {
+        self.tell(control, FAIL)?;
         self.close(control)
     }
 

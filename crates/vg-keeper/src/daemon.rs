@@ -1,5 +1,5 @@
 //! The loop: looks at the gates after each event of device-mapper and once a second, and carries out what
-//! [`Keeper`] decides.
+//! [`Rounds`] decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,7 +21,7 @@ use replica::gate::Gate;
 use crate::cluster::Cluster;
 use crate::compare::Comparisons;
 use crate::decide::{Seen, Step};
-use crate::keeper::{Gates, Keeper};
+use crate::keeper::{Gates, Rounds};
 use crate::labels::Labels;
 use crate::labels::report::Report;
 use crate::look::Reader;
@@ -58,7 +58,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         control,
         cluster: Cluster::new(args.socket.clone()),
         started: Instant::now(),
-        keeper: Keeper::default(),
+        keeper: Rounds::default(),
         pauses: Pauses::read().context("paused domains")?,
         copies: BTreeMap::new(),
         comparisons: Comparisons::default(),
@@ -119,7 +119,7 @@ struct Daemon {
     control: Control,
     cluster: Cluster,
     started: Instant,
-    keeper: Keeper,
+    keeper: Rounds,
     pauses: Pauses,
     /// The copies behind this host's gates, by the id of the volume.
     copies: BTreeMap<String, Watched>,
@@ -174,7 +174,7 @@ impl Daemon {
         let steps = self.steps(&gates);
         let done = self.perform_all(&steps, &gates);
         // Guests wait for what follows from a new record. So that is done before the cluster is asked again.
-        let is_new = |step: &Step| matches!(step, Step::LetGo { .. }) && !steps.contains(step);
+        let is_new = |step: &Step| matches!(step, Step::Fail { .. }) && !steps.contains(step);
         let following: Vec<_> = self.steps(&gates).into_iter().filter(is_new).collect();
         self.perform_all(&following, &gates);
         let is_waiting = gates.values().any(|seen| seen.gate.failed && seen.gate.holds);
@@ -286,7 +286,7 @@ impl Daemon {
                 }
                 return Ok(written);
             }
-            Step::LetGo { id } => gates[id].gate.let_go(&self.control).with_context(|| format!("gate of {id}"))?,
+            Step::Fail { id } => gates[id].gate.fail(&self.control).with_context(|| format!("gate of {id}"))?,
             Step::Revive { ids } => {
                 // The guests may be allowed to go on at any moment, and then they must not wait for this attempt.
                 let view = &self.keeper.view;

@@ -1,8 +1,8 @@
 //! Decides what to do about the gates of this host and the copies behind them. This file uses no clock, no disk and no
 //! connection, so that tests can try every case.
 
-mod filling;
 mod pausing;
+mod resync;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ pub struct Seen {
     pub superblock: Option<Superblock>,
     /// The copy could be read, and has no superblock.
     pub is_blank: bool,
-    /// The guest need not wait for the disk any more, see [`crate::Keeper::was_tried`].
+    /// The guest need not wait for the disk any more, see [`crate::Rounds::was_tried`].
     pub tried: bool,
     /// See [`Gate::needless`].
     pub is_needless: bool,
@@ -48,7 +48,7 @@ pub struct Domain {
 }
 
 #[derive(Debug)]
-pub struct Situation<'a> {
+pub struct CopyFacts<'a> {
     /// By the id of the volume.
     pub gates: &'a BTreeMap<String, Seen>,
     pub domains: &'a [Domain],
@@ -70,10 +70,10 @@ pub enum Step {
     /// Write the domain's record. What follows from the new record is decided when it is written.
     Record { domain: String, record: Record, why: String },
     /// Let the guest see the errors of a copy that the record lists as old, or of a volume whose time is over.
-    LetGo { id: String },
+    Fail { id: String },
     /// Try to get the disks of these volumes back. Their guests have seen no error yet.
     Revive { ids: Vec<String> },
-    /// Attach the domain's old copies to the guest again, so that it fills them.
+    /// Attach the domain's old copies to the guest again, so that it resyncs them.
     Heal { domain: String },
     /// Make the domain stand still, for this reason.
     Pause { domain: String, why: &'static str },
@@ -84,23 +84,23 @@ pub enum Step {
 /// Decides the next steps. For each domain there is at most one new record, because the steps after it depend on
 /// whether it could be written.
 #[must_use]
-pub fn decide(situation: &Situation<'_>) -> Vec<Step> {
-    let Situation { gates, domains, quorate, vacated, .. } = situation;
+pub fn decide(facts: &CopyFacts<'_>) -> Vec<Step> {
+    let CopyFacts { gates, domains, quorate, vacated, .. } = facts;
     // Pauses come first, because until then the guest goes on writing.
-    let (mut steps, mut ids) = (pauses(situation), Vec::new());
+    let (mut steps, mut ids) = (pauses(facts), Vec::new());
     let owner = |id: &str| domains.iter().find_map(|domain| Some((domain, domain.entry.record.copy(id)?)));
     for (id, seen) in gates.iter().filter(|(_, seen)| seen.gate.failed && seen.gate.holds) {
         match owner(id) {
-            Some((_, copy)) if !copy.current => steps.push(Step::LetGo { id: id.clone() }),
+            Some((_, copy)) if !copy.current => steps.push(Step::Fail { id: id.clone() }),
             Some((domain, copy)) if *quorate && seen.tried && has_working_partner(gates, domain, copy) => {}
-            None if seen.is_needless || has_timed_out(domains, seen) => steps.push(Step::LetGo { id: id.clone() }),
+            None if seen.is_needless || has_timed_out(domains, seen) => steps.push(Step::Fail { id: id.clone() }),
             // Try to get the disk back: the network may have failed and work again. Nothing else can be done if this is
             // the last current copy, or if its loss cannot be recorded now.
             _ => ids.push(id.clone()),
         }
     }
-    // Let go of old copies on a host in maintenance before its disks are switched off. So the guest goes on with its
-    // other copies at once, and does not have to wait for a silent disk. Also let go of an old copy that the guest
+    // Fail old copies on a host in maintenance before its disks are switched off. So the guest goes on with its
+    // other copies at once, and does not have to wait for a silent disk. Also fail an old copy that the guest
     // could boot from, and of one that only a full resync can bring up to date.
     let goes = |id: &str| {
         let old = owner(id).filter(|(_, copy)| !copy.current);
@@ -109,20 +109,20 @@ pub fn decide(situation: &Situation<'_>) -> Vec<Step> {
         })
     };
     let passing = gates.iter().filter(|(_, seen)| seen.gate.holds && !seen.gate.failed);
-    steps.extend(passing.filter(|(id, _)| goes(id)).map(|(id, _)| Step::LetGo { id: id.clone() }));
+    steps.extend(passing.filter(|(id, _)| goes(id)).map(|(id, _)| Step::Fail { id: id.clone() }));
     if !ids.is_empty() {
         ids.sort();
         steps.push(Step::Revive { ids });
     }
     if *quorate {
-        let busy = filling::busy(situation);
+        let busy = resync::busy(facts);
         for domain in *domains {
-            let changed = change(situation, domain);
+            let changed = change(facts, domain);
             let is_old = |copy: &Copy| !vacated.contains(&copy.home) && is_away(gates, domain, copy);
             let has_old = || domain.entry.record.copies.iter().any(is_old);
             if let Some((record, why)) = changed {
                 steps.push(Step::Record { domain: domain.entry.domain.clone(), record, why });
-            } else if filling::has_room(&busy, domain) && has_old() {
+            } else if resync::has_room(&busy, domain) && has_old() {
                 steps.push(Step::Heal { domain: domain.entry.domain.clone() });
             }
         }
@@ -131,8 +131,8 @@ pub fn decide(situation: &Situation<'_>) -> Vec<Step> {
 }
 
 /// The domain's next record and the reason for it, if the present one is not true any more.
-fn change(situation: &Situation<'_>, domain: &Domain) -> Option<(Record, String)> {
-    let Situation { gates, now, vacated, .. } = situation;
+fn change(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, String)> {
+    let CopyFacts { gates, now, vacated, .. } = facts;
     let record = &domain.entry.record;
     // For a copy that cannot be read: whether the guest has dropped it. That is so if the other copies say that the
     // guest has dropped one copy, and the guest still uses all of them.
@@ -144,7 +144,7 @@ fn change(situation: &Situation<'_>, domain: &Domain) -> Option<(Record, String)
         let Some(seen) = gates.get(&copy.id) else { continue };
         let volume = &copy.volume;
         if copy.current {
-            // The gate may have let a copy go that the record lists as current. This happens if the answer to an
+            // The gate may have failed a copy that the record lists as current. This happens if the answer to an
             // earlier change of the record was lost.
             let why = if seen.gate.failed && (seen.tried || !seen.gate.holds) {
                 "its disk failed"
@@ -166,7 +166,7 @@ fn change(situation: &Situation<'_>, domain: &Domain) -> Option<(Record, String)
                 let record = if why == BLANK { record.with_spoiled(&copy.id, *now, why) } else { record };
                 return Some((record, format!("goes on without {volume}: {why}")));
             }
-        } else if !vacated.contains(&copy.home) && filling::is_done(situation, domain, copy) {
+        } else if !vacated.contains(&copy.home) && resync::is_done(facts, domain, copy) {
             return Some((record.with_whole(&copy.id, *now), format!("{volume} is a current copy again")));
         }
     }
@@ -189,7 +189,7 @@ fn change(situation: &Situation<'_>, domain: &Domain) -> Option<(Record, String)
     if now != *record {
         return Some((now, why.to_owned()));
     }
-    now.copies = record.copies.iter().map(|copy| filling::follow(situation, domain, copy)).collect();
+    now.copies = record.copies.iter().map(|copy| resync::follow(facts, domain, copy)).collect();
     let changed = now.copies.iter().find(|copy| !record.copies.contains(copy))?;
     let idle = if changed.attached.is_some() { "attached" } else { "not being filled" };
     let idle = if changed.blank {
@@ -240,7 +240,7 @@ fn has_dropped_one(gates: &BTreeMap<String, Seen>, domain: &Domain, array: &str)
     (has_dropped || members.len() == current.len()).then_some(has_dropped)
 }
 
-/// Whether the guest's md has dropped this copy or is still filling it, while another current copy has all data.
+/// Whether the guest's md has dropped this copy or is still resyncing it, while another current copy has all data.
 fn is_lost(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
     let Some(own) = superblock(gates, copy) else { return false };
     let mut partners = domain.entry.record.partners(copy).filter_map(|partner| superblock(gates, partner));
@@ -256,7 +256,7 @@ fn is_whole(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> boo
     !partners.is_empty() && partners.iter().all(|partner| superblock(gates, partner).is_some_and(equals))
 }
 
-/// Whether the copy is old, and its disk has to be attached to the guest again before the guest can fill it.
+/// Whether the copy is old, and its disk has to be attached to the guest again before the guest can resync it.
 fn is_away(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
     let attached = gates.get(&copy.id).is_some_and(|seen| seen.gate.holds);
     !copy.current && !attached && has_working_partner(gates, domain, copy)

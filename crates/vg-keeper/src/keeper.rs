@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use replica::gate::Gate;
 
-use crate::decide::{Seen, Situation, Step, decide};
+use crate::decide::{CopyFacts, Seen, Step, decide};
 use crate::known::{Known, View};
 use crate::legs::Table;
 
@@ -33,7 +33,7 @@ const STEADY: Duration = Duration::from_secs(60);
 pub type Gates = BTreeMap<String, Seen>;
 
 #[derive(Debug, Default)]
-pub struct Keeper {
+pub struct Rounds {
     pub view: View,
     /// Before this time no guest goes on without a silent disk. The network has only just come back, and the disk may
     /// come back as well.
@@ -55,11 +55,11 @@ pub struct Keeper {
     healing: Option<String>,
     /// Why a domain could not be healed, and how often that has failed since a host last returned.
     ailments: BTreeMap<String, (String, u32)>,
-    /// The legs whose gates stay closed, see [`Keeper::hold`].
+    /// The legs whose gates stay closed, see [`Rounds::hold`].
     held: BTreeSet<String>,
 }
 
-impl Keeper {
+impl Rounds {
     /// Whether the guest need not wait for the disk behind this gate any more: the network has worked for a while, and
     /// the disk's host is lost or vg-keeper has lately tried to get the disk back. A fenced host has no disks until it has
     /// booted, so they are not waited for. `home` is the host of the disk, see [`Seen::tried`].
@@ -154,7 +154,7 @@ impl Keeper {
     #[must_use]
     pub fn steps(&self, now: Duration, unix: u64, gates: &Gates, paused: &BTreeMap<String, bool>) -> Vec<Step> {
         let View { known: Known { domains, vacated, .. }, unsure, quorate } = &self.view;
-        let mut steps = decide(&Situation { gates, domains, unsure, quorate: *quorate, paused, vacated, now: unix });
+        let mut steps = decide(&CopyFacts { gates, domains, unsure, quorate: *quorate, paused, vacated, now: unix });
         let is_due = |name: &str, pause| self.tried.get(name).is_none_or(|tried| now >= *tried + pause);
         steps.retain_mut(|step| match step {
             Step::Heal { .. } if self.healing.is_some() => false,
@@ -166,7 +166,7 @@ impl Keeper {
                 ids.retain(|id| !self.held.contains(id));
                 ids.iter().any(|id| is_due(id, AGAIN))
             }
-            Step::Record { .. } | Step::LetGo { .. } | Step::Pause { .. } | Step::Resume { .. } => true,
+            Step::Record { .. } | Step::Fail { .. } | Step::Pause { .. } | Step::Resume { .. } => true,
         });
         // Only the first domain is healed, and a guest can make that take long. So it is the one that has waited longest.
         steps.sort_by_key(|step| if let Step::Heal { domain } = step { Some(self.tried.get(domain)) } else { None });
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn a_disk_that_fails_again_at_once_has_been_failing_all_along() {
-        let mut keeper = Keeper::default();
+        let mut keeper = Rounds::default();
         let looks = [(5, true), (8, false), (9, true), (30, false), (31, true)];
         let failing = looks
             .map(|(second, failed)| keeper.failing(Duration::from_secs(second), &Gate { failed, ..Gate::default() }));
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn a_disk_gets_time_to_come_back_unless_its_host_was_fenced() {
         let gate = Gate { id: "m1".into(), path: (253, 1), failed: true, holds: true };
-        let (mut keeper, soon) = (Keeper::default(), Duration::from_secs(1));
+        let (mut keeper, soon) = (Rounds::default(), Duration::from_secs(1));
         assert!(!keeper.was_tried(soon, &gate, Some("n2")));
         keeper.learn(soon, None);
         keeper.revived(soon, &["m1".to_owned()]);

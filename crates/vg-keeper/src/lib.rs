@@ -1,6 +1,6 @@
 //! Keeps the copies of running domains. If the disk of a copy fails, vg-keeper records the copy as old, and only then the
 //! guest gets the error. When the disk is back, vg-keeper has it attached to the guest again, and records the copy as
-//! current once the guest has filled it.
+//! current once the guest has resynced it.
 //!
 //! ```text
 //! look        reads the superblocks that the guests write      (a thread for each copy)
@@ -42,7 +42,7 @@ pub mod silence;
 use std::path::PathBuf;
 
 use clap::Parser;
-pub use keeper::{Gates, Keeper};
+pub use keeper::{Gates, Rounds};
 pub use mirrors::decide as legs;
 use nines_cli::{Exit, No};
 

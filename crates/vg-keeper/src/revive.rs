@@ -156,7 +156,7 @@ pub fn is_down(disk: &Path) -> bool {
 }
 
 /// Closes the disks that the driver has given up although no request waits at a gate. An idle volume would keep such a
-/// disk from coming back, and with it the copies that were let go.
+/// disk from coming back, and with it the copies that were failed.
 ///
 /// # Errors
 /// Device-mapper refuses a step.

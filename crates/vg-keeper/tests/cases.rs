@@ -11,14 +11,14 @@ use replica::gate::Gate;
 use vg_keeper::decide::{Domain, Seen, Step};
 use vg_keeper::known::Known;
 use vg_keeper::silence::{Silent, is_cut_off};
-use vg_keeper::{Gates, Keeper};
+use vg_keeper::{Gates, Rounds};
 
 /// With `aoe_deadsecs=8` the driver gives a disk up after this many seconds.
 const DRIVER: u64 = 9;
 
 #[derive(Default)]
 struct World {
-    keeper: Keeper,
+    keeper: Rounds,
     record: Record,
     /// A copy has the name of its host.
     gates: Gates,
@@ -29,7 +29,7 @@ struct World {
     has_third: bool,
     /// Since when the disk of n1 is silent.
     silent: Option<u64>,
-    /// Whether the guest is filling the copy on n1, and whether it has dropped it.
+    /// Whether the guest is resyncing the copy on n1, and whether it has dropped it.
     fills: bool,
     dropped: bool,
 }
@@ -99,8 +99,8 @@ impl World {
         for (host, seen) in &mut self.gates {
             let is_own = host == "n2";
             let roles = vec![if is_own && self.dropped { 0xfffe } else { 0 }, 1];
-            let (number, is_filled) = (is_own.into(), !is_own && self.fills);
-            let superblock = Superblock { level: 1, members: 2, number, roles, is_filled, ..Superblock::default() };
+            let (number, is_resyncing) = (is_own.into(), !is_own && self.fills);
+            let superblock = Superblock { level: 1, members: 2, number, roles, is_resyncing, ..Superblock::default() };
             seen.superblock = (is_own || self.silent.is_none()).then_some(superblock);
             seen.tried = self.keeper.was_tried(now, &seen.gate, Some(host));
         }
@@ -118,7 +118,7 @@ impl World {
                 let before = current(&std::mem::replace(&mut self.record, record));
                 (before != current(&self.record)).then(|| format!("record {}", current(&self.record)))
             }
-            Step::LetGo { id } => {
+            Step::Fail { id } => {
                 (self.gates.get_mut(&id)?.gate.holds, self.dropped) = (false, true);
                 Some(format!("let go {id}"))
             }

@@ -6,13 +6,16 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 
-use crate::change::sizes::mebibytes;
-use crate::create::Losses;
-use crate::{kept, migrate, passed};
+use crate::cmd::create::Losses;
+use crate::cmd::enroll::rules::Rules;
+use crate::cmd::maintenance::Order;
+use crate::cmd::passthrough;
+use crate::cmd::sizes::mebibytes;
+use crate::migrate;
 
 /// Create, list, move and stop Xen domains in the cluster.
 #[derive(Debug, Parser)]
-#[command(name = "xen-domctl", version, about, disable_help_subcommand = true, after_help = passed::help())]
+#[command(name = "xen-domctl", version, about, disable_help_subcommand = true, after_help = passthrough::help())]
 pub struct Args {
     /// Control socket of cluster-join [default: $CLUSTER_SOCKET or /run/cluster/cluster-join.sock]
     #[arg(long, value_name = "PATH", global = true)]
@@ -62,10 +65,10 @@ pub(crate) enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Give a running domain its old copies back, so that the guest fills them
+    /// Give a running domain its old copies back, so that the guest resyncs them
     Heal {
         domain: String,
-        /// Give up what only this copy has, and fill all of it
+        /// Give up what only this copy has, and resync all of it
         #[arg(long, value_name = "VG/LV")]
         overwrite: Option<String>,
         /// Ordered by vg-keeper: attach only one copy, and none that the guest has already
@@ -217,7 +220,7 @@ pub(crate) enum Command {
         #[arg(value_name = "FILE|NAME")]
         file: PathBuf,
         #[command(flatten)]
-        rules: kept::Rules,
+        rules: Rules,
     },
     /// Keep a domain running no longer; it is not stopped
     Unenroll { domain: String },
@@ -241,7 +244,7 @@ pub(crate) enum Command {
     /// List the files that enrolled domains boot from, and keep their packages on this host
     BootFiles,
     /// Move all domains away from a host, and back afterwards
-    Maintenance(kept::Order),
+    Maintenance(Order),
     /// Ordered by xen-keeper: free the volumes and the lock of a domain that has ended
     #[command(hide = true)]
     PutAway {

@@ -13,10 +13,12 @@ use xen_host::notes::remove;
 use xen_host::program::CalledOff;
 use xen_host::xl::utf8;
 
-use crate::lock::Cluster;
+use crate::cluster::Cluster;
+use crate::cmd::pause;
+use crate::context::Context;
+use crate::progress;
 use crate::running::Running;
 use crate::unfinished::{Work, conclude};
-use crate::{Context, pause, progress};
 
 /// The cluster's lock under which a file gets its name, and how long another command may have it.
 const TURN: &str = "xen-domctl-files";

@@ -7,8 +7,9 @@ use xen_host::identity::Identity;
 use xen_host::notes::{Guard, RunDir};
 use xen_host::row::Row;
 
-use crate::lock::Cluster;
-use crate::{Context, seen};
+use crate::cluster::Cluster;
+use crate::context::Context;
+use crate::whereabouts;
 
 /// This host has the domain's lock, and this process its guard.
 #[derive(Debug)]
@@ -94,6 +95,6 @@ impl Running {
     }
 
     fn refusal(&self) -> anyhow::Error {
-        No(format!("{}: {}", self.name, seen::here(&self.name, &self.row))).into()
+        No(format!("{}: {}", self.name, whereabouts::here(&self.name, &self.row))).into()
     }
 }

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use xen_host::identity::Identity;
 use xen_host::notes::{Guard, Mark, RunDir, remove};
 
-use crate::change::{disks, rename};
-use crate::{Context, pause, reboot, saved};
+use crate::cmd::{block, pause, reboot, rename, restore, save};
+use crate::context::Context;
 
 /// What a command has begun.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -81,9 +81,9 @@ pub fn finish(context: &Context, run: &RunDir, name: &str, guard: &Guard) -> any
             let resumed = if *resume { pause::resume(context, run, &identity) } else { Ok(()) };
             resumed.and(remove(part))
         }
-        Work::Save { part, file, token } => saved::finish_save(context, run, &identity, (part, file), token),
-        Work::Restore { resume } => saved::finish_restore(context, run, &identity, *resume),
-        Work::Disk { specification } => disks::finish(context, run, &identity, specification),
+        Work::Save { part, file, token } => save::finish_save(context, run, &identity, (part, file), token),
+        Work::Restore { resume } => restore::finish_restore(context, run, &identity, *resume),
+        Work::Disk { specification } => block::finish(context, run, &identity, specification),
         Work::Reboot => reboot::finish(context, run, &identity, guard),
         Work::Rename { to, was_up } => rename::finish(context, run, &identity, to, *was_up),
     };

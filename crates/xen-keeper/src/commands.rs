@@ -45,7 +45,7 @@ impl Domctl {
         let (domain, arguments) = match decision {
             Decision::Write { .. } => return,
             Decision::Start { domain } => (domain, vec!["create", "--kept", domain]),
-            Decision::PutAway { domain, state, why } => {
+            Decision::Release { domain, state, why } => {
                 let state = match state {
                     Wanted::Up => &[][..],
                     Wanted::Stopped => &["--state", "stopped"],

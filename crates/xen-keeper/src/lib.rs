@@ -6,7 +6,7 @@ mod booting;
 mod cause;
 mod commands;
 mod freshness;
-mod here;
+mod host;
 mod network;
 mod news;
 mod overdue;

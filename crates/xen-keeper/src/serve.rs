@@ -17,7 +17,7 @@ use xen_plan::{Decision, Keeper, Situation};
 use crate::alive;
 use crate::commands::Domctl;
 use crate::freshness::Freshness;
-use crate::here::Host;
+use crate::host::Host;
 use crate::news::{self, Ended, News};
 use crate::overdue::{self, Overdue};
 use crate::packages::Packages;
@@ -151,7 +151,7 @@ impl Serving {
         let is_busy = |domain: &str| self.keeper.works_on(domain);
         let may_change = |domain: &&str| !is_busy(domain) && situation.stays_saved(domain).is_none();
         let unsettled: Vec<_> = self.host.unsettled().filter(may_change).collect();
-        // Only a new listing may be the reason to restart a domain or to put it away.
+        // Only a new listing may be the reason to restart a domain or to release it.
         if unsettled.iter().any(|domain| situation.domains.contains_key(*domain)) {
             self.freshness.expire();
         }

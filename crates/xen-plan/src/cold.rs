@@ -1,5 +1,5 @@
 //! A cold start: all hosts were off, and come back one after the other. A domain that starts before the host with its
-//! other copy is back runs without that copy until it is filled again. So the domain waits a little for that host.
+//! other copy is back runs without that copy until it is resynced again. So the domain waits a little for that host.
 
 use nines_proto::ctl::MemberState;
 use nines_proto::records::Boot;

@@ -10,7 +10,7 @@ fuzz_target!(|bytes: &[u8]| {
     let Some((superblock, bitmap)) = rest.split_at_checked(92) else { return };
     let mut part = [b"DmRd", superblock, &[0; 4000], b"bitm", bitmap].concat();
     let Some(meta) = Meta::read(&part, sectors) else { return };
-    let meta = Meta { failed: 2, is_filling: false, events_cleared: 0, ..meta };
+    let meta = Meta { failed: 2, is_resyncing: false, events_cleared: 0, ..meta };
     meta.write(&mut part, sectors);
     assert_eq!(Meta::read(&part, sectors), Some(meta));
 });

@@ -33,7 +33,7 @@ pub enum Create {
 
 /// The step that cleaning up after an ended domain has reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PutAway {
+pub enum Release {
     Enrolment(Wanted, String),
     Marked,
     Freed,
@@ -189,7 +189,7 @@ impl World {
         Request::Unlock { resource: lock(domain), sticky: true, session: None, value: None }
     }
 
-    pub(super) fn put_away(&mut self, id: u64, domain: String, state: Wanted, why: String) {
+    pub(super) fn release(&mut self, id: u64, domain: String, state: Wanted, why: String) {
         if !self.guard(id, &domain) {
             self.host(id).kept.orders.remove(&domain);
             let now = self.uptime();
@@ -200,25 +200,25 @@ impl World {
         }
         if state == Wanted::Up {
             let request = self.free(id, &domain);
-            return self.ask_cluster(id, Next::PutAway(domain, PutAway::Freed), request);
+            return self.ask_cluster(id, Next::Release(domain, Release::Freed), request);
         }
         let request = Request::Get { key: keys::domain(&domain), stale: false };
-        self.ask_cluster(id, Next::PutAway(domain, PutAway::Enrolment(state, why)), request);
+        self.ask_cluster(id, Next::Release(domain, Release::Enrolment(state, why)), request);
     }
 
-    pub(super) fn put_away_goes_on(&mut self, id: u64, domain: String, stage: PutAway, outcome: Option<Outcome>) {
+    pub(super) fn release_goes_on(&mut self, id: u64, domain: String, stage: Release, outcome: Option<Outcome>) {
         match (stage, outcome) {
-            (PutAway::Enrolment(state, why), outcome) if enrolment(outcome.as_ref()).is_some() => {
+            (Release::Enrolment(state, why), outcome) if enrolment(outcome.as_ref()).is_some() => {
                 let Some((revision, mut now)) = enrolment(outcome.as_ref()) else { return };
                 (now.state, now.why) = (state, why);
                 let request = write(keys::domain(&domain), serde_json::to_string(&now).ok(), revision);
-                self.ask_cluster(id, Next::PutAway(domain, PutAway::Marked), request);
+                self.ask_cluster(id, Next::Release(domain, Release::Marked), request);
             }
-            (PutAway::Marked, Some(Outcome::Ok(_))) => {
+            (Release::Marked, Some(Outcome::Ok(_))) => {
                 let request = self.free(id, &domain);
-                self.ask_cluster(id, Next::PutAway(domain, PutAway::Freed), request);
+                self.ask_cluster(id, Next::Release(domain, Release::Freed), request);
             }
-            (PutAway::Freed, Some(Outcome::Ok(_))) => {
+            (Release::Freed, Some(Outcome::Ok(_))) => {
                 self.host(id).kept.ended.remove(&domain);
                 self.command_ends(id, &domain, xen_plan::Outcome::Done);
             }

@@ -38,7 +38,7 @@ impl World {
     /// Starts the guest of a domain on this host, with these copies.
     pub(super) fn guest_starts(&mut self, id: u64, domain: &str, copies: &[String]) {
         self.check_alone(id, domain);
-        let (filled, whole): (Vec<_>, Vec<_>) = copies.iter().partition(|id| self.volumes[*id].superblock.is_filled);
+        let (filled, whole): (Vec<_>, Vec<_>) = copies.iter().partition(|id| self.volumes[*id].superblock.is_resyncing);
         let have: Vec<u64> = whole.iter().map(|id| self.volumes[*id].has).collect();
         if domain != raid::DOMAIN {
             let verdict = self.check.domains.d2_starts_with_everything(domain, &have);
@@ -54,7 +54,7 @@ impl World {
         kept.ended.remove(domain);
         // A moved guest may not have finished copying its data to these volumes. It does that here.
         for volume in filled {
-            self.kept_after(id, 2 * SECOND, What::Filled { volume: volume.clone(), number });
+            self.kept_after(id, 2 * SECOND, What::Resynced { volume: volume.clone(), number });
         }
         self.note_members(copies);
         self.unpark(id);
@@ -83,7 +83,7 @@ impl World {
         if !failed.is_empty() {
             // Before the guest's mirror reports the write as done, it notes on the remaining copies that one has
             // failed. So at least one complete copy must have taken the write.
-            let is_whole = |volume: &&String| !self.volumes[*volume].superblock.is_filled;
+            let is_whole = |volume: &&String| !self.volumes[*volume].superblock.is_resyncing;
             let whole = done.iter().filter(is_whole).count();
             let silent = copies(Written::Waits).filter(|volume| is_whole(&volume)).count();
             let verdict = Domains::d3_never_loses_the_last(domain, whole + silent);

@@ -92,11 +92,11 @@ impl World {
         gate.used = true;
         self.trace.note(self.time, || format!("n{id}: {domain} fills {volume}"));
         if let Some(volume) = self.volumes.get_mut(volume) {
-            volume.superblock.is_filled = true;
+            volume.superblock.is_resyncing = true;
         }
         let used = self.used_copies(id, domain);
         self.note_members(&used);
         let after = self.extra_random.between(SECOND, 5 * SECOND);
-        self.kept_after(id, after, What::Filled { volume: volume.to_owned(), number });
+        self.kept_after(id, after, What::Resynced { volume: volume.to_owned(), number });
     }
 }

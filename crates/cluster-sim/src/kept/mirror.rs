@@ -77,7 +77,7 @@ pub fn volumes(nodes: u64) -> BTreeMap<String, Volume> {
                 members: 2,
                 number,
                 events: 1,
-                is_filled: false,
+                is_resyncing: false,
                 has_bad_blocks: false,
                 is_clean: true,
                 roles: vec![0, 1],
@@ -113,7 +113,7 @@ impl World {
     pub(super) fn write_to(&mut self, id: u64, volume: &str, record: u64) -> Written {
         let written = self.pass_gate(id, volume);
         if let Some(volume) =
-            self.volumes.get_mut(volume).filter(|it| written == Written::Done && !it.superblock.is_filled)
+            self.volumes.get_mut(volume).filter(|it| written == Written::Done && !it.superblock.is_resyncing)
         {
             volume.has = record;
         }
@@ -152,7 +152,7 @@ impl World {
     }
 
     /// The guest has copied all its data to this volume. If it cannot reach all its copies now, it needs more time.
-    pub(super) fn copy_is_filled(&mut self, id: u64, volume: &str, number: u64) {
+    pub(super) fn copy_is_resynced(&mut self, id: u64, volume: &str, number: u64) {
         let domain = self.volumes[volume].domain;
         let guest = self.host(id).kept.guests.get(domain).filter(|guest| guest.number == number);
         let Some((last, still)) = guest.map(|guest| (guest.last, guest.stands_still())) else { return };
@@ -163,10 +163,10 @@ impl World {
         let is_open =
             |world: &mut Self, used: &String| !world.host(id).kept.gates[used].failed && world.reaches(id, used);
         if still || !used.iter().all(|used| is_open(self, used)) {
-            return self.kept_after(id, SECOND, What::Filled { volume: volume.to_owned(), number });
+            return self.kept_after(id, SECOND, What::Resynced { volume: volume.to_owned(), number });
         }
         if let Some(volume) = self.volumes.get_mut(volume) {
-            (volume.superblock.is_filled, volume.has) = (false, last);
+            (volume.superblock.is_resyncing, volume.has) = (false, last);
         }
         self.counts.increment("copies filled");
         self.note_members(&used);

@@ -25,7 +25,7 @@ use xen_plan::{Cause, Situation};
 
 use crate::clock::{MS, SECOND};
 use crate::world::{Happening, World};
-use create::{Create, PutAway};
+use create::{Create, Release};
 use guests::Guest;
 use mirror::Gate;
 pub use mirror::{Volume, volumes};
@@ -60,7 +60,7 @@ pub struct Kept {
     last_read: Option<(Status, Situation)>,
     /// The commands that this run of xen-keeper has ordered, by domain.
     orders: BTreeSet<String>,
-    vg_keeper: ::vg_keeper::Keeper,
+    vg_keeper: ::vg_keeper::Rounds,
     /// Domains that vg-keeper has paused.
     paused: BTreeMap<String, bool>,
     /// What vg-keeper last read from each copy, and when.
@@ -74,7 +74,7 @@ pub enum Next {
     /// The answer comes at once, and the caller takes it from `Kept::answer`.
     Read,
     Create(String, Create),
-    PutAway(String, PutAway),
+    Release(String, Release),
     Move(String, Move),
     Heal(String),
     Round(Round),
@@ -98,7 +98,7 @@ pub enum What {
     /// The guest with this number notices a newly attached disk.
     Added { volume: String, number: u64 },
     /// The guest with this number has copied its data to this volume.
-    Filled { volume: String, number: u64 },
+    Resynced { volume: String, number: u64 },
     /// `xen-domctl heal` begins to attach the old copies of this domain.
     Heal { domain: String },
     /// An administrator makes the host leave the cluster, but its domains still run.
@@ -133,7 +133,7 @@ impl World {
             What::Round => self.vg_keeper_begins(id),
             What::Write { domain, number } => self.guest_writes(id, &domain, number),
             What::Added { volume, number } => self.copy_is_added(id, &volume, number),
-            What::Filled { volume, number } => self.copy_is_filled(id, &volume, number),
+            What::Resynced { volume, number } => self.copy_is_resynced(id, &volume, number),
             What::Heal { domain } => self.heal_copies(id, &domain),
             What::Leave => self.leaves(id),
             What::TooLate { connection } => self.stop_waiting(id, connection),
@@ -145,7 +145,7 @@ impl World {
         match next {
             Next::Nothing | Next::Read => {}
             Next::Create(domain, stage) => self.create_goes_on(id, domain, stage, outcome),
-            Next::PutAway(domain, stage) => self.put_away_goes_on(id, domain, stage, outcome),
+            Next::Release(domain, stage) => self.release_goes_on(id, domain, stage, outcome),
             Next::Move(domain, stage) => self.move_goes_on(id, domain, stage, outcome),
             Next::Heal(domain) => self.heal_goes_on(id, &domain, outcome),
             Next::Legs { run, stage, then } => self.legs_go_on(id, run, (stage, then), outcome),

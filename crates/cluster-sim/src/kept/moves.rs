@@ -12,7 +12,7 @@ use super::{Next, What, name, raid};
 use crate::clock::{MS, SECOND};
 use crate::world::World;
 
-/// How long the source waits for the target before it takes the domain back.
+/// How long the source waits for the destination before it takes the domain back.
 const PATIENCE: u64 = 5 * SECOND;
 
 /// The step that a migration has reached.
@@ -22,7 +22,7 @@ pub enum Move {
     Offer(u64),
     /// The guest's memory is being copied.
     Copy(u64, u64),
-    /// On the target: the suspended guest has arrived from the host `from`, with these copies.
+    /// On the destination: the suspended guest has arrived from the host `from`, with these copies.
     Arrival {
         from: u64,
         offer: u64,
@@ -33,17 +33,17 @@ pub enum Move {
         offer: u64,
         copies: Vec<String>,
     },
-    /// On the target: the answer does not tell which host has the lock, so the target asks again.
+    /// On the destination: the answer does not tell which host has the lock, so the destination asks again.
     Again {
         from: u64,
         offer: u64,
         copies: Vec<String>,
     },
-    /// On the target: the lock's new generation has to be written to the record of the copies.
+    /// On the destination: the lock's new generation has to be written to the record of the copies.
     Adoption(u64),
-    /// On the source: the target has reported that the domain runs there now.
+    /// On the source: the destination has reported that the domain runs there now.
     Report,
-    /// On the source: the target has had enough time to accept the offer.
+    /// On the source: the destination has had enough time to accept the offer.
     Late(u64),
     Retraction(u64),
 }
@@ -124,7 +124,7 @@ impl World {
         }
     }
 
-    /// Suspends the guest and sends it to the target, if all its disks work on this host.
+    /// Suspends the guest and sends it to the destination, if all its disks work on this host.
     fn send_guest(&mut self, id: u64, domain: String, to: u64, offer: u64) {
         let copies = self.used_copies(id, &domain);
         let gates = &self.host(id).kept.gates;
@@ -158,7 +158,7 @@ impl World {
         self.command_ends(id, domain, xen_plan::Outcome::Refused("the migration has failed".into()));
     }
 
-    /// The domain runs on the target, so the source removes its own copy of the guest.
+    /// The domain runs on the destination, so the source removes its own copy of the guest.
     fn has_left(&mut self, id: u64, domain: &str) {
         if self.host(id).kept.guests.get(domain).is_some_and(|guest| guest.suspended) {
             self.host(id).kept.guests.remove(domain);

@@ -46,7 +46,7 @@ impl World {
     pub(super) fn vg_keeper_begins(&mut self, id: u64) {
         if self.faults.crash && self.extra_random.one_in(100) {
             self.trace.note(self.time, || format!("n{id}: vg-keeper starts again"));
-            self.host(id).kept.vg_keeper = vg_keeper::Keeper::default();
+            self.host(id).kept.vg_keeper = vg_keeper::Rounds::default();
         }
         self.unpark(id);
         self.hold_legs(id);
@@ -164,7 +164,7 @@ impl World {
             steps.done |= !matches!(step, Step::Heal { .. });
             match step {
                 Step::Record { .. } => {}
-                Step::LetGo { id: volume } => {
+                Step::Fail { id: volume } => {
                     self.counts.increment("copies let go");
                     if let Some(gate) = self.host(id).kept.gates.get_mut(&volume) {
                         gate.detach();

@@ -50,9 +50,9 @@ impl World {
                     self.host(id).kept.orders.insert(domain.clone());
                     self.create(id, domain);
                 }
-                Decision::PutAway { domain, state, why } => {
+                Decision::Release { domain, state, why } => {
                     self.host(id).kept.orders.insert(domain.clone());
-                    self.put_away(id, domain, state, why);
+                    self.release(id, domain, state, why);
                 }
                 Decision::Move { domain, to } => {
                     let (from, to) = (id, super::id(&to));

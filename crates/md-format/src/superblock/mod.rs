@@ -33,8 +33,8 @@ pub struct Superblock {
     pub events: u64,
     /// When md wrote this, in seconds by the guest's clock. All members get the same time.
     pub updated: u64,
-    /// The member is being filled from the others, and does not have all data yet.
-    pub is_filled: bool,
+    /// The member is being resynced from the others, and does not have all data yet.
+    pub is_resyncing: bool,
     pub has_bad_blocks: bool,
     /// When this was written, no write was under way and all members were equal. In a busy array this is never true.
     pub is_clean: bool,
@@ -43,7 +43,7 @@ pub struct Superblock {
     pub roles: Vec<u16>,
     /// How many sectors of data the member has.
     pub size: u64,
-    /// How many of them are there while the member is being filled. Version 0.90 does not say that.
+    /// How many of them are there while the member is being resynced. Version 0.90 does not say that.
     pub recovered: Option<u64>,
     /// md notes which regions change, and copies only those to a member that returns.
     pub has_bitmap: bool,
@@ -134,15 +134,15 @@ impl Superblock {
         largest.roles.get(largest.number as usize).copied()
     }
 
-    /// Whether md is filling a member on this volume.
+    /// Whether md is resyncing a member on this volume.
     #[must_use]
     pub fn is_unfinished(&self) -> bool {
-        self.parts().any(|part| part.is_filled)
+        self.parts().any(|part| part.is_resyncing)
     }
 
     #[must_use]
     pub fn lacks_data(&self) -> bool {
-        self.parts().any(|part| part.is_filled || part.has_bad_blocks)
+        self.parts().any(|part| part.is_resyncing || part.has_bad_blocks)
     }
 
     #[must_use]
@@ -157,7 +157,7 @@ impl Superblock {
         for (source, own) in source.pairs(self) {
             all += u128::from(source.size);
             if let Some(own) = own.filter(|own| source.lists(own)) {
-                done += u128::from(if own.is_filled { own.recovered?.min(source.size) } else { source.size });
+                done += u128::from(if own.is_resyncing { own.recovered?.min(source.size) } else { source.size });
             }
         }
         u8::try_from((done * 100).checked_div(all)?).ok()

@@ -37,7 +37,7 @@ fn a_member_is_lost_as_soon_as_another_one_says_so() {
     let alone = first.clone().without(1);
     assert!(!alone.counts(&second) && second.counts(&alone) && !alone.equals(&second));
     for spoil in [
-        (|member| member.is_filled = true) as fn(&mut Superblock),
+        (|member| member.is_resyncing = true) as fn(&mut Superblock),
         |member| member.has_bad_blocks = true,
         |member| member.events += 5,
     ] {
@@ -48,7 +48,7 @@ fn a_member_is_lost_as_soon_as_another_one_says_so() {
 }
 
 #[test]
-fn both_versions_tell_the_same_of_a_member_that_fails_and_is_filled_again() {
+fn both_versions_tell_the_same_of_a_member_that_fails_and_is_resynced_again() {
     // For 1.2, mdadm --examine shows a recovery offset of 16256 of 30720 sectors.
     for (version, has_bitmap, percent) in [("0.90", true, None), ("1.2", false, Some(52))] {
         let read = |name: &str| Superblock::golden(&format!("{version}-{name}"));

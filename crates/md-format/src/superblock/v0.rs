@@ -47,7 +47,7 @@ pub fn parse(bytes: &[u8]) -> Option<Superblock> {
         events: u64_at(bytes, 156)?,
         updated: word(128)?.into(),
         is_write_mostly: word(OWN + 16)? & WRITE_MOSTLY != 0,
-        is_filled: word(OWN + 16)? & IN_SYNC == 0,
+        is_resyncing: word(OWN + 16)? & IN_SYNC == 0,
         is_clean: flags & CLEAN != 0,
         roles: roles(&bytes[TABLE..OWN], u16::try_from(members).ok()?)?,
         size: u64::from(word(32)?) * 2,
@@ -56,7 +56,7 @@ pub fn parse(bytes: &[u8]) -> Option<Superblock> {
     })
 }
 
-/// The role of each member. This version lists a member as a spare until md has filled it. Such a member gets a vacant
+/// The role of each member. This version lists a member as a spare until md has resynced it. Such a member gets a vacant
 /// role here, as it has in version 1.
 fn roles(table: &[u8], members: u16) -> Option<Vec<u16>> {
     let (mut roles, mut spares) = (Vec::new(), Vec::new());
@@ -98,7 +98,7 @@ mod tests {
         put(32, u32::try_from(member.size / 2).unwrap());
         put(132, u32::from(member.is_clean) * CLEAN + u32::from(member.has_bitmap) * BITMAP);
         put(128, u32::try_from(member.updated).unwrap());
-        put(OWN + 16, u32::from(!member.is_filled) * IN_SYNC + u32::from(member.is_write_mostly) * WRITE_MOSTLY);
+        put(OWN + 16, u32::from(!member.is_resyncing) * IN_SYNC + u32::from(member.is_write_mostly) * WRITE_MOSTLY);
         for (at, role) in (TABLE..).step_by(ENTRY).zip(&member.roles) {
             put(at + 12, u32::from(*role));
             put(at + 16, if *role == FAILED { GONE } else { IN_SYNC });
@@ -112,13 +112,13 @@ mod tests {
         #[test]
         fn what_is_written_is_read_back_and_a_changed_byte_is_noticed(
             (array, number, events, kib, updated) in any::<(u128, u32, u64, u32, u32)>(),
-            [is_filled, is_clean, has_bitmap, is_write_mostly] in any::<[bool; 4]>(),
+            [is_resyncing, is_clean, has_bitmap, is_write_mostly] in any::<[bool; 4]>(),
             roles in proptest::collection::vec(prop_oneof![0..27u16, Just(FAILED)], 27),
             (members, at, bit) in (1..28u32, 0..LENGTH, 0..8u8),
         ) {
             let (size, sample) = (u64::from(kib) * 2, Superblock::sample(number, events));
             let sample = Superblock { updated: updated.into(), is_write_mostly, ..sample };
-            let member = Superblock { array, members, size, is_filled, is_clean, has_bitmap, roles, ..sample };
+            let member = Superblock { array, members, size, is_resyncing, is_clean, has_bitmap, roles, ..sample };
             let mut bytes = encode(&member);
             prop_assert_eq!(parse(&bytes), Some(member));
             bytes[at] ^= 1 << bit;

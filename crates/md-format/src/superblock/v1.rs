@@ -3,7 +3,7 @@
 //! ```text
 //!   0  magic, version, features       136  room for data         188  the place of the list of bad blocks
 //!  16  the array's UUID               144  own sector            192  time
-//!  72  level                          152  filled up to here     200  events
+//!  72  level                          152  resynced up to here   200  events
 //!  80  sectors of data                160  own number            208  resynced up to here
 //!  92  members                        168  own UUID              216  checksum, length of the table
 //!  96  the bitmap's place             184  own flags             256  table: the role of each member, 2 bytes each
@@ -18,7 +18,7 @@ const CHECKSUM: usize = 216;
 const SECTOR: usize = 512;
 /// A flag among the features: the member has a bitmap.
 const BITMAP: u32 = 1;
-/// A flag among the features: the member is being filled from the others.
+/// A flag among the features: the member is being resynced from the others.
 const RECOVERY: u32 = 2;
 /// A flag among the features: some blocks of the member are missing writes.
 const BAD_BLOCKS: u32 = 8;
@@ -49,7 +49,7 @@ pub fn parse(bytes: &[u8], sector: u64) -> Option<Superblock> {
         // The bits above these are microseconds, which md leaves at 0.
         updated: u64_at(bytes, 192)? & ((1 << 40) - 1),
         is_write_mostly: bytes.get(184)? & WRITE_MOSTLY != 0,
-        is_filled: features & RECOVERY != 0,
+        is_resyncing: features & RECOVERY != 0,
         has_bad_blocks: features & BAD_BLOCKS != 0,
         is_clean: u64_at(bytes, 208)? == u64::MAX,
         roles: table.chunks_exact(2).map(|role| u16::from_le_bytes([role[0], role[1]])).collect(),
@@ -153,7 +153,8 @@ mod tests {
         fn encode(&self, sector: u64) -> Vec<u8> {
             let mut bytes = vec![0; TABLE + 2 * self.roles.len()];
             let mut put = |at: usize, value: &[u8]| bytes[at..at + value.len()].copy_from_slice(value);
-            let features = if self.is_filled { RECOVERY } else { 0 } | if self.has_bad_blocks { BAD_BLOCKS } else { 0 };
+            let features =
+                if self.is_resyncing { RECOVERY } else { 0 } | if self.has_bad_blocks { BAD_BLOCKS } else { 0 };
             put(0, &MAGIC.to_le_bytes());
             put(4, &1u32.to_le_bytes());
             put(8, &(features | u32::from(self.has_bitmap)).to_le_bytes());
@@ -209,7 +210,7 @@ mod tests {
         let noted = parse(&alone, 131_056).unwrap();
         assert_eq!((noted.active(), noted.roles[0], noted.role()), (1, FAILED, Some(1)));
         assert_eq!(without_others(alone, &[1]), None, "once is enough");
-        // The member that was left out still counts the other one. So it has not run alone, and the guest can fill it
+        // The member that was left out still counts the other one. So it has not run alone, and the guest can resync it
         // again.
         let other = Superblock { array: noted.array, ..Superblock::sample(0, 4) };
         assert!(!noted.counts(&other) && other.counts(&noted));
@@ -247,7 +248,7 @@ mod tests {
                 events,
                 updated: events >> 24,
                 is_write_mostly,
-                is_filled: recovered.is_some(),
+                is_resyncing: recovered.is_some(),
                 has_bad_blocks,
                 is_clean,
                 roles,

@@ -97,11 +97,11 @@ fn what_the_copies_say_of_each_other_counts_as_well() {
 }
 
 #[test]
-fn a_copy_that_is_not_filled_yet_is_not_started_alone() {
+fn a_copy_that_is_not_resynced_yet_is_not_started_alone() {
     let [m0, _] = whole();
-    let filled = volume("m1", State::Member(Superblock { is_filled: true, ..sample(1, 7) }));
+    let filled = volume("m1", State::Member(Superblock { is_resyncing: true, ..sample(1, 7) }));
     assert_eq!(chosen(choose(None, &[m0.clone(), filled.clone()], None, 1)).unwrap(), ["m0"]);
-    // The record calls m1 current, although the guest is still filling it.
+    // The record calls m1 current, although the guest is still resyncing it.
     let record = record(&whole());
     let alone = [volume("m0", missing()), filled.clone()];
     assert_eq!(chosen(choose(Some(&record), &alone, None, 1)).unwrap_err(), "vg/m1 has not got all data yet");

@@ -11,7 +11,7 @@ pub enum Health {
     /// It has all data.
     Whole,
     /// The kernel copies data to it, and has come to this percentage.
-    Filling(u8),
+    Resyncing(u8),
     /// The kernel does not use it any more.
     Dead,
 }
@@ -60,7 +60,7 @@ fn ratio(text: &str) -> Option<(u64, u64)> {
 
 fn filling((done, all): (u64, u64)) -> Health {
     let percent = (u128::from(done) * 100).checked_div(all.into()).unwrap_or(0).min(99);
-    Health::Filling(u8::try_from(percent).unwrap_or(0))
+    Health::Resyncing(u8::try_from(percent).unwrap_or(0))
 }
 
 fn raid(params: &[&str], state: &[&str]) -> Option<Top> {
@@ -101,7 +101,7 @@ fn mirror(state: &[&str]) -> Option<Top> {
 
 #[cfg(test)]
 mod tests {
-    use super::Health::{Dead, Filling, Whole};
+    use super::Health::{Dead, Resyncing, Whole};
     use super::*;
 
     const RAID: &str = "raid1 3 0 region_size 4096 2 253:10 253:11 253:12 253:13";
@@ -115,9 +115,9 @@ mod tests {
     fn the_status_lines_of_linux_6_1_are_read() {
         for (status, wanted) in [
             ("raid1 2 AA 16384/16384 idle 0 0 -", [Whole, Whole]),
-            ("raid1 2 Aa 4096/16384 recover 0 0 -", [Whole, Filling(25)]),
-            ("raid1 2 aa 4096/16384 resync 0 0 -", [Filling(25), Filling(25)]),
-            ("raid1 2 AA 16384/16384 frozen 0 0 -", [Filling(99), Filling(99)]),
+            ("raid1 2 Aa 4096/16384 recover 0 0 -", [Whole, Resyncing(25)]),
+            ("raid1 2 aa 4096/16384 resync 0 0 -", [Resyncing(25), Resyncing(25)]),
+            ("raid1 2 AA 16384/16384 frozen 0 0 -", [Resyncing(99), Resyncing(99)]),
             ("raid1 2 DA 16384/16384 idle 0 0 -", [Dead, Whole]),
         ] {
             assert_eq!(read("raid", RAID, status).unwrap(), wanted, "{status}");
@@ -125,7 +125,7 @@ mod tests {
         let alone = "raid1 3 0 region_size 4096 2 - - 253:12 253:13";
         assert_eq!(read("raid", alone, "raid1 2 -A 16384/16384 idle 0 0 -").unwrap(), [Whole]);
         assert_eq!(read("mirror", "", "2 253:4 253:5 16/16 1 AA 3 disk 253:3 D").unwrap(), [Dead, Whole, Whole]);
-        assert_eq!(read("mirror", "", "2 253:7 253:8 1/4 1 AA 1 core").unwrap(), [Whole, Filling(25)]);
+        assert_eq!(read("mirror", "", "2 253:7 253:8 1/4 1 AA 1 core").unwrap(), [Whole, Resyncing(25)]);
         assert_eq!(read("mirror", "", "2 253:7 253:8 3/4 1 AD 1 core").unwrap(), [Whole, Dead]);
     }
 

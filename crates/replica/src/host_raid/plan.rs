@@ -54,7 +54,7 @@ pub fn plan(mirror: &Mirror, found: &Found<'_>) -> Plan {
     let (old, trusted): (Vec<usize>, Vec<usize>) = legs.iter().partition(|index| mirror.is_old(**index));
     // The kernel may have dropped a leg just before a crash, when there was no time to record that.
     let is_missed = |index| trusted.iter().any(|other| metas[*other].is_some_and(|meta| meta.misses(index)));
-    let rank = |index: &usize| metas[*index].map(|meta| (!meta.is_filling, !is_missed(*index), meta.events));
+    let rank = |index: &usize| metas[*index].map(|meta| (!meta.is_resyncing, !is_missed(*index), meta.events));
     let source = trusted.iter().copied().rev().max_by_key(rank).and_then(|index| Some((index, metas[index]?)));
     let mut running = mirror.clone();
     for index in old {
@@ -63,8 +63,8 @@ pub fn plan(mirror: &Mirror, found: &Found<'_>) -> Plan {
     // The kernel does not let a volume grow with a table that has it rebuild a leg. So such a leg waits for the next.
     // A volume that was never active has no size yet, and the kernel does not start it without a leg.
     let has_size = source.map_or(metas.iter().all(Option::is_none), |(_, meta)| meta.sectors == found.sectors);
-    // Only the record can vouch for a leg that was being filled.
-    let source = source.filter(|(_, meta)| !found.is_running && (mirror.has_current() || !meta.is_filling));
+    // Only the record can vouch for a leg that was being resynced.
+    let source = source.filter(|(_, meta)| !found.is_running && (mirror.has_current() || !meta.is_resyncing));
     let source = source.and_then(|source| follow(&mut running, source, &trusted, found));
     let rebuilds = |index: &usize| running.is_old(*index) && running.legs[*index].rebuild;
     let legs: Vec<_> = legs.iter().copied().filter(|index| has_size || !rebuilds(index)).collect();
@@ -86,7 +86,7 @@ fn follow(
 ) -> Option<(usize, Meta)> {
     let why = format!("it needs a resync from {}", mirror.legs[source].copy.volume);
     for index in trusted.iter().copied() {
-        let is_apart = found.metas[index].is_none_or(|meta| meta.is_filling || meta.misses(source));
+        let is_apart = found.metas[index].is_none_or(|meta| meta.is_resyncing || meta.misses(source));
         let is_equal = !is_apart && !lead.is_dirty && !lead.misses(index);
         let leg = &mut mirror.legs[index];
         leg.rebuild |= is_apart;
@@ -94,7 +94,7 @@ fn follow(
     }
     let failed = (0..mirror.legs.len()).filter(|index| mirror.is_old(*index)).map(Meta::bit).sum();
     let events = found.metas.iter().flatten().map(|meta| meta.events).max()?.saturating_add(1);
-    (failed != 0).then_some((source, Meta { events, failed, is_filling: false, events_cleared: 0, ..lead }))
+    (failed != 0).then_some((source, Meta { events, failed, is_resyncing: false, events_cleared: 0, ..lead }))
 }
 
 /// The record for the case that the bitmap is lost.

@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use md_format::Superblock;
 use nines_proto::records::copies::Copy;
 
-use super::{DROPPED, Domain, Seen, Situation, Step, has_dropped_one, is_open, superblock};
+use super::{CopyFacts, DROPPED, Domain, Seen, Step, has_dropped_one, is_open, superblock};
 
 /// Decides which domains must stand still, and which paused ones may go on.
-pub fn pauses(situation: &Situation<'_>) -> Vec<Step> {
-    let Situation { gates, domains, unsure, quorate, paused, .. } = situation;
+pub fn pauses(facts: &CopyFacts<'_>) -> Vec<Step> {
+    let CopyFacts { gates, domains, unsure, quorate, paused, .. } = facts;
     let known = || domains.iter().chain(*unsure);
     let decide = |domain: &Domain| {
         let name = &domain.entry.domain;
@@ -44,7 +44,7 @@ pub fn pauses(situation: &Situation<'_>) -> Vec<Step> {
 }
 
 /// Whether the guest writes to this old copy and to no other. md may go on using a copy that has missed writes, and the
-/// guest may boot from that copy when the newest one is away. It may then even begin to fill the newest copy from the
+/// guest may boot from that copy when the newest one is away. It may then even begin to resync the newest copy from the
 /// old one.
 fn is_old_and_alone(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
     let Some(own) = superblock(gates, copy).filter(|_| !copy.current && is_open(gates, copy)) else { return false };
@@ -55,7 +55,7 @@ fn is_old_and_alone(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy
 }
 
 /// Whether a guest that reboots now would find only this old copy. Boot scripts wait 20 seconds or more for a silent
-/// half, and then go on with what they have. md refuses to run on a copy that it has not filled. A guest that has
+/// half, and then go on with what they have. md refuses to run on a copy that it has not resynced. A guest that has
 /// booted from the copy already keeps it, and is paused instead.
 pub fn could_boot_alone(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
     let has_failed = |partner: &Copy| gates.get(&partner.id).is_some_and(|seen| seen.gate.failed);

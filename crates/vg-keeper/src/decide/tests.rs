@@ -48,7 +48,7 @@ impl World {
         let all = [self.domain.clone()];
         let (domains, unsure) = if self.unsure { (&[][..], &all[..]) } else { (&all[..], &[][..]) };
         let Self { gates, quorate, paused, vacated, .. } = self;
-        decide(&Situation { gates, domains, unsure, quorate: *quorate, paused, vacated, now: self.now })
+        decide(&CopyFacts { gates, domains, unsure, quorate: *quorate, paused, vacated, now: self.now })
     }
 
     /// The disk has failed, and an attempt to get it back has failed as well.
@@ -83,20 +83,20 @@ fn superblock(number: u32) -> Superblock {
 }
 
 #[test]
-fn a_failed_copy_is_let_go_only_after_the_record_says_so() {
+fn a_failed_copy_is_failed_only_after_the_record_says_so() {
     let mut world = World::new();
     assert_eq!(world.steps(), []);
     world.gate("m1").gate.failed = true;
     assert_eq!(world.steps(), [revive(&["m1"])], "it may be back already");
     world.fail("m1");
     assert_eq!(world.record(), ["m0"]);
-    assert_eq!(world.steps(), [Step::LetGo { id: "m1".into() }]);
+    assert_eq!(world.steps(), [Step::Fail { id: "m1".into() }]);
     world.gate("m1").gate.holds = false;
     assert_eq!(world.steps(), [Step::Heal { domain: "web".into() }]);
 }
 
 #[test]
-fn without_a_majority_nothing_is_let_go() {
+fn without_a_majority_nothing_is_failed() {
     let mut world = World::new();
     world.quorate = false;
     world.fail("m1");
@@ -104,7 +104,7 @@ fn without_a_majority_nothing_is_let_go() {
 }
 
 #[test]
-fn the_last_copy_is_never_let_go() {
+fn the_last_copy_is_never_failed() {
     let mut world = World::new();
     world.fail("m0");
     world.fail("m1");
@@ -130,9 +130,9 @@ fn what_the_guest_has_dropped_is_recorded_and_counts_again_when_it_is_whole() {
     assert_eq!(world.record(), ["m0"]);
     world.record();
     assert_eq!(world.steps(), [], "its disk is attached, so the guest can take it back");
-    // The guest fills m1 again.
+    // The guest resyncs m1 again.
     world.gate("m0").superblock = Some(Superblock { events: 12, ..superblock(0) });
-    world.gate("m1").superblock = Some(Superblock { events: 12, is_filled: true, ..superblock(1) });
+    world.gate("m1").superblock = Some(Superblock { events: 12, is_resyncing: true, ..superblock(1) });
     assert_eq!(world.record(), ["m0"], "it is not whole");
     world.gate("m0").superblock = Some(Superblock { events: 14, ..superblock(0) });
     world.gate("m1").superblock = Some(Superblock { events: 14, ..superblock(1) });
@@ -151,14 +151,14 @@ fn a_domain_that_has_arrived_gets_its_own_generation() {
 }
 
 #[test]
-fn a_copy_that_the_guest_has_dropped_and_begun_to_fill_again_does_not_count() {
+fn a_copy_that_the_guest_has_dropped_and_begun_to_resync_again_does_not_count() {
     let mut world = World::new();
-    world.gate("m1").superblock = Some(Superblock { is_filled: true, ..superblock(1) });
+    world.gate("m1").superblock = Some(Superblock { is_resyncing: true, ..superblock(1) });
     assert_eq!(world.record(), ["m0"]);
 }
 
 #[test]
-fn a_copy_that_was_let_go_although_it_counts_is_recorded_late() {
+fn a_copy_that_was_failed_although_it_counts_is_recorded_late() {
     let mut world = World::new();
     world.gate("m1").gate.failed = true;
     world.gate("m1").gate.holds = false;
@@ -209,7 +209,7 @@ fn a_guest_that_boots_without_a_silent_copy_stands_still_until_that_is_recorded(
     assert!(!record.copy("m1").unwrap().current);
     assert_eq!(why, "goes on without vg/m1: the guest has dropped it");
     world.domain.entry.record = record.clone();
-    assert_eq!(world.steps(), [Step::Resume { domain: web() }, Step::LetGo { id: "m1".into() }]);
+    assert_eq!(world.steps(), [Step::Resume { domain: web() }, Step::Fail { id: "m1".into() }]);
 }
 
 #[test]
@@ -221,7 +221,7 @@ fn a_copy_that_the_guest_has_dropped_and_wiped_is_recorded_as_old() {
 }
 
 #[test]
-fn the_copies_of_a_host_in_maintenance_are_let_go_before_it_is_switched_off() {
+fn the_copies_of_a_host_in_maintenance_are_failed_before_it_is_switched_off() {
     let mut world = World::new();
     for (id, home) in [("m0", "n1"), ("m1", "n2")] {
         world.gate(id).home = Some(home.into());
@@ -230,11 +230,11 @@ fn the_copies_of_a_host_in_maintenance_are_let_go_before_it_is_switched_off() {
     assert_eq!(world.steps(), []);
     world.vacated.insert("n2".into());
     assert_eq!(world.record(), ["m0"]);
-    assert_eq!(world.steps(), [Step::LetGo { id: "m1".into() }]);
+    assert_eq!(world.steps(), [Step::Fail { id: "m1".into() }]);
     let gate = &mut world.gate("m1").gate;
     (gate.failed, gate.holds) = (true, false);
     assert_eq!(world.steps(), [], "it is not brought back yet");
-    // The last current copy is not let go.
+    // The last current copy is not failed.
     world.vacated.insert("n1".into());
     assert_eq!(world.steps(), []);
     world.vacated.clear();
@@ -259,17 +259,17 @@ fn a_guest_does_not_go_on_with_an_old_copy_alone() {
 }
 
 #[test]
-fn an_old_copy_is_let_go_before_a_guest_can_boot_from_it_alone() {
+fn an_old_copy_is_failed_before_a_guest_can_boot_from_it_alone() {
     let mut world = World::with_old_copy();
     world.quorate = false;
     world.gate("m0").gate.failed = true;
-    assert_eq!(world.steps(), [Step::LetGo { id: "m1".into() }, revive(&["m0"])]);
+    assert_eq!(world.steps(), [Step::Fail { id: "m1".into() }, revive(&["m0"])]);
     world.fill(100);
     assert_eq!(world.steps(), [revive(&["m0"])], "md does not run on a copy that it is filling");
 }
 
 #[test]
-fn a_volume_without_a_mirror_gets_its_host_noted_and_is_let_go_only_after_its_timeout() {
+fn a_volume_without_a_mirror_gets_its_host_noted_and_is_failed_only_after_its_timeout() {
     let mut world = World::new();
     let record = &mut world.domain.entry.record;
     record.singles = record.copies.drain(..).map(|copy| Single { id: copy.id, ..Default::default() }).collect();
@@ -283,11 +283,11 @@ fn a_volume_without_a_mirror_gets_its_host_noted_and_is_let_go_only_after_its_ti
     world.domain.entry.record.singles[1].timeout = Some(86_401);
     assert_eq!(world.steps(), [revive(&["m1"])]);
     world.gate("m1").failing += 1;
-    assert_eq!(world.steps(), [Step::LetGo { id: "m1".into() }]);
+    assert_eq!(world.steps(), [Step::Fail { id: "m1".into() }]);
 }
 
 impl World {
-    /// m1 was let go, and is attached again. The guest has not taken it back yet.
+    /// m1 was failed, and is attached again. The guest has not taken it back yet.
     fn with_old_copy() -> Self {
         let mut world = Self::new();
         world.fail("m1");
@@ -300,7 +300,7 @@ impl World {
 
     fn fill(&mut self, sectors: u64) {
         self.gate("m0").superblock = Some(superblock(0));
-        self.gate("m1").superblock = Some(Superblock { is_filled: true, recovered: Some(sectors), ..superblock(1) });
+        self.gate("m1").superblock = Some(Superblock { is_resyncing: true, recovered: Some(sectors), ..superblock(1) });
     }
 
     fn old(&self) -> &Copy {
@@ -309,7 +309,7 @@ impl World {
 }
 
 #[test]
-fn the_record_notes_in_steps_how_far_a_copy_is_filled() {
+fn the_record_notes_in_steps_how_far_a_copy_is_resynced() {
     let mut world = World::with_old_copy();
     world.fill(0);
     world.record();
@@ -339,7 +339,7 @@ fn the_record_notes_a_guest_that_does_not_take_its_copy_back() {
 }
 
 #[test]
-fn a_third_copy_waits_for_two_that_are_being_filled_but_not_for_ever() {
+fn a_third_copy_waits_for_two_that_are_being_resynced_but_not_for_ever() {
     let is_healed = |worlds: &[World], now| !healed(&worlds.iter().collect::<Vec<_>>(), now).is_empty();
     let mut worlds = [(); 3].map(|()| World::with_old_copy());
     worlds[0].gates.remove("m1");
@@ -357,7 +357,7 @@ fn a_third_copy_waits_for_two_that_are_being_filled_but_not_for_ever() {
 fn a_guest_that_has_booted_from_an_old_copy_stays_paused() {
     let mut world = World::with_old_copy();
     // It has added the newest copy to its array as a new disk.
-    world.gate("m0").superblock = Some(Superblock { is_filled: true, ..superblock(0) });
+    world.gate("m0").superblock = Some(Superblock { is_resyncing: true, ..superblock(0) });
     assert!(matches!(world.steps()[..], [Step::Pause { .. }]));
     world.paused.insert("web".into(), true);
     world.gate("m1").superblock = None;
@@ -398,7 +398,7 @@ fn a_guest_stands_still_while_missed_writes_cannot_be_recorded() {
 }
 
 #[test]
-fn a_resync_after_a_crash_ends_when_the_data_is_equal_unless_the_copy_is_let_go() {
+fn a_resync_after_a_crash_ends_when_the_data_is_equal_unless_the_copy_is_failed() {
     for (holds, current) in [(true, 2), (false, 1)] {
         let mut world = World::new();
         let copy = &mut world.domain.entry.record.copies[1];
@@ -422,7 +422,7 @@ fn healed(worlds: &[&World], now: u64) -> Vec<String> {
     }
     let World { paused, vacated, .. } = worlds[0];
     let steps =
-        decide(&Situation { gates: &gates, domains: &domains, unsure: &[], quorate: true, paused, vacated, now });
+        decide(&CopyFacts { gates: &gates, domains: &domains, unsure: &[], quorate: true, paused, vacated, now });
     steps.into_iter().filter_map(|step| if let Step::Heal { domain } = step { Some(domain) } else { None }).collect()
 }
 
@@ -472,7 +472,7 @@ fn a_guest_does_not_keep_its_turn_by_going_back_or_by_dropping_a_copy() {
 
 #[test]
 fn the_domain_that_has_waited_longest_is_healed_first() {
-    let (mut keeper, world) = (crate::Keeper::default(), World::waiting());
+    let (mut keeper, world) = (crate::Rounds::default(), World::waiting());
     let mut second = world.domain.clone();
     second.entry.domain = "www".into();
     (keeper.view.quorate, keeper.view.known.domains) = (true, vec![world.domain.clone(), second]);
@@ -488,7 +488,7 @@ fn a_copy_that_loses_its_superblock_is_old_until_it_was_overwritten() {
     assert_eq!(world.record(), ["m0"]);
     // md has written its superblock there again.
     (world.gate("m1").superblock, world.gate("m1").is_blank) = (Some(superblock(1)), false);
-    assert_eq!(world.steps()[0], Step::LetGo { id: "m1".into() });
+    assert_eq!(world.steps()[0], Step::Fail { id: "m1".into() });
     world.gates.remove("m1");
     (world.gate("m0").superblock, world.gate("m0").is_blank) = (None, true);
     assert_eq!(world.record(), ["m0"]);
@@ -516,5 +516,5 @@ fn a_gate_below_a_pool_holds_as_long_as_a_gate_above_it_does() {
     world.gates.insert(gate.id.clone(), Seen { gate, tried: true, ..Seen::default() });
     assert_eq!(world.steps(), [revive(&["p-tmeta"])]);
     world.gate("p-tmeta").is_needless = true;
-    assert_eq!(world.steps(), [Step::LetGo { id: "p-tmeta".into() }]);
+    assert_eq!(world.steps(), [Step::Fail { id: "p-tmeta".into() }]);
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use nines_proto::records::copies::{Fill, REPLACED};
+use nines_proto::records::copies::{REPLACED, Resync};
 use nines_proto::records::mirrors::{Leg, Mirror};
 use replica::host_raid::Health;
 
@@ -35,7 +35,7 @@ impl Table {
     }
 
     /// The legs whose gates must be closed, so that the volume stands still until the loss of another leg is recorded.
-    /// This needs no record and no cluster: a gate is let go only after the loss is recorded.
+    /// This needs no record and no cluster: a gate is failed only after the loss is recorded.
     pub fn waiting(&self, gates: &Gates) -> impl Iterator<Item = &String> {
         let is_unrecorded = |id: &String| self.has_dropped(id) && gates.get(id).is_some_and(|seen| seen.gate.holds);
         let must_wait = self.parts.keys().any(is_unrecorded);
@@ -45,7 +45,7 @@ impl Table {
 
 /// A mirrored volume that is active on this host.
 #[derive(Debug)]
-pub struct Situation<'a> {
+pub struct LegFacts<'a> {
     pub mirror: &'a Mirror,
     pub gates: &'a Gates,
     pub table: &'a Table,
@@ -59,11 +59,11 @@ pub enum Step {
     /// Write the record, for this reason.
     Record(Mirror, String),
     /// Write this record, which has one more current leg, if that is still due a moment later. The kernel calls all legs
-    /// whole for an instant when it is interrupted while it fills one.
+    /// whole for an instant when it is interrupted while it resyncs one.
     Confirm(Mirror, String),
     /// Let the kernel see the errors of these parts.
-    LetGo(Vec<String>),
-    /// Have vg-tool load a table without the parts that were let go. Type `mirror` holds all writes until then.
+    Fail(Vec<String>),
+    /// Have vg-tool load a table without the parts that were failed. Type `mirror` holds all writes until then.
     Reload,
     /// Have vg-tool put old legs into the table again.
     Heal,
@@ -71,36 +71,35 @@ pub enum Step {
 
 /// The next step. The record must have been read before the table.
 #[must_use]
-pub fn decide(situation: &Situation<'_>, quorate: bool) -> Option<Step> {
-    let Situation { mirror, gates, table, known, .. } = situation;
+pub fn decide(facts: &LegFacts<'_>, quorate: bool) -> Option<Step> {
+    let LegFacts { mirror, gates, table, known, .. } = facts;
     // Without a majority the record may be out of date.
     if !quorate {
         return None;
     }
     let is_old = |leg: &&Leg| !leg.copy.current;
-    let is_lost =
-        |leg: &&Leg| table.has_dropped(&leg.copy.id) || situation.loss(leg).is_some() && situation.has_truth();
+    let is_lost = |leg: &&Leg| table.has_dropped(&leg.copy.id) || facts.loss(leg).is_some() && facts.has_truth();
     let lost = mirror.legs.iter().filter(is_old).filter(is_lost);
-    let log = mirror.log.iter().filter(|log| situation.is_broken(log));
+    let log = mirror.log.iter().filter(|log| facts.is_broken(log));
     let holds = |id: &&String| gates.get(*id).is_some_and(|seen| seen.gate.holds);
     let going: Vec<_> = lost.flat_map(Leg::parts).chain(log).filter(holds).cloned().collect();
     if !going.is_empty() {
-        return Some(Step::LetGo(going));
+        return Some(Step::Fail(going));
     }
-    if let Some(step) = situation.follow_drop().or_else(|| situation.drop_leg()) {
+    if let Some(step) = facts.follow_drop().or_else(|| facts.drop_leg()) {
         return Some(step);
     }
     if table.is_changing || mirror.parts().any(|id| gates.get(id).is_some_and(|seen| !seen.gate.holds)) {
-        return situation.has_truth().then_some(Step::Reload);
+        return facts.has_truth().then_some(Step::Reload);
     }
     // A leg outside the table may have gates all the same, if vg-tool was killed after it had made them.
     let is_outside = |leg: &Leg| !table.parts.contains_key(&leg.copy.id);
     let may_be_back = |leg: &Leg| !leg.rests && is_outside(leg) && !known.is_away(&leg.copy.home);
-    let can_heal = situation.has_truth() && mirror.legs.iter().any(may_be_back);
-    situation.take_leg().or_else(|| situation.follow()).or(can_heal.then_some(Step::Heal))
+    let can_heal = facts.has_truth() && mirror.legs.iter().any(may_be_back);
+    facts.take_leg().or_else(|| facts.follow()).or(can_heal.then_some(Step::Heal))
 }
 
-impl Situation<'_> {
+impl LegFacts<'_> {
     fn health(&self, id: &str) -> Option<Health> {
         self.table.parts.get(id).copied().filter(|_| !self.table.is_changing)
     }
@@ -149,7 +148,7 @@ impl Situation<'_> {
         let index = mirror.legs.iter().position(|leg| leg.copy.current && table.has_dropped(&leg.copy.id))?;
         let mut next = self.changed(index, false, FAILED);
         if !next.legs.iter().any(|leg| leg.copy.current && !table.has_dropped(&leg.copy.id)) {
-            // The kernel never drops its last whole leg. So it has just filled another one.
+            // The kernel never drops its last whole leg. So it has just resynced another one.
             let is_whole = |id: &&String| table.parts[*id] == Health::Whole || table.survivors().count() == 1;
             let heir = table.survivors().filter(is_whole).find(|id| gates.get(*id).is_some_and(|it| it.gate.holds))?;
             next.legs.iter_mut().find(|leg| leg.copy.id == *heir)?.mark(true, self.now, "");
@@ -163,7 +162,7 @@ impl Situation<'_> {
         current().find_map(|(index, leg)| {
             // The kernel has superblocks of its own, and may know better.
             let has_source = || current().any(|(_, other)| self.health(&other.copy.id) == Some(Health::Whole));
-            let is_behind = matches!(self.health(&leg.copy.id), Some(Health::Filling(_))) && has_source();
+            let is_behind = matches!(self.health(&leg.copy.id), Some(Health::Resyncing(_))) && has_source();
             let why = self.loss(leg).or(is_behind.then_some("the kernel fills it"))?;
             current().find(|(other, partner)| *other != index && self.works(partner))?;
             Some(Step::Record(self.changed(index, false, why), format!("goes on without {}: {why}", leg.copy.volume)))
@@ -177,7 +176,7 @@ impl Situation<'_> {
         Some(Step::Confirm(self.changed(index, true, ""), format!("{} is current", leg.copy.volume)))
     }
 
-    /// Notes where the legs are, and how far the old ones are filled.
+    /// Notes where the legs are, and how far the old ones are resynced.
     fn follow(&self) -> Option<Step> {
         let (mut next, mut why) = (self.mirror.clone(), "notes where its legs are".to_owned());
         for Leg { copy, rests, .. } in &mut next.legs {
@@ -190,8 +189,8 @@ impl Situation<'_> {
             }
             *rests = !copy.current && self.known.vacated.contains(&copy.home);
             let former = copy.fill.take();
-            if let (false, Some(Health::Filling(percent))) = (copy.current, self.health(&copy.id)) {
-                copy.fill = Some(Fill::after(former, Some(percent), self.now));
+            if let (false, Some(Health::Resyncing(percent))) = (copy.current, self.health(&copy.id)) {
+                copy.fill = Some(Resync::after(former, Some(percent), self.now));
             }
             if let Some(fill) = copy.fill.filter(|fill| Some(*fill) != former) {
                 why = format!("{} is {fill}", copy.volume);

@@ -16,17 +16,17 @@ use replica::host_raid::{Health, LEGS, Top};
 
 use crate::cluster::Cluster;
 use crate::known::{Known, View};
-use crate::{Gates, Keeper};
-use decide::{Situation, Step, Table, decide};
+use crate::{Gates, Rounds};
+use decide::{LegFacts, Step, Table, decide};
 pub use refresh::Refreshes;
 
 /// How long a leg must look whole before it counts.
 const STEADY: Duration = Duration::from_millis(900);
 /// How long a volume may be suspended before vg-keeper believes that vg-tool was ended.
 const SUSPENDED: Duration = Duration::from_secs(3);
-/// How long writes wait for vg-tool after a part was let go.
+/// How long writes wait for vg-tool after a part was failed.
 const HELD: Duration = Duration::from_secs(10);
-/// At most this many volumes of one host are filled at a time.
+/// At most this many volumes of one host are resynced at a time.
 const AT_ONCE: usize = 2;
 
 #[derive(Debug, Default)]
@@ -71,7 +71,7 @@ fn devices(control: &Control) -> Vec<Device> {
 }
 
 /// Stops the volumes whose kernel has dropped a leg, until that is recorded.
-pub fn hold(control: &Control, keeper: &mut Keeper, gates: &Gates) {
+pub fn hold(control: &Control, keeper: &mut Rounds, gates: &Gates) {
     let devices = if gates.is_empty() { Vec::new() } else { devices(control) };
     for id in keeper.hold(devices.iter().map(|device| (device.id.as_str(), &device.table)), gates) {
         let path = devices.iter().find(|device| device.table.parts.contains_key(&id)).map_or(&id, |it| &it.path);
@@ -106,10 +106,10 @@ fn steps(control: &Control, known: &Known, quorate: bool, gates: &Gates) -> Vec<
     };
     let here: Vec<_> = devices(control).into_iter().filter_map(record).collect();
     let tables = here.iter().map(|(_, device)| &device.table).filter(|table| !table.is_changing);
-    let filling = tables.filter(|table| table.parts.values().any(|it| matches!(it, Health::Filling(_)))).count();
+    let filling = tables.filter(|table| table.parts.values().any(|it| matches!(it, Health::Resyncing(_)))).count();
     let step = |(index, Device { path, table, .. }): (usize, Device)| {
         let mirror = &known.mirrors[index].mirror;
-        let step = decide(&Situation { mirror, gates, table: &table, known, now: now() }, quorate)?;
+        let step = decide(&LegFacts { mirror, gates, table: &table, known, now: now() }, quorate)?;
         (step != Step::Heal || filling < AT_ONCE).then_some((index, path, step))
     };
     here.into_iter().filter_map(step).collect()
@@ -137,7 +137,7 @@ impl Mirrors {
             };
             let since = former.get(&stored.id).filter(is_same).map_or_else(Instant::now, |(.., since)| *since);
             self.due.insert(stored.id.clone(), (stored.revision, step.clone(), since));
-            let is_let_go = |id: &String| gates.get(id).is_some_and(|seen| !seen.gate.holds);
+            let is_failed = |id: &String| gates.get(id).is_some_and(|seen| !seen.gate.holds);
             match step {
                 Step::Confirm(..) if since.elapsed() < STEADY => {}
                 Step::Record(mirror, why) | Step::Confirm(mirror, why) => match cluster.mirror(stored, mirror) {
@@ -151,16 +151,16 @@ impl Mirrors {
                         stored.mirror.legs.clear();
                     }
                 },
-                Step::LetGo(ids) => {
+                Step::Fail(ids) => {
                     for id in ids {
-                        match gates[&id].gate.let_go(control) {
+                        match gates[&id].gate.fail(control) {
                             Ok(()) => done = true,
                             Err(error) => log(format_args!("gate of {id}: {error}")),
                         }
                     }
                 }
                 Step::Reload if self.swaps.get(&stored.id).is_some_and(|swap| !swap.is_finished()) => {}
-                Step::Reload if stored.mirror.parts().any(is_let_go) && since.elapsed() >= HELD => {
+                Step::Reload if stored.mirror.parts().any(is_failed) && since.elapsed() >= HELD => {
                     match alone::go_on(control, cluster, stored, gates) {
                         Ok(Some((leg, swap))) => {
                             self.swaps.insert(stored.id.clone(), swap);
@@ -171,7 +171,7 @@ impl Mirrors {
                     }
                     refreshes.hurry(&path);
                 }
-                Step::Reload if stored.mirror.parts().any(is_let_go) || since.elapsed() >= SUSPENDED => {
+                Step::Reload if stored.mirror.parts().any(is_failed) || since.elapsed() >= SUSPENDED => {
                     refreshes.hurry(&path);
                 }
                 Step::Reload => {}

@@ -10,7 +10,7 @@ use std::io;
 
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Target;
-use replica::gate::{BEHIND, is_let_go};
+use replica::gate::{BEHIND, is_failed};
 
 use super::settle::Work;
 use super::snapshot::{COW, REAL};
@@ -33,7 +33,7 @@ pub fn is_there(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<bool> {
 }
 
 /// Whether a gate with the table `live` keeps it, in front of a volume of `length` sectors. A new table would make a
-/// gate hold again that was let go, so such a gate keeps its old length.
+/// gate hold again that was failed, so such a gate keeps its old length.
 ///
 /// # Errors
 /// The kernel does not answer.
@@ -74,19 +74,19 @@ fn table_before_path(mapper: &dyn Mapper, uuid: &str) -> io::Result<Vec<Target>>
 pub fn waits_below(mapper: &dyn Mapper, vg: &Vg, root: &Lv) -> io::Result<bool> {
     for uuid in below(vg, root) {
         let table = table_before_path(mapper, &uuid)?;
-        if is_one(&table) && !is_let_go(&table) && has(&mapper.state(&uuid)?, "F") {
+        if is_one(&table) && !is_failed(&table) && has(&mapper.state(&uuid)?, "F") {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// Whether a gate below the family was let go.
+/// Whether a gate below the family was failed.
 ///
 /// # Errors
 /// The kernel does not answer.
-pub fn is_let_go_below(mapper: &dyn Mapper, vg: &Vg, root: &Lv) -> io::Result<bool> {
-    below(vg, root).iter().try_fold(false, |any, uuid| Ok(any || is_let_go(&table_before_path(mapper, uuid)?)))
+pub fn is_failed_below(mapper: &dyn Mapper, vg: &Vg, root: &Lv) -> io::Result<bool> {
+    below(vg, root).iter().try_fold(false, |any, uuid| Ok(any || is_failed(&table_before_path(mapper, uuid)?)))
 }
 
 /// Removes the devices that were to be behind gates below the family, if the kernel has refused these gates.

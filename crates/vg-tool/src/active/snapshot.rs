@@ -33,7 +33,7 @@ impl<'a> Stack<'a> {
         if snapshots.is_empty() && !(is_mirrored && vg.is_clustered()) {
             return Ok(self.own(lv, table));
         }
-        // The legs of a read-only volume are filled too.
+        // The legs of a read-only volume are resynced too.
         let real = Layer { read_only: is_mirrored.then_some(false), ..self.inner(lv, REAL, table) };
         let below = real.uuid.clone();
         // Other snapshots may become invalid with their disks, so that the origin need not wait for them.

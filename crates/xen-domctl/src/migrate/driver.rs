@@ -15,7 +15,7 @@ use xen_host::xl::Xl;
 
 use super::link;
 use super::waits::named;
-use crate::lock::{Cluster, Ownership};
+use crate::cluster::{Cluster, Ownership};
 use crate::volume::{Active, VgTool};
 
 /// How many events may wait for the main thread. Most are pieces of memory.

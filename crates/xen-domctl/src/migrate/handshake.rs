@@ -1,9 +1,9 @@
 //! The messages between `xl migrate` and `xl migrate-receive` before and after the domain's memory (Xen 4.17
 //! `tools/xl/xl.h`, unchanged since Xen 4.1).
 //!
-//! The target writes [`BANNER`], reads the memory, builds the domain paused and writes [`READY`]. The source renames
-//! its suspended copy and writes [`GO`]. From then on it never resumes that copy by itself. The target unpauses its
-//! copy and writes [`REPORT`] and one byte. 0 means that the domain runs. After any other byte the target destroys
+//! The destination writes [`BANNER`], reads the memory, builds the domain paused and writes [`READY`]. The source renames
+//! its suspended copy and writes [`GO`]. From then on it never resumes that copy by itself. The destination unpauses its
+//! copy and writes [`REPORT`] and one byte. 0 means that the domain runs. After any other byte the destination destroys
 //! its copy and writes [`GO`] back. The source then destroys its copy or resumes it.
 
 /// Without a NUL at its end, unlike the others.
@@ -12,12 +12,12 @@ pub const READY: &[u8] = b"domain received, ready to unpause\0";
 pub const GO: &[u8] = b"domain is yours, you are cleared to unpause\0";
 pub const REPORT: &[u8] = b"my copy unpause results are as follows\0";
 
-/// The domain runs at the target: the source's xl destroys its copy.
+/// The domain runs at the destination: the source's xl destroys its copy.
 pub fn success() -> Vec<u8> {
     [REPORT, &[0]].concat()
 }
 
-/// The target has destroyed its copy: the source's xl resumes its own.
+/// The destination has destroyed its copy: the source's xl resumes its own.
 pub fn failure() -> Vec<u8> {
     [REPORT, &[1], GO].concat()
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use xen_host::needs::Need;
 
 use crate::blkfront::queues::Queues;
-use crate::write_cache::Caches;
+use crate::volume::write_cache::Caches;
 
 /// The session layer checks that both ends use the same text.
 pub const PURPOSE: &str = "fivenines migration";
@@ -30,7 +30,7 @@ pub struct Hello {
     /// The source's name in cluster.conf.
     pub from: String,
     pub domain: String,
-    /// What the domain's next boot needs of the target.
+    /// What the domain's next boot needs of the destination.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<Need>,
     /// The processor that the guest has booted with.
@@ -38,18 +38,18 @@ pub struct Hello {
     pub cpu: Option<GuestCpu>,
 }
 
-/// The target's greeting.
+/// The destination's greeting.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
     pub version: u32,
-    /// The target's name in cluster.conf.
+    /// The destination's name in cluster.conf.
     pub node: String,
     /// vg-keeper runs there.
     #[serde(default)]
     pub keeps_copies: bool,
 }
 
-/// Everything that the target has to know before the memory comes.
+/// Everything that the destination has to know before the memory comes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Start {
     /// The number of the offer of the domain's lock.
@@ -61,16 +61,16 @@ pub struct Start {
     /// The volumes that other domains use as well. They are never exclusive.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shared: Vec<String>,
-    /// The domain's other disks, which must exist at the same path on the target.
+    /// The domain's other disks, which must exist at the same path on the destination.
     pub paths: Vec<String>,
     /// The volumes that must have gates, because the cluster keeps a record of their copies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gated: Vec<String>,
-    /// The volumes that are known to have no mirror. They get gates if vg-keeper runs on the target. A volume that is in
-    /// no record gets none: it may be a copy, and nobody would ever let it go.
+    /// The volumes that are known to have no mirror. They get gates if vg-keeper runs on the destination. A volume that is in
+    /// no record gets none: it may be a copy, and nobody would ever fail it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub singles: Vec<String>,
-    /// The volumes that the host mirrors. They are parked on the target until it has the domain.
+    /// The volumes that the host mirrors. They are parked on the destination until it has the domain.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mirrored: Vec<String>,
     #[serde(default, skip_serializing_if = "Queues::is_empty")]
@@ -90,9 +90,9 @@ impl Start {
     }
 }
 
-/// From the source to the target.
+/// From the source to the destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ToTarget {
+pub enum ToDestination {
     Start(Start),
     Data(Vec<u8>),
     /// The source's copy stays suspended: accept the lock and start the domain.
@@ -105,7 +105,7 @@ pub enum ToTarget {
     Released,
 }
 
-/// From the target to the source.
+/// From the destination to the source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ToSource {
     /// Nothing is known that prevents the migration: send `Start`.
@@ -115,31 +115,31 @@ pub enum ToSource {
     /// The domain is built, and paused.
     Ready,
     Outcome(Outcome),
-    /// The target has deactivated the volumes.
+    /// The destination has deactivated the volumes.
     Released,
 }
 
-/// The result at the target.
+/// The result at the destination.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
-    /// The domain runs there, under the target's lock.
+    /// The domain runs there, under the destination's lock.
     Running,
     /// The domain never ran there, and its copy is gone.
     Failed { reason: String, lock: Lock },
 }
 
-/// The domain's lock after a failure at the target.
+/// The domain's lock after a failure at the destination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Lock {
-    /// The target has not accepted it, and will not.
+    /// The destination has not accepted it, and will not.
     Untouched,
-    /// The target had accepted it, and offers it back under this number.
+    /// The destination had accepted it, and offers it back under this number.
     Returned(u64),
 }
 
-impl ToTarget {
+impl ToDestination {
     pub fn encode(&self) -> Vec<u8> {
         match self {
             Self::Start(start) => tagged(b'S', start),
@@ -230,17 +230,17 @@ mod tests {
 
     #[test]
     fn every_message_reads_back() {
-        let to_target = [
-            ToTarget::Start(start()),
-            ToTarget::Data(vec![0, 255, 7]),
-            ToTarget::Data(Vec::new()),
-            ToTarget::Go,
-            ToTarget::Cancel,
-            ToTarget::TookBack,
-            ToTarget::Released,
+        let to_destination = [
+            ToDestination::Start(start()),
+            ToDestination::Data(vec![0, 255, 7]),
+            ToDestination::Data(Vec::new()),
+            ToDestination::Go,
+            ToDestination::Cancel,
+            ToDestination::TookBack,
+            ToDestination::Released,
         ];
-        for message in to_target {
-            assert_eq!(ToTarget::decode(&message.encode()).unwrap(), message);
+        for message in to_destination {
+            assert_eq!(ToDestination::decode(&message.encode()).unwrap(), message);
         }
         let failed = Outcome::Failed { reason: "no memory".into(), lock: Lock::Returned(8) };
         for message in [
@@ -277,16 +277,16 @@ mod tests {
     #[test]
     fn queues_and_caches_have_golden_bytes() {
         let golden = r#","gated":["vg/a"],"queues":{"51712":2},"caches":{"/dev/sdb":true}}"#;
-        assert!(ToTarget::Start(start()).encode().ends_with(golden.as_bytes()));
+        assert!(ToDestination::Start(start()).encode().ends_with(golden.as_bytes()));
     }
 
     #[test]
     fn a_message_cut_at_any_length_is_an_error() {
-        let whole = ToTarget::Start(start()).encode();
+        let whole = ToDestination::Start(start()).encode();
         for length in 0..whole.len() {
-            assert!(ToTarget::decode(&whole[..length]).is_err(), "{length}");
+            assert!(ToDestination::decode(&whole[..length]).is_err(), "{length}");
         }
-        assert!(ToTarget::decode(b"GG").is_err() && ToSource::decode(b"D").is_err());
+        assert!(ToDestination::decode(b"GG").is_err() && ToSource::decode(b"D").is_err());
     }
 
     #[test]
@@ -299,7 +299,7 @@ mod tests {
     proptest! {
         #[test]
         fn no_bytes_make_it_panic(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
-            let _ = (ToTarget::decode(&bytes), ToSource::decode(&bytes));
+            let _ = (ToDestination::decode(&bytes), ToSource::decode(&bytes));
         }
     }
 }

@@ -6,16 +6,16 @@ use std::collections::VecDeque;
 
 use proptest::prelude::*;
 
-use super::Ownership;
+use super::destination::{self, Destination, Found};
 use super::handshake::{self, Seen};
-use super::message::{Start, ToSource, ToTarget};
+use super::message::{Start, ToDestination, ToSource};
 use super::source::{self, Source};
-use super::target::{self, Found, Target};
+use crate::cluster::Ownership;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Host {
     Source,
-    Target,
+    Destination,
 }
 
 /// A copy of the domain on one host.
@@ -37,10 +37,10 @@ struct Faults {
     inquorate: Option<(u32, u32)>,
     /// The cluster carries out some requests although they got no answer.
     commits_late: bool,
-    target_cannot_activate: bool,
-    target_cannot_unpause: bool,
-    /// xl at the target is killed.
-    kill_target_xl: Option<u32>,
+    destination_cannot_activate: bool,
+    destination_cannot_unpause: bool,
+    /// xl at the destination is killed.
+    kill_destination_xl: Option<u32>,
     source_xl_fails: Option<u32>,
     signal: Option<u32>,
     /// The last writes at the source take too long.
@@ -54,26 +54,26 @@ struct World {
     now: u32,
     faults: Faults,
     source: Source,
-    target: Option<Target>,
-    target_begun: bool,
+    destination: Option<Destination>,
+    destination_begun: bool,
     linked: bool,
-    to_target: VecDeque<ToTarget>,
+    to_destination: VecDeque<ToDestination>,
     to_source: VecDeque<ToSource>,
     source_events: VecDeque<source::Event>,
-    target_events: VecDeque<target::Event>,
+    destination_events: VecDeque<destination::Event>,
     source_timer: bool,
-    target_timer: bool,
+    destination_timer: bool,
     lock: Option<Host>,
     offer: Option<(Host, u64)>,
     next_offer: u64,
     source_copy: Copy,
-    target_copy: Copy,
+    destination_copy: Copy,
     source_volumes: bool,
-    target_volumes: bool,
+    destination_volumes: bool,
     source_xl: SourceXl,
-    target_xl: TargetXl,
-    target_has_run: bool,
-    ends: (Option<source::End>, Option<target::End>),
+    destination_xl: DestinationXl,
+    destination_has_run: bool,
+    ends: (Option<source::End>, Option<destination::End>),
     log: Vec<String>,
 }
 
@@ -89,7 +89,7 @@ enum SourceXl {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum TargetXl {
+enum DestinationXl {
     Idle,
     Receiving(usize),
     WantGo(Vec<u8>),
@@ -106,25 +106,25 @@ impl World {
             now: 0,
             faults,
             source: Source::new(start),
-            target: None,
-            target_begun: false,
+            destination: None,
+            destination_begun: false,
             linked: true,
-            to_target: VecDeque::new(),
+            to_destination: VecDeque::new(),
             to_source: VecDeque::new(),
             source_events: VecDeque::new(),
-            target_events: VecDeque::new(),
+            destination_events: VecDeque::new(),
             source_timer: false,
-            target_timer: false,
+            destination_timer: false,
             lock: Some(Host::Source),
             offer: None,
             next_offer: 1,
             source_copy: Copy::Running,
-            target_copy: Copy::None,
+            destination_copy: Copy::None,
             source_volumes: true,
-            target_volumes: false,
+            destination_volumes: false,
             source_xl: SourceXl::Idle,
-            target_xl: TargetXl::Idle,
-            target_has_run: false,
+            destination_xl: DestinationXl::Idle,
+            destination_has_run: false,
             ends: (None, None),
             log: Vec::new(),
         }
@@ -156,10 +156,11 @@ impl World {
         if self.faults.cut == Some(self.now) {
             self.cut();
         }
-        if self.faults.kill_target_xl == Some(self.now) && !matches!(self.target_xl, TargetXl::Idle | TargetXl::Exited)
+        if self.faults.kill_destination_xl == Some(self.now)
+            && !matches!(self.destination_xl, DestinationXl::Idle | DestinationXl::Exited)
         {
             self.note("target's xl is killed");
-            self.target_xl_exits(Vec::new());
+            self.destination_xl_exits(Vec::new());
         }
         if self.faults.source_xl_fails == Some(self.now)
             && matches!(self.source_xl, SourceXl::WantBanner(_) | SourceXl::WantReady(_))
@@ -174,11 +175,11 @@ impl World {
     fn cut(&mut self) {
         if std::mem::replace(&mut self.linked, false) {
             self.note("the link breaks");
-            self.to_target.clear();
+            self.to_destination.clear();
             self.to_source.clear();
             self.source_events.push_back(source::Event::PeerGone("cut".into()));
-            if self.target.is_some() {
-                self.target_events.push_back(target::Event::PeerGone("cut".into()));
+            if self.destination.is_some() {
+                self.destination_events.push_back(destination::Event::PeerGone("cut".into()));
             }
         }
     }
@@ -190,8 +191,8 @@ impl World {
         }
         let ready = [
             !self.source_events.is_empty(),
-            !self.target_events.is_empty(),
-            !self.to_target.is_empty(),
+            !self.destination_events.is_empty(),
+            !self.to_destination.is_empty(),
             !self.to_source.is_empty(),
             self.source_xl == SourceXl::Renaming,
         ];
@@ -205,20 +206,20 @@ impl World {
                 self.step_source(event);
             }
             1 => {
-                let event = self.target_events.pop_front().unwrap();
-                self.step_target(event);
+                let event = self.destination_events.pop_front().unwrap();
+                self.step_destination(event);
             }
             2 => {
-                let message = self.to_target.pop_front().unwrap();
-                if let ToTarget::Start(start) = &message {
-                    let target = Target::new(start.offer);
+                let message = self.to_destination.pop_front().unwrap();
+                if let ToDestination::Start(start) = &message {
+                    let destination = Destination::new(start.offer);
                     let mut actions = Vec::new();
-                    target.begin(&mut actions);
-                    self.target = Some(target);
-                    self.target_begun = true;
-                    self.act_target(actions);
+                    destination.begin(&mut actions);
+                    self.destination = Some(destination);
+                    self.destination_begun = true;
+                    self.act_destination(actions);
                 } else {
-                    self.step_target(target::Event::Peer(message));
+                    self.step_destination(destination::Event::Peer(message));
                 }
             }
             3 => {
@@ -231,14 +232,14 @@ impl World {
     }
 
     fn timers(&mut self) -> bool {
-        let (source, target) = (self.source_timer, self.target_timer);
+        let (source, destination) = (self.source_timer, self.destination_timer);
         if std::mem::take(&mut self.source_timer) {
             self.step_source(source::Event::Retry);
         }
-        if std::mem::take(&mut self.target_timer) {
-            self.step_target(target::Event::Retry);
+        if std::mem::take(&mut self.destination_timer) {
+            self.step_destination(destination::Event::Retry);
         }
-        source || target
+        source || destination
     }
 
     fn step_source(&mut self, event: source::Event) {
@@ -248,12 +249,12 @@ impl World {
         self.act_source(actions);
     }
 
-    fn step_target(&mut self, event: target::Event) {
+    fn step_destination(&mut self, event: destination::Event) {
         self.note(&format!("target: {event:?}"));
-        let Some(target) = &mut self.target else { return };
+        let Some(destination) = &mut self.destination else { return };
         let mut actions = Vec::new();
-        target.step(event, &mut actions);
-        self.act_target(actions);
+        destination.step(event, &mut actions);
+        self.act_destination(actions);
     }
 
     fn act_source(&mut self, actions: Vec<source::Action>) {
@@ -264,13 +265,13 @@ impl World {
                 Action::Share => self.source_events.push_back(Event::Shared(Ok(()))),
                 Action::Offer => {
                     let offered = self.cluster(|world| {
-                        world.offer = Some((Host::Target, world.next_offer));
+                        world.offer = Some((Host::Destination, world.next_offer));
                         world.next_offer += 1;
                         world.next_offer - 1
                     });
                     self.source_events.push_back(Event::Offered(offered));
                 }
-                Action::Send(message) if self.linked => self.to_target.push_back(message),
+                Action::Send(message) if self.linked => self.to_destination.push_back(message),
                 Action::Send(_) | Action::Log(_) => {}
                 Action::StartXl => self.source_xl = SourceXl::WantBanner(Vec::new()),
                 Action::ToXl(bytes) => self.source_xl_reads(&bytes),
@@ -313,33 +314,34 @@ impl World {
         }
     }
 
-    fn act_target(&mut self, actions: Vec<target::Action>) {
-        use target::{Action, Event};
+    fn act_destination(&mut self, actions: Vec<destination::Action>) {
+        use destination::{Action, Event};
         for action in actions {
             self.note(&format!("target does {action:?}"));
             match action {
                 Action::Activate => {
-                    let result = if self.faults.target_cannot_activate { Err("no such volume".into()) } else { Ok(()) };
-                    self.target_volumes = result.is_ok();
-                    self.target_events.push_back(Event::Activated(result));
+                    let result =
+                        if self.faults.destination_cannot_activate { Err("no such volume".into()) } else { Ok(()) };
+                    self.destination_volumes = result.is_ok();
+                    self.destination_events.push_back(Event::Activated(result));
                 }
                 Action::StartXl => {
-                    self.target_xl = TargetXl::Receiving(0);
-                    self.target_events.push_back(Event::XlOut(handshake::BANNER.to_vec()));
+                    self.destination_xl = DestinationXl::Receiving(0);
+                    self.destination_events.push_back(Event::XlOut(handshake::BANNER.to_vec()));
                 }
-                Action::ToXl(bytes) => self.target_xl_reads(&bytes),
+                Action::ToXl(bytes) => self.destination_xl_reads(&bytes),
                 Action::CloseXl => {
-                    if !matches!(self.target_xl, TargetXl::Idle | TargetXl::Exited) {
-                        self.target_copy = Copy::None;
-                        self.target_xl = TargetXl::Exited;
-                        self.target_events.push_back(Event::XlExited);
+                    if !matches!(self.destination_xl, DestinationXl::Idle | DestinationXl::Exited) {
+                        self.destination_copy = Copy::None;
+                        self.destination_xl = DestinationXl::Exited;
+                        self.destination_events.push_back(Event::XlExited);
                     }
                 }
                 Action::Send(message) if self.linked => self.to_source.push_back(message),
                 Action::Send(_) | Action::Log(_) => {}
                 Action::Accept(number) => {
-                    let answer = self.owner(Host::Target, |world| world.accept(Host::Target, number));
-                    self.target_events.push_back(Event::Accepted(answer));
+                    let answer = self.owner(Host::Destination, |world| world.accept(Host::Destination, number));
+                    self.destination_events.push_back(Event::Accepted(answer));
                 }
                 Action::OfferBack => {
                     let offered = self.cluster(|world| {
@@ -347,40 +349,40 @@ impl World {
                         world.next_offer += 1;
                         world.next_offer - 1
                     });
-                    self.target_events.push_back(Event::OfferedBack(offered));
+                    self.destination_events.push_back(Event::OfferedBack(offered));
                 }
                 Action::RetractBack(number) => {
-                    let answer = self.owner(Host::Target, |world| world.retract(Host::Target, number));
-                    self.target_events.push_back(Event::RetractedBack(answer));
+                    let answer = self.owner(Host::Destination, |world| world.retract(Host::Destination, number));
+                    self.destination_events.push_back(Event::RetractedBack(answer));
                 }
                 Action::Unlock => {
-                    assert_eq!(self.lock, Some(Host::Target), "unlocks what is not its own: {self}");
+                    assert_eq!(self.lock, Some(Host::Destination), "unlocks what is not its own: {self}");
                     let done = self.cluster(|world| {
                         world.lock = None;
                         world.offer = None;
                     });
-                    self.target_events.push_back(Event::Unlocked(done));
+                    self.destination_events.push_back(Event::Unlocked(done));
                 }
                 Action::Destroy => {
-                    assert!(!self.target_has_run, "destroys a domain that has run: {self}");
-                    self.target_copy = Copy::None;
-                    self.target_events.push_back(Event::Destroyed(Ok(())));
+                    assert!(!self.destination_has_run, "destroys a domain that has run: {self}");
+                    self.destination_copy = Copy::None;
+                    self.destination_events.push_back(Event::Destroyed(Ok(())));
                 }
                 Action::Inspect => {
-                    let found = match self.target_copy {
+                    let found = match self.destination_copy {
                         Copy::Running => Found::Named,
                         Copy::Paused => Found::Incoming,
                         _ => Found::Nothing,
                     };
-                    self.target_events.push_back(Event::Inspected(Ok(found)));
+                    self.destination_events.push_back(Event::Inspected(Ok(found)));
                 }
-                Action::VolumesExclusive => self.target_events.push_back(Event::VolumesExclusive(Ok(()))),
+                Action::VolumesExclusive => self.destination_events.push_back(Event::VolumesExclusive(Ok(()))),
                 Action::VolumesOff => {
-                    assert_eq!(self.target_copy, Copy::None, "{self}");
-                    self.target_volumes = false;
-                    self.target_events.push_back(Event::VolumesOff(Ok(())));
+                    assert_eq!(self.destination_copy, Copy::None, "{self}");
+                    self.destination_volumes = false;
+                    self.destination_events.push_back(Event::VolumesOff(Ok(())));
                 }
-                Action::Later(_) => self.target_timer = true,
+                Action::Later(_) => self.destination_timer = true,
                 Action::Finish(end) => {
                     use Event::{Destroyed, OfferedBack, RetractedBack, Unlocked, VolumesExclusive, VolumesOff};
                     let work = |event: &Event| {
@@ -394,7 +396,7 @@ impl World {
                                 | VolumesOff(_)
                         )
                     };
-                    assert!(!self.target_events.iter().any(work), "something still changes after the end: {self}");
+                    assert!(!self.destination_events.iter().any(work), "something still changes after the end: {self}");
                     assert!(self.ends.1.is_none(), "{self}");
                     self.ends.1 = Some(end);
                 }
@@ -489,49 +491,49 @@ impl World {
         self.source_events.extend([first, second].map(|part| source::Event::XlData(part.into())));
     }
 
-    fn target_xl_reads(&mut self, bytes: &[u8]) {
-        match &mut self.target_xl {
-            TargetXl::Receiving(count) => {
+    fn destination_xl_reads(&mut self, bytes: &[u8]) {
+        match &mut self.destination_xl {
+            DestinationXl::Receiving(count) => {
                 assert_eq!(bytes, MEMORY[*count], "memory arrives as it left");
                 *count += 1;
                 if *count == MEMORY.len() {
-                    self.target_copy = Copy::Paused;
-                    self.target_xl = TargetXl::WantGo(Vec::new());
-                    self.target_events.push_back(target::Event::XlOut(handshake::READY.to_vec()));
+                    self.destination_copy = Copy::Paused;
+                    self.destination_xl = DestinationXl::WantGo(Vec::new());
+                    self.destination_events.push_back(destination::Event::XlOut(handshake::READY.to_vec()));
                 }
             }
-            TargetXl::WantGo(read) => {
+            DestinationXl::WantGo(read) => {
                 read.extend_from_slice(bytes);
                 assert_eq!(read, handshake::GO);
-                if self.faults.target_cannot_unpause {
-                    self.target_copy = Copy::None;
-                    self.target_xl_exits(vec![handshake::failure()]);
+                if self.faults.destination_cannot_unpause {
+                    self.destination_copy = Copy::None;
+                    self.destination_xl_exits(vec![handshake::failure()]);
                 } else {
-                    self.target_copy = Copy::Running;
-                    self.target_has_run = true;
-                    self.target_xl_exits(vec![handshake::REPORT.to_vec(), vec![0]]);
+                    self.destination_copy = Copy::Running;
+                    self.destination_has_run = true;
+                    self.destination_xl_exits(vec![handshake::REPORT.to_vec(), vec![0]]);
                 }
             }
-            TargetXl::Idle | TargetXl::Exited => {}
+            DestinationXl::Idle | DestinationXl::Exited => {}
         }
     }
 
-    /// xl at the target exits. Two threads report its exit and its last output, in any order.
-    fn target_xl_exits(&mut self, output: Vec<Vec<u8>>) {
-        self.target_xl = TargetXl::Exited;
-        let before = self.target_events.len();
-        self.target_events.extend(output.into_iter().map(target::Event::XlOut));
-        self.target_events.push_back(target::Event::XlClosed);
-        let place = before + self.random(self.target_events.len() - before + 1);
-        self.target_events.insert(place, target::Event::XlExited);
+    /// xl at the destination exits. Two threads report its exit and its last output, in any order.
+    fn destination_xl_exits(&mut self, output: Vec<Vec<u8>>) {
+        self.destination_xl = DestinationXl::Exited;
+        let before = self.destination_events.len();
+        self.destination_events.extend(output.into_iter().map(destination::Event::XlOut));
+        self.destination_events.push_back(destination::Event::XlClosed);
+        let place = before + self.random(self.destination_events.len() - before + 1);
+        self.destination_events.insert(place, destination::Event::XlExited);
     }
 
     fn check(&self) {
-        let running = [self.source_copy, self.target_copy].iter().filter(|copy| **copy == Copy::Running).count();
+        let running = [self.source_copy, self.destination_copy].iter().filter(|copy| **copy == Copy::Running).count();
         assert!(running <= 1, "it runs twice: {self}");
-        if self.target_copy == Copy::Running {
-            assert_eq!(self.lock, Some(Host::Target), "it runs without its lock: {self}");
-            assert!(self.target_volumes, "it runs without its volumes: {self}");
+        if self.destination_copy == Copy::Running {
+            assert_eq!(self.lock, Some(Host::Destination), "it runs without its lock: {self}");
+            assert!(self.destination_volumes, "it runs without its volumes: {self}");
         }
         if self.source_copy == Copy::Running {
             assert_eq!(self.lock, Some(Host::Source), "it runs without its lock: {self}");
@@ -541,25 +543,27 @@ impl World {
 
     /// Checks the result: the domain, its lock and its volumes are on one host, and both ends have reported that.
     fn check_end(&self, may_be_lost: bool) {
-        let runs = match (self.source_copy, self.target_copy) {
+        let runs = match (self.source_copy, self.destination_copy) {
             (Copy::Running, Copy::None) => Some(Host::Source),
-            (Copy::None, Copy::Running) => Some(Host::Target),
+            (Copy::None, Copy::Running) => Some(Host::Destination),
             (Copy::None, Copy::None) if may_be_lost => None,
             copies => panic!("{copies:?}: {self}"),
         };
         assert_eq!(
-            (self.source_volumes, self.target_volumes),
-            (runs == Some(Host::Source), runs == Some(Host::Target)),
+            (self.source_volumes, self.destination_volumes),
+            (runs == Some(Host::Source), runs == Some(Host::Destination)),
             "{self}"
         );
         assert_eq!(self.lock, runs, "{self}");
-        assert!(self.ends.0.is_some() && (self.ends.1.is_some() || !self.target_begun), "an end is open: {self}");
+        assert!(self.ends.0.is_some() && (self.ends.1.is_some() || !self.destination_begun), "an end is open: {self}");
         match runs {
             Some(Host::Source) => assert!(matches!(self.ends.0, Some(source::End::Failed(_))), "{self}"),
-            Some(Host::Target) => {
-                assert_eq!(self.ends, (Some(source::End::Moved), Some(target::End::Running)), "{self}");
+            Some(Host::Destination) => {
+                assert_eq!(self.ends, (Some(source::End::Moved), Some(destination::End::Running)), "{self}");
             }
-            None => assert!(matches!(self.ends.1, Some(target::End::Lost(_) | target::End::Failed(_))), "{self}"),
+            None => {
+                assert!(matches!(self.ends.1, Some(destination::End::Lost(_) | destination::End::Failed(_))), "{self}");
+            }
         }
     }
 
@@ -571,7 +575,11 @@ impl World {
 impl std::fmt::Display for World {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         writeln!(f, "{:?}\n{}", self.faults, self.log.join("\n"))?;
-        write!(f, "ends {:?}, lock {:?}, copies {:?} {:?}", self.ends, self.lock, self.source_copy, self.target_copy)
+        write!(
+            f,
+            "ends {:?}, lock {:?}, copies {:?} {:?}",
+            self.ends, self.lock, self.source_copy, self.destination_copy
+        )
     }
 }
 
@@ -617,10 +625,10 @@ fn a_break_while_the_cluster_has_no_majority_leaves_it_running_once() {
 }
 
 #[test]
-fn a_target_that_cannot_activate_or_unpause_leaves_it_at_the_source() {
+fn a_destination_that_cannot_activate_or_unpause_leaves_it_at_the_source() {
     for seed in 0..100 {
-        for (target_cannot_activate, target_cannot_unpause) in [(true, false), (false, true)] {
-            let faults = Faults { target_cannot_activate, target_cannot_unpause, ..Faults::default() };
+        for (destination_cannot_activate, destination_cannot_unpause) in [(true, false), (false, true)] {
+            let faults = Faults { destination_cannot_activate, destination_cannot_unpause, ..Faults::default() };
             let world = World::new(seed, faults).run();
             world.check_end(false);
             assert!(matches!(world.ends.0, Some(source::End::Failed(_))), "{world}");
@@ -641,10 +649,10 @@ fn a_disk_that_does_not_take_the_last_writes_keeps_the_domain_where_it_is() {
 }
 
 #[test]
-fn a_target_that_cannot_unpause_and_is_cut_off_never_leaves_two() {
+fn a_destination_that_cannot_unpause_and_is_cut_off_never_leaves_two() {
     for seed in 0..50 {
         for cut in 1..LONGEST {
-            let faults = Faults { target_cannot_unpause: true, cut: Some(cut), ..Faults::default() };
+            let faults = Faults { destination_cannot_unpause: true, cut: Some(cut), ..Faults::default() };
             World::new(seed, faults).run().check_end(true);
         }
     }
@@ -655,7 +663,7 @@ fn an_xl_that_fails_or_is_killed_leaves_it_running_once() {
     for seed in 0..50 {
         for at in 1..LONGEST {
             World::new(seed, Faults { source_xl_fails: Some(at), ..Faults::default() }).run().check_end(false);
-            World::new(seed, Faults { kill_target_xl: Some(at), ..Faults::default() }).run().check_end(false);
+            World::new(seed, Faults { kill_destination_xl: Some(at), ..Faults::default() }).run().check_end(false);
             World::new(seed, Faults { signal: Some(at), ..Faults::default() }).run().check_end(false);
         }
     }
@@ -665,7 +673,7 @@ fn an_xl_that_fails_or_is_killed_leaves_it_running_once() {
 fn a_time_limit_that_runs_out_at_any_moment_leaves_it_running_once() {
     for seed in 0..2000 {
         World::new(seed, Faults { slow: true, ..Faults::default() }).run().check_end(false);
-        let faults = Faults { slow: true, target_cannot_unpause: true, ..Faults::default() };
+        let faults = Faults { slow: true, destination_cannot_unpause: true, ..Faults::default() };
         World::new(seed, faults).run().check_end(true);
     }
 }
@@ -683,14 +691,14 @@ fn a_signal_before_the_point_of_no_return_ends_it_and_later_does_not() {
 fn any_faults() -> impl Strategy<Value = Faults> {
     let at = || proptest::option::of(1..LONGEST);
     (at(), proptest::option::of((1..LONGEST, 1..80u32)), any::<[bool; 5]>(), at(), at(), at()).prop_map(
-        |(cut, inquorate, [late, activate, unpause, slow_disk, slow], kill_target_xl, source_xl_fails, signal)| {
+        |(cut, inquorate, [late, activate, unpause, slow_disk, slow], kill_destination_xl, source_xl_fails, signal)| {
             Faults {
                 cut,
                 inquorate: inquorate.map(|(from, length)| (from, from + length)),
                 commits_late: late,
-                target_cannot_activate: activate && late,
-                target_cannot_unpause: unpause,
-                kill_target_xl,
+                destination_cannot_activate: activate && late,
+                destination_cannot_unpause: unpause,
+                kill_destination_xl,
                 source_xl_fails,
                 signal,
                 slow_disk: slow_disk && activate,

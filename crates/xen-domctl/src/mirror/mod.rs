@@ -1,14 +1,8 @@
 //! The copies of a domain's data, if the guest mirrors its disks over several volumes (see the crate `copies`). The
 //! cluster has a record of them only if vg-keeper runs on the domain's host.
 
-mod advice;
-mod forget;
-mod heal;
-mod inactive;
-mod record;
-mod refill;
-mod shared;
-mod show;
+pub mod inactive;
+pub mod shared;
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -29,18 +23,13 @@ use xen_host::domain::Domain;
 use xen_host::identity::Identity;
 use xen_host::notes::RunDir;
 
-use crate::Context;
-use crate::lock::Cluster;
+use crate::cluster::Cluster;
+use crate::context::Context;
 use crate::volume::{Active, Removed, Surveyed, VgTool, uses};
-pub use advice::advise;
-pub use forget::forget;
-pub use heal::{detach_let_go, heal};
-pub use record::record;
 pub use shared::{admit, admit_one};
-pub use show::show;
 
 /// How long the back end of an ended domain may keep a volume open.
-const CLOSE: Duration = Duration::from_secs(15);
+pub const CLOSE: Duration = Duration::from_secs(15);
 
 impl Cluster {
     /// The record of the domain's copies, which may still be empty. `None`: no copies are recorded, and this host
@@ -136,7 +125,7 @@ pub fn abandon(context: &Context, identity: &Identity) -> anyhow::Result<()> {
     // Requests can still wait when xl has removed the domain. They keep its volumes open.
     if !waiting.is_empty() && context.xl.find(identity)?.first().map_or(Ok(true), |row| context.xl.pause(row.id))? {
         for (used, gate) in waiting {
-            gate.let_go(&control).with_context(|| used.volume.to_string())?;
+            gate.fail(&control).with_context(|| used.volume.to_string())?;
         }
     }
     Ok(())
@@ -147,7 +136,7 @@ fn is_waiting(gate: &Gate) -> bool {
 }
 
 /// The gates of this host. Without device-mapper there are none.
-fn all_gates() -> Vec<Gate> {
+pub fn all_gates() -> Vec<Gate> {
     Control::open().and_then(|control| Gate::all(&control)).unwrap_or_default()
 }
 
@@ -259,7 +248,7 @@ fn volumes(domain: &Domain, surveyed: &[Surveyed], missing: &HashMap<String, Str
     surveyed.iter().filter(written).map(volume).collect()
 }
 
-fn superblock(path: &Path) -> anyhow::Result<Option<Superblock>> {
+pub fn superblock(path: &Path) -> anyhow::Result<Option<Superblock>> {
     Disk::open(path, false, false).and_then(|disk| Superblock::of(&disk)).with_context(|| path.display().to_string())
 }
 

@@ -6,7 +6,7 @@ use nines_proto::records::copies::{Copy, Entry, owner};
 use nines_proto::records::{Access, Use};
 use xen_host::domain::Domain;
 
-use crate::lock::Cluster;
+use crate::cluster::Cluster;
 use crate::volume::{Surveyed, uses};
 
 /// Checks the volumes of a domain that starts. `entry` is its record, if this host keeps one. It gets the mirrors that

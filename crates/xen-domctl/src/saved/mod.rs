@@ -4,9 +4,7 @@
 //!
 //! The domain keeps its lock, but nothing depends on that: the lock is lost when its host reboots.
 
-mod fingerprint;
-mod restore;
-mod save;
+pub mod fingerprint;
 pub mod trailer;
 
 use std::fs::File;
@@ -17,14 +15,12 @@ use nines_cli::{No, log};
 use nines_proto::ctl::{KeyEntry, MemberState};
 use nines_proto::records::{Keyed, Saved, Wanted, keys};
 
-use crate::lock::{Cluster, about};
+use crate::cluster::{Cluster, about};
 use crate::volume::Surveyed;
-pub use restore::{finish as finish_restore, restore};
-pub use save::{finish as finish_save, save};
 use trailer::Trailer;
 
 /// The reason in the enrolment of a saved domain.
-const WHY: &str = "xen-domctl save";
+pub const WHY: &str = "xen-domctl save";
 /// How long another host may take to give back the lock of a saved domain, in milliseconds.
 const RELEASED: u64 = 30_000;
 
@@ -33,7 +29,7 @@ fn read(entry: &KeyEntry) -> anyhow::Result<Saved> {
 }
 
 /// Refuses volumes that would go back in time under the guest's memory. `advice` says what to do instead.
-fn refuse_merges(surveyed: &[Surveyed], advice: &str) -> Result<(), No> {
+pub fn refuse_merges(surveyed: &[Surveyed], advice: &str) -> Result<(), No> {
     let Some(Surveyed { on, .. }) = surveyed.iter().find(|disk| disk.on.merges) else { return Ok(()) };
     Err(No(format!("{}: a snapshot is being merged into it, or will be at its next activation; {advice}", on.volume)))
 }
@@ -128,7 +124,7 @@ impl Cluster {
 
 impl Trailer {
     /// The trailer of the file at this path, if there is such a file and it has one.
-    fn at(path: &Path) -> Option<Self> {
+    pub fn at(path: &Path) -> Option<Self> {
         Self::of(&File::open(path).ok()?).ok()
     }
 }

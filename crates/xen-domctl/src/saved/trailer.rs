@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use xen_host::domain::check_name;
 
 use crate::blkfront::queues::Queues;
-use crate::write_cache::Caches;
+use crate::volume::write_cache::Caches;
 
 const XL: &[u8] = b"Xen saved domain, xl format\n \0 \r";
 const MAGIC: &[u8; 16] = b"fivenines save 1";

@@ -76,7 +76,7 @@ impl Ended {
                     self.decide(domain, cause, age, may_start)
                 }
                 Wanted::Stopped | Wanted::GivenUp => {
-                    (age >= SETTLED).then(|| put_away(domain, Wanted::Up, "it is not to run"))
+                    (age >= SETTLED).then(|| release(domain, Wanted::Up, "it is not to run"))
                 }
             };
             decisions.extend(decision);
@@ -87,13 +87,13 @@ impl Ended {
     fn decide(&self, domain: &str, cause: Cause, age: Duration, may_start: bool) -> Option<Decision> {
         let start = || Decision::Start { domain: domain.to_owned() };
         match cause {
-            Cause::PoweredOff => return Some(put_away(domain, Wanted::Stopped, "it was powered off inside")),
-            Cause::Destroyed => return Some(put_away(domain, Wanted::Stopped, "it was ended or saved with xl")),
+            Cause::PoweredOff => return Some(release(domain, Wanted::Stopped, "it was powered off inside")),
+            Cause::Destroyed => return Some(release(domain, Wanted::Stopped, "it was ended or saved with xl")),
             Cause::Unknown if age < SETTLED => return None,
             Cause::Rebooted | Cause::Crashed | Cause::Unknown => {}
         }
         if !may_start {
-            return Some(put_away(domain, Wanted::Up, "it cannot start here again"));
+            return Some(release(domain, Wanted::Up, "it cannot start here again"));
         }
         if cause == Cause::Rebooted {
             return Some(start());
@@ -103,7 +103,7 @@ impl Ended {
             Some(pause) => (age >= *pause).then(start),
             None => {
                 let why = format!("it has ended by itself {} times in ten minutes", times + 1);
-                Some(put_away(domain, Wanted::GivenUp, &why))
+                Some(release(domain, Wanted::GivenUp, &why))
             }
         }
     }
@@ -117,13 +117,13 @@ impl Ended {
     }
 
     /// Notes that the lock or the volumes of the domain could not be given back. Returns the pause before the next try.
-    pub fn not_put_away(&mut self, domain: &str) -> Duration {
+    pub fn not_released(&mut self, domain: &str) -> Duration {
         let times = self.stuck.entry(domain.to_owned()).or_default();
         *times += 1;
         longer(REST, *times - 1)
     }
 }
 
-fn put_away(domain: &str, state: Wanted, why: &str) -> Decision {
-    Decision::PutAway { domain: domain.to_owned(), state, why: why.to_owned() }
+fn release(domain: &str, state: Wanted, why: &str) -> Decision {
+    Decision::Release { domain: domain.to_owned(), state, why: why.to_owned() }
 }

@@ -104,9 +104,9 @@ pub enum Decision {
     /// Start the domain on this host. The caller has to tell [`Keeper::ended`] how that has ended. The same is true of
     /// all decisions below.
     Start { domain: String },
-    /// Put away a domain that has ended: give back its lock and its volumes. First its new `state` is written, unless
+    /// Release a domain that has ended: give back its lock and its volumes. First its new `state` is written, unless
     /// that is `Up`.
-    PutAway { domain: String, state: Wanted, why: String },
+    Release { domain: String, state: Wanted, why: String },
     /// Move a running domain to another host.
     Move { domain: String, to: String },
 }
@@ -303,7 +303,7 @@ impl Keeper {
         // The outages come last, because nothing waits for them.
         decisions.extend(self.counting.look(view));
         for command in &decisions {
-            if let Decision::Start { domain } | Decision::PutAway { domain, .. } | Decision::Move { domain, .. } =
+            if let Decision::Start { domain } | Decision::Release { domain, .. } | Decision::Move { domain, .. } =
                 command
             {
                 self.work.commands.insert(domain.clone(), command.clone());
@@ -342,8 +342,8 @@ impl Keeper {
         let Some(command) = self.work.commands.remove(domain) else { return };
         let outcome = outcome.shortened();
         if outcome != Outcome::Done {
-            let is_stuck = matches!(command, Decision::PutAway { .. });
-            let rest = if is_stuck { self.ended.not_put_away(domain) } else { REST };
+            let is_stuck = matches!(command, Decision::Release { .. });
+            let rest = if is_stuck { self.ended.not_released(domain) } else { REST };
             self.work.resting.insert(domain.to_owned(), now + rest);
         }
         match command {
@@ -353,7 +353,7 @@ impl Keeper {
                 self.refusals.ended(now, domain, outcome);
             }
             Decision::Move { to, .. } => self.moves.ended(domain, to, outcome),
-            Decision::PutAway { .. } | Decision::Write { .. } => {}
+            Decision::Release { .. } | Decision::Write { .. } => {}
         }
     }
 }

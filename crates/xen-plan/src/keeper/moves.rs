@@ -11,8 +11,8 @@ use crate::place::Board;
 
 /// How often the keeper tries to move a domain back, with pauses of 5 seconds.
 const TRIES: u32 = 6;
-/// How long a domain waits until its copies on its former host are filled. Some guests do not fill them by themselves.
-const FILLED: Duration = Duration::from_secs(600);
+/// How long a domain waits until its copies on its former host are resynced. Some guests do not resync them by themselves.
+const RECOVERY: Duration = Duration::from_secs(600);
 /// For this time an offer of a domain's lock keeps the domain from being moved. A migration that broke off can leave its
 /// offer open. If the migration is still under way, xen-domctl refuses a second one.
 const OFFER: Duration = Duration::from_secs(60);
@@ -30,7 +30,7 @@ pub struct Moves {
     /// The host that each domain goes back to, and how often that was tried. The host may have just booted, and not all
     /// its programs run yet.
     tries: BTreeMap<String, (String, u32)>,
-    /// Since when each domain waits until its copies on its former host are filled.
+    /// Since when each domain waits until its copies on its former host are resynced.
     waiting: BTreeMap<String, Duration>,
 }
 
@@ -159,7 +159,7 @@ impl Moves {
             }
             let stranger = Enrolment::default();
             let enrolment = situation.domains.get(*domain).map_or(&stranger, |enrolled| &enrolled.value);
-            let is_late = |since: &mut Duration| view.now.saturating_sub(*since) >= FILLED;
+            let is_late = |since: &mut Duration| view.now.saturating_sub(*since) >= RECOVERY;
             let is_whole = !situation.has_copy(domain, node, false)
                 || is_late(self.waiting.entry((*domain).clone()).or_insert(view.now));
             let is_able = is_whole
@@ -182,6 +182,6 @@ impl Moves {
 pub fn movable(view: View<'_>, domain: &str) -> bool {
     let is_offered = view.work.offered.get(domain).is_some_and(|since| view.now < *since + OFFER);
     let is_free = !is_offered && view.work.is_free(domain, view.now);
-    // The target is chosen by this host's report, so that has to name the domain's processor first.
+    // The destination is chosen by this host's report, so that has to name the domain's processor first.
     view.runs_here(domain) && view.is_here(domain) && is_free && view.situation.has_reported(&view.here.guest_cpus)
 }

@@ -16,7 +16,7 @@ pub fn look(view: View<'_>) -> Vec<Decision> {
         } else {
             return None;
         };
-        Some(Decision::PutAway { domain: domain.clone(), state: Wanted::Up, why })
+        Some(Decision::Release { domain: domain.clone(), state: Wanted::Up, why })
     };
     let own = situation.saved.keys().filter(|domain| view.is_here(domain) && view.work.is_free(domain, view.now));
     own.filter_map(release).collect()

@@ -12,7 +12,7 @@ use nines_proto::records::{Report, Tied};
 use crate::situation::Situation;
 pub use level::Level;
 
-/// Longest list of tied domains in a report, in bytes, because the size of a key is limited. The target still refuses a
+/// Longest list of tied domains in a report, in bytes, because the size of a key is limited. The destination still refuses a
 /// domain that is left out.
 const TIED: usize = 4 << 10;
 /// What a [`GuestCpu`] takes of that at most.

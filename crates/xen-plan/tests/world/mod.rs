@@ -390,7 +390,7 @@ impl World {
                     takes = Duration::ZERO;
                 }
             }
-            Decision::PutAway { domain, state, .. } => self.actions.push(match state {
+            Decision::Release { domain, state, .. } => self.actions.push(match state {
                 Wanted::Up => format!("{name} frees {domain}"),
                 Wanted::Stopped => format!("{name} puts {domain} away"),
                 Wanted::GivenUp => format!("{name} gives up {domain}"),
@@ -406,7 +406,7 @@ impl World {
         let (domain, outcome) = match command {
             Decision::Write { .. } => return,
             Decision::Start { domain } => (domain, self.started(name, domain, mine(self, domain))),
-            Decision::PutAway { domain, state, .. } => {
+            Decision::Release { domain, state, .. } => {
                 let ended = matches!(self.hosts[name].found.get(domain), Some(Found::Ended(_)));
                 if mine(self, domain) && ended {
                     if *state != Wanted::Up {

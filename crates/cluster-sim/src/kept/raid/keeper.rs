@@ -3,7 +3,7 @@
 use nines_proto::ctl::{Outcome, Value};
 use nines_proto::records::mirrors::{Mirror, Stored};
 use vg_keeper::Gates;
-use vg_keeper::legs::{Situation, Step, Table, decide};
+use vg_keeper::legs::{LegFacts, Step, Table, decide};
 
 use super::vg_tool::put;
 use super::{DOMAIN, LEGS, VOLUME};
@@ -53,11 +53,11 @@ impl World {
         let (view, is_due) =
             (&kept.vg_keeper.view, |pause| kept.raid.vg_tool.is_none() && time >= kept.raid.ended + pause);
         let mirror = &view.known.mirrors.first().filter(|stored| !stored.mirror.legs.is_empty())?.mirror;
-        decide(&Situation { mirror, gates, table: &table, known: &view.known, now }, view.quorate).filter(|step| {
+        decide(&LegFacts { mirror, gates, table: &table, known: &view.known, now }, view.quorate).filter(|step| {
             match step {
                 Step::Reload => is_due(HURRY),
                 Step::Heal => is_due(PAUSE),
-                Step::Record(..) | Step::Confirm(..) | Step::LetGo(_) => true,
+                Step::Record(..) | Step::Confirm(..) | Step::Fail(_) => true,
             }
         })
     }
@@ -73,7 +73,7 @@ impl World {
                     let request = put(&mirror, self.record_of_legs(id).map_or(0, |stored| stored.revision));
                     return self.ask_cluster(id, Next::Round(Round::Legs(Box::new(mirror))), request);
                 }
-                Step::LetGo(legs) => {
+                Step::Fail(legs) => {
                     self.counts.increment("legs let go");
                     for leg in legs {
                         self.host(id).kept.gates.entry(leg).and_modify(Gate::detach);

@@ -29,7 +29,7 @@ pub enum State {
     Absent,
     InSync,
     /// These regions have yet to be copied to the leg.
-    Filling(u16),
+    Resyncing(u16),
     Dead,
 }
 
@@ -60,7 +60,8 @@ impl Array {
     pub fn start(disks: &[Disk; 2], legs: &[usize], rebuilt: &[usize]) -> Option<Self> {
         let known = legs.iter().filter(|leg| !rebuilt.contains(leg)).map(|leg| disks[*leg].superblock);
         let freshest = known.rev().max_by_key(|meta| meta.events)?;
-        let is_behind = |leg: usize| rebuilt.contains(&leg) || freshest.misses(leg) || disks[leg].superblock.is_filling;
+        let is_behind =
+            |leg: usize| rebuilt.contains(&leg) || freshest.misses(leg) || disks[leg].superblock.is_resyncing;
         let first = &disks[*legs.iter().filter(|leg| !is_behind(**leg)).min()?];
         let (events, events_cleared) = (freshest.events, first.superblock.events_cleared);
         let bitmap = if rebuilt.is_empty() { first.bitmap } else { 0 };
@@ -69,8 +70,8 @@ impl Array {
         let legs = [0, 1].map(|leg| match () {
             () if !legs.contains(&leg) => State::Absent,
             () if !is_behind(leg) => State::InSync,
-            () if freshest.misses(leg) && !rebuilt.contains(&leg) => State::Filling(needed),
-            () => State::Filling(u16::MAX),
+            () if freshest.misses(leg) && !rebuilt.contains(&leg) => State::Resyncing(needed),
+            () => State::Resyncing(u16::MAX),
         });
         let is_unsaved = !rebuilt.is_empty();
         Some(Self { legs, write: None, is_suspended: false, events, events_cleared, bitmap, needed, is_unsaved })
@@ -84,14 +85,14 @@ impl Array {
     /// The legs that get writes.
     pub fn live(&self) -> impl Iterator<Item = usize> + use<> {
         let legs = self.legs;
-        (0..2).filter(move |leg| matches!(legs[*leg], State::InSync | State::Filling(_)))
+        (0..2).filter(move |leg| matches!(legs[*leg], State::InSync | State::Resyncing(_)))
     }
 
     pub fn health(&self, leg: usize) -> Option<Health> {
         match self.legs[leg] {
             State::Absent => None,
             State::InSync => Some(Health::Whole),
-            State::Filling(_) => Some(Health::Filling(0)),
+            State::Resyncing(_) => Some(Health::Resyncing(0)),
             State::Dead => Some(Health::Dead),
         }
     }
@@ -132,10 +133,10 @@ impl Array {
         Some(write)
     }
 
-    /// Copies one region to a leg that is being filled. Returns whether that leg has become whole. All legs must work.
+    /// Copies one region to a leg that is being resynced. Returns whether that leg has become whole. All legs must work.
     pub fn fill(&mut self, disks: &mut [Disk; 2]) -> bool {
         for leg in 0..2 {
-            let State::Filling(regions) = self.legs[leg] else { continue };
+            let State::Resyncing(regions) = self.legs[leg] else { continue };
             if regions == 0 {
                 self.legs[leg] = State::InSync;
                 self.save_superblocks(disks);
@@ -143,7 +144,7 @@ impl Array {
             }
             let region = regions.trailing_zeros() as usize;
             disks[leg].data[region] = disks[1 - leg].data[region];
-            self.legs[leg] = State::Filling(regions & !(1 << region));
+            self.legs[leg] = State::Resyncing(regions & !(1 << region));
             self.needed &= !(1 << region);
         }
         false
@@ -160,8 +161,8 @@ impl Array {
         (self.events, self.is_unsaved) = (self.events + 1, false);
         let failed = (0..2).filter(|leg| matches!(self.legs[*leg], State::Absent | State::Dead)).map(Meta::bit).sum();
         for leg in self.live() {
-            let is_filling = self.legs[leg] != State::InSync;
-            disks[leg].superblock = Meta { events: self.events, failed, is_filling, ..disks[leg].superblock };
+            let is_resyncing = self.legs[leg] != State::InSync;
+            disks[leg].superblock = Meta { events: self.events, failed, is_resyncing, ..disks[leg].superblock };
         }
         self.save_bitmap(disks);
     }

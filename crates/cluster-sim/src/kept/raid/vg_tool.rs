@@ -123,8 +123,8 @@ impl World {
         let usable = self.usable_legs(id, mirror);
         let kept = &self.host(id).kept;
         let Some(array) = kept.raid.array.as_ref().filter(|array| !array.is_suspended) else { return false };
-        let is_let_go = |leg: usize| kept.gates.get(LEGS[leg]).is_some_and(|gate| !gate.holds);
-        (0..2).all(|leg| usable[leg] == (array.legs[leg] != State::Absent) && !is_let_go(leg))
+        let is_failed = |leg: usize| kept.gates.get(LEGS[leg]).is_some_and(|gate| !gate.holds);
+        (0..2).all(|leg| usable[leg] == (array.legs[leg] != State::Absent) && !is_failed(leg))
     }
 
     /// `None`: no current leg is in reach.

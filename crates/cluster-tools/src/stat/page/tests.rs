@@ -1,6 +1,6 @@
 use nines_proto::ctl::{KeyEntry, LockHolder, LockState, Mode};
 use nines_proto::records::copies::Entry;
-use nines_proto::records::copies::Fill;
+use nines_proto::records::copies::Resync;
 use nines_proto::records::outages::{Ledger, Why};
 use serde_json::json;
 use xen_plan::Situation;
@@ -130,9 +130,9 @@ fn a_host_without_an_answer_says_so_on_its_page() {
 }
 
 #[test]
-fn the_page_the_overview_and_the_metrics_show_how_far_a_copy_is_filled() {
+fn the_page_the_overview_and_the_metrics_show_how_far_a_copy_is_resynced() {
     let mut survey = survey();
-    let fill = Fill { percent: Some(40), noted: NOW, began: NOW - 120, from: 0 };
+    let fill = Resync { percent: Some(40), noted: NOW, began: NOW - 120, from: 0 };
     survey.copies.get_mut("web").unwrap()[1].fill = Some(fill);
     assert!(html(&survey).contains(">vg/web1 old for 10m00s: 40% filled, 3m00s left<"));
     assert_eq!(

@@ -1,17 +1,17 @@
 //! The cluster's record of a domain's copies: the key `xen/copies/NAME`.
 
-mod fill;
 mod replaced;
+mod resync;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use resync::Resync;
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
 use crate::ctl::{Client, ClientError, KeyEntry};
 use crate::records::keys;
 use crate::records::mirrors::Stored;
-pub use fill::Fill;
 pub use replaced::REPLACED;
 
 /// The record of a domain's copies. Only the host that has the domain's lock changes it.
@@ -41,7 +41,7 @@ pub struct Single {
     pub home: String,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub exports: BTreeSet<String>,
-    /// The volume is let go when its disk has failed for this many seconds. `None`: it is never let go.
+    /// The volume is failed when its disk has failed for this many seconds. `None`: it is never failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<u64>,
     #[serde(flatten)]
@@ -59,7 +59,7 @@ pub struct Copy {
     pub array: String,
     /// The copy has all writes that were reported to the guest as done.
     pub current: bool,
-    /// The guest uses this copy, but its md may still be filling it from the first member of the array, as in a new
+    /// The guest uses this copy, but its md may still be resyncing it from the first member of the array, as in a new
     /// array or after a crash.
     #[serde(default, skip_serializing_if = "is_false")]
     pub resync: bool,
@@ -80,13 +80,13 @@ pub struct Copy {
     /// When this old copy was attached to the guest again, in seconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attached: Option<u64>,
-    /// How far the guest has filled this old copy. `None`: it is not filling the copy.
+    /// How far the guest has resynced this old copy. `None`: it is not resyncing the copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub fill: Option<Fill>,
+    pub fill: Option<Resync>,
     /// The highest progress since the copy was attached. A guest can make `fill` go back and forth.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub furthest: Option<Fill>,
-    /// Whether the guest soon began to fill this copy when it was last attached again. `None`: that has never happened.
+    pub furthest: Option<Resync>,
+    /// Whether the guest soon began to resync this copy when it was last attached again. `None`: that has never happened.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken_back: Option<bool>,
     /// xl's specification of the disk.
@@ -109,13 +109,13 @@ pub struct Copy {
 }
 
 impl Copy {
-    /// How far the copy is filled, for people. `None`: the guest is not filling it.
+    /// How far the copy is resynced, for people. `None`: the guest is not resyncing it.
     #[must_use]
     pub fn progress(&self) -> Option<String> {
-        self.fill.or(self.resync.then(Fill::default)).map(|fill| fill.to_string())
+        self.fill.or(self.resync.then(Resync::default)).map(|fill| fill.to_string())
     }
 
-    /// How many percent of this old copy are filled, if that is known.
+    /// How many percent of this old copy are resynced, if that is known.
     #[must_use]
     pub fn percent(&self) -> Option<u8> {
         self.fill?.percent

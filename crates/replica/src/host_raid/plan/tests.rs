@@ -67,10 +67,10 @@ fn a_leg_that_the_kernel_has_dropped_is_not_the_source() {
 }
 
 #[test]
-fn only_the_record_makes_a_half_filled_leg_the_source() {
-    let filling = meta(7, 0).map(|meta| Meta { is_filling: true, ..meta });
+fn only_the_record_makes_a_half_resynced_leg_the_source() {
+    let filling = meta(7, 0).map(|meta| Meta { is_resyncing: true, ..meta });
     assert_eq!(start(&[false, false], &[1], &[None, filling]).source, None);
-    assert!(!start(&[false, true], &[1], &[None, filling]).source.unwrap().1.is_filling);
+    assert!(!start(&[false, true], &[1], &[None, filling]).source.unwrap().1.is_resyncing);
 }
 
 #[test]

@@ -40,12 +40,12 @@ impl Case {
         let mut told = Vec::new();
         loop {
             let Self { mirror, gates, table, known, quorate } = self;
-            match decide(&Situation { mirror, gates, table, known, now: 9 }, *quorate) {
+            match decide(&LegFacts { mirror, gates, table, known, now: 9 }, *quorate) {
                 Some(Step::Record(next, why) | Step::Confirm(next, why)) => {
                     *mirror = next;
                     told.push(why);
                 }
-                Some(Step::LetGo(ids)) => {
+                Some(Step::Fail(ids)) => {
                     ids.iter().for_each(|id| gates.get_mut(id).unwrap().gate.holds = false);
                     told.push(format!("let go {}", ids.join(" ")));
                 }
@@ -69,7 +69,7 @@ fn well() -> Seen {
 }
 
 #[test]
-fn a_leg_is_recorded_before_it_is_let_go_and_counts_again_when_it_is_filled() {
+fn a_leg_is_recorded_before_it_is_failed_and_counts_again_when_it_is_resynced() {
     let mut case = Case::new();
     assert_eq!(case.steps(), [""; 0]);
     case.fail("b-meta");
@@ -80,7 +80,7 @@ fn a_leg_is_recorded_before_it_is_let_go_and_counts_again_when_it_is_filled() {
     case.known.lost.clear();
     assert_eq!(case.steps(), ["Heal"]);
     case.gates.extend(["b", "b-meta"].map(|id| (id.to_owned(), well())));
-    case.set("b", Health::Filling(42));
+    case.set("b", Health::Resyncing(42));
     assert_eq!(case.steps(), ["b is 40% filled"]);
     case.set("b", Health::Whole);
     assert_eq!(case.steps(), ["b is current"]);
@@ -108,7 +108,7 @@ fn a_leg_that_the_kernel_drops_by_itself_is_recorded() {
     case.set("a", Health::Dead);
     assert_eq!(case.steps(), ["goes on without a: its disk failed", "let go a a-meta", "Reload"]);
     let mut case = Case::new();
-    case.set("a", Health::Filling(0));
+    case.set("a", Health::Resyncing(0));
     assert_eq!(case.steps(), ["goes on without a: the kernel fills it", "a is 0% filled"]);
 }
 
@@ -128,11 +128,11 @@ fn the_volume_stands_still_until_a_dropped_leg_is_recorded() {
 }
 
 #[test]
-fn a_leg_that_was_just_filled_takes_over_from_one_that_the_kernel_drops() {
+fn a_leg_that_was_just_resynced_takes_over_from_one_that_the_kernel_drops() {
     let mut case = Case::new();
     (case.mirror.legs[1].copy.current, case.mirror.legs[1].rests) = (false, true);
     case.set("a", Health::Dead);
-    case.set("b", Health::Filling(0));
+    case.set("b", Health::Resyncing(0));
     case.fail("b");
     assert_eq!(case.steps(), ["goes on without a: its disk failed", "let go a a-meta"]);
     assert!(case.mirror.legs[1].copy.current && !case.mirror.legs[1].rests);
@@ -147,7 +147,7 @@ fn a_leg_that_has_gates_and_is_not_in_the_table_is_put_back() {
 }
 
 #[test]
-fn no_leg_becomes_current_while_the_table_changes_or_after_it_was_let_go() {
+fn no_leg_becomes_current_while_the_table_changes_or_after_it_was_failed() {
     let mut case = Case::new();
     case.mirror.legs[1].copy.current = false;
     case.gates.get_mut("b").unwrap().gate.holds = false;
@@ -171,7 +171,7 @@ fn a_leg_rests_during_a_maintenance() {
 }
 
 #[test]
-fn a_log_is_let_go_without_a_record() {
+fn a_log_is_failed_without_a_record() {
     let mut case = Case::new();
     case.mirror.log = Some("log".into());
     case.gates.insert("log".into(), well());
@@ -180,7 +180,7 @@ fn a_log_is_let_go_without_a_record() {
 }
 
 #[test]
-fn a_leg_whose_disk_was_replaced_is_let_go_although_the_kernel_calls_it_whole() {
+fn a_leg_whose_disk_was_replaced_is_failed_although_the_kernel_calls_it_whole() {
     let mut case = Case::new();
     case.mirror = case.mirror.after_replacing(&["a".into()], 8).unwrap();
     assert_eq!(case.steps(), ["let go a a-meta", "Reload"]);

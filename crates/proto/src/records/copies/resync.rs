@@ -1,0 +1,72 @@
+//! How far a guest has resynced an old copy.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ctl::age;
+
+/// The progress is noted in steps of this many percent, because each change of a record goes into the cluster's log.
+const STEP: u8 = 5;
+
+/// The progress of a guest that resyncs a copy. Times are in seconds since 1970.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Resync {
+    /// `None`: md does not say how far it is.
+    pub percent: Option<u8>,
+    /// When `percent` was noted.
+    pub noted: u64,
+    /// When the first progress was noted.
+    pub began: u64,
+    /// The percentage at that time.
+    pub from: u8,
+}
+
+impl Resync {
+    /// What to note after `former` when md has come to `percent`. It is `former` until the next step is reached.
+    #[must_use]
+    pub fn after(former: Option<Self>, percent: Option<u8>, now: u64) -> Self {
+        let percent = percent.map(|percent| percent / STEP * STEP);
+        match former {
+            Some(former) if former.percent == percent => former,
+            Some(former) if former.percent < percent => Self { percent, noted: now, ..former },
+            _ => Self { percent, noted: now, began: now, from: percent.unwrap_or(0) },
+        }
+    }
+
+    /// How many seconds the rest takes at the speed so far. `None`: no speed is known, or nothing is left.
+    #[must_use]
+    pub fn left(&self) -> Option<u64> {
+        let (done, rest) = (self.percent?.checked_sub(self.from)?, 100u8.checked_sub(self.percent?)?);
+        let left = self.noted.checked_sub(self.began)?.checked_mul(rest.into())?.checked_div(done.into())?;
+        (left > 0).then_some(left)
+    }
+}
+
+impl fmt::Display for Resync {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.percent, self.left()) {
+            (None, _) => write!(f, "being filled"),
+            (Some(percent), None) => write!(f, "{percent}% filled"),
+            (Some(percent), Some(left)) => write!(f, "{percent}% filled, {} left", age(left, 0)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_is_noted_in_steps_and_gives_the_time_left() {
+        let first = Resync::after(None, Some(21), 100);
+        assert_eq!(first.to_string(), "20% filled");
+        assert_eq!(Resync::after(Some(first), Some(24), 110), first);
+        let later = Resync::after(Some(first), Some(43), 160);
+        assert_eq!(later.to_string(), "40% filled, 3m00s left");
+        assert_eq!(Resync::after(Some(later), Some(5), 170).to_string(), "5% filled", "md has begun again");
+        assert_eq!(Resync::after(Some(later), Some(50), 7).to_string(), "50% filled", "the clock was set back");
+        assert_eq!(Resync::after(None, None, 1).to_string(), "being filled");
+    }
+}

@@ -1,0 +1,89 @@
+//! Follows the guests while they resync their old copies, and limits how many do that at a time.
+
+use md_format::Superblock;
+use nines_proto::records::copies::{Copy, Resync};
+
+use super::{CopyFacts, DROPPED, Domain, is_open, is_whole, superblock};
+
+/// The guests of one host resync at most this many copies at a time. More would slow down all guests on the same disks.
+const AT_ONCE: usize = 2;
+/// A guest that heals by itself begins to resync an attached copy within this many seconds.
+const BEGINS: u64 = 60;
+/// A copy without progress for this many seconds does not keep others waiting.
+const STUCK: u64 = 3600;
+/// A copy must look whole for this many seconds. Each superblock is read once a second, so one look can pair a new
+/// superblock with one from before the guest began to resync the copy.
+const STEADY: u64 = 2;
+
+/// The domains that take their turn at resyncing a copy now. A guest cannot make its turn longer than its progress does:
+/// only a new highest percentage counts, and a copy that the guest has dropped and added by itself has no turn.
+pub fn busy<'a>(facts: &CopyFacts<'a>) -> Vec<&'a str> {
+    let is_recent = |time: u64, limit| facts.now.abs_diff(time) < limit;
+    let is_busy = |copy: Copy| {
+        let is_at_work = copy.fill.is_some() || copy.attached.is_some_and(|attached| is_recent(attached, BEGINS));
+        is_at_work && copy.why != DROPPED && copy.furthest.is_none_or(|furthest| is_recent(furthest.noted, STUCK))
+    };
+    let has_turn =
+        |domain: &&Domain| domain.entry.record.copies.iter().any(|copy| is_busy(follow(facts, domain, copy)));
+    facts.domains.iter().filter(has_turn).map(|domain| domain.entry.domain.as_str()).collect()
+}
+
+/// Whether an old copy may be attached to this domain. Each one resyncs a single copy at a time, so that a guest with many
+/// disks leaves room for another.
+pub fn has_room(busy: &[&str], domain: &Domain) -> bool {
+    busy.len() < AT_ONCE && !busy.contains(&domain.entry.domain.as_str())
+}
+
+/// Whether an old copy can be listed as current again.
+pub fn is_done(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy) -> bool {
+    let is_steady = |fill: Resync| fill.percent == Some(100) && facts.now.abs_diff(fill.noted) >= STEADY;
+    let is_over = if copy.resync {
+        // While md copies one member over the others, their superblocks are equal, but none is clean.
+        let is_clean = |copy: &Copy| superblock(facts.gates, copy).is_some_and(Superblock::is_all_clean);
+        is_clean(copy) && domain.entry.record.partners(copy).all(is_clean)
+            || facts.gates.get(&copy.id).is_some_and(|seen| seen.was_equal)
+    } else {
+        copy.fill.is_some_and(is_steady)
+    };
+    is_over && is_whole(facts.gates, domain, copy)
+}
+
+/// The copy with its present progress.
+pub fn follow(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy) -> Copy {
+    let CopyFacts { gates, vacated, now, .. } = *facts;
+    let source = domain.entry.record.partners(copy).find_map(|partner| superblock(gates, partner));
+    let is_dropped = source.zip(superblock(gates, copy)).is_some_and(|(source, own)| source.has_dropped(own));
+    if copy.resync && (is_dropped || gates.get(&copy.id).is_some_and(|seen| !seen.gate.holds)) {
+        let why = if is_dropped { DROPPED } else { "it was let go before it was filled" };
+        return Copy { resync: false, was_whole: false, why: why.into(), ..copy.clone() };
+    }
+    if copy.current || copy.resync || !is_open(gates, copy) || vacated.contains(&copy.home) {
+        let known = gates.get(&copy.id).filter(|seen| seen.is_blank || seen.superblock.is_some());
+        let blank = copy.current && known.map_or(copy.blank, |seen| seen.is_blank);
+        return Copy { attached: None, fill: None, furthest: None, blank, ..copy.clone() };
+    }
+    let mut next = copy.clone();
+    if let Some((own, source)) = superblock(gates, copy).zip(source) {
+        let fill = |percent| Some(Resync::after(copy.fill, percent, now));
+        next.fill = if is_whole(gates, domain, copy) {
+            fill(Some(100))
+        } else if own.is_unfinished() && !source.has_dropped(own) {
+            fill(own.percent_of(source).map(|percent| percent.min(99)))
+        } else {
+            None
+        };
+    }
+    if next.fill.is_some_and(|fill| copy.furthest.is_none_or(|furthest| furthest.percent < fill.percent)) {
+        next.furthest = next.fill;
+    }
+    let is_late = now.abs_diff(*next.attached.get_or_insert(now)) >= BEGINS;
+    // A disk that the guest has dropped was attached all the time. It does not show what the guest does with a new one.
+    if copy.why != DROPPED && copy.fill.is_none() && (is_late || next.fill.is_some()) {
+        next.taken_back = Some(!is_late);
+    }
+    // A guest that has resynced one array of the volume gets the same time again to begin with the next one.
+    if copy.fill.is_some() && next.fill.is_none() && copy.taken_back == Some(true) {
+        next.attached = Some(now);
+    }
+    next
+}

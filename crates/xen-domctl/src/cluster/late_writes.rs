@@ -1,0 +1,52 @@
+//! Waits until no write of a failed host can land on a domain's volumes any more: see [`replica::late_writes`].
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use nines_cli::No;
+use nines_proto::ctl::ClientError;
+use nines_proto::records::copies::Record;
+use nines_proto::records::mirrors::Stored;
+use nines_proto::records::{Use, denials, keys};
+
+use crate::cluster::Cluster;
+
+/// How long a host may take to deny a fenced one. That is enough for a new start of its vg-keeper.
+const DENIED: Duration = Duration::from_secs(10);
+
+/// Waits until the hosts that export the domain's volumes have denied all fenced hosts. Returns the volumes of the hosts
+/// that have not done so in time, by id, each with the reason.
+pub fn wait_for_denials(cluster: &mut Cluster, record: &Record) -> Result<HashMap<String, String>, ClientError> {
+    let until = Instant::now() + DENIED;
+    let (_, mirrors) = cluster.client.keys(keys::MIRRORS, true)?;
+    let mirrors: Vec<_> = mirrors.iter().filter_map(|entry| Stored::read(entry)?.ok()).collect();
+    let (own, record) = (record, record.with_legs(&mirrors));
+    // A leg stands for its volume.
+    let volume = |id: &str| record.copy(id).filter(|_| !own.has(id)).map_or(id, |leg| &leg.array).to_owned();
+    loop {
+        let (revision, entries) = cluster.client.keys(keys::DENIALS, true)?;
+        let status = cluster.client.status()?;
+        let is_old = |id| record.copy(id).is_some_and(|copy| !copy.current && !copy.resync);
+        let needed = record.places().filter(|(id, _, exports)| !exports.is_empty() && !is_old(*id));
+        let hindrance = |(id, home, exports)| Some((volume(id), denials::hindrance(&status, &entries, home, exports)?));
+        let volumes: HashMap<_, _> = needed.filter_map(hindrance).collect();
+        let left = until.saturating_duration_since(Instant::now());
+        if volumes.is_empty() || left.is_zero() {
+            return Ok(volumes);
+        }
+        match cluster.client.watch(keys::DENIALS, revision, Some(left)) {
+            Ok(_) | Err(ClientError::Slow { .. } | ClientError::Refused(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// Waits until this host's targets have finished what has arrived for the disks of these volumes, which are active.
+///
+/// # Errors
+/// [`No`]: a target does not answer, so it may still write.
+pub fn wait_for_late_writes(volumes: &[Use]) -> anyhow::Result<()> {
+    let paths = volumes.iter().map(|used| Path::new("/dev").join(used.volume.to_string()));
+    Ok(replica::late_writes::wait_for(paths).map_err(No)?)
+}

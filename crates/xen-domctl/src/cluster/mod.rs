@@ -1,0 +1,233 @@
+//! Asks the cluster about domains: which host has which domain, and how a domain's lock changes hands (see
+//! [`nines_proto::records::domain_lock`]).
+
+pub mod conf;
+pub mod late_writes;
+pub mod registry;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::anyhow;
+use nines_cli::No;
+use nines_proto::ctl::{Client, ClientError, ErrorKind, LockHolder, Mode, Request, Value, utc};
+use nines_proto::records::domain_lock::{held, resource};
+use nines_proto::records::keys;
+use xen_plan::Situation;
+
+/// How long cluster-join may take to change a lock. If the change is possible at all, it takes milliseconds.
+const ANSWER: Duration = Duration::from_secs(10);
+
+/// A domain, and the host that has its lock.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Held {
+    pub domain: String,
+    pub holder: LockHolder,
+}
+
+/// Whether this host has a domain's lock.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Ownership {
+    Ours,
+    NotOurs,
+    /// The cluster cannot answer now, or its answer was lost.
+    Unknown(String),
+}
+
+/// Reads what this host knows of the cluster's domains. This needs no majority.
+///
+/// # Errors
+/// cluster-join does not answer.
+pub fn situation(client: &mut Client) -> Result<Situation, ClientError> {
+    let (status, entries, locks) = client.snapshot(keys::XEN)?;
+    Ok(Situation::read(&status, &entries, &locks))
+}
+
+/// A connection to cluster-join, for questions about domains.
+#[derive(Debug)]
+pub struct Cluster {
+    socket: Option<PathBuf>,
+    /// The last call got no answer, so the connection is of no further use.
+    broken: bool,
+    pub client: Client,
+}
+
+impl Cluster {
+    /// # Errors
+    /// cluster-join does not run.
+    pub fn connect(socket: Option<PathBuf>) -> Result<Self, ClientError> {
+        let client = Client::connect(socket.as_deref())?;
+        Ok(Self { socket, broken: false, client })
+    }
+
+    /// Takes the domain's lock for this host. Does nothing if this host has it already.
+    ///
+    /// # Errors
+    /// [`No`] names the host that has the lock, and since when.
+    pub fn take(&mut self, domain: &str) -> anyhow::Result<()> {
+        self.take_within(domain, 0)
+    }
+
+    /// As [`Self::take`], and waits this many milliseconds for another host to give the lock back.
+    pub fn take_within(&mut self, domain: &str, wait_ms: u64) -> anyhow::Result<()> {
+        let note = format!("domain {domain}");
+        match self.client.lock_sticky(&resource(domain), Mode::Ex, Some(wait_ms), &note) {
+            Ok(_) => Ok(()),
+            Err(ClientError::Refused(failure))
+                if matches!(failure.kind, ErrorKind::Busy | ErrorKind::Timeout) && !failure.holders.is_empty() =>
+            {
+                let holder = &failure.holders[0];
+                // A killed migration may have left its offer open. No other migration is under way, because this
+                // process has the domain's guard.
+                if let Some((_, offer)) = holder.offered_to
+                    && holder.node == self.client.status()?.node
+                    && self.retract(domain, offer) == Ownership::Ours
+                {
+                    return Ok(());
+                }
+                Err(elsewhere(domain, holder).into())
+            }
+            Err(error) => Err(about(resource(domain), error)),
+        }
+    }
+
+    /// # Errors
+    /// The cluster cannot change the lock now, and this host keeps it.
+    pub fn release(&mut self, domain: &str) -> anyhow::Result<()> {
+        let request = Request::Unlock { resource: resource(domain), sticky: true, session: None, value: None };
+        self.change(request).map(drop).map_err(|error| {
+            let later = matches!(error, ClientError::Slow { .. } | ClientError::Broken { .. });
+            let hint = if later { "; the cluster frees it once it has a majority, if it got the request" } else { "" };
+            anyhow!("{:#}{hint}", about(resource(domain), error))
+        })
+    }
+
+    /// Every domain that some host has, sorted by name. This host's lock table may be behind that of others.
+    ///
+    /// # Errors
+    /// cluster-join has gone away.
+    pub fn domains(&mut self) -> Result<Vec<Held>, ClientError> {
+        let locks = self.client.locks()?;
+        let held = locks.iter().filter_map(held);
+        let held = held.map(|(domain, holder)| Held { domain: domain.to_owned(), holder: holder.clone() });
+        let mut all: Vec<_> = held.collect();
+        all.sort_by(|a, b| a.domain.cmp(&b.domain));
+        Ok(all)
+    }
+
+    /// The host that has `domain`, if any. This host's lock table may be behind that of others.
+    ///
+    /// # Errors
+    /// cluster-join has gone away.
+    pub fn holder(&mut self, domain: &str) -> Result<Option<LockHolder>, ClientError> {
+        Ok(self.domains()?.into_iter().find(|held| held.domain == domain).map(|held| held.holder))
+    }
+
+    /// Checks that this host runs `domain`.
+    ///
+    /// # Errors
+    /// [`No`] says where the domain runs, if anywhere. Otherwise cluster-join has gone away.
+    pub fn require_ours(&mut self, domain: &str) -> anyhow::Result<LockHolder> {
+        let node = self.client.status()?.node;
+        match self.holder(domain)? {
+            Some(holder) if holder.node == node => Ok(holder),
+            Some(holder) => Err(elsewhere(domain, &holder).into()),
+            None => Err(No(format!("{domain}: no host of the cluster runs it")).into()),
+        }
+    }
+}
+
+/// How a lock changes hands. A request without an answer may have been carried out. So each result is the cluster's
+/// own answer or [`Ownership::Unknown`].
+impl Cluster {
+    /// Offers the domain's lock to the host `to`, and returns the offer's number.
+    ///
+    /// # Errors
+    /// Why there is no offer.
+    pub fn offer(&mut self, domain: &str, to: &str) -> Result<u64, String> {
+        match self.change(Request::Offer { resource: resource(domain), to: to.into() }) {
+            Ok(Value::Offered { offer }) => Ok(offer),
+            Ok(other) => Err(format!("{}: cluster-join answered the offer with {other:?}", resource(domain))),
+            Err(error) => Err(error.with_causes()),
+        }
+    }
+
+    /// Withdraws an offer. [`Ownership::NotOurs`]: the other host has accepted it.
+    pub fn retract(&mut self, domain: &str, offer: u64) -> Ownership {
+        self.settle(domain, Request::Retract { resource: resource(domain), offer })
+    }
+
+    /// Accepts an offer to this host. [`Ownership::NotOurs`]: it was withdrawn.
+    pub fn accept(&mut self, domain: &str, offer: u64) -> Ownership {
+        self.settle(domain, Request::Accept { resource: resource(domain), offer })
+    }
+
+    fn settle(&mut self, domain: &str, request: Request) -> Ownership {
+        let offer = match &request {
+            Request::Retract { offer, .. } => Some(*offer),
+            _ => None,
+        };
+        match self.change(request) {
+            Ok(_) => Ownership::Ours,
+            // This refusal is final: either an earlier request was carried out although its answer was lost, or this
+            // request will never be carried out. The lock table of the cluster-join that refuses shows which of the two
+            // is true.
+            Err(ClientError::Refused(failure)) if matches!(failure.kind, ErrorKind::NotHeld | ErrorKind::Invalid) => {
+                match self.require_ours(domain) {
+                    // The offer is still open, so the other host may accept it.
+                    Ok(LockHolder { offered_to: Some((_, open)), .. }) if offer == Some(open) => {
+                        Ownership::Unknown(failure.to_string())
+                    }
+                    Ok(_) => Ownership::Ours,
+                    Err(error) if error.downcast_ref::<No>().is_some() => Ownership::NotOurs,
+                    Err(error) => Ownership::Unknown(format!("{error:#}")),
+                }
+            }
+            // Any other error comes from this host's daemon alone. The request may still be carried out.
+            Err(error) => Ownership::Unknown(error.with_causes()),
+        }
+    }
+
+    fn change(&mut self, request: Request) -> Result<Value, ClientError> {
+        self.ask(|client| client.call(request, Some(ANSWER)))
+    }
+
+    /// Makes a call with `ask`, over a new connection if the last one broke.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub fn ask<T>(&mut self, ask: impl FnOnce(&mut Client) -> Result<T, ClientError>) -> Result<T, ClientError> {
+        if self.broken {
+            self.client = Client::connect(self.socket.as_deref())?;
+        }
+        let answer = ask(&mut self.client);
+        self.broken = matches!(answer, Err(ClientError::Broken { .. } | ClientError::Connect { .. }));
+        answer
+    }
+}
+
+/// The error of a call about a lock or a key. It names `subject` once, although most refusals begin with it.
+pub fn about(subject: impl Into<String>, error: ClientError) -> anyhow::Error {
+    let subject = subject.into();
+    let is_named = error.refusal().is_some_and(|failure| failure.message.starts_with(&format!("{subject}: ")));
+    if is_named { error.into() } else { anyhow::Error::from(error).context(subject) }
+}
+
+fn elsewhere(domain: &str, holder: &LockHolder) -> No {
+    No(format!("{domain}: is on {} since {}; see xen-domctl list --cluster", holder.node, utc(holder.since)))
+}
+
+#[cfg(test)]
+mod tests {
+    use nines_proto::ctl::Failure;
+
+    use super::*;
+
+    #[test]
+    fn a_refusal_names_its_lock_once() {
+        for message in ["D_web: not quorate", "not quorate"] {
+            let failure = Failure { kind: ErrorKind::Inquorate, message: message.into(), holders: Vec::new() };
+            assert_eq!(format!("{:#}", about("D_web", ClientError::Refused(failure))), "D_web: not quorate");
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! `xen-domctl block-attach`, `block-detach`, `cd-insert` and `cd-eject`. A volume is claimed, noted, activated and gated
+//! before the guest gets it, and given up in the reverse order after the guest has let it go.
+
+use std::path::Path;
+
+use anyhow::{Context as _, anyhow};
+use nines_cli::{Exit, No};
+use nines_proto::records::copies::{Entry, Single};
+use nines_proto::records::{Access, Use};
+use xen_host::disk::Disk;
+use xen_host::domain::Domain;
+use xen_host::identity::Identity;
+use xen_host::notes::{Mark, RunDir};
+use xen_host::xl::{BlockDevice, utf8};
+
+use crate::cluster::late_writes::wait_for_late_writes;
+use crate::cmd::create::use_own_names;
+use crate::cmd::stop::CLOSE;
+use crate::context::Context;
+use crate::mirror;
+use crate::running::Running;
+use crate::unfinished::{self, Work, conclude};
+use crate::volume::{Active, Surveyed, uses};
+
+/// `words` are the parts of a disk's specification, as xl and xm take them.
+pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Result<Exit> {
+    let mut running = context.running(typed)?;
+    let name = running.name.clone();
+    let disk = Disk::parse(&words.join(",")).map_err(|why| anyhow!("{name}: {why}"))?;
+    if running.domain.disks.iter().any(|own| own.vdev == disk.vdev) {
+        return Err(No(format!("{name}: has a disk {} already", disk.vdev)).into());
+    }
+    let mut new = alone(&running.domain, disk);
+    let surveyed = context.vg_tool.survey(&new)?;
+    use_own_names(&mut new, &surveyed);
+    let volume = uses(&new, &surveyed).pop().zip(surveyed.first());
+    if let Some((used, Surveyed { on, .. })) = &volume {
+        if running.cluster.registered(&name)?.value.volumes.iter().any(|own| own.id == used.id) {
+            let hint = "xen-domctl heal attaches an old copy of its data";
+            return Err(No(format!("{name}: {} is one of its volumes already; {hint}", used.volume)).into());
+        }
+        mirror::admit_one(&mut running.cluster, &name, used)?;
+        if on.open && used.access == Access::Write {
+            return Err(No(format!("{name}: {} is in use on this host", used.volume)).into());
+        }
+    }
+    let disk = new.disks.remove(0);
+    Work::Disk { specification: disk.specification.clone() }.begin(&running.run, &name)?;
+    let volume = volume.map(|(used, surveyed)| (used, surveyed.on.clustered));
+    if let Err(error) = give(context, &mut running, disk, volume) {
+        let failed = Err(error.context(format!("{name}: has no new disk")));
+        conclude(context, &running.run, &name, &running.guard, failed)?;
+    }
+    running.run.unmark(&name, Mark::Work)?;
+    running.warn_if_enrolled();
+    Ok(Exit::Ok)
+}
+
+/// `volume` is the disk's volume if it has one, and whether that is clustered.
+fn give(context: &Context, running: &mut Running, disk: Disk, volume: Option<(Use, bool)>) -> anyhow::Result<()> {
+    let (name, specification) = (running.name.clone(), disk.specification.clone());
+    if let Some((used, _)) = &volume {
+        let mut record = running.cluster.registered(&name)?.value;
+        record.volumes.push(used.clone());
+        running.cluster.claim(&name, &record, |_| None)?;
+    }
+    running.domain.push_disk(disk);
+    running.write_note()?;
+    if let Some((used, is_clustered)) = volume {
+        context.vg_tool.set(&used, Active::Exclusive, None)?;
+        context.vg_tool.check_active(std::slice::from_ref(&used))?;
+        wait_for_late_writes(std::slice::from_ref(&used))?;
+        if is_clustered && running.cluster.copies_of(&name)?.is_some() {
+            let single = Single { volume: used.volume.to_string(), id: used.id, ..Single::default() };
+            running.cluster.change_copies(&name, |record| {
+                record.singles.retain(|former| former.id != single.id);
+                record.singles.push(single.clone());
+            })?;
+            context.vg_tool.gate(&[single.volume])?;
+        }
+    }
+    context.xl.change(&["block-attach", &running.id(), &specification], &running.guard)
+}
+
+pub fn detach(context: &Context, typed: &str, vdev: &str, force: bool) -> anyhow::Result<Exit> {
+    let mut running = if force { context.running(typed)? } else { context.answering(typed)? };
+    let disk = disk_of(&running.domain, vdev)?;
+    let (id, Running { run, name, guard, cluster, domain, .. }) = (running.id(), &mut running);
+    let entry = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)?;
+    let is_copy = |used: &&Use| entry.as_ref().is_some_and(|entry| entry.record.copy(&used.id).is_some());
+    if let Some(Use { volume, .. }) = context.vg_tool.uses(&alone(domain, disk.clone()))?.iter().find(is_copy) {
+        return Err(No(format!(
+            "{name}: {volume} is a copy in the guest's mirror, which vg-keeper keeps attached; take it out of the domain \
+             file, and start the domain again"
+        ))
+        .into());
+    }
+    Work::Disk { specification: disk.specification.clone() }.begin(run, name)?;
+    let verb = if force { &["block-detach", "--force"][..] } else { &["block-detach"] };
+    let detached = context.xl.change(&[verb, &[&id, &disk.vdev]].concat(), guard);
+    unfinished::finish(context, run, name, guard)?;
+    // xl also fails if an earlier attempt has taken the disk away.
+    if run.read(name)?.is_some_and(|now| now.disks.contains(&disk)) {
+        let error = detached.err().unwrap_or_else(|| anyhow!("xl still lists it"));
+        return Err(error.context(format!("{name}: still has {vdev}; unmount it in the guest, and try again")));
+    }
+    running.warn_if_enrolled();
+    Ok(Exit::Ok)
+}
+
+/// If the guest does not have this disk, gives up all that [`give`] has done for it.
+pub fn finish(context: &Context, run: &RunDir, identity: &Identity, specification: &str) -> anyhow::Result<()> {
+    let (name, disk) = (&identity.name, Disk::parse(specification).map_err(anyhow::Error::msg)?);
+    // Somebody may have attached another disk under this name, with xl alone.
+    let is_it = |own: &BlockDevice| own.vdev == disk.vdev && disk.path().is_none_or(|path| own.pdev_path == path);
+    for row in context.xl.find(identity)? {
+        if context.xl.devices(row.id)?.disks.iter().any(is_it) {
+            return Ok(());
+        }
+    }
+    let Some(mut domain) = run.read(name)? else { return Ok(()) };
+    let was_noted = domain.disks.iter().any(|own| own.specification == specification);
+    domain.remove_disk(specification);
+    let mut volumes = context.vg_tool.uses(&alone(&domain, disk))?;
+    if !volumes.is_empty() {
+        let others = context.vg_tool.uses(&domain)?;
+        volumes.retain(|used| others.iter().all(|other| other.id != used.id));
+    }
+    if let [used] = &volumes[..] {
+        // A volume that never got into the note may be another domain's.
+        if was_noted {
+            context.vg_tool.deactivate(run, name, &volumes, CLOSE)?;
+        }
+        let mut cluster = context.cluster()?;
+        cluster.change_copies(name, |record| record.singles.retain(|single| single.id != used.id))?;
+        let mut record = cluster.registered(name)?.value;
+        record.volumes.retain(|own| own.id != used.id);
+        cluster.register(name, &record)?;
+    }
+    run.write(name, &domain.to_xl()).map(drop)
+}
+
+/// Puts a file or a device into the CD drive of an HVM guest, or empties the drive.
+pub fn change_cd(context: &Context, typed: &str, vdev: &str, medium: Option<&Path>) -> anyhow::Result<Exit> {
+    let mut running = context.running(typed)?;
+    let (name, id, former) = (running.name.clone(), running.id(), disk_of(&running.domain, vdev)?);
+    let path = medium.map(std::path::absolute).transpose()?;
+    let target = path.as_deref().map(utf8).transpose()?;
+    let specification = format!("vdev={},access=r,devtype=cdrom,target={}", former.vdev, target.unwrap_or_default());
+    let disk = Disk::parse(&specification).map_err(|why| anyhow!("{name}: {why}"))?;
+    let both = Domain { disks: vec![former.clone(), disk.clone()], ..running.domain.clone() };
+    if let Some(Surveyed { on, .. }) = context.vg_tool.survey(&both)?.first() {
+        return Err(No(format!("{name}: {} is a volume: use block-attach and block-detach", on.volume)).into());
+    }
+    let arguments =
+        target.map_or_else(|| vec!["cd-eject", &id, &former.vdev], |path| vec!["cd-insert", &id, &former.vdev, path]);
+    context.xl.change(&arguments, &running.guard).with_context(|| format!("{name}: {vdev} is not changed"))?;
+    running.domain.remove_disk(&former.specification);
+    running.domain.push_disk(disk);
+    running.write_note()?;
+    running.warn_if_enrolled();
+    Ok(Exit::Ok)
+}
+
+/// The domain as if it had only this disk.
+fn alone(domain: &Domain, disk: Disk) -> Domain {
+    Domain { disks: vec![disk], ..domain.clone() }
+}
+
+fn disk_of(domain: &Domain, vdev: &str) -> Result<Disk, No> {
+    domain.disks.iter().find(|disk| disk.vdev == vdev).cloned().ok_or_else(|| {
+        let all: Vec<_> = domain.disks.iter().map(|disk| disk.vdev.as_str()).collect();
+        No(format!("{}: `{vdev}' is not one of its disks: {}", domain.name, all.join(", ")))
+    })
+}

@@ -1,0 +1,20 @@
+//! `xen-domctl boot-files`: lists the files that enrolled domains boot from, and keeps their packages installed.
+
+use std::io::Write;
+
+use nines_cli::Exit;
+use xen_host::boot_files::{is_noted, needed, protect, table};
+
+use crate::cluster::situation;
+use crate::context::Context;
+
+pub fn show(context: &Context) -> anyhow::Result<Exit> {
+    let situation = situation(&mut context.cluster()?.client)?;
+    let table = table(&needed(&situation.domains))?;
+    // Without a majority, this host may not have heard of any enrolment yet.
+    if situation.quorate || !is_noted() {
+        protect(&table)?;
+    }
+    write!(nines_cli::stdout(), "{table}")?;
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,46 @@
+//! `xen-domctl copies DOMAIN --record`: records the copies of a domain that has not run yet. vg-tool guards them from then on.
+
+use std::path::Path;
+
+use anyhow::Context as _;
+use nines_cli::{Exit, No, now};
+use nines_proto::records::copies::{Entry, Record};
+use replica::KeeperLock;
+use replica::guest_md::choose;
+use xen_host::notes;
+
+use crate::cmd::create::use_own_names;
+use crate::context::Context;
+use crate::mirror::inactive;
+use crate::names::look_up;
+
+pub fn record(context: &Context, typed: &str) -> anyhow::Result<Exit> {
+    let path = look_up(Path::new(typed))?;
+    let bytes = notes::read_bounded(&path).with_context(|| path.display().to_string())?;
+    let mut domain = notes::parse(&bytes, &path, |_| true)?;
+    let (name, mut cluster) = (domain.name.clone(), context.cluster()?);
+    // With a record, the domain would not start on this host.
+    if !KeeperLock::is_running() {
+        return Err(No(format!("{name}: its copies are not recorded, because vg-keeper does not run here")).into());
+    }
+    let mut entry =
+        Entry::get(&mut cluster.client, &name).map_err(anyhow::Error::msg)?.unwrap_or_else(|| Entry::new(&name));
+    if !entry.record.copies.is_empty() {
+        return Err(No(format!("{name}: its copies are recorded already")).into());
+    }
+    if let Some(holder) = cluster.holder(&name)? {
+        return Err(No(format!("{name}: is on {}: stop it first", holder.node)).into());
+    }
+    let mut surveyed = context.vg_tool.survey(&domain)?;
+    use_own_names(&mut domain, &surveyed);
+    crate::mirror::admit(&mut cluster, &domain, &surveyed, Some(&mut entry))?;
+    surveyed.retain(|disk| disk.on.clustered && !disk.on.mirrored);
+    let volumes = inactive::volumes(&domain, &surveyed.iter().collect::<Vec<_>>())?;
+    let start =
+        choose(Some(&entry.record), &volumes, None, now()).map_err(|refusal| No(format!("{name}: {refusal}")))?;
+    if !start.copies.is_empty() {
+        let record = Record { copies: start.copies, ..entry.record.clone() };
+        entry.put(&mut cluster.client, record).context(name)?;
+    }
+    Ok(Exit::Ok)
+}

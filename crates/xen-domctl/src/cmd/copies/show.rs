@@ -1,0 +1,46 @@
+//! `xen-domctl copies`: which copies of the domains' data are current.
+
+use std::io::Write;
+
+use nines_cli::{Exit, clean, log};
+use nines_proto::ctl::utc;
+use nines_proto::records::copies::entries;
+use serde_json::json;
+
+use crate::context::Context;
+
+pub fn show(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Result<Exit> {
+    let (entries, broken) = entries(&mut context.cluster()?.client)?;
+    for why in &broken {
+        log(format_args!("{why}"));
+    }
+    let mut out = nines_cli::stdout();
+    if !json {
+        writeln!(out, "{:<32} {:<32} {:<7} {:<23} Why", "Domain", "Volume", "Copy", "Since")?;
+    }
+    for entry in entries.iter().filter(|entry| domain.is_none_or(|domain| domain == entry.domain)) {
+        for copy in &entry.record.copies {
+            let name = &entry.domain;
+            if json {
+                let line = json!({
+                    "domain": name, "volume": copy.volume, "current": copy.current, "since": copy.since, "why": copy.why,
+                    "filling": copy.progress().is_some(), "percent": copy.percent(),
+                    "seconds_left": copy.fill.and_then(|fill| fill.left()),
+                });
+                writeln!(out, "{line}")?;
+            } else {
+                let state = if copy.current { "current" } else { "old" };
+                let progress = copy.progress().map(|progress| format!("; {progress}")).unwrap_or_default();
+                writeln!(
+                    out,
+                    "{name:<32} {:<32} {state:<7} {:<23} {}{progress}",
+                    copy.volume,
+                    utc(copy.since),
+                    clean(&copy.why)
+                )?;
+            }
+        }
+    }
+    // A script must not take a record that cannot be read for one without old copies.
+    Ok(if broken.is_empty() || domain.is_some() { Exit::Ok } else { Exit::Code(2) })
+}

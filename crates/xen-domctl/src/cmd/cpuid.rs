@@ -1,0 +1,49 @@
+//! `xen-domctl cpuid`: compares the hosts' processors, and prints the line for domain files that levels them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
+
+use nines_cli::{Exit, clean, log};
+use nines_proto::records::Enrolment;
+use serde_json::json;
+use xen_host::file;
+
+use crate::cluster::situation;
+use crate::context::Context;
+
+pub fn cpuid(context: &Context, json: bool) -> anyhow::Result<Exit> {
+    let situation = situation(&mut context.cluster()?.client)?;
+    let level = situation.level();
+    let line = level.hide.hiding_line();
+    // A domain that runs on the poorest host can move now, but not after it has booted on another one.
+    let unlevelled = situation.domains.iter().filter(|(_, enrolled)| line.is_some() && !has_cpuid(&enrolled.value));
+    let domains: BTreeSet<_> = unlevelled.map(|(name, _)| name).chain(&level.tied).map(String::as_str).collect();
+    let mut out = nines_cli::stdout();
+    if json {
+        let lacks: BTreeMap<_, _> = level.lacks.iter().map(|(node, features)| (node, features.names())).collect();
+        let (vendors, unknown) = (&level.vendors, &level.unknown);
+        let all = json!({"line": line, "lacks": lacks, "vendors": vendors, "unknown": unknown, "domains": domains});
+        writeln!(out, "{all}")?;
+        return Ok(Exit::Ok);
+    }
+    for node in &level.unknown {
+        log(format_args!("{node}: its xen-keeper does not report its processor"));
+    }
+    for (node, vendor) in &level.vendors {
+        log(format_args!("{node}: is {}; no guest moves between vendors", clean(vendor)));
+    }
+    for (node, features) in &level.lacks {
+        log(format_args!("{node}: lacks {features}"));
+    }
+    if !domains.is_empty() {
+        log(format_args!("may not move to every host: {}", clean(&Vec::from_iter(domains).join(", "))));
+    }
+    if let Some(line) = line {
+        writeln!(out, "{line}")?;
+    }
+    Ok(Exit::Ok)
+}
+
+fn has_cpuid(enrolment: &Enrolment) -> bool {
+    file::parse(enrolment.file.as_bytes()).is_ok_and(|file| file.iter().any(|assignment| assignment.key == "cpuid"))
+}

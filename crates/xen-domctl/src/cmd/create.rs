@@ -1,0 +1,326 @@
+//! Starts a domain. When a step fails, the steps before it are undone.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::Read;
+use std::os::fd::AsFd;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, anyhow, bail};
+use nines_cli::{Exit, No, log};
+use nines_proto::records::copies::Record;
+use nines_proto::records::{Access, Use};
+use xen_host::domain::Domain;
+use xen_host::identity::Identity;
+use xen_host::notes::{self, Guard, Mark, RunDir};
+use xen_host::program::CalledOff;
+use xen_host::row::Row;
+use xen_host::{NOT_BUILT, monitor};
+
+use crate::cluster::late_writes::{wait_for_denials, wait_for_late_writes};
+use crate::cluster::{Cluster, Held, registry};
+use crate::cmd::stop::CLOSE;
+use crate::context::Context;
+use crate::names::look_up;
+use crate::volume::{Active, Surveyed, uses};
+use crate::{enrolled, mirror, unfinished, whereabouts, xendomains};
+
+/// Time between two checks whether volumes are open.
+const LOOK: Duration = Duration::from_millis(250);
+
+/// What a person gives up for a start.
+#[derive(Debug, Default, clap::Args)]
+pub struct Losses {
+    /// Start from an old copy of the data if no current one is here; what was written since is lost
+    #[arg(long, value_name = "REASON")]
+    accept_stale: Option<String>,
+    /// Boot a saved domain, as after a power cut; its file cannot be restored any more
+    #[arg(long)]
+    discard_saved: bool,
+}
+
+/// Starts the domain that a file describes, and returns its name.
+pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result<String> {
+    let (path, bytes) = if let Some(enrolled) = enrolled::file(context, file)? {
+        enrolled
+    } else {
+        let path = look_up(file)?;
+        let bytes = notes::read_bounded(&path).with_context(|| path.display().to_string())?;
+        (path, bytes)
+    };
+    let mut domain = notes::parse(&bytes, &path, Path::exists)?;
+    for warning in &domain.warnings {
+        log(format_args!("{}:{warning}", path.display()));
+    }
+    if is_emulated() {
+        domain.suit_emulation();
+    }
+    xendomains::warn();
+    let run = RunDir::open()?;
+    unfinished::take_over_rename_to(context, &run, &domain.name)?;
+    let guard = run.guard(&domain.name)?;
+    unfinished::take_over(context, &run, &domain.name, &guard)?;
+    // xl is asked first: if it does not answer, nothing has been changed yet.
+    let identity = Identity::of(&run, &domain.name)?;
+    let mut table = context.xl.list_with(&identity)?;
+    if context.kept && !identity.among(&table).is_empty() {
+        enrolled::clear_ended(context, &identity)?;
+        table = context.xl.list_with(&identity)?;
+    }
+    refuse_running(&table, &identity)?;
+    let mut cluster = context.cluster()?;
+    let uuid = domain.uuid().map_or_else(|| cluster.uuid_of(&domain.name), Ok)?;
+    domain.set_uuid(&uuid);
+    if run.config(&domain.name).exists() && !identity.has_uuid() {
+        refuse_open(context, &domain)?;
+    }
+    let identity = identity.with(Some(uuid));
+    refuse_running(&table, &identity)?;
+    if losses.discard_saved {
+        cluster.take_saved(&domain.name)?;
+    } else {
+        if !context.kept {
+            cluster.refuse_saved(&domain.name)?;
+        }
+        // Either the lock is free, or this host still has it because the domain has ended by itself.
+        cluster.take(&domain.name)?;
+    }
+    let mut started = Started { guard: &guard, active: Vec::new(), halfway: false };
+    let Err(error) = started.start(context, &mut cluster, &mut domain, &run, losses) else { return Ok(domain.name) };
+    match started.undo(context, &mut cluster, &identity, &run) {
+        Ok(()) => Err(error),
+        Err(undo) => Err(anyhow!("{error:#}; what was done could not be undone: {undo:#}")),
+    }
+}
+
+/// Whether this host's processor is an emulation. All of /proc/cpuinfo would take long on a large host.
+fn is_emulated() -> bool {
+    let mut start = [0; 512];
+    let length = File::open("/proc/cpuinfo").and_then(|mut file| file.read(&mut start)).unwrap_or(0);
+    String::from_utf8_lossy(&start[..length]).contains("QEMU")
+}
+
+/// Starts a domain for a keeper. If the start fails, the exit status tells the keeper whether the domain is to blame.
+pub fn create_for_keeper(context: &Context, file: &Path) -> anyhow::Result<Exit> {
+    match create(context, file, &Losses::default()) {
+        Ok(_) => Ok(Exit::Ok),
+        Err(error) if error.downcast_ref::<NotBuilt>().is_some() => {
+            log(format_args!("{error:#}"));
+            enrolled::check_memory(context, file)?;
+            Ok(Exit::Code(NOT_BUILT))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Gives xl each volume's own name. A person may call the volume by another name, which could mean another device on
+/// another host, or nothing while the volume is inactive.
+pub fn use_own_names(domain: &mut Domain, surveyed: &[Surveyed]) {
+    for Surveyed { disk, on } in surveyed {
+        let path = domain.disks[*disk].path().and_then(Path::to_str);
+        if path.is_some_and(|path| !on.names.iter().any(|name| name == path)) {
+            domain.point_disk(*disk, &on.names[0]);
+        }
+    }
+}
+
+/// Refuses a domain that is on this host already, under any name.
+pub fn refuse_running(table: &[Row], identity: &Identity) -> anyhow::Result<()> {
+    let rows = identity.among(table);
+    let Some(row) = rows.first() else { return Ok(()) };
+    let (name, called, id) = (&identity.name, &row.name, row.id);
+    // If xl's process for the domain still runs, it is about to remove a domain that has shut down, or to start it
+    // again.
+    let left = row.is_half_moved() || row.state.contains('s') && monitor::of(name)?.is_none();
+    Err(No(if left {
+        format!("{name}: is here already, and not started again: {}", whereabouts::here(name, row))
+    } else {
+        format!("{name}: runs here already, as {called} with id {id}")
+    })
+    .into())
+}
+
+/// Refuses a domain whose volumes are in use on this host. If a domain was started without a UUID and renamed since,
+/// nothing else shows that it still runs.
+fn refuse_open(context: &Context, domain: &Domain) -> anyhow::Result<()> {
+    let until = Instant::now() + CLOSE;
+    loop {
+        let surveyed = context.vg_tool.survey(domain)?;
+        let written = |surveyed: &&Surveyed| surveyed.on.open && domain.disks[surveyed.disk].access == Access::Write;
+        let Some(open) = surveyed.iter().find(written) else { return Ok(()) };
+        if Instant::now() >= until {
+            let (name, volume) = (&domain.name, &open.on.volume);
+            return Err(No(format!(
+                "{name}: its volume {volume} is open on this host: was the domain renamed? See xl list, and end it with \
+                 xl destroy"
+            ))
+            .into());
+        }
+        std::thread::sleep(LOOK);
+    }
+}
+
+/// xl could not build the domain with this name, although nothing was missing on this host. Keepers count such
+/// failures.
+#[derive(Debug)]
+struct NotBuilt(String);
+
+impl std::fmt::Display for NotBuilt {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// How far a start has come.
+struct Started<'a> {
+    guard: &'a Guard,
+    active: Vec<Use>,
+    /// xl was ended while it built the domain, and may have left a part of it.
+    halfway: bool,
+}
+
+impl Started<'_> {
+    fn start(
+        &mut self,
+        context: &Context,
+        cluster: &mut Cluster,
+        domain: &mut Domain,
+        run: &RunDir,
+        losses: &Losses,
+    ) -> anyhow::Result<()> {
+        let stop = context.signals.as_fd();
+        let mut copies = cluster.copies_of(&domain.name)?;
+        let denials = copies.as_ref().map(|entry| wait_for_denials(cluster, &entry.record));
+        let mut missing = denials.transpose()?.unwrap_or_default();
+        let recorded = copies.as_ref().map_or(&[][..], |entry| &entry.record.copies);
+        let (surveyed, removed) = context.vg_tool.survey_degraded(domain, recorded)?;
+        use_own_names(domain, &surveyed);
+        let volumes = uses(domain, &surveyed);
+        self.clear_former(context, &domain.name, run, &volumes)?;
+        enrolled::admit(context, cluster, &domain.name)?;
+        if losses.discard_saved {
+            cluster.discard_saved(&domain.name)?;
+        } else if let Err(error) = cluster.refuse_saved(&domain.name) {
+            // A host may have failed between saving an enrolled domain and marking it as stopped.
+            if error.downcast_ref::<No>().is_some() {
+                cluster.keep_saved(&domain.name)?;
+            }
+            return Err(error);
+        }
+        let record = registry::entry_of(domain, volumes.clone());
+        let node = cluster.client.status()?.node;
+        // A domain that an early version has started has no entry in the cluster, only a note on its host.
+        let noted = |held: &Held| {
+            let domain = run.read(&held.domain).ok().flatten().filter(|_| held.holder.node == node)?;
+            let volumes = context.vg_tool.uses(&domain).unwrap_or_default();
+            Some(registry::entry_of(&domain, volumes))
+        };
+        cluster.claim(&domain.name, &record, noted)?;
+        mirror::admit(cluster, domain, &surveyed, copies.as_mut())?;
+        run.unmark(&domain.name, Mark::Paused)?;
+        run.write(&domain.name, &domain.to_xl())?;
+        if copies.is_some() {
+            mirror::remove_closed_gates(&context.vg_tool, &volumes)?;
+        }
+        let record = copies.as_ref().map(|entry| &entry.record);
+        self.activate(context, (&volumes, &surveyed), record, losses.accept_stale.as_deref(), &mut missing)?;
+        let present: Vec<_> = volumes.into_iter().filter(|used| !missing.contains_key(&used.id)).collect();
+        context.vg_tool.check_active(&present)?;
+        wait_for_late_writes(&present)?;
+        if let Some(entry) = copies {
+            mirror::settle(
+                &context.vg_tool,
+                cluster,
+                domain,
+                (&surveyed, &removed),
+                &missing,
+                (entry, losses.accept_stale.as_deref()),
+            )?;
+        }
+        let config = run.write(&domain.name, &domain.to_xl())?;
+        let Err(error) = context.xl.create(&config, self.guard, stop) else { return Ok(()) };
+        let called_off = error.downcast_ref::<CalledOff>();
+        self.halfway = called_off.is_some();
+        // The domain is not to blame if somebody interrupts its start.
+        Err(if called_off == Some(&CalledOff::Interrupted) {
+            error.context(domain.name.clone())
+        } else {
+            error.context(NotBuilt(domain.name.clone()))
+        })
+    }
+
+    /// Activates the volumes that are not `missing`. If the domain has a `record` of copies, a volume that may be one of
+    /// them is added to `missing` when it cannot be used, with the reason. `stale` is a person's reason to use an old leg.
+    fn activate(
+        &mut self,
+        context: &Context,
+        (volumes, surveyed): (&[Use], &[Surveyed]),
+        record: Option<&Record>,
+        stale: Option<&str>,
+        missing: &mut HashMap<String, String>,
+    ) -> anyhow::Result<()> {
+        // Shared volumes are used even if their host has not denied a fenced one.
+        missing.retain(|id, _| volumes.iter().any(|used| used.id == *id && used.access == Access::Write));
+        for used in volumes {
+            let Some(Surveyed { on, .. }) = surveyed.iter().find(|surveyed| surveyed.on.id == used.id) else {
+                continue;
+            };
+            let may_be_copy = record.is_some() && used.access == Access::Write && on.clustered;
+            if may_be_copy && on.lacks_disk && !on.active {
+                missing.insert(used.id.clone(), "one of its disks is missing on this host".to_owned());
+            }
+            if missing.contains_key(&used.id) {
+                // It is still active if the domain has crashed here. vg-keeper would believe that the guest has it.
+                if on.active {
+                    context.vg_tool.set_all(std::slice::from_ref(used), Active::No, CLOSE)?;
+                }
+                continue;
+            }
+            // The volume is noted before lvchange runs, because an interrupted lvchange may have activated it.
+            if !self.active.contains(used) {
+                self.active.push(used.clone());
+            }
+            let stop = Some(context.signals.as_fd());
+            let is_half = record.is_some_and(|record| record.copy(&used.id).is_some());
+            if let Some(reason) = stale.filter(|_| on.mirrored && used.access == Access::Write && !is_half) {
+                // The guest has no other copy of this volume, so the reason is no leave to start without it.
+                context.vg_tool.accept_stale(used, reason, stop)?;
+                continue;
+            }
+            match context.vg_tool.set(used, Active::Exclusive, stop) {
+                // If the volume is one of several copies, the domain may start from another one.
+                Err(error) if may_be_copy && error.downcast_ref::<CalledOff>().is_none() => {
+                    missing.insert(used.id.clone(), format!("it cannot be activated on this host ({error:#})"));
+                }
+                set => set?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Deactivates the volumes that the domain had when it ended by itself and that it does not have any more.
+    fn clear_former(&mut self, context: &Context, name: &str, run: &RunDir, now: &[Use]) -> anyhow::Result<()> {
+        let Ok(Some(former)) = run.read(name) else { return Ok(()) };
+        let volumes = context.vg_tool.uses(&former)?.into_iter();
+        let (kept, gone): (Vec<_>, Vec<_>) = volumes.partition(|used| now.iter().any(|now| now.volume == used.volume));
+        self.active = kept;
+        context.vg_tool.deactivate(run, name, &gone, CLOSE)
+    }
+
+    /// Undoes the start in reverse order, and goes on if a step fails. A domain that may be alive keeps its volumes
+    /// and its lock.
+    fn undo(self, context: &Context, cluster: &mut Cluster, identity: &Identity, run: &RunDir) -> anyhow::Result<()> {
+        let name = &identity.name;
+        if self.halfway {
+            context.xl.clear_away(identity.clone())?;
+        } else if let Some(row) = context.xl.find(identity)?.first() {
+            // xl removes what it could not build. So this is a domain that xl has started again after a reboot.
+            bail!("{name} keeps its volumes and its lock: {}", whereabouts::here(name, row));
+        }
+        let volumes = context.vg_tool.deactivate(run, name, &self.active, CLOSE);
+        let forgotten = run.forget(name);
+        let released = cluster.release(name);
+        volumes.and(forgotten).and(released)
+    }
+}

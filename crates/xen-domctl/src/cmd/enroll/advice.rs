@@ -1,0 +1,95 @@
+//! Tells a person who enrolls a domain whether its guest heals by itself, as far as its host can see that.
+
+use std::io::{self, Write};
+
+use nines_proto::records::copies::{Entry, Record};
+use replica::guest_md::{State, Volume, array};
+use xen_host::domain::Domain;
+use xen_host::notes::noted_at;
+
+use crate::cluster::Cluster;
+use crate::mirror::inactive;
+use crate::volume::Surveyed;
+
+const BITMAP: &str = "  In the guest, for each such array:
+    mdadm --grow --bitmap=internal /dev/md0";
+const WRITE_BEHIND: &str = "  In the guest:
+    mdadm --grow --bitmap=none /dev/md0
+    mdadm --grow --bitmap=internal /dev/md0";
+const RE_ADD: &str = r#"  In the guest:
+    echo 'POLICY action=re-add' >>/etc/mdadm/mdadm.conf
+    update-initramfs -u
+  Before Linux 5.14 a guest also has to give up a failed disk:
+    printf '#!/bin/sh\n[ "$1" != Fail ] || mdadm "$2" --remove failed\n' >/usr/local/sbin/md-release
+    chmod +x /usr/local/sbin/md-release
+    echo 'PROGRAM /usr/local/sbin/md-release' >>/etc/mdadm/mdadm.conf
+    service mdmonitor restart || service mdadm restart"#;
+
+/// Prints what happens when a disk of the domain is lost and returns. The domain may run on any host, or nowhere.
+pub fn advise(cluster: &mut Cluster, domain: &Domain, surveyed: &[Surveyed]) -> anyhow::Result<()> {
+    let (by_host, surveyed): (Vec<_>, Vec<_>) = surveyed.iter().partition(|disk| disk.on.mirrored);
+    for Surveyed { on, .. } in by_host {
+        writeln!(nines_cli::stdout(), "{}: {} is mirrored by its host, and heals by itself", domain.name, on.volume)?;
+    }
+    if surveyed.is_empty() {
+        return Ok(());
+    }
+    let entry = Entry::get(&mut cluster.client, &domain.name).map_err(anyhow::Error::msg)?;
+    let volumes = inactive::volumes(domain, &surveyed)?;
+    let record = entry.map(|entry| entry.record).unwrap_or_default();
+    Ok(write(&mut nines_cli::stdout(), &domain.name, &record, &volumes)?)
+}
+
+fn write(out: &mut impl Write, domain: &str, record: &Record, volumes: &[Volume]) -> io::Result<()> {
+    let array = |volume: &Volume| array(Some(record), volumes, volume);
+    let has_partner = |own: &Volume| {
+        array(own).is_some() && volumes.iter().any(|other| other.id != own.id && array(other) == array(own))
+    };
+    let (mut singles, mut mirrored, mut partly, mut no_bitmap) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    for volume in volumes {
+        let name = volume.name.as_str();
+        match &volume.state {
+            State::Missing(why) => writeln!(out, "{domain}: {name} cannot be read now: {why}")?,
+            State::Member(member) if has_partner(volume) => {
+                mirrored.push(name);
+                partly.extend((member.unmirrored > 0).then_some(name));
+                no_bitmap.extend(member.parts().any(|part| !part.has_bitmap).then_some(name));
+            }
+            _ => singles.push(name),
+        }
+    }
+    if !singles.is_empty() {
+        writeln!(out, "{domain}: no mirror is seen on {}", singles.join(", "))?;
+        writeln!(out, "  While such a disk is away, the guest waits and the domain cannot start.")?;
+        writeln!(out, "  That includes mirrors that the host cannot read, as inside LUKS or in ZFS.")?;
+    }
+    if mirrored.is_empty() {
+        return Ok(());
+    }
+    writeln!(out, "{domain}: is mirrored on {}", mirrored.join(", "))?;
+    let is_unrecorded = |id: &str| record.is_single(id) || !record.has(id) && noted_at(domain).is_some();
+    if volumes.iter().any(|volume| has_partner(volume) && is_unrecorded(&volume.id)) {
+        writeln!(out, "{domain}: has made a mirror after its start, or has started without vg-keeper")?;
+        writeln!(out, "  Shut it down and create it again, so that its copies are recorded.")?;
+        writeln!(out, "  Until then it does not start while one of its disks is away.")?;
+    }
+    if !partly.is_empty() {
+        writeln!(out, "{domain}: some partitions of {} are in no mirror", partly.join(", "))?;
+        writeln!(out, "  They give errors while their disk is away: keep no data and no swap there.")?;
+    }
+    let lags = |volume: &&Volume| matches!(&volume.state, State::Member(member) if member.lags());
+    for Volume { name, .. } in volumes.iter().filter(lags) {
+        writeln!(out, "{domain}: uses write-behind for {name}, which never counts as current\n{WRITE_BEHIND}")?;
+    }
+    if !no_bitmap.is_empty() {
+        writeln!(out, "{domain}: needs a bitmap on {} to take a disk back\n{BITMAP}", no_bitmap.join(", "))?;
+    }
+    let latest = record.copies.iter().filter_map(|copy| Some((copy.since, copy.taken_back?))).max();
+    match latest {
+        Some((_, true)) => writeln!(out, "{domain}: heals by itself: it has taken a returned disk back"),
+        Some((_, false)) => {
+            writeln!(out, "{domain}: does not heal by itself: it left a returned disk unused\n{RE_ADD}")
+        }
+        None => writeln!(out, "{domain}: has not been seen to heal by itself\n{RE_ADD}"),
+    }
+}

@@ -1,0 +1,252 @@
+//! `xen-domctl enroll`: has the cluster keep a domain running. It refuses a domain that could not run on another host. It
+//! also refuses a domain if the hosts would then have too little memory for all domains after one host is lost.
+
+pub mod advice;
+pub mod rivals;
+pub mod rules;
+
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::anyhow;
+use nines_cli::{Exit, No, clean, log};
+use nines_proto::records::copies::Entry;
+use nines_proto::records::{BEING_ENROLLED, Enrolment, Keyed, MAX_ENROLMENT, Need, Wanted, keys};
+use xen_host::disk::Backing;
+use xen_host::domain::Domain;
+use xen_host::file::Value;
+use xen_host::identity::Identity;
+use xen_host::needs;
+use xen_host::notes::{self, RunDir};
+use xen_plan::Situation;
+
+use super::enroll::rules::{Rules, typed};
+use crate::cluster::registry::AOE;
+use crate::cluster::{self, Cluster};
+use crate::context::Context;
+use crate::enrolled::room::check_place;
+use crate::names::look_up;
+use crate::volume::{Removed, Surveyed};
+
+/// How long the other hosts may take to check whether they have what the domain needs, such as files and bridges.
+const CHECK: Duration = Duration::from_secs(10);
+/// Time between two looks at their answers.
+const LOOK: Duration = Duration::from_millis(100);
+/// Settings that give the guest a device of its host.
+const DEVICES: [&str; 6] = ["pci", "usbdev", "dtdev", "iomem", "ioports", "irqs"];
+
+pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<Exit> {
+    let (path, bytes) = match look_up(file) {
+        Ok(path) => {
+            let bytes = notes::read_bounded(&path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
+            (path, bytes)
+        }
+        // The file is often on one host only, and a rule can be changed on all.
+        Err(error) => crate::enrolled::file(context, file)?.ok_or(error)?,
+    };
+    let domain = notes::parse(&bytes, &path, Path::exists)?;
+    for warning in &domain.warnings {
+        log(format_args!("{}:{warning}", path.display()));
+    }
+    let name = &domain.name;
+    check_endings(&domain)?;
+    let (surveyed, removed) = survey(context, &domain)?;
+    check_disks(&domain, &surveyed, &removed)?;
+    let text = nines_cli::decode(&bytes);
+
+    let mut cluster = context.cluster()?;
+    cluster.catch_up()?;
+    let situation = cluster::situation(&mut cluster.client)?;
+    rules.check(name, &situation)?;
+    rivals::refuse(context, &mut cluster, &situation, &domain, &surveyed)?;
+    check_lock(context, &situation, &domain)?;
+    let former = situation.domains.get(name);
+    let mut enrolment = Enrolment {
+        file: text,
+        // If the file does not have these numbers, xl's defaults count.
+        memory: domain.number("memory").unwrap_or(32),
+        vcpus: domain.number("vcpus").unwrap_or(1),
+        needs: needs::of(&domain),
+        ..rules.applied_to(former.map(|former| &former.value))
+    };
+    // A domain that a person has stopped stays stopped.
+    if situation.held.contains_key(name) || enrolment.why == BEING_ENROLLED {
+        (enrolment.state, enrolment.why) = (Wanted::Up, String::new());
+    }
+    if !enrolment.best_effort {
+        check_place(&situation, name, &enrolment)?;
+    }
+    let length = serde_json::to_string(&enrolment)?.len();
+    if length > MAX_ENROLMENT {
+        return Err(No(format!("{name}: is too long to be enrolled: {length} of {MAX_ENROLMENT} bytes")).into());
+    }
+    let revision = former.map_or(0, |former| former.revision);
+    let revision = ask_others(&mut cluster, &situation, name, &enrolment)?.unwrap_or(revision);
+    write(&mut cluster, name, Some(&enrolment), revision)?;
+    if let Some(all) = typed(&enrolment).filter(|all| typed(&rules.applied_to(None)).as_ref() != Some(all)) {
+        log(format_args!("{name}: is enrolled with {}; --reset takes an option back", clean(&all)));
+    }
+    warn_of_devices(&domain);
+    if let Err(error) = advice::advise(&mut cluster, &domain, &surveyed) {
+        log(format_args!("{name}: is enrolled, but nothing can be said about its mirrors: {error:#}"));
+    }
+    Ok(Exit::Ok)
+}
+
+/// The domain's volumes. A half of its mirror may be missing while a disk is replaced.
+fn survey(context: &Context, domain: &Domain) -> anyhow::Result<(Vec<Surveyed>, Vec<Removed>)> {
+    context.vg_tool.survey_degraded(domain, &[]).or_else(|error| {
+        let entry =
+            context.cluster().ok().and_then(|mut cluster| Entry::get(&mut cluster.client, &domain.name).ok()?);
+        context.vg_tool.survey_degraded(domain, &entry.ok_or(error)?.record.copies)
+    })
+}
+
+/// Other hosts may have the same devices, so they are no reason to refuse.
+fn warn_of_devices(domain: &Domain) {
+    let is_set = |key: &&str| matches!(domain.get(key), Some(Value::List(items)) if !items.is_empty());
+    for key in DEVICES.into_iter().filter(is_set) {
+        log(format_args!(
+            "{}: `{key}' names devices of a host: the domain cannot move, and fails over only to a host that has the \
+             same ones; name those with --prefer",
+            domain.name
+        ));
+    }
+}
+
+fn write(cluster: &mut Cluster, name: &str, now: Option<&Enrolment>, revision: u64) -> anyhow::Result<()> {
+    if cluster.replace(keys::domain(name), now.map(serde_json::to_string).transpose()?, revision)? {
+        return Ok(());
+    }
+    Err(overtaken(name).into())
+}
+
+fn overtaken(name: &str) -> No {
+    No(format!("{name}: somebody else has just enrolled, unenrolled or stopped it: try again"))
+}
+
+/// Has the keepers of the other hosts check whether they have what the domain needs, unless they have done so already.
+/// Meanwhile the domain is enrolled as stopped. Returns the revision of that enrolment.
+fn ask_others(
+    cluster: &mut Cluster,
+    situation: &Situation,
+    name: &str,
+    enrolment: &Enrolment,
+) -> anyhow::Result<Option<u64>> {
+    let mut asked = situation.clone();
+    asked.domains.insert(name.to_owned(), Keyed { revision: 0, value: enrolment.clone() });
+    if asked.is_checked() {
+        return refuse_missing(situation, name, enrolment).map(|()| None);
+    }
+    let former = situation.domains.get(name);
+    let draft = match enrolment.state {
+        Wanted::Up => Enrolment { state: Wanted::Stopped, why: BEING_ENROLLED.to_owned(), ..enrolment.clone() },
+        // If this command is interrupted, the next one still knows that a person has stopped the domain.
+        Wanted::Stopped | Wanted::GivenUp => enrolment.clone(),
+    };
+    write(cluster, name, Some(&draft), former.map_or(0, |former| former.revision))?;
+    let until = Instant::now() + CHECK;
+    loop {
+        let now = cluster::situation(&mut cluster.client)?;
+        let unchanged = now.domains.get(name).filter(|enrolled| enrolled.value == draft);
+        let revision = unchanged.ok_or_else(|| overtaken(name))?.revision;
+        if now.is_checked() || Instant::now() >= until {
+            if let Err(error) = refuse_missing(&now, name, enrolment) {
+                write(cluster, name, former.map(|former| &former.value), revision)?;
+                return Err(error);
+            }
+            return Ok(Some(revision));
+        }
+        thread::sleep(LOOK);
+    }
+}
+
+/// Refuses a domain that needs something which every other host lacks.
+fn refuse_missing(situation: &Situation, name: &str, enrolment: &Enrolment) -> anyhow::Result<()> {
+    let others = situation.nodes.iter().filter(|(node, _)| **node != situation.node);
+    let reports: Vec<_> = others.filter_map(|(_, node)| node.report.as_ref()).collect();
+    let lacked = |need: &&Need| !reports.is_empty() && reports.iter().all(|report| report.value.lacks.contains(need));
+    match enrolment.needs.iter().find(lacked) {
+        Some(need) => Err(No(format!("{name}: no other host has the {} {}", need.what, need.name)).into()),
+        None => Ok(()),
+    }
+}
+
+pub fn unenroll(context: &Context, name: &str) -> anyhow::Result<Exit> {
+    let mut cluster = context.cluster()?;
+    loop {
+        let Some(enrolled) = cluster.enrolment(name, false)? else {
+            return Err(No(format!("{name}: is not enrolled")).into());
+        };
+        if cluster.replace(keys::domain(name), None, enrolled.revision)? {
+            if let Some(options) = typed(&enrolled.value) {
+                log(format_args!("{name}: was enrolled with {}, which is forgotten now", clean(&options)));
+            }
+            return Ok(Exit::Ok);
+        }
+    }
+}
+
+/// Refuses a domain that runs here without its lock: a keeper would start it a second time.
+fn check_lock(context: &Context, situation: &Situation, domain: &Domain) -> anyhow::Result<()> {
+    let name = &domain.name;
+    if situation.held.get(name).is_some_and(|holder| holder.moving || holder.node == situation.node) {
+        return Ok(());
+    }
+    let identity = Identity::of(&RunDir::open()?, name)?.with(domain.uuid());
+    let rows = match context.xl.find(&identity) {
+        // Without Xen no domain runs here.
+        Err(error) if error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == ErrorKind::NotFound) => {
+            return Ok(());
+        }
+        rows => rows?,
+    };
+    match rows.iter().find(|row| !row.has_ended() && !row.is_half_moved()) {
+        None => Ok(()),
+        Some(row) => Err(No(format!(
+            "{name}: runs here, with id {id}, and was not started by xen-domctl: end it with `xl shutdown {id}', then \
+             enroll it",
+            id = row.id
+        ))
+        .into()),
+    }
+}
+
+/// Refuses settings that contradict the cluster. With them, xl would start a crashed guest again and again, or would
+/// keep it until somebody looks at it. Or xl would end a guest that reboots, although the cluster starts it again.
+fn check_endings(domain: &Domain) -> Result<(), No> {
+    let crash = (&["destroy", "coredump-destroy"][..], "the cluster restarts an enrolled domain that has crashed");
+    let reboot = (&["restart"][..], "an enrolled domain that reboots is started again");
+    for (key, (allowed, why)) in [("on_crash", crash), ("on_watchdog", crash), ("on_reboot", reboot)] {
+        let is_allowed = |value: &Value| matches!(value, Value::Text(text) if allowed.contains(&text.as_str()));
+        if let Some((_, value)) = domain.settings.iter().find(|(name, value)| name == key && !is_allowed(value)) {
+            return Err(No(format!("{}: leave out `{key} = {value}': {why}", domain.name)));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a disk that other hosts do not have.
+fn check_disks(domain: &Domain, surveyed: &[Surveyed], removed: &[Removed]) -> anyhow::Result<()> {
+    let name = &domain.name;
+    if let Some(local) = surveyed.iter().find(|surveyed| !surveyed.on.clustered) {
+        let volume = &local.on.volume;
+        return Err(No(format!("{name}: its volume {volume} is in a group that is not clustered")).into());
+    }
+    for (index, disk) in domain.disks.iter().enumerate() {
+        let local = match &disk.backing {
+            _ if surveyed.iter().any(|surveyed| surveyed.disk == index) => continue,
+            _ if removed.iter().any(|removed| removed.disk == index) => continue,
+            Backing::Nothing => continue,
+            Backing::Path(path) if path.starts_with(AOE) => continue,
+            Backing::Path(path) => path.display().to_string(),
+            Backing::Script(target) | Backing::Foreign(target) => target.clone(),
+        };
+        return Err(
+            No(format!("{name}: its disk {local} may be missing on other hosts: use a clustered volume")).into()
+        );
+    }
+    Ok(())
+}

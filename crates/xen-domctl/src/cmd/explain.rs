@@ -1,0 +1,42 @@
+//! `xen-domctl explain`: why each host can or cannot run a domain, and what the domain waits for.
+
+use std::io::Write;
+
+use nines_cli::{Exit, No, clean};
+use nines_proto::ctl::utc;
+use nines_proto::records::outages::CableMove;
+use xen_plan::Board;
+
+use crate::cluster::situation;
+use crate::context::Context;
+
+pub fn explain(context: &Context, name: &str) -> anyhow::Result<Exit> {
+    let mut cluster = context.cluster()?;
+    let situation = situation(&mut cluster.client)?;
+    let Some(enrolled) = situation.domains.get(name) else {
+        return Err(No(format!("{name}: is not enrolled: see xen-domctl enroll")).into());
+    };
+    let mut out = nines_cli::stdout();
+    let (state, why) = situation.standing(name);
+    writeln!(out, "{name}: {state}: {}", clean(&why))?;
+    if let Some(reason) = Some(&situation).filter(|situation| !situation.quorate) {
+        writeln!(out, "{}: nothing starts while the cluster has no majority", reason.node)?;
+    }
+    if let Some(moved) = situation.ledgers.get(name).and_then(|ledger| ledger.value.cable_move.as_ref()) {
+        let CableMove { time, from, to, bridge } = moved;
+        let told = format!("a move to {to} was ordered, because the cable of {bridge} was out on {from}");
+        writeln!(out, "{name}: {}: {}", utc(*time), clean(&told))?;
+    }
+    let board = Board::new(&situation);
+    for node in situation.nodes.keys() {
+        let told = match (board.hindrance(name, &enrolled.value, node), situation.unplugged(&enrolled.value, node)) {
+            (_, Some(bridge)) if situation.is_on(name, node) => format!("has it, but the cable of {bridge} is out"),
+            _ if situation.is_on(name, node) => "has it".to_owned(),
+            (Some(hindrance), _) => hindrance.to_string(),
+            (None, Some(bridge)) => format!("is the last choice: the cable of {bridge} is out"),
+            (None, None) => format!("can take it: {} MiB free", board.free(node)),
+        };
+        writeln!(out, "{node:<16} {}", clean(&told))?;
+    }
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,181 @@
+//! Attaches the old copies of a running domain again, so that the guest resyncs them.
+
+pub mod resync;
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use anyhow::{Context as _, anyhow};
+use nines_cli::{Exit, No, log};
+use nines_proto::records::copies::{Copy, Entry, Record, owner};
+use nines_proto::records::{Use, keys, vacated};
+use nines_sys::child::output;
+use nines_sys::dm::Control;
+use replica::gate::Gate;
+use xen_host::disk;
+use xen_host::domain::Domain;
+use xen_host::identity::Identity;
+use xen_host::notes::RunDir;
+
+use super::heal::resync::Newest;
+use crate::cluster::Cluster;
+use crate::cluster::late_writes::wait_for_late_writes;
+use crate::context::Context;
+use crate::mirror::{CLOSE, all_gates, superblock};
+use crate::volume::Active;
+
+/// Heals the domain that a person calls `typed`. `overwrite` names a copy that may be overwritten although it has
+/// writes that no other copy has. With `only_one` a single copy is attached, because vg-keeper limits how many are
+/// resynced at a time.
+pub fn heal(context: &Context, typed: &str, overwrite: Option<&str>, only_one: bool) -> anyhow::Result<Exit> {
+    let (run, name, guard) = context.guard(typed)?;
+    guard.mark_brief()?;
+    let name = name.as_str();
+    let mut cluster = context.cluster()?;
+    cluster.require_ours(name)?;
+    let entry = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)?;
+    let Some(entry) = entry.filter(|entry| !entry.record.copies.is_empty()) else {
+        return Err(No(format!("{name}: has no copies that are kept")).into());
+    };
+    let rows = context.xl.find(&Identity::of(&run, name)?)?;
+    let [row] = &rows[..] else { return Err(No(format!("{name}: does not run")).into()) };
+    let mut domain = run.read(name)?.ok_or_else(|| anyhow!("{}: is missing", run.config(name).display()))?;
+    // A disk may be back before the aoe driver has noticed it. Hosts without AoE do not have the program, so an error
+    // does not matter.
+    let _ = output(&mut Command::new("aoe-discover"), 0, CLOSE);
+    let gates = Gate::all(&Control::open()?)?;
+    let gate = |copy: &Copy| gates.iter().find(|gate| gate.id == copy.id);
+    let (mut attached, mut failure) = (0, Ok(()));
+    let (status, entries, locks) = cluster.client.snapshot(keys::MAINTENANCE)?;
+    let vacated = vacated(&status, &entries, &locks);
+    let is_back = |copy: &&Copy| !copy.current && !vacated.contains(&copy.home);
+    for copy in entry.record.copies.iter().filter(is_back) {
+        if only_one && (attached > 0 || gate(copy).is_some_and(|gate| gate.holds)) {
+            continue;
+        }
+        let newest = entry.record.partners(copy).filter_map(gate).find(|gate| !gate.failed && gate.holds);
+        let newest = newest.map(|gate| Newest::read(gate.device())).transpose()?.flatten();
+        let newest =
+            newest.ok_or_else(|| No(format!("{name}: has no working copy that another one could be filled from")))?;
+        // The guest has this copy already, and is resyncing it.
+        if let Some(gate) = gate(copy).filter(|gate| gate.holds && !gate.failed && !copy.overwrite)
+            && superblock(&gate.device())?.is_some_and(|own| newest.superblock.counts(&own))
+        {
+            continue;
+        }
+        let overwrite = overwrite == Some(copy.volume.as_str());
+        match attach(context, (&run, &mut cluster), (row.id, &mut domain), copy, &newest, overwrite) {
+            Ok(()) => {
+                log(format_args!("{name}: has {} again; it is current when the guest has filled it", copy.volume));
+                attached += 1;
+            }
+            // The command goes on, because the other old copies may be on disks that work.
+            Err(error) => failure = Err(error.context(format!("{name}: {}", copy.volume))),
+        }
+    }
+    failure?;
+    if attached == 0 {
+        return Err(No(format!("{name}: has no old copy that could be attached")).into());
+    }
+    Ok(Exit::Ok)
+}
+
+/// Makes the volume that has the copy's name now take its place, if that is a new one. Returns the copy.
+fn follow_name(
+    context: &Context,
+    cluster: &mut Cluster,
+    name: &str,
+    copy: &Copy,
+    overwrite: bool,
+) -> anyhow::Result<Copy> {
+    let volume = copy.volume.parse().map_err(anyhow::Error::msg)?;
+    let command = format!("xen-domctl heal {name} --overwrite {}", copy.volume);
+    let id = match context.vg_tool.id_of(&volume)? {
+        Some(id) if id == copy.id => return Ok(copy.clone()),
+        Some(id) if overwrite => id,
+        Some(_) => return Err(No(format!("is another volume now; {command} fills it")).into()),
+        None => return Err(No(format!("was removed; create it again, and then: {command}")).into()),
+    };
+    if let Some(other) = owner(&Entry::all(&mut cluster.client)?, &id) {
+        return Err(No(format!("is a copy in the mirror of {} now", other.domain)).into());
+    }
+    let mut registered = cluster.registered(name)?.value;
+    registered.volumes.retain(|used| used.id != copy.id && used.id != id);
+    registered.volumes.push(Use { id: id.clone(), ..Use::alone(volume) });
+    cluster.claim(name, &registered, |_| None)?;
+    let why = "it is a new volume".into();
+    let new = Copy { id, home: String::new(), exports: BTreeSet::new(), overwrite: true, why, ..copy.clone() };
+    cluster.change_copies(name, |record| {
+        record.copies.iter_mut().filter(|own| own.id == copy.id).for_each(|own| own.clone_from(&new));
+    })?;
+    Ok(new)
+}
+
+fn attach(
+    context: &Context,
+    (run, cluster): (&RunDir, &mut Cluster),
+    (id, domain): (u32, &mut Domain),
+    copy: &Copy,
+    newest: &Newest,
+    overwrite: bool,
+) -> anyhow::Result<()> {
+    let copy = &follow_name(context, cluster, &domain.name, copy, overwrite)?;
+    let used = Use::alone(copy.volume.parse().map_err(anyhow::Error::msg)?);
+    // If a disk has refused a flush once, the guest's front end never sends it a flush again. So the guest gets a new
+    // disk.
+    detach(context, run, (id, domain), copy)?;
+    context.vg_tool.set(&used, Active::Exclusive, None)?;
+    let mut prepare = || {
+        wait_for_late_writes(std::slice::from_ref(&used))?;
+        newest.prepare(&domain.name, copy, overwrite)?;
+        if !copy.overwrite {
+            return Ok(());
+        }
+        // vg-keeper would fail the copy again.
+        cluster.change_copies(&domain.name, |record| {
+            record.copies.iter_mut().filter(|own| own.id == copy.id).for_each(|own| own.overwrite = false);
+        })
+    };
+    if let Err(error) = prepare() {
+        context.vg_tool.set(&used, Active::No, None)?;
+        return Err(error);
+    }
+    context.vg_tool.gate(std::slice::from_ref(&copy.volume))?;
+    domain.add_disk(&copy.disk).map_err(anyhow::Error::msg)?;
+    run.write(&domain.name, &domain.to_xl())?;
+    let attached = context.xl.attach(id, &copy.disk);
+    if attached.is_err() {
+        // If the gate stayed, vg-keeper would believe that the guest has this copy, and would not try again.
+        detach(context, run, (id, domain), copy)?;
+    }
+    attached
+}
+
+/// Takes the copies that were failed away from the domain with this id, before it moves. The other host may not have
+/// their disks. And its new gates would let requests pass again, before the guest has noticed the loss.
+pub fn detach_failed(context: &Context, run: &RunDir, (id, name): (u32, &str), record: &Record) -> anyhow::Result<()> {
+    let Some(mut domain) = run.read(name)? else { return Ok(()) };
+    let gates = all_gates();
+    let is_failed = |copy: &&Copy| !copy.current && !gates.iter().any(|gate| gate.id == copy.id && gate.holds);
+    for copy in record.copies.iter().filter(is_failed) {
+        if domain.disks.iter().any(|disk| disk.specification == copy.disk) {
+            detach(context, run, (id, &mut domain), copy).with_context(|| copy.volume.clone())?;
+            log(format_args!("{name}: moves without {}, which is an old copy", copy.volume));
+        }
+    }
+    Ok(())
+}
+
+/// Takes a copy away from the guest, if it has the copy, and deactivates the volume.
+fn detach(context: &Context, run: &RunDir, (id, domain): (u32, &mut Domain), copy: &Copy) -> anyhow::Result<()> {
+    let vdev = disk::Disk::parse(&copy.disk).map_err(anyhow::Error::msg)?.vdev;
+    if domain.disks.iter().any(|disk| disk.vdev == vdev) {
+        // xl also fails if an earlier attempt has taken the disk away. The next step shows whether the guest has it.
+        let _ = context.xl.detach(id, &vdev);
+    }
+    let used = Use::alone(copy.volume.parse().map_err(anyhow::Error::msg)?);
+    let hint = "is not free; a guest before Linux 5.14 gives it up after mdadm ARRAY --remove failed";
+    context.vg_tool.set_all(&[used], Active::No, CLOSE).context(hint)?;
+    domain.remove_disk(&copy.disk);
+    run.write(&domain.name, &domain.to_xl()).map(drop)
+}

@@ -1,0 +1,100 @@
+//! Makes sure that md brings all of an old copy up to date when the guest gets it back: by its bitmap where that knows
+//! every difference, and by a full resync otherwise.
+
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use md_format::Superblock;
+use nines_cli::No;
+use nines_proto::records::copies::Copy;
+use nines_sys::blk::Disk;
+
+use crate::mirror::superblock;
+
+/// How long to wait until the guest has noted the loss of a copy. A guest that writes needs less time. Other commands
+/// for the domain wait meanwhile.
+const NOTED: Duration = Duration::from_secs(3);
+/// Time between two looks at the newest copy.
+const LOOK: Duration = Duration::from_millis(250);
+/// lvcreate writes this many zeros to the start of a new volume. File systems and partition tables have their marks there.
+const START: u64 = 4096;
+
+/// The copy that another one is resynced from.
+pub struct Newest {
+    /// The device behind its gate.
+    device: PathBuf,
+    pub superblock: Superblock,
+}
+
+impl Newest {
+    /// `None`: it has no superblock.
+    pub fn read(device: PathBuf) -> anyhow::Result<Option<Self>> {
+        Ok(superblock(&device)?.map(|superblock| Self { device, superblock }))
+    }
+
+    /// Prepares a copy of `domain` that is active but not attached yet. `overwrite` is a person's word that its data is
+    /// not needed.
+    pub fn prepare(&self, domain: &str, copy: &Copy, overwrite: bool) -> anyhow::Result<()> {
+        let path = Path::new("/dev").join(&copy.volume);
+        let refuse = |why: &str| {
+            Err(No(format!("{why}; xen-domctl heal {domain} --overwrite {} gives its data up", copy.volume)).into())
+        };
+        let own = match superblock(&path)? {
+            _ if overwrite => return self.make_spare(&path),
+            None if copy.replaced || is_empty(&path)? => return self.make_spare(&path),
+            // The guest could also take it for its root file system at the next boot.
+            None => return refuse("has data, and no md superblock"),
+            Some(own) if copy.overwrite || !own.counts(&own) => return self.make_spare(&path),
+            Some(own) => own,
+        };
+        // The newest copy is read again, because beside its earlier numbers the old copy could seem newer.
+        let present = superblock(&self.device)?;
+        if !own.counts(&self.superblock) || present.is_some_and(|newest| own.is_ahead_of(&newest)) {
+            return refuse("has run alone, and has writes that the current copy lacks");
+        }
+        // md would believe the superblock, and copy only what its bitmap lists.
+        if copy.replaced {
+            return self.make_spare(&path);
+        }
+        if own.number == self.superblock.number {
+            return refuse("is a clone of the current copy, which md cannot tell from it");
+        }
+        // Before the guest has noted the loss of this copy, both copies look as if they had the same data.
+        if !self.await_loss_of(&own)? {
+            let why = "the guest has not noticed yet that this copy's disk was away; it does when it writes";
+            return Err(No(why.into()).into());
+        }
+        Ok(())
+    }
+
+    /// A copy that cannot be made a spare is left without a superblock, and a person adds it in the guest.
+    fn make_spare(&self, path: &Path) -> anyhow::Result<()> {
+        let make = || {
+            let disk = Disk::open(path, true, false)?;
+            let spare = Superblock::spare(&Disk::open(&self.device, false, false)?, disk.size())?;
+            Superblock::erase(&disk)?;
+            spare.map_or(Ok(()), |spare| disk.write(spare.place, &spare.bytes).and_then(|()| disk.sync()))
+        };
+        Ok(make()?)
+    }
+
+    /// Waits a moment until the guest has noted that it does not use the copy `own` any more. It notes that when it
+    /// writes for the first time after the copy's disk has gone.
+    fn await_loss_of(&self, own: &Superblock) -> anyhow::Result<bool> {
+        let until = Instant::now() + NOTED;
+        while superblock(&self.device)?.is_none_or(|newest| !newest.has_dropped(own)) {
+            if Instant::now() >= until {
+                return Ok(false);
+            }
+            sleep(LOOK);
+        }
+        Ok(true)
+    }
+}
+
+fn is_empty(path: &Path) -> anyhow::Result<bool> {
+    let start = Disk::open(path, false, false).and_then(|disk| disk.read(0, START));
+    Ok(start.with_context(|| path.display().to_string())?.iter().all(|byte| *byte == 0))
+}

@@ -1,0 +1,179 @@
+//! `xen-domctl maintenance NODE`: whether a host may be switched off, and what is in the way.
+
+use std::io::Write;
+
+use nines_cli::{Exit, clean};
+use nines_proto::records::copies::{self, Copy, Entry, Record};
+use nines_proto::records::{Enrolment, Maintenance};
+use serde::Serialize;
+use xen_host::notes::RunDir;
+use xen_plan::{Board, Situation};
+
+use crate::cluster::{Cluster, situation};
+use crate::migrate::source::underway::{Migration, migrations};
+
+/// The answer. Its fields are those of `--json`.
+#[derive(Debug, Serialize)]
+struct Emptiness<'a> {
+    node: &'a str,
+    on: bool,
+    lasting: bool,
+    /// The host may be switched off.
+    empty: bool,
+    domains: Vec<Listed>,
+    /// What needs the host's disks. It is looked for only when the host has no domain.
+    needed: Vec<Needed>,
+    /// Only the host itself knows these.
+    migrations: Vec<Migration>,
+}
+
+/// A domain that the host has, or is about to have.
+#[derive(Debug, Serialize)]
+struct Listed {
+    name: String,
+    state: State,
+    why: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum State {
+    Moves,
+    Queued,
+    Waits,
+    Failed,
+    Arrives,
+    Returns,
+    Stays,
+}
+
+/// A reason why a running domain would stand still, or lose its data, without the host's disks.
+#[derive(Debug, Serialize)]
+struct Needed {
+    why: String,
+    /// vg-keeper is about to end this need.
+    passing: bool,
+}
+
+pub fn show(cluster: &mut Cluster, node: &str, json: bool) -> anyhow::Result<Exit> {
+    let mut answer = look(cluster, node)?.0;
+    if answer.on && answer.domains.iter().all(|domain| domain.state == State::Arrives) {
+        // What is still there can be shown without a majority. That nothing is there needs the newest locks.
+        cluster.catch_up()?;
+        let situation;
+        (answer, situation) = look(cluster, node)?;
+        answer.needed = needed(cluster, &situation, node)?;
+        answer.empty = answer.on && answer.domains.is_empty() && answer.needed.is_empty();
+    }
+    let mut out = nines_cli::stdout();
+    if json {
+        writeln!(out, "{}", serde_json::to_string(&answer)?)?;
+    } else {
+        answer.lines().iter().try_for_each(|line| writeln!(out, "{}", clean(line)))?;
+    }
+    Ok(if answer.empty { Exit::Ok } else { Exit::No })
+}
+
+impl Emptiness<'_> {
+    fn lines(&self) -> Vec<String> {
+        let node = self.node;
+        let domains = self.domains.iter().map(|domain| format!("{}: {}", domain.name, domain.why));
+        let mut lines: Vec<_> = domains.chain(self.needed.iter().map(|needed| needed.why.clone())).collect();
+        if !self.on {
+            lines.insert(0, format!("{node}: not in maintenance"));
+        } else if self.empty {
+            lines.push(format!("{node}: empty, may be switched off"));
+        } else if self.domains.is_empty() {
+            lines.push(format!("{node}: runs no domain, but its disks are needed"));
+        }
+        lines
+    }
+}
+
+fn look<'a>(cluster: &mut Cluster, node: &'a str) -> anyhow::Result<(Emptiness<'a>, Situation)> {
+    // An offer turns into a lock. So the offers are read first, and a domain that arrives meanwhile is not missed.
+    let offers = cluster.domains()?;
+    let situation = situation(&mut cluster.client)?;
+    let maintenance = situation.nodes.get(node).and_then(|host| host.maintenance.clone()).unwrap_or_default().value;
+    let mut domains = Vec::new();
+    if maintenance.on {
+        let board = Board::new(&situation);
+        let own = situation.held.keys().filter(|name| situation.is_on(name, node));
+        domains.extend(own.map(|name| leaving(&situation, &board, &maintenance, name)));
+        let arriving = offers.into_iter().filter(|held| {
+            held.holder.offered_to.as_ref().is_some_and(|(to, _)| to == node) && !situation.is_on(&held.domain, node)
+        });
+        domains.extend(arriving.map(|held| {
+            let why = format!("arrives from {}, by a migration that began before the maintenance", held.holder.node);
+            Listed { name: held.domain, state: State::Arrives, why }
+        }));
+    } else {
+        domains.extend(maintenance.moves.iter().map(|(name, moved)| {
+            let (state, why) = match situation.mismatch(name, node) {
+                Some(mismatch) => (State::Stays, format!("cannot return from {}: {mismatch}", moved.to)),
+                None => (State::Returns, format!("returns from {} when its copies on {node} are filled", moved.to)),
+            };
+            Listed { name: name.clone(), state, why }
+        }));
+    }
+    // Only root can read the folder, and others may ask for the rest.
+    let run = (situation.node == node).then(RunDir::open).and_then(Result::ok);
+    let migrations = run.and_then(|run| migrations(&run).ok()).unwrap_or_default();
+    let (on, lasting) = (maintenance.on, maintenance.on && maintenance.lasting);
+    Ok((Emptiness { node, on, lasting, empty: false, domains, needed: Vec::new(), migrations }, situation))
+}
+
+/// How far a domain has come that is to leave its host.
+fn leaving(situation: &Situation, board: &Board<'_>, maintenance: &Maintenance, name: &str) -> Listed {
+    // Only its own keeper knows what a domain needs that is not enrolled.
+    let stranger = Enrolment::default();
+    let enrolment = situation.domains.get(name).map_or(&stranger, |enrolled| &enrolled.value);
+    let (state, why) = match maintenance.moves.get(name) {
+        Some(moved) if moved.failed.is_empty() => (State::Moves, format!("moves to {}", moved.to)),
+        Some(moved) => {
+            let next = "move or stop it, or type the maintenance's `on' again for another try";
+            (State::Failed, format!("not moved: {}; {next}", moved.failed))
+        }
+        None if situation.stays_saved(name).is_some() => (State::Queued, "is saved, and gives up its lock".into()),
+        None if board.choose(name, enrolment).is_some() => (State::Queued, "waits for its turn".into()),
+        None => {
+            let hindrances = board.hindrances(name, enrolment).join("; ");
+            (State::Waits, format!("waits for a host that can take it ({hindrances})"))
+        }
+    };
+    Listed { name: name.to_owned(), state, why }
+}
+
+/// Says that no other host has the data of `copy`, and how far the old copies are resynced.
+pub fn last_copy(record: &Record, copy: &Copy) -> String {
+    let mut text = format!("only {}, on this host's disks, has all its data", copy.volume);
+    for old in record.copies.iter().filter(|old| !old.current && old.array == copy.array) {
+        text += &format!(" ({} is {})", old.volume, old.progress().unwrap_or_else(|| "not being filled".into()));
+    }
+    text
+}
+
+fn needed(cluster: &mut Cluster, situation: &Situation, node: &str) -> anyhow::Result<Vec<Needed>> {
+    let (entries, unreadable) = copies::entries(&mut cluster.client)?;
+    let unknown = |why| Needed { why: format!("{why}; its volumes may be on this host's disks"), passing: false };
+    let mut needed: Vec<_> = unreadable.into_iter().map(unknown).collect();
+    for Entry { domain, record, .. } in entries.iter().filter(|entry| situation.held.contains_key(&entry.domain)) {
+        let mut add = |why: String, passing| needed.push(Needed { why: format!("{domain}: {why}"), passing });
+        for single in record.singles.iter().filter(|single| single.home == node || single.home.is_empty()) {
+            let is = if single.home == node { "is" } else { "may be" };
+            add(format!("{} has no mirror, and {is} on this host's disks; stop the domain", single.volume), false);
+        }
+        for copy in record.copies.iter().filter(|copy| copy.current) {
+            let volume = &copy.volume;
+            let has_other = || record.partners(copy).any(|partner| !partner.home.is_empty() && partner.home != node);
+            if copy.home == node && has_other() {
+                add(format!("still uses {volume}; vg-keeper is about to change that"), true);
+            } else if copy.home == node {
+                add(last_copy(record, copy), false);
+            } else if copy.home.is_empty() && record.copies.iter().any(|copy| !copy.current) {
+                add(format!("only {volume} has all its data, and nobody knows on whose disks"), false);
+            }
+        }
+    }
+    Ok(needed)
+}

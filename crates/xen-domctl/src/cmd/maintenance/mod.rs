@@ -1,0 +1,149 @@
+//! `xen-domctl maintenance`: has the keepers empty a host, and bring back afterwards what they moved.
+
+pub mod emptiness;
+
+use clap::ValueEnum;
+use nines_cli::{Exit, No, clean, log};
+use nines_proto::records::copies::{self, Copy, Entry};
+use nines_proto::records::{Keyed, Maintenance, keys};
+use xen_plan::Situation;
+
+use super::maintenance::emptiness::{last_copy, show};
+use crate::cluster::{Cluster, about, situation};
+use crate::context::Context;
+use crate::enrolled::room::displaced;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Switch {
+    On,
+    Off,
+}
+
+/// The command's arguments.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Order {
+    /// The host's name in cluster.conf
+    node: String,
+    /// Without it, show which domains are still there
+    switch: Option<Switch>,
+    /// Print one JSON object
+    #[arg(long, conflicts_with = "switch")]
+    json: bool,
+    /// Ordered by node-drain: it neither begins nor ends a person's maintenance
+    #[arg(long, hide = true, requires = "switch")]
+    drain: bool,
+    /// Ordered by node-drain: the host goes down in any case, so nothing is refused
+    #[arg(long, hide = true, requires = "drain")]
+    going_down: bool,
+}
+
+/// Begins or ends the maintenance of a host, or shows what is still there.
+pub fn maintenance(context: &Context, order: &Order) -> anyhow::Result<Exit> {
+    let (node, mut cluster) = (order.node.as_str(), context.cluster()?);
+    // Another host may just have changed the key, and then there would seem to be nothing to do.
+    if order.switch.is_some() {
+        cluster.catch_up()?;
+    }
+    loop {
+        let situation = situation(&mut cluster.client)?;
+        let Some(host) = situation.nodes.get(node) else {
+            return Err(No(format!("{node}: not one of the cluster's nodes")).into());
+        };
+        let Some(switch) = order.switch else { return show(&mut cluster, node, order.json) };
+        let former = host.maintenance.clone().unwrap_or_default();
+        let mut now = former.value.clone();
+        // Only a person ends the maintenance that a person has asked for.
+        now.lasting = if order.drain { now.on && now.lasting } else { switch == Switch::On };
+        now.on = switch == Switch::On || now.lasting;
+        let begins = now.on && !former.value.on;
+        if begins && !order.going_down {
+            refuse_last_copies(&mut cluster, &situation, node)?;
+        }
+        if switch == Switch::On {
+            // Moves that have failed are tried again.
+            now.moves.retain(|domain, moved| situation.is_on(domain, &moved.to) || !begins && moved.failed.is_empty());
+        }
+        if now == former.value {
+            return Ok(Exit::Ok);
+        }
+        let value = (now.on || !now.moves.is_empty()).then(|| serde_json::to_string(&now)).transpose()?;
+        if cluster.replace(keys::maintenance(node), value, former.revision)? {
+            if begins {
+                warn_of_homeless(&situation, node, now);
+            }
+            return Ok(Exit::Ok);
+        }
+        cluster.catch_up()?;
+    }
+}
+
+impl Cluster {
+    /// Refuses to give a domain to a host in maintenance. A host gets the domain's lock first and asks this second,
+    /// and a maintenance is written first and looks at the locks second. So one of the two sees the other.
+    ///
+    /// # Errors
+    /// [`No`], or the cluster has no majority.
+    pub fn refuse_maintenance(&mut self, domain: &str, node: &str) -> anyhow::Result<()> {
+        let key = keys::maintenance(node);
+        let (_, entry) = self.client.get(&key, false).map_err(|error| about(&key, error))?;
+        let is_off = |text: &str| serde_json::from_str(text).is_ok_and(|maintenance: Maintenance| !maintenance.on);
+        if entry.is_none_or(|entry| is_off(&entry.value)) {
+            return Ok(());
+        }
+        Err(No(format!(
+            "{domain}: {node} is in maintenance and may be switched off: use another host, or type xen-domctl \
+             maintenance {node} off"
+        ))
+        .into())
+    }
+
+    /// As [`Self::refuse_maintenance`], for this host.
+    pub fn refuse_own_maintenance(&mut self, domain: &str) -> anyhow::Result<()> {
+        let node = self.client.status()?.node;
+        self.refuse_maintenance(domain, &node)
+    }
+
+    /// Has a renamed domain return to the hosts whose maintenance has moved it.
+    pub fn rename_moves(&mut self, name: &str, to: &str) -> anyhow::Result<()> {
+        loop {
+            let nodes = situation(&mut self.client)?.nodes.into_iter();
+            let mut all = nodes.filter_map(|(node, host)| Some((node, host.maintenance?)));
+            let Some((node, Keyed { revision, mut value })) = all.find(|(_, of)| of.value.moves.contains_key(name))
+            else {
+                return Ok(());
+            };
+            let moved = value.moves.remove(name);
+            value.moves.extend(moved.map(|moved| (to.to_owned(), moved)));
+            self.replace(keys::maintenance(&node), Some(serde_json::to_string(&value)?), revision)?;
+        }
+    }
+}
+
+/// A maintenance is never refused because it leaves too little room for a failover.
+fn warn_of_homeless(situation: &Situation, node: &str, maintenance: Maintenance) {
+    let mut next = situation.clone();
+    next.held.retain(|_, holder| holder.node != node);
+    next.nodes
+        .entry(node.to_owned())
+        .and_modify(|host| host.maintenance = Some(Keyed { revision: 0, value: maintenance }));
+    if let Some(victims) = displaced(situation, next) {
+        log(format_args!("{node}: during its maintenance {}", clean(&victims)));
+    }
+}
+
+/// Refuses the maintenance of a host that has the only current copy of a running domain's data.
+fn refuse_last_copies(cluster: &mut Cluster, situation: &Situation, node: &str) -> anyhow::Result<()> {
+    let (entries, _) = copies::entries(&mut cluster.client)?;
+    let mut reasons = Vec::new();
+    for Entry { domain, record, .. } in entries.iter().filter(|entry| situation.held.contains_key(&entry.domain)) {
+        let is_last = |copy: &&Copy| {
+            copy.current && copy.home == node && record.partners(copy).all(|partner| partner.home == node)
+        };
+        reasons
+            .extend(record.copies.iter().filter(is_last).map(|copy| format!("{domain}: {}", last_copy(record, copy))));
+    }
+    if reasons.is_empty() {
+        return Ok(());
+    }
+    Err(No(format!("{node}: no maintenance now: {}", clean(&reasons.join("; ")))).into())
+}

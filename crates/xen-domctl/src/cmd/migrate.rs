@@ -1,0 +1,261 @@
+//! `xen-domctl migrate`: checks everything before it changes anything, runs the migration, and reports its result.
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use anyhow::{Context as _, anyhow, bail};
+use nines_cli::{Exit, No, log};
+use nines_proto::ctl::{Member, MemberState};
+use nines_proto::records::copies::{Entry, Record};
+use nines_proto::records::{Access, Use};
+use nines_proto::session::{MAX_HELLO, Session};
+use xen_host::disk::Backing;
+use xen_host::identity::Identity;
+use xen_host::needs::{self, Need};
+use xen_host::notes::RunDir;
+use xen_host::processor;
+
+use crate::blkfront::{TRIES, Watch, tell_retry};
+use crate::cluster::conf;
+use crate::cmd::heal::detach_failed;
+use crate::context::Context;
+use crate::migrate::link;
+use crate::migrate::message::{Hello, MAX_MESSAGE, Outcome, PURPOSE, Start, ToSource, VERSION, Welcome};
+use crate::migrate::source::drain::check_gates;
+use crate::migrate::source::driver::{Moved, SourceDriver};
+use crate::migrate::source::underway::Underway;
+use crate::migrate::source::{End, Source};
+use crate::mirror::gates;
+use crate::volume::{uses, write_cache};
+use crate::whereabouts;
+
+/// The command's options.
+#[derive(Debug, Clone)]
+pub struct Options {
+    pub port: u16,
+    pub conf: Option<PathBuf>,
+    pub key: Option<PathBuf>,
+}
+
+/// Moves the domain that a person calls `typed` to the host `node`.
+pub fn migrate(context: &Context, typed: &str, node: &str, options: &Options) -> anyhow::Result<Exit> {
+    let started = Instant::now();
+    let (run, name, _guard) = context.guard(typed)?;
+    let mut tried = 1;
+    loop {
+        let moved = try_once(context, &run, &name, node, options)?;
+        if !moved.mid_flush || !matches!(moved.end, End::Failed(_)) || tried == TRIES || context.is_interrupted() {
+            return report(context, &run, &name, node, moved, started);
+        }
+        tell_retry(&name, tried);
+        tried += 1;
+    }
+}
+
+fn try_once(context: &Context, run: &RunDir, name: &str, node: &str, options: &Options) -> anyhow::Result<Moved> {
+    let mut underway = Underway::begin(run, name, node)?;
+    let mut cluster = context.cluster()?;
+    let status = cluster.client.status()?;
+    cluster.require_ours(name)?;
+    let member = destination(&status.members, &status.node, node)?;
+    if !status.quorate {
+        let reason = status.reason.as_deref().unwrap_or("no reason given");
+        return Err(No(format!("{name}: cannot be moved while the cluster is not quorate: {reason}")).into());
+    }
+    cluster.refuse_maintenance(name, node)?;
+    let identity = Identity::of(run, name)?;
+    let id = match context.xl.find(&identity)?.as_slice() {
+        [row] if row.state.contains(['s', 'p']) => {
+            return Err(No(format!("{name}: cannot be moved: {}", whereabouts::here(name, row))).into());
+        }
+        [row] if row.name == name => row.id,
+        // xl and both hosts use the domain's name in a migration, so all must use the same one.
+        [row] if !row.is_half_moved() => {
+            context
+                .xl
+                .rename(row.id, name)
+                .with_context(|| format!("{name}: xl calls it {} and does not rename it", row.name))?;
+            log(format_args!("{name}: xl called it {}; it is renamed to {name}", row.name));
+            row.id
+        }
+        _ => return Err(No(format!("{name}: cannot be moved: {}", context.seen(run, name))).into()),
+    };
+    let entry = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)?;
+    let record = entry.map(|entry| entry.record).unwrap_or_default();
+    detach_failed(context, run, (id, name), &record).with_context(|| format!("{name}: cannot be moved"))?;
+    let (mut start, volumes, needs) = describe(context, run, name, &record)?;
+    let watch = Watch::begin(id).with_context(|| format!("{name}: cannot be moved"))?;
+    start.queues = watch.queues();
+    check_gates(&gates(&volumes)).map_err(|why| No(format!("{name}: cannot be moved now: {why}")))?;
+    let key = conf::key(options.key.clone(), options.conf.clone())?;
+    let address = conf::with_port(&member.address, options.port)?;
+    let cpu = processor::to_travel_with(name, id);
+    let mut hello = Hello { version: VERSION, from: status.node, domain: name.into(), needs, cpu };
+    if link::encode_hello(&hello).len() > MAX_HELLO {
+        log(format_args!("{name}: needs so many files that {node} cannot check them"));
+        hello.needs.clear();
+    }
+    let mut session = link::connect(address)
+        .and_then(|stream| Session::connect(stream, &key, PURPOSE, &link::encode_hello(&hello)))
+        .map_err(|error| No(format!("{node}: {address}: its xen-domctl receive does not answer: {error}")))?;
+    let welcome: Welcome = link::decode_hello(&session.hello).with_context(|| format!("{node}: its greeting"))?;
+    if welcome.version != VERSION || welcome.node != node {
+        bail!(
+            "{address}: this is {} with version {} of the migration protocol, not {node} with version {VERSION}",
+            welcome.node,
+            welcome.version
+        );
+    }
+    let has_copies = !start.gated.is_empty() || !start.mirrored.is_empty();
+    if has_copies && !welcome.keeps_copies {
+        return Err(No(format!(
+            "{name}: its data has copies on several hosts, and vg-keeper, which keeps them, does not run on {node}"
+        ))
+        .into());
+    }
+    link::awaiting_admission(session.receiver.stream())?;
+    let admission = session.receiver.receive(MAX_MESSAGE).with_context(|| node.to_owned())?;
+    match ToSource::decode(&admission.unwrap_or_default()) {
+        Ok(ToSource::Admitted) => {}
+        Ok(ToSource::Outcome(Outcome::Failed { reason, .. })) => return Err(No(format!("{node}: {reason}")).into()),
+        Ok(other) => bail!("{node}: unexpected message: {other:?}"),
+        Err(why) => bail!("{node}: {why}"),
+    }
+    link::established(session.sender.stream())?;
+    let driver = SourceDriver::new(context, name, node, run, (&volumes, &start, watch), (cluster, session))?;
+    let driven = driver.drive(Source::new(start), &mut underway);
+    driven.with_context(|| format!("{name}: the migration was broken off: {}", context.seen(run, name)))
+}
+
+fn report(
+    context: &Context,
+    run: &RunDir,
+    name: &str,
+    node: &str,
+    moved: Moved,
+    started: Instant,
+) -> anyhow::Result<Exit> {
+    let Moved { end, confirmed, bytes, paused, .. } = moved;
+    match end {
+        End::Moved if !confirmed => {
+            log(format_args!(
+                "{name}: {node} has taken it over, and has not reported whether it runs: see xen-domctl list there"
+            ));
+            Ok(Exit::Ok)
+        }
+        End::Moved => {
+            let total = started.elapsed().as_secs_f64();
+            let paused = paused
+                .map_or_else(String::new, |paused| format!(", {:.1} s of it to change hands", paused.as_secs_f64()));
+            log(format_args!("{name}: runs on {node} now: {bytes} bytes in {total:.1} s{paused}"));
+            Ok(Exit::Ok)
+        }
+        End::Failed(reason) => bail!("{name}: not moved: {reason}; {}", context.seen(run, name)),
+        End::Lost(reason) => {
+            bail!("{name}: {node} took it over and could not start it: {reason}; {}", context.seen(run, name))
+        }
+    }
+}
+
+/// Finds the member that the domain is to move to, and checks that it can.
+fn destination<'a>(members: &'a [Member], own: &str, node: &str) -> Result<&'a Member, No> {
+    let member = members.iter().find(|member| member.name == node);
+    let member = member.ok_or_else(|| {
+        let names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
+        No(format!("{node}: not one of the cluster's nodes {}", names.join(", ")))
+    })?;
+    match member.state {
+        _ if node == own => Err(No(format!("{node}: is this host"))),
+        MemberState::Member => Ok(member),
+        MemberState::Lost => Err(No(format!("{node}: is lost"))),
+        MemberState::Absent | MemberState::Left => Err(No(format!("{node}: has not joined the cluster"))),
+        MemberState::Fenced => Err(No(format!("{node}: was fenced and has not returned"))),
+        MemberState::Held => Err(No(format!("{node}: is not let into the cluster: see cluster-stat"))),
+    }
+}
+
+/// Collects what the destination has to know: the configuration, the volumes, and the disks that must exist there at the
+/// same path.
+fn describe(
+    context: &Context,
+    run: &RunDir,
+    name: &str,
+    record: &Record,
+) -> anyhow::Result<(Start, Vec<Use>, Vec<Need>)> {
+    let domain = run.read(name)?;
+    let domain = domain
+        .ok_or_else(|| anyhow!("{}: is missing; was {name} started by xen-domctl?", run.config(name).display()))?;
+    let surveyed = context.vg_tool.survey(&domain)?;
+    if let Some(local) = surveyed.iter().find(|surveyed| !surveyed.on.clustered) {
+        return Err(No(format!("{name}: its volume {} is in a group that is not clustered", local.on.volume)).into());
+    }
+    let volumes = uses(&domain, &surveyed);
+    let mut paths = Vec::new();
+    for (index, disk) in domain.disks.iter().enumerate() {
+        match &disk.backing {
+            _ if surveyed.iter().any(|surveyed| surveyed.disk == index) => {}
+            Backing::Path(path) => paths.push(path.display().to_string()),
+            Backing::Script(target) | Backing::Foreign(target) => {
+                return Err(No(format!(
+                    "{name}: cannot be moved: its disk `{target}' may be another one on another host"
+                ))
+                .into());
+            }
+            Backing::Nothing => {}
+        }
+    }
+    let name = |used: &Use| used.volume.to_string();
+    let start = Start {
+        config: domain.to_xl(),
+        volumes: volumes.iter().map(name).collect(),
+        shared: volumes.iter().filter(|used| used.access != Access::Write).map(name).collect(),
+        caches: write_cache::of(&domain, &surveyed),
+        paths,
+        gated: volumes.iter().filter(|used| record.copy(&used.id).is_some()).map(name).collect(),
+        singles: volumes.iter().filter(|used| record.is_single(&used.id)).map(name).collect(),
+        mirrored: surveyed.iter().filter(|disk| disk.on.mirrored).map(|disk| disk.on.volume.to_string()).collect(),
+        ..Start::default()
+    };
+    let needs = [needs::of(&domain), needs::of_disks(&start.paths)].concat();
+    Ok((start, volumes, needs))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(name: &str, state: MemberState) -> Member {
+        let (address, boot) = ("127.0.0.1:5405".into(), String::new());
+        Member {
+            id: 1,
+            name: name.into(),
+            address,
+            votes: 1,
+            state,
+            role: nines_proto::ctl::Role::Voter,
+            links: Vec::new(),
+            since: None,
+            incarnation: 1,
+            boot,
+        }
+    }
+
+    #[test]
+    fn a_destination_is_another_member_that_is_there() {
+        let members = [
+            member("a", MemberState::Member),
+            member("b", MemberState::Member),
+            member("c", MemberState::Lost),
+            member("d", MemberState::Absent),
+        ];
+        assert_eq!(destination(&members, "a", "b").unwrap().name, "b");
+        for (node, wanted) in [
+            ("a", "a: is this host"),
+            ("c", "c: is lost"),
+            ("d", "d: has not joined the cluster"),
+            ("e", "e: not one of the cluster's nodes a, b, c, d"),
+        ] {
+            assert_eq!(destination(&members, "a", node).unwrap_err().0, wanted);
+        }
+    }
+}

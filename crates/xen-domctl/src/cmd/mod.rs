@@ -1,0 +1,160 @@
+//! The commands, each in a file or folder of its name. `block` has those for disks and CDs, `sizes` those for memory and
+//! processors, and `stop` has `shutdown`, `destroy` and `release`.
+//!
+//! A change of a running domain is also made in the domain's note, because a migration and a save go by the note. As with
+//! xl, it lasts until the domain is started from its file again.
+
+pub mod balance;
+pub mod block;
+pub mod boot_files;
+pub mod console;
+pub mod copies;
+pub mod cpuid;
+pub mod create;
+pub mod enroll;
+pub mod explain;
+pub mod heal;
+pub mod list;
+pub mod maintenance;
+pub mod migrate;
+pub mod network;
+pub mod passthrough;
+pub mod pause;
+pub mod reboot;
+pub mod receive;
+pub mod rename;
+pub mod restore;
+pub mod save;
+pub mod sizes;
+pub mod stop;
+pub mod tend;
+
+use std::io::Write;
+use std::time::Duration;
+
+use clap::Parser;
+use nines_cli::Exit;
+use nines_proto::records::Wanted;
+use nines_sys::proc::hangup::ignores_hangups;
+use nix::sys::signal::Signal;
+use xen_host::notes::RunDir;
+use xen_host::presence::Daemon;
+use xen_host::xl::Xl;
+
+use crate::args::{Args, Command, Session};
+use crate::context::Context;
+use crate::migrate::source::transport;
+use crate::volume::VgTool;
+use crate::{enrolled, image, names};
+
+/// Runs the program.
+///
+/// # Errors
+/// What the command could not do.
+pub fn main(args: Args) -> anyhow::Result<Exit> {
+    let stoppable: &[Signal] = match args.command {
+        // These commands change nothing, or one key at most. So any signal may end them at once.
+        Command::List { .. }
+        | Command::Copies { .. }
+        | Command::Console { .. }
+        | Command::Consoles { .. }
+        | Command::Explain { .. }
+        | Command::Cpuid { .. }
+        | Command::BootFiles
+        | Command::Balance { .. } => &[],
+        // Under nohup(1), a command has to outlive its terminal. SIGHUP is left out, because a signalfd would report it
+        // although it is ignored.
+        _ if ignores_hangups() => &[Signal::SIGTERM, Signal::SIGINT],
+        _ => &[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP],
+    };
+    let signals = nines_sys::proc::signal_fd(stoppable)?;
+    let kept = matches!(args.command, Command::Create { kept: true, .. } | Command::Migrate { kept: true, .. });
+    let context = Context { socket: args.socket, xl: Xl::from_env(), vg_tool: VgTool::from_env(), signals, kept };
+    match args.command {
+        Command::Create { file, kept: true, .. } => create::create_for_keeper(&context, &file),
+        Command::Create { file, console, losses, .. } => {
+            let name = create::create(&context, &file, &losses)?;
+            enrolled::started(&context, &name, &file);
+            if console { console::attach(&context, &RunDir::open()?, &name) } else { Ok(Exit::Ok) }
+        }
+        Command::List { cluster: false, domains, json } => list::local(&context, &domains, json),
+        Command::List { cluster: true, json, .. } => list::cluster(&context, json),
+        Command::Copies { domain: Some(domain), forget: true, .. } => copies::forget::forget(&context, &domain),
+        Command::Copies { domain: Some(domain), record: true, .. } => copies::record::record(&context, &domain),
+        Command::Copies { domain, json, .. } => copies::show::show(&context, domain.as_deref(), json),
+        Command::Heal { domain, overwrite, kept } => heal::heal(&context, &domain, overwrite.as_deref(), kept),
+        Command::Shutdown { domain, again, patience } => {
+            stop::shutdown(&context, &domain, Duration::from_secs(patience.wait), again)
+        }
+        Command::Reboot { domain, patience } => reboot::reboot(&context, &domain, Duration::from_secs(patience.wait)),
+        Command::Destroy { domain, again } => stop::destroy(&context, &domain, again),
+        Command::Console { domain } => {
+            let run = RunDir::open()?;
+            console::attach(&context, &run, &names::called(&run, &context.xl, &domain)?)
+        }
+        Command::Consoles { json } => console::list(&context, json),
+        Command::Pause { domain } => pause::pause(&context, &domain),
+        Command::Unpause { domain } => pause::unpause(&context, &domain),
+        Command::Save { domain, file } => save::save(&context, &domain, &file),
+        Command::Restore { domain, file, paused } => restore::restore(&context, domain.as_deref(), &file, paused),
+        Command::Release { domain } => stop::release(&context, &domain),
+        Command::DumpCore { domain, file } => image::dump_core(&context, &domain, &file),
+        Command::MemSet { domain, size } => sizes::mem_set(&context, &domain, size),
+        Command::MemMax { domain, size } => sizes::mem_max(&context, &domain, size),
+        Command::VcpuSet { domain, count, ignore_host } => sizes::vcpu_set(&context, &domain, count, ignore_host),
+        Command::BlockAttach { domain, disk } => block::attach(&context, &domain, &disk),
+        Command::BlockDetach { domain, vdev, force } => block::detach(&context, &domain, &vdev, force),
+        Command::CdInsert { domain, vdev, file } => block::change_cd(&context, &domain, &vdev, Some(&file)),
+        Command::CdEject { domain, vdev } => block::change_cd(&context, &domain, &vdev, None),
+        Command::NetworkAttach { domain, vif } => network::attach(&context, &domain, &vif),
+        Command::NetworkDetach { domain, card } => network::detach(&context, &domain, &card),
+        Command::Rename { domain, name } => rename::rename(&context, &domain, &name),
+        Command::Migrate { domain, node, live: _, kept: _, port, session: Session { conf, key } } => {
+            move_to(&context, &domain, &node, &migrate::Options { port, conf, key })
+        }
+        Command::Receive { listen, port, session: Session { conf, key }, ready_fd } => {
+            let Some(_presence) = Daemon::Receive.attend(&context.signals)? else { return Ok(Exit::Ok) };
+            receive::receive(&context, &receive::Options { listen, port, conf, key, ready_fd })
+        }
+        Command::Enroll { file, rules } => enroll::enroll(&context, &file, &rules),
+        Command::Unenroll { domain } => enroll::unenroll(&context, &domain),
+        Command::Explain { domain } => explain::explain(&context, &domain),
+        Command::Balance { dry_run: _, json } => balance::balance(&context, json),
+        Command::Cpuid { json } => cpuid::cpuid(&context, json),
+        Command::BootFiles => boot_files::show(&context),
+        Command::Maintenance(order) => maintenance::maintenance(&context, &order),
+        Command::PutAway { domain, state, why } => {
+            let state = match state.as_deref() {
+                None => Wanted::Up,
+                Some("stopped") => Wanted::Stopped,
+                Some(_) => Wanted::GivenUp,
+            };
+            stop::release_ended(&context, &domain, state, &why)
+        }
+        Command::Tend { domain } => tend::tend(&context, &domain),
+        Command::Help { command } => help(&context.xl, command.as_deref()),
+        Command::Passed(words) => Err(passthrough::pass(&context.xl, &words)),
+        Command::MigratePipe { socket } => {
+            transport::pipe(&socket)?;
+            Ok(Exit::Ok)
+        }
+    }
+}
+
+/// Moves a domain to the node that a person calls `typed`.
+fn move_to(context: &Context, domain: &str, typed: &str, options: &migrate::Options) -> anyhow::Result<Exit> {
+    let members = context.cluster()?.client.status()?.members;
+    let nodes: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
+    migrate::migrate(context, domain, names::node(&nodes, typed), options)
+}
+
+fn help(xl: &Xl, command: Option<&str>) -> anyhow::Result<Exit> {
+    if let Some(verb) = command.filter(|verb| passthrough::is_passed(verb)) {
+        return Err(xl.exec(&["help", verb]));
+    }
+    let words = std::env::args_os().take(1).chain(command.map(Into::into)).chain(["--help".into()]);
+    match Args::try_parse_from(words) {
+        Err(help) => write!(nines_cli::stdout(), "{help}").map(|()| Exit::Ok).map_err(Into::into),
+        Ok(_) => Err(passthrough::pass(xl, &[command.unwrap_or_default().into()])),
+    }
+}

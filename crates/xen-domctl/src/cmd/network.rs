@@ -1,0 +1,46 @@
+//! `xen-domctl network-attach` and `network-detach`. The note lists the cards in the order of xl's numbers for them.
+
+use anyhow::Context as _;
+use nines_cli::{Exit, No};
+
+use crate::context::Context;
+
+/// `words` are the parts of xl's specification of a card, such as `bridge=xenbr0`.
+pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Result<Exit> {
+    let mut running = context.running(typed)?;
+    // A domain file has commas between the parts, and xl's command line has none.
+    let parts: Vec<_> =
+        words.iter().flat_map(|word| word.split(',')).map(str::trim).filter(|part| !part.is_empty()).collect();
+    let attached = context.xl.change(&[&["network-attach", &running.id()][..], &parts].concat(), &running.guard);
+    attached.with_context(|| format!("{}: has no new network card", running.name))?;
+    let mut vifs = running.domain.vifs();
+    vifs.push(parts.join(","));
+    running.domain.set_vifs(&vifs);
+    running.write_note()?;
+    running.warn_if_enrolled();
+    Ok(Exit::Ok)
+}
+
+/// `card` is xl's number for the card, or its Ethernet address.
+pub fn detach(context: &Context, typed: &str, card: &str) -> anyhow::Result<Exit> {
+    let mut running = context.running(typed)?;
+    let name = &running.name;
+    let nics = context.xl.devices(running.row.id)?.nics;
+    let Some(index) = nics.iter().position(|nic| nic.devid.to_string() == card || nic.mac.eq_ignore_ascii_case(card))
+    else {
+        return Err(No(format!("{name}: has no network card `{card}'; see xen-domctl network-list {name}")).into());
+    };
+    let detached =
+        context.xl.change(&["network-detach", &running.id(), &nics[index].devid.to_string()], &running.guard);
+    detached.with_context(|| format!("{name}: may still have the network card {card}"))?;
+    let mut vifs = running.domain.vifs();
+    // A card that somebody has attached with xl alone is not in the note.
+    let by_address = vifs.iter().position(|vif| vif.to_ascii_lowercase().contains(&nics[index].mac));
+    if let Some(noted) = by_address.or(vifs.get(index).filter(|vif| !vif.contains("mac=")).map(|_| index)) {
+        vifs.remove(noted);
+        running.domain.set_vifs(&vifs);
+        running.write_note()?;
+    }
+    running.warn_if_enrolled();
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,66 @@
+//! `xen-domctl pause` and `unpause`. vg-keeper pauses domains too. Each side has a mark of its own, and a domain runs
+//! only if neither mark is there.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::bail;
+use nines_cli::{Exit, No};
+use xen_host::identity::Identity;
+use xen_host::notes::{Mark, RunDir};
+
+use crate::context::Context;
+use crate::running::Running;
+
+/// Xen counts how often a domain was paused, and each `xl unpause` takes back one pause. At most this many are taken
+/// back.
+const PAUSES: usize = 8;
+
+pub fn pause(context: &Context, typed: &str) -> anyhow::Result<Exit> {
+    hold(context, &context.running(typed)?)?;
+    Ok(Exit::Ok)
+}
+
+pub fn unpause(context: &Context, typed: &str) -> anyhow::Result<Exit> {
+    let Running { run, name, identity, guard: _guard, .. } = context.running(typed)?;
+    resume(context, &run, &identity)?;
+    if is_held_by_keeper(&name) {
+        return Err(No(format!(
+            "{name}: vg-keeper has paused it to protect its data, and lets it run on when that is safe; its log says why"
+        ))
+        .into());
+    }
+    Ok(Exit::Ok)
+}
+
+/// Pauses the domain, unless it is paused already.
+pub fn hold(context: &Context, running: &Running) -> anyhow::Result<()> {
+    let Running { run, name, row, .. } = running;
+    run.mark(name, Mark::Paused, "")?;
+    if !row.is_paused() && !context.xl.pause(row.id)? {
+        run.unmark(name, Mark::Paused)?;
+        bail!("{name}: xl pause {} has no effect", row.id);
+    }
+    Ok(())
+}
+
+/// Lets the domain run on, unless vg-keeper has paused it.
+pub fn resume(context: &Context, run: &RunDir, identity: &Identity) -> anyhow::Result<()> {
+    let name = &identity.name;
+    // The mark goes first. So if vg-keeper still has its own mark below, it will unpause the domain itself.
+    run.unmark(name, Mark::Paused)?;
+    for _ in 0..PAUSES {
+        match context.xl.find(identity)?.iter().find(|row| row.is_paused()) {
+            Some(row) if !is_held_by_keeper(name) => context.xl.unpause(row.id)?,
+            _ => return Ok(()),
+        }
+    }
+    bail!("{name}: xl unpause has no effect")
+}
+
+/// Whether vg-keeper has paused the domain.
+pub fn is_held_by_keeper(name: &str) -> bool {
+    // Tests replace the path of vg-keeper's lock, and its folder lies beside that file.
+    let lock = std::env::var_os("VG_KEEPER_LOCK");
+    let folder = lock.map_or_else(|| PathBuf::from("/run/vg-keeper"), |lock| Path::new(&lock).with_extension(""));
+    folder.join("paused").join(name).exists()
+}

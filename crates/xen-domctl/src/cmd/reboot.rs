@@ -1,0 +1,76 @@
+//! `xen-domctl reboot`, and xl's part of a reboot for a domain that xl does not watch any more.
+
+use std::os::fd::AsFd;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use nines_cli::{Exit, No};
+use xen_host::identity::Identity;
+use xen_host::monitor;
+use xen_host::notes::{Guard, Mark, RunDir};
+
+use crate::cmd::stop::TEAR_DOWN;
+use crate::cmd::tend;
+use crate::context::Context;
+use crate::running::Running;
+use crate::unfinished::{Work, conclude};
+
+/// How long xl may take to build the domain again.
+const BUILT: Duration = Duration::from_secs(300);
+const LOOK: Duration = Duration::from_millis(250);
+
+/// Asks the guest to reboot, and waits until the domain is built again. Its lock and its volumes stay.
+pub fn reboot(context: &Context, typed: &str, limit: Duration) -> anyhow::Result<Exit> {
+    let running = context.answering(typed)?;
+    let (run, name, id) = (running.run.clone(), running.name.clone(), running.row.id);
+    let failed = |why: &str| format!("{name}: {why}: {}", context.seen(&run, &name));
+    let asked = context.xl.ask_guest("reboot", id, limit, context.signals.as_fd());
+    asked.with_context(|| failed("has not rebooted"))?;
+    let limit = if monitor::of(&name)?.is_some() { TEAR_DOWN } else { Duration::ZERO };
+    let identity = running.identity.clone();
+    if let Some(row) = context.xl.wait_gone(&identity, id, limit)?.pop() {
+        tend::see_to(context, &mut Running { row, ..running })?;
+    }
+    let until = Instant::now() + BUILT;
+    while let Some(row) = context.xl.find(&identity)?.into_iter().find(|row| row.id != id && !row.has_ended()) {
+        // xl lists a domain as paused while it builds it.
+        if !row.is_paused() {
+            return Ok(Exit::Ok);
+        }
+        if Instant::now() >= until || context.is_interrupted() {
+            break;
+        }
+        std::thread::sleep(LOOK);
+    }
+    Err(No(failed("has not come back")).into())
+}
+
+/// Builds a domain again that has shut down, with the disks and the network cards that it has now.
+pub fn rebuild(context: &Context, running: &mut Running) -> anyhow::Result<()> {
+    // xl has chosen the addresses that the domain file leaves open, and a reboot keeps them.
+    let nics = context.xl.devices(running.row.id).map(|devices| devices.nics).unwrap_or_default();
+    let mut vifs = running.domain.vifs();
+    if !vifs.is_empty() && vifs.len() == nics.len() {
+        for (vif, nic) in vifs.iter_mut().zip(&nics).filter(|(vif, _)| !vif.contains("mac=")) {
+            *vif = format!("mac={},{vif}", nic.mac).trim_end_matches(',').to_owned();
+        }
+        running.domain.set_vifs(&vifs);
+    }
+    running.domain.set_uuid(&running.row.uuid);
+    // The note is written in any case. It is then newer than xl's log, so xen-keeper does not take the end that the log
+    // tells of for this one.
+    running.write_note()?;
+    let Running { run, name, guard, .. } = &*running;
+    Work::Reboot.begin(run, name)?;
+    conclude(context, run, name, guard, Ok(()))
+}
+
+pub fn finish(context: &Context, run: &RunDir, identity: &Identity, guard: &Guard) -> anyhow::Result<()> {
+    if context.xl.find(identity)?.iter().any(|row| !row.has_ended()) {
+        return Ok(());
+    }
+    context.cluster()?.require_ours(&identity.name)?;
+    context.xl.destroy(identity)?;
+    run.unmark(&identity.name, Mark::Paused)?;
+    context.xl.create(&run.config(&identity.name), guard, context.signals.as_fd()).context(identity.name.clone())
+}

@@ -1,0 +1,226 @@
+//! `xen-domctl receive`: the daemon that receives domains from other hosts. Each migration has a thread.
+
+pub mod late;
+pub mod sweep;
+
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+use std::os::fd::AsFd;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use std::{io, thread};
+
+use anyhow::{Context as _, anyhow};
+use nines_cli::{Exit, No, Ready, log};
+use nines_proto::session::{Keyring, Session};
+use nines_sys::poll::poll_until;
+use nix::poll::{PollFd, PollFlags};
+use replica::KeeperLock;
+use xen_host::identity::Identity;
+use xen_host::notes::{Guard, RunDir};
+use xen_host::{domain, needs, processor};
+
+use super::receive::sweep::{sweep, sweep_later};
+use crate::cluster::{Cluster, conf};
+use crate::context::Context;
+use crate::migrate::destination::driver::Admitted;
+use crate::migrate::link;
+use crate::migrate::message::{Hello, Lock, Outcome, PURPOSE, ToSource, VERSION, Welcome};
+use crate::xendomains;
+
+/// At most this many migrations run at a time. Each builds a domain, and all share one network.
+const MAX_MIGRATIONS: usize = 4;
+/// At most this many connections are open at a time, including those that have not proved the key yet.
+const MAX_CONNECTIONS: usize = 16;
+/// Pause after a connection that could not be accepted.
+const REST: Duration = Duration::from_millis(200);
+
+/// The command's options.
+#[derive(Debug, Clone)]
+pub struct Options {
+    pub listen: Option<IpAddr>,
+    pub port: u16,
+    pub conf: Option<PathBuf>,
+    pub key: Option<PathBuf>,
+    pub ready_fd: Option<u32>,
+}
+
+/// Serves until a signal asks it to end. Then it calls off each migration that has not had its "go", and finishes the
+/// others.
+pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
+    let Some((node, own_address)) = late::wait_for(context, || late::own_address(context))? else {
+        return Ok(Exit::Ok);
+    };
+    // The keys are read again for each connection, so that a new key counts at once. They are also read here, so that a
+    // bad key is an error at the start.
+    let keys = || conf::keys(options.key.clone(), options.conf.clone());
+    keys()?;
+    xendomains::warn();
+    let run = RunDir::open()?;
+    let swept = sweep(context, &run);
+    let address = SocketAddr::new(options.listen.unwrap_or(own_address), options.port);
+    let Some(listener) = late::wait_for(context, || late::listen(address))? else { return Ok(Exit::Ok) };
+    let mut listeners = vec![listener];
+    if options.listen.is_none() {
+        listeners.extend(late::listen_at_others(&node, address));
+    }
+    for listener in &listeners {
+        listener.set_nonblocking(true)?;
+        log(format_args!("receiving domains on {}", listener.local_addr()?));
+    }
+    Ready::new(options.ready_fd).announce().context("ready-fd")?;
+
+    let (connections, migrations) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    // Every migration watches the reading end. Closing the writing end tells them that the daemon ends.
+    let (stopped, stop) = io::pipe()?;
+    thread::scope(|scope| {
+        if let Err(error) = swept {
+            log(format_args!("what an earlier daemon left here stays until the cluster answers: {error:#}"));
+            let later = || sweep_later(context, &run, &stopped);
+            thread::Builder::new().name("sweep".into()).spawn_scoped(scope, later)?;
+        }
+        while let Some(listener) = next_caller(context, &listeners) {
+            let (stream, peer) = match listener.accept() {
+                Ok(accepted) => accepted,
+                // The connection may be gone already, or there is no file descriptor left. The next one may succeed.
+                Err(error) => {
+                    if error.kind() != io::ErrorKind::WouldBlock {
+                        log(format_args!("{address}: {error}"));
+                        // The connection stays in the queue until there is a descriptor for it.
+                        thread::sleep(REST);
+                    }
+                    continue;
+                }
+            };
+            let Some(slot) = Slot::take(&connections, MAX_CONNECTIONS) else {
+                log(format_args!("{peer}: refused: {MAX_CONNECTIONS} connections already"));
+                continue;
+            };
+            let (keys, migrations, stopped) = (keys(), &migrations, &stopped);
+            let handler = move || {
+                let _slot = slot;
+                let welcomed = keys.and_then(|keys| welcome(context, stream, peer, &keys, migrations, stopped));
+                if let Err(error) = welcomed {
+                    log(format_args!("{error:#}"));
+                }
+            };
+            if let Err(error) = thread::Builder::new().name("migration".into()).spawn_scoped(scope, handler) {
+                log(format_args!("{peer}: refused: {error}"));
+            }
+        }
+        drop(stop);
+        anyhow::Ok(())
+    })?;
+    Ok(Exit::Ok)
+}
+
+/// Waits for a listener that has a connection. `None`: a signal asks this program to end.
+fn next_caller<'a>(context: &Context, listeners: &'a [TcpListener]) -> Option<&'a TcpListener> {
+    let fds = std::iter::once(context.signals.as_fd()).chain(listeners.iter().map(AsFd::as_fd));
+    let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
+    poll_until(&mut fds, None).ok()?;
+    listeners.get(fds.iter().position(|fd| fd.any().unwrap_or(false))?.checked_sub(1)?)
+}
+
+/// One of a limited number of places. Dropping it gives it back.
+struct Slot<'a>(&'a AtomicUsize);
+
+impl<'a> Slot<'a> {
+    fn take(count: &'a AtomicUsize, most: usize) -> Option<Self> {
+        let taken = count.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |count| (count < most).then_some(count + 1));
+        taken.ok().map(|_| Self(count))
+    }
+}
+
+impl Drop for Slot<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+/// Serves a connection: the proof of the key, the greetings, and the migration unless something prevents it.
+fn welcome(
+    context: &Context,
+    stream: TcpStream,
+    peer: SocketAddr,
+    keys: &Keyring,
+    migrations: &AtomicUsize,
+    stopped: &io::PipeReader,
+) -> anyhow::Result<()> {
+    stream.set_nonblocking(false)?;
+    link::prepare(&stream)?;
+    // This greeting is sent before the source's greeting has been read, so it cannot refuse anything. It only says
+    // which host this is. A refusal is the first message after it.
+    let node = context.cluster()?.client.status()?.node;
+    let welcome = Welcome { version: VERSION, node: node.clone(), keeps_copies: KeeperLock::is_running() };
+    let session = Session::accept_any(stream, keys.keys(), PURPOSE, &link::encode_hello(&welcome))
+        .with_context(|| peer.to_string())?;
+    let hello: Hello = link::decode_hello(&session.hello).with_context(|| format!("{peer}: its greeting"))?;
+    domain::check_name(&hello.domain).map_err(|cause| anyhow!("{peer}: {cause}"))?;
+    link::established(session.sender.stream())?;
+    let slot = Slot::take(migrations, MAX_MIGRATIONS);
+    let admitted = match &slot {
+        Some(_) => admit(context, &hello, &node),
+        None => Err(No(format!("{node}: is receiving {MAX_MIGRATIONS} domains already: try again later")).into()),
+    };
+    let name = hello.domain.clone();
+    let mut session = session;
+    match admitted {
+        Ok((run, guard, cluster)) => {
+            session.sender.send(&ToSource::Admitted.encode()).with_context(|| peer.to_string())?;
+            log(format_args!("{name}: arriving from {}", hello.from));
+            let admitted =
+                Admitted { context, name: name.clone(), from: hello.from, run, guard, cluster, session, stopped };
+            admitted.run().context(name)
+        }
+        Err(error) => {
+            let reason = format!("{error:#}");
+            let refusal = ToSource::Outcome(Outcome::Failed { reason, lock: Lock::Untouched });
+            session.sender.send(&refusal.encode()).with_context(|| peer.to_string())?;
+            Err(error.context(format!("{name} from {}: refused", hello.from)))
+        }
+    }
+}
+
+/// Checks whether this host can take the domain, as far as it can tell before the memory comes.
+fn admit(context: &Context, hello: &Hello, node: &str) -> anyhow::Result<(RunDir, Guard, Cluster)> {
+    if hello.version != VERSION {
+        return Err(No(format!("speaks version {VERSION} of the migration protocol, not {}", hello.version)).into());
+    }
+    let run = RunDir::open()?;
+    let guard = run.guard(&hello.domain)?;
+    let mut cluster = context.cluster()?;
+    if let Some(missing) = needs::missing(&hello.needs, node) {
+        let domain = &hello.domain;
+        return Err(No(format!("{domain}: its next boot there would fail without {missing}")).into());
+    }
+    processor::admit(&hello.domain, hello.cpu.as_ref(), node)?;
+    match cluster.holder(&hello.domain)? {
+        Some(holder) if holder.node == hello.from => {}
+        Some(holder) => {
+            return Err(No(format!("{}: is on {}, not on {}", hello.domain, holder.node, hello.from)).into());
+        }
+        // This host's lock table may be behind the source's. If the domain is not the source's, its offer cannot be
+        // accepted later.
+        None => {}
+    }
+    if let Some(row) = context.xl.find(&Identity::of(&run, &hello.domain)?)?.first() {
+        return Err(No(format!("{}: {} with id {} is on {node} already", hello.domain, row.name, row.id)).into());
+    }
+    Ok((run, guard, cluster))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn places_are_limited_and_come_back() {
+        let count = AtomicUsize::new(0);
+        let first = Slot::take(&count, 2);
+        let second = Slot::take(&count, 2);
+        assert!(first.is_some() && second.is_some() && Slot::take(&count, 2).is_none());
+        drop(first);
+        assert!(Slot::take(&count, 2).is_some());
+    }
+}

@@ -1,0 +1,116 @@
+//! Clears up after a receiving daemon that was killed. init starts the next one within a second, while the source
+//! still waits for the volumes.
+
+use std::io::PipeReader;
+use std::os::fd::AsFd;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use nines_cli::{No, log};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use xen_host::identity::Identity;
+use xen_host::notes::RunDir;
+use xen_host::row::{Row, incoming};
+use xen_host::xl::Xl;
+
+use crate::cluster::Cluster;
+use crate::context::Context;
+use crate::volume::Active;
+use crate::whereabouts;
+
+/// How long the source of a finished migration may take to deactivate the volumes.
+const RELEASE: Duration = Duration::from_secs(15);
+/// How long an xl that outlived its daemon may take to start the domain. It has had its permission already.
+const XL_STARTS: Duration = Duration::from_secs(15);
+/// Time between two tries while the cluster has no majority, in milliseconds.
+const AGAIN: u16 = 5000;
+/// Time between two looks at xl's table. xl does not report changes.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// Looks at every domain that this host has a note of. What cannot be cleared up is logged and left; other domains
+/// can arrive nevertheless.
+///
+/// # Errors
+/// The cluster has no majority, so this host may not know yet that it has been given a domain's lock.
+pub fn sweep(context: &Context, run: &RunDir) -> anyhow::Result<()> {
+    let domains = run.domains()?;
+    if domains.is_empty() {
+        return Ok(());
+    }
+    let mut cluster = context.cluster()?;
+    cluster.catch_up()?;
+    for name in domains {
+        if let Err(error) = tidy(context, run, &mut cluster, &name) {
+            log(format_args!("{name}: {error:#}"));
+        }
+    }
+    Ok(())
+}
+
+/// Repeats [`sweep`] until the cluster has answered or `stopped` is readable.
+pub fn sweep_later(context: &Context, run: &RunDir, stopped: &PipeReader) {
+    let goes_on = || poll(&mut [PollFd::new(stopped.as_fd(), PollFlags::POLLIN)], PollTimeout::from(AGAIN)) == Ok(0);
+    while goes_on() && sweep(context, run).is_err() {}
+}
+
+fn tidy(context: &Context, run: &RunDir, cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
+    let _guard = match run.guard(name) {
+        Ok(guard) => guard,
+        // Another process works on the domain, so it was not left behind.
+        Err(error) if error.downcast_ref::<No>().is_some() => return Ok(()),
+        Err(error) => return Err(error),
+    };
+    let ours = match cluster.require_ours(name) {
+        Ok(_) => true,
+        Err(error) if error.downcast_ref::<No>().is_some() => false,
+        Err(error) => return Err(error),
+    };
+    let Some(mut domain) = run.read(name)? else { return Ok(()) };
+    let identity = Identity::of(run, name)?;
+    let rows = if ours { arrived(&context.xl, &identity)? } else { context.xl.find(&identity)? };
+    let own = rows.iter().find(|row| !row.is_half_moved());
+    if let Some(row) = own.filter(|_| ours && !identity.has_uuid()) {
+        // An early version has started the domain and has written no UUID into its note. With the UUID, the domain is
+        // found under any name.
+        domain.set_uuid(&row.uuid);
+        run.write(name, &domain.to_xl())?;
+    }
+    let runs = own.is_some();
+    let volumes = || context.vg_tool.uses(&domain);
+    match (ours, runs) {
+        // The domain arrived just before the daemon ended, and its volumes are still shared.
+        (true, true) => context.vg_tool.set_all(&volumes()?, Active::Exclusive, RELEASE),
+        (true, false) => {
+            log(format_args!("{name}: its lock is this host's; {}", context.seen(run, name)));
+            Ok(())
+        }
+        (false, true) => {
+            let state = own.map(|row| whereabouts::here(name, row)).unwrap_or_default();
+            log(format_args!("{name}: is here without its lock; unless you know why, end it with xl destroy: {state}"));
+            Ok(())
+        }
+        (false, false) => {
+            log(format_args!("{name}: removing what a broken migration to this host has left"));
+            context.xl.clear_away(identity)?;
+            context.vg_tool.deactivate(run, name, &volumes()?, RELEASE)?;
+            run.forget(name)
+        }
+    }
+}
+
+/// The domain's copies on this host, once xl has started or destroyed the arriving one. Waits no longer than
+/// [`XL_STARTS`].
+fn arrived(xl: &Xl, identity: &Identity) -> anyhow::Result<Vec<Row>> {
+    let deadline = Instant::now() + XL_STARTS;
+    let mut said = false;
+    loop {
+        let (rows, name) = (xl.find(identity)?, &identity.name);
+        if rows.iter().all(|row| row.name != incoming(name)) || Instant::now() >= deadline {
+            return Ok(rows);
+        }
+        if !std::mem::replace(&mut said, true) {
+            log(format_args!("{name}: its lock is this host's; waiting for xl to start the copy that arrived"));
+        }
+        thread::sleep(LOOK);
+    }
+}

@@ -1,0 +1,153 @@
+//! `xen-domctl rename`: gives a running domain another name in xl and in the cluster. It has both locks meanwhile. Every
+//! step can be repeated, so a rename that was killed is finished, not undone.
+
+use std::fs;
+
+use anyhow::Context as _;
+use nines_cli::{Exit, No, log};
+use nines_proto::ctl::KeyOwner;
+use nines_proto::records::copies::{Entry, Record};
+use nines_proto::records::{Enrolment, Keyed, Wanted, keys};
+use xen_host::domain::check_name;
+use xen_host::identity::Identity;
+use xen_host::monitor;
+use xen_host::notes::{Mark, RunDir};
+
+use crate::cluster::{Cluster, situation};
+use crate::cmd::pause;
+use crate::context::Context;
+use crate::running::Running;
+use crate::unfinished::{self, Work};
+
+pub fn rename(context: &Context, typed: &str, to: &str) -> anyhow::Result<Exit> {
+    check_name(to).map_err(anyhow::Error::msg)?;
+    let mut running = context.running(typed)?;
+    let name = running.name.clone();
+    if name == to {
+        // After `xl rename`, xl has another name for the domain.
+        return if running.row.name == to { Ok(()) } else { context.xl.rename(running.row.id, to) }.map(|()| Exit::Ok);
+    }
+    if let Some(why) = hindrance(context, &mut running, to)? {
+        return Err(No(format!("{name}: not renamed: {why}")).into());
+    }
+    let enrolled = running.cluster.enrolment(&name, false)?;
+    let was_up = enrolled.is_some_and(|enrolled| enrolled.value.state == Wanted::Up);
+    running.domain.set_uuid(&running.row.uuid);
+    running.write_note()?;
+    Work::Rename { to: to.to_owned(), was_up }.begin(&running.run, &name)?;
+    unfinished::finish(context, &running.run, &name, &running.guard)?;
+    if running.run.config(&name).exists() {
+        return Err(No(format!("{name}: not renamed")).into());
+    }
+    log(format_args!("{name}: is called {to} now; change the name in its domain file too"));
+    Ok(Exit::Ok)
+}
+
+/// Why the domain cannot get the name `to`.
+fn hindrance(context: &Context, running: &mut Running, to: &str) -> anyhow::Result<Option<String>> {
+    let Running { name, cluster, row, .. } = running;
+    cluster.catch_up()?;
+    let situation = situation(&mut cluster.client)?;
+    Ok(Some(if let Some(holder) = situation.held.get(to) {
+        format!("a domain {to} is on {}", holder.node)
+    } else if situation.domains.contains_key(to) || situation.saved.contains_key(to) {
+        format!("a domain {to} is enrolled or saved")
+    } else if situation.copies.contains_key(to) {
+        format!("there is a record of the copies of a domain {to}; if that is deleted, use copies --forget")
+    } else if context.xl.list()?.iter().any(|other| other.name == to && other.id != row.id) {
+        format!("xl has another domain {to}")
+    } else if pause::is_held_by_keeper(name) {
+        "vg-keeper has paused it".to_owned()
+    } else if monitor::log_of(name)?.is_some_and(|log| !log.exists()) {
+        "xl's log of it was deleted, so xl's process could not be found under another name; move it first".to_owned()
+    } else {
+        return Ok(None);
+    }))
+}
+
+pub fn finish(context: &Context, run: &RunDir, identity: &Identity, to: &str, was_up: bool) -> anyhow::Result<()> {
+    let (name, mut cluster) = (&identity.name, context.cluster()?);
+    if let Some(mut domain) = run.read(name)? {
+        let _guard = run.guard(to)?;
+        let is_another =
+            run.read(to)?.is_some_and(|other| other.uuid() != domain.uuid()) && cluster.holder(to)?.is_some();
+        let taken = if is_another { Err(No(format!("{to}: runs here")).into()) } else { cluster.take(to) };
+        match taken {
+            // Nothing was changed yet.
+            Err(error) if error.downcast_ref::<No>().is_some() => {
+                log(format_args!("{name}: keeps its name, because another domain was faster: {error:#}"));
+                return Ok(());
+            }
+            taken => taken?,
+        }
+        domain.set_name(to);
+        run.write(to, &domain.to_xl())?;
+        rename_here(context, run, identity, to)?;
+        let record = cluster.registered(name)?;
+        if record.revision > 0 {
+            cluster.register(to, &record.value)?;
+        }
+        move_copies(&mut cluster, name, to)?;
+        move_enrolment(&mut cluster, name, to, was_up)?;
+        cluster.rename_moves(name, to)?;
+        cluster.replace(keys::registry(name), None, record.revision)?;
+        run.forget(name)?;
+    }
+    if cluster.require_ours(name).is_ok() { cluster.release(name) } else { Ok(()) }
+}
+
+fn rename_here(context: &Context, run: &RunDir, identity: &Identity, to: &str) -> anyhow::Result<()> {
+    let name = &identity.name;
+    if run.marked(name, Mark::Paused).is_some() {
+        run.mark(to, Mark::Paused, "")?;
+    }
+    // xl's process for a domain that has arrived by migration remembers the name of that time.
+    run.mark(to, Mark::FormerName, &run.marked(name, Mark::FormerName).unwrap_or_else(|| name.clone()))?;
+    for row in context.xl.find(identity)?.iter().filter(|row| row.name != to) {
+        context.xl.rename(row.id, to)?;
+    }
+    // That process is found by the name of its log.
+    let Some(log) = monitor::log_of(name)? else { return Ok(()) };
+    fs::rename(&log, log.with_file_name(format!("xl-{to}.log"))).with_context(|| log.display().to_string())
+}
+
+/// While there are two records, vg-keeper keeps both. So the new one is not overwritten if vg-keeper has changed it.
+fn move_copies(cluster: &mut Cluster, name: &str, to: &str) -> anyhow::Result<()> {
+    let mut new = Entry::new(to);
+    while let Some(former) = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)? {
+        let record = Record { generation: cluster.require_ours(to)?.generation, ..former.record };
+        if let Err(error) = new.put(&mut cluster.client, record)
+            && error.refusal().is_none_or(|refusal| refusal.kind != nines_proto::ctl::ErrorKind::Changed)
+        {
+            return Err(error).context(keys::copies(to));
+        }
+        cluster.replace(keys::copies(name), None, former.revision)?;
+    }
+    Ok(())
+}
+
+fn move_enrolment(cluster: &mut Cluster, name: &str, to: &str, was_up: bool) -> anyhow::Result<()> {
+    // If this host fails now, the keepers must not start the domain under both names.
+    cluster.want(name, Wanted::Stopped, &format!("it was renamed to {to}"))?;
+    while let Some(Keyed { revision, value: mut enrolment }) = cluster.enrolment(name, false)? {
+        // Of two assignments the later one counts.
+        enrolment.file = format!("{}\nname = \"{to}\"\n", enrolment.file.trim_end());
+        if was_up {
+            (enrolment.state, enrolment.why) = (Wanted::Up, String::new());
+        }
+        cluster.replace(keys::domain(to), Some(serde_json::to_string(&enrolment)?), 0)?;
+        if let (_, Some(outages)) = cluster.client.get(&keys::outages(name), false)? {
+            cluster.client.put(&keys::outages(to), &outages.value, None, KeyOwner::Cluster)?;
+        }
+        cluster.replace(keys::domain(name), None, revision)?;
+    }
+    let names_it = |enrolment: &Enrolment| enrolment.apart.iter().any(|apart| apart == name);
+    loop {
+        let mut domains = situation(&mut cluster.client)?.domains.into_iter();
+        let Some((other, Keyed { revision, mut value })) = domains.find(|(_, other)| names_it(&other.value)) else {
+            return Ok(());
+        };
+        value.apart.iter_mut().filter(|apart| *apart == name).for_each(|apart| to.clone_into(apart));
+        cluster.replace(keys::domain(&other), Some(serde_json::to_string(&value)?), revision)?;
+    }
+}

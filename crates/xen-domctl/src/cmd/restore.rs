@@ -1,0 +1,191 @@
+//! `xen-domctl restore`. xl builds the domain paused, and the guest runs only after the cluster's key is deleted. So until
+//! then every failure ends with a domain that is still saved.
+
+use std::fs::{self, File};
+use std::os::fd::AsFd;
+use std::path::Path;
+
+use anyhow::{Context as _, bail};
+use nines_cli::{Exit, No, log};
+use nines_proto::records::copies::Entry;
+use nines_proto::records::{Access, Saved, Use};
+use xen_host::disk::Backing;
+use xen_host::domain::Domain;
+use xen_host::identity::Identity;
+use xen_host::notes::{self, Mark, RunDir};
+use xen_host::{needs, processor};
+
+use super::save::keep_running;
+use crate::blkfront::queues;
+use crate::cluster::Cluster;
+use crate::cluster::late_writes::{wait_for_denials, wait_for_late_writes};
+use crate::cmd::create::refuse_running;
+use crate::cmd::pause;
+use crate::cmd::stop::free_volumes;
+use crate::context::Context;
+use crate::progress;
+use crate::saved::fingerprint::Written;
+use crate::saved::refuse_merges;
+use crate::saved::trailer::{Trailer, Unfit};
+use crate::unfinished::{self, Work, conclude};
+use crate::volume::{Active, uses, write_cache};
+
+/// Restores the domain in `file`. `typed` is the name that a person expects it to have.
+pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool) -> anyhow::Result<Exit> {
+    let trailer = read(file)?;
+    let (name, file) = (&trailer.name, &file.canonicalize()?);
+    if let Some(typed) = typed.filter(|typed| typed != name) {
+        return Err(No(format!("{}: has the domain {name}, not {typed}", file.display())).into());
+    }
+    let domain = notes::parse_note(trailer.config.as_bytes(), file)?;
+    let run = RunDir::open()?;
+    let guard = run.guard(name)?;
+    unfinished::take_over(context, &run, name, &guard)?;
+    let mut cluster = context.cluster()?;
+    let saved = admit(&mut cluster, &trailer, file)?;
+    let identity = Identity::of(&run, name)?.with(domain.uuid());
+    refuse_running(&context.xl.list_with(&identity)?, &identity)?;
+    let node = cluster.client.status()?.node;
+    processor::admit(name, trailer.cpu.as_ref(), &node)?;
+    if saved.host != node {
+        refuse_foreign_disks(&domain, &saved)?;
+    }
+    cluster.refuse_maintenance(name, &node)?;
+    write_cache::check(&trailer.caches).map_err(|why| No(format!("{name}: {why}")))?;
+    cluster.take_saved(name)?;
+    // Another host may have restored the domain before it gave back the lock.
+    let saved = admit(&mut cluster, &trailer, file).inspect_err(|_| {
+        if cluster.last_seen_saved(name).is_none() {
+            let _ = cluster.release(name);
+        }
+    })?;
+
+    Work::Restore { resume: !paused }.begin(&run, name)?;
+    let mut steps = || {
+        // Until this host had the lock, it could be called empty.
+        cluster.refuse_maintenance(name, &node)?;
+        prepare_disks(context, &mut cluster, &run, &domain, &saved)?;
+        run.mark(name, Mark::Paused, "")?;
+        let copy = || context.xl.copy(&["restore", "-p"], file, &guard, Some(context.signals.as_fd()));
+        progress::during(
+            &format!("{name}: reading"),
+            fs::metadata(file)?.len() >> 20,
+            || progress::position(file),
+            copy,
+        )?;
+        let Some(id) = context.xl.find(&identity)?.first().map(|row| row.id) else { bail!("xl does not list it") };
+        queues::offer(id, &trailer.queues).context("cannot keep the queues of its disks")?;
+        keep_running(&mut cluster, name)?;
+        cluster.discard_saved(name)
+    };
+    conclude(context, &run, name, &guard, steps().with_context(|| format!("{name}: not restored")))?;
+    if let Some(missing) = needs::missing(&trailer.needs, &node) {
+        log(format_args!("{name}: its next boot will fail without {missing}"));
+    }
+    let state = if paused { "is paused" } else { "runs" };
+    log(format_args!("{name}: {state} on {node} now; {} cannot be restored again", file.display()));
+    Ok(Exit::Ok)
+}
+
+fn read(file: &Path) -> anyhow::Result<Trailer> {
+    // xl and this program read the file by turns, so it cannot be a pipe.
+    let trailer = match fs::metadata(file) {
+        Ok(metadata) if !metadata.is_file() => Err(Unfit::Foreign),
+        _ => File::open(file).map_err(Unfit::Io).and_then(Trailer::of),
+    };
+    trailer.map_err(|unfit| No(format!("{}: {unfit}", file.display())).into())
+}
+
+/// Checks that the cluster names this file as the one that may be restored.
+fn admit(cluster: &mut Cluster, trailer: &Trailer, file: &Path) -> anyhow::Result<Saved> {
+    let name = &trailer.name;
+    let why = match cluster.saved(name)? {
+        Some(saved) if saved.value.token == trailer.token => return Ok(saved.value),
+        Some(saved) => format!("{name} has run since, and was {}", saved.value.told()),
+        None => format!("{name} was restored, started or destroyed since, or belongs to another cluster"),
+    };
+    Err(No(format!("{}: does not fit the domain's disks any more: {why}", file.display())).into())
+}
+
+fn refuse_foreign_disks(domain: &Domain, saved: &Saved) -> Result<(), No> {
+    domain.disks.iter().try_for_each(|disk| match &disk.backing {
+        Backing::Script(target) | Backing::Foreign(target) => Err(No(format!(
+            "{}: its disk `{target}' may be another one on this host: restore it on {}",
+            domain.name, saved.host
+        ))),
+        Backing::Path(_) | Backing::Nothing => Ok(()),
+    })
+}
+
+/// Gives this host the disks that the guest had, all of them and unchanged. The record of the copies stays as it is: the
+/// guest knows which copies are old, and goes on resyncing them.
+fn prepare_disks(
+    context: &Context,
+    cluster: &mut Cluster,
+    run: &RunDir,
+    domain: &Domain,
+    saved: &Saved,
+) -> anyhow::Result<()> {
+    let name = &domain.name;
+    let copies = cluster.copies_of(name)?.filter(|entry| entry.revision > 0);
+    let surveyed = context.vg_tool.survey(domain)?;
+    let volumes = uses(domain, &surveyed);
+    let record = cluster.registered(name)?.value;
+    if let Some(new) = volumes.iter().find(|used| record.volumes.iter().all(|then| then.id != used.id)) {
+        return Err(No(format!("{}: is not the volume that the domain had", new.volume)).into());
+    }
+    refuse_merges(&surveyed, &format!("xen-domctl create --discard-saved {name} boots the domain"))?;
+    cluster.refuse_conflicts(name, &record, |_| None)?;
+    let denials = copies.as_ref().map(|entry| wait_for_denials(cluster, &entry.record));
+    let undenied = denials.transpose()?.unwrap_or_default();
+    for used in &volumes {
+        let lacks_disk = surveyed.iter().any(|disk| disk.on.id == used.id && disk.on.lacks_disk);
+        let why = undenied.get(&used.id).filter(|_| used.access == Access::Write).map(String::as_str);
+        if let Some(why) = why.or(lacks_disk.then_some("one of its disks is missing on this host")) {
+            return Err(No(format!(
+                "{}: {why}, and a saved guest needs all its disks; without it, xen-domctl create --discard-saved {name} \
+                 boots the domain",
+                used.volume
+            ))
+            .into());
+        }
+    }
+    run.write(name, &domain.to_xl())?;
+    for used in &volumes {
+        context.vg_tool.set(used, Active::Exclusive, Some(context.signals.as_fd()))?;
+    }
+    context.vg_tool.check_active(&volumes)?;
+    wait_for_late_writes(&volumes)?;
+    if let Some(path) = Written::of(domain, &surveyed).changed(&saved.disks)? {
+        return Err(No(format!(
+            "{}: has changed since the save, and the guest would damage it; xen-domctl create --discard-saved {name} \
+             boots the domain",
+            path.display()
+        ))
+        .into());
+    }
+    let Some(Entry { record, .. }) = copies else { return Ok(()) };
+    cluster.adopt_copies(name)?;
+    let gated = volumes.iter().filter(|used| record.has(&used.id)).map(|used: &Use| used.volume.to_string());
+    context.vg_tool.gate(&gated.collect::<Vec<_>>())
+}
+
+/// If the cluster's key is gone, the guest runs on. Otherwise the domain is removed again, and stays saved.
+pub fn finish_restore(context: &Context, run: &RunDir, identity: &Identity, resume: bool) -> anyhow::Result<()> {
+    let (name, mut cluster) = (&identity.name, context.cluster()?);
+    // xl is asked only if there is a note. Without its UUID, another domain of this name could be taken for this one.
+    let rows = if identity.has_uuid() { context.xl.find(identity)? } else { Vec::new() };
+    // Somebody has unpaused the domain with xl.
+    if rows.iter().any(|row| !row.is_paused()) {
+        keep_running(&mut cluster, name)?;
+        cluster.discard_saved(name)?;
+    }
+    if cluster.saved(name)?.is_none() {
+        return if resume { pause::resume(context, run, identity) } else { Ok(()) };
+    }
+    cluster.keep_saved(name)?;
+    if !rows.is_empty() {
+        context.xl.destroy(identity)?;
+    }
+    free_volumes(context, run, name)
+}

@@ -1,0 +1,187 @@
+//! `xen-domctl save`. xl leaves the domain paused, and it is destroyed only when its file and the cluster's key are
+//! durable. So until then every failure ends with a domain that runs on.
+
+use std::fs::File;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use nines_cli::{Exit, No, log, now};
+use nines_proto::ctl::KeyOwner;
+use nines_proto::records::copies::Entry;
+use nines_proto::records::{Access, Saved, Wanted, keys};
+use xen_host::identity::Identity;
+use xen_host::notes::{Mark, RunDir, remove};
+use xen_host::{needs, processor};
+
+use crate::blkfront::queues::Queues;
+use crate::blkfront::{MID_FLUSH, TRIES, Watch, tell_retry};
+use crate::cluster::registry::new_uuid;
+use crate::cluster::{Cluster, about};
+use crate::cmd::heal::detach_failed;
+use crate::cmd::pause;
+use crate::cmd::stop::free_volumes;
+use crate::context::Context;
+use crate::image::Image;
+use crate::migrate::source::drain::{self, check_gates};
+use crate::mirror::gates;
+use crate::running::Running;
+use crate::saved::fingerprint::Written;
+use crate::saved::trailer::Trailer;
+use crate::saved::{WHY, refuse_merges};
+use crate::unfinished::{Work, conclude};
+use crate::volume::{Surveyed, uses, write_cache};
+
+/// How long the last writes of the guest may take.
+const LAST_WRITES: Duration = Duration::from_secs(60);
+
+pub fn save(context: &Context, typed: &str, file: &Path) -> anyhow::Result<Exit> {
+    let mut running = context.answering(typed)?;
+    let name = running.name.clone();
+    let failed = || format!("{name}: not saved");
+    let image = Image::new(&running, file).with_context(failed)?;
+    let surveyed = prepare(context, &mut running, &image).with_context(failed)?;
+    for tried in 1.. {
+        Work::Write { part: image.part.clone(), resume: true }.begin(&running.run, &name)?;
+        let done = match write(context, &running, &image, &surveyed) {
+            Ok(None) if tried < TRIES => {
+                conclude(context, &running.run, &name, &running.guard, Ok(()))?;
+                tell_retry(&name, tried);
+                continue;
+            }
+            Ok(None) => Err(anyhow::Error::msg(MID_FLUSH)),
+            Ok(Some(written)) => complete_and_destroy(context, &mut running, &image, &surveyed, written),
+            Err(error) => Err(error),
+        };
+        conclude(context, &running.run, &name, &running.guard, done.with_context(failed))?;
+        break;
+    }
+    log(format_args!("{name}: saved to {}", image.file.display()));
+    Ok(Exit::Ok)
+}
+
+/// Checks what can be checked while the guest runs. Returns its volumes.
+fn prepare(context: &Context, running: &mut Running, image: &Image) -> anyhow::Result<Vec<Surveyed>> {
+    let Running { run, name, cluster, row, domain, .. } = running;
+    let status = cluster.client.status()?;
+    if !status.quorate {
+        return Err(No(format!("the cluster is not quorate: {}", status.reason.unwrap_or_default())).into());
+    }
+    cluster.refuse_to_overwrite(&image.file)?;
+    // The file has xl's name for the domain, and a restore gives the domain that name.
+    if row.name != *name {
+        context.xl.rename(row.id, name)?;
+    }
+    // A restore makes new gates, which would let requests pass to a copy that was failed.
+    if let Some(entry) = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)? {
+        detach_failed(context, run, (row.id, name), &entry.record)?;
+        *domain = run.read(name)?.context("its note is gone")?;
+    }
+    domain.set_uuid(&row.uuid);
+    let surveyed = context.vg_tool.survey(domain)?;
+    refuse_merges(&surveyed, "shut the domain down instead")?;
+    check_gates(&gates(&uses(domain, &surveyed))).map_err(No)?;
+    Ok(surveyed)
+}
+
+/// Has xl write the guest's memory. Returns the file and the guest's queues, or `None` if the guest was suspended in the
+/// middle of a flush.
+fn write(
+    context: &Context,
+    running: &Running,
+    image: &Image,
+    surveyed: &[Surveyed],
+) -> anyhow::Result<Option<(File, Queues)>> {
+    let watch = Watch::begin(running.row.id)?;
+    running.run.mark(&running.name, Mark::Paused, "")?;
+    let file = image.write(context, running, &["save", "-p"])?;
+    let written = running.domain.disks.iter().filter(|disk| disk.access != Access::Read);
+    let paths: Vec<PathBuf> = written.filter_map(|disk| disk.path().map(Into::into)).collect();
+    drain::drain(&paths, &uses(&running.domain, surveyed), LAST_WRITES).map_err(anyhow::Error::msg)?;
+    let queues = watch.queues();
+    Ok(watch.can_resume()?.then_some((file, queues)))
+}
+
+fn complete_and_destroy(
+    context: &Context,
+    running: &mut Running,
+    image: &Image,
+    surveyed: &[Surveyed],
+    (mut file, queues): (File, Queues),
+) -> anyhow::Result<()> {
+    let Running { run, name, guard, cluster, identity, row, domain } = running;
+    let written = Written::of(domain, surveyed);
+    let disks = written.fingerprints()?;
+    let token = new_uuid()?;
+    let trailer = Trailer {
+        name: name.clone(),
+        token: token.clone(),
+        config: domain.to_xl(),
+        needs: needs::of(domain),
+        cpu: processor::to_travel_with(name, row.id),
+        queues,
+        caches: write_cache::of(domain, surveyed),
+    };
+    let appended = file.metadata().and_then(|image| file.write_all(&trailer.to_bytes(image.len())));
+    appended.with_context(|| image.part.display().to_string())?;
+    Trailer::of(&file).context("what xl has written")?;
+
+    Work::Save { part: image.part.clone(), file: image.file.clone(), token: token.clone() }.begin(run, name)?;
+    let (host, start) = (cluster.client.status()?.node, cluster.registered(name)?.revision);
+    let path = image.file.display().to_string();
+    let volumes = surveyed.iter().map(|disk| disk.on.id.clone()).collect();
+    let mut saved = Saved { token, file: path, host, since: now(), start, disks, volumes, ..Saved::default() };
+    let key = keys::saved(name);
+    let announce = |cluster: &mut Cluster, saved: &Saved| {
+        cluster
+            .client
+            .put(&key, &serde_json::to_string(saved)?, None, KeyOwner::Cluster)
+            .map_err(|error| about(&key, error))
+    };
+    image.complete(cluster, &file, |cluster| {
+        if !context.xl.is_paused(row.id)? {
+            bail!("it has not stayed paused");
+        }
+        announce(cluster, &saved)
+    })?;
+    cluster.keep_saved(name)?;
+    context.xl.change(&["destroy", &row.id.to_string()], guard)?;
+    context.xl.destroy(identity)?;
+    // qemu's writes to a file cannot be waited for, and have certainly landed only now.
+    if let Ok(disks) = written.fingerprints()
+        && disks != saved.disks
+    {
+        saved.disks = disks;
+        announce(cluster, &saved)?;
+    }
+    Ok(())
+}
+
+/// If the domain is gone, the save counts. Otherwise it is taken back, because the guest may have run since.
+pub fn finish_save(
+    context: &Context,
+    run: &RunDir,
+    identity: &Identity,
+    (part, file): (&Path, &Path),
+    token: &str,
+) -> anyhow::Result<()> {
+    let (name, mut cluster) = (&identity.name, context.cluster()?);
+    let is_gone = context.xl.find(identity)?.iter().all(|row| row.state.ends_with('d'));
+    if is_gone && cluster.saved(name)?.is_some() {
+        return free_volumes(context, run, name);
+    }
+    cluster.discard_saved(name)?;
+    keep_running(&mut cluster, name)?;
+    pause::resume(context, run, identity)?;
+    remove(part)?;
+    if Trailer::at(file).is_some_and(|trailer| trailer.token == token) { remove(file) } else { Ok(()) }
+}
+
+/// Takes back [`Cluster::keep_saved`].
+pub fn keep_running(cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
+    if cluster.enrolment(name, false)?.is_some_and(|enrolled| enrolled.value.why == WHY) {
+        cluster.want(name, Wanted::Up, "")?;
+    }
+    Ok(())
+}

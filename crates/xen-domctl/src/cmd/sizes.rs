@@ -1,0 +1,119 @@
+//! `xen-domctl mem-set`, `mem-max` and `vcpu-set`.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use nines_cli::{Exit, log};
+use xen_host::domain::Domain;
+
+use crate::context::Context;
+use crate::enrolled::check_growth;
+use crate::names::is_host;
+
+/// A guest whose memory has not changed for this time has done what it can.
+const STEADY: Duration = Duration::from_secs(5);
+const LOOK: Duration = Duration::from_millis(500);
+/// xl's table may differ from a guest's target by this many MiB, because Xen needs some pages too.
+const SLACK: u64 = 2;
+
+/// Reads a size in MiB. A number without a unit is in MiB, as in xm and in xl's code; xl's manual says KiB.
+///
+/// # Errors
+/// It is no size.
+pub fn mebibytes(text: &str) -> Result<u32, String> {
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let shift = match unit.to_ascii_lowercase().as_str() {
+        "b" => Some(0),
+        "k" | "kb" | "kib" => Some(10),
+        "" | "m" | "mb" | "mib" => Some(20),
+        "g" | "gb" | "gib" => Some(30),
+        "t" | "tb" | "tib" => Some(40),
+        _ => None,
+    };
+    let size = || u32::try_from(number.parse::<u64>().ok()?.checked_mul(1 << shift?)? >> 20).ok();
+    size().filter(|size| *size > 0).ok_or_else(|| "a size is at least 1 MiB, such as 512 or 512m or 2g".into())
+}
+
+pub fn mem_set(context: &Context, typed: &str, size: u32) -> anyhow::Result<Exit> {
+    let (name, id) = set(context, typed, &["mem-set"], &format!("{size}m"), Some(size), |domain| {
+        keep_limit(domain, ("memory", "maxmem"), 32);
+        domain.set_number("memory", size);
+    })?;
+    // xl has only told the guest. It may take long, or refuse.
+    let (mut last, mut changed) = (None, Instant::now());
+    while let Some(row) = context.xl.list()?.into_iter().find(|row| row.id == id) {
+        if row.memory.abs_diff(size.into()) <= SLACK || context.is_interrupted() {
+            return Ok(Exit::Ok);
+        }
+        if last.replace(row.memory) != Some(row.memory) {
+            changed = Instant::now();
+        } else if changed.elapsed() >= STEADY {
+            log(format_args!("{name}: is asked to have {size} MiB, and has {} MiB so far", row.memory));
+            return Ok(Exit::Ok);
+        }
+        std::thread::sleep(LOOK);
+    }
+    log(format_args!("{name}: has ended or rebooted; {size} MiB may be too little for it"));
+    Ok(Exit::Ok)
+}
+
+pub fn mem_max(context: &Context, typed: &str, size: u32) -> anyhow::Result<Exit> {
+    set(context, typed, &["mem-max"], &format!("{size}m"), None, |domain| domain.set_number("maxmem", size))?;
+    Ok(Exit::Ok)
+}
+
+pub fn vcpu_set(context: &Context, typed: &str, count: u32, ignore_host: bool) -> anyhow::Result<Exit> {
+    let verb = if ignore_host { &["vcpu-set", "--ignore-host"][..] } else { &["vcpu-set"] };
+    set(context, typed, verb, &count.to_string(), None, |domain| {
+        keep_limit(domain, ("vcpus", "maxvcpus"), 1);
+        domain.set_number("vcpus", count);
+    })?;
+    Ok(Exit::Ok)
+}
+
+/// Writes down the limit that the domain was built with. If the file has none, xl takes the size that it starts with.
+fn keep_limit(domain: &mut Domain, (size, limit): (&str, &str), default: u32) {
+    if domain.get(limit).is_none() {
+        domain.set_number(limit, domain.number(size).and_then(|size| size.try_into().ok()).unwrap_or(default));
+    }
+}
+
+/// Runs xl's `verb` with `value`, and changes the domain's note with `note`. `memory` is the domain's new size in
+/// MiB, if that changes. Returns the domain's name and id.
+fn set(
+    context: &Context,
+    typed: &str,
+    verb: &[&str],
+    value: &str,
+    memory: Option<u32>,
+    note: impl FnOnce(&mut Domain),
+) -> anyhow::Result<(String, u32)> {
+    if is_host(typed) {
+        return Err(context.xl.exec(&[verb, &["0", value]].concat()));
+    }
+    let mut running = context.running(typed)?;
+    if let Some(size) = memory {
+        check_growth(&mut running.cluster, &running.name, size.into())?;
+    }
+    let changed = context.xl.change(&[verb, &[&running.id(), value]].concat(), &running.guard);
+    changed.with_context(|| format!("{}: not changed", running.name))?;
+    note(&mut running.domain);
+    running.write_note()?;
+    running.warn_if_enrolled();
+    Ok((running.name, running.row.id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_size_without_a_unit_is_in_mebibytes() {
+        for (text, size) in [("32", 32), ("32m", 32), ("2G", 2048), ("65536k", 64), ("1TiB", 1 << 20)] {
+            assert_eq!(mebibytes(text), Ok(size), "{text}");
+        }
+        for text in ["", "0", "m", "-1", "1.5g", "512k", "1x", "99999999999t", "4096t", "１"] {
+            assert!(mebibytes(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Ends a domain, deactivates its volumes and frees its lock, in that order.
+
+use std::os::fd::AsFd;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use nines_cli::{Exit, No, log};
+use nines_proto::records::Wanted;
+use xen_host::identity::Identity;
+use xen_host::monitor;
+use xen_host::notes::RunDir;
+
+use crate::cluster::Cluster;
+use crate::context::Context;
+use crate::mirror::abandon;
+use crate::{enrolled, unfinished, whereabouts};
+
+/// How long xl's process may take to remove a domain that has shut down. After that `shutdown` removes it, because
+/// the process may have died.
+pub const TEAR_DOWN: Duration = Duration::from_secs(20);
+/// How long the back end of an ended domain may keep its volumes open.
+pub const CLOSE: Duration = Duration::from_secs(15);
+
+/// With `again`, an enrolled domain is not marked as stopped. The same holds for [`destroy`].
+pub fn shutdown(context: &Context, name: &str, limit: Duration, again: bool) -> anyhow::Result<Exit> {
+    let (run, name, _guard) = context.guard(name)?;
+    if let Some(saved) = context.cluster()?.last_seen_saved(&name) {
+        return Err(No(format!("{name}: is {}, and destroy gives the file up", saved.told())).into());
+    }
+    let command = (!again).then_some("shutdown");
+    stop(context, (&run, &name), command, false, |cluster, identity| {
+        enrolled::stopping(cluster, &identity.name, command, || ask(context, identity, limit))
+    })
+}
+
+/// Asks the guest to shut down, and waits until the domain is gone.
+fn ask(context: &Context, identity: &Identity, limit: Duration) -> anyhow::Result<()> {
+    let name = &identity.name;
+    let Some(row) = context.xl.find(identity)?.into_iter().next() else { return Ok(()) };
+    if row.is_half_moved() {
+        return Err(No(format!("{name}: left by a migration that broke: {}", whereabouts::here(name, &row))).into());
+    }
+    let started = Instant::now();
+    if let Err(error) = context.xl.ask_guest("shutdown", row.id, limit, context.signals.as_fd()) {
+        // The domain may have ended while xl asked it to.
+        if let Some(row) = context.xl.find(identity)?.first() {
+            let (seconds, seen) = (started.elapsed().as_secs(), whereabouts::here(name, row));
+            let end = if seen.contains("destroy") { "" } else { "; xen-domctl destroy ends it" };
+            return Err(error.context(format!("{name}: has not shut down after {seconds} s: {seen}{end}")));
+        }
+    }
+    let limit = if monitor::of(name)?.is_some() { TEAR_DOWN } else { Duration::ZERO };
+    let left = context.xl.wait_gone(&identity.seen_as(&row), row.id, limit)?;
+    match left.first() {
+        None => Ok(()),
+        Some(_) if left.iter().any(|left| left.id == row.id) => context.xl.destroy(identity),
+        Some(row) => Err(No(format!("{name}: has rebooted instead: {}", whereabouts::here(name, row))).into()),
+    }
+}
+
+pub fn destroy(context: &Context, name: &str, again: bool) -> anyhow::Result<Exit> {
+    let (run, name, guard) = context.guard_as_it_is(name)?;
+    unfinished::abandon(context, &run, &name, &guard)?;
+    let mut cluster = context.cluster()?;
+    // This question needs no majority, so a domain that runs can be destroyed without one.
+    let is_saved = cluster.last_seen_saved(&name).is_some();
+    if is_saved {
+        cluster.take_saved(&name)?;
+        cluster.discard_saved(&name)?;
+    }
+    let command = (!again).then_some("destroy");
+    stop(context, (&run, &name), command, is_saved, |cluster, identity| {
+        if let Err(error) = abandon(context, identity) {
+            log(format_args!("{name}: requests to its disks may still wait: {error:#}"));
+        }
+        enrolled::stopping(cluster, &identity.name, command, || context.xl.destroy(identity))
+    })
+}
+
+/// Frees the volumes and the lock of a domain that has ended by itself or is saved, for a keeper.
+pub fn release_ended(context: &Context, name: &str, state: Wanted, why: &str) -> anyhow::Result<Exit> {
+    let (run, name, guard) = context.guard(name)?;
+    let mut cluster = context.cluster()?;
+    let is_saved = cluster.last_seen_saved(&name).is_some() && cluster.saved(&name)?.is_some();
+    if is_saved {
+        guard.mark_brief()?;
+    }
+    stop(context, (&run, &name), None, is_saved, |cluster, identity| {
+        enrolled::release_ended(context, cluster, identity, state, why)
+    })
+}
+
+/// Gives back the lock of a saved domain, for a person. The domain stays saved.
+pub fn release(context: &Context, name: &str) -> anyhow::Result<Exit> {
+    let (run, name, _guard) = context.guard(name)?;
+    if context.cluster()?.saved(&name)?.is_none() {
+        return Err(No(format!("{name}: is not saved; shutdown and destroy free the lock of other domains")).into());
+    }
+    stop(context, (&run, &name), None, true, |_, identity| enrolled::clear_ended(context, identity))
+}
+
+/// Ends a domain with `end`, and then frees its volumes and its lock. The caller has the domain's guard. `command` is the
+/// name of a person's command that keeps the domain stopped. A domain that `was_saved` has no note any more.
+fn stop(
+    context: &Context,
+    (run, name): (&RunDir, &str),
+    command: Option<&str>,
+    was_saved: bool,
+    end: impl FnOnce(&mut Cluster, &Identity) -> anyhow::Result<()>,
+) -> anyhow::Result<Exit> {
+    let mut cluster = context.cluster()?;
+    let identity = Identity::of(run, name)?;
+    if let Some(command) = command
+        && enrolled::cancel(&mut cluster, name, command)?
+    {
+        return Ok(Exit::Ok);
+    }
+    context.require_ours(&mut cluster, &identity)?;
+    end(&mut cluster, &identity)?;
+    if !was_saved && !run.config(name).exists() {
+        let note = run.config(name);
+        log(format_args!("{name}: its configuration is not in {}; its volumes stay as they are", note.display()));
+    }
+    free_volumes(context, run, name).context(format!("{name} has ended, its lock stays"))?;
+    // A restore needs the record.
+    if cluster.last_seen_saved(name).is_none() {
+        cluster.forget_singles(name);
+    }
+    cluster.release(name)?;
+    Ok(Exit::Ok)
+}
+
+/// Deactivates the volumes of a domain that is not on this host any more, and removes its note.
+pub fn free_volumes(context: &Context, run: &RunDir, name: &str) -> anyhow::Result<()> {
+    let volumes = run.read(name)?.map(|domain| context.vg_tool.uses(&domain)).transpose()?.unwrap_or_default();
+    context.vg_tool.deactivate(run, name, &volumes, CLOSE)?;
+    run.forget(name)
+}

@@ -1,0 +1,125 @@
+//! Does for a domain what xl's process would do. Up to Xen 4.19 that process ends when its guest is suspended, also if the
+//! save or the migration then fails. xen-keeper orders this.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::bail;
+use nines_cli::{Exit, log};
+use xen_host::domain::Domain;
+use xen_host::monitor;
+use xen_host::notes::{Mark, RunDir};
+use xen_host::row::Row;
+
+use crate::cluster::Ownership;
+use crate::cmd::reboot;
+use crate::context::Context;
+use crate::image;
+use crate::running::Running;
+
+/// Where xl puts the memory of guests that have crashed.
+const DUMPS: &str = "/var/lib/xen/dump";
+
+/// What is to be done for a domain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Due {
+    /// The guest has shut down.
+    End { dumps: bool, restarts: bool },
+    /// The domain has rebooted, and xl has given it the name that it had before a rename.
+    Name,
+}
+
+/// What is to be done for the domain in this row of xl's table. Unless an enrolled domain reboots, its end is left to the
+/// keepers, which count its crashes.
+#[must_use]
+pub fn due(run: &RunDir, name: &str, row: &Row, is_enrolled: bool) -> Option<Due> {
+    if !row.has_ended() {
+        return (row.name != name && run.marked(name, Mark::FormerName)? == row.name).then_some(Due::Name);
+    }
+    let reason = *row.state.as_bytes().get(4)?;
+    if is_enrolled && reason != b'r' || monitor::of(name).ok()?.is_some() {
+        return None;
+    }
+    after_end(&run.read(name).ok()??, reason)
+}
+
+/// What the domain file wants after an end, with xl's defaults. `reason` is the fifth letter of xl's state.
+fn after_end(domain: &Domain, reason: u8) -> Option<Due> {
+    let (key, default) = match reason {
+        b'-' => ("on_poweroff", "destroy"),
+        b'r' => ("on_reboot", "restart"),
+        b'c' => ("on_crash", "destroy"),
+        b'w' => ("on_watchdog", "destroy"),
+        b'S' => ("on_soft_reset", "restart"),
+        _ => return None,
+    };
+    let action = domain.text(key).unwrap_or(default);
+    let restarts = action.ends_with("restart") || action == "soft-reset";
+    (action != "preserve").then_some(Due::End { dumps: action.starts_with("coredump-"), restarts })
+}
+
+/// Clears up after a killed command, and does what is due.
+pub fn tend(context: &Context, typed: &str) -> anyhow::Result<Exit> {
+    let (run, name, guard) = context.guard_as_it_is(typed)?;
+    guard.mark_brief()?;
+    if run.marked(&name, Mark::Work).is_some() {
+        return crate::unfinished::take_over(context, &run, &name, &guard).map(|()| Exit::Ok);
+    }
+    let mut running = context.listed_with(run, name, guard)?;
+    // A killed migration leaves its offer open, and the other host would never be called empty.
+    if let Some((_, offer)) = running.cluster.require_ours(&running.name)?.offered_to
+        && has_stayed(&running.row)
+        && let Ownership::Unknown(why) = running.cluster.retract(&running.name, offer)
+    {
+        bail!("{}: the offer of its lock stays: {why}", running.name);
+    }
+    see_to(context, &mut running)?;
+    Ok(Exit::Ok)
+}
+
+/// Whether xl has not handed the domain over in a migration that is over. The other host then has no use for its lock.
+#[must_use]
+pub fn has_stayed(row: &Row) -> bool {
+    !row.is_half_moved() && !row.state.contains('s')
+}
+
+pub fn see_to(context: &Context, running: &mut Running) -> anyhow::Result<()> {
+    let name = running.name.clone();
+    let is_enrolled = running.cluster.enrolment(&name, true)?.is_some();
+    match due(&running.run, &name, &running.row, is_enrolled) {
+        None => Ok(()),
+        Some(Due::Name) => context.xl.rename(running.row.id, &name),
+        Some(Due::End { dumps, restarts }) => {
+            let next = if restarts { "starts again" } else { "is removed" };
+            log(format_args!("{name}: has shut down and {next}; xl does not watch it any more"));
+            if dumps {
+                let dumped = fs::create_dir_all(DUMPS).map_err(anyhow::Error::from);
+                if let Err(error) = dumped.and_then(|()| image::dump(context, running, &Path::new(DUMPS).join(&name))) {
+                    log(format_args!("{error:#}"));
+                }
+            }
+            if restarts { reboot::rebuild(context, running) } else { context.xl.destroy(&running.identity) }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_domain_file_says_what_follows_an_end() {
+        let after = |line: &str, reason| {
+            let text = format!("name='g'\nkernel='/k'\n{line}");
+            after_end(&xen_host::notes::parse(text.as_bytes(), Path::new("g"), |_| true).unwrap(), reason)
+        };
+        let end = |dumps, restarts| Some(Due::End { dumps, restarts });
+        assert_eq!(
+            b"-rcw".map(|reason| after("", reason)),
+            [false, true, false, false].map(|restarts| end(false, restarts))
+        );
+        assert_eq!(after("on_crash='coredump-restart'", b'c'), end(true, true));
+        assert_eq!(after("on_reboot='destroy'", b'r'), end(false, false));
+        assert_eq!(after("on_poweroff='preserve'", b'-'), None);
+    }
+}

@@ -1,0 +1,55 @@
+//! Domains that the cluster keeps running. `xen-keeper` starts them where they can run, and obeys the commands of
+//! people: a domain that a person has stopped stays stopped, and one that a person has started is kept running.
+
+pub mod room;
+pub mod starts;
+pub mod stops;
+
+use anyhow::Context as _;
+use nines_proto::ctl::{ClientError, ErrorKind};
+use nines_proto::records::{self, Enrolment, Keyed, Wanted, keys};
+
+use crate::cluster::{Cluster, about};
+pub use room::check_growth;
+pub use starts::{admit, check_memory, file, started};
+pub use stops::{cancel, clear_ended, release_ended, stopping};
+
+impl Cluster {
+    /// The enrolment of a domain, if it has one. `stale`: as this host last saw it.
+    pub fn enrolment(&mut self, domain: &str, stale: bool) -> anyhow::Result<Option<Keyed<Enrolment>>> {
+        let key = keys::domain(domain);
+        let (_, entry) = self.client.get(&key, stale).map_err(|error| about(&key, error))?;
+        let Some(entry) = entry else { return Ok(None) };
+        let value = serde_json::from_str(&entry.value).with_context(|| format!("{key}: cannot be read"))?;
+        Ok(Some(Keyed { revision: entry.revision, value }))
+    }
+
+    /// Replaces a key that had this revision, or deletes it if there is no `value`. False: somebody else has changed
+    /// the key since.
+    pub fn replace(&mut self, key: String, value: Option<String>, revision: u64) -> anyhow::Result<bool> {
+        match self.ask(|client| client.replace(&key, value, revision)) {
+            Ok(_) => Ok(true),
+            Err(ClientError::Refused(failure)) if matches!(failure.kind, ErrorKind::Changed | ErrorKind::Unknown) => {
+                Ok(false)
+            }
+            Err(error) => Err(about(key, error)),
+        }
+    }
+
+    /// Writes whether an enrolled domain is to run. Returns whether that is a change.
+    pub fn want(&mut self, domain: &str, state: Wanted, why: &str) -> anyhow::Result<bool> {
+        loop {
+            let Some(Keyed { revision, value: mut enrolment }) = self.enrolment(domain, false)? else {
+                return Ok(false);
+            };
+            // An `enroll` that is under way must notice that a person has stopped the domain meanwhile.
+            if enrolment.state == state && enrolment.why != records::BEING_ENROLLED {
+                return Ok(false);
+            }
+            (enrolment.state, enrolment.why) = (state, why.to_owned());
+            if self.replace(keys::domain(domain), Some(serde_json::to_string(&enrolment)?), revision)? {
+                return Ok(true);
+            }
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Whether every enrolled domain still finds a place after the loss of a host, when a command takes more memory.
+
+use nines_cli::{No, log};
+use nines_proto::ctl::MemberState;
+use nines_proto::records::{Enrolment, Keyed};
+use xen_plan::{Homeless, Node, Situation};
+
+use crate::cluster::{self, Cluster};
+use crate::context::Context;
+
+/// A message names at most this many domains.
+const NAMED: usize = 5;
+
+/// Refuses a domain if it or others would have no place after the loss of a host.
+pub fn check_place(situation: &Situation, name: &str, enrolment: &Enrolment) -> Result<(), No> {
+    let silent = |(_, node): &(&String, &Node)| node.state == MemberState::Member && node.report.is_none();
+    let silent: Vec<_> = situation.nodes.iter().filter(silent).map(|(name, _)| name.as_str()).collect();
+    let hint = if silent.is_empty() { String::new() } else { format!(" (no xen-keeper on {})", silent.join(", ")) };
+    if situation.nodes.values().all(|node| node.report.is_none()) {
+        return Err(No(format!("{name}: not enrolled: no host would start it{hint}")));
+    }
+    match crowd(situation, name, enrolment) {
+        None => Ok(()),
+        Some(victims) => {
+            Err(No(format!("{name}: not enrolled: {victims}{hint}; --best-effort keeps nothing free for {name}")))
+        }
+    }
+}
+
+/// Names the domains that would have no place because of this one.
+fn crowd(situation: &Situation, name: &str, enrolment: &Enrolment) -> Option<String> {
+    named(&situation.crowded_out_by(name, enrolment))
+}
+
+/// Names the domains that have a place in `now`, and would have none in `next`.
+pub fn displaced(now: &Situation, next: Situation) -> Option<String> {
+    named(next.homeless().difference(&now.clone().homeless()))
+}
+
+fn named<'a>(victims: impl IntoIterator<Item = &'a Homeless>) -> Option<String> {
+    let told = |victim: &Homeless| match &victim.lost {
+        Some(lost) => format!("{} would have no place if {lost} were lost", victim.domain),
+        None => format!("{} has no place", victim.domain),
+    };
+    let told: Vec<_> = victims.into_iter().take(NAMED).map(told).collect();
+    (!told.is_empty()).then(|| told.join(", "))
+}
+
+/// Refuses to give an enrolled domain `size` MiB if it or others would then have no place after the loss of a host.
+pub fn check_growth(cluster: &mut Cluster, name: &str, size: u64) -> anyhow::Result<()> {
+    let grows = |enrolled: Keyed<Enrolment>| !enrolled.value.best_effort && size > enrolled.value.memory;
+    if !cluster.enrolment(name, true)?.is_some_and(grows) {
+        return Ok(());
+    }
+    let now = cluster::situation(&mut cluster.client)?;
+    let mut next = now.clone();
+    next.domains.entry(name.to_owned()).and_modify(|enrolled| enrolled.value.memory = size);
+    displaced(&now, next).map_or(Ok(()), |victims| {
+        Err(No(format!("{name}: not changed: {victims}; enroll --best-effort keeps nothing free for {name}")).into())
+    })
+}
+
+/// Warns if others have no place because of a domain that a person has started again.
+pub fn warn_if_crowded(context: &Context, name: &str) -> anyhow::Result<()> {
+    let situation = cluster::situation(&mut context.cluster()?.client)?;
+    let enrolled = situation.domains.get(name).filter(|enrolled| !enrolled.value.best_effort);
+    if let Some(victims) = enrolled.and_then(|enrolled| crowd(&situation, name, &enrolled.value)) {
+        log(format_args!("{name}: leaves too little memory: {victims}"));
+    }
+    Ok(())
+}

@@ -1,0 +1,80 @@
+//! What `xen-domctl create` means for an enrolled domain: which file counts, and whether it is kept running from now on.
+
+use std::path::{Path, PathBuf};
+
+use nines_cli::{No, decode, log};
+use nines_proto::records::{Wanted, keys};
+use xen_host::{domain, memory, notes};
+
+use super::room::warn_if_crowded;
+use crate::cluster::Cluster;
+use crate::context::Context;
+use crate::names::look_up;
+
+/// The file of an enrolled domain that a person calls by its name. None: no such domain is enrolled, or `typed` is the
+/// path of a file.
+pub fn file(context: &Context, typed: &Path) -> anyhow::Result<Option<(PathBuf, Vec<u8>)>> {
+    let name = typed.to_str().filter(|name| !typed.is_file() && domain::check_name(name).is_ok());
+    let Some(name) = name else { return Ok(None) };
+    let Some(enrolled) = context.cluster()?.enrolment(name, true)? else { return Ok(None) };
+    let text = enrolled.value.file.into_bytes();
+    if let Ok(path) = look_up(typed)
+        && !context.kept
+    {
+        compare(name, &path, &text);
+    }
+    Ok(Some((keys::domain(name).into(), text)))
+}
+
+/// Warns if a file is not the one that its domain was enrolled with.
+fn compare(name: &str, path: &Path, enrolled: &[u8]) {
+    if notes::read_bounded(path).is_ok_and(|text| decode(&text) != decode(enrolled)) {
+        let path = path.display();
+        log(format_args!(
+            "{name}: {path} differs from the enrolled file; `xen-domctl enroll {path}' takes the new one"
+        ));
+    }
+}
+
+/// To be called after a start has failed. An error says that too little memory is free here, so the domain is not to
+/// blame.
+pub fn check_memory(context: &Context, file: &Path) -> anyhow::Result<()> {
+    let name = file.to_str().unwrap_or_default();
+    let Some(enrolled) = context.cluster()?.enrolment(name, true)? else { return Ok(()) };
+    let (needed, free) = (enrolled.value.takes(), memory::free()?);
+    if needed <= free {
+        return Ok(());
+    }
+    Err(No(format!("{name}: needs {needed} MiB, and {free} MiB are free on this host")).into())
+}
+
+/// Checks, under the domain's lock, that this host takes domains, and that a start which a keeper has ordered is still
+/// wanted.
+pub fn admit(context: &Context, cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
+    cluster.refuse_own_maintenance(name)?;
+    if !context.kept || cluster.enrolment(name, false)?.is_some_and(|enrolled| enrolled.value.state == Wanted::Up) {
+        return Ok(());
+    }
+    Err(No(format!("{name}: is not to run any more")).into())
+}
+
+/// To be called after a person has started a domain. `typed` is the domain's name or the path of its file. If the
+/// domain is enrolled, it is kept running from now on.
+pub fn started(context: &Context, name: &str, typed: &Path) {
+    let resumed = context.cluster().map_err(anyhow::Error::from).and_then(|mut cluster| {
+        // This question needs no majority. For a domain that is not enrolled, it is the only question.
+        let Some(enrolled) = cluster.enrolment(name, true)? else { return Ok(false) };
+        compare(name, typed, enrolled.value.file.as_bytes());
+        if enrolled.value.state == Wanted::Up { Ok(false) } else { cluster.want(name, Wanted::Up, "") }
+    });
+    match resumed {
+        Ok(true) => {
+            log(format_args!("{name}: is kept running again"));
+            if let Err(error) = warn_if_crowded(context, name) {
+                log(format_args!("{name}: {error:#}"));
+            }
+        }
+        Ok(false) => {}
+        Err(error) => log(format_args!("{name}: runs, but is not kept running: {error:#}")),
+    }
+}

@@ -1,0 +1,91 @@
+//! What `xen-domctl shutdown` and `destroy` mean for an enrolled domain, and what is left to do when it ends by itself.
+
+use nines_cli::{No, log};
+use nines_proto::records::Wanted;
+use xen_host::identity::Identity;
+use xen_host::monitor;
+
+use crate::cluster::Cluster;
+use crate::context::Context;
+use crate::whereabouts;
+
+/// Ends a domain with `end`, for a person. If it is enrolled and there is a `command`, it is first marked as stopped, so that no keeper starts
+/// it again.
+pub fn stopping(
+    cluster: &mut Cluster,
+    name: &str,
+    command: Option<&str>,
+    end: impl FnOnce() -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let Some(command) = command else { return end() };
+    let enrolled = cluster.enrolment(name, true).ok().flatten().is_some();
+    let why = format!("xen-domctl {command}");
+    let marked = enrolled
+        && cluster.want(name, Wanted::Stopped, &why).unwrap_or_else(|error| {
+            log(format_args!("{name}: could not be marked as stopped: {error:#}"));
+            false
+        });
+    let ended = end();
+    if ended.is_err()
+        && marked
+        && let Err(error) = cluster.want(name, Wanted::Up, "")
+    {
+        log(format_args!("{name}: is marked as stopped: {error:#}"));
+    }
+    ended
+}
+
+/// A person stops a domain that no host has. If it is enrolled, it is marked as stopped. Returns whether that was done,
+/// so that nothing else is left to do.
+pub fn cancel(cluster: &mut Cluster, name: &str, command: &str) -> anyhow::Result<bool> {
+    if cluster.holder(name)?.is_some() || cluster.enrolment(name, true)?.is_none() {
+        return Ok(false);
+    }
+    if !cluster.want(name, Wanted::Stopped, &format!("xen-domctl {command}"))? {
+        return Ok(false);
+    }
+    // A keeper may have begun to start the domain just before.
+    cluster.catch_up()?;
+    match cluster.holder(name)? {
+        Some(holder) => Err(No(format!("{name}: is just being started on {}: stop it there", holder.node)).into()),
+        None => {
+            log(format_args!("{name}: does not run, and is not started any more"));
+            Ok(true)
+        }
+    }
+}
+
+/// What a keeper orders when a domain has ended by itself: writes `state` unless it is `Up`, and destroys what xl still
+/// lists. Refused if the domain runs.
+pub fn release_ended(
+    context: &Context,
+    cluster: &mut Cluster,
+    identity: &Identity,
+    state: Wanted,
+    why: &str,
+) -> anyhow::Result<()> {
+    clear_ended(context, identity)?;
+    if state != Wanted::Up {
+        cluster.want(&identity.name, state, why)?;
+    }
+    Ok(())
+}
+
+/// Removes a domain that has ended from xl's table.
+///
+/// # Errors
+/// [`No`]: the domain runs.
+pub fn clear_ended(context: &Context, identity: &Identity) -> anyhow::Result<()> {
+    let rows = context.xl.find(identity)?;
+    let name = &identity.name;
+    if let Some(row) = rows.iter().find(|row| !row.has_ended()) {
+        return Err(No(format!("{name}: {}", whereabouts::here(name, row))).into());
+    }
+    if rows.is_empty() {
+        return Ok(());
+    }
+    if monitor::of(name)?.is_some() {
+        return Err(No(format!("{name}: xl is just clearing it away")).into());
+    }
+    context.xl.destroy(identity)
+}

@@ -1,0 +1,104 @@
+//! Prepares this host for a domain that arrives, and finds out what xl has made of it.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::bail;
+use nines_cli::log;
+use replica::KeeperLock;
+use xen_host::needs;
+use xen_host::notes::{self, RunDir};
+
+use super::Found;
+use crate::blkfront::queues::{self, Queues};
+use crate::cluster::Cluster;
+use crate::migrate::driver::Moving;
+use crate::migrate::message::Start;
+use crate::volume::{Active, write_cache};
+
+/// The source has asked this before it offered the lock, unless it has an older version. The offer keeps this host from
+/// being called empty, so a maintenance that begins after this question waits for the domain.
+pub fn refuse_maintenance(domain: &Moving, socket: Option<PathBuf>) -> anyhow::Result<()> {
+    Cluster::connect(socket)?.refuse_own_maintenance(&domain.name)
+}
+
+/// Checks the configuration and the disks, writes the domain's note, and activates its volumes.
+pub fn prepare(domain: &Moving, start: &Start) -> anyhow::Result<()> {
+    check_and_note(&domain.run, &domain.name, start)?;
+    domain.share(Duration::ZERO)?;
+    domain.set_mirrored(Active::Parked)?;
+    domain.vg_tool.check_active(&domain.volumes)?;
+    let singles = if KeeperLock::is_running() { &start.singles[..] } else { &[] };
+    domain.vg_tool.gate(&[&start.gated[..], singles].concat())
+}
+
+fn check_and_note(run: &RunDir, name: &str, start: &Start) -> anyhow::Result<()> {
+    let config = run.config(name);
+    let domain = notes::parse_note(start.config.as_bytes(), &config)?;
+    if domain.name != name {
+        bail!("its configuration is that of {}", domain.name);
+    }
+    if let Some(missing) = start.paths.iter().find(|path| !Path::new(path).exists()) {
+        bail!("its disk {missing} is not on this host");
+    }
+    write_cache::check(&start.caches).map_err(anyhow::Error::msg)?;
+    // A source of an older version has not asked whether these files are here.
+    for path in needs::files(&domain).iter().filter(|path| !Path::new(path).exists()) {
+        log(format_args!("{name}: {path} is not on this host, and its next boot will need it"));
+    }
+    run.write(name, &domain.to_xl()).map(drop)
+}
+
+/// Offers the domain, which is built and paused, the queues that its disks had on the source.
+pub fn keep_queues(domain: &Moving, queues: &Queues) -> anyhow::Result<()> {
+    if queues.is_empty() {
+        return Ok(());
+    }
+    domain.xl.find(&domain.identity()?.by_uuid())?.iter().try_for_each(|row| queues::offer(row.id, queues))
+}
+
+/// Finds the domain in xl's table, and unpauses it if xl was ended before it could do that.
+pub fn inspect(domain: &Moving) -> anyhow::Result<Found> {
+    let (xl, identity) = (&domain.xl, domain.identity()?.by_uuid());
+    let rows = xl.find(&identity)?;
+    Ok(if let Some(row) = rows.iter().find(|row| !row.is_half_moved()) {
+        // xl renames the domain before it unpauses it, and may have been killed in between.
+        if row.state.contains('p') {
+            xl.unpause(row.id)?;
+            // xl's exit status is 0 even if the domain stays paused.
+            if xl.find(&identity)?.iter().any(|now| now.id == row.id && now.state.contains('p')) {
+                bail!("{}: is still paused after xl unpause {}", identity.name, row.id);
+            }
+        }
+        Found::Named
+    } else if !rows.is_empty() {
+        Found::Incoming
+    } else {
+        Found::Nothing
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_configuration_of_another_domain_or_a_missing_disk_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let run = RunDir::at(directory.path().into()).unwrap();
+        let mut start = Start {
+            offer: 1,
+            config: "name = \"g\"\nkernel = \"/k\"\n".into(),
+            paths: vec!["/nonexistent/disk".into()],
+            ..Start::default()
+        };
+        let refused = |name: &str, start: &Start| format!("{:#}", check_and_note(&run, name, start).unwrap_err());
+        assert_eq!(refused("other", &start), "its configuration is that of g");
+        assert_eq!(refused("g", &start), "its disk /nonexistent/disk is not on this host");
+        start.paths.clear();
+        check_and_note(&run, "g", &start).unwrap();
+        assert!(run.read("g").unwrap().is_some());
+        start.config = "name = 7".into();
+        assert!(refused("g", &start).ends_with("/g.cfg:1:8: `name' is a string"));
+    }
+}

@@ -1,0 +1,257 @@
+//! Carries out what the destination's state machine decides. Each call that may block runs in a thread.
+
+use std::fs::File;
+use std::io::{self, PipeReader, PipeWriter, Read};
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, bail};
+use nines_cli::log;
+use nines_proto::session::Session;
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use nix::poll::{PollFd, PollFlags};
+use xen_host::notes::{Guard, RunDir};
+use xen_host::program::Process;
+
+use super::arrival::{inspect, keep_queues, prepare, refuse_maintenance};
+use super::{Action, Destination, End, Event, watch};
+use crate::cluster::Cluster;
+use crate::context::Context;
+use crate::migrate::driver::{Driver, Moving, accept, told};
+use crate::migrate::handshake;
+use crate::migrate::message::{MAX_MESSAGE, Start, ToDestination, ToSource};
+use crate::migrate::waits::{lengthen, named, readable, write_within};
+use crate::whereabouts;
+
+/// How long the source may take to deactivate the volumes, once it has been told to.
+const RELEASE: Duration = Duration::from_secs(60);
+/// How long the back end of a destroyed copy may keep its volumes open.
+const CLOSE: Duration = Duration::from_secs(15);
+/// How long xl may take to destroy its copy and exit, once its input is closed.
+const XL_ENDS: Duration = Duration::from_secs(60);
+/// How long xl's output may stay open after its exit.
+const LAST_WORDS: Duration = Duration::from_secs(10);
+/// An xl that reads nothing for this long is stuck.
+const XL_STUCK: Duration = Duration::from_secs(180);
+
+/// A migration that this host has agreed to.
+pub struct Admitted<'a> {
+    pub context: &'a Context,
+    pub name: String,
+    pub from: String,
+    pub run: RunDir,
+    pub guard: Guard,
+    pub cluster: Cluster,
+    pub session: Session,
+    /// Readable when the daemon ends.
+    pub stopped: &'a PipeReader,
+}
+
+impl Admitted<'_> {
+    pub fn run(self) -> anyhow::Result<()> {
+        let Session { sender, mut receiver, .. } = self.session;
+        // If this fails, there is nothing to undo yet.
+        let first = receiver.receive(MAX_MESSAGE).with_context(|| self.from.clone())?;
+        let Some(first) = first else { bail!("{}: the connection was closed", self.from) };
+        let start = match ToDestination::decode(&first) {
+            Ok(ToDestination::Start(start)) => start,
+            Ok(_) => bail!("{}: its first message is not a start", self.from),
+            Err(why) => bail!("{}: {why}", self.from),
+        };
+        let volumes = start.uses().map_err(|why| anyhow!("{}: {why}", self.from))?;
+        let machine = Destination::new(start.offer);
+        let domain = Moving {
+            name: self.name,
+            peer: self.from,
+            run: self.run,
+            volumes,
+            mirrored: start.mirrored.clone(),
+            xl: self.context.xl.clone(),
+            vg_tool: self.context.vg_tool.clone(),
+        };
+        let driver = Driver::new(domain, self.cluster, (sender, receiver), ToDestination::decode, |message| {
+            message.map_or_else(Event::PeerGone, Event::Peer)
+        })?;
+        let (stopped, events) = (self.stopped.try_clone()?, driver.events());
+        let (over, ending) = io::pipe()?;
+        named("stop", move || {
+            let fds = [&stopped, &over].map(|pipe| PollFd::new(pipe.as_fd(), PollFlags::POLLIN));
+            if readable(&fds) {
+                let _ = events.send(Event::Stop);
+            }
+        })?;
+        let socket = self.context.socket.clone();
+        DestinationDriver { driver, socket, start, input: None, hurry: None, _ending: ending, guard: self.guard }
+            .drive(machine)
+    }
+}
+
+struct DestinationDriver {
+    driver: Driver<Event>,
+    socket: Option<PathBuf>,
+    start: Start,
+    /// xl's standard input.
+    input: Option<File>,
+    /// When this is closed, xl has to exit within [`XL_ENDS`].
+    hurry: Option<PipeWriter>,
+    /// Dropping it ends the thread that waits for the daemon's end.
+    _ending: PipeWriter,
+    guard: Guard,
+}
+
+impl DestinationDriver {
+    fn drive(mut self, mut machine: Destination) -> anyhow::Result<()> {
+        let mut actions = Vec::new();
+        machine.begin(&mut actions);
+        loop {
+            for action in std::mem::take(&mut actions) {
+                if let Action::Finish(end) = action {
+                    self.driver.close();
+                    return match end {
+                        End::Running => {
+                            log(format_args!("{}: arrived: {}", self.driver.domain.name, self.seen()));
+                            Ok(())
+                        }
+                        End::Failed(reason) => Err(anyhow!("not taken over: {reason}")),
+                        End::Lost(reason) => Err(anyhow!("taken over, but it does not run: {reason}; {}", self.seen())),
+                    };
+                }
+                self.act(action)?;
+            }
+            let event = match self.driver.next() {
+                None => Event::Retry,
+                Some(Event::PeerGone(why)) => Event::PeerGone(self.driver.gone(why)),
+                Some(event) => event,
+            };
+            machine.step(event, &mut actions);
+        }
+    }
+
+    fn seen(&self) -> String {
+        let domain = &self.driver.domain;
+        whereabouts::now(&domain.xl, self.socket.as_deref(), &domain.run, &domain.name)
+    }
+
+    fn act(&mut self, action: Action) -> anyhow::Result<()> {
+        let driver = &mut self.driver;
+        match action {
+            Action::Activate => {
+                let (start, socket) = (self.start.clone(), self.socket.clone());
+                driver.later(move |domain| {
+                    Event::Activated(told(refuse_maintenance(domain, socket).and_then(|()| prepare(domain, &start))))
+                })?;
+            }
+            Action::StartXl => {
+                if let Err(error) = self.start_xl() {
+                    log(format_args!("{}: {error:#}", self.driver.domain.name));
+                    self.driver.later(|_| Event::XlExited)?;
+                }
+            }
+            Action::ToXl(bytes) => {
+                if bytes == handshake::GO {
+                    self.watch()?;
+                }
+                let written = self.input.as_mut().map_or(Ok(()), |input| write_within(input, &bytes, XL_STUCK));
+                if let Err(error) = written {
+                    log(format_args!("{}: xl migrate-receive: {error}", self.driver.domain.name));
+                    self.close_xl();
+                }
+            }
+            Action::CloseXl => self.close_xl(),
+            Action::Send(ToSource::Ready) => match keep_queues(&driver.domain, &self.start.queues) {
+                Ok(()) => driver.send(&ToSource::Ready.encode()),
+                // xl then destroys its copy and exits, which calls the migration off.
+                Err(error) => {
+                    log(format_args!("{}: cannot keep the queues of its disks: {error:#}", driver.domain.name));
+                    self.close_xl();
+                }
+            },
+            Action::Send(message) => {
+                // `migrate` ends with this message, and the next command may come before this host has finished.
+                if matches!(message, ToSource::Outcome(_)) {
+                    let _ = self.guard.mark_brief();
+                }
+                driver.send(&message.encode());
+            }
+            Action::Accept(offer) => {
+                driver.ask(move |cluster, domain| Event::Accepted(accept(cluster, domain, offer)));
+            }
+            Action::OfferBack => {
+                driver.ask(|cluster, domain| Event::OfferedBack(cluster.offer(&domain.name, &domain.peer)));
+            }
+            Action::RetractBack(offer) => {
+                driver.ask(move |cluster, domain| Event::RetractedBack(cluster.retract(&domain.name, offer)));
+            }
+            Action::Unlock => driver.ask(|cluster, domain| Event::Unlocked(told(cluster.release(&domain.name)))),
+            Action::Destroy => driver.later(|domain| Event::Destroyed(domain.destroy()))?,
+            Action::Inspect => driver.later(|domain| Event::Inspected(told(inspect(domain))))?,
+            Action::VolumesExclusive => {
+                driver.later(|domain| Event::VolumesExclusive(domain.keep(RELEASE)))?;
+            }
+            Action::VolumesOff => driver.later(|domain| {
+                let done = domain.deactivate(CLOSE).and_then(|()| domain.run.forget(&domain.name));
+                Event::VolumesOff(told(done))
+            })?,
+            Action::Later(delay) => driver.wake_after(delay),
+            Action::Log(text) => log(format_args!("{}: {text}", driver.domain.name)),
+            Action::Finish(_) => {}
+        }
+        Ok(())
+    }
+
+    fn watch(&self) -> io::Result<()> {
+        let (domain, socket) = (Arc::clone(&self.driver.domain), self.socket.clone());
+        named("watch", move || {
+            if let Err(error) = watch::watch(&domain.xl, socket.as_deref(), &domain.run, &domain.name) {
+                log(format_args!("{}: cannot be watched: {error:#}", domain.name));
+            }
+        })
+    }
+
+    fn start_xl(&mut self) -> anyhow::Result<()> {
+        let mut command = self.driver.domain.xl.program.command(&["migrate-receive"]);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut running = Process::start(command, "xl")?;
+        let input = running.group.leader.stdin.take().map(OwnedFd::from);
+        let output = running.group.leader.stdout.take();
+        let (Some(input), Some(mut output)) = (input, output) else { bail!("xl migrate-receive: no pipes to it") };
+        fcntl(&input, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
+        lengthen(&input);
+        self.input = Some(input.into());
+        let (hurried, hurry) = io::pipe()?;
+        self.hurry = Some(hurry);
+        let events = self.driver.events();
+        let (reading, read) = mpsc::channel::<()>();
+        named("xl", move || {
+            let _reading = reading;
+            let mut buffer = [0; 512];
+            while let Ok(length @ 1..) = output.read(&mut buffer) {
+                if events.send(Event::XlOut(buffer[..length].to_vec())).is_err() {
+                    return;
+                }
+            }
+            let _ = events.send(Event::XlClosed);
+        })?;
+        let events = self.driver.events();
+        named("work", move || {
+            if let Err(error) = running.wait_unless(hurried.as_fd(), XL_ENDS) {
+                log(format_args!("xl migrate-receive: {error:#}"));
+            }
+            let _ = events.send(Event::XlExited);
+            // A process that xl left behind may keep the output open.
+            if read.recv_timeout(LAST_WORDS) == Err(RecvTimeoutError::Timeout) {
+                let _ = events.send(Event::XlClosed);
+            }
+        })?;
+        Ok(())
+    }
+
+    fn close_xl(&mut self) {
+        self.input = None;
+        self.hurry = None;
+    }
+}

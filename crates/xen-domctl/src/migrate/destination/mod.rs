@@ -1,0 +1,457 @@
+//! Decides what happens on the host that a domain moves to. It is a state machine without clock, socket or process.
+//!
+//! "Go" from the source means that the source's copy stays suspended. The destination then accepts the lock. Only after
+//! the cluster has committed that, xl on this host gets its "go". If anything fails, the destination destroys its copy
+//! before it reports the failure, and offers back a lock that it has accepted.
+
+pub mod arrival;
+pub mod driver;
+pub mod watch;
+
+use std::time::Duration;
+
+use super::handshake::{self, Seen};
+use super::message::{Lock, Outcome, ToDestination, ToSource};
+use crate::cluster::Ownership;
+
+/// How often the destination tries to offer the lock back.
+const OFFER_TRIES: u32 = 30;
+/// Time between two questions to a cluster or a hypervisor that does not answer.
+const AGAIN: Duration = Duration::from_secs(1);
+/// How long the source may take to accept the returned lock.
+const TAKE_BACK: Duration = Duration::from_secs(30);
+/// How long the source may take to deactivate the volumes.
+const RELEASE: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Event {
+    /// The result of [`Action::Activate`].
+    Activated(Result<(), String>),
+    Peer(ToDestination),
+    PeerGone(String),
+    /// What xl writes for the source.
+    XlOut(Vec<u8>),
+    XlClosed,
+    XlExited,
+    Accepted(Ownership),
+    OfferedBack(Result<u64, String>),
+    RetractedBack(Ownership),
+    Destroyed(Result<(), String>),
+    Inspected(Result<Found, String>),
+    VolumesExclusive(Result<(), String>),
+    VolumesOff(Result<(), String>),
+    Unlocked(Result<(), String>),
+    Retry,
+    /// The daemon is to end.
+    Stop,
+}
+
+/// What xl lists of the domain on this host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Found {
+    /// The domain under its own name. xl renames it just before it unpauses it.
+    Named,
+    /// A copy under xl's name for arriving domains. It has never run.
+    Incoming,
+    Nothing,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Action {
+    /// Check the other disks, write the domain's note, and activate the volumes shared.
+    Activate,
+    /// Run `xl migrate-receive`.
+    StartXl,
+    ToXl(Vec<u8>),
+    /// Close xl's input. xl then destroys its copy and exits. If it does not, end it.
+    CloseXl,
+    Send(ToSource),
+    Accept(u64),
+    OfferBack,
+    RetractBack(u64),
+    Unlock,
+    /// Destroy the copies that xl may have left.
+    Destroy,
+    Inspect,
+    /// Make the volumes exclusive, once the source has deactivated them.
+    VolumesExclusive,
+    /// Deactivate the volumes, and remove the domain's note.
+    VolumesOff,
+    /// Report [`Event::Retry`] after this time. A later request replaces this one.
+    Later(Duration),
+    Log(String),
+    Finish(End),
+}
+
+/// The result of a migration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum End {
+    Running,
+    /// Nothing of the domain is left here.
+    Failed(String),
+    /// The destination had taken the domain over, but it runs nowhere. Its lock is free, so that it can be started again.
+    Lost(String),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    Activating,
+    WantBanner,
+    Streaming,
+    WantGo,
+    Accepting {
+        /// The log says already that the cluster does not answer.
+        said: bool,
+    },
+    WantReport,
+    Inspecting,
+    /// xl exits, and its copy is destroyed.
+    Unwinding(Known),
+    OfferingBack {
+        tries: u32,
+    },
+    Returning(u64),
+    Unlocking,
+    VolumesOff,
+    /// The domain runs here, and the source deactivates the volumes.
+    Settling,
+    MakingExclusive,
+    Done,
+}
+
+/// Whether this host has the domain's lock while a failed migration is undone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Known {
+    /// "Go" never came, or the cluster refused the lock.
+    NotOurs,
+    Ours,
+}
+
+/// One migration, seen from the destination.
+#[derive(Debug)]
+pub struct Destination {
+    state: State,
+    offer: u64,
+    peer: bool,
+    xl_runs: bool,
+    /// All that xl wrote has been read.
+    xl_closed: bool,
+    /// The source has deactivated the volumes.
+    source_released: bool,
+    output: Vec<u8>,
+    /// The first attempt to deactivate the volumes here has failed.
+    stuck: bool,
+    stopping: bool,
+    end: End,
+}
+
+impl Destination {
+    #[must_use]
+    pub fn new(offer: u64) -> Self {
+        Self {
+            state: State::Activating,
+            offer,
+            peer: true,
+            xl_runs: false,
+            xl_closed: false,
+            source_released: false,
+            output: Vec::new(),
+            stuck: false,
+            stopping: false,
+            end: End::Running,
+        }
+    }
+
+    pub fn begin(&self, out: &mut Vec<Action>) {
+        out.push(Action::Activate);
+    }
+
+    pub fn step(&mut self, event: Event, out: &mut Vec<Action>) {
+        match &event {
+            Event::XlExited => self.xl_runs = false,
+            Event::XlClosed => self.xl_closed = true,
+            Event::Stop => self.stopping = true,
+            Event::PeerGone(_) => self.peer = false,
+            Event::Peer(ToDestination::Released) => self.source_released = true,
+            Event::XlOut(bytes) => self.output.extend_from_slice(bytes),
+            _ => {}
+        }
+        match (self.state, event) {
+            (State::Done, _) => {}
+            (State::Activating, Event::Activated(result)) => match result {
+                Ok(()) if matches!(self.end, End::Running) => {
+                    self.state = State::WantBanner;
+                    self.xl_runs = true;
+                    out.push(Action::StartXl);
+                }
+                Ok(()) => self.unwound(Known::NotOurs, out),
+                Err(reason) => {
+                    self.end = End::Failed(reason);
+                    self.unwound(Known::NotOurs, out);
+                }
+            },
+            // The activation is finished first, and then undone.
+            (State::Activating, Event::PeerGone(reason)) => self.end = End::Failed(reason),
+            (State::Activating, Event::Peer(ToDestination::Cancel)) => {
+                self.end = End::Failed("cancelled by the source".into());
+            }
+            (State::Activating, Event::Stop) => self.end = End::Failed("the receiving daemon is stopping".into()),
+
+            (State::WantBanner | State::Streaming | State::WantReport, Event::XlOut(_)) => self.heard(out),
+            (State::Streaming, Event::Peer(ToDestination::Data(bytes))) => out.push(Action::ToXl(bytes)),
+            (State::WantGo, Event::Peer(ToDestination::Go)) => {
+                self.state = State::Accepting { said: false };
+                out.push(Action::Accept(self.offer));
+            }
+            (State::WantBanner | State::Streaming | State::WantGo, Event::PeerGone(reason)) => {
+                self.unwind(reason, Known::NotOurs, out);
+            }
+            (State::WantBanner | State::Streaming | State::WantGo, Event::Peer(ToDestination::Cancel)) => {
+                self.unwind("cancelled by the source".into(), Known::NotOurs, out);
+            }
+            (State::WantBanner | State::Streaming | State::WantGo, Event::Stop) => {
+                self.unwind("the receiving daemon is stopping".into(), Known::NotOurs, out);
+            }
+            (State::WantBanner | State::Streaming | State::WantGo, Event::XlClosed | Event::XlExited) => {
+                self.unwind("xl gave up; its reason is in the destination's log".into(), Known::NotOurs, out);
+            }
+            (State::WantBanner | State::Streaming | State::WantGo, Event::Peer(other)) => {
+                self.unwind(format!("unexpected message from the source: {}", kind(&other)), Known::NotOurs, out);
+            }
+
+            // From here on the migration goes on without the source: the cluster's log decides.
+            (State::Accepting { said }, Event::Accepted(ownership)) => match ownership {
+                Ownership::Ours if !self.xl_runs => self.unwind("xl ended early".into(), Known::Ours, out),
+                Ownership::Ours => {
+                    self.state = State::WantReport;
+                    out.push(Action::ToXl(handshake::GO.to_vec()));
+                }
+                Ownership::NotOurs => {
+                    self.unwind("the offer of its lock is no longer open".into(), Known::NotOurs, out);
+                }
+                // There is no time limit. The source's copy waits as well, and the host that gets an answer first
+                // goes on.
+                Ownership::Unknown(why) => {
+                    if !said {
+                        let text = "the domain stays paused until the cluster can say whose it is";
+                        out.push(Action::Log(format!("{why}; {text}")));
+                    }
+                    self.state = State::Accepting { said: true };
+                    out.push(Action::Later(AGAIN));
+                }
+            },
+            (State::Accepting { .. }, Event::Retry) => out.push(Action::Accept(self.offer)),
+            // The report may arrive after the news that xl has exited.
+            (State::WantReport, Event::XlClosed | Event::XlExited) if self.xl_closed => {
+                self.state = State::Inspecting;
+                out.push(Action::Inspect);
+            }
+            (State::Inspecting, Event::Inspected(found)) => match found {
+                Ok(Found::Named) => self.runs(out),
+                Ok(Found::Incoming) => self.unwind("xl ended before it started the domain".into(), Known::Ours, out),
+                // The domain may have written to its disks, so the source's copy must not run any more.
+                Ok(Found::Nothing) => {
+                    self.send(ToSource::Outcome(Outcome::Running), out);
+                    self.end = End::Lost("the domain ended as soon as it was started".into());
+                    self.state = State::Unlocking;
+                    out.push(Action::Unlock);
+                }
+                Err(error) => {
+                    out.push(Action::Log(error));
+                    out.push(Action::Later(AGAIN));
+                }
+            },
+            (State::Inspecting, Event::Retry) => out.push(Action::Inspect),
+
+            (State::Unwinding(_), Event::XlExited) => out.push(Action::Destroy),
+            (State::Unwinding(lock), Event::Destroyed(result)) => match result {
+                Ok(()) => self.unwound(lock, out),
+                // A copy that may still be there is never reported as gone.
+                Err(error) => {
+                    out.push(Action::Log(format!("the arriving copy cannot be destroyed: {error}")));
+                    out.push(Action::Later(AGAIN));
+                }
+            },
+            (State::Unwinding(_), Event::Retry) => out.push(Action::Destroy),
+            (State::OfferingBack { .. }, Event::OfferedBack(Ok(offer))) => {
+                self.state = State::Returning(offer);
+                if self.peer {
+                    self.send(ToSource::Outcome(self.failed(Lock::Returned(offer))), out);
+                    out.push(Action::Later(TAKE_BACK));
+                } else {
+                    out.push(Action::RetractBack(offer));
+                }
+            }
+            (State::OfferingBack { tries }, Event::OfferedBack(Err(why))) => {
+                if tries < OFFER_TRIES && self.peer {
+                    self.state = State::OfferingBack { tries: tries + 1 };
+                    out.push(Action::Later(AGAIN));
+                } else {
+                    self.lost(why, out);
+                }
+            }
+            (State::OfferingBack { .. }, Event::Retry) => out.push(Action::OfferBack),
+            (State::Returning(_), Event::Peer(ToDestination::TookBack)) => self.volumes_off(out),
+            (State::Returning(offer), Event::PeerGone(_) | Event::Retry) => out.push(Action::RetractBack(offer)),
+            (State::Returning(_), Event::RetractedBack(ownership)) => match ownership {
+                Ownership::Ours => self.lost("the source did not take its lock back".into(), out),
+                Ownership::NotOurs => self.volumes_off(out),
+                Ownership::Unknown(_) => out.push(Action::Later(AGAIN)),
+            },
+            (State::Unlocking, Event::Unlocked(result)) => {
+                if let Err(error) = result {
+                    out.push(Action::Log(format!("its lock stays with this host: {error}")));
+                }
+                self.volumes_off(out);
+            }
+            (State::VolumesOff, Event::VolumesOff(result)) => {
+                match result {
+                    Ok(()) => {
+                        self.send(ToSource::Released, out);
+                        self.finish(out);
+                    }
+                    // Without a majority the volumes' locks cannot be freed, and nobody else would do that later.
+                    Err(error) => {
+                        if !std::mem::replace(&mut self.stuck, true) {
+                            out.push(Action::Log(format!(
+                                "volumes are still active here; deactivating them is tried again: {error}"
+                            )));
+                        }
+                        // The next daemon finds the domain's note, and tries again.
+                        if self.stopping { self.finish(out) } else { out.push(Action::Later(AGAIN)) }
+                    }
+                }
+            }
+            // Only after a failed attempt. Otherwise the timer of an earlier step could start a second attempt beside
+            // the first one, and that could still be under way when this migration has ended.
+            (State::VolumesOff, Event::Retry) if self.stuck => out.push(Action::VolumesOff),
+            (State::VolumesOff, Event::Stop) if self.stuck => self.finish(out),
+            (State::Settling, Event::Peer(ToDestination::Released) | Event::PeerGone(_) | Event::Retry) => {
+                self.make_exclusive(out);
+            }
+            (State::MakingExclusive, Event::VolumesExclusive(result)) => {
+                if let Err(error) = result {
+                    out.push(Action::Log(format!("volumes stay shared: {error}")));
+                }
+                self.finish(out);
+            }
+            _ => {}
+        }
+    }
+
+    fn send(&self, message: ToSource, out: &mut Vec<Action>) {
+        if self.peer {
+            out.push(Action::Send(message));
+        }
+    }
+
+    /// Reads what xl has written so far.
+    fn heard(&mut self, out: &mut Vec<Action>) {
+        let (expected, more) = match self.state {
+            State::WantBanner => (handshake::BANNER, 0),
+            State::Streaming => (handshake::READY, 0),
+            _ => (handshake::REPORT, 1),
+        };
+        match handshake::seen(&self.output, expected) {
+            Seen::Part => return,
+            Seen::Whole if self.output.len() < expected.len() + more => return,
+            Seen::Whole => {}
+            Seen::SomethingElse if self.state == State::WantReport => {
+                self.state = State::Inspecting;
+                return out.push(Action::Inspect);
+            }
+            Seen::SomethingElse => {
+                return self.unwind("xl at the destination wrote something unknown".into(), Known::NotOurs, out);
+            }
+        }
+        let verdict = self.output.get(expected.len()).copied();
+        self.output.drain(..expected.len() + more);
+        match self.state {
+            State::WantBanner => {
+                self.state = State::Streaming;
+                self.send(ToSource::Banner, out);
+                if !self.output.is_empty() {
+                    self.heard(out);
+                }
+            }
+            State::Streaming => {
+                self.state = State::WantGo;
+                self.send(ToSource::Ready, out);
+            }
+            _ if verdict == Some(0) => self.runs(out),
+            // xl has not started the domain, and destroys it.
+            _ => self.unwind("xl could not start the domain there".into(), Known::Ours, out),
+        }
+    }
+
+    fn runs(&mut self, out: &mut Vec<Action>) {
+        self.send(ToSource::Outcome(Outcome::Running), out);
+        if self.peer && !self.source_released {
+            self.state = State::Settling;
+            out.push(Action::Later(RELEASE));
+        } else {
+            self.make_exclusive(out);
+        }
+    }
+
+    fn make_exclusive(&mut self, out: &mut Vec<Action>) {
+        self.state = State::MakingExclusive;
+        out.push(Action::VolumesExclusive);
+    }
+
+    fn unwind(&mut self, reason: String, lock: Known, out: &mut Vec<Action>) {
+        self.end = End::Failed(reason);
+        self.state = State::Unwinding(lock);
+        out.push(if self.xl_runs { Action::CloseXl } else { Action::Destroy });
+    }
+
+    /// No copy is left. Reports that, and gives back the lock and the volumes.
+    fn unwound(&mut self, lock: Known, out: &mut Vec<Action>) {
+        match lock {
+            Known::NotOurs => {
+                self.send(ToSource::Outcome(self.failed(Lock::Untouched)), out);
+                self.volumes_off(out);
+            }
+            Known::Ours => {
+                self.state = State::OfferingBack { tries: 0 };
+                out.push(Action::OfferBack);
+            }
+        }
+    }
+
+    fn failed(&self, lock: Lock) -> Outcome {
+        let reason = match &self.end {
+            End::Failed(reason) | End::Lost(reason) => reason.clone(),
+            End::Running => String::new(),
+        };
+        Outcome::Failed { reason, lock }
+    }
+
+    fn lost(&mut self, why: String, out: &mut Vec<Action>) {
+        self.end = End::Lost(why);
+        self.state = State::Unlocking;
+        out.push(Action::Unlock);
+    }
+
+    fn volumes_off(&mut self, out: &mut Vec<Action>) {
+        self.state = State::VolumesOff;
+        out.push(Action::VolumesOff);
+    }
+
+    fn finish(&mut self, out: &mut Vec<Action>) {
+        self.state = State::Done;
+        out.push(Action::Finish(self.end.clone()));
+    }
+}
+
+/// A message's kind, for the log.
+fn kind(message: &ToDestination) -> &'static str {
+    match message {
+        ToDestination::Start(_) => "start",
+        ToDestination::Data(_) => "data",
+        ToDestination::Go => "go",
+        ToDestination::Cancel => "cancel",
+        ToDestination::TookBack => "took back",
+        ToDestination::Released => "released",
+    }
+}

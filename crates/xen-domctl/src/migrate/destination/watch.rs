@@ -1,0 +1,48 @@
+//! Logs why a domain ended soon after its arrival. xl clears away a guest that crashes and tells nobody, and the host
+//! that the guest came from has reported a success by then.
+
+use std::fs;
+use std::os::fd::AsFd;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use nines_cli::log;
+use nines_sys::poll::poll_until;
+use nines_sys::proc::open_process;
+use nix::poll::{PollFd, PollFlags};
+use xen_host::identity::Identity;
+use xen_host::monitor;
+use xen_host::notes::RunDir;
+use xen_host::xl::Xl;
+
+use crate::whereabouts;
+
+/// A domain that ends later than this does not end because it moved.
+const SOON: Duration = Duration::from_secs(600);
+/// How many of the last lines of xl's log are repeated: the reason is not in the very last one.
+const LINES: usize = 4;
+
+/// Waits until the domain ends, but no longer than [`SOON`].
+///
+/// # Errors
+/// The domain cannot be watched.
+pub fn watch(xl: &Xl, socket: Option<&Path>, run: &RunDir, name: &str) -> anyhow::Result<()> {
+    let Some(monitor) = monitor::of(name)? else { return Ok(()) };
+    let xl_log = fs::read_link(format!("/proc/{monitor}/fd/1"))?;
+    let process = open_process(monitor)?;
+    let arrived = Instant::now();
+    // xl's process ends with the domain, but also when the domain moves on.
+    let ended = poll_until(&mut [PollFd::new(process.as_fd(), PollFlags::POLLIN)], Some(arrived + SOON))?;
+    if ended && xl.find(&Identity::of(run, name)?.by_uuid())?.is_empty() && whereabouts::is_ours(socket, name) {
+        let seconds = arrived.elapsed().as_secs();
+        log(format_args!("{name}: ended {seconds} s after its arrival; {}", last_lines(&xl_log)));
+    }
+    Ok(())
+}
+
+fn last_lines(file: &Path) -> String {
+    let text = fs::read(file).unwrap_or_default();
+    let text = String::from_utf8_lossy(&text);
+    let lines: Vec<_> = text.lines().collect();
+    format!("{} ends with: {}", file.display(), lines[lines.len().saturating_sub(LINES)..].join("; "))
+}

@@ -1,0 +1,159 @@
+//! Waits until the last writes of a suspended guest are on its disks, and makes them durable.
+//!
+//! The guest does not wait for them. On the other host its front end repeats every request that was not answered, and
+//! then writes newer data to the same place. An old write from this host must not come after that. And its next flush
+//! goes to the other host, so it does not reach the write cache of this host's disk.
+
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use nines_proto::records::Use;
+use nix::sys::stat::{major, minor};
+use replica::gate::Gate;
+
+use crate::migrate::waits::named;
+use crate::mirror::gates;
+
+/// Time between two looks.
+const LOOK: Duration = Duration::from_millis(10);
+/// How many looks in a row must find no request. The back end may still take requests from its ring, and the kernel
+/// does not report when it has finished.
+const QUIET: u32 = 5;
+
+/// Waits until no request to any of `disks` is under way, and flushes them. Files are only flushed.
+///
+/// # Errors
+/// Names the first disk that is not ready within `limit`, or one of the `volumes` whose gate is closed.
+pub fn drain(disks: &[PathBuf], volumes: &[Use], limit: Duration) -> Result<(), String> {
+    let counters: Vec<(&PathBuf, PathBuf)> = disks.iter().filter_map(|disk| Some((disk, counter(disk)?))).collect();
+    settle(&counters, limit, || check_gates(&gates(volumes)))?;
+    flush(disks, limit)
+}
+
+/// Flushes all disks at once. A flush cannot be interrupted, so each has a thread that may be left behind.
+fn flush(disks: &[PathBuf], limit: Duration) -> Result<(), String> {
+    let until = Instant::now() + limit;
+    let begin = |disk: &PathBuf| {
+        let ((done, result), path) = (mpsc::channel(), disk.clone());
+        named("flush", move || drop(done.send(File::open(path).and_then(|file| file.sync_data())))).map(|()| result)
+    };
+    let results = disks.iter().map(begin).collect::<Result<Vec<_>, _>>().map_err(|error| format!("flush: {error}"))?;
+    disks.iter().zip(results).try_for_each(|(disk, result)| {
+        match result.recv_timeout(until.saturating_duration_since(Instant::now())) {
+            // The guest has written nothing to a disk that is missing.
+            Ok(Err(error)) if error.kind() != ErrorKind::NotFound => Err(format!("{}: flush: {error}", disk.display())),
+            Ok(_) => Ok(()),
+            Err(_) => Err(format!("{}: is not flushed after {} s", disk.display(), limit.as_secs())),
+        }
+    })
+}
+
+/// Refuses a move while a gate holds requests or was failed. A waiting request would be sent when the disk is back, after
+/// newer writes from the other host. And a copy that was failed would work again on the other host.
+pub fn check_gates(gates: &[(&Use, Gate)]) -> Result<(), String> {
+    gates.iter().try_for_each(|(used, gate)| match (gate.holds, gate.failed) {
+        (true, false) => Ok(()),
+        (true, true) => Err(format!("{}: requests wait for its disk", used.volume)),
+        (false, _) => Err(format!("{}: this copy has just been let go; try again", used.volume)),
+    })
+}
+
+/// Waits as [`drain`] does, for pairs of a disk and the file with its counters. An error of `check` ends the wait.
+fn settle(
+    counters: &[(&PathBuf, PathBuf)],
+    limit: Duration,
+    check: impl Fn() -> Result<(), String>,
+) -> Result<(), String> {
+    let until = Instant::now() + limit;
+    let mut quiet = 0;
+    while quiet < QUIET {
+        match counters.iter().find(|(_, counter)| is_busy(counter)) {
+            Some((disk, _)) if Instant::now() >= until => {
+                let seconds = limit.as_secs();
+                return Err(format!("{}: writes have been under way for more than {seconds} s", disk.display()));
+            }
+            Some(_) => {
+                check()?;
+                quiet = 0;
+            }
+            None => quiet += 1,
+        }
+        thread::sleep(LOOK);
+    }
+    check()
+}
+
+/// The file in which the kernel counts a disk's requests under way.
+fn counter(disk: &Path) -> Option<PathBuf> {
+    let metadata = fs::metadata(disk).ok().filter(|metadata| metadata.file_type().is_block_device())?;
+    let device = metadata.rdev();
+    Some(format!("/sys/dev/block/{}:{}/inflight", major(device), minor(device)).into())
+}
+
+/// The file has two numbers, for reads and writes. It is missing if the disk is gone, and then nothing is under way.
+fn is_busy(counter: &Path) -> bool {
+    let text = fs::read_to_string(counter).unwrap_or_default();
+    text.split_whitespace().any(|number| number != "0")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_under_way_is_waited_for_and_not_for_ever() {
+        let folder = tempfile::tempdir().unwrap();
+        let counter = folder.path().join("inflight");
+        for (text, busy) in [("       0        0\n", false), ("       0        3\n", true), ("1 0", true), ("", false)]
+        {
+            fs::write(&counter, text).unwrap();
+            assert_eq!(is_busy(&counter), busy, "{text}");
+        }
+        let disk = PathBuf::from("/dev/vg/web");
+        let counters = [(&disk, counter.clone())];
+        fs::write(&counter, "0 2\n").unwrap();
+        let why = settle(&counters, Duration::from_millis(50), || Ok(())).unwrap_err();
+        assert!(why.starts_with("/dev/vg/web: writes have been under way"), "{why}");
+        let done = thread::spawn(move || {
+            thread::sleep(Duration::from_millis(100));
+            fs::write(&counter, "0 0\n").unwrap();
+            Instant::now()
+        });
+        settle(&counters, Duration::from_secs(60), || Ok(())).unwrap();
+        assert!(Instant::now() > done.join().unwrap());
+        // A file has no counters, nor has a missing disk.
+        drain(&[folder.path().into(), "/nonexistent".into()], &[], Duration::from_secs(60)).unwrap();
+    }
+
+    #[test]
+    fn a_flush_that_fails_or_hangs_calls_the_move_off() {
+        let why = flush(&["/dev/null".into()], Duration::from_secs(60)).unwrap_err();
+        assert!(why.starts_with("/dev/null: flush: Invalid argument"), "{why}");
+        // Opening a pipe waits for its writer.
+        let folder = tempfile::tempdir().unwrap();
+        let pipe = folder.path().join("disk");
+        nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        assert!(flush(&[pipe], Duration::ZERO).unwrap_err().ends_with("disk: is not flushed after 0 s"));
+    }
+
+    #[test]
+    fn a_closed_gate_calls_the_move_off_without_a_wait() {
+        let (counter, disk) = (tempfile::NamedTempFile::new().unwrap(), PathBuf::from("/dev/vg/web"));
+        let used = Use::alone("vg/web".parse().unwrap());
+        let with = |inflight: &str, failed, holds| {
+            fs::write(&counter, inflight).unwrap();
+            let gates = [(&used, Gate { id: String::new(), path: (253, 1), failed, holds })];
+            settle(&[(&disk, counter.path().into())], Duration::from_secs(60), || check_gates(&gates))
+        };
+        assert_eq!(with("0 0", false, true), Ok(()));
+        for inflight in ["0 0", "0 2"] {
+            assert_eq!(with(inflight, true, true).unwrap_err(), "vg/web: requests wait for its disk");
+        }
+        assert!(with("0 0", true, false).unwrap_err().contains("let go"));
+    }
+}

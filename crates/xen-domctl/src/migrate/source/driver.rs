@@ -1,0 +1,330 @@
+//! Carries out what the source's state machine decides. Each call that may block runs in a thread.
+
+use std::fs::File;
+use std::io::{self, IsTerminal, PipeWriter, Read, Write};
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::sync::mpsc::SyncSender;
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use nines_cli::log;
+use nines_proto::records::Use;
+use nines_proto::session::Session;
+use nix::poll::{PollFd, PollFlags};
+use xen_host::notes::RunDir;
+use xen_host::program::Process;
+
+use super::drain::drain;
+use super::transport::{Stream, Transport};
+use super::underway::Underway;
+use super::{Action, End, Event, Source};
+use crate::blkfront::{MID_FLUSH, Watch};
+use crate::cluster::Cluster;
+use crate::context::Context;
+use crate::migrate::driver::{Driver, Moving, accept, told};
+use crate::migrate::handshake;
+use crate::migrate::message::{DATA, Outcome, PIECE, Start, ToDestination, ToSource};
+use crate::migrate::waits::{lengthen, named, readable};
+use crate::volume::Active;
+
+/// How long the destination may take to deactivate the volumes, once it has been told to.
+const RELEASE: Duration = Duration::from_secs(60);
+/// How long the back end of the domain that has left may keep its volumes open.
+const CLOSE: Duration = Duration::from_secs(15);
+/// How long the last writes of the suspended domain may take.
+const WRITTEN: Duration = Duration::from_secs(20);
+/// Time between two updates of the progress on a terminal.
+const PROGRESS: Duration = Duration::from_secs(1);
+
+/// What the main thread receives.
+enum Input {
+    Event(Event),
+    Transport(Stream),
+    /// The guest was suspended in the middle of a flush.
+    MidFlush,
+}
+
+impl From<Event> for Input {
+    fn from(event: Event) -> Self {
+        Self::Event(event)
+    }
+}
+
+pub struct Moved {
+    pub end: End,
+    /// The destination has reported that the domain runs there.
+    pub confirmed: bool,
+    /// The move was called off because the guest was suspended in the middle of a flush.
+    pub mid_flush: bool,
+    pub bytes: u64,
+    /// From the destination's "ready" to its report that the domain runs.
+    pub paused: Option<Duration>,
+}
+
+pub struct SourceDriver {
+    driver: Driver<Input>,
+    /// All disks that the domain may write to.
+    disks: Vec<PathBuf>,
+    watch: Option<Watch>,
+    mid_flush: bool,
+    transport: Option<Transport>,
+    /// xl's stream, once its command has connected.
+    stream: Option<(File, UnixStream, PipeWriter)>,
+    /// xl's stream is to be closed as soon as it is there.
+    closed: bool,
+    /// What xl is to be told before its stream is connected. It is sent as soon as the stream is there.
+    unsent: Vec<u8>,
+    confirmed: bool,
+    bytes: u64,
+    ready: Option<Instant>,
+    paused: Option<Duration>,
+}
+
+impl SourceDriver {
+    pub fn new(
+        context: &Context,
+        name: &str,
+        node: &str,
+        run: &RunDir,
+        (volumes, start, watch): (&[Use], &Start, Watch),
+        (cluster, session): (Cluster, Session),
+    ) -> anyhow::Result<Self> {
+        let transport = Transport::listen(&run.transport(name))?;
+        let domain = Moving {
+            name: name.into(),
+            peer: node.into(),
+            run: run.clone(),
+            volumes: volumes.into(),
+            mirrored: start.mirrored.clone(),
+            xl: context.xl.clone(),
+            vg_tool: context.vg_tool.clone(),
+        };
+        let connection = (session.sender, session.receiver);
+        let driver = Driver::new(domain, cluster, connection, ToSource::decode, |message| {
+            Input::Event(message.map_or_else(Event::PeerGone, Event::Peer))
+        })?;
+        let (signals, events) = (context.signals.as_fd().try_clone_to_owned()?, driver.events());
+        named("signals", move || {
+            // Once is enough: a second Ctrl-C asks for the same.
+            if readable(&[PollFd::new(signals.as_fd(), PollFlags::POLLIN)]) {
+                let _ = events.send(Event::Signal.into());
+            }
+        })?;
+        Ok(Self {
+            driver,
+            disks: volumes
+                .iter()
+                .map(|used| format!("/dev/{}", used.volume).into())
+                .chain(start.caches.keys().map(Into::into))
+                .collect(),
+            watch: Some(watch),
+            mid_flush: false,
+            transport: Some(transport),
+            stream: None,
+            closed: false,
+            unsent: Vec::new(),
+            confirmed: false,
+            bytes: 0,
+            ready: None,
+            paused: None,
+        })
+    }
+
+    pub fn drive(mut self, mut machine: Source, underway: &mut Underway) -> anyhow::Result<Moved> {
+        let mut actions = Vec::new();
+        let mut progress = Progress::new(&self.driver.domain.name);
+        machine.begin(&mut actions);
+        loop {
+            for action in std::mem::take(&mut actions) {
+                if let Action::Finish(end) = action {
+                    progress.end();
+                    self.driver.close();
+                    let Self { confirmed, mid_flush, bytes, paused, .. } = self;
+                    return Ok(Moved { end, confirmed, mid_flush, bytes, paused });
+                }
+                self.act(action)?;
+            }
+            progress.show(self.bytes);
+            underway.has_sent(self.bytes);
+            let event = match self.driver.next() {
+                None => Event::Retry,
+                Some(Input::Event(Event::PeerGone(why))) => Event::PeerGone(self.driver.gone(why)),
+                Some(Input::Event(event)) => event,
+                Some(Input::MidFlush) => {
+                    self.mid_flush = true;
+                    Event::Drained(Err(MID_FLUSH.into()))
+                }
+                Some(Input::Transport(stream)) => {
+                    self.connected(stream)?;
+                    continue;
+                }
+            };
+            self.confirmed |= event == Event::Peer(ToSource::Outcome(Outcome::Running));
+            machine.step(event, &mut actions);
+        }
+    }
+
+    fn act(&mut self, action: Action) -> anyhow::Result<()> {
+        let driver = &mut self.driver;
+        match action {
+            Action::Share => driver.later(|domain| Event::Shared(told(domain.share(CLOSE))))?,
+            Action::VolumesOff => driver.later(|domain| Event::VolumesOff(told(domain.deactivate(CLOSE))))?,
+            Action::VolumesBack => {
+                driver.later(|domain| Event::VolumesBack(domain.keep(RELEASE)))?;
+            }
+            Action::Drain => {
+                let (disks, Some(watch)) = (self.disks.clone(), self.watch.take()) else {
+                    bail!("it is drained twice")
+                };
+                driver.later(move |domain| {
+                    match drain(&disks, &domain.volumes, WRITTEN).and_then(|()| told(watch.can_resume())) {
+                        Ok(true) => Event::Drained(told(domain.set_mirrored(Active::Parked))).into(),
+                        Ok(false) => Input::MidFlush,
+                        Err(why) => Input::from(Event::Drained(Err(why))),
+                    }
+                })?;
+            }
+            Action::Forget => {
+                if let Err(error) = driver.domain.run.forget(&driver.domain.name) {
+                    log(format_args!("{error:#}"));
+                }
+            }
+            Action::Offer => driver.ask(|cluster, domain| Event::Offered(cluster.offer(&domain.name, &domain.peer))),
+            Action::Retract(offer) => {
+                driver.ask(move |cluster, domain| Event::Retracted(cluster.retract(&domain.name, offer)));
+            }
+            Action::AcceptBack(offer) => {
+                driver.ask(move |cluster, domain| Event::TookBack(accept(cluster, domain, offer)));
+            }
+            // `encode` would copy the memory once more.
+            Action::Send(ToDestination::Data(bytes)) => {
+                self.bytes += bytes.len() as u64;
+                driver.send_joined(&[DATA], &bytes);
+            }
+            Action::Send(message) => driver.send(&message.encode()),
+            Action::StartXl => {
+                if let Err(error) = self.start_xl() {
+                    log(format_args!("{error:#}"));
+                    self.driver.later(|_| Event::XlExited)?;
+                }
+            }
+            Action::ToXl(bytes) => {
+                self.paused = self.ready.map(|ready| ready.elapsed());
+                if bytes == handshake::READY {
+                    self.ready = Some(Instant::now());
+                }
+                self.tell_xl(&bytes);
+            }
+            Action::CloseXl => {
+                self.closed = true;
+                self.stream = None;
+            }
+            Action::Later(delay) => driver.wake_after(delay),
+            Action::DestroyAway => driver.later(|domain| Event::AwayDestroyed(domain.destroy()))?,
+            Action::Log(text) => log(format_args!("{}: {text}", driver.domain.name)),
+            Action::Finish(_) => {}
+        }
+        Ok(())
+    }
+
+    fn start_xl(&mut self) -> anyhow::Result<()> {
+        let Some(transport) = self.transport.take() else { bail!("xl is started twice") };
+        let rune = transport.rune()?;
+        let domain = &self.driver.domain;
+        let mut command = domain.xl.program.command(&["migrate", "-s", "", &domain.name, &rune]);
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+        let mut running = Process::start(command, "xl")?;
+        self.driver.later(move |_| {
+            // xl is never killed, because it would leave its domain suspended.
+            if let Err(error) = running.wait() {
+                log(format_args!("xl migrate: {error}"));
+            }
+            Event::XlExited
+        })?;
+        let events = self.driver.events();
+        named("work", move || match transport.accept() {
+            Ok(stream) => drop(events.send(Input::Transport(stream))),
+            Err(error) => log(format_args!("xl migrate's stream: {error:#}")),
+        })?;
+        Ok(())
+    }
+
+    fn connected(&mut self, stream: Stream) -> io::Result<()> {
+        if self.closed {
+            return Ok(());
+        }
+        let Stream { from_xl, to_xl, command } = stream;
+        let (cancelled, cancel) = io::pipe()?;
+        let events = self.driver.events();
+        named("xl", move || read_xl(from_xl, &cancelled, &events))?;
+        self.stream = Some((to_xl, command, cancel));
+        let unsent = std::mem::take(&mut self.unsent);
+        self.tell_xl(&unsent);
+        Ok(())
+    }
+
+    fn tell_xl(&mut self, bytes: &[u8]) {
+        match &mut self.stream {
+            // A pipe always has room for these few bytes. If xl is gone, its exit is reported separately.
+            Some((to_xl, ..)) => drop(to_xl.write_all(bytes)),
+            None => self.unsent.extend_from_slice(bytes),
+        }
+    }
+}
+
+/// Reads what xl writes, until xl closes its end or `cancelled` is closed. Then it closes the pipe, so that xl
+/// notices.
+fn read_xl(mut from_xl: File, cancelled: &io::PipeReader, events: &SyncSender<Input>) {
+    lengthen(&from_xl);
+    let mut buffer = vec![0; PIECE];
+    loop {
+        let fds = [PollFd::new(from_xl.as_fd(), PollFlags::POLLIN), PollFd::new(cancelled.as_fd(), PollFlags::POLLIN)];
+        if !readable(&fds) {
+            break;
+        }
+        match from_xl.read(&mut buffer) {
+            Ok(0) => break,
+            Ok(length) => {
+                if events.send(Event::XlData(buffer[..length].to_vec()).into()).is_err() {
+                    return;
+                }
+            }
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(_) => break,
+        }
+    }
+    drop(from_xl);
+    let _ = events.send(Event::XlClosed.into());
+}
+
+/// The progress on a terminal: one line that is overwritten.
+struct Progress {
+    name: String,
+    started: Instant,
+    shown: Option<Instant>,
+    terminal: bool,
+}
+
+impl Progress {
+    fn new(name: &str) -> Self {
+        Self { name: name.into(), started: Instant::now(), shown: None, terminal: io::stderr().is_terminal() }
+    }
+
+    fn show(&mut self, bytes: u64) {
+        if self.terminal && bytes > 0 && self.shown.is_none_or(|shown| shown.elapsed() >= PROGRESS) {
+            self.shown = Some(Instant::now());
+            let seconds = self.started.elapsed().as_secs();
+            // Nothing depends on this line, so a closed terminal does not matter.
+            let _ = write!(io::stderr(), "\rxen-domctl: {}: {} MiB in {seconds} s ", self.name, bytes >> 20);
+        }
+    }
+
+    fn end(&self) {
+        if self.shown.is_some() {
+            let _ = writeln!(io::stderr());
+        }
+    }
+}

@@ -1,0 +1,467 @@
+//! Decides what happens on the host that a domain leaves. It is a state machine without clock, socket or process.
+//!
+//! Until xl writes "go", the domain belongs to the source whatever happens: when xl's transport is closed, xl resumes
+//! it. After "go", xl waits for a verdict, and the cluster says whose the domain is. The destination accepts the offered
+//! lock before it starts its copy. So the source withdraws its offer: if that succeeds, the domain belongs to the
+//! source, else to the destination. Without a majority neither is known, and the suspended copy waits.
+
+pub mod drain;
+pub mod driver;
+pub mod transport;
+pub mod underway;
+
+use std::time::Duration;
+
+use super::handshake::{self, Seen};
+use super::message::{Lock, Outcome, Start, ToDestination, ToSource};
+use crate::cluster::Ownership;
+
+/// How often the source tries to withdraw its offer after it has called the migration off. If that never works, the
+/// offer does no harm, because the destination accepts nothing before it is told to go.
+const IDLE_RETRACTS: u32 = 30;
+/// Time between two questions to a cluster that does not answer.
+const AGAIN: Duration = Duration::from_secs(1);
+/// How long the destination may take to accept the lock and start the domain. After that the source tries to withdraw its
+/// offer.
+const PATIENCE: Duration = Duration::from_secs(45);
+/// How long the destination may take to deactivate the volumes.
+const RELEASE: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Event {
+    /// The result of [`Action::Share`].
+    Shared(Result<(), String>),
+    Offered(Result<u64, String>),
+    Peer(ToSource),
+    PeerGone(String),
+    /// What xl writes for the destination.
+    XlData(Vec<u8>),
+    /// xl has closed its end of the transport.
+    XlClosed,
+    XlExited,
+    /// The answer to [`Action::Retract`].
+    Retracted(Ownership),
+    /// The answer to [`Action::AcceptBack`].
+    TookBack(Ownership),
+    /// The time of [`Action::Later`] is over.
+    Retry,
+    Drained(Result<(), String>),
+    AwayDestroyed(Result<(), String>),
+    VolumesOff(Result<(), String>),
+    VolumesBack(Result<(), String>),
+    /// A signal asks this program to end.
+    Signal,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Action {
+    /// Make the volumes shared instead of exclusive, except those that the host mirrors.
+    Share,
+    /// Offer the domain's lock to the destination.
+    Offer,
+    Send(ToDestination),
+    /// Run `xl migrate`.
+    StartXl,
+    ToXl(Vec<u8>),
+    /// Close xl's transport.
+    CloseXl,
+    /// Wait until the last writes of the suspended domain are durable, and check that it can resume elsewhere. Then park
+    /// the volumes that the host mirrors.
+    Drain,
+    Retract(u64),
+    AcceptBack(u64),
+    /// Report [`Event::Retry`] after this time. A later request replaces this one.
+    Later(Duration),
+    /// Destroy the copy that xl has renamed.
+    DestroyAway,
+    VolumesOff,
+    /// Remove the domain's note, because nothing of it is left here.
+    Forget,
+    /// Make the volumes exclusive again, once the destination has deactivated them.
+    VolumesBack,
+    Log(String),
+    Finish(End),
+}
+
+/// The result of a migration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum End {
+    Moved,
+    /// The domain stays at the source.
+    Failed(String),
+    /// The destination has the domain's lock, but the domain does not run there either.
+    Lost(String),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    Sharing,
+    Offering,
+    /// The destination prepares the domain.
+    Starting,
+    Streaming,
+    /// The destination is ready, and xl knows it. Next xl writes "go".
+    WantGo,
+    /// xl has written "go". The domain's last writes are under way.
+    Draining,
+    /// The destination has been told to go.
+    Gone,
+    /// The source asks the cluster whether the destination has accepted the lock.
+    Retracting,
+    /// The destination had accepted the lock, and gives it back.
+    TakingBack(u64),
+    /// xl has its verdict, and carries it out.
+    Telling,
+    /// Before "go": xl resumes the domain, and the source withdraws its offer.
+    Abandoning {
+        retracted: bool,
+        tries: u32,
+    },
+    AwaitRelease,
+    Ending,
+    Done,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Xl {
+    NotStarted,
+    Running,
+    Exited,
+}
+
+/// One migration, seen from the source.
+#[derive(Debug)]
+pub struct Source {
+    state: State,
+    start: Start,
+    xl: Xl,
+    peer: bool,
+    /// The destination knows of the migration, so it has something to undo.
+    started: bool,
+    offer: Option<u64>,
+    /// The destination has deactivated the volumes.
+    destination_released: bool,
+    /// What xl wrote after the destination was ready.
+    last_words: Vec<u8>,
+    go_sent: bool,
+    /// The destination has reported a failure after "go".
+    destination_failed: bool,
+    /// The log says already that the cluster does not answer.
+    waits: bool,
+    end: End,
+    trouble: Option<String>,
+}
+
+impl Source {
+    /// The number of the offer in `start` is filled in later, when there is an offer.
+    #[must_use]
+    pub fn new(start: Start) -> Self {
+        Self {
+            state: State::Sharing,
+            start,
+            xl: Xl::NotStarted,
+            peer: true,
+            started: false,
+            offer: None,
+            destination_released: false,
+            last_words: Vec::new(),
+            go_sent: false,
+            destination_failed: false,
+            waits: false,
+            end: End::Moved,
+            trouble: None,
+        }
+    }
+
+    pub fn begin(&self, out: &mut Vec<Action>) {
+        out.push(Action::Share);
+    }
+
+    pub fn step(&mut self, event: Event, out: &mut Vec<Action>) {
+        match event {
+            Event::XlExited => self.xl = Xl::Exited,
+            Event::PeerGone(_) => self.peer = false,
+            Event::Peer(ToSource::Released) => self.destination_released = true,
+            _ => {}
+        }
+        match (self.state, event) {
+            (State::Done, _) => {}
+            (State::Sharing, Event::Shared(Ok(()))) => {
+                self.state = State::Offering;
+                out.push(Action::Offer);
+            }
+            (State::Sharing, Event::Shared(Err(reason))) | (State::Offering, Event::Offered(Err(reason))) => {
+                self.abandon(reason, out);
+            }
+            (State::Offering, Event::Offered(Ok(offer))) => {
+                self.offer = Some(offer);
+                self.start.offer = offer;
+                if let Some(reason) = self.trouble.take() {
+                    return self.abandon(reason, out);
+                }
+                self.state = State::Starting;
+                self.started = true;
+                self.send(ToDestination::Start(self.start.clone()), out);
+            }
+            // The step that has begun is finished first, and then undone.
+            (State::Sharing | State::Offering, Event::Signal) => self.trouble = Some("interrupted".into()),
+            (State::Sharing | State::Offering, Event::PeerGone(reason)) => self.trouble = Some(reason),
+
+            (State::Starting, Event::Peer(ToSource::Banner)) => {
+                self.state = State::Streaming;
+                self.xl = Xl::Running;
+                out.push(Action::StartXl);
+                out.push(Action::ToXl(handshake::BANNER.to_vec()));
+            }
+            (State::Streaming, Event::XlData(bytes)) => self.send(ToDestination::Data(bytes), out),
+            (State::Streaming, Event::Peer(ToSource::Ready)) => {
+                self.state = State::WantGo;
+                out.push(Action::ToXl(handshake::READY.to_vec()));
+            }
+            (State::Starting | State::Streaming, Event::Peer(ToSource::Outcome(Outcome::Failed { reason, .. }))) => {
+                self.abandon(reason, out);
+            }
+            (State::Starting | State::Streaming, Event::PeerGone(reason)) => self.abandon(reason, out),
+            (State::Starting | State::Streaming, Event::Signal) => self.abandon("interrupted".into(), out),
+            (State::Streaming | State::WantGo, Event::XlClosed | Event::XlExited) => {
+                self.abandon("xl gave up; its reason is above".into(), out);
+            }
+            (State::Starting | State::Streaming, Event::Peer(other)) => {
+                self.abandon(format!("unexpected message from the destination: {other:?}"), out);
+            }
+
+            // xl may be renaming the domain right now. If its transport were closed at this moment, the copy would
+            // stay suspended. So the source waits for xl's "go" and answers it with a failure.
+            (State::WantGo, Event::PeerGone(reason)) => {
+                out.push(Action::Log(format!("{reason}; xl resumes the domain here as soon as it can be told to")));
+                self.trouble = Some(reason);
+            }
+            (State::WantGo | State::Draining, Event::Peer(ToSource::Outcome(Outcome::Failed { reason, .. }))) => {
+                self.trouble = Some(reason);
+            }
+            (State::WantGo, Event::XlData(bytes)) => self.last_words(&bytes, out),
+            (State::Draining, Event::PeerGone(reason)) => self.trouble = Some(reason),
+            (State::Draining, Event::Drained(result)) => {
+                self.trouble = self.trouble.take().or(result.err());
+                if self.trouble.is_some() {
+                    return self.never_go(out);
+                }
+                self.state = State::Gone;
+                self.go_sent = true;
+                self.send(ToDestination::Go, out);
+                out.push(Action::Later(PATIENCE));
+            }
+
+            (State::Gone, Event::Peer(ToSource::Outcome(Outcome::Running))) => self.tell(End::Moved, out),
+            (State::Gone | State::Retracting, Event::Peer(ToSource::Outcome(Outcome::Failed { reason, lock }))) => {
+                // If the source has called the migration off, its own reason counts.
+                self.trouble.get_or_insert(reason);
+                self.destination_failed = true;
+                match lock {
+                    Lock::Returned(offer) => {
+                        self.state = State::TakingBack(offer);
+                        out.push(Action::AcceptBack(offer));
+                    }
+                    Lock::Untouched => self.retract(out),
+                }
+            }
+            (State::Gone, Event::PeerGone(reason)) => {
+                out.push(Action::Log(format!("{reason}; asking the cluster whether the destination has taken over")));
+                self.trouble = Some(reason);
+                self.retract(out);
+            }
+            // The destination takes too long. If it has not accepted the lock yet, the domain stays at the source.
+            (State::Gone, Event::Retry) => {
+                out.extend(self.offer.map(Action::Retract));
+                out.push(Action::Later(PATIENCE));
+            }
+            (State::Gone, Event::Retracted(Ownership::Ours)) => {
+                self.trouble = Some("the destination took too long".into());
+                self.tell(End::Failed(self.reason()), out);
+            }
+            (State::Retracting, Event::Retracted(ownership)) => match ownership {
+                Ownership::Ours => self.tell(End::Failed(self.reason()), out),
+                Ownership::Unknown(why) => self.wait_for_cluster(&why, out),
+                Ownership::NotOurs if self.go_sent && !self.destination_failed => self.tell(End::Moved, out),
+                Ownership::NotOurs => self.tell(End::Lost(self.reason()), out),
+            },
+            (State::TakingBack(_), Event::TookBack(ownership)) => match ownership {
+                Ownership::Ours => {
+                    self.send(ToDestination::TookBack, out);
+                    self.tell(End::Failed(self.reason()), out);
+                }
+                Ownership::NotOurs => self.tell(End::Lost(self.reason()), out),
+                Ownership::Unknown(why) => self.wait_for_cluster(&why, out),
+            },
+            (State::Retracting, Event::Retry) => self.retract(out),
+            (State::TakingBack(offer), Event::Retry) => out.push(Action::AcceptBack(offer)),
+            (
+                State::WantGo
+                | State::Draining
+                | State::Gone
+                | State::Retracting
+                | State::TakingBack(_)
+                | State::Telling,
+                Event::Signal,
+            ) => {
+                let text = "too late to call it off; this ends when the cluster knows which host has the domain";
+                out.push(Action::Log(text.into()));
+            }
+            (State::Telling, Event::XlExited) => self.told(out),
+
+            (State::Abandoning { tries, .. }, Event::Retracted(ownership)) => self.abandoned(ownership, tries, out),
+            (State::Abandoning { retracted: false, .. }, Event::Retry) => {
+                out.extend(self.offer.map(Action::Retract));
+            }
+            (State::Abandoning { retracted, .. }, Event::XlExited) if retracted => self.await_release(out),
+            (State::AwaitRelease, Event::Peer(ToSource::Released) | Event::PeerGone(_) | Event::Retry) => {
+                self.state = State::Ending;
+                out.push(Action::VolumesBack);
+            }
+            (State::Ending, Event::AwayDestroyed(Ok(()))) => out.push(Action::VolumesOff),
+            (State::Ending, Event::AwayDestroyed(Err(error))) => {
+                out.push(Action::Log(format!("xl's copy of the domain is still here: {error}")));
+                self.finish(out);
+            }
+            (State::Ending, Event::VolumesOff(result)) => {
+                match result {
+                    Ok(()) => {
+                        self.send(ToDestination::Released, out);
+                        out.push(Action::Forget);
+                    }
+                    Err(error) => {
+                        let when = "until xen-domctl receive is started again";
+                        out.push(Action::Log(format!("volumes stay active here {when}: {error}")));
+                    }
+                }
+                self.finish(out);
+            }
+            (State::Ending, Event::VolumesBack(result)) => {
+                if let Err(error) = result {
+                    out.push(Action::Log(format!("volumes stay shared: {error}")));
+                }
+                self.finish(out);
+            }
+            _ => {}
+        }
+    }
+
+    fn send(&self, message: ToDestination, out: &mut Vec<Action>) {
+        if self.peer {
+            out.push(Action::Send(message));
+        }
+    }
+
+    fn reason(&self) -> String {
+        self.trouble.clone().unwrap_or_else(|| "the destination failed".into())
+    }
+
+    /// Calls the migration off before "go".
+    fn abandon(&mut self, reason: String, out: &mut Vec<Action>) {
+        out.push(Action::Log(format!("called off: {reason}")));
+        self.end = End::Failed(reason);
+        self.state = State::Abandoning { retracted: self.offer.is_none(), tries: 0 };
+        if self.started {
+            self.send(ToDestination::Cancel, out);
+        }
+        if self.xl == Xl::Running {
+            out.push(Action::CloseXl);
+        }
+        match self.offer {
+            Some(offer) => out.push(Action::Retract(offer)),
+            None => self.settle_abandoned(out),
+        }
+    }
+
+    fn abandoned(&mut self, ownership: Ownership, tries: u32, out: &mut Vec<Action>) {
+        match ownership {
+            Ownership::Ours => {}
+            Ownership::Unknown(_) if tries < IDLE_RETRACTS => {
+                self.state = State::Abandoning { retracted: false, tries: tries + 1 };
+                return out.push(Action::Later(AGAIN));
+            }
+            // The destination accepts nothing before it is told to go, and that never happens.
+            Ownership::Unknown(why) => out.push(Action::Log(format!("the offer of the lock stays open: {why}"))),
+            Ownership::NotOurs => out.push(Action::Log("another program has freed the domain's lock".into())),
+        }
+        self.state = State::Abandoning { retracted: true, tries };
+        self.settle_abandoned(out);
+    }
+
+    fn settle_abandoned(&mut self, out: &mut Vec<Action>) {
+        if self.xl != Xl::Running {
+            self.await_release(out);
+        }
+    }
+
+    fn last_words(&mut self, bytes: &[u8], out: &mut Vec<Action>) {
+        self.last_words.extend_from_slice(bytes);
+        match handshake::seen(&self.last_words, handshake::GO) {
+            Seen::Part => {}
+            Seen::Whole if self.trouble.is_none() => {
+                self.state = State::Draining;
+                out.push(Action::Drain);
+            }
+            // The destination is gone or has failed, and was not told to go.
+            Seen::Whole => self.never_go(out),
+            Seen::SomethingElse => {
+                self.trouble = Some("xl wrote something other than its permission to start".into());
+                self.never_go(out);
+            }
+        }
+    }
+
+    /// Takes the domain back without telling the destination to go.
+    fn never_go(&mut self, out: &mut Vec<Action>) {
+        self.send(ToDestination::Cancel, out);
+        self.retract(out);
+    }
+
+    fn retract(&mut self, out: &mut Vec<Action>) {
+        self.state = State::Retracting;
+        out.extend(self.offer.map(Action::Retract));
+    }
+
+    fn wait_for_cluster(&mut self, why: &str, out: &mut Vec<Action>) {
+        if !std::mem::replace(&mut self.waits, true) {
+            out.push(Action::Log(format!("{why}; the domain stays suspended until the cluster can say whose it is")));
+        }
+        out.push(Action::Later(AGAIN));
+    }
+
+    /// Gives xl its verdict.
+    fn tell(&mut self, end: End, out: &mut Vec<Action>) {
+        let ours = matches!(end, End::Failed(_));
+        self.end = end;
+        self.state = State::Telling;
+        match self.xl {
+            Xl::Running => out.push(Action::ToXl(if ours { handshake::failure() } else { handshake::success() })),
+            Xl::NotStarted | Xl::Exited => self.told(out),
+        }
+    }
+
+    fn told(&mut self, out: &mut Vec<Action>) {
+        if matches!(self.end, End::Failed(_)) {
+            self.await_release(out);
+        } else {
+            self.state = State::Ending;
+            out.push(Action::DestroyAway);
+        }
+    }
+
+    /// The volumes can be exclusive again once the destination has deactivated them.
+    fn await_release(&mut self, out: &mut Vec<Action>) {
+        if self.peer && self.started && !self.destination_released {
+            self.state = State::AwaitRelease;
+            out.push(Action::Later(RELEASE));
+        } else {
+            self.state = State::Ending;
+            out.push(Action::VolumesBack);
+        }
+    }
+
+    fn finish(&mut self, out: &mut Vec<Action>) {
+        self.state = State::Done;
+        out.push(Action::Finish(self.end.clone()));
+    }
+}

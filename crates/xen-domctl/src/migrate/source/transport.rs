@@ -1,0 +1,90 @@
+//! Connects this program to `xl migrate`'s stream. xl runs a command with the stream on its standard input and
+//! output. Our command passes both descriptors over a socket to the `xen-domctl migrate` that started xl. So one
+//! process sees everything, and no byte is copied on the way.
+
+use std::fs::{self, File};
+use std::io::Read;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, anyhow};
+
+/// The socket that `xl migrate`'s command connects to. Dropping it removes its file.
+#[derive(Debug)]
+pub struct Transport {
+    listener: UnixListener,
+    path: PathBuf,
+}
+
+/// The two pipes of xl's stream.
+#[derive(Debug)]
+pub struct Stream {
+    /// What xl writes for the destination.
+    pub from_xl: File,
+    /// What xl reads as the destination's messages.
+    pub to_xl: File,
+    /// Closing it ends the command. xl waits for that.
+    pub command: UnixStream,
+}
+
+impl Transport {
+    /// Listens at `path`, in a folder that only root can enter.
+    pub fn listen(path: &Path) -> anyhow::Result<Self> {
+        // A killed migration may have left the file. No other migration is under way, because this process has the
+        // domain's guard.
+        let _ = fs::remove_file(path);
+        let listener = UnixListener::bind(path).with_context(|| path.display().to_string())?;
+        Ok(Self { listener, path: path.into() })
+    }
+
+    /// The command for xl, which runs it with `sh -c`.
+    pub fn rune(&self) -> anyhow::Result<String> {
+        let program = std::env::current_exe().context("/proc/self/exe")?;
+        Ok(format!("exec {} migrate-pipe {}", quoted(&program)?, quoted(&self.path)?))
+    }
+
+    /// Waits until the command has connected.
+    pub fn accept(&self) -> anyhow::Result<Stream> {
+        let (command, _) = self.listener.accept()?;
+        let [input, output]: [OwnedFd; 2] = nines_sys::fds::receive(&command)?;
+        Ok(Stream { from_xl: input.into(), to_xl: output.into(), command })
+    }
+}
+
+impl Drop for Transport {
+    fn drop(&mut self) {
+        // The next migration removes a file that is left.
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+/// `xen-domctl migrate-pipe`: passes both descriptors on, closes its own, and stays until the migration ends, as ssh
+/// would.
+pub fn pipe(path: &Path) -> anyhow::Result<()> {
+    let mut stream = UnixStream::connect(path).with_context(|| path.display().to_string())?;
+    nines_sys::fds::send(&stream, &[std::io::stdin().as_fd(), std::io::stdout().as_fd()])?;
+    // Only the process that has received the descriptors may keep xl's stream open.
+    let null = File::options().read(true).write(true).open("/dev/null").context("/dev/null")?;
+    nix::unistd::dup2_stdin(&null)?;
+    nix::unistd::dup2_stdout(&null)?;
+    let mut rest = Vec::new();
+    stream.read_to_end(&mut rest)?;
+    Ok(())
+}
+
+/// Quotes a path for sh.
+fn quoted(path: &Path) -> anyhow::Result<String> {
+    let text = path.to_str().ok_or_else(|| anyhow!("{}: not UTF-8", path.display()))?;
+    Ok(format!("'{}'", text.replace('\'', r"'\''")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_for_sh_stay_one_word() {
+        assert_eq!(quoted(Path::new("/a b/it's;$x")).unwrap(), r"'/a b/it'\''s;$x'");
+    }
+}

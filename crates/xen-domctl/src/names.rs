@@ -1,0 +1,155 @@
+//! Finds what a person means on the command line: a domain by one of its names, or a domain file by its path or name.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use nines_cli::No;
+use xen_host::domain::check_name;
+use xen_host::notes::{Guard, RunDir};
+use xen_host::row::Row;
+use xen_host::xl::Xl;
+
+use crate::context::Context;
+use crate::unfinished;
+
+/// Where a domain file is looked up by its name. xm's users keep their domain files there.
+const DIRECTORIES: [&str; 2] = ["/etc/xen/auto", "/etc/xen"];
+/// How long a migration for a keeper waits while another `xen-domctl` is at work on the same domain.
+const BUSY: Duration = Duration::from_secs(60);
+
+impl Context {
+    /// Finds the domain that a person calls `typed`, and locks it against other `xen-domctl` processes on this host.
+    /// Returns this host's notes, the domain's name in the cluster, and the lock.
+    ///
+    /// What a killed command has left is cleared up first.
+    pub fn guard(&self, typed: &str) -> anyhow::Result<(RunDir, String, Guard)> {
+        let (run, name, guard) = self.guard_as_it_is(typed)?;
+        unfinished::take_over(self, &run, &name, &guard)?;
+        Ok((run, name, guard))
+    }
+
+    /// As [`Self::guard`], but only a rename to this name is cleared up.
+    ///
+    /// A migration that xen-keeper has ordered waits for any other process that is at work on the domain.
+    pub fn guard_as_it_is(&self, typed: &str) -> anyhow::Result<(RunDir, String, Guard)> {
+        let run = RunDir::open()?;
+        unfinished::take_over_rename_to(self, &run, typed)?;
+        let name = called(&run, &self.xl, typed)?;
+        unfinished::take_over_rename_to(self, &run, &name)?;
+        let until = Instant::now() + if self.kept { BUSY } else { Duration::ZERO };
+        loop {
+            match run.guard(&name) {
+                Err(error) if error.downcast_ref::<No>().is_some() && Instant::now() < until => {
+                    thread::sleep(Duration::from_millis(250));
+                }
+                guard => return guard.map(|guard| (run, name, guard)),
+            }
+        }
+    }
+}
+
+/// The cluster's name of the domain that a person calls `typed`. After `xl rename` a domain has two names. Its id on
+/// this host will do as well.
+///
+/// # Errors
+/// `typed` cannot be a domain's name, or the notes cannot be read.
+pub fn called(run: &RunDir, xl: &Xl, typed: &str) -> anyhow::Result<String> {
+    if let Ok(id @ 1..) = typed.parse::<u32>() {
+        let row = xl.list()?.into_iter().find(|row| row.id == id);
+        let row = row.ok_or_else(|| No(format!("{id}: no domain of this host has this id")))?;
+        return noted_as(run, &row)?.ok_or_else(|| No(format!("{}: was not started by xen-domctl", row.name)).into());
+    }
+    check_name(typed).map_err(anyhow::Error::msg)?;
+    if !run.config(typed).exists()
+        // If xl does not answer, the command takes the name as it is and reports what is wrong.
+        && let Some(row) = xl.list().unwrap_or_default().into_iter().find(|row| row.name == typed)
+        && let Some(noted) = noted_as(run, &row)?
+    {
+        return Ok(noted);
+    }
+    Ok(typed.to_owned())
+}
+
+/// The name of the note that is about this row of xl's table.
+fn noted_as(run: &RunDir, row: &Row) -> anyhow::Result<Option<String>> {
+    let uuid = |noted: &str| run.read(noted).ok().flatten()?.uuid();
+    Ok(run.domains()?.into_iter().find(|noted| uuid(noted).as_ref() == Some(&row.uuid)))
+}
+
+/// Whether a person means domain 0, the host itself.
+#[must_use]
+pub fn is_host(typed: &str) -> bool {
+    matches!(typed, "0" | "Domain-0")
+}
+
+/// The node that a person calls `typed`: cluster.conf may have its name with or without the DNS domain. If no single
+/// node fits, the result is `typed`.
+#[must_use]
+pub fn node<'a>(nodes: &[&'a str], typed: &'a str) -> &'a str {
+    let is_short_for = |short: &str, long: &str| {
+        let first = long.split_once('.').filter(|_| long.parse::<IpAddr>().is_err());
+        first.is_some_and(|(first, _)| first.eq_ignore_ascii_case(short))
+    };
+    let fits = |node: &&str| node.eq_ignore_ascii_case(typed) || is_short_for(node, typed) || is_short_for(typed, node);
+    match nodes.iter().copied().filter(fits).collect::<Vec<_>>()[..] {
+        [node] => node,
+        _ => typed,
+    }
+}
+
+/// Finds the domain file that a person means: `typed` is a path, or the name of a file in one of [`DIRECTORIES`].
+pub fn look_up(typed: &Path) -> anyhow::Result<PathBuf> {
+    look_up_in(&DIRECTORIES, typed)
+}
+
+fn look_up_in(directories: &[&str], file: &Path) -> anyhow::Result<PathBuf> {
+    if file.is_file() {
+        return Ok(file.into());
+    }
+    let Some(name) = file.to_str().filter(|name| check_name(name).is_ok()) else {
+        return Err(No(format!("{}: no such file", file.display())).into());
+    };
+    let places = || directories.iter().flat_map(|directory| ["", ".cfg"].map(|end| format!("{directory}/{name}{end}")));
+    places().map(PathBuf::from).find(|path| path.is_file()).ok_or_else(|| {
+        let places: Vec<_> = places().collect();
+        No(format!("{name}: no such file, nor {}", places.join(", "))).into()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_is_known_with_and_without_its_dns_domain() {
+        let nodes = ["xen1", "xen2.san", "twin.a", "twin.b", "10.0.0.3"];
+        for (typed, wanted) in [
+            ("xen1.ournetwork.com", "xen1"),
+            ("XEN2", "xen2.san"),
+            ("twin.b", "twin.b"),
+            ("twin", "twin"),
+            ("xen2.other", "xen2.other"),
+            ("10", "10"),
+        ] {
+            assert_eq!(node(&nodes, typed), wanted);
+        }
+    }
+
+    #[test]
+    fn a_name_is_looked_up_with_and_without_its_ending() {
+        let directory = tempfile::tempdir().unwrap();
+        let (auto, etc) = (directory.path().join("auto"), directory.path().to_path_buf());
+        std::fs::create_dir(&auto).unwrap();
+        std::fs::write(etc.join("web.cfg"), "").unwrap();
+        let directories = [auto.to_str().unwrap(), etc.to_str().unwrap()];
+        assert_eq!(look_up_in(&directories, Path::new("web")).unwrap(), etc.join("web.cfg"));
+        std::fs::write(auto.join("web"), "").unwrap();
+        assert_eq!(look_up_in(&directories, Path::new("web")).unwrap(), auto.join("web"));
+        assert_eq!(look_up_in(&[], &etc.join("web.cfg")).unwrap(), etc.join("web.cfg"));
+        for missing in ["nope", "../web", "/nonexistent/web"] {
+            assert!(look_up_in(&directories, Path::new(missing)).unwrap_err().downcast_ref::<No>().is_some());
+        }
+    }
+}

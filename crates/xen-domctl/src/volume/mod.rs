@@ -1,0 +1,321 @@
+//! Activates and deactivates a domain's volumes through vg-tool(8).
+
+pub mod paths;
+pub mod write_cache;
+
+use std::os::fd::BorrowedFd;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, anyhow, bail};
+use nines_proto::records::copies::Copy;
+use nines_proto::records::{Access, Use, Volume};
+use xen_host::domain::Domain;
+use xen_host::notes::RunDir;
+use xen_host::program::Program;
+
+use paths::Listed;
+
+/// How long vg-tool may take. It waits up to a minute for a group's lock.
+const LIMIT: Duration = Duration::from_secs(120);
+/// Time between two tries while another host, or the back end of an ended domain, still uses a volume.
+const RETRY: Duration = Duration::from_millis(250);
+
+/// Where a volume is to be active.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Active {
+    /// On this host alone, unless the domain shares the volume with other domains.
+    Exclusive,
+    /// On this host, and perhaps on the other host of a migration.
+    Shared,
+    /// Nowhere, or on the other host of a migration. It has a device here, in which requests wait.
+    Parked,
+    /// Not on this host.
+    No,
+}
+
+impl Active {
+    fn option(self, used: &Use) -> &'static str {
+        match self {
+            Active::Exclusive if used.access == Access::Write => "-aey",
+            Active::Exclusive | Active::Shared => "-asy",
+            Active::Parked => "--park",
+            Active::No => "-an",
+        }
+    }
+}
+
+/// A disk of a domain that is on a volume.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Surveyed {
+    /// The disk's index in the domain's list.
+    pub disk: usize,
+    pub on: Listed,
+}
+
+/// A disk of a domain that names a volume that its group lacks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Removed {
+    /// The disk's index in the domain's list.
+    pub disk: usize,
+    /// VG/LV.
+    pub volume: String,
+}
+
+/// vg-tool, or the program that `$VG_TOOL` names.
+#[derive(Debug, Clone)]
+pub struct VgTool {
+    program: Program,
+}
+
+impl VgTool {
+    #[must_use]
+    pub fn from_env() -> Self {
+        Self { program: Program::from_env("VG_TOOL", "vg-tool").with_flag(replica::FOR_DOMAIN) }
+    }
+
+    /// Finds the domain's disks that are volumes.
+    ///
+    /// # Errors
+    /// vg-tool has no answer, or a disk names a volume that its group lacks.
+    pub fn survey(&self, domain: &Domain) -> anyhow::Result<Vec<Surveyed>> {
+        self.survey_degraded(domain, &[]).map(|(found, _)| found)
+    }
+
+    /// As [`Self::survey`], but the volumes of these copies may have been removed. Returns the disks that name them too.
+    pub fn survey_degraded(&self, domain: &Domain, copies: &[Copy]) -> anyhow::Result<(Vec<Surveyed>, Vec<Removed>)> {
+        let (found, removed, hidden) = self.look_up(domain)?;
+        if let Some(path) = hidden.first() {
+            bail!("{}: is only a part of a volume; name the volume itself", path.display());
+        }
+        match removed.iter().find(|removed| copies.iter().all(|copy| copy.volume != removed.volume)) {
+            Some(Removed { volume, .. }) => bail!("{volume}: the volume group has no such volume"),
+            None => Ok((found, removed)),
+        }
+    }
+
+    /// The domain's disks that are volumes, those that name volumes that their groups lack, and the paths of those that are
+    /// parts of volumes.
+    fn look_up(&self, domain: &Domain) -> anyhow::Result<(Vec<Surveyed>, Vec<Removed>, Vec<PathBuf>)> {
+        let paths = domain.disks.iter().enumerate().filter_map(|(disk, entry)| Some((disk, entry.path()?)));
+        let candidates: Vec<_> = paths.filter(|(_, path)| paths::may_be_volume(path)).collect();
+        if candidates.is_empty() {
+            return Ok((Vec::new(), Vec::new(), Vec::new()));
+        }
+        let table = self.list()?;
+        let (mut found, mut missing, mut hidden) = (Vec::new(), Vec::new(), Vec::new());
+        for (disk, path) in candidates {
+            if let Some(row) = paths::volume_at(path, &table) {
+                found.push(Surveyed { disk, on: row.clone() });
+            } else if paths::volume_id(path).is_some_and(|id| paths::is_hidden(&id, &table)) {
+                hidden.push(path.to_owned());
+            } else {
+                missing.extend(paths::missing_volume(path, &table).map(|volume| Removed { disk, volume }));
+            }
+        }
+        Ok((found, missing, hidden))
+    }
+
+    /// The volumes of a domain that was started earlier. Each one is listed once, with the domain's strongest access to
+    /// it. A volume that was removed since is left out, because it cannot be active.
+    ///
+    /// # Errors
+    /// vg-tool has no answer.
+    pub fn uses(&self, domain: &Domain) -> anyhow::Result<Vec<Use>> {
+        Ok(uses(domain, &self.look_up(domain)?.0))
+    }
+
+    /// As [`Self::uses`] for several domains, with one look at the disks.
+    pub fn uses_of_each(&self, domains: &[Domain]) -> anyhow::Result<Vec<Vec<Use>>> {
+        let mut paths = domains.iter().flat_map(|domain| &domain.disks).filter_map(|disk| disk.path());
+        let table = if paths.any(paths::may_be_volume) { self.list()? } else { Vec::new() };
+        let of = |domain: &Domain| {
+            let on = |disk: usize| {
+                Some(Surveyed { disk, on: paths::volume_at(domain.disks[disk].path()?, &table)?.clone() })
+            };
+            uses(domain, &(0..domain.disks.len()).filter_map(on).collect::<Vec<_>>())
+        };
+        Ok(domains.iter().map(of).collect())
+    }
+
+    /// The UUIDs of the group and the volume that has this name now.
+    pub fn id_of(&self, volume: &Volume) -> anyhow::Result<Option<String>> {
+        Ok(self.list()?.into_iter().find(|row| row.volume == *volume).map(|row| row.id))
+    }
+
+    fn list(&self) -> anyhow::Result<Vec<Listed>> {
+        let arguments = ["lvs", "--noheadings", "--separator", "|", "-o", COLUMNS];
+        let output = self.program.run(&arguments, LIMIT, None)?;
+        parse_lvs(&String::from_utf8_lossy(&output)).context("vg-tool lvs")
+    }
+
+    pub fn set(&self, used: &Use, active: Active, stop: Option<BorrowedFd<'_>>) -> anyhow::Result<()> {
+        let name = used.volume.to_string();
+        self.program.run(&["lvchange", active.option(used), &name], LIMIT, stop).map(drop).context(name)
+    }
+
+    /// Activates a volume that the host mirrors, with an old leg if no current one is in reach.
+    pub fn accept_stale(&self, used: &Use, reason: &str, stop: Option<BorrowedFd<'_>>) -> anyhow::Result<()> {
+        let name = used.volume.to_string();
+        self.program.run(&["lvchange", "-aey", "--accept-stale", reason, &name], LIMIT, stop).map(drop).context(name)
+    }
+
+    /// Puts a gate in front of each of these active volumes: requests that fail wait there for vg-keeper.
+    pub fn gate(&self, volumes: &[String]) -> anyhow::Result<()> {
+        if volumes.is_empty() {
+            return Ok(());
+        }
+        let arguments: Vec<_> = ["lvchange", "--gate"].into_iter().chain(volumes.iter().map(String::as_str)).collect();
+        self.program.run(&arguments, LIMIT, None).map(drop).with_context(|| volumes.join(", "))
+    }
+
+    /// Checks that each volume has its device here. lvchange also ends with 0 when lvm.conf(5) leaves a volume to other
+    /// hosts.
+    ///
+    /// # Errors
+    /// Names the volumes without a device.
+    pub fn check_active(&self, volumes: &[Use]) -> anyhow::Result<()> {
+        // A report reads all disks, and a failover would wait for it.
+        let has_device =
+            |used: &Use| paths::volume_id(&Path::new("/dev").join(used.volume.to_string())).as_ref() == Some(&used.id);
+        if volumes.iter().all(has_device) {
+            return Ok(());
+        }
+        let table = self.list()?;
+        let is_active = |used: &&Use| table.iter().any(|row| row.active && row.volume == used.volume);
+        let left_out: Vec<_> =
+            volumes.iter().filter(|used| !is_active(used)).map(|used| used.volume.to_string()).collect();
+        if left_out.is_empty() {
+            return Ok(());
+        }
+        let names = left_out.join(", ");
+        bail!("{names}: not active on this host after lvchange: see activation/volume_list in /etc/lvm/lvm.conf")
+    }
+
+    /// Activates or deactivates several volumes. Tries again until `limit` has passed, because another host or the
+    /// back end of an ended domain may still use a volume.
+    pub fn set_all(&self, volumes: &[Use], active: Active, limit: Duration) -> anyhow::Result<()> {
+        let until = Instant::now() + limit;
+        let mut failures = Vec::new();
+        for volume in volumes {
+            while let Err(error) = self.set(volume, active, None) {
+                if Instant::now() >= until {
+                    failures.push(format!("{error:#}"));
+                    break;
+                }
+                std::thread::sleep(RETRY);
+            }
+        }
+        if failures.is_empty() { Ok(()) } else { Err(anyhow!(failures.join("; "))) }
+    }
+
+    /// Deactivates the volumes of the domain `name`, except those that another domain of this host uses.
+    pub fn deactivate(&self, run: &RunDir, name: &str, volumes: &[Use], limit: Duration) -> anyhow::Result<()> {
+        // A start writes the domain's note before it uses a volume, and has to wait for this lock to do that. So no
+        // volume comes into use meanwhile.
+        let _lock = run.lock_notes()?;
+        // A damaged note does not show the domain's volumes. But the domain has them open, so lvchange leaves them
+        // active.
+        let mut others = Vec::new();
+        for other in run.domains()?.into_iter().filter(|other| other != name) {
+            others.extend(run.read(&other).ok().flatten().into_iter().flat_map(|domain| domain.disks));
+        }
+        if volumes.is_empty() || others.is_empty() {
+            return self.set_all(volumes, Active::No, limit);
+        }
+        let table = self.list()?;
+        let in_use: Vec<_> = others.iter().filter_map(|disk| paths::volume_at(disk.path()?, &table)).collect();
+        let free: Vec<_> =
+            volumes.iter().filter(|used| in_use.iter().all(|row| row.volume != used.volume)).cloned().collect();
+        self.set_all(&free, Active::No, limit)
+    }
+}
+
+/// The volumes in a survey. Each one is listed once, with the domain's strongest access to it.
+#[must_use]
+pub fn uses(domain: &Domain, surveyed: &[Surveyed]) -> Vec<Use> {
+    let mut uses: Vec<Use> = Vec::new();
+    for Surveyed { disk, on } in surveyed {
+        let access = domain.disks[*disk].access;
+        match uses.iter_mut().find(|used| used.id == on.id) {
+            Some(used) => used.access = used.access.max(access),
+            None => uses.push(Use { volume: on.volume.clone(), id: on.id.clone(), access }),
+        }
+    }
+    uses.sort_by(|a, b| a.volume.cmp(&b.volume));
+    uses
+}
+
+const COLUMNS: &str =
+    "vg_name,lv_name,vg_attr,lv_attr,vg_uuid,lv_uuid,lv_path,lv_dm_path,lv_kernel_major,lv_kernel_minor";
+
+/// Reads vg-tool's table. A volume without a path is a part of another one.
+fn parse_lvs(text: &str) -> anyhow::Result<Vec<Listed>> {
+    let row = |line: &str| {
+        let cells: Vec<_> = line.trim().split('|').collect();
+        let [vg, lv, group, volume, vg_id, lv_id, path, mapper, major, minor] = cells[..] else { return None };
+        if path.is_empty() {
+            return Some(None);
+        }
+        // The sixth character of vg_attr, as in wz--nc, marks a clustered group. The fifth and sixth of lv_attr, as in
+        // -wi-ao----, mark an active volume and an open device, and the ninth a missing disk. A parked volume is
+        // suspended.
+        let known = group.len() == 6 && volume.len() >= 6 && group.is_ascii() && volume.is_ascii();
+        known.then_some(())?;
+        Some(Some(Listed {
+            volume: format!("{vg}/{lv}").parse().ok()?,
+            id: format!("{vg_id}{lv_id}").replace('-', ""),
+            clustered: group.ends_with('c'),
+            active: matches!(volume.as_bytes()[4], b'a' | b's'),
+            open: volume.as_bytes()[5] == b'o',
+            lacks_disk: volume.starts_with('-') && volume.as_bytes().get(8) == Some(&b'p'),
+            mirrored: volume.starts_with(['m', 'M', 'r', 'R']),
+            merges: volume.starts_with('O'),
+            names: [path.to_owned(), mapper.to_owned()],
+            device: major.parse().ok().zip(minor.parse().ok()),
+        }))
+    };
+    let lines = text.lines().filter(|line| !line.trim().is_empty());
+    let rows = lines.map(|line| row(line).ok_or_else(|| anyhow!("`{line}' is not a line of its table")));
+    Ok(rows.collect::<anyhow::Result<Vec<_>>>()?.into_iter().flatten().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TABLE: &str = "  vg|a|wz--nc|-wi-ao----|gg-1|ll-1|/dev/vg/a|/dev/mapper/vg-a|253|4
+  home|b|wz--n-|-wi-----p-|gg-2|ll-2|/dev/home/b|/dev/mapper/home-b|-1|-1
+  home|pool|wz--n-|twi-aotz--|gg-2|ll-3||/dev/mapper/home-pool|253|7
+
+";
+
+    #[test]
+    fn vg_tools_table_is_read() {
+        let rows = parse_lvs(TABLE).unwrap();
+        let told: Vec<_> =
+            rows.iter().map(|row| (row.clustered, row.active, row.open, row.device, row.id.as_str())).collect();
+        assert_eq!(told, [(true, true, true, Some((253, 4)), "gg1ll1"), (false, false, false, None, "gg2ll2")]);
+        assert_eq!((rows[0].lacks_disk, rows[1].lacks_disk), (false, true));
+        assert_eq!(rows[0].volume.to_string(), "vg/a");
+        for text in ["vg a", "vg|a|wz--nc", "vg|a|wz--n|-wi-a-----|g|l|/dev/vg/a|m|1|2"] {
+            assert!(parse_lvs(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn legs_and_layers_of_a_clustered_group_are_no_disks_for_guests() {
+        let (group, other) = ("g".repeat(32), "h".repeat(32));
+        let rows = parse_lvs(&TABLE.replace("gg-1", &group).replace("gg-2", &other)).unwrap();
+        let ids = [format!("{group}leg"), format!("{group}ll1-real"), format!("{group}ll1"), format!("{other}leg")];
+        assert_eq!(ids.map(|id| paths::is_hidden(&id, &rows)), [true, true, false, false]);
+    }
+
+    #[test]
+    fn what_others_may_have_is_never_taken_exclusively() {
+        let mut used = Use::alone("vg/a".parse().unwrap());
+        assert_eq!((Active::Exclusive.option(&used), Active::Shared.option(&used)), ("-aey", "-asy"));
+        used.access = Access::Read;
+        assert_eq!((Active::Exclusive.option(&used), Active::No.option(&used)), ("-asy", "-an"));
+    }
+}

@@ -1,0 +1,99 @@
+//! Says, for messages, where a domain is and whether it runs. xl's exit status does not say that, so xl's table is read
+//! each time.
+
+use std::path::Path;
+
+use nines_proto::records::Saved;
+use xen_host::identity::Identity;
+use xen_host::notes::RunDir;
+use xen_host::row::Row;
+use xen_host::xl::Xl;
+
+use crate::cluster::Cluster;
+
+/// Where the domain is now and whether it runs, with the command that helps.
+pub fn now(xl: &Xl, socket: Option<&Path>, run: &RunDir, name: &str) -> String {
+    let rows = match Identity::of(run, name).and_then(|identity| xl.find(&identity)) {
+        Ok(rows) => rows,
+        Err(error) => return format!("whether it runs here could not be seen, look with xl list: {error:#}"),
+    };
+    match rows.first() {
+        Some(row) => here(name, row),
+        None => match owner(socket, name) {
+            Ok(Owner::File(saved)) => format!("it is {}", saved.told()),
+            Ok(Owner::This) => format!("it has ended here; xen-domctl create {name} starts it again"),
+            Ok(Owner::Other(node)) => format!("it is not here, and its lock is with {node}: see xen-domctl list there"),
+            Ok(Owner::Nobody) => format!("it runs nowhere; xen-domctl create {name} starts it again"),
+            Err(error) => format!("it is not here, and whether another host has it could not be seen: {error:#}"),
+        },
+    }
+}
+
+/// The same for a domain whose row in xl's table is known.
+pub fn here(name: &str, row: &Row) -> String {
+    let id = row.id;
+    let letter = |index: usize| row.state.as_bytes().get(index).copied().unwrap_or(b'-');
+    let again = format!("xen-domctl destroy {name} and create start it again");
+    match (letter(3), letter(4)) {
+        _ if letter(5) == b'd' => format!("it is ending here, with id {id}; see xl list"),
+        (b's', b's') => format!("it is suspended here, as {} with id {id}, and does not run; {again}", row.name),
+        (b's', b'c') => format!("it has crashed here, with id {id}; {again}"),
+        (b's', _) => format!("it has shut down here, with id {id}; {again}"),
+        _ if row.is_half_moved() => format!("a copy of it is here, as {} with id {id}; {again}", row.name),
+        _ if letter(2) == b'p' => format!("it is paused here; xen-domctl unpause {name} lets it run on"),
+        _ => format!("it runs here, with id {id}"),
+    }
+}
+
+/// Whether the cluster says that this host has the domain's lock.
+pub fn is_ours(socket: Option<&Path>, name: &str) -> bool {
+    Cluster::connect(socket.map(Path::to_path_buf)).is_ok_and(|mut cluster| cluster.require_ours(name).is_ok())
+}
+
+enum Owner {
+    This,
+    Other(String),
+    Nobody,
+    /// The domain is saved.
+    File(Box<Saved>),
+}
+
+fn owner(socket: Option<&Path>, name: &str) -> anyhow::Result<Owner> {
+    let mut cluster = Cluster::connect(socket.map(Path::to_path_buf))?;
+    if let Some(saved) = cluster.last_seen_saved(name) {
+        return Ok(Owner::File(Box::new(saved)));
+    }
+    let node = cluster.client.status()?.node;
+    Ok(match cluster.holder(name)? {
+        Some(holder) if holder.node == node => Owner::This,
+        Some(holder) => Owner::Other(holder.node),
+        None => Owner::Nobody,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_state_of_xl_is_told_with_what_helps() {
+        let told = |name: &str, state: &str| {
+            let (name, uuid, state) = (name.into(), String::new(), state.into());
+            here("web", &Row { name, id: 7, memory: 64, vcpus: 1, state, time: 0.0, uuid })
+        };
+        for state in ["r-----", "-b----", "------"] {
+            assert_eq!(told("web", state), "it runs here, with id 7");
+        }
+        let again = "xen-domctl destroy web and create start it again";
+        for (name, state, wanted) in [
+            ("web", "--p---", "it is paused here; xen-domctl unpause web lets it run on".to_owned()),
+            ("web", "---ss-", format!("it is suspended here, as web with id 7, and does not run; {again}")),
+            ("web", "--psc-", format!("it has crashed here, with id 7; {again}")),
+            ("web", "---s--", format!("it has shut down here, with id 7; {again}")),
+            ("web", "--ps-d", "it is ending here, with id 7; see xl list".to_owned()),
+            ("web--incoming", "--p---", format!("a copy of it is here, as web--incoming with id 7; {again}")),
+        ] {
+            assert_eq!(told(name, state), wanted);
+        }
+    }
+}
