@@ -1,0 +1,40 @@
+#!/bin/sh
+# The programs are separate: they share libraries, never each other, and only the protocol crate names the cluster's keys.
+. "$(dirname -- "$0")/../lib/base.sh"
+cd "$top"
+
+# uses CRATE: those of our crates that it depends on, directly or not.
+uses() {
+    sed -n '/^\[dependencies\]/,/^\[/s/^\(nines-\)\{0,1\}\([a-z0-9-]*\)[. ].*/\2/p' "crates/$1/Cargo.toml" |
+        while read -r name; do
+            [ ! -d "crates/$name" ] || { echo "$name" && uses "$name"; }
+        done | sort -u
+}
+is_program() { [ -e "crates/$1/src/main.rs" ] || [ -d "crates/$1/src/bin" ]; }
+
+uses xen-keeper | grep -qx proto || fail "the manifests are not understood"
+for folder in crates/*; do
+    crate=${folder#crates/}
+    # The simulator is not installed. Its job is to run the programs' own decisions.
+    [ "$crate" != cluster-sim ] || continue
+    for used in $(uses "$crate"); do
+        ! is_program "$used" || fail "$crate depends on the program $used"
+        case $crate:$used in
+            aoe-*:xen-plan | lvm2-*:xen-plan | vg-*:xen-plan | replica:xen-plan | md-format:xen-plan)
+                fail "$crate is storage, and depends on xen-plan"
+                ;;
+        esac
+    done
+done
+
+# Tests may spell a key out, and comments may name it.
+find crates -path '*/src/*' -name '*.rs' ! -name tests.rs ! -path crates/proto/src/records/keys.rs -exec awk '
+    FNR == 1 { in_tests = 0 }
+    /^mod tests \{/ { in_tests = 1 }
+    !in_tests && !/^ *\/\// && /"(xen|xen-domctl|dlm|cluster\/hosts-down)\// { print FILENAME ":" FNR }' {} + >"$tmp/spelled"
+equal 'key names outside records/keys.rs' "$(cat "$tmp/spelled")" ''
+
+sed -n 's/^pub const [A-Z_]*: &str = "\(.*\)";$/\1/p' crates/proto/src/records/keys.rs >"$tmp/keys"
+while read -r key; do
+    grep -q "^\.It Sy $key" man/fivenines-keys.5 || fail "fivenines-keys(5) does not list $key"
+done <"$tmp/keys"
