@@ -6,6 +6,7 @@ use nines_cli::age;
 use nines_proto::ctl::{AuditRecord, Client, Fences, MemberState, Note, NoteKind, Status};
 use nines_proto::records::copies;
 use nines_proto::records::copies::Copy;
+use nines_proto::records::copies::State;
 use nines_proto::records::{Wanted, keys};
 use xen_plan::{Node, Situation};
 
@@ -24,7 +25,8 @@ pub struct Survey {
     pub situation: Situation,
     /// For each domain that has copies, the list of them.
     pub copies: BTreeMap<String, Vec<Copy>>,
-    /// For each domain, the members of its mirrors that it has started without: see [`nines_proto::records::copies::Record::absent`].
+    /// For each domain, the members of its mirrors that it has started without: see
+    /// [`nines_proto::records::copies::Record::absent`].
     pub absent: BTreeMap<String, BTreeMap<String, u32>>,
     /// Notes about addresses that have the wrong disk.
     pub wrong_disks: Vec<Note>,
@@ -112,7 +114,7 @@ impl Survey {
         // The list of a domain's copies stays when the domain is gone, until somebody uses the name again. Such old
         // lists are left out.
         for (domain, copies) in self.copies.iter().filter(|(domain, _)| self.domains().contains(domain.as_str())) {
-            for copy in copies.iter().filter(|copy| !copy.current && !copy.resync) {
+            for copy in copies.iter().filter(|copy| copy.state() == State::Stale) {
                 let why = if copy.why.is_empty() { String::new() } else { format!(": {}", copy.why) };
                 let what = format!("{domain} has an old copy, {}, for {}{why}", copy.volume, age(self.now, copy.since));
                 notes.push(Note::new(NoteKind::Domain, what));

@@ -472,9 +472,7 @@ pub const FIELDS: &[Field] = &[
         of_first(row, "mirror_log").map_or_else(empty, |log| Cell::text(named(row, &log)))
     }),
     left("copy_percent", "Cpy%Sync", 8, Lv, super::legs::synced),
-    left("copy_state", "Copy", 4, Lv, |row| {
-        of_copy(row, |copy| Cell::text(if copy.current { "current" } else { "old" }))
-    }),
+    left("copy_state", "Copy", 4, Lv, |row| of_copy(row, |copy| Cell::text(copy.state().word()))),
     left("copy_since", "CopySince", 9, Lv, |row| of_copy(row, |copy| Cell::text(nines_proto::ctl::utc(copy.since)))),
     right("copy_filled", "Filled%", 7, Lv, |row| of_copy(row, |copy| copy.percent().map_or_else(empty, Cell::number))),
     left("convert_lv", "Convert", 7, Lv, |_| empty()),

@@ -5,6 +5,7 @@ pub mod markup;
 
 use nines_cli::age;
 use nines_proto::ctl::{AuditRecord, Member, MemberState, Note, Status, utc};
+use nines_proto::records::copies::State;
 use xen_plan::Board;
 
 use super::availability::percent;
@@ -135,10 +136,10 @@ fn domain(page: &mut Markup, survey: &Survey, name: &str) {
     page.add("<p class=\"name ").add(class).add("\"><b>").text(name).add("</b> <span>").text(what).add("</span></p>");
     page.add("<p class=copies>");
     for copy in survey.copies.get(name).into_iter().flatten() {
-        let (class, what) = match copy.current {
-            true => ("good", String::new()),
-            false if copy.resync => ("warn", " is being filled".into()),
-            false => (
+        let (class, what) = match copy.state() {
+            State::InSync => ("good", String::new()),
+            State::Resyncing => ("warn", " is being filled".into()),
+            State::Stale => (
                 "warn",
                 format!(" old for {}: {}", age(survey.now, copy.since), copy.progress().as_ref().unwrap_or(&copy.why)),
             ),

@@ -41,7 +41,7 @@ pub struct Single {
     pub home: String,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub exports: BTreeSet<String>,
-    /// The volume is failed when its disk has failed for this many seconds. `None`: it is never failed.
+    /// The guest gets the errors after the disk has been away for this many seconds. `None`: it waits for ever.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<u64>,
     #[serde(flatten)]
@@ -66,8 +66,8 @@ pub struct Copy {
     /// Before this resync the copy was current, so it has all writes that were reported as done.
     #[serde(default, skip_serializing_if = "is_false")]
     pub was_whole: bool,
-    /// A new disk has taken the place of this old copy's disk. Nothing that is on it counts, nor does a device that still
-    /// maps the former disk.
+    /// A new disk has taken the place of this old copy's disk. Nothing that is on it counts, nor does a device that
+    /// still maps the former disk.
     #[serde(default, skip_serializing_if = "is_false")]
     pub replaced: bool,
     /// md's bitmap does not know all differences between this old copy and the current ones. So the guest must not
@@ -86,7 +86,8 @@ pub struct Copy {
     /// The highest progress since the copy was attached. A guest can make `fill` go back and forth.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub furthest: Option<Resync>,
-    /// Whether the guest soon began to resync this copy when it was last attached again. `None`: that has never happened.
+    /// Whether the guest soon began to resync this copy when it was last attached again. `None`: that has never
+    /// happened.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken_back: Option<bool>,
     /// xl's specification of the disk.
@@ -108,7 +109,36 @@ pub struct Copy {
     pub other: Map<String, serde_json::Value>,
 }
 
+/// What a copy is good for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum State {
+    /// It has all writes that were reported to the guest as done.
+    InSync,
+    /// The guest has had it since its start, while md makes the copies equal: the array is new, or the guest has
+    /// crashed.
+    Resyncing,
+    /// It has missed writes. It stays so during its resync, see [`Copy::progress`].
+    Stale,
+}
+
+impl State {
+    /// The word in reports. Scripts read it.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        if self == Self::InSync { "current" } else { "old" }
+    }
+}
+
 impl Copy {
+    #[must_use]
+    pub fn state(&self) -> State {
+        match (self.current, self.resync) {
+            (true, _) => State::InSync,
+            (false, true) => State::Resyncing,
+            (false, false) => State::Stale,
+        }
+    }
+
     /// How far the copy is resynced, for people. `None`: the guest is not resyncing it.
     #[must_use]
     pub fn progress(&self) -> Option<String> {

@@ -29,7 +29,7 @@ pub fn show(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Resu
                 });
                 writeln!(out, "{line}")?;
             } else {
-                let state = if copy.current { "current" } else { "old" };
+                let state = copy.state().word();
                 let progress = copy.progress().map(|progress| format!("; {progress}")).unwrap_or_default();
                 writeln!(
                     out,
