@@ -154,8 +154,8 @@ impl Survey {
             let mut disks = paths.iter().filter_map(|(path, seen)| Some((path.mac, seen.disk.as_ref()?)));
             let Some((mac, first)) = disks.next() else { continue };
             let others = disks.map(|(another, disk)| (first.is_same_disk(disk), another));
-            // One message is enough. It names a target that certainly has another disk, if there is one, and otherwise a
-            // target that may have another disk.
+            // One message is enough. It names a target that certainly has another disk, if there is one, and otherwise
+            // a target that may have another disk.
             match others.filter(|(same, _)| *same != Some(true)).max_by_key(|(same, _)| same.is_some()) {
                 None => {}
                 Some((None, another)) => log(format_args!(

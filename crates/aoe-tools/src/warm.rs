@@ -155,8 +155,8 @@ impl Warmer {
                 let state = if state.is_empty() { "not there" } else { &state };
                 log(format_args!("{}: {state}: waiting until it is up", self.name));
             }
-            // The driver revives a device only after its last user has closed it. One with a broken disk stays open: its
-            // host may die next.
+            // The driver revives a device only after its last user has closed it. One with a broken disk stays open:
+            // its host may die next.
             if !sysfs::is_up(&self.name) {
                 held = None;
             }

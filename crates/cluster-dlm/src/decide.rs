@@ -3,7 +3,7 @@
 //! A start makes the kernel drop the locks of each host that is no longer a member, and GFS2 replay its journal. Two
 //! rules make that safe:
 //!
-//! 1. The members are the hosts that have a key ([`nines_proto::records::dlm`]). A lost host has its key until it is fenced.
+//! 1. The members are the hosts that have a key (see `records::dlm`). A lost host has its key until it is fenced.
 //! 2. All members stop before one starts. A host stops, and then writes a new round with the members into its key. It
 //!    starts when all keys have that round and those members, and only once for each round.
 //!

@@ -112,7 +112,8 @@ fn grow(vg: &Vg, lv: &mut Lv, length: u32, mut runs: Vec<Run>) {
         let last = last_run(vg, lv);
         let is_same_pv = |run: &Run| last.is_some_and(|last| last.pv == run.pv);
         let follows = |run: &Run| is_same_pv(run) && last.is_some_and(|last| last.end() == run.start);
-        // To keep the number of segments small, a tie goes to the first run that is long enough, or else to the longest.
+        // To keep the number of segments small, a tie goes to the first run that is long enough, or else to the
+        // longest.
         let best = (0..runs.len())
             .min_by_key(|at| (!follows(&runs[*at]), !is_same_pv(&runs[*at]), missing.saturating_sub(runs[*at].count)));
         let Some(run) = best.filter(|_| missing > 0).map(|at| runs.remove(at)) else { return };

@@ -42,8 +42,8 @@ pub(crate) fn has_write_behind(volume: &impl Medium, place: u64) -> io::Result<b
 }
 
 impl Bitmap {
-    /// Reads the header at `place`. `events` is the number in the member's superblock. `None`: there is no bitmap that md
-    /// would trust.
+    /// Reads the header at `place`. `events` is the number in the member's superblock. `None`: there is no bitmap that
+    /// md would trust.
     ///
     /// # Errors
     /// The volume cannot be read.

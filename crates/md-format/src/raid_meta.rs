@@ -2,10 +2,10 @@
 //! behind it md's bitmap (see [`crate::bitmap`]). All numbers are little endian, and nothing has a checksum.
 //!
 //! ```text
-//!  0  "DmRd"                    40  the legs are resynced up to here  4096 + 32  events when a bit was last cleared
+//!  0  "DmRd"                    40  the legs are resynced up to here    4096 + 32  events when a bit was last cleared
 //! 16  events                    88  sectors of the volume               4096 + 48  flags
 //! 24  failed legs, a bit each   4096       "bitm"                       4096 + 52  bytes of a region
-//! 32  resynced up to here       4096 + 24  events                       4096 + 256 a bit for each region
+//! 32  recovered up to here      4096 + 24  events                       4096 + 256 a bit for each region
 //! ```
 
 use std::ops::Range;

@@ -30,9 +30,9 @@ pub fn table(length: u64, (major, minor): (u32, u32)) -> Target {
     Target { start: 0, length, kind: "multipath".into(), params }
 }
 
-/// Whether this is the table of a gate that was failed.
+/// Whether this is the table of a gate that passes errors on to the guest.
 #[must_use]
-pub fn is_failed(table: &[Target]) -> bool {
+pub fn passes_errors(table: &[Target]) -> bool {
     table.iter().any(|target| target.kind == "multipath" && !target.params.split(' ').any(|word| word == HOLDS))
 }
 
@@ -76,7 +76,7 @@ impl Gate {
         BELOW.iter().any(|layer| self.id.ends_with(layer))
     }
 
-    /// The ids of the failed gates below that no gate above holds for. Letting such a gate go is the only way to end the
+    /// The ids of the failed gates below that no gate above holds for. Failing such a gate is the only way to end the
     /// requests in it, and the pool or snapshot does not survive that.
     #[must_use]
     pub fn needless(gates: &[Self]) -> Vec<String> {
@@ -96,7 +96,7 @@ impl Gate {
         let number = format!("{}:{}", path.0, path.1);
         // In the status, the path's number is followed by A (active) or F (failed).
         let state = status.params.split(' ').skip_while(|word| *word != number).nth(1)?;
-        let holds = !is_failed(std::slice::from_ref(table));
+        let holds = !passes_errors(std::slice::from_ref(table));
         (table.kind == "multipath").then(|| Self { id: id.into(), path, failed: state == "F", holds })
     }
 

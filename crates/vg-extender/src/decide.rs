@@ -28,7 +28,8 @@ pub struct Look {
     pub total: u64,
     /// The size with which it can never be full.
     pub enough: u64,
-    /// How much can be used at once, faster than any rate. `None`: the kernel itself makes writers wait when it is full.
+    /// How much can be used at once, faster than any rate. `None`: the kernel itself makes writers wait when it is
+    /// full.
     pub burst: Option<u64>,
 }
 

@@ -1,5 +1,5 @@
-//! Decides what to do about the gates of this host and the copies behind them. This file uses no clock, no disk and no
-//! connection, so that tests can try every case.
+//! Decides what to do about this host's gates (dm-multipath devices that queue a volume's failed I/O) and the mirror
+//! halves behind them. This file uses no clock, no disk and no connection, so that tests can try every case.
 
 mod pausing;
 mod resync;
@@ -101,7 +101,7 @@ pub fn decide(facts: &CopyFacts<'_>) -> Vec<Step> {
     }
     // Fail old copies on a host in maintenance before its disks are switched off. So the guest goes on with its
     // other copies at once, and does not have to wait for a silent disk. Also fail an old copy that the guest
-    // could boot from, and of one that only a full resync can bring up to date.
+    // could boot from, and one that only a full resync can bring up to date.
     let goes = |id: &str| {
         let old = owner(id).filter(|(_, copy)| !copy.current);
         old.is_some_and(|(domain, copy)| {

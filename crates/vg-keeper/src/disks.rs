@@ -68,8 +68,8 @@ impl Disks {
         }
     }
 
-    /// Starts aoe-warm for the disks behind gates, and for those of the cluster's hosts. The latter matter also on a host
-    /// without domains, which has to start some when another host is lost.
+    /// Starts aoe-warm for the disks behind gates, and for those of the cluster's hosts. The latter matter also on a
+    /// host without domains, which has to start some when another host is lost.
     fn search(&mut self) {
         self.disks.retain(|_, disk| matches!(disk.warm.try_wait(), Ok(None)));
         // By itself the driver asks for a disk that it has given up only once a minute.

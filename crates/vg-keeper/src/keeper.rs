@@ -106,9 +106,9 @@ impl Rounds {
     /// is asked before anything is done.
     #[must_use]
     pub fn can_rest(&self, now: Duration, unix: u64, gates: &Gates, paused: &BTreeMap<String, bool>) -> bool {
-        // The cluster is asked in every round while a domain is paused or waits at a gate, perhaps for the majority. It is
-        // also asked while a gate belongs to no known domain: when a domain moves to this host, xen-domctl makes its gates
-        // before the host has the domain's lock.
+        // Poll the cluster in every round while a domain is paused or has I/O queued in a gate: it may be waiting for
+        // quorum. Also poll while a gate belongs to no known domain: in an incoming migration, xen-domctl makes the
+        // gates before this host has the domain's lock.
         let known = &self.view.known;
         let has_owner = |id: &String| {
             gates[id].gate.is_below()
@@ -168,13 +168,14 @@ impl Rounds {
             }
             Step::Record { .. } | Step::Fail { .. } | Step::Pause { .. } | Step::Resume { .. } => true,
         });
-        // Only the first domain is healed, and a guest can make that take long. So it is the one that has waited longest.
+        // Only the first domain is healed, and a guest can make that take long. So it is the one that has waited
+        // longest.
         steps.sort_by_key(|step| if let Step::Heal { domain } = step { Some(self.tried.get(domain)) } else { None });
         steps
     }
 
-    /// Whether an old copy of the domain may be back, or still has a gate. Healing takes such a copy away from the guest,
-    /// and the aoe driver uses its disk again only after that.
+    /// Whether an old copy of the domain may be back, or still has a gate. Healing takes such a copy away from the
+    /// guest, and the aoe driver uses its disk again only after that.
     fn is_worth_healing(&self, domain: &str, gates: &Gates) -> bool {
         let mut copies = self.view.entry(domain).into_iter().flat_map(|entry| &entry.record.copies);
         copies.any(|copy| !copy.current && (gates.contains_key(&copy.id) || !self.view.known.is_away(&copy.home)))

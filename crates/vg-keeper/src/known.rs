@@ -35,8 +35,8 @@ pub struct Known {
 }
 
 impl Known {
-    /// Picks out what vg-keeper needs. `entries` are the keys that begin with [`nines_proto::records::keys::XEN`]. Also returns
-    /// an error message for each record that cannot be understood.
+    /// Picks out what vg-keeper needs. `entries` are the keys that begin with [`nines_proto::records::keys::XEN`]. Also
+    /// returns an error message for each record that cannot be understood.
     ///
     /// The locks must have been read last, so that they are at least as new as the records. Otherwise this host could take
     /// a domain for its own that has just moved away, and overwrite the record of the domain's new host.

@@ -21,8 +21,8 @@ pub struct Silent {
 }
 
 impl Silent {
-    /// Whether the driver should give this disk up. That needs no majority, because the errors wait in the gates. So the
-    /// guests can go on as soon as there is one.
+    /// Whether the driver should give this disk up. That needs no majority, because the errors wait in the gates. So
+    /// the guests can go on as soon as there is one.
     #[must_use]
     pub fn is_dead(&self, known: &Known) -> bool {
         let Some(host) = known.macs.get(&self.mac) else { return false };

@@ -198,7 +198,8 @@ impl Opened {
         })
     }
 
-    /// Makes the devices agree with the metadata, in every family whose change this command or an earlier one has begun.
+    /// Makes the devices agree with the metadata, in every family whose change this command or an earlier one has
+    /// begun.
     ///
     /// # Errors
     /// The first failure. The other families are finished nevertheless.

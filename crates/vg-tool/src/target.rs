@@ -54,8 +54,8 @@ impl Named {
         }
     }
 
-    /// As [`Named::parse`], for a command that works on volumes. With `$LVM_VG_NAME`, a word without a slash is a volume
-    /// of that group, and never a whole group.
+    /// As [`Named::parse`], for a command that works on volumes. With `$LVM_VG_NAME`, a word without a slash is a
+    /// volume of that group, and never a whole group.
     ///
     /// # Errors
     /// As [`Named::parse`].

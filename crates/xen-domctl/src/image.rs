@@ -55,8 +55,8 @@ impl Image {
         Ok(Self { file, part })
     }
 
-    /// Has xl write the memory, and returns the open file. `verb` comes before the domain's id. The caller has noted the
-    /// work.
+    /// Has xl write the memory, and returns the open file. `verb` comes before the domain's id. The caller has noted
+    /// the work.
     pub fn write(&self, context: &Context, running: &Running, verb: &[&str]) -> anyhow::Result<File> {
         remove(&self.part)?;
         // xl keeps the mode of a file that exists.

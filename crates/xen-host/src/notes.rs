@@ -30,8 +30,8 @@ pub struct RunDir(PathBuf);
 pub struct Guard(Flock<File>);
 
 impl Guard {
-    /// Makes other commands for the domain wait instead of failing. This is for work that vg-keeper begins by itself, at
-    /// times that nobody can foresee, and for the end of a migration. The mark is a byte in the lock's file.
+    /// Makes other commands for the domain wait instead of failing. This is for work that vg-keeper begins by itself,
+    /// at times that nobody can foresee, and for the end of a migration. The mark is a byte in the lock's file.
     pub fn mark_brief(&self) -> io::Result<()> {
         self.0.set_len(1)
     }

@@ -139,8 +139,8 @@ impl Xl {
         self.program.run_with(guard.as_input()?, &[arguments, &[utf8(file)?]].concat(), COPY, stop).map(drop)
     }
 
-    /// Asks the guest to shut down or to reboot, which is `verb`, and waits until it has shut down. With `-F`, xl presses
-    /// the power button or the reset button of an HVM guest that has no drivers for Xen.
+    /// Asks the guest to shut down or to reboot, which is `verb`, and waits until it has shut down. With `-F`, xl
+    /// presses the power button or the reset button of an HVM guest that has no drivers for Xen.
     pub fn ask_guest(&self, verb: &str, id: u32, limit: Duration, stop: BorrowedFd<'_>) -> anyhow::Result<()> {
         self.program.run(&[verb, "-w", "-F", &id.to_string()], limit, Some(stop)).map(drop)
     }

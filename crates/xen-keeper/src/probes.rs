@@ -26,8 +26,8 @@ pub struct Answers {
 }
 
 impl Answers {
-    /// Notes a try that began at `time`, in seconds since 1970. Returns whether the keeper has to look. One failure alone
-    /// may be a lost packet, and does not count.
+    /// Notes a try that began at `time`, in seconds since 1970. Returns whether the keeper has to look. One failure
+    /// alone may be a lost packet, and does not count.
     fn note(&mut self, time: u64, is_up: bool) -> bool {
         // If the clock was set back, a stall must not be counted again when its time comes.
         self.stalls.retain(|stall| stall.until.unwrap_or(stall.from) <= time);

@@ -18,8 +18,8 @@ pub struct Proposal {
 }
 
 impl Situation {
-    /// The moves that would bring each domain to a host that suits it better, or leave the hosts with more equal memory.
-    /// They have to be made in this order, because one may need the memory that another one frees.
+    /// The moves that would bring each domain to a host that suits it better, or leave the hosts with more equal
+    /// memory. They have to be made in this order, because one may need the memory that another one frees.
     #[must_use]
     pub fn balance(&self) -> Vec<Proposal> {
         let mut board = Board::new(self);
@@ -35,8 +35,8 @@ impl Situation {
             let Some(from) = board.take(domain, enrolment) else { continue };
             let to = board.choose(domain, enrolment).unwrap_or(from);
             let (now, then) = (board.rank(domain, enrolment, from), board.rank(domain, enrolment, to));
-            // With the domain, `to` must still have as much memory left as `from` has without it. A smaller difference is
-            // not worth a move.
+            // With the domain, `to` must still have as much memory left as `from` has without it. A smaller difference
+            // is not worth a move.
             let evens = then == now && board.free(to) >= board.free(from).saturating_add(enrolment.takes());
             let why = if now.unplugged && !then.unplugged {
                 format!("its cable is out on {from}")

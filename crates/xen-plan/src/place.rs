@@ -184,8 +184,8 @@ impl<'a> Board<'a> {
         self.situation.nodes.keys().filter_map(told).collect()
     }
 
-    /// The best host for the domain. Of hosts with the same rank, those with the most memory left come first, then those
-    /// with the lowest id.
+    /// The best host for the domain. Of hosts with the same rank, those with the most memory left come first, then
+    /// those with the lowest id.
     #[must_use]
     pub fn choose(&self, domain: &str, enrolment: &Enrolment) -> Option<&'a str> {
         self.choose_except(domain, enrolment, |_| false)

@@ -2,12 +2,12 @@
 //! that was read reads back the same.
 #![no_main]
 
-use nines_proto::records::dlm;
-use nines_proto::records::mirrors::Mirror;
-use replica::host_raid::Top;
 use libfuzzer_sys::fuzz_target;
 use nines_proto::ctl::KeyEntry;
+use nines_proto::records::dlm;
+use nines_proto::records::mirrors::Mirror;
 use nines_sys::dm::Target;
+use replica::host_raid::Top;
 
 fuzz_target!(|text: &str| {
     if let Ok(mirror) = serde_json::from_str::<Mirror>(text) {

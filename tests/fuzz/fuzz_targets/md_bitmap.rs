@@ -1,8 +1,8 @@
 //! A mirror's bitmap from any bytes; each stretch ends after its beginning.
 #![no_main]
 
-use md_format::bitmap::{Bitmap, Stretch};
 use libfuzzer_sys::fuzz_target;
+use md_format::bitmap::{Bitmap, Stretch};
 
 fuzz_target!(|bytes: &[u8]| {
     let Some((from, rest)) = bytes.split_first_chunk::<8>() else { return };

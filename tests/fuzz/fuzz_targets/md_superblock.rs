@@ -1,8 +1,8 @@
 //! The superblock of a member of an array from any bytes, also with its checksum put right.
 #![no_main]
 
-use md_format::superblock::{v0, v1};
 use libfuzzer_sys::fuzz_target;
+use md_format::superblock::{v0, v1};
 
 fuzz_target!(|bytes: &[u8]| {
     let _ = (v0::parse(bytes), v1::parse(bytes, 0));

@@ -1,8 +1,8 @@
 //! The metadata part of a raid1 leg from any bytes; what is written to it is read again, and no dirty bitmap becomes clean.
 #![no_main]
 
-use md_format::Meta;
 use libfuzzer_sys::fuzz_target;
+use md_format::Meta;
 
 fuzz_target!(|bytes: &[u8]| {
     let Some((sectors, rest)) = bytes.split_first_chunk::<8>() else { return };

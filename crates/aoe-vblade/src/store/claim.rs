@@ -33,8 +33,8 @@ impl Claim {
                 drop(held);
                 return Ok(false);
             }
-            // udev leaves a disk alone while somebody has its flock exclusively. The shared one still keeps out writers of
-            // versions that know no other lock.
+            // udev leaves a disk alone while somebody has its flock exclusively. The shared one still keeps out writers
+            // of versions that know no other lock.
             Ok(held) => {
                 held.relock(FlockArg::LockShared).context("flock")?;
                 *self = Self::Held(held);

@@ -37,8 +37,8 @@ impl Legs {
         Ok(())
     }
 
-    /// D3: when the write `number` to `region` is acknowledged, the current legs of `volume` are equal, and have all that
-    /// the guest knows.
+    /// D3: when the write `number` to `region` is acknowledged, the current legs of `volume` are equal, and have all
+    /// that the guest knows.
     ///
     /// # Errors
     /// No leg is current, a current one lacks data, or the two differ.

@@ -38,7 +38,8 @@ impl World {
     /// Starts the guest of a domain on this host, with these copies.
     pub(super) fn guest_starts(&mut self, id: u64, domain: &str, copies: &[String]) {
         self.check_alone(id, domain);
-        let (filled, whole): (Vec<_>, Vec<_>) = copies.iter().partition(|id| self.volumes[*id].superblock.is_resyncing);
+        let (resyncing, whole): (Vec<_>, Vec<_>) =
+            copies.iter().partition(|id| self.volumes[*id].superblock.is_resyncing);
         let have: Vec<u64> = whole.iter().map(|id| self.volumes[*id].has).collect();
         if domain != raid::DOMAIN {
             let verdict = self.check.domains.d2_starts_with_everything(domain, &have);
@@ -53,7 +54,7 @@ impl World {
         kept.guests.insert(domain.to_owned(), guest);
         kept.ended.remove(domain);
         // A moved guest may not have finished copying its data to these volumes. It does that here.
-        for volume in filled {
+        for volume in resyncing {
             self.kept_after(id, 2 * SECOND, What::Resynced { volume: volume.clone(), number });
         }
         self.note_members(copies);

@@ -51,6 +51,6 @@ pub fn facts(survey: &Survey) -> Facts {
         let (state, why) = survey.situation.standing(domain);
         (format!("domain {domain}"), format!("{state} {why}{}", copies.unwrap_or_default()))
     };
-    let filled = survey.old_copies().filter_map(|copy| Some((format!("copy {}", copy.volume), copy.progress()?)));
-    survey.situation.domains.keys().map(of).chain(filled).collect()
+    let resyncing = survey.old_copies().filter_map(|copy| Some((format!("copy {}", copy.volume), copy.progress()?)));
+    survey.situation.domains.keys().map(of).chain(resyncing).collect()
 }

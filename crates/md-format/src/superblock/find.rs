@@ -43,7 +43,8 @@ impl Superblock {
         Ok(members.next().map(|first| Self { further: members.collect(), unmirrored, ..first }))
     }
 
-    /// Makes a disk look as if it had never been a member of a mirror, so that md resyncs all of it. Its partitions stay.
+    /// Makes a disk look as if it had never been a member of a mirror, so that md resyncs all of it. Its partitions
+    /// stay.
     ///
     /// # Errors
     /// The disk cannot be written.

@@ -17,9 +17,9 @@ pub struct Patch {
 }
 
 impl Superblock {
-    /// The superblock that makes a volume of `size` bytes a spare of the mirror on `source`. A guest adds a spare to its
-    /// array whatever its policy says, copies all data to it, and never boots from it. `None`: the mirror has version
-    /// 0.90, or is in partitions.
+    /// The superblock that makes a volume of `size` bytes a spare of the mirror on `source`. A guest adds a spare to
+    /// its array whatever its policy says, copies all data to it, and never boots from it. `None`: the mirror has
+    /// version 0.90, or is in partitions.
     ///
     /// # Errors
     /// The volume is too small, or `source` cannot be read.
@@ -38,8 +38,8 @@ impl Superblock {
     }
 
     /// What md needs at the new end of a volume that grows to `size` bytes: the superblock, the bitmap and the list of bad
-    /// blocks. All of it lies beyond the present end, so it can be written before the volume grows. `None`: the volume as
-    /// a whole has no superblock at its end.
+    /// blocks. All of it lies beyond the present end, so it can be written before the volume grows. `None`: the volume
+    /// as a whole has no superblock at its end.
     ///
     /// # Errors
     /// The volume cannot be read, or grows by too little.

@@ -52,12 +52,12 @@ fn both_versions_tell_the_same_of_a_member_that_fails_and_is_resynced_again() {
     // For 1.2, mdadm --examine shows a recovery offset of 16256 of 30720 sectors.
     for (version, has_bitmap, percent) in [("0.90", true, None), ("1.2", false, Some(52))] {
         let read = |name: &str| Superblock::golden(&format!("{version}-{name}"));
-        let [first, second, alone, source, filled] = ["0", "1", "0-alone", "0-filling", "1-filling"].map(read);
+        let [first, second, alone, source, resyncing] = ["0", "1", "0-alone", "0-filling", "1-filling"].map(read);
         assert_eq!((first.role(), second.role(), first.has_bitmap), (Some(0), Some(1), has_bitmap));
         assert!(first.equals(&second) && first.is_clean, "{version}");
         assert!(alone.has_dropped(&second) && second.counts(&alone) && alone.active() == 1, "{version}");
-        assert!(source.counts(&filled) && filled.is_unfinished() && !source.equals(&filled), "{version}");
-        assert_eq!(filled.percent_of(&source), percent);
+        assert!(source.counts(&resyncing) && resyncing.is_unfinished() && !source.equals(&resyncing), "{version}");
+        assert_eq!(resyncing.percent_of(&source), percent);
     }
 }
 

@@ -56,8 +56,8 @@ pub fn parse(bytes: &[u8]) -> Option<Superblock> {
     })
 }
 
-/// The role of each member. This version lists a member as a spare until md has resynced it. Such a member gets a vacant
-/// role here, as it has in version 1.
+/// The role of each member. This version lists a member as a spare until md has resynced it. Such a member gets a
+/// vacant role here, as it has in version 1.
 fn roles(table: &[u8], members: u16) -> Option<Vec<u16>> {
     let (mut roles, mut spares) = (Vec::new(), Vec::new());
     for (index, entry) in table.chunks_exact(ENTRY).enumerate() {

@@ -3,7 +3,7 @@
 //! ```text
 //!   0  magic, version, features       136  room for data         188  the place of the list of bad blocks
 //!  16  the array's UUID               144  own sector            192  time
-//!  72  level                          152  resynced up to here   200  events
+//!  72  level                          152  recovered up to    200  events
 //!  80  sectors of data                160  own number            208  resynced up to here
 //!  92  members                        168  own UUID              216  checksum, length of the table
 //!  96  the bitmap's place             184  own flags             256  table: the role of each member, 2 bytes each

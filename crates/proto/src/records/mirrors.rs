@@ -1,4 +1,4 @@
-//! The key `xen/mirrors/ID`: which legs are current of a volume that the host mirrors. Only the host that has the volume's
+//! The key `xen/mirrors/ID`: the current legs of a volume that the host mirrors. Only the host that has the volume's
 //! exclusive lock changes the key: vg-tool whenever it loads a table, and vg-keeper in between.
 
 use serde::{Deserialize, Serialize};
@@ -71,7 +71,7 @@ impl Mirror {
         self.legs.iter().flat_map(Leg::parts).chain(&self.log)
     }
 
-    /// Whether some leg is known to be current. None is if the cluster has lost the record.
+    /// Whether any leg is known to be in sync. False if the cluster has lost the record.
     #[must_use]
     pub fn has_current(&self) -> bool {
         self.legs.iter().any(|leg| leg.copy.current)

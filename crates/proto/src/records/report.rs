@@ -30,7 +30,8 @@ pub struct Report {
     /// What enrolled domains need and this host lacks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lacks: Vec<Need>,
-    /// The value of a hash of all needs when the keeper last found out what its host lacks.
+    /// A hash of the enrolled domains' needs from which `lacks` was computed. Other hosts compare it with the present
+    /// hash to see whether `lacks` is up to date.
     #[serde(default)]
     pub checked: u32,
     /// Bridges that enrolled domains need, and whose cables are all out on this host.

@@ -40,13 +40,13 @@ pub(super) fn choose_in(
         |(volume, own): &Member<'_>| own.equals(source) && own.was_written_with(source) && array.was_resync(volume);
     current.extend(array.members().filter(goes_on));
     let is_clean = current.iter().all(|(_, member)| member.is_all_clean());
-    let filled = if is_clean { Vec::new() } else { current.split_off(1) };
+    let resyncing = if is_clean { Vec::new() } else { current.split_off(1) };
     for volume in volumes {
         let is_among = |members: &[Member<'_>]| members.iter().any(|(chosen, _)| chosen.id == volume.id);
         let old = record.and_then(|record| record.copy(&volume.id));
         let mut copy = old.cloned().unwrap_or_default();
         (copy.volume, copy.id, copy.array) = (volume.name.clone(), volume.id.clone(), name.to_owned());
-        (copy.current, copy.resync, copy.disk) = (is_among(&current), is_among(&filled), volume.disk.clone());
+        (copy.current, copy.resync, copy.disk) = (is_among(&current), is_among(&resyncing), volume.disk.clone());
         (copy.attached, copy.fill, copy.furthest, copy.blank) = (None, None, None, false);
         copy.was_whole = copy.resync && old.is_some_and(|old| old.array == name && (old.current || old.was_whole));
         copy.replaced &= !copy.current;

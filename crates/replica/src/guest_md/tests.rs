@@ -99,15 +99,15 @@ fn what_the_copies_say_of_each_other_counts_as_well() {
 #[test]
 fn a_copy_that_is_not_resynced_yet_is_not_started_alone() {
     let [m0, _] = whole();
-    let filled = volume("m1", State::Member(Superblock { is_resyncing: true, ..sample(1, 7) }));
-    assert_eq!(chosen(choose(None, &[m0.clone(), filled.clone()], None, 1)).unwrap(), ["m0"]);
+    let resyncing = volume("m1", State::Member(Superblock { is_resyncing: true, ..sample(1, 7) }));
+    assert_eq!(chosen(choose(None, &[m0.clone(), resyncing.clone()], None, 1)).unwrap(), ["m0"]);
     // The record calls m1 current, although the guest is still resyncing it.
     let record = record(&whole());
-    let alone = [volume("m0", missing()), filled.clone()];
+    let alone = [volume("m0", missing()), resyncing.clone()];
     assert_eq!(chosen(choose(Some(&record), &alone, None, 1)).unwrap_err(), "vg/m1 has not got all data yet");
     assert_eq!(chosen(choose(Some(&record), &alone, Some("no other"), 1)).unwrap(), ["m1"]);
     let record = Record { copies: choose(Some(&record), &alone, Some("no other"), 1).unwrap().copies, ..record };
-    assert_eq!(chosen(choose(Some(&record), &[m0, filled], Some("m0 is back"), 2)).unwrap(), ["m0"]);
+    assert_eq!(chosen(choose(Some(&record), &[m0, resyncing], Some("m0 is back"), 2)).unwrap(), ["m0"]);
 }
 
 #[test]

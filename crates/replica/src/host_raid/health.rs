@@ -45,8 +45,8 @@ impl Top {
         }
     }
 
-    /// The table of a parked volume with `length` sectors. It fails all requests. `sink` is a device with a write cache:
-    /// Xen's back end asks only once whether a disk takes flushes, when it opens the disk.
+    /// The table of a parked volume with `length` sectors. It fails all requests. `sink` is a device with a write
+    /// cache: Xen's back end asks only once whether a disk takes flushes, when it opens the disk.
     #[must_use]
     pub fn parked(length: u64, (major, minor): (u32, u32)) -> Target {
         Target { start: 0, length, kind: "flakey".into(), params: format!("{major}:{minor} 0 0 1") }
@@ -58,7 +58,7 @@ fn ratio(text: &str) -> Option<(u64, u64)> {
     Some((done.parse().ok()?, all.parse().ok()?))
 }
 
-fn filling((done, all): (u64, u64)) -> Health {
+fn resyncing((done, all): (u64, u64)) -> Health {
     let percent = (u128::from(done) * 100).checked_div(all.into()).unwrap_or(0).min(99);
     Health::Resyncing(u8::try_from(percent).unwrap_or(0))
 }
@@ -72,7 +72,7 @@ fn raid(params: &[&str], state: &[&str]) -> Option<Top> {
     let is_done = *action == "check" || *action == "idle" && synced.0 == synced.1;
     let health = |letter| match letter {
         'A' if is_done || letters.contains('a') => Health::Whole,
-        'A' | 'a' => filling(synced),
+        'A' | 'a' => resyncing(synced),
         _ => Health::Dead,
     };
     let legs = devices.chunks_exact(2).zip(letters.chars()).filter(|(leg, _)| leg[1] != "-");
@@ -88,7 +88,7 @@ fn mirror(state: &[&str]) -> Option<Top> {
     let health = |index, letter| match letter {
         // The kernel copies from the first leg to the others, so that leg has all data.
         'A' if index == 0 || synced.0 == synced.1 => Health::Whole,
-        'A' => filling(synced),
+        'A' => resyncing(synced),
         _ => Health::Dead,
     };
     let legs = legs.iter().zip(letters.chars()).enumerate();

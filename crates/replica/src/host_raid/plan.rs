@@ -15,7 +15,7 @@ use md_format::Meta;
 pub struct Found<'a> {
     /// The legs that can be used, as [`Mirror::with_only`] has accepted them.
     pub legs: &'a [usize],
-    /// The metadata of each leg, by its index. Those of `legs` are needed if [`Mirror::needs_metas`] says so.
+    /// The metadata of each leg, by its index. Those of `legs` are needed if [`needs_metas`] says so.
     pub metas: &'a [Option<Meta>],
     /// The volume has a table with legs on this host, which is suspended.
     pub is_running: bool,
@@ -28,8 +28,8 @@ pub struct Found<'a> {
 /// The steps for a new table, in the order of the fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// The record while the table is being loaded. Linux 6.1 zeroes the bitmap when it drops a table that has never run,
-    /// so this record has every old leg copied whole.
+    /// The record while the table is being loaded. Linux 6.1 zeroes the bitmap when it drops a table that has never
+    /// run, so this record has every old leg copied whole.
     pub loading: Mirror,
     /// This leg gets this metadata.
     pub source: Option<(usize, Meta)>,
@@ -111,7 +111,8 @@ fn needs_rebuild(old: Option<Meta>, source: Option<Meta>) -> bool {
     match (old, source) {
         // The volume has never been active.
         (None, None) => false,
-        // The kernel writes no superblock when it starts without a leg. So equal ones do not show that the data is equal.
+        // The kernel writes no superblock when it starts without a leg. So equal ones do not show that the data is
+        // equal.
         (Some(old), Some(source)) => old.failed != 0 || old.events >= source.events || source.failed == 0,
         _ => true,
     }

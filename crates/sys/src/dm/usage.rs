@@ -13,7 +13,8 @@ pub struct Fill {
 /// What the status line of a target says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Usage {
-    /// A snapshot, or an origin into which one is merged. The fill is in sectors. An empty snapshot uses only its index.
+    /// A snapshot, or an origin into which one is merged. The fill is in sectors. An empty snapshot uses only its
+    /// index.
     Snapshot {
         fill: Fill,
         is_empty: bool,

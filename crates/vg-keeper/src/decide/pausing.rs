@@ -24,8 +24,8 @@ pub fn pauses(facts: &CopyFacts<'_>) -> Vec<Step> {
             "it goes on without a copy, which cannot be recorded now"
         } else {
             let may_resume = dropped.iter().all(|dropped| *dropped == Some(false)) && paused.contains_key(name);
-            // The guest may have been paused for what an old copy says. If it has dropped the copy, it sends no request there,
-            // so the gate stays open although the disk may be gone.
+            // The guest may have been paused for what an old copy says. If it has dropped the copy, it sends no request
+            // there, so the gate stays open although the disk may be gone.
             let is_unread = |seen: &Seen| seen.superblock.is_none() && !seen.is_blank;
             let is_unknown = |copy: &Copy| {
                 !copy.current && copy.why != DROPPED && is_open(gates, copy) && is_unread(&gates[&copy.id])

@@ -15,8 +15,8 @@ const STUCK: u64 = 3600;
 /// superblock with one from before the guest began to resync the copy.
 const STEADY: u64 = 2;
 
-/// The domains that take their turn at resyncing a copy now. A guest cannot make its turn longer than its progress does:
-/// only a new highest percentage counts, and a copy that the guest has dropped and added by itself has no turn.
+/// The domains that take their turn at resyncing a copy now. A guest cannot make its turn longer than its progress
+/// does: only a new highest percentage counts, and a copy that the guest has dropped and added by itself has no turn.
 pub fn busy<'a>(facts: &CopyFacts<'a>) -> Vec<&'a str> {
     let is_recent = |time: u64, limit| facts.now.abs_diff(time) < limit;
     let is_busy = |copy: Copy| {
@@ -28,8 +28,8 @@ pub fn busy<'a>(facts: &CopyFacts<'a>) -> Vec<&'a str> {
     facts.domains.iter().filter(has_turn).map(|domain| domain.entry.domain.as_str()).collect()
 }
 
-/// Whether an old copy may be attached to this domain. Each one resyncs a single copy at a time, so that a guest with many
-/// disks leaves room for another.
+/// Whether an old copy may be attached to this domain. Each one resyncs a single copy at a time, so that a guest with
+/// many disks leaves room for another.
 pub fn has_room(busy: &[&str], domain: &Domain) -> bool {
     busy.len() < AT_ONCE && !busy.contains(&domain.entry.domain.as_str())
 }

@@ -83,7 +83,7 @@ fn superblock(number: u32) -> Superblock {
 }
 
 #[test]
-fn a_failed_copy_is_failed_only_after_the_record_says_so() {
+fn a_copy_on_a_dead_disk_is_failed_only_after_the_record_says_so() {
     let mut world = World::new();
     assert_eq!(world.steps(), []);
     world.gate("m1").gate.failed = true;

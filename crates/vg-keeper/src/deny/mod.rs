@@ -73,7 +73,8 @@ impl Denier {
         }
     }
 
-    /// Makes the targets and the key agree with the cluster. Returns the denied hosts, unless a target has not answered.
+    /// Makes the targets and the key agree with the cluster. Returns the denied hosts, unless a target has not
+    /// answered.
     fn check(&mut self) -> Result<Option<BTreeMap<String, u64>>, ClientError> {
         let mut client = Client::connect(self.socket.as_deref())?;
         // This asks the majority, so the status below is at least as new.

@@ -65,7 +65,8 @@ impl Targets {
             let answer = target.ask(&Request::Exports).map_err(|error| failed(&socket.display(), error));
             let Ok(Answer::Exports { exports, .. }) = answer else { continue };
             for export in exports {
-                // A late answer would be taken for the answer to the next request, so each export has its own connection.
+                // A late answer would be taken for the answer to the next request, so each export has its own
+                // connection.
                 match Client::connect(socket, LIMIT)
                     .and_then(|mut target| self.adjust_export(&mut target, &export, wanted))
                 {

@@ -116,7 +116,8 @@ fn listed(vg: &Vg, Place { uuid, table, number, .. }: Place<'_>) -> Option<Id> {
     let lv = vg.lvs.iter().find(|lv| ids.starts_with(lv.id.compact()))?;
     lv.segments.iter().find_map(|segment| {
         let Mapping::Striped { areas, .. } = &segment.mapping else { return None };
-        // A striped segment may begin with a line for each stripe. Such a line names its disk first, and then the flush sink.
+        // A striped segment may begin with a line for each stripe. Such a line names its disk first, and then the flush
+        // sink.
         let lines = table.iter().skip_while(|target| target.start < u64::from(segment.start) * vg.extent_size);
         let numbers = lines.flat_map(|target| {
             let count = if target.kind == "striped" { areas.len() } else { 1 };

@@ -58,8 +58,8 @@ pub struct LegFacts<'a> {
 pub enum Step {
     /// Write the record, for this reason.
     Record(Mirror, String),
-    /// Write this record, which has one more current leg, if that is still due a moment later. The kernel calls all legs
-    /// whole for an instant when it is interrupted while it resyncs one.
+    /// Write this record, which has one more current leg, if that is still due a moment later. The kernel calls all
+    /// legs whole for an instant when it is interrupted while it resyncs one.
     Confirm(Mirror, String),
     /// Let the kernel see the errors of these parts.
     Fail(Vec<String>),

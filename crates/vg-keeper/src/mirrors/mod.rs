@@ -106,11 +106,11 @@ fn steps(control: &Control, known: &Known, quorate: bool, gates: &Gates) -> Vec<
     };
     let here: Vec<_> = devices(control).into_iter().filter_map(record).collect();
     let tables = here.iter().map(|(_, device)| &device.table).filter(|table| !table.is_changing);
-    let filling = tables.filter(|table| table.parts.values().any(|it| matches!(it, Health::Resyncing(_)))).count();
+    let resyncing = tables.filter(|table| table.parts.values().any(|it| matches!(it, Health::Resyncing(_)))).count();
     let step = |(index, Device { path, table, .. }): (usize, Device)| {
         let mirror = &known.mirrors[index].mirror;
         let step = decide(&LegFacts { mirror, gates, table: &table, known, now: now() }, quorate)?;
-        (step != Step::Heal || filling < AT_ONCE).then_some((index, path, step))
+        (step != Step::Heal || resyncing < AT_ONCE).then_some((index, path, step))
     };
     here.into_iter().filter_map(step).collect()
 }
@@ -137,7 +137,7 @@ impl Mirrors {
             };
             let since = former.get(&stored.id).filter(is_same).map_or_else(Instant::now, |(.., since)| *since);
             self.due.insert(stored.id.clone(), (stored.revision, step.clone(), since));
-            let is_failed = |id: &String| gates.get(id).is_some_and(|seen| !seen.gate.holds);
+            let passes_errors = |id: &String| gates.get(id).is_some_and(|seen| !seen.gate.holds);
             match step {
                 Step::Confirm(..) if since.elapsed() < STEADY => {}
                 Step::Record(mirror, why) | Step::Confirm(mirror, why) => match cluster.mirror(stored, mirror) {
@@ -160,7 +160,7 @@ impl Mirrors {
                     }
                 }
                 Step::Reload if self.swaps.get(&stored.id).is_some_and(|swap| !swap.is_finished()) => {}
-                Step::Reload if stored.mirror.parts().any(is_failed) && since.elapsed() >= HELD => {
+                Step::Reload if stored.mirror.parts().any(passes_errors) && since.elapsed() >= HELD => {
                     match alone::go_on(control, cluster, stored, gates) {
                         Ok(Some((leg, swap))) => {
                             self.swaps.insert(stored.id.clone(), swap);
@@ -171,7 +171,7 @@ impl Mirrors {
                     }
                     refreshes.hurry(&path);
                 }
-                Step::Reload if stored.mirror.parts().any(is_failed) || since.elapsed() >= SUSPENDED => {
+                Step::Reload if stored.mirror.parts().any(passes_errors) || since.elapsed() >= SUSPENDED => {
                     refreshes.hurry(&path);
                 }
                 Step::Reload => {}

@@ -39,7 +39,7 @@ impl<'a> Activation<'a> {
         if let Some(cluster) = self.cluster.as_deref_mut() {
             cluster.lock_lv(vg, lv, mode)?;
         }
-        if gate::is_failed_below(self.mapper, vg, root).at(&lv.name)? {
+        if gate::passes_errors_below(self.mapper, vg, root).at(&lv.name)? {
             return self.renew(lv, mode);
         }
         let is_running = self.are_running(&layers)?;

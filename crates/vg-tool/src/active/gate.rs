@@ -1,4 +1,4 @@
-//! The gate in front of an active volume (see the crate `copies`). The volume's table is in a second device, and its
+//! The gate in front of an active volume (see the crate `replica`). The volume's table is in a second device, and its
 //! own device has a table that sends everything there.
 //!
 //! A gate gets a new table only when the volume's length changes, and only by a suspension without a flush. The kernel
@@ -10,7 +10,7 @@ use std::io;
 
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Target;
-use replica::gate::{BEHIND, is_failed};
+use replica::gate::{BEHIND, passes_errors};
 
 use super::settle::Work;
 use super::snapshot::{COW, REAL};
@@ -74,7 +74,7 @@ fn table_before_path(mapper: &dyn Mapper, uuid: &str) -> io::Result<Vec<Target>>
 pub fn waits_below(mapper: &dyn Mapper, vg: &Vg, root: &Lv) -> io::Result<bool> {
     for uuid in below(vg, root) {
         let table = table_before_path(mapper, &uuid)?;
-        if is_one(&table) && !is_failed(&table) && has(&mapper.state(&uuid)?, "F") {
+        if is_one(&table) && !passes_errors(&table) && has(&mapper.state(&uuid)?, "F") {
             return Ok(true);
         }
     }
@@ -85,8 +85,8 @@ pub fn waits_below(mapper: &dyn Mapper, vg: &Vg, root: &Lv) -> io::Result<bool> 
 ///
 /// # Errors
 /// The kernel does not answer.
-pub fn is_failed_below(mapper: &dyn Mapper, vg: &Vg, root: &Lv) -> io::Result<bool> {
-    below(vg, root).iter().try_fold(false, |any, uuid| Ok(any || is_failed(&table_before_path(mapper, uuid)?)))
+pub fn passes_errors_below(mapper: &dyn Mapper, vg: &Vg, root: &Lv) -> io::Result<bool> {
+    below(vg, root).iter().try_fold(false, |any, uuid| Ok(any || passes_errors(&table_before_path(mapper, uuid)?)))
 }
 
 /// Removes the devices that were to be behind gates below the family, if the kernel has refused these gates.

@@ -202,8 +202,8 @@ impl Activation<'_> {
             return Ok(if self.is_missing(vg, part) { State::Missing } else { State::InReach });
         };
         let is_dead = top.is_some_and(|top| top.parts.get(&numbers(&info)) == Some(&Health::Dead));
-        let is_failed = replica::gate::is_failed(&self.mapper.table(&uuid).at(&part.name)?);
-        Ok(if is_dead || is_failed { State::Failed } else { State::Running })
+        let passes_errors = replica::gate::passes_errors(&self.mapper.table(&uuid).at(&part.name)?);
+        Ok(if is_dead || passes_errors { State::Failed } else { State::Running })
     }
 
     pub(super) fn is_missing(&self, vg: &Vg, part: &Lv) -> bool {

@@ -36,7 +36,8 @@ impl Activation<'_> {
         let own = stack.own(lv, Table::line(vg.sectors(lv), "linear", format!("{} 0", real.uuid)));
         let mut work = self.begin(vg, lv)?;
         let layers = [real, own];
-        // The volume's own device keeps its table, so it need not run for a moment on the table that fails all requests.
+        // The volume's own device keeps its table, so it need not run for a moment on the table that fails all
+        // requests.
         let is_there = self.mapper.status(&layers[1].uuid).at(&name)?.is_some_and(|info| info.live_table);
         work.pause(&layers[1].uuid, false)?;
         work.build(vg, &layers[..if is_there { 1 } else { 2 }], |layer| self.own(layer))?;

@@ -93,8 +93,8 @@ impl Alone {
         }
     }
 
-    /// Calls `on`, which activates `lv`. If that is a copy, it becomes the only current one for a person's `reason`, and
-    /// can be written.
+    /// Calls `on`, which activates `lv`. If that is a copy, it becomes the only current one for a person's `reason`,
+    /// and can be written.
     ///
     /// # Errors
     /// The domain runs or is saved, another copy is active, or `on` has failed.

@@ -1,5 +1,5 @@
-//! Volumes that are copies in a guest's mirror (see the crate `copies`). md does not notice it when one of them changes
-//! alone, and the guest would read a mixture of both. So such a change is recorded first, or refused.
+//! Volumes that are copies in a guest's mirror (see the crate `replica`). md does not notice it when one of them
+//! changes alone, and the guest would read a mixture of both. So such a change is recorded first, or refused.
 //!
 //! ```text
 //! alone      read-only activation, and who may write to one copy: --accept-stale, and a merge

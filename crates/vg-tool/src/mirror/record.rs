@@ -1,5 +1,5 @@
-//! The cluster's record of which legs are current (see `replica::host_raid`). Volumes of other groups have none: `raid1`
-//! then has only its superblocks, and `mirror` needs all legs, as with LVM2.
+//! The cluster's record of which legs are current (see `replica::host_raid`). Volumes of other groups have none:
+//! `raid1` then has only its superblocks, and `mirror` needs all legs, as with LVM2.
 
 use lvm2_format::mirrored::{Kind, Mirrored};
 use lvm2_format::{Lv, Vg};

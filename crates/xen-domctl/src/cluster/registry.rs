@@ -1,5 +1,5 @@
-//! Reads and writes each domain's [`Registration`]. Its volumes belong to the domain while some host holds its lock or the
-//! domain is saved, so nothing has to be cleaned up.
+//! Reads and writes each domain's [`Registration`]. Its volumes belong to the domain while some host holds its lock or
+//! the domain is saved, so nothing has to be cleaned up.
 
 use std::collections::BTreeMap;
 use std::fs;

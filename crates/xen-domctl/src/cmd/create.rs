@@ -250,8 +250,9 @@ impl Started<'_> {
         })
     }
 
-    /// Activates the volumes that are not `missing`. If the domain has a `record` of copies, a volume that may be one of
-    /// them is added to `missing` when it cannot be used, with the reason. `stale` is a person's reason to use an old leg.
+    /// Activates the volumes that are not `missing`. If the domain has a `record` of copies, a volume that may be one
+    /// of them is added to `missing` when it cannot be used, with the reason. `stale` is a person's reason to use an
+    /// old leg.
     fn activate(
         &mut self,
         context: &Context,

@@ -174,8 +174,8 @@ fn destination<'a>(members: &'a [Member], own: &str, node: &str) -> Result<&'a M
     }
 }
 
-/// Collects what the destination has to know: the configuration, the volumes, and the disks that must exist there at the
-/// same path.
+/// Collects what the destination has to know: the configuration, the volumes, and the disks that must exist there at
+/// the same path.
 fn describe(
     context: &Context,
     run: &RunDir,

@@ -1,10 +1,10 @@
 //! The messages between `xl migrate` and `xl migrate-receive` before and after the domain's memory (Xen 4.17
 //! `tools/xl/xl.h`, unchanged since Xen 4.1).
 //!
-//! The destination writes [`BANNER`], reads the memory, builds the domain paused and writes [`READY`]. The source renames
-//! its suspended copy and writes [`GO`]. From then on it never resumes that copy by itself. The destination unpauses its
-//! copy and writes [`REPORT`] and one byte. 0 means that the domain runs. After any other byte the destination destroys
-//! its copy and writes [`GO`] back. The source then destroys its copy or resumes it.
+//! The destination writes [`BANNER`], reads the memory, builds the domain paused and writes [`READY`]. The source
+//! renames its suspended copy and writes [`GO`]. From then on it never resumes that copy by itself. The destination
+//! unpauses its copy and writes [`REPORT`] and one byte. 0 means that the domain runs. After any other byte the
+//! destination destroys its copy and writes [`GO`] back. The source then destroys its copy or resumes it.
 
 /// Without a NUL at its end, unlike the others.
 pub const BANNER: &[u8] = b"xl migration receiver ready, send binary domain data.\n";

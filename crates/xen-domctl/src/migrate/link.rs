@@ -13,7 +13,8 @@ use super::message::MAX_MESSAGE;
 
 /// Time limit for the connection, and for the proof of the key.
 const HANDSHAKE: Duration = Duration::from_secs(10);
-/// Time limit for the destination's answer whether the domain may come. The destination asks xl and the lock table first.
+/// Time limit for the destination's answer whether the domain may come. The destination asks xl and the lock table
+/// first.
 const ADMISSION: Duration = Duration::from_secs(90);
 /// The other host is taken for dead if it acknowledges nothing for this long. The cluster notices its death in a
 /// tenth of the time.

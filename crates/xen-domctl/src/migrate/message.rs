@@ -66,8 +66,8 @@ pub struct Start {
     /// The volumes that must have gates, because the cluster keeps a record of their copies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gated: Vec<String>,
-    /// The volumes that are known to have no mirror. They get gates if vg-keeper runs on the destination. A volume that is in
-    /// no record gets none: it may be a copy, and nobody would ever fail it.
+    /// The volumes that are known to have no mirror. They get gates if vg-keeper runs on the destination. A volume that
+    /// is in no record gets none: it may be a copy, and nobody would ever fail it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub singles: Vec<String>,
     /// The volumes that the host mirrors. They are parked on the destination until it has the domain.

@@ -159,7 +159,7 @@ impl World {
         if self.faults.kill_destination_xl == Some(self.now)
             && !matches!(self.destination_xl, DestinationXl::Idle | DestinationXl::Exited)
         {
-            self.note("target's xl is killed");
+            self.note("destination's xl is killed");
             self.destination_xl_exits(Vec::new());
         }
         if self.faults.source_xl_fails == Some(self.now)
@@ -250,7 +250,7 @@ impl World {
     }
 
     fn step_destination(&mut self, event: destination::Event) {
-        self.note(&format!("target: {event:?}"));
+        self.note(&format!("destination: {event:?}"));
         let Some(destination) = &mut self.destination else { return };
         let mut actions = Vec::new();
         destination.step(event, &mut actions);
@@ -317,7 +317,7 @@ impl World {
     fn act_destination(&mut self, actions: Vec<destination::Action>) {
         use destination::{Action, Event};
         for action in actions {
-            self.note(&format!("target does {action:?}"));
+            self.note(&format!("destination does {action:?}"));
             match action {
                 Action::Activate => {
                     let result =

@@ -1,4 +1,4 @@
-//! The copies of a domain's data, if the guest mirrors its disks over several volumes (see the crate `copies`). The
+//! The copies of a domain's data, if the guest mirrors its disks over several volumes (see the crate `replica`). The
 //! cluster has a record of them only if vg-keeper runs on the domain's host.
 
 pub mod inactive;
@@ -198,8 +198,8 @@ pub fn settle(
     let knows_all = attached.clone().count() == domain.disks.iter().filter(|disk| disk.access == Access::Write).count();
     let absent = if knows_all { start.absent } else { BTreeMap::new() };
     let record = Record { generation, copies: start.copies, singles, absent, other: entry.record.other.clone() };
-    // After a crash the gates of the last run are still there, and vg-keeper may have noted a copy's progress meanwhile.
-    // Only a change of the current copies makes the choice above wrong.
+    // After a crash the gates of the last run are still there, and vg-keeper may have noted a copy's progress
+    // meanwhile. Only a change of the current copies makes the choice above wrong.
     let current = |entry: &Entry| {
         entry.record.copies.iter().map(|copy| (copy.id.clone(), copy.current, copy.overwrite)).collect::<Vec<_>>()
     };

@@ -82,7 +82,8 @@ impl VgTool {
         self.survey_degraded(domain, &[]).map(|(found, _)| found)
     }
 
-    /// As [`Self::survey`], but the volumes of these copies may have been removed. Returns the disks that name them too.
+    /// As [`Self::survey`], but the volumes of these copies may have been removed. Returns the disks that name them
+    /// too.
     pub fn survey_degraded(&self, domain: &Domain, copies: &[Copy]) -> anyhow::Result<(Vec<Surveyed>, Vec<Removed>)> {
         let (found, removed, hidden) = self.look_up(domain)?;
         if let Some(path) = hidden.first() {

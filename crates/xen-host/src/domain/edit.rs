@@ -58,8 +58,8 @@ impl Domain {
         self.settings.insert(1, ("uuid".into(), Value::Text(uuid.into())));
     }
 
-    /// Where QEMU emulates the host, Xen cannot emulate a guest's RDTSCP. On real hosts, Xen's default keeps the guest's
-    /// clock right when it moves to a host of another speed.
+    /// Where QEMU emulates the host, Xen cannot emulate a guest's RDTSCP. On real hosts, Xen's default keeps the
+    /// guest's clock right when it moves to a host of another speed.
     pub fn suit_emulation(&mut self) {
         if self.text("type") == Some("pvh") && self.get("tsc_mode").is_none() {
             self.set("tsc_mode", Value::Text("native".into()));

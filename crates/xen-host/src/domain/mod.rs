@@ -63,8 +63,8 @@ impl Domain {
         Self::read(file, Some(&exists))
     }
 
-    /// Reads what [`Self::to_xl`] has written, perhaps on another host. It is resolved already, so the files of this host
-    /// add nothing to it and take nothing away.
+    /// Reads what [`Self::to_xl`] has written, perhaps on another host. It is resolved already, so the files of this
+    /// host add nothing to it and take nothing away.
     ///
     /// # Errors
     /// As [`Self::resolve`].

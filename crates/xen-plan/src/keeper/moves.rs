@@ -11,10 +11,11 @@ use crate::place::Board;
 
 /// How often the keeper tries to move a domain back, with pauses of 5 seconds.
 const TRIES: u32 = 6;
-/// How long a domain waits until its copies on its former host are resynced. Some guests do not resync them by themselves.
-const RECOVERY: Duration = Duration::from_secs(600);
-/// For this time an offer of a domain's lock keeps the domain from being moved. A migration that broke off can leave its
-/// offer open. If the migration is still under way, xen-domctl refuses a second one.
+/// How long a domain waits until its copies on its former host are resynced. Some guests do not resync them by
+/// themselves.
+const RESYNCED: Duration = Duration::from_secs(600);
+/// How long the keeper does not migrate a domain whose lock is on offer to another host. The wait is limited because an
+/// aborted migration can leave its offer open. Trying is safe: xen-domctl refuses while the first migration still runs.
 const OFFER: Duration = Duration::from_secs(60);
 /// The reasons of all failed moves together have at most this many bytes, because the size of a key is limited.
 const REASONS: usize = 6 << 10;
@@ -159,7 +160,7 @@ impl Moves {
             }
             let stranger = Enrolment::default();
             let enrolment = situation.domains.get(*domain).map_or(&stranger, |enrolled| &enrolled.value);
-            let is_late = |since: &mut Duration| view.now.saturating_sub(*since) >= RECOVERY;
+            let is_late = |since: &mut Duration| view.now.saturating_sub(*since) >= RESYNCED;
             let is_whole = !situation.has_copy(domain, node, false)
                 || is_late(self.waiting.entry((*domain).clone()).or_insert(view.now));
             let is_able = is_whole

@@ -12,8 +12,8 @@ use nines_proto::records::{Report, Tied};
 use crate::situation::Situation;
 pub use level::Level;
 
-/// Longest list of tied domains in a report, in bytes, because the size of a key is limited. The destination still refuses a
-/// domain that is left out.
+/// Longest list of tied domains in a report, in bytes, because the size of a key is limited. The destination still
+/// refuses a domain that is left out.
 const TIED: usize = 4 << 10;
 /// What a [`GuestCpu`] takes of that at most.
 const CPU: usize = 250;
@@ -28,7 +28,8 @@ impl Situation {
         self.nodes.keys().filter_map(|node| Some((node, self.report(node)?.cpu.as_ref()?)))
     }
 
-    /// Why the domain cannot move to `node`. A domain that does not run, or whose host is lost, boots with any processor.
+    /// Why the domain cannot move to `node`. A domain that does not run, or whose host is lost, boots with any
+    /// processor.
     #[must_use]
     pub fn mismatch(&self, domain: &str, node: &str) -> Option<Mismatch> {
         let from = &self.held.get(domain)?.node;

@@ -68,8 +68,8 @@ impl Requests {
         }
     }
 
-    /// Puts the ready requests into the order of their sectors, if they came over several interfaces. Linux uses those in
-    /// turn, frame by frame, and they are read one after the other. Ready requests may run in any order.
+    /// Puts the ready requests into the order of their sectors, if they came over several interfaces. Linux uses those
+    /// in turn, frame by frame, and they are read one after the other. Ready requests may run in any order.
     pub fn line_up(&mut self) {
         let table = &self.table;
         let interface = |frame: &FrameId| table[*frame].map(|request| request.interface);

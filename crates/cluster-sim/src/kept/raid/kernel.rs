@@ -133,7 +133,8 @@ impl Array {
         Some(write)
     }
 
-    /// Copies one region to a leg that is being resynced. Returns whether that leg has become whole. All legs must work.
+    /// Copies one region to a leg that is being resynced. Returns whether that leg has become whole. All legs must
+    /// work.
     pub fn fill(&mut self, disks: &mut [Disk; 2]) -> bool {
         for leg in 0..2 {
             let State::Resyncing(regions) = self.legs[leg] else { continue };

@@ -64,8 +64,8 @@ impl HostCpu {
         if pv { self.pv.as_ref() } else { self.hvm.as_ref() }
     }
 
-    /// The processor of a guest of this host that sees these features. A `cpuid` setting can show a guest another vendor
-    /// or bits that the host lacks. They do not count, so an equal host never refuses the guest.
+    /// The processor of a guest of this host that sees these features. A `cpuid` setting can show a guest another
+    /// vendor or bits that the host lacks. They do not count, so an equal host never refuses the guest.
     #[must_use]
     pub fn guest(&self, pv: bool, seen: &Features) -> Option<GuestCpu> {
         Some(GuestCpu { vendor: self.vendor.clone(), pv, features: seen.within(&self.offer(pv)?.max) })

@@ -68,9 +68,9 @@ fn a_leg_that_the_kernel_has_dropped_is_not_the_source() {
 
 #[test]
 fn only_the_record_makes_a_half_resynced_leg_the_source() {
-    let filling = meta(7, 0).map(|meta| Meta { is_resyncing: true, ..meta });
-    assert_eq!(start(&[false, false], &[1], &[None, filling]).source, None);
-    assert!(!start(&[false, true], &[1], &[None, filling]).source.unwrap().1.is_resyncing);
+    let resyncing = meta(7, 0).map(|meta| Meta { is_resyncing: true, ..meta });
+    assert_eq!(start(&[false, false], &[1], &[None, resyncing]).source, None);
+    assert!(!start(&[false, true], &[1], &[None, resyncing]).source.unwrap().1.is_resyncing);
 }
 
 #[test]

@@ -171,7 +171,8 @@ impl DestinationDriver {
                 }
             },
             Action::Send(message) => {
-                // `migrate` ends with this message, and the next command may come before this host has finished.
+                // `xen-domctl migrate` exits on this message, while this host still holds the domain's lock file. So
+                // the next command for the domain has to wait for that lock instead of failing.
                 if matches!(message, ToSource::Outcome(_)) {
                     let _ = self.guard.mark_brief();
                 }

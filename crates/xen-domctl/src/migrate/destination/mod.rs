@@ -89,7 +89,8 @@ pub enum End {
     Running,
     /// Nothing of the domain is left here.
     Failed(String),
-    /// The destination had taken the domain over, but it runs nowhere. Its lock is free, so that it can be started again.
+    /// The destination had taken the domain over, but it runs nowhere. Its lock is free, so that it can be started
+    /// again.
     Lost(String),
 }
 

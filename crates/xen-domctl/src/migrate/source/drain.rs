@@ -53,8 +53,8 @@ fn flush(disks: &[PathBuf], limit: Duration) -> Result<(), String> {
     })
 }
 
-/// Refuses a move while a gate holds requests or was failed. A waiting request would be sent when the disk is back, after
-/// newer writes from the other host. And a copy that was failed would work again on the other host.
+/// Refuses a move while a gate holds requests or was failed. A waiting request would be sent when the disk is back,
+/// after newer writes from the other host. And a copy that was failed would work again on the other host.
 pub fn check_gates(gates: &[(&Use, Gate)]) -> Result<(), String> {
     gates.iter().try_for_each(|(used, gate)| match (gate.holds, gate.failed) {
         (true, false) => Ok(()),

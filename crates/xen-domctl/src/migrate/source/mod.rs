@@ -1,9 +1,9 @@
 //! Decides what happens on the host that a domain leaves. It is a state machine without clock, socket or process.
 //!
 //! Until xl writes "go", the domain belongs to the source whatever happens: when xl's transport is closed, xl resumes
-//! it. After "go", xl waits for a verdict, and the cluster says whose the domain is. The destination accepts the offered
-//! lock before it starts its copy. So the source withdraws its offer: if that succeeds, the domain belongs to the
-//! source, else to the destination. Without a majority neither is known, and the suspended copy waits.
+//! it. After "go", xl waits for a verdict, and the cluster says whose the domain is. The destination accepts the
+//! offered lock before it starts its copy. So the source withdraws its offer: if that succeeds, the domain belongs to
+//! the source, else to the destination. Without a majority neither is known, and the suspended copy waits.
 
 pub mod drain;
 pub mod driver;
@@ -21,8 +21,8 @@ use crate::cluster::Ownership;
 const IDLE_RETRACTS: u32 = 30;
 /// Time between two questions to a cluster that does not answer.
 const AGAIN: Duration = Duration::from_secs(1);
-/// How long the destination may take to accept the lock and start the domain. After that the source tries to withdraw its
-/// offer.
+/// How long the destination may take to accept the lock and start the domain. After that the source tries to withdraw
+/// its offer.
 const PATIENCE: Duration = Duration::from_secs(45);
 /// How long the destination may take to deactivate the volumes.
 const RELEASE: Duration = Duration::from_secs(30);
@@ -65,8 +65,8 @@ pub enum Action {
     ToXl(Vec<u8>),
     /// Close xl's transport.
     CloseXl,
-    /// Wait until the last writes of the suspended domain are durable, and check that it can resume elsewhere. Then park
-    /// the volumes that the host mirrors.
+    /// Wait until the last writes of the suspended domain are durable, and check that it can resume elsewhere. Then
+    /// park the volumes that the host mirrors.
     Drain,
     Retract(u64),
     AcceptBack(u64),
