@@ -14,6 +14,10 @@ impl Engine {
         if !self.view.leads() || self.blocked(now).is_some() {
             return;
         }
+        // During a pause of this process the others may have elected a new leader, and let the lost node in again.
+        if !self.view.has_fresh_majority(now) {
+            return;
+        }
         let (jobs, heir) = self.fencer.start_agents(now, &self.view, &self.leases);
         self.out.extend(jobs);
         if let Some(heir) = heir {

@@ -39,6 +39,12 @@ impl View {
         self.voters().iter().filter(|node| here(node)).count()
     }
 
+    /// Whether a majority is present for certain. After a long pause of this process that takes half a token time.
+    pub(super) fn has_fresh_majority(&self, now: Now) -> bool {
+        let here = |node: &&NodeId| **node == self.me() || self.peers.is_freshly_heard(now, **node, self.token_ms);
+        self.voters().iter().filter(here).count() >= self.votes_needed()
+    }
+
     /// The number of voters.
     pub(super) fn votes_expected(&self) -> usize {
         self.raw.store().conf_state().voters.len()

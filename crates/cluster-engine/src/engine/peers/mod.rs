@@ -48,10 +48,11 @@ pub(super) struct Hears {
     nodes: Vec<NodeId>,
 }
 
-/// When something was heard: `ms` on the clock of [`Peers::awake`], `unix` in seconds since 1970.
+/// When something was heard: `ms` on the clock of [`Peers::awake`], `at` on that of [`Now`], `unix` in seconds since 1970.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Heard {
     ms: u64,
+    at: u64,
     unix: u64,
 }
 
@@ -81,6 +82,8 @@ pub struct Peers {
     asleep: u64,
     /// When `asleep` last grew.
     asleep_noted: Option<u64>,
+    /// When the last pause ended that was longer than a token time.
+    woke: Option<u64>,
     /// Dangers to the data, by the other node that is involved.
     dangers: BTreeMap<NodeId, Danger>,
 }
@@ -97,6 +100,7 @@ impl Peers {
             last_ms,
             asleep: 0,
             asleep_noted: None,
+            woke: None,
             dangers: BTreeMap::new(),
         }
     }
@@ -109,6 +113,9 @@ impl Peers {
     /// Notes that this process runs `late` milliseconds too late. Of several pauses that follow each other closely,
     /// only the first one counts. So a host that is always late still notices which nodes are gone.
     pub fn overslept(&mut self, now: Now, late: u64, token_ms: u64) {
+        if late > token_ms {
+            self.woke = Some(now.ms);
+        }
         let before = now.ms.saturating_sub(late);
         if self.asleep_noted.is_none_or(|noted| before >= noted + token_ms / 2) {
             self.asleep += late;
@@ -145,6 +152,14 @@ impl Peers {
     pub fn present(&self, now: Now, node: NodeId, token_ms: u64) -> bool {
         let heard = self.others.get(&node).and_then(|peer| peer.heard);
         heard.is_some_and(|heard| self.awake(now) < heard.ms + token_ms)
+    }
+
+    /// Whether `node` is present, and not only by messages that have waited during a long pause of this process. Those
+    /// are read soon after the pause, and `node` may have gone long before.
+    pub fn is_freshly_heard(&self, now: Now, node: NodeId, token_ms: u64) -> bool {
+        let heard = self.others.get(&node).and_then(|peer| peer.heard);
+        let is_fresh = |woke| heard.is_some_and(|heard| heard.at >= woke + token_ms / 2);
+        self.present(now, node, token_ms) && self.woke.is_none_or(is_fresh)
     }
 
     /// Runs with every tick, and notes its time. Returns whether to ping the other nodes now: it is time for that, or

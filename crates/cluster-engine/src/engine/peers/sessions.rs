@@ -37,7 +37,7 @@ impl Peers {
         let Some(slot) = peer.links.get_mut(ring) else { return false };
         slot.sessions.insert(link);
         slot.heard = Some(ms);
-        peer.heard = Some(Heard { ms, unix: now.unix });
+        peer.heard = Some(Heard { ms, at: now.ms, unix: now.unix });
         if second {
             // This session has the same greeting as an earlier one. What this node has learned since is newer.
             return false;
@@ -53,7 +53,7 @@ impl Peers {
         let Some(peer) = self.others.get_mut(&node) else { return false };
         let Some(ring) = peer.links.iter_mut().find(|ring| ring.sessions.contains(&link)) else { return false };
         ring.heard = Some(ms);
-        peer.heard = Some(Heard { ms, unix: now.unix });
+        peer.heard = Some(Heard { ms, at: now.ms, unix: now.unix });
         true
     }
 
