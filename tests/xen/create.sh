@@ -74,6 +74,9 @@ at a xen-domctl create "$cfg"
 runs_on a
 rm "$tmp/a/xl/domains/$domain"
 ask a "{\"id\":1,\"op\":\"offer\",\"resource\":\"D_$domain\",\"to\":\"10.77.0.2\"}" | grep -q offered || fail 'no offer'
+# The domain could arrive just before the host has left, and would then run without its lock.
+fails 1 at b cluster-leave --force
+says "$domain is moving to this host"
 equal "owner" "$(owner)" "10.77.0.1 offered"
 at a xen-domctl create "$cfg"
 runs_on a

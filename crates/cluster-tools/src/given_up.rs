@@ -3,7 +3,7 @@
 //! first.
 
 use nines_cli::log;
-use nines_proto::ctl::{Client, ClientError, ErrorKind};
+use nines_proto::ctl::{Client, ClientError, ErrorKind, Failure, LockState};
 use nines_proto::records::{self, domain_lock, keys};
 use serde_json::{Map, Value};
 
@@ -25,10 +25,11 @@ impl GivenUp {
     /// no new one.
     ///
     /// # Errors
-    /// A domain could not be marked. Then the host must not leave.
+    /// A domain could not be marked, or is moving to `node`. Then the host must not leave.
     pub fn mark(&mut self, client: &mut Client, node: &str) -> Result<(), ClientError> {
         loop {
             let locks = client.locks()?;
+            refuse_arrivals(&locks, node)?;
             let held = locks.iter().filter_map(domain_lock::held).filter(|(_, holder)| holder.node == node);
             let held: Vec<_> = held.map(|(name, _)| name).collect();
             let gone = self.0.extract_if(.., |domain| !held.contains(&domain.name.as_str())).collect();
@@ -103,6 +104,18 @@ impl GivenUp {
     fn marked(self) -> impl Iterator<Item = (String, (u64, String))> {
         self.0.into_iter().filter_map(|domain| Some((domain.name, domain.former?)))
     }
+}
+
+/// A domain that moves to `node` could get there after the last mark and before the host has left. Its lock would then be
+/// free while it runs, and another host would start it a second time.
+fn refuse_arrivals(locks: &[LockState], node: &str) -> Result<(), ClientError> {
+    let mut held = locks.iter().filter_map(domain_lock::held);
+    let Some((domain, _)) = held.find(|(_, holder)| holder.offered_to.as_ref().is_some_and(|(to, _)| to == node))
+    else {
+        return Ok(());
+    };
+    let message = format!("{domain} is moving to this host: try again when it has arrived, or call the migration off");
+    Err(ClientError::Refused(Failure { kind: ErrorKind::Busy, message, holders: Vec::new() }))
 }
 
 /// The text of an enrolment, marked as given up because `node` has left with the domain. Fields that this version does

@@ -175,12 +175,19 @@ impl World {
         Some(granted.first()?.owner.node.0)
     }
 
-    /// The domains should be marked by now. If they are, the host leaves, and its administrator reboots it a little
-    /// later.
+    /// The domains should be marked by now. If they are, and none is moving here, the host leaves. Its administrator
+    /// reboots it a little later.
     pub(super) fn leaves(&mut self, id: u64) {
         let keys = &self.check.replay.state.keys;
         let is_marked = |domain: &String| value::<Enrolment>(keys, &keys::domain(domain)).1.state == Wanted::GivenUp;
-        if self.healing || !self.locked_by(id).iter().all(is_marked) {
+        let is_awaited = self
+            .check
+            .replay
+            .locks
+            .iter()
+            .flat_map(|(_, granted, _)| granted)
+            .any(|holder| holder.offered.is_some_and(|offer| offer.to.0 == id));
+        if self.healing || is_awaited || !self.locked_by(id).iter().all(is_marked) {
             return;
         }
         self.counts.increment("forced leaves");
