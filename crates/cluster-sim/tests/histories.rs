@@ -53,6 +53,21 @@ fn a_node_is_fenced_safely_if_the_proof_that_it_lives_is_lost() {
 }
 
 #[test]
+fn histories_of_domains_that_once_broke_a_promise_keep_it() {
+    for (seed, rule) in [
+        (44217, "a host does not leave by force while a domain moves to it"),
+        (88949, "a host does not leave by force while a domain moves to it"),
+        (50377, "an old lock table does not give a domain to its destination"),
+        (66173, "a leader that has stood still runs no agents before it hears its majority again"),
+        (78704, "messages that have waited for such a leader do not count"),
+    ] {
+        let mut world = World::new(Plan::kept(seed), false);
+        world.run();
+        assert_eq!(world.check.violation, None, "seed {seed}: {rule}");
+    }
+}
+
+#[test]
 fn one_seed_is_one_history() {
     let history = |plan| {
         let mut world = World::new(plan, true);

@@ -76,9 +76,11 @@ impl World {
             }
             (Move::Acceptance { from, offer, copies }, outcome) => {
                 // The answer may be lost although the cluster has given this host the lock.
-                let Some((generation, _)) = self.own_lock(id, &domain) else {
-                    let is_over = matches!(&outcome, Some(Outcome::Error(failure))
-                        if matches!(failure.kind, ErrorKind::NotHeld | ErrorKind::Invalid));
+                let is_over = matches!(&outcome, Some(Outcome::Error(failure))
+                    if matches!(failure.kind, ErrorKind::NotHeld | ErrorKind::Invalid));
+                // As in xen-domctl, any other refusal says nothing: it comes from a daemon whose lock table may be old.
+                let is_known = is_over || !matches!(outcome, Some(Outcome::Error(_)));
+                let Some((generation, _)) = self.own_lock(id, &domain).filter(|_| is_known) else {
                     if is_over {
                         self.host(id).kept.guards.remove(&domain);
                     } else {
