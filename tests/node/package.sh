@@ -30,6 +30,12 @@ equal 'units that are enabled' "$(there 'cd /etc/systemd/system; ls fivenines.ta
     'fivenines.target aoe-boot.service aoe-vblade.service cluster-join.service node-drain.service vg-extender.service vg-keeper.service xen-keeper.service xen-receive.service'
 if command -v systemd-analyze >/dev/null; then
     equal "systemd's complaints" "$(there 'systemd-analyze verify --man=no /lib/systemd/system/fivenines.target 2>&1' | grep -E 'aoe-[bv]|cluster-|vg-|xen-[kr]|node-')" ''
+    # The upgrade to Debian 13 brings this unit, and enables it.
+    there 'printf "[Service]\nExecStart=/bin/true\n" >/run/unit; install -D -m 644 /run/unit /run/systemd/system/xendomains.service'
+    starts='systemd-analyze condition --unit xendomains.service'
+    there "$starts" 2>/dev/null || fail 'xendomains does not start on a host without a cluster'
+    fails 1 there ": >/etc/cluster/cluster.conf; $starts"
+    there 'rm -r /etc/cluster/cluster.conf /run/systemd/system'
 fi
 equal 'lines that are too long for init' "$(there 'grep -v "^#" /usr/share/fivenines/inittab' | awk 'length > 127')" ''
 bash_completes() {
