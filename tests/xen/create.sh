@@ -69,6 +69,16 @@ for command in destroy shutdown; do
     [ $command = shutdown ] || at a xen-domctl create "$cfg"
 done
 
+echo "the copy that a killed migration leaves does not count as up, although the process of xl 4.20 stays with it"
+at a xen-domctl create "$cfg"
+start "xl-$domain.log" sleep 600
+awk '{ $2 = "---ss-"; print }' "$tmp/a/xl/domains/$domain" >"$tmp/a/xl/domains/$domain--migratedaway"
+rm "$tmp/a/xl/domains/$domain"
+equal 'whether it runs' "$(at a xen-domctl list --cluster --json | jq -r .running)" false
+end "$pid"
+at a xen-domctl destroy "$domain"
+nowhere || fail "something is left"
+
 echo 'a domain whose lock a killed migration has offered is started here again'
 at a xen-domctl create "$cfg"
 runs_on a

@@ -8,7 +8,7 @@ use serde::Serialize;
 use xen_host::identity::Identity;
 use xen_host::monitor;
 use xen_host::notes::RunDir;
-use xen_host::row::Row;
+use xen_host::row::{Row, away};
 use xen_plan::{Board, Situation};
 
 use crate::cluster::{Held, situation};
@@ -99,7 +99,9 @@ pub fn cluster(context: &Context, json: bool) -> anyhow::Result<Exit> {
     let held = cluster.domains()?;
     // The cluster's answer is also useful on a host without a hypervisor.
     let rows = context.xl.list().map_err(|error| log(format_args!("{error:#}"))).ok();
-    let reboots = |name: &str| monitor::of(name).is_ok_and(|monitor| monitor.is_some());
+    // From Xen 4.20 on, xl's process also stays with the suspended copy that a migration leaves.
+    let has_left = |name: &str| rows.iter().flatten().any(|row| row.name == away(name));
+    let reboots = |name: &str| !has_left(name) && monitor::of(name).is_ok_and(|monitor| monitor.is_some());
     let run = RunDir::open()?;
     let find = |name: &str| {
         let rows = Identity::of(&run, name).unwrap_or_default().among(rows.as_deref().unwrap_or_default());
