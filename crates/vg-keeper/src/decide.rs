@@ -101,7 +101,7 @@ pub fn decide(facts: &CopyFacts<'_>) -> Vec<Step> {
     }
     // Fail old copies on a host in maintenance before its disks are switched off. So the guest goes on with its
     // other copies at once, and does not have to wait for a silent disk. Also fail an old copy that the guest
-    // could boot from, and one that only a full resync can bring up to date.
+    // could boot from, or that needs a full resync.
     let goes = |id: &str| {
         let old = owner(id).filter(|(_, copy)| !copy.current);
         old.is_some_and(|(domain, copy)| {

@@ -168,8 +168,8 @@ impl Rounds {
             }
             Step::Record { .. } | Step::Fail { .. } | Step::Pause { .. } | Step::Resume { .. } => true,
         });
-        // Only the first domain is healed, and a guest can make that take long. So it is the one that has waited
-        // longest.
+        // vg-keeper heals only the first domain in this list, and a guest can make that take long. So the domain that
+        // has waited longest comes first.
         steps.sort_by_key(|step| if let Step::Heal { domain } = step { Some(self.tried.get(domain)) } else { None });
         steps
     }

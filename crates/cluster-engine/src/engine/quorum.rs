@@ -39,7 +39,7 @@ impl View {
         self.voters().iter().filter(|node| here(node)).count()
     }
 
-    /// Whether a majority is present for certain. After a long pause of this process that takes half a token time.
+    /// Whether a majority is present. Messages from the first half token time after a long pause do not count.
     pub(super) fn has_fresh_majority(&self, now: Now) -> bool {
         let here = |node: &&NodeId| **node == self.me() || self.peers.is_freshly_heard(now, **node, self.token_ms);
         self.voters().iter().filter(here).count() >= self.votes_needed()

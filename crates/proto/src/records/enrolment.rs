@@ -23,7 +23,7 @@ pub struct Enrolment {
     pub vcpus: u64,
     #[serde(default)]
     pub state: Wanted,
-    /// Why the domain is not to run, for people.
+    /// Why the domain is stopped or given up. Reports print this text.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub why: String,
     /// Domains of a lower class start first.

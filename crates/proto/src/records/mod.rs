@@ -1,8 +1,8 @@
 //! The cluster's keys, through which the programs of all hosts share what they know; see fivenines-keys(5).
 //!
-//! Hosts of different versions read each other's keys. So a field never changes its name or its meaning, and fields
-//! that this version does not know are written back unchanged. `tests/records_golden.rs` has a released value of each
-//! key.
+//! Hosts of different versions read each other's keys. So a field never changes its name or its meaning. A record
+//! below `xen/` that several hosts change keeps the fields that this version does not know. `tests/records_golden.rs`
+//! checks that, and the values of the released version.
 //!
 //! The keys below `xen/` belong to the cluster: a host that owned a key would have to be fenced when it is lost.
 

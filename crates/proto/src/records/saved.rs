@@ -28,7 +28,7 @@ pub struct Saved {
 }
 
 impl Saved {
-    /// Where the domain is and what brings it back, for people.
+    /// A part of a message: the domain's file and host, and the command that restores it.
     #[must_use]
     pub fn told(&self) -> String {
         format!("saved to {} on {}; xen-domctl restore lets it run on", self.file, self.host)

@@ -139,7 +139,7 @@ impl Copy {
         }
     }
 
-    /// How far the copy is resynced, for people. `None`: the guest is not resyncing it.
+    /// The progress of the resync, as reports print it. `None`: the guest is not resyncing it.
     #[must_use]
     pub fn progress(&self) -> Option<String> {
         self.fill.or(self.resync.then(Resync::default)).map(|fill| fill.to_string())
