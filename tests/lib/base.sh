@@ -116,6 +116,8 @@ in_ns() {
 start() {
     log=$tmp/$1
     shift
+    # The caller may read the log before the new process has opened it, and must not find an earlier one's lines.
+    : >"$log"
     "$@" >"$log" 2>&1 </dev/null &
     pid=$!
     started="$started $pid"
