@@ -125,7 +125,7 @@ first=$LAB_DIR
 LAB_DIR=$tmp/other
 cleanup "LAB_DIR=$LAB_DIR lab down"
 lab up 1 >/dev/null
-equal hypervisor "$(lab exec -n node1 sh -c 'xl info xen_version | cut -d. -f1,2')" 4.17
+equal hypervisor "$(lab exec -n node1 sh -c 'xl info xen_version | cut -d. -f1,2')" "$("$top/tests/lab/image/release" xen)"
 equal 'processors for guests' "$(lab exec -n node1 sh -c 'xl info virt_caps | grep -o hap')" hap
 [ "$(lab netns)" != "$(LAB_DIR=$first lab netns)" ] || fail 'two labs share a namespace'
 LAB_DIR=$first lab exec -n node1 true

@@ -31,7 +31,7 @@ daemon node2 xen-keeper xen-keeper
 daemon node2 second aoe-vblade --control /run/aoe-vblade/1.sock 2 1 eth1 /dev/vdb
 on node1 'vg-tool vgremove vg; vg-tool pvremove /dev/vdc /dev/etherd/e0.1; echo key >/root/key.pub; mkdir -p /srv/backup /etc/xen
     cd /opt/fivenines; printf "#!/bin/sh\nexec cat \${2-}\n" >zstd; chmod +x zstd
-    printf "name = \"web\"\nkernel = \"/boot/vmlinuz-6.1-xenU\"\nmemory = 64\ndisk = [ \"phy:vg/web_mirror0,xvda,w\", \"phy:vg/web_mirror1,xvdb,w\" ]\n" >/etc/xen/web'
+    printf "name = \"web\"\nkernel = \"/boot/vmlinuz-xenU\"\nmemory = 64\ndisk = [ \"phy:vg/web_mirror0,xvda,w\", \"phy:vg/web_mirror1,xvdb,w\" ]\n" >/etc/xen/web'
 
 # The stand-in for xl cannot move a domain with busybox's programs; tests/lab/migrate.sh does that with Xen.
 example fivenines.7 group '/ migrate /d'

@@ -29,7 +29,7 @@ grep -q '/dev/vdb: holds PMBR gpt' "$tmp/err" || fail "$(cat "$tmp/err")"
 # A small system: Debian's kernel, Debian's initramfs with the mdadm.conf of node-layout, and an init that reads its fstab.
 "$LAB" push node1 "$extra/vmlinuz" /target/
 on node1 'set -e; cd /target; mkdir bin sbin dev proc sys run
-    { cat /boot/initrd.img-6.1-debian; echo etc/mdadm/mdadm.conf | cpio -o -H newc; } >initrd.img
+    { cat /boot/initrd.img-debian; echo etc/mdadm/mdadm.conf | cpio -o -H newc; } >initrd.img
     cp /usr/bin/busybox bin/; cat >sbin/init; chmod +x sbin/init
     echo usr >usr/name; echo var >var/name; echo md3 | dd of=/dev/md3 conv=fsync status=none
     cd /; mdadm --wait /dev/md[0-3] || :; umount /target/usr /target/var /target; mdadm --quiet --stop /dev/md[0-3]' <<'END'

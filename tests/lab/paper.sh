@@ -24,6 +24,7 @@ both() {
 }
 step() { echo "== Step $*, after $(($(date +%s) - began)) s"; }
 
+release=$top/tests/lab/image/release
 began=$(date +%s)
 hosts_up 2 --no-xen --mem 1280 --disk 760M --disk 760M --disk 760M --disk 760M
 cleanup '[ "$status" = 0 ] || for host in node1 node2; do on $host "tail -n 8 /var/log/cluster/* /var/log/xen/console/*; dmesg | tail"; done'
@@ -130,7 +131,7 @@ types node1 'lvcreate -n virgin -L 300M vg' created
 types node1 'mkfs -t xfs -q /dev/vg/virgin'
 types node1 '/usr/bin/mount /dev/vg/virgin /mnt'
 give_debootstrap node1
-types node1 'debootstrap --variant=minbase --include=sysvinit-core bookworm /mnt file:///var/mirror 2>&1 | tail -n 3' 'installed successfully'
+types node1 "debootstrap --variant=minbase --include=sysvinit-core $("$release" suite) /mnt file:///var/mirror 2>&1 | tail -n 3" 'installed successfully'
 on node1 'cd /mnt; rm -r var/cache/apt/archives/*.deb usr/share/locale usr/share/doc'
 types node1 'echo "/dev/md0 / ext4 defaults 0 0" >/mnt/etc/fstab; umount /mnt'
 types node1 'lvcreate -s -n myclonedisk1 -L 4M /dev/vg/virgin' created
@@ -161,7 +162,7 @@ exec records write /var/records --interval-ms 500
 END
 types node1 'umount /mnt /virgin && mdadm --stop /dev/md9'
 types node1 "cat - >/etc/xen/auto/$web <<EOF
-kernel = \"/boot/vmlinuz-6.1-xenU\"
+kernel = \"/boot/vmlinuz-xenU\"
 memory = 128
 cpu = -1 # Xen should allocate a proc to run on.
 vcpus = 1 # We only want 1 CPU for this domain (Xen 3.0 SMP!)
@@ -201,7 +202,7 @@ types node1 "xm create $web"
 writes node1 "$web"
 types node1 'xm list' "^$web "
 types node1 'xm consoles' "^$web .*/dev/pts/"
-types node1 "grep -a runs /var/log/xen/console/guest-$web.log" "$web runs Debian 12"
+types node1 "grep -a runs /var/log/xen/console/guest-$web.log" "$web runs Debian $("$release" number)"
 types node1 "mkfifo /run/keys; xm console $web <>/run/keys | grep -a -m 1 record" 'record [0-9]+'
 types node1 "cd /var/tmp; xm save $web $web.xen" "saved to /var/tmp/$web.xen"
 types node1 "cd /var/tmp; xm restore $web $web.xen" 'runs on node1'

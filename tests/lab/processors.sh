@@ -27,7 +27,7 @@ for node in node1 node2; do
     # The guest has no disk, and says again and again whether it has booted with adx.
     on "$node" 'cat >/etc/xen/g.cfg' <<END
 name = "g"
-kernel = "/boot/vmlinuz-6.1-xenU"
+kernel = "/boot/vmlinuz-xenU"
 memory = 128
 extra = 'console=hvc0 $guest_arguments rdinit=/bin/sh -- -c "mount -t proc proc /proc; while echo adx \$(grep -cw adx /proc/cpuinfo); do sleep 5; done"'
 END

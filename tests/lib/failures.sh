@@ -85,8 +85,8 @@ domain_file() {
     ! is_raid || disks="'phy:vg/root,sda1,w'" root=xvda1
     cat <<END
 name = "web"
-kernel = "/boot/vmlinuz-6.1-xenU"
-ramdisk = "/boot/initrd.img-6.1-${1:-xenU}"
+kernel = "/boot/vmlinuz-xenU"
+ramdisk = "/boot/initrd.img-${1:-xenU}"
 memory = $([ "${1-}" = debian ] && echo 256 || echo 128)
 disk = [ $disks${2:+, $2} ]
 vif = [ 'mac=aa:00:0a:00:00:0a, bridge=xenbr0' ]

@@ -122,7 +122,7 @@ a_mirror() {
 a_domain() {
     for node in node1 node2; do
         on "$node" "mkdir -p /etc/xen/auto; cat >/etc/xen/auto/$1" <<END
-kernel = "/boot/vmlinuz-6.1-xenU"
+kernel = "/boot/vmlinuz-xenU"
 memory = 128
 name = "$1"
 disk = [ 'phy:vg/m0,sda1,w', 'phy:vg/m1,sda2,w' ]

@@ -73,10 +73,14 @@ fn link(lab: &Lab, files: [PathBuf; 3]) -> Result<()> {
     Ok(())
 }
 
+/// Each release of Debian has a cache of its own.
 fn cache_dir() -> Result<PathBuf> {
     let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let dir = set("FIVENINES_CACHE").or_else(|| Some(set("HOME")?.join(".cache/fivenines")));
-    Ok(dir.context("neither FIVENINES_CACHE nor HOME is set")?.join("lab"))
+    let release = script("release").arg("suite").stdout(Stdio::piped()).stderr(Stdio::inherit()).output()?;
+    succeeded(release.status).context("release")?;
+    let suite = String::from_utf8_lossy(&release.stdout);
+    Ok(dir.context("neither FIVENINES_CACHE nor HOME is set")?.join("lab").join(suite.trim()))
 }
 
 /// A program built along with this one, statically linked.
