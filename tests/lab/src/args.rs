@@ -76,6 +76,9 @@ pub enum Command {
         /// With the hypervisor this time, in a lab that was brought up without it. That needs --mem 1280.
         #[arg(long)]
         xen: bool,
+        /// From now on with the Debian that `LAB_DEBIAN` names. What the host has written stays.
+        #[arg(long)]
+        upgrade: bool,
     },
     /// Wait until a host is ready, or off.
     Wait {

@@ -57,7 +57,7 @@ pub fn main(args: Args) -> Result<Exit> {
             Ok(Exit::Ok)
         }
         Command::Break { node, disk } => host::break_disk(&lab, node, &disk).map(|()| Exit::Ok),
-        Command::Start { node, no_wait, xen } => start(&lab, node, no_wait, xen),
+        Command::Start { node, no_wait, xen, upgrade } => start(&lab, node, no_wait, xen, upgrade),
         Command::Wait { node, state, timeout } => wait(&lab, node, state, Duration::from_secs(timeout)),
         Command::Cut { node, interface } => cable(&lab, node, interface, false),
         Command::Join { node, interface } => cable(&lab, node, interface, true),
@@ -73,7 +73,9 @@ pub fn main(args: Args) -> Result<Exit> {
 fn up(lab: &Lab, settings: &Settings) -> Result<Exit> {
     let _lock = lab.lock()?;
     down(lab)?;
-    image::provide(lab, settings.system.as_deref())?;
+    for node in Node::all(settings.nodes) {
+        image::provide(&lab.boot_dir(node), settings.system.as_deref())?;
+    }
     let began = Instant::now();
     lab.remember(settings)?;
     lab.make_run_dir()?;
@@ -104,10 +106,16 @@ fn down(lab: &Lab) -> Result<()> {
     Ok(())
 }
 
-fn start(lab: &Lab, node: Node, no_wait: bool, xen: bool) -> Result<Exit> {
+fn start(lab: &Lab, node: Node, no_wait: bool, xen: bool, upgrade: bool) -> Result<Exit> {
     let mut settings = node.of(lab)?;
     settings.xen |= xen;
     let lock = lab.lock()?;
+    if upgrade {
+        if settings.system.is_some() {
+            bail!("{node}: has an installed Debian, which only apt can upgrade");
+        }
+        image::provide(&lab.boot_dir(node), None)?;
+    }
     let began = Instant::now();
     let mut watch = power_on(lab, node, &settings)?;
     drop(lock);

@@ -76,7 +76,7 @@ pub fn start(lab: &Lab, node: Node, settings: &Settings) -> Result<()> {
         .with_context(|| sockets.display().to_string())?;
     // QEMU splits its options at commas, and the path of a checkout may have one. The path of this link has none.
     let boot = sockets.join("boot");
-    std::os::unix::fs::symlink(lab.boot_dir(), &boot).with_context(|| boot.display().to_string())?;
+    std::os::unix::fs::symlink(lab.boot_dir(node), &boot).with_context(|| boot.display().to_string())?;
 
     let disks = disk::disks(lab, node, settings);
     for disk in &disks {

@@ -10,26 +10,26 @@ use blake2::{Blake2s256, Digest};
 use nines_cli::log;
 use nix::fcntl::{Flock, FlockArg};
 
-use crate::state::{Lab, hex};
+use crate::state::hex;
 
 const RECIPE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/image");
 
 /// The files a host boots from.
 pub const FILES: [&str; 3] = ["xen", "vmlinux", "initrd"];
 
-/// Puts the files into the lab's boot directory: those in the folder `system`, or else those of the lab's own image.
+/// Puts the files into the directory `boot`: those in the folder `system`, or else those of the lab's own image.
 ///
 /// # Errors
 /// A layer cannot be built. The error names it, and the script has printed the reason.
-pub fn provide(lab: &Lab, system: Option<&Path>) -> Result<()> {
+pub fn provide(boot: &Path, system: Option<&Path>) -> Result<()> {
     match system {
-        Some(system) => link(lab, FILES.map(|name| system.join(name))),
-        None => provide_own(lab),
+        Some(system) => link(boot, FILES.map(|name| system.join(name))),
+        None => provide_own(boot),
     }
 }
 
 /// Builds the layers that are not in the cache.
-fn provide_own(lab: &Lab) -> Result<()> {
+fn provide_own(boot: &Path) -> Result<()> {
     let cache = cache_dir()?;
     fs::create_dir_all(&cache).with_context(|| cache.display().to_string())?;
     let lock = File::create(cache.join("lock")).with_context(|| cache.display().to_string())?;
@@ -56,12 +56,14 @@ fn provide_own(lab: &Lab) -> Result<()> {
         let programs = [&host.join("host.cpio"), &agent, &records];
         script("add-programs").args(programs).arg(out).status().context("add-programs").and_then(succeeded)
     })?;
-    link(lab, [host.join("xen"), host.join("vmlinux"), initrd])
+    link(boot, [host.join("xen"), host.join("vmlinux"), initrd])
 }
 
-fn link(lab: &Lab, files: [PathBuf; 3]) -> Result<()> {
-    let boot = lab.boot_dir();
-    fs::create_dir_all(&boot).with_context(|| boot.display().to_string())?;
+fn link(boot: &Path, files: [PathBuf; 3]) -> Result<()> {
+    if boot.exists() {
+        remove(boot)?;
+    }
+    fs::create_dir_all(boot).with_context(|| boot.display().to_string())?;
     for (name, from) in FILES.into_iter().zip(files) {
         let to = boot.join(name);
         // With a hard link the file stays when the cache deletes it. If the cache is on another file system, the file

@@ -97,9 +97,9 @@ impl Lab {
         format!("lab-{}", self.id)
     }
 
-    /// The directory with the files that the hosts boot from. They stay there when the cache deletes them.
-    pub fn boot_dir(&self) -> PathBuf {
-        self.dir.join("boot")
+    /// The directory with the files that a host boots from. They stay there when the cache deletes them.
+    pub fn boot_dir(&self, node: Node) -> PathBuf {
+        self.node_dir(node).join("boot")
     }
 
     /// The directory with a host's disks and logs.
@@ -164,7 +164,7 @@ impl Lab {
         for entry in fs::read_dir(&self.dir).with_context(|| self.dir.display().to_string())? {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy();
-            if matches!(&*name, "state.json" | "boot") || name.starts_with("node") {
+            if name == "state.json" || name.starts_with("node") {
                 remove(&path)?;
             }
         }
