@@ -12,7 +12,7 @@ use crate::Incarnation;
 
 /// Version of the protocol between nodes.
 pub const PROTOCOL: u32 = 1;
-/// Both ends of a session must name this, so that neither takes it for a session of another service.
+/// Both ends of a session must send this text, so that neither mistakes the session for that of another service.
 pub const PURPOSE: &str = "fivenines cluster";
 /// The largest number of networks between two nodes: cluster.conf has a node's name and its altname.
 pub const RINGS: usize = 2;
@@ -41,7 +41,7 @@ pub struct Hello {
     pub both_ways: bool,
     pub boot: String,
     pub store: String,
-    /// What was found on the sender's host although only a member may have it, for people.
+    /// Descriptions of things on the sender's host that only a member may have, such as active volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leftovers: Vec<String>,
     /// The sender's programs that still use locks of a former run of its daemon, for people.
@@ -65,8 +65,8 @@ pub struct Hello {
     pub applied: u64,
     /// The incarnation and the name of the log of each node that the sender knows.
     pub known: BTreeMap<NodeId, (Incarnation, String)>,
-    /// The boot of each such incarnation. A state directory that was restored from an old copy can reach the same
-    /// number again.
+    /// The boot id of each incarnation in `known`. The incarnation alone is not unique: a state directory that was
+    /// restored from an old copy can reach the same number again.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub boots: BTreeMap<NodeId, String>,
 }
@@ -85,8 +85,8 @@ impl Hello {
         Ok(hello)
     }
 
-    /// Whether the node that sent the greeting `theirs` has ended its sessions with this one: its configuration does
-    /// not have this node any more, and as far as its log goes, this node's vote is not needed either.
+    /// Whether the sender of the greeting `theirs` has dropped this node: its configuration lacks this node, and
+    /// according to its log this node's vote is not needed.
     #[must_use]
     pub fn is_dropped_by(&self, theirs: &Self) -> bool {
         theirs.cluster == self.cluster
@@ -94,7 +94,7 @@ impl Hello {
             && !theirs.nodes.contains(&self.node)
     }
 
-    /// What in `theirs` does not fit the cluster of `self`.
+    /// Why the greeting `theirs` conflicts with the cluster of `self`, if it does.
     #[must_use]
     pub fn conflict(&self, theirs: &Self) -> Option<String> {
         if theirs.protocol != self.protocol {
@@ -178,8 +178,8 @@ fn number(bytes: &[u8]) -> anyhow::Result<u64> {
     Ok(u64::from_le_bytes(bytes.try_into().context("a number of another length")?))
 }
 
-/// Whether the receiver drops a second copy of this message that arrives over another link. Signs of life are not
-/// dropped: they count for each link.
+/// Whether the receiver drops a second copy of this message that arrives over another link. Pings and their answers are
+/// never dropped, because they show that each link works.
 #[must_use]
 pub fn is_numbered(message: &[u8]) -> bool {
     message.first() == Some(&RAFT)
@@ -300,7 +300,8 @@ fn check(message: &Message, from: NodeId, to: NodeId) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks a change of the voters: it names a few nodes, each with an id. An empty change ends a change in two steps.
+/// Checks a change of the voters: it names only a few nodes, each with an id. An empty change completes a two-step
+/// change (joint consensus).
 fn change(data: &[u8]) -> anyhow::Result<()> {
     let change = ConfChangeV2::parse_from_bytes(data).context("a change of the voters that cannot be read")?;
     let few = change.changes.len() <= 2 * MAX_NODES && change.changes.iter().all(|one| one.node_id != 0);

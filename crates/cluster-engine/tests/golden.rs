@@ -1,4 +1,4 @@
-//! What the first released version (b025e36) wrote is read whole, and that version can read what this one writes.
+//! This version reads all data that the first release (b025e36) wrote, and that release can read this version's data.
 
 use std::fs;
 use std::path::Path;

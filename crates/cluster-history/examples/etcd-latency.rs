@@ -157,8 +157,8 @@ impl Connection {
             }
         }
         ensure!(answer.len() > 5, "{path}: no answer, only a status");
-        // HTTP/2 limits how many bytes the server may send before the client allows more. So this allows as many more
-        // as this answer had, outside of the measured time.
+        // HTTP/2 flow control limits how many bytes the server may send. This returns the credit that the answer has
+        // used, outside of the measured time.
         self.stream.write_all(&frame(WINDOW_UPDATE, 0, 0, &u32::try_from(answer.len())?.to_be_bytes())?)?;
         Ok(answer.split_off(5))
     }

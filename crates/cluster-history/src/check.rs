@@ -181,9 +181,9 @@ fn check_subject<M: Model>(
     }
 }
 
-/// The search has found that the answer of operation `at` cannot be explained. Finds the shortest period before this
-/// answer that cannot be explained either, whatever the state at its start. Returns the operations of this period, and
-/// a state that shows the contradiction.
+/// Narrows down a violation: the search cannot explain the answer of operation `at`. Finds the shortest period before
+/// this answer that is inconsistent from any starting state. Returns the operations of this period, and a state that
+/// shows the contradiction.
 fn window<M: Model>(ops: &[Op<M::Event>], at: usize) -> (Vec<usize>, Option<M::State>) {
     let end = ops[at].returned.unwrap_or(u64::MAX);
     let from = |start: u64| -> Vec<Op<M::Event>> {
@@ -198,8 +198,8 @@ fn window<M: Model>(ops: &[Op<M::Event>], at: usize) -> (Vec<usize>, Option<M::S
     let mut starts: Vec<u64> = ops.iter().map(|op| op.called).filter(|called| *called <= end).collect();
     starts.sort_unstable();
     starts.dedup();
-    // If a period cannot be explained, no longer one can. So this doubles the length until the contradiction appears,
-    // and then searches for the exact start.
+    // If a period is inconsistent, every longer period is too. So this doubles the length until the contradiction
+    // appears, and then searches for the exact start.
     let mut length = 1;
     while length < starts.len() && wrong(starts[starts.len() - length]).is_none() {
         length *= 2;
@@ -221,8 +221,8 @@ fn window<M: Model>(ops: &[Op<M::Event>], at: usize) -> (Vec<usize>, Option<M::S
     (window, if count == 0 { None } else { wrong(start) })
 }
 
-/// Checks a number that all clients share and that only grows. A call that starts after another one was answered
-/// must not get a smaller number, and no two changes may get the same one.
+/// Checks a growing number that all clients share. A call must not get a smaller number than a call that was answered
+/// before it began, and no two changes may get the same number.
 fn check_counter(
     subject: &str,
     history: &History,

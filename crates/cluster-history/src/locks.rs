@@ -178,7 +178,7 @@ pub fn owners(history: &History) -> Vec<(usize, u64)> {
     owners
 }
 
-/// Whether a refusal needs a holder of the lock that explains it. It does not if a [`Limbo`] may explain it.
+/// Whether a refusal must be explained by a holder of the lock. False if a [`Limbo`] may explain it.
 fn needs_a_holder(op: &Op<LockEvent>, limbos: &[Limbo]) -> bool {
     let (LockEvent::Busy { owner, .. }, Some(returned)) = (&op.event, op.returned) else { return true };
     !limbos.iter().any(|limbo| limbo.owner != *owner && limbo.from <= returned && limbo.until >= op.called)

@@ -19,7 +19,7 @@ pub trait Model {
 
     /// The state before the first operation.
     fn start() -> Self::State;
-    /// The state at a moment before which nothing is known.
+    /// The starting state for a period whose earlier history is unknown.
     fn unknown() -> Self::State;
     /// The state after `event`, if the event is possible in `state`.
     fn apply(state: &Self::State, event: &Self::Event) -> Option<Self::State>;
@@ -182,8 +182,8 @@ pub fn search<M: Model>(ops: &[Op<M::Event>], start: M::State) -> Found<M::State
             (late, at) = (true, events.entries[HEAD].next);
             continue;
         }
-        // Nothing more can take effect before the answer `at`, but its operation has no place in the order yet. So an
-        // earlier choice was wrong.
+        // No more operations can take effect before the answer `at`, but the answered operation is not placed yet. So
+        // an earlier choice was wrong, and the search backtracks.
         if furthest.as_ref().is_none_or(|(most, _)| at > *most) {
             furthest = Some((at, state.clone()));
         }

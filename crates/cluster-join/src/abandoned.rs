@@ -1,4 +1,4 @@
-//! Connections that ended before their client gave back what it held, because the client was killed.
+//! Connections whose client was killed before it released its locks and keys.
 //!
 //! Programs that the client had started may still write. So its locks stay held until all these programs have ended, or
 //! were killed by [`crate::survivors`].

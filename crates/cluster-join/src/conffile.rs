@@ -18,10 +18,10 @@ use nines_sys::file;
 use crate::net::wake::{self, Waker};
 use crate::net::{Choices, Wakeup, doubled, first};
 
-/// The pause between two attempts to look up the addresses of nodes, and between two looks whether the file was edited.
+/// The pause between two attempts to look up the addresses of nodes, and between two checks for edits of the file.
 const AGAIN: Duration = Duration::from_secs(5);
 
-/// What the thread has done.
+/// A result of the thread that writes cluster.conf and looks up addresses.
 #[derive(Debug)]
 pub enum Done {
     /// The thread was told to write the file. `Err` says why it could not. `Ok` means that the file is written; its
@@ -47,9 +47,8 @@ pub struct ConfFile {
 }
 
 impl ConfFile {
-    /// Starts the thread. `open` is a configuration with nodes whose addresses are not known yet. The thread looks them
-    /// up again and again, until it has found all. `usual` is the key file for a configuration that names none. It is
-    /// `None` if the command line names the key file.
+    /// Starts the thread. `open` is a configuration with nodes whose addresses are not known yet: the thread retries
+    /// until it has found them all. `usual` is the default key file, or `None` if the command line names a key file.
     ///
     /// # Errors
     /// The thread or its socket cannot be made.

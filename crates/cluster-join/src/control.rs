@@ -23,19 +23,19 @@ use nix::unistd::{Gid, Group};
 
 /// How many clients can be connected at once.
 const MAX_CONNECTIONS: usize = 512;
-/// How many of them can be clients that may only look.
+/// How many of the connected clients can be read-only clients.
 const MAX_LOOKING: usize = 128;
-/// How many bytes are read in one turn from a client that may only look. The number is small, because a call of thirty
-/// bytes can cause an answer of a hundred kilobytes.
+/// How many bytes are read in one turn from a read-only client. The number is small, because a call of thirty bytes can
+/// cause an answer of a hundred kilobytes.
 const LOOK: usize = 512;
 /// How many bytes of answers can wait until the client reads them. If there are more, the client is disconnected.
 const MAX_UNREAD: usize = 2 * MAX_LINE;
 
-/// How long a starting daemon waits for the clients of the previous run, if that run did not write down who they were.
-/// They need time to notice that the daemon has ended: clvm-lock kills its command after two seconds.
+/// How long a starting daemon waits for the clients of the previous run, if that run kept no list of them. They need
+/// time to notice that the daemon has ended: clvm-lock kills its command after two seconds.
 const FORMER_CLIENTS: Duration = Duration::from_millis(2500);
 
-/// What a client has done.
+/// An event from a client.
 #[derive(Debug)]
 pub enum Heard {
     Call {
@@ -78,7 +78,7 @@ struct Connection {
 }
 
 impl Control {
-    /// Listens at `path`. This process's user may do everything there, and the members of `group` may only look. A
+    /// Listens at `path`. This process's user may make all calls, and the members of `group` get read-only access. A
     /// socket that a dead daemon left behind is replaced.
     ///
     /// # Errors
@@ -139,8 +139,8 @@ impl Control {
         nines_cli::log(format_args!("waiting until the clients of the previous run have ended"));
         let (gone, waiting) = std::sync::mpsc::channel();
         std::thread::Builder::new().name("clients".into()).spawn(move || {
-            // After [`FORMER_CLIENTS`] nobody receives this any more, which does no harm. The file is unlocked again at
-            // once, because the daemon only needs to know that no client has it locked.
+            // The receiver is gone after [`FORMER_CLIENTS`], which does no harm. The file is unlocked again at once,
+            // because the daemon only needs to know that no client has it locked.
             let _ = gone.send(Flock::lock(file, FlockArg::LockExclusive).is_ok());
         })?;
         if waiting.recv_timeout(FORMER_CLIENTS).is_err() {
@@ -191,7 +191,7 @@ impl Control {
             let may_steer = peer.uid() == 0 || peer.uid() == nix::unistd::geteuid().as_raw();
             let looking = || self.connections.values().filter(|connection| !connection.may_steer).count();
             if !may_steer && looking() >= MAX_LOOKING {
-                // Clients that may only look must not keep out clients that may change something.
+                // Read-only clients must not use up the connections that other clients need.
                 self.counters.add(Cause::HungUp);
                 continue;
             }
@@ -249,8 +249,7 @@ impl Control {
                 Err(error) => connection.complain(&format!("not a call: {error}")),
             }
         }
-        // A call with a configuration can be longer than `MAX_CALL`. Clients that may only look have no need to send
-        // one.
+        // A call with a configuration can be longer than `MAX_CALL`. Read-only clients never need to send one.
         let most = if connection.may_steer { MAX_LINE } else { MAX_CALL };
         if connection.input.len() > most {
             connection.complain(&format!("the line is longer than {most} bytes"));
@@ -277,8 +276,8 @@ impl Control {
     /// Closes a connection, and reports that in `heard`.
     pub fn close(&mut self, id: u64, heard: &mut Vec<Heard>) {
         if let Some(connection) = self.connections.remove(&id) {
-            // A client gives back its locks only after it has ended the programs that need them. So if it has given
-            // back all of them, there are no programs to wait for, even if the log does not have the release yet.
+            // A client releases its locks only after it has ended the programs that need them. So if it has released
+            // all locks, there are no programs to wait for, even if the log does not have the release yet.
             let holder = self.holders.get(id).filter(|_| connection.wanted > 0);
             heard.push(match holder {
                 Some(holder) => Heard::Abandoned(holder.clone()),

@@ -22,14 +22,14 @@ pub struct Disk {
     next_look: u64,
     /// If the disk is nearly full: what it lacks, and the command that shows which files take the most.
     short: Option<(String, &'static str)>,
-    /// If the last write failed: why, and when the cluster last counted this host as a member. When that is too long
-    /// ago, the daemon ends.
+    /// After a failed write: the error, and when the cluster last counted this host as a member. The daemon ends when
+    /// that time is too long ago.
     stuck: Option<(String, u64)>,
     read_only: bool,
 }
 
-/// Whether the disk is short of space or of room for files: less than a tenth is free, and also less than `few`. One
-/// faulty program can use up `few` in minutes.
+/// Whether the disk is short of space or of inodes: less than a tenth is free, and also less than `few`. One faulty
+/// program can use up `few` in minutes.
 fn short_of(free: u64, all: u64, few: u64) -> bool {
     all > 0 && free < all / 10 && free < few
 }
@@ -63,9 +63,9 @@ impl Disk {
         self.short = what;
     }
 
-    /// Takes the result of a write, and returns whether to try the write again. `carried`: the cluster still counts
-    /// this host as a member. If it has not done so for the time `stall`, the daemon has to end, so that the other
-    /// nodes can fence the host.
+    /// Takes the result of a write, and returns whether to retry it. `carried` says whether the cluster still counts
+    /// this host as a member. After the time `stall` without that, the daemon must end, so that the other nodes can
+    /// fence the host.
     pub fn written(&mut self, result: &anyhow::Result<()>, now: u64, carried: bool, stall: Duration) -> bool {
         let Err(error) = result else {
             if self.stuck.take().is_some() {

@@ -11,12 +11,12 @@ use nix::libc::{RUN_LVL, utmpx};
 
 /// sysvinit writes the new runlevel into this file of /run before it ends the processes of the old one.
 const UTMP: &str = "utmp";
-/// /run has this directory where systemd runs.
+/// This directory exists in /run if systemd is running.
 const SYSTEMD: &str = "systemd/system";
 /// The daemon's unit makes this file in /run before it ends the daemon in a shutdown. systemd is busy then, and may not
 /// answer within [`DEADLINE`].
 const ANNOUNCED: &str = "cluster/going-down";
-/// How long leaving the cluster may take. sysvinit kills the processes that are left after three seconds, and systemd
+/// How long leaving the cluster may take. sysvinit kills the remaining processes after three seconds, while systemd
 /// waits for them.
 const LEAVE: Duration = Duration::from_secs(2);
 const LEAVE_UNHURRIED: Duration = Duration::from_secs(15);
@@ -42,8 +42,8 @@ fn systemd_stops() -> bool {
     matches!(child::output(&mut systemctl, 80, DEADLINE), Ok(Some((_, state))) if state.trim_ascii() == b"stopping")
 }
 
-/// If the host shuts down, returns how long the daemon may take to leave the cluster. Without systemd, the new runlevel
-/// in the utmp file tells.
+/// If the host shuts down, returns how long the daemon may take to leave the cluster. Without systemd, a shutdown is
+/// detected by the new runlevel in the utmp file.
 pub fn host_goes_down() -> Option<Duration> {
     goes_down(Path::new("/run"), systemd_stops)
 }

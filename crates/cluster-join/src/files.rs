@@ -21,8 +21,8 @@ const FORMER: Duration = Duration::from_secs(3);
 /// The spare files of the log, the snapshot and the small files. [`crate::reserve`] explains them.
 const NEXT_LOG: &str = "next-log";
 const NEXT_SNAPSHOT: &str = "next-snapshot";
-/// A second spare file for snapshots. It is needed only until there are two snapshots: the first one uses the spare
-/// file, and no older one exists that could become the next spare file.
+/// A second spare file for snapshots, needed only until two snapshots have been written. The first snapshot uses up the
+/// first spare file, and there is no older snapshot to become the next spare file.
 const SECOND_SNAPSHOT: &str = "next-snapshot-2";
 const NEXT_IDENTITY: &str = "next-identity";
 const NEXT_RESET: &str = "next-reset";
@@ -153,8 +153,7 @@ impl Files {
         }
     }
 
-    /// If the log has nearly filled its reserved space, it has to be rewritten shorter now. Then this returns the
-    /// length of that space.
+    /// Returns the size of the log's reserved space if the log has nearly filled it. The log must then be compacted.
     #[must_use]
     pub fn is_long(&self) -> Option<u64> {
         (self.end > self.slot / 4 * 3 && self.end > 2 * self.began).then_some(self.slot)
@@ -389,8 +388,7 @@ mod tests {
             snapshot.mut_metadata().index = index;
             snapshot
         };
-        // The file system also counts the blocks in which it notes where a file's data is. There may be a few more of
-        // them later.
+        // The block count includes the file system's own metadata blocks for a file, and these may grow a little.
         let reserved = blocks(directory) + 64;
         for index in 1..6 {
             let mut log = header();

@@ -1,8 +1,8 @@
-//! Writes down which programs may have locks or keys through their connections. The file outlives the daemon, but not
-//! the host's boot.
+//! Records which programs may have locks or keys through their connections. The file survives a restart of the daemon,
+//! but not a reboot.
 //!
-//! A program is written down before it gets its first lock. So a daemon that starts after a crash knows which programs
-//! may still use locks that it is about to give back. [`crate::survivors`] finds these programs.
+//! A program is recorded before it gets its first lock. So after a crash, the new daemon knows which programs may still
+//! use the locks that it is about to release. [`crate::survivors`] finds these programs.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -27,8 +27,8 @@ const GONE: &str = "- ";
 pub struct Holder {
     pub connection: u64,
     pub pid: i32,
-    /// When the program started, in ticks of the kernel's clock since the boot. It tells the program from a later
-    /// process with the same `pid`.
+    /// When the program started, in clock ticks since boot. This distinguishes it from a later process with the same
+    /// `pid`.
     pub start: u64,
     /// The number of the program's socket. It is 0 if the kernel does not tell it.
     pub socket: u64,

@@ -1,5 +1,5 @@
-//! Finds out what a booting host does not have yet, such as a disk or an address. The starting daemon waits for it, and
-//! logs once what it waits for.
+//! Detects what a booting host still lacks, such as a disk or an address. The starting daemon waits for the missing
+//! item, and logs that once.
 
 use std::fs;
 use std::io::{self, ErrorKind};

@@ -100,9 +100,9 @@ pub fn watch(directory: PathBuf, waker: Arc<Waker>) -> io::Result<Receiver<Vec<S
     Ok(changes)
 }
 
-/// The leftovers, if they are known shortly after `since`; otherwise a text which says that they are unknown. A daemon
-/// cannot wait for slow programs while its host's watchdog runs. It also need not wait if the cluster already knows
-/// this boot of the host.
+/// Waits briefly, counted from `since`, for the list of leftovers. If it is not ready, returns a text which says that
+/// they are unknown. The daemon cannot wait for slow programs while the watchdog runs. It also need not wait if the
+/// cluster already knows this boot of the host.
 #[must_use]
 pub fn known_soon(changes: &Receiver<Vec<String>>, since: Instant) -> Vec<String> {
     let left = (since + SOON).saturating_duration_since(Instant::now());

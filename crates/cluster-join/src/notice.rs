@@ -37,14 +37,14 @@ impl Notices {
         if !said.contains_key(key) && said.len() >= MAX {
             match said.iter().map(|(key, texts)| (last(texts), key.clone())).min() {
                 Some((at, oldest)) if !is_fresh(at) => drop(said.remove(&oldest)),
-                // Only strangers that try to connect cause so many subjects within a second. The lines that are
+                // Only connection attempts of strangers cause this many subjects within a second. The lines that are
                 // already in the log are enough.
                 _ => return false,
             }
         }
         let texts = said.entry(key.to_owned()).or_default();
         texts.retain(|(_, at)| now.duration_since(*at) < AGAIN);
-        // Texts that all differ are limited too, to one a second.
+        // Different texts about one subject are limited too, to one a second.
         if is_fresh(last(texts)) || texts.iter().any(|(former, _)| former == text) {
             return false;
         }

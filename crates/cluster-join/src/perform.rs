@@ -17,8 +17,8 @@ impl Daemon {
     fn watchdog(&mut self, order: Watchdog) -> bool {
         match order {
             Watchdog::Arm { until_ms } => {
-                // The other nodes calculate the bound from the configuration in force. So this node has to use the
-                // watchdog of the same configuration.
+                // The other nodes use the configuration in force to calculate when this host has been reset. So this
+                // node must use the watchdog settings of that configuration.
                 let result = match self.engine.watchdog() {
                     Some(watchdog) => {
                         let path = Path::new(&watchdog.device);

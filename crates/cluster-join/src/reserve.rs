@@ -22,9 +22,8 @@ const LEAST: u64 = 64 << 10;
 /// The length that is reserved for a small file: one block.
 pub const BLOCK: u64 = 4096;
 
-/// Returns the length of a slot on the disk of `directory`. The log, the snapshot and their spare files together have
-/// `already` bytes now. They never give these back. They may grow until they take half of the space that is free
-/// without them.
+/// Returns the length of a slot on the disk of `directory`. The log, the snapshot and their spare files now use
+/// `already` bytes together, and never shrink. They may grow to half of the space that would be free without them.
 pub fn slot(directory: &Path, already: u64) -> u64 {
     let free = statvfs(directory).map_or(0, |disk| disk.blocks_available().saturating_mul(disk.fragment_size()));
     let mut slot = SLOT;

@@ -86,8 +86,8 @@ fn host_as_configured(options: &Options) -> anyhow::Result<(Conf, ClusterNode)> 
     Ok((conf, me))
 }
 
-/// The node that this host is: the one with its name, or else the only one with one of its addresses, or else the only
-/// one whose name is like `HOST-hb`.
+/// Finds this host's node. Tries in order: the node with the host's name, the only node with one of the host's
+/// addresses, and the only node with a name like `HOST-hb`.
 fn own_node<'a>(conf: &'a Conf, host: &str) -> anyhow::Result<&'a ClusterNode> {
     let only = |fits: &dyn Fn(&&ClusterNode) -> bool| match conf.nodes.iter().filter(fits).collect::<Vec<_>>()[..] {
         [node] => Some(node),
@@ -126,7 +126,7 @@ fn key_path(options: &Options, conf: &Conf) -> PathBuf {
 /// # Errors
 /// The configuration or the state directory cannot be used, or the disk fails.
 pub fn serve(options: &Options) -> anyhow::Result<Exit> {
-    // No thread may exist before this, because it could take the signals instead.
+    // This must come before any thread starts. Otherwise that thread could receive the signals.
     let signals = nines_sys::proc::signal_fd(&[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP])?;
     umask(Mode::from_bits_truncate(0o077));
     let Some((conf, me)) = wait_for_host(options, &signals)? else { return Ok(Exit::Ok) };
@@ -181,7 +181,7 @@ impl Daemon {
         let socket = options.socket.clone();
         let former = holders::read(&socket).with_context(|| format!("{}", holders::file(&socket).display()))?;
         if UnixStream::connect(&socket).is_ok() {
-            // The clients belong to that other daemon, so this one must not touch them.
+            // Another daemon is running, so this daemon must not touch its clients.
             bail!("{}: another daemon answers there", socket.display());
         }
         let remembered = former.is_some();

@@ -1,8 +1,9 @@
-//! Finds programs that still use locks which their client or the daemon has lost.
+//! Finds programs that still use a lock after its client or the daemon has ended.
 //!
 //! A program that seems idle may still write later: it may be stopped, swapped out, or waiting for a disk. So this
 //! looks in /proc for processes that still have the connection, or were started by a process that had it. Processes
-//! that do not end by themselves are killed. As long as one cannot be killed, the locks of the previous run stay held.
+//! that do not end by themselves are killed. As long as a process cannot be killed, the locks of the previous run stay
+//! held.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -21,10 +22,10 @@ use nines_sys::proc::Process;
 use crate::holders::Holder;
 use crate::net::Waker;
 
-/// How long these programs may take to end by themselves. clvm-lock kills its command after two seconds.
+/// How long surviving programs may take to end by themselves. clvm-lock kills its command after two seconds.
 const GRACE: Duration = Duration::from_millis(2500);
-/// How long a starting daemon waits for all of them to end. After that it starts all the same, but keeps the locks of
-/// the previous run held until they have ended.
+/// How long a starting daemon waits for the surviving programs to end. After that it starts anyway, but keeps the locks
+/// of the previous run held until they have ended.
 const SOON: Duration = Duration::from_millis(500);
 
 /// The number of the client's socket, if the process was started under a lock. clvm-lock puts the number into the
@@ -39,20 +40,20 @@ fn started_under(process: &Process) -> Option<u64> {
 
 /// Whether the process has the connection of one of `holders`, or was started under one of their locks.
 fn is_one_of(process: &Process, holders: &[Holder]) -> bool {
-    // The number is the inode of the client's socket. The kernel gives the same number again only after four billion
-    // others. So no program of another cluster's daemon has it.
+    // The number is the inode of the client's socket. The kernel reuses a number only after four billion others. So it
+    // cannot match a program of another cluster's daemon.
     if started_under(process).is_some_and(|number| holders.iter().any(|holder| holder.socket == number)) {
         return true;
     }
     let itself = |holder: &&Holder| (holder.pid, holder.start) == (process.pid, process.start);
     let files = match fs::read_dir(format!("/proc/{}/fd", process.pid)) {
         Ok(files) => files,
-        // It has ended since it was listed.
+        // The process has ended since it was listed.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return false,
         Err(_) => return holders.iter().any(|holder| itself(&holder)),
     };
-    // If the number of the program's socket is not known, it cannot be checked whether the program still has its
-    // connection. So it counts for as long as it runs.
+    // Without the number of its socket, there is no way to check whether the program still has its connection. So the
+    // program counts as a holder for as long as it runs.
     if holders.iter().filter(itself).any(|holder| holder.socket == 0) {
         return true;
     }

@@ -1,9 +1,8 @@
 //! The watchdog device. Opening it arms it, and each write feeds it. A `V` written before it is closed disarms it
 //! (kernel `Documentation/watchdog/watchdog-api.rst`).
 //!
-//! A thread of its own feeds the device, four times in the time after which the device resets the host. The engine says
-//! until when the thread may do so. After that moment the thread stops, and closes the device without a `V`, so that it
-//! stays armed.
+//! A thread of its own feeds the device, four times per timeout. The engine says until when the thread may do so. After
+//! that moment the thread stops, and closes the device without a `V`, so that it stays armed.
 //!
 //! So a slow disk or a long turn of the main loop does not reset a host that has a lease. And if the main loop hangs,
 //! the host is reset soon after its lease has ended. Tests use a FIFO instead of the device.
@@ -22,8 +21,8 @@ use nix::libc::O_NONBLOCK;
 
 use crate::clock::Clock;
 
-/// When the thread may no longer feed the device, it has this many milliseconds to close it. After that it leaves the
-/// device open, because closing counts as feeding, and would delay the reset.
+/// After its last permitted feeding time, the thread has this many milliseconds to close the device. Later it leaves
+/// the device open, because closing counts as feeding and would delay the reset.
 const LET_GO: u64 = 250;
 
 /// An armed watchdog. If it is dropped without [`Guard::disarm`], the device stays armed, as it does when the process
@@ -155,7 +154,7 @@ impl Guard {
         Ok(Self { shared, clock, thread })
     }
 
-    /// Has the device fed until `until_ms`.
+    /// Lets the thread feed the device until `until_ms`.
     pub fn feed_until(&self, until_ms: u64) {
         let mut orders = self.shared.orders();
         let starved = self.clock.ms() >= orders.until_ms;

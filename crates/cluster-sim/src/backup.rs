@@ -37,8 +37,8 @@ impl World {
     /// Whether the cluster can cope if the node `id` returns with the directory that it had in `run`.
     ///
     /// Only the other nodes can tell that the directory is old, so all of them must know of a later run of this node.
-    /// They have to go on without its vote. So the newest entries must be on the disks of half of all hosts, this one
-    /// not counted: then every majority of the others has them.
+    /// They also have to go on without its vote. So at least half of all hosts, not counting `id`, must have the newest
+    /// entries on disk. Then every majority without `id` has these entries.
     fn may_be_old(&self, id: u64, run: Incarnation) -> bool {
         let front = self.check.consensus.front();
         let others = || self.hosts.iter().filter(|host| host.id != id);

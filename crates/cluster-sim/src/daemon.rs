@@ -54,8 +54,8 @@ impl World {
         self.check.record(verdict);
         let host = self.host(id);
         // The directory may be an old copy. Until the node has dropped the copy's log, each start counts from the run
-        // in which the copy was made. Otherwise many starts that no other node hears of would give this node a higher
-        // number than the others know, and they could not tell that its log is old.
+        // in which the copy was made. Otherwise many unnoticed starts could raise the incarnation above the number that
+        // the other nodes know, and they could not detect the old log.
         host.disk.identity.incarnation = host.disk.copy_of_run.unwrap_or(host.disk.identity.incarnation).next();
         let (identity, name) = (host.disk.identity.clone(), format!("boot{boot}"));
         let clock = host.clock;
@@ -455,7 +455,6 @@ impl World {
         }
     }
 
-    /// Carries out the engine's actions.
     pub(crate) fn perform(&mut self, id: u64, actions: Vec<Action>) {
         for action in actions {
             match action {
@@ -466,8 +465,8 @@ impl World {
                     self.check.fencing.note_run(NodeId(id), identity.incarnation, boot);
                     let known = self.host(id).disk.identity.forced.epoch;
                     let forced = &identity.forced;
-                    // Without a `peer` this is not a new decision. A node that lost its log only hears from the others
-                    // what it decided earlier.
+                    // Without a `peer` this is not a new decision: a node that lost its log has only learned its
+                    // earlier decision from the others.
                     if forced.node == NodeId(id) && forced.peer != NodeId::NONE && forced.epoch > known {
                         self.check_going_alone(id, forced);
                     }
@@ -481,8 +480,8 @@ impl World {
                 Action::Find(_) => {}
                 Action::Wire(nodes) => self.wire(id, NodeId::numbers(&nodes)),
                 Action::Stop => {
-                    // Only a watchdog that this run has armed counts. It need not know of one that an earlier run
-                    // armed.
+                    // Only a watchdog that this run has armed counts. The daemon need not know that an earlier run
+                    // armed it.
                     let host = self.host(id);
                     let run = host.daemon.as_ref().map(|daemon| daemon.run);
                     let armed = host.watchdog.is_some_and(|watchdog| Some(watchdog.run) == run);

@@ -27,7 +27,7 @@ pub struct Disk {
     pub damaged: bool,
     /// For an old copy, the run in which it was made. `None` once the node has dropped the copy's log.
     pub copy_of_run: Option<Incarnation>,
-    /// The last entry of the log that this directory had before the present one.
+    /// The index of the last entry in the directory's previous log.
     pub former: u64,
 }
 
@@ -84,9 +84,9 @@ impl Disk {
             }
             // The new log replaces the old one only when it is complete. So a crash leaves the old one.
             Write::StartOver { .. } => {}
-            // First the new snapshot is put in place, and then the new log. So a crash between the two leaves the new
-            // snapshot with the old log. The old log may contradict the snapshot after its last entry. A starting node
-            // ignores such entries, and has no more of them than the new log has.
+            // The snapshot is replaced first, and then the log. So a crash between the two leaves the new snapshot with
+            // the old log. Old entries after the snapshot's last entry may contradict the snapshot. A starting node
+            // ignores those, so it has no more entries than the new log has.
             Write::Replace { index, snapshot, log } => {
                 if random.one_in(2) {
                     self.snapshot = Some((*index, snapshot.clone()));

@@ -79,8 +79,8 @@ impl World {
         self.call(id, connection, Request::Accept { resource, offer });
     }
 
-    /// The source of a migration has waited long enough for the target. It takes the domain back, if the target has not
-    /// accepted it yet.
+    /// The source of a migration has waited long enough for the destination. It takes the domain back, unless the
+    /// destination has accepted it.
     pub(crate) fn give_up_moving(&mut self, id: u64, boot: u64, resource: String) {
         let host = self.host(id);
         if host.boot != boot || !host.on {
@@ -164,7 +164,7 @@ impl World {
                     self.domain_goes_on(id, resource, &domain);
                 }
             }
-            // The target has accepted the offer. So the domain runs there, and is removed from this host.
+            // The destination has accepted the offer. So the domain runs there, and is removed from this host.
             (ClientState::Retracting(offer), Outcome::Error(failure)) if failure.kind == ErrorKind::NotHeld => {
                 if self.offered(id, resource, offer).is_some() {
                     self.host(id).domains.remove(resource);

@@ -13,8 +13,8 @@ impl World {
         }
         let after = self.random.between(10 * MS, 50 * MS);
         self.after(after, Happening::Pulse);
-        // Each call checks only one host, in turn, for whether it reaches a majority. That is enough to check every
-        // host several times a second.
+        // Each call checks one host, in turn, for whether it reaches a majority. That is enough to check every host
+        // several times a second.
         self.last_checked = self.last_checked % self.hosts.len() as u64 + 1;
         if self.reaches_majority(self.last_checked) {
             self.host(self.last_checked).majority_at = self.time;

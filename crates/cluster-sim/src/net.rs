@@ -236,7 +236,6 @@ impl World {
         }
     }
 
-    /// Whether two nodes can talk with each other now.
     fn talk(&self, one: u64, other: u64) -> bool {
         let runs = |id| {
             let host = self.hosts.iter().find(|host| host.id == id);
@@ -267,8 +266,8 @@ impl World {
     /// How many voters have been able to talk to both `node` and the leader `leads` during the last `span`. If `node`
     /// is a voter, it counts too.
     ///
-    /// A voter does not count if the network lost its proof: the pings of `node` to it, or its own to the leader. The
-    /// leader then sees exactly what it would see if `node` had died.
+    /// A voter does not count if the network lost the pings from `node` to the voter, or from the voter to the leader.
+    /// The leader then sees exactly what it would see if `node` had died.
     pub(crate) fn heard_for(&self, node: u64, leads: u64, span: u64) -> usize {
         let talk = |one: u64, other: u64| {
             let apart = self.last_apart.get(&(one.min(other), one.max(other))).copied().unwrap_or_default();

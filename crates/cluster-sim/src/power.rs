@@ -13,7 +13,7 @@ use crate::clock::{MS, SECOND};
 use crate::host::Watchdog;
 use crate::world::{Happening, World};
 
-/// A process that feeds a watchdog may stop this much too late. The bound of cluster.conf allows for it.
+/// How late a process may stop feeding its watchdog. The bound that follows from cluster.conf allows for this.
 const DECIDE: u64 = SECOND;
 
 /// If a majority has heard a node for this time, the node must not be fenced.
@@ -186,7 +186,7 @@ impl World {
         self.after(took + MS, Happening::Fenced { host: id, run, number, end });
     }
 
-    /// Checks that the leader does not fence a node that a majority hears. A person may ask for that.
+    /// Checks that the leader does not fence a node that a majority hears, unless an administrator asked for it.
     fn check_target_is_not_heard(&self, leads: u64, target: u64) -> Verdict {
         let by_itself = |operation: &Operation| operation.node.0 == target && operation.who.starts_with("leader ");
         match self.engines().find(|(node, _)| *node == leads) {

@@ -190,7 +190,6 @@ impl World {
         }
     }
 
-    /// The ids of the nodes in the configuration in force.
     pub(crate) fn configured_nodes(&self) -> Vec<u64> {
         self.check
             .membership
@@ -204,8 +203,8 @@ impl World {
         if self.host(id).outside {
             return;
         }
-        // Another administrator was faster, and the node is already a member with this log. Its log may be one of only
-        // two that count. So emptying the directory now could lose data for ever.
+        // Another administrator was faster, and the node is already a member with this log. The log may be one of only
+        // two copies. So emptying the directory now could lose data for ever.
         let store = self.host(id).disk.identity.store.clone();
         if self.check.membership.knows(id, &store) {
             return;

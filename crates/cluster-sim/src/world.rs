@@ -22,7 +22,6 @@ use crate::plan::{Faults, Plan};
 use crate::random::Random;
 use crate::trace::Trace;
 
-/// An event in the queue.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Happening {
     /// A message arrives over a session. Copies of one message have the same `number`, and only the first copy is used.
@@ -80,14 +79,14 @@ pub(crate) enum Happening {
         host: u64,
         connection: u64,
     },
-    /// The target of a migration accepts the domain's lock.
+    /// The destination of a migration accepts the domain's lock.
     Accept {
         host: u64,
         resource: String,
         offer: u64,
         mode: Mode,
     },
-    /// The source of a migration has waited long enough for the target.
+    /// The source of a migration has waited long enough for the destination.
     GiveUpMoving {
         host: u64,
         boot: u64,
@@ -208,7 +207,7 @@ pub struct World {
     pub(crate) severed: BTreeSet<(u64, u64)>,
     /// For each pair of nodes, when they were last unable to talk to each other.
     pub(crate) last_apart: BTreeMap<(u64, u64), u64>,
-    /// By sender and receiver.
+    /// When messages arrived, by sender and receiver.
     pub(crate) arrivals: BTreeMap<(u64, u64), Arrivals>,
     /// The numbers of the messages that have arrived. A later copy with the same number is ignored.
     pub(crate) arrived: BTreeSet<u64>,
@@ -217,10 +216,10 @@ pub struct World {
     pub(crate) conf: Conf,
     /// The volumes of enrolled domains.
     pub(crate) volumes: BTreeMap<String, Volume>,
-    /// The data on those two of them that are the legs of one volume.
+    /// The data on the two legs of the host-mirrored volume.
     pub(crate) legs: [kept::Disk; 2],
-    /// The host that is in maintenance, with the start of its maintenance. Then the host before it, with the end of its
-    /// maintenance.
+    /// The host that is in maintenance, and since when. `last_maintained` has the previous host, and when its
+    /// maintenance ended.
     pub(crate) maintained: Option<(u64, u64)>,
     pub(crate) last_maintained: Option<(u64, u64)>,
     /// The last host for which it was checked whether it reaches a majority.

@@ -43,7 +43,7 @@ fn nodes_that_crash_on_a_good_network_keep_their_promises() {
     run(5000..5006, 3, Faults { partition: false, drop: false, ..Faults::ALL });
 }
 
-/// A path breaks, and in the same second the third node's pings are lost too. The leader cannot tell that from a death.
+/// A path breaks, and in the same second the third node's pings are lost too. To the leader, the node looks dead.
 #[test]
 fn a_node_is_fenced_safely_if_the_proof_that_it_lives_is_lost() {
     let mut world = World::new(Plan::kept(36404), true);
@@ -82,9 +82,9 @@ fn one_seed_is_one_history() {
     }
 }
 
-/// Seeds of histories that broke a promise in an earlier version, each with the rule that was missing then. The same
-/// seed now gives another history, because the engine or the random choices have changed. So these seeds are run again,
-/// but prove no more than others.
+/// Seeds of histories that broke a promise in an earlier version, each with the rule that was missing then. The engine
+/// and the random choices have changed since, so each seed now gives another history. These seeds still run, but prove
+/// no more than other seeds.
 const BROKEN_ONCE: &[(u64, &str)] = &[
     (77, "a fenced host that still runs does not get its disks back"),
     (100, "a node with an empty log is not taken for its earlier run"),

@@ -50,7 +50,7 @@ fn a_node_of_a_pair_that_has_the_older_log_does_nothing_alone() {
         world.ask_for_lock(other, "r");
         world.run_for(1000);
         assert!(world.holds_lock(other, "r"), "seed {seed}");
-        // Now both hosts are off. Only `stale` is switched on again. It does not know what the other one did alone.
+        // Now both hosts are off. Only `stale` is switched on again. It does not know what the other host did alone.
         world.cut_power(other);
         world.switch_on(stale);
         world.run_for(1000);

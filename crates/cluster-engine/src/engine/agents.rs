@@ -1,4 +1,4 @@
-//! The fence agents that this host runs, what follows from their results, and what the log has to hear about fencing.
+//! Runs this host's fence agents, handles their results, and proposes the log entries about fencing.
 
 use cluster_conf::job::End;
 use nines_proto::ctl::{ErrorKind, FenceTested, Value};
@@ -9,7 +9,7 @@ use crate::ms;
 use crate::state::{Command, Op};
 
 impl Engine {
-    /// Runs the agents of every fencing that waits, or hands the lead to a node that can do it.
+    /// Runs the agents of every pending fencing, or hands the leadership to a node that can run them.
     pub(super) fn start_agents(&mut self, now: Now) {
         if !self.view.leads() || self.blocked(now).is_some() {
             return;
@@ -65,8 +65,8 @@ impl Engine {
         }
     }
 
-    /// The commands about fencing to propose now. Every node reports the results of its agents. Only the leader has
-    /// anything else to propose.
+    /// The commands about fencing to propose now. Every node reports the results of its agents. Only the leader
+    /// proposes other commands.
     pub(super) fn fence_changes(&mut self, now: Now) -> Vec<Command> {
         let mut commands = self.fencer.results(now, &self.view);
         if !self.view.leads() {

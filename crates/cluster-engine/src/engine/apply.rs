@@ -1,4 +1,4 @@
-//! Applies log entries to the state, and does what follows from them on this node.
+//! Applies log entries to the replicated state, and carries out their effects on this node.
 
 use nines_proto::ctl::{ErrorKind, Value};
 use raft::eraftpb::{Entry, EntryType};
@@ -76,8 +76,8 @@ impl Engine {
             }
             Effect::Forced => self.forced_applied(),
             Effect::Configured { version } => {
-                // Before it has joined, this node ignores configurations that are older than its own file. They do
-                // not help it to find the other nodes.
+                // Until it has joined, this node ignores configurations that are older than its own cluster.conf. They
+                // do not help it to find the other nodes.
                 if version >= self.view.conf.version || self.view.was_admitted {
                     self.adopt_current(now);
                 }
@@ -110,7 +110,7 @@ impl Engine {
         }
     }
 
-    /// The log has decided the call `seq` of this node. Tells the client, unless something else has to happen first.
+    /// Answers the client whose call `seq` the log has decided, unless the call needs a further step first.
     pub(super) fn decided(&mut self, now: Now, seq: u64, result: Result<Value, Refusal>) {
         if let Some(actions) = self.leases.decided(seq, result.is_ok()) {
             self.out.extend(actions);
@@ -143,7 +143,7 @@ impl Engine {
         self.out.extend(Action::reply(connection, id, reply));
     }
 
-    /// Something about fencing has changed in the replicated state.
+    /// Acts on a change of the fencing records in the replicated state.
     fn fence_news(&mut self, now: Now, news: &News) {
         let me = self.view.me();
         if matches!(news, News::Armed { node, .. } if *node != me) {
@@ -158,14 +158,14 @@ impl Engine {
                 if *node == me {
                     self.fencer.unfence_again();
                 }
-                // The next tick is due at once. After it the agents start, unless the node has been heard by then.
+                // Makes the next tick due at once. The agents start after that tick, unless the node is heard by then.
                 self.time.hurry(now.ms.saturating_sub(self.view.tick_ms()));
             }
             News::Void { node, operation, .. } | News::Fenced { node, operation, .. } => {
                 self.fencer.fencing_ended(*node, *operation);
             }
-            // Another node may have unfenced this host. If the log has this run of the daemon, the host need not ask
-            // its own devices then.
+            // Another node may have unfenced this host. If this run of the daemon has joined, the host then need not
+            // run its own unfence agents.
             News::Unfenced { node, .. } if *node == me && self.view.admitted() => self.watch_unfence(now),
             _ => {}
         }

@@ -1,4 +1,4 @@
-//! Puts configurations in force on this node. The other parts hear of that here.
+//! Puts a configuration in force on this node, and tells the other parts of the engine about it.
 
 use cluster_conf::{Conf, NodeId};
 
@@ -23,7 +23,7 @@ impl Engine {
         self.membership.reached(version);
     }
 
-    /// Puts a configuration in force on this node. It has been committed, or a node that has it sent it.
+    /// Puts a configuration in force on this node. It comes from a committed log entry, or from another node.
     pub(super) fn adopt(&mut self, now: Now, version: u32, text: &str) {
         self.view.was_pair = was_pair(&self.view.state);
         if version < self.membership.learned() || (text == self.view.conf.text && self.view.conf.version == version) {
@@ -39,8 +39,8 @@ impl Engine {
         }
         let token_ms = ms(conf.token);
         if token_ms < self.view.token_ms {
-            // The token time is now shorter. Nodes that still follow the old one may rightly have been silent for
-            // longer than the new one. So the silence of all nodes that were present is counted from 0 again.
+            // The token time is now shorter. Nodes that still use the old token time may be silent for longer than the
+            // new one allows. So the silence of every present node counts from 0 again.
             self.view.peers.count_anew(now, self.view.token_ms);
             self.time.hurry(now.ms);
         }
@@ -78,7 +78,7 @@ impl Engine {
         self.membership.learn(conf.version);
     }
 
-    /// Sends the configuration in force to `node`, if the one it has, `version`, is older.
+    /// Sends the configuration in force to `node`, if that node's `version` is older.
     pub(super) fn bring_up_to_date(&mut self, node: NodeId, version: u32) {
         if let Some(current) = self.view.state.configured.current().filter(|current| current.version > version)
             && let Ok(bytes) = Peer::Configuration(current.text.clone()).encode()
@@ -87,7 +87,7 @@ impl Engine {
         }
     }
 
-    /// Has the sessions follow the configuration and the voters.
+    /// Opens and ends sessions, so that they match the configuration and the voters.
     pub(super) fn rewire(&mut self, now: Now) {
         let Some(nodes) = self.membership.rewire(&self.view) else { return };
         let sessions = self.view.peers.follow(&nodes, now);
@@ -103,7 +103,7 @@ impl Engine {
         self.view.raw.raft.set_priority(i64::from(!witness));
     }
 
-    /// Makes sure that the configuration in force is on the disk, and that the log knows that.
+    /// Writes the configuration in force to the disk if necessary, and reports the result to the log.
     pub(super) fn provide_configuration(&mut self, now: Now) {
         self.out.extend(self.membership.write_file(now, &self.view));
         if let Some(stored) = self.membership.report_file(&self.view) {
@@ -111,7 +111,7 @@ impl Engine {
         }
     }
 
-    /// The daemon has written a configuration, or could not. The text in `Ok` names other problems, if there are any.
+    /// Handles the result of writing cluster.conf. The text in `Ok` names other problems, if there are any.
     pub(super) fn conf_stored(&mut self, now: Now, version: u32, result: Result<String, String>) {
         let (problem, report) = self.membership.file_written(now, &self.view, version, result);
         self.out.extend(problem);

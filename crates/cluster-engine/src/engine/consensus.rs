@@ -1,5 +1,5 @@
-//! Questions to the raft library, and changes of its voters and its leader. The library knows nodes by plain numbers.
-//! The answers here have a [`NodeId`] instead.
+//! Wraps the raft library: queries, changes of the voters, and transfers of the leadership. The library identifies
+//! nodes by plain numbers. The functions here use [`NodeId`] instead.
 
 use cluster_conf::NodeId;
 use protobuf::Message as _;
@@ -10,12 +10,10 @@ use super::{Engine, Now, View};
 use crate::state::Command;
 
 impl View {
-    /// The leader, as far as this node knows.
     pub(super) fn leader(&self) -> Option<NodeId> {
         Some(NodeId(self.raw.raft.leader_id)).filter(|leader| *leader != NodeId::NONE)
     }
 
-    /// The ids of the present voters, lowest first.
     pub(super) fn voters(&self) -> Vec<NodeId> {
         let mut voters = NodeId::all(&self.raw.store().conf_state().voters);
         voters.sort_unstable();
@@ -31,7 +29,6 @@ impl View {
         voters
     }
 
-    /// The ids of the present learners.
     pub(super) fn learners(&self) -> Vec<NodeId> {
         NodeId::all(&self.raw.store().conf_state().learners)
     }
@@ -43,7 +40,6 @@ impl View {
 }
 
 impl Engine {
-    /// Hands the leadership to `heir`.
     pub(super) fn transfer_leader(&mut self, heir: NodeId) {
         self.view.raw.transfer_leader(heir.0);
     }
@@ -59,15 +55,15 @@ impl Engine {
             return Some(ConfChangeV2::default());
         }
         if self.view.state.configured.current().is_none_or(|current| current.version != self.view.conf.version) {
-            // Before it is let in, a leader uses its own file, which may differ from the cluster's configuration.
+            // A leader that has not joined yet uses its own cluster.conf, which may differ from the cluster's.
             return None;
         }
         if let Some(successor) = self.view.successor(now) {
             if self.view.raw.raft.lead_transferee.is_none() {
                 self.transfer_leader(successor);
             }
-            // The successor makes the changes below. This node makes them only while no node can take over: they may
-            // make a node that can.
+            // A node that is to lose its vote leaves the changes below to the next leader. It makes them itself only
+            // while no node can take over, because the changes may make a node able to lead.
             if self.view.away(self.view.me()) {
                 return None;
             }
@@ -78,7 +74,7 @@ impl Engine {
     /// Applies a committed change of the voters.
     pub(super) fn change_voters(&mut self, now: Now, entry: &Entry) {
         let Ok(change) = ConfChangeV2::parse_from_bytes(&entry.data) else {
-            // Every node finds the same error here, so all continue in the same way.
+            // Every node gets the same error here, so all nodes skip the entry.
             return self.log(format!("entry {} is not a change of voters this version knows", entry.index));
         };
         let me = self.view.me();
@@ -88,9 +84,9 @@ impl Engine {
             .any(|one| NodeId(one.node_id) == me && one.get_change_type() != ConfChangeType::AddNode)
             || change.leave_joint() && !self.view.voters().contains(&me);
         if takes_my_vote && self.view.leads() {
-            // The raft library assumes that a leader votes, and that a follower has no leader's messages to send. So
-            // this node steps down and drops its messages, which the library allows. It only keeps the message that
-            // tells the next leader to start, because that saves the time of an election.
+            // The raft library assumes that a leader is a voter, and that a follower has no leader's messages queued.
+            // So this node steps down and drops its messages, which the library allows. It keeps only the message that
+            // tells the next leader to take over, because that avoids waiting for an election.
             let mut messages = std::mem::take(&mut self.view.raw.raft.msgs);
             messages.retain(|message| message.get_msg_type() == MessageType::MsgTimeoutNow);
             let term = self.view.raw.raft.term;

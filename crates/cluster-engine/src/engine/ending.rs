@@ -7,8 +7,8 @@ use nines_proto::records::keys::HOSTS_DOWN;
 use super::{Engine, Now, View};
 use crate::state::Op;
 
-/// The key that a host sets when it shuts down while it holds something. The key belongs to this run of the daemon, so
-/// a later run in the same boot does not count as shut down.
+/// The key that a host sets when it shuts down while it holds locks or keys. The key belongs to this run of the daemon,
+/// so a later run in the same boot does not count as shut down.
 fn down_key(node: NodeId) -> String {
     format!("{HOSTS_DOWN}{node}")
 }
@@ -24,7 +24,7 @@ impl View {
 }
 
 impl Engine {
-    /// The daemon is told to end.
+    /// Prepares the end of the daemon.
     pub(super) fn stop(&mut self, now: Now) {
         self.view.stopping = true;
         self.calls.withdraw_requests(now);
@@ -32,8 +32,7 @@ impl Engine {
         let needed = self.view.state.holds_anything(self.view.me()) || self.view.peer_of_pair().is_some();
         if self.view.admitted() && !self.view.is_leaving() && needed {
             // Announces the restart. Otherwise the host would be fenced, with all its domains, as soon as it is silent.
-            // A node of a pair announces it even if it holds nothing, because the other node can do nothing without its
-            // vote.
+            // A node of a pair announces it even without locks or keys, because the other node needs its vote.
             let name = self.view.name();
             self.calls.submit(now, Op::Restarts { name });
         }
@@ -41,17 +40,18 @@ impl Engine {
             && !self.writes.is_under_way()
             && let Some(heir) = self.view.heir()
         {
-            // While the leadership is handed over, no proposals are accepted. So everything that waits is proposed
-            // before.
+            // A leader accepts no proposals during a transfer of the leadership. So all waiting commands are proposed
+            // first.
             self.propose(now);
             self.transfer_leader(heir);
         }
     }
 
-    /// The whole host shuts down, not only its daemon, which is told to end right after this call. Returns whether the
-    /// node should leave the cluster before. A node of a pair should if it holds nothing, so that the other one can go
-    /// on alone. With more nodes, leaving would take away votes that are missing when the whole site is switched on
-    /// again.
+    /// Reports that the whole host shuts down. The daemon is told to end right after this call.
+    ///
+    /// Returns whether the node should leave the cluster first. A node of a pair should leave if it holds nothing, so
+    /// that the other node can go on alone. In a larger cluster the node stays: if it left, its vote would be missing
+    /// when the whole site is switched on again.
     pub fn host_goes_down(&mut self, now: Now) -> bool {
         let pair = self.view.peer_of_pair().is_some();
         if !self.view.admitted() || self.view.is_leaving() || self.blocked(now).is_some() {
@@ -78,8 +78,7 @@ impl Engine {
         self.out.extend(self.calls.answer_leave());
         self.out.extend(self.calls.refuse_all("cluster-join is stopping"));
         self.out.extend(self.leases.disarm_for_good());
-        // With two voters, the other one can go on alone only after this node has agreed to that. So wait longer for
-        // it.
+        // With two voters, the other node can go on alone only after this node has agreed. So this node waits longer.
         let wait = if self.view.voters().len() <= 2 { 5 * self.view.token_ms } else { 2 * self.view.token_ms };
         self.view.leaving = Some(now.ms + wait);
         if self.view.leads()

@@ -20,9 +20,8 @@ impl View {
         format!("{} on {}", caller.who, self.name())
     }
 
-    /// Why a call to unfence `node` has to be refused now. What ran there when it was fenced may still run, and would
-    /// write to the storage again. `devices` says whether the call would give the node back its access to the
-    /// storage.
+    /// Why `node` must not be unfenced now. Programs from before its fencing may still run there, and would write to
+    /// the storage again. `devices` says whether the call would restore the node's access to the storage.
     fn stays_shut_out(&self, now: Now, node: NodeId, devices: bool) -> Option<&'static str> {
         let boot = match self.peers.hello(node) {
             _ if node == self.me() => Some(&self.boot),
@@ -32,7 +31,7 @@ impl View {
         if boot.is_some_and(|boot| self.state.is_fenced_boot(node, boot)) {
             return Some("this boot of it was fenced, and what still runs there would write again: reboot it");
         }
-        // When another boot of the node is heard, the boot that waits to be fenced is over.
+        // If the node is heard with a new boot id, the boot that was to be fenced is over.
         let waits = self.state.fencing.pending(node).is_some();
         let same = |boot: &String| self.member(node).is_none_or(|member| member.boot == *boot);
         match boot {
@@ -54,7 +53,7 @@ impl View {
 }
 
 impl Engine {
-    /// The node that a call about fencing names, if one more such call can be taken.
+    /// The node that a call about fencing names. Fails if the call cannot be accepted now.
     fn named_node(&self, caller: &Caller, name: &str) -> Result<ClusterNode, Refused> {
         let Some(node) = self.view.conf.nodes.iter().find(|node| node.name == name) else {
             let message = format!("`{}' is not a node of this cluster", name.chars().take(64).collect::<String>());
@@ -89,7 +88,8 @@ impl Engine {
         Ok(self.calls.submit_call(now, caller.connection, id, op))
     }
 
-    /// A person says that a node is off. `said` is the operation, the run, and whether this log is the newest.
+    /// Handles an administrator's statement that a node is off. `said` has the operation, the node's run, and whether
+    /// the administrator declares this node's log the newest.
     pub(super) fn acknowledge_fence(
         &mut self,
         now: Now,
@@ -109,9 +109,9 @@ impl Engine {
         }
         self.can_decide(now, name)?;
         let (operation, incarnation, _) = said;
-        // The acknowledgement may take long to reach the log, but is about the situation in which it was given. Nobody
-        // can have read the number of an operation that has not begun. Such a number must not become valid in the
-        // meantime.
+        // An acknowledgement may reach the log late, when a new operation has begun. It must not confirm that
+        // operation. So a number that no operation has yet is refused here: the administrator cannot have read it
+        // anywhere.
         if operation > self.view.state.fencing.last() {
             return Err((ErrorKind::Unknown, format!("{name}: no operation {operation} is known here")));
         }
@@ -162,7 +162,7 @@ impl Engine {
         self.run_job(name, purpose, job::Action::Unfence(unfence))
     }
 
-    /// The log has recorded that a node will be switched off and on as a test: starts the test.
+    /// Starts to switch a node off and on as a test, after the log has recorded the test.
     pub(super) fn test_devices(&mut self, call: &Waiting, node: NodeId, name: &str) -> Result<Reply, Refused> {
         let methods = self.view.conf.node(node).map(|node| node.methods.clone()).unwrap_or_default();
         let purpose = Purpose::Test { node, really: true, connection: call.connection, id: call.id };

@@ -1,11 +1,11 @@
 //! How a node of a pair goes on alone when the other node is certainly off.
 //!
-//! With two votes nothing is committed without both nodes. So a node that was a member together with its peer has
-//! every committed entry. When the peer is silent, it is fenced. The node with the lower id does that at once, the
-//! other one a few seconds later, so that only one of them does it.
+//! With two voters, a commit needs both nodes. So a node that was a member together with its peer has every committed
+//! entry. When the peer is silent, it is fenced. The node with the lower id fences at once. The other node waits a few
+//! seconds, so that they do not fence each other.
 //!
-//! The survivor makes itself the only voter, but not before the fencing is confirmed for the run of the peer that the
-//! log has. The steps are:
+//! The survivor makes itself the only voter, but only after the peer's last run in the log is confirmed as fenced. The
+//! steps are:
 //!
 //! 1. It records durably that it goes on alone.
 //! 2. It writes the snapshot, with itself as the only voter.
@@ -29,15 +29,14 @@ impl Engine {
     /// The state does not encode.
     pub(super) fn forced_write(&mut self) -> anyhow::Result<Option<Write>> {
         if self.pair.take_campaign() {
-            // If the library has to apply an entry first, this does nothing. The next election makes this node the
-            // leader.
+            // This does nothing if the raft library must first apply an entry. Then this node wins the next election.
             let _ = self.view.raw.campaign();
         }
         let Some(forced) = self.pair.take_decision(&self.view) else { return Ok(None) };
         let name = self.view.conf.name_of(forced.peer);
         self.log(format!("{name} is certainly off ({}): this node goes on alone", forced.how));
         self.change_identity(|identity| identity.forced = forced);
-        // A third node that is about to join must learn this from the greeting.
+        // New sessions carry a new greeting, which tells a joining third node that this node went on alone.
         self.reconnect();
         let alone = ConfState { voters: NodeId::numbers(&[self.view.me()]), ..ConfState::default() };
         let applied = self.view.applied();
@@ -70,9 +69,9 @@ impl Engine {
         self.reconnect();
     }
 
-    /// Handles the greeting of a node that went on without this one, or that follows a node that did. What this
-    /// node's log has beyond that point is not part of the cluster's log, so the log is dropped. Returns true if
-    /// nothing else in the greeting matters.
+    /// Handles a greeting which shows that a node of the pair went on alone without this node. This node's later log
+    /// entries are then not part of the cluster's log, so it drops its log. Returns true if the rest of the greeting
+    /// does not matter.
     pub(super) fn left_behind(&mut self, now: Now, node: NodeId, (epoch, by): (u64, NodeId)) -> bool {
         // `by` can be this node itself, if it went on alone and has lost its log since.
         if epoch <= self.view.identity.forced.epoch {

@@ -1,10 +1,11 @@
 //! Programs that outlive the run of the daemon that gave them their locks.
 //!
-//! When a later run of a node joins, the log frees everything that connections of the former run held. So as long as
-//! a program still uses such a lock, this daemon acts as the former run: the host stays a member, votes, and keeps
-//! its lease and its locks. The calls of clients wait, because the log counts calls by run. When the last such
-//! program has ended, this run joins as itself. Nodes that do not know this procedure see a run that was silent for a
-//! moment.
+//! When a new run of a node joins, the log frees everything that connections of the former run held. So while a program
+//! still uses one of these locks, this daemon acts as the former run: the host stays a member, votes, and keeps its
+//! lease and its locks. New calls of clients wait, because the log numbers calls per run. When the last of these
+//! programs has ended, this run joins as itself.
+//!
+//! Nodes that do not know this procedure only see a run that was silent for a moment.
 
 use cluster_conf::NodeId;
 use nines_proto::ctl::{Note, NoteKind};
@@ -12,7 +13,7 @@ use nines_proto::ctl::{Note, NoteKind};
 use super::{Engine, View};
 use crate::Incarnation;
 
-/// The former run as which this daemon acts, if there is one.
+/// The former run that this daemon stands in for, if there is one.
 #[derive(Debug, Default)]
 pub struct Former {
     /// The run that gave the programs their locks. `None` when all of them have ended.
@@ -27,7 +28,7 @@ fn pid(program: &str) -> Option<&str> {
 }
 
 impl Former {
-    /// The former run as which this daemon acts.
+    /// The former run that this daemon stands in for.
     pub fn run(&self) -> Option<Incarnation> {
         self.run
     }
@@ -42,8 +43,8 @@ impl View {
         self.former.run.is_some()
     }
 
-    /// Added to the stamps of pings. The former run's stamps were of another clock, so an answer to one of them must
-    /// not count now.
+    /// The offset that is added to the time stamps in pings. The former run used another clock, so an answer to one of
+    /// its pings must not count now.
     pub(super) fn first_stamp(&self) -> u64 {
         if self.speaks_for_former() { self.identity.incarnation.0 << 40 } else { 0 }
     }
@@ -104,8 +105,8 @@ impl Engine {
         self.view.former.programs = programs;
     }
 
-    /// The number of the present greeting. A daemon that acts as a former run uses numbers that are larger than all
-    /// that the former run can have used.
+    /// The number of the present greeting. A daemon that acts as a former run uses higher numbers than the former run
+    /// can have used.
     pub(super) fn greetings(&self) -> u64 {
         if self.view.speaks_for_former() {
             (self.view.identity.incarnation.0 << 32) + self.greeting
@@ -114,8 +115,8 @@ impl Engine {
         }
     }
 
-    /// The cluster knows the run `incarnation` of this node. Returns true if this daemon acts as a former run, and
-    /// `incarnation` is earlier than its own run. From then on it acts as the latest former run that it knows of.
+    /// Handles the news that the cluster knows the run `incarnation` of this node. Returns true if this daemon acts as
+    /// a former run and `incarnation` is earlier than its own run. The daemon then acts as the latest known former run.
     pub(super) fn finds_former(&mut self, incarnation: Incarnation) -> bool {
         let Some(run) = self.view.former.run.filter(|_| incarnation < self.view.identity.incarnation) else {
             return false;

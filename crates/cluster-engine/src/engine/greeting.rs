@@ -1,4 +1,4 @@
-//! Greetings of other nodes: what this node learns from them, and which of them mean danger.
+//! Handles the greetings of other nodes, and detects the greetings that show a risk of split brain.
 
 use cluster_conf::NodeId;
 use nines_proto::ctl::ErrorKind;
@@ -14,7 +14,7 @@ impl Engine {
     pub(super) fn peer_up(&mut self, now: Now, link: u64, ring: usize, hello: Hello) {
         let (node, me) = (hello.node, self.view.me());
         if !self.view.peers.knows(node) {
-            // The node is in a newer configuration, which this node will hear of soon.
+            // The node is in a newer configuration, which this node will receive soon.
             return self.view.peers.keep_stranger(link, ring, hello);
         }
         self.no_danger_from(now, node);
@@ -23,8 +23,8 @@ impl Engine {
             return;
         }
         self.membership.greeted(node);
-        // A node that was away may still know the log that this node had before it was removed and added again. That
-        // log does not count.
+        // A node that was away may remember this node's log from before this node was removed and added again. That old
+        // log is ignored.
         let known = hello.known.get(&me).filter(|(_, store)| self.view.state.configured.removed(store).is_none());
         if self.view.leads() {
             self.old_copies.compare_logs(&self.view, node, before, hello.last);
@@ -59,8 +59,8 @@ impl Engine {
         }
     }
 
-    /// This node's log is empty and the cluster has one. So this node starts with the voters with which the cluster's
-    /// log began. Then the changes of voters in that log have the same result here as on the other nodes.
+    /// Takes the cluster's initial voters from a greeting, because this node's log is empty. Replaying the changes of
+    /// voters in the cluster's log then gives the same result here as on the other nodes.
     fn adopt_formation(&mut self, now: Now, hello: &Hello) {
         let (voters, learners) = (hello.voters.clone(), hello.learners.clone());
         if (&self.view.identity.voters, &self.view.identity.learners) == (&voters, &learners) {
@@ -78,8 +78,7 @@ impl Engine {
         self.rewire(now);
     }
 
-    /// A node that has the cluster's key was refused because of its greeting `theirs`. Checks whether that means
-    /// danger.
+    /// Checks a refused greeting, `theirs`, for a risk of split brain. Its sender has the cluster's key.
     pub(super) fn refused_peer(&mut self, now: Now, theirs: &Hello) {
         let ours = self.hello();
         let Some(conflict) = ours.conflict(theirs).filter(|_| ours.is_split_from(theirs)) else { return };
@@ -92,7 +91,7 @@ impl Engine {
         self.endangered(now, theirs.node, Danger { what: format!("{name} {conflict}"), command, rivals });
     }
 
-    /// The log of `node` has a different entry at a place where this node's log is committed.
+    /// Handles a conflict: the log of `node` differs from this node's log at a committed index.
     pub(super) fn contradicted(&mut self, now: Now, node: NodeId) {
         let name = self.view.conf.name_of(node);
         let what = format!(
@@ -114,7 +113,7 @@ impl Engine {
         }
     }
 
-    /// `node` fits into this node's cluster again.
+    /// Clears the danger from `node`, which no longer conflicts with this node's cluster.
     fn no_danger_from(&mut self, now: Now, node: NodeId) {
         if self.view.peers.fits(node) {
             self.log(format!("node {} is of this cluster again", self.view.conf.name_of(node)));

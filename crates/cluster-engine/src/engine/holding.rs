@@ -1,5 +1,5 @@
-//! What this host needs before it may hold a lock or a key: its access to the storage, and an armed watchdog. The calls
-//! that come earlier wait for that.
+//! Before this host may hold a lock or a key, it needs access to the storage and an armed watchdog. Calls that arrive
+//! earlier (early calls) wait for both.
 
 use cluster_conf::job::End;
 use nines_proto::ctl::ErrorKind;
@@ -8,7 +8,7 @@ use super::{Engine, Now};
 use crate::state::Op;
 
 impl Engine {
-    /// Whether this host may be given something to hold now.
+    /// Whether this host may be granted a lock or a key now.
     pub(super) fn may_hold_more(&self, now: Now) -> bool {
         self.fencer.is_unfenced(&self.view) && self.leases.is_guarded(&self.view) && !self.view.is_contested(now)
     }
@@ -51,7 +51,7 @@ impl Engine {
         let blocked = self.blocked(now);
         self.out.extend(self.leases.due(now, &self.view, blocked));
         if self.leases.may_disarm(now, &self.view, !self.calls.is_empty()) {
-            // The log has to record that first.
+            // The watchdog is disarmed only after the log has recorded this host as not armed.
             let seq = self.calls.submit(now, Op::Armed { name: self.view.name(), armed: false });
             self.leases.disarm_after(seq);
         }
@@ -76,9 +76,9 @@ impl Engine {
         }
     }
 
-    /// Runs with every tick. If this host may hold something now, handles the early calls. If only the watchdog is
-    /// missing, arms it. Refuses the calls whose time is over and, if more than the watchdog is missing, those that do
-    /// not want to wait.
+    /// Runs with every tick. Handles the early calls if this host may hold locks now. Arms the watchdog if nothing else
+    /// is missing. Refuses the calls whose deadline has passed. If more than the watchdog is missing, also refuses the
+    /// calls that do not want to wait.
     pub(super) fn watch_early(&mut self, now: Now) {
         if !self.calls.has_early() {
             return;
@@ -99,7 +99,7 @@ impl Engine {
         self.out.extend(self.calls.check_early(now, reason.as_ref()));
     }
 
-    /// Why the watchdog is not about to be armed. `None`: only the next lease is missing, and every call waits for it.
+    /// Why the watchdog cannot be armed soon. `None`: only the next lease is missing, and every call waits for it.
     fn cannot_arm(&self, now: Now) -> Option<String> {
         if self.view.stopping || self.view.is_leaving() {
             Some("this host is leaving the cluster".into())
@@ -110,7 +110,7 @@ impl Engine {
         }
     }
 
-    /// The reason to wait may be gone: handles the early calls again.
+    /// Handles the early calls again, because their reason to wait may be gone.
     pub(super) fn take_early(&mut self, now: Now) {
         for (caller, call) in self.calls.take_early(now) {
             self.call(now, &caller, call);

@@ -6,8 +6,8 @@
 //! step(event)...  then  while let Some(write) = turn() { make it durable; written() }
 //! ```
 //!
-//! Each folder here is a part of the engine. A part reads the `View`, changes only its own fields, and returns what is
-//! to happen. The files beside the folders carry that out.
+//! Each folder here is a part of the engine. A part reads the `View`, changes only its own fields, and returns actions.
+//! The files beside the folders carry out these actions.
 
 mod agents;
 mod apply;
@@ -79,7 +79,7 @@ pub struct Caller {
     pub who: String,
 }
 
-/// Something that happened, which the engine has to know.
+/// An input to the engine.
 #[allow(clippy::large_enum_variant)] // the large one is a greeting, which is rare, and events are not stored
 #[derive(Debug)]
 pub enum Event {
@@ -91,10 +91,10 @@ pub enum Event {
     PeerDown { link: u64, node: NodeId },
     /// A message of another node arrived over the session `link`.
     Message { link: u64, node: NodeId, bytes: Vec<u8> },
-    /// Another node has ended its sessions with this one, because its configuration, which has this `version`, does not
-    /// have this node. According to its log up to the entry `applied`, this node is neither a voter nor a learner.
+    /// Another node has ended its sessions with this node, because its configuration `version` lacks this node. In that
+    /// node's log, up to the entry `applied`, this node is neither a voter nor a learner.
     Dropped { version: u32, applied: u64 },
-    /// A session with a node that has the cluster's key was refused, because of this greeting of that node.
+    /// A node that has the cluster's key was refused a session because of this greeting.
     Refused(Box<Hello>),
     /// A client on this host sent a call. Only a client that `may_steer` may change anything.
     Call { caller: Caller, call: Call },
@@ -166,7 +166,7 @@ pub struct Engine {
     seed: u64,
     /// This node's log has no entries yet.
     blank: bool,
-    /// How often this run has begun to send a new greeting.
+    /// The number of this run's present greeting. It grows each time the greeting is replaced.
     greeting: u64,
     /// The number of messages from other nodes that could not be read.
     malformed: u64,
@@ -193,7 +193,7 @@ impl Engine {
         self.out.push(Action::Identity(self.view.identity.clone()));
     }
 
-    /// Opens new sessions, because the greeting in the present ones is no longer true.
+    /// Opens new sessions, because the greeting that was sent in the present sessions is out of date.
     fn reconnect(&mut self) {
         self.greeting += 1;
         self.out.push(Action::Reconnect);
@@ -208,9 +208,9 @@ impl Engine {
         std::mem::take(&mut self.out)
     }
 
-    /// The latest time for the next [`Event::Tick`]. It is one tick later than the engine needs it: most often another
-    /// event comes before, and then the daemon need not wake up for the tick alone. If the tick comes much later still,
-    /// the engine concludes that the whole process was paused.
+    /// The latest time for the next [`Event::Tick`]. It is one tick later than necessary, because another event usually
+    /// comes first and saves the daemon a wake-up. If the tick comes much later than this, the engine concludes that
+    /// the whole process was paused.
     ///
     /// The deadlines of calls do not count here, because calls are checked at ticks only. Otherwise a call whose time
     /// is over, but which cannot be withdrawn, would wake the daemon again and again.
@@ -290,8 +290,8 @@ impl Engine {
                 .old_copies
                 .last_runs(view)
                 .map(|(node, (incarnation, _, store))| (node, (incarnation, store.to_owned())))
-                // A node whose log is an old copy is listed with an empty name for its log. No log has an empty name,
-                // so that node sees that its log is not the one that the cluster knows.
+                // A node whose log is an old copy is listed with an empty log name. No real log has that name, so the
+                // node sees that its log is not the log that the cluster knows.
                 .chain(self.old_copies.forgetful().map(|(node, run)| (node, (run, String::new()))))
                 .collect(),
             boots: self.old_copies.last_runs(view).map(|(node, (_, boot, _))| (node, boot.to_owned())).collect(),

@@ -1,9 +1,9 @@
-//! State directories that were restored from an old copy. Such a copy lacks what the node has promised since: for whom
-//! it voted, and which entries it has. Only the other nodes can know that there was a later run.
+//! Detects state directories that were restored from an old copy, such as a backup. The copy lacks the node's later
+//! votes and the entries that it acknowledged later. Only the other nodes can know that there was a later run.
 //!
 //! When the node hears of a later run, it drops its log. It then has no vote until the cluster has brought it up to
-//! date, as if its directory had been emptied. Until it has heard, the nodes that know of the later run count neither
-//! its votes nor its acknowledgements.
+//! date, as if its directory had been emptied. Until the node hears of the later run, the nodes that know of that run
+//! ignore its votes and acknowledgements.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,13 +24,12 @@ pub(super) type Run<'a> = (Incarnation, &'a str, &'a str);
 pub(super) struct OldCopies {
     /// The state directory is an old copy. The next turn drops its log.
     is_own: bool,
-    /// Nodes that this node has told that their state directory is an old copy, each with the run that the cluster
-    /// knows.
+    /// The nodes that were told that their state directory is an old copy, each with the run that the cluster knows.
     told: BTreeMap<NodeId, Incarnation>,
     /// Nodes whose log lacks entries that they had acknowledged to this leader, each with the run that lacks them.
     forgetful: BTreeMap<NodeId, Incarnation>,
-    /// The runs that joined in log entries that are not applied yet. They count too: a daemon that starts again does
-    /// not know at first which of its last entries are committed, so such an entry may be all that it knows of a run.
+    /// The runs that joined in log entries that are not applied yet. A restarted daemon does not know at first which of
+    /// its last entries are committed, so these entries may be its only record of a run.
     entered: BTreeMap<NodeId, Entered>,
 }
 
@@ -85,9 +84,9 @@ impl OldCopies {
         nodes.into_iter().filter_map(|node| Some((node, self.last_run(view, node)?)))
     }
 
-    /// A new run of `node` greets this leader with a log that ends at entry `last`. If the previous run had
-    /// acknowledged later entries, the state directory was restored from an old copy. The incarnation does not show
-    /// that if the copy was made during that previous run.
+    /// Checks the log of a new run of `node`, which ends at entry `last`. If the previous run acknowledged later
+    /// entries to this leader, the state directory was restored from an old copy. The incarnation cannot show this if
+    /// the copy was made during the previous run.
     pub(super) fn compare_logs(&mut self, view: &View, node: NodeId, before: Option<(Incarnation, String)>, last: u64) {
         let Some(hello) = view.peers.hello(node) else { return };
         let same_log = before.is_some_and(|(run, store)| run < hello.incarnation && store == hello.store);
@@ -119,8 +118,9 @@ impl OldCopies {
 }
 
 impl Engine {
-    /// The cluster knows the run `incarnation` of this node, with the log `store`, and the present run is not a later
-    /// one. So the state directory was emptied or restored from an old copy, or another daemon runs as this node.
+    /// Handles the news that the cluster knows the run `incarnation` of this node, with the log `store`, although the
+    /// present run is not later. Either the state directory was emptied or restored from an old copy, or another daemon
+    /// runs as this node.
     pub(super) fn known_as_later(&mut self, incarnation: Incarnation, store: &str) {
         if self.finds_former(incarnation) {
             return;
@@ -165,8 +165,8 @@ impl Engine {
         works
     }
 
-    /// Whether a leader's message has a different entry at a place where this node's log is committed. The raft library
-    /// would panic, or answer as if it agreed.
+    /// Whether a leader's message differs from this node's log at a committed index. The raft library would panic, or
+    /// answer as if it agreed.
     pub(super) fn contradicts(&self, message: &Message) -> bool {
         let log = &self.view.raw.raft.raft_log;
         let differs =
@@ -178,7 +178,7 @@ impl Engine {
                 || message.entries.iter().any(|entry| differs(entry.index, entry.term)))
     }
 
-    /// Whether the run that now speaks as `node` uses an old copy of its log. If so, a new greeting tells it once.
+    /// Whether the present run of `node` uses an old copy of its log. If so, a new greeting tells that node once.
     pub(super) fn is_outlived(&mut self, node: NodeId) -> bool {
         let Some(known) = self.old_copies.known_run(&self.view, node) else { return false };
         if self.old_copies.told.insert(node, known) != Some(known) {

@@ -1,5 +1,4 @@
-//! What this node does for the others with every tick: it pings them, notices which are silent, and sends again what
-//! was lost on the way.
+//! The work of every tick: pings the other nodes, finds the silent ones, and sends lost messages again.
 
 use cluster_conf::NodeId;
 use raft::ProgressState;
@@ -39,9 +38,9 @@ impl Engine {
         }
     }
 
-    /// Sends the configuration in force to nodes that have an older one and are not members. Such a node may need it
-    /// to find the members that would let it join. The copy that was sent after the node's greeting is lost if this
-    /// node had no session to the other one yet.
+    /// Sends the configuration in force to non-members that have an older version. They may need it to find the members
+    /// that can let them join. It is also sent after a greeting, but is lost then if this node has no session to the
+    /// other node yet.
     fn watch_configurations(&mut self, now: Now) {
         let Some(version) = self.view.state.configured.current().map(|current| current.version) else { return };
         for (node, incarnation, known) in self.view.peers.behind(now, version, self.view.token_ms) {
@@ -54,8 +53,8 @@ impl Engine {
         }
     }
 
-    /// If the node has not answered a snapshot in time, the snapshot was lost. The library sends it again only after
-    /// it is told so.
+    /// Tells the raft library that a snapshot is lost, if the node has not answered it in time. Only then does the
+    /// library send it again.
     fn watch_snapshot(&mut self, now: Now, node: NodeId) {
         let pending = self.view.progress(node).is_some_and(|progress| progress.state == ProgressState::Snapshot);
         let patience = (2 * self.view.token_ms).max(5000);

@@ -1,4 +1,4 @@
-//! What the simulation looks at to check the consensus. The engine itself does not need it.
+//! Access to the consensus state for the checks of the simulation. The engine itself does not need it.
 
 use raft::StateRole;
 use raft::eraftpb::{ConfState, Entry};

@@ -45,7 +45,6 @@ impl View {
         self.voters().iter().filter(here).count() >= self.votes_needed()
     }
 
-    /// The number of voters.
     pub(super) fn votes_expected(&self) -> usize {
         self.raw.store().conf_state().voters.len()
     }

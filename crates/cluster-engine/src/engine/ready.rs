@@ -1,5 +1,4 @@
-//! Writes and sends what the raft library asks for, in a safe order: what a message promises is durable before the
-//! message is sent.
+//! Writes and sends what the raft library asks for. A vote or an acknowledgement is sent only after it is durable.
 
 use cluster_conf::NodeId;
 use raft::Ready;
@@ -10,14 +9,13 @@ use crate::log::{Write, encode_batch, encode_snapshot, header};
 use crate::peer::Peer;
 use crate::state::State;
 
-/// The write that is under way, and what waits for it.
 #[derive(Debug)]
 pub(super) struct Writes {
     /// Number of the last batch in the log file.
     batch: u64,
     in_flight: Option<InFlight>,
-    /// A change of the voters is committed, but this node's disk does not have that yet. Until it does, the messages
-    /// in `withheld` wait.
+    /// A change of the voters is committed, but the commit is not on this node's disk yet. Until it is, the messages in
+    /// `withheld` wait.
     commit_due: bool,
     withheld: Vec<Message>,
 }
@@ -57,7 +55,6 @@ impl Writes {
     }
 }
 
-/// Whether one of these entries changes the voters.
 fn changes_voters(entries: &[Entry]) -> bool {
     entries.iter().any(|entry| entry.get_entry_type() == EntryType::EntryConfChangeV2)
 }
@@ -104,12 +101,12 @@ impl Engine {
                 return Ok(None);
             }
             let mut ready = self.view.raw.ready();
-            // The raft library lets a leader send while its own write is under way, because its term became durable
-            // when it asked for votes. But a single voter asks nobody, and leads in the same turn.
+            // The raft library lets a leader send before its own write is durable, because its term became durable when
+            // it asked for votes. That is not true for a single voter, which becomes leader without asking.
             let term = self.view.raw.store().hard_state().term;
             let new_term = ready.hs().is_some_and(|hard_state| hard_state.term != term);
-            // A change of the voters must be durable before others hear of it. A node that has lost its vote then ends.
-            // If this node started again without knowing of the change, it would wait for that vote for ever.
+            // A change of the voters must be durable before other nodes hear of it, because a node that has lost its
+            // vote then exits. If this node restarted without the change, it would wait for that vote for ever.
             let changes = changes_voters(ready.committed_entries());
             let mut messages = ready.take_messages();
             if !new_term && !changes {

@@ -1,5 +1,5 @@
-//! What follows on this node when a snapshot has replaced the replicated state. The node has not seen the commands that
-//! the snapshot covers, so it looks at the new state instead.
+//! Updates this node after a snapshot has replaced the replicated state. The node has not seen the commands that the
+//! snapshot covers, so it reads their effects from the new state.
 
 use nines_proto::ctl::ErrorKind;
 
@@ -16,9 +16,8 @@ impl Engine {
         self.rewire(now);
         self.forced_applied();
         self.fencer.unfence_if_fenced(&self.view);
-        // The record shows whether this node left, even if the client that asked for it no longer waits. Without a
-        // record the node was removed: by its own `leave` if such a call waits here, otherwise by an update of the
-        // configuration.
+        // The member record shows whether this node left, even if the client that asked for it is gone. Without a
+        // record, the node was removed: by its own `leave` call if one waits here, otherwise by a configuration update.
         let left = self.view.member(self.view.me()).map(|member| member.has_left());
         if self.view.was_admitted && left.unwrap_or_else(|| self.calls.leave_waits()) {
             self.left_now(now);
@@ -45,9 +44,9 @@ impl Engine {
             Outcome::Waits => return,
             Outcome::Is(value) => return self.decided(now, seq, Ok(value)),
             Outcome::Refused(kind) => kind,
-            // A request that may wait was dropped when this host was lost: with `Inquorate`, `decided` submits it
-            // again. A conversion that gives up rights is not repeated: it may have taken effect, and a later call may
-            // have changed the mode since.
+            // A request that may wait was dropped when this host was lost. `Inquorate` makes `decided` submit it again.
+            // A conversion that gives up rights is not repeated: it may have taken effect, and a later call may have
+            // changed the mode since.
             Outcome::Isnt => {
                 let waits =
                     matches!(op, Op::Lock { now_or_never: false, .. } | Op::Convert { now_or_never: false, .. });

@@ -6,8 +6,8 @@ use raft::eraftpb::Snapshot;
 use super::Engine;
 use crate::log::{SECTOR, Write};
 
-/// The log is rewritten shorter when it has as many entries or bytes as `most` says. It then keeps at most `tail`,
-/// for nodes that are a little behind. Both are a number of entries and a number of bytes.
+/// The log is compacted when it reaches the size `most`. It then keeps at most `tail`, for nodes that are a little
+/// behind. Each size is a number of entries and a number of bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct LogLength {
     pub most: (usize, usize),
@@ -18,7 +18,6 @@ impl LogLength {
     pub const USUAL: Self = Self { most: (8192, 4 << 20), tail: (1024, 1 << 20) };
 }
 
-/// How long the log may become.
 #[derive(Debug)]
 pub(super) struct Limits {
     length: LogLength,
@@ -75,7 +74,7 @@ impl Engine {
             }
             tail += 1;
         }
-        // Of the first entry that is kept, only the term is used: it is the term before the other entries.
+        // The first kept entry only supplies the term that precedes the other entries.
         let cut = (applied + 1 - (tail as u64)).clamp(first, applied);
         let all = self.view.raw.store().entries();
         let (old, kept) = all.split_at(all.partition_point(|entry| entry.index < cut));

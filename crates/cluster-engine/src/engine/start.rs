@@ -147,8 +147,8 @@ impl Engine {
         self.view.addresses = addresses;
     }
 
-    /// Sets what was found on this host that only a member may have. While there is something, the cluster does not let
-    /// in a boot that it does not know yet. The caller has to greet the other nodes again.
+    /// Sets this host's leftovers: things that only a member may have, such as active volumes. While there are any, the
+    /// cluster does not let a new boot of the host join. The caller has to greet the other nodes again.
     pub fn set_leftovers(&mut self, leftovers: Vec<String>) {
         self.view.leftovers = leftovers;
         self.greeting += 1;

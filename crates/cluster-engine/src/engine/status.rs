@@ -13,8 +13,8 @@ fn count(number: usize) -> u32 {
 }
 
 impl View {
-    /// The state of a node according to the log. Without a majority nobody can write to the log, so what this node
-    /// hears itself counts then.
+    /// The state of a node according to the log. Without a majority the log cannot change, so the state then depends on
+    /// whether this node hears the node.
     fn member_status(&self, now: Now, id: NodeId, quorate: bool) -> Member {
         let node = self.conf.nodes.iter().find(|node| node.id == id);
         let record = self.member(id);
@@ -113,7 +113,6 @@ impl Engine {
         }
     }
 
-    /// What clients are told about fencing.
     pub(super) fn fences(&self, now: Now) -> Fences {
         // While nothing can be decided, a pair fences outside the log.
         let outside = self.blocked(now).and_then(|_| self.pair.pending(now, &self.view, &self.fencer));

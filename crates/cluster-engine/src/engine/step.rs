@@ -84,10 +84,10 @@ impl Engine {
             }
             ticks += 1;
             self.time.next_tick += self.view.tick_ms();
-            // Ticks tell the raft library that time passes. After some ticks without a message from a leader, a node
-            // starts an election. A node that is catching up must not do that, and needs ticks for nothing else. While
-            // a write is under way, which can take long on a full disk, the library gets no messages. So it gets no
-            // ticks either: otherwise it would take the leader for silent.
+            // Ticks drive the election timeout of the raft library. A node that is catching up gets no ticks: it must
+            // not start an election, and needs them for nothing else. There are also no ticks during a write, which can
+            // take long on a full disk. The library gets no messages then, and would conclude that the leader is
+            // silent.
             let hears = !self.writes.is_under_way() && !self.view.identity.catching_up;
             if hears && self.view.raw.tick() && !self.view.leads() {
                 self.lead.election();
@@ -95,8 +95,8 @@ impl Engine {
             self.spread_elections();
         }
         if ticks > 0 {
-            // After a pause, the threads that receive messages may need a moment too. So what depends on silence waits
-            // for the next tick. On a host that is always late, only every second tick waits.
+            // After a pause, the receiving threads may need a moment too. So decisions that depend on silence wait for
+            // the next tick. On a host that is always late, they wait only at every second tick.
             self.time.unread = overslept && !self.time.unread;
             self.time.ticked = true;
             self.watch_peers(now);
@@ -138,7 +138,7 @@ impl Engine {
             Ok(Peer::Raft(message)) => *message,
             Err(error) => {
                 self.malformed += 1;
-                // Logs the first such messages, and later ones less and less often.
+                // Logs the first malformed messages, and later ones less and less often.
                 if self.malformed.is_power_of_two() {
                     let line = format!("node {}: {error:#}", self.view.conf.name_of(from));
                     self.log(line);
@@ -157,23 +157,23 @@ impl Engine {
     fn acceptable(&mut self, mut message: Message) -> Option<Message> {
         let last = self.view.raw.raft.raft_log.last_index();
         // In the raft library, a voter refuses a candidate of a lower priority unless the candidate's log is longer.
-        // But a candidate whose last entry has a later term may be the only one that has everything committed. If it
-        // were refused, no node could ever lead. And when the leadership was handed to a candidate, no other node is to
-        // get it.
+        // There are two exceptions here. A candidate whose last entry has a later term may be the only node with all
+        // committed entries, so refusing it could leave no leader. And a candidate that was handed the leadership must
+        // win.
         let handed = message.context.as_ref() == CAMPAIGN_TRANSFER;
         if handed || message.log_term > self.view.raw.raft.raft_log.last_term() {
             message.priority = message.priority.max(self.view.raw.raft.priority);
         }
         match message.get_msg_type() {
-            // One of two voters may vote without its log: the other one, which asks, has everything that was decided.
+            // A node that lost its log may vote only as one of two voters: the other has all committed entries.
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote
                 if self.view.identity.catching_up
                     && !self.view.peers.pairs_with(NodeId(message.from), self.view.me()) =>
             {
                 return None;
             }
-            // This node gets no ticks, so for the raft library the last leader would stay for ever. The only other
-            // voter asks for votes, so there is no leader.
+            // This node gets no ticks, so the raft library would never forget the last leader. But the only other voter
+            // asks for votes, so there is no leader.
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote if self.view.identity.catching_up => {
                 self.view.raw.raft.leader_id = raft::INVALID_ID;
             }

@@ -1,4 +1,4 @@
-//! Takes the calls of clients. The table in [`Engine::handle`] has every request there is.
+//! Handles the calls of clients. The `match` in [`Engine::handle`] lists every request.
 
 use nines_proto::ctl::{Call, ErrorKind, Request, Value};
 
@@ -96,7 +96,7 @@ impl Engine {
         self.enter(now, connection, id, op, wait_ms)
     }
 
-    /// Submits a call to the log, if that can take it now.
+    /// Submits a call to the log, or refuses it if the log cannot accept it now.
     fn enter(&mut self, now: Now, connection: u64, id: u64, op: Op, wait_ms: Option<u64>) -> Result<Reply, Refused> {
         let name = about(&op);
         self.calls.has_room(&self.view, connection, name)?;

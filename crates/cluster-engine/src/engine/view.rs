@@ -1,6 +1,6 @@
 //! What this node knows. All parts of the engine read it, and only the engine itself changes it.
 //!
-//! Here are the questions that many files ask. The others are in the file of their subject.
+//! This file has the queries that many parts use. Other queries are in the file of their subject.
 
 use std::collections::BTreeMap;
 
@@ -19,16 +19,15 @@ use crate::state::{MemberRecord, State};
 pub(super) struct View {
     /// The configuration in force.
     pub conf: Conf,
-    /// Its token time, in milliseconds.
+    /// The token time of `conf`, in milliseconds.
     pub token_ms: u64,
     /// Whether the last configuration with two nodes was that of a pair. It is kept here, because finding out means
     /// parsing the old configurations.
     pub was_pair: bool,
-    /// Only `change_identity` changes this, which also has it written to the disk.
+    /// Only `change_identity` may change this, because it also writes the identity to the disk.
     pub identity: Identity,
     pub boot: String,
-    /// What was found on this host from before it joined, although only a member may have it, such as active volumes.
-    /// Each is a description for people.
+    /// Descriptions of things that only a member may have, such as active volumes, found on this host before it joined.
     pub leftovers: Vec<String>,
     pub former: Former,
     /// The addresses of each node, one for each network that it shares with this node.
@@ -57,7 +56,7 @@ impl View {
         self.conf.name_of(self.me())
     }
 
-    /// The run as which this daemon acts: a former run, or its own.
+    /// The run that this daemon acts as: its own run, or a former run whose programs still use locks.
     pub fn run(&self) -> Incarnation {
         self.former.run().unwrap_or(self.identity.incarnation)
     }
@@ -105,8 +104,8 @@ impl View {
             .is_some_and(|member| (member.incarnation, &member.store, &member.boot) == (incarnation, store, boot))
     }
 
-    /// Whether the log's decisions about this node's calls are about this run. They still are when this run was a
-    /// member and has just been removed: its clients wait for answers.
+    /// Whether the log's decisions on this node's calls belong to this run. This is still true just after this run was
+    /// removed from the cluster, because its clients wait for answers.
     pub fn listens(&self) -> bool {
         !self.speaks_for_former() && self.admitted() || self.was_admitted && self.member(self.me()).is_none()
     }

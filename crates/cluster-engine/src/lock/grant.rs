@@ -23,7 +23,6 @@ pub struct Asked<'a> {
     pub value: Option<&'a str>,
 }
 
-/// How a lock ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
     /// The holder gave it back, or never knew that it had the lock.
@@ -53,15 +52,14 @@ impl Table {
         let resource = self.resources.entry(name.to_owned()).or_default();
         if let Some(grant) = resource.granted_to(owner) {
             if let Some(offer) = grant.offer {
-                // A caller that relied on the lock now would still do so when the other host accepts it.
+                // A caller that got the offered lock now would still use it after the other host accepts.
                 let message = format!("{name}: offered to another host, as {}: retract that first", offer.number);
                 let mut refusal = Refusal::new(ErrorKind::Busy, message);
                 refusal.holders.push(grant.holder());
                 return Some(Err(refusal));
             }
             if grant.mode == mode {
-                // A second caller has now been told that it has the lock. So withdrawing the first call must not free
-                // it.
+                // A second caller now relies on this lock. So withdrawing the first call must no longer free it.
                 (grant.seq, grant.before) = (0, None);
                 let generation = grant.generation;
                 return Some(Ok(self.told(name, generation)));
@@ -161,7 +159,7 @@ impl Table {
         if asked.now_or_never {
             return Some(Err(Refusal { kind: ErrorKind::Busy, message: format!("{name}: in use"), holders }));
         }
-        // An earlier conversion waits until this holder gives way, and this holder would wait behind it: a deadlock.
+        // An earlier conversion waits for this holder, and this conversion would queue behind it: a deadlock.
         if let Some(ahead) = resource.converting.iter().find(|wait| !wait.mode.compatible(held)) {
             let message = format!("{name}: another holder converts to {} and waits for this one", ahead.mode);
             return Some(Err(Refusal { kind: ErrorKind::Deadlock, message, holders: vec![ahead.holder()] }));
@@ -241,11 +239,11 @@ impl Table {
         }
     }
 
-    /// A node came back. Frees what its former connections held, and withdraws what they waited for. If it has
-    /// `rebooted`, its sticky locks are free as well.
+    /// Handles the return of a node. Frees the locks of its former connections, and withdraws their requests. If the
+    /// node has `rebooted`, frees its sticky locks too.
     pub fn returned(&mut self, node: NodeId, rebooted: bool, time: u64, decided: &mut Vec<Decided>) {
-        // All these locks go before anybody is served. Otherwise a new holder could be told a value block that is
-        // valid, although one of these locks might have been about to change it.
+        // All these locks are freed before any waiter is granted. Otherwise a new holder could get a value block marked
+        // as valid, although one of the dead holders might have been about to change it.
         let mut touched = self.leave_queues(node, decided);
         let over = |owner: &Owner| owner.connection.is_some() || rebooted;
         let owners: Vec<Owner> =
@@ -267,15 +265,14 @@ impl Table {
         }
     }
 
-    /// Takes a node out of every queue, because a node that is not there must not be given anything. It keeps what it
-    /// holds.
+    /// Removes a node from every queue, because an absent node must not be granted a lock. It keeps the locks it holds.
     pub fn stop_waiting(&mut self, node: NodeId, time: u64, decided: &mut Vec<Decided>) {
         for name in self.leave_queues(node, decided) {
             self.serve(&name, time, decided);
         }
     }
 
-    /// Takes a node out of every queue, but does not serve those who waited behind it yet. Returns the resources whose
+    /// Removes a node from every queue, but grants nothing to the waiters behind it yet. Returns the resources whose
     /// queues have changed.
     fn leave_queues(&mut self, node: NodeId, decided: &mut Vec<Decided>) -> BTreeSet<String> {
         let names: BTreeSet<String> = self

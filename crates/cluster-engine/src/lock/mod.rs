@@ -2,8 +2,8 @@
 //! log, so every node computes the same grants.
 //!
 //! Each resource has three queues. `granted` has the locks in force, `converting` the holders that asked for another
-//! mode, and `waiting` those who hold nothing yet. Conversions are served before new requests. Each queue is served in
-//! its order, and a blocked request at its head blocks those behind it.
+//! mode, and `waiting` the new requests. Conversions are served before new requests. Each queue is served in its order,
+//! and a blocked request at its head blocks those behind it.
 
 mod grant;
 mod offer;
@@ -78,7 +78,7 @@ pub enum Outcome {
     Waits,
 }
 
-/// Why a call was refused. `holders` are those that were in the way at this point of the log.
+/// Why a call was refused. `holders` are the owners that blocked it at this point of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
     pub kind: ErrorKind,
@@ -111,7 +111,6 @@ pub struct Offer {
     pub number: u64,
 }
 
-/// A lock in force.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Grant {
     owner: Owner,
@@ -131,7 +130,6 @@ struct Grant {
     accepted: Option<u64>,
 }
 
-/// A place in a queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Wait {
     owner: Owner,
@@ -206,8 +204,8 @@ impl Resource {
         self.granted.iter_mut().find(|grant| grant.owner == *owner)
     }
 
-    /// Those who keep `owner` from getting `mode`: the holders of a conflicting mode or, if there are none, everybody
-    /// ahead in the queues.
+    /// The owners that block `owner` from getting `mode`: the holders of a conflicting mode or, if there are none, all
+    /// owners ahead in the queues.
     fn in_the_way(&self, owner: &Owner, mode: Mode) -> Vec<Holder> {
         let conflicting: Vec<Holder> = self
             .granted
@@ -311,7 +309,7 @@ impl Table {
         self.owned.contains_key(owner)
     }
 
-    /// Whether anybody of `node` holds or waits for anything.
+    /// Whether any owner on `node` holds or waits for a lock.
     #[must_use]
     pub fn owns_any(&self, node: NodeId) -> bool {
         self.owners(node).next().is_some()
@@ -333,7 +331,7 @@ impl Table {
         self.owned.range(Owner::host(node)..).take_while(move |(owner, _)| owner.node == node)
     }
 
-    /// The answer to the holder of `resource`.
+    /// The answer that tells a holder of `resource` about its grant.
     fn told(&self, resource: &str, generation: u64) -> Value {
         let value = self.resources.get(resource).and_then(|resource| resource.value.clone());
         Value::Granted { generation, value }

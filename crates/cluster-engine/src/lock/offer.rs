@@ -52,8 +52,8 @@ impl Table {
         (grant.before, grant.offer, grant.accepted) = (None, None, Some(number));
         self.generation = next;
         let mode = grant.mode;
-        // The new owner may also have been waiting for the lock with an ordinary call. If that asked for the same mode,
-        // it is now granted. Otherwise it is refused like a new call.
+        // The new owner may also be waiting for the lock with an ordinary request. A request for the same mode is
+        // granted now. A request for another mode is refused, as a new request would be.
         let waited: Vec<(u64, _)> =
             resource.waiting.iter().filter(|wait| wait.owner == *owner).map(|wait| (wait.seq, wait.mode)).collect();
         resource.waiting.retain(|wait| wait.owner != *owner);
@@ -68,9 +68,9 @@ impl Table {
             };
             decided.push(Decided { call, result });
         }
-        // The giver loses its place, and any conversion that it still waited for.
+        // The giver loses its lock, and any conversion that it still waited for.
         self.release(name, &giver, End::Given, decided);
-        // The lock has another owner now, and so has its entry in the index.
+        // Moves the lock to its new owner in the index too.
         self.disown(&giver, name);
         self.owned.entry(owner.clone()).or_default().insert(name.to_owned());
         let told = self.told(name, next);

@@ -343,7 +343,7 @@ fn a_value_block_is_in_doubt_when_one_died_who_might_have_written_it() {
         story.write(&connection(3, 3), Mode::Nl, "b").unwrap();
         assert_eq!(story.value(), Some(("b".into(), true)));
     }
-    // A caller that waited behind another lock of the dead node is told the same.
+    // A caller that waited behind another lock of the dead node also learns that the value block is invalid.
     let mut story = Story::default();
     story.lock(connection(1, 1), Mode::Pw);
     story.write(&connection(1, 1), Mode::Pw, "a").unwrap();
@@ -384,8 +384,8 @@ fn a_stream_of_readers_does_not_starve_a_writer() {
 
 #[test]
 fn no_conversion_waits_for_itself() {
-    // The second conversion would wait for the first one, which waits for it: the second one is refused at once. The
-    // first one goes on when it can.
+    // The two conversions would wait for each other, so the second is refused at once. The first is granted when it can
+    // be.
     for (held, wanted) in [(Mode::Pr, Mode::Ex), (Mode::Cw, Mode::Pr), (Mode::Pr, Mode::Pw), (Mode::Cr, Mode::Ex)] {
         let mut story = Story::default();
         for node in 1..=3 {

@@ -16,15 +16,16 @@
 //! it is cut off. If the batch was written and acknowledged, and was damaged later, cutting it off would forget a vote
 //! or an entry that this node promised to remember. Then the file is refused.
 //!
-//! What an interrupted write can leave behind tells the two apart. A disk writes a sector whole or not at all, in any
-//! order. Where nothing was written, a file has zeros, or ends. So each sector of the last batch is whole, or zeros, or
-//! after the end of the file. Any other sector was damaged later. No two batches share a sector, so an interrupted
-//! write damages no earlier batch.
+//! The content of the sectors tells the two causes apart. A disk writes a sector whole or not at all, in any order.
+//! Where nothing was written, a file has zeros, or ends. So each sector of the last batch is whole, or zeros, or after
+//! the end of the file. Any other sector was damaged later. No two batches share a sector, so an interrupted write
+//! damages no earlier batch.
 //!
 //! It would be simpler if every node whose log ends in an odd way had to catch up before it votes. But if all hosts
-//! lost their power during a write, the cluster would never have a leader again. A mark of what was acknowledged would
-//! have to be durable before the acknowledgement, so each one would wait for the disk twice. If a disk returns zeros
-//! for sectors that it said were written, that is not noticed in the last batch. Anywhere else it is.
+//! lost their power during a write, the cluster would never have a leader again. Another way is to mark acknowledged
+//! batches on disk, but then each acknowledgement would wait for the disk twice. One limit remains: if a disk returns
+//! zeros for sectors that it reported as written, this goes unnoticed in the last batch. In any other batch it is
+//! detected.
 
 use protobuf::{CodedOutputStream, Message};
 use raft::eraftpb::{Entry, HardState};
@@ -167,8 +168,8 @@ fn batch(bytes: &[u8], number: u64) -> Option<(Vec<u8>, usize)> {
     Some((payload, count * SECTOR))
 }
 
-/// Checks that an interrupted write of the batch can have left `bytes`. The error is the place that it cannot have
-/// left, and why.
+/// Checks that `bytes` can be the result of an interrupted write of the batch. The error has the offset of the first
+/// sector that cannot be, and the reason.
 fn unfinished(bytes: &[u8], number: u64) -> Result<(), (usize, &'static str)> {
     for (place, bytes) in bytes.chunks(SECTOR).enumerate() {
         let what = match sector(bytes) {

@@ -1,4 +1,4 @@
-//! To which node and cluster the log in a state directory belongs.
+//! The identity file: it says which node and cluster own the log in a state directory.
 //!
 //! The file is JSON, which people can read. Its last line, `crc32 XXXXXXXX`, is the checksum of all lines before it.
 //! Without it, one changed digit could turn this node into another one, or make it forget the number of its run.
@@ -17,14 +17,14 @@ pub struct Identity {
     pub format: u32,
     pub cluster: String,
     pub node: NodeId,
-    /// The nodes before the first entry of the cluster's log. Later changes of the voters are in the log.
+    /// The voters and learners before the first entry of the cluster's log. Later changes are in the log.
     pub voters: Vec<NodeId>,
     pub learners: Vec<NodeId>,
     /// A random name for this log. It is a different one after the directory was emptied.
     pub store: String,
     pub incarnation: Incarnation,
-    /// The directory was empty at the start although the cluster already had a log. This node may have made promises
-    /// that it does not know any more. So it must not vote before it has caught up.
+    /// The directory was empty at the start although the cluster already had a log. This node may have forgotten votes
+    /// and acknowledged entries. So it must not vote before it has caught up.
     #[serde(default)]
     pub catching_up: bool,
     /// The log is useless and is about to be emptied, if necessary at the next start.
@@ -42,7 +42,7 @@ pub struct Forced {
     pub epoch: u64,
     /// The node that went on.
     pub node: NodeId,
-    /// The node that was off, and the run of it that is over.
+    /// The node that was off. `incarnation` is its run that is over.
     pub peer: NodeId,
     pub incarnation: Incarnation,
     /// How this node knew that the other one was off: `end` for programs, `how` for people.

@@ -1,7 +1,7 @@
 //! Snapshot files: `"5nsnap\0\1"`, u32 length, u32 crc32 (little endian), one protobuf snapshot.
 //!
-//! The snapshot may end in a field that readers do not know and skip. It only takes up space, so that the file keeps
-//! its disk blocks for longer snapshots.
+//! The snapshot may end in a padding field, which readers skip as unknown. The padding keeps disk blocks allocated for
+//! later, longer snapshots.
 
 use anyhow::{Context, ensure};
 use protobuf::{Message as _, UnknownFields};
@@ -26,7 +26,7 @@ pub fn encode(snapshot: &Snapshot) -> anyhow::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Makes the file `length` bytes long. A file that is less than six bytes shorter than that stays as it is.
+/// Pads the file to `length` bytes. A file that lacks fewer than six bytes stays as it is.
 ///
 /// # Errors
 /// `length` is more than 4 GiB.

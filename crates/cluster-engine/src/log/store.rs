@@ -117,7 +117,7 @@ impl Store {
     /// Appends `new`, in place of all entries from its first index on.
     pub fn append(&mut self, new: &[Entry]) {
         let Some(first) = new.first() else { return };
-        // The raft library never overwrites committed entries, and only committed ones were cut off.
+        // The raft library never overwrites committed entries, and compaction removes only committed entries.
         let keep = usize::try_from(first.index.saturating_sub(self.first())).unwrap_or(usize::MAX);
         for dropped in self.entries.drain(keep.min(self.entries.len())..) {
             self.bytes -= dropped.data.len();

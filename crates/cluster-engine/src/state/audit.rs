@@ -28,7 +28,7 @@ impl Audit {
         }
     }
 
-    /// The records behind number `after` that are still kept, oldest first.
+    /// The records after number `after` that are still kept, oldest first.
     pub fn after(&self, after: u64) -> impl Iterator<Item = &AuditRecord> {
         let kept = self.records.len() as u64;
         let skip = after.saturating_sub(self.last - kept).min(kept);

@@ -1,4 +1,4 @@
-//! Frees what a node had when a run of its daemon, or a boot of its host, is over.
+//! Frees the locks and keys of a node when a run of its daemon, or a boot of its host, is over.
 
 use cluster_conf::NodeId;
 
@@ -8,15 +8,15 @@ use crate::lock::Decided;
 /// What is certainly over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Over {
-    /// The daemon's run, and with it the connections of its clients. What the host holds stays.
+    /// The daemon's run, and with it the connections of its clients. The host's sticky locks and keys stay.
     Run,
     /// The host's boot, and with it everything that ran there.
     Boot,
 }
 
 impl State {
-    /// Frees what `node` had, and forgets the calls of its clients, who are gone. Returns how many locks and keys it
-    /// owned before.
+    /// Frees the locks and keys of `node`, and forgets the calls of its clients. Returns how many locks and keys the
+    /// node owned before.
     pub(super) fn clean_up(&mut self, node: NodeId, over: Over, time: u64, decided: &mut Vec<Decided>) -> usize {
         let owned = self.locks.owned_by(node) + self.keys.owned_by(node);
         let everything = over == Over::Boot;

@@ -34,11 +34,11 @@ pub enum Command {
     FenceAsked { node: NodeId, name: String, incarnation: Incarnation, who: String, why: String, time: u64 },
     /// An attempt at an operation has ended.
     FenceDone { operation: OperationId, incarnation: Incarnation, end: Ended, time: u64 },
-    /// A node is there, but is kept out because of what it said about itself.
+    /// A node is up, but is kept out of the cluster because of what it reported about itself.
     Held { node: NodeId, name: String, why: String, time: u64 },
     /// The first configuration of the cluster, from the file of its first leader.
     Configured { conf: Box<Proposed>, time: u64 },
-    /// What the audit log notes about a change of the voters in the same log entry: each change with its node.
+    /// The audit record for a change of the voters in the same log entry: each change with its node.
     Voters { changes: Vec<(String, NodeId)>, who: String, time: u64 },
     /// A node of a pair went on alone, because the run of the other one is certainly over.
     Forced { forced: Box<Forced>, time: u64 },
@@ -129,7 +129,7 @@ pub enum Op {
         incarnation: Incarnation,
         who: String,
     },
-    /// A person wants to test whether the fence devices switch a node off and on. This is on record before they do.
+    /// A person wants to test whether the fence devices switch a node off and on. The log records the test first.
     FenceTest {
         node: NodeId,
         name: String,
@@ -140,18 +140,18 @@ pub enum Op {
         node: NodeId,
         tested: FenceTested,
     },
-    /// A node may join again. With `devices`, its `<unfence>` devices have said yes, for that boot.
+    /// A node may join again. With `devices`, its `<unfence>` agents have succeeded for that boot.
     Unfence {
         node: NodeId,
         name: String,
         who: String,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         devices: Option<String>,
-        /// The number of the last fencing when the devices were asked. A later fencing makes their answer worthless.
+        /// The number of the last fencing when the unfence agents started. A later fencing invalidates their result.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         after: Option<OperationId>,
     },
-    /// The daemon was told to end. Its host goes on with what it holds.
+    /// The daemon was told to end. Its host keeps running, and keeps its locks and keys.
     Restarts {
         name: String,
     },

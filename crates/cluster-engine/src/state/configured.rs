@@ -23,8 +23,8 @@ const REMOVED: usize = 256;
 pub struct Proposed {
     pub version: u32,
     pub text: String,
-    /// By id. This is not a map, because JSON would turn the ids into strings, which cannot be read back inside a
-    /// command.
+    /// The nodes with their ids. This is not a map: JSON would turn the ids into strings, which cannot be read back
+    /// inside a command.
     pub nodes: Vec<(NodeId, NodeFacts)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watchdog: Option<WatchdogFacts>,
@@ -47,8 +47,8 @@ impl WatchdogFacts {
         Some(Self { device: watchdog.device.clone(), timeout_ms, grace_ms, lease_ms: ms(conf.token) })
     }
 
-    /// Whether a host that was armed with these settings, and does not know `next`, is still reset as early as the
-    /// others expect under `next`.
+    /// Whether it is safe to change to `next`: a host that is still armed with these settings must be reset no later
+    /// than the other nodes expect under `next`.
     fn allows(&self, next: Option<&Self>) -> bool {
         next.is_some_and(|next| {
             let same = |facts: &Self| (facts.device.clone(), facts.timeout_ms, facts.grace_ms);
@@ -164,7 +164,7 @@ impl State {
         self.configured.nodes.get(&node).map_or_else(|| format!("node {node}"), |facts| facts.name.clone())
     }
 
-    /// The locks and keys of `node` that stay when its clients are gone. With `all`, also those of the clients.
+    /// The names of the sticky locks and keys of `node`. With `all`, also the locks and keys of its connections.
     #[must_use]
     pub fn held_by(&self, node: NodeId, all: bool) -> Vec<String> {
         let list = self.locks.list();
@@ -178,8 +178,8 @@ impl State {
         locks.chain(keys.map(|(key, _)| format!("the key {key}"))).collect()
     }
 
-    /// Puts a configuration in force, and forgets the nodes that it does not have any more. Such a node must not hold
-    /// anything, except the node `leaving`, which gives back what it has in the same step.
+    /// Puts a configuration in force, and forgets the nodes that it removes. A removed node must not hold locks or
+    /// keys. The exception is the node `leaving`, which releases them in the same step.
     pub(super) fn configure(
         &mut self,
         conf: Proposed,
@@ -246,7 +246,7 @@ impl State {
         }
         let pending = self.fencing.all_pending().map(|operation| operation.node);
         for id in pending.filter(|id| !nodes.contains_key(id)).collect::<Vec<_>>() {
-            // Nobody could acknowledge this fencing any more, because the node has no name now.
+            // Cancels a pending fencing: the removed node has no name, so no administrator could acknowledge it.
             self.void(id, &format!("version {version} lacks it"), time, &mut Results { decided, effects });
         }
         for id in gone {
@@ -256,8 +256,8 @@ impl State {
                 self.configured.removed.insert(member.store, Removed { node: id, name, version, time });
             }
             self.configured.stored.remove(&id);
-            // The node holds nothing. But what it waits for would still be granted to it, and nobody could ever give
-            // that back.
+            // The node holds nothing, but its waiting requests could still be granted. Those locks would never be
+            // released.
             self.clean_up(id, Over::Boot, time, decided);
         }
         while self.configured.removed.len() > REMOVED {
@@ -281,7 +281,7 @@ impl State {
         }
     }
 
-    /// A node leaves in an orderly way. Nobody has to fence it, and what it had is free.
+    /// A node leaves in an orderly way. It need not be fenced, and its locks and keys are freed.
     pub(super) fn leave(
         &mut self,
         node: NodeId,
@@ -291,7 +291,7 @@ impl State {
         effects: &mut Vec<Effect>,
     ) -> Result<Value, Refusal> {
         let name = self.name_of(node);
-        // This includes the locks of clients, who would go on using what another node is given now.
+        // The locks of clients count too: the clients would go on using them after they are granted to another node.
         let held = self.held_by(node, true);
         if !held.is_empty() && !leave.force {
             let message =

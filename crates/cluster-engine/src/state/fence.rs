@@ -1,10 +1,9 @@
-//! Fencing in the replicated state: which run of which node must certainly be over before what it held is free, and how
-//! each fencing ended.
+//! Fencing in the replicated state: which runs must be confirmed as over before their locks are freed, and how each
+//! fencing ended.
 //!
 //! An operation belongs to one run of one node. It ends when the agents succeed, when the node's watchdog has certainly
 //! reset it, when a person says that it is off, or when the node returns. A report about another operation or run
-//! changes nothing. The command that confirms a fencing also frees the locks, so nobody ever sees one without the
-//! other.
+//! changes nothing. The command that confirms a fencing also frees the locks, so both happen in one step.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -30,19 +29,19 @@ const MAX_TEXT: usize = 512;
 pub enum Ended {
     /// The agents of a method succeeded. The node `by` ran them.
     Agent { method: String, by: String, what: String },
-    /// The bound after the node's last lease has passed, so its watchdog has reset it.
+    /// So much time has passed since the node's last lease that its watchdog has certainly reset it.
     Watchdog { bound_ms: u64 },
     /// An attempt failed, after `attempt` others had failed.
     Failed { attempt: u32, what: String },
 }
 
-/// Why a node is not let in although it is there.
+/// Why a running node is kept out of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hold {
     pub why: String,
     /// Seconds since 1970.
     pub since: u64,
-    /// Whether only a person can end this. Otherwise it ends with its cause.
+    /// Whether only a person can end this hold. Otherwise it ends when its cause is gone.
     pub firm: bool,
 }
 
@@ -111,7 +110,7 @@ pub enum News {
         attempts: u32,
         what: String,
     },
-    /// The node is certainly off, and what it held is free.
+    /// The node is certainly off, and its locks and keys are free.
     Fenced {
         node: NodeId,
         operation: OperationId,
@@ -177,7 +176,7 @@ impl Fencing {
         self.pending.values().chain(&self.history).find(|operation| operation.waiting.contains(&call))
     }
 
-    /// Whether a fencing of `node` began after operation `after`. It may have closed what the devices opened before.
+    /// Whether a fencing of `node` began after operation `after`. It may have closed a port that unfencing had opened.
     pub fn fenced_since(&self, node: NodeId, after: OperationId) -> bool {
         self.pending.values().chain(&self.history).any(|operation| operation.node == node && operation.number > after)
     }
@@ -190,7 +189,7 @@ impl Fencing {
         last.is_some_and(|operation| operation.end == Some(FenceEnd::Void))
     }
 
-    /// A new run of `node` numbers its calls from 1 again. Nobody waits for the calls of the former run.
+    /// Forgets the calls of the former run of `node`. No client waits for them, and the new run numbers from 1 again.
     pub(super) fn forget_calls(&mut self, node: NodeId) {
         for operation in self.pending.values_mut().chain(&mut self.history) {
             operation.waiting.retain(|call| call.node != node);
@@ -225,7 +224,6 @@ impl Fencing {
     }
 }
 
-/// Cuts a text for people to the length that is kept.
 pub(crate) fn cut(text: &str) -> String {
     nines_proto::ctl::cut(text, MAX_TEXT).to_owned()
 }
@@ -247,8 +245,8 @@ impl Results<'_> {
 }
 
 impl State {
-    /// Whether `node` holds something, or is armed and may be about to. Others must not get that while the node may be
-    /// alive.
+    /// Whether `node` holds locks or keys, or is armed and may be about to get some. Other nodes must not get them
+    /// while `node` may be alive.
     #[must_use]
     pub fn protected(&self, node: NodeId) -> bool {
         self.holds_anything(node) || self.members.get(&node).is_some_and(|member| member.armed)
@@ -266,8 +264,8 @@ impl State {
         self.members.get(&node).is_some_and(|member| member.is_fenced() && member.boot == boot)
     }
 
-    /// Whether `node` is kept out until a person lets it in. If no member is left that could take the person's command,
-    /// it is not kept out.
+    /// Whether `node` is kept out until an administrator lets it in. False if no member is left on which the
+    /// administrator could give that command.
     #[must_use]
     pub fn is_held_firmly(&self, node: NodeId) -> bool {
         let held = self.members.get(&node).and_then(|member| member.held.as_ref());

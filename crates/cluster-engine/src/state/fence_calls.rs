@@ -76,8 +76,8 @@ impl State {
         let record = self.members.get(&node);
         let others = self.members.iter().any(|(other, member)| *other != node && member.is_present());
         let refusal = if self.configured.lacks(node) {
-            // The node was removed after the call was made. It has no devices any more, and no name to acknowledge its
-            // fencing by.
+            // The node was removed after the call was made. It has no fence devices any more, and no name that an
+            // administrator could use to acknowledge the fencing.
             refuse(ErrorKind::Unknown, "the configuration has it no more".into())
         } else if node == call.node || !others {
             refuse(ErrorKind::Invalid, "a host does not fence itself: ask on another member".into())
@@ -168,7 +168,7 @@ impl State {
         if let Some(member) = self.members.get_mut(&node)
             && let Some(hold) = member.held.take()
         {
-            // After a firm hold, the leftovers of the node were not shown to the person. They need another permission.
+            // Ending a firm hold does not permit leftovers, because the person was not shown them.
             member.waived = !hold.firm;
             self.audit.record(time, "released", name, who, &format!("it was held: {}", hold.why));
             results.news(News::Released { node });
@@ -176,7 +176,7 @@ impl State {
         Value::Done {}
     }
 
-    /// A node's watchdog runs, or no longer does. It runs for as long as the node holds anything.
+    /// Records whether a node's watchdog is armed. It must stay armed while the node holds locks or keys.
     ///
     /// # Errors
     /// The node holds something, and would not be reset if it failed.

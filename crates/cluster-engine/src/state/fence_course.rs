@@ -8,14 +8,13 @@ use super::{Effect, MemberRecord, Over, Standing, State};
 use crate::Incarnation;
 use crate::lock::{CallId, Decided, Refusal};
 
-/// Tells the local engine, and those who asked, that the run which the operation is about is over.
+/// Tells the local engine and the waiting callers that the fenced run is over.
 fn over(operation: &Operation, boot: String, how: String, results: &mut Results<'_>) {
     let Operation { node, number, waiting, .. } = operation;
     results.news(News::Fenced { node: *node, operation: *number, boot, how });
     results.answer(waiting, &Ok(Value::Fenced { operation: number.0 }));
 }
 
-/// A request to fence a run of a node.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Wanted<'a> {
     pub node: NodeId,
@@ -57,7 +56,7 @@ impl State {
         let Wanted { node, name, incarnation, who, why, time } = asked;
         let (who, why, name) = (cut(who), cut(why), name.to_owned());
         self.audit.record(time, "fence-asked", &name, &who, &why);
-        // The agents may take away the access that was given back before, however the operation ends.
+        // The agents may take away the node's restored access to storage, however the operation ends.
         if let Some(member) = self.members.get_mut(&node) {
             member.unfenced = None;
         }
@@ -124,8 +123,8 @@ impl State {
         }
     }
 
-    /// The run of `node` that the operation is about is certainly over. In one step, the node counts as fenced and what
-    /// it held is free.
+    /// Confirms that the fenced run of `node` is over. Marks the node as fenced and frees its locks and keys in one
+    /// step.
     pub(super) fn confirm(
         &mut self,
         node: NodeId,
@@ -181,7 +180,7 @@ impl State {
         self.confirm(node, end, who, how, time, results);
     }
 
-    /// The operation on `node`, if one waits, is not needed any more.
+    /// Cancels the pending operation on `node`, if there is one, because it is no longer needed.
     pub(super) fn void(&mut self, node: NodeId, why: &str, time: u64, results: &mut Results<'_>) {
         let Some(operation) = self.fencing.close(node, FenceEnd::Void, time) else { return };
         let number = operation.number;
@@ -194,8 +193,8 @@ impl State {
     /// Whether a node may join, and what that means for a pending fencing. If the node is in another boot, the boot
     /// that was to be fenced is over. If it is in the same boot, the fencing is not needed any more.
     ///
-    /// A person's permission lets a node with leftovers in once. The leader checks it before it proposes, but an
-    /// earlier proposal may have used it up. Only here is it known whether the permission is still there.
+    /// An administrator's permission lets a node with leftovers join once. The leader checks the permission before it
+    /// proposes the join, but an earlier proposal may have used it up. So the final check is here.
     pub(super) fn may_join(
         &mut self,
         node: NodeId,

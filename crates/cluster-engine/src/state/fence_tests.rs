@@ -291,7 +291,7 @@ fn a_node_fenced_by_agents_twice_in_ten_minutes_waits_for_a_person() {
     assert!(!world.joins(3, 4, "d", true), "what it has left over was not shown to whoever said so");
     assert!(world.joined(3, 4, "d"));
     assert!(world.audit().contains(&"held".to_owned()) && world.audit().contains(&"released".to_owned()));
-    // If no member is left that could let it in, it is let in.
+    // A held node may join if no member is left on which an administrator could let it in.
     world.lock(3, None);
     world.lost(3);
     let operation = world.asked(3, 4).unwrap();
@@ -471,7 +471,7 @@ fn a_fencing_takes_back_what_unfence_devices_gave_however_it_ends() {
     );
     assert!(world.state.members[&NodeId(3)].unfenced.is_some());
     world.asked(3, 1).unwrap();
-    // The agents may have closed a port before the host booted anew.
+    // The agents may have closed a port before the host rebooted.
     assert!(world.joined(3, 2, "b"));
     assert_eq!(world.state.fencing.pending(NodeId(3)).map(|operation| operation.number), None);
     assert!(world.state.members[&NodeId(3)].unfenced.is_none());

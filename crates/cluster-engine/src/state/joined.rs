@@ -25,9 +25,10 @@ impl State {
         if self.configured.lacks(node) || self.configured.removed(&store).is_some() {
             return;
         }
-        // A node with the incarnation of the former run, which is not that run, started over with an empty log. The
-        // others tell it so, and it comes again with a higher incarnation. A node that left does the same: its joining
-        // may have been proposed twice, and the second proposal may be decided after it left.
+        // Ignores a join that reuses the incarnation of a former run. The node has started over with an empty log: the
+        // others tell it so, and it retries with a higher incarnation. A node that left also needs a higher
+        // incarnation, because its join may have been proposed twice, and the second proposal may be decided after it
+        // left.
         if self.members.get(&node).is_some_and(|member| {
             let is_back = !member.is_present() && !member.has_left() && member.boot == boot && member.store == store;
             incarnation < member.incarnation || (incarnation == member.incarnation && !is_back)
@@ -43,7 +44,7 @@ impl State {
         let rebooted = known.is_none_or(|member| member.boot != boot);
         // The watchdog of a daemon that ended runs on until another run in the same boot closes it.
         let armed = !rebooted && known.is_some_and(|member| member.armed);
-        // A late agent may have closed a port after the devices answered for an earlier boot.
+        // An unfencing counts only for its own boot, because a late fence agent may have closed the port since.
         let unfenced = known.and_then(|member| member.unfenced.clone()).filter(|of| *of == boot);
         let next_seq = known.filter(|_| !restarted).map_or(1, |member| member.next_seq);
         let name = self.name_of(node);

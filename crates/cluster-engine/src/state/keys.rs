@@ -15,8 +15,8 @@ pub const MAX_TOTAL: usize = 4 << 20;
 /// The largest number of changes that are kept for those who watch, and of bytes in them.
 pub const MAX_EVENTS: usize = 4096;
 pub const MAX_EVENT_BYTES: usize = 1 << 20;
-/// Results that are kept for each node: as many as it can have calls on their way. A node whose state jumped ahead by a
-/// snapshot finds the answers to its calls there.
+/// The number of results that are kept for each node: as many as it can have calls in flight. A node that skipped
+/// entries by loading a snapshot finds the answers to its calls there.
 pub const MAX_RESULTS: usize = 1024;
 
 /// The owner of a key: a connection to a node's present run or, without one, the node's present boot.

@@ -13,11 +13,11 @@ pub enum Standing {
     /// The node never joined.
     Absent,
     Member,
-    /// The node is silent. What it holds stays its own until it is back or fenced.
+    /// The node is silent. It keeps its locks and keys until it is back or fenced.
     Lost,
     /// The node left in an orderly way, and holds nothing.
     Left,
-    /// The node's last boot in the cluster is certainly over, and what it held is free.
+    /// The node's last boot in the cluster is certainly over, and its locks and keys are free.
     Fenced,
 }
 
@@ -39,7 +39,7 @@ pub struct MemberRecord {
     pub held: Option<Hold>,
     /// Whether a person let it in with the leftovers that it reports.
     pub waived: bool,
-    /// The boot for which its unfence devices have said yes. Cleared when the node is lost or fenced.
+    /// The boot for which the node's unfence agents have succeeded. Cleared when the node is lost or fenced.
     pub unfenced: Option<String>,
     /// Whether the node's daemon was told to end, and is expected back.
     pub restarts: bool,
@@ -79,7 +79,7 @@ impl MemberRecord {
     }
 }
 
-/// A record as snapshots have it: every version of this program writes the standing as three flags.
+/// A member record in the format of snapshots: every version of this program writes `standing` as three flags.
 #[derive(Serialize, Deserialize)]
 struct Record {
     present: bool,

@@ -131,7 +131,7 @@ impl State {
                 if member.incarnation != incarnation || member.is_fenced() || member.has_left() {
                     return;
                 }
-                // A node that is not there must not be given anything. It asks again when it is back.
+                // A lost node must not be granted anything. It sends the call again when it is back.
                 if !member.is_present() {
                     effects.push(Effect::Gap { node, wanted: member.next_seq });
                     return;

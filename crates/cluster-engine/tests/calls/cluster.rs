@@ -145,7 +145,7 @@ impl Cluster {
         }
     }
 
-    /// A little time passes.
+    /// Lets a little time pass.
     pub fn pass(&mut self) {
         self.now += 20;
         for node in self.engines.keys().copied().collect::<Vec<_>>() {

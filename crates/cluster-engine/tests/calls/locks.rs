@@ -43,7 +43,7 @@ fn a_waiting_lock_call_that_is_cancelled_lets_the_next_one_pass() {
     assert_eq!(cluster.answer(3, 5, 2).unwrap().unwrap_err().kind, ErrorKind::Unknown);
 }
 
-/// A conversion from PR to CW gives up a right and cannot be undone. So it leaves its queue before its caller is told.
+/// A conversion from PR to CW gives up a right and cannot be undone. So it is withdrawn before its caller is told.
 #[test]
 fn a_conversion_that_cannot_be_undone_ends_in_time_all_the_same() {
     let mut cluster = Cluster::new(3);

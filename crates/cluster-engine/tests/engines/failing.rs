@@ -177,7 +177,7 @@ fn a_later_run_that_is_only_in_the_log_takes_the_vote_of_an_old_copy() {
     world.crash(node);
     let host = world.hosts.get_mut(&node).unwrap();
     (host.identity, host.snapshot, host.log) = copied;
-    // At its start the other node has the second run in its log and cannot know whether that entry is committed.
+    // The other node starts with the second run in its log, but cannot know whether that entry is committed.
     world.start(other);
     world.start(node);
     for _ in 0..500 {

@@ -369,7 +369,7 @@ fn a_witness_with_the_newer_log_leads_where_the_only_host_has_the_longer_one() {
     world.wait(2);
     let old = world.leader().unwrap();
     let new = 3 - old;
-    // No other node will ever have what this one appends now.
+    // The old leader is cut off, so no other node ever gets the entries that it appends now.
     world.cut(old, new);
     world.cut(old, 3);
     for number in 0..40 {
@@ -481,7 +481,7 @@ fn a_node_that_is_replaced_is_not_taken_for_a_double_by_one_that_was_away() {
     world.until("4 is lost", |world| world.state_of(1, 4) == Some(MemberState::Lost));
     world.update(1, plain(2, &[1, 2, 4])).unwrap();
     world.until("3 has gone", |world| !world.runs(3));
-    // After so many changes, the new node begins with a snapshot, which does not show its former log.
+    // After this many changes the new node begins with a snapshot, which does not show the node's former log.
     for number in 0..80 {
         world.call(1, lock(&format!("r{number}"), false)).unwrap();
     }

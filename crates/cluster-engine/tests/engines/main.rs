@@ -1,4 +1,4 @@
-//! Clusters that change while they run: nodes that come, go, are replaced and removed, and pairs of which one goes on
+//! Clusters that change while they run: nodes join, leave, are replaced or removed, and one node of a pair goes on
 //! alone.
 
 mod failing;

@@ -320,7 +320,7 @@ fn a_device_that_waits_for_either_decides_who_is_fenced_first() {
     let mut world = World::new(&file, &[1, 2]);
     world.quorate(&[1, 2]);
     world.wait(1);
-    // The fence device of node 2 waits, so node 2 is meant to stay. Node 2 itself does not wait before it fences.
+    // The device that fences node 2 has a delay, so node 2 should survive. Node 2 fences without a delay.
     world.cut(1, 2);
     world.wait(3);
     assert!(world.jobs.iter().any(|(by, _)| *by == 2), "{:?}", world.jobs);

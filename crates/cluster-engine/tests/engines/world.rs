@@ -137,7 +137,7 @@ impl World {
         self.step(id, Event::Tick);
     }
 
-    /// The host loses power, so its sessions end without a word. Its next start is in another boot.
+    /// The host loses power, so its sessions end without being closed. Its next start is in another boot.
     pub fn crash(&mut self, id: u64) {
         let host = self.hosts.get_mut(&id).unwrap();
         (host.engine, host.boot) = (None, host.boot + 1);
@@ -174,7 +174,7 @@ impl World {
         self.cut.clear();
     }
 
-    /// Something is found on the host that only a member may have.
+    /// Gives the host a leftover: something that only a member may have, such as a running domain.
     pub fn leaves_over(&mut self, id: u64, what: &str) {
         self.hosts.get_mut(&id).unwrap().engine.as_mut().unwrap().set_leftovers(vec![what.into()]);
     }

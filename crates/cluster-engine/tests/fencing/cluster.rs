@@ -43,7 +43,7 @@ pub fn lock(sticky: bool) -> Request {
 }
 
 impl Cluster {
-    /// Three nodes with a method each, of which `present` are started and have met.
+    /// Three nodes with one fence method each. `present` of them are started and have met.
     pub fn new(present: u64, change: impl Fn(&mut Conf)) -> Self {
         let node = |id| ClusterNode { methods: vec![method()], ..ClusterNode::plain(NodeId(id), format!("n{id}")) };
         let mut conf = Conf::plain("fencing", (1..=3).map(node).collect());

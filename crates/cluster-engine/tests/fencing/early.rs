@@ -131,7 +131,7 @@ fn who_waits_for_a_lease_waits_no_longer_than_it_said() {
 
 #[test]
 fn a_host_that_says_quorate_grants_its_first_lock() {
-    // The moment of its start decides whether a ping is answered between the host's join and its first call.
+    // The host's start time decides whether a ping is answered between its join and its first call.
     let has_waited = |later: &u64| {
         let mut cluster = Cluster::new(2, watchdog);
         cluster.slow.extend([1, 2, 3].map(|node| (node, 10)));

@@ -404,7 +404,7 @@ fn the_lead_moves_before_a_host_is_fenced_that_another_member_hears() {
 fn whom_only_a_leaving_member_hears_is_not_fenced_while_that_is_there() {
     let mut cluster = Cluster::new(3, |_| {});
     let (leader, other, victim) = cluster.roles();
-    // Both hold something. So whichever of them leads next, it would want to fence the other one.
+    // Both nodes hold a lock. So whichever leads next would want to fence the other.
     for node in [leader, victim] {
         let (resource, note) = (format!("of-{node}"), String::new());
         let request = Request::Lock { resource, mode: Mode::Ex, wait_ms: None, sticky: true, note, session: None };

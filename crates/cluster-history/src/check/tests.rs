@@ -128,8 +128,8 @@ fn incompatible_modes_at_the_same_time_are_found() {
 
 #[test]
 fn generations_give_the_order_of_grants() {
-    // The times would allow that either client had the lock first. The generations say which one it was, and only in
-    // that order is there time for the unlock.
+    // By the times alone, either client may have had the lock first. The generations give the order, and only that
+    // order leaves time for the unlock.
     good(vec![
         (0, 1, 0, 30, lock(Ex), granted(1)),
         (1, 1, 0, 90, lock(Ex), granted(2)),

@@ -1,4 +1,4 @@
-//! Says why no session with a node opens, and what to type next.
+//! Explains why no session with a node opens, and suggests a command.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -16,14 +16,14 @@ pub enum Why {
     NotListening,
     /// The connection was accepted, but no greeting came.
     Mute,
-    /// The connection was closed after our greeting, which happens if the key is another one.
+    /// The connection was closed after this node's greeting. That happens if the nodes have different keys.
     Key,
     /// The greetings do not fit together, for this reason.
     Refused(String),
 }
 
 impl Net {
-    /// A note for each node that has never joined, and for each that runs and still is not in. `key` is the key's file.
+    /// A note for each node that has never joined, or that runs but cannot rejoin. `key` is the key file.
     pub fn absences(&self, me: &str, members: &[Member], key: &Path) -> Vec<Note> {
         let own = locked(&self.shared.own)[0];
         let note = |member: &Member| {

@@ -18,9 +18,9 @@ use super::sessions::{At, Session};
 use super::{SEGMENT, Shared, locked};
 use crate::count::Cause;
 
-/// The most connections that have not sent a valid greeting yet: from the address of each node, and from all other
-/// addresses together. When one more comes, the oldest one is ended. If the ended ones are not gone yet, the new one is
-/// refused. With these numbers a node still gets in while strangers open some hundred connections a second.
+/// The limits for connections without a valid greeting yet: per address of a node, and for all other addresses
+/// together. One more connection ends the oldest, or is refused if the ended connections are not gone yet. With these
+/// limits a node can still connect while strangers open some hundred connections a second.
 const PER_NODE: usize = 16;
 const STRANGERS: usize = 32;
 /// The most connections that the kernel keeps for this node until they are accepted.
@@ -39,7 +39,7 @@ pub struct Listening {
 }
 
 impl Listening {
-    /// `later`: this host may not have the address yet.
+    /// Listens at `address`. With `later`, the host need not have the address yet.
     pub fn start(address: SocketAddr, ring: usize, later: bool, shared: &Arc<Shared>) -> io::Result<Self> {
         let socket = Arc::new(listen(address, later)?);
         let ended = Arc::new(AtomicBool::new(false));
@@ -53,7 +53,7 @@ impl Listening {
                     Err(_) if ended.load(Ordering::Acquire) => return,
                     Err(error) => {
                         shared.notices.say("accept", &error.to_string());
-                        // Without descriptors or memory, the next attempt fails at once as well. So the thread pauses.
+                        // When descriptors or memory run out, an immediate retry would fail too. So the thread pauses.
                         thread::park_timeout(shared.token());
                     }
                 }
@@ -156,9 +156,9 @@ fn register(
     let stream = sender.stream().try_clone().context("session")?;
     let (queue, waiting) = queue();
     let queue = Some(queue).filter(|_| hello.both_ways);
-    // While this session opened, the main loop may have changed the keys or the greeting. It then ends all open
-    // sessions that no longer fit. So this session is checked again under the lock: either it is refused here, or the
-    // main loop ends it with the others.
+    // While this session opened, the main loop may have changed the keys or the greeting, and ended all sessions that
+    // no longer fit. So this session is checked again under the lock: either it is refused here, or the main loop ends
+    // it with the others.
     let mut sessions = locked(&shared.sessions);
     if let Some(conflict) = shared.hello().conflict(hello) {
         anyhow::bail!("refused: it {conflict}");

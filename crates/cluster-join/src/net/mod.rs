@@ -80,8 +80,8 @@ const ARRIVALS: usize = 256;
 /// A message of this size or more goes over one link only. Snapshots can be so large. Messages with parts of the log
 /// have about half this size at most.
 const LARGE: usize = 2 << 20;
-/// The bytes before each message: the sender's run, and the number of the message in that run. The number is 0 if the
-/// message is sent only once, or if every copy of it counts, as with a sign of life.
+/// The size of the header before each message: the sender's run, and the message's number in that run. The number is 0
+/// if the message is sent only once, or if every copy counts, as with a ping.
 const HEADER: usize = 16;
 /// The most bytes in one TCP segment. Every network carries packets of this size. Some networks lose larger packets
 /// without telling the sender, and a session would then hang at the first large message.
@@ -94,7 +94,7 @@ const TOLD_AFTER: Duration = Duration::from_secs(5);
 pub struct Net {
     shared: Arc<Shared>,
     listening: [Option<Listening>; RINGS],
-    /// The sockets at the other addresses of this node's names. `None`: the host does not have that address.
+    /// The sockets at the further addresses that this node's names resolve to. `None`: the host lacks that address.
     also: BTreeMap<SocketAddr, Option<Listening>>,
     /// The addresses at which this node should listen.
     wanted: Addresses,
@@ -106,7 +106,6 @@ pub struct Net {
     numbers: BTreeMap<NodeId, u64>,
 }
 
-/// What all threads share.
 #[derive(Debug)]
 struct Shared {
     keys: Mutex<Keyring>,
@@ -129,8 +128,7 @@ struct Shared {
 #[derive(Debug, Clone, Copy)]
 pub struct Times {
     pub token: Duration,
-    /// While the main loop waits for the disk and sends nothing, the threads tell the other nodes that this host runs,
-    /// but not for longer than this.
+    /// How long the threads keep telling the other nodes that this host runs, while the main loop waits for the disk.
     pub stall: Duration,
 }
 

@@ -45,7 +45,6 @@ struct Outgoing {
     shared: Arc<Shared>,
 }
 
-/// A session that has just opened.
 struct Opened {
     session: session::Session,
     hello: Hello,
@@ -234,7 +233,6 @@ impl Outgoing {
     }
 }
 
-/// A session that did not open.
 struct Failed {
     error: anyhow::Error,
     why: Why,

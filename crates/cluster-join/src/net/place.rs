@@ -27,14 +27,14 @@ pub struct Place {
     pub name: String,
     /// The addresses of `node`, but only on networks that this host uses too.
     pub addresses: Addresses,
-    /// What `addresses` was chosen from.
+    /// All addresses of the node's names. `addresses` is chosen from them.
     pub choices: Choices,
 }
 
 /// The addresses of this node, and the other nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Places {
-    /// This node listens at all of them, and is known by the first of each network.
+    /// This node's addresses. It listens at all of them, and other nodes know it by the first of each network.
     pub own: Choices,
     pub others: Vec<Place>,
 }
@@ -44,8 +44,7 @@ pub fn first(choices: &Choices) -> Addresses {
     choices.each_ref().map(|addresses| addresses.first().copied())
 }
 
-/// Finds addresses that two nodes have, and describes them for people. With such an address, connections meant for the
-/// second node reach the first.
+/// Describes each address that two nodes share. Connections that are meant for the second node then reach the first.
 pub fn doubled<'a>(found: impl IntoIterator<Item = (&'a str, Addresses)>) -> Vec<String> {
     let mut taken: Vec<(SocketAddr, &str)> = Vec::new();
     let mut doubled = Vec::new();
@@ -125,7 +124,7 @@ impl Place {
         Self { node, name, addresses: first(&choices), choices }
     }
 
-    /// Goes on to the next address on this network. Returns whether that is another one.
+    /// Switches to the node's next address on this network. Returns whether the address has changed.
     pub fn try_next(&mut self, ring: usize) -> bool {
         let (choices, tried) = (&self.choices[ring], self.addresses[ring]);
         let next = choices.iter().skip_while(|address| Some(**address) != tried).nth(1).or(choices.first());

@@ -14,7 +14,7 @@ use nines_sys::tcp::is_unanswered;
 use super::queue::Queue;
 use super::window::Window;
 
-/// Names a session with a node. At most one session has the same name.
+/// Identifies a session with a node. At most one open session has a given `At`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct At {
     pub node: NodeId,
@@ -37,8 +37,8 @@ pub struct Session {
 pub struct Sessions {
     open: BTreeMap<At, Session>,
     windows: BTreeMap<NodeId, Window>,
-    /// Counts how often sessions were ended so that new ones replace them. A session that was being opened at that
-    /// moment is out of date too. It is recognised by the older count, and refused.
+    /// Counts how often sessions were ended in order to replace them. A session that began to open before the count
+    /// grew is out of date too, and is refused.
     ended: u64,
 }
 
@@ -65,8 +65,9 @@ impl Session {
 }
 
 impl Sessions {
-    /// Adds a session. It replaces an earlier session of the same name, and all sessions with earlier runs of the node.
-    /// `keys` are the keys in force now. `began` is what [`Self::began`] returned before the greetings of this session.
+    /// Adds a session. It replaces an earlier session with the same `at`, and all sessions with earlier runs of the
+    /// node. `keys` are the keys in force now. `began` is what [`Self::began`] returned before the greetings of this
+    /// session.
     ///
     /// # Errors
     /// A later run of the node is connected, or the key or the greetings of the session are out of date.

@@ -28,7 +28,7 @@ pub fn pair() -> io::Result<(Waker, Wakeup)> {
 }
 
 impl Waker {
-    /// Wakes the main loop. Before this call, the news must be where the main loop looks for it.
+    /// Wakes the main loop. Queue the event for the main loop before calling this.
     pub fn wake(&self) {
         if !self.woken.swap(true, Ordering::SeqCst) {
             // If the socket is full, the main loop wakes up anyway.

@@ -3,8 +3,8 @@
 //! A message goes over every link, under the same number. Only the first copy is used. Each link keeps the order of its
 //! messages, so the first copies are in order too, as long as no link comes or goes while messages are on their way.
 
-/// A message can be told from a copy only if at most this many newer messages came before it. The number is larger than
-/// what waits for one link and fits into the buffers of its socket.
+/// A duplicate is recognised only among this many latest messages. The number is larger than the queue of one link and
+/// its socket buffers can hold.
 const WIDTH: u64 = 8192;
 const WORDS: usize = (WIDTH / 64) as usize;
 
@@ -78,7 +78,7 @@ mod tests {
         assert!([1, 2, 5].into_iter().all(|number| window.fresh(7, number)));
         assert!([1, 2, 5].into_iter().all(|number| !window.fresh(7, number)));
         assert!(window.fresh(7, 3) && !window.fresh(7, 3) && window.fresh(7, 4));
-        // A message far ahead. After it, old numbers cannot be told from copies.
+        // After a message with a much higher number, old messages cannot be distinguished from duplicates.
         assert!(window.fresh(7, 5 + 3 * WIDTH) && !window.fresh(7, 6) && window.fresh(7, 6 + 2 * WIDTH));
         assert!(window.fresh(7, u64::MAX) && !window.fresh(7, u64::MAX));
     }

@@ -20,7 +20,7 @@ pub struct Consensus {
     leaders: BTreeMap<u64, u64>,
     /// The term of each entry that some node applied, by index.
     terms: Vec<u64>,
-    /// For some entries, the checksum of the state after it, and the first node that had this state.
+    /// For some entries: the checksum of the state after the entry, and the first node that had this state.
     states: BTreeMap<u64, (u64, u64)>,
     /// The last few sets of voters, the newest one last.
     voters: VecDeque<Vec<u64>>,
@@ -90,7 +90,7 @@ impl Consensus {
         Ok(())
     }
 
-    /// Takes the present voters. Returns how many of them are new. For the first voters of a history it returns 0.
+    /// Records the present voters. Returns how many of them are new, or 0 for the first voters of a history.
     pub fn note_voters(&mut self, voters: &[u64]) -> u64 {
         if self.voters.back().is_some_and(|known| known == voters) {
             return 0;

@@ -29,7 +29,7 @@ pub struct Fencing {
     let_in: BTreeMap<NodeId, LetIn>,
     /// Boots for which a fence device reported success although it had done nothing.
     false_successes: BTreeSet<(NodeId, u64)>,
-    /// When a proof of membership was last sent to each node.
+    /// When each node was last sent an answer to a ping, which extends its lease.
     proofs: BTreeMap<u64, u64>,
 }
 
@@ -41,15 +41,13 @@ struct LetIn {
 }
 
 impl Fencing {
-    /// Notes in which boot a run of a node takes place. A node that starts over with an empty log counts its runs from
-    /// the beginning, so two runs can have the same number. The earlier one stays noted, because the other nodes know
-    /// that one.
+    /// Records the boot of a run of a node. A node that starts over with an empty log numbers its runs from the
+    /// beginning, so two runs can have the same number. The earlier run is kept, because the other nodes know that run.
     pub fn note_run(&mut self, node: NodeId, incarnation: Incarnation, boot: u64) {
         self.boots.entry((node, incarnation)).or_insert(boot);
     }
 
-    /// Whether that run of a node was in this boot of its host. True also if the run is not known, because it is
-    /// possible then.
+    /// Whether that run of a node was in this boot of its host. Also true if the run is unknown.
     #[must_use]
     pub fn ran_in_boot(&self, node: NodeId, incarnation: Incarnation, boot: u64) -> bool {
         self.boots.get(&(node, incarnation)).is_none_or(|ran| *ran == boot)

@@ -24,7 +24,7 @@ impl Legs {
         self.record.1
     }
 
-    /// D2: the guest reads nothing older than what it knows. It does not read the region `busy`, which it is writing.
+    /// D2: the guest reads no data older than it has written or read before. It skips `busy`, which it is writing.
     ///
     /// # Errors
     /// The leg that it reads from has older data.
@@ -38,7 +38,7 @@ impl Legs {
     }
 
     /// D3: when the write `number` to `region` is acknowledged, the current legs of `volume` are equal, and have all
-    /// that the guest knows.
+    /// data that the guest has written or read.
     ///
     /// # Errors
     /// No leg is current, a current one lacks data, or the two differ.

@@ -24,7 +24,7 @@ pub struct Held {
 pub struct Storage {
     writers: BTreeMap<u64, Held>,
     next: u64,
-    /// The highest generation that was told for each resource and mode, and the node that was told.
+    /// For each resource and mode: the highest generation that a client was granted, and the client's node.
     last_grants: BTreeMap<String, [(u64, u64); 6]>,
     /// The highest generation in the newest state.
     last_generation: u64,
@@ -125,8 +125,8 @@ impl Storage {
         self.falsely_off.remove(&node);
     }
 
-    /// Whether the holder's writes reach the storage and count as the cluster's fault. After a false report of a fence
-    /// device they do not count.
+    /// Whether the holder's writes reach the storage and are checked. They are not checked after a fence device has
+    /// falsely reported the node as off.
     fn reaches(&self, held: &Held) -> bool {
         !self.closed.contains(&held.node) && !self.falsely_off.contains(&held.node)
     }

@@ -35,7 +35,7 @@ pub struct Violation {
 /// `Ok` if the promise holds.
 pub type Verdict = Result<(), Violation>;
 
-/// Returns an error with the text `what`, unless `holds` is true.
+/// Returns an error with the text `what` if `holds` is false.
 pub(crate) fn must(invariant: &'static str, holds: bool, what: impl FnOnce() -> String) -> Verdict {
     if holds { Ok(()) } else { Err(Violation { invariant, what: what() }) }
 }

@@ -34,7 +34,7 @@ impl<'a> Queues<'a> {
     }
 }
 
-/// Finds one of the first `until` requests in `queue` that still waits, and so is in `now`.
+/// Among the first `until` requests in `queue`, finds a request that is still waiting in `now`.
 fn stays<'a>(queue: &'a [&Holder], until: usize, now: &[&Holder]) -> Option<&'a Holder> {
     queue[..until].iter().copied().find(|wait| now.iter().any(|other| other.owner == wait.owner))
 }

@@ -1,5 +1,5 @@
-//! Applies every committed command once more, one by one, to a state of its own. So a promise is checked after each
-//! command, and not only after the entries at which a node was looked at.
+//! Replays every committed command on a separate copy of the state. So the invariants are checked after each command,
+//! and not only at the moments when a node is inspected.
 
 use cluster_conf::NodeId;
 use cluster_engine::engine::Engine;

@@ -13,9 +13,9 @@ pub struct Guest {
     pub number: u64,
     /// The last record that the guest was told is durable.
     pub last: u64,
-    /// vg-keeper has paused it.
+    /// vg-keeper has paused the guest.
     pub paused: bool,
-    /// It is being moved, and may already run on the other host.
+    /// The guest is being migrated, and may already run on the destination.
     pub suspended: bool,
 }
 
@@ -53,7 +53,7 @@ impl World {
         let kept = &mut self.host(id).kept;
         kept.guests.insert(domain.to_owned(), guest);
         kept.ended.remove(domain);
-        // A moved guest may not have finished copying its data to these volumes. It does that here.
+        // A migrated guest may not have finished the resync of these volumes. It continues the resync here.
         for volume in resyncing {
             self.kept_after(id, 2 * SECOND, What::Resynced { volume: volume.clone(), number });
         }
@@ -82,8 +82,8 @@ impl World {
         let copies = |wanted| used.iter().zip(&written).filter(move |(_, is)| **is == wanted).map(|(id, _)| id.clone());
         let (done, failed): (Vec<_>, Vec<_>) = (copies(Written::Done).collect(), copies(Written::Error).collect());
         if !failed.is_empty() {
-            // Before the guest's mirror reports the write as done, it notes on the remaining copies that one has
-            // failed. So at least one complete copy must have taken the write.
+            // Before the guest's mirror acknowledges the write, it records the failed copy on the remaining copies. So
+            // at least one in-sync copy must have taken the write.
             let is_whole = |volume: &&String| !self.volumes[*volume].superblock.is_resyncing;
             let whole = done.iter().filter(is_whole).count();
             let silent = copies(Written::Waits).filter(|volume| is_whole(&volume)).count();

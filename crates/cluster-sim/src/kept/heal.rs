@@ -1,4 +1,4 @@
-//! `xen-domctl heal`: attaches old copies to a running domain again, and the guest copies its data to them.
+//! `xen-domctl heal`: attaches stale copies to a running domain again, so that the guest resyncs them.
 
 use nines_proto::ctl::{Outcome, Request, Value};
 use nines_proto::records::copies::{Entry, Record};
@@ -10,7 +10,7 @@ use super::{Next, What};
 use crate::clock::{MS, SECOND};
 use crate::world::World;
 
-/// The pause before `heal` looks again at what the guest has noted on its newest copy.
+/// The pause before `heal` reads the superblock of the guest's newest copy again.
 const LOOK: u64 = 250 * MS;
 
 impl World {
@@ -44,8 +44,8 @@ impl World {
         }
     }
 
-    /// Attaches the copies that the guest no longer uses. Returns false if one of them has to wait, because the guest
-    /// has not noted yet that it no longer uses this copy.
+    /// Attaches the copies that the guest no longer uses. Returns false if a copy has to wait, because the guest has
+    /// not yet recorded it as failed.
     fn attach_copies(&mut self, id: u64, domain: &str, record: &Record) -> Result<bool, &'static str> {
         let guest = self.host(id).kept.guests.get(domain).filter(|guest| !guest.suspended);
         let number = guest.ok_or("it does not run any more")?.number;
@@ -75,7 +75,7 @@ impl World {
             }
             let kept = &mut self.host(id).kept;
             kept.gates.insert(copy.id.clone(), Gate::unused());
-            // vg-keeper, too, reads all copies again when there is a new gate.
+            // The real vg-keeper also reads all superblocks again when there is a new gate.
             kept.superblocks.clear();
             let after = self.extra_random.between(100 * MS, 2 * SECOND);
             self.kept_after(id, after, What::Added { volume: copy.id.clone(), number });
@@ -83,7 +83,7 @@ impl World {
         Ok(true)
     }
 
-    /// The guest adds the attached copy to its mirror, and begins to copy its data there.
+    /// The guest adds the attached copy to its mirror, and begins the resync.
     pub(super) fn copy_is_added(&mut self, id: u64, volume: &str, number: u64) {
         let domain = self.volumes[volume].domain;
         let kept = &mut self.host(id).kept;

@@ -90,7 +90,6 @@ pub fn volumes(nodes: u64) -> BTreeMap<String, Volume> {
 }
 
 impl World {
-    /// The names of the domain's volumes.
     pub(super) fn volumes_of(&self, domain: &str) -> Vec<String> {
         self.volumes.iter().filter(|(_, volume)| volume.domain == domain).map(|(id, _)| id.clone()).collect()
     }
@@ -138,7 +137,7 @@ impl World {
         }
     }
 
-    /// The guest's mirror writes to each copy that it uses which copies these are.
+    /// The guest's mirror records its list of members in the superblock of each member.
     pub(super) fn note_members(&mut self, used: &[String]) {
         let numbers: Vec<u32> = used.iter().map(|id| self.volumes[id].superblock.number).collect();
         let events = used.iter().map(|id| self.volumes[id].superblock.events).max().unwrap_or_default() + 1;
@@ -151,7 +150,7 @@ impl World {
         }
     }
 
-    /// The guest has copied all its data to this volume. If it cannot reach all its copies now, it needs more time.
+    /// Ends the resync of this volume. If the guest cannot reach all its copies now, the resync takes longer.
     pub(super) fn copy_is_resynced(&mut self, id: u64, volume: &str, number: u64) {
         let domain = self.volumes[volume].domain;
         let guest = self.host(id).kept.guests.get(domain).filter(|guest| guest.number == number);

@@ -78,7 +78,7 @@ pub enum Next {
     Move(String, Move),
     Heal(String),
     Round(Round),
-    /// This run of vg-tool goes on. `xen-domctl create` may wait for it.
+    /// This run of vg-tool continues at `stage`. `then` is the step of `xen-domctl create` that waits for it, if any.
     Legs {
         run: u64,
         stage: raid::Stage,
@@ -97,15 +97,15 @@ pub enum What {
     Write { domain: String, number: u64 },
     /// The guest with this number notices a newly attached disk.
     Added { volume: String, number: u64 },
-    /// The guest with this number has copied its data to this volume.
+    /// The guest with this number has finished the resync of this volume.
     Resynced { volume: String, number: u64 },
-    /// `xen-domctl heal` begins to attach the old copies of this domain.
+    /// `xen-domctl heal` begins to attach the stale copies of this domain.
     Heal { domain: String },
     /// An administrator makes the host leave the cluster, but its domains still run.
     Leave,
     /// A call gets no answer in time.
     TooLate { connection: u64 },
-    /// A program goes on after a call or a pause. Without an outcome, the call got no answer, or it was a pause.
+    /// A program continues after a call or a pause. There is no outcome after a pause, or if the call got no answer.
     GoOn(Next, Option<Outcome>),
 }
 
@@ -153,7 +153,7 @@ impl World {
         }
     }
 
-    /// The time as a clock that never jumps shows it.
+    /// The simulation's time on a monotonic clock.
     fn uptime(&self) -> Duration {
         Duration::from_micros(self.time)
     }

@@ -1,5 +1,5 @@
-//! A short form of `xen-domctl migrate`. Another simulation tests its two state machines. This one moves domains while
-//! the keepers run.
+//! A simplified `xen-domctl migrate`, which moves domains while the keepers run. Another simulation tests the two state
+//! machines of the real command.
 
 use nines_proto::ctl::{ErrorKind, Outcome, Request, Value};
 use nines_proto::records::copies::{Entry, Record};
@@ -18,9 +18,9 @@ const PATIENCE: u64 = 5 * SECOND;
 /// The step that a migration has reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Move {
-    /// The source has asked for an offer to this host, and waits for the number of the offer.
+    /// The source has offered the lock to the host with this id, and waits for the number of the offer.
     Offer(u64),
-    /// The guest's memory is being copied.
+    /// The guest's memory is being copied. The fields are the destination and the number of the offer.
     Copy(u64, u64),
     /// On the destination: the suspended guest has arrived from the host `from`, with these copies.
     Arrival {
@@ -78,7 +78,7 @@ impl World {
                 // The answer may be lost although the cluster has given this host the lock.
                 let is_over = matches!(&outcome, Some(Outcome::Error(failure))
                     if matches!(failure.kind, ErrorKind::NotHeld | ErrorKind::Invalid));
-                // As in xen-domctl, any other refusal says nothing: it comes from a daemon whose lock table may be old.
+                // As in xen-domctl, any other refusal proves nothing, because the daemon's lock table may be stale.
                 let is_known = is_over || !matches!(outcome, Some(Outcome::Error(_)));
                 let Some((generation, _)) = self.own_lock(id, &domain).filter(|_| is_known) else {
                     if is_over {

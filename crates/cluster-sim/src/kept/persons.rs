@@ -29,7 +29,6 @@ fn value<T: serde::de::DeserializeOwned + Default>(keys: &Keys, key: &str) -> (u
         .map_or_else(Default::default, |entry| (entry.revision, serde_json::from_str(&entry.value).unwrap_or_default()))
 }
 
-/// The index of a host in `World::hosts`.
 fn at(host: u64) -> usize {
     usize::try_from(host - 1).unwrap_or_default()
 }
@@ -57,8 +56,8 @@ impl World {
         }
     }
 
-    /// Enrols the domains, and starts those again that no longer run, as an administrator does who has checked that
-    /// they have ended.
+    /// Enrols the domains. Also restarts the stopped domains, like an administrator who has checked that they have
+    /// ended.
     fn enrol(&mut self, id: u64) {
         for domain in DOMAINS {
             let (revision, known) = value::<Option<Enrolment>>(&self.check.replay.state.keys, &keys::domain(domain));
@@ -112,7 +111,7 @@ impl World {
         self.write_maintenance(id);
     }
 
-    /// Writes which hosts are in maintenance to the cluster's keys, for those where it has changed.
+    /// Updates the cluster's maintenance key of each host that has entered or left maintenance.
     fn write_maintenance(&mut self, id: u64) {
         for host in self.ids() {
             let key = keys::maintenance(&name(host));
@@ -175,8 +174,8 @@ impl World {
         Some(granted.first()?.owner.node.0)
     }
 
-    /// The domains should be marked by now. If they are, and none is moving here, the host leaves. Its administrator
-    /// reboots it a little later.
+    /// Makes the host leave, if its domains are marked by now and no domain is migrating to it. The administrator
+    /// reboots the host a little later.
     pub(super) fn leaves(&mut self, id: u64) {
         let keys = &self.check.replay.state.keys;
         let is_marked = |domain: &String| value::<Enrolment>(keys, &keys::domain(domain)).1.state == Wanted::GivenUp;
@@ -213,8 +212,8 @@ impl World {
         }
     }
 
-    /// A host may start no more domains, because starts have failed there. Moving a domain to it shows that it works
-    /// again.
+    /// After failed starts, a host may be barred from starting domains. Migrates a domain to the host, which shows that
+    /// the host works again.
     fn mend(&mut self, host: u64) {
         let key = keys::host(&name(host));
         let is_mended = |world: &Self| value::<Report>(&world.check.replay.state.keys, &key).1.no_starts.is_empty();

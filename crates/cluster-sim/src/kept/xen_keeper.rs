@@ -10,7 +10,7 @@ use super::{Next, What};
 use crate::clock::{MS, SECOND};
 use crate::world::World;
 
-/// The memory of a host, and below it that of a domain, in MiB.
+/// The memory of a host, in MiB. The next constant is the memory of a domain.
 const ROOM: u64 = 4096;
 pub const MEMORY: u64 = 512;
 /// The bridge of all domains.
@@ -69,7 +69,7 @@ impl World {
         self.host(id).kept.last_read = Some((status, situation));
     }
 
-    /// Keys and locks change only with the log, so most looks need not read them again.
+    /// Reads the cluster's status, keys and locks. Keys and locks are cached, because they change only with the log.
     fn read_situation(&mut self, id: u64) -> Option<(Status, Situation)> {
         let now = self.status(id)?;
         let situation = match self.host(id).kept.last_read.take() {

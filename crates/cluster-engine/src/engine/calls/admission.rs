@@ -1,4 +1,4 @@
-//! Whether a call is taken now: who sent it, and how many calls wait already.
+//! Whether a call is accepted. That depends on who sent it, and on how many calls already wait.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +10,8 @@ use crate::engine::{Caller, View};
 
 /// The largest number of calls of one connection that are not answered yet.
 const MAX_PER_CONNECTION: usize = 256;
-/// The largest number of connections that wait for a lock. The control socket takes more connections than this. The
-/// others are for clients that give a lock back.
+/// The largest number of connections that wait for a lock. The control socket accepts more, so that clients can still
+/// connect to release a lock.
 const MAX_WAITING: usize = 448;
 /// The largest number of this node's calls that are not in the log yet, and of bytes in their values.
 const MAX_UNAPPLIED: usize = 8192;
@@ -27,7 +27,7 @@ pub(crate) fn permitted(caller: &Caller, request: &Request) -> Result<(), Refuse
 }
 
 impl Calls {
-    /// Whether one more call of `connection` can wait for an answer. It is about `name`.
+    /// Checks that one more call of `connection` may wait for an answer. `name` is the subject of the call.
     pub fn has_room(&self, view: &View, connection: u64, name: &str) -> Result<(), Refused> {
         let busy = |message: String| Err((ErrorKind::Busy, format!("{name}: {message}")));
         if view.stopping {
@@ -43,8 +43,7 @@ impl Calls {
         Ok(())
     }
 
-    /// Whether `connection` may wait for the lock `name`. If very many connections wait already, no other one may begin
-    /// to.
+    /// Checks that `connection` may wait for the lock `name`. At most `MAX_WAITING` connections may wait for locks.
     pub fn may_wait(&self, connection: u64, name: &str) -> Result<(), Refused> {
         if self.waiting.len() < MAX_WAITING {
             return Ok(());

@@ -1,4 +1,4 @@
-//! How clients are answered, and which calls end together: those of a connection, and those that nobody will decide.
+//! Answers clients. Also ends all calls of a closed connection, and all calls that can no longer be decided.
 
 use nines_proto::ctl::{Answer, ErrorKind, Failure, KeyOwner, Value};
 

@@ -1,6 +1,6 @@
-//! Calls that came before this host may hold anything. The host must first get back its access to storage
-//! (`fencing/unfence.rs`) and arm its watchdog (`lease/arming.rs`). The calls wait here, in order. A caller that does
-//! not want to wait is refused, and told the reason. `holding.rs` handles them when the host may hold something.
+//! Early calls: calls that arrive before this host may hold locks or keys. The host must first regain its access to
+//! storage (`fencing/unfence.rs`) and arm its watchdog (`lease/arming.rs`). The calls wait here in order, until
+//! `holding.rs` handles them. A caller that does not want to wait is refused with the reason.
 
 use nines_proto::ctl::{Call, ErrorKind, KeyOwner, Request};
 
@@ -11,11 +11,11 @@ use crate::engine::{Action, Caller, Now, View};
 /// The largest number of calls that wait here.
 const MAX_EARLY: usize = 1024;
 
-/// Calls in the order in which they came, each with the end of the time that it may wait.
+/// The calls in their order of arrival, each with its deadline.
 #[derive(Debug, Default)]
 pub struct Early(Vec<(Caller, Call, Option<u64>)>);
 
-/// Whether the request can make this host hold something.
+/// Whether the request can give this host a lock or a key.
 pub(crate) fn takes(request: &Request) -> bool {
     match request {
         Request::Lock { .. } | Request::Accept { .. } => true,
@@ -52,7 +52,7 @@ impl Early {
 }
 
 impl Calls {
-    /// Keeps a call until this host may hold something.
+    /// Queues a call until this host may hold locks and keys.
     pub fn keep_early(&mut self, now: Now, view: &View, caller: &Caller, call: Call) -> Result<Reply, Refused> {
         let name = subject(&call.request).unwrap_or_default();
         self.has_room(view, caller.connection, name)?;
@@ -67,13 +67,13 @@ impl Calls {
         Ok(Reply::Later)
     }
 
-    /// Whether calls wait until this host may hold something.
+    /// Whether calls are queued until this host may hold locks and keys.
     pub fn has_early(&self) -> bool {
         !self.early.is_empty()
     }
 
-    /// Refuses the early calls whose time is over. If there is a `reason` that may last, also refuses those that do not
-    /// want to wait.
+    /// Refuses the early calls whose deadline has passed. `reason` is set if the delay may be long: then the calls that
+    /// do not want to wait are refused too.
     pub fn check_early(&mut self, now: Now, reason: Option<&Refused>) -> Vec<Action> {
         let mut actions = Vec::new();
         for (caller, call, until) in std::mem::take(&mut self.early.0) {
@@ -93,7 +93,7 @@ impl Calls {
         actions
     }
 
-    /// Removes the early calls, because they can be handled now. Each gets what is left of its time.
+    /// Removes and returns the early calls, which can be handled now. Each keeps the rest of its timeout.
     pub fn take_early(&mut self, now: Now) -> Vec<(Caller, Call)> {
         let left = |(caller, mut call, until): (Caller, Call, Option<u64>)| {
             if let (Request::Lock { wait_ms: Some(wait), .. }, Some(until)) = (&mut call.request, until)

@@ -6,7 +6,7 @@ use crate::engine::View;
 use crate::lock::{Holder, Owner, Refusal};
 
 impl View {
-    /// What the client hears that asked for a lock and was refused.
+    /// Converts the refusal of a lock request into the error for the client.
     pub(crate) fn failure(&self, refusal: Refusal) -> Failure {
         let message = refusal.message + &self.held_by(&refusal.holders);
         Failure { kind: refusal.kind, message, holders: self.named(&refusal.holders) }
@@ -33,7 +33,7 @@ impl View {
             .collect()
     }
 
-    /// The holder's note. If programs that outlived cluster-join keep the lock, it names them too.
+    /// The holder's note, plus the names of programs that outlived cluster-join and still keep the lock.
     fn note_of(&self, holder: &Holder) -> String {
         let kept = self.outliving(holder.owner.node).filter(|_| holder.owner.connection.is_some());
         let kept = kept.map(|who| format!("kept until the end of {who}, which outlived cluster-join"));

@@ -18,7 +18,7 @@ const MAX_EVENT_BYTES: usize = 256 << 10;
 #[derive(Debug, Default)]
 pub struct Watches {
     list: Vec<Watch>,
-    /// The last revision and the last audit record for which all these calls were checked.
+    /// The key revision and the audit record up to which all waiting calls have been checked.
     seen: (u64, u64),
 }
 
@@ -169,7 +169,6 @@ impl Calls {
 }
 
 impl View {
-    /// The key `key`, as this node has it now.
     pub(crate) fn key(&self, key: &str) -> Value {
         let keys = &self.state.keys;
         Value::Key { revision: keys.revision(), entry: keys.get(key).map(|of| self.key_entry(key, of)) }

@@ -40,8 +40,8 @@ pub(crate) struct Waiting {
     pub id: u64,
     pub op: Op,
     pub deadline: Option<u64>,
-    /// Set when the call is being withdrawn: the error for the caller, unless the call was granted before. From then on
-    /// `Calls::waiting` lists the call under the number of the operation that withdraws it.
+    /// Set while the call is being withdrawn: the error that the caller gets, unless the call was granted first.
+    /// `Calls::waiting` then lists the call under the number of the withdrawing operation.
     pub given_up: Option<Failure>,
 }
 
@@ -153,7 +153,7 @@ impl Calls {
         }
     }
 
-    /// Whether no call waits: neither for an answer, nor until this host may hold something.
+    /// Whether no call waits for an answer, and no early call is queued.
     pub fn is_empty(&self) -> bool {
         self.is_idle() && self.early.is_empty()
     }

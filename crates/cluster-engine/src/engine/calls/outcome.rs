@@ -1,5 +1,5 @@
-//! What became of a call of this node, as the replicated state shows it. A node that did not see the decision itself,
-//! or that has withdrawn the call, finds it out here.
+//! Reads the result of this node's calls from the replicated state. This is needed when the node did not see the
+//! decision itself, or has withdrawn the call.
 
 use nines_proto::ctl::{ErrorKind, FenceEnd, Value};
 
@@ -44,7 +44,7 @@ impl View {
                     None => Outcome::Isnt,
                 }
             }
-            // The client may ask again. If a test runs twice, the host is only power-cycled once more.
+            // These calls count as failed, and the client may retry. A second test only power-cycles the host again.
             Op::Leave(_) | Op::FenceTest { .. } => Outcome::Isnt,
             Op::Stored(_) | Op::Withdraw { .. } | Op::Close { .. } | Op::Get { .. } | Op::Keys { .. } => {
                 Outcome::Is(Value::Done {})

@@ -1,4 +1,4 @@
-//! Checks the form of a request, and names what it is about.
+//! Validates a request, and finds the lock, key or node that it names.
 
 use nines_proto::ctl::{MAX_KEY, MAX_NOTE, MAX_RESOURCE, MAX_SESSION, MAX_VALUE, Request, VALUE_DIGITS};
 
@@ -52,7 +52,7 @@ pub(crate) fn about(op: &Op) -> &str {
     }
 }
 
-/// What is wrong with the form of a request.
+/// Why the request is malformed, or `None` if it is valid.
 pub(crate) fn invalid(request: &Request) -> Option<String> {
     match request {
         Request::Put { key, .. } | Request::Delete { key, .. } | Request::Get { key, .. }

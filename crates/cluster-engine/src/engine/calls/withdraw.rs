@@ -1,9 +1,9 @@
 //! Calls that end before they are decided: at their deadline, or because the caller cancels them.
 //!
-//! Most are answered at once and withdrawn afterwards: a lock that was granted in the meantime is given back. But a
-//! conversion that gives up rights cannot be undone once it is granted, and a conversion from PR to CW, or back, may
-//! have to wait for others as well. So such a call is withdrawn first, and then its caller is told what the log has
-//! decided.
+//! Most of these calls are answered at once and withdrawn afterwards: a lock that was granted in the meantime is
+//! released. A conversion that gives up rights is different, because it cannot be undone once it is granted. Such a
+//! conversion can be waiting: from PR to CW, or back, it may have to wait for other holders. So it is withdrawn first,
+//! and then its caller is told what the log has decided.
 
 use nines_proto::ctl::{ErrorKind, Failure, Mode};
 
@@ -20,7 +20,7 @@ fn can_end(op: &Op) -> bool {
     matches!(op, Op::Lock { .. } | Op::Convert { .. } | Op::Get { .. } | Op::Keys { .. })
 }
 
-/// Whether the caller does not want to wait when nothing can be decided.
+/// Whether the caller wants to be refused, rather than wait, while the cluster cannot decide calls.
 fn is_impatient(op: &Op) -> bool {
     match op {
         Op::Lock { now_or_never, .. } | Op::Convert { now_or_never, .. } => *now_or_never,
@@ -30,8 +30,8 @@ fn is_impatient(op: &Op) -> bool {
 }
 
 impl Calls {
-    /// Runs with every tick: proposes calls again that were lost on the way, and ends those whose deadline has passed.
-    /// If no call can be decided here now, for the reason `blocked`, those that do not want to wait end as well.
+    /// Runs with every tick: proposes lost calls again, and ends the calls whose deadline has passed. `blocked` says
+    /// why no call can be decided now. If it is set, the calls that do not want to wait end too.
     pub fn due(&mut self, now: Now, view: &View, blocked: Option<&str>) -> Vec<Action> {
         if !self.unapplied.is_empty() && now.ms >= self.progress + RESEND_MS.max(view.token_ms / 4) {
             self.new_leader();
@@ -46,8 +46,8 @@ impl Calls {
         over.into_iter().filter_map(|(seq, failure)| self.give_up(now, view, seq, failure)).collect()
     }
 
-    /// Ends the call `seq`, and answers it with `failure`. If the call could not be undone, the answer waits until it
-    /// has been withdrawn, and is a success if it was granted before.
+    /// Ends the call `seq`, and answers it with `failure`. A call that cannot be undone is withdrawn first. Its answer
+    /// is a success if the log granted it before the withdrawal.
     fn give_up(&mut self, now: Now, view: &View, seq: u64, failure: Failure) -> Option<Action> {
         if let Some(call) = self.waiting.get_mut(&seq).filter(|call| call.given_up.is_some()) {
             call.given_up = Some(failure);
@@ -65,8 +65,8 @@ impl Calls {
         Some(Action::answer(call.connection, call.id, Err(failure)))
     }
 
-    /// This daemon is about to end. Otherwise a sticky lock could be granted to this host when nobody knows any more
-    /// that it was asked for.
+    /// Withdraws the waiting lock requests before this daemon ends. Otherwise this host could be granted a sticky lock
+    /// that no client knows about.
     pub fn withdraw_requests(&mut self, now: Now) {
         let asked = self.waiting.iter().filter_map(|(seq, call)| match &call.op {
             Op::Lock { resource, .. } | Op::Convert { resource, .. } => Some((*seq, resource.clone())),
@@ -109,7 +109,7 @@ impl Calls {
 }
 
 impl View {
-    /// What the caller of a call is told whose time is over, or that cannot be decided.
+    /// The error for a call whose deadline has passed, or that cannot be decided.
     fn too_late(&self, call: &Waiting, blocked: Option<&str>) -> Failure {
         let (Op::Lock { resource, connection, session, mode, .. }
         | Op::Convert { resource, connection, session, mode, .. }) = &call.op
@@ -126,8 +126,8 @@ impl View {
         Failure { kind: ErrorKind::Timeout, message, holders: self.named(&holders) }
     }
 
-    /// Whether a caller may be told that the call failed although it might still take effect. This is not so for a call
-    /// that gives up rights, because that cannot be taken back.
+    /// Whether the call can be undone, so that its caller may be told of a failure before the log has decided. A call
+    /// that gives up rights cannot be undone.
     pub(crate) fn can_be_undone(&self, op: &Op) -> bool {
         match op {
             Op::Lock { .. } | Op::Get { .. } | Op::Keys { .. } => true,

@@ -1,4 +1,4 @@
-//! How this host goes about fencing one node: which job comes next, and when.
+//! This host's attempts to fence one node: which job comes next, and when.
 
 use cluster_conf::job::{self, End, Job};
 use cluster_conf::{Method, NodeId};
@@ -8,12 +8,12 @@ use crate::Incarnation;
 use crate::engine::{Action, Now};
 use crate::state::fence::OperationId;
 
-/// What to do next about a node that must be off, after `attempts` attempts that failed.
+/// The next job for a node that must be fenced, after `attempts` failed attempts.
 ///
-/// If the devices did not answer, the reason may be a broken switch. When it works again, the node may be back
-/// together with its devices. So the devices are first only asked for the node's state, those of one method at each
-/// attempt. After they have `answered`, they are told to switch the node off, if it is silent even then. Some devices
-/// cannot be asked, so every third attempt is a real one.
+/// If the fence devices did not answer, a network switch may be broken. When the switch works again, the node may come
+/// back together with its devices. So after a failure the devices are only asked for the node's state, one method per
+/// attempt. Once they have `answered`, they are told to switch the node off if it is still silent. Some devices cannot
+/// report a state, so every third attempt tries to fence the node anyway.
 fn next(methods: Vec<Method>, attempts: u32, answered: bool) -> job::Action {
     if attempts.is_multiple_of(3) || answered {
         return job::Action::Fence(methods);
@@ -33,7 +33,7 @@ pub(super) struct Attempts {
     failures: u32,
 }
 
-/// The run of a node that is to be fenced, and after how many failed attempts.
+/// The run of a node that is to be fenced, with the number of failed attempts so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Target {
     pub operation: OperationId,
@@ -67,8 +67,8 @@ impl Fencer {
         Action::Fence(Job { number, node: name, action })
     }
 
-    /// Notes how an attempt ended. After a failure, `pause` passes before the next one. Devices that were only asked,
-    /// and have answered, are told to switch the node off after `token_ms`. That is no result yet.
+    /// Records the end of an attempt, and returns its result. After a failure, the next attempt follows after `pause`.
+    /// An answered status query (`asks`) is not a result: the real attempt follows after `token_ms`.
     pub fn attempted(
         &mut self,
         now: Now,
@@ -87,14 +87,14 @@ impl Fencer {
         (!answers).then_some(end)
     }
 
-    /// Whether another host should try: this one has failed 3, 6, 12 times and so on. Perhaps the agents are not
+    /// Whether another host should try, because this host has failed 3, 6, 12, ... times. Perhaps the agents are not
     /// installed here, or this host does not reach the devices.
     pub fn gives_up(&self, operation: OperationId) -> bool {
         let failures = self.attempts.get(&operation).map_or(0, |attempts| attempts.failures);
         failures.is_multiple_of(3) && (failures / 3).is_power_of_two()
     }
 
-    /// Lets this host try again after all, in case no other host does.
+    /// Lets this host try again after it gave up, in case no other host takes over.
     pub fn goes_on(&mut self, operation: OperationId) {
         self.attempts.entry(operation).or_default().failures += 1;
     }

@@ -1,4 +1,4 @@
-//! The agents that fence lost nodes: when they run, and how the log hears of their results.
+//! Decides when the agents that fence lost nodes run, and reports their results to the log.
 
 use cluster_conf::NodeId;
 use cluster_conf::job::End;
@@ -10,11 +10,11 @@ use crate::state::Command;
 use crate::state::fence::{Ended, Operation};
 
 impl Fencer {
-    /// Starts the agents of every operation that waits. Returns their jobs, and the node that is to lead from now on if
-    /// another one has to run agents.
+    /// Starts the agents of every pending operation. Returns their jobs and, if another node has to run the agents, the
+    /// node that should become the leader.
     ///
-    /// A new leader runs the agents once more, which does no harm: the run that is to be fenced is over, however often
-    /// its host is switched off.
+    /// A new leader runs the agents again. That is harmless: the fenced run stays over, however often its host is
+    /// switched off.
     pub fn start_agents(&mut self, now: Now, view: &View, leases: &Leases) -> (Vec<Action>, Option<NodeId>) {
         let (mut jobs, mut heir) = (Vec::new(), None);
         for operation in view.state.fencing.all_pending() {
@@ -34,7 +34,7 @@ impl Fencer {
                 }
                 continue;
             }
-            // A node does not switch itself off. Another node has to lead for that.
+            // A node does not switch itself off. It hands the leadership to another node, which then fences it.
             if node == view.me() {
                 self.hand_over(now, view, &mut heir);
                 continue;
@@ -42,8 +42,8 @@ impl Fencer {
             let Some(methods) = view.conf.node(node).map(|node| node.methods.clone()) else { continue };
             // A lost node that is heard again will join soon, or is held until an administrator has looked at it.
             let here = view.present(now, node);
-            // If another node hears it, only a path is broken, and it is not fenced. But if somebody asked for the
-            // fencing by name and waits, that order counts more than the path.
+            // A node that another node hears is not fenced, because only a network path is broken. The exception is a
+            // fencing that a client has requested and waits for.
             let elsewhere = !here && waiting.is_empty() && view.reached_by(now, node).is_some();
             let back = !view.is_member(node) && (here || elsewhere);
             if methods.is_empty() || back || finished || !self.is_due(now, number) {
@@ -63,8 +63,8 @@ impl Fencer {
         (jobs, heir)
     }
 
-    /// Looks for another node that can run the agents, and sets `heir` to it. Returns whether the lead is being handed
-    /// over, because of this call or an earlier one.
+    /// Sets `heir` to another node that can run the agents. Returns whether a transfer of the leadership is under way,
+    /// begun by this call or an earlier one.
     fn hand_over(&mut self, now: Now, view: &View, heir: &mut Option<NodeId>) -> bool {
         if self.handed_over.is_some_and(|at| now.ms < at + view.token_ms) {
             return true;

@@ -23,10 +23,9 @@ use attempts::Attempts;
 pub(super) use attempts::Target;
 use unfence::Unfence;
 
-/// The largest number of jobs for fence agents at the same time. No call starts another one then.
+/// The largest number of fence jobs at the same time. At this limit, calls of clients start no further job.
 const MAX_JOBS: usize = 16;
 
-/// The purpose of a job for fence agents.
 #[derive(Debug, Clone)]
 pub(super) enum Purpose {
     Fence {
@@ -51,7 +50,7 @@ pub(super) enum Purpose {
     Own,
 }
 
-/// What this node knows and does about fencing. All of it is forgotten when the daemon ends.
+/// This node's fencing state. It is only in memory, and is lost when the daemon ends.
 #[derive(Debug, Default)]
 pub struct Fencer {
     last_job: u64,
@@ -60,7 +59,7 @@ pub struct Fencer {
     attempts: BTreeMap<OperationId, Attempts>,
     /// Since when this node has heard a majority without a break.
     quorate_at: Option<u64>,
-    /// Since when the log has each lost node as lost, on this node's clock.
+    /// When the log recorded each lost node as lost, on this node's clock.
     lost_at: BTreeMap<NodeId, u64>,
     /// Lost nodes that hold a lock for which somebody waits. They are fenced sooner.
     missed: BTreeSet<NodeId>,
@@ -69,7 +68,7 @@ pub struct Fencer {
     /// The results of this node's agents that the log does not have yet.
     results: Vec<Command>,
     results_sent: Option<u64>,
-    /// When this node last tried to hand over the lead, because it is to be fenced itself or cannot fence another
+    /// When this node last tried to hand over the leadership, because it must be fenced itself or cannot fence another
     /// node.
     handed_over: Option<u64>,
     unfence: Unfence,
@@ -78,7 +77,6 @@ pub struct Fencer {
 }
 
 impl Fencer {
-    /// Numbers a new job.
     fn begin(&mut self, purpose: Purpose) -> u64 {
         self.last_job += 1;
         self.jobs.insert(self.last_job, purpose);
@@ -105,8 +103,8 @@ impl Fencer {
             .any(|purpose| matches!(purpose, Purpose::Fence { of: target, asks: false } if target.node == of))
     }
 
-    /// Runs with every tick: notes since when there is a majority, since when each lost node is lost, and which lost
-    /// nodes hold locks that others wait for.
+    /// Runs with every tick. Records when the majority began, when each node was lost, and which lost nodes hold locks
+    /// that others wait for.
     pub fn watch(&mut self, now: Now, view: &View) {
         // Whether there is a leader does not matter. If one of three nodes fails, the other two have been a majority
         // all the time, even while they elect a leader.
@@ -127,14 +125,14 @@ impl Fencer {
         nodes.filter_map(|node| Some((node, self.change(now, view, leases, node)?))).collect()
     }
 
-    /// A command about the fencing of `node` is being proposed.
+    /// Records that a command about the fencing of `node` is being proposed.
     pub fn proposed(&mut self, now: Now, node: NodeId) {
         self.proposed.insert(node, now.ms);
     }
 
     fn change(&self, now: Now, view: &View, leases: &Leases, node: NodeId) -> Option<Command> {
         if node == view.me() {
-            // A leader that has not joined yet may not join with leftovers either.
+            // Leftovers keep a node from joining even if that node is the leader.
             return if view.is_member(node) { None } else { view.held_back(now, node) };
         }
         let pending = view.state.fencing.pending(node);
@@ -144,7 +142,7 @@ impl Fencer {
         if view.present(now, node) {
             return view.held_back(now, node);
         }
-        // If another node still hears the silent one, only the path from here is broken, and the node has not failed.
+        // If another node still hears the silent node, it has not failed: only the path from here is broken.
         if pending.is_some() || view.reached_by(now, node).is_some() {
             return None;
         }
@@ -178,7 +176,7 @@ impl Fencer {
     }
 }
 
-/// The command that ends a fencing, if the bound has passed after which the node's watchdog has certainly reset it.
+/// The command that ends a fencing, if so much time has passed that the node's watchdog has certainly reset it.
 fn reset_by_watchdog(now: Now, view: &View, leases: &Leases, pending: &Operation) -> Option<Command> {
     let member = view.member(pending.node)?;
     let moment = leases.dead_by(view, pending.node).filter(|_| member.armed && !member.is_present())?;
@@ -197,8 +195,8 @@ impl View {
         if node == self.me() { Some(&self.boot) } else { Some(&self.peers.hello(node)?.boot) }
     }
 
-    /// The leftovers for which `node` may not join. They are from before the node joined in this boot, so no lock
-    /// protects them.
+    /// The leftovers, such as running domains, that keep `node` from joining. They date from before the node joined in
+    /// this boot, so no lock protects them.
     fn leftovers_of(&self, node: NodeId) -> Option<String> {
         let leftovers = if node == self.me() { &self.leftovers } else { &self.peers.hello(node)?.leftovers };
         let excused = self.state.may_have_leftovers(node, self.boot_of(node)?);

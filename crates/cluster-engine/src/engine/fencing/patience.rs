@@ -12,13 +12,13 @@ use crate::state::Standing;
 
 /// How long a daemon that was told to end may take to be started again, before its host is fenced.
 const RESTART_MS: u64 = 30_000;
-/// How long a daemon may take that was not told to end, but was killed by a signal or ran out of memory.
+/// How long a daemon may take to be started again after it was killed by a signal or ran out of memory.
 const RESPAWN_MS: u64 = 5000;
 
 impl Fencer {
-    /// Until when a silent node is expected to boot: it shut down in an orderly way, or it has not been heard since
-    /// this daemon started, as after a power failure. Until then it is not fenced, unless somebody waits for what it
-    /// holds.
+    /// Until when a silent node is expected to be booting. This applies if the node shut down in an orderly way, or has
+    /// not been heard since this daemon started, as after a power failure. Until then the node is fenced only if a
+    /// client waits for its locks.
     pub fn boots_until(&self, now: Now, view: &View, node: NodeId) -> Option<u64> {
         let heard = view.peers.heard_ms(now, node);
         let since = match (view.went_down(node), self.quorate_at) {
@@ -30,8 +30,8 @@ impl Fencer {
         (!self.missed.contains(&node) && now.ms < until).then_some(until)
     }
 
-    /// Notes about nodes that are away as expected. `calls_wait` says whether calls of this host wait: then the other
-    /// node of a pair is not given the time to boot.
+    /// Notes about nodes that are expected to be booting. `calls_wait` says whether calls of this host wait. If they
+    /// do, the other node of a pair gets no time to boot.
     pub fn boot_notes(&self, now: Now, view: &View, calls_wait: bool) -> Vec<Note> {
         let members = view.state.members.iter();
         let lost = members.filter(|(node, member)| member.standing == Standing::Lost && view.state.protected(**node));
@@ -67,12 +67,11 @@ impl Fencer {
                     return None;
                 }
                 let lost_for = now.ms.saturating_sub(*self.lost_at.get(&node)?);
-                // A node that was heard while there was a majority has failed. All others may still be on their way, as
-                // after a power failure or when a switch works again. An armed node is soon reset by its own watchdog.
+                // A node that fell silent while there was a majority has failed. Any other node may still be starting,
+                // as after a power failure or the repair of a switch. An armed node is soon reset by its own watchdog.
                 let quorate_at = self.quorate_at?;
                 let failed = view.peers.heard_ms(now, node).is_some_and(|heard| heard >= quorate_at);
-                // A `post_join_delay` without an end is meant for nodes that never joined. For others the default
-                // counts then.
+                // An infinite `post_join_delay` applies only to nodes that never joined. Other nodes get the default.
                 let delay = view.conf.fence_daemon.post_join_delay.or(FenceDaemon::default().post_join_delay);
                 let on_its_way = || delay.is_some_and(|delay| since_quorum < ms(delay));
                 let dying = || member.armed && leases.dead_by(view, node).is_some_and(|moment| now.ms < moment);
@@ -86,8 +85,8 @@ impl Fencer {
                 waited.then_some((member.incarnation, why))
             }
             None => {
-                // Only while a cluster forms can an unknown node still run something from before. A node that is added
-                // later was never a member, or has left, or was fenced.
+                // A node that never joined can run old workloads only while the cluster first forms. A node that is
+                // added later was never a member, or has left, or was fenced.
                 let forms = view.state.configured.history().count() <= 1;
                 let unknown = forms
                     && !view.conf.fence_daemon.clean_start
@@ -116,14 +115,13 @@ impl View {
             (false, true) => RESPAWN_MS,
             (false, false) => return fail,
         };
-        // An armed node gets no more time than its watchdog. Neither does the other node of a pair, because this host's
-        // own watchdog may run as well.
+        // The wait for an armed node is limited to the watchdog's timeout. So is the wait for the other node of a pair,
+        // because this host's own watchdog may be running too.
         let short = member.armed || self.peer_of_pair() == Some(node);
         let watchdog = self.conf.watchdog.as_ref().filter(|_| short).map(|watchdog| ms(watchdog.timeout));
         fail.max(watchdog.map_or(usual, |watchdog| watchdog.min(usual)))
     }
 
-    /// The configured `post_fail_delay`, in milliseconds.
     pub(crate) fn post_fail_delay(&self) -> u64 {
         ms(self.conf.fence_daemon.post_fail_delay)
     }

@@ -1,4 +1,4 @@
-//! What people see of fencing: lists, notes and messages.
+//! The lists, notes and log messages about fencing that administrators see.
 
 use cluster_conf::{Bound, NodeId};
 use nines_proto::ctl::{FenceNode, FenceOperation, Fences, MemberState, Note, NoteKind, utc};
@@ -106,7 +106,7 @@ impl Fencer {
             let Some(hold) = &member.held else { continue };
             let name = view.conf.name_of(*node);
             let what = format!("{name} is not let in since {}: {}", utc(hold.since), hold.why);
-            // A node that is held cannot let itself in.
+            // A node that is held out of the cluster cannot run the command that lets it in.
             let on = if *node == view.me() { "on another host: " } else { "" };
             let command = format!("{on}cluster-fence unfence {name}");
             notes.push(Note::new(NoteKind::Held, what).about(name).with(command));
@@ -130,7 +130,7 @@ impl View {
         }
     }
 
-    /// What the log of the daemon says about the fencing `news`.
+    /// The daemon's log message for a fencing event.
     pub(crate) fn news_line(&self, news: &News) -> String {
         match news {
             News::Asked { node, operation, why } => {

@@ -18,11 +18,11 @@ use crate::ms;
 use crate::state::Op;
 use crate::state::fence::OperationId;
 
-/// How far the unfencing of this host is, in this run of the daemon.
+/// The progress of unfencing this host, in this run of the daemon.
 #[derive(Debug, Default)]
 pub struct Unfence {
     done: bool,
-    /// A fencing may have taken away the access that this host had.
+    /// A fencing may have taken away this host's access to storage.
     lost: bool,
     running: bool,
     /// The number of the last fencing when the agents of this host were started.
@@ -52,8 +52,7 @@ impl Fencer {
         Some(format!("this host is not unfenced: {state}"))
     }
 
-    /// Whether this host has joined, and may still lack its access to storage. False while its own agents run to give
-    /// it back.
+    /// Whether this host has joined and may still lack access to storage. False while its unfence agents run.
     pub fn may_lack_access(&self, view: &View) -> bool {
         !self.unfence.done && !self.unfence.running && view.is_member(view.me()) && view.admitted()
     }
@@ -89,7 +88,7 @@ impl Fencer {
         Some(Op::Unfence { node, who, name, devices: Some(view.boot.clone()), after: Some(after) })
     }
 
-    /// The agents have not unfenced this host.
+    /// Records that the agents failed to unfence this host.
     pub fn unfence_failed(&mut self, now: Now, view: &View, what: String) -> Option<Action> {
         self.unfence.running = false;
         self.unfence.again = now.ms.saturating_add(ms(view.conf.fence_daemon.override_time));
@@ -99,18 +98,18 @@ impl Fencer {
         line.map(Action::Log)
     }
 
-    /// This host has its access to storage, whoever gave it back.
+    /// Records that this host has access to storage again, whichever node restored it.
     pub fn unfenced(&mut self) {
         (self.unfence.done, self.unfence.lost) = (true, false);
         self.unfence.failed = None;
     }
 
-    /// A fencing of this host has begun. It takes the access away, however it ends.
+    /// Records that a fencing of this host has begun. The access to storage counts as lost, however the fencing ends.
     pub fn unfence_again(&mut self) {
         (self.unfence.done, self.unfence.lost) = (false, true);
     }
 
-    /// The state jumped ahead by a snapshot. This finds a fencing that began in the part that was skipped.
+    /// After a snapshot was loaded, checks whether a fencing of this host began in the skipped part of the log.
     pub fn unfence_if_fenced(&mut self, view: &View) {
         if view.state.fencing.fenced_since(view.me(), self.unfence.after) {
             self.unfence_again();

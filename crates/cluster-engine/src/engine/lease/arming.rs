@@ -10,8 +10,8 @@ pub const LINGER_MS: u64 = 10_000;
 
 /// The time between two attempts to arm the watchdog when this host already holds something.
 const AGAIN_MS: u64 = 60_000;
-/// The time between two attempts when it is urgent: the log has the watchdog as armed, or the watchdog's configuration
-/// has changed.
+/// The time between two urgent attempts to arm the watchdog: when the log lists it as armed, or its configuration has
+/// changed.
 const SOON_MS: u64 = 1000;
 
 /// An order to the daemon about the watchdog. Times are on the engine's clock.
@@ -42,10 +42,12 @@ impl Leases {
         self.linger_ms = linger_ms;
     }
 
-    /// The configuration in force has another watchdog than the one before. The cluster accepts such a change only
-    /// when the log does not have the old watchdog as armed. But this host may have been arming it at that moment:
-    /// then the host has been granted nothing yet, and arms the watchdog again with the new settings. A watchdog that
-    /// the log has as armed stays open, whatever configuration another node has reported.
+    /// Handles new watchdog settings in the configuration in force.
+    ///
+    /// The cluster accepts new settings only while the log does not list the old watchdog as armed. But this host may
+    /// have been arming it at that moment. Then the host has been granted nothing yet, and arms the watchdog again with
+    /// the new settings. A watchdog that the log lists as armed stays open, whatever configuration another node
+    /// reports.
     pub fn watchdog_changed(&mut self, now: Now, view: &View) -> Vec<Action> {
         if self.guard == Guard::Idle || view.is_armed(view.me()) {
             return Vec::new();
@@ -72,7 +74,7 @@ impl Leases {
         self.outdated && view.conf.watchdog.is_some() && !view.is_armed(view.me())
     }
 
-    /// Whether the watchdog allows this host to hold something.
+    /// Whether the state of the watchdog allows this host to hold locks and keys.
     pub fn is_guarded(&self, view: &View) -> bool {
         view.conf.watchdog.is_none() || self.guard == Guard::Armed
     }
@@ -104,15 +106,14 @@ impl Leases {
             (self.guard, self.outdated, self.idle_since) = (Guard::Armed, false, None);
         } else {
             self.guard = Guard::Idle;
-            // A watchdog that a former run left armed resets this host soon, so the next attempt is early.
+            // Retry soon if a former run left the watchdog armed, because it will reset this host.
             self.again = now.ms + if view.is_armed(view.me()) || self.outdated { SOON_MS } else { AGAIN_MS };
         }
         true
     }
 
-    /// Runs with every tick: notes since when this host holds nothing, and returns whether to disarm the watchdog
-    /// because that has lasted for a while. `waits` says whether calls of this host wait, which may give it something
-    /// to hold.
+    /// Runs with every tick. Returns whether to disarm the watchdog, because this host has held nothing for a while.
+    /// `waits` says whether calls of this host wait, which may give it a lock or a key.
     pub fn may_disarm(&mut self, now: Now, view: &View, waits: bool) -> bool {
         if view.conf.watchdog.is_none() || self.lease_until(now, view).is_none() {
             return false;
@@ -125,12 +126,12 @@ impl Leases {
         self.guard == Guard::Armed && (now.ms >= since + self.linger_ms || view.stopping) && view.admitted()
     }
 
-    /// The call `seq` asks the log to record that the watchdog is disarmed. It is disarmed when the log has done that.
+    /// Disarms the watchdog later, when the log has applied the call `seq`. That call records the host as not armed.
     pub fn disarm_after(&mut self, seq: u64) {
         self.guard = Guard::Closing(seq);
     }
 
-    /// The log has decided the call `seq`. If that is the call that disarms the watchdog, returns what follows.
+    /// Handles the log's decision on the call `seq`. Returns actions only if that call asked to disarm the watchdog.
     pub fn decided(&mut self, seq: u64, done: bool) -> Option<Vec<Action>> {
         if self.guard != Guard::Closing(seq) {
             return None;
@@ -144,8 +145,8 @@ impl Leases {
         Some(Vec::new())
     }
 
-    /// A snapshot has replaced the state, which has all calls of this node before the call `next`. Returns what
-    /// follows if one of them disarms the watchdog.
+    /// Handles a snapshot that contains this node's calls before number `next`. Returns actions only if one of these
+    /// calls asked to disarm the watchdog.
     pub fn restored(&mut self, view: &View, next: u64) -> Option<Vec<Action>> {
         match self.guard {
             Guard::Closing(seq) if seq < next => self.decided(seq, !view.is_armed(view.me())),
@@ -161,12 +162,12 @@ impl Leases {
         open.then_some(Action::Watchdog(Watchdog::Disarm)).into_iter().chain(self.no_reset()).collect()
     }
 
-    /// Takes back the announcement of a reset, if there is one.
+    /// Takes back the announcement that the watchdog will reset this host, if there is one.
     fn no_reset(&mut self) -> Option<Action> {
         self.announced.take().map(|_| Action::Reset(None))
     }
 
-    /// Whether the watchdog would stay armed if the daemon ended now, although it can be disarmed soon.
+    /// Whether the watchdog can be disarmed soon, but would stay armed if the daemon ended now.
     pub fn is_disarming(&self, view: &View) -> bool {
         let idle = !view.state.holds_anything(view.me());
         matches!(self.guard, Guard::Closing(_)) || self.guard == Guard::Armed && idle

@@ -1,6 +1,5 @@
-//! Leases: how long this node may believe that it is a member, and when another node has certainly stopped believing
-//! it. The clocks of two hosts are never compared. Only their speeds are assumed to be equal, except for the drift in
-//! [`Bound`].
+//! Leases: how long this node may act as a member, and when a lost node has certainly stopped acting as one. The clocks
+//! of two hosts are never compared. Only their speeds are assumed to be equal, except for the drift in [`Bound`].
 //!
 //! Every node sends pings to all others. Each ping has a stamp: the time on the sender's own clock. There are two
 //! answers:
@@ -10,9 +9,9 @@
 //! * The leader, while its own lease is valid, *grants* the stamp to a node that the log has as a member. That node's
 //!   lease lasts from the newest granted stamp for one token time.
 //!
-//! A node with a lease feeds its watchdog until the lease and the grace are over. When has the watchdog of a lost node
-//! certainly reset its host? Let R be the time when the present leader received the last ping that it granted, and E
-//! the time when it was elected, both on its clock.
+//! A node with a lease feeds its watchdog until the lease and the grace time after it are over. When has the watchdog
+//! of a lost node certainly reset its host? Let R be the time when the present leader received the last ping that it
+//! granted, and E the time when it was elected, both on its clock.
 //!
 //! 1. A stamp that this leader granted was taken before R. So that lease ends at R + token at the latest.
 //! 2. An earlier leader F grants stamps only while its own lease is valid. The newest stamp s of F was echoed by a
@@ -42,7 +41,7 @@ use arming::{Guard, LINGER_MS};
 
 const NO_LEASE: &str = "this host has no lease: no leader with a majority answers it";
 
-/// The reset that this host expects. It is on disk before it happens.
+/// A coming reset of this host by its watchdog. It is recorded on disk before it happens.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reset {
     /// The latest time of the reset, in seconds since 1970.
@@ -59,7 +58,7 @@ pub struct Leases {
     leading: Option<(u64, u64)>,
     /// This node's newest stamp that each other node echoed.
     echoed: BTreeMap<NodeId, u64>,
-    /// When the last ping of each node arrived that this node granted.
+    /// For each node, the arrival time of the last ping that this node answered with a lease.
     last_grant: BTreeMap<NodeId, u64>,
     guard: Guard,
     /// The time until which the daemon was told to feed the watchdog.
@@ -69,12 +68,12 @@ pub struct Leases {
     linger_ms: u64,
     /// The reset that was announced.
     announced: Option<Reset>,
-    /// The watchdog was opened with the settings of an earlier configuration, and the log does not know that it is
-    /// open. Until it has been opened again, nothing that this host asks for goes into the log.
+    /// The watchdog is open with the settings of an earlier configuration, and the log does not list it as armed. This
+    /// host proposes no calls until the watchdog is opened again.
     outdated: bool,
-    /// The watchdog could not be opened. Before this time it is not tried again for what this host already holds.
+    /// After a failure to open the watchdog: the earliest retry for locks and keys that this host already holds.
     again: u64,
-    /// Since when this node is a member of a majority and has no lease.
+    /// Since when this node has been a member of a quorate cluster without having a lease.
     expected_since: Option<u64>,
 }
 
@@ -191,7 +190,7 @@ impl Leases {
         }
     }
 
-    /// From when on the host of `node` has certainly been reset, if its watchdog was armed. Only the leader knows this.
+    /// The time by which the watchdog of `node`, if armed, has certainly reset its host. Only the leader knows this.
     pub fn dead_by(&self, view: &View, node: NodeId) -> Option<u64> {
         let bound = Bound::of(&view.conf)?;
         let (_, elected) = self.leading?;
@@ -208,8 +207,8 @@ impl Leases {
         let expects = blocked.is_none() && view.admitted() && !self.has_lease(now, view);
         self.expected_since = expects.then(|| self.expected_since.unwrap_or(now.ms));
         if !self.is_open() {
-            // Either an earlier run armed the watchdog, or the configuration had no watchdog when this host was granted
-            // what it holds.
+            // The watchdog may be needed without a new call: an earlier run armed it, or this host got its locks or
+            // keys while the configuration had no watchdog.
             let member = view.member(view.me()).filter(|member| member.is_present());
             let needed = member.is_some_and(|member| member.armed || view.state.holds_anything(view.me()));
             if (needed || self.outdated) && view.admitted() && now.ms >= self.again {

@@ -29,7 +29,7 @@ fn entry(conf: &Configuration, with_text: bool) -> ConfEntry {
 }
 
 impl View {
-    /// A configuration that is kept. A client that may not change the cluster gets it without its secrets.
+    /// Returns a stored configuration. Its secrets are removed for a client that may not change the cluster.
     pub(crate) fn read_conf(&self, caller: &Caller, version: Option<u32>) -> Result<Value, Refused> {
         let mut entry = self.conf_entry(version)?;
         if !caller.may_steer {
@@ -162,8 +162,8 @@ impl View {
         Ok(Op::Leave(Leave { force, conf, who: self.who(caller) }))
     }
 
-    /// Why `conf` must not be put in force, if none of its voters is a member now. Voters that never were members
-    /// would form a cluster of their own with it, while the present cluster waits for them to join.
+    /// Refuses `conf` if none of its voters is a member now, and returns the reason. Voters that never were members
+    /// would form a second cluster with `conf`, while the present cluster waits for them to join.
     fn nobody_votes(&self, conf: &Conf) -> Option<String> {
         let member = |id: &NodeId| self.is_member(*id);
         let names: Vec<String> = conf.voters().into_iter().map(|id| conf.name_of(id)).collect();
@@ -181,7 +181,7 @@ impl Membership {
         Reply::Later
     }
 
-    /// Answers the updates about which all present members have reported, or whose time is over.
+    /// Answers each configuration update when all present members have reported on it, or its deadline has passed.
     pub fn answer_updates(&mut self, now: Now, view: &View) -> Vec<Action> {
         let mut actions = Vec::new();
         for asked in std::mem::take(&mut self.updates) {

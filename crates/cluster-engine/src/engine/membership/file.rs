@@ -14,8 +14,8 @@ const AGAIN_MS: u64 = 10_000;
 impl Membership {
     /// The configuration that has to be on the disk: its version, its text and its hash.
     fn wanted<'a>(&self, view: &'a View) -> Option<(u32, &'a str, Cow<'a, str>)> {
-        // This node was removed, but the others may still need its vote. Until they do not, it keeps its old file:
-        // with a file that lacks this node the daemon could not be started again.
+        // This node was removed, but the others may still need its vote. Until then it keeps its old cluster.conf,
+        // because the daemon cannot start with a file that lacks this node.
         if self.removed.is_some() && self.is_needed(view) {
             return None;
         }
@@ -26,7 +26,7 @@ impl Membership {
         Some((current.version, &current.text, Cow::Borrowed(&current.hash)))
     }
 
-    /// Has the configuration in force written to the disk, if the disk has an older one.
+    /// Returns the action that writes the configuration in force to the disk, if the file there is out of date.
     pub fn write_file(&mut self, now: Now, view: &View) -> Option<Action> {
         let (version, text, hash) = self.wanted(view)?;
         let is_older = self.file.0 < version || self.file.0 == version && self.file.1 != hash;
@@ -38,8 +38,8 @@ impl Membership {
         Some(Action::Configuration { version, text: text.to_owned() })
     }
 
-    /// The daemon has written a configuration, or could not. The text in `Ok` names other problems, if there are any.
-    /// Returns a message if there is a problem, and what to report to the log.
+    /// Handles the result of writing cluster.conf. The text in `Ok` names other problems, if there are any. Returns a
+    /// message if there is a problem, and the report for the log.
     pub fn file_written(
         &mut self,
         now: Now,
@@ -76,8 +76,8 @@ impl Membership {
         (problem, Some(Stored { version, ok, why }))
     }
 
-    /// What to report to the log about a configuration that needs no write, once for each version. The first call of a
-    /// node also shows that the node knows that it has joined.
+    /// The report for the log about a configuration that is already on disk, once for each version. As the node's first
+    /// call, the report also shows the leader that the node knows it has joined.
     pub fn report_file(&mut self, view: &View) -> Option<Stored> {
         let (version, _, hash) = self.wanted(view)?;
         if self.told >= version || !view.admitted() || view.is_leaving() {

@@ -10,10 +10,10 @@ use crate::state::fence::Operation;
 const BEHIND: u64 = 64;
 
 impl View {
-    /// The node to hand the leadership to. Nothing is decided during the hand-over, so it must be a member that can
-    /// take it. A witness gets it only if no host can, or if the witness has better paths.
+    /// The node to hand the leadership to. It must be a member that can take over, because nothing is decided during
+    /// the transfer. A witness is chosen only if no other host can lead, or if the witness reaches more nodes.
     pub(crate) fn heir(&self) -> Option<NodeId> {
-        // For the paths, the time of the last tick counts.
+        // The paths are judged as of the last tick.
         let now = Now { ms: self.peers.last_ms(), unix: 0 };
         let reach = |id| self.merit(now, id);
         let takes = |id: &NodeId| *id != self.me() && !self.away(*id) && self.let_in(*id) && self.caught_up(*id);
@@ -25,13 +25,13 @@ impl View {
         witness.filter(better).or(host)
     }
 
-    /// The node that is to lead instead of this one, which has no vote any more or is only a witness.
+    /// The node that should take over the leadership, because this node loses its vote or is only a witness.
     pub(crate) fn successor(&self, now: Now) -> Option<NodeId> {
         let me = self.me();
         if self.away(me) {
             return self.heir();
         }
-        // A witness may lead on purpose, because a host that led before could not fence another one.
+        // A witness keeps the leadership while a fencing keeps failing: the host that led before could not fence.
         let tries = |operation: &Operation| operation.node != me && operation.attempts >= 3;
         if !self.is_witness(me) || self.state.fencing.all_pending().any(tries) {
             return None;
@@ -59,8 +59,8 @@ impl View {
         self.member(node).is_some_and(|member| member.has_left())
     }
 
-    /// Whether the run that is heard is the member that the log has, and has made a call as a member. Then it knows
-    /// that it was let in, and does not hold its vote back any more because it started without a log.
+    /// Whether the run of `node` that this node hears is the member in the log, and has made a call as a member. The
+    /// call shows that the run knows it has joined. So it votes again, even if it started without a log.
     pub(super) fn let_in(&self, node: NodeId) -> bool {
         let member = self.member(node).filter(|member| member.is_present() && member.next_seq > 1);
         let heard = self.peers.hello(node);
@@ -69,12 +69,12 @@ impl View {
             .is_some_and(|(member, hello)| (member.incarnation, &member.store) == (hello.incarnation, &hello.store))
     }
 
-    /// Whether the node is a member that has what is committed.
+    /// Whether the node is a member and has the committed entries.
     pub(super) fn caught_up(&self, node: NodeId) -> bool {
         self.is_member(node) && self.follows(node)
     }
 
-    /// Whether the node has what is committed, except for the newest entries, which are always on their way.
+    /// Whether the node has the committed entries, except for the newest ones, which are always in transit.
     pub(super) fn follows(&self, node: NodeId) -> bool {
         let committed = self.raw.raft.raft_log.committed;
         self.progress(node).is_some_and(|progress| {

@@ -33,15 +33,14 @@ impl Membership {
     }
 }
 
-/// What the leader has to record about itself.
 fn own_change(now: Now, view: &View, fencer: &Fencer) -> Option<Command> {
     let (node, time) = (view.me(), now.unix);
     if view.is_member(node) && view.admitted() {
         return None;
     }
     if !fencer.lets_in(view, node) {
-        // The former run of this node is over. What it held does not belong to this run as long as this run may not
-        // join, so the former run is recorded as lost.
+        // This run may not join yet, so it cannot take over the locks of the former run. The former run is over, and is
+        // recorded as lost.
         let former = view.member(node).filter(|member| member.is_present() && member.incarnation < view.run())?;
         return Some(Command::Lost { node, incarnation: former.incarnation, time });
     }
@@ -55,7 +54,6 @@ fn own_change(now: Now, view: &View, fencer: &Fencer) -> Option<Command> {
     })
 }
 
-/// What the leader has to record about another node.
 fn change(now: Now, view: &View, fencer: &Fencer, node: NodeId) -> Option<Command> {
     let (record, time) = (view.member(node), now.unix);
     let member = record.filter(|member| member.is_present());
@@ -65,7 +63,7 @@ fn change(now: Now, view: &View, fencer: &Fencer, node: NodeId) -> Option<Comman
     }
     let hello = view.peers.hello(node)?;
     if !fencer.lets_in(view, node) {
-        // If a later run is heard but may not join, the run that the log has is over all the same.
+        // A later run is heard but may not join. The run in the log is over anyway, so it is recorded as lost.
         return member.filter(|member| member.incarnation < hello.incarnation).map(lost);
     }
     let is_new = |member: &MemberRecord| {

@@ -24,7 +24,7 @@ pub struct Membership {
     writing: Option<u32>,
     /// When the last attempt to write a version failed.
     failed: Option<u64>,
-    /// The last version of which this node told the log whether it is on its disk.
+    /// The last version for which this node has reported to the log whether the file is on its disk.
     told: u32,
     /// A version that is in force, but that this node's log has not reached yet. Another node sent it. 0 if there is
     /// none.
@@ -67,8 +67,8 @@ impl Membership {
         &self.wired
     }
 
-    /// The nodes to have sessions with, if they are others than before: every node of the configuration, and removed
-    /// nodes until they are no voters or learners.
+    /// The nodes to have sessions with, or `None` if they have not changed. They are all configured nodes, and removed
+    /// nodes that are still voters or learners.
     pub fn rewire(&mut self, view: &View) -> Option<Vec<NodeId>> {
         let mut nodes: Vec<NodeId> = view.conf.nodes.iter().map(|node| node.id).collect();
         nodes.extend(view.voters_and_outgoing());
@@ -83,7 +83,7 @@ impl Membership {
         Some(nodes)
     }
 
-    /// A new greeting of `node` arrived. What was proposed about the node before may be outdated.
+    /// Handles a new greeting of `node`. Earlier proposals about that node may be out of date now.
     pub fn greeted(&mut self, node: NodeId) {
         self.changes.remove(&node);
     }
@@ -103,7 +103,7 @@ impl Membership {
         self.learned = version;
     }
 
-    /// This node's log has reached a version.
+    /// Records that this node's log has reached this version of the configuration.
     pub fn reached(&mut self, version: u32) {
         if version >= self.learned {
             self.learned = 0;
@@ -119,16 +119,16 @@ impl Membership {
         self.dropped &= self.removed.is_some();
     }
 
-    /// Whether the others may still need this node's vote, even if only to commit that it has none any more. This
-    /// node's own log may never show that: the others end their sessions with it as soon as they can.
+    /// Whether the other nodes may still need this node's vote, if only to commit its removal. This node may never see
+    /// that commit in its own log, because the others end their sessions with it as soon as they can.
     fn is_needed(&self, view: &View) -> bool {
         // Until a change of the voters is complete, a majority of the old voters has to agree as well.
         !self.dropped && view.voters_and_outgoing().contains(&view.me())
     }
 
-    /// Another node has ended its sessions with this one. That node has configuration `version`, and has applied its
-    /// log up to entry `applied`. Only a node whose log is ahead of this node's log knows better whether this node
-    /// still votes. A node whose own log is new, or not read yet, has decided by the configuration alone.
+    /// Another node has ended its sessions with this node. It has configuration `version`, and has applied its log up
+    /// to entry `applied`. This proves that this node no longer votes only if the other node's log is ahead. A node
+    /// whose log is new, or not read yet, has decided by the configuration alone.
     pub fn dropped(&mut self, view: &View, version: u32, applied: u64) {
         let knows = applied > view.raw.raft.raft_log.committed;
         self.dropped |= knows && self.removed.is_some_and(|removed| version >= removed);

@@ -9,7 +9,7 @@ use super::Membership;
 use crate::engine::{Now, View};
 use crate::state::Command;
 
-/// A voter that is lost for this many token times gives its vote to a node that is there.
+/// After a voter has been lost for this many token times, its vote goes to a node that is present.
 const GIVEN_UP: u64 = 20;
 
 /// The changes of one proposal, each with what the audit log calls it.
@@ -29,8 +29,8 @@ impl Membership {
         if voters.len() == 3
             && changes.iter().any(|(kind, node, _)| *kind != ConfChangeType::AddNode && voters.contains(node))
         {
-            // Either of the two remaining voters may go on alone one day, and must have everything that was decided. So
-            // this change ends with an entry that both of them have to accept.
+            // Either of the two remaining voters may have to go on alone later, so each needs every committed entry.
+            // This change therefore ends with an entry that both must accept.
             change.set_transition(ConfChangeTransition::Implicit);
         }
         let mut told = Vec::new();
@@ -54,8 +54,8 @@ fn changes(now: Now, view: &View, quorate_for: u64) -> (Changes, Vec<(NodeId, St
     let mut changes: Changes = Vec::new();
     let mut voters = view.voters();
     let here = |node: NodeId| node == view.me() || view.present(now, node);
-    // A node that is behind may have an empty log. It then has no vote until a leader brings it up to date and lets
-    // it in.
+    // A node that is behind may have an empty log. Then it cannot vote until a leader has brought it up to date and let
+    // it join.
     let holds = |node: NodeId| {
         let votes = view.let_in(node) || view.conf.node(node).is_none();
         node == view.me() || here(node) && votes && view.follows(node)
@@ -81,8 +81,8 @@ fn changes(now: Now, view: &View, quorate_for: u64) -> (Changes, Vec<(NodeId, St
         let (kind, what, why) = match view.conf.node(node) {
             None => (ConfChangeType::RemoveNode, "removed", "it is not in the configuration any more"),
             Some(known) if known.votes == 0 => (ConfChangeType::AddLearnerNode, "demoted", "it has votes=\"0\""),
-            // With two voters, the one that stays could do nothing without the one that left. With four, the leader
-            // would need two more nodes if the one that left kept its vote, and only one more if it does not.
+            // Of an even number of voters, a node that left loses its vote even without a replacement. With two, the
+            // other node could otherwise decide nothing. With four, the leader then needs one more node, not two.
             Some(_)
                 if view.gone(node)
                     && (view.conf.two_node

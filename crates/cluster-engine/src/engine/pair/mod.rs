@@ -19,8 +19,8 @@ use crate::ms;
 use crate::state::Command;
 use crate::state::fence::OperationId;
 
-/// The lowest number of the operations that a pair decides outside the log. No operation in the log has such a high
-/// number, and programs that read JSON still keep it exactly.
+/// The first number for the operations that a pair decides outside the log. Operations in the log never reach it, and
+/// JSON readers that use doubles still keep it exact.
 pub(super) const OPERATIONS: OperationId = OperationId(1 << 52);
 
 /// What this node of a pair knows about the other one, and does about it.
@@ -52,8 +52,8 @@ pub struct Work {
 }
 
 impl Pair {
-    /// Runs after every tick: watches the other node, and has the fencer run agents when it is silent. `calls_wait`
-    /// says whether calls of this host wait.
+    /// Runs after every tick: watches the other node, and starts fence agents if that node is silent. `calls_wait` says
+    /// whether calls of this host wait.
     pub fn due(&mut self, now: Now, view: &View, fencer: &mut Fencer, calls_wait: bool) -> Vec<Action> {
         let mut actions = Vec::new();
         let peer = view.peer_of_pair();
@@ -88,8 +88,8 @@ impl Pair {
             Work { peer, asked: now.unix, begin, attempts: 0, last: String::new() }
         });
         if let Some(bound) = Bound::of(&view.conf).filter(|_| view.is_armed(peer)) {
-            // The other node can only have its lease from this node's answer to a ping. So the bound counts from its
-            // last message.
+            // The other node gets its lease only from this node's answers to its pings. So the time until its watchdog
+            // resets it counts from its last message.
             let bound = ms(bound.after_election());
             if now.ms >= heard.saturating_add(bound) {
                 let how = format!("its watchdog has reset it: {bound} ms have passed since it was last heard");
@@ -97,8 +97,8 @@ impl Pair {
                 return actions;
             }
         }
-        // An armed host does not wait for the other one to boot: its own watchdog would not leave it the time. The
-        // calls of clients cannot reach the log without a majority. So any call that waits is a reason to fence too.
+        // An armed host does not wait for the other node to boot, because its own watchdog would reset it first. Nor
+        // does a host with waiting calls: without a majority they cannot reach the log.
         if !view.is_armed(view.me()) && !calls_wait && fencer.boots_until(now, view, peer).is_some() {
             return actions;
         }
@@ -182,7 +182,7 @@ impl Pair {
         Some(Ok(Reply::Later))
     }
 
-    /// Decides that this node goes on alone, because the run of `peer` that the log has is over.
+    /// Decides that this node goes on alone, because the last run of `peer` in the log is over.
     fn go_alone(&mut self, view: &View, peer: NodeId, end: FenceEnd, how: String, who: String) {
         let epoch = view.identity.forced.epoch.max(view.state.forced.0) + 1;
         let incarnation = view.committed_run(peer);
@@ -190,8 +190,8 @@ impl Pair {
         self.go = Some(Forced { epoch, node: view.me(), peer, incarnation, end: Some(end), how, who });
     }
 
-    /// The decision to go on alone, if there is a new one. If the daemon ended before a decision took effect, returns
-    /// that one when the log has been applied.
+    /// Returns a new decision to go on alone. A decision that an earlier run did not complete is returned too, as soon
+    /// as the log has been applied.
     pub fn take_decision(&mut self, view: &View) -> Option<Forced> {
         if !self.started && view.applied() > 0 && view.applied() >= view.raw.raft.raft_log.committed {
             self.started = true;

@@ -32,9 +32,9 @@ impl View {
         (self.conf.two_node || grows).then_some(peer)
     }
 
-    /// Whether the others may have gone on without this node. They may while a change of the voters is not complete,
-    /// because then others vote too. They also may if this node's log has a change, perhaps already in force elsewhere,
-    /// after which this node is not one of two voters.
+    /// Whether the other nodes may have formed a majority without this node. That is possible in two cases. A change of
+    /// the voters is incomplete, so more nodes vote. Or this node's log has a change, perhaps already in force
+    /// elsewhere, after which this node is no longer one of two voters.
     pub(super) fn may_be_outvoted(&self) -> bool {
         if !self.raw.store().conf_state().voters_outgoing.is_empty() {
             return true;
@@ -69,8 +69,8 @@ impl View {
         self.member(node).map_or(Incarnation::NONE, |member| member.incarnation)
     }
 
-    /// As [`Self::patience_with`], but shorter if this host would reset itself before it has fenced the other one. A
-    /// node that announced its restart and holds something always gets the full time.
+    /// As [`Self::patience_with`], but shorter if this host's watchdog would reset it before it has fenced `peer`. A
+    /// peer that announced its restart and holds locks or keys always gets the full time.
     pub(super) fn patience_with_peer(&self, peer: NodeId) -> u64 {
         let patience = self.patience_with(peer);
         let armed = self.is_armed(self.me());
@@ -87,16 +87,16 @@ impl View {
         if self.me() < peer || differ { 0 } else { ms(HEAD_START) }
     }
 
-    /// How long the devices of the first method wait before they fence `node`, in seconds. If this differs between the
-    /// two nodes, it decides which of them stays.
+    /// How long the devices of the first method wait before they fence `node`, in seconds. If the two nodes have
+    /// different delays, the delays decide which node survives.
     fn delay_of(&self, node: NodeId) -> f64 {
         let method = self.conf.node(node).and_then(|node| node.methods.first());
         let attributes = method.into_iter().flat_map(|method| &method.devices).flat_map(|device| &device.attributes);
         attributes.filter(|(name, _)| name == "delay").filter_map(|(_, value)| value.parse::<f64>().ok()).sum()
     }
 
-    /// How much longer this node waits after a failed attempt. The fence devices of both nodes of a pair may be behind
-    /// the same switch, and answer both again at the same moment. So the head start counts here too.
+    /// The extra wait after a failed attempt. The fence devices of both nodes may be behind the same switch, and come
+    /// back at the same moment. So the head start applies again, or the nodes could fence each other.
     pub(crate) fn pair_pause(&self, target: Target) -> u64 {
         if target.operation == self.pair_operation() { self.head_start(target.node) } else { 0 }
     }

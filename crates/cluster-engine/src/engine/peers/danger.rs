@@ -1,8 +1,8 @@
-//! Dangers to the data: two clusters, or two histories of one cluster, that may grant the same lock to two hosts.
+//! Risks of split brain: two clusters, or two histories of one cluster, that may grant the same lock to two hosts.
 //!
-//! A node that notices such a danger reports it before everything else. Its clients also get no new locks if this
-//! node decides without a majority of the configured nodes, and the other side decides without this node: neither of
-//! two such sides can know that it is the right one. A single node that contradicts a majority stops nobody.
+//! A node that notices this danger reports it before everything else. The node also stops granting locks if it decides
+//! without a majority of the configured nodes, while the other side decides without this node. In that case neither
+//! side can know that it is the right one. A single node that contradicts a majority blocks no grants.
 
 use cluster_conf::NodeId;
 use nines_proto::ctl::{FenceEnd, Note, NoteKind};
@@ -25,7 +25,7 @@ impl Peers {
         self.dangers.insert(node, danger.clone()) != Some(danger)
     }
 
-    /// `node` fits into this node's cluster. Returns whether it did not before.
+    /// Clears the danger from `node`. Returns whether there was one.
     pub fn fits(&mut self, node: NodeId) -> bool {
         self.dangers.remove(&node).is_some()
     }

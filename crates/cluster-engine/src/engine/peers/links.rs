@@ -7,13 +7,12 @@ use crate::engine::peers::{Link, Peers};
 use crate::engine::{Now, View};
 
 impl Peers {
-    /// The networks to `node`.
     pub(crate) fn links(&self, node: NodeId) -> &[Link] {
         self.others.get(&node).map_or(&[], |peer| &peer.links)
     }
 
-    /// Notes which links work. Returns the changes as node, network and whether the link works now: links that became
-    /// silent although their node is still heard, and links that work again.
+    /// Records which links work. Returns the changes, each as node, network and whether the link is up. A link is
+    /// reported when it falls silent while its node is still heard, and when it works again.
     pub fn watch_links(
         &mut self,
         now: Now,

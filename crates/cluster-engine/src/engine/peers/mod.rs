@@ -1,4 +1,4 @@
-//! Which nodes are there: what this node hears from the others.
+//! Tracks which other nodes are present, from the messages that this node receives.
 
 mod danger;
 mod links;
@@ -25,7 +25,7 @@ pub(super) struct Peer {
     /// The last greeting of the other node.
     hello: Option<Hello>,
     heard: Option<Heard>,
-    /// When it was last heard, noted when its last session ended. `None` if it was already silent then.
+    /// When the other node was last heard, as of the end of its last session. `None` if it was already silent then.
     closed: Option<u64>,
     /// Since when it has been heard over any network, on the clock of [`Peers::awake`].
     present_since: Option<u64>,
@@ -48,7 +48,7 @@ pub(super) struct Hears {
     nodes: Vec<NodeId>,
 }
 
-/// When something was heard: `ms` on the clock of [`Peers::awake`], `at` on that of [`Now`], `unix` in seconds since 1970.
+/// When a message arrived: `ms` by [`Peers::awake`], `at` by the clock of [`Now`], `unix` in seconds since 1970.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Heard {
     ms: u64,
@@ -66,7 +66,7 @@ pub(super) struct Link {
     /// Whether something was heard within the last token time, and when that last changed.
     pub up: bool,
     pub since: Option<u64>,
-    /// Whether a message said that this link is silent although the node is heard over the other one.
+    /// Whether a log message has reported this link as silent while the node is heard over the other link.
     pub told: bool,
 }
 
@@ -77,8 +77,8 @@ pub struct Peers {
     strangers: BTreeMap<(NodeId, usize), (u64, Hello)>,
     next_ping: u64,
     last_ms: u64,
-    /// For how long this process did not run although it should have. This time does not count as silence of the
-    /// others, because this node did not listen.
+    /// The total time for which this process was paused. It does not count as silence of the other nodes, because this
+    /// node was not listening.
     asleep: u64,
     /// When `asleep` last grew.
     asleep_noted: Option<u64>,
@@ -110,8 +110,8 @@ impl Peers {
         now.ms.saturating_sub(self.asleep)
     }
 
-    /// Notes that this process runs `late` milliseconds too late. Of several pauses that follow each other closely,
-    /// only the first one counts. So a host that is always late still notices which nodes are gone.
+    /// Records that this process was paused for `late` milliseconds. Of several pauses in quick succession, only the
+    /// first counts. So a host that is always late still notices which nodes are gone.
     pub fn overslept(&mut self, now: Now, late: u64, token_ms: u64) {
         if late > token_ms {
             self.woke = Some(now.ms);
@@ -154,17 +154,16 @@ impl Peers {
         heard.is_some_and(|heard| self.awake(now) < heard.ms + token_ms)
     }
 
-    /// Whether `node` is present, and not only by messages that have waited during a long pause of this process. Those
-    /// are read soon after the pause, and `node` may have gone long before.
+    /// Whether `node` is present, not counting messages that queued up during a long pause of this process. These
+    /// messages are read just after the pause, although `node` may have failed long before.
     pub fn is_freshly_heard(&self, now: Now, node: NodeId, token_ms: u64) -> bool {
         let heard = self.others.get(&node).and_then(|peer| peer.heard);
         let is_fresh = |woke| heard.is_some_and(|heard| heard.at >= woke + token_ms / 2);
         self.present(now, node, token_ms) && self.woke.is_none_or(is_fresh)
     }
 
-    /// Runs with every tick, and notes its time. Returns whether to ping the other nodes now: it is time for that, or
-    /// this leader `beats`, which means that it sends the raft library's heartbeat. The following ping is then due at
-    /// `next`.
+    /// Runs with every tick, and records its time. Returns whether to ping the other nodes now: a ping is due, or this
+    /// leader sends the raft heartbeat now (`beats`). The following ping is then due at `next`.
     pub fn is_ping_due(&mut self, now: Now, beats: bool, next: u64) -> bool {
         self.last_ms = now.ms;
         let due = beats || now.ms >= self.next_ping;
@@ -174,7 +173,7 @@ impl Peers {
         due
     }
 
-    /// The nodes that pings name as heard.
+    /// The nodes that this node lists in its pings as recently heard.
     pub fn lately_heard(&self, now: Now, token_ms: u64) -> Vec<NodeId> {
         self.nodes().filter(|node| self.present(now, *node, Self::lately(token_ms))).collect()
     }
@@ -190,14 +189,14 @@ impl Peers {
         lost
     }
 
-    /// The time for which a node that was heard is named in pings. Two pings arrive in this time. It is shorter than
-    /// the token time. So when the leader takes a node that is off for silent, no other node names it any more.
+    /// How long pings list a node after it was last heard. Two pings arrive in this time. It is shorter than the token
+    /// time, so when the leader finds a dead node silent, no other node lists that node any more.
     fn lately(token_ms: u64) -> u64 {
         token_ms * 3 / 5
     }
 
-    /// Notes which nodes `node` hears. A ping that came before is ignored, because a host that waits for its disk
-    /// repeats its last one.
+    /// Records which nodes `node` hears. A repeated ping is ignored: a host that waits for its disk repeats its last
+    /// ping.
     pub fn hears(&mut self, now: Now, node: NodeId, said: (Incarnation, u64), nodes: Vec<NodeId>) {
         let Some(peer) = self.others.get_mut(&node) else { return };
         if peer.hears.as_ref().is_some_and(|known| known.said >= said) {
@@ -246,7 +245,7 @@ impl Peers {
         self.awake(now) >= self.others.get(&node).map_or(0, since) + token_ms
     }
 
-    /// The node of `heirs` that is to get the leadership: among those with the most good paths, the one heard last.
+    /// Picks the next leader from `heirs`: the node with the most good paths and, in a tie, the node heard last.
     pub fn heir(&self, heirs: &[NodeId], reach: impl Fn(NodeId) -> usize) -> Option<NodeId> {
         let connected = |peer: &&Peer| peer.links.iter().any(|link| !link.sessions.is_empty());
         let heard = |node: &NodeId| self.others.get(node).filter(connected).and_then(|peer| peer.heard);

@@ -14,20 +14,18 @@ use crate::engine::peers::Peers;
 use crate::engine::{Now, View};
 use crate::state::fence::Operation;
 
-/// How many token times a path must be broken before people are told, and before the leadership moves because a node
+/// How many token times a path must be broken before it is reported, and before the leadership moves because a node
 /// does not hear the leader. A node that has just started may need this long to open its sessions.
 const SETTLED: u64 = 3;
 /// The largest number of attempts in a row to move the leadership. The pause grows after each one.
 const ATTEMPTS: u32 = 5;
 
-/// What this node knows about broken paths.
 #[derive(Debug, Default)]
 pub(crate) struct Paths {
-    /// The broken paths between nodes that are up: the node that does not hear, the node that it does not hear, and
-    /// since when.
+    /// The broken paths between running nodes. The key is the receiver and the sender that it does not hear. The value
+    /// is when the path broke.
     deaf: BTreeMap<(NodeId, NodeId), u64>,
-    /// When the leadership was last to be moved to a node with better paths, and after how many attempts that did not
-    /// help.
+    /// When this node last tried to move the leadership to a node with better paths, and the number of attempts.
     moved: Option<(u64, u32)>,
 }
 
@@ -38,9 +36,8 @@ impl Peers {
         (self.present(now, node, token_ms) && now.ms < hears.at + token_ms).then(|| hears.nodes.contains(&other))
     }
 
-    /// Whether `node` must have heard `other` later than this node did. `node` said at the time `at` that it hears
-    /// `other`. Said just after a host has failed, that proves nothing: it may be about a message from before the
-    /// failure.
+    /// Whether `node`, which reported at the time `at` that it hears `other`, must have heard `other` later than this
+    /// node did. A report just after a failure of `other` proves nothing: it may rest on a message from before.
     fn is_later(&self, now: Now, (at, node): (u64, NodeId), other: NodeId, token_ms: u64) -> bool {
         let span =
             if self.hello(node).is_some_and(|hello| hello.both_ways) { Self::lately(token_ms) } else { token_ms };
@@ -102,8 +99,8 @@ impl Paths {
         }
         let (at, attempts) = self.moved.unwrap_or((0, 0));
         let early = attempts > 0 && now.ms < at + (view.token_ms << attempts);
-        // After several failed attempts to fence a node, the leadership may be here because the agents of other hosts
-        // do not work. Then it stays.
+        // After several failed attempts to fence a node, this node may be the leader because the agents of the other
+        // hosts do not work. Then it keeps the leadership.
         let tries = |operation: &Operation| operation.node != me && operation.attempts >= 3;
         if early
             || attempts >= ATTEMPTS
@@ -112,8 +109,8 @@ impl Paths {
         {
             return None;
         }
-        // The other node must have more paths, not as many. Otherwise the leadership would go round among nodes of
-        // which none hears all the others.
+        // The new leader must have strictly more paths. Otherwise the leadership would circle among nodes that each
+        // miss a path.
         let heir = view.heir().filter(|heir| view.merit(now, *heir) > view.merit(now, me))?;
         self.moved = Some((now.ms, attempts + 1));
         Some(heir)
@@ -155,7 +152,6 @@ impl View {
         self.peers.says(now, node, other, self.token_ms)
     }
 
-    /// Whether two nodes hear each other.
     fn linked(&self, now: Now, one: NodeId, other: NodeId) -> bool {
         match (self.hears(now, one, other), self.hears(now, other, one)) {
             (None, None) => false,
@@ -174,8 +170,8 @@ impl View {
         if node == self.me() || self.linked(now, self.me(), node) { self.reach(now, node) } else { 0 }
     }
 
-    /// Another node that hears `node`, although this one does not: so `node` is not off. A node that is about to join
-    /// or to leave counts too.
+    /// A node that still hears `node` although this node does not, which proves that `node` is not off. A node that is
+    /// about to join or to leave counts too.
     pub(crate) fn reached_by(&self, now: Now, node: NodeId) -> Option<NodeId> {
         let member =
             |other: &NodeId| self.member(*other).is_some_and(|member| member.is_present() || member.has_left());

@@ -39,7 +39,7 @@ impl Peers {
         slot.heard = Some(ms);
         peer.heard = Some(Heard { ms, at: now.ms, unix: now.unix });
         if second {
-            // This session has the same greeting as an earlier one. What this node has learned since is newer.
+            // This session repeats the greeting of an earlier session. This node has newer information by now.
             return false;
         }
         (peer.snapshot_sent, peer.told_conf) = (None, Some(now.ms));
@@ -78,8 +78,8 @@ impl Peers {
         peer.is_some_and(|peer| peer.closed.is_some() && peer.closed == peer.heard.map(|heard| heard.ms))
     }
 
-    /// Keeps records of these nodes, and of no others, from now on. Returns the sessions of nodes that had no record
-    /// before, oldest first, because one may be of a former run.
+    /// Keeps records of exactly these nodes from now on. Returns the sessions of nodes that had no record before. The
+    /// oldest session comes first, because it may belong to a former run.
     pub fn follow(&mut self, nodes: &[NodeId], now: Now) -> Vec<(u64, usize, Hello)> {
         let since = self.awake(now);
         self.others.retain(|node, _| nodes.contains(node));

@@ -173,7 +173,7 @@ impl Model {
         if now {
             return answers.push((call, Err(ErrorKind::Busy)));
         }
-        // This conversion would wait behind another one that waits for it.
+        // Deadlock: this conversion would queue behind a conversion that waits for this holder.
         if place.converts.iter().any(|ahead| !together(ahead.mode, held)) {
             return answers.push((call, Err(ErrorKind::Deadlock)));
         }
@@ -303,7 +303,7 @@ fn check(table: &Table) {
         for (at, one) in resource.granted.iter().enumerate() {
             assert!(resource.granted[at + 1..].iter().all(|other| together(one.mode, other.mode)), "{resource:?}");
         }
-        // The first one in a queue must have a reason to wait.
+        // The request at the head of a queue must have a reason to wait.
         if let Some(next) =
             resource.converting.front().or(resource.waiting.front().filter(|_| resource.converting.is_empty()))
         {

@@ -1,4 +1,4 @@
-//! What vg-keeper does about the volume, in the order of `vg-keeper/src/mirrors/mod.rs`.
+//! Simulates vg-keeper's steps for the host-mirrored volume, in the order of `vg-keeper/src/mirrors/mod.rs`.
 
 use nines_proto::ctl::{Outcome, Value};
 use nines_proto::records::mirrors::{Mirror, Stored};
@@ -13,7 +13,7 @@ use crate::kept::mirror::Gate;
 use crate::kept::vg_keeper::Round;
 use crate::world::World;
 
-/// The time between two runs of vg-tool: while requests wait for it, and while it looks for a disk.
+/// The time between two runs of vg-tool: `HURRY` while I/O waits for it, `PAUSE` while it looks for a missing disk.
 const HURRY: u64 = SECOND;
 const PAUSE: u64 = 4 * SECOND;
 
@@ -28,7 +28,7 @@ impl World {
         self.host(id).kept.vg_keeper.view.known.mirrors.first_mut()
     }
 
-    /// Closes the gates that have to wait for the record.
+    /// Closes the gates that must block I/O until the cluster has recorded the loss of a leg.
     pub(in crate::kept) fn hold_legs(&mut self, id: u64) {
         let table = self.table(id);
         let gates = if table.is_some() { self.gates(id) } else { Gates::new() };
@@ -46,7 +46,7 @@ impl World {
         }
     }
 
-    /// The step that is due, by what vg-keeper has last read.
+    /// vg-keeper's next step for the volume, decided from the cluster state that it last read.
     pub(in crate::kept) fn step_for_legs(&mut self, id: u64, gates: &Gates) -> Option<Step> {
         let (table, now, time) = (self.table(id)?, self.unix(id), self.time);
         let kept = &self.host(id).kept;
@@ -91,7 +91,7 @@ impl World {
             (Some(stored), Some(Outcome::Ok(Value::Revision { revision }))) => {
                 (stored.revision, stored.mirror) = (*revision, mirror);
             }
-            // The cluster may have accepted it. Until it is read again, no leg is known to be old.
+            // The cluster may have accepted the write. Until the record is read again, no leg is known to be stale.
             (Some(stored), _) => stored.mirror.legs.clear(),
             (None, _) => {}
         }

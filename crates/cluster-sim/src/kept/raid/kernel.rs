@@ -1,5 +1,6 @@
-//! A model of dm-raid in Linux 6.1, with two legs. It has the habits that cost data: it does not resync after a crash, it
-//! may forget the bitmap when it starts without a leg, and it zeroes the bitmap when a table is dropped that never ran.
+//! A model of dm-raid in Linux 6.1, with two legs. It includes the behaviour that can lose data. dm-raid does not
+//! resync after a crash. It may forget the bitmap when it starts degraded. It zeroes the bitmap when a table is dropped
+//! that never ran.
 
 use md_format::Meta;
 use replica::host_raid::Health;
@@ -18,7 +19,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// What vg-tool reads.
+    /// The metadata that vg-tool reads from this leg.
     pub fn meta(&self) -> Meta {
         Meta { is_dirty: self.bitmap != 0, ..self.superblock }
     }
@@ -40,7 +41,7 @@ pub struct Write {
     pub number: u64,
 }
 
-/// A table that runs, or is suspended.
+/// A dm-raid table that is active or suspended.
 #[derive(Debug, Clone)]
 pub struct Array {
     pub legs: [State; 2],
@@ -48,10 +49,10 @@ pub struct Array {
     pub is_suspended: bool,
     events: u64,
     events_cleared: u64,
-    /// The bitmap, and those of its regions that some leg lacks.
+    /// The write-intent bitmap. `needed` has the regions of it that some leg lacks.
     bitmap: u16,
     needed: u16,
-    /// The superblocks lack a change of the legs. No write is acknowledged until they have it.
+    /// The state of a leg has changed, and the superblocks do not show it yet. No write is acknowledged until they do.
     is_unsaved: bool,
 }
 
@@ -97,7 +98,7 @@ impl Array {
         }
     }
 
-    /// A request to the leg has failed. Returns false if it is the last one in sync, which the kernel keeps.
+    /// Handles a failed request to the leg. Returns false if it is the last in-sync leg, which the kernel never drops.
     pub fn fail(&mut self, leg: usize) -> bool {
         let has_other = self.legs[1 - leg] == State::InSync;
         if has_other {
@@ -106,7 +107,8 @@ impl Array {
         has_other
     }
 
-    /// Carries the write to the legs that `work`, once its bit is on all legs. Returns it when it is acknowledged.
+    /// Sends the pending write to the legs for which `works` is true, after its bitmap bit is on all legs. Returns the
+    /// write when it is acknowledged.
     pub fn advance(&mut self, disks: &mut [Disk; 2], works: [bool; 2]) -> Option<Write> {
         let all_work = self.live().all(|leg| works[leg]);
         if self.is_unsaved && all_work {
@@ -133,8 +135,7 @@ impl Array {
         Some(write)
     }
 
-    /// Copies one region to a leg that is being resynced. Returns whether that leg has become whole. All legs must
-    /// work.
+    /// Copies one region to a leg that is being resynced. Returns whether the leg is now in sync. All legs must work.
     pub fn fill(&mut self, disks: &mut [Disk; 2]) -> bool {
         for leg in 0..2 {
             let State::Resyncing(regions) = self.legs[leg] else { continue };
@@ -157,7 +158,7 @@ impl Array {
         self.save_bitmap(disks);
     }
 
-    /// The kernel also does this after a pause of the writes. All legs must work.
+    /// Writes the superblocks. The kernel also does this when the writes pause. All legs must work.
     pub fn save_superblocks(&mut self, disks: &mut [Disk; 2]) {
         (self.events, self.is_unsaved) = (self.events + 1, false);
         let failed = (0..2).filter(|leg| matches!(self.legs[*leg], State::Absent | State::Dead)).map(Meta::bit).sum();

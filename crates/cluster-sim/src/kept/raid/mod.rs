@@ -1,8 +1,9 @@
-//! The volume of the domain [`DOMAIN`], which its host mirrors. Its guest writes to other regions in each boot, so no
-//! later write hides legs that differ.
+//! The volume of the domain [`DOMAIN`], which its host mirrors. The guest writes to different regions in each boot, so
+//! a later write cannot hide a difference between the legs.
 //!
-//! The domain's lock stands for the volume's own lock as well. When the kernel drops a leg for an error of the medium,
-//! vg-keeper is taken to close the other gate before the next write is acknowledged. A real one needs a moment.
+//! The model simplifies two things. The domain's lock also serves as the volume's lock. And when the kernel drops a leg
+//! after a media error, vg-keeper closes the other gate before the next write is acknowledged. The real vg-keeper needs
+//! a moment for that.
 
 mod keeper;
 mod kernel;
@@ -23,7 +24,7 @@ pub const DOMAIN: &str = "web";
 pub const VOLUME: &str = "web-root";
 const LEGS: [&str; 2] = ["web-0", "web-1"];
 
-/// What a host has of the volume.
+/// The state of the mirrored volume on one host.
 #[derive(Debug, Default)]
 pub struct Raid {
     array: Option<Array>,
@@ -31,7 +32,7 @@ pub struct Raid {
     loaded: Option<Vec<usize>>,
     /// The number of the run of vg-tool that works on the volume.
     vg_tool: Option<u64>,
-    /// When the last run has ended.
+    /// When the last run of vg-tool ended.
     ended: u64,
 }
 
@@ -47,12 +48,12 @@ impl World {
             let verdict = self.check.legs.d2_reads_what_it_knows(&self.legs[leg].data, busy);
             self.check.record(verdict);
         }
-        // A crash before the next step finds the write on one leg alone.
+        // Sometimes one leg is slow. A crash before the next step then leaves the write on only one leg.
         let is_slow = self.extra_random.one_in(3);
         self.advance_write(id, [0, 1].map(|other| works[other] && !(is_slow && other == leg)));
     }
 
-    /// Lets the kernel do its own work. Returns which legs requests reach. `None`: no table runs.
+    /// Runs the kernel's background work on the mirror. Returns which legs answer requests. `None`: no table is active.
     fn run_array(&mut self, id: u64) -> Option<[bool; 2]> {
         let works = self.try_legs(id)?;
         self.advance_write(id, works);
@@ -103,8 +104,8 @@ impl World {
         }
     }
 
-    /// Sometimes a leg has an error of the medium, which passes its gate. It is more likely when it cannot be recorded.
-    /// Returns whether the kernel has dropped a leg.
+    /// Sometimes gives a leg a media error, which its gate does not hold back. This is more likely without a majority,
+    /// when the loss cannot be recorded. Returns whether the kernel has dropped a leg.
     fn spoil_medium(&mut self, id: u64, works: [bool; 2]) -> bool {
         let is_alone = self.host(id).majority_at + SECOND < self.time;
         if self.healing || works != [true; 2] || !self.extra_random.one_in(if is_alone { 10 } else { 400 }) {

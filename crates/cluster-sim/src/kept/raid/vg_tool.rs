@@ -1,4 +1,5 @@
-//! How vg-tool gives the volume a table, in the order of `vg-tool/src/active/mirror.rs`. It may be killed on the way.
+//! Simulates how vg-tool loads the volume's dm table, in the order of `vg-tool/src/active/mirror.rs`. vg-tool may be
+//! killed between the steps.
 
 use nines_proto::ctl::{Outcome, Request, Value};
 use nines_proto::records::copies::Copy;
@@ -18,7 +19,7 @@ use crate::world::World;
 /// What a run of vg-tool waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Stage {
-    /// The record, to see whether the table can stay.
+    /// The cluster's record of the mirror, which shows whether the present table can stay.
     Check,
     Suspension,
     Record,
@@ -30,7 +31,7 @@ pub enum Stage {
     Running,
 }
 
-/// The record in an answer. Without one, no leg is known to be current.
+/// The mirror's record from the cluster's answer. If the key does not exist, no leg is known to be in sync.
 fn stored(outcome: Option<Outcome>) -> Option<Stored> {
     let Some(Outcome::Ok(Value::Key { entry, .. })) = outcome else { return None };
     let copy = |id: &str| Copy { volume: format!("vg/{id}"), id: id.into(), array: VOLUME.into(), ..Copy::default() };
@@ -48,8 +49,8 @@ fn get() -> Request {
 }
 
 impl World {
-    /// Activates or refreshes the volume. `xen-domctl create` goes on with `then` afterwards. Returns false if vg-tool is at
-    /// work already.
+    /// Starts vg-tool to activate or refresh the volume. `xen-domctl create` continues with `then` afterwards. Returns
+    /// false if vg-tool is already running.
     pub(in crate::kept) fn load_legs(&mut self, id: u64, then: Option<Create>) -> bool {
         let run = self.number();
         if *self.host(id).kept.raid.vg_tool.get_or_insert(run) != run {
@@ -111,7 +112,7 @@ impl World {
         }
     }
 
-    /// A leg can be used if it has a device that has not failed, or has none and its disk is there.
+    /// Which legs are usable: a leg whose device has not failed, or a leg without a device whose disk is reachable.
     fn usable_legs(&mut self, id: u64, mirror: &Mirror) -> Vec<bool> {
         let reaches = LEGS.map(|leg| self.reaches(id, leg));
         let kept = &self.host(id).kept;
@@ -127,7 +128,7 @@ impl World {
         (0..2).all(|leg| usable[leg] == (array.legs[leg] != State::Absent) && !is_failed(leg))
     }
 
-    /// `None`: no current leg is in reach.
+    /// Plans the next table. `None`: no in-sync leg is reachable.
     fn plan_legs(&mut self, id: u64, mirror: &Mirror) -> Option<Plan> {
         let (mut usable, is_running) = (self.usable_legs(id, mirror), self.host(id).kept.raid.array.is_some());
         let mut metas = [None; 2];
@@ -148,7 +149,7 @@ impl World {
         Some(plan)
     }
 
-    /// Returns false if a disk does not answer.
+    /// Loads the planned table without starting it. Returns false if a disk does not answer.
     fn load_table(&mut self, id: u64, plan: &Plan) -> bool {
         if let Some((leg, meta)) = plan.source {
             if !self.reaches(id, LEGS[leg]) {
@@ -160,7 +161,7 @@ impl World {
         for leg in &plan.legs {
             kept.gates.entry(LEGS[*leg].into()).or_insert_with(Gate::new);
         }
-        // vg-keeper does this when it sees a new gate.
+        // The real vg-keeper also reads the cluster state again when it sees a new gate.
         kept.vg_keeper.forget_news();
         let answer = plan.legs.iter().all(|leg| self.pass_gate(id, LEGS[*leg]) == Written::Done);
         self.host(id).kept.raid.loaded = answer.then(|| plan.legs.clone());
@@ -178,7 +179,7 @@ impl World {
         true
     }
 
-    /// The volume goes on with the table that it has.
+    /// Ends the run of vg-tool: drops a table that was only loaded, and resumes the active table.
     fn vg_tool_ends(&mut self, id: u64, then: Option<Create>, is_done: bool) {
         self.discard_table(id);
         if let Some(array) = &mut self.host(id).kept.raid.array {
