@@ -4,15 +4,14 @@ use std::time::Duration;
 
 use crate::Conf;
 
-/// The longest time until the process that feeds the watchdog notices that its lease has ended. It can be late because
-/// the host is busy, or its disk slow.
+/// The longest time that the watchdog's feeder, slowed by a busy host or disk, needs to notice that its lease has
+/// ended.
 const DECIDE: Duration = Duration::from_millis(1000);
 /// The longest time from the watchdog's timeout until the machine writes nothing more.
 const RESET: Duration = Duration::from_millis(1000);
 /// The largest error of a clock, in parts per million.
 const DRIFT_PPM: u32 = 1000;
-/// In a pair, both nodes may want to fence each other at the same time. Then the one with the higher id waits this long
-/// first, so that only one of them is fenced.
+/// If both nodes of a pair want to fence each other, the higher id waits this long, so that only one node is fenced.
 pub const HEAD_START: Duration = Duration::from_secs(5);
 /// A disk that does not answer for this long counts as failed.
 const STALL: Duration = Duration::from_secs(10);
@@ -20,7 +19,7 @@ const STALL: Duration = Duration::from_secs(10);
 const AGENT: Duration = Duration::from_secs(10);
 
 /// The `quorum_grace` that a node of a pair needs, so that it can fence the other node before its own watchdog resets
-/// it. `patience` is how long it waits for the return of the other node before it fences.
+/// it. `patience` is how long the node waits for the return of the other node before it fences.
 #[must_use]
 pub fn grace_of_pair(patience: Duration) -> Duration {
     HEAD_START + AGENT + patience
@@ -38,7 +37,7 @@ pub struct Bound {
 }
 
 /// How long a host may wait for its disk before the others treat it as lost. The limit is lower in a pair: without the
-/// answers of this host, the other node has no lease, and must fence this host before its own watchdog resets it.
+/// answers of this host, the other node has no lease, and must fence this host before the watchdog resets that node.
 #[must_use]
 pub fn longest_stall(conf: &Conf) -> Duration {
     let pair = conf.watchdog.as_ref().filter(|_| conf.two_node);

@@ -117,8 +117,8 @@ fn report(mut list: Vec<Finding>, read: Result<Conf, ConfError>) -> Report {
     Report { findings: list, conf }
 }
 
-/// Adds an error or a warning of the reader, unless there is a finding at its position already. That finding comes from
-/// the comparison with the schema, and is more helpful because it suggests a correction.
+/// Adds an error or warning of the reader, unless the schema check has a finding at the same position. The schema's
+/// finding is more helpful, because it suggests a correction.
 fn add_unless_known(list: &mut Vec<Finding>, severity: Severity, ConfError { at, what, .. }: &ConfError) {
     let is_there = |known: &Finding| (known.severity, known.line, known.column) == (severity, at.row, at.col);
     if list.len() <= MAX_FINDINGS && !list.iter().any(is_there) {
@@ -178,18 +178,15 @@ impl<'a> Findings<'a, '_> {
     }
 }
 
-/// The first child element of this name.
 fn child<'a, 'input>(node: Node<'a, 'input>, name: &str) -> Option<Node<'a, 'input>> {
     node.children().find(|child| child.has_tag_name(name))
 }
 
-/// The `clusternode`s of the file.
 fn clusternodes<'a, 'input>(root: Node<'a, 'input>) -> impl Iterator<Item = Node<'a, 'input>> {
     let list = child(root, "clusternodes");
     list.into_iter().flat_map(|list| list.children().filter(|node| node.has_tag_name("clusternode")))
 }
 
-/// The fence methods of a `clusternode`.
 fn methods<'a, 'input>(clusternode: Node<'a, 'input>) -> impl Iterator<Item = Node<'a, 'input>> {
     let fence = clusternode.children().filter(|child| child.has_tag_name("fence"));
     fence.flat_map(|fence| fence.children().filter(|child| child.has_tag_name("method")))

@@ -16,8 +16,7 @@ use crate::node_id::NodeId;
 
 /// The largest number of nodes in a cluster.
 pub const MAX_NODES: usize = 16;
-/// The largest number of nodes that vote at the same time. The others are learners, and one of them replaces a voter
-/// that is lost.
+/// The largest number of voters at a time. Further nodes are learners, and a learner replaces a lost voter.
 pub const MAX_VOTERS: usize = 7;
 /// The longest cluster.conf, in bytes. There is a limit because every member keeps the last versions in memory.
 pub const MAX_FILE: u64 = 128 << 10;
@@ -73,8 +72,8 @@ impl ClusterNode {
         Self { id, name: name.into(), votes: 1, altname: None, witness: false, methods, unfence }
     }
 
-    /// The node's addresses on the first network, and on the second one if the node has an `altname`. Those of the
-    /// loopback interface come last: Debian's /etc/hosts gives one to the host's own name.
+    /// The node's addresses on the first network, and on the second one if the node has an `altname`. Loopback
+    /// addresses come last, because Debian's /etc/hosts maps the host's own name to a loopback address.
     ///
     /// # Errors
     /// The name or the altname cannot be resolved.
@@ -140,8 +139,8 @@ impl Conf {
         self.keyfile.clone().unwrap_or_else(|| KEY.into())
     }
 
-    /// The node that is called `name`. If no name is equal, compares the parts before the first dot, in any case: a
-    /// host name may be short or fully qualified.
+    /// The node that is called `name`. If no name is equal, compares the parts before the first dot, ignoring case,
+    /// because a host name may be short or fully qualified.
     ///
     /// # Errors
     /// No node matches, or more than one.

@@ -2,8 +2,7 @@
 
 /// How many unchanged lines are shown before and after a change.
 const CONTEXT: usize = 3;
-/// The largest number of pairs of lines that are compared. In longer texts, everything between the first and the last
-/// difference is shown as replaced.
+/// Most pairs of lines to compare. In longer texts, all from the first to the last difference is shown as replaced.
 const MAX_PAIRS: usize = 16 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Changes the text of cluster.conf. Whatever need not change, such as a comment, stays as its author wrote it.
+//! Edits the text of cluster.conf in place. All other parts, such as comments, stay as their author wrote them.
 
 use std::ops::Range;
 
@@ -45,8 +45,7 @@ pub fn without(text: &str, id: NodeId) -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// A part of the text will be removed. Adds the blanks and the line end before it to its `range`, so that no empty line
-/// is left.
+/// Extends `range`, which is about to be removed, by the indent and line end before it, so that no empty line is left.
 fn with_indent(text: &str, range: Range<usize>) -> Range<usize> {
     let before = text[..range.start].trim_end_matches([' ', '\t']);
     before.strip_suffix('\n').map_or(before, |line| line.strip_suffix('\r').unwrap_or(line)).len()..range.end

@@ -9,12 +9,11 @@ pub struct Device {
     pub name: String,
     /// The name of the agent's program without a directory, such as `fence_ipmilan`.
     pub agent: String,
-    /// All other attributes in the order of the file. An attribute of the `<device>` replaces one of
-    /// the same name of the `<fencedevice>`.
+    /// All other attributes in the order of the file. Those of the `<device>` override those of the `<fencedevice>`.
     pub attributes: Vec<(String, String)>,
 }
 
-/// The name of an agent that the file may give with one of the usual directories.
+/// The agent's name without its directory, if the file gives one of the usual directories.
 #[must_use]
 pub fn agent_name(given: &str) -> &str {
     ["/usr/sbin/", "/usr/bin/", "/sbin/", "/bin/"].iter().find_map(|folder| given.strip_prefix(folder)).unwrap_or(given)
@@ -27,8 +26,7 @@ pub struct Method {
     pub devices: Vec<Device>,
 }
 
-/// The names of the option that says which machine a device should switch, if it can switch several. The first name is
-/// the newest, and older agents use the others.
+/// The names of the option that selects the machine on a device that can switch several, the newest name first.
 pub const PLUG: [&str; 5] = ["plug", "port", "blade", "fm", "domain"];
 /// The names of the option with the address of the device, the newest first.
 pub const ADDRESS: [&str; 3] = ["ip", "ipaddr", "hostname"];
@@ -36,7 +34,7 @@ pub const ADDRESS: [&str; 3] = ["ip", "ipaddr", "hostname"];
 /// How long an agent may take if its device has no `timeout`. If the device's options ask for pauses, these are added.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Whether a person has to fence the node. For that, old files name the agent `fence_manual`, which is not a program.
+/// Whether a person has to fence the node. Old files say so with the agent `fence_manual`, which is not a program.
 #[must_use]
 pub fn is_a_person(agent: &str) -> bool {
     agent == "fence_manual"

@@ -15,8 +15,7 @@ pub struct Job {
 /// What the agents should do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Switch the node off, if only for a moment. The methods are tried in order until one succeeds. For that, all
-    /// devices of the method have to succeed.
+    /// Switch the node off, at least briefly. Methods are tried in order until all devices of one method succeed.
     Fence(Vec<Method>),
     /// Ask the devices for the node's state. With `true`, power-cycle the node with the first method.
     Test(Vec<Method>, bool),

@@ -132,7 +132,7 @@ impl<'a, 'input> Reader<'a, 'input> {
                 tag => self.warn(child.range().start, format!("<{tag}> is unknown and ignored")),
             }
         }
-        // cman took each setting from the first element that has it.
+        // Reverse order, so that the first element with a setting wins, as in cman.
         for child in root.children().rev() {
             match child.tag_name().name() {
                 "totem" => self.totem(child, &mut conf)?,
@@ -152,7 +152,7 @@ impl<'a, 'input> Reader<'a, 'input> {
     }
 
     fn totem(&mut self, node: Node<'a, 'input>, conf: &mut Conf) -> Result<(), ConfError> {
-        // Only `token` is used. The others are timers of cman's token ring.
+        // Only `token` is used. The other attributes are settings of cman's token ring.
         let known = ["token", "token_retransmits_before_loss_const", "join", "consensus", "rrp_mode", "secauth"];
         self.unknown_attributes(node, &known);
         let fits = |token: &u64| (100..=60_000).contains(token);
@@ -267,7 +267,7 @@ impl<'a, 'input> Reader<'a, 'input> {
             if expected > sum {
                 return Err(self.node_error(node, what));
             }
-            // cman raised the number too.
+            // A number that is too low is only a warning: cman also raised it to the sum.
             self.warn(node.range().start, format!("{what}: a majority of {sum} is needed"));
         }
         for child in node.children().filter(Node::is_element) {

@@ -20,7 +20,7 @@ pub(crate) fn document<'a>(file: &str, text: &'a str) -> Result<Document<'a>, Co
     })
 }
 
-/// The likely mistake. It shows nothing of a value, which may be a password.
+/// Describes the likely mistake. The text never quotes a value, because a value may be a password.
 fn mistake(error: &Error) -> String {
     match error {
         Error::UnexpectedCloseTag(open, closed, _) => {
@@ -36,7 +36,7 @@ fn mistake(error: &Error) -> String {
         Error::UnexpectedDeclaration(_) => "<?xml ...?> has to be the very beginning of the file".into(),
         Error::UnknownToken(_) => "this is no part of <cluster>; a comment is written <!-- like this -->".into(),
         Error::InvalidComment(_) => "a comment cannot contain --, nor another comment".into(),
-        // The library's message ends with the position. Ours begins with it.
+        // Removes the position from the end of the library's message, because our message begins with it.
         _ => error.to_string().replace(&format!(" at {}", error.pos()), ""),
     }
 }

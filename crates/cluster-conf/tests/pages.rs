@@ -13,7 +13,7 @@ fn examples(text: &str) -> Vec<String> {
         let Some(end) = rest.find("</cluster>") else { break };
         let (one, behind) = rest.split_at(end + "</cluster>".len());
         rest = behind;
-        // A text with `$` or `%` is not complete: a script puts values there. So it is left out.
+        // Skips a text with `$` or `%`: it is a template that a script fills in.
         if !one.contains(['$', '%']) && one.lines().count() > 1 {
             found.push(one.replace("\\(dq", "\"").replace("\\e", "\\"));
         }

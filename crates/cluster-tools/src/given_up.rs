@@ -1,6 +1,5 @@
-//! The enrolled domains of a host that leaves the cluster by force. Their locks become free. So the keepers of other
-//! hosts would start these domains, although they may still run here. To prevent that, they are marked as given up
-//! first.
+//! Marks the enrolled domains of a host as given up before the host leaves the cluster by force. Leaving frees their
+//! locks. Without the mark, other hosts would start these domains, although they may still run here.
 
 use nines_cli::log;
 use nines_proto::ctl::{Client, ClientError, ErrorKind, Failure, LockState};
@@ -14,9 +13,8 @@ pub struct GivenUp(Vec<Domain>);
 #[derive(Debug)]
 struct Domain {
     name: String,
-    /// The new revision of the domain's enrolment, and its text before it was marked. If the answer to the mark is
-    /// missing, the revision is the old one. `None` if it was not marked, because the domain is not enrolled or should
-    /// not run.
+    /// The revision of the enrolment after the marking, and its text before. If the request got no answer, the revision
+    /// is the old one. `None`: the domain was not marked, because it is not enrolled or should not run.
     former: Option<(u64, String)>,
 }
 
@@ -106,8 +104,8 @@ impl GivenUp {
     }
 }
 
-/// A domain that moves to `node` could get there after the last mark and before the host has left. Its lock would then be
-/// free while it runs, and another host would start it a second time.
+/// Refuses to leave while a domain migrates to `node`. The domain could arrive after the last marking. Its lock would
+/// then be freed while it runs, and another host would start it a second time.
 fn refuse_arrivals(locks: &[LockState], node: &str) -> Result<(), ClientError> {
     let mut held = locks.iter().filter_map(domain_lock::held);
     let Some((domain, _)) = held.find(|(_, holder)| holder.offered_to.as_ref().is_some_and(|(to, _)| to == node))
@@ -141,7 +139,7 @@ mod tests {
 
     use super::*;
 
-    /// Answers questions about two domains of the host n1, of which only `web` is to run. Ends at the first change.
+    /// A fake daemon for host n1 with two domains, of which only `web` should run. It exits at the first write request.
     fn end_at_a_change(listener: &UnixListener) {
         let holder = LockHolder {
             node: "n1".into(),

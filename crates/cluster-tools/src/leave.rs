@@ -85,7 +85,8 @@ fn leave(args: &Args) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// If this host lost its keys, the others would replay the journals of file systems that it still writes to.
+/// Refuses a forced leave while this host is in a DLM lockspace. The host would lose its keys, and the other hosts
+/// would replay the journals of file systems that it still writes to.
 fn refuse_with_lockspaces() -> anyhow::Result<()> {
     match dlm_host::lockspaces().first() {
         Some(space) => {

@@ -1,5 +1,5 @@
-//! Writes a domain's memory to a file, whole or not at all. xl alone would overwrite the file in place, let everybody
-//! read it, and not sync it.
+//! Writes a domain's memory to a file atomically. Plain xl would overwrite the file in place, make it readable for
+//! everybody, and not sync it.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
@@ -20,16 +20,16 @@ use crate::progress;
 use crate::running::Running;
 use crate::unfinished::{Work, conclude};
 
-/// The cluster's lock under which a file gets its name, and how long another command may have it.
+/// The cluster lock that is held while a finished file is renamed, and how long to wait for this lock.
 const TURN: &str = "xen-domctl-files";
 const TURN_MS: u64 = 60_000;
 
 /// A file that is to get a domain's memory.
 #[derive(Debug)]
 pub struct Image {
-    /// Its absolute path.
+    /// The file's absolute path.
     pub file: PathBuf,
-    /// Its name until it is complete.
+    /// The file's temporary path until it is complete.
     pub part: PathBuf,
 }
 
@@ -59,7 +59,7 @@ impl Image {
     /// the work.
     pub fn write(&self, context: &Context, running: &Running, verb: &[&str]) -> anyhow::Result<File> {
         remove(&self.part)?;
-        // xl keeps the mode of a file that exists.
+        // Create the file here with mode 0600, because xl keeps the mode of an existing file.
         let file = OpenOptions::new().read(true).append(true).create_new(true).mode(0o600).open(&self.part);
         let file = file.with_context(|| self.part.display().to_string())?;
         let (name, id) = (&running.name, running.id());
@@ -79,8 +79,8 @@ impl Image {
         Ok(file)
     }
 
-    /// Makes the file durable under its own name, unless a domain was saved to that meanwhile. Then runs `announce`. No
-    /// other file gets its name in between, on any host.
+    /// Syncs the file and gives it its final name, unless another domain was saved under that name meanwhile. Then runs
+    /// `announce`. A cluster lock keeps all hosts from renaming another file in between.
     pub fn complete<T>(
         &self,
         cluster: &mut Cluster,
@@ -89,7 +89,7 @@ impl Image {
     ) -> anyhow::Result<T> {
         let named = || self.file.display().to_string();
         written.sync_all().with_context(named)?;
-        // Without a majority no save can end, and a dump should still work.
+        // Without quorum the lock is skipped: no save can finish then, and a dump should still work.
         let has_turn = cluster.client.status()?.quorate;
         if has_turn {
             cluster.client.lock(TURN, Mode::Ex, Some(TURN_MS), &named()).context(TURN)?;

@@ -1,4 +1,4 @@
-//! Finds what a person means on the command line: a domain by one of its names, or a domain file by its path or name.
+//! Resolves command-line arguments: a domain by any of its names, or a domain file by its path or name.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -23,14 +23,14 @@ impl Context {
     /// Finds the domain that a person calls `typed`, and locks it against other `xen-domctl` processes on this host.
     /// Returns this host's notes, the domain's name in the cluster, and the lock.
     ///
-    /// What a killed command has left is cleared up first.
+    /// The unfinished work of a killed command is finished or undone first.
     pub fn guard(&self, typed: &str) -> anyhow::Result<(RunDir, String, Guard)> {
         let (run, name, guard) = self.guard_as_it_is(typed)?;
         unfinished::take_over(self, &run, &name, &guard)?;
         Ok((run, name, guard))
     }
 
-    /// As [`Self::guard`], but only a rename to this name is cleared up.
+    /// As [`Self::guard`], but finishes only an interrupted rename to this name.
     ///
     /// A migration that xen-keeper has ordered waits for any other process that is at work on the domain.
     pub fn guard_as_it_is(&self, typed: &str) -> anyhow::Result<(RunDir, String, Guard)> {
@@ -50,8 +50,7 @@ impl Context {
     }
 }
 
-/// The cluster's name of the domain that a person calls `typed`. After `xl rename` a domain has two names. Its id on
-/// this host will do as well.
+/// The cluster's name of the domain `typed`. That may also be xl's name after `xl rename`, or the domain's local id.
 ///
 /// # Errors
 /// `typed` cannot be a domain's name, or the notes cannot be read.
@@ -84,8 +83,7 @@ pub fn is_host(typed: &str) -> bool {
     matches!(typed, "0" | "Domain-0")
 }
 
-/// The node that a person calls `typed`: cluster.conf may have its name with or without the DNS domain. If no single
-/// node fits, the result is `typed`.
+/// Finds the node `typed`, with or without its DNS domain. Returns `typed` itself unless exactly one node matches.
 #[must_use]
 pub fn node<'a>(nodes: &[&'a str], typed: &'a str) -> &'a str {
     let is_short_for = |short: &str, long: &str| {

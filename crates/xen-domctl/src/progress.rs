@@ -9,8 +9,7 @@ use std::time::Duration;
 
 const TICK: Duration = Duration::from_millis(500);
 
-/// Runs `work`. Meanwhile `done` is asked twice a second how many bytes of `total` MiB are copied, if there is a
-/// terminal.
+/// Runs `work`. On a terminal, shows the progress twice a second: `done` returns bytes, and `total` is in MiB.
 pub fn during<T>(what: &str, total: u64, mut done: impl FnMut() -> Option<u64> + Send, work: impl FnOnce() -> T) -> T {
     if !stderr().is_terminal() {
         return work();

@@ -11,7 +11,7 @@ use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::whereabouts;
 
-/// This host has the domain's lock, and this process its guard.
+/// A domain that runs here. This host holds its lock, and this process holds its guard.
 #[derive(Debug)]
 pub struct Running {
     pub run: RunDir,

@@ -1,6 +1,6 @@
-//! Commands with several steps note what they have begun. One function finishes or undoes that work, whichever the
-//! state of the domain allows. The command itself calls it, whether its steps have succeeded or not. If the command is
-//! killed, xen-keeper or the next command for the domain calls it.
+//! Crash recovery for commands with several steps. Each such command first records its [`Work`]. [`finish`] then
+//! completes or undoes the work, depending on the domain's state. The command calls it after success and after failure.
+//! If the command is killed, xen-keeper or the next command for the domain calls it.
 
 use std::path::PathBuf;
 
@@ -35,7 +35,7 @@ pub enum Work {
     Disk {
         specification: String,
     },
-    /// xl's part of a reboot, for a domain that xl does not watch.
+    /// Rebuilding a rebooting domain that has no xl monitor process.
     Reboot,
     /// `was_up`: the domain is enrolled, and was to run.
     Rename {
@@ -55,7 +55,7 @@ impl Work {
         run.marked(name, Mark::Work).map(read).transpose()
     }
 
-    /// Whether the domain must not be used until this work is finished. Other work is tried only once.
+    /// Whether this work blocks the domain and is retried until it is finished. All other work is tried only once.
     fn is_binding(&self) -> bool {
         matches!(self, Self::Save { .. } | Self::Restore { .. } | Self::Rename { .. })
     }
@@ -119,7 +119,7 @@ pub fn conclude(
     }
 }
 
-/// As [`finish`], for what another process has left.
+/// As [`finish`], for work that another process has left unfinished.
 pub fn take_over(context: &Context, run: &RunDir, name: &str, guard: &Guard) -> anyhow::Result<()> {
     let Some(work) = Work::of(run, name)? else { return Ok(()) };
     log(format_args!("{name}: clearing up after {} that was not finished", work.noun()));

@@ -29,7 +29,7 @@ pub fn now(xl: &Xl, socket: Option<&Path>, run: &RunDir, name: &str) -> String {
     }
 }
 
-/// The same for a domain whose row in xl's table is known.
+/// As [`now`], for a domain whose row in xl's table is known.
 pub fn here(name: &str, row: &Row) -> String {
     let id = row.id;
     let letter = |index: usize| row.state.as_bytes().get(index).copied().unwrap_or(b'-');

@@ -16,7 +16,7 @@ use xen_host::notes::{RunDir, remove};
 use xen_host::presence::{BY_XEND, Byte, Daemon, stop_file};
 
 const DAEMONS: [Daemon; 2] = [Daemon::Receive, Daemon::Keeper];
-/// How long a daemon may take to end. `receive` first finishes the migrations that have had their "go".
+/// How long a daemon may take to end. `receive` first finishes the migrations that have got the source's "go".
 const END: Duration = Duration::from_secs(120);
 /// How long init may take to start a daemon again, and how long a new daemon may take to get ready.
 const START: Duration = Duration::from_secs(15);
@@ -82,7 +82,7 @@ fn status(run: &RunDir) -> anyhow::Result<Exit> {
     Ok(exit)
 }
 
-/// The stop file lists the daemons that init is expected to start again.
+/// Stops the daemons and creates the stop file, which lists the daemons that init is expected to start again.
 fn stop(run: &RunDir) -> anyhow::Result<()> {
     let mut supervised = String::new();
     for daemon in DAEMONS {

@@ -1,5 +1,5 @@
-//! Warns of Debian's boot script `xendomains`. It saves a host's domains when the host shuts down. When the host
-//! boots, it starts them and those in /etc/xen/auto, although they may run elsewhere by then.
+//! Warns of Debian's boot script `xendomains`. The script saves a host's domains at shutdown. At boot it starts them
+//! and the domains in /etc/xen/auto, although they may run elsewhere by then.
 
 use std::fs;
 use std::path::Path;

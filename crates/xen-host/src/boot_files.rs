@@ -1,6 +1,6 @@
-//! The files that enrolled domains boot from, and the Debian packages that they belong to on this host. Two files keep
-//! these packages: `apt.conf` hides them from `apt autoremove`, and by `boot-files` the hooks of apt and dpkg refuse their
-//! removal. Both last, because packages are also removed while the cluster does not run.
+//! The files that enrolled domains boot from, and their Debian packages on this host. Two files protect these packages:
+//! `apt.conf` hides them from `apt autoremove`, and the hooks of apt and dpkg refuse to remove those in `boot-files`.
+//! Both files are persistent, because packages are also removed while the cluster does not run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -25,13 +25,13 @@ const OUTPUT: usize = 1 << 20;
 /// The domains that boot from each file.
 pub type Needed = BTreeMap<String, BTreeSet<String>>;
 
-/// What xen-keeper keeps over a reboot: `/var/lib/xen-keeper`, or `$XEN_KEEPER_STATE`.
+/// The folder of xen-keeper's persistent state: `/var/lib/xen-keeper`, or `$XEN_KEEPER_STATE`.
 #[must_use]
 pub fn folder() -> PathBuf {
     std::env::var_os("XEN_KEEPER_STATE").map_or_else(|| "/var/lib/xen-keeper".into(), PathBuf::from)
 }
 
-/// Stopped domains count too, because they may be started again.
+/// The boot files of all enrolled domains. Stopped domains count too, because they may be started again.
 #[must_use]
 pub fn needed(domains: &BTreeMap<String, Keyed<Enrolment>>) -> Needed {
     let mut needed = Needed::new();
@@ -43,7 +43,7 @@ pub fn needed(domains: &BTreeMap<String, Keyed<Enrolment>>) -> Needed {
     needed
 }
 
-/// Whether this host has noted its boot files at some time.
+/// Whether this host has ever written its list of boot files.
 #[must_use]
 pub fn is_noted() -> bool {
     folder().join(TABLE).exists()
@@ -69,10 +69,10 @@ pub fn table(needed: &Needed) -> anyhow::Result<String> {
     Ok(table)
 }
 
-/// Writes both files, unless they have this content already.
+/// Writes `apt.conf` and `boot-files`, unless they have this content already.
 ///
 /// # Errors
-/// The disk does not take them.
+/// A file cannot be written.
 pub fn protect(table: &str) -> anyhow::Result<()> {
     let mut apt = String::from("// Enrolled domains boot from these packages: see xen-domctl boot-files.\n");
     for package in table.lines().flat_map(packages_in).collect::<BTreeSet<_>>() {
@@ -92,13 +92,13 @@ fn packages_in(line: &str) -> impl Iterator<Item = &str> {
     line.split('\t').nth(1).unwrap_or_default().split(',').filter(|name| is_package(name))
 }
 
-/// Anything else in apt's configuration could keep apt from running.
+/// Whether `name` is a valid package name. Any other text in apt's configuration could keep apt from running.
 fn is_package(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.bytes().all(|c| c.is_ascii_alphanumeric() || b"+-.".contains(&c))
 }
 
-/// The paths by which dpkg may know what `file` depends on.
+/// The paths to look up in dpkg's database to find the packages that `file` depends on.
 fn sources(file: &Path) -> BTreeSet<String> {
     let mut sources = BTreeSet::new();
     for path in [Some(file.to_owned()), fs::canonicalize(file).ok()].iter().flatten().filter_map(|path| path.to_str()) {
@@ -112,7 +112,7 @@ fn sources(file: &Path) -> BTreeSet<String> {
     sources
 }
 
-/// What `dpkg-query --search` says of these paths. Nothing on a host without dpkg.
+/// The output of `dpkg-query --search` for these paths. It is empty on a host without dpkg.
 fn search(paths: &BTreeSet<&String>) -> anyhow::Result<String> {
     if paths.is_empty() {
         return Ok(String::new());

@@ -7,7 +7,7 @@ use crate::row::{Row, away, incoming};
 /// How this host recognises a domain.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Identity {
-    /// Its name in the cluster, which is in its lock's name.
+    /// The domain's name in the cluster, which is part of its lock's name.
     pub name: String,
     uuid: Option<String>,
     /// The UUIDs of this host's other domains.
@@ -41,8 +41,8 @@ impl Identity {
         Self { uuid: uuid.or(self.uuid), ..self }
     }
 
-    /// The same domain, known by its UUID alone if it has one. Use this before something is done that nobody has asked
-    /// for by name: it must not hit another domain that somebody has started by hand under the same name.
+    /// The same domain, matched by its UUID alone if it has one. Use this before an automatic action, such as a
+    /// cleanup, which must not hit another domain that somebody has started by hand under the same name.
     #[must_use]
     pub fn by_uuid(self) -> Self {
         Self { uuid_only: self.uuid.is_some(), ..self }
@@ -59,8 +59,8 @@ impl Identity {
         self.uuid.is_some()
     }
 
-    /// Finds the domain's rows in xl's table: those with its UUID. If there are none, those with its name, except rows
-    /// that belong to another domain of this host.
+    /// Finds the domain's rows in xl's table by UUID. If none matches, finds them by name, but skips rows with the UUID
+    /// of another domain of this host.
     #[must_use]
     pub fn among(&self, rows: &[Row]) -> Vec<Row> {
         // Domain 0 is the host itself.

@@ -11,8 +11,8 @@ use crate::xl::Xl;
 /// How long xl may take. It answers within milliseconds, but on an emulated machine under load within seconds.
 const LIMIT: Duration = Duration::from_secs(60);
 const XL_CONF: &str = "/etc/xen/xl.conf";
-/// Memory of domain 0 that does not count as free, in MiB. For a new domain, xl takes memory away from domain 0, unless
-/// it is told not to. It would leave domain 0 only 128 MiB.
+/// Memory of domain 0 that does not count as free, in MiB. By default xl shrinks domain 0 to make room for a new
+/// domain, and would leave it only 128 MiB.
 const DOMAIN_0: u64 = 1024;
 
 /// Free memory in MiB.

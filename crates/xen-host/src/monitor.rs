@@ -1,6 +1,6 @@
-//! Finds the process that xl leaves running for each domain that it has started. When the guest shuts down, the process
-//! removes the domain. When the guest reboots, the process removes the domain and starts it again two seconds later, or
-//! once no other domain is being built. Until then `xl list` does not show the domain.
+//! Finds the monitor process, which xl leaves running for each domain that it has started. When the guest shuts down,
+//! the process removes the domain. When the guest reboots, the process removes the domain and starts it again two
+//! seconds later, or once no other domain is being built. Until then `xl list` does not show the domain.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

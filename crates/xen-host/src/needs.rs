@@ -40,14 +40,13 @@ pub fn is_here(need: &Need) -> bool {
     match need.kind.as_str() {
         "file" | "disk" => Path::new(&need.name).exists(),
         "xen" => is_part_of_xen(&need.name),
-        // The name comes from another host. A name with a slash could lead out of the folder, so such a bridge is not
-        // looked for and counts as present.
+        // The name comes from another host, and a slash could lead out of the folder. Such a name counts as present.
         "bridge" => need.name.contains('/') || Path::new("/sys/class/net").join(&need.name).exists(),
         _ => true,
     }
 }
 
-/// Says what is missing, and how the host `node` gets it.
+/// A message that names the missing thing, and says how to get it onto the host `node`.
 fn told(need: &Need, node: &str) -> String {
     let Need { kind, what, name } = need;
     let how = match kind.as_str() {
@@ -78,7 +77,7 @@ pub fn of(domain: &Domain) -> Vec<Need> {
             let path = Path::new(SCRIPTS).join(script.trim());
             needs.push(need("file", "vif script", &path.to_string_lossy()));
         }
-        // With a script of its own and without a bridge, a vif may be routed.
+        // A vif with its own script and no bridge may be routed, so it does not need the default bridge.
         let bridge = value("bridge").or_else(|| value("script").is_none().then_some(default.as_deref()).flatten());
         needs.extend(bridge.map(|bridge| need("bridge", "bridge", bridge.trim())));
     }

@@ -18,7 +18,7 @@ use crate::domain::{Domain, check_name};
 use crate::file::{self, MAX_FILE};
 
 const RUN: &str = "/run/xen-domctl";
-/// How long a command waits for a brief one.
+/// How long a command waits for a guard that is marked as brief: see [`Guard::mark_brief`].
 const BRIEF: Duration = Duration::from_secs(60);
 
 /// The folder of the notes. `$XEN_DOMCTL_RUN` replaces it.
@@ -36,19 +36,19 @@ impl Guard {
         self.0.set_len(1)
     }
 
-    /// An empty input for a program. If this process is killed, the lock stays until that program has ended as well.
+    /// The lock file as a child's empty stdin. If this process is killed, the lock stays until the child has ended too.
     pub fn as_input(&self) -> io::Result<Stdio> {
         self.0.try_clone().map(Stdio::from)
     }
 }
 
-/// When the domain's note was written, which each start does before it runs xl. `None`: this host has no note of it.
+/// When the domain's note was written. Each start writes it before running xl. `None`: this host has no such note.
 #[must_use]
 pub fn noted_at(domain: &str) -> Option<SystemTime> {
     fs::metadata(RunDir::open().ok()?.config(domain)).ok()?.modified().ok()
 }
 
-/// The domains with work that no process is doing any more.
+/// The domains with unfinished work whose command is no longer running.
 #[must_use]
 pub fn interrupted() -> Vec<String> {
     let Ok(run) = RunDir::open() else { return Vec::new() };
@@ -108,7 +108,8 @@ impl RunDir {
         let named = || path.display().to_string();
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(&path);
         let (mut file, until) = (file.with_context(named)?, Instant::now() + BRIEF);
-        // At the first look a brief command may not have set its mark yet, or `is_guarded` may have the lock.
+        // Give up only at the second look without a mark. At the first, a brief command may not have set its mark yet,
+        // or `is_guarded` may hold the lock.
         let mut was_unmarked = false;
         loop {
             file = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
@@ -195,7 +196,7 @@ impl RunDir {
         self.names(mark.ending())
     }
 
-    /// A file that is not about one domain. No domain's file has its name, because no domain's name begins with a dot.
+    /// The path of a file that belongs to no domain. Its name begins with a dot, which no domain name does.
     #[must_use]
     pub fn hidden(&self, name: &str) -> PathBuf {
         self.0.join(format!(".{name}"))
@@ -247,7 +248,7 @@ pub fn parse(bytes: &[u8], path: &Path, exists: impl Fn(&Path) -> bool) -> anyho
     parsed.map_err(|error| anyhow!("{}:{error}", path.display()))
 }
 
-/// Reads a note: that of this host, of a host that the domain comes from, or of a saved domain.
+/// Parses a note, which may come from this host, from the source of a migration, or from a saved domain's file.
 pub fn parse_note(bytes: &[u8], path: &Path) -> anyhow::Result<Domain> {
     let parsed = file::parse(bytes).and_then(|file| Domain::resolved(&file));
     parsed.map_err(|error| anyhow!("{}:{error}", path.display()))

@@ -20,7 +20,7 @@ use crate::notes::RunDir;
 
 /// A daemon that `xend` has started has this variable in its environment.
 pub const BY_XEND: &str = "STARTED_BY_XEND";
-/// Time between two looks whether `xend start` has been typed, in milliseconds.
+/// How often a stopped daemon checks for `xend start`, in milliseconds.
 const AGAIN: u16 = 250;
 
 /// The daemons that do today what xend did.
@@ -30,7 +30,7 @@ pub enum Daemon {
     Keeper,
 }
 
-/// What the lock on a byte of a daemon's file says.
+/// The bytes of a daemon's file. A lock on each byte states one fact about the daemon.
 #[derive(Debug, Clone, Copy)]
 pub enum Byte {
     /// The process is there. It may be waiting for `xend start`.
@@ -51,7 +51,7 @@ pub fn stop_file(run: &RunDir) -> PathBuf {
 }
 
 impl Daemon {
-    /// Its command line.
+    /// The daemon's command line.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -60,11 +60,11 @@ impl Daemon {
         }
     }
 
-    /// The daemon calls this when it starts, and keeps the result. After `xend stop` it waits here for `xend start`.
-    /// `None`: a signal asks it to end.
+    /// A daemon calls this at its start and keeps the result. After `xend stop`, the call blocks until `xend start`.
+    /// `None`: a signal asks the daemon to end.
     ///
     /// # Errors
-    /// Its file cannot be made.
+    /// The daemon's file cannot be created.
     pub fn attend(self, signals: &SignalFd) -> anyhow::Result<Option<Presence>> {
         let run = RunDir::open()?;
         let presence = self.file(&run)?;
@@ -83,7 +83,7 @@ impl Daemon {
                     return Ok(None);
                 }
             }
-            // `xend stop` first makes its file and then looks for this lock. So one of the two sees the other.
+            // Lock, then check the stop file. `xend stop` makes the file, then checks the lock: one sees the other.
             presence.lock(Byte::Works)?;
             if !stop_file(&run).exists() {
                 return Ok(Some(presence));
@@ -109,7 +109,7 @@ impl Presence {
     pub fn holder(&self, byte: Byte) -> nix::Result<Option<Pid>> {
         let mut region = region(F_WRLCK, byte);
         fcntl(&self.0, FcntlArg::F_GETLK(&mut region))?;
-        // A process of another PID namespace has the number 0, which kill(2) would take for this process group.
+        // A process in another PID namespace is reported as pid 0, which kill(2) would take for our process group.
         Ok((c_int::from(region.l_type) != F_UNLCK && region.l_pid > 0).then(|| Pid::from_raw(region.l_pid)))
     }
 }

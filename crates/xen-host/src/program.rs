@@ -1,6 +1,6 @@
-//! Runs xl and vg-tool, and repeats their stderr line by line under their name. A program that has to be ended is first
-//! asked to end, so that it can undo what it has begun. Only later it is killed. Processes that a program leaves behind
-//! go on: xl leaves one for each domain.
+//! Runs xl and vg-tool, and repeats their stderr line by line under their name. To end a program, this module sends
+//! SIGTERM first, so that the program can undo its work, and SIGKILL later. Processes that a program leaves behind keep
+//! running: xl leaves one for each domain.
 
 use std::ffi::OsString;
 use std::io::{self, Read};
@@ -20,14 +20,14 @@ use nix::sys::signal::Signal;
 
 /// Longest output that is kept, in bytes.
 const MAX_OUTPUT: u64 = 16 << 20;
-/// The same for [`Program::ask`].
+/// Longest output of [`Program::ask`], in bytes.
 const MAX_ANSWER: usize = 1 << 20;
 /// Time between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(5);
 /// How long to wait for the end of stderr after the program has ended. A daemon that the program left behind may keep
 /// stderr open.
 const AFTERMATH: Duration = Duration::from_secs(1);
-/// xl blames the other host with these words for every migration that we call off. Our own message has the reason.
+/// xl's lines that blame the destination whenever we cancel a migration. They are hidden; our message has the reason.
 const ECHOES: [&str; 2] = ["Target reports startup failure", "due to problems at target"];
 
 /// A program, and its name in messages.
@@ -67,7 +67,7 @@ impl Program {
         self.run_with(Stdio::null(), arguments, limit, stop)
     }
 
-    /// As [`Self::run`], for a question that a daemon repeats: stderr is dropped.
+    /// As [`Self::run`], for a query that a daemon repeats often: stderr is discarded.
     pub fn ask(&self, arguments: &[&str], limit: Duration) -> anyhow::Result<String> {
         let what = || format!("{} {}", self.label, arguments.first().copied().unwrap_or_default());
         match child::output(self.command(arguments).stderr(Stdio::null()), MAX_ANSWER, limit).with_context(what)? {
@@ -156,7 +156,7 @@ impl Process {
         Err(refusal.into())
     }
 
-    /// Waits until the program has ended by itself. Once `hurry` is readable, it has `grace` left.
+    /// Waits until the program exits. Once `hurry` is readable, the program is ended after at most `grace`.
     ///
     /// # Errors
     /// The program had to be ended.
@@ -204,7 +204,7 @@ fn collect(stdout: impl Read + Send + 'static) -> Receiver<io::Result<Vec<u8>>> 
     thread::spawn(move || {
         let mut bytes = Vec::new();
         let result = stdout.take(MAX_OUTPUT).read_to_end(&mut bytes);
-        // Nobody receives it if the program was ended early.
+        // The receiver is gone if the program was ended early.
         let _ = sender.send(result.map(|_| bytes));
     });
     receiver

@@ -15,7 +15,7 @@ pub struct Row {
     pub state: String,
     /// Seconds of processor time.
     pub time: f64,
-    /// The domain keeps it when it is renamed, reboots or moves.
+    /// The domain keeps its UUID when it is renamed, reboots or migrates.
     pub uuid: String,
 }
 
@@ -31,7 +31,7 @@ impl Row {
         self.state.contains('p')
     }
 
-    /// Whether the domain has shut down for good. A suspended one is being moved or saved.
+    /// Whether the domain has shut down for good. A suspended domain has not: it is being migrated or saved.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         let letter = |index| self.state.as_bytes().get(index).copied();

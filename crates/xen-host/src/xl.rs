@@ -21,11 +21,11 @@ use crate::row::{Row, parse_list};
 const ASK: Duration = Duration::from_secs(60);
 /// How long xl may take to build or remove a domain. Each hotplug script alone may take 40 s.
 const BUILD: Duration = Duration::from_secs(300);
-/// How long xl may take to copy a domain's memory. That depends on the memory and on the disk, so this is no real limit.
+/// How long xl may take to copy a domain's memory. This is practically unlimited, because sizes and disks vary.
 const COPY: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Time between two looks at xl's table while a domain ends or reboots. xl reports neither.
 const POLL: Duration = Duration::from_millis(100);
-/// How long xl may not list a domain that reboots. It takes longer while other domains are being built.
+/// How long a rebooting domain may be missing from `xl list`. The gap is longer while other domains are being built.
 const REBOOT: Duration = Duration::from_secs(60);
 /// After this time, a person at a terminal is told what the command waits for.
 const LONG: Duration = Duration::from_secs(4);
@@ -87,13 +87,12 @@ impl Xl {
         Ok(identity.among(&self.list_with(identity)?))
     }
 
-    /// All domains of this host, at a moment when this one is not in the middle of a reboot.
+    /// All domains of this host. If the domain `identity` is rebooting, first waits until xl lists it again.
     pub fn list_with(&self, identity: &Identity) -> anyhow::Result<Vec<Row>> {
         let name = &identity.name;
         let (asked, mut told) = (Instant::now(), false);
         loop {
-            // xl's process for the domain is looked for first. If there is none, a domain that is missing in the list
-            // below will not come back.
+            // Look for the monitor process first. Without it, a domain that is missing in the list will not come back.
             let monitor = monitor::of(name)?;
             let rows = self.list()?;
             match monitor {
@@ -116,14 +115,14 @@ impl Xl {
         }
     }
 
-    /// xl shares the guard while it builds the domain, because it goes on if this process is killed. Until xl lists the
-    /// domain, another command would take it for ended and give back its lock. The process that xl leaves behind closes
-    /// its input (`do_daemonize`).
+    /// Builds the domain. xl inherits the guard as its stdin, because xl goes on if this process is killed. Otherwise
+    /// another command could take the domain for ended before xl lists it, and release its lock. xl's monitor process
+    /// does not keep the guard, because it closes its stdin (`do_daemonize`).
     pub fn create(&self, config: &Path, guard: &Guard, stop: BorrowedFd<'_>) -> anyhow::Result<()> {
         self.program.run_with(guard.as_input()?, &["create", utf8(config)?], BUILD, Some(stop)).map(drop)
     }
 
-    /// Changes a domain. xl shares the guard, so that no other command sees the change half done.
+    /// Changes a domain. xl inherits the guard, so that no other command sees the change half done.
     pub fn change(&self, arguments: &[&str], guard: &Guard) -> anyhow::Result<()> {
         self.program.run_with(guard.as_input()?, arguments, BUILD, None).map(drop)
     }
@@ -182,8 +181,7 @@ impl Xl {
         self.program.run(&["rename", &id.to_string(), name], ASK, None).map(drop)
     }
 
-    /// Destroys the copies that a start or a migration has left, and logs each, because nobody asked for that by
-    /// name.
+    /// Destroys the copies that a start or a migration has left. Logs each copy, because no person has asked for this.
     pub fn clear_away(&self, identity: Identity) -> anyhow::Result<()> {
         self.end(identity.by_uuid(), |identity, row| {
             log(format_args!("{}: destroying the copy {} with id {}", identity.name, row.name, row.id));

@@ -1,5 +1,5 @@
-//! Notes on this host's disk when the keeper last worked. After a power cut of all hosts, nothing else says since when
-//! the domains have not run.
+//! Writes a heartbeat timestamp to this host's disk. After a power cut of all hosts, it is the only record of when the
+//! outage of the domains began.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -10,15 +10,15 @@ use nines_cli::log;
 use nines_sys::file::replace;
 use xen_host::boot_files::folder;
 
-/// Time between two notes. A power cut is counted as up to this much longer than it was.
+/// Time between two timestamps. A power cut is counted as up to this much longer than it was.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// The time in the last note, in seconds since 1970.
+/// The last timestamp, in seconds since 1970.
 pub fn read() -> Option<u64> {
     fs::read_to_string(folder().join("alive")).ok()?.trim().parse().ok()
 }
 
-/// Writes notes from now on. A thread does that, because the disk may be slow.
+/// Starts to write timestamps. A thread does that, because the disk may be slow.
 pub fn keep_writing() {
     thread::spawn(|| {
         let (folder, mut has_failed) = (folder(), false);

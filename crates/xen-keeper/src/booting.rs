@@ -8,8 +8,7 @@ use std::time::Duration;
 
 /// A guest that only reads counts as booted after this time.
 const LONG: Duration = Duration::from_secs(120);
-/// xl lists a new domain before it has added the disks. If none is there after this time, the domain has no disk that
-/// xen-blkback serves.
+/// xl lists a new domain before it adds the disks. If no disk appears within this time, xen-blkback serves none.
 const BUILT: Duration = Duration::from_secs(10);
 /// Linux's xen-blkback has a folder for each disk of each domain here, `vbd-ID-DISK`.
 const DISKS: &str = "/sys/bus/xen-backend/devices";

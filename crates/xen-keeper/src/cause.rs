@@ -18,8 +18,8 @@ pub fn of(domain: &str) -> Cause {
     noted_at(domain).map_or(Cause::Unknown, |started| in_folder(&log_folder(), domain, started))
 }
 
-/// A log from before `started` does not count. If a start is interrupted, the newest log is that of an earlier run, which
-/// a person may have ended.
+/// Reads the cause from the newest log, unless that log is older than `started`. After an interrupted start, the newest
+/// log belongs to an earlier run, which a person may have ended.
 fn in_folder(folder: &Path, domain: &str, started: SystemTime) -> Cause {
     let files = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let logs = files.filter(|file| is_log(file, domain));

@@ -1,5 +1,5 @@
 //! Runs `xen-domctl` for the decisions about domains. Each command has a thread that waits for it. A command goes on if
-//! this program ends. Until the command has finished, it has the domain's guard, so the next keeper cannot disturb it.
+//! this program ends. It holds the domain's guard until it is done, so the next keeper cannot disturb it.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -31,7 +31,7 @@ impl Domctl {
     #[must_use]
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
-        // Its messages are read here.
+        // The keeper reads the command's messages and logs them itself, so they must go to plain stderr.
         command.env_remove(nines_cli::LOG);
         if let Some(socket) = &self.socket {
             command.arg("--socket").arg(socket);
@@ -59,11 +59,11 @@ impl Domctl {
         self.spawn(&arguments, news, |outcome| News::Ended(Ended { domain, outcome }));
     }
 
-    /// Begins a command. When it has ended, `tell` makes the news of that.
+    /// Starts a command. When the command has ended, `tell` turns its outcome into the `News` for the main loop.
     pub fn spawn(&self, arguments: &[&str], news: Sender<News>, tell: impl FnOnce(Outcome) -> News + Send + 'static) {
         log(format_args!("xen-domctl {}", arguments.join(" ")));
         let command = self.command(arguments);
-        // Nobody listens when the program ends.
+        // The send fails only while the program ends.
         thread::spawn(move || drop(news.send(tell(run(command)))));
     }
 }

@@ -7,16 +7,16 @@ use std::time::Duration;
 use nines_proto::ctl::MemberState;
 use xen_plan::{Holder, Situation};
 
-/// After each step of a failover, a listing that is only old is put off for this time.
+/// After each step of a failover, a new listing is postponed this long if only the age of the last one calls for it.
 const HURRY: Duration = Duration::from_secs(15);
 /// No listing is put off for longer than this.
 const LONGEST: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub struct Freshness {
-    /// When the last listing began, and this host's locks before it. `None`: something has happened here since.
+    /// When the last listing began, and this host's locks at that time. `None`: the listing has expired.
     listed: Option<(Duration, BTreeMap<String, Holder>)>,
-    /// The domains that are to run and are not up, each with whether a host has its lock.
+    /// The domains that should run but are down, and for each whether some host holds its lock.
     down: Vec<(String, bool)>,
     hurries_until: Duration,
 }
@@ -33,8 +33,8 @@ impl Freshness {
         self.listed = Some((now, locks.collect()));
     }
 
-    /// Whether this host's locks have changed, or the listing is older than `lasts`. During a failover it may be older.
-    /// Busy domains are ignored, because a listing follows the end of each command.
+    /// Whether this host's locks have changed, or the last listing is older than `lasts`. A failover extends `lasts`.
+    /// The locks of busy domains are ignored, because a listing follows the end of each command.
     pub fn is_due(
         &mut self,
         now: Duration,

@@ -18,8 +18,7 @@ use crate::stalls::Stalls;
 use crate::suspended::Suspended;
 use crate::{cause, network};
 
-/// How long `xen-domctl list` may take. xl may take a minute to answer, and `xen-domctl` waits for a domain that
-/// reboots.
+/// How long `xen-domctl list` may take. xl may need a minute, and the command also waits for a rebooting domain.
 const LIMIT: Duration = Duration::from_secs(180);
 const OUTPUT: usize = 16 << 20;
 
@@ -48,14 +47,13 @@ impl Listed {
         self.state.as_ref().is_some_and(|state| state.ends_with("---"))
     }
 
-    /// xl lists a domain as paused while it builds it.
+    /// Whether xl has finished building the domain. Until then xl lists it as paused.
     fn is_built(&self) -> bool {
         self.state.as_ref().is_some_and(|state| state.ends_with("----"))
     }
 }
 
-/// This host. Its domains and its free memory are remembered from one look to the next, because only other programs can
-/// list them.
+/// This host. Its domains and its free memory are cached between looks, because listing them runs other programs.
 #[derive(Debug)]
 pub struct Host {
     /// The domains whose locks this host had at the last listing.
@@ -113,7 +111,7 @@ impl Host {
         self.trouble.as_deref()
     }
 
-    /// The domains that did not run at the last listing. Nobody reports when they run again.
+    /// The domains that did not run at the last listing. They must be polled: no event reports that they run again.
     pub fn unsettled(&self) -> impl Iterator<Item = &str> {
         self.domains.iter().filter(|listed| !listed.runs()).map(|listed| listed.name.as_str())
     }
@@ -162,7 +160,7 @@ impl Host {
 fn list_cluster(domctl: &Domctl) -> anyhow::Result<Vec<Listed>> {
     let what = "xen-domctl list --cluster";
     let mut command = domctl.command(&["list", "--cluster", "--json"]);
-    // `xen-domctl` would repeat the same warnings at each look.
+    // stderr is discarded, because `xen-domctl` would repeat the same warnings at each look.
     let output = child::output(command.stderr(Stdio::null()), OUTPUT, LIMIT).context(what)?;
     let Some((_, output)) = output.filter(|(status, _)| status.success()) else {
         return Err(anyhow!("{what}: has failed"));

@@ -1,4 +1,4 @@
-//! Keeps the cluster's domains running. `xen-plan` decides; this program looks, writes keys and runs `xen-domctl`.
+//! Keeps the cluster's domains running. `xen-plan` decides; this program observes, writes keys and runs `xen-domctl`.
 #![forbid(unsafe_code)]
 
 mod alive;

@@ -1,4 +1,4 @@
-//! This host's network cards, and whether their cables are in.
+//! This host's network cards, and whether they have a link.
 
 use std::collections::BTreeSet;
 use std::fs;

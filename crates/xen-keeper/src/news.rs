@@ -27,7 +27,7 @@ const LATER: Duration = Duration::from_secs(60);
 const SECOND_LOOK: Duration = Duration::from_secs(1);
 /// Time between two looks at the cables.
 const CABLES: Duration = Duration::from_secs(1);
-/// All keys about domains: ours, those of vg-keeper, and `xen-domctl/NAME`, which changes when a domain starts.
+/// The prefix of all keys about domains: ours, vg-keeper's, and `xen-domctl/NAME`, which changes when a domain starts.
 const KEYS: &str = "xen";
 
 #[derive(Debug)]
@@ -96,13 +96,13 @@ fn log(client: &mut Client, news: &Sender<News>) -> Result<(), ClientError> {
 }
 
 pub fn tell(news: &Sender<News>) {
-    // Nobody listens when the program ends.
+    // The send fails only while the program ends.
     let _ = news.send(News::Changed);
 }
 
-/// Watches for domains that end. `works` is true while that is possible. While it is false, only the next look notices
-/// that a domain has ended. Domains often end together, and an event between two runs of xenstore-watch is lost. So
-/// each event is followed by a second look.
+/// Watches xenstore for domains that end. `works` tells whether the watch is active; without it, only the next look
+/// notices an end. Domains often end together, and an event between two runs of xenstore-watch is lost. So each event
+/// is followed by a second look.
 pub fn watch_domains(news: Sender<News>, works: Arc<AtomicBool>) {
     thread::spawn(move || {
         loop {

@@ -1,6 +1,6 @@
-//! Ends the wait for a lost host that has enrolled domains. cluster-join gives a host ten minutes to boot if it has not
-//! heard the host since its own start, as after a power failure. It fences sooner when somebody waits for a lock of the
-//! host. So the keeper waits for the lock of one such domain for a moment.
+//! Triggers the fencing of a lost host that has enrolled domains. cluster-join gives a host ten minutes to boot if it
+//! has not heard from the host since its own start, as after a power failure. It fences sooner when a client waits for
+//! one of the host's locks. So the keeper briefly requests the lock of one of the host's domains.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -28,7 +28,7 @@ impl Overdue {
     pub fn look(&mut self, now: Duration, situation: &Situation) -> Vec<String> {
         let is_lost = |host: &str| situation.nodes.get(host).is_some_and(|node| node.state == MemberState::Lost);
         let wanted = situation.held.iter().filter(|(domain, _)| situation.wanted(domain).is_some());
-        // A domain that needs the host's disks gains nothing if the host's boot is cut short.
+        // Skip a domain that needs the lost host's disks: fencing the booting host would not help it.
         let wanted = wanted.filter(|(domain, holder)| !situation.needs_disks_of(domain, &holder.node));
         let mut lost: BTreeMap<_, _> = wanted.map(|(domain, holder)| (&holder.node, domain)).collect();
         lost.retain(|host, _| **host != situation.node && is_lost(host));

@@ -15,7 +15,7 @@ const STATUS: &str = "/var/lib/dpkg/status";
 
 #[derive(Debug)]
 pub struct Packages {
-    /// What the last list was made of: the files, where they led, and the time of dpkg's last change.
+    /// The inputs of the last list: the files, their canonical paths, and the time of dpkg's last change.
     seen: Option<(Needed, Vec<Option<PathBuf>>, Option<SystemTime>)>,
     writer: Sender<Needed>,
 }
@@ -35,7 +35,7 @@ impl Packages {
     }
 
     pub fn look(&mut self, situation: &Situation) {
-        // Without a majority, this host may not have heard of any enrolment yet.
+        // Without quorum this host may not know any enrolment yet, so the list stays as it is.
         if !situation.quorate {
             return;
         }

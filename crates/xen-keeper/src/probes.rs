@@ -1,5 +1,5 @@
-//! Finds the times in which a guest takes no connections on the port of `xen-domctl enroll --probe`. These count as
-//! outages. Nothing is restarted because of them.
+//! Finds the periods in which a guest accepts no connections on the port of `xen-domctl enroll --probe`. They count as
+//! outages, but never cause a restart.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream};
@@ -26,10 +26,10 @@ pub struct Answers {
 }
 
 impl Answers {
-    /// Notes a try that began at `time`, in seconds since 1970. Returns whether the keeper has to look. One failure
-    /// alone may be a lost packet, and does not count.
+    /// Records a probe that began at `time`, in seconds since 1970. Returns whether the keeper must be woken. A single
+    /// failure does not count, because it may be a lost packet.
     fn note(&mut self, time: u64, is_up: bool) -> bool {
-        // If the clock was set back, a stall must not be counted again when its time comes.
+        // After the clock was set back, drop the stalls that now lie in the future, or they would be counted twice.
         self.stalls.retain(|stall| stall.until.unwrap_or(stall.from) <= time);
         let has_returned = !std::mem::replace(&mut self.is_up, is_up) && is_up;
         let failed = std::mem::replace(&mut self.failed, (!is_up).then_some(time));

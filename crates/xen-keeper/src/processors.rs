@@ -1,4 +1,4 @@
-//! The processors of this host and of its guests. Neither changes before its next boot, so each is asked for once.
+//! The processor features of this host and its guests. They change only at a boot, so each is queried once.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub struct Processors {
 }
 
 impl Processors {
-    /// Takes this host's domains: the name, the id, and whether xl has finished building it.
+    /// Updates the cache from this host's domains: each has its name, its id, and whether xl has finished building it.
     pub fn look<'a>(&mut self, domains: impl Iterator<Item = (&'a str, u32, bool)>) {
         if self.host.is_none() {
             self.host = self.logged(processor::of_host());

@@ -1,5 +1,5 @@
-//! Keeps in a file when crashed domains were restarted, so that the next keeper of this host knows it. The file is in
-//! memory, so it is gone after a reboot. Its times count from the host's boot.
+//! Stores the times at which crashed domains were restarted, for the next keeper of this host. The file is in /run, so
+//! it is gone after a reboot. The times count from the host's boot.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,4 @@
-//! The loop: looks at the cluster and at this host, begins what the keeper decides, and waits for news.
+//! The main loop: reads the state of the cluster and this host (a "look"), starts what the keeper decides, and waits.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,18 +26,17 @@ use crate::restarts::{self, uptime};
 use crate::stalls::Stalls;
 use crate::tending::Tending;
 
-/// Longest time between two looks while something may have to be done only because time passes, or while nobody reports
-/// the end of a domain.
+/// Longest time between two looks while a timer runs, or while xenstored does not report the ends of domains.
 const TICK: Duration = Duration::from_secs(3);
 /// Longest time between two looks while all other changes are reported.
 const IDLE: Duration = Duration::from_secs(15);
-/// How long a listing of this host is good. Nobody reports a change of the free memory, so it may be noticed this late.
+/// How long a listing of this host is valid. No event reports a change of the free memory, so it is seen this late.
 const LISTING: Duration = Duration::from_secs(60);
-/// The same while the keeper finds out whether a change of the free memory lasts.
+/// Replaces [`LISTING`] while the keeper checks whether a change of the free memory lasts.
 const MEASURING: Duration = Duration::from_secs(10);
-/// News often comes in swarms, for instance when a host is fenced. So a look begins only after this time without news.
+/// Events often come in bursts, as when a host is fenced. So a look begins only after this time without an event.
 const PAUSE: Duration = Duration::from_millis(30);
-/// A look begins at the latest this long after the first news of a swarm.
+/// A look begins at the latest this long after the first event of a burst.
 const SWARM: Duration = Duration::from_millis(300);
 
 /// Runs until a signal asks it to end.
@@ -103,11 +102,9 @@ struct Serving {
 }
 
 impl Serving {
-    /// Looks once, and begins what the keeper decides. Returns a message if something is wrong that does not keep this
-    /// program from its work.
+    /// Looks once, and starts what the keeper decides. Returns a message if there is a problem that is not fatal.
     fn look(&mut self) -> anyhow::Result<Option<String>> {
-        // No connection is left open between two looks: when cluster-join starts again, it kills programs that still
-        // have a connection to its former run.
+        // No connection stays open between two looks: a restarted cluster-join kills the clients of its previous run.
         let socket = self.socket.clone();
         let connect = || Client::connect(socket.as_deref());
         let mut client = connect()?;
@@ -122,7 +119,7 @@ impl Serving {
             client = connect()?;
             now = situation(&mut client)?;
         }
-        // The note from before the boot must stay until the report has it.
+        // The last timestamp from before the boot must not be overwritten until this host's report contains it.
         if !self.notes_alive && now.quorate && now.has_reported_boot() {
             self.notes_alive = true;
             alive::keep_writing();
@@ -151,7 +148,7 @@ impl Serving {
         let is_busy = |domain: &str| self.keeper.works_on(domain);
         let may_change = |domain: &&str| !is_busy(domain) && situation.stays_saved(domain).is_none();
         let unsettled: Vec<_> = self.host.unsettled().filter(may_change).collect();
-        // Only a new listing may be the reason to restart a domain or to release it.
+        // A domain is restarted or released only on the basis of a fresh listing.
         if unsettled.iter().any(|domain| situation.domains.contains_key(*domain)) {
             self.freshness.expire();
         }
@@ -172,7 +169,7 @@ impl Serving {
         }
     }
 
-    /// Waits for news, but not for long. False: this program is to end.
+    /// Waits for news, at most until the next regular look. False: this program has to end.
     fn wait(&mut self, news: &Receiver<News>) -> anyhow::Result<bool> {
         let is_idle = self.hears_ends.load(Ordering::Relaxed)
             && !self.keeper.counts_time()
@@ -205,8 +202,8 @@ impl Serving {
     }
 }
 
-/// Writes keys until one cannot be written. Begins all commands in any case, because the keeper has noted them as under
-/// way and waits for their ends.
+/// Writes keys until the first failure. Starts all commands regardless, because the keeper has recorded them as running
+/// and waits for their results.
 fn carry_out<E>(
     decisions: &[Decision],
     mut write: impl FnMut(&Decision) -> Result<(), E>,

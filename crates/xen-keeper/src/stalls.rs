@@ -15,7 +15,7 @@ use crate::news::{News, tell};
 
 /// Time between two looks at the disks.
 const PAUSE: Duration = Duration::from_millis(500);
-/// A guest waits when this many further looks have found no progress.
+/// A disk counts as stalled after this many further looks without progress.
 const LOOKS: u32 = 2;
 
 /// The stalls of this host's guests.
@@ -43,7 +43,6 @@ impl Stalls {
     }
 }
 
-/// A disk of a guest.
 #[derive(Debug)]
 struct Disk {
     folder: PathBuf,
@@ -54,7 +53,7 @@ struct Disk {
     under_way: u64,
 }
 
-/// A disk that has had requests at each look `since` that time, and has finished none.
+/// A disk that has had requests in flight at each look from the time `since` on, and has finished none.
 #[derive(Debug, Clone, Copy)]
 struct Busy {
     counted: u64,
@@ -100,7 +99,7 @@ impl Guests {
         self.stalls.retain(|domain, _| disks.iter().any(|disk| disk.domain == *domain));
         let mut has_changed = false;
         for (domain, stalls) in &mut self.stalls {
-            // If the clock was set back, a stall must not be counted again when its time comes.
+            // After the clock was set back, drop the stalls that now lie in the future, or they would be counted twice.
             stalls.retain(|stall| stall.until.unwrap_or(stall.from) <= time);
             match (stalls.last_mut().filter(|stall| stall.until.is_none()), waiting.get(domain)) {
                 (Some(open), None) => open.until = Some(time),

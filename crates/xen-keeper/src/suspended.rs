@@ -1,5 +1,5 @@
-//! Reports guests that stay suspended. This can happen when a move fails. xl shows such a guest like one that is being
-//! moved or saved. So no keeper may end the guest, but a person should know.
+//! Reports guests that stay suspended, as can happen when a migration fails. In xl's list they look like guests that
+//! are being migrated or saved. So no keeper may end them, but a person should know.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,8 +12,7 @@ const LONG: Duration = Duration::from_secs(60);
 pub struct Suspended(BTreeMap<String, Duration>);
 
 impl Suspended {
-    /// Takes the domains that are suspended now. If one has been suspended for too long, returns a message that says
-    /// what helps.
+    /// Takes the domains that are suspended now. Returns a message with advice if a domain has been suspended too long.
     pub fn look(&mut self, now: Duration, domains: BTreeSet<String>) -> Option<String> {
         self.0.retain(|domain, _| domains.contains(domain));
         for domain in domains {

@@ -1,5 +1,5 @@
-//! Runs `xen-domctl tend` for the domains of this host that nobody else sees to, enrolled or not: xl's process for the
-//! domain has ended, or a command was killed in the middle of its work.
+//! Runs `xen-domctl tend` for each unattended domain of this host, enrolled or not. A domain is unattended if its xl
+//! monitor process has ended, or if a command was killed in the middle of its work.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ pub struct Tending(BTreeMap<String, Try>);
 
 #[derive(Debug, Default)]
 struct Try {
-    /// No command begins before this time. `None`: one is under way.
+    /// The earliest time for the next command. `None`: a command is running.
     next: Option<Duration>,
     pause: Duration,
 }
@@ -33,7 +33,7 @@ impl Tending {
 
     pub fn ended(&mut self, now: Duration, domain: &str, outcome: &Outcome) {
         if let Some(tried) = self.0.get_mut(domain) {
-            // A pause follows a success too, in case the command has found nothing to do.
+            // Pause after a success too, so that a command that found nothing to do is not repeated at once.
             tried.pause = if *outcome == Outcome::Done { FIRST } else { (tried.pause * 2).clamp(FIRST, LONGEST) };
             tried.next = Some(now + tried.pause);
         }

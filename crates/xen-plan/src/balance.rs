@@ -1,4 +1,4 @@
-//! Finds the running domains that would be better placed on another host. Nothing moves because of that: a person decides.
+//! Finds the running domains that would be better placed on another host. It only proposes moves; a person decides.
 
 use std::cmp::Reverse;
 
@@ -8,7 +8,7 @@ use nines_proto::records::Wanted;
 use crate::place::Board;
 use crate::situation::Situation;
 
-/// A move that would improve the places of the domains.
+/// A migration that would improve the placement of the domains.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proposal {
     pub domain: String,
@@ -18,8 +18,8 @@ pub struct Proposal {
 }
 
 impl Situation {
-    /// The moves that would bring each domain to a host that suits it better, or leave the hosts with more equal
-    /// memory. They have to be made in this order, because one may need the memory that another one frees.
+    /// The moves that bring each domain to a better host, or even out the hosts' free memory. They must be made in this
+    /// order, because a move may need the memory that an earlier move frees.
     #[must_use]
     pub fn balance(&self) -> Vec<Proposal> {
         let mut board = Board::new(self);
@@ -28,7 +28,7 @@ impl Situation {
         let settled = |name: &str| self.held.get(name).is_some_and(|holder| !holder.moving && is_member(&holder.node));
         let running = self.domains.iter().filter(|(name, of)| of.value.state == Wanted::Up && settled(name));
         let mut running: Vec<_> = running.map(|(name, keyed)| (name.as_str(), &keyed.value)).collect();
-        // Large domains first: a small one still finds a place where a large one does not.
+        // Large domains first, because small domains fit more easily into the memory that is left.
         running.sort_by_key(|(name, enrolment)| (Reverse(enrolment.takes()), *name));
         let mut proposals = Vec::new();
         for (domain, enrolment) in running {

@@ -1,5 +1,5 @@
-//! A cold start: all hosts were off, and come back one after the other. A domain that starts before the host with its
-//! other copy is back runs without that copy until it is resynced again. So the domain waits a little for that host.
+//! A cold start: all hosts were off, and come back one after the other. If a domain starts before the host with its
+//! other copy is back, its mirror is degraded and needs a resync. So the domain waits briefly for that host.
 
 use nines_proto::ctl::MemberState;
 use nines_proto::records::Boot;
@@ -38,7 +38,7 @@ impl Situation {
         unmet.find(|name| self.has_copy(domain, name, true) && self.present().all(|member| waits(member, name)))
     }
 
-    /// When the last host went off, if the domain of this ledger ran until all hosts were off.
+    /// The time when the last host went off, if this ledger's domain was running until all hosts were off.
     pub(crate) fn all_off_since(&self, ledger: &Ledger) -> Option<u64> {
         let place = ledger.place.as_ref()?;
         let boots = || self.present().filter_map(Node::present_boot);
@@ -69,7 +69,7 @@ impl Situation {
                 off,
                 ..Boot::default()
             },
-            // The host may have been up for long before its first keeper.
+            // There is no earlier report. The host may have been up long before its first keeper, so it does not wait.
             None => Boot { id: own.boot.clone(), ..Boot::default() },
         };
         boot.unmet.retain(|name| self.nodes.get(name).is_some_and(|node| !node.met));

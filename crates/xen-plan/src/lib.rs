@@ -1,8 +1,8 @@
 //! Decides which host runs which domain, and what each host does about it. `xen-keeper` and `xen-domctl` read the
 //! situation and carry the decisions out. This crate has no clock, socket, file or thread.
 //!
-//! All hosts know the same keys and locks, so all come to the same decisions. A wrong one costs time and never data:
-//! a domain starts only under its cluster lock.
+//! All hosts know the same keys and locks, so all come to the same decisions. A wrong decision costs time and never
+//! data: a domain starts only under its cluster lock.
 #![forbid(unsafe_code)]
 
 mod balance;

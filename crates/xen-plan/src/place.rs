@@ -1,4 +1,4 @@
-//! Finds the host for one domain: first the hosts that cannot take it, then the best of the others.
+//! Chooses the host for one domain: rules out the hosts that cannot take it, and picks the best remaining host.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ pub enum Hindrance {
     Refused(String),
     /// The host lacks something that each boot of the domain needs.
     Lacks(String),
-    /// The running guest cannot go on with the host's processor. It could boot there.
+    /// The running guest cannot continue on the host's processor. A fresh boot there would work.
     Processor(Mismatch),
     /// The host has too little memory left. Both numbers are in MiB.
     NoRoom {
@@ -56,12 +56,12 @@ impl fmt::Display for Hindrance {
     }
 }
 
-/// How well a host suits a domain. The first field counts more than the others.
+/// How well a host suits a domain. Earlier fields take priority over later ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
-    /// The cable of one of the domain's bridges is out there.
+    /// One of the domain's bridges has no link on the host.
     pub unplugged: bool,
-    /// The number of domains there that this one is to be kept apart from.
+    /// How many domains on the host have an anti-affinity rule (`--apart`) with this domain.
     pub near: usize,
     /// The place of the host in the list of preferred hosts.
     pub liked: usize,
@@ -69,7 +69,7 @@ pub(crate) struct Rank {
     pub far: bool,
 }
 
-/// A draft of the cluster: which host would have each domain, and how much memory would be left on each host.
+/// A draft placement: which host would have each domain, and how much memory would be left on each host.
 #[derive(Debug, Clone)]
 pub struct Board<'a> {
     situation: &'a Situation,
@@ -77,7 +77,7 @@ pub struct Board<'a> {
     room: BTreeMap<&'a str, u64>,
     /// The host of each domain.
     places: BTreeMap<&'a str, &'a str>,
-    /// For each domain, the other domains whose enrolment says that they are to run apart from it.
+    /// Anti-affinity in reverse: for each domain, the other domains that name it in `--apart`.
     apart: BTreeMap<&'a str, Vec<&'a str>>,
     /// The silent hosts, as in [`nines_proto::records::Plan`].
     silent: &'a BTreeMap<String, u64>,
@@ -107,7 +107,7 @@ impl<'a> Board<'a> {
             let Some(holder) = situation.held.get(name) else { continue };
             let report = situation.nodes.get(&holder.node).and_then(|node| node.report.as_ref());
             if report.is_some_and(|report| report.value.strangers.contains(name)) {
-                // The domain ran here before it was enrolled, so the room does not include its memory.
+                // The domain ran here before it was enrolled, so the reported room already excludes its memory.
                 board.places.insert(name, &holder.node);
             } else {
                 board.put(name, &enrolled.value, &holder.node);
@@ -170,7 +170,7 @@ impl<'a> Board<'a> {
         (needed > free).then_some(Hindrance::NoRoom { needed, free })
     }
 
-    /// Whether no host can take the domain, and one of them could with more memory.
+    /// Whether no host can take the domain, and at least one host lacks only the memory.
     pub(crate) fn lacks_room(&self, domain: &str, enrolment: &Enrolment) -> bool {
         let mut hindrances = self.situation.nodes.keys().map(|node| self.hindrance(domain, enrolment, node));
         hindrances.clone().all(|hindrance| hindrance.is_some())
@@ -184,8 +184,7 @@ impl<'a> Board<'a> {
         self.situation.nodes.keys().filter_map(told).collect()
     }
 
-    /// The best host for the domain. Of hosts with the same rank, those with the most memory left come first, then
-    /// those with the lowest id.
+    /// The best host for the domain. Among hosts of equal rank, the most free memory wins, then the lowest id.
     #[must_use]
     pub fn choose(&self, domain: &str, enrolment: &Enrolment) -> Option<&'a str> {
         self.choose_except(domain, enrolment, |_| false)

@@ -8,8 +8,8 @@ use nines_proto::records::Plan;
 use crate::place::Board;
 use crate::situation::Situation;
 
-/// Longest plan, in bytes of names. The value of a key can have 16 KiB. The domains that do not fit are planned when
-/// the first ones have started.
+/// Longest plan, in bytes of names, because a key holds only 16 KiB. Further domains are planned when these have
+/// started.
 const LONGEST: usize = 10 << 10;
 
 /// What this keeper knows and the others do not know yet.
@@ -17,7 +17,7 @@ const LONGEST: usize = 10 << 10;
 pub(crate) struct Insight {
     /// Domains that this host has started.
     pub started: BTreeSet<String>,
-    /// Hosts that do not begin what is planned for them.
+    /// Hosts that do not begin the starts that are planned for them.
     pub stalled: BTreeSet<String>,
     /// Domains that must not start yet: they may run although their locks are free, or they wait for a host.
     pub postponed: BTreeSet<String>,

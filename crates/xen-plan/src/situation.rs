@@ -177,7 +177,7 @@ impl Situation {
         copies.any(|copy| copy.current == current && copy.home == node)
     }
 
-    /// Whether some of the domain's data is known to be on the disks of `node` alone.
+    /// Whether some of the domain's data is known to be only on the disks of `node`.
     #[must_use]
     pub fn needs_disks_of(&self, domain: &str, node: &str) -> bool {
         let mut current = self.copies.get(domain).into_iter().flatten().filter(|copy| copy.current);
@@ -198,8 +198,7 @@ impl Situation {
         self.domains.get(domain).map(|keyed| &keyed.value).filter(|enrolment| enrolment.state == Wanted::Up)
     }
 
-    /// What is known of a domain that is saved and is to stay so. A restore first marks an enrolled domain as one that
-    /// is to run.
+    /// The record of a domain that is saved and should stay saved. A restore first sets an enrolled domain to `Up`.
     #[must_use]
     pub fn stays_saved(&self, domain: &str) -> Option<&Saved> {
         self.saved.get(domain).filter(|_| self.wanted(domain).is_none())
@@ -254,8 +253,7 @@ impl Situation {
         bytes.fold(0x811c_9dc5, |hash: u32, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193))
     }
 
-    /// Whether the keepers of all other members have checked what their hosts lack, for the needs of all domains that
-    /// are enrolled now.
+    /// Whether the keepers of all other members have checked the needs of all domains that are enrolled now.
     #[must_use]
     pub fn is_checked(&self) -> bool {
         let mark = self.needs_mark();

@@ -1,5 +1,5 @@
-//! Finds out whether the other hosts would have enough room for the domains of a host that is lost. For that, it makes
-//! the plan that would follow the loss of each host, one host after the other.
+//! The N+1 check: finds out whether the other hosts would have enough memory for the domains of a lost host. For each
+//! host in turn, it computes the plan that would follow the loss of that host.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use nines_proto::records::{Enrolment, Keyed, Plan};
 use crate::plan::Insight;
 use crate::situation::{Holder, Situation};
 
-/// A domain that would have no place.
+/// A domain that would fit on no host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Homeless {
     pub domain: String,
@@ -18,8 +18,7 @@ pub struct Homeless {
 }
 
 impl Situation {
-    /// The domains that would lose their place, now or after the loss of a host, if the cluster kept this domain
-    /// running as well.
+    /// The domains that would fit on no host, now or after the loss of a host, if this domain were enrolled as well.
     #[must_use]
     pub fn crowded_out_by(&self, domain: &str, enrolment: &Enrolment) -> Vec<Homeless> {
         let mut former = self.clone();
@@ -30,8 +29,7 @@ impl Situation {
         next.homeless().into_iter().filter(|homeless| !known.contains(homeless)).collect()
     }
 
-    /// All domains without a place, now or after the loss of one host. Domains for which no memory is kept free do not
-    /// count.
+    /// All domains that fit on no host, now or after the loss of one host. Best-effort domains do not count.
     #[must_use]
     pub fn homeless(mut self) -> BTreeSet<Homeless> {
         for keyed in self.domains.values_mut() {

@@ -135,7 +135,7 @@ fn command(world: &mut World, line: &str) {
         ["unplug", bridge, "on", host] => drop(world.hosts.get_mut(host).unwrap().unplugged.insert(bridge.into())),
         ["plug", bridge, "on", host] => drop(world.hosts.get_mut(host).unwrap().unplugged.remove(bridge)),
         ["restart-join", host] => world.forget_links(host),
-        // The guest waits for a disk, and goes on.
+        // `stall` makes the guest wait for a disk, and `go-on` ends the wait.
         ["stall", name] => {
             world.stalls.entry(name.into()).or_default().push(Stall { from: time, until: None, why: Why::Storage });
         }
@@ -184,7 +184,7 @@ fn command(world: &mut World, line: &str) {
     }
 }
 
-/// The commands that compare something.
+/// Runs the commands that are assertions.
 fn check(world: &mut World, words: &[&str]) {
     match *words {
         // The host that has the domain now, or `-`.

@@ -1,5 +1,5 @@
-//! Whatever happens to a cluster, no domain is ordered to start on two hosts at once (`world` checks each order), and
-//! when nothing happens any more, the keepers come to rest with every domain in its place.
+//! Random events in a cluster. No domain is ever ordered to start on two hosts at once (`world` checks each order).
+//! When the events stop, the keepers become idle, with every domain in its place.
 
 mod world;
 

@@ -11,7 +11,7 @@ use crate::fence::{ADDRESS, PLUG, is_a_person, leaves_running};
 use crate::secret::{HIDDEN, is_secret_of};
 use crate::{ClusterNode, Conf};
 
-/// Options that say which machine to switch, like those in [`PLUG`]. Only a few agents have one of these.
+/// Further options that say which machine to switch, like [`PLUG`]. Only a few agents have them.
 const RARE_PLUG: [&str; 5] = ["uuid", "module_name", "modulename", "systemid", "systems_uri"];
 /// Attributes that select one of several devices at the same address.
 const WITHIN: [&str; 5] = ["ipport", "target", "switch", "managed", "suborg"];
@@ -23,7 +23,7 @@ const PRETEND: [&str; 8] = ["true", "echo", "cat", "logger", "sleep", "fence_dum
 
 /// What identifies a power outlet: agent, address, plug, and the [`WITHIN`] attributes.
 ///
-/// Two devices count as the same if they may switch the same outlet, because that is enough for a message. The crate
+/// Two devices count as the same if they may switch the same outlet, which is reason enough for a finding. The crate
 /// `fence` has to be certain that two devices are the same, so it compares all attributes.
 type Outlet<'a> = (&'a str, &'a str, Option<&'a str>, Vec<&'a str>);
 
@@ -35,8 +35,8 @@ pub fn check<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_
     two_node(root, conf, findings);
 }
 
-/// Reports every method that leaves its node running, instead of switching it off. It uses only the file's text,
-/// because the reader refuses a file with such a method and returns no configuration.
+/// Reports every method that leaves its node running, instead of switching it off. Works on the XML, because the reader
+/// refuses a file with such a method and returns no `Conf`.
 pub fn leave_running<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
     for element in clusternodes(root) {
         let agents = |of| -> Vec<String> { devices(of).map(|device| findings.agent_of(device).to_owned()).collect() };
@@ -51,7 +51,6 @@ pub fn leave_running<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
     }
 }
 
-/// The node that a `clusternode` element describes.
 fn node_of<'c>(conf: &'c Conf, element: Node<'_, '_>) -> Option<&'c ClusterNode> {
     conf.nodes.iter().find(|node| element.attribute("name") == Some(node.name.as_str()))
 }
@@ -60,7 +59,7 @@ fn node_of<'c>(conf: &'c Conf, element: Node<'_, '_>) -> Option<&'c ClusterNode>
 fn wrong_nodes<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
     // Agents that cut a node off from its disks have a list of these disks instead of an address.
     let (addresses, plugs) = ([&ADDRESS[..], &["devices"]].concat(), [PLUG, RARE_PLUG].concat());
-    // The first node that uses each outlet, for the outlets found so far.
+    // For each outlet found so far, the first node that uses it.
     let mut users: BTreeMap<Outlet<'_>, &str> = BTreeMap::new();
     for element in clusternodes(root) {
         let Some(node) = element.attribute("name") else { continue };
@@ -89,8 +88,8 @@ fn wrong_nodes<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
             }
             let plug = findings.option(device, &plugs);
             let within = WITHIN.iter().filter_map(|name| findings.option(device, &[name])).collect();
-            // Devices with the same address are the same device, whatever their names are. Only a device without an
-            // address is identified by its name.
+            // Devices with the same address are the same device, whatever their names. Without an address, the name
+            // counts.
             let outlet = (agent, address.unwrap_or(name), plug, within);
             match users.get(&outlet) {
                 Some(other) if *other != node => {
@@ -136,7 +135,7 @@ fn false_agents<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
     }
 }
 
-/// Reports `***` in place of a secret. `cluster-conf show` prints it unless root runs the command.
+/// Reports `***` in place of a secret. `cluster-conf show` prints this placeholder for every user but root.
 fn hidden_secrets<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
     for node in root.descendants().filter(Node::is_element) {
         for attribute in node.attributes().filter(|it| it.value() == HIDDEN && is_secret_of(node, it.name())) {
@@ -207,7 +206,6 @@ fn missing_methods<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<
     }
 }
 
-/// Checks what matters only in a cluster of two nodes.
 fn two_node<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_>) {
     if !conf.two_node {
         return;
@@ -243,8 +241,8 @@ fn two_node<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_>
     }
 }
 
-/// Checks whether a node of a pair has time to fence the other one. While the other one is lost, the node has no
-/// majority and so no lease. So its own watchdog resets it, unless it fences the lost node before that.
+/// Checks whether a node of a pair has time to fence its lost peer. Without the peer, the node has no quorum and so no
+/// lease. Its own watchdog then resets it, unless it fences the peer first.
 fn pair_with_watchdog<'a>(root: Node<'a, '_>, conf: &Conf, grace: Duration, findings: &mut Findings<'a, '_>) {
     let at = child(root, "watchdog").unwrap_or(root);
     if conf.nodes.iter().any(|node| node.methods.is_empty()) {
@@ -252,8 +250,7 @@ fn pair_with_watchdog<'a>(root: Node<'a, '_>, conf: &Conf, grace: Duration, find
                     other resets itself too, because it cannot fence it";
         findings.add_at_attribute(Severity::Warning, at, "device", what);
     }
-    // If only the daemon of the other node has stopped, it may start again. This node waits for that as long as the
-    // watchdog's timeout before it fences the other node.
+    // The peer's daemon may only be restarting. So this node waits for one watchdog timeout before it fences the peer.
     let timeout = conf.watchdog.as_ref().map_or(Duration::ZERO, |watchdog| watchdog.timeout);
     let needed = grace_of_pair(conf.fence_daemon.post_fail_delay.max(timeout));
     if grace < needed {

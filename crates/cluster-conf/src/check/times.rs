@@ -49,8 +49,7 @@ fn joining<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_>)
 
 fn watchdog<'a>(root: Node<'a, '_>, conf: &Conf, bound: &Bound, findings: &mut Findings<'a, '_>) {
     let Some(at) = child(root, "watchdog") else { return };
-    // The watchdog is fed four times in its timeout. So a host can be reset when it stands still for longer than three
-    // quarters of the timeout.
+    // The watchdog is fed four times per timeout, so a pause of over three quarters of the timeout can reset the host.
     let pause = bound.watchdog * 3 / 4;
     if pause <= conf.token {
         let what = format!(
@@ -90,7 +89,7 @@ fn watchdog<'a>(root: Node<'a, '_>, conf: &Conf, bound: &Bound, findings: &mut F
         findings.add_at_attribute(Severity::Warning, at, "quorum_grace", what);
     }
     // A starting cluster fences nodes that have not joined after `post_join_delay`. A host without a majority can still
-    // join while `quorum_grace` lasts, so it should not be fenced before that.
+    // join while `quorum_grace` lasts, so it should not be fenced during that time.
     if let Some(delay) = daemon.post_join_delay.filter(|delay| bound.grace > *delay && !daemon.clean_start) {
         let what = format!(
             "quorum_grace {} is longer than post_join_delay {}: a starting cluster may fence a host that is frozen and \

@@ -45,15 +45,14 @@ struct Args {
 struct Service {
     name: String,
     owner: Option<String>,
-    /// rgmanager's number and word.
+    /// rgmanager's number and name for the state of the service.
     state: (u32, &'static str),
 }
 
-/// What is shown.
 #[derive(Debug)]
 struct Report<'a> {
     status: &'a Status,
-    /// Each with whether it has a keeper.
+    /// Each member, and whether it runs xen-keeper.
     members: Vec<(&'a Member, bool)>,
     services: Vec<Service>,
 }
@@ -118,7 +117,7 @@ impl<'a> Report<'a> {
     fn of(status: &'a Status, situation: &Situation) -> Self {
         let has_keeper = |member: &Member| situation.nodes.get(&member.name).is_some_and(|node| node.report.is_some());
         let members = status.members.iter().map(|member| (member, is_present(member) && has_keeper(member))).collect();
-        // Without a quorum the domains may have moved.
+        // Without quorum no domains are listed, because they may have moved to other hosts.
         let domains = situation.domains.keys().filter(|_| status.quorate);
         Self { status, members, services: domains.map(|domain| service(situation, domain)).collect() }
     }

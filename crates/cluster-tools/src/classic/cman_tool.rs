@@ -14,7 +14,7 @@ use crate::stat::cman;
 use crate::stat::view::{self, View};
 use crate::{conf, leave};
 
-/// How long the cluster may take to let this host go, without `-t`.
+/// How long leaving the cluster may take, in seconds, if `-t` is not given.
 const LEAVE: u32 = 60;
 
 /// Join, leave and show the cluster with the commands of cman.
@@ -155,7 +155,7 @@ fn nodes(client: &mut Client, addresses: bool, name: Option<&str>, fields: &[Fie
     print(&status.members.iter().map(line).collect::<String>())
 }
 
-/// `number` is 0 for whatever version the file has. After `ccs_tool update` there is nothing left to do.
+/// Distributes cluster.conf, unless the cluster has version `number` already. 0 means the version in the file.
 fn reload(client: &mut Client, number: u32) -> anyhow::Result<Exit> {
     let present = client.status()?.config_version;
     if number != present {

@@ -1,4 +1,4 @@
-//! The commands of the cman suite, for people and scripts that know them. They have its output and its exit codes: 1 for
+//! The commands of the cman suite, for people and scripts that know them. They have cman's output and exit codes: 1 for
 //! every failure, and 2 if the time is over.
 
 pub mod ccs_tool;
@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 use nines_cli::{Exit, No, log};
 use nines_proto::ctl::{Client, Member, MemberState, Status};
 
-/// Time between two looks while a command waits.
+/// The polling interval while a command waits.
 const AGAIN: Duration = Duration::from_millis(100);
-/// How long a command waits before it says for what.
+/// After this time, a waiting command prints what it waits for.
 const SILENCE: Duration = Duration::from_secs(3);
 
 fn run<A: clap::Parser>(program: &'static str, main: impl FnOnce(A) -> anyhow::Result<Exit>) -> ExitCode {
@@ -39,7 +39,7 @@ fn print(text: &str) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// The end of a wait with the option `-t`. Without the option, or with 0, there is none.
+/// The deadline from the option `-t`. `None` without the option, or with 0.
 fn deadline(seconds: Option<u32>) -> Option<Instant> {
     seconds.filter(|seconds| *seconds > 0).map(|seconds| Instant::now() + Duration::from_secs(seconds.into()))
 }
@@ -48,7 +48,7 @@ fn is_present(member: &Member) -> bool {
     member.state == MemberState::Member
 }
 
-/// Waits until this host is a member and, with `quorum`, until the cluster is quorate. Returns whether that came in time.
+/// Waits until this host is a member and, with `quorum`, until the cluster is quorate. Returns false on a timeout.
 fn wait_for_membership(quorum: bool, until: Option<Instant>) -> anyhow::Result<bool> {
     let mut client = Client::connect(None)?;
     let mut tell = Some(Instant::now() + SILENCE);

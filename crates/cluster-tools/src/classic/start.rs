@@ -46,7 +46,7 @@ pub fn ensure(
         .stdout(log.try_clone()?)
         .stderr(log);
     let mut child = nines_sys::proc::in_new_session(&mut command).spawn().context(program.to_owned())?;
-    // If the daemon ends because another one was started at the same time, that one counts.
+    // Our child exits if another instance of the daemon was started at the same time. Then we wait for that instance.
     wait(START, || is_ready() || child.try_wait().is_ok_and(|status| status.is_some()) && !runs());
     if is_ready() {
         return Ok(());

@@ -13,7 +13,7 @@ use fence::describe::MetadataError;
 pub struct Installed {
     /// Whether to run the agents, so that they print their metadata.
     pub ask: bool,
-    /// Whether to look names up. That ends when a name server does not answer, because each name would take seconds.
+    /// Whether to resolve names. Turned off once a name server does not answer, because each name would take seconds.
     pub looks_up: Cell<bool>,
 }
 

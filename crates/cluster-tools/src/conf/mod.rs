@@ -79,8 +79,8 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Makes the program exit with status 1 if the cluster has refused the request. The status stays 2 if the caller may
-/// not make it, or if the daemon is stopping.
+/// Makes the program exit with status 1 if the cluster has refused the request. The status stays 2 if the caller lacks
+/// permission, or if the daemon is stopping.
 fn refused(error: anyhow::Error) -> anyhow::Error {
     let kind = error.downcast_ref::<ClientError>().and_then(ClientError::refusal).map(|refusal| refusal.kind);
     match kind {
@@ -114,7 +114,6 @@ fn read(path: &Path) -> anyhow::Result<String> {
     if path == Path::new("-") { file::read_from(std::io::stdin().lock(), path) } else { file::read(path) }
 }
 
-/// Takes the text out of the daemon's answer. It is an error if the daemon has sent none.
 fn with_text(entry: ConfEntry) -> anyhow::Result<(ConfEntry, String)> {
     let text = entry.text.clone().with_context(|| format!("version {}: cluster-join sent no text", entry.version))?;
     Ok((entry, text))

@@ -1,4 +1,4 @@
-//! How long each enrolled domain did not run, and what that means for a year.
+//! The downtime of each enrolled domain, and the availability to expect over a year.
 
 use nines_cli::{age, aligned};
 use nines_proto::ctl::utc;
@@ -25,7 +25,7 @@ pub fn picture(situation: &Situation, since: u64, failures: Option<f64>, now: u6
         row.extend(REASONS.map(|why| share.away.get(&why).map_or_else(|| "-".into(), |seconds| age(*seconds, 0))));
         rows.push(row);
         picture.json.push(object(domain, &share).to_string());
-        // The facts contain no lengths of time. `--watch` would report a length that grows as a change.
+        // The facts contain no durations, because `--watch` would report a growing duration as a change.
         let open = ledger.value.open.map_or("", |open| open.why.word());
         picture.facts.insert(domain.clone(), format!("{} outages {open}", ledger.value.outages.len()));
     }
@@ -69,7 +69,7 @@ fn mean_host_outage(situation: &Situation) -> Option<u64> {
 }
 
 /// The availability to expect of a domain if its host fails `failures` times a year, and each failure causes an outage
-/// of `outage` seconds. The outages are added to the year, because a host cannot fail again while its domain is away.
+/// of `outage` seconds. The outages are added to the year, because a host cannot fail again during the outage.
 fn expected(failures: f64, outage: f64) -> f64 {
     YEAR / (YEAR + failures * outage)
 }

@@ -1,4 +1,4 @@
-//! The output of cman_tool, for programs that parse it. So column widths and trailing blanks are the same, too.
+//! Imitates the output of cman_tool for programs that parse it, including column widths and trailing blanks.
 
 use std::fmt::Write;
 use std::net::SocketAddr;
@@ -31,7 +31,7 @@ pub fn lockspaces(client: &mut Client) -> Spaces {
     client.keys(keys::DLM_SPACES, true).ok().and_then(|(_, entries)| dlm::read(&entries).ok()).unwrap_or_default()
 }
 
-/// For cman a pair expects one vote.
+/// The expected votes as cman shows them: 1 in a two-node cluster.
 pub fn expected_votes(status: &Status, conf: Option<&Conf>) -> u32 {
     if conf.is_some_and(|conf| conf.two_node) { 1 } else { status.votes_expected }
 }
@@ -48,8 +48,7 @@ pub fn status(status: &Status, conf: Option<&Conf>, services: usize) -> String {
     };
     let two_node = conf.is_some_and(|conf| conf.two_node);
     let present = status.members.iter().filter(|member| member.state == MemberState::Member).count();
-    // cman prints a number that grows with each node that joins, and is never lower than a node's incarnation. The sum
-    // of all incarnations is such a number.
+    // cman's generation grows with each join, and is never below a node's incarnation. This sum has both properties.
     let generation = status.members.iter().fold(0u64, |sum, member| sum.saturating_add(member.incarnation));
     let held = status.members.iter().any(|member| member.state == MemberState::Held);
     let flags = [("2node ", two_node), ("DisallowedNodes ", held)];

@@ -35,7 +35,7 @@ pub fn text(survey: &Survey) -> String {
     format!("\n{}", aligned(&rows, &[0, 1, 4]))
 }
 
-/// A table of the old copies. It is empty if there are none.
+/// A table of the stale mirror copies. It is empty if there are none.
 pub fn old_copies(survey: &Survey) -> String {
     let mut rows = vec![["  old copy", "for", "resync"].map(str::to_owned).to_vec()];
     for copy in survey.old_copies() {

@@ -34,14 +34,14 @@ pub fn run(socket: Option<&Path>, filter: &Filter, follow: bool, json: bool) -> 
     let mut client = Client::connect(socket)?;
     let mut out = nines_cli::stdout();
     let (mut after, mut wait) = (0, false);
-    // The highest number and the latest time of all records that were read. `before` has those of the time when the
-    // last daemon ended, so that no record is printed twice.
+    // `printed` is the highest number and the latest time of all records read so far. `before` is its value when the
+    // previous daemon ended, so that no record is printed twice.
     let (mut printed, mut before) = ((0, 0), (0, 0));
     loop {
         let records = match if wait { wait_for_records(&mut client, after)? } else { client.log(after, false, None) } {
             Err(error) if follow && ended(&error) => {
                 nines_cli::log(format_args!("{error:#}; waiting for it"));
-                // A new daemon may not start before the clients of the last one have closed their connections.
+                // Disconnect: a new daemon may not start while clients of the previous daemon are connected.
                 drop(client);
                 client = loop {
                     wait_readable(&[], Some(Instant::now() + RETRY))?;

@@ -9,7 +9,7 @@ use nines_proto::records::copies::Copy;
 use super::availability::REASONS;
 use super::survey::Survey;
 
-/// All metrics. Without a survey there is only one, which says that cluster-join does not answer.
+/// All metrics. Without a survey the only metric is `up`, which says that cluster-join does not answer.
 pub fn text(survey: Option<&Survey>) -> String {
     let mut out = Metrics::default();
     out.family("up", "gauge", "Whether cluster-join answers on this host.");

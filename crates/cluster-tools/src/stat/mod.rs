@@ -110,7 +110,6 @@ enum Subject {
     },
 }
 
-/// Parses the value of `--watch`: the time between two looks at the cluster.
 fn seconds(text: &str) -> Result<Duration, String> {
     let seconds: f64 = text.parse().map_err(|_| "not a number of seconds".to_owned())?;
     if (0.1..=3600.0).contains(&seconds) {

@@ -1,10 +1,10 @@
-//! Makes the overview fit a terminal of 80 columns. Scripts get it with whole lines.
+//! Makes the overview fit a terminal of 80 columns. Output to a pipe or a file is not wrapped.
 
 use nines_proto::ctl::{Note, Status};
 
 const COLUMNS: usize = 80;
 
-/// The status and the notes, with each text and each command in them once.
+/// The status and the notes, with repeated texts and repeated commands removed.
 pub fn without_repeats(status: &Status, notes: &[Note]) -> (Status, Vec<Note>) {
     let (mut reason, mut shown) = (status.reason.clone(), Vec::<Note>::new());
     for note in notes {

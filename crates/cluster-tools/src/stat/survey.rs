@@ -25,7 +25,7 @@ pub struct Survey {
     pub situation: Situation,
     /// For each domain that has copies, the list of them.
     pub copies: BTreeMap<String, Vec<Copy>>,
-    /// For each domain, the members of its mirrors that it has started without: see
+    /// For each domain, the mirror members that were missing at its start: see
     /// [`nines_proto::records::copies::Record::absent`].
     pub absent: BTreeMap<String, BTreeMap<String, u32>>,
     /// Notes about addresses that have the wrong disk.
@@ -82,20 +82,20 @@ impl Survey {
         domains.keys().chain(held.keys()).map(String::as_str).collect()
     }
 
-    /// How many copies of the domain are current, and how many there should be.
+    /// How many mirror copies of the domain are in sync, and how many there should be.
     pub fn current(&self, domain: &str) -> Option<(usize, usize)> {
         let copies = self.copies.get(domain)?;
         let absent: usize = self.absent.get(domain).into_iter().flatten().map(|(_, count)| *count as usize).sum();
         Some((copies.iter().filter(|copy| copy.current).count(), copies.len() + absent))
     }
 
-    /// The old copies of the domains that exist.
+    /// The stale mirror copies of all existing domains.
     pub fn old_copies(&self) -> impl Iterator<Item = &Copy> {
         self.domains().into_iter().filter_map(|domain| self.copies.get(domain)).flatten().filter(|copy| !copy.current)
     }
 
-    /// Notes about domains that do not run although they should or could not fail over, about old copies, about wrong
-    /// disks, and about hosts that take no domains.
+    /// Notes about domains that should run and do not, domains that could not fail over, stale copies, wrong disks, and
+    /// hosts that accept no domains.
     pub fn notes_on_domains(&self) -> Vec<Note> {
         let situation = &self.situation;
         let mut notes = self.wrong_disks.clone();
@@ -111,8 +111,7 @@ impl Survey {
             let note = Note::new(NoteKind::Domain, format!("{domain} does not run: {}", situation.standing(domain).1));
             notes.push(Note { command, ..note });
         }
-        // The list of a domain's copies stays when the domain is gone, until somebody uses the name again. Such old
-        // lists are left out.
+        // The record of a domain's copies outlives the domain until its name is used again. Such records are skipped.
         for (domain, copies) in self.copies.iter().filter(|(domain, _)| self.domains().contains(domain.as_str())) {
             for copy in copies.iter().filter(|copy| copy.state() == State::Stale) {
                 let why = if copy.why.is_empty() { String::new() } else { format!(": {}", copy.why) };
@@ -143,11 +142,11 @@ impl Survey {
         notes
     }
 
-    /// A note for each host whose domains would not all find another one.
+    /// A note for each host whose domains could not all fail over to other hosts (N+1).
     fn notes_on_failovers(&self) -> Vec<Note> {
         let situation = &self.situation;
         let is_missed = |node: &Node| !matches!(node.state, MemberState::Member | MemberState::Left);
-        // A missing host has its own note, which says more.
+        // No notes without quorum or while a host is missing. The note about the missing host says more.
         if !situation.quorate || situation.nodes.values().any(is_missed) {
             return Vec::new();
         }

@@ -12,7 +12,7 @@ use super::{availability, changes, cman, domains, narrow, screen, tables};
 pub enum View {
     /// The overview on one screen.
     Screen {
-        /// It is for a terminal.
+        /// The output goes to a terminal, so long lines are wrapped.
         is_narrow: bool,
     },
     Status,

@@ -46,8 +46,8 @@ pub fn run(socket: Option<&Path>, view: &View, every: Duration, json: bool) -> a
 struct Daemon {
     socket: Option<PathBuf>,
     client: Option<Client>,
-    /// A second connection, which waits for the next record of the audit log. With it are the number of the waiting
-    /// call, and the number of the last known record.
+    /// A second connection, which waits for the next record of the audit log. The tuple also has the id of the waiting
+    /// call and the number of the last known record.
     log: Option<(Client, u64, u64)>,
     /// The last records of the audit log, the oldest first.
     recent: Vec<AuditRecord>,
@@ -113,7 +113,7 @@ impl Daemon {
     }
 }
 
-/// What has happened last, the newest first.
+/// A table of the latest records of the audit log, the newest first.
 fn timeline(records: &[AuditRecord], now: u64) -> String {
     let mut rows = vec![["  ago", "what", "about", "why"].map(str::to_owned).to_vec()];
     for AuditRecord { time, kind, subject, why, .. } in records.iter().rev() {
@@ -127,7 +127,7 @@ fn ask(mut client: Client, after: u64) -> Option<(Client, u64, u64)> {
     Some((client, id, after))
 }
 
-/// What has ended the wait.
+/// The events that have ended the wait.
 #[derive(Debug, Default)]
 struct Woken {
     log: bool,
@@ -263,7 +263,7 @@ fn quits(keys: Option<&mut io::StdinLock<'_>>) -> anyhow::Result<bool> {
     Ok(length == 0 || typed[..length].iter().any(|key| matches!(key, b'q' | b'Q' | 0x04)))
 }
 
-/// Ends the program with the signal that it got, so that its parent process sees which one it was.
+/// Ends the program by raising `signal` again, so that the parent process sees which signal it was.
 fn die(signal: Signal) -> anyhow::Result<Exit> {
     SigSet::from(signal).thread_unblock().context("signal")?;
     raise(signal).context("signal")?;

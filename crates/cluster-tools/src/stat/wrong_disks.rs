@@ -4,10 +4,10 @@ use nines_proto::ctl::{KeyEntry, MemberState, Note, NoteKind, Status};
 use nines_proto::records::WrongDisk;
 use nines_proto::records::keys::WRONG_DISKS;
 
-/// Shows the id of each disk of a host.
+/// The command that shows the id of each disk of a host.
 const FIND: &str = "vg-tool pvs -o pv_name,pv_uuid";
 
-/// What a host has said before it went away is left out.
+/// A note for each wrong disk that a member reports. Reports of hosts that are no longer members are ignored.
 pub fn notes(status: &Status, entries: &[KeyEntry]) -> Vec<Note> {
     let is_member = |node: &str| status.members.iter().any(|it| it.name == node && it.state == MemberState::Member);
     let of_host = |entry: &KeyEntry| {

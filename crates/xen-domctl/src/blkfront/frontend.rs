@@ -18,7 +18,7 @@ const LIMIT: Duration = Duration::from_secs(20);
 const MAX_LISTING: usize = 8 << 20;
 /// Most queues of one disk. A guest has at most one for each of its processors.
 pub const MAX_QUEUES: u32 = 512;
-/// A ring has at most 2 to this power of pages (`XENBUS_MAX_RING_GRANT_ORDER`).
+/// The largest order of a ring: it has at most `2^MAX_ORDER` pages (`XENBUS_MAX_RING_GRANT_ORDER`).
 const MAX_ORDER: u32 = 4;
 /// `XenbusStateConnected`.
 const CONNECTED: &str = "4";
@@ -66,7 +66,7 @@ impl Frontend {
         }
         let pages = 1 << Some(number("ring-page-order").unwrap_or(0)).filter(|order| *order <= MAX_ORDER)?;
         let ring = |queue: &str| {
-            // Linux leaves out the number of a ring's only page.
+            // For a ring of one page, Linux writes `ring-ref` instead of `ring-ref0`.
             let only = number(&format!("{queue}ring-ref")).filter(|_| pages == 1);
             (0..pages)
                 .map(|page| only.or_else(|| number(&format!("{queue}ring-ref{page}"))))

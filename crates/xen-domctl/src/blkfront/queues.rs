@@ -1,5 +1,5 @@
-//! Gives a guest that resumes as many queues for each disk as it had. A host offers one for each processor of its
-//! domain 0, and the guest takes up to four of them.
+//! Keeps the number of queues of each disk the same when a guest resumes. By default a host offers one queue for each
+//! processor of its domain 0, and the guest takes up to four.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -15,13 +15,13 @@ const LIMIT: &str = "/sys/module/xen_blkback/parameters/max_queues";
 /// The number of queues of each disk, by the disk's number in xenstore.
 pub type Queues = BTreeMap<u32, u32>;
 
-/// Changes what the back ends offer to the domain with this id. It is built, and has not run on this host yet.
+/// Sets the number of queues that the back ends offer to domain `id`, which is built but has not run here yet.
 pub fn offer(id: u32, queues: &Queues) -> anyhow::Result<()> {
     let Some(&most) = queues.values().max() else { return Ok(()) };
     if most > MAX_QUEUES {
         bail!("a disk cannot have {most} queues");
     }
-    // The lock keeps another arrival from lowering the limit that this one has raised.
+    // The lock keeps a concurrent migration or restore from lowering the limit that this process has raised.
     let limit = File::open(LIMIT).context(LIMIT)?;
     let _limit = Flock::lock(limit, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?;
     if fs::read_to_string(LIMIT).context(LIMIT)?.trim().parse::<u32>().context(LIMIT)? < most {

@@ -18,10 +18,10 @@ const DISCARD: u8 = 5;
 pub enum Pending {
     /// Nothing, or only reads and discards.
     Harmless,
-    /// The ring does not show whether a write goes with a flush.
+    /// A write. The ring does not show whether it belongs to a flush.
     Write,
-    /// The guest may take its response while it resumes, and send the write that waits for it to the old ring. An
-    /// unanswered request and a ring that makes no sense count as this kind too.
+    /// A flush. The guest may take the response while it resumes, and send the write that waits for the flush to the
+    /// old ring. An unanswered request and an invalid ring also count as `Flush`.
     Flush,
 }
 
@@ -39,7 +39,7 @@ impl Ring<'_> {
         (self.bytes.len().saturating_sub(HEADER) / self.slot()).checked_ilog2().map_or(0, |power| 1 << power)
     }
 
-    /// What the suspended guest takes to be under way.
+    /// The worst kind of request that is still in flight from the suspended guest's point of view.
     #[must_use]
     pub fn pending(self) -> Pending {
         self.untaken().unwrap_or(Pending::Flush)

@@ -10,7 +10,7 @@ fn pending(bytes: &[u8], is_32_bit: bool) -> Pending {
     Ring { bytes, is_32_bit }.pending()
 }
 
-/// A ring of one page whose guest has taken `taken` responses, and has not taken those with these operations.
+/// A ring of one page. The guest has consumed `taken` responses; one response for each of `operations` is left.
 fn ring(slot: usize, taken: u32, operations: &[u8]) -> Vec<u8> {
     let mut bytes = vec![3; 4096];
     let mut count = taken;

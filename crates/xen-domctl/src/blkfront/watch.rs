@@ -1,4 +1,4 @@
-//! Decides whether a guest was suspended at a moment from which it can resume on other rings.
+//! Decides whether a suspended guest can safely resume with new disk rings, as it must after a migration or restore.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -18,11 +18,11 @@ use super::ring::{Pending, Ring};
 pub const TRIES: u32 = 8;
 /// Time between two looks at the back ends' counters. The kernel does not report when they change.
 const LOOK: Duration = Duration::from_millis(100);
-/// A write that goes with a flush is sent right behind it. When this many ringfuls of writes have followed the last flush,
-/// the writes under way are plain ones. Without this rule a guest that copies a large file could never move.
+/// A write that belongs to a flush follows that flush at once. So after this many full rings of writes without a flush,
+/// the writes in flight are plain writes. Without this rule a guest that copies a large file could never migrate.
 const RINGFULS: u64 = 4;
 
-/// Why the last try has failed.
+/// The error message after the last try has failed.
 pub const MID_FLUSH: &str = "each time it was suspended in the middle of a flush, from which Linux cannot resume safely; try \
                              again when it writes less";
 
@@ -31,7 +31,7 @@ pub fn tell_retry(name: &str, tried: u32) {
     log(format_args!("{name}: was suspended in the middle of a flush, and runs on; try {} of {TRIES}", tried + 1));
 }
 
-/// Follows the disks of a guest until it is suspended.
+/// Watches the request counters of a guest's disks until the guest is suspended.
 #[derive(Debug)]
 pub struct Watch {
     id: u32,
@@ -43,13 +43,13 @@ pub struct Watch {
 #[derive(Debug)]
 struct Counter {
     gntdev: File,
-    /// Dropping it ends the thread.
+    /// Dropping this sender ends the thread.
     stop: Sender<()>,
     thread: JoinHandle<Vec<Requests>>,
 }
 
 impl Watch {
-    /// Begins to follow the guest with this id, which runs.
+    /// Begins to watch the running guest with this id.
     pub fn begin(id: u32) -> anyhow::Result<Self> {
         let disks = Frontend::all(id)?;
         if disks.is_empty() {
@@ -78,7 +78,7 @@ impl Watch {
 
     /// Whether the suspended guest can resume on other rings. Its disks must be drained.
     pub fn can_resume(self) -> anyhow::Result<bool> {
-        // A guest that boots has connected disks since, whose requests and queues are not known. The next try has them.
+        // A booting guest may have connected more disks since `begin`. Their state is known only at the next try.
         if Frontend::all(self.id)? != self.disks {
             return Ok(false);
         }
@@ -110,7 +110,6 @@ fn counters(folder: &Path) -> Option<(u64, u64)> {
     Some((read("wr_req")?, read("f_req")?))
 }
 
-/// What a disk's counters have shown.
 #[derive(Debug, Clone, Copy, Default)]
 struct Requests {
     /// Writes and flushes at the last look.
@@ -128,7 +127,7 @@ impl Requests {
         self.last = now;
     }
 
-    /// Whether the guest can resume with these requests in rings of so many slots.
+    /// Whether the guest can resume while `pending` is in flight. `slots` is the number of slots in its rings.
     fn allow(self, pending: Pending, slots: u64) -> bool {
         match pending {
             Pending::Harmless => true,
@@ -153,7 +152,7 @@ mod tests {
         let allows = |looks: &[Option<(u64, u64)>]| after(looks).allow(Pending::Write, 32);
         assert!(allows(&[Some((1000, 7)), Some((1100, 7)), Some((1128, 7))]));
         assert!(!allows(&[Some((1000, 7)), Some((1127, 7))]));
-        // The flush may have come at the end of that interval, or just before the first look.
+        // The flush may have come after the writes of the last interval, or just before the first look.
         assert!(!allows(&[Some((1000, 7)), Some((5000, 7)), Some((9000, 8))]));
         assert!(!allows(&[Some((9000, 8))]));
         assert!(!allows(&[Some((1000, 7)), None, Some((9000, 7))]));

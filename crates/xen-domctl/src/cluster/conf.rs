@@ -31,7 +31,7 @@ pub fn keys(given: Option<PathBuf>, conf: Option<PathBuf>) -> anyhow::Result<Key
 /// Takes a member's `ADDRESS:PORT`, and replaces the port.
 ///
 /// # Errors
-/// It is not an address.
+/// `address` is not an address.
 pub fn with_port(address: &str, port: u16) -> anyhow::Result<SocketAddr> {
     let resolved = address.to_socket_addrs().with_context(|| address.to_owned())?.next();
     let mut resolved = resolved.ok_or_else(|| anyhow!("{address}: no address"))?;

@@ -12,17 +12,17 @@ use nines_proto::records::{Use, denials, keys};
 
 use crate::cluster::Cluster;
 
-/// How long a host may take to deny a fenced one. That is enough for a new start of its vg-keeper.
+/// How long a storage host may take to deny a fenced host access. The time is enough for a restart of its vg-keeper.
 const DENIED: Duration = Duration::from_secs(10);
 
-/// Waits until the hosts that export the domain's volumes have denied all fenced hosts. Returns the volumes of the hosts
-/// that have not done so in time, by id, each with the reason.
+/// Waits until the hosts that export the domain's volumes have denied access to all fenced hosts. Returns the volumes
+/// whose hosts have not done so in time, by id, each with the reason.
 pub fn wait_for_denials(cluster: &mut Cluster, record: &Record) -> Result<HashMap<String, String>, ClientError> {
     let until = Instant::now() + DENIED;
     let (_, mirrors) = cluster.client.keys(keys::MIRRORS, true)?;
     let mirrors: Vec<_> = mirrors.iter().filter_map(|entry| Stored::read(entry)?.ok()).collect();
     let (own, record) = (record, record.with_legs(&mirrors));
-    // A leg stands for its volume.
+    // A leg of a host-mirrored volume is reported under the id of that volume.
     let volume = |id: &str| record.copy(id).filter(|_| !own.has(id)).map_or(id, |leg| &leg.array).to_owned();
     loop {
         let (revision, entries) = cluster.client.keys(keys::DENIALS, true)?;
@@ -42,7 +42,7 @@ pub fn wait_for_denials(cluster: &mut Cluster, record: &Record) -> Result<HashMa
     }
 }
 
-/// Waits until this host's targets have finished what has arrived for the disks of these volumes, which are active.
+/// Waits until this host's AoE targets have finished all received requests for the disks of these active volumes.
 ///
 /// # Errors
 /// [`No`]: a target does not answer, so it may still write.

@@ -68,7 +68,7 @@ impl Cluster {
         self.take_within(domain, 0)
     }
 
-    /// As [`Self::take`], and waits this many milliseconds for another host to give the lock back.
+    /// As [`Self::take`], but waits up to `wait_ms` for another host to release the lock.
     pub fn take_within(&mut self, domain: &str, wait_ms: u64) -> anyhow::Result<()> {
         let note = format!("domain {domain}");
         match self.client.lock_sticky(&resource(domain), Mode::Ex, Some(wait_ms), &note) {
@@ -137,8 +137,8 @@ impl Cluster {
     }
 }
 
-/// How a lock changes hands. A request without an answer may have been carried out. So each result is the cluster's
-/// own answer or [`Ownership::Unknown`].
+/// The handover of a domain's lock. A request without an answer may still have been carried out, so each result is
+/// either the cluster's own answer or [`Ownership::Unknown`].
 impl Cluster {
     /// Offers the domain's lock to the host `to`, and returns the offer's number.
     ///
@@ -206,7 +206,7 @@ impl Cluster {
     }
 }
 
-/// The error of a call about a lock or a key. It names `subject` once, although most refusals begin with it.
+/// Puts `subject`, a lock or a key, in front of the error, unless the refusal begins with it already.
 pub fn about(subject: impl Into<String>, error: ClientError) -> anyhow::Error {
     let subject = subject.into();
     let is_named = error.refusal().is_some_and(|failure| failure.message.starts_with(&format!("{subject}: ")));

@@ -1,5 +1,5 @@
-//! Reads and writes each domain's [`Registration`]. Its volumes belong to the domain while some host holds its lock or
-//! the domain is saved, so nothing has to be cleaned up.
+//! Reads and writes each domain's [`Registration`]. The volumes listed there belong to the domain only while some host
+//! holds the domain's lock or the domain is saved. So old entries need no cleanup.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -93,11 +93,11 @@ impl Cluster {
         self.client.keys(keys::REGISTRY, false).map(drop)
     }
 
-    /// Writes the entry of `domain`, and checks that no other running domain uses the same. `unknown` is asked for the
-    /// entry of a running domain that has none.
+    /// Writes the entry of `domain`, and checks that no other running domain uses its volumes or its UUID. `unknown`
+    /// supplies the entry of a running domain that has none.
     ///
-    /// The entry is written first, and the others are read second. So of two domains that start at once, at least one
-    /// sees the other.
+    /// The entry is written first, and the other entries are read second. So of two domains that start at once, at
+    /// least one sees the other.
     ///
     /// # Errors
     /// [`No`] names a running domain that has one of the volumes or the UUID. Otherwise the cluster has no majority.
@@ -119,7 +119,7 @@ impl Cluster {
         unknown: impl Fn(&Held) -> Option<Registration>,
     ) -> anyhow::Result<()> {
         let mut records = self.records()?;
-        // This host's keys and locks are at least as new as the answer above.
+        // The local keys and locks that are read below are at least as new as `records`.
         for (owner, saved) in self.all_saved()?.iter().filter(|(owner, _)| owner != domain) {
             let other = records.get(owner).filter(|other| other.revision == saved.start);
             if let Some(why) = other.and_then(|other| conflict(record, &other.value)) {
@@ -140,7 +140,7 @@ impl Cluster {
     }
 }
 
-/// Why two domains cannot run at the same time. The other domain's name has to follow the text.
+/// Why two domains cannot run at the same time. The caller appends the other domain's name to the text.
 pub fn conflict(own: &Registration, other: &Registration) -> Option<String> {
     for used in &own.volumes {
         let taken = other.volumes.iter().find(|taken| taken.id == used.id);

@@ -1,5 +1,5 @@
-//! `xen-domctl block-attach`, `block-detach`, `cd-insert` and `cd-eject`. A volume is claimed, noted, activated and gated
-//! before the guest gets it, and given up in the reverse order after the guest has let it go.
+//! `xen-domctl block-attach`, `block-detach`, `cd-insert` and `cd-eject`. A volume is claimed, noted, activated and
+//! gated before the guest gets it, and released in the reverse order after the guest has closed it.
 
 use std::path::Path;
 
@@ -22,7 +22,7 @@ use crate::running::Running;
 use crate::unfinished::{self, Work, conclude};
 use crate::volume::{Active, Surveyed, uses};
 
-/// `words` are the parts of a disk's specification, as xl and xm take them.
+/// Attaches a disk to a running domain. `words` are the parts of its specification, as xl and xm take them.
 pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Result<Exit> {
     let mut running = context.running(typed)?;
     let name = running.name.clone();
@@ -56,7 +56,7 @@ pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Resul
     Ok(Exit::Ok)
 }
 
-/// `volume` is the disk's volume if it has one, and whether that is clustered.
+/// Prepares the disk and gives it to the guest. `volume` is the disk's volume, if any, and whether it is clustered.
 fn give(context: &Context, running: &mut Running, disk: Disk, volume: Option<(Use, bool)>) -> anyhow::Result<()> {
     let (name, specification) = (running.name.clone(), disk.specification.clone());
     if let Some((used, _)) = &volume {
@@ -99,7 +99,7 @@ pub fn detach(context: &Context, typed: &str, vdev: &str, force: bool) -> anyhow
     let verb = if force { &["block-detach", "--force"][..] } else { &["block-detach"] };
     let detached = context.xl.change(&[verb, &[&id, &disk.vdev]].concat(), guard);
     unfinished::finish(context, run, name, guard)?;
-    // xl also fails if an earlier attempt has taken the disk away.
+    // xl also fails if an earlier attempt has detached the disk. So the note decides, not xl's exit status.
     if run.read(name)?.is_some_and(|now| now.disks.contains(&disk)) {
         let error = detached.err().unwrap_or_else(|| anyhow!("xl still lists it"));
         return Err(error.context(format!("{name}: still has {vdev}; unmount it in the guest, and try again")));
@@ -108,10 +108,10 @@ pub fn detach(context: &Context, typed: &str, vdev: &str, force: bool) -> anyhow
     Ok(Exit::Ok)
 }
 
-/// If the guest does not have this disk, gives up all that [`give`] has done for it.
+/// Undoes all that [`give`] has done for this disk, unless the guest has the disk.
 pub fn finish(context: &Context, run: &RunDir, identity: &Identity, specification: &str) -> anyhow::Result<()> {
     let (name, disk) = (&identity.name, Disk::parse(specification).map_err(anyhow::Error::msg)?);
-    // Somebody may have attached another disk under this name, with xl alone.
+    // The path is compared too, because somebody may have attached another disk under this name with plain xl.
     let is_it = |own: &BlockDevice| own.vdev == disk.vdev && disk.path().is_none_or(|path| own.pdev_path == path);
     for row in context.xl.find(identity)? {
         if context.xl.devices(row.id)?.disks.iter().any(is_it) {
@@ -127,7 +127,7 @@ pub fn finish(context: &Context, run: &RunDir, identity: &Identity, specificatio
         volumes.retain(|used| others.iter().all(|other| other.id != used.id));
     }
     if let [used] = &volumes[..] {
-        // A volume that never got into the note may be another domain's.
+        // Only a volume from the domain's note is deactivated. Any other volume may belong to another domain.
         if was_noted {
             context.vg_tool.deactivate(run, name, &volumes, CLOSE)?;
         }

@@ -11,7 +11,7 @@ use crate::context::Context;
 pub fn show(context: &Context) -> anyhow::Result<Exit> {
     let situation = situation(&mut context.cluster()?.client)?;
     let table = table(&needed(&situation.domains))?;
-    // Without a majority, this host may not have heard of any enrolment yet.
+    // Without quorum this host may not know any enrolment yet, so an existing list is not overwritten.
     if situation.quorate || !is_noted() {
         protect(&table)?;
     }

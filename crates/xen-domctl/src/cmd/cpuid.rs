@@ -1,4 +1,4 @@
-//! `xen-domctl cpuid`: compares the hosts' processors, and prints the line for domain files that levels them.
+//! `xen-domctl cpuid`: compares the hosts' processors, and prints a `cpuid` line that hides the differences.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -15,7 +15,8 @@ pub fn cpuid(context: &Context, json: bool) -> anyhow::Result<Exit> {
     let situation = situation(&mut context.cluster()?.client)?;
     let level = situation.level();
     let line = level.hide.hiding_line();
-    // A domain that runs on the poorest host can move now, but not after it has booted on another one.
+    // Every domain without a `cpuid` line is listed. It may be able to migrate now, because it has booted on the host
+    // with the fewest features, but not after a boot on another host.
     let unlevelled = situation.domains.iter().filter(|(_, enrolled)| line.is_some() && !has_cpuid(&enrolled.value));
     let domains: BTreeSet<_> = unlevelled.map(|(name, _)| name).chain(&level.tied).map(String::as_str).collect();
     let mut out = nines_cli::stdout();

@@ -94,7 +94,7 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
     }
 }
 
-/// Whether this host's processor is an emulation. All of /proc/cpuinfo would take long on a large host.
+/// Whether QEMU emulates this host. Reads only the start of /proc/cpuinfo, because all of it is slow on a large host.
 fn is_emulated() -> bool {
     let mut start = [0; 512];
     let length = File::open("/proc/cpuinfo").and_then(|mut file| file.read(&mut start)).unwrap_or(0);
@@ -114,8 +114,8 @@ pub fn create_for_keeper(context: &Context, file: &Path) -> anyhow::Result<Exit>
     }
 }
 
-/// Gives xl each volume's own name. A person may call the volume by another name, which could mean another device on
-/// another host, or nothing while the volume is inactive.
+/// Replaces each path of a volume by the volume's canonical path. Another path, such as a link, could lead to a
+/// different device on another host, or to nothing while the volume is inactive.
 pub fn use_own_names(domain: &mut Domain, surveyed: &[Surveyed]) {
     for Surveyed { disk, on } in surveyed {
         let path = domain.disks[*disk].path().and_then(Path::to_str);
@@ -141,8 +141,8 @@ pub fn refuse_running(table: &[Row], identity: &Identity) -> anyhow::Result<()> 
     .into())
 }
 
-/// Refuses a domain whose volumes are in use on this host. If a domain was started without a UUID and renamed since,
-/// nothing else shows that it still runs.
+/// Refuses a domain whose volumes are open on this host. For a domain that was started without a UUID and renamed
+/// since, open volumes are the only sign that it still runs.
 fn refuse_open(context: &Context, domain: &Domain) -> anyhow::Result<()> {
     let until = Instant::now() + CLOSE;
     loop {
@@ -210,7 +210,7 @@ impl Started<'_> {
         }
         let record = registry::entry_of(domain, volumes.clone());
         let node = cluster.client.status()?.node;
-        // A domain that an early version has started has no entry in the cluster, only a note on its host.
+        // A domain started by an early version of this program has no entry in the cluster, only a note on its host.
         let noted = |held: &Held| {
             let domain = run.read(&held.domain).ok().flatten().filter(|_| held.holder.node == node)?;
             let volumes = context.vg_tool.uses(&domain).unwrap_or_default();
@@ -250,9 +250,8 @@ impl Started<'_> {
         })
     }
 
-    /// Activates the volumes that are not `missing`. If the domain has a `record` of copies, a volume that may be one
-    /// of them is added to `missing` when it cannot be used, with the reason. `stale` is a person's reason to use an
-    /// old leg.
+    /// Activates the volumes that are not `missing`. If the domain has a `record` of copies, each unusable volume that
+    /// may be a copy is added to `missing`, with the reason. `stale` is the administrator's reason to use a stale leg.
     fn activate(
         &mut self,
         context: &Context,
@@ -261,7 +260,7 @@ impl Started<'_> {
         stale: Option<&str>,
         missing: &mut HashMap<String, String>,
     ) -> anyhow::Result<()> {
-        // Shared volumes are used even if their host has not denied a fenced one.
+        // Shared volumes are used even if their storage host has not yet denied access to a fenced host.
         missing.retain(|id, _| volumes.iter().any(|used| used.id == *id && used.access == Access::Write));
         for used in volumes {
             let Some(Surveyed { on, .. }) = surveyed.iter().find(|surveyed| surveyed.on.id == used.id) else {
@@ -272,7 +271,7 @@ impl Started<'_> {
                 missing.insert(used.id.clone(), "one of its disks is missing on this host".to_owned());
             }
             if missing.contains_key(&used.id) {
-                // It is still active if the domain has crashed here. vg-keeper would believe that the guest has it.
+                // The volume is still active after a crash here. vg-keeper would then think that the guest uses it.
                 if on.active {
                     context.vg_tool.set_all(std::slice::from_ref(used), Active::No, CLOSE)?;
                 }
@@ -285,7 +284,7 @@ impl Started<'_> {
             let stop = Some(context.signals.as_fd());
             let is_half = record.is_some_and(|record| record.copy(&used.id).is_some());
             if let Some(reason) = stale.filter(|_| on.mirrored && used.access == Access::Write && !is_half) {
-                // The guest has no other copy of this volume, so the reason is no leave to start without it.
+                // The guest has no other copy of this volume. So use the stale leg; the domain cannot start without it.
                 context.vg_tool.accept_stale(used, reason, stop)?;
                 continue;
             }
@@ -300,7 +299,7 @@ impl Started<'_> {
         Ok(())
     }
 
-    /// Deactivates the volumes that the domain had when it ended by itself and that it does not have any more.
+    /// Deactivates the volumes that are left from the domain's previous run and are no longer in its configuration.
     fn clear_former(&mut self, context: &Context, name: &str, run: &RunDir, now: &[Use]) -> anyhow::Result<()> {
         let Ok(Some(former)) = run.read(name) else { return Ok(()) };
         let volumes = context.vg_tool.uses(&former)?.into_iter();
@@ -316,7 +315,7 @@ impl Started<'_> {
         if self.halfway {
             context.xl.clear_away(identity.clone())?;
         } else if let Some(row) = context.xl.find(identity)?.first() {
-            // xl removes what it could not build. So this is a domain that xl has started again after a reboot.
+            // xl removes a domain that it could not build. So xl has started this domain again after a reboot.
             bail!("{name} keeps its volumes and its lock: {}", whereabouts::here(name, row));
         }
         let volumes = context.vg_tool.deactivate(run, name, &self.active, CLOSE);

@@ -59,7 +59,7 @@ struct Entry {
     /// xl lists the domain, but it has shut down, and no process of xl is about to remove it.
     #[serde(skip_serializing_if = "Option::is_none")]
     ended: Option<bool>,
-    /// `xen-domctl tend` has something to do for the domain.
+    /// `xen-domctl tend` has work to do for the domain.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     untended: bool,
     /// The file that the domain was saved to, as HOST:PATH.
@@ -80,7 +80,7 @@ struct Entry {
 }
 
 impl Entry {
-    /// What follows the state of a domain that does not run: where it was, and what it waits for.
+    /// The remark after the state of a domain that does not run: why, what it waits for, and where it last ran.
     fn remark(&self) -> String {
         let Some(why) = &self.why else { return String::new() };
         let last = self.last_host.as_ref().map(|host| format!("last ran on {host}"));
@@ -97,7 +97,7 @@ pub fn cluster(context: &Context, json: bool) -> anyhow::Result<Exit> {
         log(format_args!("not quorate: {reason}; this is the last state this host has seen"));
     }
     let held = cluster.domains()?;
-    // The cluster's answer is also useful on a host without a hypervisor.
+    // A failure of xl is only logged, because the cluster's list is also useful on a host without a hypervisor.
     let rows = context.xl.list().map_err(|error| log(format_args!("{error:#}"))).ok();
     // From Xen 4.20 on, xl's process also stays with the suspended copy that a migration leaves.
     let has_left = |name: &str| rows.iter().flatten().any(|row| row.name == away(name));

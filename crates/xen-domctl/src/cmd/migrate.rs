@@ -29,7 +29,6 @@ use crate::mirror::gates;
 use crate::volume::{uses, write_cache};
 use crate::whereabouts;
 
-/// The command's options.
 #[derive(Debug, Clone)]
 pub struct Options {
     pub port: u16,
@@ -157,7 +156,7 @@ fn report(
     }
 }
 
-/// Finds the member that the domain is to move to, and checks that it can.
+/// Finds the destination among the members, and checks that it can take a domain.
 fn destination<'a>(members: &'a [Member], own: &str, node: &str) -> Result<&'a Member, No> {
     let member = members.iter().find(|member| member.name == node);
     let member = member.ok_or_else(|| {
@@ -174,8 +173,8 @@ fn destination<'a>(members: &'a [Member], own: &str, node: &str) -> Result<&'a M
     }
 }
 
-/// Collects what the destination has to know: the configuration, the volumes, and the disks that must exist there at
-/// the same path.
+/// Collects what the destination needs: the configuration, the volumes, and the disks that must have the same path
+/// there.
 fn describe(
     context: &Context,
     run: &RunDir,

@@ -1,8 +1,8 @@
 //! The commands, each in a file or folder of its name. `block` has those for disks and CDs, `sizes` those for memory
 //! and processors, and `stop` has `shutdown`, `destroy` and `release`.
 //!
-//! A change of a running domain is also made in the domain's note, because a migration and a save go by the note. As
-//! with xl, it lasts until the domain is started from its file again.
+//! A change of a running domain is also made in the domain's note, because a migration and a save use the note. As with
+//! xl, the change lasts until the domain is started from its file again.
 
 pub mod balance;
 pub mod block;

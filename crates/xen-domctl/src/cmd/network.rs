@@ -5,7 +5,7 @@ use nines_cli::{Exit, No};
 
 use crate::context::Context;
 
-/// `words` are the parts of xl's specification of a card, such as `bridge=xenbr0`.
+/// Attaches a network card. `words` are the parts of xl's specification, such as `bridge=xenbr0`.
 pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Result<Exit> {
     let mut running = context.running(typed)?;
     // A domain file has commas between the parts, and xl's command line has none.
@@ -21,7 +21,7 @@ pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Resul
     Ok(Exit::Ok)
 }
 
-/// `card` is xl's number for the card, or its Ethernet address.
+/// Detaches a network card. `card` is xl's number for the card, or its Ethernet address.
 pub fn detach(context: &Context, typed: &str, card: &str) -> anyhow::Result<Exit> {
     let mut running = context.running(typed)?;
     let name = &running.name;
@@ -34,7 +34,7 @@ pub fn detach(context: &Context, typed: &str, card: &str) -> anyhow::Result<Exit
         context.xl.change(&["network-detach", &running.id(), &nics[index].devid.to_string()], &running.guard);
     detached.with_context(|| format!("{name}: may still have the network card {card}"))?;
     let mut vifs = running.domain.vifs();
-    // A card that somebody has attached with xl alone is not in the note.
+    // The card may be missing in the note, if somebody has attached it with plain xl.
     let by_address = vifs.iter().position(|vif| vif.to_ascii_lowercase().contains(&nics[index].mac));
     if let Some(noted) = by_address.or(vifs.get(index).filter(|vif| !vif.contains("mac=")).map(|_| index)) {
         vifs.remove(noted);

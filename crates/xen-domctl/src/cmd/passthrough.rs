@@ -1,4 +1,4 @@
-//! The commands of xl that change nothing about who runs what, where, with which disks. They go to xl as they are typed.
+//! The xl commands that affect neither where a domain runs nor its disks. They are passed to xl unchanged.
 
 use std::ffi::OsString;
 
@@ -9,7 +9,7 @@ use xen_host::xl::Xl;
 
 use crate::args::Args;
 
-/// By their subject.
+/// The commands that are passed to xl, grouped by subject for the help.
 const PASSED: [(&str, &str); 8] = [
     ("host", "info top dmesg claims sharing debug-keys set-parameters getenforce setenforce loadpolicy"),
     ("domains", "uptime domid domname vm-list vncviewer sysrq trigger button-press soft-reset qemu-monitor-command"),
@@ -32,7 +32,7 @@ const PASSED: [(&str, &str); 8] = [
     ("USB", "usbctrl-attach usbctrl-detach usbdev-attach usbdev-detach usb-list"),
 ];
 
-/// Commands of xl that would go past the cluster, and why.
+/// The xl commands that are refused because they would bypass the cluster, each with the reason.
 const REFUSED: [(&str, &str); 4] = [
     (
         "config-update",
@@ -51,7 +51,7 @@ pub fn is_passed(verb: &str) -> bool {
     PASSED.iter().any(|(_, verbs)| verbs.split(' ').any(|known| known == verb))
 }
 
-/// Replaces this process by xl. `words` begin with the command. Returns why that was not done.
+/// Replaces this process by xl. `words` begin with the command. Returns only with an error.
 pub fn pass(xl: &Xl, words: &[OsString]) -> anyhow::Error {
     let verb = words.first().map(|verb| verb.to_string_lossy()).unwrap_or_default();
     match REFUSED.iter().find(|(refused, _)| *refused == verb) {

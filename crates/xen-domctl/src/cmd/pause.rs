@@ -1,5 +1,5 @@
-//! `xen-domctl pause` and `unpause`. vg-keeper pauses domains too. Each side has a mark of its own, and a domain runs
-//! only if neither mark is there.
+//! `xen-domctl pause` and `unpause`. vg-keeper pauses domains too. This command and vg-keeper each set their own mark,
+//! and a domain runs only if neither mark is there.
 
 use std::path::{Path, PathBuf};
 
@@ -11,8 +11,7 @@ use xen_host::notes::{Mark, RunDir};
 use crate::context::Context;
 use crate::running::Running;
 
-/// Xen counts how often a domain was paused, and each `xl unpause` takes back one pause. At most this many are taken
-/// back.
+/// Xen counts pauses, and each `xl unpause` undoes one of them. At most this many are undone.
 const PAUSES: usize = 8;
 
 pub fn pause(context: &Context, typed: &str) -> anyhow::Result<Exit> {
@@ -46,7 +45,7 @@ pub fn hold(context: &Context, running: &Running) -> anyhow::Result<()> {
 /// Lets the domain run on, unless vg-keeper has paused it.
 pub fn resume(context: &Context, run: &RunDir, identity: &Identity) -> anyhow::Result<()> {
     let name = &identity.name;
-    // The mark goes first. So if vg-keeper still has its own mark below, it will unpause the domain itself.
+    // Remove our mark first. If vg-keeper still has its mark below, vg-keeper unpauses the domain later.
     run.unmark(name, Mark::Paused)?;
     for _ in 0..PAUSES {
         match context.xl.find(identity)?.iter().find(|row| row.is_paused()) {

@@ -1,4 +1,4 @@
-//! `xen-domctl reboot`, and xl's part of a reboot for a domain that xl does not watch any more.
+//! `xen-domctl reboot`. It also rebuilds a rebooting domain whose xl monitor process has ended.
 
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
@@ -47,7 +47,7 @@ pub fn reboot(context: &Context, typed: &str, limit: Duration) -> anyhow::Result
 
 /// Builds a domain again that has shut down, with the disks and the network cards that it has now.
 pub fn rebuild(context: &Context, running: &mut Running) -> anyhow::Result<()> {
-    // xl has chosen the addresses that the domain file leaves open, and a reboot keeps them.
+    // Keep the Ethernet addresses that xl has chosen for cards without `mac=`, as a normal reboot does.
     let nics = context.xl.devices(running.row.id).map(|devices| devices.nics).unwrap_or_default();
     let mut vifs = running.domain.vifs();
     if !vifs.is_empty() && vifs.len() == nics.len() {
@@ -57,8 +57,7 @@ pub fn rebuild(context: &Context, running: &mut Running) -> anyhow::Result<()> {
         running.domain.set_vifs(&vifs);
     }
     running.domain.set_uuid(&running.row.uuid);
-    // The note is written in any case. It is then newer than xl's log, so xen-keeper does not take the end that the log
-    // tells of for this one.
+    // Always write the note. It is then newer than xl's log, so xen-keeper ignores the shutdown that the log records.
     running.write_note()?;
     let Running { run, name, guard, .. } = &*running;
     Work::Reboot.begin(run, name)?;

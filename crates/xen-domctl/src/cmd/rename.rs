@@ -1,5 +1,5 @@
-//! `xen-domctl rename`: gives a running domain another name in xl and in the cluster. It has both locks meanwhile. Every
-//! step can be repeated, so a rename that was killed is finished, not undone.
+//! `xen-domctl rename`: renames a running domain in xl and in the cluster. Meanwhile the host holds the locks of both
+//! names. Every step can be repeated, so a rename that was killed is finished, not undone.
 
 use std::fs;
 
@@ -24,7 +24,7 @@ pub fn rename(context: &Context, typed: &str, to: &str) -> anyhow::Result<Exit> 
     let mut running = context.running(typed)?;
     let name = running.name.clone();
     if name == to {
-        // After `xl rename`, xl has another name for the domain.
+        // The cluster has this name already. But after a plain `xl rename`, xl's name may differ.
         return if running.row.name == to { Ok(()) } else { context.xl.rename(running.row.id, to) }.map(|()| Exit::Ok);
     }
     if let Some(why) = hindrance(context, &mut running, to)? {
@@ -101,17 +101,18 @@ fn rename_here(context: &Context, run: &RunDir, identity: &Identity, to: &str) -
     if run.marked(name, Mark::Paused).is_some() {
         run.mark(to, Mark::Paused, "")?;
     }
-    // xl's process for a domain that has arrived by migration remembers the name of that time.
+    // If the domain has arrived by migration, xl's monitor process restores the name from that time at a reboot.
     run.mark(to, Mark::FormerName, &run.marked(name, Mark::FormerName).unwrap_or_else(|| name.clone()))?;
     for row in context.xl.find(identity)?.iter().filter(|row| row.name != to) {
         context.xl.rename(row.id, to)?;
     }
-    // That process is found by the name of its log.
+    // Rename xl's log too, because the monitor process is found by the name of its log.
     let Some(log) = monitor::log_of(name)? else { return Ok(()) };
     fs::rename(&log, log.with_file_name(format!("xl-{to}.log"))).with_context(|| log.display().to_string())
 }
 
-/// While there are two records, vg-keeper keeps both. So the new one is not overwritten if vg-keeper has changed it.
+/// Moves the record of copies to the new name. While both records exist, vg-keeper updates both. So the new record is
+/// not overwritten if vg-keeper has changed it.
 fn move_copies(cluster: &mut Cluster, name: &str, to: &str) -> anyhow::Result<()> {
     let mut new = Entry::new(to);
     while let Some(former) = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)? {
@@ -130,7 +131,7 @@ fn move_enrolment(cluster: &mut Cluster, name: &str, to: &str, was_up: bool) -> 
     // If this host fails now, the keepers must not start the domain under both names.
     cluster.want(name, Wanted::Stopped, &format!("it was renamed to {to}"))?;
     while let Some(Keyed { revision, value: mut enrolment }) = cluster.enrolment(name, false)? {
-        // Of two assignments the later one counts.
+        // Append the new name: in a domain file, the last assignment wins.
         enrolment.file = format!("{}\nname = \"{to}\"\n", enrolment.file.trim_end());
         if was_up {
             (enrolment.state, enrolment.why) = (Wanted::Up, String::new());

@@ -1,5 +1,5 @@
-//! `xen-domctl restore`. xl builds the domain paused, and the guest runs only after the cluster's key is deleted. So until
-//! then every failure ends with a domain that is still saved.
+//! `xen-domctl restore`. xl builds the domain paused, and the guest runs only after the key `xen/saved/NAME` is
+//! deleted. So after any earlier failure the domain is still saved.
 
 use std::fs::{self, File};
 use std::os::fd::AsFd;
@@ -62,7 +62,7 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
 
     Work::Restore { resume: !paused }.begin(&run, name)?;
     let mut steps = || {
-        // Until this host had the lock, it could be called empty.
+        // Check again: before this host took the lock, a maintenance could have reported the host as empty.
         cluster.refuse_maintenance(name, &node)?;
         prepare_disks(context, &mut cluster, &run, &domain, &saved)?;
         run.mark(name, Mark::Paused, "")?;
@@ -88,7 +88,7 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
 }
 
 fn read(file: &Path) -> anyhow::Result<Trailer> {
-    // xl and this program read the file by turns, so it cannot be a pipe.
+    // Both this program and xl read the file, so it cannot be a pipe.
     let trailer = match fs::metadata(file) {
         Ok(metadata) if !metadata.is_file() => Err(Unfit::Foreign),
         _ => File::open(file).map_err(Unfit::Io).and_then(Trailer::of),
@@ -117,8 +117,8 @@ fn refuse_foreign_disks(domain: &Domain, saved: &Saved) -> Result<(), No> {
     })
 }
 
-/// Gives this host the disks that the guest had, all of them and unchanged. The record of the copies stays as it is: the
-/// guest knows which copies are old, and goes on resyncing them.
+/// Gives this host the disks that the guest had, all of them and unchanged. The record of the copies stays as it is:
+/// the guest knows which copies are stale, and goes on resyncing them.
 fn prepare_disks(
     context: &Context,
     cluster: &mut Cluster,
@@ -170,10 +170,10 @@ fn prepare_disks(
     context.vg_tool.gate(&gated.collect::<Vec<_>>())
 }
 
-/// If the cluster's key is gone, the guest runs on. Otherwise the domain is removed again, and stays saved.
+/// Resumes the guest if the key `xen/saved/NAME` is gone. Otherwise removes the domain again, and it stays saved.
 pub fn finish_restore(context: &Context, run: &RunDir, identity: &Identity, resume: bool) -> anyhow::Result<()> {
     let (name, mut cluster) = (&identity.name, context.cluster()?);
-    // xl is asked only if there is a note. Without its UUID, another domain of this name could be taken for this one.
+    // Ask xl only if the UUID is known from a note. By name alone, another domain could be mistaken for this one.
     let rows = if identity.has_uuid() { context.xl.find(identity)? } else { Vec::new() };
     // Somebody has unpaused the domain with xl.
     if rows.iter().any(|row| !row.is_paused()) {

@@ -1,5 +1,5 @@
-//! `xen-domctl save`. xl leaves the domain paused, and it is destroyed only when its file and the cluster's key are
-//! durable. So until then every failure ends with a domain that runs on.
+//! `xen-domctl save`. xl leaves the domain paused, and the domain is destroyed only when the file and the key
+//! `xen/saved/NAME` are durable. So after any earlier failure the domain runs on.
 
 use std::fs::File;
 use std::io::Write;
@@ -69,11 +69,11 @@ fn prepare(context: &Context, running: &mut Running, image: &Image) -> anyhow::R
         return Err(No(format!("the cluster is not quorate: {}", status.reason.unwrap_or_default())).into());
     }
     cluster.refuse_to_overwrite(&image.file)?;
-    // The file has xl's name for the domain, and a restore gives the domain that name.
+    // The file records xl's name for the domain, and a restore uses that name. So it must be the cluster's name.
     if row.name != *name {
         context.xl.rename(row.id, name)?;
     }
-    // A restore makes new gates, which would let requests pass to a copy that was failed.
+    // Detach failed copies, because a restore makes new gates, which would let requests reach them again.
     if let Some(entry) = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)? {
         detach_failed(context, run, (row.id, name), &entry.record)?;
         *domain = run.read(name)?.context("its note is gone")?;
@@ -148,7 +148,7 @@ fn complete_and_destroy(
     cluster.keep_saved(name)?;
     context.xl.change(&["destroy", &row.id.to_string()], guard)?;
     context.xl.destroy(identity)?;
-    // qemu's writes to a file cannot be waited for, and have certainly landed only now.
+    // Take the fingerprints again: qemu's writes to a file are certain to be complete only after the domain is gone.
     if let Ok(disks) = written.fingerprints()
         && disks != saved.disks
     {
@@ -158,7 +158,7 @@ fn complete_and_destroy(
     Ok(())
 }
 
-/// If the domain is gone, the save counts. Otherwise it is taken back, because the guest may have run since.
+/// Completes the save if the domain is gone. Otherwise undoes the save, because the guest may have run since.
 pub fn finish_save(
     context: &Context,
     run: &RunDir,
@@ -178,7 +178,7 @@ pub fn finish_save(
     if Trailer::at(file).is_some_and(|trailer| trailer.token == token) { remove(file) } else { Ok(()) }
 }
 
-/// Takes back [`Cluster::keep_saved`].
+/// Undoes [`Cluster::keep_saved`].
 pub fn keep_running(cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
     if cluster.enrolment(name, false)?.is_some_and(|enrolled| enrolled.value.why == WHY) {
         cluster.want(name, Wanted::Up, "")?;

@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::enrolled::check_growth;
 use crate::names::is_host;
 
-/// A guest whose memory has not changed for this time has done what it can.
+/// If a guest's memory has not changed for this long, the guest has finished resizing it.
 const STEADY: Duration = Duration::from_secs(5);
 const LOOK: Duration = Duration::from_millis(500);
 /// xl's table may differ from a guest's target by this many MiB, because Xen needs some pages too.
@@ -19,7 +19,7 @@ const SLACK: u64 = 2;
 /// Reads a size in MiB. A number without a unit is in MiB, as in xm and in xl's code; xl's manual says KiB.
 ///
 /// # Errors
-/// It is no size.
+/// `text` is not a size.
 pub fn mebibytes(text: &str) -> Result<u32, String> {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let shift = match unit.to_ascii_lowercase().as_str() {
@@ -39,7 +39,7 @@ pub fn mem_set(context: &Context, typed: &str, size: u32) -> anyhow::Result<Exit
         keep_limit(domain, ("memory", "maxmem"), 32);
         domain.set_number("memory", size);
     })?;
-    // xl has only told the guest. It may take long, or refuse.
+    // xl has only sent the request to the guest. The guest may be slow, or may refuse.
     let (mut last, mut changed) = (None, Instant::now());
     while let Some(row) = context.xl.list()?.into_iter().find(|row| row.id == id) {
         if row.memory.abs_diff(size.into()) <= SLACK || context.is_interrupted() {
@@ -71,7 +71,7 @@ pub fn vcpu_set(context: &Context, typed: &str, count: u32, ignore_host: bool) -
     Ok(Exit::Ok)
 }
 
-/// Writes down the limit that the domain was built with. If the file has none, xl takes the size that it starts with.
+/// Writes the `limit` that the domain was built with into its note. If the file sets none, xl uses the initial `size`.
 fn keep_limit(domain: &mut Domain, (size, limit): (&str, &str), default: u32) {
     if domain.get(limit).is_none() {
         domain.set_number(limit, domain.number(size).and_then(|size| size.try_into().ok()).unwrap_or(default));

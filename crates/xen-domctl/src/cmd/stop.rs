@@ -15,13 +15,13 @@ use crate::context::Context;
 use crate::mirror::abandon;
 use crate::{enrolled, unfinished, whereabouts};
 
-/// How long xl's process may take to remove a domain that has shut down. After that `shutdown` removes it, because
-/// the process may have died.
+/// How long xl's monitor process may take to remove a domain that has shut down. After that, `shutdown` removes the
+/// domain itself, because the process may have died.
 pub const TEAR_DOWN: Duration = Duration::from_secs(20);
 /// How long the back end of an ended domain may keep its volumes open.
 pub const CLOSE: Duration = Duration::from_secs(15);
 
-/// With `again`, an enrolled domain is not marked as stopped. The same holds for [`destroy`].
+/// Shuts a domain down. With `again`, an enrolled domain is not marked as stopped; [`destroy`] does the same.
 pub fn shutdown(context: &Context, name: &str, limit: Duration, again: bool) -> anyhow::Result<Exit> {
     let (run, name, _guard) = context.guard(name)?;
     if let Some(saved) = context.cluster()?.last_seen_saved(&name) {
@@ -62,7 +62,7 @@ pub fn destroy(context: &Context, name: &str, again: bool) -> anyhow::Result<Exi
     let (run, name, guard) = context.guard_as_it_is(name)?;
     unfinished::abandon(context, &run, &name, &guard)?;
     let mut cluster = context.cluster()?;
-    // This question needs no majority, so a domain that runs can be destroyed without one.
+    // This lookup needs no quorum, so a running domain can be destroyed without quorum.
     let is_saved = cluster.last_seen_saved(&name).is_some();
     if is_saved {
         cluster.take_saved(&name)?;
@@ -122,7 +122,7 @@ fn stop(
         log(format_args!("{name}: its configuration is not in {}; its volumes stay as they are", note.display()));
     }
     free_volumes(context, run, name).context(format!("{name} has ended, its lock stays"))?;
-    // A restore needs the record.
+    // A saved domain keeps the record of its volumes, because a restore needs it.
     if cluster.last_seen_saved(name).is_none() {
         cluster.forget_singles(name);
     }

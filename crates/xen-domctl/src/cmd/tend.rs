@@ -1,5 +1,5 @@
-//! Does for a domain what xl's process would do. Up to Xen 4.19 that process ends when its guest is suspended, also if the
-//! save or the migration then fails. xen-keeper orders this.
+//! Does the work of xl's monitor process for a domain that has lost it. Up to Xen 4.19 that process ends when its guest
+//! is suspended, even if the save or the migration then fails. xen-keeper runs this command.
 
 use std::fs;
 use std::path::Path;
@@ -29,8 +29,8 @@ pub enum Due {
     Name,
 }
 
-/// What is to be done for the domain in this row of xl's table. Unless an enrolled domain reboots, its end is left to the
-/// keepers, which count its crashes.
+/// The work that is due for the domain in this row of xl's table. For an enrolled domain only a reboot is handled here.
+/// Any other end is left to the keepers, which count the crashes.
 #[must_use]
 pub fn due(run: &RunDir, name: &str, row: &Row, is_enrolled: bool) -> Option<Due> {
     if !row.has_ended() {
@@ -43,7 +43,7 @@ pub fn due(run: &RunDir, name: &str, row: &Row, is_enrolled: bool) -> Option<Due
     after_end(&run.read(name).ok()??, reason)
 }
 
-/// What the domain file wants after an end, with xl's defaults. `reason` is the fifth letter of xl's state.
+/// The action from the domain file's `on_*` keys, or xl's default. `reason` is the fifth letter of xl's state.
 fn after_end(domain: &Domain, reason: u8) -> Option<Due> {
     let (key, default) = match reason {
         b'-' => ("on_poweroff", "destroy"),
@@ -66,7 +66,7 @@ pub fn tend(context: &Context, typed: &str) -> anyhow::Result<Exit> {
         return crate::unfinished::take_over(context, &run, &name, &guard).map(|()| Exit::Ok);
     }
     let mut running = context.listed_with(run, name, guard)?;
-    // A killed migration leaves its offer open, and the other host would never be called empty.
+    // A killed migration leaves its lock offer open. The destination would then never count as empty for a maintenance.
     if let Some((_, offer)) = running.cluster.require_ours(&running.name)?.offered_to
         && has_stayed(&running.row)
         && let Ownership::Unknown(why) = running.cluster.retract(&running.name, offer)
@@ -77,7 +77,7 @@ pub fn tend(context: &Context, typed: &str) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// Whether xl has not handed the domain over in a migration that is over. The other host then has no use for its lock.
+/// Whether the domain is still here after a migration has ended. The destination then does not need its lock.
 #[must_use]
 pub fn has_stayed(row: &Row) -> bool {
     !row.is_half_moved() && !row.state.contains('s')

@@ -24,8 +24,7 @@ impl Cluster {
         Ok(Some(Keyed { revision: entry.revision, value }))
     }
 
-    /// Replaces a key that had this revision, or deletes it if there is no `value`. False: somebody else has changed
-    /// the key since.
+    /// Replaces a key if it still has `revision`, or deletes it without a `value`. False: somebody else has changed it.
     pub fn replace(&mut self, key: String, value: Option<String>, revision: u64) -> anyhow::Result<bool> {
         match self.ask(|client| client.replace(&key, value, revision)) {
             Ok(_) => Ok(true),
@@ -36,7 +35,7 @@ impl Cluster {
         }
     }
 
-    /// Writes whether an enrolled domain is to run. Returns whether that is a change.
+    /// Sets whether an enrolled domain should run. Returns whether the state has changed.
     pub fn want(&mut self, domain: &str, state: Wanted, why: &str) -> anyhow::Result<bool> {
         loop {
             let Some(Keyed { revision, value: mut enrolment }) = self.enrolment(domain, false)? else {

@@ -1,4 +1,4 @@
-//! Whether every enrolled domain still finds a place after the loss of a host, when a command takes more memory.
+//! The N+1 check for commands that take more memory: every enrolled domain must still fit after the loss of a host.
 
 use nines_cli::{No, log};
 use nines_proto::ctl::MemberState;
@@ -27,12 +27,12 @@ pub fn check_place(situation: &Situation, name: &str, enrolment: &Enrolment) -> 
     }
 }
 
-/// Names the domains that would have no place because of this one.
+/// Names the domains that would fit on no host because of the domain `name`.
 fn crowd(situation: &Situation, name: &str, enrolment: &Enrolment) -> Option<String> {
     named(&situation.crowded_out_by(name, enrolment))
 }
 
-/// Names the domains that have a place in `now`, and would have none in `next`.
+/// Names the domains that fit on some host in `now`, and on no host in `next`.
 pub fn displaced(now: &Situation, next: Situation) -> Option<String> {
     named(next.homeless().difference(&now.clone().homeless()))
 }
@@ -60,7 +60,7 @@ pub fn check_growth(cluster: &mut Cluster, name: &str, size: u64) -> anyhow::Res
     })
 }
 
-/// Warns if others have no place because of a domain that a person has started again.
+/// Warns if a domain that a person has started again leaves too little memory for other domains.
 pub fn warn_if_crowded(context: &Context, name: &str) -> anyhow::Result<()> {
     let situation = cluster::situation(&mut context.cluster()?.client)?;
     let enrolled = situation.domains.get(name).filter(|enrolled| !enrolled.value.best_effort);

@@ -1,4 +1,4 @@
-//! What `xen-domctl create` means for an enrolled domain: which file counts, and whether it is kept running from now on.
+//! `xen-domctl create` for an enrolled domain: which file is used, and whether the domain is kept running afterwards.
 
 use std::path::{Path, PathBuf};
 
@@ -11,8 +11,7 @@ use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::names::look_up;
 
-/// The file of an enrolled domain that a person calls by its name. None: no such domain is enrolled, or `typed` is the
-/// path of a file.
+/// The enrolled file of the domain named `typed`. `None`: no such domain is enrolled, or `typed` is a file's path.
 pub fn file(context: &Context, typed: &Path) -> anyhow::Result<Option<(PathBuf, Vec<u8>)>> {
     let name = typed.to_str().filter(|name| !typed.is_file() && domain::check_name(name).is_ok());
     let Some(name) = name else { return Ok(None) };
@@ -36,8 +35,7 @@ fn compare(name: &str, path: &Path, enrolled: &[u8]) {
     }
 }
 
-/// To be called after a start has failed. An error says that too little memory is free here, so the domain is not to
-/// blame.
+/// Call this after a failed start. An error means that this host has too little free memory: not the domain's fault.
 pub fn check_memory(context: &Context, file: &Path) -> anyhow::Result<()> {
     let name = file.to_str().unwrap_or_default();
     let Some(enrolled) = context.cluster()?.enrolment(name, true)? else { return Ok(()) };
@@ -48,8 +46,7 @@ pub fn check_memory(context: &Context, file: &Path) -> anyhow::Result<()> {
     Err(No(format!("{name}: needs {needed} MiB, and {free} MiB are free on this host")).into())
 }
 
-/// Checks, under the domain's lock, that this host takes domains, and that a start which a keeper has ordered is still
-/// wanted.
+/// Checks, under the domain's lock, that this host accepts domains and that a start by a keeper is still wanted.
 pub fn admit(context: &Context, cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
     cluster.refuse_own_maintenance(name)?;
     if !context.kept || cluster.enrolment(name, false)?.is_some_and(|enrolled| enrolled.value.state == Wanted::Up) {
@@ -62,7 +59,7 @@ pub fn admit(context: &Context, cluster: &mut Cluster, name: &str) -> anyhow::Re
 /// domain is enrolled, it is kept running from now on.
 pub fn started(context: &Context, name: &str, typed: &Path) {
     let resumed = context.cluster().map_err(anyhow::Error::from).and_then(|mut cluster| {
-        // This question needs no majority. For a domain that is not enrolled, it is the only question.
+        // This lookup needs no quorum. For a domain that is not enrolled, no other request follows.
         let Some(enrolled) = cluster.enrolment(name, true)? else { return Ok(false) };
         compare(name, typed, enrolled.value.file.as_bytes());
         if enrolled.value.state == Wanted::Up { Ok(false) } else { cluster.want(name, Wanted::Up, "") }

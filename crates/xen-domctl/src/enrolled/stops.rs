@@ -1,4 +1,4 @@
-//! What `xen-domctl shutdown` and `destroy` mean for an enrolled domain, and what is left to do when it ends by itself.
+//! `xen-domctl shutdown` and `destroy` for an enrolled domain, and the cleanup after such a domain ends by itself.
 
 use nines_cli::{No, log};
 use nines_proto::records::Wanted;
@@ -35,8 +35,7 @@ pub fn stopping(
     ended
 }
 
-/// A person stops a domain that no host has. If it is enrolled, it is marked as stopped. Returns whether that was done,
-/// so that nothing else is left to do.
+/// Stops an enrolled domain that no host holds, by marking it as stopped. Returns true if that was all there was to do.
 pub fn cancel(cluster: &mut Cluster, name: &str, command: &str) -> anyhow::Result<bool> {
     if cluster.holder(name)?.is_some() || cluster.enrolment(name, true)?.is_none() {
         return Ok(false);
@@ -55,8 +54,8 @@ pub fn cancel(cluster: &mut Cluster, name: &str, command: &str) -> anyhow::Resul
     }
 }
 
-/// What a keeper orders when a domain has ended by itself: writes `state` unless it is `Up`, and destroys what xl still
-/// lists. Refused if the domain runs.
+/// Cleans up, for a keeper, after a domain has ended by itself: writes `state` unless it is `Up`, and destroys what xl
+/// still lists. Refused if the domain runs.
 pub fn release_ended(
     context: &Context,
     cluster: &mut Cluster,

@@ -1,5 +1,5 @@
-//! What both hosts of a migration do in the same way: they collect events, run blocking calls in threads, ask the
-//! cluster, and send messages to the other host.
+//! The code that both hosts of a migration share: it collects events, runs blocking calls in threads, asks the cluster,
+//! and sends messages to the other host.
 
 use std::io;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub struct Moving {
     pub peer: String,
     pub run: RunDir,
     pub volumes: Vec<Use>,
-    /// The names of those volumes that the host mirrors. They are never active on both hosts.
+    /// The names of the volumes that the host mirrors, rather than the guest. They are never active on both hosts.
     pub mirrored: Vec<String>,
     pub xl: Xl,
     pub vg_tool: VgTool,
@@ -41,7 +41,7 @@ impl Moving {
         told(self.vg_tool.set_all(&self.volumes, Active::Exclusive, limit))
     }
 
-    /// Makes the volumes shared that can be. Tries again until `limit` has passed.
+    /// Activates the volumes shared, except the host-mirrored ones. Tries again until `limit` has passed.
     pub fn share(&self, limit: Duration) -> anyhow::Result<()> {
         self.vg_tool.set_all(&self.volumes_of_kind(false), Active::Shared, limit)
     }
@@ -71,9 +71,8 @@ impl Moving {
     }
 }
 
-/// Accepts the domain's lock, which the other host has offered to this one. Then the record of the domain's copies becomes
-/// this host's, so that the other host cannot change it any more, and parked volumes become active. If that fails,
-/// vg-keeper does it later.
+/// Accepts the domain's lock from the other host. Then takes over the record of the domain's copies, so that the other
+/// host cannot change it any more, and activates the parked volumes. If these steps fail, vg-keeper does them later.
 pub fn accept(cluster: &mut Cluster, domain: &Moving, offer: u64) -> Ownership {
     let name = &domain.name;
     let ownership = cluster.accept(name, offer);
@@ -108,8 +107,8 @@ pub struct Driver<E> {
 }
 
 impl<E: Send + 'static> Driver<E> {
-    /// Starts to receive messages. `event` turns each message from the other host into an event, and at the end also
-    /// the reason why no more messages will come.
+    /// Starts to receive messages. `event` turns each message, and finally the reason for the disconnect, into an
+    /// event.
     pub fn new<M: 'static>(
         domain: Moving,
         mut cluster: Cluster,
@@ -179,15 +178,13 @@ impl<E: Send + 'static> Driver<E> {
     /// Sends `head` and `body` as one message.
     pub fn send_joined(&mut self, head: &[u8], body: &[u8]) {
         if let Err(error) = self.sender.send_joined(head, body) {
-            // The receiving thread will report only that this host has closed the connection. So the real reason is
-            // kept here.
+            // Keep the real error, because the receiving thread only reports that this host has closed the connection.
             self.broke.get_or_insert_with(|| format!("{}: the connection broke: {error}", self.domain.peer));
             self.sender.close();
         }
     }
 
-    /// Why the connection to the other host has ended. `why` is what the receiving thread has reported, but the reason
-    /// why a message could not be sent says more.
+    /// Why the connection has ended: the error of a failed send if there was one, else `why` from the receiving thread.
     pub fn gone(&mut self, why: String) -> String {
         self.broke.take().unwrap_or(why)
     }

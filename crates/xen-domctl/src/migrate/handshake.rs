@@ -6,7 +6,7 @@
 //! unpauses its copy and writes [`REPORT`] and one byte. 0 means that the domain runs. After any other byte the
 //! destination destroys its copy and writes [`GO`] back. The source then destroys its copy or resumes it.
 
-/// Without a NUL at its end, unlike the others.
+/// The destination's first message. Unlike the other messages, it does not end in a NUL.
 pub const BANNER: &[u8] = b"xl migration receiver ready, send binary domain data.\n";
 pub const READY: &[u8] = b"domain received, ready to unpause\0";
 pub const GO: &[u8] = b"domain is yours, you are cleared to unpause\0";
@@ -26,7 +26,7 @@ pub fn failure() -> Vec<u8> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Seen {
     Part,
-    /// All of it, and perhaps more.
+    /// The whole message, and perhaps more bytes.
     Whole,
     SomethingElse,
 }

@@ -11,13 +11,11 @@ use socket2::{SockRef, TcpKeepalive};
 
 use super::message::MAX_MESSAGE;
 
-/// Time limit for the connection, and for the proof of the key.
+/// Time limit for connecting, and for the authentication.
 const HANDSHAKE: Duration = Duration::from_secs(10);
-/// Time limit for the destination's answer whether the domain may come. The destination asks xl and the lock table
-/// first.
+/// Time limit for the destination to admit or refuse the domain. It asks xl and the lock table first.
 const ADMISSION: Duration = Duration::from_secs(90);
-/// The other host is taken for dead if it acknowledges nothing for this long. The cluster notices its death in a
-/// tenth of the time.
+/// A peer that acknowledges nothing for this long counts as dead. The cluster notices that in a tenth of the time.
 const SILENCE: Duration = Duration::from_secs(15);
 /// How long the other host may acknowledge bytes without reading them. Its xl may be swapping.
 const STALL: Duration = Duration::from_secs(300);

@@ -11,7 +11,7 @@ use xen_host::needs::Need;
 use crate::blkfront::queues::Queues;
 use crate::volume::write_cache::Caches;
 
-/// The session layer checks that both ends use the same text.
+/// Names the protocol of the session. The session layer checks that both ends use the same text.
 pub const PURPOSE: &str = "fivenines migration";
 /// The version of the protocol in this file.
 pub const VERSION: u32 = 1;
@@ -19,8 +19,8 @@ pub const VERSION: u32 = 1;
 pub const MAX_MESSAGE: usize = 2 << 20;
 /// The kind of a message with a piece of the domain's memory.
 pub const DATA: u8 = b'D';
-/// Longest piece of memory in one message. The message fills four Noise messages, because each hand-over between two
-/// threads or processes costs time.
+/// Largest piece of memory in one message. It fills four Noise messages: large pieces mean fewer handovers between
+/// threads or processes, and each handover costs time.
 pub const PIECE: usize = 4 * CHUNK - 1;
 
 /// The source's greeting.
@@ -44,7 +44,7 @@ pub struct Welcome {
     pub version: u32,
     /// The destination's name in cluster.conf.
     pub node: String,
-    /// vg-keeper runs there.
+    /// vg-keeper runs on the destination.
     #[serde(default)]
     pub keeps_copies: bool,
 }
@@ -56,7 +56,7 @@ pub struct Start {
     pub offer: u64,
     /// The configuration that the domain was started with.
     pub config: String,
-    /// Its volumes, as VG/LV.
+    /// The domain's volumes, as VG/LV.
     pub volumes: Vec<String>,
     /// The volumes that other domains use as well. They are never exclusive.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -67,7 +67,7 @@ pub struct Start {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gated: Vec<String>,
     /// The volumes that are known to have no mirror. They get gates if vg-keeper runs on the destination. A volume that
-    /// is in no record gets none: it may be a copy, and nobody would ever fail it.
+    /// is in no record gets no gate: it may be a mirror copy, and vg-keeper would never fail that copy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub singles: Vec<String>,
     /// The volumes that the host mirrors. They are parked on the destination until it has the domain.
@@ -133,9 +133,9 @@ pub enum Outcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Lock {
-    /// The destination has not accepted it, and will not.
+    /// The destination has not accepted the lock, and never will.
     Untouched,
-    /// The destination had accepted it, and offers it back under this number.
+    /// The destination had accepted the lock, and offers it back under this number.
     Returned(u64),
 }
 

@@ -1,9 +1,8 @@
 //! Live migration: a domain moves from the source to the destination, and runs on exactly one of them whatever fails.
 //!
 //! xl copies the memory, and suspends, resumes and unpauses the copies. The cluster's lock decides which copy may run.
-//! [`source`] and [`destination`] are state machines that only decide. The `driver` in each one's folder carries out
-//! their decisions, and [`driver`] has what both do alike. So a test can break a migration at every step, within one
-//! process.
+//! [`source`] and [`destination`] are state machines that only decide. Each has a `driver` module that carries out its
+//! decisions, and [`driver`] has the shared code. So a test can break a migration at every step, within one process.
 
 pub mod destination;
 pub mod driver;

@@ -18,7 +18,7 @@ pub fn readable(fds: &[PollFd<'_>]) -> bool {
         && fds.split_first().is_some_and(|(first, rest)| woken(first) && !rest.iter().any(woken))
 }
 
-/// Gives a pipe room for more than one piece of memory, so that the processes at its ends wait for each other less often.
+/// Enlarges a pipe to hold several pieces of memory, so that its reader and writer wait for each other less often.
 pub fn lengthen(pipe: impl AsFd) {
     // Any process may ask for this much (pipe(7), pipe-max-size). If the kernel refuses, the pipe works as it is.
     let _ = fcntl(pipe, FcntlArg::F_SETPIPE_SZ(1 << 20));

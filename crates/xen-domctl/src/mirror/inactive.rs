@@ -1,5 +1,5 @@
-//! Reads volumes straight from their disks. Activating them would take their locks, and a domain that starts on another
-//! host at that moment would have to go without them.
+//! Reads inactive volumes directly from their disks. Activating them would take their locks, and a domain that starts
+//! on another host at that moment would have to start without them.
 
 use std::io;
 use std::ops::Range;
@@ -18,7 +18,7 @@ use crate::volume::Surveyed;
 /// How long a report of vg-tool may take.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// These volumes of the domain, with what is on them.
+/// Describes these volumes of the domain, each with its md superblock if it has one.
 pub fn volumes(domain: &Domain, surveyed: &[&Surveyed]) -> anyhow::Result<Vec<Volume>> {
     let layout = Layout::read()?;
     let volume = |Surveyed { disk, on }: &Surveyed| {

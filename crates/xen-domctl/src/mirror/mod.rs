@@ -80,7 +80,7 @@ impl Cluster {
         let generation = self.require_ours(domain)?.generation;
         let record = Record { generation, ..entry.record.clone() };
         match entry.put(&mut self.client, record) {
-            // vg-keeper has changed the record first, and has noted the same.
+            // vg-keeper was faster, and has recorded the same change.
             Err(ClientError::Refused(failure)) if failure.kind == ErrorKind::Changed => Ok(()),
             put => Ok(put?),
         }
@@ -93,17 +93,17 @@ fn not_kept(domain: &str) -> No {
     ))
 }
 
-/// Deactivates the volumes whose gates are still closed since the domain last ran. Behind a closed gate, they could not
-/// be read. A shared volume keeps a gate that holds, because requests of other domains may wait there.
+/// Deactivates the volumes whose gates are still closed from the domain's last run, because a closed gate blocks reads.
+/// A shared volume keeps a gate that holds requests, because these requests may belong to other domains.
 pub fn remove_closed_gates(vg_tool: &VgTool, volumes: &[Use]) -> anyhow::Result<()> {
     let is_closed = |(used, gate): &(&Use, Gate)| !gate.holds || gate.failed && used.access == Access::Write;
     let volumes: Vec<_> = gates(volumes).into_iter().filter(is_closed).map(|(used, _)| used.clone()).collect();
     vg_tool.set_all(&volumes, Active::No, CLOSE)
 }
 
-/// Lets the requests fail that wait in the domain's gates, because the domain cannot be destroyed before they have
-/// ended. The domain is paused first. Otherwise its guest would see the errors and go on without that copy, although
-/// the loss is not recorded. The gate of a volume that another domain of this host uses goes on holding.
+/// Fails the requests that wait in the domain's gates, because a domain with pending requests cannot be destroyed. The
+/// domain is paused first. Otherwise its guest would see the errors and drop that copy, although the loss is not
+/// recorded. The gate of a volume that another domain of this host uses keeps its requests.
 pub fn abandon(context: &Context, identity: &Identity) -> anyhow::Result<()> {
     // A host without device-mapper has no gates.
     let Ok(control) = Control::open() else { return Ok(()) };
@@ -145,9 +145,9 @@ pub fn gates(volumes: &[Use]) -> Vec<(&Use, Gate)> {
     all_gates().into_iter().filter_map(|gate| Some((volumes.iter().find(|used| used.id == gate.id)?, gate))).collect()
 }
 
-/// Chooses the copies that the domain starts with, takes the other ones away from the domain, and records the choice.
-/// `missing` has the volumes that could not be activated, by id, and why. `stale` is a person's reason to start from an
-/// old copy. Each clustered volume that the domain keeps gets a gate.
+/// Chooses the copies that the domain starts with, removes the other copies from its disks, and records the choice.
+/// `missing` has the volumes that could not be activated, by id, and why. `stale` is the administrator's reason to
+/// start from a stale copy. Each clustered volume that the domain keeps gets a gate.
 pub fn settle(
     vg_tool: &VgTool,
     cluster: &mut Cluster,
@@ -199,7 +199,7 @@ pub fn settle(
     let absent = if knows_all { start.absent } else { BTreeMap::new() };
     let record = Record { generation, copies: start.copies, singles, absent, other: entry.record.other.clone() };
     // After a crash the gates of the last run are still there, and vg-keeper may have noted a copy's progress
-    // meanwhile. Only a change of the current copies makes the choice above wrong.
+    // meanwhile. The choice above stays valid unless the set of in-sync copies has changed.
     let current = |entry: &Entry| {
         entry.record.copies.iter().map(|copy| (copy.id.clone(), copy.current, copy.overwrite)).collect::<Vec<_>>()
     };
@@ -216,8 +216,8 @@ pub fn settle(
     vg_tool.gate(&gated.iter().map(|used| used.volume.to_string()).collect::<Vec<_>>())
 }
 
-/// Marks the missing copies as failed, on the copies that the guest gets. Otherwise the guest would wait for the
-/// missing ones when it boots.
+/// Marks the missing copies as failed in the md superblocks of the attached copies. Otherwise the guest would wait for
+/// the missing copies when it boots.
 fn expect_only<'a>(attached: impl Iterator<Item = &'a Volume>, surveyed: &[Surveyed]) -> anyhow::Result<()> {
     let members: Vec<_> = attached
         .filter_map(|volume| match &volume.state {
@@ -234,7 +234,7 @@ fn expect_only<'a>(attached: impl Iterator<Item = &'a Volume>, surveyed: &[Surve
     Ok(())
 }
 
-/// The volumes that the domain writes to alone, with what is on them.
+/// The clustered volumes that only this domain writes to, each with its md superblock if it has one.
 fn volumes(domain: &Domain, surveyed: &[Surveyed], missing: &HashMap<String, String>) -> anyhow::Result<Vec<Volume>> {
     let written = |surveyed: &&Surveyed| surveyed.on.clustered && domain.disks[surveyed.disk].access == Access::Write;
     let volume = |Surveyed { disk, on }: &Surveyed| {

@@ -1,5 +1,5 @@
-//! Keeps a domain from writing to a recorded copy in a way that no record would follow: to one half of another domain's
-//! mirror, or to its own copies as shared disks.
+//! Refuses writes to a mirror copy that the record of copies could not track: a domain must not write to one half of
+//! another domain's mirror, or use its own copies as shared disks.
 
 use nines_cli::No;
 use nines_proto::records::copies::{Copy, Entry, owner};
@@ -9,8 +9,8 @@ use xen_host::domain::Domain;
 use crate::cluster::Cluster;
 use crate::volume::{Surveyed, uses};
 
-/// Checks the volumes of a domain that starts. `entry` is its record, if this host keeps one. It gets the mirrors that
-/// the domain has under another name in another record, so that their old copies stay old.
+/// Checks the volumes of a starting domain. `entry` is its record, if this host keeps one. If its mirrors are recorded
+/// under another domain name, they are copied into `entry`, so that their stale copies stay marked as stale.
 pub fn admit(
     cluster: &mut Cluster,
     domain: &Domain,

@@ -1,5 +1,5 @@
-//! Notices that somebody has written to the disks of a saved domain. Reading them whole would take too long. But a mount,
-//! a repair or a restored backup changes a superblock, and those are near the ends of a disk or of a partition.
+//! Detects writes to the disks of a saved domain. Reading whole disks would take too long. But a mount, a repair or a
+//! restored backup changes a superblock, and superblocks are near the start or end of a disk or partition.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -49,7 +49,7 @@ impl Written {
     }
 }
 
-/// The fingerprint of the first `size` bytes of a disk. `None`: it cannot be read past the page cache.
+/// The fingerprint of the first `size` bytes of a disk. `None`: the disk does not support `O_DIRECT`.
 fn fingerprint(vdev: &str, path: &Path, size: u64) -> anyhow::Result<Option<Fingerprint>> {
     let read = |medium: blk::Disk| {
         let size = size.min(medium.size());

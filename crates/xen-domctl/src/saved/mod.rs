@@ -19,7 +19,7 @@ use crate::cluster::{Cluster, about};
 use crate::volume::Surveyed;
 use trailer::Trailer;
 
-/// The reason in the enrolment of a saved domain.
+/// The `why` that a save writes into the domain's enrolment.
 pub const WHY: &str = "xen-domctl save";
 /// How long another host may take to give back the lock of a saved domain, in milliseconds.
 const RELEASED: u64 = 30_000;
@@ -28,7 +28,7 @@ fn read(entry: &KeyEntry) -> anyhow::Result<Saved> {
     serde_json::from_str(&entry.value).with_context(|| format!("{}: cannot be read", entry.key))
 }
 
-/// Refuses volumes that would go back in time under the guest's memory. `advice` says what to do instead.
+/// Refuses a volume with a snapshot merge, which would roll back data under the saved guest. `advice` ends the message.
 pub fn refuse_merges(surveyed: &[Surveyed], advice: &str) -> Result<(), No> {
     let Some(Surveyed { on, .. }) = surveyed.iter().find(|disk| disk.on.merges) else { return Ok(()) };
     Err(No(format!("{}: a snapshot is being merged into it, or will be at its next activation; {advice}", on.volume)))
@@ -56,7 +56,7 @@ impl Cluster {
         read(&self.client.get(&keys::saved(name), true).ok()?.1?).ok()
     }
 
-    /// The same for all saved domains, with their names.
+    /// As [`Self::last_seen_saved`], for all saved domains, with their names.
     pub fn all_saved(&mut self) -> anyhow::Result<Vec<(String, Saved)>> {
         let (_, entries) = self.client.keys(keys::SAVED, true).context(keys::SAVED)?;
         let named =
@@ -89,7 +89,7 @@ impl Cluster {
         self.want(name, Wanted::Stopped, WHY).map(drop)
     }
 
-    /// From now on no file of the domain can be restored. This host has the domain's lock.
+    /// Deletes the domain's key, so that none of its files can be restored. This host must hold the domain's lock.
     pub fn discard_saved(&mut self, name: &str) -> anyhow::Result<()> {
         while let Some(saved) = self.saved(name)? {
             self.replace(keys::saved(name), None, saved.revision)?;
@@ -102,7 +102,7 @@ impl Cluster {
         let status = self.client.status()?;
         let holder = loop {
             let Some(Keyed { revision, value }) = self.saved(name)? else { return self.take(name) };
-            // Also the host that has the lock notes its wish, so that an earlier wish of another host counts no more.
+            // Write the request even if this host holds the lock, to override an earlier request of another host.
             let asked = Saved { asked_by: status.node.clone(), ..value };
             if self.replace(keys::saved(name), Some(serde_json::to_string(&asked)?), revision)? {
                 break self.holder(name)?.filter(|holder| holder.node != status.node);

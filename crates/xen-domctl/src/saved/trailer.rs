@@ -29,7 +29,7 @@ const MAX_JSON: u32 = 16 << 20;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trailer {
     pub name: String,
-    /// The same as in the cluster's key, while this file may be restored.
+    /// Equals the token in the key `xen/saved/NAME` as long as this file may be restored.
     pub token: String,
     /// The domain's note.
     pub config: String,

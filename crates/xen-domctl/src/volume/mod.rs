@@ -28,7 +28,7 @@ pub enum Active {
     Exclusive,
     /// On this host, and perhaps on the other host of a migration.
     Shared,
-    /// Nowhere, or on the other host of a migration. It has a device here, in which requests wait.
+    /// Not active here, though perhaps on the other host of a migration. Requests wait in a local device.
     Parked,
     /// Not on this host.
     No,
@@ -82,8 +82,8 @@ impl VgTool {
         self.survey_degraded(domain, &[]).map(|(found, _)| found)
     }
 
-    /// As [`Self::survey`], but the volumes of these copies may have been removed. Returns the disks that name them
-    /// too.
+    /// As [`Self::survey`], but the volumes of `copies` may have been removed. Also returns the disks on removed
+    /// volumes.
     pub fn survey_degraded(&self, domain: &Domain, copies: &[Copy]) -> anyhow::Result<(Vec<Surveyed>, Vec<Removed>)> {
         let (found, removed, hidden) = self.look_up(domain)?;
         if let Some(path) = hidden.first() {
@@ -95,8 +95,8 @@ impl VgTool {
         }
     }
 
-    /// The domain's disks that are volumes, those that name volumes that their groups lack, and the paths of those that are
-    /// parts of volumes.
+    /// Sorts the domain's disks into three lists: existing volumes, volumes that their group lacks, and hidden parts of
+    /// volumes.
     fn look_up(&self, domain: &Domain) -> anyhow::Result<(Vec<Surveyed>, Vec<Removed>, Vec<PathBuf>)> {
         let paths = domain.disks.iter().enumerate().filter_map(|(disk, entry)| Some((disk, entry.path()?)));
         let candidates: Vec<_> = paths.filter(|(_, path)| paths::may_be_volume(path)).collect();
@@ -126,7 +126,7 @@ impl VgTool {
         Ok(uses(domain, &self.look_up(domain)?.0))
     }
 
-    /// As [`Self::uses`] for several domains, with one look at the disks.
+    /// As [`Self::uses`] for several domains, with only one run of vg-tool.
     pub fn uses_of_each(&self, domains: &[Domain]) -> anyhow::Result<Vec<Vec<Use>>> {
         let mut paths = domains.iter().flat_map(|domain| &domain.disks).filter_map(|disk| disk.path());
         let table = if paths.any(paths::may_be_volume) { self.list()? } else { Vec::new() };
@@ -155,7 +155,7 @@ impl VgTool {
         self.program.run(&["lvchange", active.option(used), &name], LIMIT, stop).map(drop).context(name)
     }
 
-    /// Activates a volume that the host mirrors, with an old leg if no current one is in reach.
+    /// Activates a host-mirrored volume, from a stale leg if no in-sync leg is reachable.
     pub fn accept_stale(&self, used: &Use, reason: &str, stop: Option<BorrowedFd<'_>>) -> anyhow::Result<()> {
         let name = used.volume.to_string();
         self.program.run(&["lvchange", "-aey", "--accept-stale", reason, &name], LIMIT, stop).map(drop).context(name)
@@ -170,13 +170,13 @@ impl VgTool {
         self.program.run(&arguments, LIMIT, None).map(drop).with_context(|| volumes.join(", "))
     }
 
-    /// Checks that each volume has its device here. lvchange also ends with 0 when lvm.conf(5) leaves a volume to other
-    /// hosts.
+    /// Checks that each volume has its device here. lvchange also exits with 0 if lvm.conf(5) excludes a volume from
+    /// activation on this host.
     ///
     /// # Errors
     /// Names the volumes without a device.
     pub fn check_active(&self, volumes: &[Use]) -> anyhow::Result<()> {
-        // A report reads all disks, and a failover would wait for it.
+        // Try the devices first: a report of vg-tool reads all disks, and would delay a failover.
         let has_device =
             |used: &Use| paths::volume_id(&Path::new("/dev").join(used.volume.to_string())).as_ref() == Some(&used.id);
         if volumes.iter().all(has_device) {
@@ -212,11 +212,9 @@ impl VgTool {
 
     /// Deactivates the volumes of the domain `name`, except those that another domain of this host uses.
     pub fn deactivate(&self, run: &RunDir, name: &str, volumes: &[Use], limit: Duration) -> anyhow::Result<()> {
-        // A start writes the domain's note before it uses a volume, and has to wait for this lock to do that. So no
-        // volume comes into use meanwhile.
+        // No volume comes into use meanwhile: a start first writes the domain's note, and needs this lock for that.
         let _lock = run.lock_notes()?;
-        // A damaged note does not show the domain's volumes. But the domain has them open, so lvchange leaves them
-        // active.
+        // A damaged note is skipped. That is safe: its domain has the volumes open, so lvchange leaves them active.
         let mut others = Vec::new();
         for other in run.domains()?.into_iter().filter(|other| other != name) {
             others.extend(run.read(&other).ok().flatten().into_iter().flat_map(|domain| domain.disks));

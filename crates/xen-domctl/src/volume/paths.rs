@@ -22,21 +22,21 @@ const BY_ID: &str = "/dev/disk/by-id";
 pub struct Listed {
     pub volume: Volume,
     pub id: String,
-    /// Its group is clustered, so another host may have it active.
+    /// The volume's group is clustered, so the volume may be active on another host.
     pub clustered: bool,
-    /// It has a device on this host.
+    /// The volume has a device on this host.
     pub active: bool,
-    /// Something on this host has it open.
+    /// The volume's device is open on this host.
     pub open: bool,
-    /// It is a plain volume, and this host does not see all its disks.
+    /// The volume is a plain one, and this host does not see all its disks.
     pub lacks_disk: bool,
-    /// The host mirrors it.
+    /// The host mirrors the volume.
     pub mirrored: bool,
-    /// A snapshot is to be merged into it. If that has not begun, it does at the next activation.
+    /// A snapshot is being merged into the volume, or will be at the next activation.
     pub merges: bool,
-    /// Its two paths below /dev.
+    /// The volume's two paths below /dev.
     pub names: [String; 2],
-    /// Its device numbers while it is active here.
+    /// The volume's major and minor number while it is active here.
     pub device: Option<(u64, u64)>,
 }
 
@@ -48,8 +48,7 @@ pub fn volume_id(path: &Path) -> Option<String> {
     Some(uuid.trim_end().strip_prefix("LVM-")?.to_owned())
 }
 
-/// Whether the path may be that of a volume: it leads to a device that LVM made, or to a name below /dev without a
-/// device.
+/// Whether the path may be a volume: it leads to an LVM device, or to a name below /dev that does not exist.
 #[must_use]
 pub fn may_be_volume(path: &Path) -> bool {
     match device(path) {
@@ -92,8 +91,8 @@ pub fn missing_volume(path: &Path, table: &[Listed]) -> Option<String> {
     })
 }
 
-/// Whether the device with this id, see [`volume_id`], is a hidden one of a clustered group, such as a leg or the device
-/// behind a gate. A guest would change it without the rest of its volume.
+/// Whether device `id` (see [`volume_id`]) is an internal device of a clustered group, such as a leg or the device
+/// behind a gate. A guest that writes to such a device would bypass the rest of the volume.
 #[must_use]
 pub fn is_hidden(id: &str, table: &[Listed]) -> bool {
     let is_in_group = |row: &Listed| row.clustered && row.id.get(..GROUP_ID).is_some_and(|group| id.starts_with(group));

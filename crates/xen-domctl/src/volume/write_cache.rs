@@ -1,6 +1,6 @@
-//! A guest learns at its boot whether a disk takes flushes, and does not ask again when it resumes. On a disk that has lost
-//! its write cache its flushes fail. On one that has gained a cache it sends none, and loses data with the power. vg-tool
-//! gives volumes a cache on every host; the other disks are compared here.
+//! Checks that a disk has the same write cache mode when its guest resumes. A guest asks for the mode only at boot. If
+//! the disk has lost its cache, the guest's flushes fail. If the disk has gained a cache, the guest sends no flushes,
+//! and a power cut loses data. Volumes need no check, because vg-tool gives them a cache on every host.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,7 +17,7 @@ use crate::volume::Surveyed;
 /// Whether each disk has a write cache, by its path.
 pub type Caches = BTreeMap<String, bool>;
 
-/// Looks at the disks that the guest writes to, and that are no volumes.
+/// The cache modes of the disks that the guest writes to, except volumes.
 pub(crate) fn of(domain: &Domain, volumes: &[Surveyed]) -> Caches {
     let others =
         domain.disks.iter().enumerate().filter(|(index, _)| volumes.iter().all(|volume| volume.disk != *index));
@@ -25,7 +25,7 @@ pub(crate) fn of(domain: &Domain, volumes: &[Surveyed]) -> Caches {
     written.filter_map(|path| Some((path.display().to_string(), has_cache(path)?))).collect()
 }
 
-/// Names the first disk that differs on this host.
+/// Fails with a message about the first disk whose cache mode differs on this host.
 pub(crate) fn check(caches: &Caches) -> Result<(), String> {
     let Some((path, had)) = caches.iter().find(|(path, had)| has_cache(path.as_ref()) == Some(!**had)) else {
         return Ok(());
@@ -37,7 +37,7 @@ pub(crate) fn check(caches: &Caches) -> Result<(), String> {
     ))
 }
 
-/// `None`: the disk is missing. A file is served through a loop device, which takes flushes.
+/// Whether the disk has a write cache. `None`: it is missing. A file has one, because its loop device takes flushes.
 fn has_cache(path: &Path) -> Option<bool> {
     let metadata = fs::metadata(path).ok()?;
     if !metadata.file_type().is_block_device() {

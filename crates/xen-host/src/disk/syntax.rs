@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use nines_proto::records::Access;
 
-/// What the text says. A range is a place in the text.
+/// The parameters of a disk specification. Each range is a position in its text.
 #[derive(Debug, Default)]
 pub struct Parameters {
     pub target: Option<Range<usize>>,
@@ -14,13 +14,13 @@ pub struct Parameters {
     pub script: Option<String>,
     pub backend: Option<String>,
     pub access: Access,
-    /// Where xm's mode for shared writing is. xl does not know that mode.
+    /// The position of xm's mode for shared writing, `w!`. xl does not know that mode.
     pub shared: Option<Range<usize>>,
     /// The prefix `phy:` was given: a relative path is below /dev.
     pub from_dev: bool,
     format: Option<String>,
     cdrom: bool,
-    /// A prefix was given. Then no parameter is taken for the format because of its position.
+    /// A prefix was given. Then the format is not one of the positional parameters.
     prefixed: bool,
     has_vdev: bool,
     has_access: bool,
@@ -88,7 +88,7 @@ impl Parameters {
             "backendtype" if !matches!(value, "phy" | "tap" | "qdisk" | "standalone") => {
                 Err(format!("`{value}' is not a backendtype: phy, tap or qdisk"))
             }
-            // Other versions of xl know other parameters, so xl itself has to judge this one.
+            // Accept an unknown key and let xl judge it, because other versions of xl know other parameters.
             _ if key.starts_with(|c: char| c.is_ascii_lowercase())
                 && key.bytes().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, b'-' | b'_')) =>
             {
@@ -207,8 +207,8 @@ impl Parameters {
     }
 }
 
-/// The old prefix at the start of the text. If a small letter or a digit follows the colon, only prefixes that xl
-/// knows count.
+/// The old-style prefix at the start of the text, such as `phy`. If a lowercase letter or a digit follows the colon,
+/// only the prefixes that xl knows count.
 fn prefix(text: &str) -> Option<&str> {
     const KNOWN: [&str; 15] = [
         "raw", "qcow", "qcow2", "vhd", "iscsi", "nbd", "enbd", "drbd", "phy", "tap", "tap2", "tapdisk", "aio", "ioemu",

@@ -23,7 +23,7 @@ pub const ARGUMENTS: [&str; 11] = [
 
 pub struct Boot<'a> {
     pub file: &'a [Assignment],
-    /// Whether this host has a file. `None`: the configuration is resolved, and the host is not asked.
+    /// Tells whether a file exists on this host. `None`: the configuration is resolved already, so no file is checked.
     pub exists: Option<&'a dyn Fn(&Path) -> bool>,
     pub warnings: &'a mut Vec<SyntaxError>,
 }
@@ -53,7 +53,7 @@ impl<'a> Boot<'a> {
         self.exists.is_some_and(|exists| !exists(Path::new(path)))
     }
 
-    /// The one of `words` that the value of `key` stands for. As for xl, the beginning of a word is enough.
+    /// Finds the value of `key` in `words`. As in xl, the beginning of a word is enough.
     fn word(&self, key: &str, words: &[&'static str]) -> Result<Option<&'static str>, SyntaxError> {
         let Some(assignment) = self.find(key) else { return Ok(None) };
         let given = text(assignment)?;
@@ -67,7 +67,7 @@ impl<'a> Boot<'a> {
         self.text(key).ok().flatten()
     }
 
-    /// xm's files name the firmware of an HVM guest as its kernel. xl always takes its own.
+    /// Whether `kernel` names hvmloader, as xm's files do for an HVM guest. xl always uses its own hvmloader.
     fn has_firmware_as_kernel(&self) -> bool {
         self.text("kernel").is_ok_and(|kernel| kernel.is_some_and(|path| path.rsplit('/').next() == Some("hvmloader")))
     }
@@ -84,7 +84,7 @@ impl<'a> Boot<'a> {
                     format!("builder `{builder}' contradicts type `{kind}': leave it out"),
                 ));
             }
-            // xl takes these two only as a type.
+            // xl accepts `pv` and `pvh` only as `type`, not as `builder`.
             (_, kind @ Some("pv" | "pvh")) => return Ok((kind, None)),
             (None, None) if self.has_firmware_as_kernel() => return Ok((Some("hvm"), None)),
             (None, None) => {}
@@ -103,7 +103,7 @@ impl<'a> Boot<'a> {
         Ok((Some("pv"), None))
     }
 
-    /// The path of pygrub has changed with each version of Xen. xl finds it by its name.
+    /// The boot loader. A missing path to pygrub becomes `pygrub`, because the path changes with each Xen version.
     fn loader(&self) -> Result<Option<&'a str>, SyntaxError> {
         let has_moved = |path: &str| path.ends_with("/pygrub") && self.lacks(path);
         Ok(self.text("bootloader")?.map(|path| if has_moved(path) { "pygrub" } else { path }))
@@ -117,7 +117,7 @@ impl<'a> Boot<'a> {
         };
         let mut files = vec![("kernel", text(kernel)?.to_owned())];
         files.extend(self.text("ramdisk")?.map(|path| ("ramdisk", path.to_owned())));
-        // A boot loader takes them from the guest's disk.
+        // With a boot loader, the kernel and the ramdisk are on the guest's disk and need not exist here.
         if let Some((key, path)) = files.iter().find(|(_, path)| !has_loader && self.lacks(path)) {
             return Err(SyntaxError::new(self.find(key).unwrap_or(kernel).value_at, format!("{path}: no such {key}")));
         }
@@ -137,7 +137,7 @@ impl<'a> Boot<'a> {
             given.to_owned()
         } else {
             let root = self.text("root")?.map(|root| format!("root={root}"));
-            // Only a kernel that xl starts takes an address.
+            // The full `ip=` value is built only if xl loads the kernel, not for an HVM guest that boots firmware.
             let ip = self.address(is_hvm && (self.find("kernel").is_none() || self.has_firmware_as_kernel()))?;
             let server = self.network("nfs_server").map(|server| format!("{server}:")).unwrap_or_default();
             let nfs = self.network("nfs_root").map(|path| format!("nfsroot={server}{path}"));

@@ -58,8 +58,8 @@ impl Domain {
         self.settings.insert(1, ("uuid".into(), Value::Text(uuid.into())));
     }
 
-    /// Where QEMU emulates the host, Xen cannot emulate a guest's RDTSCP. On real hosts, Xen's default keeps the
-    /// guest's clock right when it moves to a host of another speed.
+    /// Sets `tsc_mode` to `native` for a PVH guest on a host that QEMU emulates, where Xen cannot emulate RDTSCP. Real
+    /// hosts use Xen's default, which keeps the guest's clock right when it migrates to a host of another speed.
     pub fn suit_emulation(&mut self) {
         if self.text("type") == Some("pvh") && self.get("tsc_mode").is_none() {
             self.set("tsc_mode", Value::Text("native".into()));
@@ -79,7 +79,7 @@ impl Domain {
         self.set("vif", list(vifs.iter().map(String::as_str)));
     }
 
-    /// Replaces a disk's path by one that is the same on every host.
+    /// Replaces a disk's path by `path`, which is the same on every host.
     pub fn point_disk(&mut self, index: usize, path: &str) {
         self.disks[index].point_to(path);
         self.list_disks();

@@ -37,8 +37,7 @@ const LEADING: [&str; 13] = [
 const SHARED: &str = "shared_disks";
 /// A key of this program that xl does not get. It says how long a guest waits for disks without a mirror.
 const TIMEOUTS: &str = "disk_timeouts";
-/// Longest domain name. The name of the domain's lock and xl's names during a migration are longer, and still below
-/// their limits.
+/// Longest domain name. It leaves room for the longer names of the domain's lock and of xl's copies in a migration.
 const MAX_NAME: usize = 100;
 
 /// A domain as xl can start it.
@@ -63,8 +62,8 @@ impl Domain {
         Self::read(file, Some(&exists))
     }
 
-    /// Reads what [`Self::to_xl`] has written, perhaps on another host. It is resolved already, so the files of this
-    /// host add nothing to it and take nothing away.
+    /// Reads what [`Self::to_xl`] has written, perhaps on another host. The result does not depend on this host's
+    /// files.
     ///
     /// # Errors
     /// As [`Self::resolve`].
@@ -131,7 +130,7 @@ impl Domain {
                     return Err(SyntaxError::new(assignment.value_at, cause));
                 }
                 key if known_to_xl(key) => settings.push((key.to_owned(), assignment.value.clone())),
-                // A later Xen may know it. xl ignores a key that it does not know, but refuses one with capitals.
+                // A later Xen may know this key. xl ignores an unknown key, but refuses a key with capital letters.
                 key if key.starts_with(|c: char| c.is_ascii_lowercase()) && key == key.to_ascii_lowercase() => {
                     settings.push((key.to_owned(), assignment.value.clone()));
                     warnings.push(SyntaxError::new(assignment.at, format!("xl 4.20 does not know `{key}'; passed on")));

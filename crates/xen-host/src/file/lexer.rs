@@ -19,7 +19,6 @@ pub enum Token {
     End,
 }
 
-/// The token in an error message.
 impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -150,7 +149,7 @@ impl<'a> Lexer<'a> {
                 Some(byte) => bytes.push(byte),
             }
         }
-        // Nothing is lost: the text is UTF-8, and escapes give ASCII.
+        // The conversion is lossless: the text is UTF-8, and escapes produce only ASCII.
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 

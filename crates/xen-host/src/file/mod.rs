@@ -2,8 +2,8 @@
 //!
 //! A line has one `key = value` or `key += value`, or several with `;` between them. A value is a number, a string in
 //! single or double quotes with C's escapes, or a list in brackets. Inside brackets lines may break, and a comma may
-//! follow the last item. `#` starts a comment. xm executed the file as Python. Here, everything else of Python is an
-//! error, which names its place. xen-domain.cfg(5) is the specification.
+//! follow the last item. `#` starts a comment. xm executed the file as Python. Here, any other Python syntax is an
+//! error with a position. xen-domain.cfg(5) is the specification.
 
 mod lexer;
 #[cfg(test)]
@@ -39,7 +39,7 @@ impl SyntaxError {
     }
 }
 
-/// The value behind the `=`.
+/// The value after the `=`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
     Text(String),

@@ -1,5 +1,6 @@
-//! Asks Xen for the processors of this host and of its guests. Xen keeps what a guest has booted with, after its `cpuid`
-//! setting, through moves and restores and until its next boot. So it also knows guests that an older version has started.
+//! Asks Xen for the processor features of this host and its guests. Xen remembers the features that a guest has booted
+//! with, after applying `cpuid`, across migrations and restores. So this also works for guests that an older xen-domctl
+//! has started.
 
 pub mod policy;
 
@@ -36,7 +37,7 @@ pub fn of_guest(host: &HostCpu, name: &str, id: u32) -> anyhow::Result<GuestCpu>
     host.guest(pv, &seen).context("xen-cpuid --policy: knows no guests of its type")
 }
 
-/// The processor of a domain that is about to leave. A guest is not kept on a host because a question has failed.
+/// The processor of a domain that is about to leave this host. A failure is only logged, and does not stop the domain.
 pub fn to_travel_with(name: &str, id: u32) -> Option<GuestCpu> {
     of_host().and_then(|host| of_guest(&host, name, id)).inspect_err(|error| warn(name, error)).ok()
 }

@@ -1,5 +1,5 @@
-//! Moves domains away from this host while the cable of one of their bridges is out, to a host whose cable is in. The
-//! cause is written to the domain's ledger before the move begins. The domains do not come back by themselves.
+//! Migrates domains away while one of their bridges has no link on this host, to a host where it has a link. The cause
+//! is written to the domain's ledger before the move begins. The domains do not move back by themselves.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use super::moves::movable;
 use super::{Change, Decision, View, longer};
 use crate::place::Board;
 
-/// For this long the cable must be out here and in on another host. When a switch restarts, its ports do not all come
-/// back in the same second.
+/// How long the link must be down here and up on another host before a move. When a switch restarts, its ports do not
+/// all come back in the same second.
 const OUT: Duration = Duration::from_secs(10);
 
-/// A domain that would have its network on another host.
+/// A domain whose bridge has no link here, but has a link on another host.
 #[derive(Debug, Clone)]
 struct CutOff {
     /// When the next move may begin.
@@ -60,7 +60,7 @@ impl Cables {
     }
 }
 
-/// This host's domains that would have their network on another host, each with the bridge and that host.
+/// This host's domains whose bridge has no link here, each with the bridge and a host where it has a link.
 fn ways_out(view: View<'_>) -> BTreeMap<&String, (&str, &str)> {
     // A maintenance moves all domains anyway.
     if view.here.unplugged.is_empty() || view.is_in_maintenance() {

@@ -1,5 +1,5 @@
-//! Writes down when an enrolled domain does not run, and why. The keeper of the domain's host does that. If that host
-//! is lost, or no host has the domain, the keeper that writes the plan does it.
+//! Records the outages of enrolled domains, and their reasons. The keeper of the domain's host does that. If that host
+//! is lost, or no host holds the domain, the keeper that writes the plan does it.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -13,8 +13,7 @@ use super::{Cause, Change, Decision, Found, View};
 use crate::place::Board;
 use crate::situation::Situation;
 
-/// At most this many changes are written at a time. There are many when a host is lost, and then the starts of its
-/// domains are more urgent.
+/// At most this many changes are written at a time. A lost host causes many, and its failovers are more urgent.
 const MOST: usize = 20;
 /// A change that was refused is tried again after this time.
 const AGAIN: Duration = Duration::from_secs(60);
@@ -45,8 +44,8 @@ impl Counting {
         self.waits
     }
 
-    /// Remembers which hosts are lost. Call this also while there is no majority: when there is one again, the host may
-    /// be back.
+    /// Remembers which hosts are lost. Call this without quorum too: when quorum returns, a lost host may be back
+    /// already.
     pub fn note_lost(&mut self, situation: &Situation) {
         for (name, node) in &situation.nodes {
             let is_known = self.lost.get(name).is_some_and(|(boot, _)| *boot == node.boot);
@@ -96,7 +95,7 @@ impl Counting {
         decisions
     }
 
-    /// What this keeper knows of the domain. None: another keeper knows better, or nobody can tell yet.
+    /// The domain's state as this keeper sees it. `None`: another keeper knows better, or nobody can tell yet.
     fn see(
         &self,
         view: View<'_>,
@@ -117,8 +116,7 @@ impl Counting {
             Some(holder) if situation.stays_saved(domain).is_some() => {
                 (holder.node == situation.node).then_some(Seen::Down(time, Why::Planned))
             }
-            // The domain did not run until this start. If the keeper that should have noted that has missed it, the
-            // outage is noted here.
+            // The domain was down until this start. Record the outage here, in case the responsible keeper missed it.
             Some(holder) if holder.node == situation.node && view.work.is_starting(domain) => Some(left()),
             Some(holder) if holder.node == situation.node => match view.here.domains.get(domain)? {
                 Found::Running { .. } if view.here.booting.contains(domain) => None,
@@ -128,7 +126,7 @@ impl Counting {
             _ if !is_first => None,
             Some(holder) => lost(&holder.node, None),
             None => Some(match situation.domains.get(domain).map(|enrolled| &enrolled.value)? {
-                // The first reason is noted first, because only that one knows when the outage began.
+                // Record the original cause before `NoRoom`, because only that cause has the start time of the outage.
                 enrolment @ Enrolment { state: Wanted::Up, .. } => {
                     let is_noted = situation.ledgers.get(domain).is_some_and(|ledger| ledger.value.open.is_some());
                     if is_noted && lacks_room(domain, enrolment) { Seen::Down(time, Why::NoRoom) } else { left() }
@@ -165,7 +163,7 @@ fn next(view: View<'_>, domain: &str, ledger: Option<&Ledger>, seen: Seen) -> Op
             let ledger = ledger?;
             match ledger.open {
                 Some(open) if why == open.why || why == Why::Unknown => None,
-                // There is room now, and the loss of the domain's former host is seen again.
+                // There is room again, so the earlier loss of the host shows up once more. It is recorded already.
                 Some(open) if open.why == Why::NoRoom && from < open.from => None,
                 Some(open) if open.why != Why::Unknown || open.from < from => Some(ledger.up(from).down(from, why)),
                 _ => Some(ledger.down(from, why)),
@@ -174,7 +172,7 @@ fn next(view: View<'_>, domain: &str, ledger: Option<&Ledger>, seen: Seen) -> Op
     }
 }
 
-/// The ledger of a domain that runs on this host, which has had its lock `since` that time.
+/// The updated ledger of a domain that runs here. `since` is when this host got the domain's lock.
 fn running(view: View<'_>, domain: &str, ledger: &Ledger, since: u64) -> Ledger {
     let time = view.here.time;
     let stalls = view.here.stalls.get(domain).map_or(&[][..], Vec::as_slice);

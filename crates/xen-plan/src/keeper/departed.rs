@@ -1,6 +1,6 @@
-//! A host can leave the cluster by force while it runs domains. Their locks are free then, but nobody knows whether the
-//! domains have ended. So they are given up, and a person decides. `cluster-leave` does that before the host leaves.
-//! This part marks the domains that `cluster-leave` has missed, because they came to the host at the last moment.
+//! Handles a host that leaves the cluster by force while it runs domains. Their locks become free, but the domains may
+//! still run. So they are marked as given up, and a person decides. `cluster-leave` marks them before the host leaves.
+//! This module marks the domains that `cluster-leave` has missed, because they arrived at the last moment.
 
 use std::collections::BTreeMap;
 

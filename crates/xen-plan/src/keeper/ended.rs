@@ -13,18 +13,18 @@ use super::{Cause, Decision, Found, Outcome, REST, View, longer};
 const PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(10), Duration::from_secs(60)];
 /// Restarts are forgotten after this time.
 const MEMORY: Duration = Duration::from_secs(600);
-/// How long the keeper leaves a domain alone that has ended, because a person's command may be at work on it. If the
-/// domain is to run and the reason for its end is known, the keeper does not wait.
+/// How long the keeper waits before it handles an ended domain, because a person's command may be working on it. The
+/// keeper does not wait if the domain should run and the cause of its end is known.
 const SETTLED: Duration = Duration::from_secs(10);
 
-/// The end of a migration takes no longer than this.
+/// How long a migrating domain may seem to have ended. The last steps of a migration take no longer.
 const MOVED: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Default)]
 pub struct Ended {
     /// For each domain that has ended, when this keeper noticed it.
     since: BTreeMap<String, Duration>,
-    /// When this keeper has started a crashed domain again.
+    /// For each crashed domain, the times at which this keeper has restarted it.
     restarts: BTreeMap<String, Vec<Duration>>,
     /// How often the lock or the volumes of each domain could not be given back.
     stuck: BTreeMap<String, u32>,

@@ -7,7 +7,7 @@ use super::{Outcome, View};
 
 #[derive(Debug, Clone, Default)]
 pub struct Fault {
-    /// Why this host starts nothing; empty if it does.
+    /// Why this host starts no domains. Empty if it starts them normally.
     why: String,
     /// Domains that ran here at the last look, or that this keeper has started since. `None`: there was no look yet.
     known: Option<BTreeSet<String>>,
@@ -18,14 +18,14 @@ impl Fault {
         &self.why
     }
 
-    /// `failed` are the domains whose start has failed here. If two of them run elsewhere, the fault is this host's. If
-    /// a person has started a domain here since, or has moved one here, the fault is mended, and this returns true.
+    /// `failed` are the domains whose start has failed here. If two of them run elsewhere, this host is at fault. The
+    /// fault is cleared, and this returns true, when a person starts a domain here or migrates one to this host.
     pub fn look<'a>(&mut self, view: View<'_>, failed: impl Iterator<Item = &'a String>) -> bool {
         let situation = view.situation;
         let running = view.here.domains.keys().filter(|domain| view.runs_here(domain));
         let running: BTreeSet<_> = running.cloned().collect();
         match self.known.replace(running.clone()) {
-            // What an earlier keeper of this host has found out stays true.
+            // At the first look, take over the fault that an earlier keeper of this host has reported.
             None => {
                 let own = situation.nodes.get(&situation.node).and_then(|own| own.report.as_ref());
                 self.why = own.map(|report| report.value.no_starts.clone()).unwrap_or_default();

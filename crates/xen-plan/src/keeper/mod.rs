@@ -1,5 +1,5 @@
-//! What one keeper does: it looks at the situation and at its own host, and decides. From one look to the next it
-//! remembers only how long something has been the case, and what it has tried.
+//! The decisions of one keeper, from the cluster's situation and the state of its own host. Each evaluation is a
+//! "look". Between looks, the keeper remembers only timers and what it has tried.
 
 mod cables;
 mod counting;
@@ -38,7 +38,7 @@ use report::Reporting;
 const WHY: usize = 200;
 /// After a command that was refused, the domain is left alone for this time.
 const REST: Duration = Duration::from_secs(5);
-/// A domain whose lock was offered longer ago does not count as moving any more.
+/// A domain whose lock has been on offer for longer than this no longer counts as migrating.
 const MOVING: Duration = Duration::from_secs(3600);
 /// Longest pause between two tries.
 const LONGEST: Duration = Duration::from_secs(600);
@@ -52,7 +52,7 @@ pub struct Here {
     pub domains: BTreeMap<String, Found>,
     /// What enrolled domains need and this host lacks.
     pub lacks: Vec<Need>,
-    /// The value of [`Situation::needs_mark`] for the needs that `lacks` is about.
+    /// The value of [`Situation::needs_mark`] at the time when `lacks` was computed.
     pub checked: u32,
     /// The Ethernet addresses of this host's cards, as in [`Report`].
     pub macs: BTreeSet<String>,
@@ -64,7 +64,7 @@ pub struct Here {
     pub guest_cpus: BTreeMap<String, GuestCpu>,
     /// Domains that run, but whose guests have not written to their disks yet, or have not answered their probe.
     pub booting: BTreeSet<String>,
-    /// The last times in which each running guest did not work, the newest at the end.
+    /// The latest periods in which each running guest was stalled, the newest last.
     pub stalls: BTreeMap<String, Vec<Stall>>,
     /// When the previous keeper of this host last worked, in seconds since 1970.
     pub last_alive: Option<u64>,
@@ -85,12 +85,12 @@ pub enum Found {
 /// Why a domain has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
-    /// It was powered off inside.
+    /// The guest has powered itself off.
     PoweredOff,
-    /// It wanted to reboot, and nobody has started it again.
+    /// The guest wanted to reboot, and nobody has started it again.
     Rebooted,
     Crashed,
-    /// A person has ended it with xl, or saved it to a file.
+    /// A person has ended the domain with xl, or saved it to a file.
     Destroyed,
     Unknown,
 }
@@ -98,14 +98,11 @@ pub enum Cause {
 /// Something that a keeper does.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Decision {
-    /// Write a key of the cluster, if it still has this revision. If another program was faster, the next look shows
-    /// its value.
+    /// Write a key of the cluster, if it still has this revision. Otherwise the next look shows the new value.
     Write { change: Change, revision: u64 },
-    /// Start the domain on this host. The caller has to tell [`Keeper::ended`] how that has ended. The same is true of
-    /// all decisions below.
+    /// Start the domain on this host. For this and all decisions below, report the outcome to [`Keeper::ended`].
     Start { domain: String },
-    /// Release a domain that has ended: give back its lock and its volumes. First its new `state` is written, unless
-    /// that is `Up`.
+    /// Release an ended domain: write its new `state`, unless that is `Up`, and give back its lock and its volumes.
     Release { domain: String, state: Wanted, why: String },
     /// Move a running domain to another host.
     Move { domain: String, to: String },
@@ -170,13 +167,13 @@ impl Outcome {
     }
 }
 
-/// What is under way with this host's domains.
+/// The commands, migrations and pauses that are in progress for this host's domains.
 #[derive(Debug, Clone, Default)]
 struct Work {
     commands: BTreeMap<String, Decision>,
     /// Since when each domain's lock is offered to another host.
     offered: BTreeMap<String, Duration>,
-    /// Domains for which no command begins before this time.
+    /// For each domain, the time before which no command for it begins.
     resting: BTreeMap<String, Duration>,
 }
 
@@ -202,8 +199,7 @@ impl Work {
     }
 }
 
-/// What the parts of the keeper know at one look. `now` is the time since the host's boot, so it never jumps, and
-/// differs from host to host.
+/// The inputs of one look. `now` is the time since this host's boot: it never jumps, and differs between hosts.
 #[derive(Debug, Clone, Copy)]
 struct View<'a> {
     now: Duration,
@@ -218,21 +214,19 @@ impl View<'_> {
         self.situation.is_on(domain, &self.situation.node)
     }
 
-    /// Whether the domain runs on this host. A domain that is just being started does not count, although xl lists it
-    /// already.
+    /// Whether the domain runs on this host. A domain that is still being started does not count, although xl lists it.
     fn runs_here(&self, domain: &str) -> bool {
         matches!(self.here.domains.get(domain), Some(Found::Running { .. }))
             && !self.work.is_starting(domain)
             && self.situation.stays_saved(domain).is_none()
     }
 
-    /// Whether the domain is just being moved. A migration that was killed leaves the offer of its lock open, so an old
-    /// offer says nothing. If the migration is still under way, xen-domctl refuses to begin anything else.
+    /// Whether the domain is being migrated. An old lock offer does not count, because a killed migration leaves its
+    /// offer open. That is safe: while a migration still runs, xen-domctl refuses other commands for the domain.
     fn is_moving(&self, domain: &str) -> bool {
         self.work.offered.get(domain).is_some_and(|since| self.now < *since + MOVING)
     }
 
-    /// Whether this host is to be empty.
     fn is_in_maintenance(&self) -> bool {
         let own = self.situation.nodes.get(&self.situation.node);
         own.and_then(|own| own.maintenance.as_ref()).is_some_and(|maintenance| maintenance.value.on)
@@ -273,7 +267,7 @@ impl Keeper {
         self.counting.note_lost(situation);
         let own = situation.nodes.get(&situation.node);
         if !situation.quorate || own.is_none_or(|own| own.state != MemberState::Member) {
-            // A cable may be in for a while before the next look with a majority.
+            // Restart the cable timers, because a link may come up unnoticed while there is no quorum.
             self.cables = Cables::default();
             return Vec::new();
         }
@@ -312,7 +306,7 @@ impl Keeper {
         decisions
     }
 
-    /// Whether something may have to be done only because time passes. Otherwise the next look can wait for news.
+    /// Whether a timer is running, so that the keeper must look again soon. Otherwise the next look can wait for news.
     #[must_use]
     pub fn counts_time(&self) -> bool {
         !self.work.resting.is_empty()
@@ -358,14 +352,13 @@ impl Keeper {
     }
 }
 
-/// The pause after a try that has failed. `number` is 0 for the first try. Each pause is twice as long as the one
-/// before.
+/// The pause after failed try `number`, counted from 0. Each pause is twice as long as the one before.
 fn longer(first: Duration, number: u32) -> Duration {
     (first * 2u32.pow(number.min(10))).min(LONGEST)
 }
 
-/// Deletes a key of a node that is not in cluster.conf any more, or of a domain that is not enrolled. Only one host
-/// does that.
+/// Deletes a key of a node that has left cluster.conf, or of a domain that is not enrolled. Only the first planner
+/// does.
 fn forget_stray(situation: &Situation) -> Option<Decision> {
     let (key, revision) = situation.strays.first()?;
     let is_first = situation.planners().first() == Some(&situation.node.as_str());

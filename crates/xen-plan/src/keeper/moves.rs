@@ -1,5 +1,5 @@
 //! Moves domains away from a host in maintenance, and back afterwards. Each move is noted in the maintenance's key
-//! before it begins. A domain that could not move to one host tries the others, each of them once.
+//! before it begins. If the move to one host fails, each other host is tried once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,8 +11,7 @@ use crate::place::Board;
 
 /// How often the keeper tries to move a domain back, with pauses of 5 seconds.
 const TRIES: u32 = 6;
-/// How long a domain waits until its copies on its former host are resynced. Some guests do not resync them by
-/// themselves.
+/// How long a move back waits for the resync of the copies on the former host. Some guests do not resync by themselves.
 const RESYNCED: Duration = Duration::from_secs(600);
 /// How long the keeper does not migrate a domain whose lock is on offer to another host. The wait is limited because an
 /// aborted migration can leave its offer open. Trying is safe: xen-domctl refuses while the first migration still runs.
@@ -28,8 +27,8 @@ pub struct Moves {
     tried: BTreeMap<String, BTreeSet<String>>,
     /// Domains that are to go back, each with the host that it goes to.
     returning: BTreeMap<String, String>,
-    /// The host that each domain goes back to, and how often that was tried. The host may have just booted, and not all
-    /// its programs run yet.
+    /// For each domain that moves back, its host and the number of tries. Several tries may be needed, because a host
+    /// that has just booted does not run all its daemons yet.
     tries: BTreeMap<String, (String, u32)>,
     /// Since when each domain waits until its copies on its former host are resynced.
     waiting: BTreeMap<String, Duration>,
@@ -114,7 +113,7 @@ impl Moves {
             let room = REASONS / moves.len().max(view.here.domains.len());
             let failed = moved.failed.char_indices().take_while(|(at, _)| *at <= room).map(|(_, letter)| letter);
             let last = Moved { failed: failed.collect(), to: moved.to.clone() };
-            // A move can take long to fail, and must not use up the time of a host that is going down.
+            // Other domains go before a retry: a move can fail slowly, and a host that shuts down has little time.
             let others_wait = view.here.domains.keys().any(|other| !moves.contains_key(other) && movable(view, other));
             return note(domain, self.next_move(view, &board, domain).filter(|_| !others_wait).unwrap_or(last));
         }
@@ -131,7 +130,7 @@ impl Moves {
         left.find_map(|domain| note(domain, self.next_move(view, &board, domain)?))
     }
 
-    /// The move to the best host that this domain has not tried yet. Hosts that have failed another domain come last.
+    /// The move to the best host not yet tried for this domain. Hosts to which another domain failed to move come last.
     fn next_move(&self, view: View<'_>, board: &Board<'_>, domain: &str) -> Option<Moved> {
         let Found::Running { memory } = *view.here.domains.get(domain)? else { return None };
         let mut enrolment =
@@ -183,6 +182,6 @@ impl Moves {
 pub fn movable(view: View<'_>, domain: &str) -> bool {
     let is_offered = view.work.offered.get(domain).is_some_and(|since| view.now < *since + OFFER);
     let is_free = !is_offered && view.work.is_free(domain, view.now);
-    // The destination is chosen by this host's report, so that has to name the domain's processor first.
+    // The choice of the destination uses this host's report, so the report must list the guests' processors first.
     view.runs_here(domain) && view.is_here(domain) && is_free && view.situation.has_reported(&view.here.guest_cpus)
 }

@@ -1,5 +1,5 @@
-//! Writes the plan. All keepers compute the same one. The host with the lowest id writes it at once, the others only if
-//! that does not happen, each a little later than the one before.
+//! Writes the plan. All keepers compute the same plan. The host with the lowest id writes it at once. If that does not
+//! happen, the other hosts write it, each a little later than the one before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::plan::Insight;
 /// If the first host does not write a new plan, the others do it in turn. Each one waits this much longer than the one
 /// before it.
 const TURN: Duration = Duration::from_secs(2);
-/// If a host does not begin to start its domains within this time, others get them.
+/// If a host does not begin to start its planned domains within this time, they go to other hosts.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// A host that joined less than this time ago may still be booting, and keeps its domains in the plan. After a power
 /// cut all hosts boot, and the first one must not get all domains.
@@ -22,10 +22,9 @@ const BOOT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Default)]
 pub struct Planning {
-    /// The revision of the present plan, and since when this keeper wants another one.
+    /// The revision of the present plan, and since when this keeper has wanted to change the plan.
     outdated: Option<(u64, Duration)>,
-    /// Hosts that have not begun to start their domains: for each host these domains, and since when it should have
-    /// begun.
+    /// For each host that has not begun to start its planned domains: these domains, and when it should have begun.
     idle: BTreeMap<String, (Vec<String>, Duration)>,
     /// Since when each host is a member.
     joined: BTreeMap<String, Duration>,
@@ -66,7 +65,7 @@ impl Planning {
         due.then_some(Decision::Write { change: Change::Plan(next), revision })
     }
 
-    /// Finds the hosts that have not begun anything for [`PATIENCE`] although it is their turn.
+    /// Finds the hosts that have begun none of their planned starts for [`PATIENCE`], although the starts are due.
     fn stalled(&mut self, view: View<'_>, order: &Order) -> BTreeSet<String> {
         let situation = view.situation;
         let is_member = |node: &str| situation.nodes.get(node).is_some_and(|node| node.state == MemberState::Member);
@@ -96,9 +95,8 @@ impl Planning {
     }
 }
 
-/// The domains of the plan that this host has started. The plan is changed once for all of them, when no start is under
-/// way here any more. Only if the plan has domains of several classes, each one is reported at once, because another
-/// class may wait for it.
+/// The planned domains that this host has started. They are reported together, when no start runs here any more. But if
+/// the plan has several classes, each domain is reported at once, because a later class may wait for it.
 fn started(view: View<'_>) -> BTreeSet<String> {
     let (situation, starts) = (view.situation, &view.situation.plan.value.starts);
     let classes: BTreeSet<_> = starts.keys().filter_map(|domain| Some(situation.wanted(domain)?.class)).collect();

@@ -1,6 +1,6 @@
-//! What this host could not start, and when it tries again. A start that was refused is not the domain's fault: the
-//! keeper tries again when something has changed, and after pauses that grow, and never gives up. A start that has
-//! failed is counted, and after too many of them the domain is given up.
+//! The domains that this host could not start, and when it tries again. A refused start is not the domain's fault: the
+//! keeper retries after a change in the cluster and after growing pauses, and never gives up. A failed start is
+//! counted, and after too many failures the domain is given up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub struct Refusals {
     tried: BTreeMap<String, Tried>,
     /// When starts of a domain have failed here.
     failures: BTreeMap<String, Vec<Duration>>,
-    /// Why the last of these starts has failed. `tried` forgets that as soon as another host tries.
+    /// The cause of each domain's last failed start. `tried` forgets the cause as soon as another host tries.
     causes: BTreeMap<String, String>,
     /// The members of the cluster at the last look, and the domains that were up.
     known: Option<(BTreeSet<String>, BTreeSet<String>)>,
@@ -98,13 +98,13 @@ impl Refusals {
         self.tried.retain(|domain, _| situation.wanted(domain).is_some() && !is_up(domain));
         self.failures.retain(|domain, times| {
             times.retain(|then| now.saturating_sub(*then) < MEMORY);
-            // A domain that runs here can be started here after all.
+            // Forget the failures of a domain that runs here now.
             !times.is_empty() && situation.wanted(domain).is_some() && !view.runs_here(domain)
         });
         self.causes.retain(|domain, _| self.failures.contains_key(domain));
     }
 
-    /// Takes over what an earlier keeper of this host has published.
+    /// Takes over the refusals that an earlier keeper of this host has published.
     fn adopt(&mut self, view: View<'_>) {
         let own = view.situation.nodes.get(&view.situation.node);
         let Some(report) = own.and_then(|own| own.report.as_ref()) else { return };

@@ -1,5 +1,5 @@
-//! Publishes what the other hosts have to know of this one. Each report is an entry in the cluster's log, so small
-//! changes of the free memory are not worth one.
+//! Publishes this host's report for the other hosts. Each report is an entry in the cluster's log, so small changes of
+//! the free memory are not published.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,21 +10,21 @@ use super::fault::Fault;
 use super::refusals::Refusals;
 use super::{Change, Decision, View};
 
-/// Smallest change of a host's room that is published, in MiB.
+/// Smallest published change of a host's room, its memory for enrolled domains, in MiB.
 const SMALL: u64 = 64;
-/// For large hosts, the smallest change is the room divided by this.
+/// On a large host, the smallest published change is the host's room divided by this number.
 const PART: u64 = 50;
 /// How long a change of the memory for domains must last before it is published. While a domain is being built, its
 /// memory is neither free nor counted as the domain's.
 const LASTING: Duration = Duration::from_secs(20);
 /// Longest list of missing things, in bytes, because the size of a key is limited.
 const LACKS: usize = 6 << 10;
-/// At most this many domains are listed as strangers, for the same reason.
+/// A report lists at most this many domains that are not enrolled, because the size of a key is limited.
 const STRANGERS: usize = 32;
 
 #[derive(Debug, Clone, Default)]
 pub struct Reporting {
-    /// Since when the room differs from the published one.
+    /// Since when the measured room has differed from the published room.
     differs: Option<Duration>,
     /// This host waits for others after a cold start.
     waits: bool,
@@ -106,7 +106,7 @@ fn strangers(view: View<'_>) -> BTreeSet<String> {
     running.filter(|domain| !view.situation.domains.contains_key(*domain)).take(STRANGERS).cloned().collect()
 }
 
-/// The free memory, and the memory of the enrolled domains that run here. None: xl does not say how much is free.
+/// This host's room: the free memory plus that of the enrolled domains here. `None`: xl does not report free memory.
 fn room(view: View<'_>) -> Option<u64> {
     let running = view.situation.domains.iter().filter(|(domain, _)| view.runs_here(domain));
     Some(running.fold(view.here.free?, |sum, (_, enrolled)| sum.saturating_add(enrolled.value.takes())))

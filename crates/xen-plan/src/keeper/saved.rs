@@ -1,5 +1,5 @@
-//! A saved domain keeps its lock until another host wants to restore it, or its host is to be empty. The domain stays
-//! saved without the lock.
+//! Releases the lock of a saved domain when another host wants to restore the domain, or when this host is in
+//! maintenance. The domain stays saved without the lock.
 
 use nines_proto::records::Wanted;
 

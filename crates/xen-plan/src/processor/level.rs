@@ -1,4 +1,4 @@
-//! Compares the processors of all hosts, and finds the features that guests have to do without to move everywhere.
+//! Compares the processors of all hosts, and finds the features to hide so that guests can migrate to every host.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use nines_proto::records::processor::Features;
 
 use crate::situation::Situation;
 
-/// How the hosts differ. Hosts that are away count, as they last were.
+/// How the hosts' processors differ. Absent hosts count with their last report.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Level {
-    /// For each host that lacks some, the features that a guest gets when it boots on another host.
+    /// For each host that lacks features, those that it lacks and that a guest gets when it boots on another host.
     pub lacks: BTreeMap<String, Features>,
-    /// All these features.
+    /// The union of the features in `lacks`.
     pub hide: Features,
     /// The vendor of each host's processor, if they are not all the same.
     pub vendors: BTreeMap<String, String>,

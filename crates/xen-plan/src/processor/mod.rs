@@ -1,5 +1,5 @@
-//! Whether a running guest can go on with another host's processor. A guest asks for the features once, when it boots.
-//! Xen moves it to a processor without them all the same, and the guest faults when it next uses one.
+//! Whether a running guest can continue on another host's processor. A guest detects the features once, at boot. Xen
+//! also migrates it to a processor that lacks some of them, and the guest then faults when it uses a missing feature.
 
 mod level;
 
@@ -12,10 +12,10 @@ use nines_proto::records::{Report, Tied};
 use crate::situation::Situation;
 pub use level::Level;
 
-/// Longest list of tied domains in a report, in bytes, because the size of a key is limited. The destination still
-/// refuses a domain that is left out.
+/// Longest list in a report of the domains that cannot migrate to every host, in bytes. The size of a key is limited.
+/// The destination still refuses a domain that is left out.
 const TIED: usize = 4 << 10;
-/// What a [`GuestCpu`] takes of that at most.
+/// The most bytes that one [`GuestCpu`] takes in the list that [`TIED`] limits.
 const CPU: usize = 250;
 
 impl Situation {
@@ -40,8 +40,8 @@ impl Situation {
         self.report(node)?.cpu.as_ref()?.mismatch(&tied.cpu)
     }
 
-    /// Those of this host's guests that some host could not take. Between equal hosts there are none, so their reports
-    /// do not change when a domain starts or moves.
+    /// This host's guests that need processor features which some host lacks. With identical hosts the list is empty,
+    /// so their reports do not change when a domain starts or moves.
     pub(crate) fn tied(&self, guests: &BTreeMap<String, GuestCpu>) -> Vec<Tied> {
         let (mut all, mut length) = (Vec::<Tied>::new(), 0);
         for (domain, cpu) in guests.iter().filter(|(_, cpu)| self.cpus().any(|(_, host)| host.mismatch(cpu).is_some()))
@@ -57,7 +57,7 @@ impl Situation {
         all
     }
 
-    /// Whether this host's report has what [`Self::tied`] says of its guests.
+    /// Whether this host's report contains the present result of [`Self::tied`].
     pub(crate) fn has_reported(&self, guests: &BTreeMap<String, GuestCpu>) -> bool {
         self.report(&self.node).map_or(&[][..], |report| &report.tied) == self.tied(guests)
     }

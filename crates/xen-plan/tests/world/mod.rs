@@ -18,7 +18,7 @@ pub const EPOCH: u64 = 1_800_000_000;
 pub struct Host {
     id: u64,
     pub state: MemberState,
-    /// Since when, in the world's time.
+    /// Since when the host is in this state, in simulated time.
     since: Duration,
     boot: u64,
     /// How often cluster-join has started.
@@ -27,7 +27,7 @@ pub struct Host {
     pub memory: u64,
     /// How far this host's clock is ahead of the world's.
     pub clock: Duration,
-    /// By how many seconds its time of day was set forward.
+    /// By how many seconds the host's wall clock was set forward.
     pub jumped: u64,
     pub found: BTreeMap<String, Found>,
     pub keeper: Option<Keeper>,
@@ -203,7 +203,7 @@ impl World {
         }
     }
 
-    /// The host's cluster-join starts, and reaches only the members.
+    /// The host's cluster-join restarts, and so has reached only the hosts that are members now.
     pub fn forget_links(&mut self, name: &str) {
         let away = self.hosts.iter().filter(|(_, host)| host.state != MemberState::Member);
         self.hosts.get_mut(name).unwrap().unmet = away.map(|(name, _)| name.clone()).collect();

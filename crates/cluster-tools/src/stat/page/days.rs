@@ -1,4 +1,4 @@
-//! The strip of days beside a domain. It shows on which days the domain was away.
+//! The strip of days beside a domain on the HTML page. It shows on which days the domain was down.
 
 use nines_cli::age;
 use nines_proto::ctl::utc;
@@ -9,7 +9,7 @@ use super::markup::Markup;
 const DAY: u64 = 86_400;
 /// How many days the strip has, including today.
 pub const DAYS: u64 = 30;
-/// If a domain was away for more seconds than this on one day, the day has the colour of long outages.
+/// A day with more seconds of downtime than this gets the colour of long outages.
 const LONG: u64 = 300;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

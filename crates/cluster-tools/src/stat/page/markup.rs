@@ -4,7 +4,7 @@ use std::fmt::{Display, Write};
 
 use nines_cli::clean;
 
-/// The text as it can stand in an element or in a quoted attribute.
+/// Escapes the text for use in an element or in a quoted attribute.
 pub fn escape(text: &str) -> String {
     let mut markup = Markup::default();
     markup.text(text);
@@ -15,13 +15,13 @@ pub fn escape(text: &str) -> String {
 pub struct Markup(String);
 
 impl Markup {
-    /// Adds markup. It can only be text from this program's source.
+    /// Adds markup without escaping it. `'static` makes sure that it comes from this program's source.
     pub fn add(&mut self, markup: &'static str) -> &mut Self {
         self.0.push_str(markup);
         self
     }
 
-    /// Adds any text. It is escaped, so that it can stand in an element or in a quoted attribute.
+    /// Adds any text, escaped for use in an element or in a quoted attribute.
     pub fn text(&mut self, text: impl Display) -> &mut Self {
         for c in clean(&text.to_string()).chars() {
             match c {

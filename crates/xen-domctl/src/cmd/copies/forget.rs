@@ -12,8 +12,8 @@ pub fn forget(context: &Context, domain: &str) -> anyhow::Result<Exit> {
     let (_, Some(entry)) = cluster.client.get(&key, false)? else {
         return Err(No(format!("{domain}: there is no record of its copies")).into());
     };
-    // This host's lock table is at least as new as that answer. If the domain starts from now on, its record gets a new
-    // revision, and stays.
+    // The local lock table is at least as new as the key that was just read. If the domain starts after this check, its
+    // record gets a new revision, and the deletion below fails.
     if let Some(holder) = cluster.holder(domain)? {
         return Err(No(format!("{domain}: is on {}: stop it first", holder.node)).into());
     }

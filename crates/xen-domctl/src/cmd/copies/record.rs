@@ -1,4 +1,4 @@
-//! `xen-domctl copies DOMAIN --record`: records the copies of a domain that has not run yet. vg-tool guards them from then on.
+//! `xen-domctl copies DOMAIN --record`: records the copies of a domain before its first run, so vg-tool guards them.
 
 use std::path::Path;
 
@@ -19,7 +19,7 @@ pub fn record(context: &Context, typed: &str) -> anyhow::Result<Exit> {
     let bytes = notes::read_bounded(&path).with_context(|| path.display().to_string())?;
     let mut domain = notes::parse(&bytes, &path, |_| true)?;
     let (name, mut cluster) = (domain.name.clone(), context.cluster()?);
-    // With a record, the domain would not start on this host.
+    // A domain with recorded copies does not start on a host without vg-keeper.
     if !KeeperLock::is_running() {
         return Err(No(format!("{name}: its copies are not recorded, because vg-keeper does not run here")).into());
     }

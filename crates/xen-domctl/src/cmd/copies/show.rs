@@ -1,4 +1,4 @@
-//! `xen-domctl copies`: which copies of the domains' data are current.
+//! `xen-domctl copies`: shows which mirror copies of each domain are in sync.
 
 use std::io::Write;
 
@@ -41,6 +41,6 @@ pub fn show(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Resu
             }
         }
     }
-    // A script must not take a record that cannot be read for one without old copies.
+    // An unreadable record gives status 2, so that a script does not conclude that there are no stale copies.
     Ok(if broken.is_empty() || domain.is_some() { Exit::Ok } else { Exit::Code(2) })
 }

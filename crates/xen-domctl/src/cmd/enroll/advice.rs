@@ -1,4 +1,4 @@
-//! Tells a person who enrolls a domain whether its guest heals by itself, as far as its host can see that.
+//! Tells the person who enrolls a domain whether the guest resyncs its mirrors by itself, as far as the host can see.
 
 use std::io::{self, Write};
 

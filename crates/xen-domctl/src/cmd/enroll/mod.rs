@@ -1,5 +1,5 @@
-//! `xen-domctl enroll`: has the cluster keep a domain running. It refuses a domain that could not run on another host. It
-//! also refuses a domain if the hosts would then have too little memory for all domains after one host is lost.
+//! `xen-domctl enroll`: has the cluster keep a domain running. It refuses a domain that could not run on another host,
+//! and a domain that would break N+1: the memory of the other hosts must suffice when any one host is lost.
 
 pub mod advice;
 pub mod rivals;
@@ -32,7 +32,7 @@ use crate::volume::{Removed, Surveyed};
 
 /// How long the other hosts may take to check whether they have what the domain needs, such as files and bridges.
 const CHECK: Duration = Duration::from_secs(10);
-/// Time between two looks at their answers.
+/// The polling interval for the answers of the other hosts.
 const LOOK: Duration = Duration::from_millis(100);
 /// Settings that give the guest a device of its host.
 const DEVICES: [&str; 6] = ["pci", "usbdev", "dtdev", "iomem", "ioports", "irqs"];
@@ -43,7 +43,7 @@ pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<E
             let bytes = notes::read_bounded(&path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
             (path, bytes)
         }
-        // The file is often on one host only, and a rule can be changed on all.
+        // The file is often on one host only. The enrolled text lets a person change the options on any host.
         Err(error) => crate::enrolled::file(context, file)?.ok_or(error)?,
     };
     let domain = notes::parse(&bytes, &path, Path::exists)?;
@@ -95,7 +95,7 @@ pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<E
     Ok(Exit::Ok)
 }
 
-/// The domain's volumes. A half of its mirror may be missing while a disk is replaced.
+/// The domain's volumes. One half of the guest's mirror may be missing while a disk is replaced.
 fn survey(context: &Context, domain: &Domain) -> anyhow::Result<(Vec<Surveyed>, Vec<Removed>)> {
     context.vg_tool.survey_degraded(domain, &[]).or_else(|error| {
         let entry =
@@ -104,7 +104,7 @@ fn survey(context: &Context, domain: &Domain) -> anyhow::Result<(Vec<Surveyed>, 
     })
 }
 
-/// Other hosts may have the same devices, so they are no reason to refuse.
+/// Warns of host devices that the domain uses. This is no error, because other hosts may have the same devices.
 fn warn_of_devices(domain: &Domain) {
     let is_set = |key: &&str| matches!(domain.get(key), Some(Value::List(items)) if !items.is_empty());
     for key in DEVICES.into_iter().filter(is_set) {
@@ -143,7 +143,7 @@ fn ask_others(
     let former = situation.domains.get(name);
     let draft = match enrolment.state {
         Wanted::Up => Enrolment { state: Wanted::Stopped, why: BEING_ENROLLED.to_owned(), ..enrolment.clone() },
-        // If this command is interrupted, the next one still knows that a person has stopped the domain.
+        // Keep this state, so that the next `enroll` still knows it if this command is interrupted.
         Wanted::Stopped | Wanted::GivenUp => enrolment.clone(),
     };
     write(cluster, name, Some(&draft), former.map_or(0, |former| former.revision))?;
@@ -214,8 +214,8 @@ fn check_lock(context: &Context, situation: &Situation, domain: &Domain) -> anyh
     }
 }
 
-/// Refuses settings that contradict the cluster. With them, xl would start a crashed guest again and again, or would
-/// keep it until somebody looks at it. Or xl would end a guest that reboots, although the cluster starts it again.
+/// Refuses `on_*` settings that conflict with the cluster. With them, xl would restart a crashed guest forever, keep it
+/// for inspection, or end a rebooting guest that the cluster then starts again.
 fn check_endings(domain: &Domain) -> Result<(), No> {
     let crash = (&["destroy", "coredump-destroy"][..], "the cluster restarts an enrolled domain that has crashed");
     let reboot = (&["restart"][..], "an enrolled domain that reboots is started again");

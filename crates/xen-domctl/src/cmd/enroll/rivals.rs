@@ -1,5 +1,5 @@
-//! Refuses the enrolment of a domain whose file is a copy of another domain's, and still names something that only one
-//! of them can have. Otherwise the next failover would decide which of the two runs.
+//! Refuses to enroll a domain that shares something exclusive with another domain, such as a volume or a UUID, as
+//! happens with a copied domain file. Otherwise the next failover would decide which of the two domains runs.
 
 use std::path::Path;
 
@@ -35,7 +35,7 @@ pub fn refuse(
             refuse(&record.value, format!("{other}, which is {}", saved.told()))?;
         }
     }
-    // A file that cannot be read here starts no domain either.
+    // Enrolled files that cannot be parsed here are skipped, because they cannot start a domain either.
     let others = situation.domains.iter().filter(|(other, _)| *other != name);
     let read = |file: &str| notes::parse(file.as_bytes(), Path::new(""), |_| true).ok();
     let others: Vec<_> = others.filter_map(|(_, enrolled)| read(&enrolled.value.file)).collect();
@@ -49,14 +49,15 @@ pub fn refuse(
     Ok(())
 }
 
-/// As [`conflict`], for what a start does not refuse: a domain that shares it today must still be able to fail over.
+/// As [`conflict`], for AoE disks and Ethernet addresses. Only `enroll` refuses these conflicts. A start does not,
+/// because a domain that has such a conflict already must still be able to fail over.
 fn shared(own: &Registration, other: &Registration) -> Option<String> {
     let is_taken =
         |(path, access): &(&String, &_)| other.disks.get(*path).is_some_and(|taken| !taken.compatible(**access));
     if let Some((path, _)) = own.disks.iter().find(is_taken) {
         return Some(format!("its disk {path} belongs to"));
     }
-    // Two networks may have the same address. A card without a bridge may be on any.
+    // Cards on different bridges may have the same address. A card without a bridge may be on any bridge.
     let is_near = |one: &str, other: &str| one == other || one.is_empty() || other.is_empty();
     let (mac, _) =
         own.cards.iter().find(|(mac, bridge)| other.cards.get(*mac).is_some_and(|taken| is_near(bridge, taken)))?;

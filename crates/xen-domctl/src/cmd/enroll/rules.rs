@@ -49,7 +49,7 @@ enum Rule {
 }
 
 impl Rules {
-    /// The former enrolment with these options, or a new one.
+    /// Applies these options to the `former` enrolment, or to the defaults if there is none.
     pub fn applied_to(&self, former: Option<&Enrolment>) -> Enrolment {
         let new = Enrolment { class: CLASS, delay: DELAY, ..Enrolment::default() };
         let former = former.unwrap_or(&new);
@@ -65,7 +65,7 @@ impl Rules {
         }
     }
 
-    /// Checks the names that were typed. One that has stayed may be that of a host which was removed since.
+    /// Checks only the names on this command line. A name from an earlier enrolment may be that of a removed host.
     pub fn check(&self, name: &str, situation: &Situation) -> Result<(), No> {
         if let Some(node) = self.prefer.iter().flatten().find(|node| !situation.nodes.contains_key(*node)) {
             return Err(No(match node.as_str() {
@@ -80,7 +80,7 @@ impl Rules {
     }
 }
 
-/// The options that give an enrolment, as a person types them. `None`: it has only defaults.
+/// The command-line options that produce this enrolment. `None`: it has only defaults.
 pub fn typed(enrolment: &Enrolment) -> Option<String> {
     let Enrolment { prefer, apart, class, delay, probe, best_effort, .. } = enrolment;
     let options = [

@@ -1,4 +1,4 @@
-//! Attaches the old copies of a running domain again, so that the guest resyncs them.
+//! Attaches the stale mirror copies of a running domain again, so that the guest resyncs them.
 
 pub mod resync;
 
@@ -40,8 +40,7 @@ pub fn heal(context: &Context, typed: &str, overwrite: Option<&str>, only_one: b
     let rows = context.xl.find(&Identity::of(&run, name)?)?;
     let [row] = &rows[..] else { return Err(No(format!("{name}: does not run")).into()) };
     let mut domain = run.read(name)?.ok_or_else(|| anyhow!("{}: is missing", run.config(name).display()))?;
-    // A disk may be back before the aoe driver has noticed it. Hosts without AoE do not have the program, so an error
-    // does not matter.
+    // A disk may be back before the aoe driver notices. Errors are ignored: hosts without AoE lack this program.
     let _ = output(&mut Command::new("aoe-discover"), 0, CLOSE);
     let gates = Gate::all(&Control::open()?)?;
     let gate = |copy: &Copy| gates.iter().find(|gate| gate.id == copy.id);
@@ -69,7 +68,7 @@ pub fn heal(context: &Context, typed: &str, overwrite: Option<&str>, only_one: b
                 log(format_args!("{name}: has {} again; it is current when the guest has filled it", copy.volume));
                 attached += 1;
             }
-            // The command goes on, because the other old copies may be on disks that work.
+            // The command goes on, because the other stale copies may be on disks that work.
             Err(error) => failure = Err(error.context(format!("{name}: {}", copy.volume))),
         }
     }
@@ -80,7 +79,7 @@ pub fn heal(context: &Context, typed: &str, overwrite: Option<&str>, only_one: b
     Ok(Exit::Ok)
 }
 
-/// Makes the volume that has the copy's name now take its place, if that is a new one. Returns the copy.
+/// Returns the copy. If a new volume has the copy's name, records that volume in its place; this needs `overwrite`.
 fn follow_name(
     context: &Context,
     cluster: &mut Cluster,
@@ -121,8 +120,8 @@ fn attach(
 ) -> anyhow::Result<()> {
     let copy = &follow_name(context, cluster, &domain.name, copy, overwrite)?;
     let used = Use::alone(copy.volume.parse().map_err(anyhow::Error::msg)?);
-    // If a disk has refused a flush once, the guest's front end never sends it a flush again. So the guest gets a new
-    // disk.
+    // Detach first, so that the guest gets a new disk. Its front end never again flushes a disk that has refused a
+    // flush.
     detach(context, run, (id, domain), copy)?;
     context.vg_tool.set(&used, Active::Exclusive, None)?;
     let mut prepare = || {
@@ -131,7 +130,7 @@ fn attach(
         if !copy.overwrite {
             return Ok(());
         }
-        // vg-keeper would fail the copy again.
+        // Clear `overwrite` in the record. Otherwise vg-keeper would fail the copy again.
         cluster.change_copies(&domain.name, |record| {
             record.copies.iter_mut().filter(|own| own.id == copy.id).for_each(|own| own.overwrite = false);
         })
@@ -151,8 +150,8 @@ fn attach(
     attached
 }
 
-/// Takes the copies that were failed away from the domain with this id, before it moves. The other host may not have
-/// their disks. And its new gates would let requests pass again, before the guest has noticed the loss.
+/// Detaches the failed copies from domain `id` before it migrates. The destination may not have their disks. Also, the
+/// new gates there would let requests pass again before the guest has noticed the loss.
 pub fn detach_failed(context: &Context, run: &RunDir, (id, name): (u32, &str), record: &Record) -> anyhow::Result<()> {
     let Some(mut domain) = run.read(name)? else { return Ok(()) };
     let gates = all_gates();

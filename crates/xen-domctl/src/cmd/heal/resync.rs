@@ -1,5 +1,5 @@
-//! Makes sure that md brings all of an old copy up to date when the guest gets it back: by its bitmap where that knows
-//! every difference, and by a full resync otherwise.
+//! Makes sure that the guest's md resyncs all of a stale copy when the copy is attached again: by the write-intent
+//! bitmap if that covers every difference, and by a full resync otherwise.
 
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
@@ -21,7 +21,7 @@ const LOOK: Duration = Duration::from_millis(250);
 /// lvcreate writes this many zeros to the start of a new volume. File systems and partition tables have their marks there.
 const START: u64 = 4096;
 
-/// The copy that another one is resynced from.
+/// The in-sync copy that is the source of a resync.
 pub struct Newest {
     /// The device behind its gate.
     device: PathBuf,
@@ -29,13 +29,12 @@ pub struct Newest {
 }
 
 impl Newest {
-    /// `None`: it has no superblock.
+    /// Reads the md superblock of `device`. `None`: it has none.
     pub fn read(device: PathBuf) -> anyhow::Result<Option<Self>> {
         Ok(superblock(&device)?.map(|superblock| Self { device, superblock }))
     }
 
-    /// Prepares a copy of `domain` that is active but not attached yet. `overwrite` is a person's word that its data is
-    /// not needed.
+    /// Prepares a copy of `domain` that is active but not attached yet. With `overwrite`, the copy's data is discarded.
     pub fn prepare(&self, domain: &str, copy: &Copy, overwrite: bool) -> anyhow::Result<()> {
         let path = Path::new("/dev").join(&copy.volume);
         let refuse = |why: &str| {
@@ -44,17 +43,17 @@ impl Newest {
         let own = match superblock(&path)? {
             _ if overwrite => return self.make_spare(&path),
             None if copy.replaced || is_empty(&path)? => return self.make_spare(&path),
-            // The guest could also take it for its root file system at the next boot.
+            // Besides losing data, the guest could mount this volume as its root file system at the next boot.
             None => return refuse("has data, and no md superblock"),
             Some(own) if copy.overwrite || !own.counts(&own) => return self.make_spare(&path),
             Some(own) => own,
         };
-        // The newest copy is read again, because beside its earlier numbers the old copy could seem newer.
+        // Read the newest copy's superblock again. Compared with an outdated one, the stale copy could seem newer.
         let present = superblock(&self.device)?;
         if !own.counts(&self.superblock) || present.is_some_and(|newest| own.is_ahead_of(&newest)) {
             return refuse("has run alone, and has writes that the current copy lacks");
         }
-        // md would believe the superblock, and copy only what its bitmap lists.
+        // md would trust the superblock of a replaced copy, and resync only the blocks in its bitmap.
         if copy.replaced {
             return self.make_spare(&path);
         }
@@ -69,7 +68,7 @@ impl Newest {
         Ok(())
     }
 
-    /// A copy that cannot be made a spare is left without a superblock, and a person adds it in the guest.
+    /// Makes the copy an md spare. If that is impossible, erases its superblock; a person then adds it in the guest.
     fn make_spare(&self, path: &Path) -> anyhow::Result<()> {
         let make = || {
             let disk = Disk::open(path, true, false)?;
@@ -80,8 +79,8 @@ impl Newest {
         Ok(make()?)
     }
 
-    /// Waits a moment until the guest has noted that it does not use the copy `own` any more. It notes that when it
-    /// writes for the first time after the copy's disk has gone.
+    /// Waits briefly until the guest's md has dropped the copy `own`. md does that at the first write after the disk is
+    /// gone.
     fn await_loss_of(&self, own: &Superblock) -> anyhow::Result<bool> {
         let until = Instant::now() + NOTED;
         while superblock(&self.device)?.is_none_or(|newest| !newest.has_dropped(own)) {

@@ -1,4 +1,4 @@
-//! `xen-domctl maintenance NODE`: whether a host may be switched off, and what is in the way.
+//! `xen-domctl maintenance NODE`: shows whether a host may be switched off, and what prevents that.
 
 use std::io::Write;
 
@@ -21,9 +21,9 @@ struct Emptiness<'a> {
     /// The host may be switched off.
     empty: bool,
     domains: Vec<Listed>,
-    /// What needs the host's disks. It is looked for only when the host has no domain.
+    /// What still needs the host's disks. This is checked only when the host has no domain.
     needed: Vec<Needed>,
-    /// Only the host itself knows these.
+    /// The migrations away from the host. They are known only if this command runs on that host.
     migrations: Vec<Migration>,
 }
 
@@ -51,14 +51,14 @@ enum State {
 #[derive(Debug, Serialize)]
 struct Needed {
     why: String,
-    /// vg-keeper is about to end this need.
+    /// The need is temporary: vg-keeper is about to end it.
     passing: bool,
 }
 
 pub fn show(cluster: &mut Cluster, node: &str, json: bool) -> anyhow::Result<Exit> {
     let mut answer = look(cluster, node)?.0;
     if answer.on && answer.domains.iter().all(|domain| domain.state == State::Arrives) {
-        // What is still there can be shown without a majority. That nothing is there needs the newest locks.
+        // Remaining domains can be listed without quorum. But to report an empty host, the locks must be up to date.
         cluster.catch_up()?;
         let situation;
         (answer, situation) = look(cluster, node)?;
@@ -91,7 +91,7 @@ impl Emptiness<'_> {
 }
 
 fn look<'a>(cluster: &mut Cluster, node: &'a str) -> anyhow::Result<(Emptiness<'a>, Situation)> {
-    // An offer turns into a lock. So the offers are read first, and a domain that arrives meanwhile is not missed.
+    // An accepted offer becomes a lock. Reading offers before locks cannot miss a domain that arrives in between.
     let offers = cluster.domains()?;
     let situation = situation(&mut cluster.client)?;
     let maintenance = situation.nodes.get(node).and_then(|host| host.maintenance.clone()).unwrap_or_default().value;
@@ -116,16 +116,16 @@ fn look<'a>(cluster: &mut Cluster, node: &'a str) -> anyhow::Result<(Emptiness<'
             Listed { name: name.clone(), state, why }
         }));
     }
-    // Only root can read the folder, and others may ask for the rest.
+    // Only root can read the folder. Other users get the answer without the migrations.
     let run = (situation.node == node).then(RunDir::open).and_then(Result::ok);
     let migrations = run.and_then(|run| migrations(&run).ok()).unwrap_or_default();
     let (on, lasting) = (maintenance.on, maintenance.on && maintenance.lasting);
     Ok((Emptiness { node, on, lasting, empty: false, domains, needed: Vec::new(), migrations }, situation))
 }
 
-/// How far a domain has come that is to leave its host.
+/// The progress of a domain that has to leave its host.
 fn leaving(situation: &Situation, board: &Board<'_>, maintenance: &Maintenance, name: &str) -> Listed {
-    // Only its own keeper knows what a domain needs that is not enrolled.
+    // For a domain that is not enrolled, only its own keeper knows the needs. So defaults are used here.
     let stranger = Enrolment::default();
     let enrolment = situation.domains.get(name).map_or(&stranger, |enrolled| &enrolled.value);
     let (state, why) = match maintenance.moves.get(name) {
@@ -144,7 +144,7 @@ fn leaving(situation: &Situation, board: &Board<'_>, maintenance: &Maintenance, 
     Listed { name: name.to_owned(), state, why }
 }
 
-/// Says that no other host has the data of `copy`, and how far the old copies are resynced.
+/// A message that `copy` is the only copy in sync, with the resync progress of the stale copies.
 pub fn last_copy(record: &Record, copy: &Copy) -> String {
     let mut text = format!("only {}, on this host's disks, has all its data", copy.volume);
     for old in record.copies.iter().filter(|old| !old.current && old.array == copy.array) {

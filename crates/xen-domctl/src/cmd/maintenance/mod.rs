@@ -1,4 +1,4 @@
-//! `xen-domctl maintenance`: has the keepers empty a host, and bring back afterwards what they moved.
+//! `xen-domctl maintenance`: has the keepers move all domains off a host, and move them back afterwards.
 
 pub mod emptiness;
 
@@ -40,7 +40,7 @@ pub struct Order {
 /// Begins or ends the maintenance of a host, or shows what is still there.
 pub fn maintenance(context: &Context, order: &Order) -> anyhow::Result<Exit> {
     let (node, mut cluster) = (order.node.as_str(), context.cluster()?);
-    // Another host may just have changed the key, and then there would seem to be nothing to do.
+    // Read the newest state. With an outdated key, this command could wrongly find nothing to do.
     if order.switch.is_some() {
         cluster.catch_up()?;
     }
@@ -52,7 +52,7 @@ pub fn maintenance(context: &Context, order: &Order) -> anyhow::Result<Exit> {
         let Some(switch) = order.switch else { return show(&mut cluster, node, order.json) };
         let former = host.maintenance.clone().unwrap_or_default();
         let mut now = former.value.clone();
-        // Only a person ends the maintenance that a person has asked for.
+        // A drain never ends a maintenance that a person has begun. Only a person does.
         now.lasting = if order.drain { now.on && now.lasting } else { switch == Switch::On };
         now.on = switch == Switch::On || now.lasting;
         let begins = now.on && !former.value.on;
@@ -78,8 +78,8 @@ pub fn maintenance(context: &Context, order: &Order) -> anyhow::Result<Exit> {
 }
 
 impl Cluster {
-    /// Refuses to give a domain to a host in maintenance. A host gets the domain's lock first and asks this second,
-    /// and a maintenance is written first and looks at the locks second. So one of the two sees the other.
+    /// Refuses to give a domain to a host in maintenance. A start takes the domain's lock and then reads the
+    /// maintenance key. A maintenance writes the key and then reads the locks. So at least one of them sees the other.
     ///
     /// # Errors
     /// [`No`], or the cluster has no majority.
@@ -103,7 +103,7 @@ impl Cluster {
         self.refuse_maintenance(domain, &node)
     }
 
-    /// Has a renamed domain return to the hosts whose maintenance has moved it.
+    /// Renames the domain in the maintenance keys, so that it still returns to its host after the maintenance.
     pub fn rename_moves(&mut self, name: &str, to: &str) -> anyhow::Result<()> {
         loop {
             let nodes = situation(&mut self.client)?.nodes.into_iter();
@@ -119,7 +119,7 @@ impl Cluster {
     }
 }
 
-/// A maintenance is never refused because it leaves too little room for a failover.
+/// Warns if the maintenance leaves too little memory for a failover. That is never a reason to refuse it.
 fn warn_of_homeless(situation: &Situation, node: &str, maintenance: Maintenance) {
     let mut next = situation.clone();
     next.held.retain(|_, holder| holder.node != node);
@@ -131,7 +131,7 @@ fn warn_of_homeless(situation: &Situation, node: &str, maintenance: Maintenance)
     }
 }
 
-/// Refuses the maintenance of a host that has the only current copy of a running domain's data.
+/// Refuses the maintenance of a host that has the only in-sync copy of a running domain's data.
 fn refuse_last_copies(cluster: &mut Cluster, situation: &Situation, node: &str) -> anyhow::Result<()> {
     let (entries, _) = copies::entries(&mut cluster.client)?;
     let mut reasons = Vec::new();

@@ -1,4 +1,4 @@
-//! Waits for what a host does not have yet while it boots, so that init may start `xen-domctl receive` at any moment.
+//! Waits for things that are missing while a host boots, so that init may start `xen-domctl receive` at any moment.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs};
@@ -26,8 +26,8 @@ pub fn wait_for<T>(context: &Context, attempt: impl Fn() -> anyhow::Result<T>) -
     })
 }
 
-/// This host's name and address in the cluster. cluster-join answers only once this host has its disks, its name and that
-/// address.
+/// This host's name and address in the cluster. cluster-join answers only after the host's disks, name and address are
+/// up.
 pub fn own_address(context: &Context) -> anyhow::Result<(String, IpAddr)> {
     let status = context.cluster().and_then(|mut cluster| cluster.client.status()).map_err(|error| match &error {
         ClientError::Connect { source, .. } if source.kind() == ErrorKind::PermissionDenied => error.into(),
@@ -46,8 +46,8 @@ pub fn listen(address: SocketAddr) -> anyhow::Result<TcpListener> {
     })
 }
 
-/// Listens at the other addresses of a name, as far as this host has them. A source comes to the one at which its
-/// cluster-join has reached this host.
+/// Listens on the other local addresses of `name`. A source connects to the address at which its cluster-join has
+/// reached this host.
 pub fn listen_at_others(name: &str, first: SocketAddr) -> Vec<TcpListener> {
     let all = (name, first.port()).to_socket_addrs().into_iter().flatten();
     let others = all.filter(|address| *address != first && !address.ip().is_loopback());

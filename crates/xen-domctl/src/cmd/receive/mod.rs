@@ -30,12 +30,11 @@ use crate::xendomains;
 
 /// At most this many migrations run at a time. Each builds a domain, and all share one network.
 const MAX_MIGRATIONS: usize = 4;
-/// At most this many connections are open at a time, including those that have not proved the key yet.
+/// At most this many connections are open at a time, including those that are not authenticated yet.
 const MAX_CONNECTIONS: usize = 16;
 /// Pause after a connection that could not be accepted.
 const REST: Duration = Duration::from_millis(200);
 
-/// The command's options.
 #[derive(Debug, Clone)]
 pub struct Options {
     pub listen: Option<IpAddr>,
@@ -45,14 +44,13 @@ pub struct Options {
     pub ready_fd: Option<u32>,
 }
 
-/// Serves until a signal asks it to end. Then it calls off each migration that has not had its "go", and finishes the
-/// others.
+/// Serves until a signal arrives. Then it cancels each migration that has not got the source's "go", and finishes the
+/// rest.
 pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
     let Some((node, own_address)) = late::wait_for(context, || late::own_address(context))? else {
         return Ok(Exit::Ok);
     };
-    // The keys are read again for each connection, so that a new key counts at once. They are also read here, so that a
-    // bad key is an error at the start.
+    // Each connection reads the keys again, so a new key counts at once. Reading them here too reports a bad key early.
     let keys = || conf::keys(options.key.clone(), options.conf.clone());
     keys()?;
     xendomains::warn();
@@ -122,7 +120,7 @@ fn next_caller<'a>(context: &Context, listeners: &'a [TcpListener]) -> Option<&'
     listeners.get(fds.iter().position(|fd| fd.any().unwrap_or(false))?.checked_sub(1)?)
 }
 
-/// One of a limited number of places. Dropping it gives it back.
+/// One slot of a counting semaphore. Dropping the value frees the slot.
 struct Slot<'a>(&'a AtomicUsize);
 
 impl<'a> Slot<'a> {
@@ -138,7 +136,7 @@ impl Drop for Slot<'_> {
     }
 }
 
-/// Serves a connection: the proof of the key, the greetings, and the migration unless something prevents it.
+/// Serves a connection: authenticates it, exchanges the greetings, and runs the migration unless it is refused.
 fn welcome(
     context: &Context,
     stream: TcpStream,
@@ -200,8 +198,7 @@ fn admit(context: &Context, hello: &Hello, node: &str) -> anyhow::Result<(RunDir
         Some(holder) => {
             return Err(No(format!("{}: is on {}, not on {}", hello.domain, holder.node, hello.from)).into());
         }
-        // This host's lock table may be behind the source's. If the domain is not the source's, its offer cannot be
-        // accepted later.
+        // The local lock table may lag behind. If the source does not hold the lock, accepting its offer fails later.
         None => {}
     }
     if let Some(row) = context.xl.find(&Identity::of(&run, &hello.domain)?)?.first() {

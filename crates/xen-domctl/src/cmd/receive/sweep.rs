@@ -1,4 +1,4 @@
-//! Clears up after a receiving daemon that was killed. init starts the next one within a second, while the source
+//! Cleans up after a receiving daemon that was killed. init starts the next daemon within a second, while the source
 //! still waits for the volumes.
 
 use std::io::PipeReader;
@@ -20,15 +20,15 @@ use crate::whereabouts;
 
 /// How long the source of a finished migration may take to deactivate the volumes.
 const RELEASE: Duration = Duration::from_secs(15);
-/// How long an xl that outlived its daemon may take to start the domain. It has had its permission already.
+/// How long an xl that has outlived its daemon, and already has the "go", may take to start the domain.
 const XL_STARTS: Duration = Duration::from_secs(15);
 /// Time between two tries while the cluster has no majority, in milliseconds.
 const AGAIN: u16 = 5000;
 /// Time between two looks at xl's table. xl does not report changes.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Looks at every domain that this host has a note of. What cannot be cleared up is logged and left; other domains
-/// can arrive nevertheless.
+/// Cleans up each domain that this host has a note of. A failure is only logged, so that other domains can still
+/// arrive.
 ///
 /// # Errors
 /// The cluster has no majority, so this host may not know yet that it has been given a domain's lock.
@@ -70,8 +70,7 @@ fn tidy(context: &Context, run: &RunDir, cluster: &mut Cluster, name: &str) -> a
     let rows = if ours { arrived(&context.xl, &identity)? } else { context.xl.find(&identity)? };
     let own = rows.iter().find(|row| !row.is_half_moved());
     if let Some(row) = own.filter(|_| ours && !identity.has_uuid()) {
-        // An early version has started the domain and has written no UUID into its note. With the UUID, the domain is
-        // found under any name.
+        // An early version wrote no UUID into the note. Add it, so that the domain is found under any name.
         domain.set_uuid(&row.uuid);
         run.write(name, &domain.to_xl())?;
     }

@@ -1,4 +1,4 @@
-//! Prepares this host for a domain that arrives, and finds out what xl has made of it.
+//! Prepares this host for a domain that arrives by migration, and finds out whether xl has started the domain.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,8 +16,8 @@ use crate::migrate::driver::Moving;
 use crate::migrate::message::Start;
 use crate::volume::{Active, write_cache};
 
-/// The source has asked this before it offered the lock, unless it has an older version. The offer keeps this host from
-/// being called empty, so a maintenance that begins after this question waits for the domain.
+/// Refuses the domain if this host is in maintenance. A source of an older version has not checked that. A maintenance
+/// that begins after this check waits for the domain, because a host with an offered lock does not count as empty.
 pub fn refuse_maintenance(domain: &Moving, socket: Option<PathBuf>) -> anyhow::Result<()> {
     Cluster::connect(socket)?.refuse_own_maintenance(&domain.name)
 }

@@ -96,9 +96,9 @@ struct DestinationDriver {
     start: Start,
     /// xl's standard input.
     input: Option<File>,
-    /// When this is closed, xl has to exit within [`XL_ENDS`].
+    /// Once this pipe is closed, xl has to exit within [`XL_ENDS`].
     hurry: Option<PipeWriter>,
-    /// Dropping it ends the thread that waits for the daemon's end.
+    /// Dropping this pipe ends the thread that waits for the daemon to stop.
     _ending: PipeWriter,
     guard: Guard,
 }
@@ -164,15 +164,15 @@ impl DestinationDriver {
             Action::CloseXl => self.close_xl(),
             Action::Send(ToSource::Ready) => match keep_queues(&driver.domain, &self.start.queues) {
                 Ok(()) => driver.send(&ToSource::Ready.encode()),
-                // xl then destroys its copy and exits, which calls the migration off.
+                // With its input closed, xl destroys its copy and exits, which cancels the migration.
                 Err(error) => {
                     log(format_args!("{}: cannot keep the queues of its disks: {error:#}", driver.domain.name));
                     self.close_xl();
                 }
             },
             Action::Send(message) => {
-                // `xen-domctl migrate` exits on this message, while this host still holds the domain's lock file. So
-                // the next command for the domain has to wait for that lock instead of failing.
+                // `xen-domctl migrate` exits on this message, while this host still holds the domain's guard. So the
+                // next command for the domain has to wait for the guard instead of failing.
                 if matches!(message, ToSource::Outcome(_)) {
                     let _ = self.guard.mark_brief();
                 }

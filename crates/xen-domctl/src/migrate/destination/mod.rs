@@ -1,8 +1,8 @@
 //! Decides what happens on the host that a domain moves to. It is a state machine without clock, socket or process.
 //!
-//! "Go" from the source means that the source's copy stays suspended. The destination then accepts the lock. Only after
-//! the cluster has committed that, xl on this host gets its "go". If anything fails, the destination destroys its copy
-//! before it reports the failure, and offers back a lock that it has accepted.
+//! "Go" from the source means that the source's copy stays suspended. The destination then accepts the lock. xl on this
+//! host gets its "go" only after the cluster has committed the acceptance. If anything fails, the destination destroys
+//! its copy before it reports the failure, and offers back a lock that it has accepted.
 
 pub mod arrival;
 pub mod driver;
@@ -16,7 +16,7 @@ use crate::cluster::Ownership;
 
 /// How often the destination tries to offer the lock back.
 const OFFER_TRIES: u32 = 30;
-/// Time between two questions to a cluster or a hypervisor that does not answer.
+/// Time between two requests to a cluster or a hypervisor that does not answer.
 const AGAIN: Duration = Duration::from_secs(1);
 /// How long the source may take to accept the returned lock.
 const TAKE_BACK: Duration = Duration::from_secs(30);
@@ -42,7 +42,7 @@ pub enum Event {
     VolumesOff(Result<(), String>),
     Unlocked(Result<(), String>),
     Retry,
-    /// The daemon is to end.
+    /// The daemon is stopping.
     Stop,
 }
 
@@ -63,7 +63,7 @@ pub enum Action {
     /// Run `xl migrate-receive`.
     StartXl,
     ToXl(Vec<u8>),
-    /// Close xl's input. xl then destroys its copy and exits. If it does not, end it.
+    /// Close xl's input. xl then destroys its copy and exits. If xl does not exit, end it.
     CloseXl,
     Send(ToSource),
     Accept(u64),
@@ -77,7 +77,7 @@ pub enum Action {
     VolumesExclusive,
     /// Deactivate the volumes, and remove the domain's note.
     VolumesOff,
-    /// Report [`Event::Retry`] after this time. A later request replaces this one.
+    /// Report [`Event::Retry`] after this time. A new `Later` replaces the timer.
     Later(Duration),
     Log(String),
     Finish(End),
@@ -89,8 +89,7 @@ pub enum End {
     Running,
     /// Nothing of the domain is left here.
     Failed(String),
-    /// The destination had taken the domain over, but it runs nowhere. Its lock is free, so that it can be started
-    /// again.
+    /// The destination had taken the domain over, but the domain runs nowhere. Its lock is free for a new start.
     Lost(String),
 }
 
@@ -101,7 +100,7 @@ enum State {
     Streaming,
     WantGo,
     Accepting {
-        /// The log says already that the cluster does not answer.
+        /// "The cluster does not answer" was logged already.
         said: bool,
     },
     WantReport,
@@ -230,8 +229,7 @@ impl Destination {
                 Ownership::NotOurs => {
                     self.unwind("the offer of its lock is no longer open".into(), Known::NotOurs, out);
                 }
-                // There is no time limit. The source's copy waits as well, and the host that gets an answer first
-                // goes on.
+                // There is no time limit. The source's copy also stays suspended until the cluster answers one host.
                 Ownership::Unknown(why) => {
                     if !said {
                         let text = "the domain stays paused until the cluster can say whose it is";
@@ -242,7 +240,7 @@ impl Destination {
                 }
             },
             (State::Accepting { .. }, Event::Retry) => out.push(Action::Accept(self.offer)),
-            // The report may arrive after the news that xl has exited.
+            // xl's report may arrive after the event of its exit, so wait until all output has been read.
             (State::WantReport, Event::XlClosed | Event::XlExited) if self.xl_closed => {
                 self.state = State::Inspecting;
                 out.push(Action::Inspect);
@@ -267,7 +265,7 @@ impl Destination {
             (State::Unwinding(_), Event::XlExited) => out.push(Action::Destroy),
             (State::Unwinding(lock), Event::Destroyed(result)) => match result {
                 Ok(()) => self.unwound(lock, out),
-                // A copy that may still be there is never reported as gone.
+                // Retry: a copy that may still exist is never reported as gone.
                 Err(error) => {
                     out.push(Action::Log(format!("the arriving copy cannot be destroyed: {error}")));
                     out.push(Action::Later(AGAIN));
@@ -311,7 +309,7 @@ impl Destination {
                         self.send(ToSource::Released, out);
                         self.finish(out);
                     }
-                    // Without a majority the volumes' locks cannot be freed, and nobody else would do that later.
+                    // Retry: without quorum the volumes' locks cannot be freed, and nothing else would free them later.
                     Err(error) => {
                         if !std::mem::replace(&mut self.stuck, true) {
                             out.push(Action::Log(format!(
@@ -323,8 +321,8 @@ impl Destination {
                     }
                 }
             }
-            // Only after a failed attempt. Otherwise the timer of an earlier step could start a second attempt beside
-            // the first one, and that could still be under way when this migration has ended.
+            // Retry only after a failed attempt. Otherwise the timer of an earlier step could start a second,
+            // concurrent attempt, which could still be running when this migration has ended.
             (State::VolumesOff, Event::Retry) if self.stuck => out.push(Action::VolumesOff),
             (State::VolumesOff, Event::Stop) if self.stuck => self.finish(out),
             (State::Settling, Event::Peer(ToDestination::Released) | Event::PeerGone(_) | Event::Retry) => {
@@ -406,7 +404,7 @@ impl Destination {
         out.push(if self.xl_runs { Action::CloseXl } else { Action::Destroy });
     }
 
-    /// No copy is left. Reports that, and gives back the lock and the volumes.
+    /// After this host's copy is destroyed: reports the failure, and gives back the lock and the volumes.
     fn unwound(&mut self, lock: Known, out: &mut Vec<Action>) {
         match lock {
             Known::NotOurs => {
@@ -445,7 +443,6 @@ impl Destination {
     }
 }
 
-/// A message's kind, for the log.
 fn kind(message: &ToDestination) -> &'static str {
     match message {
         ToDestination::Start(_) => "start",

@@ -1,5 +1,5 @@
-//! Logs why a domain ended soon after its arrival. xl clears away a guest that crashes and tells nobody, and the host
-//! that the guest came from has reported a success by then.
+//! Logs why a domain has ended soon after its arrival. xl silently removes a guest that crashes, and by then the source
+//! has reported a successful migration.
 
 use std::fs;
 use std::os::fd::AsFd;
@@ -17,7 +17,7 @@ use xen_host::xl::Xl;
 
 use crate::whereabouts;
 
-/// A domain that ends later than this does not end because it moved.
+/// If a domain ends later than this after its arrival, the migration is not the cause.
 const SOON: Duration = Duration::from_secs(600);
 /// How many of the last lines of xl's log are repeated: the reason is not in the very last one.
 const LINES: usize = 4;
@@ -31,7 +31,7 @@ pub fn watch(xl: &Xl, socket: Option<&Path>, run: &RunDir, name: &str) -> anyhow
     let xl_log = fs::read_link(format!("/proc/{monitor}/fd/1"))?;
     let process = open_process(monitor)?;
     let arrived = Instant::now();
-    // xl's process ends with the domain, but also when the domain moves on.
+    // xl's monitor process ends with the domain, but also when the domain migrates again.
     let ended = poll_until(&mut [PollFd::new(process.as_fd(), PollFlags::POLLIN)], Some(arrived + SOON))?;
     if ended && xl.find(&Identity::of(run, name)?.by_uuid())?.is_empty() && whereabouts::is_ours(socket, name) {
         let seconds = arrived.elapsed().as_secs();

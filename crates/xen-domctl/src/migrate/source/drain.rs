@@ -1,8 +1,8 @@
-//! Waits until the last writes of a suspended guest are on its disks, and makes them durable.
+//! Waits until the last writes of a suspended guest are on its disks, and flushes them.
 //!
-//! The guest does not wait for them. On the other host its front end repeats every request that was not answered, and
-//! then writes newer data to the same place. An old write from this host must not come after that. And its next flush
-//! goes to the other host, so it does not reach the write cache of this host's disk.
+//! The guest does not wait for these writes. On the destination its front end repeats every unanswered request, and may
+//! then write newer data to the same blocks. An old write from this host must not land after that. Also, the guest's
+//! next flush goes to the destination, so it does not reach the write cache of this host's disk.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -19,7 +19,6 @@ use replica::gate::Gate;
 use crate::migrate::waits::named;
 use crate::mirror::gates;
 
-/// Time between two looks.
 const LOOK: Duration = Duration::from_millis(10);
 /// How many looks in a row must find no request. The back end may still take requests from its ring, and the kernel
 /// does not report when it has finished.
@@ -35,7 +34,7 @@ pub fn drain(disks: &[PathBuf], volumes: &[Use], limit: Duration) -> Result<(), 
     flush(disks, limit)
 }
 
-/// Flushes all disks at once. A flush cannot be interrupted, so each has a thread that may be left behind.
+/// Flushes all disks in parallel. A flush cannot be interrupted, so its thread is abandoned after `limit`.
 fn flush(disks: &[PathBuf], limit: Duration) -> Result<(), String> {
     let until = Instant::now() + limit;
     let begin = |disk: &PathBuf| {
@@ -53,8 +52,8 @@ fn flush(disks: &[PathBuf], limit: Duration) -> Result<(), String> {
     })
 }
 
-/// Refuses a move while a gate holds requests or was failed. A waiting request would be sent when the disk is back,
-/// after newer writes from the other host. And a copy that was failed would work again on the other host.
+/// Refuses a migration while a gate holds requests or was failed. A held request would be sent when the disk is back,
+/// after newer writes from the destination. And a failed copy would accept requests again on the destination.
 pub fn check_gates(gates: &[(&Use, Gate)]) -> Result<(), String> {
     gates.iter().try_for_each(|(used, gate)| match (gate.holds, gate.failed) {
         (true, false) => Ok(()),
@@ -95,7 +94,7 @@ fn counter(disk: &Path) -> Option<PathBuf> {
     Some(format!("/sys/dev/block/{}:{}/inflight", major(device), minor(device)).into())
 }
 
-/// The file has two numbers, for reads and writes. It is missing if the disk is gone, and then nothing is under way.
+/// Reads the two counts of requests in flight, reads and writes. If the disk is gone, so is the file: not busy.
 fn is_busy(counter: &Path) -> bool {
     let text = fs::read_to_string(counter).unwrap_or_default();
     text.split_whitespace().any(|number| number != "0")

@@ -60,7 +60,7 @@ pub struct Moved {
     /// The move was called off because the guest was suspended in the middle of a flush.
     pub mid_flush: bool,
     pub bytes: u64,
-    /// From the destination's "ready" to its report that the domain runs.
+    /// The time from the destination's "ready" to its report that the domain runs.
     pub paused: Option<Duration>,
 }
 
@@ -75,7 +75,7 @@ pub struct SourceDriver {
     stream: Option<(File, UnixStream, PipeWriter)>,
     /// xl's stream is to be closed as soon as it is there.
     closed: bool,
-    /// What xl is to be told before its stream is connected. It is sent as soon as the stream is there.
+    /// Bytes for xl that wait until its stream is connected.
     unsent: Vec<u8>,
     confirmed: bool,
     bytes: u64,
@@ -108,7 +108,7 @@ impl SourceDriver {
         })?;
         let (signals, events) = (context.signals.as_fd().try_clone_to_owned()?, driver.events());
         named("signals", move || {
-            // Once is enough: a second Ctrl-C asks for the same.
+            // Only the first signal is reported. A second Ctrl-C would change nothing.
             if readable(&[PollFd::new(signals.as_fd(), PollFlags::POLLIN)]) {
                 let _ = events.send(Event::Signal.into());
             }
@@ -275,8 +275,7 @@ impl SourceDriver {
     }
 }
 
-/// Reads what xl writes, until xl closes its end or `cancelled` is closed. Then it closes the pipe, so that xl
-/// notices.
+/// Reads xl's output until xl closes its end or `cancelled` is closed. Then closes the pipe, so that xl notices.
 fn read_xl(mut from_xl: File, cancelled: &io::PipeReader, events: &SyncSender<Input>) {
     lengthen(&from_xl);
     let mut buffer = vec![0; PIECE];

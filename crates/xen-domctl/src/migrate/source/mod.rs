@@ -1,9 +1,9 @@
 //! Decides what happens on the host that a domain leaves. It is a state machine without clock, socket or process.
 //!
-//! Until xl writes "go", the domain belongs to the source whatever happens: when xl's transport is closed, xl resumes
-//! it. After "go", xl waits for a verdict, and the cluster says whose the domain is. The destination accepts the
-//! offered lock before it starts its copy. So the source withdraws its offer: if that succeeds, the domain belongs to
-//! the source, else to the destination. Without a majority neither is known, and the suspended copy waits.
+//! Until xl writes "go", the domain belongs to the source: if xl's transport is closed, xl resumes the domain. After
+//! "go", xl waits for a verdict, and the cluster's lock decides. The destination accepts the offered lock before it
+//! starts its copy. So the source tries to withdraw its offer. If that succeeds, the domain belongs to the source, else
+//! to the destination. Without quorum the owner is unknown, and the suspended copy waits.
 
 pub mod drain;
 pub mod driver;
@@ -19,10 +19,9 @@ use crate::cluster::Ownership;
 /// How often the source tries to withdraw its offer after it has called the migration off. If that never works, the
 /// offer does no harm, because the destination accepts nothing before it is told to go.
 const IDLE_RETRACTS: u32 = 30;
-/// Time between two questions to a cluster that does not answer.
+/// Time between two requests to a cluster that does not answer.
 const AGAIN: Duration = Duration::from_secs(1);
-/// How long the destination may take to accept the lock and start the domain. After that the source tries to withdraw
-/// its offer.
+/// How long the destination may take to accept the lock and start the domain, before the source withdraws its offer.
 const PATIENCE: Duration = Duration::from_secs(45);
 /// How long the destination may take to deactivate the volumes.
 const RELEASE: Duration = Duration::from_secs(30);
@@ -70,7 +69,7 @@ pub enum Action {
     Drain,
     Retract(u64),
     AcceptBack(u64),
-    /// Report [`Event::Retry`] after this time. A later request replaces this one.
+    /// Report [`Event::Retry`] after this time. A new `Later` replaces the timer.
     Later(Duration),
     /// Destroy the copy that xl has renamed.
     DestroyAway,
@@ -110,7 +109,7 @@ enum State {
     Retracting,
     /// The destination had accepted the lock, and gives it back.
     TakingBack(u64),
-    /// xl has its verdict, and carries it out.
+    /// xl has been told whether to resume or to destroy its copy, and is doing that.
     Telling,
     /// Before "go": xl resumes the domain, and the source withdraws its offer.
     Abandoning {
@@ -146,14 +145,14 @@ pub struct Source {
     go_sent: bool,
     /// The destination has reported a failure after "go".
     destination_failed: bool,
-    /// The log says already that the cluster does not answer.
+    /// "The cluster does not answer" was logged already.
     waits: bool,
     end: End,
     trouble: Option<String>,
 }
 
 impl Source {
-    /// The number of the offer in `start` is filled in later, when there is an offer.
+    /// A migration that has not begun. `start.offer` is filled in later, when the lock has been offered.
     #[must_use]
     pub fn new(start: Start) -> Self {
         Self {
@@ -380,7 +379,7 @@ impl Source {
                 self.state = State::Abandoning { retracted: false, tries: tries + 1 };
                 return out.push(Action::Later(AGAIN));
             }
-            // The destination accepts nothing before it is told to go, and that never happens.
+            // An open offer is harmless: the destination accepts it only after "go", which is never sent.
             Ownership::Unknown(why) => out.push(Action::Log(format!("the offer of the lock stays open: {why}"))),
             Ownership::NotOurs => out.push(Action::Log("another program has freed the domain's lock".into())),
         }
@@ -429,7 +428,7 @@ impl Source {
         out.push(Action::Later(AGAIN));
     }
 
-    /// Gives xl its verdict.
+    /// Tells xl to resume its copy if the migration has failed, and else to destroy the copy.
     fn tell(&mut self, end: End, out: &mut Vec<Action>) {
         let ours = matches!(end, End::Failed(_));
         self.end = end;
@@ -449,7 +448,7 @@ impl Source {
         }
     }
 
-    /// The volumes can be exclusive again once the destination has deactivated them.
+    /// Waits until the destination has deactivated the volumes, so that they can be exclusive here again.
     fn await_release(&mut self, out: &mut Vec<Action>) {
         if self.peer && self.started && !self.destination_released {
             self.state = State::AwaitRelease;

@@ -24,7 +24,7 @@ pub struct Stream {
     pub from_xl: File,
     /// What xl reads as the destination's messages.
     pub to_xl: File,
-    /// Closing it ends the command. xl waits for that.
+    /// The connection to `migrate-pipe`. Closing it ends that command, which xl waits for.
     pub command: UnixStream,
 }
 
@@ -59,8 +59,7 @@ impl Drop for Transport {
     }
 }
 
-/// `xen-domctl migrate-pipe`: passes both descriptors on, closes its own, and stays until the migration ends, as ssh
-/// would.
+/// `xen-domctl migrate-pipe`: hands over its stdin and stdout, and then stays until the migration ends, as ssh would.
 pub fn pipe(path: &Path) -> anyhow::Result<()> {
     let mut stream = UnixStream::connect(path).with_context(|| path.display().to_string())?;
     nines_sys::fds::send(&stream, &[std::io::stdin().as_fd(), std::io::stdout().as_fd()])?;

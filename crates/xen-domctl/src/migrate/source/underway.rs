@@ -1,5 +1,5 @@
 //! The file `NAME.moving` says which process moves a domain away from this host, and how much it has sent. node-drain
-//! waits while that number grows. The process keeps the file locked, so the file of a killed one says nothing.
+//! waits while that number grows. The process keeps the file locked, so the file of a killed process is ignored.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -32,7 +32,7 @@ pub struct Underway {
 }
 
 impl Underway {
-    /// The caller has the domain's guard.
+    /// Creates and locks the file. The caller holds the domain's guard.
     pub fn begin(run: &RunDir, domain: &str, to: &str) -> anyhow::Result<Self> {
         let path = run.path_of(domain, Mark::Moving);
         let open = || {
@@ -53,7 +53,7 @@ impl Underway {
         }
     }
 
-    /// The text never gets shorter, so it covers the one before. A migration does not fail because /run is full.
+    /// Overwrites the file in place, as the text never shrinks. Ignores errors: a full /run must not fail a migration.
     fn write(&self) {
         let _ = self.file.write_all_at(&serde_json::to_vec(&self.told).unwrap_or_default(), 0);
     }
@@ -89,7 +89,7 @@ mod tests {
         assert_eq!(serde_json::to_string(&migrations(&run).unwrap()).unwrap(), format!("[{text}]"));
         drop(underway);
         assert_eq!(run.marked("web", Mark::Moving), None);
-        // A killed process has left its file, and another process may have its number now.
+        // A killed process has left its file, and another process may have its pid now.
         run.mark("web", Mark::Moving, &text).unwrap();
         assert_eq!(migrations(&run).unwrap(), []);
     }
