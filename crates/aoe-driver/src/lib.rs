@@ -11,8 +11,8 @@ use std::os::unix::fs::OpenOptionsExt;
 
 use nix::fcntl::OFlag;
 
-/// Whether a mount, a mapping, a RAID or a guest uses the device. The driver would nevertheless flush such a device if
-/// it is named, and would fail its requests.
+/// Whether a mount, a mapping, a RAID or a guest uses the device. The driver does not check this when it is told to
+/// flush a device by name: it flushes the device, and the device's requests fail.
 #[must_use]
 pub fn in_use(name: &OsStr) -> bool {
     if name.to_str().is_some_and(sysfs::has_guest) {

@@ -49,7 +49,7 @@ pub fn interface_list() -> PathBuf {
     sysfs().join("module/aoe/parameters/aoe_iflist")
 }
 
-/// The directory of a network interface in sysfs, if the interface exists. A name with a slash would lead elsewhere.
+/// The sysfs directory of a network interface. `None`: there is no such interface, or the name contains a slash.
 #[must_use]
 pub fn network_interface(name: &OsStr) -> Option<PathBuf> {
     let plain = !name.as_encoded_bytes().contains(&b'/') && name != "." && name != "..";

@@ -75,8 +75,8 @@ pub fn state(name: &str) -> String {
     fs::read_to_string(paths::device(name).join("state")).unwrap_or_default().trim_end().to_owned()
 }
 
-/// Whether the device or one of its partitions is the disk of a Xen guest on this host. Opening it exclusively does not
-/// show that, because the kernel's backend does not open it exclusively.
+/// Whether the device or one of its partitions is the disk of a Xen guest on this host. A test with O_EXCL does not
+/// detect a guest, because Xen's block back end does not open its devices exclusively.
 #[must_use]
 pub fn has_guest(name: &str) -> bool {
     let number = |text: &str, radix| -> Option<(u32, u32)> {

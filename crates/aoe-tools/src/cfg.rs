@@ -72,7 +72,7 @@ pub fn run(program: &str, arguments: &[OsString]) -> anyhow::Result<Exit> {
         argument: &argument,
     };
     let (answered, refused) = query(&port, &question, &wanted)?;
-    // The original always exits with 0, and scripts may depend on that.
+    // `aoecfg` of aoetools always exits with 0, and scripts may depend on that.
     Ok(if program == ORIGINAL || answered && !refused { Exit::Ok } else { Exit::No })
 }
 
@@ -188,7 +188,7 @@ fn describe(answer: &Answer, wanted: &Wanted) -> Option<Vec<u8>> {
     Some(line)
 }
 
-/// The original's text for an error.
+/// The text that `aoecfg` of aoetools prints for an error code.
 fn star(error: u8) -> &'static str {
     match error {
         1 => "*badcmd*",

@@ -46,7 +46,7 @@ struct Other {
     name: String,
     address: Address,
     answered: Option<Instant>,
-    /// The load when the last request ended, and since when no other one has ended.
+    /// The device's load when its last request ended, and the time since which no further request has ended.
     stuck: Option<(Load, Instant)>,
 }
 
@@ -84,7 +84,6 @@ impl Other {
     }
 }
 
-/// The result of the program.
 enum End {
     Done,
     /// It gave up, with the reason.
@@ -92,7 +91,6 @@ enum End {
     Interrupted(Signal),
 }
 
-/// One run of the program.
 struct Run {
     ports: Vec<Port>,
     dead: Vec<(String, Address)>,
@@ -169,7 +167,7 @@ fn ports(known: &[Device]) -> anyhow::Result<Vec<Port>> {
     for name in &names {
         match Port::open(name) {
             Ok(port) => ports.push(port),
-            // Go on without it. Targets that need this interface do not answer then.
+            // Go on without this interface. The targets that need it then do not answer.
             Err(error) => log(format_args!("{error:#}")),
         }
     }
@@ -180,8 +178,8 @@ fn ports(known: &[Device]) -> anyhow::Result<Vec<Port>> {
 /// The argument with which the program calls itself to read one device, see [`start_read`].
 pub const READ: &str = "--read-one";
 
-/// Starts a read of the device in another process, because the read ends only when the driver fails the device. That
-/// process is this program and not dd(1), because some versions of dd cannot bypass the page cache.
+/// Starts a read of the device in a child process, because the read blocks until the driver fails the device. The child
+/// runs this program and not dd(1), because some versions of dd cannot bypass the page cache.
 fn start_read(name: &str) -> anyhow::Result<()> {
     let mut read = Command::new("/proc/self/exe");
     read.arg(READ).arg(paths::etherd().join(name));
@@ -259,7 +257,7 @@ impl Run {
                 let question =
                     Question { to: Mac::BROADCAST, address, command: Ask::Config, tag, argument: &self.query };
                 for port in &self.ports {
-                    // If this fails, the target does not answer, which is handled below.
+                    // A send error needs no handling here: the target then does not answer, which is handled below.
                     let _ = port.send(&question);
                 }
             }

@@ -1,8 +1,8 @@
 //! Lowers the driver's `aoe_deadsecs` for a moment, and restores it whatever happens.
 //!
-//! Normally this process restores it. If the process is killed, a child does, which waits for the end of this process.
-//! If both are killed, the next run does, which finds the old value in a file, the note. The process and the child hold
-//! a lock on the note, so that no other run takes the lowered value for the old one.
+//! Normally this process restores the value. If this process is killed, a child process restores it. If both are
+//! killed, the next run restores it from a file, called the note. This process and the child hold a lock on the note,
+//! so that no other run mistakes the lowered value for the old value.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, Write};
@@ -21,13 +21,13 @@ use nix::fcntl::{Flock, FlockArg, OFlag};
 const LOWERED: i64 = 1;
 /// The file in `/run` that keeps the old value of `aoe_deadsecs` while the value is lowered.
 const NOTE: &str = "aoe-flush.deadsecs";
-/// The child's script. Its stdin ends when this process ends. Then it restores the old value, unless the note is empty.
-/// Its stdout is the note, which only serves to hold the lock.
+/// The child's script. It waits for the end of its stdin, which comes when this process ends. Then it restores the old
+/// value, unless the note is empty. Its stdout is the note file, only so that the child holds the lock.
 const KEEPER: &str = r#"trap '' HUP INT QUIT TERM PIPE
 cat >/dev/null
 [ ! -s "$3" ] || { printf '%s\n' "$2" >"$1" && : >"$3"; }"#;
 
-/// The locked note.
+/// The locked file that keeps the old value of `aoe_deadsecs`.
 #[derive(Debug)]
 pub struct Note {
     file: Flock<File>,
@@ -93,7 +93,7 @@ impl Note {
                 text.trim()
             )
         })?;
-        // If the value is not the lowered one, somebody has changed it after that run. Then it stays as it is.
+        // Any other value than `LOWERED` was set by somebody after the killed run, and is left unchanged.
         if current()? == LOWERED {
             set(old)?;
             log(format_args!("aoe_deadsecs: put back to {old}, as it was before a run that was killed"));
@@ -132,7 +132,7 @@ impl Note {
         let lock = self.file.try_clone().map_err(|error| anyhow::anyhow!("{}: {error}", self.path.display()))?;
         let mut keeper = Command::new("sh");
         keeper.args(["-c", KEEPER, "sh"]).arg(paths::deadsecs()).arg(old.to_string()).arg(&self.path);
-        // In a process group of its own, because somebody may kill our whole group.
+        // The child gets its own process group, so that it survives if our whole group is killed.
         keeper.process_group(0).stdin(Stdio::piped()).stdout(lock);
         keeper.spawn().map_err(|error| anyhow::anyhow!("sh: {error}"))
     }
@@ -168,8 +168,8 @@ impl Drop for Lowered {
     }
 }
 
-/// Locks the note. While another run has it, calls `interrupted` again and again, which should wait a little. Returns
-/// `None` as soon as `interrupted` returns true.
+/// Locks the note. While another run holds the lock, calls `interrupted` repeatedly; that function should sleep
+/// briefly. Returns `None` as soon as `interrupted` returns true.
 ///
 /// # Errors
 /// The other run has not ended at `until`, or the value that it left cannot be restored.

@@ -229,8 +229,8 @@ pub fn ask<T>(
     }
 }
 
-/// Sends an ATA request for each tag in `open`, on the path that belongs to the tag. Passes the answers and their tags
-/// to `take`, which removes from `open` what is settled. Returns when `open` is empty, or after [`PATIENCE`].
+/// Sends an ATA request for each tag in `open`, on the path that belongs to the tag. Passes each answer and its tag to
+/// `take`, which removes the finished tags from `open`. Returns when `open` is empty, or after [`PATIENCE`].
 ///
 /// # Errors
 /// A port failed.

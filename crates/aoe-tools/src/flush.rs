@@ -28,8 +28,8 @@ are in use, because their targets are dead.
   --version       print the version
 ";
 
-/// The default for --timeout. The driver sends a frame again only after its estimate of the round trip time, and fails
-/// a device only then. For a new device the estimate is 15 seconds.
+/// The default for --timeout. The driver fails a device only when it retransmits a frame, and it retransmits only after
+/// the estimated round trip time. For a new device that estimate is 15 seconds.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Runs the program.

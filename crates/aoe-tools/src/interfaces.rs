@@ -38,7 +38,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
         return Ok(Exit::Ok);
     }
     let mut unknown = false;
-    // One argument may contain several names, as in the original, which is a shell script.
+    // One argument may contain several names, as with the shell script of aoetools.
     for name in names.as_encoded_bytes().split(|byte| byte.is_ascii_whitespace()).filter(|name| !name.is_empty()) {
         let name = String::from_utf8_lossy(name);
         if paths::network_interface(OsStr::new(&*name)).is_none() {

@@ -61,12 +61,12 @@ pub fn main(name: &str, help: &str, run: impl FnOnce(&[OsString]) -> anyhow::Res
     Ok(Exit::Ok)
 }
 
-/// Refuses a word that is nearly one of the long options in `help`. As their originals do, some programs ignore other
-/// words, or take them for a pattern.
+/// Refuses a misspelling of a long option in `help`. Without this check, some programs would ignore the word or use it
+/// as a pattern, as the programs of aoetools do.
 fn refuse_mistyped(arguments: &[OsString], help: &str) -> anyhow::Result<()> {
     let options = || help.lines().filter_map(|line| line.strip_prefix("  --")?.split(' ').next());
     let words = arguments.iter().filter_map(|word| word.to_str()?.strip_prefix("--")?.split('=').next());
-    // getopt takes the beginning of an option for all of it.
+    // getopt accepts any prefix of an option's name, so a prefix is not a misspelling.
     for word in words.take_while(|word| !word.is_empty()).filter(|word| !options().any(|name| name.starts_with(word))) {
         let hint = did_you_mean("--", word, options());
         anyhow::ensure!(hint.is_empty(), "--{word}: no such option{hint}");

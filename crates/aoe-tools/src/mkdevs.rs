@@ -92,7 +92,7 @@ pub fn shelf(arguments: &[OsString]) -> anyhow::Result<Exit> {
 }
 
 fn usage(help: &str) -> anyhow::Result<Exit> {
-    // The originals print these two lines.
+    // The programs of aoetools print only the first two lines.
     let lines = help.lines().take(2).collect::<Vec<_>>().join("\n");
     writeln!(io::stderr(), "{}", lines.replacen("usage", "Usage", 1))?;
     Ok(Exit::No)

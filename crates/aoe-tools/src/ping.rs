@@ -116,7 +116,7 @@ pub fn run(program: &str, arguments: &[OsString]) -> anyhow::Result<Exit> {
             let seconds = wanted.timeout.unwrap_or_default().as_secs();
             log(format_args!("{address}: no answer on {} within {seconds} s", netif.to_string_lossy()));
             if program == ORIGINAL {
-                // The original is ended by its alarm(2), which a shell reports as status 142.
+                // `aoeping` of aoetools dies of SIGALRM at its timeout, which a shell reports as status 142.
                 raise(Signal::SIGALRM).map_err(|error| anyhow::Error::msg(error.desc()))?;
             }
             Ok(Exit::No)
@@ -125,7 +125,7 @@ pub fn run(program: &str, arguments: &[OsString]) -> anyhow::Result<Exit> {
 }
 
 fn usage(program: &str) -> io::Result<()> {
-    // The original does not have the last line.
+    // `aoeping` of aoetools does not print the last line.
     let (lines, _) = HELP.trim_end().rsplit_once('\n').unwrap_or((HELP, ""));
     writeln!(io::stderr(), "{}", lines.replacen("aoe-ping", program, 1))
 }
@@ -241,8 +241,8 @@ impl Conversation {
         Ok(Ok(Exit::Ok))
     }
 
-    /// Sends the request until this target answers it, or the time is over. Without `again`, sends it only once. `what`
-    /// is for the error message if it cannot be sent.
+    /// Sends the request until this target answers it, or the time is over. If `again` is false, sends it only once.
+    /// `what` names the request in the message about a send error.
     fn ask(
         &self,
         question: &Question<'_>,
@@ -299,7 +299,7 @@ fn dump(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
 
 fn fields(out: &mut impl Write, sector: &[u8; SECTOR]) -> io::Result<()> {
     let word = |at: usize| u16::from_le_bytes([sector[2 * at], sector[2 * at + 1]]);
-    // Strings keep their padding, like in the original. Unprintable characters become spaces.
+    // Strings keep their padding, as with aoetools. Unprintable characters become spaces.
     let text = |from: usize, to: usize| -> String {
         let bytes = (from..to).flat_map(|at| word(at).to_be_bytes());
         bytes.map(|byte| if (0x20..0x7f).contains(&byte) { char::from(byte) } else { ' ' }).collect()

@@ -42,7 +42,6 @@ const TRIES: u32 = 3;
 /// How many paths are probed at the same time. Each path gets a frame of every size.
 const BATCH: usize = 16;
 
-/// An interface of this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Local {
     name: String,
@@ -164,7 +163,7 @@ fn carried(ports: &[Port], survey: &Survey) -> anyhow::Result<BTreeMap<Path, u8>
     Ok(carried)
 }
 
-/// The tag of a probe. Other probes of this batch and of the batches shortly before it have other tags.
+/// The tag of a probe. It is unique within this batch and the last few batches.
 fn tag(batch: usize, at: usize, sectors: u8) -> u32 {
     let which = u32::try_from(batch % 1024 * BATCH + at).unwrap_or(0);
     USER_TAG | which << 8 | u32::from(sectors)

@@ -102,8 +102,7 @@ fn show(devices: &[Device], json: bool, expression: Option<&OsStr>) -> anyhow::R
     }
 }
 
-/// Prints the lines that match. grep(1) does that, as in the original, so its messages and its exit status are the
-/// same.
+/// Prints the matching lines. Runs grep(1), as aoetools does, to get the same messages and exit status.
 fn grep(expression: &OsStr, text: &str) -> anyhow::Result<Exit> {
     let mut grep = Command::new("grep");
     grep.arg("-e").arg(expression).stdin(Stdio::piped());
@@ -131,8 +130,7 @@ fn size(sectors: u64) -> String {
     format!("{}.{:03}GB", thousandths / 1000, thousandths % 1000)
 }
 
-/// Formats a device as a line. Older drivers have no payload file. Then the lines have no such column, and are
-/// narrower.
+/// Formats a device as a line. The payload column is left out for older drivers, which do not report a payload.
 fn line(device: &Device, with_payload: bool) -> String {
     let text = |field: &Option<String>| field.clone().unwrap_or_else(|| MISSING.to_owned());
     let (name, netif, state) = (&device.name, text(&device.netif), text(&device.state));

@@ -147,15 +147,13 @@ impl Survey {
         }
     }
 
-    /// Prints a warning for every address at which two different disks answer, because the driver would take them for
-    /// one.
+    /// Warns of each address at which two different disks answer. The driver would treat them as a single disk.
     pub fn warn_of_doubles(&self) {
         for (address, paths) in self.targets() {
             let mut disks = paths.iter().filter_map(|(path, seen)| Some((path.mac, seen.disk.as_ref()?)));
             let Some((mac, first)) = disks.next() else { continue };
             let others = disks.map(|(another, disk)| (first.is_same_disk(disk), another));
-            // One message is enough. It names a target that certainly has another disk, if there is one, and otherwise
-            // a target that may have another disk.
+            // Print only one message. Prefer a target whose disk certainly differs to a target whose disk may differ.
             match others.filter(|(same, _)| *same != Some(true)).max_by_key(|(same, _)| same.is_some()) {
                 None => {}
                 Some((None, another)) => log(format_args!(

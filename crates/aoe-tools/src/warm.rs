@@ -55,7 +55,7 @@ const QUIET: Duration = Duration::from_secs(600);
 /// The most devices that one process keeps open.
 const MOST: usize = 256;
 
-/// The result that each thread reports once: whether the estimate is small.
+/// Each thread reports once whether the driver's estimate of the round trip time is small (`WARM`) or not.
 const WARM: u8 = 1;
 const COLD: u8 = 0;
 
@@ -137,7 +137,7 @@ struct Warmer {
 impl Warmer {
     fn run(mut self) {
         let mut waiting = false;
-        // A broken disk fails every read while its target is up.
+        // When the last error was logged. Logging is limited, because a broken disk fails every read.
         let mut logged: Option<Instant> = None;
         let mut held = None;
         loop {
@@ -155,8 +155,8 @@ impl Warmer {
                 let state = if state.is_empty() { "not there" } else { &state };
                 log(format_args!("{}: {state}: waiting until it is up", self.name));
             }
-            // The driver revives a device only after its last user has closed it. One with a broken disk stays open:
-            // its host may die next.
+            // Close a device that is down: the driver revives it only after its last user has closed it. A device that
+            // is up stays open even if its disk is broken, because the target's host may still die.
             if !sysfs::is_up(&self.name) {
                 held = None;
             }
@@ -172,7 +172,7 @@ impl Warmer {
         }
     }
 
-    /// Opens the device, and reads it until that fails. What is in `held` is closed only after the open.
+    /// Opens the device, and reads it until a read fails. The old file in `held` is closed only after the new open.
     fn keep_open(&mut self, held: &mut Option<File>) -> anyhow::Result<()> {
         let path = paths::etherd().join(&self.name);
         let mut options = OpenOptions::new();

@@ -59,8 +59,8 @@ impl AddressLocks {
         }
     }
 
-    /// The byte that stands for an address. Its offset consists of the namespace, the shelf and the slot. The file
-    /// stays empty, because bytes after its end can be locked, too.
+    /// The byte that is locked for an address. Its offset consists of the namespace, the shelf and the slot. The file
+    /// stays empty, because fcntl(2) can lock bytes past the end of a file.
     fn byte(&self, address: Address, kind: libc::c_int) -> libc::flock {
         let place = self.namespace << 24 | u64::from(address.shelf.0) << 8 | u64::from(address.slot.0);
         libc::flock {

@@ -8,7 +8,7 @@ use nines_proto::aoe::ata::{Registers, TRIM, error, op, smart, status};
 use nines_proto::aoe::identify::Sector;
 use nines_proto::aoe::trim::Ranges;
 
-/// What has to be known about the exported disk to check a command.
+/// The properties of the exported disk that are needed to check a command.
 #[derive(Debug, Clone)]
 pub struct Disk {
     /// Its size in sectors.
@@ -136,8 +136,7 @@ impl Disk {
         if self.read_only {
             return Err(Failure::ABORTED);
         }
-        // The limit for a frame does not apply here: if all data has arrived, it is written, even if the MTU has been
-        // lowered since then.
+        // No frame limit applies here: complete data is written even if the MTU was lowered after it arrived.
         let extent = self.extent(first, count, u8::MAX)?;
         if data.len() < extent.length() { Err(Failure::ABORTED) } else { Ok(Operation::Write(extent)) }
     }

@@ -18,13 +18,13 @@ const BURST: usize = 16;
 /// When fewer writes are under way again, this many more writes still count as part of the burst.
 const NEXT: usize = 256;
 
-/// The writes of all bursts are counted together. After this many, the count begins again at 0.
+/// The writes of all bursts are numbered by one counter, which wraps to 0 at this value.
 const PERIOD: u32 = 16384;
-/// The writes with these numbers are made durable in the way that was slower so far. The count does not begin with
-/// them, because a burst may just have begun then.
+/// The writes with these numbers use the method that was slower so far, to measure it again. The range does not begin
+/// at 0, because a burst may just have begun then.
 const TRIAL: std::ops::Range<u32> = 512..768;
 
-/// Finds out how the writes of a burst are durable sooner: each by itself, or several by one flush.
+/// Measures which method makes the writes of a burst durable sooner: a sync for each write, or one shared flush.
 #[derive(Debug, Default)]
 struct Ways {
     writes: u32,
@@ -78,8 +78,7 @@ impl Commit {
         Self { waiting, covered, flushing: false, writing: 0, first: 0, burst: 0, ways: Ways::default() }
     }
 
-    /// Whether the next write should share a flush with other writes: it is part of a burst, and is durable sooner in
-    /// this way.
+    /// Whether the next write should share a flush: it is part of a burst, and a shared flush is the quicker method.
     pub fn joins_others(&mut self) -> bool {
         let many = self.writing + self.waiting.len() + self.covered.len() >= BURST;
         self.burst = if many { NEXT } else { self.burst.saturating_sub(1) };

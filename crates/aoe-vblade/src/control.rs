@@ -29,8 +29,8 @@ const MOST_ENDING: usize = 256;
 pub struct Control {
     path: PathBuf,
     listener: UnixListener,
-    /// A spare descriptor, which is closed when the process has no other left. Then the next client can be accepted,
-    /// and its connection closed.
+    /// A spare file descriptor. When the process runs out of descriptors, it closes the spare so that it can accept the
+    /// next client and close that connection at once.
     spare: Option<UnixListener>,
     connections: Vec<Connection>,
     next: u64,
@@ -69,7 +69,7 @@ impl Control {
         Ok(Self { path: path.to_owned(), listener, spare, connections: Vec::new(), next: 0 })
     }
 
-    /// What to wait for: a number, a descriptor and its events. The listener has the number 0.
+    /// The descriptors for epoll(7), each with an id and the wanted events. The listener has the id 0.
     pub fn waits(&self) -> impl Iterator<Item = (u64, BorrowedFd<'_>, EpollFlags)> {
         let connections = self.connections.iter().map(|one| (one.number(), one.as_fd(), one.events()));
         std::iter::once((0, self.listener.as_fd(), EpollFlags::EPOLLIN)).chain(connections)
@@ -94,8 +94,8 @@ impl Control {
         received
     }
 
-    /// Accepts the next client. If there is no descriptor for it, its connection is closed, because a client that waits
-    /// would wake the loop again and again.
+    /// Accepts the next client. If the process has no free descriptor, closes the client's connection: left in the
+    /// backlog, the client would wake the event loop again and again.
     fn accept(&mut self) -> Option<UnixStream> {
         if self.spare.is_none() {
             self.spare = self.listener.try_clone().ok();
@@ -105,7 +105,7 @@ impl Control {
                 Ok((stream, _)) => return Some(stream),
                 Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
                 Err(error) if out_of_descriptors(&error) && self.spare.take().is_some() => {
-                    // accept(2) reports missing descriptors even if there is no client.
+                    // accept(2) reports a lack of descriptors even if no client is waiting.
                     let refused = self.listener.accept();
                     let none = refused.is_err();
                     drop(refused);

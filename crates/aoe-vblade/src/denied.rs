@@ -20,7 +20,7 @@ impl DeniedEverywhere {
         self.denied.insert(mac.to_string(), BTreeSet::new());
     }
 
-    /// Takes a host off the list.
+    /// Takes a host off the list of denied hosts.
     pub fn admit_all(&mut self, mac: Mac) {
         self.denied.remove(&mac.to_string());
     }

@@ -12,7 +12,7 @@ use crate::interface::InterfaceId;
 const MOST: usize = 8;
 /// If a target does not say within this time which disk it has, it counts as a target with another disk.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// A target that has sent nothing for this long is gone: it has left three questions unanswered.
+/// A target that has sent nothing for this long is considered gone: it has left three queries unanswered.
 const SILENT: Duration = Duration::from_secs(200);
 
 /// Another target that answers from the address.
@@ -46,7 +46,7 @@ impl Doubles {
         room
     }
 
-    /// Notes whether another target has the same disk. Returns true if it has another disk, and that was not known yet.
+    /// Records whether another target has the same disk. Returns true when its disk is first found to differ.
     pub fn judge(&mut self, mac: Mac, same: bool) -> bool {
         let Some(known) = self.0.iter_mut().find(|known| known.mac == mac) else { return false };
         let news = !same && known.same != Some(false);
@@ -54,8 +54,7 @@ impl Doubles {
         news
     }
 
-    /// Returns the targets that have not said in time which disk they have. From now on they count as targets with
-    /// another disk.
+    /// Returns the targets that have not identified their disk in time. From now on their disks count as different.
     pub fn settle(&mut self, now: Instant) -> Vec<Mac> {
         let late = |known: &&mut Double| known.same.is_none() && now.saturating_duration_since(known.first) >= PATIENCE;
         let settle = |known: &mut Double| {

@@ -31,7 +31,7 @@ id! {
     ExportId
 }
 
-/// If a disk has completed nothing for this long, it hangs. Then its export has to leave frames free for the others.
+/// A disk that has completed no request for this long counts as hung. Its export may then use only some of the frames.
 const HANGS: Duration = Duration::from_secs(1);
 
 /// An exported disk. Each public field is a part that keeps its own fields private.
@@ -203,9 +203,8 @@ fn is_of_the_disk(error: &io::Error) -> bool {
     matches!(errno, Some(Errno::EIO | Errno::ENODATA | Errno::EREMOTEIO | Errno::EILSEQ | Errno::ENODEV | Errno::ENXIO))
 }
 
-/// The id by which two targets know that they export the same disk. On one host, all targets that export a disk from
-/// the same sector on have the same id until the next boot. With `--disk-id`, targets on different hosts can have the
-/// same id, too.
+/// The id by which two targets know that they export the same disk. On one host, targets that export the same disk with
+/// the same offset have the same id until the next boot. `--disk-id` gives targets on different hosts the same id.
 fn disk_id(options: &ExportOptions, store: &Store) -> anyhow::Result<DiskId> {
     let offset = options.opening.offset.to_le_bytes();
     if let Some(name) = &options.disk_id {

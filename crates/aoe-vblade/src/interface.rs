@@ -19,8 +19,8 @@ mod send;
 
 use filter::{ABOUT_ADDRESSES, filter};
 
-/// How many received frames can wait in the ring: enough for two hosts, and for eight, that each send as many requests as
-/// a target can queue. The ring is locked memory, so one for jumbo frames is small until it has overflowed.
+/// The small and the large size of the receive ring, in frames: enough for two and for eight hosts that each fill a
+/// target's queue. The ring is locked memory, so with jumbo frames it stays small until it has overflowed.
 const RING_FRAMES: (usize, usize) = (256, 1024);
 /// The largest MTU that gets the large ring at once.
 const USUAL_MTU: usize = 1500;
@@ -80,8 +80,8 @@ impl fmt::Display for Traffic {
     }
 }
 
-/// Why the interface gets no frames, if it is a port of a bridge. sysfs may be that of another network namespace, so the
-/// index is compared.
+/// Returns an error message if the interface is a port of a bridge, because a port receives no frames itself. sysfs may
+/// belong to another network namespace, so it is trusted only if it shows the same interface index.
 #[must_use]
 pub fn deafness(name: &str) -> Option<String> {
     let (folder, index) = (std::path::Path::new("/sys/class/net").join(name), Link::named(name).ok()?.index);
@@ -220,7 +220,7 @@ impl Interface {
         length
     }
 
-    /// Frames are lost while the ring is replaced. So this is done when hosts are repeating requests anyway.
+    /// Replacing the ring loses frames. So it is enlarged only after an overflow, when hosts retransmit anyway.
     fn enlarge_ring(&mut self) {
         let Some(link) = self.link else { return };
         self.ring_frames = RING_FRAMES.1;
@@ -230,8 +230,7 @@ impl Interface {
         }
     }
 
-    /// Clears the socket's error, which means that the interface was down. Otherwise epoll(7) would report it again and
-    /// again.
+    /// Clears the socket's error (the interface was down), so that epoll(7) stops reporting it.
     pub fn take_error(&mut self) {
         self.was_down |= matches!(self.socket.take_error(), Ok(Some(_)));
     }
@@ -241,8 +240,7 @@ impl Interface {
         let _ = self.probes.send(frame);
     }
 
-    /// Receives the next message of another target about an address. Returns its length, which may be more than `frame`
-    /// holds.
+    /// Receives another target's next message about an address. Returns its length, which may exceed that of `frame`.
     pub fn receive_probe(&self, frame: &mut [u8]) -> Option<usize> {
         self.probes.receive(frame).ok()
     }

@@ -1,8 +1,9 @@
-//! Remembers which physical volume each address had, and keeps other disks away from that address. Hosts do not notice
-//! a restart of the target, and Linux does not identify an open disk again. So their writes would land on whichever disk
-//! has got the name `/dev/sdb` this time.
+//! Remembers which LVM physical volume each address had, and refuses to serve another disk at that address. Hosts do
+//! not notice a restart of the target, and Linux does not identify an open disk again. Without this check, their writes
+//! would go to whichever disk is named `/dev/sdb` after the restart.
 //!
-//! A disk usually gets its label while it is served. So a thread reads the labels again and again: the disk may hang.
+//! A disk usually gets its label while it is served, so the labels are read periodically. A separate thread reads them,
+//! because a disk may hang.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,14 +24,14 @@ use nines_sys::file::replace;
 use crate::args::ExportOptions;
 use crate::store::Head;
 
-/// Time between two looks at the labels. A table with many exports has `EACH` for each one.
+/// Time between two reads of the labels: `PAUSE`, or `EACH` times the number of exports if that is longer.
 const PAUSE: Duration = Duration::from_secs(1);
 const EACH: Duration = Duration::from_millis(20);
-/// How long an address is silent before it gets a new disk. By then the driver of a host that keeps the former disk warm
-/// has given it up, which takes at most 15 seconds with `aoe_deadsecs=8`.
+/// How long an address stays unserved before a new disk is served there. A host that keeps the former disk open with
+/// aoe-warm must fail that device first, which takes at most 15 seconds with `aoe_deadsecs=8`.
 const SILENCE: Duration = Duration::from_secs(20);
 
-/// Another disk than the remembered one is to be served.
+/// The disk to be served is not the physical volume that this address had before.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{path} has {found}, but the address had PV {expected}: name the right disk, best in /dev/disk/by-id; if that is gone \
@@ -41,7 +42,7 @@ const SILENCE: Duration = Duration::from_secs(20);
 )]
 pub struct OtherDisk(Refused);
 
-/// A person has allowed the new disk, and it is served from this time on.
+/// `--replaces` allows the new disk, but it may be served only from this time on.
 #[derive(Debug, thiserror::Error)]
 #[error("the new disk is served after {} seconds of silence, so that the hosts give up the former one", SILENCE.as_secs())]
 pub struct TooEarly(pub Instant);
@@ -49,7 +50,7 @@ pub struct TooEarly(pub Instant);
 #[derive(Debug)]
 pub struct Labels {
     memory: Arc<Memory>,
-    /// Asks the thread for a look, and takes the channel for its answer. `None`: there is no thread.
+    /// Asks the thread to read the labels now. The message is the channel for its answer. `None`: there is no thread.
     looks: Option<Sender<Sender<()>>>,
     refused: BTreeMap<Address, Refused>,
     /// Since when each address has been refused.
@@ -69,7 +70,7 @@ struct Slot {
     disk: Weak<Head>,
     /// `None`: the disk is no physical volume.
     identity: Option<Identity>,
-    /// The last attempt to save it has failed, and the log has said so.
+    /// The last attempt to save `identity` has failed, and the error was logged.
     is_unsaved: bool,
 }
 
@@ -89,12 +90,12 @@ impl Labels {
         let (memory, (looks, asked)) = (Arc::clone(&self.memory), mpsc::channel());
         thread::Builder::new().name("labels".into()).spawn(move || memory.follow(&asked))?;
         self.looks = Some(looks);
-        // The sandbox would refuse what a thread does at its start.
+        // Wait until the thread runs: the sandbox would refuse the system calls of a starting thread.
         self.look();
         Ok(())
     }
 
-    /// Has the labels read and saved now. Waits for that, but not for a disk that hangs.
+    /// Makes the thread read and save the labels now. Waits for the thread with a time limit, as a disk may hang.
     pub fn look(&self) {
         let (done, answer) = mpsc::channel();
         if self.looks.as_ref().is_some_and(|looks| looks.send(done).is_ok()) {
@@ -126,7 +127,7 @@ impl Labels {
     /// Notes that `disk` is served from now on.
     pub fn serve(&mut self, address: Address, disk: &Arc<Head>) {
         self.silent.remove(&address);
-        // A file that cannot be read has stopped the export before.
+        // Ignoring the error is safe: with an unreadable file, `check` has already refused the export.
         let identity = self.memory.recall(address).unwrap_or_default();
         self.memory.slots().entry(address).or_insert(Slot { identity, ..Slot::default() }).disk = Arc::downgrade(disk);
     }
@@ -146,7 +147,7 @@ impl Memory {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// It is apart from the address's other state, because earlier versions refuse fields that they do not know.
+    /// The label has its own file, because earlier versions refuse unknown fields in the export's state file.
     fn file(&self, address: Address) -> Option<PathBuf> {
         Some(self.folder.as_ref()?.join(format!("{address}.pv")))
     }
@@ -172,7 +173,7 @@ impl Memory {
             };
             let disks: Vec<_> = self.slots().iter().map(|(address, slot)| (*address, slot.disk.clone())).collect();
             for (address, disk) in disks {
-                // A disk that fails keeps its last label.
+                // If the disk cannot be read, its last known label is kept.
                 if let Some(Ok(identity)) = disk.upgrade().map(|disk| disk.identity()) {
                     self.note(address, &disk, identity);
                 }

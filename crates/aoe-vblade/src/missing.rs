@@ -15,8 +15,7 @@ const FIRST: Duration = Duration::from_secs(60);
 /// The time between all further reminders.
 const AGAIN: Duration = Duration::from_secs(3600);
 
-/// Returns the first thing that an export needs and that does not exist yet, with the reason. `None`: nothing is
-/// missing.
+/// Names the first thing that an export needs and that does not exist yet, with the reason. `None`: all exist.
 #[must_use]
 pub fn missing(options: &ExportOptions) -> Option<String> {
     let path = &options.opening.path;
@@ -33,8 +32,7 @@ pub fn missing(options: &ExportOptions) -> Option<String> {
     options.interfaces.iter().find(is_gone).map(|name| format!("{name}: {}", Errno::ENODEV.desc()))
 }
 
-/// Whether a device has size 0. The size is read from sysfs, so that the device does not have to be opened again and
-/// again.
+/// Whether a device has size 0. The size comes from sysfs, to avoid opening the device at every check.
 fn is_without_medium(path: &Path) -> bool {
     let Ok(found) = stat(path) else { return false };
     let is_device = SFlag::from_bits_truncate(found.st_mode) & SFlag::S_IFMT == SFlag::S_IFBLK;
@@ -43,7 +41,7 @@ fn is_without_medium(path: &Path) -> bool {
     is_device && size().is_ok_and(|size| size.trim() == "0")
 }
 
-/// Decides when to log again that something is missing: if its name has a typing error, it never appears.
+/// Decides when to log again that something is missing. Reminders are needed because a mistyped name never appears.
 #[derive(Debug)]
 pub struct Reminder(Instant);
 

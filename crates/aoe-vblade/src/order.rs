@@ -38,8 +38,7 @@ impl Entry {
 pub struct Admission {
     /// The request may run now. If not, [`Order::done`] reports later that it may.
     pub runs: bool,
-    /// The client has sent the same request before, and the disk is not done with that one yet. So the client repeats
-    /// it, because the answer is late.
+    /// The request is a retransmission: the same client has sent it before, and the disk has not finished that copy.
     pub repeats: bool,
 }
 

@@ -1,9 +1,11 @@
 //! The start of a target, until it serves.
 //!
-//! If something is wrong when a person or a script starts a target, the target says so and ends at once. But init(8)
-//! would start it again, ten times in a moment, and then not for minutes. So a target that was started by init waits
-//! for disks and interfaces that do not exist yet. It does not wait for an address that another disk has: otherwise it
-//! would take the address over as soon as the host of that disk restarts.
+//! If a person or a script starts the target and something is wrong, the target prints the error and exits. Under
+//! init(8) that is bad: init would restart it ten times in a moment, and then not at all for minutes. So under init the
+//! target waits for disks and interfaces that do not exist yet.
+//!
+//! The target never waits for an address that another disk has. It would take the address over as soon as the host of
+//! that disk restarts.
 
 use std::io::Write;
 use std::os::fd::AsFd;
@@ -29,8 +31,8 @@ use crate::state_files::StateFolder;
 
 /// How often to look for missing files and interfaces.
 const SEARCH: Duration = Duration::from_millis(100);
-/// How often to try a disk that another process has. This is less often, because each try opens the disk, and udev then
-/// examines it.
+/// How often to retry a disk that another process has claimed. The interval is long, because each attempt opens the
+/// disk, and udev then examines it.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Serves until a signal ends it.
@@ -138,7 +140,7 @@ fn open(server: &mut Server, export: &ExportOptions, signals: &SignalFd) -> anyh
             None => match server.open(export).and_then(|()| server.claim()) {
                 Err(error) if by_init && error.is::<DiskTaken>() => (format!("{error:#}"), RETRY),
                 Err(error) if error.is::<TooEarly>() => (error.to_string(), RETRY),
-                // The target stays, so that its control socket can say why it serves nothing.
+                // Keep running, so that the control socket can report why nothing is served.
                 Err(error) if by_init && error.is::<OtherDisk>() => {
                     log(format_args!("{address}: not served until SIGHUP: {error}"));
                     return Ok(true);
@@ -177,8 +179,7 @@ fn is_by_init() -> bool {
     getppid().as_raw() == 1
 }
 
-/// Waits for a signal, but not longer than `most`. Returns whether the signal ends the target. SIGHUP only ends the
-/// wait.
+/// Waits up to `most` for a signal. Returns whether the signal ends the target; SIGHUP ends only the wait.
 fn ends(signals: &SignalFd, most: Option<Duration>) -> anyhow::Result<bool> {
     let until = most.map(|most| Instant::now() + most);
     loop {

@@ -1,5 +1,5 @@
-//! `--state DIR`: what hosts have set over the network and who is denied, saved in one small file for each export,
-//! and in one for all exports of a table together.
+//! `--state DIR`: saves the settings that hosts have made over the network, and the denied hosts. Each export has one
+//! small file. One more file lists the hosts that are denied all exports of a table.
 
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind, Write};
@@ -31,8 +31,8 @@ pub struct StateFolder {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SavedTarget {
-    /// The mask list that the target got from the command line or the table before this was saved. If it gets another
-    /// one at the next start, the administrator has changed the list, and the new one replaces the saved one.
+    /// The mask list from the command line or the table at the time of saving. If that list differs at the next start,
+    /// the administrator has changed it, and the new list replaces the saved mask list.
     given: Vec<String>,
     kept: Kept,
 }

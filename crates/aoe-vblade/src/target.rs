@@ -146,8 +146,7 @@ impl Target {
         self.failing = failing;
     }
 
-    /// Denies a host: from here on its frames are ignored, even if it is on the mask list or another host adds it
-    /// there.
+    /// Denies a host: from now on its frames are ignored, even if it is on the mask list or is added to it later.
     pub fn deny(&mut self, mac: Mac) {
         if let Err(at) = self.denied.binary_search(&mac) {
             self.denied.insert(at, mac);
@@ -245,9 +244,9 @@ impl Target {
         {
             return refuse(header, Code::Reserved, answer);
         }
-        // With a wildcard, a request reaches every disk of the network segment. With a group address, it reaches every
-        // target at this shelf and slot. So commands for data are refused if they come with a wildcard, and commands
-        // that change data also if they come to a group address.
+        // A request with a wildcard address reaches every disk of the network segment. A request to a multicast
+        // Ethernet address reaches every target at this shelf and slot. So all data commands are refused with a
+        // wildcard, and commands that change data are also refused with a multicast address.
         let reads = [op::READ, op::READ_DMA, op::READ_EXT, op::READ_DMA_EXT, op::FLUSH, op::FLUSH_EXT];
         let group = request.destination.0[0] & 1 != 0 && !reads.contains(&registers.command_status);
         if !harmless && (request.address.is_wild() || group) {

@@ -193,8 +193,7 @@ fn a_link_that_goes_down_and_up_is_followed() {
     }
     let target = Target::start("");
     let mut initiator = Initiator::open("client0").unwrap();
-    // The target sends its first advertisement before this answer. So an advertisement that arrives below is a new
-    // one.
+    // The target sends its first advertisement before this answer, so any advertisement below is new.
     assert_eq!(read(&mut initiator, 9, 1), numbered(9));
     for _ in 0..3 {
         ip("link set target0 down");
@@ -260,8 +259,7 @@ fn another_mtu_is_followed() {
     }
     let target = Target::start("");
     let mut initiator = Initiator::open("client0").unwrap();
-    // The target sends its first advertisement before this answer. So an advertisement that arrives below is a new
-    // one.
+    // The target sends its first advertisement before this answer, so any advertisement below is new.
     assert_eq!(read(&mut initiator, 0, 1), numbered(0));
     for (mtu, sectors) in [(1500, 2), (4131, 7), (4132, 8), (9000, 17)] {
         ip(&format!("link set target0 mtu {mtu}"));

@@ -1,9 +1,8 @@
-//! Waits for things that a host gets only while it boots, such as an address. So init may start a daemon before they
-//! are there.
+//! Waits for resources that appear during boot, such as an IP address, so that init may start a daemon early.
 
 use crate::log;
 
-/// Something is not there yet that a host gets while it boots, such as an address. The text says what.
+/// A resource that appears during boot, such as an IP address, does not exist yet. The text names it.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct NotYet(pub String);

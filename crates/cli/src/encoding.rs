@@ -13,7 +13,7 @@ pub fn decode(bytes: &[u8]) -> String {
     if text.contains('\n') { text.to_owned() } else { text.replace('\r', "\n") }
 }
 
-/// Whether the bytes begin with a byte-order mark of UTF-16, or with two ASCII characters in it.
+/// Whether the bytes begin with a UTF-16 byte-order mark, or with two ASCII characters encoded as UTF-16.
 #[must_use]
 pub fn is_utf16(bytes: &[u8]) -> bool {
     utf16_order(bytes).is_some()
@@ -28,7 +28,7 @@ fn utf16_order(bytes: &[u8]) -> Option<fn([u8; 2]) -> u16> {
 }
 
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
-    // Half a unit at the end becomes a character that no file's syntax allows.
+    // An odd byte at the end becomes U+FFFD, which the syntax of none of our files allows.
     let units: Vec<_> = bytes.chunks(2).map(|pair| pair.try_into().map_or(0xfffd, unit)).collect();
     String::from_utf16_lossy(&units)
 }

@@ -1,4 +1,4 @@
-//! Where the lines of a program go, and what they need there: a time, a priority, or neither.
+//! Chooses where a program's log lines go (their "home"), and whether each line gets a time or a priority.
 
 use std::io::{Write, stderr};
 use std::os::unix::net::UnixDatagram;
@@ -6,7 +6,7 @@ use std::os::unix::net::UnixDatagram;
 use nines_proto::ctl::utc;
 use nix::sys::stat::{SFlag, fstat, makedev};
 
-/// The variable that chooses the home: `syslog`, `time` or `stderr`.
+/// The environment variable that chooses where log lines go: `syslog`, `time` or `stderr`.
 pub const LOG: &str = "FIVENINES_LOG";
 const SYSLOG: &str = "/dev/log";
 /// The facility `daemon` of syslog(3).
@@ -27,7 +27,7 @@ pub enum Home {
     Time,
     /// stderr leads to systemd's journal, which takes the priority from the start of the line.
     Journal,
-    /// The socket is made at the start, because a sandbox may forbid that later.
+    /// The socket is created at the start, because a sandbox may forbid new sockets later.
     Syslog(UnixDatagram),
 }
 
@@ -37,7 +37,7 @@ impl Home {
         let is_journal = |file: nix::libc::stat| {
             std::env::var("JOURNAL_STREAM").is_ok_and(|stream| stream == format!("{}:{}", file.st_dev, file.st_ino))
         };
-        // sysvinit gives its children /dev/console, but not as their terminal.
+        // Detects a child of sysvinit: its stderr is /dev/console, and it has no controlling terminal.
         let is_inits = |file: nix::libc::stat| {
             let is_console =
                 file.st_mode & SFlag::S_IFMT.bits() == SFlag::S_IFCHR.bits() && file.st_rdev == makedev(5, 1);
@@ -56,7 +56,7 @@ impl Home {
         }
     }
 
-    /// Gives the text to syslog, if that is the home and takes it.
+    /// Sends the text to syslog if the log goes there. Returns whether the text was sent.
     pub fn sends(&self, priority: Priority, text: &str) -> bool {
         let Self::Syslog(socket) = self else { return false };
         socket.send_to(format!("<{}>{}", DAEMON + priority as u8, text.trim_end()).as_bytes(), SYSLOG).is_ok()

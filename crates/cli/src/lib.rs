@@ -92,7 +92,7 @@ pub fn run(program: &'static str, main: impl FnOnce() -> anyhow::Result<Exit>) -
 /// Logs the error that ends the program.
 pub fn report(error: &anyhow::Error) {
     let text = format!("{error:#}");
-    // Many errors have only the text of their cause.
+    // Search the text, because many errors keep only the message of their cause and not its errno.
     let is_denied = [Errno::EACCES, Errno::EPERM].iter().any(|errno| text.contains(errno.desc()));
     let hint = if is_denied && !nix::unistd::geteuid().is_root() { "; this needs root" } else { "" };
     log::at(home::Priority::Error, format_args!("{text}{hint}"));

@@ -1,6 +1,6 @@
 //! Finds the name that a person has mistyped.
 
-/// The end of a message about an unknown name. It is empty if no known name is near.
+/// A "did you mean" suffix for a message about an unknown name. It is empty if no known name is similar.
 #[must_use]
 pub fn did_you_mean<'a>(prefix: &str, name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     nearest(name, known).map(|known| format!(": did you mean `{prefix}{known}'?")).unwrap_or_default()

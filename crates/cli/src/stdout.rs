@@ -1,7 +1,7 @@
 //! Standard output, whose reader may end early: `cluster-stat | head -1`.
 //!
-//! Every program writes with this module. So [`crate::run`] can distinguish a reader that has ended, which is no
-//! failure, from a broken pipe to a child or a broken socket, which is one.
+//! Every program writes with this module, so that [`crate::run`] can tell two errors apart. A closed standard output is
+//! not a failure. A broken pipe to a child or a broken socket is a failure.
 
 use std::fmt;
 use std::io::{self, StdoutLock, Write};

@@ -14,7 +14,7 @@ pub fn saying_what_for<T>(what: impl FnOnce() -> String + Send, work: impl FnOnc
     }
     let (working, ended) = channel::<()>();
     thread::scope(|scope| {
-        // Without a thread the work is done in silence.
+        // If the thread cannot be started, the work is done without the message.
         let _ = thread::Builder::new().spawn_scoped(scope, move || {
             if ended.recv_timeout(PATIENCE) == Err(RecvTimeoutError::Timeout) {
                 crate::log(format_args!("waiting for {}", what()));

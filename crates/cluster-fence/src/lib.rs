@@ -18,7 +18,7 @@ use cluster_conf::Conf;
 use nines_cli::{Exit, log};
 use nines_proto::ctl::{Client, ClientError, ErrorKind, Fences, Request, Value};
 
-/// How long a call may take that the daemon answers without other nodes.
+/// The time limit of calls that the daemon answers without asking other nodes.
 const ANSWER: Duration = Duration::from_secs(10);
 
 #[must_use]
@@ -45,8 +45,8 @@ fn run(args: &Args) -> anyhow::Result<Exit> {
     }
 }
 
-/// Makes the program exit with status 1 if the cluster has refused the request. The status stays 2 if the caller may
-/// not make it, or if the daemon is stopping.
+/// Makes the program exit with status 1 if the cluster has refused the request. The status stays 2 if the caller lacks
+/// permission, or if the daemon is stopping.
 fn refused(error: anyhow::Error) -> anyhow::Result<Exit> {
     let refusal = error.downcast_ref::<ClientError>().and_then(ClientError::refusal);
     match refusal.map(|refusal| refusal.kind) {

@@ -34,7 +34,7 @@ pub struct Reply {
     pub code: Option<i32>,
     /// The first [`MAX_OUTPUT`] bytes of the standard output.
     pub output: Vec<u8>,
-    /// The agent wrote more than `output` has.
+    /// The agent's output was longer than `output`, and was cut off.
     pub cut: bool,
     /// How the agent ended, for people: `fence_x exited 1: Unable to connect`.
     pub ending: String,

@@ -7,7 +7,7 @@ pub(crate) const MAX_OUTPUT: usize = 512 << 10;
 /// How many elements, attributes and texts a document can have. A larger one could fill the memory.
 const MAX_NODES: u32 = 20_000;
 
-/// The content of the document.
+/// The parsed metadata of an agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Metadata {
     pub name: String,

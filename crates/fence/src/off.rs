@@ -34,7 +34,7 @@ enum State {
 pub(crate) struct Off {
     /// A text for people.
     pub what: String,
-    /// The file asks for a reboot, but the device was only switched off: it has to be switched on again.
+    /// cluster.conf asks for a reboot, but the device was only switched off: it has to be switched on again.
     pub on_again: bool,
 }
 

@@ -75,8 +75,7 @@ impl Metadata {
     }
 
     /// The name under which the agent gets the device's attribute `name`. `None` if the agent does not know this
-    /// option. Also `None` if the device has another attribute for the same option, and the agent knows the name of
-    /// that one.
+    /// option, or if the agent does not know `name` and the device also sets the option under a name that it knows.
     #[must_use]
     pub fn passed_as<'a>(&'a self, device: &Device, name: &'a str) -> Option<&'a str> {
         let known = self.name_of(name)?;

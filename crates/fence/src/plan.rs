@@ -24,8 +24,7 @@ pub struct Plan<'a> {
     pub off: Vec<Step<'a>>,
     /// The steps after that.
     pub on: Vec<Step<'a>>,
-    /// Devices in `off` that have no action in the file. They are switched on again if their agents reboot by
-    /// default.
+    /// Devices in `off` with no action in cluster.conf. They are switched on again if their agents reboot by default.
     pub by_default: Vec<&'a Device>,
 }
 

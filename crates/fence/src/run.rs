@@ -32,7 +32,7 @@ pub struct Rest {
 struct SwitchedOff {
     /// These have to be switched on again.
     on: Vec<Device>,
-    /// The file does not say whether these have to be switched on again. They are, if their agents reboot by default.
+    /// Devices with no action in cluster.conf. They are switched on again if their agents reboot by default.
     by_default: Vec<Device>,
 }
 
@@ -95,7 +95,7 @@ impl Agents {
         match end {
             End::Done { method, what } if !failures.is_empty() => {
                 let what = format!("{what}; {}", failures.join("; "));
-                // Now the node may not come on again. A test has failed then, but a fencing has succeeded all the same.
+                // The node may stay off now. That is a failure for a test, but a fencing has still succeeded.
                 if matches!(job.action, Action::Test(..)) { End::Failed { what } } else { End::Done { method, what } }
             }
             End::Failed { what } if !failures.is_empty() => {
@@ -122,8 +122,8 @@ impl Agents {
         for method in methods {
             match self.run_method(node, method) {
                 Ok((what, own)) => {
-                    // Earlier methods may have switched devices off before they failed. These are switched on again.
-                    // But if a device belongs to this method too, this method decides whether it is.
+                    // Earlier methods may have switched devices off before they failed. Those devices are switched on
+                    // again, except devices that this method also uses: this method decides their final state.
                     off.retain(|device| !method.devices.iter().any(|known| same_outlet(known, device)));
                     off.extend(own);
                     let rest = Rest { agents: self.clone(), node: node.into(), off };

@@ -1,7 +1,7 @@
 //! Reads the state of devices, which changes nothing.
 //!
-//! An agent that does not know an action does its default one, which is a reboot for most agents. So only agents
-//! are asked whose metadata offer `status` or `monitor`.
+//! An agent that does not know an action does its default action, which is a reboot for most agents. So an agent is
+//! asked only if its metadata offer `status` or `monitor`.
 
 use std::time::Duration;
 

@@ -10,7 +10,7 @@ use crate::metadata::Metadata;
 use crate::options;
 use crate::plan::Step;
 
-/// The longest time that an attribute such as `timeout` can set. If the file has a longer one, this one is used.
+/// The upper limit for attributes such as `timeout`. A longer time in cluster.conf is reduced to this limit.
 const LONGEST: Duration = Duration::from_secs(3600);
 
 impl Agents {

@@ -20,9 +20,9 @@ pub struct Way {
     pub action: Option<String>,
     /// After the agent's success, the device must also report `off`.
     pub confirm: bool,
-    /// The file asks for a reboot, but the device is only switched off: it has to be switched on again.
+    /// cluster.conf asks for a reboot, but the device is only switched off: it has to be switched on again.
     pub on_again: bool,
-    /// The file asks for `method="cycle"`, and this way replaces it.
+    /// cluster.conf asks for `method="cycle"`, and this way is used instead.
     pub replaces_cycle: bool,
 }
 
@@ -46,8 +46,8 @@ impl Way {
     }
 }
 
-/// Whether the file asks for `method="cycle"`, and the agent would not use this method by default. Agents that do so by
-/// default wait until the cycle is over.
+/// Whether cluster.conf asks for `method="cycle"` although it is not the agent's default. Agents that cycle by default
+/// are safe, because they wait until the cycle is over.
 fn asks_for_cycle(device: &Device, metadata: Option<&Metadata>) -> bool {
     let is_cycle = |value: &str| value.trim().eq_ignore_ascii_case("cycle");
     let chosen = device.attributes.iter().rfind(|(name, _)| name.eq_ignore_ascii_case("method"));

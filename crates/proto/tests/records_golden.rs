@@ -1,4 +1,4 @@
-//! What released versions have stored in the cluster's keys is read, and written back byte for byte.
+//! Checks that the values which released versions store in the cluster's keys are read and written back unchanged.
 #![cfg(feature = "ctl")]
 
 use nines_proto::records::denials::Denials;

@@ -110,8 +110,7 @@ impl Running {
         }
     }
 
-    /// Waits up to `until` until the process has ended, or a pipe can be read or written. Returns whether the
-    /// process has ended.
+    /// Waits for the process to end or a pipe to be ready, at most until `until`. Returns whether the process ended.
     fn poll(&self, until: Instant) -> io::Result<bool> {
         let group = self.group.as_ref().ok_or_else(reaped)?;
         let mut fds = vec![PollFd::new(group.as_fd(), PollFlags::POLLIN)];
@@ -137,8 +136,8 @@ impl Running {
         }
     }
 
-    /// Kills the processes that the program left in its group, and only then fetches its exit status. After that, the
-    /// group's number may belong to other processes.
+    /// Kills the processes that the program left in its process group, and then fetches its exit status. The order
+    /// matters: once the status is fetched, the kernel may reuse the group's id.
     fn reap(&mut self) -> io::Result<ExitStatus> {
         let mut group = self.group.take().ok_or_else(reaped)?;
         group.signal(Signal::SIGKILL);
@@ -204,8 +203,7 @@ fn kill_marked(mark: &str) {
         let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
         let mut found = false;
         for pid in processes.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok()) {
-            // Open the process before looking at its environment. From then on the kernel cannot give its number to
-            // another process.
+            // Open a pidfd before reading the environment, so that the kill cannot hit a new process with this pid.
             if let Ok(process) = open_process(pid)
                 && marked(pid)
             {

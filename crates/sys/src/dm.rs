@@ -329,8 +329,8 @@ impl Control {
         self.announced(Command::Suspend, by, &Setup { event: event.0, ..Setup::default() })
     }
 
-    /// As [`Control::resume`]. If the device runs, the kernel suspends it for the change of tables without freezing a
-    /// file system, and requests that wait inside its targets go to the new table. With `resume` they would fail.
+    /// As [`Control::resume`], but for a running device: the kernel suspends it without freezing a file system, and
+    /// passes the requests that wait inside its targets to the new table. With `resume` those requests would fail.
     ///
     /// # Errors
     /// There is no such device, or the table cannot be used.
@@ -413,8 +413,7 @@ impl Control {
                 kind,
                 params: reply.text(at + 40)?,
             });
-            // In a reply, `next` counts from the start of the first target. In a load it counts from the start of the
-            // same target.
+            // In a reply, `next` counts from the start of the first target; in a load, from the current target.
             at =
                 usize::try_from(reply.u32(at + 20)?).ok().and_then(|next| first.checked_add(next)).ok_or_else(short)?;
         }
@@ -433,7 +432,7 @@ impl Control {
         self.call(Command::Message, Some(by), &Setup { payload: &payload, ..Setup::default() }).map(drop)
     }
 
-    /// From now on, this node can be read as soon as a device has an event, such as a failed path.
+    /// From now on, the control node becomes readable as soon as any device has an event, such as a failed path.
     ///
     /// # Errors
     /// Kernels before 4.13 cannot do this.

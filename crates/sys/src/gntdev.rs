@@ -12,8 +12,8 @@ pub const PAGE: u16 = 4096;
 const FROM_GRANT: u16 = 1;
 
 mod ioctl {
-    /// `struct gntdev_grant_copy_segment` for a copy from a grant. Its source and its destination are unions of a grant
-    /// and a pointer. A grant has 8 bytes, and so has `to` with any size of a pointer.
+    /// `struct gntdev_grant_copy_segment` for a copy from a grant. In C, its source and destination are unions of a
+    /// grant and a pointer. A grant has 8 bytes, so `to` has 8 bytes even where pointers are smaller.
     #[repr(C)]
     #[derive(Debug)]
     pub struct Segment {

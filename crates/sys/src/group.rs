@@ -20,7 +20,7 @@ pub struct Group {
 }
 
 impl Group {
-    /// Starts the command, without the signals that this process blocks.
+    /// Starts the command. The child does not inherit the signals that this process blocks.
     ///
     /// # Errors
     /// As fork(2) and execve(2). `ENOSYS`: Linux before 5.3.

@@ -24,10 +24,9 @@ pub struct Process {
     pub parent: i32,
     /// The number of its controlling terminal, 0 for none.
     pub terminal: i32,
-    /// When it started, in ticks of the kernel's clock since the boot. A later process with the same `pid` has another
-    /// start.
+    /// When the process started, in clock ticks since boot. It distinguishes processes with the same `pid`.
     pub start: u64,
-    /// It has ended, and its parent has not fetched its exit status yet.
+    /// The process is a zombie: it has ended, and its parent has not fetched its exit status yet.
     pub over: bool,
 }
 
@@ -66,8 +65,8 @@ impl Process {
 
 /// The environment of a process, as `/proc/PID/environ` has it: each variable ends with a zero byte.
 ///
-/// A process that is executing a program has no environment for up to some milliseconds. This waits for the new one,
-/// a second at most.
+/// During execve(2), a process has no environment for up to some milliseconds. This function waits for the new
+/// environment, a second at most.
 ///
 /// # Errors
 /// There is no such process, or it belongs to another user.
@@ -82,7 +81,7 @@ pub fn environment(pid: i32) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Whether nothing is to be expected: it is a thread of the kernel, it has ended, or its program was given no variables.
+/// Whether the environment stays empty: the process is a kernel thread, has ended, or was started without variables.
 fn has_no_environment(pid: i32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();
@@ -155,7 +154,7 @@ pub fn open_process(pid: u32) -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
-/// The network namespace that a socket belongs to. A Unix connection belongs to that of the client, on both ends.
+/// The network namespace that a socket belongs to. Both ends of a Unix connection belong to the client's namespace.
 ///
 /// # Errors
 /// `EPERM`: the process has no `CAP_NET_ADMIN` in that namespace.
@@ -303,7 +302,7 @@ mod tests {
             Ok(()) => {
                 let before = locked();
                 let block = vec![1_u8; 8 << 20];
-                // Half of it is enough: other tests in this process may free memory in the meantime.
+                // Half of the allocation is enough: other tests in this process may free memory in the meantime.
                 assert!(before > 0 && locked() >= before + 4 * 1024, "{before} kB, then {}", locked());
                 drop(block);
                 nix::sys::mman::munlockall().unwrap();

@@ -5,8 +5,8 @@ use std::mem::{size_of, zeroed};
 use std::net::TcpStream;
 use std::os::fd::AsRawFd;
 
-/// Whether the other host has not acknowledged data even after they were sent again. A host that is only busy still
-/// acknowledges them. So the path is broken, or does not carry packets of this size.
+/// Whether the other host has not acknowledged data even after a retransmission. A busy host still acknowledges data,
+/// so true means that the path is broken or does not carry packets of this size.
 ///
 /// # Errors
 /// The stream is not a TCP connection.

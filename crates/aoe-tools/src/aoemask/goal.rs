@@ -8,7 +8,7 @@ use nines_proto::mac::Mac;
 
 use super::vblade;
 
-/// What every mask list must be like at the end.
+/// The wanted final state of every mask list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Goal {
     /// None of these addresses is served.
@@ -57,7 +57,7 @@ impl Goal {
                     edit(list, firmware, victims, &[], Verb::Delete)
                 }
             }
-            // An empty list serves everybody. With this host on it, all others would lose their access.
+            // An empty list serves everybody. Adding this host to an empty list would lock all other hosts out.
             Self::Admit(hosts) if list.is_empty() || hosts.iter().all(|host| list.contains(host)) => Step::Done,
             Self::Admit(hosts) => edit(list, firmware, &[], hosts, Verb::Add),
         }

@@ -23,8 +23,8 @@ pub struct Local {
     pub export: Export,
 }
 
-/// Lists what the targets with a control socket in `folder` export. A target that does not answer within `timeout` is
-/// left out. All targets are asked at the same time, so that several hung ones take no longer than one.
+/// Lists the exports of all targets that have a control socket in `folder`, except targets that do not answer within
+/// `timeout`. The targets are asked in parallel, so the whole call takes about one `timeout` at most.
 #[must_use]
 pub fn exports(folder: &Path, timeout: Duration) -> Vec<Local> {
     let ask = |socket: PathBuf| -> Vec<Local> {
@@ -47,7 +47,7 @@ fn list_exports(client: &mut Client) -> Result<Vec<Export>, Unanswered> {
 }
 
 impl Local {
-    /// Edits the mask list until it is as it should be, but not longer than `until`.
+    /// Edits the mask list until it meets `goal`. Gives up at `until`.
     #[must_use]
     pub fn edit(&self, goal: &Goal, until: Instant) -> State {
         self.try_edit(goal, until).unwrap_or_else(|error| State::Pending(error.to_string()))
@@ -69,7 +69,7 @@ impl Local {
             };
             let of = |verb| edit.iter().filter(|one| one.verb == verb).map(|one| one.mac.to_string()).collect();
             let request = Request::Mask { export: Some(name.clone()), add: of(Verb::Add), delete: of(Verb::Delete) };
-            // The target answers when the requests of the deleted hosts have left the disk.
+            // The target answers only after the disk has finished all requests of the deleted hosts.
             if let Answer::Error { error } = client.ask(&request)? {
                 return Ok(State::Failed(error));
             }

@@ -35,8 +35,7 @@ const LIST_TIME: Duration = Duration::from_secs(1);
 /// The exit status of `status` if no target serves the host. Every failure has the status 1.
 const STATUS_OFF: u8 = 2;
 
-/// Runs the program. The exit statuses are those of the fence agents' interface. 2 has another meaning there than in
-/// our other programs.
+/// Runs the program. It uses the exit statuses of fence agents, so 2 means "off" and not "error".
 #[must_use]
 pub fn main() -> ExitCode {
     nines_cli::set_program("fence_aoemask");
@@ -63,7 +62,7 @@ fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let (ports, closed): (Vec<_>, Vec<_>) = opened.partition(Result::is_ok);
     let ports: Vec<Port> = ports.into_iter().flatten().collect();
     let mut closed: Vec<anyhow::Error> = closed.into_iter().filter_map(Result::err).collect();
-    // If only some of the interfaces can be used, the targets behind them are edited nevertheless.
+    // `off` and `on` still edit the reachable targets if some of the interfaces cannot be used.
     let edits = matches!(options.action, Action::Off | Action::On);
     if !closed.is_empty() && (ports.is_empty() || !edits) {
         return Err(closed.remove(0));
@@ -85,7 +84,7 @@ fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let mut tag = [0; 4];
     getrandom::fill(&mut tag).map_err(|error| anyhow::anyhow!("random numbers: {error}"))?;
     let until = Instant::now() + options.timeout;
-    // A hung target of this host must leave time for the others. A healthy one answers in milliseconds.
+    // Use a quarter of the timeout, so that a hung local target leaves time for the other targets.
     let exports = local::exports(Path::new(FOLDER), options.timeout / 4);
     let (mut own, mut others) = (Vec::new(), Vec::new());
     for (port, address) in targets(options, &ports) {

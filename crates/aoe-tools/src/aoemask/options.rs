@@ -143,8 +143,7 @@ impl Raw {
             interfaces: split_list(self.interface.as_deref()).map(str::to_owned).collect(),
             plugs: split_list(self.plug.as_deref()).map(parse_plug).collect::<anyhow::Result<_>>().context("plug")?,
             victims: split_list(self.mac.as_deref()).map(parse_mac).collect::<anyhow::Result<_>>().context("mac")?,
-            // The caller may use the same timeout and kill the agent when it is over. The agent ends a little
-            // earlier, so that it can print the reason.
+            // The caller may kill the agent after the same timeout. So give up at 90 % of it, to print the reason.
             timeout: Duration::from_millis(timeout * 900),
             delay: Duration::from_secs(seconds("delay", self.delay.as_deref(), 0)?),
             verbose: self.verbose,

@@ -38,8 +38,8 @@ const MAX_ENTRIES: usize = 32;
 /// A simulation of vblade's list.
 #[derive(Debug, Clone)]
 struct List {
-    /// vblade does not tell what the entries after `length` contain, so they are assumed to be empty. If that is wrong,
-    /// the list that is read after the edits shows it.
+    /// vblade does not report the entries after `length`, so they are assumed to be empty. A wrong assumption is
+    /// detected when the list is read again after the edits.
     places: [Mac; MAX_ENTRIES],
     length: usize,
 }
@@ -130,8 +130,8 @@ fn next_add(list: &List, wanted: &[Mac]) -> Option<Mac> {
     let missing = wanted.iter().find(|mac| !list.has(**mac));
     // To make the list longer, a wanted host can be added a second time. That does no harm.
     let again = wanted.iter().find(|mac| !list.finds(**mac));
-    // Addresses that no host has. vblade does not add an address that it finds, so several are needed. Besides
-    // [`NOBODY`] these are group addresses, which never send frames.
+    // Filler addresses that no host has: [`NOBODY`], and multicast addresses, which never send frames. Several are
+    // needed, because vblade does not add an address that it finds in its list.
     let groups = (0..MAX_ENTRIES).filter_map(|n| u8::try_from(n).ok()).map(|n| Mac([1, 0, 0, 0, 0, n]));
     let unused = std::iter::once(NOBODY).chain(groups).find(|mac| !list.finds(*mac));
     missing.or(again).copied().or(unused)

@@ -65,7 +65,7 @@ pub fn ask_config(port: &Port, to: Mac, address: Address, tag: u32) -> io::Resul
 
 fn send(port: &Port, question: &Question<'_>) -> io::Result<()> {
     match port.send(question) {
-        // Like a lost frame: the message is sent again when no answer comes.
+        // Treat this error like a lost frame: the message is sent again when no answer comes.
         Err(error) if exchange::is_loss(&error) || error.kind() == io::ErrorKind::NetworkDown => Ok(()),
         done => done,
     }

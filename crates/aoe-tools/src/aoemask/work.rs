@@ -20,7 +20,7 @@ use crate::exchange::{Port, USER_TAG};
 const RETRY: Duration = Duration::from_millis(200);
 /// The search lasts at least this long, because a second server may answer for the same shelf and slot.
 const MIN_SEARCH: Duration = Duration::from_millis(200);
-/// If a list is still wrong after this many edits, the server does not store them.
+/// If a list is still wrong after this many edits, the server is assumed to ignore edits.
 const MAX_EDITS: u32 = 8;
 /// The most servers that are remembered for one shelf and slot. More can only be an attack.
 const MAX_SERVERS: usize = 16;

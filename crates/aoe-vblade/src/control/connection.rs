@@ -52,7 +52,7 @@ impl Connection {
         self.ending
     }
 
-    /// The events to wait for.
+    /// The epoll(7) events to wait for on this connection.
     pub fn events(&self) -> EpollFlags {
         let mut events = EpollFlags::empty();
         // A connection whose client sends nothing more is always readable, so it would wake the loop again and again.

@@ -55,7 +55,7 @@ impl Interface {
 
     /// Sends one frame that is not an answer to a request.
     pub fn send_now(&mut self, frame: &[u8]) {
-        // The first call after the link was down fails, so there is a second one.
+        // The first send after the link was down fails, so try twice.
         match self.socket.send(frame).or_else(|_| self.socket.send(frame)) {
             Ok(()) => self.traffic.sent += 1,
             Err(_) => self.traffic.unsent += 1,

@@ -22,11 +22,10 @@ use crate::interface::{InterfaceId, Interfaces};
 
 /// The tag of our questions. A host's driver ignores answers whose tag has bit 31 set.
 const TAG: u32 = 0x8f1f_e999;
-/// How often the target asks for an address before it serves an export there: once with each of its first looks for an
-/// answer.
+/// The target asks the network who has an address in this many of its first checks, before it serves an export there.
 const QUESTIONS: u32 = 3;
-/// The address is free if no other disk has answered until the look with this number, counted from 0. The target counts
-/// looks instead of time, because answers take longer on a busy machine.
+/// An address is free if no other disk has answered by the check with this number, counted from 0. The limit is a
+/// number of checks and not a time, because answers take longer on a busy machine.
 const LOOKS: u32 = 5;
 /// The time from the start of the process to the first question about the exports that are served.
 const FIRST: Duration = Duration::from_secs(1);
@@ -69,8 +68,8 @@ impl AddressWatch {
         self.next_look.saturating_duration_since(Instant::now())
     }
 
-    /// Whether the address of an export that is not served yet is free, so that no other disk has it. That is certain
-    /// only after several looks. `look` is the number of this look, counted from 0.
+    /// Whether the address of an export that is not served yet is free, that is, no other disk has it. The answer is
+    /// certain only after several calls. `look` is the number of this call, counted from 0.
     ///
     /// # Errors
     /// Another disk has the address.
@@ -157,7 +156,7 @@ impl AddressWatch {
         }
     }
 
-    /// Looks whether another disk has come to the address of an export or has left it, if it is time.
+    /// If the next check is due, checks whether another disk has appeared at the address of an export or has left it.
     pub fn look(&mut self, exports: &mut Exports, interfaces: &Interfaces) {
         let now = Instant::now();
         if now < self.next_look {
@@ -208,8 +207,7 @@ fn contest(interfaces: &Interfaces, export: &mut Export, interface: InterfaceId,
     }
 }
 
-/// Broadcasts the question which target serves the address of this export. Other targets that are about to serve the
-/// same address receive it, too.
+/// Broadcasts a query for the export's address. Targets that are about to serve that address receive it, too.
 fn ask_for_address(interfaces: &Interfaces, export: &Export) {
     for interface in export.interfaces() {
         claim_address(interfaces, export, *interface, Mac::BROADCAST);

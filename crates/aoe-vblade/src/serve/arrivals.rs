@@ -41,8 +41,7 @@ pub(super) struct Candidate {
     pub since: Option<Instant>,
     /// When to try again.
     pub next: Instant,
-    /// How often the target has looked for another disk at the address. `None`: it does not look, because nobody else
-    /// can have the address.
+    /// How often the network was checked for another disk at the address. `None`: no other target can have it.
     pub looks: Option<u32>,
 }
 
@@ -104,14 +103,13 @@ impl Arrivals {
         self.lines.iter().any(|line| line.options.interfaces.iter().any(|name| name == interface))
     }
 
-    /// Remembers a line whose file, device or interface does not exist. It is served as soon as that exists, but not
-    /// before `earliest`.
+    /// Remembers a line whose file, device or interface is missing. It is served once that exists, from `earliest` on.
     pub fn add_missing(&mut self, options: ExportOptions, earliest: Instant) {
         self.missing.push((options, Reminder::default(), earliest));
     }
 
-    /// Looks for what is missing, if it is time. Lines that lack nothing any more are opened next. Calls `remind` for
-    /// each line that has waited for long, with what it lacks.
+    /// If a search is due, checks whether the missing files, devices and interfaces exist now. Complete lines are
+    /// opened next. Calls `remind` with each line that has waited long, and the thing that it lacks.
     pub fn search(&mut self, mut remind: impl FnMut(&ExportOptions, &str)) {
         let now = Instant::now();
         if self.missing.is_empty() || now < self.next_search {

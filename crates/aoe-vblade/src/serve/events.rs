@@ -1,4 +1,4 @@
-//! What the loop waits for, in one epoll(7) set. So waiting takes no longer if there are many descriptors.
+//! The event loop's epoll(7) set. With epoll, a wait takes no longer when there are many descriptors.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
@@ -21,7 +21,7 @@ const CONTROL: u64 = 3;
 const FRAMES: u64 = 4;
 const PROBES: u64 = 5;
 
-/// What a wait has found. Frames and completed requests are not in it, because the loop looks for them each time.
+/// The events that a wait has found. Frames and completed requests are left out: the loop always checks for them.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Found {
     pub signal: bool,
@@ -54,8 +54,7 @@ impl Events {
         Ok(Self { epoll, interfaces: Vec::new(), control: Vec::new() })
     }
 
-    /// Puts the sockets of these interfaces into the set. Those for requests are in it only while there is room for
-    /// frames.
+    /// Adds the sockets of these interfaces to the set. Request sockets are in the set only while frames are free.
     pub fn follow_interfaces(&mut self, has_room: bool, interfaces: &Interfaces) -> anyhow::Result<()> {
         let frames = || interfaces.iter().filter(|_| has_room).map(|(_, interface)| (interface.as_fd(), FRAMES));
         let wanted = || frames().chain(interfaces.iter().map(|(_, interface)| (interface.probes(), PROBES)));
@@ -103,8 +102,7 @@ impl Events {
     /// Waits until there is something to do, or for `most`.
     pub fn wait(&self, most: Option<Duration>) -> anyhow::Result<Found> {
         let mut events = [EpollEvent::empty(); 16];
-        // epoll_wait(2) takes whole milliseconds, and the rest of `most` is cut off. Without one more millisecond, the
-        // wait would end too early, several times in a row.
+        // epoll_wait(2) takes whole milliseconds, so `most` is rounded down. Add one, or the wait would end too early.
         let most = most.map(|most| most + Duration::from_millis(u64::from(!most.is_zero())));
         let most = most.map_or(EpollTimeout::NONE, |most| most.try_into().unwrap_or(EpollTimeout::MAX));
         let count = match self.epoll.wait(&mut events, most) {

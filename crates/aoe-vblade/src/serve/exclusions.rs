@@ -56,8 +56,8 @@ impl Exclusions {
         self.waiting.push((excluded, Asker::Client(ticket)));
     }
 
-    /// Queues a reply to a host. A reply about the mask list tells the host that all others are excluded, so this reply
-    /// waits until that is true.
+    /// Queues a reply to a host. A reply with the mask list tells the host that all unlisted hosts are excluded. So
+    /// such a reply waits until their requests have ended.
     pub fn reply(&mut self, requests: &mut Requests, exports: &mut Exports, reply: Reply) {
         let Reply { export, interface, frame, length } = reply;
         let header = Header::parse(&requests.frames.bytes(frame)[..length]);
@@ -65,8 +65,7 @@ impl Exclusions {
             let excluded = Excluded { exports: vec![export], host: None };
             excluded.withdraw(requests, exports);
             if !excluded.is_done(requests, exports) {
-                // Replies that wait may use only an eighth of the frames. Further replies are dropped, and their hosts
-                // ask again.
+                // Waiting replies may use an eighth of the frames. Further replies are dropped, and their hosts retry.
                 if self.waiting.len() < requests.frames.count() / 8 {
                     self.waiting.push((excluded, Asker::Host(reply)));
                 } else {

@@ -13,8 +13,8 @@ use crate::args::table::MOST as EXPORTS;
 use crate::interface::{Interface, Interfaces};
 use crate::slots::id;
 
-/// The smallest and the largest number of frames. The largest one is what a small machine has memory for. In between,
-/// four hosts can each send as many requests as the targets can queue.
+/// The smallest and the largest number of frames. The largest still fits into the memory of a small machine. Within
+/// these limits, there are enough frames for four hosts that each fill the queues of all targets.
 const COUNT: (usize, usize) = (256, 1024);
 /// The MTU with jumbo frames. Frames in memory are at least that long, so they seldom have to be replaced when an MTU
 /// is raised.
@@ -48,7 +48,7 @@ impl FramePool {
         Ok(Self { engine: engine(kind, count, needed)?, count, free, needed })
     }
 
-    /// How many frames there are.
+    /// How many frames there are, free or in use.
     pub fn count(&self) -> usize {
         self.count
     }
@@ -106,8 +106,8 @@ impl FramePool {
         }
     }
 
-    /// Compares the length of our frames with that of the interfaces' frames. If ours are too short, no frame is
-    /// received until [`grow`](Self::grow) has replaced them.
+    /// Checks whether the frames in memory are long enough for the MTU of every interface. If they are too short, no
+    /// frame is received until [`grow`](Self::grow) has replaced them.
     pub fn fit(&mut self, interfaces: &Interfaces) {
         let mtu = interfaces.iter().filter_map(|(_, interface)| interface.link()).map(|link| link.mtu).max();
         self.needed = ETHERNET_HEADER + mtu.unwrap_or(0).max(JUMBO);

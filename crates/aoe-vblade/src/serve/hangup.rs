@@ -16,8 +16,7 @@ const LOOK: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub(super) struct Shell {
     terminal: Terminal,
-    /// Set when the shell has sent a SIGHUP, because it may be about to end. If it has not ended by this time, it only
-    /// wanted a reload.
+    /// A deadline, set when the shell sends SIGHUP. If the shell still runs then, the signal only asked for a reload.
     leaving: Option<Instant>,
 }
 

@@ -76,12 +76,11 @@ impl Server {
         }
     }
 
-    /// Gives one of several targets its own copy of a frame. If no frame is free, the target gets no copy: a host that
-    /// asks all targets asks again.
+    /// Gives one target its own copy of a broadcast frame. If no frame is free, the target gets no copy. That is
+    /// harmless, because hosts repeat their broadcasts.
     fn deliver_copy(&mut self, export: ExportId, interface: InterfaceId, frame: FrameId, length: usize) {
         if self.requests.frames.free() == 0 {
-            // Send the answers so far, so that their frames are free again. A table may have as many exports as there
-            // are frames.
+            // Send the queued answers to free their frames. A table may have as many exports as there are frames.
             self.send();
         }
         let Some(copy) = self.requests.frames.take() else { return };
@@ -90,8 +89,7 @@ impl Server {
         self.deliver(export, interface, copy, length);
     }
 
-    /// Delivers a frame to a target, and carries out its decision: the frame is ignored, answered, or a request for the
-    /// disk.
+    /// Delivers a frame to a target, and does what the target decides: ignore it, answer it, or pass it to the disk.
     fn deliver(&mut self, id: ExportId, interface: InterfaceId, frame: FrameId, length: usize) {
         let Self { exports, requests, scratch, .. } = self;
         let export = &mut exports[id];
@@ -138,7 +136,6 @@ impl Server {
     }
 }
 
-/// The sender of a frame.
 fn source(frame: &[u8]) -> Mac {
     frame.get(6..12).and_then(|bytes| bytes.try_into().ok()).map_or(Mac([0; 6]), Mac)
 }
@@ -165,8 +162,8 @@ fn refuses(answer: &[u8]) -> bool {
     })
 }
 
-/// Calls `look` again and again, until it returns `None`, or the same number for too long. This number says how many
-/// requests are ready. Other frames do not prolong the wait, because anybody can send them without end.
+/// Calls `look`, which returns how many requests are ready, until it returns `None` or the number stays the same for
+/// too long. Other frames do not prolong the wait, because any host could send them without end.
 fn wait_while_growing(mut clock: impl FnMut() -> Instant, mut look: impl FnMut() -> Option<usize>) {
     let mut newest = None;
     while let Some(count) = look() {

@@ -139,12 +139,13 @@ impl Server {
         })
     }
 
-    /// Starts the threads that read labels and, unless io_uring does that, use the disks. They get the rights that the process has now.
+    /// Starts the thread that reads labels and, without io_uring, the threads for disk I/O. The threads get the
+    /// privileges that the process has now.
     ///
     /// # Errors
     /// The kernel refuses threads.
     pub fn launch(&mut self) -> anyhow::Result<()> {
-        // Otherwise no other disk can come to an address that this process remembers.
+        // Without a table and without state files, an address never gets another disk, so labels need no watching.
         if self.table.is_some() || self.state.has_files() {
             self.labels.launch().context("thread")?;
         }
@@ -191,8 +192,7 @@ impl Server {
     }
 
     fn wait(&mut self) -> anyhow::Result<Found> {
-        // Replace frames that are too short before waiting. Until then no frame is received, so nothing might ever end
-        // the wait.
+        // Replace too short frames before the wait. No frame is received until then, so the wait might never end.
         self.requests.frames.grow()?;
         self.events.follow_interfaces(self.requests.frames.can_receive(), &self.interfaces)?;
         self.events.follow_control(self.control.as_ref())?;
@@ -247,7 +247,7 @@ impl Server {
         self.requests.send(&mut self.exports, &mut self.interfaces);
     }
 
-    /// Answers the clients and hosts that have waited for the end of certain requests, if these are done now.
+    /// Sends the answers that had to wait for disk requests, if those requests have ended.
     fn answer_late(&mut self) {
         for ticket in self.settling.settled(&self.requests, &self.exports) {
             self.answer_client(ticket, &Answer::Done);
@@ -319,7 +319,6 @@ impl Server {
         advertise::advertise(&mut self.exports, &mut self.interfaces, interface, &mut self.scratch);
     }
 
-    /// Logs the counters.
     fn report(&mut self) {
         for (_, export) in self.exports.iter() {
             log(format_args!("{}: {}", export.address(), export.counters));

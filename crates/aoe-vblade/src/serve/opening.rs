@@ -42,8 +42,7 @@ impl Server {
         self.try_each(|server, candidate| {
             let claimed = server.has_disk(candidate)?;
             if claimed {
-                // Restore the state only now, because a former target may have saved changes until it released the
-                // disk.
+                // Restore the state only after the claim: the previous target may save until it releases the disk.
                 server.state.restore(&mut server.exports[candidate.id])?;
             }
             Ok(claimed)
@@ -133,11 +132,10 @@ impl Server {
 
     /// Opens the disk and the interfaces of an export.
     pub(super) fn open_export(&mut self, options: &ExportOptions) -> anyhow::Result<ExportId> {
-        // Look for what is missing before the export is opened, too, because it may appear while the export is being
-        // opened.
+        // Check for missing things before the open as well, because they may appear during the open.
         let was_missing = self.table.is_some() && missing(options).is_some();
         let opened = self.open_disk(options).and_then(|mut export| {
-            // This comes before the interfaces, where requests for the former disk would queue up.
+            // Check the label before the interfaces are opened, or requests for the former disk would queue up there.
             self.labels.check(options, &export.head, Instant::now())?;
             export.set_interfaces(self.open_interfaces(options)?);
             Ok(self.exports.add(export))
@@ -156,8 +154,7 @@ impl Server {
         })
     }
 
-    /// Opens the disk of an export. This comes before the interfaces, as with vblade, because most mistakes are about
-    /// the disk.
+    /// Opens the disk of an export. As in vblade, this comes before the interfaces: most mistakes concern the disk.
     fn open_disk(&self, options: &ExportOptions) -> anyhow::Result<Export> {
         let mtu = options.interfaces.iter().filter_map(|name| Link::named(name).ok()).map(|link| link.mtu).min();
         Export::open(options.clone(), mtu.unwrap_or(usize::MAX), self.requests.frames.count())
@@ -179,15 +176,14 @@ impl Server {
                     self.interfaces.add(Interface::open(name, only)?)
                 }
             };
-            // Do this before the process drops its rights: without CAP_NET_ADMIN, the buffers cannot exceed the
-            // system's limit.
+            // Do this before privileges are dropped: buffers above the system's limit need CAP_NET_ADMIN.
             self.interfaces[id].add_target(options.buffers.into());
             ids.push(id);
         }
         Ok(ids)
     }
 
-    /// From here on an export takes requests.
+    /// Starts to serve an export: from now on it takes requests.
     pub(super) fn enter(&mut self, id: ExportId) {
         let export = &self.exports[id];
         let (options, address) = (export.options(), export.address());

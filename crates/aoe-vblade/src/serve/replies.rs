@@ -45,8 +45,7 @@ impl UnsavedReplies {
 impl Server {
     /// Sends a reply after the present changes of its export have been saved.
     pub(super) fn reply_when_saved(&mut self, reply: Reply) {
-        // Replies that wait may use only a quarter of the frames. Further replies are dropped, and their hosts ask
-        // again.
+        // Waiting replies may use a quarter of the frames. Further replies are dropped, and their hosts retry.
         if self.unsaved.waiting.len() < self.requests.frames.count() / 4 {
             self.unsaved.waiting.push(reply);
         } else {

@@ -9,11 +9,11 @@ use super::exports::Exports;
 use super::requests::{Request, Requests};
 use crate::control::Ticket;
 
-/// After this many turns of the loop, all frames that had arrived before the request have been received, even if new
-/// ones keep coming.
+/// After this many turns of the event loop, all frames that arrived before a `settle` request have been read, even if
+/// new frames keep coming.
 const TURNS: u32 = 10_000;
 
-/// The longest time between two turns of the loop while some of these frames may not have been received yet.
+/// The longest time between two turns of the event loop while frames from before a `settle` may still be unread.
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// The clients that wait for the answer to `settle`.
@@ -26,8 +26,7 @@ struct Waiting {
     /// The exports that the client has asked about.
     addresses: Vec<Address>,
     turns: u32,
-    /// The time at which all frames that had arrived before the request were received. `None`: some may not have been
-    /// received yet.
+    /// When the last frame from before the request was read. `None`: some of those frames may still be unread.
     received: Option<Instant>,
 }
 
@@ -36,8 +35,8 @@ impl Settling {
         self.0.push(Waiting { ticket, addresses, turns: 0, received: None });
     }
 
-    /// A turn of the loop is over. `is_idle`: no frames wait to be received. `holds_for` says whether frames for an
-    /// export have been received and are held, because it is not served yet.
+    /// Call this after each turn of the event loop. `is_idle`: no frames wait to be received. `holds_for` says whether
+    /// received frames are held back for an export that is not served yet.
     pub fn turned(&mut self, is_idle: bool, holds_for: impl Fn(Address) -> bool) {
         let is_held = |waiting: &Waiting| waiting.addresses.iter().any(|address| holds_for(*address));
         for waiting in self.0.iter_mut().filter(|waiting| waiting.received.is_none() && !is_held(waiting)) {

@@ -1,5 +1,5 @@
-//! The state that is kept when an export goes. The next export at the same address gets it. With `--state`, it is also
-//! kept when the process ends.
+//! Keeps the state of a removed export for the next export at the same address. With `--state`, the state also survives
+//! the end of the process.
 
 use nines_cli::log;
 use nines_proto::aoe::Address;
@@ -56,7 +56,7 @@ impl State {
         Ok(())
     }
 
-    /// Keeps the state of an export that goes, for the next one at its address.
+    /// Keeps the state of an export that is being removed, for the next export at its address.
     pub fn take_over(&mut self, export: &Export) {
         let address = export.address();
         self.former.retain(|(known, _)| *known != address);

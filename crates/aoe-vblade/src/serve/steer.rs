@@ -64,7 +64,7 @@ impl Server {
                     self.exports[*id].target.admit(host);
                 }
                 log(format_args!("{}: {host} is no longer denied", export.as_deref().unwrap_or("every export")));
-                // Otherwise the host would find the disks only when it asks again, which Linux does once a minute.
+                // Without an advertisement, the admitted host finds the disks only at its next query, within a minute.
                 self.advertise();
                 let noted = self.state.admit(export.as_deref(), host);
                 self.save_each(&exports, noted)?;

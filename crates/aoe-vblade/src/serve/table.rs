@@ -32,7 +32,7 @@ impl Server {
     /// Reads the table again, and measures the disks again.
     pub(super) fn reload(&mut self) {
         self.labels.look();
-        // The only export was refused. Init starts the target again, perhaps with another line.
+        // If the only export was refused, exit. init then restarts the target, perhaps with a corrected command line.
         self.ending |= self.table.is_none() && self.labels.refused().next().is_some();
         if let Some(path) = &self.table {
             match table::read(path) {
@@ -122,8 +122,8 @@ impl Server {
             };
             let Some(Line { options, asks }) = self.arrivals.next_line(is_blocked) else { break };
             let opened = self.open_export(&options).and_then(|id| {
-                // Do this before the disk is claimed: from now on the control socket can change the state, and the
-                // saved one must not replace that change.
+                // Restore before the disk is claimed. From now on the control socket can change the state, and a later
+                // restore would overwrite that change.
                 self.state.restore(&mut self.exports[id]).inspect_err(|_| self.discard(id))?;
                 Ok(id)
             });
@@ -198,8 +198,7 @@ impl Server {
     pub(super) fn close_idle_interfaces(&mut self) {
         let (exports, arrivals) = (&self.exports, &self.arrivals);
         let is_idle = |(id, interface): &(InterfaceId, &Interface)| {
-            // An interface that is about to be used again stays open, because the frames that it has received would be
-            // lost.
+            // Keep an interface open if it is about to be used again. Closing it would lose its received frames.
             exports.iter().all(|(_, export)| !export.interfaces().contains(id)) && !arrivals.names(interface.name())
         };
         let idle: Vec<InterfaceId> = self.interfaces.iter().filter(is_idle).map(|(id, _)| id).collect();

@@ -17,7 +17,6 @@ use crate::args::ExportOptions;
 use crate::args::table::MOST as EXPORTS;
 use crate::interface::Interface;
 
-/// The number of free frames.
 fn free(server: &Server) -> usize {
     server.requests.frames.free()
 }

@@ -33,8 +33,8 @@ impl Claim {
                 drop(held);
                 return Ok(false);
             }
-            // udev leaves a disk alone while somebody has its flock exclusively. The shared one still keeps out writers
-            // of versions that know no other lock.
+            // Downgrade to a shared flock, because udev ignores a disk with an exclusive flock. The shared flock still
+            // keeps out writing targets of older versions, which do not know the fcntl(2) lock.
             Ok(held) => {
                 held.relock(FlockArg::LockShared).context("flock")?;
                 *self = Self::Held(held);
@@ -49,7 +49,7 @@ impl Claim {
 /// Takes an fcntl(2) lock on one byte. Returns false if another process has it.
 fn lock_record(file: &File, shared: bool) -> anyhow::Result<bool> {
     let l_type = i16::try_from(if shared { libc::F_RDLCK } else { libc::F_WRLCK })?;
-    // qemu locks bytes below 300 of its disks.
+    // The offset avoids the bytes below 300, which qemu locks on its disks.
     match fcntl(file, FcntlArg::F_OFD_SETLK(&libc::flock { l_type, l_whence: 0, l_start: 0xa0e, l_len: 1, l_pid: 0 })) {
         Ok(_) => Ok(true),
         Err(Errno::EAGAIN | Errno::EACCES) => Ok(false),
@@ -68,8 +68,8 @@ impl Deref for Claim {
     }
 }
 
-/// How the device or one of its partitions is used, if it is mounted or in use as swap. A `reader` does not mind a
-/// file system that is mounted read-only.
+/// Describes the use of the device or a partition, if it is mounted or in use as swap. With `reader`, a file system
+/// that is mounted read-only does not count.
 pub(super) fn in_use(number: u64, reader: bool) -> io::Result<Option<String>> {
     for (name, partition) in partitions(&format!("/sys/dev/block/{}:{}", major(number), minor(number))) {
         if let Some(how) = used(partition, reader)? {

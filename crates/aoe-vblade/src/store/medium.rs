@@ -73,7 +73,7 @@ fn queue(number: u64, name: &str) -> Option<String> {
     blk::queue(Path::new(&format!("/sys/dev/block/{}:{}", major(number), minor(number))), name)
 }
 
-/// Whether sectors can be discarded. For a file this is tried after its end, where there is nothing to lose.
+/// Whether sectors can be discarded. A file is tested with a discard past its end, which destroys no data.
 fn punches(file: &File, device: Option<u64>, bytes: u64) -> bool {
     let Some(number) = device else {
         let (Ok(end), flags) = (

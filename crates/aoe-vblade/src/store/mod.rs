@@ -30,11 +30,11 @@ pub use medium::Medium;
 
 use claim::Claim;
 
-/// A read or write in the page cache that takes longer has waited for the disk, or for the processor on a busy machine.
+/// A read or write through the page cache that takes longer than this has waited for the disk or for a busy CPU.
 const QUICK: Duration = Duration::from_micros(500);
 /// After this many slow reads or writes in a row, the page cache certainly waits for the disk.
 const SLOW_CALLS: u32 = 4;
-/// For how long the engine then does all reads and writes that may wait for the disk.
+/// After `SLOW_CALLS` slow calls, the engine does all reads and writes that may wait for the disk, for this long.
 const SLOW: Duration = Duration::from_secs(1);
 
 /// What to export, and how.
@@ -188,8 +188,8 @@ impl Store {
         self.start + sector * SECTOR as u64
     }
 
-    /// What makes a write durable as soon as possible. For a single write that is the write itself. For one of many
-    /// writes it is a flush, because one flush covers several writes.
+    /// The quickest way to make a write durable. A single write syncs itself. Writes of a burst (`one_of_many`) share a
+    /// flush.
     #[must_use]
     pub fn durability(&self, one_of_many: bool) -> Durability {
         match self.durability {

@@ -1,4 +1,4 @@
-//! The state of a target that can be kept after its end: what hosts have set over the network, and which are denied.
+//! The state of a target that can be saved: the settings that hosts have made over the network, and the denied hosts.
 
 use std::fmt;
 

@@ -129,7 +129,7 @@ impl Target {
     }
 }
 
-/// How long a mask list can be for an answer to show it, counted as Linux and vblade count the length of a frame.
+/// The most mask list entries that fit into an answer. The frame's length is counted as Linux and vblade count it.
 pub(super) fn most_masked(mtu: usize) -> usize {
     (mtu.saturating_sub(ata::DATA) / Mask::DIRECTIVE).min(LIST)
 }

@@ -69,7 +69,7 @@ impl Target {
         let config = Config {
             buffers: self.buffers,
             firmware: FIRMWARE,
-            // 0 would mean that 2 sectors fit.
+            // Announce at least 1, because the protocol defines 0 as 2 sectors.
             sectors: sectors_per_frame(self.mtu).max(1),
             version: VERSION,
             action,

@@ -31,7 +31,7 @@ pub enum Event<'f> {
     Frame(&'f [u8]),
     /// The administrator denies a host.
     Deny([u8; 6]),
-    /// The administrator admits it again.
+    /// The administrator admits a denied host again.
     Admit([u8; 6]),
     /// The administrator puts a host on the mask list.
     Mask([u8; 6]),
@@ -45,7 +45,7 @@ pub enum Event<'f> {
     Broken(bool),
     /// SMART has to report that the disk is failing, or no longer.
     Failing(bool),
-    /// It ends, and another one restores its state.
+    /// The target ends, and a new target restores its state.
     Restart,
 }
 

@@ -38,7 +38,7 @@ impl Lab {
     /// Sets the metadata of all agents.
     pub fn describe(&self, metadata: &str) {
         fs::write(self.path("metadata"), metadata).unwrap();
-        // The programs get a new time of change. So the agents are asked again, although their metadata are cached.
+        // Touch the agents: a new modification time invalidates their cached metadata.
         let mut touch = Command::new("sh");
         touch.args(["-c", "touch \"$0\"/fence_*"]).arg(self.directory.path());
         assert!(touch.status().unwrap().success());

@@ -1,5 +1,4 @@
-//! Query config information (command 1, AoEr11 §3.2): finds targets, and reads or sets the config
-//! string of each.
+//! Query config information (command 1, AoEr11 §3.2): finds targets, and reads or sets their config strings.
 
 use super::{MAX_CONFIG, Malformed, VERSION, put, raw, split};
 
@@ -10,7 +9,7 @@ pub enum Action {
     Read,
     /// 1: answer only if the strings are equal.
     Test,
-    /// 2: answer only if the argument begins the current string.
+    /// 2: answer only if the argument is a prefix of the current string.
     TestPrefix,
     /// 3: store the argument if there is no current string.
     Set,

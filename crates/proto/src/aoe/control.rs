@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The usual folder for targets' sockets, one for each target; `aoe-stat --target` looks here.
 pub const FOLDER: &str = "/run/aoe-vblade";
 
-/// Longest request, in bytes. A client that sends more without a newline gets an error, and its
-/// connection is closed.
+/// Longest request, in bytes. After a longer line the client gets an error, and its connection is closed.
 pub const MAX_REQUEST: usize = 4096;
 
 /// A client's request. An export is named by its address, such as `e7.3`; a request that names none
@@ -116,7 +115,7 @@ pub struct Export {
     pub doubles: Vec<String>,
 }
 
-/// An export that is not served, because its address had another disk.
+/// An export that is not served, because its disk is not the physical volume that the address had before.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refused {
     /// Such as `e7.3`.

@@ -5,7 +5,7 @@
 //! aoe-vblade puts an identity into the vendor-specific words of IDENTIFY DEVICE, and into the config query with which
 //! it looks for other targets at its own address.
 
-/// The config string of that query begins with these bytes.
+/// The prefix of the config string in the query with which a target looks for other targets at its address.
 const CLAIM: &[u8; 8] = b"aoe-disk";
 
 /// A disk's identity: a hash of everything that distinguishes it from other disks.
@@ -46,7 +46,7 @@ impl DiskId {
         string
     }
 
-    /// Returns the identity in the config string of such a query. `None`: it is another string.
+    /// Returns the identity in a config string made by [`claim`](Self::claim). `None` for any other string.
     #[must_use]
     pub fn claimed(string: &[u8]) -> Option<Self> {
         let number = string.strip_prefix(CLAIM)?.try_into().ok()?;

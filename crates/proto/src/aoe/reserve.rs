@@ -8,11 +8,11 @@ use crate::mac::Mac;
 pub enum Action {
     /// 0: answer with the list.
     Read,
-    /// 1: replace it, if it is empty or the sender is on it.
-    Set,
     /// 1: replace the list, if it is empty or the sender is on it.
-    ForceSet,
+    Set,
     /// 2: replace the list in any case.
+    ForceSet,
+    /// Unassigned.
     Other(u8),
 }
 

@@ -56,7 +56,7 @@ pub struct Client {
     pub errors: u64,
     /// Requests answered with an error because they were wrong or not allowed.
     pub refused: u64,
-    /// Requests that repeat another one of the same client, while that one is still under way.
+    /// Retransmissions: requests that repeat a request of the same client which is still under way.
     pub duplicates: u64,
     /// Frames that got no answer.
     pub ignored: u64,

@@ -1,5 +1,4 @@
-//! The data of DATA SET MANAGEMENT with TRIM (ATA8-ACS2 §7.10): ranges of sectors whose data is no
-//! longer needed.
+//! The data of DATA SET MANAGEMENT with TRIM (ATA8-ACS2 §7.10): the ranges of sectors to discard.
 
 /// Bytes of an entry.
 pub const ENTRY: usize = 8;
@@ -14,7 +13,7 @@ pub struct Range {
 }
 
 impl Range {
-    /// The number after the last sector's. Both numbers are too small for the sum to overflow.
+    /// The number of the first sector after the range. The sum of 48 bits and 16 bits cannot overflow.
     #[must_use]
     pub fn end(self) -> u64 {
         self.first + u64::from(self.sectors)

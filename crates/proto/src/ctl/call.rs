@@ -72,8 +72,7 @@ pub enum Request {
     },
     /// Offer a sticky lock to the host `to`. This host keeps it until the other one accepts.
     Offer { resource: String, to: String },
-    /// Become the owner of a sticky lock offered to this host. The mode stays, the generation
-    /// grows.
+    /// Become the owner of a sticky lock offered to this host. The mode stays, the generation grows.
     Accept { resource: String, offer: u64 },
     /// Withdraw an offer. Fails with [`ErrorKind::NotHeld`] if it was accepted before.
     Retract { resource: String, offer: u64 },
@@ -306,7 +305,7 @@ pub enum ErrorKind {
     Cancelled,
     /// A key has another revision, or a configuration another version, than the caller expected.
     Changed,
-    /// What was asked for is no longer stored.
+    /// The requested data is no longer stored.
     Gone,
     /// No such key, node, version or operation.
     Unknown,

@@ -28,8 +28,8 @@ pub struct Client {
     next_id: u64,
     /// The beginning of an answer whose rest has not arrived yet.
     line: Vec<u8>,
-    /// A lock on [`clients_file`], which tells a restarted `cluster-join` that this program may still act on its locks.
-    /// This is the last field, so that it is dropped after the connection.
+    /// A lock on [`clients_file`], which tells a restarted `cluster-join` that this program may still rely on its
+    /// cluster locks. This is the last field, so that it is dropped after the connection.
     _presence: Option<Flock<File>>,
 }
 
@@ -181,8 +181,8 @@ impl Client {
 
     /// The status, the keys that begin with `prefix`, and the locks, as this host last saw them. Needs no majority.
     ///
-    /// They come in three answers, which fit together if the cluster's log got no new entry meanwhile. Otherwise
-    /// everything is read again, a few times at most.
+    /// The daemon sends them in three answers, which are consistent if the cluster's log got no new entry in between.
+    /// Otherwise everything is read again, a few times at most.
     ///
     /// # Errors
     /// As [`Client::call`].

@@ -63,7 +63,7 @@ pub struct FenceNode {
     /// After how many seconds the node's watchdog has certainly reset it. Absent without a watchdog.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bound: Option<u64>,
-    /// Whether the node's watchdog is armed, because the node holds locks or other things.
+    /// Whether the node's watchdog is armed, because the node holds locks or keys.
     pub armed: bool,
     /// Whether the node was fenced too often, and is kept out until `cluster-fence unfence`.
     pub held: bool,
@@ -98,7 +98,8 @@ pub struct FenceTested {
 }
 
 impl FenceOperation {
-    /// The short number that a person types. A fencing that a pair decides outside the log has bit 52 set.
+    /// The number that a person types: `operation` without bit 52. That bit marks a fencing that a two-node cluster has
+    /// decided outside the log.
     #[must_use]
     pub fn short_number(&self) -> u64 {
         self.operation & !(1 << 52)

@@ -31,8 +31,8 @@ pub const VERSION: u32 = 1;
 /// Where `cluster-join` listens by default. `$CLUSTER_SOCKET` names another place for clients.
 pub const SOCKET: &str = "/run/cluster/cluster-join.sock";
 
-/// What a client sets in the environment of a command that it runs under a lock: the inode number of its own end of
-/// the connection. `cluster-join` looks for it when the client is gone without having given the lock back.
+/// The environment variable that a client sets for a command that it runs under a lock. The value is the inode number
+/// of the client's socket. `cluster-join` searches for it if the client ends without releasing the lock.
 pub const CONNECTION_VARIABLE: &str = "CLUSTER_LOCK_CONNECTION";
 
 /// The longest line that either side accepts, in bytes. A list of ten thousand locks fits.
@@ -41,9 +41,9 @@ pub const MAX_LINE: usize = 4 << 20;
 /// The longest name of a resource, in bytes. LVM's longest name of a volume group fits, with a prefix.
 pub const MAX_RESOURCE: usize = 255;
 
-/// The file beside the socket on which every client holds a shared flock(2) while it has a connection, or still uses a
-/// lock of a connection that broke. A starting `cluster-join` waits until no client holds it. Only then does it let the
-/// cluster release the locks of its previous run.
+/// The path of a file beside the socket. Every client holds a shared flock(2) on it while it is connected, or still
+/// uses a lock of a broken connection. A starting `cluster-join` waits until no client holds the flock. Only then does
+/// it let the cluster release the locks of its previous run.
 #[must_use]
 pub fn clients_file(socket: &Path) -> PathBuf {
     let mut name = socket.as_os_str().to_owned();

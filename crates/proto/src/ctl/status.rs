@@ -34,13 +34,13 @@ pub struct Status {
     pub term: u64,
     /// The last log entry that this host has applied.
     pub applied: u64,
-    /// What endangers data, such as two hosts that may have the same lock.
+    /// Problems that endanger data, such as two hosts that may have the same lock.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub danger: Vec<Note>,
     /// What the cluster waits for or needs from an administrator, most urgent first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Note>,
-    /// How much traffic was refused and what else was counted since this daemon started, by the kind of event.
+    /// Counts of events since this daemon started, such as refused traffic, by the kind of event.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub counters: BTreeMap<String, u64>,
     /// Every node of cluster.conf, by node id.
@@ -85,7 +85,7 @@ pub enum NoteKind {
     Network,
     /// The disk with the node's log is nearly full, or cannot be written.
     Disk,
-    /// A domain that does not run although it should, or whose data has an old copy; a host that takes no domains.
+    /// A domain is not running although it should, or has a stale copy of its data; or a host takes no domains.
     Domain,
     /// An AoE address has the wrong disk.
     WrongDisk,

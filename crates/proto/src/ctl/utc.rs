@@ -21,7 +21,7 @@ fn time_of_day(seconds: u64) -> String {
     format!("{:02}:{:02}:{:02}", seconds / 3600 % 24, seconds / 60 % 60, seconds % 60)
 }
 
-/// The year, month and day, so many days after the first of January 1970.
+/// The year, month and day of the date `days` days after 1970-01-01.
 fn date(days: u64) -> (u64, u64, u64) {
     // Each year begins in March here, so that a leap day is the last day of its year. The calendar repeats after
     // 146,097 days.

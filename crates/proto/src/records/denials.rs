@@ -1,5 +1,5 @@
-//! The key `xen/denials/NODE`: which fenced hosts the AoE targets of a host ignore. vg-keeper writes it when none of
-//! their requests can touch a disk any more, and `xen-domctl create` waits for that.
+//! The key `xen/denials/NODE`: the fenced hosts that the AoE targets of NODE ignore. vg-keeper writes the key once no
+//! request of these hosts can reach a disk any more. `xen-domctl create` waits for the key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,14 +14,14 @@ pub struct Denials {
     /// The denied hosts, and the number of each one's last run.
     #[serde(default)]
     pub hosts: BTreeMap<String, u64>,
-    /// If some target or export has not answered, the exports that have. `None`: all have.
+    /// The exports that have answered, if some target or export has not. `None`: all have answered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub only: Option<BTreeSet<String>>,
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
 }
 
-/// The hosts that have to be denied, as in [`Denials::hosts`]. A fenced host that is up and kept out is one of them.
+/// The hosts that have to be denied, as in [`Denials::hosts`]: fenced hosts, also those that are up but kept out.
 #[must_use]
 pub fn due(status: &Status) -> BTreeMap<String, u64> {
     let is_out = |member: &&Member| matches!(member.state, MemberState::Fenced | MemberState::Held);
@@ -35,7 +35,7 @@ pub fn hindrance(status: &Status, entries: &[KeyEntry], home: &str, exports: &BT
     status.members.iter().find(|member| member.name == home && member.state == MemberState::Member)?;
     let Denials { hosts, only, .. } = value_of(entries, &keys::denials(home))?;
     let have_answered = only.is_none_or(|only| exports.is_subset(&only));
-    // A held node is not waited for. It looks held only to those who hear it, so the other host may not deny it.
+    // Do not wait for the denial of a held node. Only hosts that hear it see it as held, so `home` may not deny it.
     let mut fenced = status.members.iter().filter(|member| member.state == MemberState::Fenced);
     let what = match fenced.find(|fenced| !have_answered || hosts.get(&fenced.name) != Some(&fenced.incarnation)) {
         Some(fenced) => format!("may still take writes of {}, which was fenced", fenced.name),

@@ -17,8 +17,7 @@ pub fn domain(resource: &str) -> Option<&str> {
     resource.strip_prefix(PREFIX)
 }
 
-/// The domain whose lock this is, and the host that has the domain. None: it is the lock of something else, or no host
-/// has the domain.
+/// The domain that this lock belongs to, and its holder. `None`: not a domain's lock, or no host holds it.
 #[must_use]
 pub fn held(lock: &LockState) -> Option<(&str, &LockHolder)> {
     let holder = lock.granted.iter().find(|holder| holder.sticky && holder.mode == Mode::Ex)?;

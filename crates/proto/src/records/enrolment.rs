@@ -5,11 +5,10 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// Longest enrolment, in bytes. The value of a key can have 16 KiB. The rest is for changes of the state and its
-/// reason.
+/// Longest enrolment, in bytes. A key's value holds 16 KiB, which leaves room for a later state and its reason.
 pub const MAX_ENROLMENT: usize = 15 << 10;
-/// Why an enrolment has its domain as stopped while `xen-domctl enroll` asks the other hosts whether they could run it.
-/// It stays only if that command is interrupted.
+/// The reason that `xen-domctl enroll` records for the stopped domain while it asks the other hosts whether they could
+/// run the domain. The text remains in the key only if that command is interrupted.
 pub const BEING_ENROLLED: &str = "its enrolment was interrupted";
 
 /// A domain that the cluster keeps running.
@@ -32,19 +31,19 @@ pub struct Enrolment {
     /// Domains of higher classes wait for this domain, but not longer than this, in seconds.
     #[serde(default)]
     pub delay: u64,
-    /// Hosts that are taken before others, the best one first.
+    /// Preferred hosts, the best one first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub prefer: Vec<String>,
-    /// Domains that should not run on the same host as this domain, if that is possible.
+    /// Anti-affinity: domains that should not run on the same host as this domain, if that is possible.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub apart: Vec<String>,
-    /// No memory is kept free for this domain in case a host is lost.
+    /// No memory is reserved for a failover of this domain.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub best_effort: bool,
     /// A TCP port that takes connections while the guest works.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<SocketAddr>,
-    /// What each boot of the domain needs of its host.
+    /// The things that a host must have to boot the domain.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<Need>,
     #[serde(flatten)]
@@ -78,14 +77,13 @@ pub fn left_with(node: &str) -> String {
 pub enum Wanted {
     #[default]
     Up,
-    /// A person has stopped it, or it was powered off inside.
+    /// A person has stopped the domain, or the guest has powered itself off.
     Stopped,
     /// It failed too often.
     GivenUp,
 }
 
-/// One thing that each boot of a domain needs of its host. If a host does not know the kind of thing, it counts the
-/// thing as present.
+/// One thing that a host must have to boot a domain. A host that does not know the `kind` assumes that it has it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Need {
     /// `file`, `disk`, `bridge`, or `xen` for a part of Xen.

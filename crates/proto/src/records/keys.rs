@@ -1,4 +1,4 @@
-//! The names of all keys. Each constant but [`PLAN`] is how some keys begin.
+//! The names of all keys. [`PLAN`] is a whole key, and every other constant is a prefix of keys.
 
 /// All keys about domains and their disks, except those of the [`REGISTRY`].
 pub const XEN: &str = "xen/";
@@ -60,8 +60,8 @@ pub fn saved(domain: &str) -> String {
     format!("{SAVED}{domain}")
 }
 
-/// How the keys begin that ask the vg-keeper of `node` to give a volume its new table. Such a key goes on with the name of
-/// the volume's lock, and its value is `VG/LV`. vg-keeper deletes it when it is done.
+/// The prefix of the keys that ask the vg-keeper of `node` to load a volume's new table. The rest of the key is the
+/// name of the volume's lock, and the value is `VG/LV`. vg-keeper deletes the key when it is done.
 #[must_use]
 pub fn grown(node: &str) -> String {
     format!("xen/grown/{node}/")

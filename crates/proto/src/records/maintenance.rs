@@ -1,4 +1,4 @@
-//! The key `xen/maintenance/NODE`: a host that is to be empty.
+//! The key `xen/maintenance/NODE`: a host in maintenance, whose domains are moved to other hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,11 +8,11 @@ use serde_json::{Map, Value};
 use super::{domain_lock, keys, value_of};
 use crate::ctl::{KeyEntry, LockState, Status};
 
-/// After the maintenance the key stays until the last domain that it moved is about to return.
+/// The maintenance of a host. After its end, the key stays until the last moved domain is about to move back.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Maintenance {
     pub on: bool,
-    /// A person has asked for it, so node-drain does not end it when the host boots.
+    /// A person has started the maintenance, so node-drain does not end it when the host boots.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lasting: bool,
     /// The domains that the maintenance moves.
@@ -25,7 +25,7 @@ pub struct Maintenance {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moved {
     pub to: String,
-    /// Why the domain could not be moved there. No other host is left to try.
+    /// Why the domain could not be moved to the host `to`. No other host is left to try.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub failed: String,
 }

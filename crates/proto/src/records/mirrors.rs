@@ -28,10 +28,10 @@ pub struct Leg {
     /// The id of the part that has the leg's superblock and bitmap. Only `raid1` has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub meta: Option<String>,
-    /// The bitmap does not know all that differs on this old leg, so everything has to be copied.
+    /// The bitmap does not cover all differences of this stale leg, so the leg needs a full resync.
     #[serde(default)]
     pub rebuild: bool,
-    /// The host of this old leg is in maintenance, so the leg is not used even if its disk answers.
+    /// The host of this stale leg is in maintenance, so the leg is not used even if its disk answers.
     #[serde(default)]
     pub rests: bool,
     /// The part with the data. Its `array` is the id of the whole volume.
@@ -45,7 +45,7 @@ impl Leg {
         std::iter::once(&self.copy.id).chain(&self.meta)
     }
 
-    /// Makes the leg current or old. If it is so already, it keeps its time and its reason.
+    /// Marks the leg as in sync or stale. If its state does not change, it keeps its time and its reason.
     pub fn mark(&mut self, current: bool, now: u64, why: &str) {
         if self.copy.current != current {
             (self.copy.current, self.copy.since, self.copy.why) = (current, now, why.into());
@@ -56,12 +56,12 @@ impl Leg {
     }
 }
 
-/// Why a volume cannot be used with the legs that are in reach.
+/// Why a volume cannot be used with the reachable legs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Unusable {
-    /// Only the legs with these indexes are current, and none of them is in reach.
+    /// Only the legs with these indexes are in sync, and none of them is reachable.
     OnlyOld(Vec<usize>),
-    /// Nobody knows which legs are current, and not all are in reach.
+    /// It is unknown which legs are in sync, and some legs are unreachable.
     Unknown,
 }
 
@@ -77,21 +77,21 @@ impl Mirror {
         self.legs.iter().any(|leg| leg.copy.current)
     }
 
-    /// Whether the leg is known to be behind another one.
+    /// Whether the leg is known to be stale.
     #[must_use]
     pub fn is_old(&self, index: usize) -> bool {
         self.has_current() && !self.legs[index].copy.current
     }
 
-    /// Which of the legs that are `in_reach` may be used. A leg rests only beside a current one. Otherwise a person may
-    /// need it.
+    /// Which of the reachable legs (`in_reach`) may be used. A leg whose host is in maintenance is left out only if an
+    /// in-sync leg is reachable. Otherwise an administrator may need that leg.
     #[must_use]
     pub fn usable(&self, in_reach: &[bool]) -> Vec<bool> {
         let has_current = (0..in_reach.len()).any(|index| in_reach[index] && !self.is_old(index));
         self.legs.iter().zip(in_reach).map(|(leg, in_reach)| *in_reach && !(has_current && leg.rests)).collect()
     }
 
-    /// The record for going on with the legs that are `usable`: all others are old then.
+    /// The record for running with only the `usable` legs: all other legs become stale.
     ///
     /// # Errors
     /// Writes that were reported as done could be lost.
@@ -111,7 +111,7 @@ impl Mirror {
         Ok(next)
     }
 
-    /// The record after a person has decided that the leg `index` is the truth. All others are overwritten with it.
+    /// The record after a person has accepted the data of the leg `index`. All other legs are overwritten from it.
     #[must_use]
     pub fn accepting(&self, index: usize, now: u64, reason: &str) -> Self {
         let mut next = self.clone();

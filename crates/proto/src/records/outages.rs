@@ -15,7 +15,7 @@ pub const CLOCKS: u64 = 60;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Why {
-    /// A person has stopped it, or it was powered off inside.
+    /// A person has stopped the domain, or the guest has powered itself off.
     Planned,
     /// Its host was lost.
     Host,
@@ -54,8 +54,7 @@ pub struct Outage {
 }
 
 impl Outage {
-    /// When the outage ended. Any program of the cluster can write any numbers into the key. So the addition must not
-    /// overflow.
+    /// When the outage ended. The sum must not overflow, because any program can write any numbers into the key.
     fn end(&self) -> u64 {
         self.from.saturating_add(self.seconds)
     }
@@ -84,7 +83,7 @@ pub struct Place {
     pub boot: String,
 }
 
-/// A move that a keeper has ordered because the cable of a bridge was out.
+/// A move of a domain that a keeper has ordered because the network cable of a bridge was unplugged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CableMove {
     pub time: u64,
@@ -109,7 +108,7 @@ pub struct Ledger {
     /// Where the domain last ran.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub place: Option<Place>,
-    /// The last move because of a cable. It is written before the move begins.
+    /// The last move because of an unplugged network cable. It is written before the move begins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cable_move: Option<CableMove>,
     #[serde(flatten)]
@@ -128,8 +127,8 @@ impl Ledger {
         self.outages.last().map_or(self.from, Outage::end)
     }
 
-    /// The ledger of a running domain, with those of these stalls that it does not have yet. They are sorted by their
-    /// beginnings. Where two overlap, the time counts for the first one.
+    /// Adds to the ledger of a running domain the `stalls` that it does not have yet, in the order of their start
+    /// times. Where two stalls overlap, the time counts for the earlier stall.
     #[must_use]
     pub fn stalled(mut self, stalls: &[Stall]) -> Self {
         for stall in stalls {
@@ -146,8 +145,7 @@ impl Ledger {
     /// The ledger after the domain has ended at the time `from`.
     #[must_use]
     pub fn down(&self, from: u64, why: Why) -> Self {
-        // An outage does not begin before the last one has ended. It could seem so, because the clocks of two hosts may
-        // differ.
+        // The clocks of two hosts may differ, so do not let an outage begin before the last outage has ended.
         let from = from.max(self.last_end());
         Self { open: Some(Open { from, why }), ..self.clone() }
     }
@@ -176,7 +174,7 @@ impl Ledger {
         Self { open: None, ..self.clone() }
     }
 
-    /// The corrected ledger, if the last outage ends in the future. A host whose clock was wrong has written that.
+    /// Corrects a ledger whose last outage ends in the future, as written by a host with a wrong clock.
     #[must_use]
     pub fn corrected(&self, now: u64) -> Option<Self> {
         let last = self.outages.last().filter(|last| last.end() > now.saturating_add(CLOCKS))?;
@@ -237,8 +235,7 @@ impl Share {
         lost.fold(0, |sum, (_, seconds)| sum.saturating_add(*seconds))
     }
 
-    /// The share of the wanted time in which the domain ran, from 0 to 1. `None`: the domain should not have run at
-    /// all.
+    /// The share of the wanted time in which the domain ran, from 0 to 1. `None`: it was never meant to run.
     #[must_use]
     pub fn availability(&self) -> Option<f64> {
         let wanted = self.wanted();

@@ -11,10 +11,10 @@ pub struct Registration {
     pub uuid: String,
     #[serde(default)]
     pub volumes: Vec<Use>,
-    /// The AoE disks that it uses without a volume, by their paths.
+    /// The AoE disks that the domain uses directly and not through a volume, by their paths.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub disks: BTreeMap<String, Access>,
-    /// The Ethernet addresses in its file, each with its bridge if the file names one.
+    /// The Ethernet addresses in the domain file, each with its bridge if the file names one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub cards: BTreeMap<String, String>,
 }
@@ -91,7 +91,7 @@ fn is_lvm_name(name: &str) -> bool {
 pub enum Access {
     /// Reads. Any number of domains may do so.
     Read,
-    /// Writes together with other domains that say the same: xm's `w!`.
+    /// Writes, and shares the disk with other domains that have this access: xm's `w!`.
     WriteShared,
     /// Writes. No other domain has the disk.
     #[default]

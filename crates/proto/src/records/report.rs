@@ -27,14 +27,14 @@ pub struct Report {
     /// Why this host starts no domain at all.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub no_starts: String,
-    /// What enrolled domains need and this host lacks.
+    /// The things that enrolled domains need and this host lacks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lacks: Vec<Need>,
     /// A hash of the enrolled domains' needs from which `lacks` was computed. Other hosts compare it with the present
     /// hash to see whether `lacks` is up to date.
     #[serde(default)]
     pub checked: u32,
-    /// Bridges that enrolled domains need, and whose cables are all out on this host.
+    /// Bridges that enrolled domains need, and whose network cables are all unplugged on this host.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unplugged: BTreeSet<String>,
     /// What this host's processor offers to guests.
@@ -57,7 +57,7 @@ pub struct Tied {
     pub domains: Vec<String>,
 }
 
-/// What a keeper knows about the present boot of its host. It tells a cold start of the cluster from the loss of a host.
+/// A keeper's facts about the present boot of its host. They distinguish a cluster's cold start from a lost host.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Boot {
     pub id: String,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// Only the file with this token can be restored, and the key is deleted before the guest runs again.
+/// A saved domain. Only the file that contains `token` can be restored. The key is deleted before the guest resumes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Saved {
     pub token: String,
@@ -35,12 +35,12 @@ impl Saved {
     }
 }
 
-/// What was on a disk when its domain was saved.
+/// A fingerprint of a disk's content at the time when its domain was saved.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fingerprint {
     /// The guest's name for the disk.
     pub vdev: String,
-    /// Bytes.
+    /// The size of the disk in bytes.
     pub size: u64,
     pub crc: u32,
 }

@@ -287,8 +287,7 @@ fn open_hello(wire: &[u8], noise: &mut HandshakeState) -> io::Result<Vec<u8>> {
     Ok(hello)
 }
 
-/// Decrypts an initiator's greeting with the first of `keys` that fits. The greeting does not name its
-/// key.
+/// Decrypts an initiator's greeting with the first of `keys` that fits. The greeting does not name its key.
 fn try_keys(wire: &[u8], keys: &[Key], purpose: &str) -> io::Result<(HandshakeState, Vec<u8>, Key)> {
     for key in keys {
         let mut noise = handshake(key, purpose, false)?;
@@ -299,8 +298,7 @@ fn try_keys(wire: &[u8], keys: &[Key], purpose: &str) -> io::Result<(HandshakeSt
     Err(Refusal::Key.into())
 }
 
-/// Reads the next message's length. With `may_end`, returns `None` if the stream ends before it. Otherwise that is an
-/// error.
+/// Reads the next message's length. If the stream ends first: `None` with `may_end`, otherwise an error.
 fn read_length(stream: &mut impl Read, may_end: bool) -> io::Result<Option<usize>> {
     let mut prefix = [0; 2];
     let read = loop {

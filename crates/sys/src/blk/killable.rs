@@ -1,5 +1,5 @@
-//! Reads that do not keep the process alive. A thread that waits in pread(2) for a block device cannot be killed, so its
-//! process keeps its locks, and init does not see it end. A read in an io_uring is simply left behind.
+//! Reads that do not keep the process alive. A thread that waits in pread(2) for a block device cannot be killed, so
+//! its process keeps its locks, and init does not see it end. A process can exit while an io_uring read is pending.
 
 use std::cell::RefCell;
 use std::fs::File;
@@ -20,7 +20,7 @@ thread_local! {
     static RING: RefCell<Option<Ring>> = const { RefCell::new(None) };
 }
 
-/// As pread(2), which it falls back to if the kernel offers no io_uring.
+/// Reads like pread(2). Falls back to pread(2) if the kernel offers no io_uring.
 pub fn read_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
     let new = || IoUring::new(1).ok().map(|ring| Ring { ring, memory: super::Aligned::new(0, 0) });
     let Some(Ring { mut ring, mut memory }) = RING.take().or_else(new) else { return file.read_at(buffer, offset) };

@@ -79,8 +79,8 @@ pub fn queue(device: &Path, name: &str) -> Option<String> {
     read("queue").or_else(|| read("../queue")).map(|text| text.trim().to_owned())
 }
 
-/// Zeroed memory in which the byte number `before` begins a page. If `before` is the length of a frame's headers, the
-/// payload is aligned for O_DIRECT. The memory never grows, so it never moves.
+/// Zeroed memory in which the byte at offset `before` is page aligned. If `before` is the length of a frame's headers,
+/// the payload is aligned for O_DIRECT. The memory never grows, so it never moves.
 #[derive(Debug)]
 pub struct Aligned {
     bytes: Box<[u8]>,
@@ -92,7 +92,7 @@ pub struct Aligned {
 pub const PAGE: usize = 4096;
 
 impl Aligned {
-    /// Allocates `length` bytes, of which number `before` begins a page.
+    /// Allocates `length` bytes. The byte at offset `before` is page aligned.
     ///
     /// # Panics
     /// `before` is more than a page.

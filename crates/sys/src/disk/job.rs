@@ -21,8 +21,7 @@ pub struct Part {
 pub enum Job<'p> {
     /// Read from `offset` into these parts, one after the other.
     Read { parts: &'p [Part], offset: u64 },
-    /// Write these parts to `offset`, one after the other. With `durable`, the job ends when the data are on
-    /// stable storage.
+    /// Write these parts in order at `offset`. With `durable`, the job ends when the data are on stable storage.
     Write { parts: &'p [Part], offset: u64, durable: bool },
     /// Bring every finished write to stable storage. With `data`, only the data are certain, not the file's timestamps.
     Sync { data: bool },

@@ -12,8 +12,7 @@ use nix::sys::eventfd::{EfdFlags, EventFd};
 
 use super::{Call, Done, Order, signed};
 
-/// The most threads. One disk can use about three quarters of them, which is 32: a disk usually gets no more requests
-/// at a time.
+/// The most threads. One disk may use about three quarters of them: 32, the usual queue depth of a disk.
 const MOST: usize = 43;
 
 /// A job on its way to a thread.
@@ -45,8 +44,8 @@ struct Shared {
 }
 
 impl Queue {
-    /// The next job. When only the last quarter of the threads is free, only files that no thread works on get one. So
-    /// a disk that hangs cannot block all threads.
+    /// Takes the next job. The last quarter of the threads is reserved for files that no thread works on, so that a
+    /// hung disk cannot block all threads.
     fn next(&mut self) -> Option<Order> {
         let scarce = self.busy.len() >= self.running - self.running / 4;
         let at = self.waiting.iter().position(|Work(order)| !scarce || !self.busy.contains(&order.file))?;
@@ -115,7 +114,7 @@ impl Pool {
     }
 
     pub fn finished(&mut self, done: &mut Vec<Done>) {
-        // Clear it before collecting: a job that ends in between makes it readable again.
+        // Clear the eventfd before collecting the results: a job that ends in between makes it readable again.
         let _ = self.shared.finished.read();
         done.append(&mut self.shared.queue().done);
     }
@@ -142,7 +141,6 @@ impl Drop for Pool {
     }
 }
 
-/// What each thread does.
 fn work(shared: &Shared) {
     let mut queue = shared.queue();
     queue.running += 1;
@@ -162,7 +160,7 @@ fn work(shared: &Shared) {
             queue.busy.swap_remove(at);
         }
         queue.done.push(Done { token: order.token, result });
-        // It cannot overflow: it counts to 2^64.
+        // The write cannot fail: the eventfd's counter has 64 bits and never overflows.
         let _ = shared.finished.write(1);
     }
 }

@@ -73,7 +73,7 @@ impl Ring {
     /// under way.
     pub fn register(&mut self, frames: &Frames) {
         if self.registered {
-            // If this fails, the kernel refuses the new ones, too.
+            // An error can be ignored: the kernel then also refuses to register the new frames.
             let _ = self.ring.submitter().unregister_buffers();
         }
         let (address, length) = frames.whole();
@@ -81,8 +81,7 @@ impl Ring {
         // SAFETY: the vector describes the mapping of `frames`, which the engine keeps until
         // nothing is under way and this ring is gone or has other frames registered.
         let registered = unsafe { self.ring.submitter().register_buffers(&[whole]) };
-        // The kernel refuses this without CAP_IPC_LOCK if RLIMIT_MEMLOCK is small. Then it looks up the pages for each
-        // job.
+        // Registration fails without CAP_IPC_LOCK if RLIMIT_MEMLOCK is small. Then each job looks up its pages.
         self.registered = registered.is_ok();
     }
 
@@ -200,8 +199,7 @@ fn or_older(ring: io::Result<IoUring>, build: impl FnOnce() -> io::Result<IoUrin
     }
 }
 
-/// Restricts the ring to the operations of [`Ring::entry`], because a filter of system calls does not see what a ring
-/// does.
+/// Restricts the ring to the operations of [`Ring::entry`], because seccomp does not filter io_uring operations.
 fn restrict(ring: &IoUring) -> io::Result<()> {
     const WORK: [u8; 8] = [
         opcode::Read::CODE,

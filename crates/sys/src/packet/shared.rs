@@ -94,8 +94,8 @@ impl ReceiveRing {
         self.slot >= BEFORE + ETHERNET_HEADER + mtu
     }
 
-    /// Whether the kernel has found no free slot for a frame. It says so with the frames after that one, until
-    /// [`PacketSocket::statistics`] is called.
+    /// Whether the kernel has dropped a frame because no slot was free. The kernel reports this in the status of later
+    /// frames, until [`PacketSocket::statistics`] is called.
     #[must_use]
     pub fn has_overflowed(&self) -> bool {
         self.has_overflowed
@@ -125,8 +125,7 @@ impl ReceiveRing {
         unsafe { std::ptr::copy_nonoverlapping(frame.as_ptr(), into.as_mut_ptr(), length) };
         status.store(libc::TP_STATUS_KERNEL, Ordering::Release);
         self.next = (self.next + 1) % self.count;
-        // If the frame did not fit into its slot, the returned length must say so, even if `into` has room for all of
-        // it.
+        // If the frame was cut to fit its slot, the returned length must show that, even if `into` has room.
         let whole = header.tp_len == header.tp_snaplen;
         Some(if whole { header.tp_len as usize } else { (header.tp_len as usize).max(into.len() + 1) })
     }

@@ -25,8 +25,7 @@ pub struct Terminal {
 pub enum Hangup {
     /// Somebody asks for a reload.
     Reload,
-    /// Somebody asks for a reload, or the shell ends. If the shell ends, [`Terminal::is_gone`] becomes true in a
-    /// moment.
+    /// Either a request to reload, or the shell is exiting. If it exits, [`Terminal::is_gone`] soon becomes true.
     ReloadOrGoodbye,
     /// The terminal is gone.
     Gone,
@@ -46,8 +45,8 @@ impl Terminal {
         self.had_one && !self.ignored && !has_terminal()
     }
 
-    /// What this SIGHUP means. The kernel sends one only when a terminal is gone. It takes the terminal
-    /// from all processes of the session before it tells the shell, which then tells its jobs.
+    /// What this SIGHUP means. The kernel itself sends SIGHUP only when a terminal is gone. It first detaches the
+    /// terminal from all processes of the session. Then it signals the shell, and the shell signals its jobs.
     #[must_use]
     pub fn judge(&self, signal: &siginfo) -> Hangup {
         let by_kernel = signal.ssi_code == libc::SI_KERNEL;
@@ -63,8 +62,7 @@ impl Terminal {
     }
 }
 
-/// Whether this process has a controlling terminal. If /proc cannot be read, the answer is yes, so that the process
-/// goes on.
+/// Whether this process has a controlling terminal. True if /proc cannot be read, so that the process goes on.
 fn has_terminal() -> bool {
     Process::this().is_none_or(|process| process.terminal != 0)
 }

@@ -70,8 +70,8 @@ fn drop_capabilities(raw: bool) -> io::Result<()> {
     let failed = |error: caps::errors::CapsError| io::Error::other(error.to_string());
     let have = caps::read(None, CapSet::Permitted).map_err(failed)?;
     let keep: CapsHashSet = have.into_iter().filter(|cap| raw && *cap == Capability::CAP_NET_RAW).collect();
-    // The bounding set limits what a program started from here can get back. A process without CAP_SETPCAP may not
-    // change it, but has little to get back anyway.
+    // The bounding set limits the capabilities that an executed program can regain. A process without CAP_SETPCAP may
+    // not change the set, but has few capabilities to regain anyway.
     for cap in caps::all() {
         let _ = caps::drop(None, CapSet::Bounding, cap);
     }

@@ -75,8 +75,7 @@ impl Check {
         subject.take_advertisements();
         let result = (self.run)(subject);
         let survived = subject.survived()?;
-        // If the target crashes only now, this check has not failed. The commands of the reset have checks of their
-        // own.
+        // A crash during the reset does not fail this check. The commands of the reset have their own checks.
         subject.reset()?;
         subject.survived()?;
         Ok(match result {

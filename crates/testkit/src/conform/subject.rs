@@ -19,8 +19,8 @@ use crate::initiator::{Initiator, message};
 pub const PATIENCE: Duration = Duration::from_secs(3);
 /// The longest time to wait for a restarted target.
 const RETURN: Duration = Duration::from_secs(20);
-/// Some messages must get no answer. To check that, a second message is sent. After its answer, a wrong answer to the
-/// first message may still come within this time.
+/// Some messages must get no answer. A check for that sends a second message and waits for its answer. Then it waits
+/// this much longer for a wrong answer to the first message.
 const GRACE: Duration = Duration::from_millis(40);
 
 /// A config string that shows whether the target was restarted.

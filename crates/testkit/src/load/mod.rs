@@ -149,7 +149,7 @@ pub struct Load {
     places: Vec<Option<Place>>,
     free: Vec<usize>,
     model: Option<Model>,
-    /// Earlier transmissions of writes that were sent again: the model's number for each tag. Their answers can still
+    /// For each earlier transmission of a repeated write, its tag and its number in the model. Its answer can still
     /// arrive.
     orphans: HashMap<u32, u64>,
     answers: Vec<Received>,
@@ -237,7 +237,7 @@ impl Load {
         if self.plan.verify {
             self.drain()?;
             self.read_back()?;
-            // Only errors are taken from this part, not times.
+            // Keep only the errors of the read-back, not its times.
             let Measurement { verified, mismatches, errors, .. } = self.outcome;
             outcome = Measurement { verified, mismatches, errors, ..outcome };
         }

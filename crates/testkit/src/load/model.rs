@@ -26,8 +26,8 @@ struct Sending {
     missed: bool,
 }
 
-/// The writes that a read may find in one sector, the newest last: the number of the transmission and of the write. The
-/// transmission 0 stands for the last write that is certainly on the disk.
+/// The writes that a read may find in one sector, the newest last, as (transmission number, write number). Transmission
+/// 0 stands for the last write that is certainly on the disk.
 type Candidates = Vec<(u64, u64)>;
 
 /// What a read may return. This is decided when the read is sent.

@@ -33,8 +33,8 @@ impl Requests {
         self.ready.len() < PARTS || self.ready.last().is_some_and(|frame| self.ends_within_block(exports, *frame))
     }
 
-    /// Whether a request writes the beginning of a file system's block and not its end. A direct write of a part of
-    /// a block waits for all other writes of the file, and they wait for it.
+    /// Whether a request writes the beginning of a file system's block but not its end. Such a write is slow: the
+    /// kernel runs a direct write of a partial block only while no other write to the file is under way.
     fn ends_within_block(&self, exports: &Exports, frame: FrameId) -> bool {
         let Some(Request { export, work: Work::Write(extent), .. }) = self.table[frame] else { return false };
         !exports[export].store.position(extent.range().end).is_multiple_of(BLOCK)
@@ -68,8 +68,8 @@ impl Requests {
         }
     }
 
-    /// Puts the ready requests into the order of their sectors, if they came over several interfaces. Linux uses those
-    /// in turn, frame by frame, and they are read one after the other. Ready requests may run in any order.
+    /// Sorts the ready requests by sector if they came over several interfaces. A Linux host alternates between its
+    /// interfaces frame by frame, but we read one interface after the other. Ready requests may run in any order.
     pub fn line_up(&mut self) {
         let table = &self.table;
         let interface = |frame: &FrameId| table[*frame].map(|request| request.interface);

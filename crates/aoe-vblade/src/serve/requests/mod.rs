@@ -99,8 +99,7 @@ impl Requests {
         if export.clients.queued() == 0 {
             export.note_progress(self.now);
         }
-        // A disk that hangs keeps the frames that it has. It gets no more if it has more than are free for the other
-        // disks.
+        // A hung disk never frees its frames. Drop its new requests once it holds more frames than are still free.
         if shares && export.hangs(self.now) && export.clients.queued() > self.frames.free() {
             export.clients.tally(client).ignored += 1;
             return self.frames.release(frame);
@@ -110,8 +109,7 @@ impl Requests {
         let (sectors, access) = match work {
             Work::Read(extent) => (extent.range(), Access::Read),
             Work::Write(extent) => (extent.range(), Access::Write),
-            // A trim can name several ranges. It counts as a write of everything between its first sector and its last
-            // one.
+            // A trim can name several ranges. For ordering, it is one write from its first sector to its last.
             Work::Trim => (self.trimmed(frame), Access::Write),
             Work::Flush => return self.admit_flush(exports, frame),
         };
@@ -176,8 +174,8 @@ impl Requests {
     }
 }
 
-/// The number by which the engine and the order identify a request: the number of its frame. A flush has the number of
-/// its export, plus the number of all frames.
+/// The number that identifies a request to the engine and to `Order`: the number of its frame. For a flush it is the
+/// number of the export plus the total number of frames.
 #[expect(clippy::cast_possible_truncation, reason = "there are a few thousand at most")]
 fn token(number: impl Into<usize>) -> u32 {
     number.into() as u32

@@ -64,8 +64,7 @@ pub struct Request {
     pub(super) begun: bool,
     /// For a write that the disk has been given: what makes it durable.
     pub(super) durability: Durability,
-    /// A flush has failed after this request began. What the request wrote may be lost, and later flushes do not report
-    /// that.
+    /// A flush failed after this request began. Its data may be lost, and later flushes would not report the loss.
     pub(super) lost: bool,
     /// The next request of the same job.
     pub(super) next: Option<FrameId>,

@@ -34,8 +34,7 @@ impl Requests {
         self.frames.engine.finished(&mut done);
         let any = !done.is_empty();
         if any {
-            // An answer notes this time as the disk's last progress. Without this call, that would be the time at which
-            // the last frame came.
+            // Answers record this time as the disk's last progress, so it must not be the older time of the last frame.
             self.read_clock();
         }
         for Done { token, result } in done.drain(..) {
@@ -103,8 +102,7 @@ impl Requests {
         }
     }
 
-    /// The disk is done with a request. It is answered now, or after a flush. The requests that waited for it may
-    /// start.
+    /// Ends a request on the disk. It is answered now or after a flush, and requests that waited for it may start.
     pub(super) fn end(&mut self, exports: &mut Exports, frame: FrameId, result: io::Result<()>) {
         let Some(Request { export: id, client, work, durability, lost, .. }) = self.table[frame] else { return };
         let export = &mut exports[id];
@@ -127,7 +125,7 @@ impl Requests {
         self.release_behind(exports, id, frame);
     }
 
-    /// Makes those requests ready that waited only for this one.
+    /// Marks as ready the requests that waited only for the request in `frame`.
     pub(super) fn release_behind(&mut self, exports: &mut Exports, export: ExportId, frame: FrameId) {
         let ready = &mut self.ready;
         exports[export].order.done(token(frame), |request| ready.push(FrameId::from(request as usize)));

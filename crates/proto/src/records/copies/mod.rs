@@ -23,7 +23,8 @@ pub struct Record {
     /// The domain's other clustered volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub singles: Vec<Single>,
-    /// How many members of a mirror were not among the domain's disks at its start, by the name of a volume that was.
+    /// How many members of each degraded mirror were missing from the domain's disks at its start. The key is the name
+    /// of a member that was present.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub absent: BTreeMap<String, u32>,
     /// Fields that only later versions know. They are written back unchanged.
@@ -31,8 +32,8 @@ pub struct Record {
     pub other: Map<String, serde_json::Value>,
 }
 
-/// A volume without a known mirror. The guest waits while its disk is away. Most fields are those
-/// of a [`Copy`](struct@Copy).
+/// A volume without a known mirror. The guest waits while the volume's disk is unreachable. Most fields are those of a
+/// [`Copy`](struct@Copy).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Single {
     pub volume: String,
@@ -41,7 +42,7 @@ pub struct Single {
     pub home: String,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub exports: BTreeSet<String>,
-    /// The guest gets the errors after the disk has been away for this many seconds. `None`: it waits for ever.
+    /// Seconds that the disk may be unreachable before the guest gets I/O errors. `None`: the guest waits for ever.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<u64>,
     #[serde(flatten)]
@@ -51,7 +52,7 @@ pub struct Single {
 /// A volume that a guest mirrors with others.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Copy {
-    /// As people call it: VG/LV.
+    /// The volume's name: VG/LV.
     pub volume: String,
     /// The UUIDs of the group and of the volume.
     pub id: String,
@@ -66,28 +67,27 @@ pub struct Copy {
     /// Before this resync the copy was current, so it has all writes that were reported as done.
     #[serde(default, skip_serializing_if = "is_false")]
     pub was_whole: bool,
-    /// A new disk has taken the place of this old copy's disk. Nothing that is on it counts, nor does a device that
-    /// still maps the former disk.
+    /// The disk of this stale copy was replaced. The data on the new disk is not valid, and a device that still maps
+    /// the former disk does not count either.
     #[serde(default, skip_serializing_if = "is_false")]
     pub replaced: bool,
-    /// md's bitmap does not know all differences between this old copy and the current ones. So the guest must not
-    /// have it until it is made a spare, and what only this copy has is given up.
+    /// md's bitmap does not cover all differences between this stale copy and the in-sync copies. So the copy must be
+    /// made a spare before the guest gets it. Data that only this copy has is then lost.
     #[serde(default, skip_serializing_if = "is_false")]
     pub overwrite: bool,
     /// vg-keeper finds no superblock on the copy, so the domain could not start from it.
     #[serde(default, skip_serializing_if = "is_false")]
     pub blank: bool,
-    /// When this old copy was attached to the guest again, in seconds since 1970.
+    /// When this stale copy was attached to the guest again, in seconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attached: Option<u64>,
-    /// How far the guest has resynced this old copy. `None`: it is not resyncing the copy.
+    /// How far the guest has resynced this stale copy. `None`: no resync is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fill: Option<Resync>,
     /// The highest progress since the copy was attached. A guest can make `fill` go back and forth.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub furthest: Option<Resync>,
-    /// Whether the guest soon began to resync this copy when it was last attached again. `None`: that has never
-    /// happened.
+    /// Whether the guest began the resync soon after this copy was last reattached. `None`: it was never reattached.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken_back: Option<bool>,
     /// xl's specification of the disk.
@@ -109,15 +109,14 @@ pub struct Copy {
     pub other: Map<String, serde_json::Value>,
 }
 
-/// What a copy is good for.
+/// Whether a copy is in sync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// It has all writes that were reported to the guest as done.
+    /// The copy has all writes that were reported to the guest as done.
     InSync,
-    /// The guest has had it since its start, while md makes the copies equal: the array is new, or the guest has
-    /// crashed.
+    /// The guest has used the copy since its start, and md is resyncing the array: it is new, or the guest crashed.
     Resyncing,
-    /// It has missed writes. It stays so during its resync, see [`Copy::progress`].
+    /// The copy has missed writes. It stays stale during its resync, see [`Copy::progress`].
     Stale,
 }
 
@@ -145,7 +144,7 @@ impl Copy {
         self.fill.or(self.resync.then(Resync::default)).map(|fill| fill.to_string())
     }
 
-    /// How many percent of this old copy are resynced, if that is known.
+    /// The progress of this stale copy's resync in percent, if it is known.
     #[must_use]
     pub fn percent(&self) -> Option<u8> {
         self.fill?.percent
@@ -186,7 +185,7 @@ impl Record {
         copies.chain(self.singles.iter().map(|single| (single.id.as_str(), single.home.as_str(), &single.exports)))
     }
 
-    /// The record with the legs of `mirrors` in the place of these volumes.
+    /// A copy of the record in which each volume of `mirrors` is replaced by its legs.
     #[must_use]
     pub fn with_legs(&self, mirrors: &[Stored]) -> Self {
         let mut record = self.clone();
@@ -217,7 +216,7 @@ impl Record {
         self.with(id, true, now, "")
     }
 
-    /// The new record when somebody is about to change the copy `id` alone: it is the only current one of its array.
+    /// The new record before a write to the copy `id` alone: that copy becomes the only in-sync copy of its array.
     #[must_use]
     pub fn with_only(&self, id: &str, now: u64, why: &str) -> Self {
         let array = self.copy(id).map(|copy| &copy.array);
@@ -225,7 +224,7 @@ impl Record {
         others.fold(self.with_whole(id, now), |record, other| record.with_spoiled(&other.id, now, why))
     }
 
-    /// The new record when the copy `id` is old, and has to be overwritten as a whole.
+    /// The new record when the copy `id` is stale and needs a full resync.
     #[must_use]
     pub fn with_spoiled(&self, id: &str, now: u64, why: &str) -> Self {
         let mut record = self.with(id, false, now, why);
@@ -319,8 +318,8 @@ pub fn entries(client: &mut Client) -> Result<(Vec<Entry>, Vec<String>), ClientE
     Ok(with_legs(&entries))
 }
 
-/// The records among these keys, with the legs of each volume that the host mirrors as copies. They are for reports and
-/// decisions, and must not be written back. Returns also a message for each record that cannot be read.
+/// Parses the records among these keys. The legs of a volume that its host mirrors are listed as copies, so the result
+/// must not be written back. Also returns a message for each record that cannot be read.
 #[must_use]
 pub fn with_legs(entries: &[KeyEntry]) -> (Vec<Entry>, Vec<String>) {
     let (mut read, mut broken) = (Vec::new(), Vec::new());

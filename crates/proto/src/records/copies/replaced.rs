@@ -1,10 +1,10 @@
-//! A copy is in sync only on the disk that it was written to. These are the records after a new disk has taken the
-//! place of an old one. `lost` has the ids of the volumes on it.
+//! Updates the records after a disk was replaced: its copies become stale, because a copy is in sync only on the disk
+//! that it was written to. `lost` has the ids of the volumes on the replaced disk.
 
 use crate::records::copies::{Copy, Last, Record};
 use crate::records::mirrors::Mirror;
 
-/// The reason in the record of such a copy.
+/// The reason that is recorded for a copy whose disk was replaced.
 pub const REPLACED: &str = "its disk was replaced";
 
 impl Copy {
@@ -35,7 +35,7 @@ impl Mirror {
             leg.copy.replace(now);
             (leg.rebuild, any) = (true, true);
         }
-        // Type `mirror` copies everything only after its log was cleared.
+        // A volume of type `mirror` does a full resync only if its log is cleared.
         next.log_is_old |= any || self.log.as_ref().is_some_and(|log| lost.contains(log));
         if any && next.legs.iter().all(|leg| !leg.copy.current) { Err(Last) } else { Ok(next) }
     }

@@ -1,4 +1,4 @@
-//! How far a guest has resynced an old copy.
+//! How far a guest has resynced a stale copy.
 
 use std::fmt;
 
@@ -24,7 +24,7 @@ pub struct Resync {
 }
 
 impl Resync {
-    /// What to note after `former` when md has come to `percent`. It is `former` until the next step is reached.
+    /// The progress to record when md reports `percent`. Returns `former` until `percent` reaches the next step.
     #[must_use]
     pub fn after(former: Option<Self>, percent: Option<u8>, now: u64) -> Self {
         let percent = percent.map(|percent| percent / STEP * STEP);

@@ -19,16 +19,16 @@ pub fn space_of(key: &str) -> Option<&str> {
     Some(key.strip_prefix(DLM_SPACES)?.rsplit_once('/')?.0)
 }
 
-/// One stay of a host in a lockspace, such as from a mount to its umount.
+/// One membership of a host in a lockspace, for example from a mount to its umount.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Member {
     pub node: u32,
     pub boot: String,
-    /// The kernel's number for the lockspace's directory, which is another one at each mount.
+    /// The kernel's number for the lockspace's directory. It changes with each mount.
     pub instance: u64,
 }
 
-/// The value of a key. It says: "I have stopped the lockspace, and start it in this round with these members."
+/// The value of a host's key: the host has stopped the lockspace, and will start it in `round` with `members`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     pub member: Member,
@@ -61,7 +61,7 @@ impl Space {
         self.0.values().map(|record| record.round).max().unwrap_or(0)
     }
 
-    /// Whether all members have agreed on one round with each other.
+    /// Whether all members have agreed on the same round and the same list of members.
     #[must_use]
     pub fn is_agreed(&self) -> bool {
         self.behind(self.newest_round(), &self.members()).is_empty()

@@ -6,7 +6,7 @@ use crate::records::dlm::Member;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Range {
-    /// The range counts only as long as this is a member of the lockspace.
+    /// The holder. The lock is valid only while the holder is a member of the lockspace.
     pub member: Member,
     /// The kernel's number for the process or the open file that has the lock.
     pub owner: u64,
@@ -31,14 +31,14 @@ impl Range {
 pub struct Ranges(pub Vec<Range>);
 
 impl Ranges {
-    /// A lock of another owner that is in the way.
+    /// A lock of another owner that conflicts with `wanted`.
     pub fn obstacle(&self, wanted: &Range) -> Option<&Range> {
         self.0
             .iter()
             .find(|held| !held.has_owner_of(wanted) && held.overlaps(wanted) && (held.exclusive || wanted.exclusive))
     }
 
-    /// Replaces what the owner has in the range. Neighbours of the same kind become one lock.
+    /// Replaces the owner's locks within the range by `wanted`. Adjacent locks of the same kind are merged.
     pub fn lock(&mut self, mut wanted: Range) {
         self.unlock(&wanted);
         self.0.retain(|held| {

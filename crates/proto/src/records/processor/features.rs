@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::names::{NO_FEATURES, Register, WORDS, name};
 
-/// The words of [`WORDS`]. As text they are hexadecimal with colons between them, which xen-cpuid(1) can decode. Another
-/// version may know more words or fewer, and only those count that both sides know.
+/// A bit for each feature, in the 32-bit words of [`WORDS`]. As text, the words are hexadecimal and separated by
+/// colons, as xen-cpuid(1) reads them. If two versions know different numbers of words, only the common words count.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Features(Vec<u32>);
@@ -49,7 +49,7 @@ impl Features {
         (!hidden.is_empty()).then(|| format!("cpuid = \"host,{}=0\"", hidden.join("=0,")))
     }
 
-    /// A feature that only a later Xen knows is named by its place, as `xen-cpuid -v` shows it.
+    /// The names of the features. A feature without a known name is named by its position, as in `xen-cpuid -v`.
     #[must_use]
     pub fn names(&self) -> Vec<String> {
         let told = |(word, bit)| name(word, bit).map_or_else(|| format!("[{word:02}]<{bit}>"), str::to_owned);

@@ -1,4 +1,4 @@
-//! The processors of hosts and of their guests, as they stand in a host's report, a migration and a saved domain.
+//! Describes the processors of hosts and guests, for a host's report, a migration and a saved domain.
 
 mod features;
 mod names;
@@ -15,7 +15,7 @@ pub use names::Register;
 pub struct HostCpu {
     /// Such as `GenuineIntel`.
     pub vendor: String,
-    /// For the types pvh and hvm. `None`: this Xen cannot run them.
+    /// The features for guests of the types pvh and hvm. `None`: this Xen cannot run such guests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hvm: Option<Offer>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -24,9 +24,9 @@ pub struct HostCpu {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
-    /// What a guest boots with, unless its file has a `cpuid`.
+    /// The features that a guest boots with, unless its domain file has a `cpuid` setting.
     pub default: Features,
-    /// What a guest may have. Xen hides some features from new guests, and keeps them for those that arrive.
+    /// All features that a guest may have. Xen hides some from new guests, but allows them for migrated guests.
     pub max: Features,
 }
 
@@ -38,10 +38,10 @@ pub struct GuestCpu {
     pub features: Features,
 }
 
-/// Why a guest cannot go on with a host's processor.
+/// Why a running guest cannot continue on a host's processor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Mismatch {
-    /// The instructions that call the hypervisor differ, and no setting hides that.
+    /// The vendors differ. Their hypercall instructions differ too, and no setting hides that.
     Vendor {
         host: String,
         guest: String,
@@ -64,14 +64,14 @@ impl HostCpu {
         if pv { self.pv.as_ref() } else { self.hvm.as_ref() }
     }
 
-    /// The processor of a guest of this host that sees these features. A `cpuid` setting can show a guest another
-    /// vendor or bits that the host lacks. They do not count, so an equal host never refuses the guest.
+    /// The processor of a guest on this host that sees the features `seen`. A `cpuid` setting can show the guest
+    /// another vendor, or features that the host lacks. Both are ignored, so an identical host never refuses it.
     #[must_use]
     pub fn guest(&self, pv: bool, seen: &Features) -> Option<GuestCpu> {
         Some(GuestCpu { vendor: self.vendor.clone(), pv, features: seen.within(&self.offer(pv)?.max) })
     }
 
-    /// `None`: the guest can go on here, or it is of a type that xl refuses here.
+    /// Why the guest cannot continue on this host. `None`: it can, or xl refuses its type here anyway.
     #[must_use]
     pub fn mismatch(&self, guest: &GuestCpu) -> Option<Mismatch> {
         if self.vendor != guest.vendor {

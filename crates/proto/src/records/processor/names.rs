@@ -57,7 +57,7 @@ pub const WORDS: [(Register, &str); 19] = [
     (Cpuid(0x8000_0021, ANY, ECX), "1:tsa-sq-no 2:tsa-l1-no"),
 ];
 
-/// Bits that describe the topology, the guest's own settings, or a flaw of the processor. No guest misses them.
+/// Bits that describe the topology, the guest's own settings, or a flaw of the processor. No guest needs them.
 pub const NO_FEATURES: [&str; 10] =
     ["htt", "cmp-legacy", "osxsave", "ospke", "fdp-excp-only", "no-fpu-sel", "no-lmsl", "fs-gs-ns", "rsba", "rrsba"];
 
