@@ -16,10 +16,10 @@ use nix::poll::{PollFd, PollFlags};
 
 use crate::decide::{Cluster, Host, Standing};
 
-/// How long a change may take. Without a majority it would wait, and the kernel's events with it.
+/// Timeout for a change of a key. Without quorum the call would block, and kernel events would go unhandled.
 const ANSWER: Option<Duration> = Some(Duration::from_secs(10));
 
-/// A connection that waits for changes of keys. It is readable when there is one.
+/// A connection that waits for changes of keys. It becomes readable when a key changes.
 #[derive(Debug)]
 pub struct Watch {
     client: Client,
@@ -31,7 +31,7 @@ impl Watch {
         Ok(Self { client: Client::connect(socket)?, call: None })
     }
 
-    /// Waits for changes after `revision`, unless it waits already.
+    /// Asks for the changes after `revision`, unless an earlier request is still pending.
     pub fn ask(&mut self, prefix: &str, revision: u64) -> Result<(), ClientError> {
         if self.call.is_none() {
             self.call = Some(self.client.ask(Request::Watch { prefix: prefix.into(), after: revision })?);
@@ -45,7 +45,7 @@ impl Watch {
         if !poll_until(&mut [PollFd::new(self.as_fd(), PollFlags::POLLIN)], Some(Instant::now()))? {
             return Ok(None);
         }
-        // Without a call, the connection is readable only at its end, which this reports.
+        // With no call pending, the connection becomes readable only when it closes. `wait_for` reports that.
         match self.client.wait_for(self.call.take().unwrap_or(0), ANSWER) {
             Ok(Value::Events { events, .. }) => Ok(Some(events.into_iter().map(|event| event.key).collect())),
             Err(error) if !is(&error, ErrorKind::Gone) => Err(error.into()),
@@ -64,7 +64,7 @@ pub fn is(error: &ClientError, kind: ErrorKind) -> bool {
     error.refusal().is_some_and(|refusal| refusal.kind == kind)
 }
 
-/// This host, as the kernel has to know it.
+/// The identity of this host, which the kernel's DLM needs.
 #[derive(Debug)]
 pub struct Identity {
     pub cluster: String,
@@ -87,7 +87,7 @@ fn node_id(member: &Member) -> anyhow::Result<u32> {
     id.with_context(|| format!("{}: the kernel takes no nodeid above {}", member.name, i32::MAX))
 }
 
-/// The connections to cluster-join. After an error they are of no use any more.
+/// The connections to cluster-join. They are unusable after an error.
 #[derive(Debug)]
 pub struct Link {
     client: Client,
@@ -101,11 +101,11 @@ impl Link {
         Ok(Self { client: Client::connect(socket)?, watch: Watch::connect(socket)?, entries: None })
     }
 
-    /// This host and, if the keys are known, the cluster.
+    /// Returns this host's identity and, if the keys are known, the state of the cluster.
     pub fn look(&mut self) -> anyhow::Result<(Identity, Option<Cluster>)> {
         self.watch.take()?;
-        // The first reading asks the majority, so it has all that this host has written before. The later ones cannot
-        // be older.
+        // The first read asks the majority, so it includes all earlier writes of this host. Later reads are at least as
+        // new.
         match self.client.keys(keys::DLM_SPACES, self.entries.is_some()) {
             Ok((revision, entries)) => {
                 self.watch.ask(keys::DLM_SPACES, revision)?;
@@ -137,8 +137,8 @@ impl Link {
         Ok((me, Some(cluster)))
     }
 
-    /// Writes this host's key if it is still as it was read. So a key that the cluster has dropped does not come back.
-    /// The lock of the same name is for [`crate::overdue`].
+    /// Writes this host's key by compare-and-set, so that a key that the cluster has dropped does not come back. Also
+    /// takes the lock of the same name, which [`crate::overdue`] needs.
     pub fn publish(&mut self, space: &str, record: &Record) -> anyhow::Result<()> {
         let key = keys::dlm_space(space, record.member.node);
         let known = self.entries.iter().flatten().find(|entry| entry.key == key);

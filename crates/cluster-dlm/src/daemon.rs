@@ -19,10 +19,10 @@ use crate::kernel::{self, Events};
 use crate::overdue::Overdue;
 use crate::{Args, posix, targets};
 
-/// Time between two looks while there is a lockspace or trouble. No key changes when a host or the majority is lost.
+/// Poll interval while a lockspace or an error exists. The loss of a host or of quorum changes no key.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Runs until a signal comes. An error of the kernel ends the run: the next one starts from what the kernel has then.
+/// Runs until a signal arrives. A kernel error ends the daemon; its next run starts from the kernel's state.
 pub fn run(args: &Args, presence: &Presence) -> anyhow::Result<()> {
     let signals = nines_sys::proc::signal_fd(&[Signal::SIGTERM, Signal::SIGINT])?;
     let events = Events::open()?;
@@ -57,20 +57,20 @@ struct Daemon<'a> {
     args: &'a Args,
     presence: &'a Presence,
     events: Events,
-    /// `None` once the kernel knows who this host is.
+    /// The readiness notification. `None` once the kernel has been told who this host is.
     ready: Option<Ready>,
     link: Option<Link>,
     decider: Decider,
     overdue: Overdue,
-    /// When each new lockspace was first seen, by instance.
+    /// When each new lockspace was first seen, by its `Lockspace::instance`.
     new_since: BTreeMap<u64, Instant>,
-    /// What was last logged as the reason for each lockspace's wait, and as an error, so that it is logged once.
+    /// The last logged reason why each lockspace waits, and the last logged error. They prevent repeated messages.
     waits: BTreeMap<String, String>,
     trouble: String,
 }
 
 impl Daemon<'_> {
-    /// Returns the longest time until the next turn.
+    /// Runs the loop's body once. Returns the longest time that may pass before the next call.
     fn turn(&mut self) -> anyhow::Result<Option<Duration>> {
         let cluster = match self.look_at_cluster() {
             Ok((me, cluster)) => self.introduce(&me).map(|()| cluster)?,
@@ -111,7 +111,7 @@ impl Daemon<'_> {
         Ok(ready.announce()?)
     }
 
-    /// Closes the connections, which cancels their calls. A cluster-join that starts again waits for that.
+    /// Closes the connections, which cancels their calls. A restarting cluster-join waits until they are closed.
     fn give_up(&mut self, error: &anyhow::Error) {
         self.link = None;
         let text = format!("{error:#}");
@@ -121,10 +121,11 @@ impl Daemon<'_> {
         }
     }
 
-    /// Also returns whether the kernel may have changed since.
+    /// Reads the kernel's state. Also returns whether an event has arrived, so that the state may be out of date.
     fn look_at_kernel(&mut self) -> anyhow::Result<(Kernel, bool)> {
         let mut kernel = kernel::look();
-        // The events come second. So the end of a former lockspace of the same name is read while this one is new.
+        // Read the events after the state. The "leave" event of an earlier lockspace of the same name is then read
+        // while the present lockspace is still new, and is ignored.
         let news = self.events.take()?;
         let mut new_since = BTreeMap::new();
         for (name, space) in &mut kernel.spaces {

@@ -16,17 +16,17 @@ use std::net::IpAddr;
 use dlm_host::name;
 use nines_proto::records::dlm::{Member, Record, Space, Spaces};
 
-/// How far a lockspace of this host's kernel is.
+/// The phase of a lockspace in this host's kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// It has never been started, so it has no locks.
+    /// The lockspace has never been started, so it has no locks.
     New,
-    /// It is new, and its program has waited too long.
+    /// The lockspace is new, and the program that joins it has waited too long.
     Overdue,
     Joined,
-    /// Its program has given back all locks, and waits to leave.
+    /// The program that uses the lockspace has released all locks, and waits to leave.
     Ending,
-    /// The kernel is removing it.
+    /// The kernel is removing the lockspace.
     Gone,
 }
 
@@ -39,11 +39,11 @@ pub struct Lockspace {
     pub nodes: BTreeSet<u32>,
 }
 
-/// What this host's kernel has.
+/// The state of this host's DLM.
 #[derive(Debug, Clone, Default)]
 pub struct Kernel {
     pub spaces: BTreeMap<String, Lockspace>,
-    /// The other nodes whose address it knows, each with the boot for which it was given.
+    /// The other nodes whose address the kernel knows, each with its boot id at the time when the address was set.
     pub peers: BTreeMap<u32, String>,
 }
 
@@ -60,7 +60,7 @@ pub enum Standing {
     Present,
     /// Silent, but not known to be off.
     Lost,
-    /// Fenced, kept out, or gone in an orderly way.
+    /// Fenced, kept out of the cluster, or left cleanly.
     Out,
 }
 
@@ -76,7 +76,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Whether the node is in this boot, and has this standing.
+    /// Whether the node has this boot id and this standing.
     #[must_use]
     pub fn has(&self, node: u32, boot: &str, standing: Standing) -> bool {
         self.hosts.get(&node).is_some_and(|host| host.boot == boot && host.standing == standing)
@@ -88,7 +88,7 @@ impl Cluster {
     }
 }
 
-/// What to do. If a change of a key fails, the actions after it may be left out.
+/// An action for the daemon. If a change of a key fails, the daemon may skip the actions after it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     Stop {
@@ -98,12 +98,12 @@ pub enum Action {
     Release {
         space: String,
     },
-    /// Take a node out of a stopped lockspace. If it is a member at the next start, it is a new one without locks.
+    /// Take a node out of a stopped lockspace. If the node is a member at the next start, it joins without locks.
     RemoveNode {
         space: String,
         node: u32,
     },
-    /// Forget a node's address. Only then the kernel takes the node for dead, and GFS2 replays its journal.
+    /// Forget a node's address. Only then does the kernel treat the node as dead, and GFS2 replay its journal.
     RemovePeer {
         node: u32,
     },
@@ -116,7 +116,7 @@ pub enum Action {
         space: String,
         nodes: BTreeSet<u32>,
     },
-    /// Say why a lockspace stands still.
+    /// Log why a lockspace is stopped.
     Wait {
         space: String,
         why: String,
@@ -136,19 +136,20 @@ pub enum Action {
 #[derive(Debug, Clone, Copy, Default)]
 struct Course {
     runs: bool,
-    /// The last round in which it may have been started. `None`: a previous run may have, and the key is not read yet.
+    /// The last round in which the lockspace may have been started. `None`: a previous run of the daemon may have
+    /// started it, and the key has not been read yet.
     used: Option<u64>,
 }
 
 /// The decisions of one run of the daemon.
 #[derive(Debug, Default)]
 pub struct Decider {
-    /// By instance.
+    /// The state of each lockspace, by its [`Lockspace::instance`].
     courses: BTreeMap<u64, Course>,
 }
 
 impl Decider {
-    /// What to do now. `cluster` is `None` if nothing is known of it.
+    /// Returns the actions that are due. `cluster` is `None` if the cluster's state is unknown.
     pub fn step(&mut self, kernel: &Kernel, cluster: Option<&Cluster>) -> Vec<Action> {
         let cluster = cluster.filter(|cluster| cluster.quorate);
         let mut courses = BTreeMap::new();
@@ -174,7 +175,7 @@ impl Decider {
     }
 }
 
-/// All lockspaces stop before a peer changes, and the peers are right before anybody can start.
+/// The sort key of an action: first all lockspaces stop, then the peers change, and only then a lockspace can start.
 fn order(action: &Action) -> u8 {
     match action {
         Action::Stop { .. } | Action::Wait { .. } => 0,
@@ -189,8 +190,8 @@ fn is_used(name: &str, lockspace: &Lockspace) -> bool {
     matches!(lockspace.phase, Phase::New | Phase::Joined) && name::is_name(name)
 }
 
-/// Gives the kernel the addresses of the members, and removes those of boots that are over. The address of a host that
-/// is up stays: both kernels count the messages between them, and only one would start again from 0.
+/// Gives the kernel the addresses of the members, and removes the addresses of boots that have ended. A running host
+/// keeps its address: both kernels number the messages between them, and only this kernel would restart at 0.
 fn peers(kernel: &Kernel, cluster: &Cluster) -> Vec<Action> {
     let records = || cluster.spaces.iter().flat_map(|(name, space)| space.0.values().map(move |record| (name, record)));
     let is_over = |node: u32, boot: &str| {
@@ -214,7 +215,6 @@ fn peers(kernel: &Kernel, cluster: &Cluster) -> Vec<Action> {
     actions
 }
 
-/// The decision about one lockspace.
 struct Turn<'a> {
     name: &'a str,
     lockspace: &'a Lockspace,
@@ -270,8 +270,8 @@ impl Turn<'_> {
             return self.actions.push(Action::Start { space: self.name.into(), nodes });
         }
 
-        // The kernel's nodes are always members of this host's record. So the record tells a later run which stay of a
-        // node the kernel knows.
+        // Every node that the kernel has must be a member in this host's record. From the record, a later run of the
+        // daemon can tell whether a node has left and rejoined since the kernel got it.
         let stays = own.iter().flat_map(|own| own.members.intersection(&members));
         let stays: BTreeSet<_> = stays.map(|member| member.node).collect();
         self.remove_nodes(|node| stays.contains(&node));

@@ -46,7 +46,7 @@ pub struct Args {
 /// Runs the daemon until a signal ends it.
 ///
 /// # Errors
-/// Another one runs, or the kernel's DLM cannot be used.
+/// Another cluster-dlm runs, or the kernel's DLM cannot be used.
 pub fn main(args: &Args) -> anyhow::Result<Exit> {
     nines_cli::never_wait_for_stderr();
     let Some(presence) = presence::Presence::take()? else {

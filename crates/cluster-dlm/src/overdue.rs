@@ -1,5 +1,5 @@
-//! Ends the wait for a member that was shut down with a mounted file system. cluster-join gives such a host ten minutes
-//! to boot, unless somebody waits for one of its locks. So each member holds a lock, and the others wait for it.
+//! Triggers the fencing of a member that was shut down with a mounted file system. cluster-join gives that host ten
+//! minutes to boot, unless a client waits for one of its locks. So each member holds a lock for the others to request.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,10 +14,10 @@ use crate::decide::{Cluster, Standing};
 
 /// How long a lost member may take to finish its shutdown.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How long the request for the lock stays, in milliseconds. A fencing that has begun goes on without it.
+/// How long the lock request stays queued, in milliseconds. Fencing that has begun continues without the request.
 const WAIT_MS: u64 = 10_000;
 
-/// The locks of lost members, and when each is asked for next.
+/// The locks of lost members, each with the time of its next request.
 #[derive(Debug, Default)]
 pub struct Overdue(BTreeMap<String, Instant>);
 

@@ -10,13 +10,13 @@ use anyhow::Context;
 use nines_proto::aoe::client::{Client, sockets};
 use nines_proto::aoe::control::{FOLDER, Request};
 
-/// How long a target may take. After that it is asked again.
+/// How long a target may take to answer. After that the request is repeated.
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// Waits until this host's targets have finished all requests that have arrived.
 pub fn settle() -> anyhow::Result<()> {
     for socket in sockets(Path::new(FOLDER))? {
-        // A target that has ended may leave its socket.
+        // A target that has exited may have left its socket behind.
         let Ok(mut target) = Client::connect(&socket, LIMIT) else { continue };
         target.ask(&Request::Settle { export: None }).with_context(|| {
             format!(

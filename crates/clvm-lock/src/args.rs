@@ -281,7 +281,7 @@ mod tests {
         Command::parse(&words)
     }
 
-    /// Checks that this command line runs something under a lock. Returns the name of the lock.
+    /// Asserts that the command line means "run a command under a lock". Returns the name of the lock.
     fn runs(line: &str) -> String {
         match parse(line) {
             Ok(Command::Run(run)) => run.resource,

@@ -69,8 +69,7 @@ fn lock_and_run(args: &Run) -> anyhow::Result<Exit> {
         let took = asked.elapsed().as_secs_f64();
         log(format_args!("{resource}: {mode} after {took:.6} seconds, generation {}", lock.generation));
     }
-    // From here on, this program passes signals on to the command. Before that, a signal ends this program in the usual
-    // way.
+    // From here on, signals are forwarded to the command. Until now, a signal has ended this program as usual.
     let watched: Vec<Signal> = run::FORWARDED.into_iter().chain([Signal::SIGCHLD]).collect();
     let signals = nines_sys::proc::signal_fd(&watched)?;
     let mut command = run::command(&args.argv, args.command.as_deref(), resource, &lock, &client)?;
@@ -86,8 +85,8 @@ fn lock_and_run(args: &Run) -> anyhow::Result<Exit> {
     })
 }
 
-/// Gives the lock back, and waits until that is done, because the next command in a script must find the lock free. If
-/// this takes too long, the lock becomes free when the connection closes.
+/// Releases the lock and waits for the confirmation, because the next command in a script must find the lock free.
+/// After a timeout, the lock becomes free when the connection closes.
 fn give_back(args: &Run, client: &mut Client, value: Option<&str>) {
     let given = client.unlock_as(Whose::Connection, &args.resource, value, Some(Duration::from_secs(10)));
     match given {

@@ -100,8 +100,8 @@ pub fn run(command: &mut Command, lock: &impl AsFd, signals: &SignalFd) -> anyho
             return Ok(Ended::NotStarted(code));
         }
     };
-    // If the command is in the process group of this program, the terminal itself sends it signals such as that of
-    // Ctrl-C. These must not be passed on a second time.
+    // If the command shares this program's process group, the terminal sends it signals such as Ctrl-C directly. They
+    // must not be forwarded a second time.
     let shares_terminal = getpgid(i32::try_from(child.id()).ok().map(Pid::from_raw)) == Ok(getpgrp());
     let mut kill_at: Option<Instant> = None;
     let mut lost = false;
@@ -118,8 +118,7 @@ pub fn run(command: &mut Command, lock: &impl AsFd, signals: &SignalFd) -> anyho
                 signal_to(&child, *signal);
             }
         }
-        // This comes before the check for a lost lock. If both happen at the same moment, the command has ended while
-        // it still had the lock.
+        // Check this before the lost lock. If both happen at the same moment, the command ended while it had the lock.
         if let Some(status) = child.try_wait().context("wait for the command")? {
             if lost {
                 signal_to(&child, Signal::SIGKILL);

@@ -1,4 +1,4 @@
-//! What other programs see of this host's lockspaces and of its cluster-dlm, for instance before the host leaves.
+//! Shows other programs this host's lockspaces and the state of its cluster-dlm, for instance before the host leaves.
 #![forbid(unsafe_code)]
 
 pub mod name;

@@ -1,5 +1,5 @@
-//! Shows other programs whether cluster-dlm runs, and whether it is ready. It locks one byte of a file for each. These
-//! are fcntl(2) locks, because a program can ask for their holder without taking them.
+//! Shows other programs whether cluster-dlm runs, and whether it is ready. The daemon locks one byte of a file for each
+//! of the two stages. These are fcntl(2) locks, because a program can ask for their holder without taking them.
 
 use std::fs::{self, File};
 use std::io;
@@ -11,11 +11,11 @@ use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use nix::unistd::Pid;
 
-/// The directory of all files that last from one run to the next, but not longer than the boot.
+/// The directory of all files that survive a restart of the daemon, but not a reboot.
 pub const DIRECTORY: &str = "/run/cluster-dlm";
 const FILE: &str = "/run/cluster-dlm/lock";
 
-/// How far the daemon is. The number is its byte in the file.
+/// How far the daemon has started. The number is the byte that it locks in the file.
 #[derive(Debug, Clone, Copy)]
 pub enum Stage {
     Runs = 0,
@@ -47,7 +47,7 @@ pub fn daemon(stage: Stage) -> anyhow::Result<Option<Pid>> {
 pub struct Presence(File);
 
 impl Presence {
-    /// `None`: another daemon runs.
+    /// Takes the lock that shows that the daemon runs. `None`: another daemon runs.
     pub fn take() -> anyhow::Result<Option<Self>> {
         fs::create_dir_all(DIRECTORY).context(DIRECTORY)?;
         let file = File::options().create(true).append(true).mode(0o600).open(FILE).context(FILE)?;

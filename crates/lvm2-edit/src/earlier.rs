@@ -1,4 +1,4 @@
-//! Going back to earlier metadata of a group: whether it fits the disks, and which volumes would change.
+//! Checks for a rollback to earlier metadata of a group: whether it fits the disks, and which volumes would change.
 
 use lvm2_format::{Id, Lv, Mapping, Pv, Region, Segment, Vg};
 
@@ -40,8 +40,8 @@ fn is_same((a_vg, a): (&Vg, &Segment), (b_vg, b): (&Vg, &Segment)) -> bool {
     is_same_kind && a.count == b.count && places(a_vg, a) == places(b_vg, b)
 }
 
-/// For each area its disk with the start of the disk's extents, and its first extent. Keys such as `pv1` cannot be
-/// compared, because LVM2 gives them again when a disk leaves.
+/// For each area: the id of its disk, where that disk's extents start, and the area's first extent. Keys such as `pv1`
+/// cannot be compared, because LVM2 reuses them when a disk leaves the group.
 fn places(vg: &Vg, segment: &Segment) -> Vec<(Option<(Id, u64)>, u32)> {
     segment.areas().iter().map(|area| (vg.pv(&area.on).map(|pv| (pv.id, pv.pe_start)), area.extent)).collect()
 }

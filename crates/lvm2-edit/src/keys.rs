@@ -16,14 +16,13 @@ pub(crate) fn number(key: &'static str, number: u64) -> Node<'static> {
     Node::new(key, Value::Int(i64::try_from(number).unwrap_or(i64::MAX)))
 }
 
-/// The only segment of a volume that has no extents of its own.
+/// Builds the only segment of a volume that has no extents of its own.
 pub(crate) fn segment(kind: &str, extents: u64, keys: Vec<Node<'static>>) -> Result<Segment, Refusal> {
     let count = u32::try_from(extents).map_err(|_| Refusal::TooLong(extents))?;
     let mapping = Mapping::Other(Section(keys));
     Ok(Segment { start: 0, count, reshape_count: None, kind: kind.into(), tags: Vec::new(), mapping })
 }
 
-/// Changes the keys of the volume's segments.
 pub(crate) fn edit(lv: &mut Lv, mut change: impl FnMut(&mut Vec<Node<'static>>)) {
     for segment in &mut lv.segments {
         if let Mapping::Other(keys) = &mut segment.mapping {
@@ -52,7 +51,7 @@ pub(crate) fn create_hidden(vg: Vg, new: NewVolume, within: &[Run]) -> Result<Vg
     let mut vg = Vg { max_lv, ..create_volume(Vg { max_lv: 0, ..vg }, new, within)? };
     let lv = find_mut(&mut vg, &name)?;
     lv.status.set(LV_STATUS, "VISIBLE", false);
-    // It follows the policy of the volume that it belongs to.
+    // A hidden volume follows the allocation policy of the volume that it belongs to.
     lv.allocation_policy = None;
     // LVM2 lists hidden volumes last.
     vg.lvs.sort_by_key(|lv| lv.name == name);

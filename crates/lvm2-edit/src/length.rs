@@ -6,7 +6,7 @@ use lvm2_format::Vg;
 
 use crate::space::{Run, allocatable, free, total};
 
-/// A length as a person gives it.
+/// A length as the user gives it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Length {
     /// Bytes, rounded up to whole extents.

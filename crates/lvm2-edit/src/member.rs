@@ -27,9 +27,9 @@ pub fn add_pv(mut vg: Vg, disk: Disk<'_>) -> Result<Vg, Refusal> {
         return Err(Refusal::TooManyPvs { max: vg.max_pv, vg: vg.name, device: disk.device.to_owned() });
     }
     let start = label.data_start() / 512;
-    // The label may leave the end of the disk to something else, or the disk has grown since.
+    // The label may reserve the end of the disk for something else, or the disk may have grown since it was labelled.
     let dev_size = if label.device_size == 0 { disk.size } else { disk.size.min(label.device_size) } / 512;
-    // A second metadata area lies behind the extents.
+    // A second metadata area lies after the extents.
     let end =
         label.metadata.iter().map(|area| area.offset / 512).filter(|area| *area >= start).fold(dev_size, u64::min);
     let extents = end.saturating_sub(start) / vg.extent_size;
@@ -56,7 +56,7 @@ pub fn add_pv(mut vg: Vg, disk: Disk<'_>) -> Result<Vg, Refusal> {
 /// Removes a physical volume that holds no extent of any volume.
 ///
 /// # Errors
-/// It is not in the group, it is in use, or it is the last one.
+/// The physical volume is not in the group, is in use, or is the group's last one.
 pub fn remove_pv(mut vg: Vg, id: Id) -> Result<Vg, Refusal> {
     let Some(at) = vg.pvs.iter().position(|pv| pv.id == id) else {
         return Err(Refusal::NoSuchPv(id.to_string()));
@@ -75,7 +75,7 @@ pub fn remove_pv(mut vg: Vg, id: Id) -> Result<Vg, Refusal> {
 /// Checks that physical volumes may be added to the group and removed from it.
 ///
 /// # Errors
-/// An admin has forbidden that.
+/// An admin has marked the group as not resizeable.
 pub fn check_resizeable(vg: &Vg) -> Result<(), Refusal> {
     if vg.status.has("RESIZEABLE") { Ok(()) } else { Err(Refusal::NotResizeable(vg.name.clone())) }
 }

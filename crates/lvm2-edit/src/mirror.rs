@@ -14,7 +14,7 @@ use crate::volume::{NewVolume, check_room};
 const REGION: u64 = 4096;
 /// The bitmap of `raid1` has at most this many regions (Linux, `drivers/md/dm-raid.c`, `validate_region_size`).
 const MOST_REGIONS: u64 = 1 << 21;
-/// The sectors of such a bitmap, and of the superblocks before it. A log gets the same room.
+/// The size in sectors of the largest `raid1` bitmap with the superblocks before it. A `mirror` log gets the same size.
 const BITMAP: u64 = MOST_REGIONS / 8 / 512 + 16;
 
 /// How a new volume is mirrored.
@@ -34,7 +34,7 @@ pub struct Places<'a> {
 }
 
 impl Places<'_> {
-    /// The runs of each host. If there are fewer than `wanted` hosts, the runs of each disk.
+    /// Groups the runs of extents by host. If there are fewer than `wanted` hosts, groups them by disk.
     fn apart(self, wanted: usize) -> Vec<Vec<Run>> {
         let split = |is_same: &dyn Fn(usize, usize) -> bool| {
             let mut sets: Vec<Vec<Run>> = Vec::new();
@@ -50,7 +50,7 @@ impl Places<'_> {
         if hosts.len() >= wanted { hosts } else { split(&|a, b| a == b) }
     }
 
-    /// The runs that share no disk with these volumes, and no host either if that leaves any.
+    /// The runs of extents on hosts without any of the volumes `others`. Falls back to the runs on other disks.
     fn away_from<'a>(self, vg: &Vg, others: impl Iterator<Item = &'a Lv>) -> Vec<Run> {
         let taken: Vec<_> = others.flat_map(|lv| disks(vg, lv)).collect();
         let without = |is_same: &dyn Fn(usize, usize) -> bool| -> Vec<Run> {
@@ -185,7 +185,7 @@ pub fn resize_mirror(old: &Vg, name: &str, extents: u64, places: Places<'_>, all
 }
 
 /// Gives new extents to each leg and log that has a part on one of the physical volumes `lost`. Also returns the names
-/// of the parts that have moved. They have no data.
+/// of the moved parts, which have no data yet.
 ///
 /// # Errors
 /// The volume is not mirrored, all its legs are lost, or there is no room away from the other legs.

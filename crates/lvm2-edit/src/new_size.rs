@@ -1,4 +1,4 @@
-//! The size that a volume is to get, as a person gives it: `20g`, `+1g`, `-10%LV`.
+//! The requested size of a volume, as the user gives it: `20g`, `+1g`, `-10%LV`.
 
 use lvm2_format::{Lv, Vg};
 
@@ -28,8 +28,8 @@ pub struct NewSize {
 }
 
 impl NewSize {
-    /// The amount in extents. It is rounded so that the volume is never smaller than the person asked for. `named` has
-    /// the extents that the person has named, if any.
+    /// The amount in extents, rounded so that the volume is never smaller than requested. `named` has the extents that
+    /// the user has named, if any.
     #[must_use]
     pub fn amount_in_extents(self, vg: &Vg, lv: &Lv, named: Option<&[Run]>) -> u64 {
         let divide = |a: u128, b: u128| {
@@ -49,7 +49,7 @@ impl NewSize {
         }
     }
 
-    /// The new length of the volume in extents. As with LVM2, most percentages take what is free if that is less.
+    /// The new length of the volume in extents. As with LVM2, most percentages are capped at the free space.
     ///
     /// # Errors
     /// Nothing would be left of the volume.

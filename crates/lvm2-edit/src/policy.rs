@@ -1,5 +1,5 @@
-//! Allocation policies: which free extents a volume may get. A policy from the command line counts before that of the
-//! volume, and that before the group's.
+//! Allocation policies: which free extents a volume may get. A policy on the command line overrides the volume's
+//! policy, which overrides the group's.
 
 use lvm2_format::{Lv, Segment, Vg};
 
@@ -8,7 +8,7 @@ use crate::space::{Run, free, last_run, take, total};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Policy {
-    /// Only extents that follow each other.
+    /// Only consecutive extents.
     Contiguous,
     /// Only the disk on which the volume ends, and the disks that share a listed tag with that disk.
     Cling,
@@ -20,7 +20,7 @@ pub enum Policy {
 }
 
 impl Policy {
-    /// The word for it on the command line and in the metadata.
+    /// The policy's name on the command line and in the metadata.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -32,7 +32,7 @@ impl Policy {
         }
     }
 
-    /// `None` for `inherit`, and for a word that is no policy.
+    /// Parses a policy's name. Returns `None` for `inherit` and for unknown words.
     #[must_use]
     pub fn parse(word: &str) -> Option<Self> {
         let all = [Self::Contiguous, Self::Cling, Self::ClingByTags, Self::Normal, Self::Anywhere];
@@ -50,10 +50,10 @@ impl Policy {
     }
 }
 
-/// What a command says about the allocation of extents.
+/// The allocation options of a command.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Alloc {
-    /// `None`: as the volume or its group says.
+    /// `None`: use the policy of the volume or its group.
     pub policy: Option<Policy>,
     /// The tags that say where a disk is, without `@`. `*` stands for every tag.
     pub tags: Vec<String>,
@@ -68,7 +68,7 @@ impl Alloc {
         self.policy.or_else(|| words.find_map(|word| Policy::parse(word))).unwrap_or(Policy::Normal)
     }
 
-    /// A listed tag that both physical volumes have.
+    /// A tag from `self.tags` that the physical volumes `a` and `b` both have.
     #[must_use]
     pub fn shared_tag<'v>(&self, vg: &'v Vg, a: usize, b: usize) -> Option<&'v String> {
         let is_listed = |tag: &String| self.tags.iter().any(|listed| listed == "*" || listed == tag);
@@ -101,7 +101,7 @@ impl Alloc {
             Policy::Normal | Policy::Anywhere => vec![runs],
         };
         choices.iter().find_map(|runs| take(vg, runs, count)).ok_or_else(|| {
-            // LVM2 counts a run that is too short as none.
+            // With the policy `contiguous`, LVM2 counts a run that is too short as 0 free extents.
             let most =
                 choices.iter().map(|runs| total(runs)).max().filter(|_| policy != Policy::Contiguous).unwrap_or(0);
             policy.too_few(name, u64::from(count) - most)

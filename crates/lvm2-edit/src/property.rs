@@ -19,7 +19,7 @@ pub enum GroupProperty {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VolumeProperty {
     Writeable,
-    /// The volume is activated only if a person asks for it with `-K`.
+    /// The volume is activated only if the user asks for it with `-K`.
     ActivationSkip,
     /// Hosts activate the volume when they start.
     AutoActivation,
@@ -49,8 +49,8 @@ pub fn set_group(mut vg: Vg, property: GroupProperty, on: bool) -> Vg {
     vg
 }
 
-/// Gives the group to the cluster, or takes it back for the host with `system_id`. A clustered group has no system id,
-/// because the other hosts could not use it then.
+/// Makes the group clustered, or local to the host with `system_id`. A clustered group has no system id, because an id
+/// would lock the other hosts out.
 #[must_use]
 pub fn set_clustered(vg: Vg, on: bool, system_id: Option<String>) -> Vg {
     // Some versions of LVM2 also wrote the lock type `clvm` into clustered groups.

@@ -1,5 +1,4 @@
-/// Why a group cannot be changed as asked. Commands print these lines. Most are LVM2's own, because scripts look for
-/// them.
+/// Why a group cannot be changed as asked. Commands print these messages. Most are LVM2's, because scripts match them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("Logical Volume \"{lv}\" already exists in volume group \"{vg}\"")]

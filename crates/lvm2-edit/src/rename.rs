@@ -63,7 +63,7 @@ fn rename_in(nodes: &mut [Node<'static>], old: &str, new: &str) {
 /// Renames the group.
 ///
 /// # Errors
-/// With the new name, one of its volumes could not be activated.
+/// With the new name, one of the group's volumes could not be activated.
 pub fn rename_group(vg: Vg, new: &str) -> Result<Vg, Refusal> {
     vg.lvs.iter().try_for_each(|lv| check_length(new, &lv.name))?;
     Ok(Vg { name: new.to_owned(), ..vg })
@@ -87,7 +87,7 @@ mod tests {
         assert_eq!(rename_volume(renamed, "new", "a").as_ref(), Ok(&vg));
         assert!(matches!(rename_volume(vg.clone(), "a", "b-dash"), Err(Refusal::VolumeExists { .. })));
         assert!(matches!(rename_volume(vg.clone(), "none", "new"), Err(Refusal::NoSuchVolume { .. })));
-        // Device-mapper gets each hyphen twice.
+        // Each hyphen is doubled in the device-mapper name.
         let long = "x-".repeat(42);
         assert!(matches!(rename_volume(vg.clone(), "a", &long), Err(Refusal::NamesTooLong { .. })));
         assert!(matches!(rename_group(vg, &long), Err(Refusal::NamesTooLong { .. })));

@@ -9,9 +9,8 @@ use crate::snapshot::longest_store;
 use crate::space::{Run, free, last_run, linear, run_of, total};
 use crate::thin::{LONGEST_METADATA, spare};
 
-/// Gives the volume `name` the length `extents`. It grows onto free extents of the runs of `within`: first onto those
-/// right after its end, then onto others of the same physical volume, then onto the rest. Its policy may allow only
-/// the first kinds.
+/// Gives the volume `name` the length `extents`. It grows onto free extents in `within`, in this order: those right
+/// after its end, others on the same physical volume, the rest. Its allocation policy may forbid the later choices.
 ///
 /// # Errors
 /// The group has no such volume, its kind does not allow the change, `extents` is 0, or too few extents are free.
@@ -36,7 +35,7 @@ pub fn resize_volume(mut vg: Vg, name: &str, extents: u64, within: &[Run], alloc
     Ok(vg)
 }
 
-/// The length in extents beyond which a snapshot or the metadata of a pool has no use for more.
+/// The largest useful length, in extents, of a snapshot or of a pool's metadata.
 #[must_use]
 pub fn longest_useful(vg: &Vg, lv: &Lv) -> Option<u64> {
     let is_metadata = vg.whole(lv).is_some_and(|pool| pool.text("metadata") == Some(&lv.name));
@@ -56,7 +55,7 @@ pub(crate) fn check_kind(vg: &Vg, lv: &Lv, extents: u64) -> Result<(), Refusal> 
     Err(Refusal::unfit(vg, &lv.name, why))
 }
 
-/// The spare metadata grows too if there is room, because LVM2 repairs a pool into it.
+/// Resizes a pool's metadata. The spare metadata grows too if there is room, because LVM2 repairs a pool into it.
 fn resize_metadata(vg: Vg, name: &str, extents: u64, within: &[Run], alloc: &Alloc) -> Result<Vg, Refusal> {
     let vg = resize_linear(vg, name, extents, within, alloc)?;
     let Some(spare) = spare(&vg).filter(|spare| spare.extents() < extents) else { return Ok(vg) };
@@ -112,8 +111,7 @@ fn grow(vg: &Vg, lv: &mut Lv, length: u32, mut runs: Vec<Run>) {
         let last = last_run(vg, lv);
         let is_same_pv = |run: &Run| last.is_some_and(|last| last.pv == run.pv);
         let follows = |run: &Run| is_same_pv(run) && last.is_some_and(|last| last.end() == run.start);
-        // To keep the number of segments small, a tie goes to the first run that is long enough, or else to the
-        // longest.
+        // To keep segments few, a tie goes to the first run that is long enough, or else to the longest run.
         let best = (0..runs.len())
             .min_by_key(|at| (!follows(&runs[*at]), !is_same_pv(&runs[*at]), missing.saturating_sub(runs[*at].count)));
         let Some(run) = best.filter(|_| missing > 0).map(|at| runs.remove(at)) else { return };
@@ -129,7 +127,7 @@ fn grow(vg: &Vg, lv: &mut Lv, length: u32, mut runs: Vec<Run>) {
 mod tests {
     use super::*;
 
-    /// The first extent and the length of each segment of `a`. It has the extents 0, 1 and 3 of 15.
+    /// Resizes the volume `a`, which has the extents 0, 1 and 3 of 15. Returns the start and length of each segment.
     fn resized(extents: u64, within: &[(u32, u32)], contiguous: bool) -> Result<Vec<(u32, u32)>, String> {
         let mut vg = Vg::parse(include_bytes!("../../../tests/golden/lvm/01-single.vgcfgbackup")).unwrap();
         vg.lvs.retain(|lv| lv.name == "a");

@@ -1,4 +1,4 @@
-//! Snapshots that copy the chunks of their origin before these change.
+//! Copy-on-write snapshots: they save each chunk of their origin before the chunk changes.
 
 use lvm2_format::family::full_store;
 use lvm2_format::vg::LV_STATUS;
@@ -40,7 +40,7 @@ pub fn create_snapshot(
         }
         () => {}
     }
-    // A header, an index and one chunk of data.
+    // The store needs at least three chunks: a header, an index and one chunk of data.
     if new.extents.saturating_mul(vg.extent_size) < chunk.saturating_mul(3) {
         return Err(Refusal::unfit(&vg, &new.name, "would be smaller than three of its chunks"));
     }
@@ -62,7 +62,7 @@ pub fn create_snapshot(
 /// Marks a snapshot as one that is to be merged into its origin.
 ///
 /// # Errors
-/// The volume is no snapshot, or its origin is read-only or has another such snapshot.
+/// The volume is not a snapshot, or its origin is read-only or has another snapshot that is to be merged.
 pub fn merge_snapshot(mut vg: Vg, store: &Lv) -> Result<Vg, Refusal> {
     let snapshot = vg.snapshot(store).ok_or_else(|| Refusal::unfit(&vg, &store.name, "is not a snapshot"))?;
     let origin = snapshot.origin;

@@ -24,8 +24,7 @@ impl Run {
     }
 }
 
-/// All extents that a volume may use, whether they are free or not. Physical volumes that are not allocatable are left
-/// out.
+/// All extents that a volume may use, free or not. Physical volumes that are not allocatable are left out.
 #[must_use]
 pub fn allocatable(vg: &Vg) -> Vec<Run> {
     let pvs = vg.pvs.iter().enumerate().filter(|(_, pv)| pv.status.has("ALLOCATABLE"));

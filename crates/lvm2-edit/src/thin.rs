@@ -1,8 +1,8 @@
 //! Thin pools, and the volumes that get their blocks from them.
 //!
 //! A pool has metadata of its own, which only the kernel changes. So an edit that creates or removes a thin volume
-//! raises the pool's transaction number, and leaves messages for the kernel. It drops the messages of the transaction
-//! before: the caller delivers these before it writes the edited group.
+//! raises the pool's transaction number, and leaves messages for the kernel. The edit drops the messages of the
+//! previous transaction, so the caller must deliver those before it writes the edited group.
 
 use lvm2_format::text::{Content, Node, Section};
 use lvm2_format::{Id, Lv, Vg};
@@ -18,7 +18,7 @@ pub const LONGEST_METADATA: u64 = 255 * ((1 << 14) - 64) * 8;
 /// A device id has 24 bits.
 const IDS: u64 = 1 << 24;
 
-/// What a new pool has beside the properties of every volume.
+/// The properties that a new pool has in addition to those of every volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NewPool {
     /// The size of a chunk in sectors. `None`: the smallest from 64 KiB on that needs at most 128 MiB of metadata.
@@ -27,7 +27,7 @@ pub struct NewPool {
     pub metadata: Option<u64>,
     /// Whether a chunk is filled with zeros before a volume gets it.
     pub zeroes: bool,
-    /// Whether the metadata must not be on a disk of the data.
+    /// Whether the metadata must be on other disks than the data.
     pub is_apart: bool,
     /// What the pool does with discards: `passdown`, `nopassdown` or `ignore`.
     pub discards: &'static str,

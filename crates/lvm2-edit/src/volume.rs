@@ -12,8 +12,7 @@ use crate::refusal::Refusal;
 use crate::space::{Run, allocatable, free, total};
 use crate::thin::{begin_transaction, spare};
 
-/// A volume to be created. It is writeable and activated with its group. [`set_volume`](crate::set_volume) can
-/// change that.
+/// A volume to be created: writeable, and activated with its group, unless [`set_volume`](crate::set_volume) is used.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewVolume {
     pub name: String,
@@ -21,7 +20,7 @@ pub struct NewVolume {
     /// When it is created (seconds since 1970), and on which host.
     pub creation: (u64, String),
     pub extents: u64,
-    /// The volume keeps a policy that is given here.
+    /// The allocation options. A policy given here is stored in the volume.
     pub alloc: Alloc,
     pub tags: Vec<String>,
 }
@@ -87,7 +86,7 @@ pub(crate) fn check_room(vg: &Vg, name: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Removes volumes, and all that cannot exist without them. Their extents are free then.
+/// Removes volumes, and all volumes that depend on them. Their extents become free.
 ///
 /// # Errors
 /// The group has no volume of that name.

@@ -78,7 +78,7 @@ fn apply(vg: &Vg, number: u8, step: Step) -> Vg {
                 |vg: &Vg, extents| resize_volume(vg.clone(), &name, extents, &allocatable(vg), &Alloc::default());
             let resized = resize(vg, extents).ok()?;
             assert_eq!(resized.lv(&name).unwrap().extents(), extents);
-            // The extents that both have are in the same places.
+            // The extents that the volume has both before and after the resize are in the same places.
             let common = extents.min(vg.lv(&name).unwrap().extents());
             assert_eq!(resize(&resized, common), resize(vg, common));
             Some(resized)

@@ -14,10 +14,10 @@ pub fn crc(bytes: &[u8]) -> u32 {
     crc_of_pieces([bytes])
 }
 
-/// The checksum of several pieces as if they were one. A text that wraps around the end of its area has two pieces.
+/// The checksum of the concatenated `pieces`. A text that wraps around the end of its area has two pieces.
 #[must_use]
 pub fn crc_of_pieces<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> u32 {
-    // crc32fast inverts the value at the start and at the end. To cancel that, it is inverted once more at both.
+    // crc32fast inverts the value at the start and at the end. Inverting it again at both places cancels that.
     let mut hasher = Hasher::new_with_initial(!START);
     for piece in pieces {
         hasher.update(piece);

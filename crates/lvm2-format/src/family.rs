@@ -4,7 +4,7 @@
 use crate::text::{Content, Section, Value};
 use crate::vg::{Lv, Mapping, Segment, Vg};
 
-/// No family is deeper than this. Damaged metadata may have volumes that are built on themselves.
+/// The maximum depth of a family. It ends the search in damaged metadata, where a volume may be built on itself.
 pub const MAX_DEPTH: usize = 8;
 
 /// A snapshot that copies the chunks of its origin before they change.
@@ -13,7 +13,7 @@ pub struct Snapshot<'a> {
     /// The volume that has the snapshot's name and stores the chunks.
     pub store: &'a Lv,
     pub origin: &'a Lv,
-    /// The hidden volume that connects the two. It is as long as the snapshot's device.
+    /// The hidden volume that connects the origin and the store. It is as long as the snapshot's device.
     pub tie: &'a Lv,
     /// The size of a chunk, in sectors.
     pub chunk: u64,
@@ -21,8 +21,8 @@ pub struct Snapshot<'a> {
     pub is_merging: bool,
 }
 
-/// The sectors with which a snapshot's store has room for all `sectors` of its origin, in chunks of `chunk` sectors.
-/// The store has a header, and an index with 16 bytes for each chunk.
+/// The size in sectors of a snapshot store that can hold all `sectors` of its origin, in chunks of `chunk` sectors. The
+/// store has a header, and an index with 16 bytes for each chunk.
 #[must_use]
 pub fn full_store(sectors: u64, chunk: u64) -> u64 {
     let chunk = chunk.clamp(1, u32::MAX.into());
@@ -31,7 +31,7 @@ pub fn full_store(sectors: u64, chunk: u64) -> u64 {
     chunks.saturating_add(1 + index).saturating_mul(chunk)
 }
 
-/// A change of a thin pool that the metadata has, and the pool itself perhaps not yet.
+/// A change of a thin pool that is in the group's metadata, but may not have reached the kernel's pool yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Message<'a> {
     /// Create the thin volume of this name.
@@ -83,7 +83,7 @@ impl Lv {
         u64::try_from(self.segments.first()?.keys()?.value(key)?.as_int()?).ok()
     }
 
-    /// The messages of a thin pool. Together they take it from the transaction before its own to its own.
+    /// The messages of a thin pool. Together they advance the pool from the previous transaction to the present one.
     #[must_use]
     pub fn messages(&self) -> Vec<Message<'_>> {
         let nodes = self.segments.first().and_then(Segment::keys).into_iter().flat_map(|keys| &keys.0);
@@ -128,7 +128,7 @@ impl Vg {
         self.snapshots().filter(|snapshot| snapshot.origin.id == origin.id).collect()
     }
 
-    /// The snapshot that `lv` is the store or the tie of.
+    /// The snapshot whose [`Snapshot::store`] or [`Snapshot::tie`] is `lv`.
     #[must_use]
     pub fn snapshot(&self, lv: &Lv) -> Option<Snapshot<'_>> {
         self.snapshots().find(|snapshot| snapshot.store.id == lv.id || snapshot.tie.id == lv.id)
@@ -161,8 +161,8 @@ impl Vg {
         std::iter::successors(Some(lv), next).take(MAX_DEPTH).last().unwrap_or(lv)
     }
 
-    /// `lv`, and all volumes that cannot exist without it: its parts, snapshots and thin volumes, and theirs. Each
-    /// comes after the one that it depends on. For a root, this is the family.
+    /// `lv` and, recursively, all volumes that depend on it: parts, snapshots and thin volumes. Each volume comes after
+    /// the volume that it depends on. For a root, this is the whole family.
     #[must_use]
     pub fn with_dependents<'a>(&'a self, lv: &'a Lv) -> Vec<&'a Lv> {
         let mut found = vec![lv];

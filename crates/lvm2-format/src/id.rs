@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 const ALPHABET: &[u8; 62] = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
-/// The length of each group.
+/// The length of each dash-separated group.
 const GROUPS: [usize; 7] = [6, 4, 4, 4, 4, 4, 6];
 
 /// The identifier of a physical volume, a volume group or a logical volume.

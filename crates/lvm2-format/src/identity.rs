@@ -1,6 +1,6 @@
-//! What tells one disk from another. The id in the label is not enough, because `pvcreate --uuid` gives it to a disk
-//! that has none of the data. So such a disk gets a random stamp when it joins its group. LVM2 leaves the stamp's sector
-//! alone: it lies between the label and the first metadata area.
+//! Tells one disk from another. The id in the label is not enough, because `pvcreate --uuid` can give it to a new disk
+//! that has none of the data. So that disk gets a random stamp when it joins its group. The stamp's sector lies between
+//! the label and the first metadata area, where LVM2 does not write.
 //!
 //! ```text
 //! 3584  "fivenines stamp "
@@ -21,7 +21,7 @@ pub const STAMP_AT: u64 = START - SECTOR as u64;
 const MAGIC: &[u8] = b"fivenines stamp ";
 const UNUSED: &str = "unused";
 
-/// Tells the disks apart that have had one id.
+/// A random value that distinguishes disks that have had the same id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stamp([u8; 8]);
 
@@ -32,7 +32,7 @@ impl Stamp {
         Self(std::array::from_fn(|at| random.as_bytes()[at]))
     }
 
-    /// `None`: these are not eight letters and digits.
+    /// Reads a stamp. `None`: `bytes` are not eight letters and digits.
     #[must_use]
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         bytes.try_into().ok().filter(|_| bytes.iter().all(u8::is_ascii_alphanumeric)).map(Self)
@@ -54,7 +54,7 @@ impl fmt::Display for Stamp {
     }
 }
 
-/// One disk as a physical volume. Its text is the id, and then `+STAMP` or `+unused` if one of them applies.
+/// The identity of a disk as a physical volume. As text it is the id, followed by `+STAMP` or `+unused` if one applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
     pub id: Id,
@@ -85,13 +85,13 @@ impl Identity {
             let sector = start.get(usize::try_from(STAMP_AT).ok()?..)?;
             Stamp::parse(sector.strip_prefix(MAGIC)?.strip_prefix(label.id.as_bytes())?.get(..8)?)
         };
-        // Older labels do not say whether they are used.
+        // Older labels do not say whether the disk belongs to a group.
         let can_tell = label.extension.as_ref().is_some_and(|extension| extension.version >= EXTENSION_VERSION);
         let life = if can_tell && !label.is_used() { Life::Unused } else { stamp().map_or(Life::First, Life::Stamped) };
         Self { id: label.id, life }
     }
 
-    /// Whether the disk `found` is this one. An unused disk may have joined a group since.
+    /// Whether `found` is the same disk as `self`. A disk that was unused may have joined a group since.
     #[must_use]
     pub fn is(&self, found: Option<Self>) -> bool {
         found.is_some_and(|found| found.id == self.id && (self.life == found.life || self.life == Life::Unused))

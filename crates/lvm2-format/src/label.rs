@@ -46,7 +46,7 @@ pub struct Label {
     /// The number of the sector that the label is in, 0 to 3.
     pub sector: u64,
     pub id: Id,
-    /// In bytes. If the volume group's metadata has another size, that one counts.
+    /// The device's size in bytes. If the volume group's metadata has another size, the metadata wins.
     pub device_size: u64,
     pub data: Vec<Region>,
     pub metadata: Vec<Region>,
@@ -176,7 +176,7 @@ impl Label {
         self.extension.as_ref().is_some_and(|extension| extension.flags & EXTENSION_USED != 0)
     }
 
-    /// Says in the label whether the physical volume belongs to a volume group. Returns whether that changed the label.
+    /// Records in the label whether the physical volume belongs to a volume group. Returns whether the label changed.
     pub fn set_used(&mut self, used: bool) -> bool {
         let extension =
             self.extension.get_or_insert(Extension { version: EXTENSION_VERSION, flags: 0, bootloader: Vec::new() });
@@ -199,7 +199,7 @@ fn regions(bytes: &[u8], at: &mut usize) -> Option<Vec<Region>> {
 }
 
 fn put_regions(bytes: &mut [u8], at: &mut usize, list: &[Region]) -> Option<()> {
-    // A list ends with a pair of zeros, which is there already.
+    // A list ends with a pair of zeros. The buffer has these zeros already.
     let end = *at + 16 * (list.len() + 1);
     if end > bytes.len() {
         return None;

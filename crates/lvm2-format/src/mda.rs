@@ -29,9 +29,9 @@ pub const MAX_TEXT: u64 = 64 << 20;
 /// Where a text is in the metadata area.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Slot {
-    /// In bytes, from the start of the area.
+    /// The text's offset in bytes, from the start of the area.
     pub offset: u64,
-    /// In bytes, including the NUL at the end.
+    /// The text's size in bytes, including the NUL at the end.
     pub size: u64,
     pub crc: u32,
     pub flags: u32,
@@ -110,7 +110,7 @@ impl Header {
         for (slot, at) in slots.iter_mut().zip((SLOTS..).step_by(SLOT)) {
             let offset = u64_at(bytes, at).ok_or(MdaError::Short)?;
             let flags = u32_at(bytes, at + 20).ok_or(MdaError::Short)?;
-            // The flags are read even if the offset is 0: an area that is ignored and never had a text is like that.
+            // Read the flags even if the offset is 0, as it is in an ignored area that never had a text.
             *slot = Slot {
                 offset,
                 size: u64_at(bytes, at + 8).ok_or(MdaError::Short)?,
@@ -200,7 +200,7 @@ impl Header {
             }
         }
         let new = self.ranges(offset, size)?;
-        // Whole sectors are written. The rest of the last one must not reach into the committed text either.
+        // Whole sectors are written, so the padding of the last sector must not overlap the committed text either.
         let padded = new.map(|range| range.start..range.end.next_multiple_of(HEADER));
         if used.iter().any(|old| padded.iter().any(|new| overlap(old, new))) {
             return Err(MdaError::Overlap { size });
@@ -210,8 +210,7 @@ impl Header {
 }
 
 impl Slot {
-    /// Checks a metadata text against the checksum that the area's header has for it, and returns it without the NUL
-    /// at its end.
+    /// Checks a metadata text against its checksum in the area's header. Returns the text without the final NUL.
     ///
     /// # Errors
     /// The stored checksum differs.

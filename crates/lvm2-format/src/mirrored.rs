@@ -45,8 +45,8 @@ pub struct Mirrored<'a> {
 }
 
 impl<'a> Mirrored<'a> {
-    /// `None`: the volume is of another type, or has more than this struct can say, such as a conversion under way or
-    /// legs that are mirrored themselves.
+    /// Reads a mirrored volume. `None`: the volume has another type, or a layout that this struct cannot describe, such
+    /// as an unfinished conversion or legs that are mirrored themselves.
     #[must_use]
     pub fn of(vg: &'a Vg, lv: &Lv) -> Option<Self> {
         let [segment] = &lv.segments[..] else { return None };
@@ -77,12 +77,12 @@ impl<'a> Mirrored<'a> {
         (is_all && is_whole && mirrored.parts().all(is_plain)).then_some(mirrored)
     }
 
-    /// All hidden volumes that belong to it.
+    /// All hidden volumes of the mirrored volume.
     pub fn parts(&self) -> impl Iterator<Item = &'a Lv> {
         self.legs.iter().flat_map(|leg| leg.parts()).chain(self.log)
     }
 
-    /// The only segment of such a volume with `count` extents.
+    /// Builds the only segment of the mirrored volume, with `count` extents.
     #[must_use]
     pub fn segment(&self, count: u32) -> Segment {
         let name = |part: &Lv| Value::Text(part.name.clone().into());

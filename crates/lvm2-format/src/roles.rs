@@ -90,8 +90,7 @@ impl<'a> Roles<'a> {
                             roles.insert(part, role);
                         }
                     }
-                    // This library does not know the type. The volumes that it names are parts of it, and not for
-                    // direct use.
+                    // This library does not know the segment type. The volumes that it names count as internal parts.
                     _ => {
                         for node in &keys.0 {
                             let crate::text::Content::Value(value) = &node.content else { continue };

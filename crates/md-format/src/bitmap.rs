@@ -26,16 +26,16 @@ pub struct Bitmap {
     chunk: u64,
 }
 
-/// What the bitmap says about the data from some place on.
+/// What the bitmap says about a range of the data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stretch {
     /// The members are equal up to this byte of the data.
     Clean(u64),
-    /// They may differ up to this byte.
+    /// The members may differ up to this byte of the data.
     Dirty(u64),
 }
 
-/// Whether the bitmap at `place` lets md report writes as done that write-mostly members do not have yet.
+/// Whether the bitmap at `place` enables write-behind: md acknowledges writes before write-mostly members have them.
 pub(crate) fn has_write_behind(volume: &impl Medium, place: u64) -> io::Result<bool> {
     let header = volume.read(place, HEADER)?;
     Ok(u32_at(&header, 0) == Some(MAGIC) && u32_at(&header, 60).is_some_and(|writes| writes > 0))
@@ -54,7 +54,7 @@ impl Bitmap {
             let chunk = u64::from(u32_at(header, 52)?);
             // Version 5 is for arrays that several hosts use at once, and has a bitmap for each of them.
             let is_known = u32_at(header, 0)? == MAGIC && (3..=4).contains(&u32_at(header, 4)?);
-            // The superblock may be one event ahead, because the two are not written at the same moment.
+            // The superblock may be one event ahead of the bitmap, because they are not written at the same moment.
             let is_fresh = u32_at(header, 48)? & UNTRUSTED == 0 && events.saturating_sub(u64_at(header, 24)?) <= 1;
             (is_known && is_fresh && chunk.is_power_of_two() && chunk >= SECTOR).then_some(Self { place, chunk })
         };

@@ -1,12 +1,12 @@
 //! Finds out when two copies are equal again after a crash, or in a new mirror.
 //!
-//! md then copies the first member over the others. Its superblocks show the end of that only in a pause of the writes, and
-//! many guests never make one. So the data itself is compared. A block that was equal once stays equal, because the guest
-//! writes to both copies. Chunks that are clean in md's bitmap are skipped.
+//! md resyncs the first member to the others then. Its superblocks show the end of the resync only when writes pause,
+//! and many guests never pause. So this module compares the data itself. A block that was equal once stays equal,
+//! because the guest writes to both copies. Chunks that are clean in md's bitmap are skipped.
 //!
-//! A healthy mirror can have blocks that differ for good: the guest has changed a page while it was written, or only one
-//! disk has taken a discard (md(4), "Scrubbing and mismatches"). Nobody reads them. So a difference does not count once
-//! md must have passed it.
+//! A healthy mirror can have blocks that differ permanently: the guest changed a page while it was being written, or
+//! only one disk carried out a discard (md(4), "Scrubbing and mismatches"). Nobody reads these blocks. So a difference
+//! is ignored once enough time has passed that md's resync must be beyond it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,12 +27,12 @@ const SLOWEST: u64 = 1000 << 10;
 /// How long a guest may take to boot and to begin the resync.
 const BOOT: Duration = Duration::from_secs(300);
 
-/// How far the copies were found equal. This is true for one run of the domain: the next crash makes new differences.
+/// The progress of a comparison. It is valid for one run of the domain, because the next crash makes new differences.
 #[derive(Debug, Default)]
 pub struct Comparison {
     /// For each array of the volume, how many bytes are done. `None`: all.
     arrays: BTreeMap<u128, Option<u64>>,
-    /// How many bytes were compared. md has to copy the same ones.
+    /// How many bytes were compared. md's resync has to copy the same bytes.
     compared: u64,
 }
 
@@ -48,14 +48,14 @@ pub enum Compared {
 }
 
 impl Comparison {
-    /// Compares the next few megabytes. `age` is the time since the domain's start, if the copy had all data before the crash.
-    /// A new copy must be equal everywhere.
+    /// Compares the next few megabytes. If the copy was in sync before the crash, `age` is the time since the domain's
+    /// start. For a new copy `age` is `None`, and every block must be equal.
     ///
     /// # Errors
     /// A volume cannot be read.
     pub fn step(&mut self, source: &impl Medium, copy: &impl Medium, age: Option<Duration>) -> io::Result<Compared> {
         let (sources, copies) = (members(source)?, members(copy)?);
-        // Arrays are remembered, because a superblock cannot be read at the moment when md writes it.
+        // Remember each array that was seen, because a superblock is unreadable at the moment when md writes it.
         for member in sources.iter().chain(&copies) {
             self.arrays.entry(member.superblock.array).or_insert(Some(0));
         }

@@ -1,4 +1,4 @@
-//! What superblocks and partition tables are read from.
+//! The source from which superblocks and partition tables are read.
 
 use std::io;
 
@@ -39,7 +39,7 @@ impl Medium for &[u8] {
     }
 }
 
-/// The little-endian number at this place. `None`: the bytes end before.
+/// The little-endian number at the offset `at`. `None`: `bytes` is too short.
 pub(crate) fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
     bytes.get(at..)?.first_chunk().copied().map(u32::from_le_bytes)
 }

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use crate::medium::{Medium, SECTOR, u32_at, u64_at};
 
-/// Linux uses no more partitions of one disk. A guest could write a table without an end.
+/// The most partitions that Linux uses on one disk. The limit is needed because a guest could write an endless table.
 const MOST: usize = 256;
 /// Types of partitions that contain logical partitions.
 const EXTENDED: [u8; 3] = [0x05, 0x0f, 0x85];

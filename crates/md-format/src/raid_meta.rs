@@ -25,15 +25,16 @@ const REGION: usize = BITMAP + 52;
 const BITS: usize = BITMAP + 256;
 /// Flags with which md does not trust the bits: they are stale, or could not be written.
 const UNTRUSTED: u8 = 2 | 4;
-/// In place of an offset: the work is done.
+/// The value of a resync or recovery offset when the work is finished.
 const DONE: u64 = u64::MAX;
 
 /// What the metadata part of a leg says.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Meta {
-    /// The kernel believes the leg with the most events, whichever leg is current.
+    /// The event counter. The kernel trusts the leg with the most events, even if that leg is stale.
     pub events: u64,
-    /// A bit for each leg that the kernel has gone on without. It copies the bitmap's regions to such a leg.
+    /// A bit for each leg that the kernel has dropped. When such a leg returns, the kernel resyncs the bitmap's
+    /// regions.
     pub failed: u64,
     /// The kernel was still copying to this leg.
     pub is_resyncing: bool,
@@ -52,7 +53,7 @@ impl Meta {
     /// The bytes that [`events`](Self::events()) needs.
     pub const SUPERBLOCK: u64 = SECTOR;
 
-    /// The events in the superblock, whatever has become of the bitmap. `None`: the leg has never been used.
+    /// The event counter in the superblock, even if the bitmap is invalid. `None`: the leg has never been used.
     #[must_use]
     pub fn events(bytes: &[u8]) -> Option<u64> {
         u64_at(bytes, EVENTS).filter(|_| bytes.starts_with(b"DmRd"))
@@ -75,8 +76,8 @@ impl Meta {
         })
     }
 
-    /// Changes the `bytes` that [`read`](Self::read) has got, so that they say this. Regions that may differ without a
-    /// bit get one, because the kernel copies nothing else to a failed leg.
+    /// Writes these values into the `bytes` that were given to [`read`](Self::read). Also sets the bitmap's bit for
+    /// each region that may differ, because the kernel resyncs only marked regions to a failed leg.
     pub fn write(&self, bytes: &mut [u8], sectors: u64) {
         let Some(unsynced) = unsynced(bytes, sectors) else { return };
         let length = bytes.len();
@@ -91,7 +92,7 @@ impl Meta {
         }
     }
 
-    /// Whether the kernel has gone on with this leg, and without the leg `index`.
+    /// Whether this leg's superblock lists the leg `index` as failed.
     #[must_use]
     pub fn misses(&self, index: usize) -> bool {
         self.failed & Self::bit(index) != 0
@@ -104,13 +105,13 @@ impl Meta {
     }
 }
 
-/// The regions that may differ whatever their bits say. The range ends with the volume. `None`: the headers are not valid.
+/// The regions that may differ even if their bits are clear, up to the volume's end. `None`: the headers are invalid.
 fn unsynced(bytes: &[u8], sectors: u64) -> Option<Range<u64>> {
     let region = u64::from(u32_at(bytes.get(..BITS)?, REGION)?) / SECTOR;
     if !bytes[BITMAP..].starts_with(b"bitm") || !region.is_power_of_two() {
         return None;
     }
-    // The superblock may be one event ahead, because the two are not written at the same moment.
+    // The superblock may be one event ahead of the bitmap, because they are not written at the same moment.
     let is_stale = Meta::events(bytes)?.saturating_sub(u64_at(bytes, BITMAP_EVENTS)?) > 1;
     let resynced = if is_stale || bytes[FLAGS] & UNTRUSTED != 0 { 0 } else { u64_at(bytes, RESYNCED)? };
     let end = sectors.div_ceil(region);

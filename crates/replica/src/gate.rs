@@ -1,12 +1,12 @@
-//! The gate in front of a volume. Requests that fail wait there until the disk is back, or until the copy is failed:
-//! from then on the guest sees the errors.
+//! A gate is a device in front of a volume that queues failed requests. They wait until the disk is back, or until
+//! vg-keeper fails the copy: from then on the guest sees the errors.
 //!
 //! The volume's device has a table with the one target `multipath`, whose only path is a second device with the
 //! volume's real table. A failed request makes the path fail and stays in the gate (Linux, `drivers/md/dm-mpath.c`,
 //! `multipath_end_io_bio`). Never suspend a gate: that makes the waiting requests fail (`multipath_presuspend`).
 //!
-//! A thin pool or a snapshot does not recover from an error of its own disks. So there are gates below it as well. While
-//! one of those has failed, the gates above it count as failed too, although their requests wait further down.
+//! A thin pool or a snapshot does not recover from an error of its own disks, so it has gates below it as well. While a
+//! lower gate has failed, the gates above it count as failed too, although their requests wait further down.
 
 use std::fs;
 use std::io;
@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use nines_sys::dm::{By, Control, Listed, Target};
 
-/// The device behind a gate has the name and the uuid of the volume, with this at the end.
+/// The suffix that the device behind a gate adds to the name and the uuid of the volume.
 pub const BEHIND: &str = "-path";
 /// The uuid of a gate below a thin pool or a snapshot ends with one of these.
 const BELOW: [&str; 4] = ["-tdata", "-tmeta", "-real", "-cow"];
@@ -22,8 +22,7 @@ const BELOW: [&str; 4] = ["-tdata", "-tmeta", "-real", "-cow"];
 const FAIL: &str = "fail_if_no_path";
 const HOLDS: &str = "queue_if_no_path";
 
-/// The table of a volume with a gate. `length` is in sectors. `major` and `minor` are the numbers of the device behind
-/// the gate.
+/// The table of a gate. `length` is in sectors. `major` and `minor` are the numbers of the device behind the gate.
 #[must_use]
 pub fn table(length: u64, (major, minor): (u32, u32)) -> Target {
     let params = format!("3 {HOLDS} queue_mode bio 0 1 1 round-robin 0 1 1 {major}:{minor} 1");
@@ -76,8 +75,8 @@ impl Gate {
         BELOW.iter().any(|layer| self.id.ends_with(layer))
     }
 
-    /// The ids of the failed gates below that no gate above holds for. Failing such a gate is the only way to end the
-    /// requests in it, and the pool or snapshot does not survive that.
+    /// The ids of the failed gates below a pool or snapshot, if no gate above them still queues requests. Their
+    /// requests end only if these gates pass their errors on, and the pool or snapshot does not survive that.
     #[must_use]
     pub fn needless(gates: &[Self]) -> Vec<String> {
         let holds = |id: &String| gates.iter().any(|gate| gate.id == *id && gate.holds && !gate.is_below());
@@ -106,7 +105,7 @@ impl Gate {
         format!("/dev/dm-{}", self.path.1).into()
     }
 
-    /// Fails the copy: the requests that wait fail, and so do all later ones.
+    /// Fails the copy: the queued requests get errors, and so do all later requests.
     ///
     /// # Errors
     /// The gate is gone.

@@ -1,5 +1,5 @@
-//! Finds out whether vg-keeper runs on this host. Only then volumes get gates: without vg-keeper, failed requests would
-//! wait in a gate for ever.
+//! Finds out whether vg-keeper runs on this host. Volumes get gates only if it does: without vg-keeper, failed requests
+//! would wait in a gate for ever.
 
 use std::fs::{self, File};
 use std::io;

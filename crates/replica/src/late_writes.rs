@@ -1,9 +1,9 @@
-//! Late writes: a host that has failed may have sent writes that still wait in an AoE target, because the target or its disk
-//! stood still. Such a write could land on top of newer data.
+//! Waits for late writes. A failed host may have sent writes that are still queued in an AoE target, because the target
+//! or its disk stalled. Such a write could overwrite newer data.
 //!
-//! A host that was fenced is denied at all targets, and a start waits for that. But a host may also have left, or have
-//! booted again without a fencing. So the targets of this host, whose disks it uses directly, always finish what has
-//! arrived. Targets on other hosts do that by themselves: they run overlapping requests in order.
+//! A fenced host is denied at all targets, and the start of a domain waits for that. But a host may also have left the
+//! cluster, or rebooted without fencing. This host uses its own disks directly, so it always lets its own targets
+//! finish their queued requests first. Remote targets need no such step: they run overlapping requests in order.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,10 +15,10 @@ use nines_proto::aoe::client::{Client, Unanswered, sockets};
 use nines_proto::aoe::control::{Answer, FOLDER, Request};
 use nix::libc::{major, minor};
 
-/// How long a target may take to finish what has arrived.
+/// How long a target may take to finish its queued requests.
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// Waits until this host's targets have finished what has arrived for these devices, and for the disks below them.
+/// Waits until this host's targets have finished their queued requests for these devices and the disks below them.
 ///
 /// # Errors
 /// A target does not answer, so it may still write.
@@ -47,10 +47,10 @@ fn disks(path: &Path) -> BTreeSet<PathBuf> {
     disks
 }
 
-/// Asks the targets with a socket in `folder` about their exports that are `used`.
+/// Has each target with a socket in `folder` finish the queued requests of its exports that are `used`.
 fn ask_targets(folder: &Path, used: impl Fn(&str) -> bool) -> Result<(), String> {
     for socket in sockets(folder).map_err(|error| error.to_string())? {
-        // A target that has ended may leave its socket.
+        // A target that has exited may have left its socket behind.
         let Ok(mut target) = Client::connect(&socket, LIMIT) else { continue };
         let silent = |error: Unanswered| {
             let socket = socket.display();
@@ -82,8 +82,8 @@ mod tests {
         {"export":"e0.2","path":"/dev/other","interfaces":[],"sectors":8,"read_only":false,"write_back":false,"buffers":1,
          "mask":[],"reserved":[],"denied":[],"config":""}]}"#;
 
-    /// A target that lists two exports, and answers what follows with `answer`. Without an `answer` it closes the
-    /// connection. Returns what it was asked.
+    /// A mock target that lists two exports, and replies to further requests with `answer`. Without an `answer` it
+    /// closes the connection. Its thread returns the requests that it got.
     fn target(folder: &Path, answer: Option<&'static str>) -> thread::JoinHandle<Vec<String>> {
         let listener = UnixListener::bind(folder.join("1.sock")).unwrap();
         thread::spawn(move || {

@@ -1,9 +1,9 @@
-//! Which copies of a domain's data are current.
+//! Tracks which copies of a domain's data are in sync. In keys, output and identifiers, such a copy is "current".
 //!
-//! A guest mirrors its disks over volumes of several hosts. When one volume fails, the guest goes on with the others.
-//! From then on the copy on the failed volume is old: if the domain later started from it, everything that was written
-//! since would be lost. So the cluster has a record of the copies of each such domain, and a guest goes on without a
-//! copy only after the record says that this copy is old:
+//! A guest mirrors its disks over volumes of several hosts. When one volume fails, the guest continues with the others,
+//! and the copy on the failed volume becomes stale ("old"). If the domain later started from that copy, all newer
+//! writes would be lost. So the cluster has a record of each domain's copies, and a guest runs degraded only after the
+//! record lists the failed copy as stale.
 //!
 //! ```text
 //! gate         holds the requests that failed, so that the guest does not know yet

@@ -1,6 +1,7 @@
-//! Which disks a device of device-mapper was made on. Its table has only their numbers, which the next disk at the same
-//! address gets as well. vg-tool writes a note for each device with extents, and vg-keeper for those that other programs
-//! have made. A note has the name of the device's uuid, and a line for each disk: its name in sysfs and its identity.
+//! Remembers which disks a device-mapper device was created on. Its table has only their device numbers, and the next
+//! disk at the same address gets the same numbers. vg-tool writes a note for each device with extents; vg-keeper does
+//! so for devices of other programs. A note is a file named after the device's uuid, with a line for each disk: its
+//! name in sysfs and its identity.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,10 +11,10 @@ use std::path::Path;
 use lvm2_format::Identity;
 use nines_sys::file::replace;
 
-/// It is in memory, so the notes end with the devices.
+/// The folder of the notes. It is in memory, so a reboot removes the notes together with the devices.
 pub const FOLDER: &str = "/run/lvm/mapped";
 
-/// By their names in sysfs, such as `etherd!e0.1`.
+/// The identities of disks, by their names in sysfs, such as `etherd!e0.1`.
 pub type Disks = BTreeMap<String, Identity>;
 
 /// The disks of the device with this uuid. Empty: they are not known.

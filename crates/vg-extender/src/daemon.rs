@@ -1,4 +1,4 @@
-//! Waits for device-mapper's events, and keeps a thread for each space.
+//! Waits for device-mapper's events, and keeps a thread for each space (a snapshot, or a pool's data or metadata).
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -71,7 +71,7 @@ fn serve(
             }
         }
         if !left.is_empty() {
-            // With their first look the threads take over those holds of an earlier run that are still needed.
+            // At their first check, the threads take over the holds of an earlier run that are still needed.
             drop(starting);
             let _ = started.recv_timeout(ROUND);
             left.clear();
@@ -82,7 +82,7 @@ fn serve(
     }
 }
 
-/// Waits for a signal or an event, at most for one round. Returns whether the daemon goes on.
+/// Waits for a signal or an event, at most for one round. Returns whether the daemon keeps running.
 fn wait(signals: &SignalFd, events: Option<BorrowedFd<'_>>) -> anyhow::Result<bool> {
     let mut fds: Vec<_> =
         events.into_iter().chain([signals.as_fd()]).map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();

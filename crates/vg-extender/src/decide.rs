@@ -1,23 +1,23 @@
-//! When a space is extended, when its writers wait, and when it is looked at again. Sizes are in bytes, and times count
-//! from any fixed moment.
+//! Decides when a space (a snapshot, or a pool's data or metadata) is extended, when its writers wait, and when it is
+//! checked again. Sizes are in bytes, and times count from any fixed moment.
 
 use std::time::Duration;
 
-/// No writer is taken to start faster than this, in bytes a second. It decides how often an idle space is looked at.
+/// The highest assumed rate of a writer that starts, in bytes a second. It sets how often an idle space is checked.
 const FASTEST: u64 = 1 << 30;
-/// A space is extended when it has room for less than this time at the measured rate. This covers a command that waits
+/// A space is extended if it would be full within this time at the measured rate. The time covers a vg-tool that waits
 /// for the cluster, and a restart of this program.
 const AHEAD: Duration = Duration::from_secs(10);
-/// Writers wait when there is room for less than this time.
+/// Writers are suspended if the space would be full within this time.
 const LAST: Duration = Duration::from_secs(1);
 /// The rate is measured over at least this time.
 const SAMPLE: Duration = Duration::from_millis(200);
-/// A rate is forgotten over about this time, because writers come in bursts.
+/// A measured rate decays over about this time, because writes come in bursts.
 const MEMORY: Duration = Duration::from_secs(30);
 const LOOKS: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
-/// The time between looks while an extension is under way.
+/// The poll interval while an extension is running.
 const BUSY: Duration = Duration::from_millis(20);
-/// The pauses after an extension that failed, and after one that found no free space.
+/// The pauses before the next try: after a failed extension, and after an extension that found no free space.
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
 const AFTER_FULL: Duration = Duration::from_secs(5);
 
@@ -26,14 +26,13 @@ const AFTER_FULL: Duration = Duration::from_secs(5);
 pub struct Look {
     pub used: u64,
     pub total: u64,
-    /// The size with which it can never be full.
+    /// The size at which the space can never become full.
     pub enough: u64,
-    /// How much can be used at once, faster than any rate. `None`: the kernel itself makes writers wait when it is
-    /// full.
+    /// How many bytes a burst of writes can use at once. `None`: the kernel itself blocks writers of a full space.
     pub burst: Option<u64>,
 }
 
-/// What has become of the last extension since the last look.
+/// The state of the last extension, or its result if it has ended since the last check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Job {
     None,
@@ -48,7 +47,7 @@ pub struct Decision {
     pub extend: Option<u64>,
     /// Whether the writers wait from now on.
     pub hold: bool,
-    /// The time until the next look.
+    /// The time until the next check.
     pub pause: Duration,
     pub trouble: Option<Trouble>,
 }
@@ -64,11 +63,11 @@ pub enum Trouble {
 /// What is remembered of one space.
 #[derive(Debug, Clone, Default)]
 pub struct History {
-    /// The time and the use at the start of the present measurement.
+    /// The time and the used bytes at the start of the present measurement.
     sample: Option<(Duration, u64)>,
-    /// In bytes a second.
+    /// The measured rate of filling, in bytes a second.
     pub rate: u64,
-    /// The size for which `held_since` and `is_full` count.
+    /// The size of the space to which `held_since` and `is_full` refer.
     total: u64,
     /// The size when the last extension began.
     extended_from: u64,
@@ -82,7 +81,7 @@ fn bytes_in(rate: u64, time: Duration) -> u64 {
 }
 
 impl History {
-    /// Decides what to do after a look. Writers wait at most `patience` for one extension.
+    /// Decides what to do about the state `look`. Writers wait at most `patience` for one extension.
     pub fn decide(&mut self, now: Duration, look: Look, job: Job, patience: Duration) -> Decision {
         self.measure(now, look.used);
         if look.total != self.total {
@@ -106,7 +105,7 @@ impl History {
         });
 
         let last = bytes_in(self.rate, LAST).saturating_add(burst);
-        // Without free space in the group, waiting would only delay the loss.
+        // If the group has no free space, suspending the writers would only delay the overflow.
         let is_urgent = look.burst.is_some() && free < last && !self.is_full;
         let waited = is_urgent.then(|| now.saturating_sub(*self.held_since.get_or_insert(now)));
         let hold = waited.is_some_and(|waited| waited < patience);
@@ -115,7 +114,7 @@ impl History {
             () if is_urgent && !hold && !patience.is_zero() => Some(Trouble::HeldTooLong),
             () => None,
         };
-        // Even the fastest writer uses at most half of the room that is left until the next look.
+        // Check again before even the fastest writer can use half of the remaining room.
         let room = Duration::from_millis(free.saturating_sub(burst) / (FASTEST.max(self.rate) / 500));
         let pause = match () {
             () if hold => BUSY,
@@ -154,8 +153,8 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
-    /// A writer is idle for a minute, and then writes `rate` for two. An extension takes `delay`. Returns how long the
-    /// writer waited, and the number of extensions.
+    /// Simulates a writer that is idle for a minute, and then writes at `rate` for two minutes. An extension takes
+    /// `delay`. Returns how long the writer waited, and the number of extensions.
     fn simulate(rate: u64, delay: Duration) -> (Duration, u32) {
         let (mut history, mut look) = (History::default(), snapshot(0, 64));
         let (mut now, mut waited, mut count) = (Duration::ZERO, Duration::ZERO, 0);

@@ -1,5 +1,5 @@
-//! Makes writers wait by suspending their devices. Each suspended device has a file, which is made before the
-//! suspension and removed after the resumption. So the next run resumes what a killed one has left.
+//! Makes writers wait by suspending their devices; this is called a hold. Each hold has a file, which is created before
+//! the suspend and removed after the resume. So a restarted daemon can resume the devices that a killed one has left.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -12,7 +12,7 @@ use nines_cli::log;
 use nines_sys::dm::{By, Control, Event};
 use nix::sys::stat::makedev;
 
-/// vg-tool could not run if the file system of one of these were suspended.
+/// vg-tool needs these paths, so their file systems are never suspended.
 const NEEDED: [&str; 5] = ["/", "/etc/lvm", "/usr", "/usr/local", "/proc/self/exe"];
 
 /// All holds of this run.
@@ -23,7 +23,7 @@ pub struct Holds {
     needed: Vec<u64>,
     /// Several snapshots of one origin share its hold.
     held: Mutex<HashMap<String, Weak<Hold>>>,
-    /// Whether this run is ending. It is locked for reading during a suspension.
+    /// Whether this run is ending. A thread holds the read lock while it suspends a device.
     is_over: RwLock<bool>,
 }
 
@@ -35,7 +35,7 @@ pub struct Hold {
 }
 
 impl Holds {
-    /// Also returns the holds that an earlier run has left.
+    /// Opens the folder of the holds. Also returns the holds that an earlier run has left.
     pub fn open(folder: &Path, control: Control) -> io::Result<(Arc<Self>, Vec<Arc<Hold>>)> {
         fs::create_dir_all(folder)?;
         let needed = NEEDED.iter().filter_map(|path| Some(fs::metadata(path).ok()?.dev())).collect();
@@ -65,8 +65,8 @@ impl Holds {
         Ok(hold)
     }
 
-    /// Suspends a device, also if vg-tool has resumed it since the last call. `None`: the device is gone, somebody else
-    /// has suspended it, or this host cannot do without it.
+    /// Suspends a device, also if vg-tool has resumed it since the last call. `None`: the device is gone, another
+    /// program has suspended it, or this host needs it to run vg-tool.
     pub fn hold(self: &Arc<Self>, uuid: &str) -> io::Result<Option<Arc<Hold>>> {
         let is_over = self.is_over.read().unwrap_or_else(PoisonError::into_inner);
         let Some(device) = self.control.status(By::Uuid(uuid))?.filter(|device| device.live_table) else {
@@ -85,7 +85,7 @@ impl Holds {
 
     /// Resumes all devices, and suspends none from now on.
     pub fn end(&self) -> io::Result<()> {
-        // A suspension that is under way may wait for a device that is held.
+        // Resume all devices first: another thread may be in a suspend that waits for one of them.
         self.files()?.iter().for_each(|uuid| _ = self.control.resume(By::Uuid(uuid), Event::NAMED));
         *self.is_over.write().unwrap_or_else(PoisonError::into_inner) = true;
         self.files()?.iter().try_for_each(|uuid| self.release(uuid))

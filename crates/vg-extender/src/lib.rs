@@ -37,7 +37,7 @@ pub struct Args {
 /// Runs the daemon until a signal ends it.
 ///
 /// # Errors
-/// Another one runs, or device-mapper cannot be used.
+/// Another vg-extender runs, or device-mapper cannot be used.
 pub fn main(args: &Args) -> anyhow::Result<Exit> {
     nines_cli::never_wait_for_stderr();
     daemon::run(args)?;

@@ -1,4 +1,5 @@
-//! The spaces that can run full, found among device-mapper's devices by LVM2's uuids. No metadata is read.
+//! Finds the spaces that can fill up (snapshots, and the data and metadata of pools) among device-mapper's devices, by
+//! LVM2's uuids. It reads no LVM2 metadata.
 
 use std::io;
 
@@ -9,8 +10,8 @@ use replica::gate::BEHIND;
 
 use crate::decide::Look;
 
-/// The kernel lets this many chunks be copied at a time (`snapshot_cow_threshold`), and they have their place in the
-/// store from the start. A burst is twice that, because the limit is checked before a request is taken.
+/// The kernel copies up to this many chunks at a time (`snapshot_cow_threshold`), and allocates them in the store
+/// first. A burst can be twice as large, because the kernel checks the limit before it accepts a request.
 const COPIES: u64 = 2048;
 /// The size of a block of a pool's metadata, in bytes.
 const METADATA_BLOCK: u64 = 4096;
@@ -23,7 +24,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// How the name and the uuid of the device end that shows that such a space exists.
+    /// The suffix of the name and uuid of the device that shows that a space of this kind exists.
     fn suffix(self) -> &'static str {
         match self {
             Self::Snapshot => "-cow",
@@ -39,7 +40,7 @@ pub struct Space {
     uuid: String,
 }
 
-/// What a space is like now.
+/// The present state of a space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
     Filling(Look),
@@ -47,7 +48,7 @@ pub enum State {
     Lost,
     /// A snapshot that the kernel merges into its origin.
     Merging,
-    /// Its devices are being made or removed.
+    /// The devices of the space are being created or removed.
     Changing,
 }
 
@@ -70,7 +71,7 @@ impl Space {
         Ok(names.map(|(vg, lv)| format!("{vg}/{lv}")))
     }
 
-    /// The uuid of the device that has the target.
+    /// The uuid of the device whose table has the snapshot or pool target.
     fn device(&self, control: &Control) -> io::Result<String> {
         if self.kind == Kind::Snapshot {
             behind_gate(control, &self.uuid)
@@ -110,7 +111,7 @@ impl Space {
     }
 }
 
-/// The uuid of the device behind a volume's gate, or else of its own.
+/// The uuid of the device behind a volume's gate. Without a gate, the uuid of the volume's own device.
 fn behind_gate(control: &Control, uuid: &str) -> io::Result<String> {
     let behind = format!("{uuid}{BEHIND}");
     Ok(if control.status(By::Uuid(&behind))?.is_some_and(|info| info.live_table) { behind } else { uuid.to_owned() })

@@ -1,5 +1,5 @@
-//! Looks at one space for as long as it is active, and carries out the decisions. Each space has a thread, because a
-//! look or a suspension can wait for a disk that is gone.
+//! Watches one space for as long as it is active, and carries out the decisions. Each space has a thread, because a
+//! status query or a suspend can block on a disk that is gone.
 
 use std::io;
 use std::process::{Command, Stdio};
@@ -16,10 +16,10 @@ use crate::decide::{History, Job, Look, Trouble};
 use crate::holds::{Hold, Holds};
 use crate::spaces::{Kind, Space, State};
 
-/// The time between looks at a space that needs nothing, and at one whose devices are being made.
+/// The poll intervals for a space that needs nothing, and for a space whose devices are being created.
 const SLOW: Duration = Duration::from_secs(1);
 const SOON: Duration = Duration::from_millis(10);
-/// A command that has begun a merge gets this time to end it itself. After a failure the next try waits for `AGAIN`.
+/// The command that began a merge gets this time to finish it. After a failure, the next try waits for `AGAIN`.
 const MERGE: Duration = Duration::from_secs(2);
 const AGAIN: Duration = Duration::from_secs(60);
 
@@ -35,12 +35,11 @@ pub struct Watch {
     held: Vec<Arc<Hold>>,
     held_since: Option<Instant>,
     merge_at: Option<Instant>,
-    /// The last trouble that was logged.
     trouble: &'static str,
 }
 
 impl Watch {
-    /// Starts the thread. It drops `starting` when it has acted on its first look.
+    /// Starts the thread. It drops `starting` when it has acted on its first check of the space.
     pub fn start(
         space: Space,
         holds: Arc<Holds>,
@@ -69,7 +68,7 @@ impl Watch {
         let mut changing_since = None;
         while let Ok(Some(name)) = self.space.name(&self.control) {
             let looked = Instant::now();
-            // A look fails if a device of the space is not there yet, or not any more.
+            // The query fails if a device of the space does not exist yet, or was removed.
             let state = self.space.state(&self.control).unwrap_or(State::Changing);
             if !matches!(state, State::Filling(_)) {
                 self.release(&name);
@@ -85,7 +84,7 @@ impl Watch {
                 State::Changing => (changing_since.insert(since).elapsed() / 16).clamp(SOON, SLOW),
             };
             drop(starting.take());
-            // This thread runs before all ordinary ones. On a slow host it must leave time for vg-tool.
+            // This thread has real-time priority. On a slow host it must leave processor time for vg-tool.
             let rest = (looked.elapsed() * 9).min(SLOW / 4);
             // An event of device-mapper ends the pause.
             thread::park_timeout(pause.max(rest));
@@ -97,7 +96,7 @@ impl Watch {
         if job == Job::Succeeded
             && let Ok(State::Filling(later)) = self.space.state(&self.control)
         {
-            // vg-tool may have ended after the look.
+            // vg-tool may have finished after `look` was read, so use the newer state.
             look = later;
         }
         let decision = self.history.decide(self.began.elapsed(), look, job, self.patience);
@@ -165,12 +164,12 @@ impl Watch {
         }
     }
 
-    /// Starts vg-tool, or the program that `$VG_TOOL` names. It goes on if this daemon is killed, and its messages go
-    /// to this daemon's stderr.
+    /// Starts vg-tool, or the program that `$VG_TOOL` names. The program survives a kill of this daemon, and writes its
+    /// messages to this daemon's stderr.
     fn vg_tool(&mut self, arguments: &[&str]) {
         let program = std::env::var_os("VG_TOOL").unwrap_or_else(|| "vg-tool".into());
         let mut command = Command::new(&program);
-        // udev may be waiting for a device that is held.
+        // Do not wait for udev, which may itself be blocked on a suspended device.
         let udev = (arguments[0] == "lvextend").then_some("--noudevsync");
         unblock_signals(command.args(arguments).args(udev).stdin(Stdio::null()).stdout(Stdio::null()));
         let run = move || {

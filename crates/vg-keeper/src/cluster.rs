@@ -14,7 +14,7 @@ use crate::known::{Known, View};
 pub struct Cluster {
     socket: Option<PathBuf>,
     client: Option<Client>,
-    /// What was last logged as wrong, so that it is logged once.
+    /// The last logged error, so that it is not logged again.
     trouble: String,
 }
 
@@ -24,7 +24,7 @@ impl Cluster {
         Self { socket, client: None, trouble: String::new() }
     }
 
-    /// Asks what the cluster knows now, and whether it has a majority. `None`: it does not answer.
+    /// Reads the cluster's present state, and whether it has quorum. `None`: cluster-join does not answer.
     pub fn read(&mut self) -> Option<(Known, bool)> {
         let (news, trouble) = match self.with(read) {
             Ok((known, quorate, broken)) => (Some((known, quorate)), broken.join("; ")),
@@ -64,8 +64,8 @@ impl Cluster {
             None => Client::connect(self.socket.as_deref())?,
         };
         let answer = ask(&mut client);
-        // After any other error, the answer may still come. On the same connection it would be taken for the answer to
-        // the next question.
+        // Reuse the connection only after an answer or a refusal. After another error, a late answer could be mistaken
+        // for the answer to the next request.
         if matches!(answer, Ok(_) | Err(ClientError::Refused(_))) {
             self.client = Some(client);
         }

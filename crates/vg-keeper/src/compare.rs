@@ -1,4 +1,4 @@
-//! Compares the copies that a guest makes equal after a crash with their sources, each in a thread of its own.
+//! Compares each copy that a guest resyncs after a crash with its source. Each comparison has its own thread.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use crate::keeper::Gates;
 /// How long to wait for md when the copies differ.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// What a comparison is about. Each start of the domain changes it.
+/// Identifies a comparison. It changes with each start of the domain.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Subject {
     id: String,
@@ -26,7 +26,7 @@ struct Subject {
     devices: [PathBuf; 2],
 }
 
-/// For each comparison, whether it has found the copies equal. Its thread ends when it is removed.
+/// For each comparison, whether it has found the copies equal. Removing an entry ends its thread.
 #[derive(Debug, Default)]
 pub struct Comparisons(BTreeMap<Subject, Arc<AtomicBool>>);
 
@@ -70,7 +70,7 @@ fn compare(source: &Path, copy: &Path, was_whole: bool, place: &Weak<AtomicBool>
         match open(source)
             .and_then(|source| comparison.step(&source, &open(copy)?, was_whole.then(|| started.elapsed())))
         {
-            // The guest has the disks to itself for half of the time.
+            // Sleep as long as the step took, so that the guest has the disks to itself for half of the time.
             Ok(Compared::Partly) => thread::sleep(began.elapsed().min(PAUSE)),
             Ok(Compared::Different) | Err(_) => thread::sleep(PAUSE),
             Ok(Compared::Equal) => {

@@ -1,5 +1,4 @@
-//! The loop: looks at the gates after each event of device-mapper and once a second, and carries out what
-//! [`Rounds`] decides.
+//! The main loop: checks the gates after each device-mapper event and once a second, and does what [`Rounds`] decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -36,7 +35,7 @@ use crate::{Args, deny, disks, elsewhere};
 const ROUND: Duration = Duration::from_secs(1);
 /// Time between two rounds while a guest waits at a gate.
 const HURRY: Duration = Duration::from_millis(250);
-/// How long the driver may take to find a disk again, before a guest goes on without it.
+/// How long the aoe driver may take to find a disk again, before a guest continues without that disk.
 const FOUND: Duration = Duration::from_secs(3);
 
 pub fn run(args: &Args) -> anyhow::Result<()> {
@@ -72,8 +71,8 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         // Any event after this line ends the wait below, also an event during the round.
         daemon.control.await_event().context(CONTROL)?;
         let pause = daemon.round()?;
-        // This takes a while for each volume, so guests that can go on come first. A volume may just be deactivated,
-        // which fails this. The next round looks again.
+        // Closing disks takes a while for each volume, so it waits until no more steps are due for guests. It fails if
+        // a volume is being deactivated; the next round tries again.
         if !pause.is_zero()
             && let Err(error) = close_idle(&daemon.control, &mut daemon.labels)
                 .and_then(|()| close_exchanged(&daemon.control, &mut daemon.labels))
@@ -87,16 +86,15 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     }
 }
 
-/// The kernel would load the modules for gates at the first start of a domain, which may be a failover. If this fails,
-/// it still tries that.
+/// Loads the kernel modules for gates in advance. Otherwise the first start of a domain, which may be a failover, would
+/// wait for them. If this fails, the kernel still loads them on demand.
 fn load_modules() {
     let mut command = Command::new("modprobe");
     command.args(["-aq", "dm-multipath", "dm-round-robin"]).stdin(Stdio::null()).stderr(Stdio::null());
     let _ = unblock_signals(&mut command).status();
 }
 
-/// Waits for an event of device-mapper or a signal, but not longer than `until`. Returns whether a signal asks the
-/// daemon to end.
+/// Waits for a device-mapper event or a signal, at most until `until`. Returns whether a signal ends the daemon.
 fn is_over(signals: &SignalFd, control: Option<&Control>, until: Instant) -> anyhow::Result<bool> {
     let mut fds = vec![PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
     fds.extend(control.map(|control| PollFd::new(control.as_fd(), PollFlags::POLLIN)));
@@ -104,13 +102,12 @@ fn is_over(signals: &SignalFd, control: Option<&Control>, until: Instant) -> any
     Ok(fds[0].any() == Some(true))
 }
 
-/// A copy behind a gate.
 struct Watched {
     id: String,
     path: (u32, u32),
-    /// `None`: it is a part of another volume, which no guest writes a superblock to.
+    /// Reads the copy's md superblock. `None`: the volume is a part of another volume, so no guest writes one there.
     reader: Option<Reader>,
-    /// The AoE targets of its disks, see [`targets`].
+    /// The AoE targets of the copy's disks, see [`targets`].
     disks: Vec<Option<String>>,
     exports: BTreeSet<String>,
 }
@@ -143,21 +140,22 @@ impl Daemon {
             self.keeper.forget_news();
         }
         let (gates, parked) = (self.look()?, parked(&self.control)?);
-        // This comes before the cluster is asked, which may take seconds.
+        // Do this before asking the cluster, which may take seconds.
         hold(&self.control, &mut self.keeper, &gates);
         if parked.is_empty() && (gates.is_empty() || self.can_rest(&gates)) {
             return Ok(ROUND);
         }
         let news = self.cluster.read();
         self.keeper.learn(self.started.elapsed(), news);
-        // xen-domctl does this when a move ends, but it may have been ended before.
+        // Activate the parked volumes of this host's domains. xen-domctl does that after a migration, unless it is
+        // killed.
         for (_, path) in
             parked.iter().filter(|(id, _)| self.keeper.view.quorate && self.keeper.view.known.is_needed(id))
         {
             self.refreshes.hurry(path);
         }
         for copy in self.copies.values_mut() {
-            // pvmove may have moved the volume to other disks. While its disk is away, its table names none.
+            // pvmove may have moved the volume to other disks. While its disk is away, its table names no disk.
             if let Some(disks) = targets(&self.control, &copy.id).ok().filter(|disks| !disks.is_empty()) {
                 copy.disks = disks;
                 copy.exports = exports(&self.control, &copy.id).unwrap_or_default();
@@ -165,7 +163,7 @@ impl Daemon {
         }
         // The cluster may have taken seconds to answer, so the gates are read again.
         let mut gates = self.look()?;
-        // Each step of a mirrored volume changes its record or its gates, so this ends.
+        // This loop ends, because each step changes the record or the gates of a mirrored volume.
         while self.mirrors.keep((&self.control, &mut self.cluster, &mut self.refreshes), &mut self.keeper.view, &gates)
         {
             gates = self.look()?;
@@ -173,12 +171,12 @@ impl Daemon {
         hold(&self.control, &mut self.keeper, &gates);
         let steps = self.steps(&gates);
         let done = self.perform_all(&steps, &gates);
-        // Guests wait for what follows from a new record. So that is done before the cluster is asked again.
+        // A new record may allow failing a copy, and guests wait for that. So do it before asking the cluster again.
         let is_new = |step: &Step| matches!(step, Step::Fail { .. }) && !steps.contains(step);
         let following: Vec<_> = self.steps(&gates).into_iter().filter(is_new).collect();
         self.perform_all(&following, &gates);
         let is_waiting = gates.values().any(|seen| seen.gate.failed && seen.gate.holds);
-        // More may follow from what was done.
+        // If a step was done, further steps may be due now.
         Ok(if done {
             Duration::ZERO
         } else if is_waiting {
@@ -210,7 +208,7 @@ impl Daemon {
         done
     }
 
-    /// Notes how the attempt to heal a domain has ended.
+    /// Records the result of `xen-domctl heal` for a domain.
     fn healed(&mut self, thread: JoinHandle<io::Result<Output>>) {
         let ailment = match thread.join() {
             Ok(Ok(output)) if output.status.success() => None,
@@ -288,7 +286,8 @@ impl Daemon {
             }
             Step::Fail { id } => gates[id].gate.fail(&self.control).with_context(|| format!("gate of {id}"))?,
             Step::Revive { ids } => {
-                // The guests may be allowed to go on at any moment, and then they must not wait for this attempt.
+                // Wait only briefly if quorum or the disk's host is lost: the guests may be allowed to run degraded at
+                // any moment, and must not wait for this attempt then.
                 let view = &self.keeper.view;
                 let is_away = |id: &String| gates[id].home.as_ref().is_some_and(|home| view.known.is_away(home));
                 let patience = if !view.quorate || ids.iter().any(is_away) { HURRY } else { FOUND };

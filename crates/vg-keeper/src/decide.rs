@@ -17,13 +17,13 @@ const DROPPED: &str = "the guest has dropped it";
 /// The reason in the record for a copy whose superblock has gone while the guest used it.
 const BLANK: &str = "it has no md superblock";
 
-/// A gate, and what the copy behind it says of itself.
+/// A gate, and what is known about the copy behind it.
 #[derive(Debug, Clone, Default)]
 pub struct Seen {
     pub gate: Gate,
     /// What the copy's superblock says. `None`: it could not be read lately.
     pub superblock: Option<Superblock>,
-    /// The copy could be read, and has no superblock.
+    /// The copy is readable, but has no superblock.
     pub is_blank: bool,
     /// The guest need not wait for the disk any more, see [`crate::Rounds::was_tried`].
     pub tried: bool,
@@ -33,9 +33,9 @@ pub struct Seen {
     pub failing: u64,
     /// The host that has the copy on its disks, if that is known.
     pub home: Option<String>,
-    /// The addresses of those of its disks that this host reaches over AoE.
+    /// The AoE addresses of the copy's disks, as far as this host reaches them over AoE.
     pub exports: BTreeSet<String>,
-    /// All data of this copy was found equal to that of a current one, since the domain last started.
+    /// Since the domain last started, a comparison has found all data of this copy equal to that of an in-sync copy.
     pub was_equal: bool,
 }
 
@@ -49,15 +49,15 @@ pub struct Domain {
 
 #[derive(Debug)]
 pub struct CopyFacts<'a> {
-    /// By the id of the volume.
+    /// This host's gates, by the id of the volume.
     pub gates: &'a BTreeMap<String, Seen>,
     pub domains: &'a [Domain],
-    /// Domains whose record may have changed since it was read. The cluster's record may then have fewer current copies
-    /// than the one here, but never others.
+    /// Domains whose record may have changed since it was read. The cluster's record may then list fewer in-sync copies
+    /// than this one, but never additional ones.
     pub unsure: &'a [Domain],
-    /// Without a majority nothing can be recorded.
+    /// Whether the cluster has quorum. Without quorum nothing can be recorded.
     pub quorate: bool,
-    /// The domains that vg-keeper has paused, and whether it is certain that they stand still.
+    /// The domains that vg-keeper has paused, and for each whether the pause is confirmed.
     pub paused: &'a BTreeMap<String, bool>,
     /// Hosts in maintenance that run no domain any more. Their disks are about to be switched off.
     pub vacated: &'a BTreeSet<String>,
@@ -67,17 +67,17 @@ pub struct CopyFacts<'a> {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Write the domain's record. What follows from the new record is decided when it is written.
+    /// Write the domain's record. The steps that depend on the new record are decided after the write.
     Record { domain: String, record: Record, why: String },
-    /// Let the guest see the errors of a copy that the record lists as old, or of a volume whose time is over.
+    /// Let the guest see the errors of a copy that is recorded as stale, or of an unmirrored volume after its timeout.
     Fail { id: String },
     /// Try to get the disks of these volumes back. Their guests have seen no error yet.
     Revive { ids: Vec<String> },
-    /// Attach the domain's old copies to the guest again, so that it resyncs them.
+    /// Attach the domain's stale copies to the guest again, so that it resyncs them.
     Heal { domain: String },
-    /// Make the domain stand still, for this reason.
+    /// Pause the domain, for this reason.
     Pause { domain: String, why: &'static str },
-    /// Let the paused domain go on.
+    /// Resume the paused domain.
     Resume { domain: String },
 }
 
@@ -86,7 +86,7 @@ pub enum Step {
 #[must_use]
 pub fn decide(facts: &CopyFacts<'_>) -> Vec<Step> {
     let CopyFacts { gates, domains, quorate, vacated, .. } = facts;
-    // Pauses come first, because until then the guest goes on writing.
+    // Pauses come first, because a guest keeps writing until it is paused.
     let (mut steps, mut ids) = (pauses(facts), Vec::new());
     let owner = |id: &str| domains.iter().find_map(|domain| Some((domain, domain.entry.record.copy(id)?)));
     for (id, seen) in gates.iter().filter(|(_, seen)| seen.gate.failed && seen.gate.holds) {
@@ -94,14 +94,13 @@ pub fn decide(facts: &CopyFacts<'_>) -> Vec<Step> {
             Some((_, copy)) if !copy.current => steps.push(Step::Fail { id: id.clone() }),
             Some((domain, copy)) if *quorate && seen.tried && has_working_partner(gates, domain, copy) => {}
             None if seen.is_needless || has_timed_out(domains, seen) => steps.push(Step::Fail { id: id.clone() }),
-            // Try to get the disk back: the network may have failed and work again. Nothing else can be done if this is
-            // the last current copy, or if its loss cannot be recorded now.
+            // Try to get the disk back, because the network may work again. Nothing else can be done if this is the
+            // last in-sync copy, or if its loss cannot be recorded now.
             _ => ids.push(id.clone()),
         }
     }
-    // Fail old copies on a host in maintenance before its disks are switched off. So the guest goes on with its
-    // other copies at once, and does not have to wait for a silent disk. Also fail an old copy that the guest
-    // could boot from, or that needs a full resync.
+    // Fail stale copies on a host in maintenance before its disks are switched off, so that the guest does not have to
+    // wait for a silent disk. Also fail a stale copy that the guest could boot from, or that needs a full resync.
     let goes = |id: &str| {
         let old = owner(id).filter(|(_, copy)| !copy.current);
         old.is_some_and(|(domain, copy)| {
@@ -134,8 +133,8 @@ pub fn decide(facts: &CopyFacts<'_>) -> Vec<Step> {
 fn change(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, String)> {
     let CopyFacts { gates, now, vacated, .. } = facts;
     let record = &domain.entry.record;
-    // For a copy that cannot be read: whether the guest has dropped it. That is so if the other copies say that the
-    // guest has dropped one copy, and the guest still uses all of them.
+    // Whether the guest has dropped an unreadable copy. It has if the other copies' superblocks show that one copy is
+    // missing, and all of those other copies are still active.
     let has_dropped = |copy: &Copy| {
         let is_other_lost = || record.partners(copy).any(|partner| is_lost(gates, domain, partner));
         has_dropped_one(gates, domain, &copy.array) == Some(true) && !is_other_lost()
@@ -144,7 +143,7 @@ fn change(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, String)> {
         let Some(seen) = gates.get(&copy.id) else { continue };
         let volume = &copy.volume;
         if copy.current {
-            // The gate may have failed a copy that the record lists as current. This happens if the answer to an
+            // The gate may have failed a copy that the record lists as in sync. This happens if the answer to an
             // earlier change of the record was lost.
             let why = if seen.gate.failed && (seen.tried || !seen.gate.holds) {
                 "its disk failed"
@@ -162,7 +161,7 @@ fn change(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, String)> {
             if has_working_partner(gates, domain, copy)
                 && let Ok(record) = record.without(&copy.id, *now, why)
             {
-                // md writes its superblock there again from memory, and the copy would look whole.
+                // md rewrites the erased superblock from memory, and the copy would then look in sync.
                 let record = if why == BLANK { record.with_spoiled(&copy.id, *now, why) } else { record };
                 return Some((record, format!("goes on without {volume}: {why}")));
             }
@@ -183,8 +182,7 @@ fn change(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, String)> {
             exports.clone_from(&seen.exports);
         }
     }
-    // If the domain has come from another host, the new record also keeps the vg-keeper there from changing the old
-    // one.
+    // After a migration, writing the new generation also keeps the source host's vg-keeper from changing the record.
     let why = if now.generation == record.generation { "notes where its copies are" } else { "is on this host now" };
     if now != *record {
         return Some((now, why.to_owned()));
@@ -218,16 +216,15 @@ fn is_open(gates: &BTreeMap<String, Seen>, copy: &Copy) -> bool {
     gates.get(&copy.id).is_some_and(|seen| seen.gate.holds && !seen.gate.failed)
 }
 
-/// Whether the guest can write to another current copy of the same data.
+/// Whether the guest can write to another in-sync copy of the same data.
 fn has_working_partner(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
     let holds = |partner: &Copy| gates.get(&partner.id).is_some_and(|seen| seen.gate.holds);
     domain.entry.record.partners(copy).any(|partner| holds(partner) && superblock(gates, partner).is_some())
 }
 
-/// Whether the guest's md goes on with fewer copies of this array than the record lists as current. md does that
-/// without an error, for instance when the guest boots while a disk is silent. `None`: that is not known, because some
-/// copies cannot be read now. md writes the loss only to the copies that it goes on with, and they may be the
-/// unreadable ones.
+/// Whether the guest's md uses fewer copies of this array than the record lists as in sync. md can drop a copy without
+/// an I/O error, for instance when the guest boots while a disk is silent. `None`: unknown, because some copies are
+/// unreadable now. md records a loss only on the remaining copies, and they may be the unreadable ones.
 fn has_dropped_one(gates: &BTreeMap<String, Seen>, domain: &Domain, array: &str) -> Option<bool> {
     let copies = domain.entry.record.copies.iter();
     let current: Vec<_> = copies.filter(|copy| copy.current && copy.array == array).collect();
@@ -240,14 +237,14 @@ fn has_dropped_one(gates: &BTreeMap<String, Seen>, domain: &Domain, array: &str)
     (has_dropped || members.len() == current.len()).then_some(has_dropped)
 }
 
-/// Whether the guest's md has dropped this copy or is still resyncing it, while another current copy has all data.
+/// Whether the guest's md has dropped this copy or is still resyncing it, while another in-sync copy has all data.
 fn is_lost(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
     let Some(own) = superblock(gates, copy) else { return false };
     let mut partners = domain.entry.record.partners(copy).filter_map(|partner| superblock(gates, partner));
     partners.any(|partner| (!partner.counts(own) || own.lacks_data()) && own.counts(partner) && !partner.lacks_data())
 }
 
-/// Whether the superblocks of this copy and of all current ones say that this copy has all data.
+/// Whether the superblocks of this copy and of all in-sync copies say that this copy has all data.
 fn is_whole(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
     let holds = gates.get(&copy.id).is_some_and(|seen| seen.gate.holds);
     let Some(own) = superblock(gates, copy).filter(|own| holds && !own.lags() && !copy.overwrite) else { return false };
@@ -256,7 +253,7 @@ fn is_whole(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> boo
     !partners.is_empty() && partners.iter().all(|partner| superblock(gates, partner).is_some_and(equals))
 }
 
-/// Whether the copy is old, and its disk has to be attached to the guest again before the guest can resync it.
+/// Whether the copy is stale, and its disk has to be attached to the guest again before the guest can resync it.
 fn is_away(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
     let attached = gates.get(&copy.id).is_some_and(|seen| seen.gate.holds);
     !copy.current && !attached && has_working_partner(gates, domain, copy)

@@ -44,9 +44,9 @@ pub fn watch(socket: Option<PathBuf>) -> io::Result<()> {
 
 struct Disks {
     socket: Option<PathBuf>,
-    /// By name, such as `e0.1`.
+    /// The watched disks, by name, such as `e0.1`.
     disks: BTreeMap<String, Disk>,
-    /// What was last logged as wrong, so that it is logged once.
+    /// The last logged error, so that it is not logged again.
     trouble: String,
 }
 
@@ -68,11 +68,11 @@ impl Disks {
         }
     }
 
-    /// Starts aoe-warm for the disks behind gates, and for those of the cluster's hosts. The latter matter also on a
-    /// host without domains, which has to start some when another host is lost.
+    /// Starts aoe-warm for the disks behind gates, and for the disks of the cluster's hosts. A host without domains
+    /// needs the latter too, because it may have to start domains in a failover.
     fn search(&mut self) {
         self.disks.retain(|_, disk| matches!(disk.warm.try_wait(), Ok(None)));
-        // By itself the driver asks for a disk that it has given up only once a minute.
+        // Trigger a discovery. By itself the driver looks for a lost disk only once a minute.
         if !self.disks.keys().all(|name| sysfs::is_up(name))
             && let Err(error) = control::write(&paths::etherd().join("discover"), b"\n")
         {
@@ -118,7 +118,6 @@ impl Disks {
         }
     }
 
-    /// What this host knows of the others.
     fn hosts(&self) -> Result<Known, ClientError> {
         let mut client = Client::connect(self.socket.as_deref())?;
         let status = client.status()?;
@@ -135,7 +134,7 @@ impl Disks {
 }
 
 impl Disk {
-    /// `None`: the disk is idle, or a request has ended since the last look.
+    /// How long the disk has been silent. `None`: the disk is idle, or a request has finished since the last check.
     fn silence(&mut self, name: &str) -> Option<Silent> {
         let load = sysfs::load(name);
         match self.busy {

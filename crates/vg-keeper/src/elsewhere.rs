@@ -1,4 +1,4 @@
-//! Gives volumes that are active here their new tables, when vg-tool has made them longer on another host.
+//! Reloads the tables of volumes that are active here, when vg-tool has extended them on another host.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ pub fn watch(socket: Option<PathBuf>) -> io::Result<()> {
     thread::Builder::new().name("elsewhere".into()).spawn(run).map(drop)
 }
 
-/// Serves the requests for this host until something fails. `trouble` is what was last logged as wrong.
+/// Serves the requests for this host until something fails. `trouble` is the last logged error.
 fn follow(socket: Option<&Path>, trouble: &mut String) -> Result<(), ClientError> {
     let mut client = Client::connect(socket)?;
     let node = client.status()?.node;
@@ -65,7 +65,7 @@ fn follow(socket: Option<&Path>, trouble: &mut String) -> Result<(), ClientError
 /// Runs `vg-tool lvchange --refresh`.
 ///
 /// # Errors
-/// What vg-tool has said.
+/// vg-tool has failed. The error is its message.
 pub fn refresh(path: &str) -> Result<(), String> {
     let mut command = Command::new("vg-tool");
     command.args(["lvchange", "--refresh", path]).stdin(Stdio::null());

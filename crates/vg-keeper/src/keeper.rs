@@ -1,5 +1,5 @@
-//! What vg-keeper remembers from one round to the next, and which steps are due. This file uses no clock, disk or
-//! cluster. Its times count from the start of vg-keeper.
+//! The state that vg-keeper keeps from one round to the next, and the steps that are due. This file uses no clock, disk
+//! or cluster. Its times count from the start of vg-keeper.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,19 +12,18 @@ use crate::legs::Table;
 
 /// The cluster's keys and locks are read at least this often, and always before something is done.
 const READ: Duration = Duration::from_secs(30);
-/// How often they are read while a copy is old, because its host may return.
+/// How often keys and locks are read while a copy is stale, because the copy's host may return.
 const READ_SOON: Duration = Duration::from_secs(2);
 /// Time between two attempts to get back a disk.
 const AGAIN: Duration = Duration::from_secs(3);
 /// Time between two attempts to heal a domain. It is twice as long after each failure, up to 64 seconds.
 const HEAL: Duration = Duration::from_secs(2);
-/// When the cluster has a majority again, silent disks get this much time to come back before a guest goes on without
-/// them.
+/// After quorum returns, silent disks get this much time to come back before a guest continues without them.
 const SETTLE: Duration = Duration::from_secs(10);
-/// If the disks of all other hosts fail together, they get this much time to come back. With the driver's own wait that
-/// is 30 seconds. Going on without them would leave every mirror of this host with one disk.
+/// If the disks of all other hosts fail together, they get this much time to come back: 30 seconds with the aoe
+/// driver's own timeout. Dropping them would leave every mirror of this host with one disk.
 const CUT_OFF: Duration = Duration::from_secs(21);
-/// A disk that fails again within this time has been failing all along. A bad sector fails a gate each time it is opened.
+/// Failures of a disk within this time count as one outage. A bad sector fails a gate again each time the gate opens.
 const RELAPSE: Duration = Duration::from_secs(10);
 /// If a disk fails again within this time after an attempt to get it back, the guest goes on without it at once.
 const STEADY: Duration = Duration::from_secs(60);
@@ -38,10 +37,10 @@ pub struct Rounds {
     /// Before this time no guest goes on without a silent disk. The network has only just come back, and the disk may
     /// come back as well.
     settled: Duration,
-    /// The same for the disk of a lost host. This time is short after a short time without a majority, which the
-    /// election after the loss of a leader takes.
+    /// As `settled`, for the disk of a lost host. The delay is short if quorum was lost only briefly, as in an
+    /// election.
     settled_for_lost: Duration,
-    /// Since when there is no majority.
+    /// When quorum was lost. `None`: the cluster has quorum.
     alone: Option<Duration>,
     /// Whether the disks of all other hosts were down at the last look.
     is_cut_off: bool,
@@ -53,16 +52,17 @@ pub struct Rounds {
     failing: BTreeMap<String, (Duration, Duration)>,
     /// The domain that is being healed.
     healing: Option<String>,
-    /// Why a domain could not be healed, and how often that has failed since a host last returned.
+    /// For each domain whose healing failed: the error, and the number of failures since a host last returned.
     ailments: BTreeMap<String, (String, u32)>,
     /// The legs whose gates stay closed, see [`Rounds::hold`].
     held: BTreeSet<String>,
 }
 
 impl Rounds {
-    /// Whether the guest need not wait for the disk behind this gate any more: the network has worked for a while, and
-    /// the disk's host is lost or vg-keeper has lately tried to get the disk back. A fenced host has no disks until it has
-    /// booted, so they are not waited for. `home` is the host of the disk, see [`Seen::tried`].
+    /// Whether the guest may stop waiting for the disk behind this gate, see [`Seen::tried`]. `home` is the disk's
+    /// host. If that host is fenced, the answer is yes at once, because it has no disks until it has booted. Otherwise
+    /// the network must have worked for a while, and the host is lost or vg-keeper has lately tried to get the disk
+    /// back.
     pub fn was_tried(&mut self, now: Duration, gate: &Gate, home: Option<&str>) -> bool {
         if !gate.failed && self.tried.get(&gate.id).is_some_and(|tried| now >= *tried + STEADY) {
             self.tried.remove(&gate.id);
@@ -94,7 +94,7 @@ impl Rounds {
     /// Notes which gates must stay closed, see [`Table::waiting`]. Returns those that are still open. `tables` are the
     /// mirrored volumes of this host, with their ids.
     pub fn hold<'a>(&mut self, tables: impl Iterator<Item = (&'a str, &'a Table)>, gates: &Gates) -> Vec<String> {
-        // If the cluster has lost a record, it calls no leg current, and there is nothing to wait for.
+        // If the cluster has lost a volume's record, it lists no leg as in sync, so there is no loss to record.
         let is_known = self.read.is_some() && self.view.quorate;
         let is_lost = |id: &str| is_known && self.view.known.mirrors.iter().all(|stored| stored.id != id);
         let tables = tables.filter(|(id, _)| !is_lost(id));
@@ -124,12 +124,12 @@ impl Rounds {
         is_calm && self.read.is_some_and(|read| now < read + pause) && self.steps(now, unix, gates, paused).is_empty()
     }
 
-    /// Has the cluster asked again in the next round, because what is known of it may be out of date.
+    /// Makes the next round ask the cluster again, because the cached state may be out of date.
     pub fn forget_news(&mut self) {
         self.read = None;
     }
 
-    /// Takes what the cluster has answered, and whether it has a majority. `None`: it did not answer.
+    /// Stores the cluster's state, and whether the cluster has quorum. `None`: cluster-join did not answer.
     pub fn learn(&mut self, now: Duration, news: Option<(Known, bool)>) {
         match news {
             Some((known, quorate)) => {
@@ -174,8 +174,8 @@ impl Rounds {
         steps
     }
 
-    /// Whether an old copy of the domain may be back, or still has a gate. Healing takes such a copy away from the
-    /// guest, and the aoe driver uses its disk again only after that.
+    /// Whether a stale copy of the domain may be reachable again, or still has a gate. Healing detaches a copy with a
+    /// gate from the guest, and only then can the aoe driver use its disk again.
     fn is_worth_healing(&self, domain: &str, gates: &Gates) -> bool {
         let mut copies = self.view.entry(domain).into_iter().flat_map(|entry| &entry.record.copies);
         copies.any(|copy| !copy.current && (gates.contains_key(&copy.id) || !self.view.known.is_away(&copy.home)))
@@ -186,8 +186,7 @@ impl Rounds {
         self.tried.extend(ids.iter().map(|id| (id.clone(), now)));
     }
 
-    /// Notes that the domain is being healed. Returns false if another one is, because only one domain is healed at a
-    /// time.
+    /// Notes that the domain is being healed. Returns false if another domain is: only one is healed at a time.
     pub fn heals(&mut self, now: Duration, domain: &str) -> bool {
         if self.healing.is_some() {
             return false;
@@ -197,8 +196,7 @@ impl Rounds {
         true
     }
 
-    /// Notes that the domain is not being healed any more, with the error if that has failed. Returns whether the error
-    /// is a new one.
+    /// Notes the end of the healing. `ailment` is the error if it failed. Returns whether that error is new.
     pub fn healed(&mut self, ailment: Option<&str>) -> bool {
         self.read = None;
         let Some(domain) = self.healing.take() else { return false };

@@ -16,7 +16,7 @@ use crate::decide::Domain;
 pub struct Known {
     /// This host's domains.
     pub domains: Vec<Domain>,
-    /// Those of them whose lock is offered to another host.
+    /// The domains of this host whose lock is offered to another host.
     pub leaving: BTreeSet<String>,
     /// The volumes that hosts mirror, wherever they are active.
     pub mirrors: Vec<Stored>,
@@ -38,8 +38,9 @@ impl Known {
     /// Picks out what vg-keeper needs. `entries` are the keys that begin with [`nines_proto::records::keys::XEN`]. Also
     /// returns an error message for each record that cannot be understood.
     ///
-    /// The locks must have been read last, so that they are at least as new as the records. Otherwise this host could take
-    /// a domain for its own that has just moved away, and overwrite the record of the domain's new host.
+    /// The locks must have been read last, so that they are at least as new as the records. Otherwise this host could
+    /// treat a domain that has just migrated away as its own, and overwrite the record that the destination has
+    /// written.
     #[must_use]
     pub fn read(status: &Status, entries: &[KeyEntry], locks: &[LockState]) -> (Self, Vec<String>) {
         let own = own(locks, &status.node);
@@ -102,19 +103,19 @@ fn own<'a>(locks: &'a [LockState], node: &str) -> BTreeMap<&'a str, u64> {
     held.map(|(domain, holder)| (domain, holder.generation)).collect()
 }
 
-/// What was last read, and what may have changed since.
+/// The last known state of the cluster, and the records that may have changed since.
 #[derive(Debug, Default)]
 pub struct View {
-    /// What was read when there was last a majority.
+    /// The state that was last read with quorum.
     pub known: Known,
-    /// Domains whose record may have changed since it was read. The cluster's record may then have fewer current copies
-    /// than the one here, but never others.
+    /// Domains whose record may have changed since it was read. The cluster's record may then list fewer in-sync copies
+    /// than this one, but never additional ones.
     pub unsure: Vec<Domain>,
     pub quorate: bool,
 }
 
 impl View {
-    /// Takes what was read. Without a majority, what was read before stays, and no record can be written.
+    /// Stores a newly read state. Without quorum, the previous state stays, and no record can be written.
     pub fn learn(&mut self, known: Known, quorate: bool) {
         if quorate {
             (self.known, self.unsure) = (known, Vec::new());

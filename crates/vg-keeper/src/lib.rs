@@ -1,6 +1,6 @@
-//! Keeps the copies of running domains. If the disk of a copy fails, vg-keeper records the copy as old, and only then the
-//! guest gets the error. When the disk is back, vg-keeper has it attached to the guest again, and records the copy as
-//! current once the guest has resynced it.
+//! Watches the mirror copies of running domains. If the disk of a copy fails, vg-keeper records the copy as stale, and
+//! only then does the guest get the error. When the disk is back, vg-keeper has it attached to the guest again, and
+//! records the copy as in sync once the guest has resynced it.
 //!
 //! ```text
 //! look        reads the superblocks that the guests write      (a thread for each copy)
@@ -64,7 +64,7 @@ pub struct Args {
 /// Runs the daemon until a signal ends it.
 ///
 /// # Errors
-/// Another one runs, or device-mapper cannot be used.
+/// Another vg-keeper runs, or device-mapper cannot be used.
 pub fn main(args: &Args) -> anyhow::Result<Exit> {
     nines_cli::never_wait_for_stderr();
     let Some(_keeper) = replica::KeeperLock::take()? else {

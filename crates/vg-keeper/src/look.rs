@@ -1,5 +1,5 @@
-//! Reads the superblocks of copies, each in a thread of its own: a silent disk answers only when the driver gives it up.
-//! A read through a pool or a snapshot even waits at the gate below it, which only the next vg-keeper may open.
+//! Reads the superblocks of copies, each in its own thread, because a read of a silent disk blocks until the driver
+//! gives up. A read through a pool or a snapshot waits in the gate below it, possibly until the next vg-keeper runs.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -9,14 +9,14 @@ use std::{io, thread};
 use md_format::Superblock;
 use nines_sys::blk::Disk;
 
-/// Time between two looks at a copy.
+/// Time between two reads of a copy.
 const PAUSE: Duration = Duration::from_secs(1);
 /// A superblock that was read longer ago does not count.
 const FRESH: Duration = Duration::from_secs(3);
-/// A copy counts as blank after this many looks in a row. One look can fall on the moment when md writes its superblock.
+/// A copy is blank after this many reads in a row find no superblock. One read can collide with md's write of it.
 const BLANK: u32 = 3;
 
-/// The last successful look, and the superblock that it has found.
+/// The time of the last successful read, and the superblock that it found.
 type Latest = Mutex<Option<(Instant, Option<Superblock>)>>;
 
 /// A thread that reads the superblock of one copy again and again. It ends when this value is dropped.
@@ -35,7 +35,7 @@ impl Reader {
         Ok(Self(latest))
     }
 
-    /// The superblock, and whether the copy was read and has none.
+    /// The last superblock that was read, and whether the copy is readable but has no superblock.
     #[must_use]
     pub fn latest(&self) -> (Option<Superblock>, bool) {
         let latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);

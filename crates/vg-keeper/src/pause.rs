@@ -1,4 +1,4 @@
-//! Pauses a domain whose guest goes on without a copy while the loss of the copy cannot be recorded.
+//! Pauses a domain whose guest runs without a copy while the loss of that copy cannot be recorded.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,7 +10,7 @@ use nines_sys::child::output;
 use xen_host::notes::{Mark, RunDir};
 use xen_host::xl::Xl;
 
-/// This folder has an empty file for each paused domain, because vg-keeper may end before the domain goes on.
+/// This folder has an empty file for each paused domain, because vg-keeper may exit before the domain is resumed.
 const PAUSED: &str = "/run/vg-keeper/paused";
 /// How long xl may take. It waits for other calls of xl.
 const LIMIT: Duration = Duration::from_secs(20);
@@ -19,7 +19,7 @@ const OUTPUT: usize = 64 << 10;
 #[derive(Debug)]
 pub struct Pauses {
     folder: PathBuf,
-    /// The paused domains, and whether it is certain that they stand still.
+    /// The paused domains, and for each whether the pause is confirmed.
     domains: BTreeMap<String, bool>,
 }
 
@@ -70,7 +70,7 @@ impl Pauses {
     }
 }
 
-/// Pauses a domain, or lets it go on. If the domain is gone, nothing has to be done.
+/// Pauses or resumes a domain. If the domain is gone, nothing has to be done.
 fn xl(domain: &str, paused: bool) -> io::Result<()> {
     let run = |arguments: &[&str]| {
         let ended = output(&mut Xl::from_env().program.command(arguments), OUTPUT, LIMIT)?;
@@ -80,7 +80,7 @@ fn xl(domain: &str, paused: bool) -> io::Result<()> {
     set(run, &RunDir::from_env().path_of(domain, Mark::Paused), domain, paused)
 }
 
-/// As [`xl`]. `run` returns xl's output if xl succeeds. `wish` is the file that says that a person has paused the domain.
+/// As [`xl`]. `run` returns xl's output if xl succeeds. The file `wish` exists if an admin has paused the domain.
 fn set(run: impl Fn(&[&str]) -> io::Result<Option<String>>, wish: &Path, domain: &str, paused: bool) -> io::Result<()> {
     let state = || {
         let listed = run(&["list"])?.ok_or_else(|| io::Error::other("xl list has failed"))?;
@@ -90,7 +90,7 @@ fn set(run: impl Fn(&[&str]) -> io::Result<Option<String>>, wish: &Path, domain:
         if !paused {
             return Ok(());
         }
-        // Somebody has ended that pause with xl alone.
+        // If the domain runs, the admin's pause was ended with plain xl, and its file is out of date.
         if state().is_ok_and(|state| state == Some(false)) {
             let _ = fs::remove_file(wish);
         }
@@ -104,8 +104,7 @@ fn set(run: impl Fn(&[&str]) -> io::Result<Option<String>>, wish: &Path, domain:
     }
 }
 
-/// Whether the output of `xl list` shows the domain as paused, by the third letter of its state. `None`: the domain is
-/// not listed.
+/// Whether `xl list` shows the domain as paused, by the third letter of its state. `None`: the domain is not listed.
 fn is_paused(listed: &str, domain: &str) -> Option<bool> {
     let mut lines = listed.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
     let line = lines.find(|words| words.first() == Some(&domain))?;

@@ -1,5 +1,5 @@
-//! Gives a volume a table that refuses all requests, so that it does not have its disks open. Its own table waits in a
-//! file until these very disks are back.
+//! Gives a volume a table that refuses all requests, so that the volume closes its disks. The real table is kept in a
+//! file until the same disks are back.
 
 use std::fs;
 use std::io::{self, Write};
@@ -15,13 +15,12 @@ use replica::gate::BEHIND;
 use crate::labels::{Labels, Place, Verdict};
 use crate::revive::{disks, is_down};
 
-/// While a volume has the table that refuses all requests, its own table is in a file of this folder. The file's name
-/// is the uuid of the volume's device.
+/// The folder with the real tables of the volumes that refuse all requests. Each file is named after the device's uuid.
 const TABLES: &str = "/run/vg-keeper";
 /// How long a round waits for a label. A later round gets the answer of a slower disk.
 const LABEL: Duration = Duration::from_millis(100);
 
-/// A table, with the numbers and the folder in sysfs of each of its disks. A disk may have other numbers when it is back.
+/// A table, with the device numbers and the sysfs folder of each disk. A disk may come back with other numbers.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Mapping {
     disks: Vec<(String, PathBuf)>,
@@ -103,8 +102,8 @@ pub fn refuse(control: &Control, uuid: &str) -> io::Result<()> {
     load(control, uuid, &[Target { start: 0, length, kind: "error".into(), params: String::new() }])
 }
 
-/// Gives volumes their own tables again if their disks are back, also if an earlier vg-keeper has replaced the tables.
-/// Returns the wrong disks that have come instead, each with the name of its volume.
+/// Restores the real tables of volumes whose disks are back, also if an earlier vg-keeper has replaced the tables.
+/// Returns the wrong disks that have appeared instead, each with the name of its volume.
 ///
 /// # Errors
 /// The folder cannot be read.

@@ -45,7 +45,7 @@ pub fn revive(control: &Control, labels: &mut Labels, gates: &[&Gate], patience:
             restore(control, labels)?;
         }
     }
-    // A target whose disk has died answers with errors. So the driver stays with it while that disk is replaced.
+    // Check the labels even if a disk was never away: during a disk swap, its target keeps answering, with errors.
     let mut is_known = |uuid: &String| {
         let verdicts = Mapping::of(control, uuid).map(|mapping| mapping.verdicts(labels, uuid, patience));
         verdicts.is_ok_and(|verdicts| verdicts.iter().all(|verdict| *verdict == Verdict::Same))
@@ -73,7 +73,7 @@ fn layers(control: &Control, uuid: &str) -> Vec<String> {
     [uuid.to_owned()].into_iter().chain(below.filter(is_layer).flat_map(|layer| layers(control, &layer))).collect()
 }
 
-/// As [`disks`], for the disks that have the data of a volume and its layers.
+/// As [`disks`], but only the disks with the data of a volume and its layers.
 fn data_disks(control: &Control, uuid: &str) -> io::Result<Vec<PathBuf>> {
     let (layers, mut found) = (layers(control, uuid), Vec::new());
     for layer in &layers {
@@ -119,8 +119,7 @@ fn whole(disk: &Path) -> &Path {
     disk.parent().filter(|_| disk.join("partition").exists()).unwrap_or(disk)
 }
 
-/// The uuids of the devices that are built on a disk or its partitions. A device that does not belong to device-mapper
-/// has an empty one.
+/// The uuids of the devices built on a disk or its partitions. The uuid is empty for a device outside device-mapper.
 ///
 /// # Errors
 /// The disk is gone.
@@ -155,8 +154,8 @@ pub fn is_down(disk: &Path) -> bool {
     fs::read_to_string(whole(disk).join("state")).is_ok_and(|state| state.starts_with("down"))
 }
 
-/// Closes the disks that the driver has given up although no request waits at a gate. An idle volume would keep such a
-/// disk from coming back, and with it the copies that were failed.
+/// Closes the disks that the driver has given up, even if no request waits at a gate. Otherwise an idle volume would
+/// keep the disk open, and neither the disk nor its failed copies could come back.
 ///
 /// # Errors
 /// Device-mapper refuses a step.
@@ -169,7 +168,7 @@ pub fn close_idle(control: &Control, labels: &mut Labels) -> io::Result<()> {
     Ok(())
 }
 
-/// Closes the disks that were exchanged while they were open. A target that remembers its disks does not allow that.
+/// Closes the disks that were swapped while they were open. A target that remembers its disks prevents such a swap.
 ///
 /// # Errors
 /// Device-mapper refuses a step.
@@ -186,8 +185,8 @@ pub fn close_exchanged(control: &Control, labels: &mut Labels) -> io::Result<()>
     Ok(())
 }
 
-/// Whether nobody sees the errors of this device: it is a volume that is behind a gate, or that only such devices have
-/// open, or nobody.
+/// Whether no user sees the errors of this device. That is true for a volume behind a gate, and for a volume that is
+/// unused or used only by shielded devices.
 pub fn is_shielded(control: &Control, uuid: &str) -> bool {
     let is_closed = || {
         let Ok(Some(info)) = control.status(By::Uuid(uuid)) else { return false };
@@ -201,8 +200,7 @@ pub fn is_shielded(control: &Control, uuid: &str) -> bool {
 fn close(control: &Control, labels: &mut Labels, disk: &Path) -> io::Result<()> {
     labels.forget(disk);
     let devices = holders(disk)?;
-    // If something other than a volume has the disk open as well, the disk would stay open, so the volumes keep their
-    // tables.
+    // If anything other than a volume has the disk open, the disk would stay open anyway. Then change no table.
     if devices.iter().all(|uuid| uuid.starts_with("LVM-")) {
         devices.iter().try_for_each(|uuid| refuse(control, uuid))?;
     }

@@ -1,6 +1,6 @@
-//! Decides when the aoe driver has to give up a silent disk. By itself the driver waits for `aoe_deadsecs`, which must be
-//! long enough for a target that starts again. Until then guests stand still, and no domain starts, because vg-tool reads
-//! all disks. This file uses no clock, disk or cluster.
+//! Decides when the aoe driver has to give up a silent disk. By itself the driver waits for `aoe_deadsecs`, which must
+//! be long enough for the restart of a target. Meanwhile guests hang, and no domain starts, because vg-tool reads all
+//! disks. This file uses no clock, disk or cluster.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::known::Known;
 /// How long the disk of a lost host may be silent. aoe-flush then asks the target for 0.7 seconds more.
 const LOST: Duration = Duration::from_millis(1500);
 
-/// An AoE disk whose requests do not end.
+/// An AoE disk that does not answer its requests.
 #[derive(Debug, Clone)]
 pub struct Silent {
     /// The Ethernet address of its target.
@@ -21,8 +21,8 @@ pub struct Silent {
 }
 
 impl Silent {
-    /// Whether the driver should give this disk up. That needs no majority, because the errors wait in the gates. So
-    /// the guests can go on as soon as there is one.
+    /// Whether the driver should give this disk up. The decision needs no quorum, because the errors wait in the gates.
+    /// So the guests can continue as soon as quorum is back.
     #[must_use]
     pub fn is_dead(&self, known: &Known) -> bool {
         let Some(host) = known.macs.get(&self.mac) else { return false };

@@ -1,5 +1,5 @@
-//! Runs the files in `cases`. In each, the domain app runs on n2, with a copy on the disk of n1 and one on that of n2. A
-//! line says in which second something happens, or with `->` what the vg-keeper of n2 decides. It decides nothing else.
+//! Runs the files in `cases`. In each, the domain `app` runs on n2, with one copy on n1 and one on n2. A line says in
+//! which second something happens or, with `->`, what n2's vg-keeper decides. Any other decision fails the test.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,7 +20,7 @@ const DRIVER: u64 = 9;
 struct World {
     keeper: Rounds,
     record: Record,
-    /// A copy has the name of its host.
+    /// The gates of n2. Each copy is named after its host.
     gates: Gates,
     n1: String,
     is_alone: bool,
@@ -29,7 +29,7 @@ struct World {
     has_third: bool,
     /// Since when the disk of n1 is silent.
     silent: Option<u64>,
-    /// Whether the guest is resyncing the copy on n1, and whether it has dropped it.
+    /// Whether the guest is resyncing the copy on n1, and whether the guest has dropped that copy.
     fills: bool,
     dropped: bool,
 }
@@ -108,7 +108,7 @@ impl World {
         steps.into_iter().filter_map(|step| self.perform(now, step)).collect()
     }
 
-    /// Returns the decision, unless it has changed nothing for the guest or the current copies.
+    /// Returns the decision, unless it has changed nothing for the guest or the in-sync copies.
     fn perform(&mut self, now: Duration, step: Step) -> Option<String> {
         let current = |record: &Record| {
             record.copies.iter().filter(|copy| copy.current).map(|copy| &*copy.id).collect::<Vec<_>>().join(" ")

@@ -1,5 +1,5 @@
-//! Checks that new extents of mirrored volumes are as far apart as lvm.conf says: legs not on disks with the same tag of
-//! `cling_tag_list`, and with `mirror_logs_require_separate_pvs` the log on no disk of a leg.
+//! Checks that new extents of mirrored volumes are as far apart as lvm.conf says. Two legs must not be on disks that
+//! share a tag of `cling_tag_list`. With `mirror_logs_require_separate_pvs`, the log must not share a disk with a leg.
 
 use lvm2_edit::{Policy, disks};
 use lvm2_format::mirrored::Mirrored;
@@ -9,7 +9,7 @@ use crate::session::Session;
 use crate::stop::{Result, Stop};
 use crate::values;
 
-/// Checks the change from `old` to `new`. What was too close before may stay so.
+/// Checks the change from `old` to `new`. Parts that were too close before the change may stay where they are.
 ///
 /// # Errors
 /// A part gets a disk that is too close to another part.

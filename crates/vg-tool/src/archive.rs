@@ -15,7 +15,7 @@ use crate::stop::Result;
 /// Writes the metadata of a group that is about to change.
 ///
 /// # Errors
-/// It cannot be written, so the group must not be changed.
+/// The archive file cannot be written, so the group must not be changed.
 pub fn archive(conf: &Conf, host: &Host, vg: &Vg) -> Result<()> {
     if !conf.flag("backup", "archive", true) {
         return Ok(());

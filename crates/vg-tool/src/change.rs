@@ -37,26 +37,24 @@ use crate::{apart, backup, restack};
 pub enum Change {
     /// The group stays as it is.
     Nothing,
-    /// The group becomes this, and the devices of its active volumes follow. If `edit` has labelled a disk for it,
-    /// it must call [`Opened::read_again`] as well.
+    /// Write this metadata, and update the devices of active volumes. If `edit` has labelled a disk for the group, it
+    /// must call [`Opened::read_again`] as well.
     Write(Vg),
-    /// The group becomes this, and its new volume is activated. If that fails, the group becomes
-    /// what it was.
+    /// Write this metadata, and activate the new volume. If the activation fails, the old metadata is restored.
     WriteAndActivate(Vg, FirstActivation),
-    /// The group becomes this. These volumes, which are active here and not in use, get new devices, for example with
-    /// new names.
+    /// Write this metadata, and recreate the devices of these volumes, for example under new names. The volumes are
+    /// active here and not in use.
     Reactivate(Vg, Vec<Lv>),
-    /// The group is written again, also to damaged metadata areas. Outdated disks lose its metadata.
+    /// Write the metadata again, also to damaged metadata areas, and erase it on outdated disks.
     Rewrite,
     /// The group is removed. Its disks stay physical volumes.
     RemoveGroup,
 }
 
-/// Changes the group `name`. `edit` gets the locked group. It returns the change, and an answer for
-/// the command.
+/// Changes the group `name`. `edit` gets the locked group, and returns the change and a result for the command.
 ///
 /// # Errors
-/// A step failed and the others were undone. The message says so if one could not be undone.
+/// A step failed, and the earlier steps were undone. The message says so if a step could not be undone.
 pub fn change_group<T>(
     session: &Session,
     name: &str,
@@ -106,7 +104,7 @@ fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
     }
 }
 
-/// Writes the group, and gives the volumes that are active here the devices that it asks for.
+/// Writes the group, and updates the devices of the volumes that are active here to match it.
 fn commit(session: &Session, opened: &mut Opened, mut vg: Vg) -> Result<()> {
     // A disk that has become another group's still has its id, but this group has no device for it.
     let group = opened.group();
@@ -144,7 +142,7 @@ fn commit(session: &Session, opened: &mut Opened, mut vg: Vg) -> Result<()> {
     finished
 }
 
-/// Writes a group with a new volume, and activates that. If this fails, the volume is removed again.
+/// Writes a group with a new volume, and activates the volume. If that fails, the volume is removed again.
 fn create(session: &Session, opened: &mut Opened, vg: Vg, first: &FirstActivation) -> Result<()> {
     first.check(&session.conf, &vg)?;
     let made = commit(session, opened, vg).and_then(|()| first.run(&mut opened.activation(session)?, session.say));
@@ -173,7 +171,7 @@ fn reactivate(session: &Session, opened: &mut Opened, vg: Vg, active: &[Lv]) -> 
         .iter()
         .try_for_each(|lv| opened.deactivate_briefly(session, lv))
         .and_then(|()| commit(session, opened, vg));
-    // After a failure these are the old names.
+    // Use the names in the present metadata, which are the old names if the write has failed.
     let now = opened.vg();
     let lvs = now.lvs.iter().filter(|lv| active.iter().any(|other| other.id == lv.id));
     let is_complete = each(lvs, |lv| opened.activate_again(session, lv).map(|()| true));
@@ -186,7 +184,7 @@ fn remove(session: &Session, opened: &mut Opened) -> Result<()> {
     let old = opened.vg();
     let empty = Vg { lvs: Vec::new(), ..Vg::clone(&old) };
     halves::prepare(session, opened.cluster.as_mut(), &opened.world, &old, &empty)?;
-    // These disks go first: if the group were gone and their old metadata not, that would be the group.
+    // Erase the outdated disks first. Otherwise, after a crash, their old metadata would bring the group back.
     let outdated = opened.world.unowned(&opened.group().outdated);
     Writer::open(&opened.world, &outdated)?.remove(&opened.vg().name, opened.cluster.as_ref())?;
     let pvs: Vec<usize> = opened.group().devices.iter().flatten().copied().collect();
@@ -196,8 +194,7 @@ fn remove(session: &Session, opened: &mut Opened) -> Result<()> {
     Ok(())
 }
 
-/// Creates the group `name`. `build` gets what is on all disks. It labels those that are no physical
-/// volumes yet, and returns the group.
+/// Creates the group `name`. `build` gets a scan of all disks, labels the new physical volumes, and returns the group.
 ///
 /// # Errors
 /// There is no new group. Disks that were labelled stay physical volumes.

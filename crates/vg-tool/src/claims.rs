@@ -1,5 +1,5 @@
-//! Disks that a group's metadata lists, and that are not as it says: they have shrunk, or have left the group. A disk
-//! that was away while its group was removed brings the group back, and that still lists its former disks.
+//! Finds disks that no longer match a group's metadata: they have shrunk, or have left the group. For example, a disk
+//! that was away while its group was removed brings the old metadata back, which still lists the former disks.
 
 use lvm2_format::Vg;
 use lvm2_format::label::EXTENSION_VERSION;
@@ -8,7 +8,7 @@ use crate::groups::{Group, World};
 use crate::scan::Found;
 use crate::stop::{Result, Stop};
 
-/// Counts the disks as missing that are free now, or another group's.
+/// Counts the group's disks as missing if they are free now, or belong to another group.
 pub fn give_up_lost(group: &mut Group, pvs: &[Found]) {
     for device in &mut group.devices {
         let Some(pv) = device.map(|index| &pvs[index]) else { continue };
@@ -33,15 +33,15 @@ fn taken<'p>(pv: &'p Found, vg: &Vg) -> Option<&'p Vg> {
     texts.find(|text| text.pvs.iter().any(|own| own.id == pv.label.id))
 }
 
-/// Whether a disk was in a group, and was made free. A new disk that got the id of a lost one is free too, but has never
-/// had a text.
+/// Whether a disk was released from a group. A replacement disk with a lost disk's id is free too, but never had
+/// metadata.
 fn was_released(pv: &Found) -> bool {
     let tells = pv.label.extension.as_ref().is_some_and(|extension| extension.version >= EXTENSION_VERSION);
     let is_empty = pv.areas.iter().all(|area| area.text.is_none() && area.problem.is_none());
     tells && !pv.label.is_used() && is_empty && pv.areas.iter().any(|area| area.was_written)
 }
 
-/// Checks that no other group lists a disk of this one. If the disk has no metadata, nothing tells whose it is.
+/// Checks that no other group lists a disk of this group. If the disk has no metadata, its owner cannot be determined.
 ///
 /// # Errors
 /// A change could give the other group's extents to a volume.

@@ -18,7 +18,6 @@ use crate::say::Say;
 use crate::scan::Found;
 use crate::stop::{Context, Result, Stop};
 
-/// A metadata area that will be written.
 struct Target {
     disk: usize,
     name: String,
@@ -30,7 +29,7 @@ struct Target {
 pub struct Writer {
     disks: Vec<(String, Disk)>,
     targets: Vec<Target>,
-    /// The areas that are marked as not in use.
+    /// The metadata areas that are marked as ignored.
     spares: Vec<Target>,
     labels: Vec<(usize, Label)>,
 }
@@ -39,7 +38,7 @@ impl Writer {
     /// Opens physical volumes for writing. `pvs` has their indexes in [`World::pvs`].
     ///
     /// # Errors
-    /// One of them cannot be opened.
+    /// A physical volume cannot be opened.
     pub fn open(world: &World, pvs: &[usize]) -> Result<Self> {
         let mut writer = Self { disks: Vec::new(), targets: Vec::new(), spares: Vec::new(), labels: Vec::new() };
         for pv in pvs {
@@ -73,7 +72,7 @@ impl Writer {
             let damaged = found.areas.iter().zip(&found.label.metadata).filter(|(area, _)| area.header.is_none());
             for (_, region) in damaged {
                 let name = found.device.name();
-                // Reading the new header refuses a place or a size that no area can have.
+                // Parsing the new header checks that the area's position and size are valid.
                 let old =
                     Header::parse(region.offset, &Header::empty(region.offset, region.size).encode()).at(&name)?;
                 writer.targets.push(Target { disk, name, old, new: Slot::default() });
@@ -82,14 +81,14 @@ impl Writer {
         Ok(writer)
     }
 
-    /// Writes the group to its metadata areas. If a write takes long, the cluster's `lock` may be lost meanwhile. Then
-    /// nothing else is written, because another host may have changed the group since.
+    /// Writes the group to its metadata areas. If the cluster's `lock` is lost during a slow write, this stops writing,
+    /// because another host may have changed the group since.
     ///
     /// # Errors
     /// The group has not changed, because a text counts only when it is committed.
     pub fn commit(&mut self, vg: &Vg, host: &Host, description: &str, say: Say, lock: Option<&Cluster>) -> Result<()> {
         let locked = || still_locked(lock, &vg.name);
-        // Nothing that readers would refuse is written, whatever the command has built.
+        // Never write metadata that readers would refuse, whatever the command has built.
         vg.check().at(format_args!("VG {}", vg.name))?;
         let text = to_disk(vg, &host.origin(description));
         let size = text.len() as u64;
@@ -145,20 +144,19 @@ impl Writer {
             self.revert(self.targets.len());
             return Err(Stop::failed(failed.join("\n")));
         }
-        // One area is enough: readers use it because it has the highest sequence number, and the next change writes the
-        // others.
+        // One written area is enough: it has the highest sequence number, and the next change writes the other areas.
         for message in failed {
             say.warning(format_args!("Failed to commit VG {}: {message}", vg.name));
         }
         Ok(())
     }
 
-    /// Takes spare areas into use until the group has as many `copies` as it asks for, and at least one. The commit
-    /// removes their mark.
+    /// Starts to use ignored metadata areas until the group has `copies` of its metadata, and at least one. The commit
+    /// clears their flag.
     fn use_spares(&mut self, copies: u32, size: u64) {
         self.spares.retain(|spare| spare.old.max_text() >= size);
         while self.targets.len() < usize::try_from(copies.max(1)).unwrap_or(usize::MAX) {
-            // Two copies on one disk are lost together.
+            // Prefer a disk without a copy, because two copies on one disk are lost together.
             let has_copy = |at: &usize| self.targets.iter().any(|target| target.disk == self.spares[*at].disk);
             let Some(at) = (0..self.spares.len()).min_by_key(has_copy) else { return };
             self.targets.push(self.spares.remove(at));
@@ -179,7 +177,7 @@ impl Writer {
         self.write_labels()
     }
 
-    /// Has the labels say whether the devices belong to a group, from the next write on.
+    /// Sets the labels' flag that says whether the devices belong to a group. It reaches the disks with the next write.
     pub fn set_used(&mut self, used: bool) {
         self.labels.retain_mut(|(_, label)| label.set_used(used));
     }

@@ -73,7 +73,7 @@ impl Conf {
         self.add(parse(&text).at(file.display())?.into_owned(), host).at(file.display())
     }
 
-    /// These settings with those of the group's profile, which count before the files.
+    /// These settings combined with the group's profile. The profile overrides the files.
     ///
     /// # Errors
     /// The group has a profile that cannot be read.
@@ -88,13 +88,13 @@ impl Conf {
         Ok(conf)
     }
 
-    /// The name of a setting that is there and that LVM2 does not have.
+    /// The name of a configured setting that LVM2 does not know, if there is any.
     #[must_use]
     pub fn unknown(&self) -> Option<String> {
         self.overrides.iter().chain(&self.files).find_map(|layer| known::first_unknown(layer, ""))
     }
 
-    /// Puts a file's settings before those of the files so far.
+    /// Adds the settings of a file. They override the files that were added before.
     fn add(&mut self, layer: Section<'static>, host: &str) -> std::result::Result<(), BadTag> {
         for tag in tags::of_host(&layer, host)? {
             if !self.tags.contains(&tag) {

@@ -26,7 +26,7 @@ static ZEROS: [u8; PIECE] = [0; PIECE];
 pub enum Zeros {
     /// Nothing, because the target reads as zeros where it was not written.
     Skip,
-    /// The target has old data there. Its disk is asked to zero it, which many do without a transfer.
+    /// The target has old data there, so its disk is asked to zero the range. Many disks need no transfer for that.
     Write,
 }
 
@@ -70,7 +70,7 @@ impl Side {
         let (offset, length) =
             (offset.try_into().map_err(io::Error::other)?, length.try_into().map_err(io::Error::other)?);
         let with = |how| fallocate(&self.file, how | FallocateFlags::FALLOC_FL_KEEP_SIZE, offset, length);
-        // The first way lets the disk free the space. With the second, the kernel writes zeros if it has to.
+        // Punching a hole lets the disk free the space. With `ZERO_RANGE`, the kernel writes zeros if it has to.
         Ok(with(FallocateFlags::FALLOC_FL_PUNCH_HOLE).or_else(|_| with(FallocateFlags::FALLOC_FL_ZERO_RANGE))?)
     }
 }
@@ -78,7 +78,7 @@ impl Side {
 /// Copies all of `from`, and waits until it is on the target's disk. Returns how many bytes were data and not zeros.
 ///
 /// # Errors
-/// One of the two fails.
+/// A read of `from` or a write to `to` fails.
 pub fn copy(from: &Side, to: &Side, zeros: Zeros, progress: &Progress) -> Result<u64> {
     let size = from.size()?;
     let (next, done) = (AtomicU64::new(0), AtomicU64::new(0));

@@ -1,10 +1,9 @@
-//! Commands that work on several things. As with LVM2, they go on after a failure, and fail at the end.
+//! Runs a command on several objects. As with LVM2, it continues after a failure, and fails at the end.
 
 use crate::say::error;
 use crate::stop::{FAILED, OK, Result};
 
-/// Does `work` for each of `things`, and prints its errors. `work` returns whether it could do everything for its
-/// thing. This function returns whether that is true for all things.
+/// Calls `work` for each of `things`, and prints its errors. Returns whether every call returned `Ok(true)`.
 pub fn each<T>(things: impl IntoIterator<Item = T>, mut work: impl FnMut(T) -> Result<bool>) -> bool {
     let mut complete = true;
     for thing in things {

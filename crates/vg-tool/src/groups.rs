@@ -1,9 +1,7 @@
-//! Finds the volume groups on all disks, by LVM2's rules. The metadata with the highest sequence
-//! number is the group's. A disk that it does not name is outdated, and a disk that it names and that
-//! is not there is missing.
+//! Finds the volume groups on all disks, by LVM2's rules. The metadata with the highest sequence number wins. A disk
+//! that this metadata does not list is outdated. A listed disk that is not found is missing.
 //!
-//! LVM2 only warns about some contradictions, and changes the group all the same. This program refuses to change it
-//! then.
+//! For some contradictions LVM2 only warns, and still changes the group. This program refuses the change.
 
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
@@ -18,7 +16,7 @@ use crate::replaced::is_replaced;
 use crate::scan::{Content, Found, Texts};
 use crate::stop::{Result, Stop};
 
-/// What is on all disks.
+/// The result of a scan of all disks.
 #[derive(Debug)]
 pub struct World {
     pub devices: Vec<Device>,
@@ -41,12 +39,12 @@ pub struct Group {
     pub devices: Vec<Option<usize>>,
     /// Indexes of devices that have old metadata of the group and no longer belong to it.
     pub outdated: Vec<usize>,
-    /// The ids of the physical volumes whose device is not the disk that their extents were written to.
+    /// The ids of the physical volumes whose disk was replaced, so that it lacks their data.
     pub replaced: Vec<Id>,
     pub warnings: Vec<String>,
     /// A contradiction on the disks that forbids to change the group.
     pub unsafe_to_change: Option<String>,
-    /// Whether its metadata differs from disk to disk. That is normal while a command writes it.
+    /// Whether the group's metadata differs from disk to disk. That is normal while a command writes it.
     pub unsettled: bool,
 }
 
@@ -62,7 +60,7 @@ impl World {
         for device in devices.iter_mut().filter(|device| device.part_of.is_none()) {
             let content = texts.scan(device);
             let pv = if let Ok(Content::PhysicalVolume(pv)) = &content { Some(pv) } else { None };
-            // LVM2 leaves the disks of clustered groups out of its devices file, so nobody has meant to hide them.
+            // Use the disks of clustered groups even if the devices file lacks them: LVM2 never lists them there.
             let is_pooled =
                 pv.is_some_and(|pv| pv.areas.iter().flat_map(|area| &area.text).any(|vg| vg.is_clustered()));
             if !is_pooled && !filter.lists(device, pv.map(|pv| pv.label.id)) {
@@ -125,7 +123,7 @@ impl World {
         vg.pvs.iter().map(|pv| self.pvs.iter().position(|found| found.label.id == pv.id)).collect()
     }
 
-    /// Those of the physical volumes `pvs` that no group has.
+    /// The physical volumes in `pvs` that belong to no group.
     #[must_use]
     pub fn unowned(&self, pvs: &[usize]) -> Vec<usize> {
         pvs.iter().copied().filter(|pv| self.group_of(*pv).is_none()).collect()
@@ -139,8 +137,8 @@ impl World {
 }
 
 impl Group {
-    /// Indexes of missing physical volumes. One that was missing during an earlier change is marked in
-    /// the metadata, and counts as missing while a volume lies on it: its data may be old. So does a replaced one.
+    /// Indexes of missing physical volumes. A disk that was missing during an earlier change is marked in the metadata.
+    /// It counts as missing while a volume lies on it, because its data may be stale. A replaced disk counts too.
     #[must_use]
     pub fn missing(&self) -> Vec<usize> {
         let used = self.vg.used();
@@ -199,8 +197,7 @@ fn newest(found: &[Found]) -> BTreeMap<Id, Rc<Vg>> {
     newest
 }
 
-/// Chooses between devices with the same id: the device that fits the metadata best, or else the
-/// first by name.
+/// Chooses between devices with the same id: the device that fits the metadata best, or else the first by name.
 fn choose(found: Vec<Found>, newest: &BTreeMap<Id, Rc<Vg>>, warnings: &mut Vec<String>) -> (Vec<Found>, Vec<Found>) {
     let mut chosen: Vec<Found> = Vec::new();
     let mut others = Vec::new();

@@ -1,4 +1,4 @@
-//! What the metadata records about this host and this command.
+//! Collects the facts about this host and this command that the metadata records.
 
 use lvm2_format::Id;
 use lvm2_format::vg::Origin;

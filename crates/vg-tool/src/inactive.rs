@@ -1,4 +1,4 @@
-//! Checks for changes that must not happen under a volume in use. The command must have the group's lock for a change.
+//! Checks for changes that are unsafe while a volume is in use. The command must have locked the group for a change.
 
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Info;
@@ -18,11 +18,11 @@ pub fn everywhere(session: &Session, cluster: Option<&mut Cluster>, vg: &Vg, lvs
     cluster.map_or(Ok(()), |cluster| cluster.check_unlocked(vg, lvs, true))
 }
 
-/// Checks that no volume of the group is active that `vg`, which comes from a file, does not have. Its extents would
-/// count as free. Other hosts are known only with `cluster`.
+/// Checks that every active volume of the group is also in `vg`, which comes from a file. Otherwise the extents of that
+/// volume would count as free. Other hosts are checked only with `cluster`.
 ///
 /// # Errors
-/// Such a volume is active. The message says where.
+/// An active volume is missing from `vg`. The message says where it is active.
 pub fn all_others(session: &Session, cluster: Option<&mut Cluster>, vg: &Vg) -> Result<()> {
     let refuse = |volume: &str, host: &str| {
         Err(Stop::failed(format_args!("Logical volume {volume} is active on {host}, and is not in the file."))
@@ -41,13 +41,13 @@ pub fn all_others(session: &Session, cluster: Option<&mut Cluster>, vg: &Vg) -> 
     Ok(())
 }
 
-/// Whether `ids` begins with the id of the group, and goes on with the id of none of its volumes.
+/// Whether `ids` begins with the id of the group, but names none of the group's volumes.
 fn is_other(vg: &Vg, ids: &str) -> bool {
     ids.strip_prefix(vg.id.compact()).is_some_and(|rest| !vg.lvs.iter().any(|lv| rest.starts_with(lv.id.compact())))
 }
 
 /// Checks that this host can give the volumes new tables or names: they are active on no other host, and this program
-/// can map those that are active here. Returns the devices of the latter.
+/// can map those that are active here. Returns the volumes that are active here, with their devices.
 ///
 /// # Errors
 /// A volume cannot change now. The message says why, and what to do.
@@ -68,7 +68,7 @@ pub fn or_changeable<'a>(session: &Session, opened: &mut Opened, lvs: &[&'a Lv])
     Ok(active)
 }
 
-/// Checks that a volume has no gate, which shows that a domain has it.
+/// Checks that a volume has no gate. A gate shows that a domain uses the volume.
 ///
 /// # Errors
 /// The volume has a gate, or the kernel does not answer.
@@ -81,8 +81,8 @@ pub fn check_no_gate(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
     Ok(())
 }
 
-/// As [`or_changeable`], and the volumes that are active here are not in use. Returns those that have no family. The
-/// others cannot be deactivated alone, so their devices are renamed.
+/// As [`or_changeable`], but also checks that the volumes active here are not in use. Returns those that have no
+/// family. Volumes with a family cannot be deactivated alone, so their devices are renamed instead.
 ///
 /// # Errors
 /// A volume cannot be renamed now. The message says why, and what to do.
@@ -99,7 +99,7 @@ pub fn or_unused(session: &Session, opened: &mut Opened, lvs: &[&Lv]) -> Result<
 /// Checks that the volumes have no device on this host.
 ///
 /// # Errors
-/// A volume has one, or the kernel does not answer.
+/// A volume has a device, or the kernel does not answer.
 fn here(session: &Session, vg: &Vg, lvs: &[&Lv]) -> Result<()> {
     let Some(mapper) = session.mapper() else { return Ok(()) };
     let devices = mapper.list().at("device-mapper")?;

@@ -111,14 +111,13 @@ impl Layout {
         Ok(Label { sector: self.sector, id, device_size: size, data, metadata, extension: Some(extension) })
     }
 
-    /// Makes a device a physical volume. The label is written last: a device without a label is no
-    /// physical volume, whatever else was written.
+    /// Makes a device a physical volume. The label is written last, so a crash leaves no half-made physical volume.
     ///
     /// # Errors
     /// The device is in use, too small, or cannot be written.
     pub fn apply(&self, session: &Session, device: &Device, id: Id) -> Result<Label> {
         let name = device.name();
-        // Opened exclusively, which fails if the device is in use: nothing is erased before that is known.
+        // The exclusive open fails if the device is in use. It comes before anything is erased.
         let disk = Disk::open(&device.path, true, true).map_err(|error| match error.raw_os_error() {
             Some(code) if code == nix::errno::Errno::EBUSY as i32 => {
                 Stop::failed(format_args!("Can't open {name} exclusively.  Mounted filesystem?"))
@@ -149,11 +148,11 @@ impl Layout {
     }
 }
 
-/// Adds devices to a group, and makes those physical volumes that are none yet. `world` does not get their labels.
+/// Adds devices to a group, and labels those that are not physical volumes yet. `world` does not get the new labels.
 ///
 /// # Errors
-/// A device belongs to somebody or has other sectors than the group, and no device was written. Or writing a device
-/// failed, or the group cannot take it.
+/// A device is in use or has another sector size than the group; then no device was written. Or a write failed, or the
+/// group cannot take the device.
 pub fn add_all(session: &Session, world: &World, vg: Vg, paths: &[String], layout: &Layout) -> Result<Vg> {
     let mut chosen: Vec<(&Device, Option<&Found>)> = Vec::new();
     for path in paths {
@@ -169,7 +168,7 @@ pub fn add_all(session: &Session, world: &World, vg: Vg, paths: &[String], layou
         }
         check_free(session, world, device)
             .map_err(|stop| stop.then(format_args!("{name}: physical volume not initialized.")))?;
-        // With `-ff` the device may be another group's. Its label leads to that group's metadata, so it gets a new one.
+        // With `-ff` the device may belong to another group. Its label points to that group's metadata, so replace it.
         chosen.push((device, world.pv_on(device).filter(|_| owner == Owner::Nobody).map(|at| &world.pvs[at])));
     }
     sectors::check(&session.conf, world, &vg, chosen.iter().map(|(device, _)| *device))?;

@@ -12,7 +12,7 @@ use crate::stop::{Result, Stop};
 /// Whether this host may activate the volume at all.
 #[must_use]
 pub fn may_activate(conf: &Conf, vg: &Vg, lv: &Lv) -> bool {
-    // A host with tags and without a list takes the volumes that have one of them.
+    // A host with tags and without a list may activate the volumes that have one of its tags.
     let default = || (!conf.tags().is_empty()).then(|| vec!["@*"]);
     conf.list("activation", "volume_list").or_else(default).is_none_or(|list| matches(conf, &list, vg, lv))
 }

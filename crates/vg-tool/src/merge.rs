@@ -18,10 +18,10 @@ use crate::progress::Progress;
 use crate::session::Session;
 use crate::stop::{Context, Result, Stop};
 
-/// The kernel sends no event when a merge ends.
+/// The poll interval for a merge. The kernel sends no event when a merge ends.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// Begins the merge of the snapshot `name`, or goes on with it.
+/// Begins or continues the merge of the snapshot `name`.
 ///
 /// # Errors
 /// The volume is no snapshot that can be merged, or the merge has failed.
@@ -70,7 +70,7 @@ pub fn merge(session: &Session, group: &str, name: &str) -> Result<()> {
     }
     wait(session, &vg, snapshot.origin)?;
     change_group(session, group, |opened| {
-        // vg-extender may have been faster.
+        // vg-extender may have finished the merge already.
         let now = opened.vg();
         let Some(snapshot) = now.snapshot(&store) else { return Ok((Change::Nothing, ())) };
         if !matches!(usage(mapper, &now, snapshot.origin).at(&origin)?, Some(Usage::Snapshot { is_empty: true, .. })) {

@@ -16,14 +16,14 @@ use crate::{archive, claims, halves, limits};
 /// What a command does with the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// It writes new metadata.
+    /// The command writes new metadata.
     Change,
     /// As `Change`, but disks may be missing. The new metadata must mark them, or not name them.
     Repair,
     /// As `Change`, and it takes the cluster's lock also for a group that is not clustered yet. Other hosts see a
     /// clustered group as soon as the first disk has the new metadata, and must wait for the other disks.
     MakeClustered,
-    /// It activates and deactivates volumes. The metadata does not change.
+    /// The command activates and deactivates volumes. The metadata does not change.
     Activate,
 }
 
@@ -40,8 +40,7 @@ pub struct Opened {
     is_test: bool,
     /// Volumes whose locks in the cluster this host has for a change, although they may be inactive.
     deactivated: Vec<Lv>,
-    // These fields are dropped in this order: udev has made and removed all names in /dev before another command on
-    // this host gets the lock.
+    // Field order matters on drop: udev must finish all names in /dev before another command gets this host's lock.
     _names: WaitForUdev,
     _lock: FileLock,
 }
@@ -80,8 +79,7 @@ impl Opened {
             let group = &world.groups[at];
             let needs_cluster = group.vg.is_clustered() || purpose == Purpose::MakeClustered;
             if needs_cluster && cluster.is_none() {
-                // The wait for the cluster's lock can be long. This host's other commands can use the file lock
-                // meanwhile.
+                // The cluster's lock can take long. Let this host's other commands use the file lock meanwhile.
                 drop(file);
                 let mut joined = Cluster::join().map_err(|stop| {
                     Stop::failed(format_args!("Cannot access clustered VG {name}: {}", stop.message))
@@ -133,8 +131,7 @@ impl Opened {
         self.group().devices.iter().position(|member| *member == Some(found))
     }
 
-    /// Reads the disks again. A command needs that before it writes to a disk for the second time, and
-    /// after it has labelled one.
+    /// Reads the disks again. This is needed before a second write to a disk, and after labelling a disk.
     ///
     /// # Errors
     /// The group is not there any more.
@@ -153,19 +150,19 @@ impl Opened {
         std::mem::replace(&mut group.vg, Rc::new(vg))
     }
 
-    /// Makes `vg` fit for being written without the disks that this host does not find, or that were replaced.
+    /// Prepares `vg` for being written without the disks that this host does not find, or that were replaced.
     #[must_use]
     pub fn with_missing(&self, vg: Vg) -> Vg {
         let group = self.group();
         let pvs = group.vg.pvs.iter().zip(&group.devices);
         let gone = pvs.filter(|(pv, device)| device.is_none() || group.replaced.contains(&pv.id));
         let vg = gone.fold(vg, |vg, (pv, _)| lvm2_edit::mark_missing(vg, pv.id, true));
-        // A host may have died after it committed the next number to a missing disk alone. If that disk comes back,
-        // its text must be the older one.
+        // Skip a sequence number. A host may have committed the next number only to a missing disk, and then died. If
+        // that disk comes back, its metadata must count as older.
         Vg { seqno: vg.seqno.saturating_add(group.devices.contains(&None).into()), ..vg }
     }
 
-    /// Keeps a copy of the metadata before the command changes anything. Only the first call does.
+    /// Archives the metadata before the command changes anything. Calls after the first do nothing.
     ///
     /// # Errors
     /// The copy cannot be written, so nothing may be changed.
@@ -198,8 +195,7 @@ impl Opened {
         })
     }
 
-    /// Makes the devices agree with the metadata, in every family whose change this command or an earlier one has
-    /// begun.
+    /// Makes the devices match the metadata, in every family with an unfinished change by this or an earlier command.
     ///
     /// # Errors
     /// The first failure. The other families are finished nevertheless.
@@ -230,8 +226,7 @@ impl Opened {
         Ok(())
     }
 
-    /// Deactivates a volume that is about to be removed. No host can activate it until the command
-    /// ends.
+    /// Deactivates a volume that is about to be removed. No host can activate it until the command ends.
     ///
     /// # Errors
     /// The volume is active on another host, or in use here.
@@ -273,14 +268,13 @@ impl Opened {
                 .say
                 .warning(format_args!("{name} is inactive now: volume_list in lvm.conf does not have this name."));
         }
-        // The mode counts only for a new lock.
+        // The volume has kept its lock, so the mode given here does not change it.
         let on =
             |opened: &mut Self| Activation { cluster: None, ..opened.activation(session)? }.on(lv, LvMode::Exclusive);
         halves::activate(session, self, lv, LvMode::Exclusive, on)
     }
 
-    /// Gives back the cluster locks of volumes that were deactivated for a change. A volume that is
-    /// still active keeps its lock.
+    /// Releases the cluster locks of volumes that were deactivated for a change, unless they are still active.
     ///
     /// # Errors
     /// The cluster refuses.
@@ -297,7 +291,7 @@ impl Opened {
     }
 }
 
-/// Whether this host may use the group for this purpose now.
+/// Checks that this host may use the group for this purpose now.
 fn check(session: &Session, group: &Group, purpose: Purpose) -> Result<()> {
     let vg = &group.vg;
     let cannot = format!("Cannot process volume group {}", vg.name);

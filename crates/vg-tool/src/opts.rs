@@ -1,6 +1,5 @@
-//! Splits a command line into options and arguments, by the rules of getopt_long: options and
-//! arguments in any order, `-aey` or `-a ey`, `--size=4m` or `--size 4m`, and long names cut short as
-//! long as they are unique.
+//! Splits a command line into options and arguments, by the rules of getopt_long: options and arguments in any order,
+//! `-aey` or `-a ey`, `--size=4m` or `--size 4m`, and long names cut short as long as they are unique.
 
 use crate::say;
 use crate::stop::{Result, Stop};

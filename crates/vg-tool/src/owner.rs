@@ -1,5 +1,4 @@
-//! Finds out who uses a disk. A disk is free if every metadata area on it could be read and is empty. What cannot be
-//! read counts as used.
+//! Finds out who uses a disk. A disk is free only if every metadata area on it is readable and empty.
 
 use crate::dev::member::check_whole;
 use crate::dev::{Device, foreign};
@@ -76,7 +75,7 @@ impl Owner {
         }
     }
 
-    /// Whether a person wants to take the disk all the same. Asks, unless `--yes` was given.
+    /// Whether the admin wants to take the disk although it is in use. Asks, unless `--yes` was given.
     #[must_use]
     pub fn overruled(&self, session: &Session, doing: &str, name: &str) -> bool {
         let question = format!("Really {doing} physical volume \"{name}\" {}?", self.whose());
@@ -84,8 +83,8 @@ impl Owner {
     }
 }
 
-/// Checks that no other device has the label of this one. The two may be a disk and its clone, or one disk under two
-/// names, and nothing on them tells which.
+/// Checks that no other device has the same label. The two devices may be a disk and its clone, or one disk under two
+/// names, and their content does not show which.
 ///
 /// # Errors
 /// Another device has the label.

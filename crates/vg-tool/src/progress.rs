@@ -1,4 +1,4 @@
-//! A line on the terminal that shows how far long work is.
+//! A line on the terminal that shows the progress of a long operation.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Instant;
@@ -6,11 +6,11 @@ use std::time::Instant;
 use crate::say::Say;
 use crate::size::in_words;
 
-/// The line is erased when this is dropped.
+/// A progress line. It is erased when this value is dropped.
 #[derive(Debug)]
 pub struct Progress {
     what: String,
-    /// In bytes.
+    /// The amount of work, in bytes.
     total: u64,
     began: Instant,
     is_shown: bool,

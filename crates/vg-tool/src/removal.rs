@@ -10,18 +10,18 @@ use crate::say::ask;
 use crate::session::Session;
 use crate::stop::{Context, Result, Stop};
 
-/// Deactivates the volumes `names` and those that depend on them, all of which the command then removes from the group.
-/// Asks before it deactivates one or takes one along, unless `--yes` or `--force` was given. Returns the names that
-/// people know them by, those that depend on others first.
+/// Deactivates the volumes `names` and their dependents, all of which the command then removes from the group. Asks
+/// before it deactivates a volume or includes a dependent, unless `--yes` or `--force` was given. Returns the visible
+/// names of the volumes, dependents first.
 ///
 /// # Errors
-/// A volume cannot be removed. If it is of a kind that never can, no volume was deactivated.
+/// A volume cannot be removed. If its kind can never be removed, no volume was deactivated.
 pub fn deactivate(session: &Session, opened: &mut Opened, names: &[String]) -> Result<Vec<String>> {
     let vg = opened.vg();
     let roles = Roles::of(&vg);
     let mut chosen: Vec<&Lv> = Vec::new();
     for lv in vg.lvs.iter().filter(|lv| names.contains(&lv.name)) {
-        // A hidden volume goes with the one that it belongs to.
+        // A hidden volume is removed together with the volume that it belongs to.
         let owner = vg.whole(lv).or_else(|| vg.snapshot(lv).map(|snapshot| snapshot.origin));
         if !owner.is_some_and(|owner| names.contains(&owner.name)) {
             check_removable(session, &vg, lv)?;
@@ -37,7 +37,7 @@ pub fn deactivate(session: &Session, opened: &mut Opened, names: &[String]) -> R
         opened.archive(session)?;
         for other in all.iter().skip(1).chain([&lv]).filter(|other| !removed.contains(&other.name)).collect::<Vec<_>>()
         {
-            // A snapshot's devices go when the metadata is written, or before that with its origin.
+            // A snapshot's devices are removed when the metadata is written, or earlier together with its origin.
             if vg.snapshot(other).is_some() {
                 opened.lock_alone(other)
             } else {
@@ -49,7 +49,7 @@ pub fn deactivate(session: &Session, opened: &mut Opened, names: &[String]) -> R
     Ok(removed)
 }
 
-/// Checks that none of `all`, which are `lv` and the volumes that depend on it, is in use, and asks.
+/// Checks that no volume in `all` (`lv` and its dependents) is in use, and asks the user for confirmation.
 fn confirm(session: &Session, vg: &Vg, lv: &Lv, all: &[&Lv], is_needed_spare: bool) -> Result<()> {
     for other in all {
         if session.is_active(vg, other)?.is_some_and(|device| device.open_count > 0) {
@@ -85,7 +85,7 @@ fn check_removable(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
         Role::MirrorLog => cannot("", " used as mirror log"),
         Role::PoolData | Role::PoolMeta => cannot("", " used by a pool"),
         Role::Spare => Ok(()),
-        // Its origin may have a part of its content already.
+        // The merge may have copied a part of the snapshot into its origin already.
         Role::Merging if !is_harmless(session, vg, lv)? => cannot("merging snapshot ", ""),
         _ if lv.status.has("LOCKED") => cannot("locked ", ""),
         _ => mappable(vg, lv),

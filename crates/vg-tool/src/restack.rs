@@ -1,5 +1,5 @@
-//! Prepares the devices of this host for new metadata. Afterwards [`Opened::finish_devices`] makes them agree with the
-//! metadata that is on the disks then, the old or the new. If the command is killed, the next one does that.
+//! Prepares this host's devices for new metadata. Afterwards [`Opened::finish_devices`] makes them match whichever
+//! metadata is on the disks, old or new. If the command is killed, the next command does that.
 
 use std::collections::HashMap;
 
@@ -42,7 +42,7 @@ pub fn prepare(session: &Session, opened: &mut Opened, new: &Vg) -> Result<Vec<S
     for (root, next) in roots.iter().filter_map(|id| Some((*before.get(id)?, *after.get(id)?))) {
         let has_transaction = root.is_pool() && root.number("transaction_id") != next.number("transaction_id");
         if has_transaction {
-            // This delivers the messages of the transaction before, and shows that the pool works.
+            // The reload delivers the messages of the previous transaction, and shows that the pool works.
             opened.activation(session)?.reload(&old, root, true)?;
             pools.push(next.name.clone());
         }

@@ -123,7 +123,7 @@ fn check_same_group(session: &Session, now: &Vg, earlier: &Vg, is_chosen: bool) 
             "VG {name} was {was} when the file was written. Run this first: vgchange -c{value} {name}"
         )));
     }
-    // A host has backups only of its own changes.
+    // A host backs up only its own changes, so its backup may lack the changes of other hosts.
     if now.is_clustered() && !is_chosen && earlier.seqno < now.seqno {
         return Err(Stop::failed(format_args!(
             "This host's backup has seqno {}, and VG {name} has seqno {}: another host has changed it since.",

@@ -33,7 +33,7 @@ impl Say {
     }
 }
 
-/// A suggestion for a mistyped name. Only a person gets one: scripts get LVM2's words.
+/// A suggestion for a mistyped name. It is only for a user at a terminal; scripts get LVM2's exact message.
 pub fn hint<'a>(prefix: &str, name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     if io::stderr().is_terminal() { nines_cli::did_you_mean(prefix, name, known) } else { String::new() }
 }
@@ -61,6 +61,6 @@ pub fn ask(question: impl Display) -> bool {
         eprintln!("[n]");
         return false;
     }
-    // In a script's loop the line may be the next name of its list, and that may begin with y.
+    // Accept only a form of "yes". In a script's loop, the line may be the next name of a list, and begin with y.
     matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "ye" | "yes")
 }

@@ -11,8 +11,7 @@ use lvm2_format::{Identity, Region, SECTOR, Vg};
 use crate::dev::member::{Checks, is_inside_member};
 use crate::dev::{Device, Disk, md};
 
-/// The number of bytes that are read first. They contain the label and, in most cases, the first metadata area's
-/// header.
+/// The number of bytes that are read first. They contain the label and usually the first metadata area's header.
 const START: u64 = 8192;
 
 /// A device with a label.
@@ -34,7 +33,7 @@ pub struct Area {
     /// The volume group in the committed text.
     pub text: Option<Rc<Vg>>,
     pub problem: Option<Problem>,
-    /// Whether the area is known to have had a text since the disk got its label. A text stays when its header goes.
+    /// Whether the area is known to have had a text since the disk got its label. Clearing the header leaves the text.
     pub was_written: bool,
 }
 

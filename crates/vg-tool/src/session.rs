@@ -74,7 +74,7 @@ impl Session {
         Ok(Self { command, options, filter, say, host: Host::new(line), nodes, is_test, conf, driver: Rc::default() })
     }
 
-    /// Ends a command that cannot go on without a change, or whose caller relies on one.
+    /// Refuses test mode. This is for a command that needs a real change to continue, or whose caller relies on one.
     ///
     /// # Errors
     /// The command runs in test mode.
@@ -130,7 +130,7 @@ impl Session {
         let opened = self.driver.get_or_init(|| match self.activation_allowed() {
             Ok(true) => Kernel::open(Udev::here(!self.options.has("noudevsync"))).map_err(|error| {
                 match error.raw_os_error().map(Errno::from_raw) {
-                    // ENOENT: there is no device node. ENODEV: there is one, and no driver behind it.
+                    // ENOENT: there is no device node. ENODEV: the node exists, but has no driver.
                     Some(Errno::ENODEV | Errno::ENOENT) => {
                         format!("{}: the kernel has no device-mapper: modprobe dm_mod", nines_sys::dm::CONTROL)
                     }
@@ -195,9 +195,9 @@ impl Session {
 
     /// Reads all disks for a report.
     ///
-    /// This needs no lock: every text has a checksum, and if all areas of a group agree nobody is
-    /// changing it. If they do not, this waits for the command on this host that changes the group,
-    /// and reads everything once more. A change by another host is shown as it is, with a warning.
+    /// This needs no lock: every text has a checksum, and a group whose areas all agree is not being changed. If the
+    /// areas differ, this waits for the local command that changes the group, and reads everything once more. A change
+    /// by another host is shown as it is, with a warning.
     ///
     /// # Errors
     /// A lock file cannot be made.

@@ -23,8 +23,7 @@ pub const OPTIONS: &[Opt] = &[
     opt("ignorelockingfailure", None, None, "accepted, and without effect"),
 ];
 
-/// Activates the volume in a mode, or deactivates it with `None`. Does nothing if lvm.conf or the
-/// volume's own properties exclude it.
+/// Activates the volume in a mode, or deactivates it with `None`. Skips it if lvm.conf or its flags exclude it.
 ///
 /// # Errors
 /// The volume is active on another host, in use, being resized, or of a kind this program cannot map.
@@ -57,7 +56,7 @@ pub fn switch(session: &Session, opened: &mut Opened, lv: &Lv, wanted: Option<Lv
 fn off(session: &Session, opened: &mut Opened, lv: &Lv) -> Result<()> {
     let vg = opened.vg();
     let mut activation = opened.activation(session)?;
-    // Snapshots of one origin may be the disks of several domains. Each can end, and the last one takes all devices.
+    // Several domains may use snapshots of one origin. Each domain can end; the last one removes all devices.
     if vg.snapshot(lv).is_some()
         && let Some(open) = activation.open_relative(lv)?.filter(|open| open.id != lv.id)
     {

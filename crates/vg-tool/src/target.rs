@@ -17,7 +17,7 @@ pub struct Named {
     pub lv: Option<String>,
 }
 
-/// The path as the kernel reads it, with one slash at its start, and the part below /dev if it is there.
+/// Returns the path with a single leading slash, as the kernel reads it, and its part below /dev, if it has one.
 fn split_dev<'a>(conf: &Conf, text: &'a str) -> (&'a str, Option<&'a str>) {
     let rest = text.trim_start_matches('/');
     let path = if rest.len() < text.len() { &text[text.len() - rest.len() - 1..] } else { text };
@@ -26,7 +26,7 @@ fn split_dev<'a>(conf: &Conf, text: &'a str) -> (&'a str, Option<&'a str>) {
     (path, below.map(|rest| rest.trim_start_matches('/')))
 }
 
-/// The part of a path that is below /dev, or else the whole path: what a message shows if [`Named::parse`] refuses it.
+/// The part of a path below /dev, or else the whole path. Messages show this if [`Named::parse`] refuses the path.
 pub fn below_dev<'a>(conf: &Conf, text: &'a str) -> &'a str {
     let (path, below) = split_dev(conf, text);
     below.unwrap_or(path)
@@ -107,8 +107,7 @@ impl Selection {
         vg.lvs.iter().filter(is_selected).collect()
     }
 
-    /// Prints an error for each selected volume that the group does not have. Returns whether the group has all of
-    /// them.
+    /// Prints an error for each selected volume that the group lacks. Returns whether the group has all of them.
     pub fn check_names(&self, vg: &Vg) -> bool {
         let mut all_found = true;
         for name in self.lvs.iter().flatten().filter(|name| vg.lv(name).is_none()) {

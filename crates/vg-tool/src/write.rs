@@ -13,7 +13,7 @@ use crate::{archive, backup, replaced};
 /// Writes the group with the next sequence number to all its disks.
 ///
 /// # Errors
-/// The group is as it was.
+/// The write has failed, and the group is unchanged.
 pub fn write(session: &Session, world: &World, vg: &mut Vg, lock: Option<&Cluster>) -> Result<()> {
     write_with(Writer::open, session, world, vg, lock)
 }
@@ -32,7 +32,7 @@ fn write_with(
         // A disk can fail while the command runs. The group must then still be written to the others.
         let Some(device) = device else { continue };
         pv.device = world.pvs[*device].device.name();
-        // The disk may have been away during an earlier change. If no volume uses it, it has no old data.
+        // Clear the mark of a disk that was away during an earlier change: without volumes, it has no stale data.
         if !used.iter().any(|(pv, _, _)| *pv == index) {
             pv.flags.set(lvm2_format::vg::PV_FLAGS, "MISSING", false);
         }
@@ -43,8 +43,8 @@ fn write_with(
     writer.commit(vg, &session.host, &description, session.say, lock)
 }
 
-/// Writes `vg` over what its disks have, even if that is damaged, and erases the group on the disks `outdated`. `old`
-/// is the group as it is now, if it can be read. The caller has the group's locks, and has found all its disks.
+/// Writes `vg` over the metadata on its disks, even if that is damaged, and erases the group on the disks `outdated`.
+/// `old` is the present group, if it can be read. The caller has the group's locks, and has found all its disks.
 ///
 /// # Errors
 /// A disk does not fit `vg`, or cannot be written. The group is as it was.
@@ -67,7 +67,7 @@ pub fn rewrite(
     }
     if let Some(old) = old {
         archive::archive(&session.conf, &session.host, old)?;
-        // Readers believe the highest sequence number, so the new text must be ahead of every text on the disks.
+        // Readers use the highest sequence number, so the new text needs a higher number than every text on the disks.
         vg.seqno = vg.seqno.max(old.seqno);
     }
     write_with(Writer::open_for_repair, session, world, &mut vg, lock)?;

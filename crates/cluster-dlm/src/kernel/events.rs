@@ -8,20 +8,20 @@ use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, setsockopt, socket, sockopt,
 };
 
-/// The group with the events that the kernel sends itself.
+/// The netlink group with the events that the kernel itself sends.
 const GROUP: u32 = 1;
-/// Room for the events of some thousand devices, which come on the same socket.
+/// Room for the events of several thousand devices, which arrive on the same socket.
 const BUFFER: usize = 16 << 20;
 
 #[derive(Debug)]
 pub struct Events(OwnedFd);
 
-/// What has happened since the last call.
+/// The events since the last call of [`Events::take`].
 #[derive(Debug, Default)]
 pub struct News {
     /// Whether there was an event about any lockspace.
     pub any: bool,
-    /// The lockspaces whose program waits to leave. Only the event tells that.
+    /// The lockspaces whose program waits to leave. Only the event shows this; sysfs does not.
     pub ending: Vec<String>,
 }
 

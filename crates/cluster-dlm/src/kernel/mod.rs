@@ -24,11 +24,11 @@ const CONFIGFS: &str = "/sys/kernel/config";
 const CLUSTER: &str = "/sys/kernel/config/dlm/cluster";
 const MONITOR: &str = "/dev/dlm-monitor";
 
-/// The `id` of a lockspace that was released. A new lockspace has 0. So each run of the daemon can read the phase.
+/// The `id` of a released lockspace; a new lockspace has 0. So a restarted daemon can read the phase from the `id`.
 const GONE: u32 = u32::MAX;
 
-/// Makes the DLM usable, and returns its monitor device. When that is closed, the kernel stops all lockspaces and
-/// refuses new ones. So nothing goes on without the daemon.
+/// Makes the DLM usable, and returns its monitor device. When the device is closed, the kernel stops all lockspaces and
+/// refuses new ones. So no lockspace runs without the daemon.
 pub(crate) fn open() -> anyhow::Result<File> {
     if !Path::new(SYSFS).exists() {
         let mut modprobe = Command::new("modprobe");
@@ -74,7 +74,7 @@ pub(crate) fn stop(space: &str) -> anyhow::Result<()> {
     set(&attribute(space, "control"), "0")
 }
 
-/// Starts the kernel's recovery with these members. The program that waits for a new lockspace goes on after it.
+/// Starts the kernel's recovery with these members. A program that waits for a new lockspace continues afterwards.
 pub(crate) fn start(space: &str, nodes: &BTreeSet<u32>, is_new: bool) -> anyhow::Result<()> {
     make(&configured(space))?;
     for node in nodes {
@@ -104,8 +104,8 @@ fn mark_gone(space: &str) -> anyhow::Result<()> {
     set(&attribute(space, "id"), GONE.to_string())
 }
 
-/// Wakes the program that waits to join or to leave. If none waits, the kernel keeps the answer for the next one, and
-/// then removes the lockspace without asking.
+/// Wakes the program that waits to join or to leave. If no program waits, the kernel keeps the answer for the next one,
+/// and then removes the lockspace without asking the daemon.
 fn answer(space: &str, error: Option<Errno>) -> anyhow::Result<()> {
     set(&attribute(space, "event_done"), error.map_or(0, |error| -(error as i32)).to_string())
 }
@@ -140,7 +140,7 @@ fn remove(directory: &Path) -> anyhow::Result<()> {
     unless(io::ErrorKind::NotFound, fs::remove_dir(directory), directory)
 }
 
-/// The result of a change of `path`, for which the error `done` means that it was not needed.
+/// Returns the `result` of a change of `path`. The error `done` counts as success: the change was not needed.
 fn unless(done: io::ErrorKind, result: io::Result<()>, path: &Path) -> anyhow::Result<()> {
     match result {
         Err(error) if error.kind() == done => Ok(()),

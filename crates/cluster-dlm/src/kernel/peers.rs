@@ -1,4 +1,4 @@
-//! The addresses of the nodes, in configfs. The kernel has no place for a node's boot, so a file beside our lock has it.
+//! The addresses of the nodes, in configfs. A node's boot id has no place there, so it is in a file beside our lock.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -33,7 +33,7 @@ pub(super) fn list() -> BTreeMap<u32, String> {
     others.map(|node| (node, fs::read_to_string(boot_file(node)).unwrap_or_default())).collect()
 }
 
-/// Tells the kernel who this host is, unless it knows. From then on it accepts lockspaces.
+/// Tells the kernel who this host is, unless that was done before. From then on the kernel accepts lockspaces.
 pub fn introduce(cluster: &str, node: u32, address: IpAddr) -> anyhow::Result<()> {
     if is_local(node) {
         return Ok(());

@@ -1,7 +1,7 @@
 //! Finishes a join or a leave during which the previous run of the daemon ended.
 //!
-//! The kernel sends its event once, and sysfs does not show that a program waits for the answer. The list of processes
-//! does. The kernel lets only one program join or leave at a time.
+//! The kernel sends its event only once, and sysfs does not show that a program waits for the answer. So this module
+//! looks for that program in the list of processes. The kernel lets only one program join or leave at a time.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,12 +21,12 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// The kernel's function that waits for our answer.
 const ASKS: &str = "do_uevent";
-/// The kernel's function that waits, after the host's last lockspace, until the other hosts have gone on without it.
+/// The kernel function that waits, after this host has left its last lockspace, until the others have dropped the host.
 const DISCONNECTS: &str = "midcomms_shutdown";
 
 pub(super) fn finish_interrupted() -> anyhow::Result<()> {
     for space in in_phase(Phase::Gone) {
-        // The kernel may have removed it by now.
+        // The kernel may have removed the lockspace by now.
         let _ = answer(&space, Some(Errno::ETIMEDOUT));
     }
     if in_phase(Phase::Joined).is_empty() {
@@ -43,13 +43,14 @@ pub(super) fn finish_interrupted() -> anyhow::Result<()> {
     }
 }
 
-/// A wrong lockspace would keep the answer, so there is none unless only one can be meant.
+/// Answers the waiting program, but only if exactly one lockspace can be meant: a wrong lockspace would keep the
+/// answer.
 fn answer_waiter() -> anyhow::Result<()> {
     let unused: Vec<_> = in_phase(Phase::Joined).into_iter().filter(|space| !is_in_use(space)).collect();
     if let [space] = &unused[..] {
         answer(space, None)?;
         wait_while(|| sleeps_in(ASKS));
-        // If the program leaves, the end of the lockspace's thread is its next step.
+        // If the program is leaving, the lockspace's thread ends next. Give it time for that.
         sleep(PAUSE);
     } else {
         log(format_args!(
@@ -89,7 +90,7 @@ fn threads() -> usize {
     numbered(Path::new("/proc")).iter().filter(|process| contains(&process.join("comm"), "dlm_recoverd")).count()
 }
 
-/// Whether a program has the lockspace's device, or its file system is mounted and has not withdrawn.
+/// Whether a program has the lockspace's device open, or its file system is mounted and has not withdrawn.
 fn is_in_use(space: &str) -> bool {
     let gfs2 = Path::new("/sys/fs/gfs2");
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();

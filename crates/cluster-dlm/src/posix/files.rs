@@ -13,8 +13,8 @@ use nix::errno::Errno;
 use super::request::{GET, LOCK, Request, UNLOCK};
 use crate::cluster::{Identity, is};
 
-/// The most files with locks, and the most bytes in their keys. Any user can lock files, and the cluster's other
-/// programs need keys too.
+/// Limits for the number of locked files and the bytes in their keys. Any user can lock files, and the cluster's other
+/// programs need room for keys too.
 const MAX_FILES: usize = 2048;
 const MAX_BYTES: usize = 1 << 20;
 
@@ -26,7 +26,7 @@ pub struct Files {
 impl Files {
     pub fn connect(socket: Option<&Path>) -> anyhow::Result<Self> {
         let mut client = Client::connect(socket)?;
-        // This asks the majority, so no later reading lacks a key that this host has written.
+        // This read asks the majority, so every later read includes all keys that this host has written.
         client.get(DLM_FILES, false)?;
         Ok(Self { node: Identity::of(&client.status()?)?.node, client })
     }
@@ -36,7 +36,7 @@ impl Files {
         Ok(self.client.get(DLM_FILES, true)?.0)
     }
 
-    /// Carries out a request, and returns its answer. `None`: it waits for a lock. A request may be carried out twice.
+    /// Carries out a request, and returns its answer. `None`: it waits for a lock. Repeating a request is safe.
     pub fn serve(&mut self, request: Request) -> anyhow::Result<Option<Request>> {
         let Some((space, member)) = self.member(request.space)? else { return Ok(Some(request.failed(Errno::ENOLCK))) };
         let key = format!("{DLM_FILES}{space}/{}", request.inode);
@@ -115,12 +115,12 @@ impl Files {
     fn has_room(&mut self, ranges: &Ranges) -> anyhow::Result<bool> {
         let (_, entries) = self.client.keys(DLM_FILES, true)?;
         let bytes: usize = entries.iter().map(|entry| entry.value.len()).sum();
-        // The rest of the value is for numbers that get longer without a further range.
+        // A quarter of the value stays free, because the numbers in it can get longer without a new range.
         let fits = serde_json::to_string(ranges)?.len() <= MAX_VALUE / 4 * 3;
         Ok(fits && entries.len() < MAX_FILES && bytes < MAX_BYTES)
     }
 
-    /// Returns whether the key still had this revision.
+    /// Writes the key by compare-and-set. Returns whether the key still had this `revision`.
     fn write(&mut self, key: &str, ranges: &Ranges, revision: u64) -> Result<bool, ClientError> {
         let value = serde_json::to_string(ranges).ok().filter(|_| !ranges.0.is_empty());
         match self.client.replace(key, value, revision) {

@@ -23,7 +23,7 @@ use files::Files;
 use request::{CANCEL, Request};
 
 const DEVICE: &str = "/dev/dlm_plock";
-/// The requests that were read and not answered. The kernel gives each only once, so the next run reads them here.
+/// The file with the unanswered requests. The kernel delivers each only once, so a restarted daemon reads them here.
 const PENDING: &str = "/run/cluster-dlm/requests";
 /// Time between two tries while cluster-join does not answer, or has no majority.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -51,9 +51,9 @@ pub fn serve(socket: Option<PathBuf>) -> anyhow::Result<()> {
 
 struct Server {
     device: File,
-    /// In the order in which they came.
+    /// The unanswered requests, in order of arrival.
     pending: Vec<Request>,
-    /// How many of them have been tried since the last change of a key. These wait for a lock.
+    /// How many pending requests have been tried since the last change of a key. These requests wait for a lock.
     tried: usize,
 }
 
@@ -76,7 +76,7 @@ impl Server {
         }
     }
 
-    /// Reads one request, if there is one. The device never waits.
+    /// Reads one request, if there is one. Reading the device never blocks.
     fn read(&mut self) -> anyhow::Result<()> {
         let mut request = Request::default();
         match self.device.read_exact(request.as_mut_bytes()) {
@@ -90,7 +90,7 @@ impl Server {
         if request.operation == CANCEL {
             self.answer(if ended.is_empty() { request.failed(Errno::ENOENT) } else { request.done() });
         } else {
-            // Another thread of the process may still wait.
+            // Answer the interrupted requests, because another thread of the process may still wait for one of them.
             ended.into_iter().for_each(|waiting| self.answer(waiting.failed(Errno::EINTR)));
             self.pending.push(request);
         }

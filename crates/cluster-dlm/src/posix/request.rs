@@ -6,7 +6,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 pub const LOCK: u8 = 1;
 pub const UNLOCK: u8 = 2;
-/// Asks for a lock that is in the way.
+/// Asks whether a conflicting lock exists.
 pub const GET: u8 = 3;
 /// Ends the wait of a [`LOCK`], since Linux 6.6.
 pub const CANCEL: u8 = 4;
@@ -49,8 +49,8 @@ impl Request {
         self.operation == UNLOCK && self.flags & CLOSE != 0
     }
 
-    /// Whether this request ends the wait of that earlier one. If a process is killed while it waits, Linux before 6.6
-    /// sends the same request as when the process closes the file.
+    /// Whether this request cancels the earlier request `waiting`. If a process is killed while it waits, Linux before
+    /// 6.6 sends the same request as when the process closes the file.
     pub fn ends(&self, waiting: &Self) -> bool {
         let owner = |request: &Self| (request.space, request.inode, request.owner);
         let lock = |request: &Self| (request.pid, request.start, request.end, request.exclusive);

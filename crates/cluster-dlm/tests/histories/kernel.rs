@@ -1,15 +1,15 @@
-//! A model of one host's DLM, as far as the daemon can see it and do harm with it.
+//! A model of one host's DLM: the parts that the daemon can see or damage.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_dlm::decide::{Kernel, Lockspace, Phase};
 use nines_proto::records::dlm::Member;
 
-/// A node's directory in configfs. `number` is another one each time it is made.
+/// A node's directory in configfs. The directory gets a new `number` each time it is created.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Directory<T> {
     pub number: u64,
-    /// Whom it was made for. The real kernel does not know that.
+    /// The owner for which the directory was created. The real kernel does not know this.
     pub of: T,
 }
 
@@ -20,9 +20,9 @@ pub struct Space {
     pub nodes: BTreeMap<u32, Directory<Member>>,
     /// The members of the last start, each with the number of its address.
     pub members: BTreeMap<u32, (Directory<Member>, Option<u64>)>,
-    /// When it was started, if it runs.
+    /// When the lockspace was started, if it runs.
     pub started: Option<u64>,
-    /// When it last stopped running.
+    /// When the lockspace last stopped.
     pub stopped: u64,
 }
 

@@ -1,5 +1,5 @@
 //! Random histories of several hosts that mount, unmount, lose their power and their network, and whose daemons are
-//! killed. `World::start` has what must hold at each start of a lockspace. `HISTORIES` sets their number.
+//! killed. `World::start` checks the invariants at each start of a lockspace. `HISTORIES` sets the number of histories.
 
 mod kernel;
 mod world;
@@ -25,7 +25,7 @@ fn disturb(world: &mut World, id: u32) {
     }
 }
 
-/// When the trouble ends, each lockspace soon runs with the hosts that have it, and no other key is left.
+/// Ends all faults. Each lockspace must then soon run with the hosts that have it, and no other key may be left.
 fn calm_down(world: &mut World, count: u32) {
     for id in 1..=count {
         world.node(id).is_cut_off = false;

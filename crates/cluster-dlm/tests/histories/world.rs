@@ -20,7 +20,7 @@ struct State {
 struct Daemon {
     decider: Decider,
     to_do: VecDeque<Action>,
-    /// The entry of the log that it has read last. `None`: it is not connected.
+    /// The log entry that the daemon has read last. `None`: the daemon is not connected.
     seen: Option<usize>,
 }
 
@@ -41,7 +41,7 @@ pub struct World {
     log: Vec<State>,
     /// The members whose host lost its power while they had locks.
     dead: BTreeSet<Member>,
-    /// How often a host has recovered such a member.
+    /// How often a host has recovered a member in `dead`.
     pub recoveries: u32,
 }
 
@@ -127,7 +127,7 @@ impl World {
         self.node(id).dlm.spaces.values_mut().for_each(|space| space.stop(now));
     }
 
-    /// The next thing that a program or the kernel can do with a lockspace by itself.
+    /// Does the next step that a program or the kernel can take with a lockspace without the daemon.
     pub fn use_lockspace(&mut self, id: u32, name: &str) {
         let (instance, stays) = (self.tick(), self.below(3) > 0);
         let node = self.node(id);
@@ -219,7 +219,7 @@ impl World {
         }
     }
 
-    /// A call may fail, and may have had its effect all the same.
+    /// Changes a key. The call may report a failure although it has taken effect.
     fn change_key(&mut self, id: u32, change: impl FnOnce(&mut Spaces)) {
         let fails = self.node(id).is_cut_off || self.below(20) == 0;
         if !fails || self.below(2) == 0 {

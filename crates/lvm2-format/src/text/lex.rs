@@ -5,11 +5,11 @@ use std::borrow::Cow;
 
 use super::TextError;
 
-/// A part of a value: a number, a text, or a sign of a list.
+/// A part of a value: a number, a text, or the punctuation of a list.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Token<'a> {
     Int(i64),
-    /// Kept as it is written, because LVM2's metadata needs no such number.
+    /// A number with a point. It stays text, because LVM2's metadata needs no such number.
     Float(&'a str),
     Text(Cow<'a, str>),
     Open,

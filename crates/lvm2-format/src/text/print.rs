@@ -4,7 +4,7 @@ use std::fmt::{Display, Write};
 
 use super::Value;
 
-/// For whom a text is written.
+/// The readers that a text is written for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Style {
     /// For a metadata area: no indentation, no comments.

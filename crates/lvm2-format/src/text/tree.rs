@@ -22,7 +22,7 @@ pub struct Node<'a> {
     pub content: Content<'a>,
 }
 
-/// What belongs to a key.
+/// The content of a node: a section or a value.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Content<'a> {
     Section(Section<'a>),

@@ -1,7 +1,7 @@
 //! A volume group as its metadata describes it.
 //!
-//! Everything that is read can be written back unchanged, except for what [`Vg::unknown`] lists. If something is listed
-//! there, the group must not be written.
+//! Everything that is read can be written back unchanged, except for the parts listed in [`Vg::unknown`]. If that list
+//! is not empty, the group must not be written.
 
 mod check;
 mod flags;
@@ -73,7 +73,7 @@ pub struct Lv {
     pub status: Flags,
     pub flags: Flags,
     pub tags: Vec<String>,
-    /// When it was created (seconds since 1970), and on which host.
+    /// When the volume was created (seconds since 1970), and on which host.
     pub creation: Option<(u64, String)>,
     pub lock_args: Option<String>,
     pub allocation_policy: Option<String>,
@@ -123,14 +123,13 @@ impl Vg {
         read::parse(text)
     }
 
-    /// The name of the group in a text, which may be one that [`Vg::parse`] refuses.
+    /// The name of the group in a text. This can work even if [`Vg::parse`] refuses the text.
     #[must_use]
     pub fn name_in(text: &[u8]) -> Option<String> {
         read::name(text)
     }
 
-    /// Looks for contradictions that a text may never have: extents that are used twice, gaps between segments, invalid
-    /// names.
+    /// Looks for contradictions: extents that are used twice, gaps between segments, invalid names.
     ///
     /// # Errors
     /// The first contradiction found.
@@ -170,8 +169,7 @@ impl Vg {
         self.pvs.iter().map(|pv| u64::from(pv.pe_count)).sum()
     }
 
-    /// The extents that volumes use, in order: the index of the physical volume, the first extent and the number of
-    /// extents.
+    /// The used extents, sorted. Each run is the index of a physical volume, a first extent and a number of extents.
     #[must_use]
     pub fn used(&self) -> Vec<(usize, u32, u32)> {
         let keys: std::collections::HashMap<&str, usize> =

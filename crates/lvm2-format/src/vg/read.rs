@@ -52,8 +52,8 @@ const RAID: &[&str] = &[
 const RAID_KINDS: &[&str] = &["raid1", "raid4", "raid10", "raid10_near", "raid10_far", "raid10_offset"];
 
 pub(super) fn parse(bytes: &[u8]) -> Result<Vg, ReadError> {
-    // The description is a command line, which need not be UTF-8. It is not kept, so it may be changed here. Other
-    // bytes that are not UTF-8 are found below.
+    // The description is a command line, which need not be UTF-8. It is not kept, so a lossy conversion is harmless.
+    // Invalid UTF-8 elsewhere is detected below.
     let text = String::from_utf8_lossy(bytes);
     let root = parse_text(&text)?;
     let (name, section) = outermost(&root).ok_or(ReadError::NotAGroup)?;
@@ -82,7 +82,7 @@ pub(super) fn name(bytes: &[u8]) -> Option<String> {
     outermost(&root).map(|(name, _)| name.to_owned())
 }
 
-/// Reads a section and remembers which keys were read. This library does not know the others.
+/// Reads a section and remembers which keys were read. The remaining keys are unknown to this library.
 struct Reader<'s, 't> {
     place: String,
     section: &'s Section<'t>,

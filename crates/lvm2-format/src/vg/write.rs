@@ -24,7 +24,7 @@ pub fn to_disk(vg: &Vg, origin: &Origin<'_>) -> Vec<u8> {
     group(&mut sheet, vg);
     header(&mut sheet, origin);
     let mut text = sheet.finish().into_bytes();
-    // A NUL inside the text would be its end for every reader.
+    // Every reader would stop at a NUL inside the text.
     text.retain(|byte| *byte != 0);
     text.push(0);
     text

@@ -43,13 +43,12 @@ impl Superblock {
         Ok(members.next().map(|first| Self { further: members.collect(), unmirrored, ..first }))
     }
 
-    /// Makes a disk look as if it had never been a member of a mirror, so that md resyncs all of it. Its partitions
-    /// stay.
+    /// Erases a disk's md superblocks, so that md resyncs all of it. Its partitions stay.
     ///
     /// # Errors
     /// The disk cannot be written.
     pub fn erase(disk: &Disk) -> io::Result<()> {
-        // A superblock can hide those of the three other versions.
+        // A disk can have superblocks of all four versions, and each search finds only one of them.
         for _ in 0..4 {
             members(disk)?.iter().try_for_each(|member| disk.write(member.place, &[0; LENGTH]))?;
         }
@@ -61,7 +60,7 @@ impl Superblock {
     /// mdadm starts an array only when it has found all members that the superblock expects (`Incremental.c`).
     ///
     /// Version 0.90 is left as it is. Its table and its checksum are in different sectors, so a power cut could damage
-    /// the superblock of the only current copy.
+    /// the superblock of the only in-sync copy.
     ///
     /// # Errors
     /// The disk cannot be read or written.
@@ -86,8 +85,8 @@ fn find(volume: &impl Medium) -> io::Result<(Vec<Member>, usize)> {
     if let Some(found) = find_v1(volume, &all)? {
         return Ok((Vec::from_iter(Some(found).filter(is_mirror)), 0));
     }
-    // Version 0.90 does not say where it belongs, and the end of the last partition may be the end of the volume. So
-    // the partitions come first.
+    // Search the partitions first. A superblock of version 0.90 does not record its own position, and the end of the
+    // last partition may also be the end of the volume.
     let partitions = partitions::of(volume)?;
     let mut members = Vec::new();
     for partition in &partitions {

@@ -1,7 +1,7 @@
 //! The superblocks that Linux's md writes on each member of an array (`include/uapi/linux/raid/md_p.h`).
 //!
-//! If a member does not take a write, md first writes into the tables of the other members that this member has no role
-//! any more. Only then md reports the write as done.
+//! If a write to a member fails, md first marks that member as failed in the tables of the other members. Only then
+//! does md acknowledge the write.
 
 mod find;
 mod rewrite;
@@ -17,10 +17,10 @@ const LENGTH: usize = 4096;
 /// The role of a member that has failed.
 const FAILED: u16 = 0xfffe;
 
-/// What a member says of itself and of the others.
+/// What a member of an array records about itself and about the other members.
 ///
-/// A volume with partitions can be a member of several mirrors. The fields are then those of the first one, and the
-/// methods speak of all: a volume has all data only if each of its members has.
+/// A volume with partitions can be a member of several mirrors. The fields then describe the first member, and the
+/// methods cover all of them: a volume is in sync only if each of its members is.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Superblock {
     pub array: u128,
@@ -29,27 +29,26 @@ pub struct Superblock {
     pub members: u32,
     /// This member's number, which is its place in the table of every member.
     pub number: u32,
-    /// Grows when a member fails or is added. A healthy array only goes up by 1 and down again, so this is no age.
+    /// Grows when a member fails or is added. In a healthy array it goes up by 1 and down again, so it shows no age.
     pub events: u64,
-    /// When md wrote this, in seconds by the guest's clock. All members get the same time.
+    /// When md wrote the superblock, in seconds by the guest's clock. All members get the same time.
     pub updated: u64,
     /// The member is being resynced from the others, and does not have all data yet.
     pub is_resyncing: bool,
     pub has_bad_blocks: bool,
-    /// When this was written, no write was under way and all members were equal. In a busy array this is never true.
+    /// When the superblock was written, no write was in flight and all members were equal. Never true in a busy array.
     pub is_clean: bool,
-    /// The role of each member, by the member's number. A role of `members` or more means that md does not use the
-    /// member now.
+    /// The role of each member, by its number. A role of `members` or more means that md does not use the member now.
     pub roles: Vec<u16>,
     /// How many sectors of data the member has.
     pub size: u64,
-    /// How many of them are there while the member is being resynced. Version 0.90 does not say that.
+    /// How many sectors a running resync has copied to the member. Version 0.90 does not record this.
     pub recovered: Option<u64>,
     /// md notes which regions change, and copies only those to a member that returns.
     pub has_bitmap: bool,
     /// md reads from this member only if no other one has the data.
     pub is_write_mostly: bool,
-    /// md may report a write as done before this write-mostly member has it. The bitmap says that.
+    /// md may acknowledge a write before this write-mostly member has it. This setting is in the bitmap.
     pub has_write_behind: bool,
     /// The members of mirrors in later partitions of the volume.
     pub further: Vec<Superblock>,
@@ -58,7 +57,7 @@ pub struct Superblock {
 }
 
 impl Superblock {
-    /// This member and the further ones of its volume.
+    /// This member and the other members on its volume.
     pub fn parts(&self) -> impl Iterator<Item = &Self> {
         std::iter::once(self).chain(&self.further)
     }
@@ -90,9 +89,8 @@ impl Superblock {
         self.pairs(other).all(|(own, other)| other.is_none_or(|other| !own.lists(other)))
     }
 
-    /// Whether this volume has counted more events than `other` in some array. The number of events changes with each
-    /// pause of the writes, and two superblocks are not written or read at the same moment. So a difference of 1 does
-    /// not count.
+    /// Whether this volume has more events than `other` in some array. A difference of 1 is ignored: the counter
+    /// changes whenever writes pause, and two superblocks are not written or read at the same moment.
     #[must_use]
     pub fn is_ahead_of(&self, other: &Self) -> bool {
         self.pairs(other).any(|(own, other)| other.is_some_and(|other| own.events.saturating_sub(other.events) > 1))
@@ -104,8 +102,9 @@ impl Superblock {
         self.parts().map(|part| part.updated).max().unwrap_or_default()
     }
 
-    /// Whether the two volumes are different members, and md wrote their last superblocks together. Otherwise one was
-    /// rolled back, restored or cloned, or the guest ended between two writes. This is only for a guest that does not run.
+    /// Whether the two volumes are different members, and md wrote their last superblocks together. If not, one volume
+    /// was rolled back, restored or cloned, or the guest died between the two writes. Valid only while the guest is
+    /// off.
     #[must_use]
     pub fn was_written_with(&self, other: &Self) -> bool {
         let is_pair = |own: &Self, other: &Self| own.updated == other.updated && own.number != other.number;
@@ -114,20 +113,20 @@ impl Superblock {
             && !other.is_ahead_of(self)
     }
 
-    /// Whether md reports writes as done before this volume has them, while another member works.
+    /// Whether md uses write-behind for this volume: while another member works, md does not wait for this one.
     #[must_use]
     pub fn lags(&self) -> bool {
         self.parts().any(|part| part.has_write_behind)
     }
 
-    /// How many members md uses now, in the array with the fewest. It stops using a member that has failed.
+    /// The number of active members, in the array that has the fewest. A failed member is not active.
     #[must_use]
     pub fn active(&self) -> usize {
         let active = |part: &Self| part.roles.iter().filter(|role| u32::from(**role) < part.members).count();
         self.parts().map(active).min().unwrap_or_default()
     }
 
-    /// The member's own place in its largest array. After a crash, md copies the first member over the others.
+    /// The member's role in its largest array. After a crash, md copies the member with the first role over the others.
     #[must_use]
     pub fn role(&self) -> Option<u16> {
         let largest = self.parts().max_by_key(|part| part.size)?;

@@ -18,8 +18,8 @@ pub struct Patch {
 
 impl Superblock {
     /// The superblock that makes a volume of `size` bytes a spare of the mirror on `source`. A guest adds a spare to
-    /// its array whatever its policy says, copies all data to it, and never boots from it. `None`: the mirror has
-    /// version 0.90, or is in partitions.
+    /// its array regardless of its policy, resyncs all of it, and never boots from it. `None`: the mirror has version
+    /// 0.90, or is in partitions.
     ///
     /// # Errors
     /// The volume is too small, or `source` cannot be read.
@@ -37,9 +37,9 @@ impl Superblock {
         Ok(v1::as_spare(placed, uuid).map(|bytes| Patch { place, bytes }))
     }
 
-    /// What md needs at the new end of a volume that grows to `size` bytes: the superblock, the bitmap and the list of bad
-    /// blocks. All of it lies beyond the present end, so it can be written before the volume grows. `None`: the volume
-    /// as a whole has no superblock at its end.
+    /// The md metadata for the new end of a volume that grows to `size` bytes: superblock, bitmap and list of bad
+    /// blocks. It lies beyond the present end, so it can be written before the volume grows. `None`: the volume as a
+    /// whole has no superblock at its end.
     ///
     /// # Errors
     /// The volume cannot be read, or grows by too little.
@@ -65,7 +65,7 @@ impl Superblock {
     }
 }
 
-/// Whether this is a superblock of version 1 for the whole volume. That of a partition counts its place from there.
+/// Whether this is a version 1 superblock of the whole volume. A partition's superblock records another `place`.
 fn is_v1(superblock: &[u8], place: u64) -> bool {
     v1::parse(superblock, place / SECTOR).is_some()
 }

@@ -4,7 +4,7 @@ use super::*;
 use nines_testkit::md_disk;
 
 impl Superblock {
-    /// A member of an array that has two members and is whole.
+    /// A member of a healthy array with two members.
     pub(crate) fn sample(number: u32, events: u64) -> Self {
         Self {
             array: 0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10,
@@ -63,7 +63,7 @@ fn both_versions_tell_the_same_of_a_member_that_fails_and_is_resynced_again() {
 
 #[test]
 fn members_in_partitions_are_found() {
-    // The superblock of the last partition of mbr-0 is also at the place for one of the whole disk.
+    // In mbr-0, the last partition's superblock lies where a superblock of the whole disk would be.
     for table in ["mbr", "gpt"] {
         let [first, second] = [0, 1].map(|number| Superblock::golden(&format!("{table}-{number}")));
         assert_eq!((first.parts().count(), first.unmirrored), (2, 1), "{table}");

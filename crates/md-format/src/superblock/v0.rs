@@ -29,7 +29,7 @@ pub(super) fn place(size: u64) -> Option<u64> {
     (size / RESERVED).checked_sub(1).map(|block| block * RESERVED)
 }
 
-/// Reads a superblock.
+/// Reads a superblock of version 0.90.
 #[must_use]
 pub fn parse(bytes: &[u8]) -> Option<Superblock> {
     let bytes = bytes.get(..LENGTH)?;
@@ -56,8 +56,8 @@ pub fn parse(bytes: &[u8]) -> Option<Superblock> {
     })
 }
 
-/// The role of each member. This version lists a member as a spare until md has resynced it. Such a member gets a
-/// vacant role here, as it has in version 1.
+/// The role of each member. Version 0.90 lists a member as a spare until md has resynced it. Here that member gets a
+/// vacant role, as in version 1.
 fn roles(table: &[u8], members: u16) -> Option<Vec<u16>> {
     let (mut roles, mut spares) = (Vec::new(), Vec::new());
     for (index, entry) in table.chunks_exact(ENTRY).enumerate() {

@@ -65,8 +65,8 @@ pub(super) fn places(bytes: &[u8]) -> Option<(u64, i64)> {
     Some((u64_at(bytes, 128)?.saturating_mul(512), i64::from(u32_at(bytes, 96)?.cast_signed()) * 512))
 }
 
-/// Returns the `bytes` of a superblock with all members marked as failed whose numbers are not `present`. `None`: there
-/// is nothing to mark, or this is another version.
+/// Returns the `bytes` of a superblock in which all members except `present` are marked as failed. `None`: there is
+/// nothing to mark, or the superblock has another version.
 pub(super) fn without_others(mut bytes: Vec<u8>, present: &[u32]) -> Option<Vec<u8>> {
     let own = parse(&bytes, u64_at(&bytes, 144)?)?;
     let is_member = |role: u16| u32::from(role) < own.members;
@@ -210,8 +210,7 @@ mod tests {
         let noted = parse(&alone, 131_056).unwrap();
         assert_eq!((noted.active(), noted.roles[0], noted.role()), (1, FAILED, Some(1)));
         assert_eq!(without_others(alone, &[1]), None, "once is enough");
-        // The member that was left out still counts the other one. So it has not run alone, and the guest can resync it
-        // again.
+        // The member that was left out still lists the other as active. So it never ran alone, and can be resynced.
         let other = Superblock { array: noted.array, ..Superblock::sample(0, 4) };
         assert!(!noted.counts(&other) && other.counts(&noted));
     }

@@ -1,4 +1,4 @@
-//! Chooses among the copies of one array, by the record and by what their superblocks say of each other.
+//! Chooses the copies of one array that a domain starts with, from the cluster's record and the md superblocks.
 
 use md_format::superblock::Superblock;
 use nines_proto::records::copies::{Copy, Record};
@@ -8,7 +8,6 @@ use super::{Refusal, Start, State, Volume, member};
 /// A volume that can be read, and its superblock.
 type Member<'a> = (&'a Volume, &'a Superblock);
 
-/// The copies of one array.
 struct Array<'a> {
     volumes: &'a [&'a Volume],
     recorded: Vec<&'a Copy>,
@@ -32,8 +31,8 @@ pub(super) fn choose_in(
             (vec![newest], format!("started from an old copy: {word}"))
         }
     };
-    // If the array is new, or was not shut down cleanly, the guest's md copies its first member over the others. So
-    // only the first member counts as current. md goes on with that if the domain has ended before it was done.
+    // If the array is new, or was not shut down cleanly, the guest's md resyncs its first member to the others. So only
+    // the first member is in sync. If the domain ends during that resync, md continues it at the next start.
     current.sort_by_key(|(_, member)| member.role());
     let (_, source) = current[0];
     let goes_on =
@@ -51,7 +50,7 @@ pub(super) fn choose_in(
         copy.was_whole = copy.resync && old.is_some_and(|old| old.array == name && (old.current || old.was_whole));
         copy.replaced &= !copy.current;
         let is_left_out = !copy.current && !copy.resync;
-        // After a person's choice, the other copies keep their data until a person gives it up.
+        // If an admin has chosen the copy to start from, the other copies keep their data until an admin gives it up.
         let differs = is_left_out && reason.is_empty() && array.differs_unknown_to_md(volume, source);
         copy.overwrite = is_left_out && (copy.overwrite || differs);
         let why = match &volume.state {
@@ -86,12 +85,12 @@ impl<'a> Array<'a> {
         self.recorded_as(volume, |copy| copy.resync && !copy.current)
     }
 
-    /// The copies that can be read, except spares.
+    /// The readable copies, except spares.
     fn members(&self) -> impl Iterator<Item = Member<'a>> {
         self.volumes.iter().filter_map(|volume| Some((*volume, member(volume).filter(|own| own.counts(own))?)))
     }
 
-    /// The copies that have all writes. There is at least one.
+    /// The copies that are in sync. The list is never empty.
     fn current(&self) -> Result<Vec<Member<'a>>, Refusal> {
         let candidates: Vec<_> = self.members().filter(|(volume, _)| self.is_listed(volume)).collect();
         let counts = |member: &Superblock| candidates.iter().all(|(_, other)| other.counts(member));
@@ -100,7 +99,8 @@ impl<'a> Array<'a> {
         if current.iter().any(|(_, member)| !member.lacks_data()) {
             current.retain(|(_, member)| !member.lacks_data());
         }
-        // A copy that was rolled back or restored is in all tables. Only its events or its time show its age.
+        // A copy that was rolled back or restored is still active in all superblocks. Only its event counter or its
+        // timestamp shows that it is stale.
         let whole = current.clone();
         current.retain(|(_, own)| whole.iter().all(|(_, other)| !other.is_ahead_of(own)));
         let latest = current.iter().rev().max_by_key(|(_, member)| member.last_update()).copied();
@@ -116,14 +116,14 @@ impl<'a> Array<'a> {
         contradiction.map_or(Ok(current), Err)
     }
 
-    /// Whether the guest may have ended while it was told of writes that only another copy had yet.
+    /// Whether this copy may lack acknowledged writes, because the guest ended while it used write-behind for the copy.
     fn has_lagged(&self, (volume, own): &Member<'_>) -> bool {
         let was_ahead =
             |other: &&Volume| other.id != volume.id && !member(other).is_some_and(Superblock::is_unfinished);
         own.parts().any(|part| part.lags() && !part.is_clean && part.active() > 1) && self.volumes.iter().any(was_ahead)
     }
 
-    /// The copy that a person gets who accepts an old one.
+    /// The copy to start from if an admin accepts stale data.
     fn newest(&self) -> Option<Member<'a>> {
         let events = |member: &Superblock| member.parts().map(|part| u128::from(part.events)).sum::<u128>();
         self.members().max_by_key(|(_, member)| (!member.is_unfinished(), events(member), member.last_update()))
@@ -136,12 +136,12 @@ impl<'a> Array<'a> {
         if self.is_listed(volume) || self.was_resync(volume) {
             !own.was_written_with(source)
         } else {
-            // A volume that the record does not know may have data that a person has put there.
+            // A volume that is not in the record may have data that an admin has put there.
             self.recorded_as(volume, |_| true) && own.last_update() > source.last_update()
         }
     }
 
-    /// Why none of the `candidates`, which the record calls current, can be used.
+    /// Why none of the `candidates` can be used, although the record lists them as in sync.
     fn refusal(&self, candidates: &[Member<'_>]) -> Refusal {
         let volumes = candidates.iter().map(|(volume, _)| volume.name.clone()).collect();
         match candidates.len() {

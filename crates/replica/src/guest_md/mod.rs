@@ -1,8 +1,8 @@
-//! Which copies a domain may start from.
+//! Decides which copies of its mirrored disks a domain may start from.
 //!
-//! A copy counts as current if the record says so, and no other copy says that it has failed. At a domain's
-//! first start there is no record. Then all copies must be there. A recorded copy stays one when its superblock is gone:
-//! only a person dissolves a mirror, by deleting the record.
+//! A copy is in sync if the record says so, and no other copy's superblock lists it as failed. At a domain's first
+//! start there is no record, so all copies must be present. A recorded copy remains a copy when its superblock is gone:
+//! only an admin dissolves a mirror, by deleting the record.
 
 mod choice;
 
@@ -14,7 +14,7 @@ use nines_proto::records::copies::{Copy, Record};
 /// A volume that the domain writes to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Volume {
-    /// As people call it: VG/LV.
+    /// The volume's name as VG/LV.
     pub name: String,
     pub id: String,
     /// xl's specification of the disk.
@@ -24,7 +24,7 @@ pub struct Volume {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum State {
-    /// It cannot be used on this host now, for this reason.
+    /// The volume cannot be used on this host now, for this reason.
     Missing(String),
     /// Nothing on the volume says that it belongs to an md array.
     Single,
@@ -61,11 +61,11 @@ pub enum Refusal {
     Contradicted { recorded: String, newer: String },
 }
 
-/// Chooses the copies that a domain starts with. `stale` is a person's reason to start from an old copy if there is no
+/// Chooses the copies that a domain starts with. `stale` is an admin's reason to start from a stale copy if there is no
 /// other. `now` is in seconds since 1970.
 ///
 /// # Errors
-/// No current copy can be used on this host, or nobody can know which copy is current.
+/// No in-sync copy can be used on this host, or it is unknown which copy is in sync.
 pub fn choose(record: Option<&Record>, volumes: &[Volume], stale: Option<&str>, now: u64) -> Result<Start, Refusal> {
     let mut start = Start::default();
     let mut arrays: Vec<String> = Vec::new();
@@ -75,7 +75,7 @@ pub fn choose(record: Option<&Record>, volumes: &[Volume], stale: Option<&str>, 
             Some(_) => {}
             None => {
                 if let State::Missing(why) = &volume.state {
-                    // A person who gives `stale` says that the missing volume is only one of several copies.
+                    // By giving `stale`, the admin states that the missing volume is only one of several copies.
                     if stale.is_none() {
                         return Err(Refusal::Missing { volume: volume.name.clone(), why: why.clone() });
                     }
@@ -101,7 +101,7 @@ pub fn choose(record: Option<&Record>, volumes: &[Volume], stale: Option<&str>, 
         }
         choice::choose_in(&mut start, record, &array, &copies, stale, now)?;
     }
-    // Even a person's word cannot start a domain without any volume.
+    // A domain cannot start without any volume, even if the admin accepts stale data.
     if !volumes.is_empty() && volumes.iter().all(|volume| start.without.iter().any(|(id, _)| *id == volume.id)) {
         let (first, why) = (&volumes[0], &start.without[0].1);
         return Err(Refusal::Missing { volume: first.name.clone(), why: why.clone() });
@@ -109,10 +109,11 @@ pub fn choose(record: Option<&Record>, volumes: &[Volume], stale: Option<&str>, 
     Ok(start)
 }
 
-/// The array that a volume belongs to. What several volumes say counts more than the record, because somebody may have
-/// made a new array on them since. A new volume with the name of a copy that is gone takes the place of that copy.
+/// The array that a volume belongs to. Superblocks on several volumes override the record, because the guest may have
+/// made a new array on them since. A new volume with the name of a removed copy replaces that copy.
 ///
-/// Volumes with several arrays go by the name of one of them. The recorded name stays when the guest adds an array.
+/// If the volumes have several arrays, one array's name stands for all. The recorded name stays when the guest adds
+/// one.
 #[must_use]
 pub fn array(record: Option<&Record>, volumes: &[Volume], volume: &Volume) -> Option<String> {
     match &volume.state {
@@ -125,7 +126,7 @@ pub fn array(record: Option<&Record>, volumes: &[Volume], volume: &Volume) -> Op
             let recorded = record.and_then(|record| record.copies.iter().find(|copy| all.contains(&copy.array)));
             // Volumes that have only some arrays in common cannot replace each other.
             let are_alike = related.iter().all(|member| names(member) == all);
-            // An array that reaches a volume outside the record could go on there alone, and nobody would record that.
+            // If an array also has a member outside the record, it could run on that member alone, unrecorded.
             let is_outside = |other: &Volume| record.is_none_or(|record| record.copy(&other.id).is_none());
             let mut outside = volumes.iter().filter(|other| is_outside(other)).filter_map(member);
             let recorded = recorded.filter(|_| are_alike || !outside.any(|other| other.shares_array(own)));

@@ -2,7 +2,7 @@ use nines_testkit::md_disk;
 
 use super::*;
 
-/// A member of an array that has two members and is whole.
+/// A member of a healthy array with two members.
 fn sample(number: u32, events: u64) -> Superblock {
     Superblock {
         array: 0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10,
@@ -40,7 +40,7 @@ fn record(volumes: &[Volume]) -> Record {
     Record { generation: 1, copies: choose(None, volumes, None, 1).unwrap().copies, ..Record::default() }
 }
 
-/// The current copies of a start, or why there is none.
+/// The in-sync copies of a start, or why the start is refused.
 fn chosen(start: Result<Start, Refusal>) -> Result<Vec<String>, String> {
     let start = start.map_err(|refusal| refusal.to_string())?;
     let current = |copy: &&Copy| copy.current;
@@ -67,7 +67,7 @@ fn a_first_start_wants_all_copies_and_later_ones_a_current_one() {
 fn an_old_copy_is_not_started_unless_a_person_says_so() {
     let [m0, m1] = whole();
     let record = record(&[m0.clone(), m1.clone()]).without("m1", 9, "silent").unwrap();
-    // Both are there: the old one is left out, whatever its superblock says.
+    // Both copies are present. The stale copy is left out, whatever its superblock says.
     assert_eq!(chosen(choose(Some(&record), &[m0, m1.clone()], None, 10)).unwrap(), ["m0"]);
     let alone = [volume("m0", missing()), m1];
     let refused = chosen(choose(Some(&record), &alone, None, 10)).unwrap_err();
@@ -101,7 +101,7 @@ fn a_copy_that_is_not_resynced_yet_is_not_started_alone() {
     let [m0, _] = whole();
     let resyncing = volume("m1", State::Member(Superblock { is_resyncing: true, ..sample(1, 7) }));
     assert_eq!(chosen(choose(None, &[m0.clone(), resyncing.clone()], None, 1)).unwrap(), ["m0"]);
-    // The record calls m1 current, although the guest is still resyncing it.
+    // The record lists m1 as in sync, although the guest is still resyncing it.
     let record = record(&whole());
     let alone = [volume("m0", missing()), resyncing.clone()];
     assert_eq!(chosen(choose(Some(&record), &alone, None, 1)).unwrap_err(), "vg/m1 has not got all data yet");
@@ -237,7 +237,7 @@ fn a_half_that_was_rolled_back_or_cloned_is_overwritten_although_its_events_are_
         (Some(&record), [at(0, 4), at(1, 5)], 1),
         (None, [at(0, 5), at(1, 4)], 0),
         (Some(&record), [at(0, 5), twin], 0),
-        // The only current copy was rolled back to a time before the other one became old.
+        // The only in-sync copy was rolled back to a time before the other copy became stale.
         (Some(&record.without("m1", 9, "").unwrap()), [at(0, 4), at(1, 5)], 0),
     ] {
         let start = choose(record, &volumes, None, 10).unwrap();

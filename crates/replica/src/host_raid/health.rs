@@ -8,11 +8,11 @@ use nines_sys::dm::Target;
 /// The state of one part in the table of its volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Health {
-    /// It has all data.
+    /// The part is in sync.
     Whole,
-    /// The kernel copies data to it, and has come to this percentage.
+    /// The kernel is resyncing the part, and has reached this percentage.
     Resyncing(u8),
-    /// The kernel does not use it any more.
+    /// The kernel has dropped the part.
     Dead,
 }
 
@@ -23,14 +23,14 @@ pub struct Top {
     pub parts: BTreeMap<String, Health>,
     /// How many sectors or regions are equal on all legs, and how many there are.
     pub synced: (u64, u64),
-    /// The device only stands in for the volume, which another host may have active.
+    /// The device is only a placeholder in which requests wait. Another host may have the volume active.
     pub is_parked: bool,
     /// The volume has the type `raid1`, which goes on writing when it has dropped a leg.
     pub is_raid: bool,
 }
 
 impl Top {
-    /// Reads the table and the status of the device. `None`: it is not of a mirrored volume.
+    /// Parses the table and the status of a device. `None`: the device is not a mirrored volume.
     #[must_use]
     pub fn read(table: &[Target], status: &[Target]) -> Option<Self> {
         let (first, status) = (table.first()?, status.first()?);
@@ -45,8 +45,8 @@ impl Top {
         }
     }
 
-    /// The table of a parked volume with `length` sectors. It fails all requests. `sink` is a device with a write
-    /// cache: Xen's back end asks only once whether a disk takes flushes, when it opens the disk.
+    /// The table of a parked volume with `length` sectors. It fails all requests. `(major, minor)` is a device with a
+    /// write cache, because Xen's back end asks whether a disk takes flushes only once, when it opens the disk.
     #[must_use]
     pub fn parked(length: u64, (major, minor): (u32, u32)) -> Target {
         Target { start: 0, length, kind: "flakey".into(), params: format!("{major}:{minor} 0 0 1") }
@@ -68,7 +68,7 @@ fn raid(params: &[&str], state: &[&str]) -> Option<Top> {
     let synced = ratio(synced)?;
     // The table ends with two devices for each leg: its metadata and its data.
     let devices = params.get(params.len().checked_sub(2 * letters.len())?..)?;
-    // A check only compares. Apart from that, a leg counts when no work is left.
+    // The action `check` only compares the legs. Otherwise a leg is in sync only when the resync has finished.
     let is_done = *action == "check" || *action == "idle" && synced.0 == synced.1;
     let health = |letter| match letter {
         'A' if is_done || letters.contains('a') => Health::Whole,

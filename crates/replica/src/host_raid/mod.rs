@@ -1,7 +1,7 @@
 //! Volumes that the host mirrors, of LVM2's types `raid1` and `mirror`. Their copies are called legs.
 //!
-//! The rule is the same as for the copies of a guest. In a clustered group each part of such a volume has a gate, and the
-//! key `xen/mirrors/ID` says which legs are current.
+//! As with a guest's mirror, the volume runs degraded only after the loss of a leg is recorded. In a clustered group
+//! each part of the volume has a gate, and the key `xen/mirrors/ID` says which legs are in sync.
 
 mod health;
 mod plan;
@@ -9,5 +9,5 @@ mod plan;
 pub use health::{Health, Top};
 pub use plan::{Found, Plan, needs_metas, plan};
 
-/// The device with the legs has the uuid of the volume, with this at the end.
+/// The suffix that the device with the legs adds to the uuid of the volume.
 pub const LEGS: &str = "-real";

@@ -1,10 +1,10 @@
-//! Decides how the legs of a `raid1` volume go into its next table, so that the kernel copies all that differs, and in
-//! the right direction. This file uses no disk and no connection.
+//! Plans the next table of a `raid1` volume, so that the kernel resyncs every region that differs, and in the right
+//! direction. This file uses no disk and no connection.
 //!
-//! dm-raid does not do that by itself. Its superblock never says that the host has crashed, so it does not resync, and it
-//! forgets the bitmap's regions when it starts. So one leg becomes the source. All others are recorded as old, and marked
-//! as failed in the source's superblock. The kernel then treats them as legs that return: it reads nothing from them
-//! until it has copied the bitmap's regions.
+//! dm-raid does not do that by itself: its superblock never records a crash of the host, so it starts without a resync
+//! and forgets the bitmap's regions. So the plan makes one leg the source. All other legs are recorded as stale, and
+//! marked as failed in the source's superblock. The kernel then treats them as returning legs: it reads nothing from
+//! them until it has resynced the bitmap's regions.
 
 use nines_proto::records::mirrors::Mirror;
 
@@ -15,7 +15,7 @@ use md_format::Meta;
 pub struct Found<'a> {
     /// The legs that can be used, as [`Mirror::with_only`] has accepted them.
     pub legs: &'a [usize],
-    /// The metadata of each leg, by its index. Those of `legs` are needed if [`needs_metas`] says so.
+    /// The metadata of each leg, by its index. If [`needs_metas`] is true, all of `legs` must have been read.
     pub metas: &'a [Option<Meta>],
     /// The volume has a table with legs on this host, which is suspended.
     pub is_running: bool,
@@ -29,13 +29,13 @@ pub struct Found<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
     /// The record while the table is being loaded. Linux 6.1 zeroes the bitmap when it drops a table that has never
-    /// run, so this record has every old leg copied whole.
+    /// run, so this record demands a full resync of every stale leg.
     pub loading: Mirror,
-    /// This leg gets this metadata.
+    /// The index of the source leg, and the metadata to write to it.
     pub source: Option<(usize, Meta)>,
     /// The legs of the table.
     pub legs: Vec<usize>,
-    /// Those of them that get all data.
+    /// The legs of the table that get a full resync.
     pub rebuilt: Vec<usize>,
     /// The record when the table runs.
     pub running: Mirror,
@@ -60,24 +60,24 @@ pub fn plan(mirror: &Mirror, found: &Found<'_>) -> Plan {
     for index in old {
         running.legs[index].rebuild |= needs_rebuild(metas[index], source.map(|(_, meta)| meta));
     }
-    // The kernel does not let a volume grow with a table that has it rebuild a leg. So such a leg waits for the next.
-    // A volume that was never active has no size yet, and the kernel does not start it without a leg.
+    // The kernel does not let a volume grow with a table that also rebuilds a leg, so that leg waits for the next
+    // table. A volume that was never active has no recorded size, and the kernel needs all legs to start it.
     let has_size = source.map_or(metas.iter().all(Option::is_none), |(_, meta)| meta.sectors == found.sectors);
-    // Only the record can vouch for a leg that was being resynced.
+    // A leg that was being resynced may be the source only if the record lists a leg as in sync.
     let source = source.filter(|(_, meta)| !found.is_running && (mirror.has_current() || !meta.is_resyncing));
     let source = source.and_then(|source| follow(&mut running, source, &trusted, found));
     let rebuilds = |index: &usize| running.is_old(*index) && running.legs[*index].rebuild;
     let legs: Vec<_> = legs.iter().copied().filter(|index| has_size || !rebuilds(index)).collect();
     let rebuilt: Vec<_> = legs.iter().copied().filter(rebuilds).collect();
     let loading = without_bitmap(&running);
-    // A table that rebuilds a leg zeroes the bitmap too, before it reads it.
+    // The kernel also zeroes the bitmap, before reading it, when a table rebuilds a leg.
     let running = if rebuilt.is_empty() { running } else { loading.clone() };
     let rebuilt = legs.iter().copied().filter(|index| !rebuilt.is_empty() && running.is_old(*index)).collect();
     Plan { loading, source, legs, rebuilt, running }
 }
 
-/// Of the `trusted` legs, only those stay current that equal the source. Returns the metadata with which the kernel
-/// copies to all others, if there are any.
+/// Marks the `trusted` legs that differ from the source as stale. If any leg is stale, returns the source and the
+/// metadata that makes the kernel resync the stale legs from it.
 fn follow(
     mirror: &mut Mirror,
     (source, lead): (usize, Meta),
@@ -97,7 +97,7 @@ fn follow(
     (failed != 0).then_some((source, Meta { events, failed, is_resyncing: false, events_cleared: 0, ..lead }))
 }
 
-/// The record for the case that the bitmap is lost.
+/// The record for the case that the bitmap is lost: every stale leg needs a full resync.
 fn without_bitmap(mirror: &Mirror) -> Mirror {
     let mut next = mirror.clone();
     for (index, leg) in next.legs.iter_mut().enumerate() {
@@ -106,13 +106,12 @@ fn without_bitmap(mirror: &Mirror) -> Mirror {
     next
 }
 
-/// Whether everything has to be copied to an `old` leg, because the `source`'s bitmap may not know all that differs.
+/// Whether the stale leg `old` needs a full resync, because the bitmap of `source` may not cover all differences.
 fn needs_rebuild(old: Option<Meta>, source: Option<Meta>) -> bool {
     match (old, source) {
         // The volume has never been active.
         (None, None) => false,
-        // The kernel writes no superblock when it starts without a leg. So equal ones do not show that the data is
-        // equal.
+        // The kernel writes no superblock when it starts degraded. So equal superblocks do not prove equal data.
         (Some(old), Some(source)) => old.failed != 0 || old.events >= source.events || source.failed == 0,
         _ => true,
     }

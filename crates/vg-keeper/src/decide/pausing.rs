@@ -1,5 +1,5 @@
-//! Keeps guests from going on without a current copy where no gate can hold them: they have dropped the copy by themselves,
-//! or have booted without it.
+//! Pauses guests that run without an in-sync copy when no gate can stop them. That happens when a guest has dropped the
+//! copy by itself, or has booted without it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use nines_proto::records::copies::Copy;
 
 use super::{CopyFacts, DROPPED, Domain, Seen, Step, has_dropped_one, is_open, superblock};
 
-/// Decides which domains must stand still, and which paused ones may go on.
+/// Decides which domains to pause, and which paused domains to resume.
 pub fn pauses(facts: &CopyFacts<'_>) -> Vec<Step> {
     let CopyFacts { gates, domains, unsure, quorate, paused, .. } = facts;
     let known = || domains.iter().chain(*unsure);
@@ -24,8 +24,9 @@ pub fn pauses(facts: &CopyFacts<'_>) -> Vec<Step> {
             "it goes on without a copy, which cannot be recorded now"
         } else {
             let may_resume = dropped.iter().all(|dropped| *dropped == Some(false)) && paused.contains_key(name);
-            // The guest may have been paused for what an old copy says. If it has dropped the copy, it sends no request
-            // there, so the gate stays open although the disk may be gone.
+            // A stale copy's superblock may be the reason for the pause, so do not resume while it is unreadable. A
+            // copy that the guest has dropped is exempt: it gets no requests, so its gate stays open even without a
+            // disk.
             let is_unread = |seen: &Seen| seen.superblock.is_none() && !seen.is_blank;
             let is_unknown = |copy: &Copy| {
                 !copy.current && copy.why != DROPPED && is_open(gates, copy) && is_unread(&gates[&copy.id])
@@ -43,9 +44,8 @@ pub fn pauses(facts: &CopyFacts<'_>) -> Vec<Step> {
     steps
 }
 
-/// Whether the guest writes to this old copy and to no other. md may go on using a copy that has missed writes, and the
-/// guest may boot from that copy when the newest one is away. It may then even begin to resync the newest copy from the
-/// old one.
+/// Whether the guest writes only to this stale copy. md may keep using a copy that has missed writes, and the guest may
+/// boot from it when the newest copy is away. md may then even overwrite the newest copy with the stale one.
 fn is_old_and_alone(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
     let Some(own) = superblock(gates, copy).filter(|_| !copy.current && is_open(gates, copy)) else { return false };
     let is_overwritten = |partner: &Copy| superblock(gates, partner).is_some_and(Superblock::is_unfinished);
@@ -54,9 +54,9 @@ fn is_old_and_alone(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy
         && (own.active() == 1 || domain.entry.record.partners(copy).all(is_overwritten))
 }
 
-/// Whether a guest that reboots now would find only this old copy. Boot scripts wait 20 seconds or more for a silent
-/// half, and then go on with what they have. md refuses to run on a copy that it has not resynced. A guest that has
-/// booted from the copy already keeps it, and is paused instead.
+/// Whether a guest that reboots now would find only this stale copy. Boot scripts wait 20 seconds or more for a silent
+/// half, and then start the array without it. False for a copy with an unfinished resync, which md refuses. Also false
+/// if the guest has booted from the copy already: that guest is paused instead.
 pub fn could_boot_alone(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
     let has_failed = |partner: &Copy| gates.get(&partner.id).is_some_and(|seen| seen.gate.failed);
     domain.entry.record.partners(copy).all(has_failed)
@@ -64,7 +64,8 @@ pub fn could_boot_alone(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &
         && !is_old_and_alone(gates, domain, copy)
 }
 
-/// Whether this current copy and another one have dropped each other. Two arrays on the same volumes can do that.
+/// Detects split brain: this in-sync copy and another have dropped each other. Two arrays on the same volumes can do
+/// so.
 fn has_parted(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
     let Some(own) = superblock(gates, copy).filter(|_| copy.current) else { return false };
     let mut partners = domain.entry.record.partners(copy).filter_map(|partner| superblock(gates, partner));

@@ -1,4 +1,4 @@
-//! Follows the guests while they resync their old copies, and limits how many do that at a time.
+//! Tracks the guests' resyncs of stale copies, and limits how many run at a time.
 
 use md_format::Superblock;
 use nines_proto::records::copies::{Copy, Resync};
@@ -9,14 +9,14 @@ use super::{CopyFacts, DROPPED, Domain, is_open, is_whole, superblock};
 const AT_ONCE: usize = 2;
 /// A guest that heals by itself begins to resync an attached copy within this many seconds.
 const BEGINS: u64 = 60;
-/// A copy without progress for this many seconds does not keep others waiting.
+/// A resync without progress for this many seconds loses its slot.
 const STUCK: u64 = 3600;
-/// A copy must look whole for this many seconds. Each superblock is read once a second, so one look can pair a new
-/// superblock with one from before the guest began to resync the copy.
+/// A copy must look in sync for this many seconds. Each superblock is read once a second, so a single check can compare
+/// a new superblock with one from before the resync began.
 const STEADY: u64 = 2;
 
-/// The domains that take their turn at resyncing a copy now. A guest cannot make its turn longer than its progress
-/// does: only a new highest percentage counts, and a copy that the guest has dropped and added by itself has no turn.
+/// The domains that occupy a resync slot now. A guest keeps its slot only while it makes progress, and only a new
+/// highest percentage is progress. A copy that the guest has dropped and added again by itself takes no slot.
 pub fn busy<'a>(facts: &CopyFacts<'a>) -> Vec<&'a str> {
     let is_recent = |time: u64, limit| facts.now.abs_diff(time) < limit;
     let is_busy = |copy: Copy| {
@@ -28,17 +28,17 @@ pub fn busy<'a>(facts: &CopyFacts<'a>) -> Vec<&'a str> {
     facts.domains.iter().filter(has_turn).map(|domain| domain.entry.domain.as_str()).collect()
 }
 
-/// Whether an old copy may be attached to this domain. Each one resyncs a single copy at a time, so that a guest with
-/// many disks leaves room for another.
+/// Whether a stale copy may be attached to this domain. Each domain resyncs one copy at a time, so that a guest with
+/// many disks leaves a slot for another guest.
 pub fn has_room(busy: &[&str], domain: &Domain) -> bool {
     busy.len() < AT_ONCE && !busy.contains(&domain.entry.domain.as_str())
 }
 
-/// Whether an old copy can be listed as current again.
+/// Whether a stale copy can be listed as in sync again.
 pub fn is_done(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy) -> bool {
     let is_steady = |fill: Resync| fill.percent == Some(100) && facts.now.abs_diff(fill.noted) >= STEADY;
     let is_over = if copy.resync {
-        // While md copies one member over the others, their superblocks are equal, but none is clean.
+        // During md's resync after a crash, the members' superblocks are equal, but none is marked clean.
         let is_clean = |copy: &Copy| superblock(facts.gates, copy).is_some_and(Superblock::is_all_clean);
         is_clean(copy) && domain.entry.record.partners(copy).all(is_clean)
             || facts.gates.get(&copy.id).is_some_and(|seen| seen.was_equal)
@@ -48,7 +48,7 @@ pub fn is_done(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy) -> bool {
     is_over && is_whole(facts.gates, domain, copy)
 }
 
-/// The copy with its present progress.
+/// Returns the record of `copy`, updated with the progress of its resync.
 pub fn follow(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy) -> Copy {
     let CopyFacts { gates, vacated, now, .. } = *facts;
     let source = domain.entry.record.partners(copy).find_map(|partner| superblock(gates, partner));
@@ -77,11 +77,12 @@ pub fn follow(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy) -> Copy {
         next.furthest = next.fill;
     }
     let is_late = now.abs_diff(*next.attached.get_or_insert(now)) >= BEGINS;
-    // A disk that the guest has dropped was attached all the time. It does not show what the guest does with a new one.
+    // Note whether the guest adds a newly attached disk by itself. A disk that the guest has dropped was never
+    // detached, so it is no evidence for that.
     if copy.why != DROPPED && copy.fill.is_none() && (is_late || next.fill.is_some()) {
         next.taken_back = Some(!is_late);
     }
-    // A guest that has resynced one array of the volume gets the same time again to begin with the next one.
+    // After resyncing one array of the volume, the guest gets [`BEGINS`] seconds again to start the next array.
     if copy.fill.is_some() && next.fill.is_none() && copy.taken_back == Some(true) {
         next.attached = Some(now);
     }

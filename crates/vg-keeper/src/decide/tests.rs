@@ -2,7 +2,7 @@ use nines_proto::records::copies::Single;
 
 use super::*;
 
-/// A domain with the copies m0 and m1, both well.
+/// A domain with the copies m0 and m1, both in sync.
 struct World {
     gates: BTreeMap<String, Seen>,
     domain: Domain,
@@ -57,7 +57,7 @@ impl World {
         (seen.gate.failed, seen.tried) = (true, true);
     }
 
-    /// Writes the new record, which must be the only step, and returns the current copies in it.
+    /// Writes the new record, which must be the only step, and returns the in-sync copies in it.
     fn record(&mut self) -> Vec<String> {
         let [Step::Record { record, .. }] = &self.steps()[..] else { panic!("no record alone: {:?}", self.steps()) };
         self.domain.entry.record = record.clone();
@@ -201,8 +201,7 @@ fn a_guest_that_boots_without_a_silent_copy_stands_still_until_that_is_recorded(
     assert_eq!(world.steps(), [], "the copy that was dropped knows nothing of it");
     world.gate("m1").gate.failed = true;
     world.gate("m0").superblock = superblock;
-    // The majority is back. Nobody tries to get the disk back before the loss is recorded, because the guest has
-    // dropped this copy already.
+    // Quorum is back. The guest has dropped this copy already, so its loss is recorded with no attempt to revive it.
     world.quorate = true;
     let steps = world.steps();
     let Some(Step::Record { record, why, .. }) = steps.last() else { panic!("{steps:?}") };
@@ -234,7 +233,7 @@ fn the_copies_of_a_host_in_maintenance_are_failed_before_it_is_switched_off() {
     let gate = &mut world.gate("m1").gate;
     (gate.failed, gate.holds) = (true, false);
     assert_eq!(world.steps(), [], "it is not brought back yet");
-    // The last current copy is not failed.
+    // The last in-sync copy is not failed.
     world.vacated.insert("n1".into());
     assert_eq!(world.steps(), []);
     world.vacated.clear();
@@ -356,7 +355,7 @@ fn a_third_copy_waits_for_two_that_are_being_resynced_but_not_for_ever() {
 #[test]
 fn a_guest_that_has_booted_from_an_old_copy_stays_paused() {
     let mut world = World::with_old_copy();
-    // It has added the newest copy to its array as a new disk.
+    // The guest has added the newest copy to its array as a new disk.
     world.gate("m0").superblock = Some(Superblock { is_resyncing: true, ..superblock(0) });
     assert!(matches!(world.steps()[..], [Step::Pause { .. }]));
     world.paused.insert("web".into(), true);
@@ -411,7 +410,7 @@ fn a_resync_after_a_crash_ends_when_the_data_is_equal_unless_the_copy_is_failed(
     }
 }
 
-/// The domains among these that get an old copy attached now, by their places in the list.
+/// The domains in `worlds` that get a stale copy attached now, named by their indexes.
 fn healed(worlds: &[&World], now: u64) -> Vec<String> {
     let (mut gates, mut domains) = (BTreeMap::new(), Vec::new());
     for (index, world) in worlds.iter().enumerate() {
@@ -427,7 +426,7 @@ fn healed(worlds: &[&World], now: u64) -> Vec<String> {
 }
 
 impl World {
-    /// m1 is old, and waits to be attached.
+    /// m1 is stale, and waits to be attached.
     fn waiting() -> Self {
         let mut world = Self::with_old_copy();
         world.gates.remove("m1");
@@ -435,7 +434,7 @@ impl World {
         world
     }
 
-    /// The guest gets a second mirror, in the state of the one in `other`.
+    /// Gives the guest a second mirror, in the same state as the mirror of `other`.
     fn add_mirror(&mut self, other: &Self) {
         self.gates.extend(other.gates.iter().map(|(id, seen)| (format!("{id}b"), seen.clone())));
         let renamed = |copy: &Copy| Copy { id: format!("{}b", copy.id), array: "2".into(), ..copy.clone() };

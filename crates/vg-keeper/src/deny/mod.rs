@@ -1,8 +1,8 @@
-//! Has this host's AoE targets ignore a host from its fencing until it has joined again. Its last writes may still wait in a
-//! target or in the network, and a host that was confirmed as off by mistake would go on writing. The key of
-//! [`nines_proto::records::denials`] tells other hosts when that is done.
+//! Makes this host's AoE targets ignore a fenced host until it has joined again. Its last writes may still wait in a
+//! target or in the network, and a host that was wrongly confirmed as off would keep writing. The key of
+//! [`nines_proto::records::denials`] tells other hosts when the targets ignore the host.
 //!
-//! Only exports with volumes of domains are concerned. A host may need other exports to boot.
+//! This applies only to exports with volumes of domains, because a host may need other exports to boot.
 
 mod targets;
 
@@ -47,7 +47,7 @@ pub fn watch(socket: Option<PathBuf>) -> io::Result<()> {
 struct Denier {
     socket: Option<PathBuf>,
     targets: Targets,
-    /// What was last logged as wrong, so that it is logged once.
+    /// The last logged error, so that it is not logged again.
     trouble: String,
 }
 
@@ -73,8 +73,7 @@ impl Denier {
         }
     }
 
-    /// Makes the targets and the key agree with the cluster. Returns the denied hosts, unless a target has not
-    /// answered.
+    /// Updates the targets and the key. Returns the denied hosts, or `None` if a target has not answered.
     fn check(&mut self) -> Result<Option<BTreeMap<String, u64>>, ClientError> {
         let mut client = Client::connect(self.socket.as_deref())?;
         // This asks the majority, so the status below is at least as new.
@@ -101,7 +100,7 @@ impl Denier {
         let (done, trouble) = self.targets.adjust(&sockets, &wanted);
         let trouble = trouble.join("; ");
         if wanted.is_new {
-            // A disk that hangs must not keep domains from the other disks of this host.
+            // If a disk hangs, publish the exports that are done, so that domains can start on this host's other disks.
             (next.hosts, next.only) = (due.clone(), (!trouble.is_empty()).then_some(done));
         }
         if !trouble.is_empty() && trouble != self.trouble {

@@ -1,4 +1,4 @@
-//! Denies and admits hosts at this host's AoE targets. What a person has denied stays denied.
+//! Denies and admits hosts at this host's AoE targets. A denial that an admin has made is never lifted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -13,8 +13,8 @@ use nines_proto::aoe::control::{Answer, Export, Request};
 use nines_proto::mac::Mac;
 use nines_sys::file::replace;
 
-/// The denials that vg-keeper has made, one a line: export and Ethernet address. They must outlast a reboot, because a
-/// target with `--state` remembers them too.
+/// The folder of the file with vg-keeper's denials, one a line: export and Ethernet address. The file must survive a
+/// reboot, because a target with `--state` remembers the denials too.
 const FOLDER: &str = "/var/lib/vg-keeper";
 const FILE: &str = "denied";
 /// How long a target may take to finish the writes of a denied host. After that the other exports get their turn.
@@ -34,7 +34,7 @@ pub struct Wanted {
 pub struct Targets {
     /// The denials that vg-keeper has made: export and Ethernet address.
     ours: BTreeSet<(String, Mac)>,
-    /// Whether the file has them all.
+    /// Whether all of `ours` is saved in the file.
     is_saved: bool,
 }
 
@@ -46,8 +46,8 @@ impl Targets {
         Self { ours: text.lines().filter_map(denial).collect(), is_saved: true }
     }
 
-    /// Denies what is wanted, and admits all else that vg-keeper has denied. Returns the exports for which that is done, and a
-    /// message for each target or export that has not answered.
+    /// Makes the `wanted` denials, and lifts vg-keeper's other denials. Returns the exports for which that is done, and
+    /// a message for each target or export that has not answered.
     pub fn adjust(&mut self, sockets: &[PathBuf], wanted: &Wanted) -> (BTreeSet<String>, Vec<String>) {
         if !self.is_saved {
             self.save();
@@ -60,13 +60,12 @@ impl Targets {
         };
         let has_work = !wanted.hosts.is_empty() || !self.ours.is_empty();
         for socket in sockets.iter().filter(|_| has_work) {
-            // A target that has ended may leave its socket.
+            // A target that has exited may have left its socket behind.
             let Ok(mut target) = Client::connect(socket, LIMIT) else { continue };
             let answer = target.ask(&Request::Exports).map_err(|error| failed(&socket.display(), error));
             let Ok(Answer::Exports { exports, .. }) = answer else { continue };
             for export in exports {
-                // A late answer would be taken for the answer to the next request, so each export has its own
-                // connection.
+                // Each export gets its own connection, so that a late answer is not mistaken for the next one.
                 match Client::connect(socket, LIMIT)
                     .and_then(|mut target| self.adjust_export(&mut target, &export, wanted))
                 {
@@ -89,7 +88,7 @@ impl Targets {
             self.save();
         }
         for mac in hosts.keys().filter(|mac| wanted.is_new || !denied.contains(mac)) {
-            // A target that cannot save the denial has made it all the same, but has not waited for the writes.
+            // If a target cannot save the denial, the denial is in force, but the target has not waited for writes.
             if target.ask(&Request::Deny { export: Some(name.clone()), mac: mac.to_string() })? != Answer::Done {
                 target.ask(&Request::Settle { export: Some(name.clone()) })?;
             }
@@ -108,7 +107,8 @@ impl Targets {
         Ok(())
     }
 
-    /// A full disk must not stop a failover, so an error is only logged, and the next check tries again.
+    /// Saves the denials. An error is only logged, because a full disk must not stop a failover. The next check
+    /// retries.
     fn save(&mut self) {
         let path = Path::new(FOLDER).join(FILE);
         let write =

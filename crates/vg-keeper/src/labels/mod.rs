@@ -1,4 +1,4 @@
-//! Knows an AoE disk by its label. The driver takes whatever answers at an address for the disk that was there before.
+//! Identifies AoE disks by their LVM2 labels. The aoe driver assumes that the disk at an address is always the same.
 
 mod read;
 pub mod report;
@@ -21,7 +21,7 @@ const AOE: &str = "etherd!";
 #[derive(Debug, Default)]
 pub struct Labels {
     readings: Readings,
-    /// Since when a disk has not looked as the note of a device says, by the device's uuid and the disk's name.
+    /// Since when a disk has differed from the identity noted for a device, by the device's uuid and the disk's name.
     doubts: BTreeMap<(String, String), Instant>,
 }
 
@@ -54,12 +54,12 @@ fn names(disk: &Path) -> Option<(&str, &str, String)> {
 }
 
 impl Labels {
-    /// Whether requests may be sent to a disk that was away or has failed. The disk has the time `patience` to answer.
+    /// Checks that a disk that was away or has failed is still the same disk. It has the time `patience` to answer.
     pub fn recognise(&mut self, place: Place<'_>, patience: Duration) -> Verdict {
         let Some((name, address, path)) = names(place.disk) else { return Verdict::Same };
         let noted = mapped::read(place.uuid).remove(name);
         let Some(reading) = self.readings.get(&path, noted.is_none(), patience) else { return Verdict::Unread };
-        // Without a note, a disk that has replaced another one may be newer than the device.
+        // Without a note, the metadata gives the id. Expect no stamp: a replacement disk may be newer than the device.
         let listed = || Some(Identity { id: listed(reading.group.as_ref()?.as_ref()?, place)?, life: Life::First });
         if noted.or_else(listed).is_some_and(|expected| expected.is(reading.identity)) {
             return Verdict::Same;
@@ -68,8 +68,8 @@ impl Labels {
         Verdict::Other(WrongDisk { address: address.into(), expected, found, ..WrongDisk::default() })
     }
 
-    /// Whether another disk has come to the address of `disk` while the device `uuid` had it open. If the device has no
-    /// note of the disk, it gets one.
+    /// Whether another disk has appeared at the address of `disk` while the device `uuid` had it open. If the device's
+    /// note (see `replica::mapped`) lacks the disk, this adds it.
     pub fn has_changed(&mut self, uuid: &str, disk: &Path) -> bool {
         let Some((name, _, path)) = names(disk) else { return false };
         let Some(reading) = self.readings.get(&path, false, Duration::ZERO) else { return false };
@@ -87,7 +87,7 @@ impl Labels {
             return true;
         }
         noted.extend(reading.identity.map(|identity| (name.to_owned(), identity)));
-        // Without the note, the metadata decides.
+        // If the note cannot be written, the group's metadata identifies the disk.
         let _ = mapped::write(uuid, &noted);
         false
     }
@@ -99,7 +99,7 @@ impl Labels {
             .forget(|path| path.strip_prefix(&whole).is_some_and(|rest| rest.is_empty() || rest.starts_with('p')));
     }
 
-    /// Forgets the devices that are gone. Other programs than vg-tool leave their notes behind.
+    /// Removes the notes of devices that are gone. Only vg-tool removes a note together with its device.
     pub fn tidy(&mut self, exists: impl Fn(&str) -> bool) {
         self.doubts.retain(|(uuid, _), _| exists(uuid));
         for note in std::fs::read_dir(mapped::FOLDER).into_iter().flatten().flatten() {
@@ -116,8 +116,7 @@ fn listed(vg: &Vg, Place { uuid, table, number, .. }: Place<'_>) -> Option<Id> {
     let lv = vg.lvs.iter().find(|lv| ids.starts_with(lv.id.compact()))?;
     lv.segments.iter().find_map(|segment| {
         let Mapping::Striped { areas, .. } = &segment.mapping else { return None };
-        // A striped segment may begin with a line for each stripe. Such a line names its disk first, and then the flush
-        // sink.
+        // A striped segment may begin with a line for each stripe, which names its disk first and then the flush sink.
         let lines = table.iter().skip_while(|target| target.start < u64::from(segment.start) * vg.extent_size);
         let numbers = lines.flat_map(|target| {
             let count = if target.kind == "striped" { areas.len() } else { 1 };

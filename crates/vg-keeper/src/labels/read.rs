@@ -14,31 +14,31 @@ use nines_sys::blk::Disk;
 /// A label is read again after this time.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// What was on a disk.
+/// The result of reading a disk's label.
 #[derive(Debug)]
 pub struct Reading {
     pub began: Instant,
     /// `None`: the disk has no label.
     pub identity: Option<Identity>,
-    /// The metadata on the disk. The outer `None`: nobody has asked for it.
+    /// The metadata on the disk. The outer `None`: no caller has asked for the metadata.
     pub group: Option<Option<Vg>>,
 }
 
-/// By the path of the disk.
+/// The readings of each disk, by its path.
 #[derive(Debug, Default)]
 pub struct Readings(BTreeMap<String, Reads>);
 
 #[derive(Debug, Default)]
 struct Reads {
-    /// Somebody has asked for the metadata since the disk came.
+    /// A caller has asked for the metadata since the disk appeared.
     with_group: bool,
     last: Option<Reading>,
     under_way: Option<(Instant, Receiver<Option<Reading>>)>,
 }
 
 impl Readings {
-    /// What is on a disk. This waits for a read until `patience` after its start. For a slower disk it returns what the
-    /// read before has found, so that a busy host gets on too. `None`: that one has failed, or there was none.
+    /// Reads a disk's label, and waits until `patience` after the start of the read. For a slower disk it returns the
+    /// previous result, so that a busy host makes progress too. `None`: the previous read failed, or there was none.
     pub fn get(&mut self, path: &str, with_group: bool, patience: Duration) -> Option<&Reading> {
         let reads = self.0.entry(path.to_owned()).or_default();
         reads.with_group |= with_group;
@@ -55,7 +55,7 @@ impl Readings {
         reads.last.as_ref().filter(serves)
     }
 
-    /// Forgets all that was read, because other disks may have come.
+    /// Forgets the readings of the paths that `is_meant` selects, because other disks may be there now.
     pub fn forget(&mut self, is_meant: impl Fn(&str) -> bool) {
         self.0.retain(|path, _| !is_meant(path));
     }
@@ -74,7 +74,7 @@ impl Reads {
 fn read(path: &Path, with_group: bool) -> Option<Reading> {
     let began = Instant::now();
     let disk = Disk::open_killable(path).ok()?;
-    // The driver has found a disk before it knows its size.
+    // A read can be empty, because the driver finds a disk before it knows the disk's size.
     let start = disk.read(0, START).ok().filter(|start| !start.is_empty())?;
     let group = with_group.then(|| group(&disk, &Label::find(&start).ok()?));
     Some(Reading { began, identity: Identity::find(&start), group })

@@ -1,4 +1,4 @@
-//! Tells the cluster of wrong disks: those that this host's volumes have found, and those that its targets refuse.
+//! Reports wrong disks to the cluster: disks found in place of a volume's own, and disks that local targets refuse.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_secs(3);
 const MOST: usize = 16;
 const VOLUMES: usize = 3;
 
-/// The way to the thread that writes the key.
+/// A channel to the thread that writes the key.
 #[derive(Debug)]
 pub struct Report {
     news: Sender<Vec<WrongDisk>>,

@@ -1,6 +1,5 @@
-//! Lets a volume of type `mirror` go on with one leg, without vg-tool. After an error that type holds all writes until its
-//! table is replaced. vg-tool needs the group's lock for that, and the command that has the lock may itself wait for one of
-//! those writes.
+//! Reduces a volume of type `mirror` to one leg, without vg-tool. After an error, that type blocks all writes until its
+//! table is replaced. vg-tool would need the group's lock, and the lock's holder may itself wait for a blocked write.
 
 use std::thread::{self, JoinHandle};
 
@@ -13,8 +12,8 @@ use replica::host_raid::LEGS;
 use crate::Gates;
 use crate::cluster::Cluster;
 
-/// Returns the name of the leg, and the thread that changes the table: that waits for requests in the gates, which only
-/// the caller can end. `None`: the volume holds no writes, or has no leg to go on with.
+/// Returns the name of the remaining leg, and the thread that swaps the table. The thread waits for requests in the
+/// gates, which only the caller can end. `None`: the volume blocks no writes, or has no usable leg.
 pub fn go_on(
     control: &Control,
     cluster: &mut Cluster,

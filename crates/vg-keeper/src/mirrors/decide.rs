@@ -19,13 +19,13 @@ pub struct Table {
     pub parts: BTreeMap<String, Health>,
     /// The volume has the type `raid1`.
     pub is_raid: bool,
-    /// vg-tool is changing the table, or was ended while it did that.
+    /// vg-tool is changing the table, or was killed during the change.
     pub is_changing: bool,
 }
 
 impl Table {
-    /// Whether the kernel goes on writing without this leg. An error of the medium passes the gate, so the kernel can drop
-    /// a leg before the loss is recorded.
+    /// Whether the kernel keeps writing without this leg. A medium error passes the gate, so the kernel can drop a leg
+    /// before the loss is recorded.
     fn has_dropped(&self, id: &str) -> bool {
         self.is_raid && self.parts.get(id) == Some(&Health::Dead)
     }
@@ -58,14 +58,14 @@ pub struct LegFacts<'a> {
 pub enum Step {
     /// Write the record, for this reason.
     Record(Mirror, String),
-    /// Write this record, which has one more current leg, if that is still due a moment later. The kernel calls all
-    /// legs whole for an instant when it is interrupted while it resyncs one.
+    /// Write this record, which has one more in-sync leg, if the step is still due a moment later. When a resync is
+    /// interrupted, the kernel briefly reports all legs as in sync.
     Confirm(Mirror, String),
     /// Let the kernel see the errors of these parts.
     Fail(Vec<String>),
     /// Have vg-tool load a table without the parts that were failed. Type `mirror` holds all writes until then.
     Reload,
-    /// Have vg-tool put old legs into the table again.
+    /// Have vg-tool put stale legs into the table again.
     Heal,
 }
 
@@ -92,7 +92,7 @@ pub fn decide(facts: &LegFacts<'_>, quorate: bool) -> Option<Step> {
     if table.is_changing || mirror.parts().any(|id| gates.get(id).is_some_and(|seen| !seen.gate.holds)) {
         return facts.has_truth().then_some(Step::Reload);
     }
-    // A leg outside the table may have gates all the same, if vg-tool was killed after it had made them.
+    // A leg outside the table may still have gates, if vg-tool was killed after it had created them.
     let is_outside = |leg: &Leg| !table.parts.contains_key(&leg.copy.id);
     let may_be_back = |leg: &Leg| !leg.rests && is_outside(leg) && !known.is_away(&leg.copy.home);
     let can_heal = facts.has_truth() && mirror.legs.iter().any(may_be_back);
@@ -104,7 +104,7 @@ impl LegFacts<'_> {
         self.table.parts.get(id).copied().filter(|_| !self.table.is_changing)
     }
 
-    /// Whether nobody should wait for this part any longer.
+    /// Whether this part has failed for good, so that requests should not wait for it any longer.
     fn is_broken(&self, id: &str) -> bool {
         let has_failed = |seen: &Seen| !seen.gate.holds || seen.gate.failed && seen.tried;
         self.gates.get(id).is_some_and(has_failed)
@@ -129,7 +129,7 @@ impl LegFacts<'_> {
         leg.parts().all(is_open) && !self.is_broken(&leg.copy.id)
     }
 
-    /// Whether a current leg works.
+    /// Whether an in-sync leg works.
     fn has_truth(&self) -> bool {
         self.mirror.legs.iter().any(|leg| leg.copy.current && self.works(leg))
     }
@@ -148,7 +148,7 @@ impl LegFacts<'_> {
         let index = mirror.legs.iter().position(|leg| leg.copy.current && table.has_dropped(&leg.copy.id))?;
         let mut next = self.changed(index, false, FAILED);
         if !next.legs.iter().any(|leg| leg.copy.current && !table.has_dropped(&leg.copy.id)) {
-            // The kernel never drops its last whole leg. So it has just resynced another one.
+            // The kernel never drops its last in-sync leg. So it must have just finished the resync of another leg.
             let is_whole = |id: &&String| table.parts[*id] == Health::Whole || table.survivors().count() == 1;
             let heir = table.survivors().filter(is_whole).find(|id| gates.get(*id).is_some_and(|it| it.gate.holds))?;
             next.legs.iter_mut().find(|leg| leg.copy.id == *heir)?.mark(true, self.now, "");
@@ -156,11 +156,11 @@ impl LegFacts<'_> {
         Some(Step::Record(next, format!("goes on without {}: {FAILED}", mirror.legs[index].copy.volume)))
     }
 
-    /// The last current leg is never given up: requests wait for it.
+    /// Records an in-sync leg as stale if it is lost. The last in-sync leg is never dropped: requests wait for it.
     fn drop_leg(&self) -> Option<Step> {
         let current = || self.mirror.legs.iter().enumerate().filter(|(_, leg)| leg.copy.current);
         current().find_map(|(index, leg)| {
-            // The kernel has superblocks of its own, and may know better.
+            // The kernel may resync a leg that the record lists as in sync, because of the leg's superblock.
             let has_source = || current().any(|(_, other)| self.health(&other.copy.id) == Some(Health::Whole));
             let is_behind = matches!(self.health(&leg.copy.id), Some(Health::Resyncing(_))) && has_source();
             let why = self.loss(leg).or(is_behind.then_some("the kernel fills it"))?;
@@ -176,7 +176,7 @@ impl LegFacts<'_> {
         Some(Step::Confirm(self.changed(index, true, ""), format!("{} is current", leg.copy.volume)))
     }
 
-    /// Notes where the legs are, and how far the old ones are resynced.
+    /// Records the hosts of the legs, and the resync progress of the stale legs.
     fn follow(&self) -> Option<Step> {
         let (mut next, mut why) = (self.mirror.clone(), "notes where its legs are".to_owned());
         for Leg { copy, rests, .. } in &mut next.legs {

@@ -1,5 +1,4 @@
-//! Keeps the volumes that this host mirrors (see `replica::host_raid`): looks at their tables, and carries out what
-//! [`decide`] says.
+//! Watches the volumes that this host mirrors (see `replica::host_raid`), and does what [`decide`] says.
 
 mod alone;
 pub mod decide;
@@ -20,9 +19,9 @@ use crate::{Gates, Rounds};
 use decide::{LegFacts, Step, Table, decide};
 pub use refresh::Refreshes;
 
-/// How long a leg must look whole before it counts.
+/// How long a leg must look in sync before that is recorded.
 const STEADY: Duration = Duration::from_millis(900);
-/// How long a volume may be suspended before vg-keeper believes that vg-tool was ended.
+/// How long a volume may be suspended before vg-keeper assumes that vg-tool was killed.
 const SUSPENDED: Duration = Duration::from_secs(3);
 /// How long writes wait for vg-tool after a part was failed.
 const HELD: Duration = Duration::from_secs(10);
@@ -31,17 +30,15 @@ const AT_ONCE: usize = 2;
 
 #[derive(Debug, Default)]
 pub struct Mirrors {
-    /// Since when a step has been due, by the id of the volume, and the revision of its record at that time.
+    /// For each volume's id: the revision of its record, the step that is due, and since when the step has been due.
     due: BTreeMap<String, (u64, Step, Instant)>,
     /// The threads of [`alone::go_on`], by the id of the volume.
     swaps: BTreeMap<String, JoinHandle<()>>,
 }
 
-/// The device of a volume.
 struct Device {
-    /// The id of the volume.
     id: String,
-    /// Its path below /dev/mapper.
+    /// The device's path below /dev/mapper.
     path: String,
     table: Table,
 }
@@ -52,7 +49,7 @@ fn top(control: &Control, id: &str) -> Option<Top> {
     Top::read(&table(false)?, &table(true)?)
 }
 
-/// The volumes of this host that have a table with legs. One that is just being removed may be missing.
+/// This host's volumes that have a table with legs. A volume that is just being removed may be missing.
 fn devices(control: &Control) -> Vec<Device> {
     let listed = control.list().unwrap_or_default();
     let ids = listed.iter().filter_map(|it| Some((it.uuid.as_deref()?.strip_prefix("LVM-")?, it)));
@@ -70,7 +67,7 @@ fn devices(control: &Control) -> Vec<Device> {
     ids.values().copied().filter_map(device).collect()
 }
 
-/// Stops the volumes whose kernel has dropped a leg, until that is recorded.
+/// Blocks the I/O of each volume from which the kernel has dropped a leg, until the loss is recorded.
 pub fn hold(control: &Control, keeper: &mut Rounds, gates: &Gates) {
     let devices = if gates.is_empty() { Vec::new() } else { devices(control) };
     for id in keeper.hold(devices.iter().map(|device| (device.id.as_str(), &device.table)), gates) {
@@ -147,7 +144,8 @@ impl Mirrors {
                     }
                     Err(error) => {
                         log(format_args!("{path}: its record is not changed: {error}"));
-                        // The cluster may have accepted it. Until it is read again, no leg is known to be old.
+                        // The cluster may have accepted the record. Until it is read again, no leg is known to be
+                        // stale.
                         stored.mirror.legs.clear();
                     }
                 },

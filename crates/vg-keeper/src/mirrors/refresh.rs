@@ -8,7 +8,7 @@ use nines_cli::log;
 
 use crate::elsewhere::refresh;
 
-/// Time between two runs for a volume whose users wait.
+/// Time between two runs of vg-tool for a volume with blocked I/O.
 const HURRY: Duration = Duration::from_secs(1);
 /// Time between two runs that look for a disk. It grows with each run, up to a minute, and is short again after a pause.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -17,15 +17,14 @@ const LONGEST: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub struct Refreshes(BTreeMap<String, Runs>);
 
-/// The runs for one volume.
 #[derive(Debug)]
 struct Runs {
-    /// Returns what has failed.
+    /// The thread that runs vg-tool. It returns the error message, if any.
     thread: Option<JoinHandle<String>>,
     /// When the last run was seen to have ended.
     ended: Instant,
     count: u32,
-    /// What was last logged as wrong, so that it is logged once.
+    /// The last logged error, so that it is not logged again.
     trouble: String,
 }
 
@@ -51,14 +50,14 @@ impl Refreshes {
             && self.0.get(path).is_none_or(|runs| runs.ended.elapsed() >= (PAUSE * runs.count).min(LONGEST))
     }
 
-    /// Starts a run, unless one goes on for any volume, or the last one for this volume has ended lately.
+    /// Starts vg-tool, unless it is running for any volume, or has recently finished for this volume.
     pub fn in_turn(&mut self, path: &str) {
         if self.is_due(path) {
             self.start(path);
         }
     }
 
-    /// Starts a run for a volume whose users wait.
+    /// Starts vg-tool for a volume with blocked I/O, without waiting for other volumes.
     pub fn hurry(&mut self, path: &str) {
         if self.0.get(path).is_none_or(|runs| runs.thread.is_none() && runs.ended.elapsed() >= HURRY) {
             self.start(path);

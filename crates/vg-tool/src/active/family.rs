@@ -15,8 +15,7 @@ use crate::lock::LvMode;
 use crate::stop::{Context, Result, Stop};
 
 impl<'a> Activation<'a> {
-    /// Locks the volume in the cluster, then makes its devices. Does nothing if lvm.conf leaves the volume
-    /// to other hosts.
+    /// Locks the volume in the cluster, then makes its devices. Does nothing if lvm.conf excludes the volume here.
     ///
     /// # Errors
     /// The volume is of a kind that this program cannot map, another host has it active, or the kernel
@@ -44,13 +43,13 @@ impl<'a> Activation<'a> {
         }
         let is_running = self.are_running(&layers)?;
         if let Some(info) = device(self.mapper, vg, lv).at(&lv.name)?.filter(|_| is_running) {
-            // The tables stay as they are. vg-keeper may have replaced one while its disk is away.
+            // Do not reload the tables: vg-keeper may have replaced a table while its disk is away.
             let added = if lv.is_pool() { Ok(()) } else { self.nodes.add(&vg.name, &lv.name, info.major, info.minor) };
             return added.at(&lv.name);
         }
         let before = active(self.mapper, vg, root)?;
         let mut work = self.begin(vg, root)?;
-        // Whoever has suspended the volume's device, an activation resumes it.
+        // An activation resumes the volume's device, no matter which program has suspended it.
         if device(self.mapper, vg, lv).at(&lv.name)?.is_some_and(|info| info.suspended) {
             work.pause(&dm_uuid(vg, lv), false)?;
         }
@@ -67,7 +66,7 @@ impl<'a> Activation<'a> {
         Ok(devices.into_iter().all(|info| info.is_some_and(|info| info.live_table && !info.suspended)))
     }
 
-    /// Activates a volume whose family has got errors from its disks. It needs new devices, and keeps its lock.
+    /// Activates a volume whose family has got I/O errors. The family gets new devices, and keeps its lock.
     fn renew(&mut self, lv: &Lv, mode: LvMode) -> Result<()> {
         let (vg, root) = (&*self.group.vg, self.group.vg.root(lv));
         let before = active(self.mapper, vg, root)?;
@@ -104,20 +103,20 @@ impl<'a> Activation<'a> {
         if vg.root(lv).is_pool() {
             gate::keep_writes_in_full_pools().at(&name)?;
         }
-        // An earlier version has made no gates below.
+        // A gate that an earlier vg-tool has made may lack the gates below, so check all layers.
         let has_gate = gate::is_there(self.mapper, vg, lv).at(&name)?;
         if has_gate && self.are_running(&layers)? {
             return Ok(());
         }
         let mut work = self.begin(vg, vg.root(lv))?;
         if !has_gate && is_merging(self.mapper, vg, lv)? {
-            // The kernel does not hand a merge over to another device. It goes on where the store says.
+            // The kernel cannot hand a running merge to another device. The new device resumes it from the store.
             work.remove(&dm_uuid(vg, lv))?;
         }
         let Err(stop) = self.build(&mut work, vg, &layers) else { return work.intent.end() };
         let stop =
             stop.then(format_args!("{name}: cannot put a gate in front of it (modprobe dm-multipath dm-round-robin?)"));
-        // A snapshot has handed its state over to the device behind the gate, so it is built again from its store.
+        // Undo. A snapshot has handed its state to the device behind the gate, so it must be rebuilt from its store.
         let removed = if has_gate {
             Ok(())
         } else if vg.snapshot(lv).is_some() {
@@ -152,7 +151,7 @@ impl<'a> Activation<'a> {
         self.note_invalid(origin);
         let mut others = active(self.mapper, vg, root)?;
         others.retain(|other| vg.snapshot(other).map_or(*other, |snapshot| snapshot.origin).id != origin.id);
-        // A pool that stayed would keep its volumes from every other host.
+        // Deactivate an unused pool too: its lock would keep all other hosts from activating its volumes.
         if vg.is_clustered() && others.iter().all(|other| other.is_pool()) {
             others.clear();
         }
@@ -181,8 +180,8 @@ impl<'a> Activation<'a> {
         Ok(None)
     }
 
-    /// Gives the active volumes of a family the devices that `vg` asks for, and delivers the messages of its pool. With
-    /// `wake`, an inactive pool runs for that. The change ends with [`Activation::refresh`].
+    /// Gives the active volumes of a family the devices that `vg` describes, and delivers the messages of its pool.
+    /// With `wake`, an inactive pool is started for that. Call [`Activation::refresh`] to finish the change.
     ///
     /// # Errors
     /// A disk is missing, or the kernel refuses.
@@ -205,15 +204,15 @@ impl<'a> Activation<'a> {
     pub fn refresh(&mut self, root: &Lv) -> Result<()> {
         let vg = &*self.group.vg;
         self.claim_parked(root)?;
-        // Another host may have the pool by now, unless this host has a device of it.
+        // Start the pool only if this host has a device of the family. Otherwise another host may have it by now.
         let wake = !root.messages().is_empty() && has_devices(self.mapper, vg, root).at(&root.name)?;
         let wanted = active(self.mapper, vg, root)?;
         self.reload(vg, root, wake)?;
         self.keep_only(self.begin(vg, root)?, root, &wanted)
     }
 
-    /// Removes the devices of a snapshot that is about to be removed from the group. Its origin is paused until
-    /// [`Activation::refresh`]: if it were written, and the snapshot stayed after all, the snapshot would be wrong.
+    /// Removes the devices of a snapshot that is about to be removed from the group. Its origin is suspended until
+    /// [`Activation::refresh`], because a write to the origin would corrupt the snapshot if the removal then failed.
     ///
     /// # Errors
     /// The snapshot is in use.
@@ -221,11 +220,11 @@ impl<'a> Activation<'a> {
         let vg = &*self.group.vg;
         let Some(snapshot) = vg.snapshot(store) else { return Ok(()) };
         let mut work = self.begin(vg, vg.root(store))?;
-        // A merge that has ended needs its store until the origin has its next table, and does not write to it.
+        // After a finished merge, the kernel keeps the store until the origin's next table, but never writes to it.
         if snapshot.is_merging && is_merging(self.mapper, vg, snapshot.origin)? {
             return Ok(());
         }
-        // Without its device it would look like a new snapshot, if it stayed after all.
+        // An expired snapshot keeps its device. If the removal failed, it would otherwise look like a new snapshot.
         if has_expired(self.mapper, vg, snapshot).at(&store.name)? {
             return Ok(());
         }
@@ -237,10 +236,10 @@ impl<'a> Activation<'a> {
             .try_for_each(|suffix| work.remove(&(dm_uuid(vg, store) + suffix)))
     }
 
-    /// Begins a change of a family's devices, or goes on with one.
+    /// Begins or continues a change of a family's devices.
     ///
     /// # Errors
-    /// The file for it cannot be written.
+    /// The intent file cannot be written.
     pub fn begin(&self, vg: &Vg, root: &Lv) -> Result<Work<'a>> {
         let intent = Intent::begin(self.conf, vg, root, &possible(vg, root))?;
         Ok(Work { mapper: self.mapper, nodes: self.nodes, intent })
@@ -297,8 +296,8 @@ impl<'a> Activation<'a> {
     }
 }
 
-/// Checks that several hosts can have the volume active. The kernel of each host keeps the state of snapshots and thin
-/// pools in its own memory.
+/// Checks that several hosts may have the volume active at once. Snapshots and thin pools forbid that, because each
+/// host's kernel keeps their state in its own memory.
 pub fn check_alone(vg: &Vg, lv: &Lv) -> Result<()> {
     let root = vg.root(lv);
     let names = || vg.snapshots_of(root).iter().map(|it| format!("{}/{}", vg.name, it.store.name)).collect::<Vec<_>>();

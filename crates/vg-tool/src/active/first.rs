@@ -1,4 +1,4 @@
-//! The first activation of a new volume: what its extents held before is erased.
+//! The first activation of a new volume, which erases the old data in its extents.
 
 use lvm2_edit::VolumeProperty;
 use lvm2_format::{Lv, Vg};
@@ -76,7 +76,7 @@ impl FirstActivation {
     pub fn undo(&self, activation: &mut Activation<'_>) -> Result<()> {
         let vg = &activation.group.vg;
         let lv = self.find(vg)?;
-        // The origin of a snapshot stays active. The snapshot's devices go when it is removed.
+        // The origin of a snapshot stays active. The snapshot's devices are removed together with the snapshot.
         if vg.snapshot(lv).is_some() { Ok(()) } else { activation.off(lv) }
     }
 

@@ -34,8 +34,9 @@ pub fn has_write_cache(device: &Device) -> bool {
     blk::queue(&device.sysfs, "write_cache").is_some_and(|cache| cache == "write back")
 }
 
-/// Empties the write caches of the group's disks. A host does that before it gives a volume up: the next host's flushes do
-/// not reach these caches, although it reads what is in them. A disk that fails must not keep the volume here.
+/// Flushes the write caches of the group's disks. A host does this before it gives up a volume: the next host can read
+/// the data in these caches, but its flushes do not reach them. A failed flush is only a warning, so that the volume
+/// can still move.
 pub fn empty_caches(world: &World, group: &Group) {
     let devices = group.devices.iter().flatten().map(|index| &world.pvs[*index].device);
     for device in devices.filter(|device| has_write_cache(device)) {

@@ -1,5 +1,5 @@
-//! The gate in front of an active volume (see the crate `replica`). The volume's table is in a second device, and its
-//! own device has a table that sends everything there.
+//! The gate in front of an active volume: a dm-multipath device that queues failed I/O (see the crate `replica`). The
+//! volume's own device is the gate, and a second device behind it has the real table.
 //!
 //! A gate gets a new table only when the volume's length changes, and only by a suspension without a flush. The kernel
 //! then hands the requests that wait in the gate to the new table (Linux, `drivers/md/dm-mpath.c`, `__must_push_back`).
@@ -32,8 +32,8 @@ pub fn is_there(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<bool> {
     Ok(mapper.status(&dm_uuid(vg, lv))?.is_some() && is_one(&mapper.table(&dm_uuid(vg, lv))?))
 }
 
-/// Whether a gate with the table `live` keeps it, in front of a volume of `length` sectors. A new table would make a
-/// gate hold again that was failed, so such a gate keeps its old length.
+/// Whether a gate keeps its table `live` when the volume has `length` sectors. A gate that passes errors on keeps its
+/// old length, because a new table would make it queue requests again.
 ///
 /// # Errors
 /// The kernel does not answer.
@@ -53,7 +53,7 @@ pub fn keep_writes_in_full_pools() -> io::Result<()> {
     std::fs::write(FULL_POOL, "0").map_err(|error| io::Error::new(error.kind(), format!("{FULL_POOL}: {error}")))
 }
 
-/// The uuids of the layers that all volumes of a family lie on, and that can be gates.
+/// The uuids of the layers that are below all volumes of a family and can be gates.
 fn below(vg: &Vg, root: &Lv) -> Vec<String> {
     if root.is_pool() {
         return vg.parts(root).into_iter().map(|part| own_uuid(vg, part)).collect();
@@ -81,7 +81,7 @@ pub fn waits_below(mapper: &dyn Mapper, vg: &Vg, root: &Lv) -> io::Result<bool> 
     Ok(false)
 }
 
-/// Whether a gate below the family was failed.
+/// Whether a gate below the family passes its errors on, and no longer queues requests.
 ///
 /// # Errors
 /// The kernel does not answer.
@@ -89,7 +89,7 @@ pub fn passes_errors_below(mapper: &dyn Mapper, vg: &Vg, root: &Lv) -> io::Resul
     below(vg, root).iter().try_fold(false, |any, uuid| Ok(any || passes_errors(&table_before_path(mapper, uuid)?)))
 }
 
-/// Removes the devices that were to be behind gates below the family, if the kernel has refused these gates.
+/// Cleans up after the kernel has refused gates below the family: removes the devices that were made to go behind them.
 ///
 /// # Errors
 /// The kernel refuses.

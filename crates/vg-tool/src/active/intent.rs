@@ -1,7 +1,8 @@
 //! A file that says that the devices of a family are being changed. If a command is killed, the next one that locks
 //! the group on this host finds the file, and makes the devices agree with the metadata.
 //!
-//! The file is among the lock files, which are in memory and end with the devices. Each line is a word and a uuid.
+//! The file is in the folder of the lock files, which is in memory and so does not outlive the devices. Each line is a
+//! word and a uuid.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -15,11 +16,11 @@ use crate::stop::{Context, Result};
 /// What is known about a device.
 #[derive(Debug, Clone, Copy)]
 pub enum Fact {
-    /// It belongs to the family, or did so before the metadata changed.
+    /// The device belongs to the family, or did before the metadata changed.
     Member,
-    /// A command has suspended it. Devices that others have suspended are left to them.
+    /// A vg-tool command has suspended the device. Devices that other programs have suspended are left alone.
     Paused,
-    /// It has got another table.
+    /// The device has got a new table.
     Reloaded,
 }
 
@@ -44,7 +45,7 @@ fn prefix(vg: &Vg) -> String {
 }
 
 impl Intent {
-    /// Begins a change of the family of `root`, or goes on with one.
+    /// Begins or continues a change of the family of `root`.
     ///
     /// # Errors
     /// The file cannot be read or written.
@@ -71,14 +72,14 @@ impl Intent {
             let Some(id) = name.to_str().and_then(|name| name.strip_prefix(&prefix)) else { continue };
             match vg.lvs.iter().find(|lv| lv.id.compact() == id) {
                 Some(root) => roots.push(root),
-                // A volume is removed only when it has no devices.
+                // The volume was removed, so it has no devices, and nothing is left to finish.
                 None => fs::remove_file(folder.join(&name)).at(folder.display())?,
             }
         }
         Ok(roots)
     }
 
-    /// Writes a fact down. Call this before the step that makes it true.
+    /// Records a fact in the file. Call this before the step that makes the fact true.
     ///
     /// # Errors
     /// The file cannot be written.

@@ -55,8 +55,8 @@ pub struct Kernel {
     undisturbed: RefCell<Option<Undisturbed>>,
 }
 
-/// While this exists, signals wait. One that ended the command would leave a device suspended, and one that interrupted
-/// the suspension of a gate would leave the gate without its hold.
+/// Blocks signals while it exists. A fatal signal would leave a device suspended, and an interrupted suspend of a gate
+/// would leave the gate unable to queue requests.
 #[derive(Debug)]
 pub struct Undisturbed(SigSet);
 
@@ -149,10 +149,10 @@ impl Mapper for Kernel {
         let mut undisturbed = self.undisturbed.borrow_mut();
         if undisturbed.is_none() {
             *undisturbed = Some(Undisturbed::begin()?);
-            // This program's own file may be on the device. If the kernel refuses, that is the only case that hangs.
+            // This program's own file may be on the suspended device. If locking memory fails, only that case hangs.
             let _ = nines_sys::proc::lock_memory();
         }
-        // Type `mirror` puts writes aside when a leg has failed. A flush would fail them.
+        // Type `mirror` queues writes when a leg has failed. A suspend with a flush would fail these writes.
         if freeze { self.control.suspend(By::Uuid(uuid), true) } else { self.control.hold(By::Uuid(uuid)) }.map(drop)
     }
 

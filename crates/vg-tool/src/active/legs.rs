@@ -13,7 +13,7 @@ use crate::mirror::record::Record;
 use crate::stop::Result;
 
 impl Activation<'_> {
-    /// For type `raid1`. `replica::host_raid::plan` has the reasons.
+    /// Prepares the legs of a `raid1` volume. `replica::host_raid::plan` explains the steps.
     pub(super) fn prepare_raid(
         &self,
         vg: &Vg,
@@ -51,7 +51,7 @@ impl Activation<'_> {
         Ok(plan)
     }
 
-    /// For type `mirror`. Also returns the `log`, if the table can have it.
+    /// Prepares the legs of a volume of type `mirror`. Also returns the `log`, if the table can use it.
     pub(super) fn prepare_mirror<'l>(
         &self,
         vg: &Vg,
@@ -62,8 +62,8 @@ impl Activation<'_> {
     ) -> Result<(Plan, Option<&'l Lv>)> {
         let mut legs = record.choose(usable, self.accept_stale)?;
         let mut next = record.mirror().clone();
-        // The kernel writes regions that may differ to the first leg alone, so that leg is the only current one. It
-        // must not be a leg whose disk is gone, although no request has shown that yet.
+        // In regions that may differ, the kernel writes only to the first leg, so only that leg is in sync. Its disk
+        // must be present, even if no request has failed on a missing disk yet.
         legs.sort_by_key(|index| (next.is_old(*index), self.is_missing(vg, mirrored.legs[*index].image)));
         for (_, leg) in next.legs.iter_mut().enumerate().filter(|(index, _)| *index != legs[0]) {
             leg.mark(false, now(), "it is being compared with the first leg");

@@ -40,7 +40,7 @@ pub fn top(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> Result<Option<Top>> {
     Ok(Top::read(&mapper.table(&uuid).at(&lv.name)?, &mapper.state(&uuid).at(&lv.name)?))
 }
 
-/// The numbers of a device, as tables have them.
+/// The device's `major:minor`, as in tables.
 #[must_use]
 pub fn numbers(info: &Info) -> String {
     format!("{}:{}", info.major, info.minor)
@@ -55,7 +55,6 @@ impl<'a> Stack<'a> {
         Table::Mirror
     }
 
-    /// The layers that make a part.
     fn part(&self, part: &'a Lv) -> Vec<Layer<'a>> {
         if !self.vg.is_clustered() {
             return vec![self.own(part, Table::Extents)];
@@ -64,14 +63,14 @@ impl<'a> Stack<'a> {
     }
 }
 
-/// The state of a part on this host.
+/// The state of a part of a mirrored volume on this host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// It has a device that works, or whose requests wait in its gate.
+    /// The part has a device that works, or whose requests wait in its gate.
     Running,
-    /// It has a device that the kernel has got errors from.
+    /// The part has a device that has returned errors to the kernel.
     Failed,
-    /// It has no device, and its disks are there.
+    /// The part has no device, but its disks are present.
     InReach,
     Missing,
 }
@@ -94,7 +93,7 @@ impl Activation<'_> {
         Ok(())
     }
 
-    /// Returns whether it has removed a failed part.
+    /// Loads a table with the usable legs. Returns whether a failed part was removed.
     fn load_legs(&self, work: &mut Work<'_>, vg: &Vg, layer: &Layer<'_>, mirrored: &Mirrored<'_>) -> Result<bool> {
         let lv = layer.lv;
         let running = top(self.mapper, vg, lv)?.filter(|top| !top.is_parked);
@@ -107,12 +106,13 @@ impl Activation<'_> {
         if running.as_ref().map_or(Ok(false), |top| self.is_up_to_date(vg, lv, mirrored, top))? {
             return Ok(false);
         }
-        // The kernel reads the bitmaps and the log only once. The volume goes on during this wait.
+        // Wait for late writes first, because the kernel reads the bitmaps and the log only once. I/O continues
+        // meanwhile.
         let is_new = |part: &&Lv| self.state_of(vg, part, running.as_ref()).is_ok_and(|state| state == State::InReach);
         self.wait_for_late_writes(vg, mirrored.parts().filter(is_new))?;
         let is_running = running.is_some();
         self.stand_still(work, vg, layer, running.as_ref())?;
-        // A signal between the two records would cost a copy of the whole volume.
+        // Block signals: an exit between the two writes of the record would cost a full resync.
         let _undisturbed = Undisturbed::begin().at(&lv.name)?;
         let running = top(self.mapper, vg, lv)?;
         let state = |part: &Lv| self.state_of(vg, part, running.as_ref());
@@ -160,7 +160,7 @@ impl Activation<'_> {
             if top.is_raid && !info.suspended {
                 work.pause(&dm_uuid(vg, layer.lv), false)?;
             }
-            // vg-keeper calls no leg current while the device is suspended.
+            // While the device is suspended, vg-keeper records no leg as in sync.
             work.pause(&layer.uuid, false)?;
         }
         if info.inactive_table { self.mapper.clear(&layer.uuid).at(&layer.name) } else { Ok(()) }
@@ -211,7 +211,7 @@ impl Activation<'_> {
         disks(vg, part).iter().any(|pv| missing.contains(pv))
     }
 
-    /// Checks that this host has a current leg of a volume in reach.
+    /// Checks that this host can reach an in-sync leg of the volume.
     pub(super) fn check_in_reach(&self, vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>) -> Result<()> {
         let mut record = Record::read(vg, lv, mirrored)?;
         let usable = self.usable(vg, mirrored, &record, None)?;
@@ -231,7 +231,7 @@ fn table(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, order: &[usize], rebuilt: &[
         (Kind::Mirror, [image]) => ("linear", image.clone()),
         (Kind::Mirror, images) => {
             let log = log.map_or_else(|| "core 1".into(), |log| format!("disk 2 {}", dm_uuid(vg, log)));
-            // With this feature, writes wait after an error until the table is replaced. Only vg-keeper does that.
+            // With `handle_errors`, writes block after an error until the table is replaced, which only vg-keeper does.
             let features = if vg.is_clustered() { " 1 handle_errors" } else { "" };
             ("mirror", format!("{log} {region_size} {} {}{features}", images.len(), images.join(" ")))
         }

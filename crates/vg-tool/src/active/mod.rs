@@ -52,8 +52,8 @@ pub use table::targets;
 pub use thin::TPOOL;
 pub use wipe::{Search, clear_on_disk, clear_start, read_start_on_disk, wipe_signatures};
 
-/// The device-mapper calls that activation needs, each with the errors of its ioctl. Tests have their own, which
-/// records the calls. `is_public` tells udev whether the device has a name in its group's folder.
+/// The device-mapper calls that activation needs, each with the errors of its ioctl. Tests use a fake that records the
+/// calls. `is_public` tells udev whether the device has a name in its group's folder.
 pub trait Mapper {
     fn list(&self) -> io::Result<Vec<Listed>>;
     fn status(&self, uuid: &str) -> io::Result<Option<Info>>;
@@ -79,13 +79,13 @@ pub trait Mapper {
     }
 }
 
-/// How the uuids of a volume's devices begin, as LVM2 makes them.
+/// The common prefix of the uuids of a volume's devices, as LVM2 makes it.
 #[must_use]
 pub fn dm_uuid(vg: &Vg, lv: &Lv) -> String {
     format!("LVM-{}{}", vg.id.compact(), lv.id.compact())
 }
 
-/// The uuid of the device that has the volume's name. That of a pool and of its parts has a suffix.
+/// The uuid of the device that has the volume's name. For a pool and its parts, this uuid has a suffix.
 #[must_use]
 pub fn own_uuid(vg: &Vg, lv: &Lv) -> String {
     let suffix = match () {
@@ -103,7 +103,7 @@ pub fn own_uuid(vg: &Vg, lv: &Lv) -> String {
 /// The kernel does not answer.
 pub fn device(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<Option<Info>> {
     match mapper.status(&own_uuid(vg, lv))? {
-        // LVM2 gives the pool's name to the device with the target, until the pool has its first volume.
+        // Until a pool has its first volume, LVM2 gives the pool's name to the device with the `thin-pool` target.
         None if lv.is_pool() => {
             Ok(mapper.status(&(dm_uuid(vg, lv) + TPOOL))?.filter(|info| info.name == dm_name(&vg.name, &lv.name)))
         }
@@ -111,8 +111,8 @@ pub fn device(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<Option<Info>>
     }
 }
 
-/// The uuid of the device that does the work of an active volume: the one behind its gate, that of a pool's target, or
-/// else its own.
+/// The uuid of the device with the real table of an active volume: the device behind its gate, the device with a pool's
+/// target, or else the volume's own device.
 ///
 /// # Errors
 /// The kernel does not answer.
@@ -130,7 +130,7 @@ pub fn working_uuid(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<Option<
 /// # Errors
 /// The kernel does not answer.
 pub fn usage(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<Option<Usage>> {
-    // A pool would not answer before its disk is back.
+    // A status query to the pool would block until its disk is back.
     if vg.root(lv).is_pool() && gate::waits_below(mapper, vg, vg.root(lv))? {
         return Ok(None);
     }
@@ -203,7 +203,7 @@ pub struct Activation<'a> {
     pub group: &'a Group,
     /// `None` if the group is not clustered, or the volume is to keep its lock.
     pub cluster: Option<&'a mut Cluster>,
-    /// A person's reason to activate a mirrored volume without a current leg.
+    /// The admin's reason to activate a mirrored volume without an in-sync leg.
     pub accept_stale: Option<&'a str>,
 }
 

@@ -1,5 +1,5 @@
-//! Parks a mirrored volume while its domain moves. The volume is not active then, and has no lock. But it has a device
-//! that a domain can have open, and in which requests wait until the volume is activated again.
+//! Parks a mirrored volume while its domain migrates. A parked volume is not active and has no lock. But it has a
+//! device that a domain can keep open, and in which requests wait until the volume is activated again.
 
 use lvm2_format::Lv;
 use lvm2_format::mirrored::Mirrored;
@@ -23,7 +23,7 @@ impl Activation<'_> {
             return Err(Stop::failed(format_args!("Logical volume {name} is not mirrored in a clustered group.")));
         };
         check_alone(vg, lv)?;
-        // A domain must not move to a host where its requests would wait for ever.
+        // A domain must not migrate to a host where its requests would wait for ever.
         if !limits::may_activate(self.conf, vg, lv) {
             return Err(Stop::failed(format_args!("Not parking {name}: see activation/volume_list in lvm.conf.")));
         }
@@ -36,7 +36,7 @@ impl Activation<'_> {
         let own = stack.own(lv, Table::line(vg.sectors(lv), "linear", format!("{} 0", real.uuid)));
         let mut work = self.begin(vg, lv)?;
         let layers = [real, own];
-        // The volume's own device keeps its table, so it need not run for a moment on the table that fails all
+        // An existing device of the volume keeps its table. So it is never resumed on the table that fails all
         // requests.
         let is_there = self.mapper.status(&layers[1].uuid).at(&name)?.is_some_and(|info| info.live_table);
         work.pause(&layers[1].uuid, false)?;
@@ -51,8 +51,8 @@ impl Activation<'_> {
         Ok(top(self.mapper, &self.group.vg, lv)?.is_some_and(|top| top.is_parked))
     }
 
-    /// Takes the lock of a volume if it is parked, so that it can become active. If another host has the lock, it
-    /// stays parked, also when the command that has parked it was killed.
+    /// If the volume is parked, takes its lock so that it can become active. If another host has the lock, the volume
+    /// stays parked, even if the command that parked it was killed halfway.
     pub(super) fn claim_parked(&mut self, lv: &Lv) -> Result<()> {
         let vg = &*self.group.vg;
         let (true, Some(cluster)) = (self.is_parked(lv)?, self.cluster.as_deref_mut()) else { return Ok(()) };

@@ -16,7 +16,7 @@ use super::thin::TPOOL;
 use super::{Mapper, Nodes, gate};
 use crate::stop::{Context, Result, Stop};
 
-/// How long others, such as vg-keeper and udev, may have a hidden device open.
+/// How long other programs, such as vg-keeper and udev, may keep a hidden device open.
 const OPEN: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(50);
 
@@ -27,7 +27,7 @@ pub struct Work<'a> {
     pub intent: Intent,
 }
 
-/// What a layer's volume contributes to its device.
+/// The parts of a layer's device that come from the volume's own extents.
 pub struct Own {
     /// The table for [`Table::Extents`].
     pub extents: Vec<Target>,
@@ -42,7 +42,7 @@ impl Work<'_> {
     /// # Errors
     /// The kernel refuses a step.
     pub fn build(&mut self, vg: &Vg, layers: &[Layer<'_>], own: impl Fn(&Layer<'_>) -> Result<Own>) -> Result<()> {
-        // A missing disk shows here, before a device has changed.
+        // Build all tables first, so that a missing disk is noticed before any device has changed.
         let owns = layers.iter().map(own).collect::<Result<Vec<_>>>()?;
         // Extents may be about to move to another layer, such as the one behind a new gate.
         let disks: Disks = owns.iter().flat_map(|own| own.disks.clone()).collect();
@@ -77,7 +77,7 @@ impl Work<'_> {
         Ok(())
     }
 
-    /// Checks that a device does not go on with a disk that has only the id of the one that it was made on.
+    /// Refuses to switch an active device to a replacement disk, which has the original's id but not its data.
     fn check_disks(&self, vg: &Vg, layer: &Layer<'_>, disks: &Disks) -> Result<()> {
         let name = format!("{}/{}", vg.name, layer.lv.name);
         for former in self.mapper.disks(&layer.uuid).values() {
@@ -163,7 +163,7 @@ impl Work<'_> {
         self.mapper.suspend(uuid, freeze).at(format_args!("{}: cannot suspend it", info.name))
     }
 
-    /// Resumes what is still paused, with the table that it had.
+    /// Resumes the devices that are still suspended, each with its previous table.
     pub fn release(&self) {
         for uuid in self.intent.devices(Fact::Paused) {
             if let Ok(Some(info)) = self.mapper.status(&uuid)
@@ -175,7 +175,7 @@ impl Work<'_> {
         }
     }
 
-    /// Removes the devices of the family, except those of `layers`. `possible` has the order.
+    /// Removes the devices of the family, except those of `layers`. It goes through `possible` from last to first.
     ///
     /// # Errors
     /// A device is in use.
@@ -191,7 +191,7 @@ impl Work<'_> {
     /// The device is in use.
     pub fn remove(&self, uuid: &str) -> Result<()> {
         let Some(info) = self.mapper.status(uuid).at(uuid)? else { return Ok(()) };
-        // The names go first. If they outlived the device, they would lead to the next one with its number.
+        // Remove the names first. If they outlived the device, they would lead to the next device with its number.
         self.remove_names(&info).at(&info.name)?;
         let until = Instant::now() + if is_own(&info) { Duration::ZERO } else { OPEN };
         loop {
@@ -233,7 +233,7 @@ fn is_own(info: &Info) -> bool {
     info.uuid.len() == 4 + 2 * 32
 }
 
-/// The volumes of a family that are active by their own names.
+/// The volumes of a family that have an active device under their own name.
 ///
 /// # Errors
 /// The kernel does not answer.

@@ -20,12 +20,12 @@ use crate::stop::{Context, Result};
 
 pub const REAL: &str = "-real";
 pub const COW: &str = "-cow";
-/// A snapshot with this tag lives only as long as its origin stays active. So the origin can be activated without the
-/// snapshot's disk, and nobody has to remember that it was.
+/// A snapshot with this tag is valid only as long as its origin stays active. So the origin can be activated without
+/// the snapshot's disk, and no record of that activation is needed.
 pub const TRANSIENT: &str = "vg-tool.transient";
 
 impl<'a> Stack<'a> {
-    /// Adds the layers of a volume's snapshots, and returns its own. `table` maps its data.
+    /// Adds the layers of a volume's snapshots, and returns the volume's own layer. `table` maps the volume's data.
     pub(super) fn with_snapshots(&mut self, lv: &'a Lv, table: Table) -> Result<Layer<'a>> {
         let vg = self.vg;
         let snapshots = vg.snapshots_of(lv);
@@ -33,10 +33,11 @@ impl<'a> Stack<'a> {
         if snapshots.is_empty() && !(is_mirrored && vg.is_clustered()) {
             return Ok(self.own(lv, table));
         }
-        // The legs of a read-only volume are resynced too.
+        // A mirror's legs must be writeable even in a read-only volume, because the kernel resyncs them.
         let real = Layer { read_only: is_mirrored.then_some(false), ..self.inner(lv, REAL, table) };
         let below = real.uuid.clone();
-        // Other snapshots may become invalid with their disks, so that the origin need not wait for them.
+        // Only the snapshot with the new gate gets gates below. Other snapshots may become invalid when their disks
+        // fail, so that the origin need not wait for them.
         let gated = self.new_gate.map(|gated| gated.id);
         let is_gated = |it: &Snapshot<'_>| gated == Some(it.store.id) || it.is_merging && gated == Some(lv.id);
         self.push_below(real, snapshots.iter().any(is_gated))?;
@@ -67,7 +68,7 @@ impl<'a> Stack<'a> {
     }
 
     /// Whether the kernel is to merge the snapshot now. A merge changes the content of the origin at once, so it does
-    /// not begin while one of the two is in use.
+    /// not begin while the origin or the snapshot is in use.
     fn merges(&self, snapshot: Snapshot<'_>) -> Result<bool> {
         if !snapshot.is_merging {
             return Ok(false);
@@ -81,8 +82,8 @@ impl<'a> Stack<'a> {
 }
 
 impl Activation<'_> {
-    /// Notes on their disks which snapshots of a volume are invalid. The kernel could not if that disk has failed, and
-    /// would take the snapshot for a good one at its next activation.
+    /// Marks the invalid snapshots of a volume as invalid on their disks. The kernel cannot do that while the disk has
+    /// failed, and would treat the snapshot as valid at its next activation.
     pub(super) fn note_invalid(&self, origin: &Lv) {
         let vg = &*self.group.vg;
         for Snapshot { store, .. } in vg.snapshots_of(origin) {

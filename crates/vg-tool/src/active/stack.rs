@@ -1,7 +1,7 @@
 //! The devices that the volumes of one family need, as a list of layers with LVM2's names, uuids and tables. Nothing
 //! here changes a device.
 //!
-//! A new kind of volume needs its arm in [`Stack::table`], and its name in [`KINDS`].
+//! A new kind of volume needs a match arm in [`Stack::table`], and its name in [`KINDS`].
 
 use lvm2_format::family::MAX_DEPTH;
 use lvm2_format::mirrored::Mirrored;
@@ -19,7 +19,7 @@ use crate::stop::{Context, Result, Stop};
 /// The types of segments that this program can map.
 const KINDS: &[&str] = &["striped", "snapshot", "thin-pool", "thin", "raid1", "mirror"];
 
-/// One device.
+/// One device-mapper device of a volume.
 #[derive(Debug, Clone)]
 pub struct Layer<'a> {
     pub lv: &'a Lv,
@@ -28,7 +28,7 @@ pub struct Layer<'a> {
     pub table: Table,
     /// Whether the device has the name `/dev/VG/LV`.
     pub is_public: bool,
-    /// `None`: as the volume.
+    /// `None`: read-only if the volume is.
     pub read_only: Option<bool>,
     /// The uuids of devices that must not get requests while this one gets its table. They come later in the list.
     pub pauses: Vec<String>,
@@ -62,7 +62,7 @@ impl Table {
 pub struct Stack<'a> {
     pub vg: &'a Vg,
     pub mapper: &'a dyn Mapper,
-    /// A volume that gets a gate. Volumes that have one keep it.
+    /// A volume that gets a new gate. Volumes that already have a gate keep it.
     pub new_gate: Option<&'a Lv>,
     pub layers: Vec<Layer<'a>>,
     depth: usize,
@@ -73,7 +73,7 @@ impl<'a> Stack<'a> {
         Self { vg, mapper, new_gate: None, layers: Vec::new(), depth: 0 }
     }
 
-    /// Adds the layers of a volume, and of all that are active together with it. Returns the uuid of its own device.
+    /// Adds the layers of a volume, and of all volumes that are active with it. Returns the uuid of its own device.
     ///
     /// # Errors
     /// The metadata makes no sense, or the kernel does not answer.
@@ -145,7 +145,7 @@ impl<'a> Stack<'a> {
         }
         let length = match &own.table {
             Table::Line(target) => {
-                // A table with a state of its own must not run in two devices at once.
+                // A target with state, such as a snapshot, must not run in two devices at once.
                 behind.pauses.push(own.uuid.clone());
                 target.length
             }
@@ -155,7 +155,7 @@ impl<'a> Stack<'a> {
         Ok(())
     }
 
-    /// Adds a layer below a pool or a snapshot. If it has extents, it gets a gate with `is_gated`, and keeps one.
+    /// Adds a layer below a pool or a snapshot. A layer with extents gets a gate if `is_gated`, or if it had one.
     pub fn push_below(&mut self, layer: Layer<'a>, is_gated: bool) -> Result<()> {
         let behind = Layer { name: layer.name.clone() + BEHIND, uuid: layer.uuid.clone() + BEHIND, ..layer.clone() };
         if layer.table == Table::Extents && (is_gated || self.mapper.status(&behind.uuid).at(&layer.name)?.is_some()) {
@@ -206,7 +206,7 @@ fn add_possible<'a>(vg: &'a Vg, lv: &'a Lv, seen: &mut Vec<&'a str>, uuids: &mut
         return uuids.extend([own_uuid(vg, lv) + BEHIND, own_uuid(vg, lv)]);
     }
     uuids.extend([inner(lv, REAL) + BEHIND, inner(lv, REAL)]);
-    // An origin that could be written without its snapshots would spoil them. So it goes first.
+    // The origin comes last, so it is removed first: a write to it without its snapshots would corrupt them.
     for snapshot in vg.snapshots_of(lv) {
         uuids.push(inner(snapshot.store, COW) + BEHIND);
         uuids.extend([COW, BEHIND, ""].map(|suffix| inner(snapshot.store, suffix)));

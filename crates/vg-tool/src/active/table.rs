@@ -1,4 +1,4 @@
-//! A logical volume's segments as device-mapper targets.
+//! Converts a logical volume's segments to device-mapper targets.
 
 use std::io;
 use std::ops::Range;
@@ -86,8 +86,8 @@ pub(super) fn lines(
     if let [place] = places {
         return vec![plain(sectors.start, sectors.end - sectors.start, place)];
     }
-    // The target `striped` cannot have a sink. One line with a sink makes the whole device take flushes, so the first
-    // chunk of each stripe is mapped by itself.
+    // The target `striped` cannot send flushes to the sink. But one line with a sink makes the whole device take
+    // flushes, so the first chunk of each stripe gets a line of its own.
     let skipped = if sink.is_some() { chunk } else { 0 };
     let first_row = (0..).zip(places).filter(|_| skipped > 0);
     let mut lines: Vec<_> =

@@ -19,7 +19,7 @@ use crate::stop::{Context, Result, Stop};
 pub const TPOOL: &str = "-tpool";
 
 impl<'a> Stack<'a> {
-    /// Adds the layers that a pool needs to serve volumes. Returns the uuid of the one with the target.
+    /// Adds the layers that a pool needs to serve volumes. Returns the uuid of the layer with the `thin-pool` target.
     pub(super) fn pool(&mut self, pool: &'a Lv) -> Result<String> {
         let uuid = dm_uuid(self.vg, pool) + TPOOL;
         if self.has(&uuid) {
@@ -31,7 +31,7 @@ impl<'a> Stack<'a> {
             (pool.number("zero_new_blocks") != Some(1), " skip_block_zeroing"),
             (pool.text("discards") == Some("ignore"), " ignore_discard"),
             (pool.text("discards") == Some("nopassdown"), " no_discard_passdown"),
-            // That error would pass the gates.
+            // A pool with gates must not fail writes when it is full, because a gate does not hold that error.
             (pool.flags.has("ERROR_WHEN_FULL") && !self.has(&(data.clone() + BEHIND)), " error_if_no_space"),
         ];
         let features: Vec<&str> = features.into_iter().filter(|(is_on, _)| *is_on).map(|(_, word)| word).collect();

@@ -1,5 +1,5 @@
-//! Has `thin_check` look at a pool's metadata before the kernel writes to it, if lvm.conf names that program. The kernel
-//! notices damage only where it reads, and a pool that goes on with it can give one block to two volumes.
+//! Runs `thin_check` on a pool's metadata before the kernel writes to it, if lvm.conf names that program. The kernel
+//! notices damage only in the blocks that it reads, and a damaged pool can give one block to two volumes.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read};

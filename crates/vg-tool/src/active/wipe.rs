@@ -1,5 +1,5 @@
-//! Makes a disk look empty: writes zeros to its first 4 KiB and erases old signatures. So nobody mounts by mistake what
-//! a removed volume has left there.
+//! Makes a disk look empty: zeroes its first 4 KiB and erases old signatures. So nobody mounts the leftovers of a
+//! removed volume by mistake.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use crate::groups::World;
 use crate::say::{Say, ask};
 use crate::stop::{Context, Result, Stop};
 
-/// Which signatures stop a command with a question.
+/// Which signatures make a command ask before it erases them.
 #[derive(Debug, Clone, Copy)]
 pub enum Search {
     /// For a new volume. Its extents were free, and a removed volume leaves much that looks like a signature.
@@ -31,8 +31,8 @@ pub fn clear_start(path: &Path) -> Result<()> {
     disk.write(0, &vec![0; length]).and_then(|()| disk.sync()).at(path.display())
 }
 
-/// Writes zeros to the first 4 KiB of a volume that `vg` is about to get, directly on its disk. The kernel takes what it
-/// finds there for the state of a snapshot or a pool.
+/// Zeroes the first 4 KiB of a volume that `vg` is about to get, directly on its disk. The kernel would read old data
+/// there as the state of a snapshot or a pool.
 ///
 /// # Errors
 /// The disk is missing, or cannot be written.
@@ -62,8 +62,8 @@ pub fn invalidate_on_disk(world: &World, vg: &Vg, store: &Lv) -> Result<()> {
     write_start_on_disk(world, vg, store, &header)
 }
 
-/// Reads the first `length` bytes of a volume directly from its disk, where no gate can hold the request. They end with
-/// the first segment.
+/// Reads the first `length` bytes of a volume directly from its disk, where no gate can hold the request. The read
+/// stops at the end of the first segment.
 ///
 /// # Errors
 /// The disk is missing, or cannot be read.
@@ -74,7 +74,7 @@ pub fn read_start_on_disk(world: &World, vg: &Vg, lv: &Lv, length: u64) -> Resul
     Disk::open(&device.path, false, false).and_then(|disk| disk.read(sector * 512, length)).at(device.name())
 }
 
-/// Replaces what [`read_start_on_disk`] has read. The first 4 KiB are written last, because they say how to read the rest.
+/// Overwrites the bytes that [`read_start_on_disk`] has read. The first 4 KiB go last, because they describe the rest.
 ///
 /// # Errors
 /// The disk is missing, or cannot be written.

@@ -1,5 +1,5 @@
-//! The commands, one file each: its options, and what it does. A command never uses another
-//! command's file; what two of them need has a file of its own beside this folder.
+//! The commands, one file each, with its options and its code. A command never uses another command's file. Shared code
+//! is in files beside this folder.
 
 mod pv {
     pub mod pvcreate;
@@ -56,8 +56,7 @@ pub struct Command {
     pub run: fn(&Session) -> Result<u8>,
 }
 
-/// All commands, in the order in which the help lists them: first those that build a volume from a disk, then those
-/// that undo it, then those for repairs.
+/// All commands, in the order of the help: first for building a volume from a disk, then for removal, then for repair.
 pub const COMMANDS: &[Command] = &[
     pv::pvcreate::COMMAND,
     pv::pvs::COMMAND,

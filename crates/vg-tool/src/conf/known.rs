@@ -2,7 +2,7 @@
 
 use lvm2_format::text::{Content, Section};
 
-/// The first word of the line that has this setting.
+/// The first word of this setting's line in `settings.txt`.
 fn verdict(name: &str) -> Option<&'static str> {
     let fits = |word: &str| word.strip_suffix('*').map_or(word == name, |start| name.starts_with(start));
     include_str!("settings.txt").lines().filter(|line| !line.starts_with('#')).find_map(|line| {
@@ -11,12 +11,12 @@ fn verdict(name: &str) -> Option<&'static str> {
     })
 }
 
-/// Whether this program says that it reads the setting.
+/// Whether `settings.txt` lists the setting as one that vg-tool reads.
 pub fn is_read(name: &str) -> bool {
     matches!(verdict(name), Some("obeyed" | "refused"))
 }
 
-/// The first setting of a section that LVM2 does not have. `path` is empty, or the section's name and a slash.
+/// The first setting in a section that LVM2 does not know. `path` is empty, or the section's name and a slash.
 pub fn first_unknown(section: &Section<'_>, path: &str) -> Option<String> {
     section.0.iter().find_map(|node| {
         let name = format!("{path}{}", node.key);

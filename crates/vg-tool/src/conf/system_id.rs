@@ -1,4 +1,4 @@
-//! This host's system id. A group that has one belongs to that host alone.
+//! This host's system id. A group with a system id belongs to that host alone.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Conf;
 
-/// What LVM2 gives to systemd, to get an id of its own from the machine's.
+/// The application id that LVM2 gives to systemd, to derive its own id from the machine id.
 const APPLICATION: &str = "f64406832c2140e8ac5422d1089aae03";
 
 impl Conf {

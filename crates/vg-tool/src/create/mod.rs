@@ -1,4 +1,4 @@
-//! What lvcreate does: it adds one volume to a group. For a thin volume in a new pool it does that twice.
+//! The work of lvcreate: adds one volume to a group. A thin volume in a new pool takes two calls.
 
 mod mirrored;
 mod request;
@@ -41,7 +41,7 @@ pub fn create(session: &Session, request: &Request) -> Result<(String, bool)> {
             vg = set_volume(vg, &name, property, on)?;
         }
         let has_device = match &request.kind {
-            // Such a snapshot is active if and only if its origin is.
+            // A copy-on-write snapshot is active exactly when its origin is.
             Kind::Snapshot(origin) if !is_thin_snapshot => {
                 session.is_active(&old, find_origin(&old, origin)?)?.is_some()
             }

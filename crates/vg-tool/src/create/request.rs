@@ -23,7 +23,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Whether a new volume shows what its extents held before.
+    /// Whether a new volume of this kind exposes the old data in its extents.
     #[must_use]
     pub fn has_old_data(&self) -> bool {
         matches!(self, Self::Linear | Self::Mirrored(_))

@@ -1,4 +1,4 @@
-//! Which devices LVM2's devices file has. If it is in force, no others are used.
+//! Reads LVM2's devices file. If the file is in force, only the devices that it lists are used.
 
 use lvm2_format::Id;
 use lvm2_format::devices::{Entry, entries};
@@ -11,7 +11,7 @@ use crate::stop::Result;
 pub struct DevicesFile(String);
 
 impl DevicesFile {
-    /// `None`: lvm.conf asks for no such file, or it does not exist. LVM2 uses all devices then.
+    /// Reads the file. `None`: lvm.conf asks for no devices file, or it does not exist. LVM2 uses all devices then.
     ///
     /// # Errors
     /// The file cannot be read.
@@ -19,7 +19,7 @@ impl DevicesFile {
         Ok(conf.devices_file().map(|path| conf::read(&path)).transpose()?.flatten().map(Self))
     }
 
-    /// Whether the file has a device. `id` is that of the device's label.
+    /// Whether the file lists a device. `id` is the id in the device's label.
     pub fn lists(&self, device: &Device, id: Option<Id>) -> bool {
         entries(&self.0).any(|entry| names(entry, device, id))
     }
@@ -43,7 +43,7 @@ fn names(entry: Entry<'_>, device: &Device, id: Option<Id>) -> bool {
     // A partition has the id of its disk.
     let partition = line(&device.sysfs.join("partition"));
     let disk = if partition.is_some() { device.sysfs.join("..") } else { device.sysfs.clone() };
-    // LVM2 writes underscores for blanks. How many depends on its version.
+    // LVM2 replaces blanks with underscores. The number of underscores depends on its version.
     let plain = |text: &str| text.replace(|c: char| c == '_' || c.is_whitespace(), "");
     let own = files.iter().find_map(|file| line(&disk.join(file)).filter(|text| !text.is_empty()));
     entry.part == partition.as_deref() && own.is_some_and(|own| entry.id_name.map(plain) == Some(plain(&own)))

@@ -40,13 +40,13 @@ impl Filter {
         Ok(Self { lists, only, file })
     }
 
-    /// Whether the devices file, if there is one, has a device. `id` is that of the device's label.
+    /// Whether the devices file, if there is one, lists a device. `id` is the id in the device's label.
     #[must_use]
     pub fn lists(&self, device: &Device, id: Option<Id>) -> bool {
         self.file.as_ref().is_none_or(|file| file.lists(device, id))
     }
 
-    /// Checks that a device passes with a new label too. Only LVM2 writes the devices file.
+    /// Checks that a device still passes the filter with a new label. Only LVM2 can update the devices file.
     ///
     /// # Errors
     /// The file knows the device only by its present label.
@@ -58,7 +58,7 @@ impl Filter {
             .then("Use LVM2's pvcreate, which changes that file too."))
     }
 
-    /// Whether every device passes. Then its other names need not be looked up.
+    /// Whether every device passes the filter. Then the other names of a device need not be looked up.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.lists.is_empty() && self.only.is_empty()
@@ -88,8 +88,7 @@ impl Patterns {
     }
 }
 
-/// Reads a pattern such as `a|/dev/etherd/.*|`: a letter, then a regular expression between two equal characters or two
-/// brackets.
+/// Reads a pattern such as `a|/dev/etherd/.*|`: a letter, then a regex between two equal characters or two brackets.
 fn pattern(text: &str) -> Result<(bool, Regex)> {
     let wrong = || Stop::failed(format_args!("Invalid filter pattern \"{text}\" in lvm.conf."));
     let mut chars = text.chars();

@@ -1,4 +1,4 @@
-//! What other programs have on a disk: contents that are never overwritten, and the signatures that wipefs(8) knows.
+//! Finds other programs' data on a disk: contents that are never overwritten, and the signatures that wipefs(8) knows.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -46,8 +46,8 @@ pub struct Mark {
     pub length: usize,
 }
 
-/// The signatures `marks`, and then the others that wipefs finds on a disk: those
-/// of DRBD, ZFS, Ceph and many more. LVM2 asks the same library. On a host without wipefs there are no others.
+/// Returns `marks`, followed by the other signatures that wipefs finds on a disk: DRBD, ZFS, Ceph and many more. LVM2
+/// uses the same library. On a host without wipefs, only `marks` is returned.
 ///
 /// # Errors
 /// wipefs fails, so the disk may have a signature.

@@ -110,8 +110,7 @@ fn usable(device: &Device, scan_lvs: bool) -> bool {
     }
     if let Some(uuid) = line(&device.sysfs.join("dm/uuid")) {
         let inner = uuid.strip_prefix("LVM-");
-        // After the ids of the group and the volume, a uuid can name an internal layer. Nobody uses such a layer as a
-        // disk.
+        // A uuid with a suffix after the two ids names an internal layer, which is never used as a disk.
         if inner.is_some_and(|inner| !scan_lvs || inner.len() > 64)
             || number(&device.sysfs.join("dm/suspended")) == Some(1)
         {
@@ -159,7 +158,7 @@ pub fn find<'a>(candidates: &'a [Device], path: &str) -> Result<&'a Device> {
     device.part_of.map_or(Ok(device), |whole| Err(cannot_use(path, whole)))
 }
 
-/// As [`find`], but also returns a device that is a part of something larger.
+/// As [`find`], but also returns a device that is a component of another, such as a member of an md array.
 ///
 /// # Errors
 /// As [`find`].

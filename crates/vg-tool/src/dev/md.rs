@@ -34,7 +34,7 @@ pub fn is_at_start(start: &[u8]) -> bool {
 /// Whether a disk is a member of an array, version 0.90 or 1.0.
 ///
 /// `pv` is the size in bytes of the physical volume whose label is on the disk. If that volume fits on the disk, a
-/// superblock inside of it is a leftover, which does not count. The disk is read only where a superblock would count.
+/// superblock inside it is a leftover and is ignored. The disk is read only at places that would not be ignored.
 ///
 /// # Errors
 /// The disk cannot be read.
@@ -50,9 +50,9 @@ pub fn is_at_end(disk: &Disk, pv: Option<u64>) -> io::Result<bool> {
     }))
 }
 
-/// Whether a disk with partitions is a member of an array as a whole. `behind` is where the partition in question ends,
-/// in bytes. The superblock at the end of the disk may belong to a later partition. Then the size in it is smaller than
-/// the rest of the disk after `behind`.
+/// Whether a partitioned disk as a whole is a member of an array. `behind` is the end of the partition in question, in
+/// bytes. The superblock at the end of the disk belongs to a later partition if the size that it records is smaller
+/// than the rest of the disk after `behind`.
 ///
 /// # Errors
 /// The disk cannot be read.

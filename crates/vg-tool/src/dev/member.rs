@@ -1,4 +1,4 @@
-//! Finds out whether a disk is a part of something larger, such as an array. Then only the larger thing may be used.
+//! Finds out whether a disk is a component of another device, such as an md array. Then only that device may be used.
 //! This file asks the kernel, multipath's list of disks and udev. `md.rs` looks at the disk itself.
 
 use std::fmt;
@@ -9,13 +9,13 @@ use super::{Device, Disk, line, md, names};
 use crate::conf::Conf;
 use crate::stop::{Context, Result, Stop};
 
-/// What a disk is a part of.
+/// The kind of device that a disk is a component of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Whole {
     Md,
     Multipath,
     FirmwareRaid,
-    /// The disks that LVM2's devices file leaves to others.
+    /// The disk is not in LVM2's devices file, so it is left to other programs.
     Unlisted,
 }
 
@@ -99,8 +99,7 @@ fn is_listed(wwids: &[String], disk: &Path) -> bool {
         return false;
     };
     let wwid = wwid.split_whitespace().collect::<Vec<_>>().join("_");
-    // The kernel's `naa.600508b4` is `3600508b4` for multipath, with a digit instead of the kind. An NVMe disk is
-    // `eui.0025` for both.
+    // multipath writes the kernel's `naa.600508b4` as `3600508b4`. An NVMe id such as `eui.0025` is the same in both.
     let number = wwid.split_once('.').map(|(_, number)| number);
     wwids.iter().any(|listed| {
         listed.eq_ignore_ascii_case(&wwid)
@@ -136,8 +135,8 @@ pub fn is_inside_member(device: &Device) -> bool {
     Disk::open(&path, false, false).and_then(|disk| md::has_whole(&disk, behind)).unwrap_or(false)
 }
 
-/// Whether a disk may become a physical volume or stop being one. As in LVM2, a superblock at its end counts here even
-/// when `md_component_checks` leaves it out.
+/// Checks that a disk may become a physical volume or stop being one. As in LVM2, an md superblock at its end counts
+/// here even when `md_component_checks` leaves it out.
 ///
 /// # Errors
 /// It is a member of an md array, or cannot be read.
@@ -148,7 +147,7 @@ pub fn check_whole(conf: &Conf, device: &Device) -> Result<()> {
     if is_member { Err(cannot_use(&name, Whole::Md)) } else { Ok(()) }
 }
 
-/// The error for a device that is a part of something larger.
+/// The error for a device that is a component of another device.
 #[must_use]
 pub fn cannot_use(name: &str, whole: Whole) -> Stop {
     let stop = Stop::failed(format_args!("Cannot use {name}: {whole}"));

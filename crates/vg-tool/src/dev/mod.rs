@@ -1,5 +1,4 @@
-//! Block devices: which ones there are, which may be physical volumes, and how to read and write them without any
-//! cache.
+//! Finds block devices, decides which may be physical volumes, and reads and writes them without any cache.
 
 mod devices_file;
 mod filter;
@@ -23,11 +22,11 @@ pub struct Device {
     pub path: PathBuf,
     pub major: u32,
     pub minor: u32,
-    /// In sectors.
+    /// The device's size in sectors.
     pub size: u64,
     /// The device's folder below /sys/block or /sys/class/block.
     pub sysfs: PathBuf,
-    /// The larger thing that the device is a part of. Such a device is not read, written or shown in a report.
+    /// Set if the device is a component of another device. It is then not read, written or shown in a report.
     pub part_of: Option<member::Whole>,
 }
 

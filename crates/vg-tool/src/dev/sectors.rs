@@ -1,5 +1,5 @@
-//! The sector sizes of a group's disks. A volume that grew onto a disk with larger sectors would get these too, and its
-//! file system could not be mounted any more.
+//! Checks the sector sizes of a group's disks. A volume that grew onto a disk with larger sectors would get that sector
+//! size too, and its file system could not be mounted any more.
 
 use lvm2_format::Vg;
 use nines_sys::blk;

@@ -29,7 +29,7 @@ const NOT_FOR_TABLES: [&str; 4] = ["colon", "maps", "short", "activevolumegroups
 /// Whether the command line asks for a table.
 ///
 /// # Errors
-/// It has options for a table and options for a text.
+/// The command line has both options for a table and options for a text.
 pub fn wants_table(session: &Session) -> Result<bool> {
     let is_table = session.options.has("columns");
     let wrong: &[&str] = if is_table { &NOT_FOR_TABLES } else { &ONLY_FOR_TABLES };

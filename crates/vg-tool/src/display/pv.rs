@@ -27,7 +27,7 @@ fn is_exported(row: &Row<'_>) -> bool {
     row.pv_record().is_some_and(|pv| pv.status.has("EXPORTED"))
 }
 
-/// Says so if the device is in no group, or in an exported one.
+/// Adds a remark if the device is in no group, or in an exported group.
 pub fn remark(page: &mut Page, row: &Row<'_>) {
     let name = row.text("pv_name");
     match row.vg() {

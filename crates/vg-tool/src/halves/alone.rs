@@ -1,4 +1,4 @@
-//! Who may write to one copy of a guest's mirror: its domain, and a person who gives the other copies up.
+//! Controls who may write to a single copy of a guest's mirror: its domain, or an admin who gives up the other copies.
 
 use std::fs::File;
 
@@ -16,8 +16,8 @@ use crate::opened::Opened;
 use crate::session::Session;
 use crate::stop::{Context, Result};
 
-/// Calls `on`, which activates `lv` in this mode. If that gives a copy its device, the device is read-only, unless it is
-/// for the domain. The kernel keeps that flag through all new tables.
+/// Calls `on`, which activates `lv` in this mode. If that creates the device of a mirror copy, the device is read-only
+/// unless it is for the domain. The kernel keeps the read-only flag when the table changes.
 ///
 /// # Errors
 /// `on` has failed, or the cluster has no majority.
@@ -30,7 +30,7 @@ pub fn activate(
 ) -> Result<()> {
     let vg = &opened.vg();
     let Some(cluster) = &mut opened.cluster else { return on(opened) };
-    // A snapshot brings its origin along.
+    // Activating a snapshot also activates its origin.
     let origin = vg.snapshot(lv).map_or(lv, |snapshot| snapshot.origin);
     let was_active = session.is_active(vg, origin)?.is_some();
     if origin.id == lv.id && !lv.is_pool() && std::env::var_os(replica::FOR_DOMAIN).is_some() {
@@ -39,7 +39,7 @@ pub fn activate(
     }
     let half = if was_active { None } else { Half::of(cluster, vg, origin)? };
     let Some(half) = half else { return on(opened) };
-    // The domain moves here. A `xen-domctl receive` that runs since before an upgrade does not set the variable.
+    // The domain is migrating here. A `xen-domctl receive` from before an upgrade does not set `VG_TOOL_FOR_DOMAIN`.
     if mode == LvMode::Shared && half.host(cluster)?.is_some() && !cluster.other_holders(vg, lv)?.is_empty() {
         return on(opened);
     }
@@ -54,8 +54,7 @@ pub fn activate(
     Ok(())
 }
 
-/// Lets an active volume take writes again. The kernel reports a guarded device as read-only, so a table that it has got
-/// meanwhile is read-only too.
+/// Makes an active volume writeable again, including a table that was loaded while the device was read-only.
 fn unguard(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
     set_read_only(session, vg, lv, false)?;
     if session.is_active(vg, lv)?.is_none_or(|info| !info.read_only) || limits::is_read_only(&session.conf, vg, lv) {
@@ -71,7 +70,7 @@ fn set_read_only(session: &Session, vg: &Vg, lv: &Lv, is_read_only: bool) -> Res
     File::open(&path).and_then(|device| blk::set_read_only(&device, is_read_only)).at(path.display())
 }
 
-/// A copy that is about to change alone.
+/// A copy in a guest's mirror that is about to change without the other copies.
 #[derive(Debug)]
 pub struct Alone(Half);
 
@@ -79,12 +78,12 @@ impl Alone {
     /// Checks that a snapshot may be merged into `origin`. `None`: nothing has to be recorded for that.
     ///
     /// # Errors
-    /// The origin is a copy, and its domain runs or another copy has newer data.
+    /// The origin is a mirror copy, and its domain runs or another copy has newer data.
     pub fn for_merge(opened: &mut Opened, origin: &Lv) -> Result<Option<Self>> {
         let Some(Self(half)) = Self::of(opened, origin)? else { return Ok(None) };
         match (half.copy.current, half.copy.overwrite) {
             (true, _) => Ok(Some(Self(half))),
-            // A snapshot of another copy was merged before.
+            // A snapshot of another copy was merged earlier, so this copy is already marked to be overwritten.
             (false, true) => Ok(None),
             (false, false) => Err(half.refusal("and is old").then(format_args!(
                 "To give up the newer copies, run this first: vg-tool lvchange -aey --accept-stale REASON {}",
@@ -93,8 +92,8 @@ impl Alone {
         }
     }
 
-    /// Calls `on`, which activates `lv`. If that is a copy, it becomes the only current one for a person's `reason`,
-    /// and can be written.
+    /// Calls `on`, which activates `lv`. If `lv` is a mirror copy, it becomes writeable, and is recorded as the only
+    /// in-sync copy with the admin's `reason`.
     ///
     /// # Errors
     /// The domain runs or is saved, another copy is active, or `on` has failed.
@@ -106,7 +105,7 @@ impl Alone {
     ) -> Result<()> {
         let vg = opened.vg();
         let (Some(alone), Some(cluster)) = (Self::of(opened, lv)?, &mut opened.cluster) else { return on(opened) };
-        // Somebody may be writing to another copy in the same way.
+        // Another admin may be writing to another copy with `--accept-stale`.
         let others: Vec<_> = alone.0.others().filter_map(|other| volume_of(&vg, other)).collect();
         cluster.check_unlocked(&vg, &others, true)?;
         on(opened)?;
@@ -128,7 +127,7 @@ impl Alone {
         }
     }
 
-    /// Records that this copy is the only current one, and that the guest has to overwrite the others.
+    /// Records that this is the only in-sync copy, and that the guest has to overwrite the others.
     ///
     /// # Errors
     /// The record was not written, so the copy must not change.
@@ -139,8 +138,8 @@ impl Alone {
         }
         for other in half.others() {
             session.say.result(format_args!("{} is old now, and gets a full resync from {}.", other.volume, half.name));
-            // A host of an earlier version knows only that the copy is old, but md never trusts a spare. A write to the
-            // disk would change the copy's snapshots too.
+            // Also make the stale copy an md spare, which md never trusts: a host with an earlier version knows only
+            // that the copy is stale. Skip a copy with snapshots, because a direct write would change them too.
             if let Some(lv) = volume_of(&vg, other).filter(|lv| half.copy.current && vg.snapshots_of(lv).is_empty())
                 && let Some(extents) = Extents::of(&opened.world, &vg, lv)
             {

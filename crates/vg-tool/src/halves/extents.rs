@@ -1,5 +1,5 @@
-//! A linear volume, straight on its disks. So it need not be active here, no gate holds the requests, and extents can be
-//! written before the volume gets them.
+//! Reads and writes a linear volume directly on its disks. So the volume need not be active here, no gate holds the
+//! requests, and extents can be written before the volume gets them.
 
 use std::io;
 use std::ops::Range;
@@ -12,7 +12,7 @@ use md_format::superblock::Patch;
 use crate::dev::Disk;
 use crate::groups::World;
 
-/// Each segment's disk, and its bytes there.
+/// For each segment, its disk and its range of bytes on that disk.
 #[derive(Debug)]
 pub struct Extents<'a>(Vec<(&'a Path, Range<u64>)>);
 
@@ -30,7 +30,7 @@ impl<'a> Extents<'a> {
         segments.collect::<Option<_>>().map(Self)
     }
 
-    /// Where `length` bytes from `offset` on are. Neighbours on a disk are joined.
+    /// Maps `length` bytes at `offset` to ranges on the disks. Adjacent ranges on a disk are joined.
     fn pieces(&self, mut offset: u64, mut length: u64) -> Vec<(&'a Path, Range<u64>)> {
         let mut pieces: Vec<(&Path, Range<u64>)> = Vec::new();
         for (disk, range) in &self.0 {
@@ -46,7 +46,7 @@ impl<'a> Extents<'a> {
         pieces
     }
 
-    /// Whether the shorter volume lies where the start of the longer one does.
+    /// Whether the shorter of the two volumes has the same extents as the start of the longer one.
     pub fn lies_like(&self, other: &Self) -> bool {
         let common = self.size().min(other.size());
         self.pieces(0, common) == other.pieces(0, common)

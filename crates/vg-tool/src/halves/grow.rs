@@ -1,6 +1,6 @@
-//! md's superblocks of the versions 0.90 and 1.0 are at the end of a volume. When it grows they have to be at the new
-//! end, or the guest's next boot finds two plain file systems. So they are written there before the volume gets its new
-//! extents. A guest that uses the volume would go on writing its superblock to the former place.
+//! md's superblocks of versions 0.90 and 1.0 are at the end of a volume. When the volume grows, they must move to the
+//! new end, or the guest's next boot finds two plain file systems. So they are written there before the volume gets its
+//! new extents. A guest that uses the volume would keep writing its superblock to the old place.
 
 use lvm2_format::{Lv, Vg};
 use md_format::{Medium, Superblock};
@@ -55,7 +55,7 @@ fn is_in_use(session: &Session, cluster: &mut Cluster, vg: &Vg, lv: &Lv) -> Resu
     Ok(has_gate || is_open || !cluster.other_holders(vg, lv)?.is_empty())
 }
 
-/// Whether a current copy says that the guest's md does not use this one.
+/// Whether the superblock of an in-sync copy says that the guest's md has dropped this copy.
 fn is_dropped(cluster: &mut Cluster, world: &World, (vg, lv): (&Vg, &Lv), extents: &Extents<'_>) -> Result<bool> {
     let Some(half) = Half::of(cluster, vg, lv)? else { return Ok(false) };
     let Some(own) = Superblock::of(extents).at(&half.name)? else { return Ok(false) };
@@ -64,7 +64,7 @@ fn is_dropped(cluster: &mut Cluster, world: &World, (vg, lv): (&Vg, &Lv), extent
     Ok(partners.any(|partner| partner.shares_array(&own) && partner.has_dropped(&own)))
 }
 
-/// Thin and striped volumes get their new extents only with their new table, so nothing can be prepared there.
+/// Refuses to grow a thin or striped copy with a superblock at its end: its new extents cannot be written in advance.
 fn check_not_at_end(session: &Session, (vg, lv): (&Vg, &Lv), half: &Half, size: u64) -> Result<()> {
     if session.is_active(vg, lv)?.is_none() {
         return Err(half.refusal("and is not linear").then("Extend it on a host where it is active."));

@@ -1,4 +1,4 @@
-//! What a change of a group's metadata does to the copies of guests' mirrors. Every command passes here before it writes.
+//! Checks how a metadata change affects the copies of guests' mirrors. Every command calls this before it writes.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -18,8 +18,7 @@ use crate::lock::Cluster;
 use crate::session::Session;
 use crate::stop::{Context, Result, Stop};
 
-/// Makes the records and the superblocks fit the group `new`, which is about to be written. In test mode this only
-/// checks.
+/// Updates the records and superblocks for the group `new`, which is about to be written. Test mode only checks.
 ///
 /// # Errors
 /// A guest would lose its mirror or its newest data, or the cluster has no majority.
@@ -45,7 +44,7 @@ pub fn prepare(session: &Session, cluster: Option<&mut Cluster>, world: &World, 
         }
     }
     for lv in removed.into_iter().filter(|_| !session.is_test) {
-        // If all copies go, the record stays as it is: it is true again when vgcfgrestore brings them back.
+        // If all copies are removed, the record stays: it is valid again when vgcfgrestore brings them back.
         if let Some(half) = Half::of(cluster, old, lv)?.filter(|half| half.others().any(|other| stays(new, other))) {
             half.change(cluster, |record| record.with_spoiled(&half.copy.id, now(), "its volume was removed"))?;
             let Half { name, domain, .. } = &half;
@@ -62,7 +61,7 @@ fn stays(vg: &Vg, copy: &Copy) -> bool {
     !copy.id.starts_with(vg.id.compact()) || volume_of(vg, copy).is_some()
 }
 
-/// The last current copy goes only with all others, and only when the domain need not start again.
+/// The last in-sync copy may be removed only together with all other copies, and only if the domain is not enrolled.
 fn check_removal(cluster: &mut Cluster, half: &Half, new: &Vg) -> Result<()> {
     let domain = &half.domain;
     if !half.copy.current || half.others().any(|other| other.current && stays(new, other)) {
@@ -82,7 +81,7 @@ fn check_removal(cluster: &mut Cluster, half: &Half, new: &Vg) -> Result<()> {
     }
 }
 
-/// A copy shrinks only back to its superblock, which the lvextend of LVM2 or of an earlier version has left behind.
+/// A copy may shrink only back to its md superblock, after LVM2 or an earlier vg-tool extended it without moving that.
 fn check_shrinking(cluster: &mut Cluster, world: &World, (vg, lv): (&Vg, &Lv), new: (&Vg, &Lv)) -> Result<()> {
     let Some(half) = Half::of(cluster, vg, lv)? else { return Ok(()) };
     if let (Some(before), Some(after)) = (Extents::of(world, vg, lv), Extents::of(world, new.0, new.1))
@@ -97,11 +96,11 @@ fn check_shrinking(cluster: &mut Cluster, world: &World, (vg, lv): (&Vg, &Lv), n
     )))
 }
 
-/// Checks that the metadata `earlier` gives no copy and no leg other extents than it has `now`. They would have old
-/// data, and the copy would still count as current.
+/// Checks that the metadata `earlier` gives no copy and no leg other extents than it has `now`. Those extents would
+/// have old data, while the copy still counted as in sync.
 ///
 /// # Errors
-/// It does, or the cluster has no majority.
+/// A copy or a leg would move, or the cluster has no majority.
 pub fn check_places(cluster: Option<&mut Cluster>, world: &World, now: &Vg, earlier: &Vg) -> Result<()> {
     let Some(cluster) = cluster else { return Ok(()) };
     for lv in changed_volumes(now, earlier) {

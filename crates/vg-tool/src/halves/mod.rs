@@ -1,5 +1,5 @@
-//! Volumes that are copies in a guest's mirror (see the crate `replica`). md does not notice it when one of them
-//! changes alone, and the guest would read a mixture of both. So such a change is recorded first, or refused.
+//! Volumes that are copies in a guest's mirror (see the crate `replica`). md does not notice a change of a single copy,
+//! and the guest would read a mixture of both. So such a change is recorded first, or refused.
 //!
 //! ```text
 //! alone      read-only activation, and who may write to one copy: --accept-stale, and a merge
@@ -25,12 +25,12 @@ use crate::stop::{Result, Stop};
 pub use alone::{Alone, activate};
 pub use layout::{check_places, prepare};
 
-/// The id of a volume in records.
+/// The id that a volume has in the cluster's records.
 fn id_of(vg: &Vg, lv: &Lv) -> String {
     format!("{}{}", vg.id.compact(), lv.id.compact())
 }
 
-/// The volume of this group that is the copy.
+/// The volume of `vg` that holds this copy, if any.
 fn volume_of<'a>(vg: &'a Vg, copy: &Copy) -> Option<&'a Lv> {
     vg.lvs.iter().find(|lv| id_of(vg, lv) == copy.id)
 }
@@ -42,7 +42,7 @@ fn failed(error: &ClientError) -> Stop {
 /// A volume that the record of a domain lists as a copy.
 #[derive(Debug)]
 struct Half {
-    /// VG/LV.
+    /// The volume's name as VG/LV.
     name: String,
     domain: String,
     copy: Copy,
@@ -50,7 +50,7 @@ struct Half {
 }
 
 impl Half {
-    /// `None`: the volume is no copy.
+    /// Looks the volume up in the cluster's records. `None`: it is not a mirror copy.
     fn of(cluster: &mut Cluster, vg: &Vg, lv: &Lv) -> Result<Option<Self>> {
         if cluster.records.is_none() {
             cluster.records = Some(Entry::all(&mut cluster.client).map_err(|error| failed(&error))?);
@@ -62,7 +62,7 @@ impl Half {
         }))
     }
 
-    /// The other copies of the same data, current or not.
+    /// The other copies of the same data, in sync or stale.
     fn others(&self) -> impl Iterator<Item = &Copy> {
         self.record.copies.iter().filter(|other| other.array == self.copy.array && other.id != self.copy.id)
     }
@@ -73,13 +73,13 @@ impl Half {
         Ok(cluster.granted()?.into_iter().find(|(name, _)| *name == lock).map(|(_, holder)| holder.node))
     }
 
-    /// The first line of a refusal, which goes on with `what`.
+    /// The first line of an error that refuses a change of this copy. `what` is the end of the sentence.
     fn refusal(&self, what: impl std::fmt::Display) -> Stop {
         let (name, domain) = (&self.name, clean(&self.domain));
         Stop::failed(format_args!("Logical volume {name} is a copy in the mirror of domain {domain}, {what}."))
     }
 
-    /// Writes the record. It may have changed since it was read, but not in which copies are current.
+    /// Applies `change` to the newest record and writes it. Fails if the set of in-sync copies has changed meanwhile.
     fn change(&self, cluster: &mut Cluster, change: impl Fn(&Record) -> Record) -> Result<()> {
         let current = |record: &Record| record.copies.iter().map(|copy| copy.current).collect::<Vec<_>>();
         cluster.records = None;

@@ -1,7 +1,6 @@
 //! The cluster's locks, through cluster-join's socket.
 //!
-//! `V_<vg>` is taken for the length of one command: PW to change the group's metadata, PR to activate its
-//! volumes.
+//! `V_<vg>` is taken for the length of one command: PW to change the group's metadata, PR to activate its volumes.
 //!
 //! `P_global` is taken while disks become physical volumes and groups get their names.
 //!
@@ -70,7 +69,7 @@ impl Cluster {
         Ok(Self { client, records: None, node: status.node })
     }
 
-    /// Whether cluster-join still runs. If it has ended, this command has lost its locks.
+    /// Whether cluster-join still runs. If it has exited, this command has lost its locks.
     fn is_connected(&self) -> bool {
         let mut fds = [PollFd::new(self.client.as_fd(), PollFlags::empty())];
         // If poll fails, the next call to cluster-join shows the reason.
@@ -158,7 +157,7 @@ impl Cluster {
     /// Checks that this host has the lock of a volume in mode EX, so that no other host can activate it.
     ///
     /// # Errors
-    /// It has not, or cluster-join does not answer.
+    /// This host does not have the lock in mode EX, or cluster-join does not answer.
     pub fn check_exclusive(&mut self, vg: &Vg, lv: &Lv) -> Result<()> {
         let (resource, granted) = (lv_resource(vg, lv), self.granted()?);
         if granted.iter().any(|(name, holder)| *name == resource && holder.node == self.node && holder.mode == Mode::Ex)
@@ -170,10 +169,10 @@ impl Cluster {
             .then(format_args!("Run this first: vg-tool lvchange -aey {name}")))
     }
 
-    /// Checks that no saved domain has one of these volumes. Its guest's memory fits only what they have now.
+    /// Checks that no saved domain uses one of these volumes. The saved memory matches only their present content.
     ///
     /// # Errors
-    /// A domain has one, or the cluster has no majority.
+    /// A saved domain uses a volume, or the cluster has no majority.
     pub fn check_unsaved(&mut self, vg: &Vg, lvs: &[&Lv]) -> Result<()> {
         let (_, entries) = self.client.keys(SAVED, false).map_err(|error| Stop::failed(error.with_causes()))?;
         for entry in entries {
@@ -220,8 +219,8 @@ impl Cluster {
     }
 }
 
-/// Checks that this command still has its lock on the group. Call this before each write to the group: the write before
-/// may have taken so long that cluster-join has ended meanwhile. `lock` is `None` for a group that needs no lock.
+/// Checks that this command still has its lock on the group. Call this before each write to the group, because
+/// cluster-join may have exited during a slow earlier write. `lock` is `None` for a group that needs no lock.
 ///
 /// # Errors
 /// The lock is lost.

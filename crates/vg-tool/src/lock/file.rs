@@ -36,8 +36,8 @@ impl FileLock {
             fs::create_dir_all(dir).at(dir.display())?;
         }
         let path = dir.join(name);
-        // Everybody first locks a second file. A writer keeps that one while it waits, so that readers who come later
-        // cannot make it wait for ever.
+        // Every command first locks a second file. A writer keeps that lock while it waits, so later readers cannot
+        // starve it.
         let aside = Self::flock(&dir.join(format!("{name}:aux")), FlockArg::LockExclusive, wait)?;
         if kind == Kind::Shared {
             drop(aside);
@@ -64,7 +64,7 @@ impl FileLock {
                     }
                 }
             };
-            // During the wait, the file may have been removed and made anew.
+            // During the wait, the file may have been removed and created again.
             if is_same(&lock, path) {
                 return Ok(Self { path: path.to_path_buf(), lock: Some(lock) });
             }
@@ -82,7 +82,7 @@ fn is_same(lock: &File, path: &Path) -> bool {
 impl Drop for FileLock {
     fn drop(&mut self) {
         let Some(lock) = self.lock.take() else { return };
-        // The file is removed only if nobody else holds the lock. Whoever waits for it notices that and tries again.
+        // Remove the file only if no other command holds the lock. A waiting command notices the removal and retries.
         if lock.relock(FlockArg::LockExclusiveNonblock).is_ok() && is_same(&lock, &self.path) {
             let _ = fs::remove_file(&self.path);
         }

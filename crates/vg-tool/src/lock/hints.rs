@@ -15,8 +15,8 @@ pub struct Hints {
 }
 
 impl Hints {
-    /// Empties the list, and keeps LVM2 from writing a new one until the returned value is dropped. On a host where
-    /// LVM2 has never run there is no list.
+    /// Empties the list, and blocks LVM2's updates until the result is dropped. If LVM2 has never run here, there is no
+    /// list.
     #[must_use]
     pub fn forget() -> Self {
         Self { _lock: Self::clear(Path::new(RUN_DIR)) }

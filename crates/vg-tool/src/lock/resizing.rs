@@ -1,5 +1,5 @@
 //! The lock of a volume whose file system is being resized. The group is not locked meanwhile, so this lock keeps
-//! domains from starting on the volume. Both functions need the group's lock of this host.
+//! domains from starting on the volume. The caller of either function must hold the group's lock on this host.
 
 use lvm2_format::{Lv, Vg};
 

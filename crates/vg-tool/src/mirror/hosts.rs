@@ -12,8 +12,8 @@ use nines_proto::records::keys;
 use crate::opened::Opened;
 use crate::session::Session;
 
-/// A name for the host of each physical volume. It is empty for this host. An AoE disk belongs to the node whose
-/// xen-keeper has reported the Ethernet address of its target, or else that address stands for its host.
+/// A name for the host of each physical volume; empty for this host. An AoE disk belongs to the node whose xen-keeper
+/// has reported its target's Ethernet address. If no node has, the address serves as the name.
 #[must_use]
 pub fn hosts(opened: &Opened) -> Vec<String> {
     let ask = |_| Client::connect(None).ok()?.snapshot(keys::HOST).ok();
@@ -21,7 +21,7 @@ pub fn hosts(opened: &Opened) -> Vec<String> {
     let hosts = hosts.unwrap_or_default();
     let host = |device: &Option<usize>| {
         let folder = fs::canonicalize(&opened.world.pvs[(*device)?].device.sysfs).ok()?;
-        // A partition has no such file, but its disk has.
+        // A partition has no file `mac`, but its disk has.
         let mac = folder.ancestors().take(2).find_map(|folder| fs::read_to_string(folder.join("mac")).ok())?;
         Some(hosts.get(mac.trim()).cloned().unwrap_or(mac))
     };

@@ -1,5 +1,5 @@
-//! The cluster's record of which legs are current (see `replica::host_raid`). Volumes of other groups have none:
-//! `raid1` then has only its superblocks, and `mirror` needs all legs, as with LVM2.
+//! The cluster's record of which legs are in sync (see `replica::host_raid`). Only clustered groups have records.
+//! Elsewhere, as with LVM2, `raid1` relies on its superblocks, and `mirror` needs all legs.
 
 use lvm2_format::mirrored::{Kind, Mirrored};
 use lvm2_format::{Lv, Vg};
@@ -10,13 +10,13 @@ use nines_proto::records::mirrors::{Leg, Mirror, Stored, Unusable};
 
 use crate::stop::{Result, Stop};
 
-/// The id of a volume in records: the UUIDs of its group and its own.
+/// The id of a volume in records: the UUIDs of the group and of the volume.
 fn id_of(vg: &Vg, lv: &Lv) -> String {
     format!("{}{}", vg.id.compact(), lv.id.compact())
 }
 
 pub struct Record<'a> {
-    /// As people call the volume.
+    /// The volume's name, for messages.
     name: String,
     mirrored: &'a Mirrored<'a>,
     /// `None`: the group is not clustered.
@@ -25,7 +25,7 @@ pub struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// Reads the record, and gives it the present names of the legs. If there is none, no leg is known to be current.
+    /// Reads the record, and updates the names of the legs in it. Without a record, no leg is known to be in sync.
     ///
     /// # Errors
     /// The cluster has no majority.
@@ -64,11 +64,11 @@ impl<'a> Record<'a> {
         self.mirror.legs[leg].copy.replaced
     }
 
-    /// Decides to go on with the legs that are `usable`, and returns their indexes, a current one first. `stale` is a
-    /// person's reason to do that although none is known to be current.
+    /// Chooses the legs that are `usable`, and returns their indexes, an in-sync leg first. `stale` is the admin's
+    /// reason to use them although none is known to be in sync.
     ///
     /// # Errors
-    /// Writes that were reported as done could be lost.
+    /// Acknowledged writes could be lost.
     pub fn choose(&mut self, usable: &[bool], stale: Option<&str>) -> Result<Vec<usize>> {
         let name = &self.name;
         let mut order: Vec<_> = (0..usable.len()).filter(|leg| usable[*leg]).collect();
@@ -80,7 +80,7 @@ impl<'a> Record<'a> {
             return Ok(order);
         }
         let chosen = match self.mirror.with_only(usable, now()) {
-            // Nothing on the disks says which leg of this type has missed writes.
+            // With type `mirror`, nothing on the disks says which leg has missed writes.
             Ok(_) if is_mirror && !self.mirror.has_current() => Err(Unusable::Unknown),
             chosen => chosen,
         };
@@ -116,8 +116,8 @@ impl<'a> Record<'a> {
         ))
     }
 
-    /// Writes the record before or after a new table with these `legs`. It gets a new revision even if nothing has
-    /// changed, so that no vg-keeper can write what it has concluded from an earlier table.
+    /// Writes the record before or after loading a table with these `legs`. It gets a new revision even if nothing has
+    /// changed, so that the compare-and-set of a vg-keeper that has seen an earlier table fails.
     ///
     /// # Errors
     /// The record was not written.
@@ -133,7 +133,7 @@ impl<'a> Record<'a> {
         stored.put(client, Some(self.mirror.clone())).map_err(|error| failed(error.with_causes()))
     }
 
-    /// Refuses a change of the volume unless all legs and the log are current.
+    /// Refuses a change of the volume unless all legs and the log are in sync.
     fn check_whole(&self, change: &str) -> Result<()> {
         let is_whole = self.mirror.legs.iter().all(|leg| leg.copy.current);
         if self.cluster.is_none() || is_whole {
@@ -147,7 +147,7 @@ impl<'a> Record<'a> {
 /// Makes the records fit the group `new`, which is about to be written.
 ///
 /// # Errors
-/// The change would hide that a leg is old, or the cluster has no majority.
+/// The change would hide that a leg is stale, or the cluster has no majority.
 pub fn prepare(old: &Vg, new: &Vg) -> Result<()> {
     for (lv, mirrored) in new.lvs.iter().filter_map(|lv| Some((lv, Mirrored::of(new, lv)?))) {
         let before = old.lvs.iter().find(|before| before.id == lv.id);
@@ -161,8 +161,8 @@ pub fn prepare(old: &Vg, new: &Vg) -> Result<()> {
             Some(_) if old.is_clustered() => {}
             _ if new.is_clustered() => {
                 let mut record = Record::read(new, lv, &mirrored)?;
-                // `raid1` writes to all legs from its first moment. One that is not new has superblocks, and vg-keeper
-                // learns from them.
+                // A new `raid1` writes to all legs from the start, so all are in sync. For an existing `raid1`,
+                // vg-keeper finds the in-sync legs from the superblocks.
                 let current = if mirrored.kind == Kind::Mirror { 1 } else { before.map_or(usize::MAX, |_| 0) };
                 for (index, leg) in record.mirror.legs.iter_mut().enumerate() {
                     leg.copy = Copy { current: index < current, since: now(), ..leg.copy.clone() };
@@ -178,7 +178,7 @@ pub fn prepare(old: &Vg, new: &Vg) -> Result<()> {
 /// Records that these parts of a volume are about to get other extents, which have no data.
 ///
 /// # Errors
-/// No current leg would be left, or the cluster has no majority.
+/// No in-sync leg would be left, or the cluster has no majority.
 pub fn replace(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, parts: &[String]) -> Result<()> {
     let mut record = Record::read(vg, lv, mirrored)?;
     let stays: Vec<_> = mirrored.legs.iter().map(|leg| !parts.contains(&leg.image.name)).collect();
@@ -192,7 +192,7 @@ pub fn replace(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, parts: &[String]) -> R
     record.put()
 }
 
-/// Deletes the records that the group `new` does not need any more. A record that stays does no harm.
+/// Deletes the records that the group `new` does not need any more. A leftover record does no harm.
 pub fn forget(old: &Vg, new: &Vg) {
     let is_gone = |lv: &&Lv| !new.is_clustered() || new.lvs.iter().all(|other| other.id != lv.id);
     for lv in old.lvs.iter().filter(|lv| old.is_clustered() && Mirrored::of(old, lv).is_some()).filter(is_gone) {

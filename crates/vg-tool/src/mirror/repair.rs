@@ -14,7 +14,7 @@ use crate::{ranges, values};
 /// Moves the parts on missing disks to `devices`, or to any disk of the group.
 ///
 /// # Errors
-/// The volume is not mirrored in a clustered group, is active on another host, has no current leg left, or there is no
+/// The volume is not mirrored in a clustered group, is active on another host, has no in-sync leg left, or there is no
 /// room.
 pub fn repair(session: &Session, group: &str, volume: &str, devices: &[String]) -> Result<()> {
     let name = format!("{group}/{volume}");

@@ -1,5 +1,6 @@
-//! A group that is not clustered has no record of its legs. There the kernel copies the first leg of a mirrored volume
-//! over the others if the volume looks new. So a leg with data becomes the first one, and the volume is made to look new.
+//! Resyncs replaced disks in a group that is not clustered, and so has no record of its legs. If a mirrored volume
+//! looks new, the kernel copies its first leg over the others. So this puts a leg with data first, and makes the volume
+//! look new.
 
 use lvm2_edit::disks;
 use lvm2_format::mirrored::{Leg, Mirrored};
@@ -15,12 +16,12 @@ use crate::stop::Result;
 /// `blank` has the indexes of the replaced disks in [`Vg::pvs`].
 ///
 /// # Errors
-/// Such a volume is active, or a disk cannot be written.
+/// A mirrored volume on a replaced disk is active, or a disk cannot be written.
 pub fn resync(session: &Session, world: &World, vg: &mut Vg, blank: &[usize]) -> Result<()> {
     let old = vg.clone();
     let is_lost = |leg: &Leg<'_>| leg.parts().flat_map(|part| disks(&old, part)).any(|pv| blank.contains(&pv));
     for (lv, mirrored) in old.lvs.iter().filter_map(|lv| Some((lv, Mirrored::of(&old, lv)?))) {
-        // The newest superblock of a leg of `raid1` counts. That leg may be on a disk that has only lost its label.
+        // Among `raid1` legs, the newest superblock wins, even on a replaced disk: it may have lost only its label.
         let mut legs = Vec::new();
         for leg in &mirrored.legs {
             let start = leg.meta.map(|meta| read_start_on_disk(world, &old, meta, Meta::SUPERBLOCK)).transpose()?;

@@ -1,6 +1,7 @@
-//! A disk that was given the id of another one has none of that disk's data. It counts as missing until the group's
-//! metadata is written to it. Before that write, the copies on it become old, and it gets a stamp (see
-//! `lvm2_format::identity`). A clustered group has the stamp in a tag too, in case the former disk comes back.
+//! Handles replaced disks. A disk that was given the id of another disk has none of that disk's data. It counts as
+//! missing until the group's metadata is written to it. Before that write, the copies on it are marked as stale, and it
+//! gets a stamp (see `lvm2_format::identity`). A clustered group also keeps the stamp in a tag, in case the former disk
+//! comes back.
 
 mod local;
 mod records;
@@ -15,7 +16,7 @@ use crate::scan::Found;
 use crate::session::Session;
 use crate::stop::{Context, Result};
 
-/// The tag of a physical volume is this and the stamp of its disk.
+/// The prefix of the tag that records the stamp of a physical volume's disk.
 const TAG: &str = "vg-tool.stamp.";
 
 /// Whether `found` has the id of `pv`, and is not the disk that the group's volumes were written to.
@@ -35,7 +36,7 @@ fn recorded(pv: &Pv) -> Option<Stamp> {
 /// to write it to. A replaced disk that is marked as missing is left out, so it is still recognised later.
 ///
 /// # Errors
-/// A mirror has its only current copy on such a disk, or the cluster has no majority.
+/// A mirror has its only in-sync copy on a replaced disk, or the cluster has no majority.
 pub fn adopt(session: &Session, world: &World, vg: &mut Vg) -> Result<Vec<usize>> {
     // A file that is restored may be older than the last stamp.
     let now = world.groups.iter().find(|group| group.vg.id == vg.id).map_or(&vg.pvs, |group| &group.vg.pvs);
@@ -63,7 +64,7 @@ pub fn adopt(session: &Session, world: &World, vg: &mut Vg) -> Result<Vec<usize>
         let found = &world.pvs[device];
         let life = match recorded(&pvs[index]) {
             _ if blank.contains(&index) => stamp(found, Stamp::from_random(Host::new_id()?))?,
-            // A disk that has its data is the same disk as before, so the volumes that wait for it go on.
+            // A disk that still has its data gets its former stamp back, so the volumes that wait for it continue.
             Some(former) if new.contains(&(index, device)) => stamp(found, former)?,
             _ => found.identity.life,
         };

@@ -1,6 +1,6 @@
-//! Records in the cluster that the copies on replaced disks are old: legs of mirrored volumes, and halves of the mirrors
-//! of guests. This is the one change of these records by a host that does not have their lock. It only takes copies off
-//! the list of current ones, by compare-and-set.
+//! Records in the cluster that the copies on replaced disks are stale: legs of mirrored volumes, and halves of guests'
+//! mirrors. Only here does a host change these records without holding their lock. It only marks copies as stale, and
+//! uses compare-and-set.
 
 use lvm2_edit::disks;
 use lvm2_format::family::MAX_DEPTH;
@@ -20,7 +20,7 @@ const AGAIN: &str = "the record of its copies is not changed; run this command a
 /// `blank` has the indexes of the replaced disks in [`Vg::pvs`].
 ///
 /// # Errors
-/// No current copy would be left of some data, and no record has changed. Or the cluster does not take a record.
+/// Some data would have no in-sync copy left; then no record has changed. Or the cluster refuses a record.
 pub fn mark_old(session: &Session, vg: &Vg, blank: &[usize]) -> Result<()> {
     let id = |lv: &Lv| format!("{}{}", vg.id.compact(), lv.id.compact());
     let lost: Vec<_> = vg.lvs.iter().filter(|lv| lies_on(vg, lv, blank, MAX_DEPTH)).map(id).collect();
@@ -29,7 +29,7 @@ pub fn mark_old(session: &Session, vg: &Vg, blank: &[usize]) -> Result<()> {
     for (lv, mirrored) in vg.lvs.iter().filter_map(|lv| Some((lv, Mirrored::of(vg, lv)?))) {
         let name = format!("{}/{}", vg.name, lv.name);
         let stored = Stored::get(&mut client, &id(lv)).at(&name)?;
-        // Without a record nobody knows which leg is current. The one on another disk may be old.
+        // Without a record it is unknown which leg is in sync. The leg on the other disk may be stale.
         let on_blank = mirrored.legs.iter().filter(|leg| leg.parts().any(|part| lost.contains(&id(part)))).count();
         let is_unknown = stored.revision == 0 && (1..mirrored.legs.len()).contains(&on_blank);
         let next = stored.mirror.after_replacing(&lost, now()).ok().filter(|_| !is_unknown);
@@ -60,7 +60,7 @@ pub fn mark_old(session: &Session, vg: &Vg, blank: &[usize]) -> Result<()> {
     Ok(())
 }
 
-/// Whether the volume needs one of these disks. A mirrored volume has other legs.
+/// Whether the volume needs one of the disks `blank`. A mirrored volume does not, because it has other legs.
 fn lies_on(vg: &Vg, lv: &Lv, blank: &[usize], depth: usize) -> bool {
     let origin = vg.snapshot(lv).map(|snapshot| snapshot.origin);
     let mut below = vg.parts(lv).into_iter().chain(vg.named_by(lv, "thin_pool")).chain(origin);

@@ -18,8 +18,7 @@ fn policy(name: Option<&str>, default: char, locked: bool) -> char {
     if locked { letter.to_ascii_uppercase() } else { letter }
 }
 
-/// `a--`. The first character says whether the disk is allocatable (a), used (u) or a duplicate (d). The others stand
-/// for exported and missing.
+/// The attributes of a physical volume, such as `a--`: allocatable (a), used (u) or duplicate (d); exported; missing.
 pub fn pv(row: &Row<'_>) -> String {
     let Some(pv) = row.pv else { return String::new() };
     let record = row.pv_record();
@@ -35,8 +34,8 @@ pub fn pv(row: &Row<'_>) -> String {
     [first, if exported { 'x' } else { '-' }, if missing { 'm' } else { '-' }].iter().collect()
 }
 
-/// `wz--n-`. The characters stand for permissions, resizeable, exported, partial, allocation policy, clustered or
-/// shared.
+/// The attributes of a group, such as `wz--n-`: permissions, resizeable, exported, partial, allocation policy, and
+/// clustered or shared.
 pub fn vg(row: &Row<'_>) -> String {
     let Some(view) = row.view else { return String::new() };
     let vg = &view.group.vg;
@@ -95,7 +94,7 @@ pub fn lv(row: &Row<'_>) -> String {
                 () if info.inactive_table => 'i',
                 () => 'd',
             };
-            // A pool counts as open when the device with its target is.
+            // A pool counts as open when the device with its `thin-pool` target is open.
             let target =
                 row.mapper.filter(|_| lv.is_pool()).and_then(|it| it.status(&(dm_uuid(vg, lv) + TPOOL)).ok()?);
             (state, if target.as_ref().unwrap_or(info).open_count > 0 { 'o' } else { '-' })

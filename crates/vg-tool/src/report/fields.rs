@@ -1,4 +1,4 @@
-//! All columns, with LVM2's names, headings, widths and meanings. LVM2 lacks those about a guest's copies.
+//! All columns, with LVM2's names, headings, widths and meanings. The columns about a guest's copies are our addition.
 
 use lvm2_format::{Mapping, Segment};
 use nines_proto::records::copies::Copy;
@@ -77,7 +77,7 @@ fn optional(text: Option<&String>) -> Cell {
     Cell::text(text.map(String::as_str).unwrap_or_default())
 }
 
-/// Tags in the order of the alphabet, whichever was added first.
+/// The tags, sorted alphabetically.
 fn tags(tags: &[String]) -> Cell {
     let mut tags = tags.to_vec();
     tags.sort();
@@ -239,7 +239,7 @@ fn own_number(row: &Row<'_>, key: &str) -> u64 {
     }
 }
 
-/// The chunk size. That of a snapshot is in the hidden volume that connects the snapshot with its origin.
+/// The chunk size. For a snapshot it is stored in the hidden volume that connects the snapshot with its origin.
 fn chunk_size(row: &Row<'_>) -> Cell {
     let tied = row.vg().zip(row.lv).and_then(|(vg, lv)| {
         let stores = |segment: &&Segment| {

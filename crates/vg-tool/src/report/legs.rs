@@ -1,4 +1,4 @@
-//! How far the legs of a mirrored volume are equal.
+//! Reports the sync state of the legs of a mirrored volume.
 
 use lvm2_format::Lv;
 use nines_sys::dm::Fill;
@@ -10,7 +10,7 @@ use crate::active::{dm_uuid, numbers, top};
 
 impl Row<'_> {
     fn top(&self, lv: &Lv) -> Option<Top> {
-        // Most volumes are not mirrored, and a report of many should not ask for each.
+        // Ask the kernel only about mirrored volumes, so that a report of many volumes stays fast.
         matches!(lv.kind(), "raid1" | "mirror").then(|| top(self.mapper?, self.vg()?, lv).ok()?)?
     }
 

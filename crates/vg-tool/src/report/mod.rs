@@ -39,8 +39,7 @@ impl Cell {
     }
 }
 
-/// The columns of a report. Each `-o` replaces the columns before it, adds to them with `+`, or
-/// removes some with `-`.
+/// The columns of a report. Each `-o` replaces the columns before it, adds to them with `+`, or removes some with `-`.
 ///
 /// # Errors
 /// There is no column of that name. The message lists all names.

@@ -1,4 +1,4 @@
-//! What the cluster has recorded of volumes that guests mirror, and of legs (see `nines_proto::records`).
+//! Reads the cluster's records of guests' mirror copies and of legs (see `nines_proto::records`).
 
 use std::cell::OnceCell;
 use std::collections::HashMap;

@@ -74,7 +74,7 @@ pub struct Row<'a> {
     pub devices: &'a Devices,
     pub records: &'a Records,
     pub mapper: Option<&'a dyn Mapper>,
-    /// Whether device-mapper was switched off. Otherwise the kernel has none.
+    /// Why device-mapper is unavailable: true if it was switched off, false if the kernel lacks it.
     pub switched_off: bool,
     pub dev_dir: &'a str,
     pub view: Option<&'a View<'a>>,

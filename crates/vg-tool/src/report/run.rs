@@ -46,7 +46,7 @@ pub struct Report<'a> {
 }
 
 impl<'a> Report<'a> {
-    /// A row that is not about anything yet.
+    /// An empty row, which refers to no group, volume or disk yet.
     #[must_use]
     pub fn row(&self) -> Row<'a> {
         Row {
@@ -123,7 +123,7 @@ fn is_shown(report: &Report<'_>, group: &Group, named: bool, failed: &mut bool) 
     if session.options.has(if foreign { "foreign" } else { "shared" }) {
         return true;
     }
-    // A host without a system id may have lost it, and then the group may be its own.
+    // Warn also on a host without a system id: it may have lost its id, and the group may be its own.
     if named || (foreign && session.conf.system_id().is_none()) {
         error(&stop.message);
     }

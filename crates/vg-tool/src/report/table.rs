@@ -54,7 +54,7 @@ pub fn lvs(session: &Session) -> Result<u8> {
     let defaults = if options.has("segments") { SEGMENT_COLUMNS } else { LV_COLUMNS };
     make(session, "lv", defaults, &[Scope::Lv, Scope::Segment, Scope::Vg], |report| {
         let complete = select::lvs(report, |rows| {
-            // Programs choose their columns, and need not wait for the cluster's answer.
+            // Skip the warning if `-o` is given: scripts choose their columns, and should not wait for the cluster.
             if !options.has("options") {
                 rows.iter().for_each(|row| warn_if_old(session, row));
             }

@@ -6,11 +6,11 @@ use super::{Cell, Row};
 use crate::active::{is_merging, usage};
 
 impl Row<'_> {
-    /// What the kernel says about the volume. A snapshot and the origin into which it is being merged have the same.
+    /// The kernel's usage figures for the volume. During a merge, the snapshot and its origin have the same figures.
     #[must_use]
     pub fn usage(&self) -> Option<Usage> {
         let (vg, lv, mapper) = (self.vg()?, self.lv?, self.mapper?);
-        // Most volumes have none, and a report of many should not ask for each.
+        // Plain volumes have no usage. Do not ask the kernel about them, so that a report of many volumes stays fast.
         if lv.kind() == "striped" && self.view?.roles.role(lv) == lvm2_format::roles::Role::Plain {
             return None;
         }
@@ -35,7 +35,7 @@ pub fn metadata(row: &Row<'_>) -> Cell {
     }
 }
 
-/// As with LVM2, only what is empty shows 0.00, and only what is full shows 100.00.
+/// Formats a percentage. As with LVM2, 0.00 means completely empty, and 100.00 means completely full.
 pub fn percent(Fill { used, total }: Fill) -> Cell {
     let share = match () {
         () if used == 0 => 0.0,

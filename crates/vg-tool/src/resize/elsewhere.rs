@@ -1,4 +1,4 @@
-//! Has the vg-keepers of other hosts give a volume its new table, when it grows while it is active there.
+//! When a volume grows while it is active on other hosts, asks their vg-keepers to load its new table.
 
 use std::time::{Duration, Instant};
 
@@ -21,8 +21,8 @@ pub struct Asked {
 }
 
 impl Asked {
-    /// Call this before the metadata is written, so that the hosts know even if this command is killed. They act when
-    /// the command has given back the group's lock.
+    /// Sends the requests. Call this before the metadata is written, so that the hosts know even if this command is
+    /// killed. The hosts act when the command has released the group's lock.
     ///
     /// # Errors
     /// The cluster has no majority.

@@ -28,7 +28,7 @@ impl FileSystem {
     /// The file system on a volume's device, which has the name `path`.
     ///
     /// # Errors
-    /// The volume has something else, or is used in a way that this host's file system code does not know of.
+    /// The volume has no supported file system, or is in use without being mounted on this host.
     pub fn on(path: &Path, device: &Info) -> Result<Self> {
         let mounts = fs::read_to_string("/proc/self/mountinfo").at("/proc/self/mountinfo")?;
         let number = format!("{}:{}", device.major, device.minor);

@@ -13,7 +13,7 @@ use crate::stop::{Result, Stop};
 #[derive(Debug)]
 pub struct Room {
     pub within: Vec<Run>,
-    /// The other halves, if disks were left out for them.
+    /// The other halves of the mirror, if their disks were excluded.
     avoided: Vec<String>,
 }
 
@@ -49,8 +49,8 @@ impl Room {
     }
 }
 
-/// Whether a half that has the disks `own` may use the disk `pv`, if the other halves have `theirs`. On a host that has
-/// both already, only the disks can stay apart.
+/// Whether a half on the disks `own` may grow onto the disk `pv`, if the other halves are on `theirs`. If one host has
+/// both halves already, only the disks are kept apart.
 fn is_apart(hosts: &[String], own: &[usize], theirs: &[usize], pv: usize) -> bool {
     let on_host_of = |pvs: &[usize]| pvs.iter().any(|other| hosts[*other] == hosts[pv]);
     own.contains(&pv) || (!theirs.contains(&pv) && (!on_host_of(theirs) || on_host_of(own)))

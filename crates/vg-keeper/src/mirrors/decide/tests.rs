@@ -3,7 +3,7 @@ use replica::gate::Gate;
 
 use super::*;
 
-/// A `raid1` volume with the leg a on n1 and the leg b on n2, both current and well.
+/// A `raid1` volume with the leg a on n1 and the leg b on n2, both in sync and working.
 struct Case {
     mirror: Mirror,
     gates: Gates,

@@ -35,13 +35,13 @@ pub const COMMAND: Command = Command {
     run,
 };
 
-/// The copy has this at the end of its name, and this tag, until it is complete.
+/// Until the copy is complete, it has this suffix in its name, and this tag.
 const UNFINISHED: &str = ".unfinished";
 const TAG: &str = "unfinished-clone";
 
 const CLONE_A_SNAPSHOT: &str = "Make a snapshot with lvcreate -s, and clone that.";
 
-/// A volume by the names of its group and itself.
+/// The names of a group and of a volume in it.
 type Name = (String, String);
 
 fn run(session: &Session) -> Result<u8> {
@@ -57,7 +57,7 @@ fn run(session: &Session) -> Result<u8> {
     check_new_volume("clone", &to.0, &(to.1.clone() + UNFINISHED))?;
     let stays_active = values::activation(&session.options)?.is_some();
     lvm2_format::name::check(&from.0).and(lvm2_format::name::check(&from.1)).map_err(Stop::usage)?;
-    // Clones of one volume take turns. Each would take the other for a user of the volume.
+    // Only one clone of a volume runs at a time, because each would see the other as a user of the volume.
     let turn = format!("C_{}", lvm2_format::name::dm_name(&from.0, &from.1));
     let _turn = FileLock::take(&session.conf.locking_dir(), &turn, Kind::Exclusive, true)?;
     let (source, was_active) = open_source(session, &from)?;
@@ -104,7 +104,7 @@ fn deactivate(session: &Session, name: &Name) -> Result<()> {
 fn clone(session: &Session, source: &Side, to: &Name, devices: &[String], stays_active: bool) -> Result<()> {
     let (size, began) = (source.size()?, Instant::now());
     let (group, unfinished) = (&to.0, to.1.clone() + UNFINISHED);
-    // The same copy may not be made twice at a time, also from two sources.
+    // Only one command at a time may create this destination volume, even from different sources.
     let making = format!("N_{}", lvm2_format::name::dm_name(group, &to.1));
     let _making = FileLock::take(&session.conf.locking_dir(), &making, Kind::Exclusive, false)
         .map_err(|stop| stop.then(format_args!("Another command is making {group}/{}.", to.1)))?;
@@ -113,7 +113,7 @@ fn clone(session: &Session, source: &Side, to: &Name, devices: &[String], stays_
     let copied = Side::open(&session.nodes.path(group, &unfinished), true).and_then(|target| {
         let before = source.changes();
         let data = copy(source, &target, zeros, &Progress::new(session.say, &format!("{group}/{}", to.1), size))?;
-        // A domain may start on the source meanwhile. That is more important than this copy, so nothing prevents it.
+        // Nothing keeps a domain from starting on the source meanwhile, because a domain matters more than this copy.
         if source.changes() == before {
             return Ok(data);
         }
@@ -142,7 +142,6 @@ fn clone(session: &Session, source: &Side, to: &Name, devices: &[String], stays_
     Ok(())
 }
 
-/// Creates the unfinished copy.
 fn begin(
     session: &Session,
     opened: &mut Opened,
@@ -161,7 +160,7 @@ fn begin(
         Some(pool) => create::thin(session, opened, new, pool, None)?,
         None => create_volume(Vg::clone(&old), new, &ranges::named(opened, devices)?)?,
     };
-    // Without zeroing, the rest of a chunk that is written in part has old data.
+    // If the pool does not zero new chunks, the rest of a partly written chunk has old data.
     let is_clean =
         |pool: &lvm2_format::Lv| pool.number("zero_new_blocks") == Some(1) || pool.number("chunk_size") == Some(128);
     let zeros = if pool.and_then(|pool| old.lv(pool)).is_some_and(is_clean) { Zeros::Skip } else { Zeros::Write };
@@ -170,7 +169,7 @@ fn begin(
     Ok((Change::WriteAndActivate(vg, first), (id, zeros)))
 }
 
-/// Removes the unfinished copy that this command or a killed one has left.
+/// Removes the unfinished copy that this command, or a killed earlier command, has left.
 fn discard(session: &Session, group: &str, name: &str) -> Result<()> {
     change_group(session, group, |opened| {
         let vg = opened.vg();

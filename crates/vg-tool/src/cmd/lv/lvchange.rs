@@ -65,7 +65,7 @@ fn run(session: &Session) -> Result<u8> {
     })))
 }
 
-/// Changes the tags of the selected volumes of one group in one change. Returns whether it could do that for all.
+/// Changes the tags of the selected volumes of one group in one transaction. Returns whether all succeeded.
 fn change_tags(session: &Session, selection: &Selection, retag: &Retag) -> Result<bool> {
     let (changed, complete) = change_group(session, &selection.vg, |opened| {
         let old = opened.vg();
@@ -91,14 +91,13 @@ fn change_tags(session: &Session, selection: &Selection, retag: &Retag) -> Resul
     Ok(complete)
 }
 
-/// Carries out `--activate`, whose value is `wanted`, `--gate`, `--park` and `--refresh`. Returns whether it could do
-/// that for all volumes.
+/// Carries out `--activate` (its value is `wanted`), `--gate`, `--park` and `--refresh`. Returns whether all succeeded.
 fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<LvMode>>) -> Result<bool> {
     let mut opened = Opened::lock_and_read(session, &selection.vg, Purpose::Activate)?;
     Ok(each_visible(&opened.vg(), selection, |lv| {
         if let Some(wanted) = wanted {
             let switch = |opened: &mut Opened| switch(session, opened, lv, wanted);
-            // A person gives up the other copies of a guest's mirror only by naming the one that stays.
+            // `--accept-stale` gives up a mirror's other copies, so it applies only to a volume that is named.
             match session.options.value("accept-stale").filter(|_| wanted.is_some() && selection.lvs.is_some()) {
                 Some(reason) => Alone::for_writing(session, &mut opened, (lv, reason), switch)?,
                 None => switch(&mut opened)?,

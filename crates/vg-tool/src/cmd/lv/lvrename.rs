@@ -46,7 +46,7 @@ fn run(session: &Session) -> Result<u8> {
 
 /// The names of the group, of the volume now, and of the volume afterwards.
 fn names(session: &Session) -> Result<(String, String, String)> {
-    // A name without a slash leaves the group open.
+    // A name without a slash does not name a group.
     let split = |text: &str| -> Result<(Option<String>, String)> {
         if !text.contains('/') {
             return Ok((None, text.to_owned()));

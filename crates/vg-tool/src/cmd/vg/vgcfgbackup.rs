@@ -53,8 +53,8 @@ fn run(session: &Session) -> Result<u8> {
 
 fn back_up(session: &Session, name: &str, file: Option<&Path>) -> Result<()> {
     lvm2_format::name::check(name).at(name)?;
-    // The lock keeps this command from replacing the newer backup of another one. The cluster's lock is not needed,
-    // because the newest committed text is always a whole state of the group.
+    // The lock keeps this command from overwriting a newer backup of another command. The cluster's lock is not needed,
+    // because the newest committed text is always a consistent state of the group.
     let _lock = session.file_lock(&format!("V_{name}"), Kind::Shared)?;
     let world = World::scan(&session.conf, &session.filter);
     session.warn(&world, |group| group.vg.name == name);
@@ -62,7 +62,7 @@ fn back_up(session: &Session, name: &str, file: Option<&Path>) -> Result<()> {
     session.check_access(&group.vg)?;
     check_known(&group.vg, "back up")?;
     let mut missing = group.missing();
-    // The backup may be wanted for the vgcfgrestore that puts a new disk to use.
+    // A replaced disk does not count as missing: vgcfgrestore may need this backup to put the new disk to use.
     missing.retain(|index| !group.replaced.contains(&group.vg.pvs[*index].id));
     let mut vg = missing.iter().fold(Vg::clone(&group.vg), |vg, index| mark_missing(vg, group.vg.pvs[*index].id, true));
     for (index, pv) in vg.pvs.iter_mut().enumerate() {
@@ -71,7 +71,7 @@ fn back_up(session: &Session, name: &str, file: Option<&Path>) -> Result<()> {
     match (file, &group.unsafe_to_change) {
         (Some(_), _) if session.is_test => Ok(()),
         (Some(file), _) => write(session, &vg, file),
-        // The last good backup is what a repair needs.
+        // Do not overwrite the last good backup, because a repair needs it.
         (None, _) if !missing.is_empty() => {
             Err(Stop::failed("No backup taken: specify filename with -f to backup with missing PVs."))
         }

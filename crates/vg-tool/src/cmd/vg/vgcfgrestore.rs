@@ -65,7 +65,7 @@ fn read(path: &Path) -> Result<Vec<u8>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             Err("stat failed: No such file or directory").at(path.display())
         }
-        // Somebody has edited the file. Other bytes stay as they are, because they go to the disks.
+        // An editor has changed the encoding. Other files are not converted, because their bytes go to the disks.
         Ok(_) if nines_cli::is_utf16(&bytes) || bytes.starts_with("\u{feff}".as_bytes()) => {
             Ok(nines_cli::decode(&bytes).into_bytes())
         }

@@ -72,7 +72,8 @@ fn change(session: &Session, name: &str, retag: &Retag, clustered: Option<bool>)
             let not = if on { "" } else { "not " };
             return Err(Stop::failed(format_args!("Volume group \"{name}\" is already {not}clustered.")));
         }
-        // An active volume would have no lock in a clustered group, or keep its lock for ever in another one.
+        // The volumes must be inactive. Otherwise they would lack a lock in a group that becomes clustered, or keep
+        // their lock for ever in a group that becomes local.
         inactive::everywhere(session, opened.cluster.as_mut(), &old, &old.lvs.iter().collect::<Vec<_>>())?;
         Ok((Change::Write(set_clustered(vg, on, session.conf.system_id())), ()))
     })?;
@@ -95,8 +96,7 @@ fn switch_group(session: &Session, name: &str, wanted: Option<LvMode>) -> Result
     let (mut complete, mut open, mut active) = (true, 0, 0);
     for lv in visible() {
         let device = session.is_active(&vg, lv)?;
-        // In a clustered group this host may hold the lock of an inactive volume. Deactivating the
-        // volume again gives the lock back.
+        // In a clustered group this host may hold the lock of an inactive volume. Deactivating the volume releases it.
         let has_lock = opened.cluster.is_some() && mappable(&vg, lv).is_ok();
         if wanted.is_some() || device.is_some() || has_lock {
             open += usize::from(device.is_some_and(|device| device.open_count > 0));

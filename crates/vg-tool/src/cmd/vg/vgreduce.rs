@@ -92,7 +92,7 @@ fn remove_missing(session: &Session, name: &str) -> Result<u8> {
             if gone.is_empty() {
                 return Err(Stop::failed(advice));
             }
-            // That command needs all disks, so those that are gone have to leave first.
+            // Only warn: `vgextend --restoremissing` needs all disks, so the lost disks have to be removed first.
             session.say.warning(advice);
         }
         let missing: Vec<Id> = gone.into_iter().map(|index| old.pvs[index].id).collect();
@@ -125,8 +125,8 @@ fn remove_missing(session: &Session, name: &str) -> Result<u8> {
                 .then("To remove them unconditionally use: vgreduce --removemissing --force."));
         }
         let mut vg = missing.into_iter().try_fold(remove_volumes(Vg::clone(&old), &partial)?, remove_pv)?;
-        // A host may have died after it committed the next number to a missing disk alone. If that disk comes back,
-        // its text must be the older one.
+        // Skip a sequence number. A host may have committed the next number only to a missing disk, and then died. If
+        // that disk comes back, its metadata must count as older.
         vg.seqno = vg.seqno.saturating_add(1);
         let partial = deactivate(session, opened, &partial)?;
         for lv in &partial {

@@ -28,7 +28,7 @@ pub const COMMAND: Command = Command {
 fn run(session: &Session) -> Result<u8> {
     let [old, new] = session.options.args.as_slice() else { return Err(no_such_syntax("vgrename")) };
     let (given, new) = (target::group(session, old)?, target::new_group(session, new)?);
-    // Under this lock no group appears, disappears or gets another name.
+    // While the global lock is held, no group is created, removed or renamed.
     let _global = session.lock_global()?;
     let world = World::scan(&session.conf, &session.filter);
     let (old, id) = find(session, &world, &given)?;
@@ -42,7 +42,7 @@ fn run(session: &Session) -> Result<u8> {
     if dir.exists() {
         return Err(Stop::failed(format_args!("{}: already exists in filesystem", dir.display())));
     }
-    // Other commands find the new name as soon as the first disk has it, and must wait for the other disks.
+    // Lock the new name too: other commands see it as soon as one disk has it, and must wait for the other disks.
     let new_lock = format!("V_{new}");
     let _file = session.file_lock(&new_lock, Kind::Exclusive)?;
     let opened = Opened::lock_and_choose(session, &old, Purpose::Change, |world| {
