@@ -5,7 +5,7 @@ use nines_proto::records::denials::Denials;
 use nines_proto::records::dlm::ranges::Ranges;
 use nines_proto::records::mirrors::Mirror;
 use nines_proto::records::outages::Ledger;
-use nines_proto::records::{Enrolment, Maintenance, Plan, Registration, Report, Saved, copies, dlm, keys};
+use nines_proto::records::{Enrolment, Maintenance, Plan, Registration, Report, Saved, WrongDisk, copies, dlm, keys};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -66,4 +66,10 @@ fn a_maintenance_keeps_the_mark_of_a_person() {
     let text = r#"{"on":true,"lasting":true}"#;
     assert!(serde_json::from_str::<Maintenance>(text).unwrap().lasting);
     assert_eq!(again::<Maintenance>(text).unwrap(), text);
+}
+
+#[test]
+fn a_wrong_disk_keeps_the_names_of_its_fields() {
+    let text = r#"[{"address":"e0.1","expected":"a","found":null,"path":"/dev/sdb","volumes":["vg/db"]}]"#;
+    assert_eq!(again::<Vec<WrongDisk>>(text).unwrap(), text);
 }

@@ -5,6 +5,7 @@ pub const XEN: &str = "xen/";
 pub const COPIES: &str = "xen/copies/";
 pub const DENIALS: &str = "xen/denials/";
 pub const DOMAIN: &str = "xen/domain/";
+pub const GROWN: &str = "xen/grown/";
 pub const HOST: &str = "xen/host/";
 pub const MAINTENANCE: &str = "xen/maintenance/";
 pub const MIRRORS: &str = "xen/mirrors/";
@@ -64,7 +65,7 @@ pub fn saved(domain: &str) -> String {
 /// name of the volume's lock, and the value is `VG/LV`. vg-keeper deletes the key when it is done.
 #[must_use]
 pub fn grown(node: &str) -> String {
-    format!("xen/grown/{node}/")
+    format!("{GROWN}{node}/")
 }
 
 /// The name of a host's key in a lockspace, and of the sticky lock that it holds beside the key.
