@@ -1,5 +1,6 @@
 //! Which host has each disk of a group, so that the legs of a mirrored volume lie on different hosts.
 
+use std::collections::BTreeMap;
 use std::fs;
 
 use lvm2_edit::disks;
@@ -10,21 +11,31 @@ use nines_proto::records::hosts_by_mac;
 use nines_proto::records::keys;
 
 use crate::opened::Opened;
+use crate::scan::Found;
 use crate::session::Session;
 
-/// A name for the host of each physical volume; empty for this host. An AoE disk belongs to the node whose xen-keeper
-/// has reported its target's Ethernet address. If no node has, the address serves as the name.
+/// The node that has each Ethernet address, as the xen-keepers have reported it. Empty if cluster-join does not answer.
+#[must_use]
+pub fn nodes_by_mac() -> BTreeMap<String, String> {
+    let snapshot = Client::connect(None).and_then(|mut client| client.snapshot(keys::HOST));
+    snapshot.map(|(status, entries, _)| hosts_by_mac(&status, &entries)).unwrap_or_default()
+}
+
+/// A name for the host of a disk; empty for this host. An AoE disk belongs to the node that has its target's Ethernet
+/// address. If no node has it, the address serves as the name.
+#[must_use]
+pub fn host_of(disk: &Found, nodes: &BTreeMap<String, String>) -> String {
+    let Ok(folder) = fs::canonicalize(&disk.device.sysfs) else { return String::new() };
+    // A partition has no file `mac`, but its disk has.
+    let mac = folder.ancestors().take(2).find_map(|folder| fs::read_to_string(folder.join("mac")).ok());
+    mac.map(|mac| nodes.get(mac.trim()).map_or(mac.trim(), String::as_str).to_owned()).unwrap_or_default()
+}
+
+/// The host of each physical volume of the group.
 #[must_use]
 pub fn hosts(opened: &Opened) -> Vec<String> {
-    let ask = |_| Client::connect(None).ok()?.snapshot(keys::HOST).ok();
-    let hosts = opened.cluster.as_ref().and_then(ask).map(|(status, entries, _)| hosts_by_mac(&status, &entries));
-    let hosts = hosts.unwrap_or_default();
-    let host = |device: &Option<usize>| {
-        let folder = fs::canonicalize(&opened.world.pvs[(*device)?].device.sysfs).ok()?;
-        // A partition has no file `mac`, but its disk has.
-        let mac = folder.ancestors().take(2).find_map(|folder| fs::read_to_string(folder.join("mac")).ok())?;
-        Some(hosts.get(mac.trim()).cloned().unwrap_or(mac))
-    };
+    let nodes = opened.cluster.as_ref().map(|_| nodes_by_mac()).unwrap_or_default();
+    let host = |device: &Option<usize>| device.map(|device| host_of(&opened.world.pvs[device], &nodes));
     opened.group().devices.iter().map(|device| host(device).unwrap_or_default()).collect()
 }
 

@@ -4,5 +4,5 @@ mod hosts;
 pub mod record;
 mod repair;
 
-pub use hosts::{hosts, warn_of_one_host};
+pub use hosts::{host_of, hosts, nodes_by_mac, warn_of_one_host};
 pub use repair::repair;

@@ -1,4 +1,4 @@
-//! All columns, with LVM2's names, headings, widths and meanings. The columns about a guest's copies are our addition.
+//! All columns, with LVM2's names, headings, widths and meanings. `pv_host` and the `copy_` columns are our own.
 
 use lvm2_format::{Mapping, Segment};
 use nines_proto::records::copies::Copy;
@@ -340,6 +340,7 @@ pub const FIELDS: &[Field] = &[
     left("pv_device_id_type", "DeviceIDType", 12, Pv, |row| {
         optional(row.pv_record().and_then(|record| record.device_id_type.as_ref()))
     }),
+    left("pv_host", "Host", 4, Pv, |row| optional(row.pv.and_then(|pv| Some(row.records.host(pv.found?))).as_ref())),
     left("vg_fmt", "Fmt", 3, Vg, |row| of_vg(row, |_| Cell::text("lvm2"))),
     left("vg_uuid", "VG UUID", 38, Vg, |row| of_vg(row, |vg| Cell::text(vg.id.to_string()))),
     left("vg_name", "VG", 2, Vg, |row| of_vg(row, |vg| Cell::text(&vg.name))),

@@ -1,7 +1,7 @@
 //! Reads the cluster's records of guests' mirror copies and of legs (see `nines_proto::records`).
 
 use std::cell::OnceCell;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use lvm2_format::{Lv, Vg};
@@ -10,18 +10,30 @@ use nines_proto::records::copies::{Copy, Entry};
 use nines_proto::records::keys;
 use nines_proto::records::mirrors::Stored;
 
+use crate::mirror::{host_of, nodes_by_mac};
+use crate::scan::Found;
+
 /// How long a report waits for this host's cluster-join.
 const ANSWER: Duration = Duration::from_secs(1);
 
-/// Each copy and the name of its domain, by the id of the volume. They are read when a report first needs one.
+/// Each part is read when a report first needs it.
 #[derive(Debug, Default)]
-pub struct Records(OnceCell<HashMap<String, (String, Copy)>>);
+pub struct Records {
+    /// Each copy and the name of its domain, by the id of the volume.
+    copies: OnceCell<HashMap<String, (String, Copy)>>,
+    nodes: OnceCell<BTreeMap<String, String>>,
+}
 
 impl Records {
     /// `None`: the volume is no copy, or cluster-join does not answer.
     pub fn of(&self, vg: &Vg, lv: &Lv) -> Option<&(String, Copy)> {
-        let all = vg.is_clustered().then(|| self.0.get_or_init(|| read().unwrap_or_default()))?;
+        let all = vg.is_clustered().then(|| self.copies.get_or_init(|| read().unwrap_or_default()))?;
         all.get(&format!("{}{}", vg.id.compact(), lv.id.compact()))
+    }
+
+    /// See [`host_of`].
+    pub fn host(&self, disk: &Found) -> String {
+        host_of(disk, self.nodes.get_or_init(nodes_by_mac))
     }
 }
 
