@@ -38,6 +38,8 @@ echo 'a record that cannot be read may be about its disks'
 ctl 1 '{"id":1,"op":"put","key":"xen/copies/web","value":"{\"copies\":7}"}' >"$tmp/out"
 equal 'empty' "$(state '[.empty, .needed[].passing]')" '[false,false]'
 fails 2 on 1 xen-domctl copies --json
+fails 2 on 1 xen-domctl copies web --json
+fails 0 on 1 xen-domctl copies we --json
 ctl 1 '{"id":1,"op":"delete","key":"xen/copies/web"}' >"$tmp/out"
 on 2 xen-domctl maintenance "$net.1" off
 

@@ -5,6 +5,7 @@ use std::io::Write;
 use nines_cli::{Exit, clean, log};
 use nines_proto::ctl::utc;
 use nines_proto::records::copies::entries;
+use nines_proto::records::keys;
 use serde_json::json;
 
 use crate::context::Context;
@@ -23,8 +24,8 @@ pub fn show(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Resu
             let name = &entry.domain;
             if json {
                 let line = json!({
-                    "domain": name, "volume": copy.volume, "current": copy.current, "since": copy.since, "why": copy.why,
-                    "filling": copy.progress().is_some(), "percent": copy.percent(),
+                    "domain": name, "volume": copy.volume, "id": copy.id, "current": copy.current, "since": copy.since,
+                    "why": copy.why, "filling": copy.progress().is_some(), "percent": copy.percent(),
                     "seconds_left": copy.fill.and_then(|fill| fill.left()),
                 });
                 writeln!(out, "{line}")?;
@@ -42,5 +43,6 @@ pub fn show(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Resu
         }
     }
     // An unreadable record gives status 2, so that a script does not conclude that there are no stale copies.
-    Ok(if broken.is_empty() || domain.is_some() { Exit::Ok } else { Exit::Code(2) })
+    let prefix = domain.map(|domain| format!("{}:", keys::copies(domain))).unwrap_or_default();
+    Ok(if broken.iter().any(|why| why.starts_with(&prefix)) { Exit::Code(2) } else { Exit::Ok })
 }
