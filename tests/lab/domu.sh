@@ -23,6 +23,12 @@ inside() {
     on node1 "vg-tool lvchange -aey vg/$1 && mount -t ext4 -o ro /dev/vg/$1 /mnt && (cd /mnt && $2); umount /mnt; vg-tool lvchange -an vg/$1"
 }
 
+hosts_of_disks() { on node1 'vg-tool pvs --noheadings --separator = -o pv_name,pv_host' | xargs; }
+mac=$(on node2 'cat /sys/class/net/eth1/address')
+equal 'the hosts of the disks' "$(hosts_of_disks)" "/dev/etherd/e0.1=$mac /dev/vdc="
+put xen/host/node2 "{\"macs\":[\"$mac\"]}"
+equal 'the hosts of the disks' "$(hosts_of_disks)" '/dev/etherd/e0.1=node2 /dev/vdc='
+
 on node1 'set -e; vg-tool lvcreate -q -y -n small -L 8M vg; mkfs.ext4 -q /dev/vg/small; mount /dev/vg/small /mnt; cd /mnt
     mkdir bin sbin etc; cp /usr/bin/busybox bin/sh; ln -s sh bin/sleep; ln -s /bin/sh sbin/init; ln -s /etc/hosts etc/hostname
     printf "/dev/old / ext4 rw 0 1\ntmpfs /tmp tmpfs rw\n" >etc/fstab; cd /; umount /mnt; vg-tool lvchange -an vg/small'
@@ -61,6 +67,8 @@ on node1 'vg-tool lvremove -q -y vg/then'
 
 echo 'a backup that cannot be written, or is not whole'
 before=$(things)
+fails 1 on node1 'domu-backup nobody /var/nobody'
+says 'no such domain'
 fails 2 on node1 'domu-backup web /dev/full'
 says 'cannot be written'
 on node1 'domu-backup web /var/web'
@@ -87,8 +95,8 @@ vif = [ 'mac=aa:00:0a:00:00:0a, bridge=xenbr0' ]
 disk = [ 'phy:vg/db0,xvda,w', "vdev=xvdb, target=/dev/mapper/vg-db1", '/srv/cd.iso,,xvdc,cdrom' ]
 END
 # vg-keeper writes this record where Xen runs.
-record=$(on node1 'vg-tool lvs --noheadings -o lv_full_name,lv_uuid vg/db0 vg/db1' | jq -Rsc '[splits("\n") | select(. != "") | [splits(" +")]
-    | {volume: .[1], id: (.[2] | gsub("-"; "")), array: "a", current: (.[1] == "vg/db1"), since: 1}] | {generation: 1, copies: .}')
+record=$(on node1 'vg-tool lvs --noheadings -o lv_full_name,vg_uuid,lv_uuid vg/db0 vg/db1' | jq -Rsc '[splits("\n") | select(. != "") | [splits(" +")]
+    | {volume: .[1], id: (.[2] + .[3] | gsub("-"; "")), array: "a", current: (.[1] == "vg/db1"), since: 1}] | {generation: 1, copies: .}')
 put xen/copies/db "$record"
 fails 1 on node2 'domu-new db --from vg/small --no-enroll'
 says 'a stopped domain of that name has vg/db0'

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 
+use crate::cmd::backup::restored::Changes;
 use crate::cmd::create::Losses;
 use crate::cmd::enroll::rules::Rules;
 use crate::cmd::maintenance::Order;
@@ -258,6 +259,12 @@ pub(crate) enum Command {
     /// Ordered by xen-keeper: clear up after a killed command, or see to a domain that xl does not watch
     #[command(hide = true)]
     Tend { domain: String },
+    /// For domu-backup: print what to read, as JSON
+    #[command(hide = true)]
+    BackupPlan { domain: String, file: Option<PathBuf> },
+    /// For domu-restore: change the domain file on standard input
+    #[command(hide = true)]
+    RestoredFile(Changes),
     /// Print this help, or that of a command
     Help { command: Option<String> },
     /// The command that xl runs to reach `migrate`

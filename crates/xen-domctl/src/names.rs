@@ -102,6 +102,15 @@ pub fn look_up(typed: &Path) -> anyhow::Result<PathBuf> {
     look_up_in(&DIRECTORIES, typed)
 }
 
+/// The file of the domain `name` in one of [`DIRECTORIES`].
+pub fn file_of(name: &str) -> Option<PathBuf> {
+    places(&DIRECTORIES, name).into_iter().map(PathBuf::from).find(|path| path.is_file())
+}
+
+fn places(directories: &[&str], name: &str) -> Vec<String> {
+    directories.iter().flat_map(|directory| ["", ".cfg"].map(|end| format!("{directory}/{name}{end}"))).collect()
+}
+
 fn look_up_in(directories: &[&str], file: &Path) -> anyhow::Result<PathBuf> {
     if file.is_file() {
         return Ok(file.into());
@@ -109,11 +118,9 @@ fn look_up_in(directories: &[&str], file: &Path) -> anyhow::Result<PathBuf> {
     let Some(name) = file.to_str().filter(|name| check_name(name).is_ok()) else {
         return Err(No(format!("{}: no such file", file.display())).into());
     };
-    let places = || directories.iter().flat_map(|directory| ["", ".cfg"].map(|end| format!("{directory}/{name}{end}")));
-    places().map(PathBuf::from).find(|path| path.is_file()).ok_or_else(|| {
-        let places: Vec<_> = places().collect();
-        No(format!("{name}: no such file, nor {}", places.join(", "))).into()
-    })
+    let places = places(directories, name);
+    let found = places.iter().map(PathBuf::from).find(|path| path.is_file());
+    found.ok_or_else(|| No(format!("{name}: no such file, nor {}", places.join(", "))).into())
 }
 
 #[cfg(test)]

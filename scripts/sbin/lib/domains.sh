@@ -22,27 +22,20 @@ file_of() {
 survey() {
     needs jq jq
     {
-        cluster-stat keys xen/ --json
+        xen-domctl copies "$name" --json
         # Without a hypervisor it complains, and answers all the same.
         xen-domctl list --cluster --json 2>"$work/said" || die "$(cat "$work/said")"
         set -- --reportformat json --units b --nosuffix -o
-        vg-tool pvs "$@" pv_name,pv_attr,pv_free,vg_name,vg_clustered
+        vg-tool pvs "$@" pv_name,pv_attr,pv_free,pv_host,vg_name,vg_clustered
         vg-tool lvs "$@" lv_full_name,lv_uuid,lv_attr,lv_size,lv_tags,origin,segtype,devices
     } >"$work/survey"
-    targets=
-    for path in /sys/block/etherd!*/mac; do
-        read -r mac 2>/dev/null <"$path" || continue
-        path=${path%/mac}
-        targets="$targets/dev/etherd/${path#*!} $mac
-"
-    done
 }
 
 # ask FILTER [JQ-OPTION...]: runs a filter of jq over the survey.
 ask() {
     filter=$1
     shift
-    jq -L "$lib" -rs --arg targets "$targets" --arg name "$name" "$@" "include \"domains\"; $filter" "$work/survey"
+    jq -L "$lib" -rs --arg name "$name" "$@" "include \"domains\"; $filter" "$work/survey"
 }
 
 # prepare_domain: checks that $name is free, and chooses $vg if it is empty. $places gets a line for each host with its
@@ -52,12 +45,12 @@ prepare_domain() {
     [ -z "$path" ] || refuse "$name: there is a domain of that name: $path"
     answer=$(ask '. as $all | (rows("pv_name") | map(select(.vg_clustered != ""))) as $disks
         | ($disks | map(.vg_name) | unique | map(select($vg == "" or . == $vg))) as $groups
-        | [$disks[] | select(.vg_name == $groups[0] and .pv_attr == "a--") | .host = (.pv_name as $disk | $all | host_of($disk; $targets))]
-        | group_by(.host) | sort_by(-(map(.pv_free | tonumber) | add)) | map(map(.pv_name) | join(" "))
+        | [$disks[] | select(.vg_name == $groups[0] and .pv_attr == "a--")]
+        | group_by(.pv_host) | sort_by(-(map(.pv_free | tonumber) | add)) | map(map(.pv_name) | join(" "))
         | @sh "groups=\($groups | join(" ")) places=\(join("\n")) is_known=\(any($all[]; .name == $name))",
           ($all | volumes | map(.lv_uuid | gsub("-"; ""))) as $ids
-          | @sh "former=\(first($all | key("xen/copies/" + $name).copies[]? | select(.id[-32:] | IN($ids[])).volume) // "")",
-          @sh "has_record=\($all | key("xen/copies/" + $name) != null) taken=\($all | volumes | map(.lv_full_name) | join(" "))"' --arg vg "$vg")
+          | @sh "former=\(first($all[] | select(.domain and (.id[-32:] | IN($ids[]))).volume) // "")",
+          @sh "taken=\($all | volumes | map(.lv_full_name) | join(" "))"' --arg vg "$vg")
     eval "$answer"
     ! "$is_known" || refuse "$name: the cluster has a domain of that name: see xen-domctl list --cluster"
     [ -z "$former" ] || refuse "$name: a stopped domain of that name has $former: see xen-domctl copies $name"
@@ -111,7 +104,7 @@ install_domain() {
     # shellcheck disable=SC2086 # a list of volumes
     vg-tool lvchange -q -an $created
     # The record of a deleted domain would call the new copies old.
-    ! "$has_record" || xen-domctl copies --forget "$name"
+    xen-domctl copies --forget "$name" 2>"$work/said" || [ $? = 1 ] || die "$(cat "$work/said")"
     domain_file=/etc/xen/$name.cfg
     mkdir -p /etc/xen
     at_end rm -f "$domain_file.$$"

@@ -1,5 +1,4 @@
 # What domu-restore makes of a backup's table of contents, see domu-backup(8).
-include "domains";
 
 def is_count: type == "number" and . == floor and . >= 0 and . < 1e15;
 
@@ -18,17 +17,5 @@ def variables($name):
        | map(tostring) | join(":")] as $volumes
     | @sh "volumes=\($volumes | join(" ")) summary=\("\($old) of \(.time | todate), \([.volumes[].bytes] | add / 1048576 | ceil) MiB")";
 
-# The domain's file with the new name and volumes. $mac has the first five bytes of its new Ethernet addresses.
-def new_file($name; $vg; $uuid; $mac):
-    .name as $old | [.volumes[].copies[]] as $copies
-    | def new_path: . as $parameter
-        | first($copies[] | . as $copy | select($parameter | names($copy))
-            | $parameter[:$parameter | match(prefixes).length] + "/dev/\($vg)/\(renamed($old; $name))") // .;
-      [.file | pieces[] | select(.key == "vif" and .is_string).text[1:-1]] as $cards
-    | .file | change_strings(
-        if .key == "name" then $name
-        elif .key == "disk" then .text | split(",") | map(new_path) | join(",")
-        elif $name == $old then .text
-        elif .key == "uuid" then $uuid
-        elif .key == "vif" then .text as $card | $card | sub("mac=[0-9A-Fa-f:]+"; "mac=\($mac):\(100 + ($cards | index([$card])) | tostring | .[1:])")
-        else .text end);
+# Each volume of the backup, and after it its new name in the group $vg.
+def renames($name; $vg): .name as $old | [.volumes[].copies[] | ., "\($vg)/\(renamed($old; $name))"] | join(" ");

@@ -4,9 +4,12 @@
 
 use libfuzzer_sys::fuzz_target;
 use xen_host::domain::Domain;
-use xen_host::file::parse;
+use xen_host::file::{edit_strings, parse};
 
 fuzz_target!(|bytes: &[u8]| {
+    let text = String::from_utf8_lossy(bytes);
+    assert_eq!(edit_strings(&text, |_, _| None), text);
+    edit_strings(&text, |key, old| Some(format!("{key}{old}")));
     let Ok(file) = parse(bytes) else { return };
     let Ok(domain) = Domain::resolve(&file, |path| !path.to_string_lossy().contains("initrd")) else { return };
     let again = parse(domain.to_xl().as_bytes()).expect("xl's own configuration is read");

@@ -4,6 +4,7 @@
 //! A change of a running domain is also made in the domain's note, because a migration and a save use the note. As with
 //! xl, the change lasts until the domain is started from its file again.
 
+pub mod backup;
 pub mod balance;
 pub mod block;
 pub mod boot_files;
@@ -61,6 +62,8 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         | Command::Explain { .. }
         | Command::Cpuid { .. }
         | Command::BootFiles
+        | Command::BackupPlan { .. }
+        | Command::RestoredFile(_)
         | Command::Balance { .. } => &[],
         // Under nohup(1), a command has to outlive its terminal. SIGHUP is left out, because a signalfd would report it
         // although it is ignored.
@@ -132,6 +135,8 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
             stop::release_ended(&context, &domain, state, &why)
         }
         Command::Tend { domain } => tend::tend(&context, &domain),
+        Command::BackupPlan { domain, file } => backup::print_plan(&context, &domain, file.as_deref()),
+        Command::RestoredFile(changes) => backup::restored::print_file(&changes),
         Command::Help { command } => help(&context.xl, command.as_deref()),
         Command::Passed(words) => Err(passthrough::pass(&context.xl, &words)),
         Command::MigratePipe { socket } => {

@@ -3,6 +3,7 @@
 pub mod paths;
 pub mod write_cache;
 
+use std::collections::BTreeMap;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -10,6 +11,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail};
 use nines_proto::records::copies::Copy;
 use nines_proto::records::{Access, Use, Volume};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use xen_host::domain::Domain;
 use xen_host::notes::RunDir;
 use xen_host::program::Program;
@@ -148,6 +151,18 @@ impl VgTool {
         let arguments = ["lvs", "--noheadings", "--separator", "|", "-o", COLUMNS];
         let output = self.program.run(&arguments, LIMIT, None)?;
         parse_lvs(&String::from_utf8_lossy(&output)).context("vg-tool lvs")
+    }
+
+    /// The rows of `pvs` or `lvs` with these columns. Sizes are in bytes.
+    pub fn report<Row: DeserializeOwned>(&self, command: &str, columns: &str) -> anyhow::Result<Vec<Row>> {
+        #[derive(Deserialize)]
+        struct Answer<Row> {
+            report: Vec<BTreeMap<String, Vec<Row>>>,
+        }
+        let arguments = [command, "--reportformat", "json", "--units", "b", "--nosuffix", "-o", columns];
+        let answer = serde_json::from_slice::<Answer<Row>>(&self.program.run(&arguments, LIMIT, None)?);
+        let tables = answer.with_context(|| format!("vg-tool {command}"))?.report;
+        Ok(tables.into_iter().flat_map(BTreeMap::into_values).flatten().collect())
     }
 
     pub fn set(&self, used: &Use, active: Active, stop: Option<BorrowedFd<'_>>) -> anyhow::Result<()> {

@@ -1,8 +1,6 @@
 //! Reads and changes the settings of a resolved domain.
 
-use nines_proto::records::Access;
-
-use super::{Domain, SHARED, list};
+use super::{Domain, SHARED, list, shared};
 use crate::disk::Disk;
 use crate::file::Value;
 
@@ -104,13 +102,9 @@ impl Domain {
 
     fn list_disks(&mut self) {
         self.set("disk", list(self.disks.iter().map(|disk| disk.specification.as_str())));
-        let shared = self.disks.iter().filter(|disk| disk.access == Access::WriteShared);
-        let mut shared: Vec<_> = shared.map(|disk| disk.vdev.clone()).collect();
-        shared.sort();
-        if shared.is_empty() {
-            self.settings.retain(|(key, _)| key != SHARED);
-        } else {
-            self.set(SHARED, list(shared.iter().map(String::as_str)));
+        match shared(&self.disks) {
+            Some(shared) => self.set(SHARED, shared),
+            None => self.settings.retain(|(key, _)| key != SHARED),
         }
     }
 

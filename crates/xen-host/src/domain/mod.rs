@@ -6,7 +6,7 @@ mod keys;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
 
@@ -97,21 +97,12 @@ impl Domain {
             texts(vif)?;
             set("vif", vif.value.clone());
         }
-        let mut disks = find("disk").map(disks).transpose()?.unwrap_or_default();
+        let disks = disks_of(file)?;
         if !disks.is_empty() {
             set("disk", list(disks.iter().map(|disk| disk.specification.as_str())));
         }
-        let named = find(SHARED).map(texts).transpose()?.unwrap_or_default();
-        let mut shared: Vec<_> = named.into_iter().map(|(vdev, _)| vdev.to_owned()).collect();
-        shared.extend(disks.iter().filter(|disk| disk.access == Access::WriteShared).map(|disk| disk.vdev.clone()));
-        shared.retain(|vdev| disks.iter().any(|disk| disk.vdev == *vdev));
-        shared.sort();
-        shared.dedup();
-        for disk in disks.iter_mut().filter(|disk| disk.access == Access::Write && shared.contains(&disk.vdev)) {
-            disk.access = Access::WriteShared;
-        }
-        if !shared.is_empty() {
-            set(SHARED, list(shared.iter().map(String::as_str)));
+        if let Some(shared) = shared(&disks) {
+            set(SHARED, shared);
         }
         let timeouts = find(TIMEOUTS).map(|assignment| timeouts(assignment, &disks)).transpose()?.unwrap_or_default();
         for assignment in file.iter().filter(|a| !LEADING.contains(&a.key.as_str())) {
@@ -217,9 +208,27 @@ fn texts(assignment: &Assignment) -> Result<Vec<(&str, At)>, SyntaxError> {
         .collect()
 }
 
-fn disks(assignment: &Assignment) -> Result<Vec<Disk>, SyntaxError> {
+/// The disks of a domain file.
+///
+/// # Errors
+/// The first disk that makes no sense.
+pub fn disks_of(file: &[Assignment]) -> Result<Vec<Disk>, SyntaxError> {
+    let texts_of = |key: &str| file.iter().find(|assignment| assignment.key == key).map_or(Ok(Vec::new()), texts);
     let parse = |(text, at)| Disk::parse(text).map_err(|cause| SyntaxError::new(at, cause));
-    texts(assignment)?.into_iter().map(parse).collect()
+    let mut disks = texts_of("disk")?.into_iter().map(parse).collect::<Result<Vec<_>, _>>()?;
+    let mut shared: Vec<_> = texts_of(SHARED)?.into_iter().map(|(vdev, _)| vdev.to_owned()).collect();
+    shared.extend(disks.iter().filter(|disk| disk.access == Access::WriteShared).map(|disk| disk.vdev.clone()));
+    for disk in disks.iter_mut().filter(|disk| disk.access == Access::Write && shared.contains(&disk.vdev)) {
+        disk.access = Access::WriteShared;
+    }
+    Ok(disks)
+}
+
+/// The value of the key [`SHARED`], if any disk is shared.
+fn shared(disks: &[Disk]) -> Option<Value> {
+    let shared = disks.iter().filter(|disk| disk.access == Access::WriteShared);
+    let vdevs: BTreeSet<_> = shared.map(|disk| disk.vdev.as_str()).collect();
+    (!vdevs.is_empty()).then(|| list(vdevs.into_iter()))
 }
 
 fn timeouts(assignment: &Assignment, disks: &[Disk]) -> Result<BTreeMap<String, u64>, SyntaxError> {

@@ -1,6 +1,7 @@
 //! Splits the text of a domain file into tokens.
 
 use std::fmt;
+use std::ops::Range;
 
 use super::{At, SyntaxError};
 
@@ -88,6 +89,13 @@ impl<'a> Lexer<'a> {
             }
         };
         Ok((token, at))
+    }
+
+    /// As [`Self::next`], with the token's bytes in the text. After an error, reading can go on behind it.
+    pub fn next_spanned(&mut self) -> Option<(Token, Range<usize>)> {
+        self.skip_blanks();
+        let start = self.position;
+        self.next().ok().map(|(token, _)| (token, start..self.position))
     }
 
     fn peek(&self) -> Option<u8> {

@@ -109,6 +109,30 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Assignment>, SyntaxError> {
     }
 }
 
+/// Changes strings in the text of a file, and nothing else. `edit` gets a string's key and its text, and returns the new
+/// text if there is one. Syntax errors are passed over.
+pub fn edit_strings(text: &str, mut edit: impl FnMut(&str, &str) -> Option<String>) -> String {
+    let mut lexer = Lexer::new(text);
+    let (mut edited, mut copied) = (String::new(), 0);
+    let (mut word, mut key) = (String::new(), String::new());
+    loop {
+        match lexer.next_spanned() {
+            Some((Token::End, _)) => return edited + &text[copied..],
+            Some((Token::Word(new), _)) => word = new,
+            Some((Token::Equals | Token::PlusEquals, _)) => key = std::mem::take(&mut word),
+            Some((Token::Text(old), span)) => {
+                let Some(new) = edit(&key, &old) else { continue };
+                let quoted = Value::Text(new).to_string();
+                let keeps_single_quotes = text[span.clone()].starts_with('\'') && !quoted.contains(['\'', '\\']);
+                edited += &text[copied..span.start];
+                edited += &if keeps_single_quotes { quoted.replace('"', "'") } else { quoted };
+                copied = span.end;
+            }
+            _ => {}
+        }
+    }
+}
+
 fn value(lexer: &mut Lexer, token: Token, at: At, depth: usize) -> Result<Value, SyntaxError> {
     match token {
         Token::Text(text) => Ok(Value::Text(text)),

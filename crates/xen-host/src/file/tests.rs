@@ -88,6 +88,7 @@ fn errors_say_where_and_what() {
 fn the_papers_file_cut_at_any_length_is_a_file_or_an_error_within_it() {
     for length in 0..PAPER.len() {
         let cut = &PAPER.as_bytes()[..length];
+        assert_eq!(edit_strings(&PAPER[..length], |_, _| None), PAPER[..length]);
         match parse(cut) {
             Ok(file) => assert!(file.len() <= 10),
             Err(error) => assert!(error.at.line <= 1 + cut.iter().filter(|b| **b == b'\n').count(), "{error}"),
@@ -122,6 +123,10 @@ proptest! {
     fn what_is_written_is_read_back(value in any_value()) {
         let file = parse(format!("key = {value}\n").as_bytes()).unwrap();
         prop_assert!(same(&file[0].value, &value), "{value} as {}", file[0].value);
+        if let Value::Text(text) = &value {
+            let edited = edit_strings("key = 'old'", |_, _| Some(text.clone()));
+            prop_assert_eq!(&parse(edited.as_bytes()).unwrap()[0].value, &value);
+        }
     }
 
     #[test]

@@ -1,0 +1,219 @@
+//! Decides what goes into the backup of a domain.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use nines_proto::records::copies::Copy;
+use nines_proto::records::{Access, Volume};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use xen_host::disk::Disk;
+use xen_host::domain::disks_of;
+use xen_host::file::{self, Value};
+
+use super::is_on;
+
+pub const LV_COLUMNS: &str = "lv_full_name,lv_uuid,lv_attr,lv_size,lv_tags,origin,segtype,devices";
+
+/// A row of `vg-tool lvs`. There is one for each segment of a volume, and the first one counts.
+#[derive(Debug, Clone, Deserialize)]
+pub struct Lv {
+    #[serde(rename = "lv_full_name")]
+    name: Volume,
+    #[serde(rename = "lv_uuid")]
+    uuid: String,
+    #[serde(rename = "lv_attr")]
+    attr: String,
+    #[serde(rename = "lv_size")]
+    size: String,
+    #[serde(rename = "lv_tags")]
+    tags: String,
+    origin: String,
+    segtype: String,
+    devices: String,
+}
+
+impl Lv {
+    /// Stands for a stale copy whose volume was removed, so that a restore makes the whole mirror.
+    fn removed(copy: &Copy) -> Option<Self> {
+        let [size, tags, origin, segtype, devices] = Default::default();
+        let (name, uuid, attr) = (copy.volume.parse().ok()?, copy.id.clone(), "-wi-----p-".into());
+        Some(Self { name, uuid, attr, size, tags, origin, segtype, devices })
+    }
+
+    fn has(&self, place: usize, letter: u8) -> bool {
+        self.attr.as_bytes().get(place) == Some(&letter)
+    }
+
+    fn is_snapshot(&self) -> bool {
+        self.attr.starts_with(['s', 'S'])
+    }
+
+    fn is_active(&self) -> bool {
+        self.has(4, b'a')
+    }
+
+    fn is_open(&self) -> bool {
+        self.has(5, b'o')
+    }
+
+    fn is_readable(&self) -> bool {
+        !self.has(8, b'p') || self.segtype == "raid1"
+    }
+}
+
+/// All that the plan is made from.
+pub struct Survey<'a> {
+    pub name: &'a str,
+    /// xl's state, if the domain runs here.
+    pub state: Option<String>,
+    /// The text of the domain file.
+    pub file: String,
+    /// The disks that the running domain has now.
+    pub attached: Vec<Disk>,
+    pub copies: Vec<Copy>,
+    pub volumes: Vec<Lv>,
+    /// The host of each physical volume. The name is empty for this host.
+    pub hosts: BTreeMap<String, String>,
+}
+
+/// The orders for domu-backup. Each field becomes a variable of its shell.
+#[derive(Debug, Serialize)]
+pub struct Plan {
+    /// xl's state if the domain runs here, or else empty.
+    pub state: String,
+    /// The volumes to read, as VG/LV:BYTES.
+    pub sources: Vec<String>,
+    /// Those sources that are copies of a mirror, as ID:SINCE. Each has to be current still when its snapshot is made.
+    pub copies: Vec<String>,
+    /// The volumes to activate.
+    pub inactive: Vec<Volume>,
+    /// The domain's volumes that are in use on this host.
+    pub open: Vec<Volume>,
+    /// The disks that are read-only or shared.
+    pub left_out: Vec<String>,
+    /// Snapshots of an earlier backup.
+    pub leftovers: Vec<Volume>,
+    /// The backup's table of contents, see domu-backup(8).
+    pub contents: String,
+}
+
+/// A volume that only this domain writes to.
+struct Own<'a> {
+    lv: &'a Lv,
+    host: &'a str,
+    copy: Option<&'a Copy>,
+}
+
+impl Own<'_> {
+    fn can_be_source(&self) -> bool {
+        self.lv.is_readable() && self.copy.is_none_or(|copy| copy.current)
+    }
+}
+
+impl Survey<'_> {
+    /// # Errors
+    /// Why the domain cannot be backed up.
+    pub fn plan(mut self, now: u64) -> Result<Plan, String> {
+        // They come last, so a volume that exists is found first.
+        self.volumes.extend(self.copies.iter().filter(|copy| !copy.current).filter_map(Lv::removed));
+        let disks = file::parse(self.file.as_bytes()).and_then(|file| disks_of(&file));
+        let disks = disks.map_err(|error| format!("its file cannot be read: {error}"))?;
+        let (file, own) = self.own_volumes(&disks)?;
+        let parts = parts(&own)?;
+        let sources: Vec<_> = parts.iter().map(|part| part[0]).collect();
+        let is_running = self.state.is_some();
+        if let Some(Own { lv, .. }) = sources.iter().find(|source| is_running && source.lv.is_snapshot()) {
+            return Err(format!("its disk {} is a snapshot, and cannot have one: shut the domain down first", lv.name));
+        }
+        let hosts: BTreeSet<_> = own.iter().map(|own| own.host).collect();
+        let describe = |part: &Vec<&Own<'_>>| {
+            json!({
+                "copies": part.iter().map(|own| &own.lv.name).collect::<Vec<_>>(),
+                "bytes": self.bytes(part[0].lv),
+                "raid1": part[0].lv.segtype == "raid1",
+                "host": hosts.range(..part[0].host).count(),
+            })
+        };
+        let volumes: Vec<_> = parts.iter().map(describe).collect();
+        // All volumes of a stopped domain are activated, which keeps other hosts from starting it.
+        let held = if is_running { sources.clone() } else { own.iter().collect() };
+        let tag = format!("domu-backup.{}", self.name);
+        Ok(Plan {
+            state: self.state.clone().unwrap_or_default(),
+            sources: sources.iter().map(|own| format!("{}:{}", own.lv.name, self.bytes(own.lv))).collect(),
+            copies: sources
+                .iter()
+                .filter_map(|own| own.copy)
+                .map(|copy| format!("{}:{}", copy.id, copy.since))
+                .collect(),
+            inactive: names(held.iter().map(|own| own.lv).filter(|lv| !lv.is_active() && lv.is_readable())),
+            open: names(own.iter().map(|own| own.lv).filter(|lv| lv.is_open())),
+            left_out: disks.into_iter().filter(|disk| !is_own(disk)).map(|disk| disk.specification).collect(),
+            leftovers: names(self.volumes.iter().filter(|lv| lv.tags.split(',').any(|own| own == tag))),
+            contents: json!({ "name": self.name, "time": now, "file": file, "volumes": volumes }).to_string(),
+        })
+    }
+
+    /// The volumes to save, and a domain file that names them all. A running domain may have more disks than its file,
+    /// and its record may list copies that are not attached.
+    fn own_volumes(&self, disks: &[Disk]) -> Result<(String, Vec<Own<'_>>), String> {
+        let mut volumes = BTreeMap::new();
+        for disk in disks.iter().filter(|disk| is_own(disk)) {
+            let lv = self.volume_of(disk)?;
+            volumes.insert(&lv.name, lv);
+        }
+        let mut file = self.file.clone();
+        let recorded = self.copies.iter().filter_map(|copy| Disk::parse(&copy.disk).ok());
+        for disk in self.attached.iter().cloned().chain(recorded).filter(|disk| self.state.is_some() && is_own(disk)) {
+            let lv = self.volume_of(&disk)?;
+            if volumes.insert(&lv.name, lv).is_none() {
+                file = format!("{}\ndisk += [ {} ]\n", file.trim_end_matches('\n'), Value::Text(disk.specification));
+            }
+        }
+        Ok((file, volumes.into_values().map(|lv| self.locate(lv)).collect()))
+    }
+
+    fn volume_of(&self, disk: &Disk) -> Result<&Lv, String> {
+        let found = self.volumes.iter().find(|lv| is_on(disk, &lv.name));
+        found.ok_or_else(|| format!("its disk {} is no volume, and cannot be backed up", disk.specification))
+    }
+
+    fn locate<'a>(&'a self, lv: &'a Lv) -> Own<'a> {
+        let (id, name) = (lv.uuid.replace('-', ""), lv.name.to_string());
+        // A new volume with the name of a removed copy stands for that copy until its resync.
+        let successor = || self.copies.iter().find(|copy| copy.volume == name && !copy.current);
+        let copy = self.copies.iter().find(|copy| copy.id.ends_with(&id)).or_else(successor);
+        let host = lv.devices.split('(').next().and_then(|disk| self.hosts.get(disk));
+        Own { lv, host: host.map_or("", String::as_str), copy }
+    }
+
+    /// The size of the volume's device. For a snapshot, the report has only its room for changes.
+    fn bytes(&self, lv: &Lv) -> u64 {
+        let is_origin = |other: &&Lv| lv.is_snapshot() && other.name.vg == lv.name.vg && other.name.lv == lv.origin;
+        self.volumes.iter().find(is_origin).unwrap_or(lv).size.parse().unwrap_or_default()
+    }
+}
+
+/// Groups the copies of each mirror. The first of a group is the one to read: a current one, on this host if possible.
+fn parts<'a>(own: &'a [Own<'a>]) -> Result<Vec<Vec<&'a Own<'a>>>, String> {
+    let mut parts: BTreeMap<String, Vec<&Own<'_>>> = BTreeMap::new();
+    for own in own {
+        parts.entry(own.copy.map_or_else(|| own.lv.name.to_string(), |copy| copy.array.clone())).or_default().push(own);
+    }
+    for part in parts.values_mut() {
+        part.sort_by_key(|own| (!own.can_be_source(), !own.host.is_empty()));
+        if !part[0].can_be_source() {
+            let names: Vec<_> = part.iter().map(|own| own.lv.name.to_string()).collect();
+            return Err(format!("no current copy of {} can be read here: see xen-domctl copies", names.join(" and ")));
+        }
+    }
+    if parts.is_empty() { Err("has no volume of its own".into()) } else { Ok(parts.into_values().collect()) }
+}
+
+fn is_own(disk: &Disk) -> bool {
+    disk.access == Access::Write
+}
+
+fn names<'a>(volumes: impl Iterator<Item = &'a Lv>) -> Vec<Volume> {
+    volumes.map(|lv| lv.name.clone()).collect()
+}

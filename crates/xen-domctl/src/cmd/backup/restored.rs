@@ -1,0 +1,54 @@
+//! `xen-domctl restored-file`: gives the domain file of a backup its new name and volumes. Comments and layout stay.
+
+use std::io::{self, Write};
+
+use nines_cli::Exit;
+use nines_proto::records::Volume;
+use xen_host::disk::Disk;
+use xen_host::file::edit_strings;
+
+use super::is_on;
+use crate::cluster::registry::new_uuid;
+
+#[derive(Debug, clap::Args)]
+pub struct Changes {
+    pub(super) old_name: String,
+    pub(super) name: String,
+    /// The first five bytes of the new Ethernet addresses
+    pub(super) mac: String,
+    /// Pairs of an old and a new volume
+    pub(super) volumes: Vec<Volume>,
+}
+
+/// Reads the file from standard input.
+pub fn print_file(changes: &Changes) -> anyhow::Result<Exit> {
+    write!(nines_cli::stdout(), "{}", changes.apply(&io::read_to_string(io::stdin())?, &new_uuid()?))?;
+    Ok(Exit::Ok)
+}
+
+impl Changes {
+    /// Under another name the domain can run beside its original, so it gets another UUID and other addresses.
+    pub(super) fn apply(&self, file: &str, uuid: &str) -> String {
+        let mut cards = 0..;
+        edit_strings(file, |key, text| match key {
+            "name" => Some(self.name.clone()),
+            "disk" => self.disk(text),
+            _ if self.name == self.old_name => None,
+            "uuid" => Some(uuid.into()),
+            "vif" => self.vif(text, cards.next()?),
+            _ => None,
+        })
+    }
+
+    fn disk(&self, text: &str) -> Option<String> {
+        let disk = Disk::parse(text).ok()?;
+        let [_, new] = self.volumes.as_chunks().0.iter().find(|[old, _]| is_on(&disk, old))?;
+        Disk::with_path(text, &format!("/dev/{new}"))
+    }
+
+    fn vif(&self, text: &str, card: usize) -> Option<String> {
+        let (before, rest) = text.split_once("mac=")?;
+        let after = rest.trim_start_matches(|c: char| c.is_ascii_hexdigit() || c == ':');
+        Some(format!("{before}mac={}:{:02}{after}", self.mac, card % 100))
+    }
+}

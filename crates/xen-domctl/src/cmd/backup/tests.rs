@@ -1,0 +1,99 @@
+use nines_proto::records::copies::Copy;
+use serde_json::{Value, json};
+
+use super::plan::{Lv, Plan, Survey};
+use super::restored::Changes;
+use super::*;
+
+const MIRROR: &str = "disk = [ 'phy:vg/far,xvda,w', '/dev/mapper/vg-near,,xvdb' ]\n";
+
+fn lv(name: &str, attr: &str, size: &str) -> Lv {
+    let row = json!({
+        "lv_full_name": format!("vg/{name}"), "lv_uuid": format!("id-{name}"), "lv_attr": attr, "lv_size": size,
+        "lv_tags": "", "origin": "data", "segtype": "linear", "devices": format!("/dev/{name}(0)"),
+    });
+    serde_json::from_value(row).unwrap()
+}
+
+fn copy(name: &str, current: bool) -> Copy {
+    let (volume, id, disk) = (format!("vg/{name}"), format!("groupid{name}"), format!("/dev/vg/{name},,xvdz"));
+    Copy { volume, id, disk, array: "a".into(), current, since: 7, ..Copy::default() }
+}
+
+fn survey(file: &str, copies: &[Copy]) -> Survey<'static> {
+    let plain = |name| lv(name, "-wi-------", "512");
+    let volumes = vec![plain("far"), plain("near"), lv("data", "owi-ao----", "4096"), lv("cow", "swi-a-s---", "1024")];
+    let hosts = [("/dev/far".into(), "n2".into())].into();
+    Survey { name: "web", state: None, file: file.into(), attached: vec![], copies: copies.into(), volumes, hosts }
+}
+
+fn running(survey: Survey<'static>) -> Survey<'static> {
+    Survey { state: Some("-b----".into()), ..survey }
+}
+
+fn contents(plan: &Plan) -> Value {
+    serde_json::from_str(&plan.contents).unwrap()
+}
+
+#[test]
+fn of_a_mirror_one_current_copy_is_read_and_a_local_one_is_preferred() {
+    let plan = survey(MIRROR, &[copy("far", true), copy("near", true)]).plan(9).unwrap();
+    let volumes = json!([{ "copies": ["vg/near", "vg/far"], "bytes": 512, "raid1": false, "host": 0 }]);
+    assert_eq!(contents(&plan), json!({ "name": "web", "time": 9, "file": MIRROR, "volumes": volumes }));
+    assert_eq!((plan.copies, plan.inactive.len()), (vec!["groupidnear:7".into()], 2));
+    let degraded = running(survey(MIRROR, &[copy("far", true), copy("near", false)])).plan(9).unwrap();
+    assert_eq!((degraded.sources, degraded.inactive.len()), (vec!["vg/far:512".into()], 1));
+    assert_eq!(survey(MIRROR, &[]).plan(9).unwrap().sources, ["vg/far:512", "vg/near:512"]);
+}
+
+#[test]
+fn a_running_domain_is_saved_with_attached_disks_and_removed_copies() {
+    let attached = vec![Disk::parse("phy:vg/data,xvdc,w").unwrap(), Disk::parse("phy:vg/cow,xvdd,w!").unwrap()];
+    let survey = survey("disk = [ 'phy:vg/far,xvda,w' ]", &[copy("far", true), copy("gone", false)]);
+    let plan = Survey { attached, ..running(survey) }.plan(9).unwrap();
+    assert_eq!(plan.sources, ["vg/far:512", "vg/data:4096"]);
+    assert_eq!(contents(&plan)["volumes"][0]["copies"], json!(["vg/far", "vg/gone"]));
+    let added = "\ndisk += [ \"phy:/dev/vg/data,xvdc,w\" ]\ndisk += [ \"/dev/vg/gone,,xvdz\" ]\n";
+    assert_eq!(contents(&plan)["file"], format!("disk = [ 'phy:vg/far,xvda,w' ]{added}"));
+}
+
+#[test]
+fn shared_disks_are_left_out_and_a_snapshot_has_the_size_of_its_origin() {
+    let file = "disk = [ 'phy:vg/cow,xvda,w', '/a.iso,,xvdb,cdrom', 'phy:vg/far,xvdc,w' ]; shared_disks = [ 'xvdc' ]";
+    let plan = survey(file, &[]).plan(9).unwrap();
+    assert_eq!((plan.sources, plan.left_out.len()), (vec!["vg/cow:4096".into()], 2));
+}
+
+#[test]
+fn a_domain_that_cannot_be_saved_whole_is_refused() {
+    let stale = [copy("far", false), copy("near", false)];
+    for (survey, why) in [
+        (survey(MIRROR, &stale), "no current copy of vg/near and vg/far"),
+        (survey("disk = [ 'file:/srv/a,xvda,w' ]", &[]), "is no volume"),
+        (survey("name = 'web'", &[]), "has no volume"),
+        (survey("disk = [", &[]), "1:8: this list is never closed"),
+        (running(survey("disk = [ 'phy:vg/cow,xvda,w' ]", &[])), "vg/cow is a snapshot"),
+    ] {
+        assert!(survey.plan(9).unwrap_err().contains(why), "{why}");
+    }
+}
+
+#[test]
+fn a_restored_file_keeps_its_layout_and_under_its_own_name_its_identity() {
+    let file = |name: &str, uuid: &str, macs: [&str; 2], disks: [&str; 2]| {
+        format!(
+            "name = '{name}' # disk = [ 'phy:vg/a,xvda,w' ] é\nuuid=\"{uuid}\"; x = 1 + 1\n\
+             vif = [ 'mac={}, bridge=b', '',\n 'mac={}' ]\n\
+             disk = [ 'phy:{},xvda,w!', 'phy:vg/ab,xvdb,w' ]\ndisk += [ \" vdev=xvdc, target={}\" ]",
+            macs[0], macs[1], disks[0], disks[1]
+        )
+    };
+    let (macs, disks) = (["00:16:3E:00:00:01"; 2], ["/dev/new/c", "/dev/new/d"]);
+    let old = file("web", "1", macs, ["vg/a", "/dev/mapper/vg-b--0"]);
+    let restored = |name: &str| {
+        let volumes = ["vg/a", "new/c", "vg/b-0", "new/d"].map(|volume| volume.parse().unwrap()).into();
+        Changes { old_name: "web".into(), name: name.into(), mac: "aa".into(), volumes }.apply(&old, "2")
+    };
+    assert_eq!(restored("copy"), file("copy", "2", ["aa:00", "aa:02"], disks));
+    assert_eq!(restored("web"), file("web", "1", macs, disks));
+}
