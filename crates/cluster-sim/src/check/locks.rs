@@ -109,12 +109,6 @@ impl Storage {
         here.try_for_each(|(number, held)| self.l1_no_two_writers(Some(*number), held))
     }
 
-    /// Whether any holder on the node could write.
-    #[must_use]
-    pub fn writes(&self, node: u64) -> bool {
-        self.writers.values().any(|held| held.node == node)
-    }
-
     /// Notes that a device reported this node as off although it runs. The cluster had to believe that.
     pub fn mark_falsely_off(&mut self, node: u64) {
         self.falsely_off.insert(node);

@@ -34,11 +34,6 @@ impl Sheet {
     }
 
     #[must_use]
-    pub fn style(&self) -> Style {
-        self.style
-    }
-
-    #[must_use]
     pub fn finish(self) -> String {
         self.out
     }

@@ -115,14 +115,6 @@ impl Session {
         Ok(session)
     }
 
-    /// Answers a session opened by [`Session::connect`] with `key`; see [`Session::accept_any`].
-    ///
-    /// # Errors
-    /// As [`Session::connect`].
-    pub fn accept(stream: TcpStream, key: &Key, purpose: &str, hello: &[u8]) -> io::Result<Self> {
-        Self::accept_any(stream, std::slice::from_ref(key), purpose, hello)
-    }
-
     /// Answers a session opened by [`Session::connect`] with any of `keys`. Somebody without the key may have recorded
     /// the peer's greeting. So this waits for the next message, which only a host with the key can send.
     ///

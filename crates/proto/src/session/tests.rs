@@ -13,7 +13,7 @@ fn pair(
     let address = listener.local_addr().unwrap();
     let server = thread::spawn(move || {
         let (stream, _) = listener.accept().unwrap();
-        Session::accept(stream, &theirs, purposes.1, b"server")
+        Session::accept_any(stream, &[theirs], purposes.1, b"server")
     });
     let stream = TcpStream::connect(address).unwrap();
     let client = Session::connect(stream, &ours, purposes.0, b"client");
@@ -97,7 +97,7 @@ fn relayed(tamper: Tamper) -> io::Result<Vec<Vec<u8>>> {
     let accepting = key.clone();
     let server = thread::spawn(move || {
         let (stream, _) = back.accept().unwrap();
-        let mut session = Session::accept(stream, &accepting, "t", b"")?;
+        let mut session = Session::accept_any(stream, &[accepting], "t", b"")?;
         let mut got = Vec::new();
         while let Some(message) = session.receiver.receive(100)? {
             got.push(message);
@@ -142,7 +142,7 @@ fn a_recorded_greeting_played_again_opens_nothing() {
     replayer.write_all(&greeting).unwrap();
     replayer.write_all(&[0, 17]).unwrap();
     replayer.write_all(&[0; 17]).unwrap();
-    let error = Session::accept(listener.accept().unwrap().0, &key, "t", b"").unwrap_err();
+    let error = Session::accept_any(listener.accept().unwrap().0, &[key], "t", b"").unwrap_err();
     assert_eq!(Refusal::of(&error), Some(Refusal::Replayed));
 }
 

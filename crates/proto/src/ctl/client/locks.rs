@@ -98,33 +98,6 @@ impl Client {
         self.unlock_as(Whose::Host, resource, None, None)
     }
 
-    /// Offers a sticky lock to the host `to` and returns the offer's number.
-    ///
-    /// # Errors
-    /// As [`Client::call`].
-    pub fn offer(&mut self, resource: &str, to: &str) -> Result<u64, ClientError> {
-        match self.call(Request::Offer { resource: resource.into(), to: to.into() }, None)? {
-            Value::Offered { offer } => Ok(offer),
-            other => Err(self.unexpected(&other)),
-        }
-    }
-
-    /// Makes this host the owner of a lock that was offered to it, and returns the new generation.
-    ///
-    /// # Errors
-    /// As [`Client::call`].
-    pub fn accept(&mut self, resource: &str, offer: u64) -> Result<u64, ClientError> {
-        self.granted(Request::Accept { resource: resource.into(), offer }).map(|granted| granted.generation)
-    }
-
-    /// Withdraws an offer. Refused with [`crate::ctl::ErrorKind::NotHeld`] if it was accepted before.
-    ///
-    /// # Errors
-    /// As [`Client::call`].
-    pub fn retract(&mut self, resource: &str, offer: u64) -> Result<(), ClientError> {
-        self.done(Request::Retract { resource: resource.into(), offer }, None)
-    }
-
     /// Takes a lock owned by `whose`.
     ///
     /// # Errors
