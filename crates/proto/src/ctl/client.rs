@@ -19,6 +19,8 @@ pub use locks::{Granted, Whose};
 
 /// How often [`Client::snapshot`] reads everything again.
 const LOOKS: u32 = 5;
+/// Time limit of calls that do not wait for anybody: `cluster-join` answers them in milliseconds, or refuses them.
+const ANSWER: Duration = Duration::from_secs(10);
 
 /// One connection to `cluster-join`. Dropping it releases the locks taken over it, except sticky ones.
 #[derive(Debug)]
@@ -173,7 +175,7 @@ impl Client {
     /// # Errors
     /// As [`Client::call`].
     pub fn status(&mut self) -> Result<Status, ClientError> {
-        match self.call(Request::Status, Some(Duration::from_secs(10)))? {
+        match self.call(Request::Status, Some(ANSWER))? {
             Value::Status(status) => Ok(*status),
             other => Err(self.unexpected(&other)),
         }

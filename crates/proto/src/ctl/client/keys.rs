@@ -2,11 +2,8 @@
 
 use std::time::Duration;
 
-use super::{Client, ClientError};
+use super::{ANSWER, Client, ClientError};
 use crate::ctl::{AuditRecord, KeyEntry, KeyEvent, KeyOwner, Request, Value};
-
-/// Time limit of calls that do not wait for anybody: `cluster-join` answers them in milliseconds, or refuses them.
-const ANSWER: Duration = Duration::from_secs(10);
 
 impl Client {
     /// Sets a key and returns its new revision. With `if_revision`, the call is refused with

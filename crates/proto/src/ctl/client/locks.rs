@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Client, ClientError};
+use super::{ANSWER, Client, ClientError};
 use crate::ctl::{LockState, Mode, Request, Value};
 
 /// The owner of a lock, which decides how long the lock lasts.
@@ -41,7 +41,7 @@ impl Client {
     /// # Errors
     /// As [`Client::call`].
     pub fn locks(&mut self) -> Result<Vec<LockState>, ClientError> {
-        match self.call(Request::Locks, Some(Duration::from_secs(10)))? {
+        match self.call(Request::Locks, Some(ANSWER))? {
             Value::Locks(locks) => Ok(locks),
             other => Err(self.unexpected(&other)),
         }

@@ -2,11 +2,8 @@
 
 use std::time::Duration;
 
-use super::{Client, ClientError};
+use super::{ANSWER, Client, ClientError};
 use crate::ctl::{ConfEntry, ConfStored, Fences, Request, Value};
-
-/// Time limit of calls that the daemon answers without asking other nodes.
-const ANSWER: Duration = Duration::from_secs(10);
 
 impl Client {
     /// Pending and past fence operations, and the fence methods of each node.

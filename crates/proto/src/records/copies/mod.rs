@@ -62,21 +62,21 @@ pub struct Copy {
     pub current: bool,
     /// The guest uses this copy, but its md may still be resyncing it from the first member of the array, as in a new
     /// array or after a crash.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resync: bool,
     /// Before this resync the copy was current, so it has all writes that were reported as done.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_whole: bool,
     /// The disk of this stale copy was replaced. The data on the new disk is not valid, and a device that still maps
     /// the former disk does not count either.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaced: bool,
     /// md's bitmap does not cover all differences between this stale copy and the in-sync copies. So the copy must be
     /// made a spare before the guest gets it. Data that only this copy has is then lost.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub overwrite: bool,
     /// vg-keeper finds no superblock on the copy, so the domain could not start from it.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub blank: bool,
     /// When this stale copy was attached to the guest again, in seconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -149,11 +149,6 @@ impl Copy {
     pub fn percent(&self) -> Option<u8> {
         self.fill?.percent
     }
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn is_false(value: &bool) -> bool {
-    !value
 }
 
 /// The copy is the last current one of its array, so it must stay current.
