@@ -64,16 +64,9 @@ impl From<Exit> for ExitCode {
 }
 
 /// The answer "no" and its reason. As the error of a program it leads to exit status 1 instead of 2.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct No(pub String);
-
-impl std::fmt::Display for No {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for No {}
 
 /// Runs a program's `main`, prints its error as `program: object: cause`, and returns the exit code. If the reader of
 /// standard output has ended, as in `| head`, the exit code is 0.

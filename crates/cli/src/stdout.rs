@@ -3,7 +3,6 @@
 //! Every program writes with this module, so that [`crate::run`] can tell two errors apart. A closed standard output is
 //! not a failure. A broken pipe to a child or a broken socket is a failure.
 
-use std::fmt;
 use std::io::{self, StdoutLock, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Instant;
@@ -12,16 +11,9 @@ use nines_sys::poll::poll_until;
 use nix::poll::{PollFd, PollFlags};
 
 /// Nobody reads standard output any more. A program with this error exits with status 0.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("nobody reads standard output")]
 pub struct StdoutClosed;
-
-impl fmt::Display for StdoutClosed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("nobody reads standard output")
-    }
-}
-
-impl std::error::Error for StdoutClosed {}
 
 impl From<StdoutClosed> for io::Error {
     fn from(closed: StdoutClosed) -> Self {
