@@ -27,6 +27,7 @@ pub mod warm;
 
 use std::ffi::{OsStr, OsString};
 use std::io::Write;
+use std::process::ExitCode;
 
 use nines_cli::{Exit, did_you_mean, report};
 
@@ -41,24 +42,23 @@ pub fn called(usual: &'static str, original: &'static str) -> &'static str {
 
 /// Runs a program. Handles `--help`, `help` and `--version` if one of them is the only argument. After an error the exit
 /// status is 1, as in the originals.
-///
-/// # Errors
-/// Standard output is closed.
-pub fn main(name: &str, help: &str, run: impl FnOnce(&[OsString]) -> anyhow::Result<Exit>) -> anyhow::Result<Exit> {
+pub fn main(name: &'static str, help: &str, run: impl FnOnce(&[OsString]) -> anyhow::Result<Exit>) -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
-    match arguments.as_slice() {
-        [only] if only == "--help" || only == "help" => nines_cli::stdout().write_all(help.as_bytes())?,
-        [only] if only == "--version" => writeln!(nines_cli::stdout(), "{name} {}", env!("CARGO_PKG_VERSION"))?,
-        arguments => match run(arguments) {
-            Ok(exit) => return Ok(exit),
-            Err(error) if nines_cli::is_stdout_closed(&error) => return Err(error),
-            Err(error) => {
-                report(&error);
-                return Ok(Exit::No);
-            }
-        },
-    }
-    Ok(Exit::Ok)
+    nines_cli::run(name, || {
+        match arguments.as_slice() {
+            [only] if only == "--help" || only == "help" => nines_cli::stdout().write_all(help.as_bytes())?,
+            [only] if only == "--version" => writeln!(nines_cli::stdout(), "{name} {}", env!("CARGO_PKG_VERSION"))?,
+            arguments => match run(arguments) {
+                Ok(exit) => return Ok(exit),
+                Err(error) if nines_cli::is_stdout_closed(&error) => return Err(error),
+                Err(error) => {
+                    report(&error);
+                    return Ok(Exit::No);
+                }
+            },
+        }
+        Ok(Exit::Ok)
+    })
 }
 
 /// Refuses a misspelling of a long option in `help`. Without this check, some programs would ignore the word or use it

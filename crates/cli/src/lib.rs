@@ -82,6 +82,12 @@ pub fn run(program: &'static str, main: impl FnOnce() -> anyhow::Result<Exit>) -
     }
 }
 
+/// As [`run`], for a `main` that takes the command line from [`parse`].
+pub fn run_parsed<P: clap::Parser>(program: &'static str, main: impl FnOnce(P) -> anyhow::Result<Exit>) -> ExitCode {
+    set_program(program);
+    parse().map_or_else(|code| code, |args| run(program, || main(args)))
+}
+
 /// Logs the error that ends the program.
 pub fn report(error: &anyhow::Error) {
     let text = format!("{error:#}");

@@ -23,11 +23,7 @@ const ANSWER: Duration = Duration::from_secs(10);
 
 #[must_use]
 pub fn main() -> ExitCode {
-    nines_cli::set_program("cluster-fence");
-    match nines_cli::parse::<Args>() {
-        Ok(args) => nines_cli::run("cluster-fence", || run(&args)),
-        Err(code) => code,
-    }
+    nines_cli::run_parsed("cluster-fence", |args: Args| run(&args))
 }
 
 fn run(args: &Args) -> anyhow::Result<Exit> {

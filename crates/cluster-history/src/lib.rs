@@ -43,11 +43,7 @@ enum Command {
 
 #[must_use]
 pub fn main() -> ExitCode {
-    nines_cli::set_program("cluster-history");
-    match nines_cli::parse::<Args>() {
-        Ok(args) => nines_cli::run("cluster-history", || run(&args)),
-        Err(code) => code,
-    }
+    nines_cli::run_parsed("cluster-history", |args: Args| run(&args))
 }
 
 fn run(args: &Args) -> anyhow::Result<Exit> {

@@ -30,10 +30,6 @@ use std::process::ExitCode;
 
 #[must_use]
 pub fn main() -> ExitCode {
-    nines_cli::set_program("cluster-join");
     nines_cli::never_wait_for_stderr();
-    match nines_cli::parse::<Args>() {
-        Ok(args) => nines_cli::run("cluster-join", || serve::serve(&args.options())),
-        Err(code) => code,
-    }
+    nines_cli::run_parsed("cluster-join", |args: Args| serve::serve(&args.options()))
 }

@@ -44,11 +44,7 @@ struct Args {
 
 #[must_use]
 pub fn main() -> ExitCode {
-    nines_cli::set_program("cluster-leave");
-    match nines_cli::parse::<Args>() {
-        Ok(args) => nines_cli::run("cluster-leave", || leave(&args)),
-        Err(code) => code,
-    }
+    nines_cli::run_parsed("cluster-leave", |args: Args| leave(&args))
 }
 
 fn leave(args: &Args) -> anyhow::Result<Exit> {

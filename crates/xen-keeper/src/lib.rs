@@ -43,10 +43,6 @@ struct Args {
 
 #[must_use]
 pub fn main() -> ExitCode {
-    nines_cli::set_program("xen-keeper");
     nines_cli::never_wait_for_stderr();
-    match nines_cli::parse::<Args>() {
-        Ok(args) => nines_cli::run("xen-keeper", || serve::serve(args.socket, args.ready_fd)),
-        Err(code) => code,
-    }
+    nines_cli::run_parsed("xen-keeper", |args: Args| serve::serve(args.socket, args.ready_fd))
 }

@@ -7,5 +7,5 @@ use aoe_tools::cfg;
 
 fn main() -> ExitCode {
     let name = aoe_tools::called("aoe-cfg", cfg::ORIGINAL);
-    nines_cli::run(name, || aoe_tools::main(name, cfg::HELP, |arguments| cfg::run(name, arguments)))
+    aoe_tools::main(name, cfg::HELP, |arguments| cfg::run(name, arguments))
 }

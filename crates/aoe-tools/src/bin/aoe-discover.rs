@@ -4,7 +4,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    nines_cli::run("aoe-discover", || {
-        aoe_tools::main("aoe-discover", aoe_tools::discover::HELP, aoe_tools::discover::run)
-    })
+    aoe_tools::main("aoe-discover", aoe_tools::discover::HELP, aoe_tools::discover::run)
 }

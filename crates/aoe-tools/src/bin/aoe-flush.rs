@@ -4,5 +4,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    nines_cli::run("aoe-flush", || aoe_tools::main("aoe-flush", aoe_tools::flush::HELP, aoe_tools::flush::run))
+    aoe_tools::main("aoe-flush", aoe_tools::flush::HELP, aoe_tools::flush::run)
 }

@@ -4,7 +4,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    nines_cli::run("aoe-interfaces", || {
-        aoe_tools::main("aoe-interfaces", aoe_tools::interfaces::HELP, aoe_tools::interfaces::run)
-    })
+    aoe_tools::main("aoe-interfaces", aoe_tools::interfaces::HELP, aoe_tools::interfaces::run)
 }

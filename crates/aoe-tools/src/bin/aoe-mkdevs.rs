@@ -4,7 +4,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    nines_cli::run("aoe-mkdevs", || {
-        aoe_tools::main("aoe-mkdevs", aoe_tools::mkdevs::DEVS_HELP, aoe_tools::mkdevs::devs)
-    })
+    aoe_tools::main("aoe-mkdevs", aoe_tools::mkdevs::DEVS_HELP, aoe_tools::mkdevs::devs)
 }

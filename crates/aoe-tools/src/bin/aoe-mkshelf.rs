@@ -4,7 +4,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    nines_cli::run("aoe-mkshelf", || {
-        aoe_tools::main("aoe-mkshelf", aoe_tools::mkdevs::SHELF_HELP, aoe_tools::mkdevs::shelf)
-    })
+    aoe_tools::main("aoe-mkshelf", aoe_tools::mkdevs::SHELF_HELP, aoe_tools::mkdevs::shelf)
 }

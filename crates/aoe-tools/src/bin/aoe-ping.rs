@@ -7,5 +7,5 @@ use aoe_tools::ping;
 
 fn main() -> ExitCode {
     let name = aoe_tools::called("aoe-ping", ping::ORIGINAL);
-    nines_cli::run(name, || aoe_tools::main(name, ping::HELP, |arguments| ping::run(name, arguments)))
+    aoe_tools::main(name, ping::HELP, |arguments| ping::run(name, arguments))
 }

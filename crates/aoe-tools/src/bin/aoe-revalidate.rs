@@ -4,7 +4,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    nines_cli::run("aoe-revalidate", || {
-        aoe_tools::main("aoe-revalidate", aoe_tools::revalidate::HELP, aoe_tools::revalidate::run)
-    })
+    aoe_tools::main("aoe-revalidate", aoe_tools::revalidate::HELP, aoe_tools::revalidate::run)
 }

@@ -4,7 +4,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    nines_cli::run("aoe-sancheck", || {
-        aoe_tools::main("aoe-sancheck", aoe_tools::sancheck::HELP, aoe_tools::sancheck::run)
-    })
+    aoe_tools::main("aoe-sancheck", aoe_tools::sancheck::HELP, aoe_tools::sancheck::run)
 }

@@ -4,5 +4,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    nines_cli::run("aoe-stat", || aoe_tools::main("aoe-stat", aoe_tools::stat::HELP, aoe_tools::stat::run))
+    aoe_tools::main("aoe-stat", aoe_tools::stat::HELP, aoe_tools::stat::run)
 }

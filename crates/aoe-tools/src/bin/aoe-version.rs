@@ -4,5 +4,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    nines_cli::run("aoe-version", || aoe_tools::main("aoe-version", aoe_tools::version::HELP, aoe_tools::version::run))
+    aoe_tools::main("aoe-version", aoe_tools::version::HELP, aoe_tools::version::run)
 }

@@ -4,5 +4,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    nines_cli::run("aoe-warm", || aoe_tools::main("aoe-warm", aoe_tools::warm::HELP, aoe_tools::warm::run))
+    aoe_tools::main("aoe-warm", aoe_tools::warm::HELP, aoe_tools::warm::run)
 }

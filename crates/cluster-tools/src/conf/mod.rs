@@ -72,11 +72,7 @@ enum Subject {
 
 #[must_use]
 pub fn main() -> ExitCode {
-    nines_cli::set_program("cluster-conf");
-    match nines_cli::parse::<Args>() {
-        Ok(args) => nines_cli::run("cluster-conf", || run(&args).map_err(refused)),
-        Err(code) => code,
-    }
+    nines_cli::run_parsed("cluster-conf", |args: Args| run(&args).map_err(refused))
 }
 
 /// Makes the program exit with status 1 if the cluster has refused the request. The status stays 2 if the caller lacks

@@ -126,11 +126,7 @@ fn count(text: &str) -> Result<f64, String> {
 
 #[must_use]
 pub fn main() -> ExitCode {
-    nines_cli::set_program("cluster-stat");
-    match nines_cli::parse::<Args>() {
-        Ok(args) => nines_cli::run("cluster-stat", || stat(args)),
-        Err(code) => code,
-    }
+    nines_cli::run_parsed("cluster-stat", stat)
 }
 
 fn stat(args: Args) -> anyhow::Result<Exit> {
