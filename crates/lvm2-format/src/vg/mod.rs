@@ -137,6 +137,12 @@ impl Vg {
         check::check(self)
     }
 
+    /// The UUIDs of the group and of its volume `lv`, without dashes. Devices, locks and records are named by this.
+    #[must_use]
+    pub fn id_of(&self, lv: &Lv) -> String {
+        format!("{}{}", self.id.compact(), lv.id.compact())
+    }
+
     #[must_use]
     pub fn is_clustered(&self) -> bool {
         self.status.has("CLUSTERED")

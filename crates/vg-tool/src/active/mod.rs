@@ -82,7 +82,7 @@ pub trait Mapper {
 /// The common prefix of the uuids of a volume's devices, as LVM2 makes it.
 #[must_use]
 pub fn dm_uuid(vg: &Vg, lv: &Lv) -> String {
-    format!("LVM-{}{}", vg.id.compact(), lv.id.compact())
+    format!("LVM-{}", vg.id_of(lv))
 }
 
 /// The uuid of the device that has the volume's name. For a pool and its parts, this uuid has a suffix.

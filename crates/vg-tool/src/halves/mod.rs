@@ -25,14 +25,9 @@ use crate::stop::{Result, Stop};
 pub use alone::{Alone, activate};
 pub use layout::{check_places, prepare};
 
-/// The id that a volume has in the cluster's records.
-fn id_of(vg: &Vg, lv: &Lv) -> String {
-    format!("{}{}", vg.id.compact(), lv.id.compact())
-}
-
 /// The volume of `vg` that holds this copy, if any.
 fn volume_of<'a>(vg: &'a Vg, copy: &Copy) -> Option<&'a Lv> {
-    vg.lvs.iter().find(|lv| id_of(vg, lv) == copy.id)
+    vg.lvs.iter().find(|lv| vg.id_of(lv) == copy.id)
 }
 
 fn failed(error: &ClientError) -> Stop {
@@ -55,7 +50,7 @@ impl Half {
         if cluster.records.is_none() {
             cluster.records = Some(Entry::all(&mut cluster.client).map_err(|error| failed(&error))?);
         }
-        let (id, name) = (id_of(vg, lv), format!("{}/{}", vg.name, lv.name));
+        let (id, name) = (vg.id_of(lv), format!("{}/{}", vg.name, lv.name));
         Ok(copies::owner(cluster.records.as_deref().unwrap_or_default(), &id).and_then(|entry| {
             let copy = entry.record.copy(&id)?.clone();
             Some(Self { name, domain: entry.domain.clone(), copy, record: entry.record.clone() })

@@ -177,8 +177,7 @@ impl Cluster {
         let (_, entries) = self.client.keys(SAVED, false).map_err(|error| Stop::failed(error.with_causes()))?;
         for entry in entries {
             let volumes = serde_json::from_str::<Saved>(&entry.value).unwrap_or_default().volumes;
-            if let Some(lv) = lvs.iter().find(|lv| volumes.contains(&format!("{}{}", vg.id.compact(), lv.id.compact())))
-            {
+            if let Some(lv) = lvs.iter().find(|lv| volumes.contains(&vg.id_of(lv))) {
                 let (name, domain) = (format!("{}/{}", vg.name, lv.name), nines_cli::clean(&entry.key[SAVED.len()..]));
                 return Err(Stop::failed(format_args!("Logical volume {name} belongs to the saved domain {domain}."))
                     .then(format_args!(
@@ -195,7 +194,7 @@ impl Cluster {
     /// The cluster has no majority.
     pub fn other_copies(&mut self, vg: &Vg, lv: &Lv) -> Result<Vec<String>> {
         let (_, entries) = self.client.keys(keys::COPIES, false).map_err(|error| Stop::failed(error.with_causes()))?;
-        let (id, mut others) = (format!("{}{}", vg.id.compact(), lv.id.compact()), Vec::new());
+        let (id, mut others) = (vg.id_of(lv), Vec::new());
         for record in entries.iter().filter_map(|entry| Entry::read(entry).ok()).map(|entry| entry.record) {
             let Some(own) = record.copies.iter().find(|copy| copy.id == id) else { continue };
             let same = record.copies.iter().filter(|copy| copy.array == own.array && copy.id != id);
@@ -235,7 +234,7 @@ pub fn still_locked(lock: Option<&Cluster>, group: &str) -> Result<()> {
 /// All volumes of a family have the lock of its root.
 #[must_use]
 pub fn lv_resource(vg: &Vg, lv: &Lv) -> String {
-    format!("{}{}", vg.id.compact(), vg.root(lv).id.compact())
+    vg.id_of(vg.root(lv))
 }
 
 /// Whether this host belongs to a majority that has no leader yet, as for a moment after the leader's host has failed.

@@ -8,7 +8,7 @@ use crate::conf::Conf;
 use crate::stop::Result;
 
 fn file_name(vg: &Vg, lv: &Lv) -> String {
-    format!("R_{}{}", vg.id.compact(), lv.id.compact())
+    format!("R_{}", vg.id_of(lv))
 }
 
 /// Takes the lock. Does not wait, because a resize can take hours.

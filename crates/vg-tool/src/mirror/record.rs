@@ -10,11 +10,6 @@ use nines_proto::records::mirrors::{Leg, Mirror, Stored, Unusable};
 
 use crate::stop::{Result, Stop};
 
-/// The id of a volume in records: the UUIDs of the group and of the volume.
-fn id_of(vg: &Vg, lv: &Lv) -> String {
-    format!("{}{}", vg.id.compact(), lv.id.compact())
-}
-
 pub struct Record<'a> {
     /// The volume's name, for messages.
     name: String,
@@ -30,7 +25,7 @@ impl<'a> Record<'a> {
     /// # Errors
     /// The cluster has no majority.
     pub fn read(vg: &Vg, lv: &Lv, mirrored: &'a Mirrored<'a>) -> Result<Self> {
-        let (name, id) = (format!("{}/{}", vg.name, lv.name), id_of(vg, lv));
+        let (name, id) = (format!("{}/{}", vg.name, lv.name), vg.id_of(lv));
         let read = || {
             let mut client = Client::connect(None).map_err(|error| error.with_causes())?;
             Stored::get(&mut client, &id).map(|stored| (client, stored))
@@ -40,14 +35,14 @@ impl<'a> Record<'a> {
             cluster.map_err(|why: String| Stop::failed(format_args!("{name}: the record of its legs: {why}")))?;
         let mut mirror = cluster.as_ref().map(|(_, stored)| stored.mirror.clone()).unwrap_or_default();
         let leg = |parts: &lvm2_format::mirrored::Leg<'_>| {
-            let image = id_of(vg, parts.image);
+            let image = vg.id_of(parts.image);
             let known = mirror.legs.iter().find(|leg| leg.copy.id == image).cloned().unwrap_or_default();
             let volume = format!("{}/{}", vg.name, parts.image.name);
             let copy = Copy { volume, id: image, array: id.clone(), ..known.copy };
-            Leg { meta: parts.meta.map(|meta| id_of(vg, meta)), copy, ..known }
+            Leg { meta: parts.meta.map(|meta| vg.id_of(meta)), copy, ..known }
         };
         mirror.legs = mirrored.legs.iter().map(leg).collect();
-        mirror.log = mirrored.log.map(|log| id_of(vg, log));
+        mirror.log = mirrored.log.map(|log| vg.id_of(log));
         Ok(Self { name, mirrored, cluster, mirror })
     }
 
@@ -197,7 +192,7 @@ pub fn forget(old: &Vg, new: &Vg) {
     let is_gone = |lv: &&Lv| !new.is_clustered() || new.lvs.iter().all(|other| other.id != lv.id);
     for lv in old.lvs.iter().filter(|lv| old.is_clustered() && Mirrored::of(old, lv).is_some()).filter(is_gone) {
         if let Ok(mut client) = Client::connect(None)
-            && let Ok(mut stored) = Stored::get(&mut client, &id_of(old, lv))
+            && let Ok(mut stored) = Stored::get(&mut client, &old.id_of(lv))
         {
             let _ = stored.put(&mut client, None);
         }

@@ -22,7 +22,7 @@ const AGAIN: &str = "the record of its copies is not changed; run this command a
 /// # Errors
 /// Some data would have no in-sync copy left; then no record has changed. Or the cluster refuses a record.
 pub fn mark_old(session: &Session, vg: &Vg, blank: &[usize]) -> Result<()> {
-    let id = |lv: &Lv| format!("{}{}", vg.id.compact(), lv.id.compact());
+    let id = |lv: &Lv| vg.id_of(lv);
     let lost: Vec<_> = vg.lvs.iter().filter(|lv| lies_on(vg, lv, blank, MAX_DEPTH)).map(id).collect();
     let mut client = Client::connect(None).at(&vg.name)?;
     let (mut mirrors, mut domains) = (Vec::new(), Vec::new());

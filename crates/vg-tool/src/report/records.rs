@@ -28,7 +28,7 @@ impl Records {
     /// `None`: the volume is no copy, or cluster-join does not answer.
     pub fn of(&self, vg: &Vg, lv: &Lv) -> Option<&(String, Copy)> {
         let all = vg.is_clustered().then(|| self.copies.get_or_init(|| read().unwrap_or_default()))?;
-        all.get(&format!("{}{}", vg.id.compact(), lv.id.compact()))
+        all.get(&vg.id_of(lv))
     }
 
     /// See [`host_of`].

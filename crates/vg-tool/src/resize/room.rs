@@ -64,7 +64,7 @@ fn other_halves<'v>(opened: &mut Opened, vg: &'v Vg, lv: &Lv) -> Result<Vec<&'v 
     }
     let recorded = opened.cluster.as_mut().map(|cluster| cluster.other_copies(vg, lv)).transpose()?.unwrap_or_default();
     let is_half = |other: &&Lv| {
-        recorded.contains(&format!("{}{}", vg.id.compact(), other.id.compact()))
+        recorded.contains(&vg.id_of(other))
             || guest(&lv.name).is_some_and(|own| other.id != lv.id && guest(&other.name) == Some(own))
     };
     Ok(vg.lvs.iter().filter(is_half).collect())
