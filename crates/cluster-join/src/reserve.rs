@@ -6,7 +6,7 @@
 //! snapshot is padded.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -67,10 +67,7 @@ pub fn keep(path: &Path, length: u64) -> io::Result<()> {
 pub fn replace(path: &Path, spare: &str, bytes: &[u8]) -> io::Result<()> {
     let (spare, former) = (beside(path, spare), beside(path, &format!("{spare}.former")));
     // After a crash, `former` may be a second name of the file itself, which must never become the spare file.
-    match fs::remove_file(&former) {
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    nines_sys::file::remove(&former)?;
     let file = open(&spare)?;
     file.write_all_at(bytes, 0)?;
     file.set_len(bytes.len() as u64)?;

@@ -96,10 +96,7 @@ impl Holds {
             let event = if uuid.ends_with(replica::gate::BEHIND) { Event::HIDDEN } else { Event::NAMED };
             self.control.resume(By::Uuid(uuid), event)?;
         }
-        match fs::remove_file(self.folder.join(uuid)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed,
-        }
+        nines_sys::file::remove(&self.folder.join(uuid))
     }
 }
 

@@ -229,10 +229,7 @@ impl Mark {
 
 /// Removes a file, if it is there.
 pub fn remove(path: &Path) -> anyhow::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error).with_context(|| path.display().to_string()),
-        _ => Ok(()),
-    }
+    nines_sys::file::remove(path).with_context(|| path.display().to_string())
 }
 
 /// Reads a file, but at most one byte more than a domain file may have. [`parse`] refuses a file with that many bytes.

@@ -10,6 +10,7 @@ use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
 use lvm2_format::name::dm_name;
+use nines_sys::file::remove;
 use nix::sys::stat::{Mode, SFlag, makedev, mknod};
 
 /// The folder in which volumes get their names, such as `/dev`.
@@ -102,11 +103,4 @@ fn link(target: &str, path: &Path) -> io::Result<()> {
     remove(&new)?;
     symlink(target, &new)?;
     fs::rename(&new, path)
-}
-
-fn remove(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
 }
