@@ -5,6 +5,8 @@
 
 mod find;
 mod rewrite;
+#[cfg(any(test, feature = "samples"))]
+mod samples;
 pub mod v0;
 pub mod v1;
 

@@ -4,26 +4,6 @@ use super::*;
 use nines_testkit::md_disk;
 
 impl Superblock {
-    /// A member of a healthy array with two members.
-    pub(crate) fn sample(number: u32, events: u64) -> Self {
-        Self {
-            array: 0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10,
-            level: 1,
-            members: 2,
-            number,
-            events,
-            roles: vec![0, 1, 0xffff],
-            ..Self::default()
-        }
-    }
-
-    /// This member after md has dropped the member `number`.
-    pub(crate) fn without(mut self, number: usize) -> Self {
-        self.roles[number] = FAILED;
-        self.events += 5;
-        self
-    }
-
     /// What a disk from `tests/golden/md` says.
     pub(crate) fn golden(name: &str) -> Self {
         Self::of(&&md_disk(name)[..]).unwrap().unwrap()

@@ -2,26 +2,6 @@ use nines_testkit::md_disk;
 
 use super::*;
 
-/// A member of a healthy array with two members.
-fn sample(number: u32, events: u64) -> Superblock {
-    Superblock {
-        array: 0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10,
-        level: 1,
-        members: 2,
-        number,
-        events,
-        roles: vec![0, 1, 0xffff],
-        ..Superblock::default()
-    }
-}
-
-/// The member after md has dropped the member `number`.
-fn without(mut member: Superblock, number: usize) -> Superblock {
-    member.roles[number] = 0xfffe;
-    member.events += 5;
-    member
-}
-
 fn volume(name: &str, state: State) -> Volume {
     Volume { name: format!("vg/{name}"), id: name.into(), disk: format!("phy:/dev/vg/{name},{name},w"), state }
 }
@@ -32,7 +12,7 @@ fn missing() -> State {
 
 /// The copies m0 and m1, as they are after their domain has shut down.
 fn whole() -> [Volume; 2] {
-    let member = |number| Superblock { is_clean: true, ..sample(number, 7) };
+    let member = |number| Superblock { is_clean: true, ..Superblock::sample(number, 7) };
     [0, 1].map(|number| volume(&format!("m{number}"), State::Member(member(number))))
 }
 
@@ -79,8 +59,9 @@ fn an_old_copy_is_not_started_unless_a_person_says_so() {
 
 #[test]
 fn what_the_copies_say_of_each_other_counts_as_well() {
-    let alone =
-        |number: u32, other: usize| State::Member(without(Superblock { is_clean: true, ..sample(number, 7) }, other));
+    let alone = |number: u32, other: usize| {
+        State::Member(Superblock { is_clean: true, ..Superblock::sample(number, 7) }.without(other))
+    };
     let [m0, m1] = whole();
     let record = record(&[m0.clone(), m1.clone()]);
     let lost = [volume("m0", alone(0, 1)), m1];
@@ -99,7 +80,7 @@ fn what_the_copies_say_of_each_other_counts_as_well() {
 #[test]
 fn a_copy_that_is_not_resynced_yet_is_not_started_alone() {
     let [m0, _] = whole();
-    let resyncing = volume("m1", State::Member(Superblock { is_resyncing: true, ..sample(1, 7) }));
+    let resyncing = volume("m1", State::Member(Superblock { is_resyncing: true, ..Superblock::sample(1, 7) }));
     assert_eq!(chosen(choose(None, &[m0.clone(), resyncing.clone()], None, 1)).unwrap(), ["m0"]);
     // The record lists m1 as in sync, although the guest is still resyncing it.
     let record = record(&whole());
@@ -112,7 +93,7 @@ fn a_copy_that_is_not_resynced_yet_is_not_started_alone() {
 
 #[test]
 fn of_a_mirror_that_nobody_has_seen_whole_only_the_first_member_counts() {
-    let [m0, m1] = [1, 0].map(|number| volume(&format!("m{number}"), State::Member(sample(number, 7))));
+    let [m0, m1] = [1, 0].map(|number| volume(&format!("m{number}"), State::Member(Superblock::sample(number, 7))));
     let start = choose(None, &[m0, m1], None, 1).unwrap();
     assert!(start.without.is_empty(), "the guest gets both, and md copies one over the other");
     let told: Vec<_> = start.copies.iter().map(|copy| (copy.id.as_str(), copy.current, copy.resync)).collect();
@@ -158,8 +139,8 @@ fn a_record_or_a_copy_from_a_backup_does_not_start_old_data() {
     let [m0, m1] = whole();
     let newer = |member| [m0.clone(), volume("m1", State::Member(member))];
     let record = record(&[m0.clone(), m1]);
-    assert_eq!(chosen(choose(Some(&record), &newer(sample(1, 9)), None, 1)).unwrap(), ["m1"]);
-    let (record, volumes) = (record.without("m1", 9, "").unwrap(), newer(without(sample(1, 7), 0)));
+    assert_eq!(chosen(choose(Some(&record), &newer(Superblock::sample(1, 9)), None, 1)).unwrap(), ["m1"]);
+    let (record, volumes) = (record.without("m1", 9, "").unwrap(), newer(Superblock::sample(1, 7).without(0)));
     let refused = chosen(choose(Some(&record), &volumes, None, 1)).unwrap_err();
     assert_eq!(refused, "the record calls vg/m1 old, but the guest has gone on with it and without vg/m0");
     assert_eq!(chosen(choose(Some(&record), &volumes, Some("restored"), 1)).unwrap(), ["m1"]);
@@ -167,7 +148,7 @@ fn a_record_or_a_copy_from_a_backup_does_not_start_old_data() {
 
 #[test]
 fn after_a_crash_only_the_source_of_the_resync_is_current() {
-    let crashed = [0, 1].map(|number| volume(&format!("m{number}"), State::Member(sample(number, 7))));
+    let crashed = [0, 1].map(|number| volume(&format!("m{number}"), State::Member(Superblock::sample(number, 7))));
     for (mut record, was_whole) in [(record(&whole()), true), (record(&crashed), false)] {
         for now in [100, 110] {
             let start = choose(Some(&record), &crashed, None, now).unwrap();
@@ -186,15 +167,15 @@ fn after_a_crash_only_the_source_of_the_resync_is_current() {
 fn a_copy_that_also_mirrors_a_third_volume_is_not_started_without_it() {
     let [m0, m1] = whole();
     let record = record(&[m0.clone(), m1]).without("m0", 9, "").unwrap();
-    let added = |number| Superblock { array: 2, ..sample(number, 7) };
-    let m1 = volume("m1", State::Member(Superblock { further: vec![added(0)], ..sample(1, 7) }));
-    let third = volume("third", State::Member(without(added(1), 0)));
+    let added = |number| Superblock { array: 2, ..Superblock::sample(number, 7) };
+    let m1 = volume("m1", State::Member(Superblock { further: vec![added(0)], ..Superblock::sample(1, 7) }));
+    let third = volume("third", State::Member(added(1).without(0)));
     assert!(choose(Some(&record), &[m0, m1, third], None, 10).is_err());
 }
 
 /// The copy with this number, after its superblock was changed.
 fn changed(number: u32, change: impl FnOnce(&mut Superblock)) -> Volume {
-    let mut member = Superblock { is_clean: true, ..sample(number, 7) };
+    let mut member = Superblock { is_clean: true, ..Superblock::sample(number, 7) };
     change(&mut member);
     volume(&format!("m{number}"), State::Member(member))
 }
@@ -264,6 +245,6 @@ fn a_half_with_write_behind_does_not_start_after_a_crash() {
     let failover = |half| chosen(choose(Some(&record), &[volume("m0", missing()), half], None, 10));
     assert!(failover(lagging(false)).unwrap_err().starts_with("vg/m1 may lack the guest's last writes"));
     assert_eq!(failover(lagging(true)).unwrap(), ["m1"]);
-    let alone = Superblock { has_write_behind: true, ..without(sample(1, 7), 0) };
+    let alone = Superblock { has_write_behind: true, ..Superblock::sample(1, 7).without(0) };
     assert_eq!(failover(volume("m1", State::Member(alone))).unwrap(), ["m1"]);
 }

@@ -70,16 +70,7 @@ fn revive(ids: &[&str]) -> Step {
 }
 
 fn superblock(number: u32) -> Superblock {
-    Superblock {
-        array: 1,
-        level: 1,
-        members: 2,
-        number,
-        events: 7,
-        roles: vec![0, 1],
-        size: 1000,
-        ..Superblock::default()
-    }
+    Superblock { array: 1, roles: vec![0, 1], size: 1000, ..Superblock::sample(number, 7) }
 }
 
 #[test]
