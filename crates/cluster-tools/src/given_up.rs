@@ -134,28 +134,15 @@ mod tests {
     use std::os::unix::net::UnixListener;
     use std::thread;
 
-    use nines_proto::ctl::{Answer, Call, KeyEntry, LockHolder, LockState, Mode, Request, Value as Reply};
+    use nines_proto::ctl::{Answer, Call, KeyEntry, Request, Value as Reply};
     use nines_proto::records::{Enrolment, Wanted};
+    use nines_testkit::locks::{held, holder};
 
     use super::*;
 
     /// A fake daemon for host n1 with two domains, of which only `web` should run. It exits at the first write request.
     fn end_at_a_change(listener: &UnixListener) {
-        let holder = LockHolder {
-            node: "n1".into(),
-            mode: Mode::Ex,
-            generation: 1,
-            since: 0,
-            sticky: true,
-            session: None,
-            offered_to: None,
-            note: String::new(),
-        };
-        let lock = |domain| LockState {
-            resource: domain_lock::resource(domain),
-            granted: vec![holder.clone()],
-            waiting: Vec::new(),
-        };
+        let lock = |domain| held(&domain_lock::resource(domain), holder("n1"));
         let (mut stream, _) = listener.accept().unwrap();
         for line in BufReader::new(stream.try_clone().unwrap()).lines() {
             let Call { id, request } = serde_json::from_str(&line.unwrap()).unwrap();

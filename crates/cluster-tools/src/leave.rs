@@ -172,20 +172,11 @@ fn release(resource: &str, session: Option<&str>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use nines_proto::ctl::{LockHolder, Mode};
+    use nines_proto::ctl::LockHolder;
+    use nines_testkit::locks::{held, holder};
 
     fn lock(resource: &str, node: &str, sticky: bool, session: Option<&str>) -> LockState {
-        let holder = LockHolder {
-            node: node.into(),
-            mode: Mode::Ex,
-            generation: 1,
-            since: 0,
-            sticky,
-            session: session.map(str::to_owned),
-            offered_to: None,
-            note: "xl".into(),
-        };
-        LockState { resource: resource.into(), granted: vec![holder], waiting: Vec::new() }
+        held(resource, LockHolder { sticky, session: session.map(str::to_owned), note: "xl".into(), ..holder(node) })
     }
 
     #[test]

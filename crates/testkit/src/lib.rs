@@ -7,12 +7,14 @@
 //! - [`middlebox`] simulates a cable that loses, duplicates and reorders frames.
 //! - [`slow`] simulates a slow disk.
 //! - [`random`] makes random numbers that depend only on a seed.
+//! - [`locks`] makes the cluster's locks, for tests of the programs that read them.
 #![forbid(unsafe_code)]
 
 pub mod conform;
 mod golden;
 pub mod initiator;
 pub mod load;
+pub mod locks;
 pub mod middlebox;
 pub mod null;
 pub mod random;

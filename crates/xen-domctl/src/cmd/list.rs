@@ -219,19 +219,11 @@ fn add_saved(entries: &mut Vec<Entry>, situation: &Situation) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use nines_proto::ctl::{LockHolder, Mode};
+    use nines_proto::ctl::LockHolder;
+    use nines_testkit::locks::holder;
 
     fn held(domain: &str, node: &str) -> Held {
-        let holder = LockHolder {
-            node: node.into(),
-            mode: Mode::Ex,
-            generation: 1,
-            since: 5,
-            sticky: true,
-            session: None,
-            offered_to: Some(("n3".into(), 9)),
-            note: String::new(),
-        };
+        let holder = LockHolder { since: 5, offered_to: Some(("n3".into(), 9)), ..holder(node) };
         Held { domain: domain.into(), holder }
     }
 

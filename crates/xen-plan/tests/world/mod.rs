@@ -5,10 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use nines_proto::ctl::{KeyEntry, LockHolder, LockState, Member, MemberState, Mode, Role, Status};
+use nines_proto::ctl::{KeyEntry, LockHolder, Member, MemberState, Role, Status};
 use nines_proto::records::outages::Stall;
 use nines_proto::records::processor::{GuestCpu, HostCpu};
 use nines_proto::records::{Enrolment, Wanted, domain_lock, keys};
+use nines_testkit::locks::{held, holder};
 use xen_plan::{Cause, Change, Decision, Found, Here, Keeper, Outcome, Situation};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -275,19 +276,10 @@ impl World {
             owner: None,
         };
         let entries: Vec<_> = self.keys.iter().map(entry).collect();
-        let lock = |(domain, (node, offered)): (&String, &(String, bool))| LockState {
-            resource: domain_lock::resource(domain),
-            granted: vec![LockHolder {
-                node: node.clone(),
-                mode: Mode::Ex,
-                generation: 1,
-                since: EPOCH + self.grants[domain].1.as_secs(),
-                sticky: true,
-                session: None,
-                offered_to: offered.then(|| ("n2".to_owned(), 1)),
-                note: String::new(),
-            }],
-            waiting: Vec::new(),
+        let lock = |(domain, (node, offered)): (&String, &(String, bool))| {
+            let since = EPOCH + self.grants[domain].1.as_secs();
+            let offered_to = offered.then(|| ("n2".to_owned(), 1));
+            held(&domain_lock::resource(domain), LockHolder { since, offered_to, ..holder(node) })
         };
         Situation::read(&status, &entries, &self.locks.iter().map(lock).collect::<Vec<_>>())
     }

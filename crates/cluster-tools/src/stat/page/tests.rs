@@ -1,7 +1,8 @@
-use nines_proto::ctl::{KeyEntry, LockHolder, LockState, Mode};
+use nines_proto::ctl::KeyEntry;
 use nines_proto::records::copies::Entry;
 use nines_proto::records::copies::Resync;
 use nines_proto::records::outages::{Ledger, Why};
+use nines_testkit::locks::{held, holder};
 use serde_json::json;
 use xen_plan::Situation;
 
@@ -34,23 +35,8 @@ fn survey() -> Survey {
         ("xen/host/xen2.san", json!({"room": 4096}).to_string()),
     ]
     .map(|(key, value)| KeyEntry { key: key.into(), value, revision: 1, owner: None });
-    let holder = |node: &str| LockHolder {
-        node: node.into(),
-        mode: Mode::Ex,
-        generation: 1,
-        since: 0,
-        sticky: true,
-        session: None,
-        offered_to: None,
-        note: String::new(),
-    };
-    let locks = [("web", "xen1.san"), ("db", "xen3.san"), ("shop", "xen2.san"), ("scratch", "xen2.san")].map(
-        |(domain, node)| LockState {
-            resource: format!("D_{domain}"),
-            granted: vec![holder(node)],
-            waiting: Vec::new(),
-        },
-    );
+    let locks = [("web", "xen1.san"), ("db", "xen3.san"), ("shop", "xen2.san"), ("scratch", "xen2.san")]
+        .map(|(domain, node)| held(&format!("D_{domain}"), holder(node)));
     let record = |number: u64, kind: &str, why: &str| AuditRecord {
         number,
         time: NOW - 75,
