@@ -1,9 +1,11 @@
 //! Tests the program with real packet sockets. Each test has a pair of interfaces in a network namespace of its own,
 //! which needs root. Without root the test says that it was skipped.
 
+mod wire;
+
 use std::fs;
-use std::io::{BufRead, BufReader, Read};
-use std::process::{Child, Command as Process, Stdio};
+use std::io::Read;
+use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -11,40 +13,21 @@ use std::time::{Duration, Instant};
 use nines_proto::aoe::ata::{Registers, op};
 use nines_proto::aoe::config::{Action as ConfigAction, Config};
 use nines_proto::aoe::identify::Identified;
-use nines_proto::aoe::mask::{Action as MaskAction, Directive, Mask, Verb};
+use nines_proto::aoe::mask::{Action as MaskAction, Mask, Verb};
 use nines_proto::aoe::{Address, Command, Flags, Header, Shelf, Slot};
 use nines_proto::mac::Mac;
-use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, geteuid};
+use nix::unistd::Pid;
 use tempfile::NamedTempFile;
+use wire::{cable, ip, spawn};
 
+use nines_testkit::conform::subject::{self, mask_argument};
 use nines_testkit::initiator::{Initiator, message};
 
 const OURS: Address = Address { shelf: Shelf(7), slot: Slot(3) };
 /// Longer than anything here takes.
 const LONG: Duration = Duration::from_secs(10);
 const SECTORS: u64 = 2048;
-
-fn ip(arguments: &str) {
-    let status = Process::new("ip").args(arguments.split(' ')).status().expect("ip(8)");
-    assert!(status.success(), "ip {arguments}");
-}
-
-/// Moves this thread and the processes it starts to a network namespace with a cable from `target0` to `client0`.
-/// Returns false if the test does not run as root.
-fn cable(mtu: usize) -> bool {
-    if !geteuid().is_root() {
-        eprintln!("skipped: needs root");
-        return false;
-    }
-    unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace");
-    ip("link add name target0 address 02:00:00:00:00:01 type veth peer name client0 address 02:00:00:00:00:02");
-    for interface in ["target0", "client0"] {
-        ip(&format!("link set {interface} mtu {mtu} up"));
-    }
-    true
-}
 
 /// A running target and its disk of 1 MiB, every sector filled with its number.
 struct Target {
@@ -58,17 +41,7 @@ impl Target {
         let disk = NamedTempFile::new().unwrap();
         let content: Vec<u8> = (0..SECTORS).flat_map(|n| n.to_le_bytes().repeat(64)).collect();
         fs::write(disk.path(), content).unwrap();
-        let mut child = Process::new(env!("CARGO_BIN_EXE_aoe-vblade"))
-            .args(arguments.split_whitespace())
-            .args(["7", "3", "target0"])
-            .arg(disk.path())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut line = String::new();
-        // The target prints its line when it can receive frames.
-        BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
+        let (child, line) = spawn(arguments, disk.path(), Stdio::piped());
         Self { child, disk, line }
     }
 
@@ -90,17 +63,23 @@ impl Drop for Target {
     }
 }
 
+/// A target with these arguments, and an initiator at the other end of its cable. `None`: the test does not run as root.
+fn connected(mtu: usize, arguments: &str) -> Option<(Target, Initiator)> {
+    cable(mtu).then(|| (Target::start(arguments), Initiator::open("client0").unwrap()))
+}
+
 /// The header of a request to the target's own Ethernet address, because the target refuses writes by broadcast.
 fn to_target(initiator: &mut Initiator) -> Header {
     Header { destination: Mac([2, 0, 0, 0, 0, 1]), ..initiator.request(OURS, Command::Ata) }
 }
 
+fn ata_argument(flags: u8, code: u8, sector: u64, count: u8, data: &[u8]) -> Vec<u8> {
+    let lba = Registers::lba_bytes(sector);
+    subject::ata(&Registers { flags, feature_error: 0, count, command_status: code, lba }, data)
+}
+
 fn ata(initiator: &mut Initiator, code: u8, sector: u64, count: u8, data: &[u8]) -> Option<(Registers, Vec<u8>)> {
-    let registers =
-        Registers { flags: 0x40, feature_error: 0, count, command_status: code, lba: Registers::lba_bytes(sector) };
-    let mut argument = vec![0; 12];
-    registers.encode(&mut argument).unwrap();
-    argument.extend_from_slice(data);
+    let argument = ata_argument(0x40, code, sector, count, data);
     let header = if data.is_empty() { initiator.request(OURS, Command::Ata) } else { to_target(initiator) };
     let answer = initiator.ask(&header, &argument, LONG).unwrap()?;
     let (header, argument) = Header::parse(&answer).unwrap();
@@ -153,11 +132,7 @@ fn advertised(initiator: &mut Initiator) -> (u8, Mac) {
 
 #[test]
 fn written_data_is_on_the_disk_and_is_read_back() {
-    if !cable(9000) {
-        return;
-    }
-    let target = Target::start("");
-    let mut initiator = Initiator::open("client0").unwrap();
+    let Some((target, mut initiator)) = connected(9000, "") else { return };
     assert_eq!(target.line, format!("pid {}: e7.3, {SECTORS} sectors O_RDWR\n", target.child.id()));
     assert_eq!(config(&mut initiator, Address::ALL, LONG), Some((128, 17, vec![])));
     let (_, sector) = ata(&mut initiator, op::IDENTIFY, 0xa000_0000, 1, &[]).unwrap();
@@ -188,11 +163,7 @@ fn written_data_is_on_the_disk_and_is_read_back() {
 
 #[test]
 fn a_link_that_goes_down_and_up_is_followed() {
-    if !cable(1500) {
-        return;
-    }
-    let target = Target::start("");
-    let mut initiator = Initiator::open("client0").unwrap();
+    let Some((target, mut initiator)) = connected(1500, "") else { return };
     // The target sends its first advertisement before this answer, so any advertisement below is new.
     assert_eq!(read(&mut initiator, 9, 1), numbered(9));
     for _ in 0..3 {
@@ -212,11 +183,7 @@ fn a_link_that_goes_down_and_up_is_followed() {
 
 #[test]
 fn a_link_that_is_down_takes_no_processor_time() {
-    if !cable(1500) {
-        return;
-    }
-    let target = Target::start("");
-    let mut initiator = Initiator::open("client0").unwrap();
+    let Some((target, mut initiator)) = connected(1500, "") else { return };
     assert_eq!(read(&mut initiator, 9, 1), numbered(9));
     let used = || {
         let stat = fs::read_to_string(format!("/proc/{}/stat", target.child.id())).unwrap();
@@ -239,11 +206,7 @@ fn a_link_that_is_down_takes_no_processor_time() {
 #[test]
 fn frames_are_received_however_often_the_ring_has_been_full() {
     for mtu in [1500, 9000] {
-        if !cable(mtu) {
-            return;
-        }
-        let target = Target::start("");
-        let mut initiator = Initiator::open("client0").unwrap();
+        let Some((target, mut initiator)) = connected(mtu, "") else { return };
         // These are more frames than the ring has room for.
         for sector in 0..SECTORS {
             assert_eq!(read(&mut initiator, sector, 1), numbered(sector));
@@ -254,11 +217,7 @@ fn frames_are_received_however_often_the_ring_has_been_full() {
 
 #[test]
 fn another_mtu_is_followed() {
-    if !cable(9000) {
-        return;
-    }
-    let target = Target::start("");
-    let mut initiator = Initiator::open("client0").unwrap();
+    let Some((target, mut initiator)) = connected(9000, "") else { return };
     // The target sends its first advertisement before this answer, so any advertisement below is new.
     assert_eq!(read(&mut initiator, 0, 1), numbered(0));
     for (mtu, sectors) in [(1500, 2), (4131, 7), (4132, 8), (9000, 17)] {
@@ -273,11 +232,7 @@ fn another_mtu_is_followed() {
 
 #[test]
 fn a_target_starts_on_an_interface_whose_frames_are_longer_than_jumbo_frames() {
-    if !cable(65_000) {
-        return;
-    }
-    let target = Target::start("");
-    let mut initiator = Initiator::open("client0").unwrap();
+    let Some((target, mut initiator)) = connected(65_000, "") else { return };
     assert_eq!(read(&mut initiator, 0, 126).len(), 126 * 512);
     target.end();
 }
@@ -317,24 +272,15 @@ fn a_target_on_an_interface_that_is_down_waits_for_it() {
 
 #[test]
 fn frames_that_end_or_mislead_vblade_are_answered_or_ignored() {
-    if !cable(1500) {
-        return;
-    }
-    let target = Target::start("");
-    let mut initiator = Initiator::open("client0").unwrap();
+    let Some((target, mut initiator)) = connected(1500, "") else { return };
     let mac = initiator.mac;
-    let mask = |verbs: &[Verb]| {
-        let mut argument = vec![0; Mask::LENGTH + verbs.len() * Mask::DIRECTIVE];
-        let list: Vec<Directive> = verbs.iter().map(|verb| Directive { verb: *verb, mac }).collect();
-        Mask::encode(MaskAction::Edit, list.into_iter(), &mut argument).unwrap();
-        argument
-    };
     // Deleting an address that is on the list ends vblade with SIGABRT.
     let header = initiator.request(OURS, Command::Mask);
-    let answer = initiator.ask(&header, &mask(&[Verb::Add, Verb::Delete]), LONG).unwrap().unwrap();
+    let edit = mask_argument(MaskAction::Edit, &[(Verb::Add, mac), (Verb::Delete, mac)]);
+    let answer = initiator.ask(&header, &edit, LONG).unwrap().unwrap();
     assert_eq!(Mask::parse(&answer[24..]).unwrap().count, 0);
     // These messages announce more directives, addresses or config bytes than the frame has.
-    let mut many = mask(&[Verb::Add]);
+    let mut many = mask_argument(MaskAction::Edit, &[(Verb::Add, mac)]);
     many[3] = 255;
     for (command, argument) in
         [(Command::Mask, many), (Command::Reserve, vec![1, 255]), (Command::Config, vec![0, 0, 0, 0, 0, 4, 4, 0])]
@@ -380,12 +326,8 @@ fn only_the_hosts_on_the_mask_list_get_answers_and_advertisements() {
 
 #[test]
 fn frames_for_another_station_on_a_promiscuous_interface_are_not_executed() {
-    if !cable(1500) {
-        return;
-    }
-    let target = Target::start("");
+    let Some((target, mut initiator)) = connected(1500, "") else { return };
     ip("link set target0 promisc on");
-    let mut initiator = Initiator::open("client0").unwrap();
     let header = Header { destination: Mac([2, 0, 0, 0, 0, 7]), ..initiator.request(OURS, Command::Config) };
     assert!(initiator.ask(&header, &[0; 8], Duration::from_millis(200)).unwrap().is_none());
     let header = Header { destination: Mac([2, 0, 0, 0, 0, 1]), ..initiator.request(OURS, Command::Config) };
@@ -395,11 +337,7 @@ fn frames_for_another_station_on_a_promiscuous_interface_are_not_executed() {
 
 #[test]
 fn retransmitted_writes_never_land_after_newer_ones() {
-    if !cable(9000) {
-        return;
-    }
-    let target = Target::start("-b 128");
-    let mut initiator = Initiator::open("client0").unwrap();
+    let Some((target, mut initiator)) = connected(9000, "-b 128") else { return };
     // Every write is sent up to three times at once, each time with another tag. Only the last answer is waited for, so
     // that older copies are always under way.
     let mut model = vec![0u8; 512 * 512];
@@ -416,17 +354,11 @@ fn retransmitted_writes_never_land_after_newer_ones() {
         let first = next() % (512 - sectors);
         let data: Vec<u8> = round.to_le_bytes().repeat(sectors * 128);
         model[first * 512..(first + sectors) * 512].copy_from_slice(&data);
-        let mut argument = vec![0x41, 0, u8::try_from(sectors).unwrap(), op::WRITE_EXT];
-        argument.extend(Registers::lba_bytes(first as u64));
-        argument.extend([0, 0]);
-        argument.extend(&data);
+        let argument = ata_argument(0x41, op::WRITE_EXT, first as u64, u8::try_from(sectors).unwrap(), &data);
         for copy in 1..=copies {
             let header = to_target(&mut initiator);
             if copy < copies {
-                let mut frame = vec![0; 24];
-                header.encode(&mut frame).unwrap();
-                frame.extend(&argument);
-                initiator.socket.send(&frame).unwrap();
+                initiator.send(&header, &argument).unwrap();
             } else {
                 let answer = initiator.ask(&header, &argument, LONG).unwrap().expect("an answer");
                 assert_eq!((answer[15], answer[27]), (0, 0x40));
@@ -447,11 +379,7 @@ fn write_all(initiator: &mut Initiator, content: &[u8]) {
 
 #[test]
 fn reads_behind_the_end_of_a_disk_that_shrank_fail() {
-    if !cable(1500) {
-        return;
-    }
-    let target = Target::start("");
-    let mut initiator = Initiator::open("client0").unwrap();
+    let Some((target, mut initiator)) = connected(1500, "") else { return };
     target.disk.as_file().set_len(512 * 100).unwrap();
     let (registers, data) = ata(&mut initiator, op::READ_EXT, 99, 2, &[]).unwrap();
     assert_eq!((registers.command_status, registers.feature_error, data.len()), (0x41, 0x40, 24));
@@ -473,11 +401,7 @@ fn in_one_batch(target: &Target, initiator: &mut Initiator, requests: &[(u8, u64
         .iter()
         .map(|(code, sector, data)| {
             let header = to_target(initiator);
-            let mut argument = vec![0x41, 0, 1, *code];
-            argument.extend(Registers::lba_bytes(*sector));
-            argument.extend([0, 0]);
-            argument.extend(data);
-            initiator.send(&header, &argument).unwrap();
+            initiator.send(&header, &ata_argument(0x41, *code, *sector, 1, data)).unwrap();
             header.tag
         })
         .collect();
@@ -495,11 +419,7 @@ fn in_one_batch(target: &Target, initiator: &mut Initiator, requests: &[(u8, u64
 
 #[test]
 fn neighbouring_requests_of_a_batch_make_one_call_to_the_disk() {
-    if !cable(1500) {
-        return;
-    }
-    let target = Target::start("");
-    let mut initiator = Initiator::open("client0").unwrap();
+    let Some((target, mut initiator)) = connected(1500, "") else { return };
     let calls = || {
         let io = fs::read_to_string(format!("/proc/{}/io", target.child.id())).unwrap();
         let count = io.lines().find_map(|line| line.strip_prefix("syscr: ")).unwrap();
@@ -534,11 +454,7 @@ fn neighbouring_requests_of_a_batch_make_one_call_to_the_disk() {
 
 #[test]
 fn a_flood_of_frames_does_not_delay_requests() {
-    if !cable(1500) {
-        return;
-    }
-    let target = Target::start("");
-    let mut initiator = Initiator::open("client0").unwrap();
+    let Some((target, mut initiator)) = connected(1500, "") else { return };
     // No host can have the address that these frames come from. The target receives and ignores them.
     let header = Header { source: Mac([3, 0, 0, 0, 0, 9]), ..to_target(&mut initiator) };
     let noise = message(&header, &[0; 12]);
@@ -554,10 +470,7 @@ fn a_flood_of_frames_does_not_delay_requests() {
         // Each request fills its frame, so the target waits for a continuation.
         let answers: Vec<bool> = (0..20)
             .map(|round| {
-                let mut argument = vec![0x41, 0, 2, op::WRITE_EXT];
-                argument.extend(Registers::lba_bytes(4 * round));
-                argument.extend([0; 2]);
-                argument.extend(numbered(round).repeat(2));
+                let argument = ata_argument(0x41, op::WRITE_EXT, 4 * round, 2, &numbered(round).repeat(2));
                 let header = to_target(&mut initiator);
                 initiator.insist(&header, &argument, 10).unwrap().is_some()
             })
@@ -571,11 +484,7 @@ fn a_flood_of_frames_does_not_delay_requests() {
 
 #[test]
 fn only_the_requests_of_a_job_fail_that_the_disk_fails() {
-    if !cable(1500) {
-        return;
-    }
-    let target = Target::start("");
-    let mut initiator = Initiator::open("client0").unwrap();
+    let Some((target, mut initiator)) = connected(1500, "") else { return };
     target.disk.as_file().set_len(512 * 100 + 200).unwrap();
     let reads: Vec<_> = (92..108).map(|sector| (op::READ_EXT, sector, Vec::new())).collect();
     let answers = in_one_batch(&target, &mut initiator, &reads);
@@ -588,12 +497,8 @@ fn only_the_requests_of_a_job_fail_that_the_disk_fails() {
 
 #[test]
 fn a_read_only_target_says_so_and_refuses_writes() {
-    if !cable(1500) {
-        return;
-    }
-    let target = Target::start("-r");
+    let Some((target, mut initiator)) = connected(1500, "-r") else { return };
     assert!(target.line.ends_with("2048 sectors O_RDONLY\n"));
-    let mut initiator = Initiator::open("client0").unwrap();
     let (registers, _) = ata(&mut initiator, op::WRITE_EXT, 0, 1, &[0; 512]).unwrap();
     assert_eq!((registers.command_status, registers.feature_error), (0x41, 4));
     assert_eq!(read(&mut initiator, 0, 1), numbered(0));
@@ -602,12 +507,8 @@ fn a_read_only_target_says_so_and_refuses_writes() {
 
 #[test]
 fn an_offset_and_a_length_export_a_window() {
-    if !cable(1500) {
-        return;
-    }
-    let target = Target::start("-o 100 -l 10");
+    let Some((target, mut initiator)) = connected(1500, "-o 100 -l 10") else { return };
     assert!(target.line.ends_with(": e7.3, 10 sectors O_RDWR\n"));
-    let mut initiator = Initiator::open("client0").unwrap();
     assert_eq!(read(&mut initiator, 8, 2), [numbered(108), numbered(109)].concat());
     assert_eq!(ata(&mut initiator, op::READ_EXT, 9, 2, &[]).unwrap().0.feature_error, 0x10);
     target.end();

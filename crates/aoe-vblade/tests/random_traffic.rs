@@ -2,12 +2,13 @@
 //! the order they were sent: every read has to return what the model has, and after each burst the file has to be the
 //! same. This needs root; otherwise the tests say that they were skipped.
 
+mod wire;
+
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader};
 use std::os::unix::fs::FileExt;
-use std::process::{Child, Command as Process, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use nines_proto::aoe::ata::{DATA, Registers, TRIM, op};
@@ -16,13 +17,13 @@ use nines_proto::aoe::{Address, Command, Header, SECTOR, Shelf, Slot};
 use nines_proto::mac::Mac;
 use nines_testkit::conform::subject::ata;
 use nines_testkit::initiator::Initiator;
-use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, geteuid};
+use nix::unistd::Pid;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::{TestCaseError, TestRunner};
 use tempfile::NamedTempFile;
+use wire::{cable, spawn};
 
 const OURS: Address = Address { shelf: Shelf(7), slot: Slot(3) };
 const LONG: Duration = Duration::from_secs(10);
@@ -55,11 +56,6 @@ fn request() -> impl Strategy<Value = Request> {
     ]
 }
 
-fn ip(arguments: &str) {
-    let status = Process::new("ip").args(arguments.split(' ')).status().expect("ip(8)");
-    assert!(status.success(), "ip {arguments}");
-}
-
 struct Target {
     child: Child,
     file: File,
@@ -72,22 +68,9 @@ struct Target {
 
 impl Target {
     fn start(arguments: &str) -> Self {
-        unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace");
-        ip("link add name target0 address 02:00:00:00:00:01 type veth peer name client0");
-        for interface in ["target0", "client0"] {
-            ip(&format!("link set {interface} mtu 9000 up"));
-        }
         let disk = NamedTempFile::new().unwrap();
         fs::write(disk.path(), vec![AROUND; 2048 * SECTOR]).unwrap();
-        let mut child = Process::new(env!("CARGO_BIN_EXE_aoe-vblade"))
-            .args(arguments.split_whitespace())
-            .args(["7", "3", "target0"])
-            .arg(disk.path())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut line = String::new();
-        BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
+        let (child, _) = spawn(arguments, disk.path(), Stdio::inherit());
         let file = File::open(disk.path()).unwrap();
         let initiator = Initiator::open("client0").unwrap();
         Self { child, file, initiator, model: vec![AROUND; SECTORS], fill: 0, _disk: disk }
@@ -183,8 +166,7 @@ fn registers(code: u8, first: usize, count: usize) -> Registers {
 }
 
 fn bursts(arguments: &str) {
-    if !geteuid().is_root() {
-        eprintln!("skipped: needs root");
+    if !cable(9000) {
         return;
     }
     let target = RefCell::new(Target::start(arguments));
