@@ -27,17 +27,7 @@ fn four_operands_are_enough() {
     let options = options("7 3 eth1 /dev/md3");
     assert_eq!(options.address.to_string(), "e7.3");
     assert_eq!((&options.interfaces[..], options.buffers), (&["eth1".to_owned()][..], 128));
-    let opening = Opening {
-        path: "/dev/md3".into(),
-        offset: 0,
-        length: None,
-        read_only: false,
-        direct: false,
-        sync: false,
-        write_back: false,
-        exclusive: false,
-    };
-    assert_eq!(options.opening, opening);
+    assert_eq!(options.opening, Opening { path: "/dev/md3".into(), ..Opening::default() });
 }
 
 #[test]

@@ -4,12 +4,15 @@ use std::fs;
 use std::path::Path;
 use std::process::Command as Process;
 
-use nines_proto::aoe::ata::{self, Registers, op};
+use nines_proto::aoe::ata::{Registers, op};
 use nines_proto::aoe::{Address, Command, Flags, Header, Shelf, Slot, VERSION};
 use nines_proto::mac::Mac;
+use nines_testkit::conform::subject;
+use nines_testkit::initiator;
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::SigSet;
 use nix::unistd::geteuid;
+use tempfile::TempDir;
 
 use super::*;
 use crate::args::{self, ExportOptions, Invocation, Source};
@@ -23,8 +26,9 @@ pub fn run(command: &str) {
     assert!(status.success(), "{command}");
 }
 
-/// Returns a server with a table, whose threads have not been started. `None`: the test does not run as root.
-pub fn server() -> Option<Server> {
+/// Returns a server with a table, whose threads have not been started, and a folder for its disks. `None`: the test does
+/// not run as root.
+pub fn server() -> Option<(Server, TempDir)> {
     if !geteuid().is_root() {
         eprintln!("skipped: needs root");
         return None;
@@ -36,7 +40,7 @@ pub fn server() -> Option<Server> {
     run("ip link set client0 up");
     let signals = SignalFd::new(&SigSet::empty()).unwrap();
     let setup = Setup { engine: Some(Kind::Threads), table: Some("/nonexistent".into()), ..Setup::default() };
-    Some(Server::new(setup, &signals).unwrap())
+    Some((Server::new(setup, &signals).unwrap(), tempfile::tempdir().unwrap()))
 }
 
 /// A line of the table: an export of 64 sectors in a folder.
@@ -61,18 +65,13 @@ pub fn message(slot: u8, source: Mac, command: Command, argument: &[u8]) -> Vec<
         command,
         tag: 1,
     };
-    let mut frame = vec![0; Header::LENGTH];
-    header.encode(&mut frame).unwrap();
-    frame.extend(argument);
-    frame
+    initiator::message(&header, argument)
 }
 
 /// The argument of an ATA message without data.
 pub fn registers(code: u8, sector: u64, count: u8) -> Vec<u8> {
     let (flags, lba) = (0x40 | u8::from(code == op::WRITE_EXT), Registers::lba_bytes(sector));
-    let mut argument = vec![0; ata::DATA - Header::LENGTH];
-    Registers { flags, feature_error: 0, count, command_status: code, lba }.encode(&mut argument).unwrap();
-    argument
+    subject::ata(&Registers { flags, feature_error: 0, count, command_status: code, lba }, &[])
 }
 
 pub fn read(source: Mac, sector: u64, count: u8) -> Vec<u8> {

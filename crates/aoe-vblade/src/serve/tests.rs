@@ -6,8 +6,9 @@ use std::io::Write;
 use std::os::unix::net::UnixStream;
 
 use nines_proto::aoe::ata::op;
-use nines_proto::aoe::mask::{self, Directive, Mask, Verb};
+use nines_proto::aoe::mask::{self, Verb};
 use nines_proto::aoe::{Address, Command, Shelf, Slot};
+use nines_testkit::conform::subject::mask_argument;
 use nix::fcntl::{Flock, FlockArg};
 
 use super::fixture::{ONE, TWO, line, message, read, receive, run, serve, server, settle, write};
@@ -23,8 +24,7 @@ fn free(server: &Server) -> usize {
 
 #[test]
 fn a_request_for_a_changed_line_is_answered_by_the_new_export() {
-    let Some(mut server) = server() else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let Some((mut server, folder)) = server() else { return };
     let before = line(3, folder.path());
     serve(&mut server, std::slice::from_ref(&before));
     let first = receive(&mut server, &write(ONE, 7, 1));
@@ -54,8 +54,7 @@ fn a_request_for_a_changed_line_is_answered_by_the_new_export() {
 
 #[test]
 fn a_disk_that_another_process_has_delays_only_its_own_export() {
-    let Some(mut server) = server() else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let Some((mut server, folder)) = server() else { return };
     let (one, other) = (line(3, folder.path()), line(4, folder.path()));
     serve(&mut server, std::slice::from_ref(&one));
     let holder = fs::File::open(&other.opening.path).unwrap();
@@ -71,8 +70,7 @@ fn a_disk_that_another_process_has_delays_only_its_own_export() {
 
 #[test]
 fn the_network_is_asked_for_an_address_unless_this_target_serves_it_already() {
-    let Some(mut server) = server() else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let Some((mut server, folder)) = server() else { return };
     let with = |buffers| ExportOptions { buffers, ..line(3, folder.path()) };
     let asks = |server: &mut Server| {
         let candidates = server.arrivals.take_candidates();
@@ -99,8 +97,7 @@ fn the_network_is_asked_for_an_address_unless_this_target_serves_it_already() {
 
 #[test]
 fn busy_disks_are_waited_for_together_and_left_out() {
-    let Some(mut server) = server() else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let Some((mut server, folder)) = server() else { return };
     let lines: Vec<_> = (0..10).map(|slot| line(slot, folder.path())).collect();
     let lock = |line: &ExportOptions| Flock::lock(fs::File::open(&line.opening.path).unwrap(), FlockArg::LockShared);
     let holders: Vec<_> = lines[1..].iter().map(|line| lock(line).unwrap()).collect();
@@ -118,8 +115,7 @@ fn busy_disks_are_waited_for_together_and_left_out() {
 
 #[test]
 fn state_that_a_former_target_saves_before_it_releases_the_disk_is_restored() {
-    let Some(mut server) = server() else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let Some((mut server, folder)) = server() else { return };
     server.state = State::new(Some(StateFolder::open(folder.path()).unwrap()), true).unwrap();
     let line = line(3, folder.path());
     let former = fs::File::open(&line.opening.path).unwrap();
@@ -137,8 +133,7 @@ fn state_that_a_former_target_saves_before_it_releases_the_disk_is_restored() {
 
 #[test]
 fn changes_are_saved_with_pauses_and_confirmed_after_that() {
-    let Some(mut server) = server() else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let Some((mut server, folder)) = server() else { return };
     server.state = State::new(Some(StateFolder::open(folder.path()).unwrap()), true).unwrap();
     serve(&mut server, &[line(3, folder.path())]);
     // Sets a config string of one byte, even if there is one already.
@@ -152,8 +147,7 @@ fn changes_are_saved_with_pauses_and_confirmed_after_that() {
     server.unsaved.pause(hour);
     receive(&mut server, &set(0));
     // A host that excludes another by the mask list relies on this answer.
-    let mut look = [0; Mask::LENGTH];
-    Mask::encode(mask::Action::Read, std::iter::empty(), &mut look).unwrap();
+    let look = mask_argument(mask::Action::Read, &[]);
     receive(&mut server, &message(3, ONE, Command::Mask, &look));
     assert_eq!(free(&server), all - 2);
     for byte in 0..=255 {
@@ -183,14 +177,11 @@ fn changes_are_saved_with_pauses_and_confirmed_after_that() {
 
 #[test]
 fn a_host_that_excludes_others_is_answered_when_nothing_of_theirs_touches_the_disk() {
-    let Some(mut server) = server() else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let Some((mut server, folder)) = server() else { return };
     serve(&mut server, &[line(3, folder.path())]);
     let (begun, waiting) = (receive(&mut server, &write(TWO, 7, 1)), receive(&mut server, &write(TWO, 7, 1)));
     begin(&mut server, begun);
-    let mut edit = [0; Mask::LENGTH + Mask::DIRECTIVE];
-    let only = Directive { verb: Verb::Add, mac: ONE };
-    Mask::encode(mask::Action::Edit, [only].into_iter(), &mut edit).unwrap();
+    let edit = mask_argument(mask::Action::Edit, &[(Verb::Add, ONE)]);
     receive(&mut server, &message(3, ONE, Command::Mask, &edit));
     server.answer_late();
     assert_eq!(server.interfaces[0.into()].traffic().sent, 0);
@@ -204,8 +195,7 @@ fn a_host_that_excludes_others_is_answered_when_nothing_of_theirs_touches_the_di
 
 #[test]
 fn a_control_client_that_has_gone_does_not_wake_the_loop_again_and_again() {
-    let Some(mut server) = server() else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let Some((mut server, folder)) = server() else { return };
     let path = folder.path().join("target.sock");
     let mut control = Control::open(&path).unwrap();
     let mut client = UnixStream::connect(&path).unwrap();
@@ -225,8 +215,7 @@ fn a_control_client_that_has_gone_does_not_wake_the_loop_again_and_again() {
 #[test]
 fn a_full_table_changes_line_by_line() {
     crate::start::raise_descriptors();
-    let Some(mut server) = server() else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let Some((mut server, folder)) = server() else { return };
     let mut one = line(3, folder.path());
     one.opening.read_only = true;
     let at = |number: usize| {
@@ -252,8 +241,7 @@ fn a_full_table_changes_line_by_line() {
 
 #[test]
 fn every_target_answers_a_question_to_all_however_few_frames_are_free() {
-    let Some(mut server) = server() else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let Some((mut server, folder)) = server() else { return };
     serve(&mut server, &[1, 2, 3, 4, 5].map(|slot| line(slot, folder.path())));
     while free(&server) > 2 {
         server.requests.frames.take();

@@ -38,7 +38,7 @@ const SLOW_CALLS: u32 = 4;
 const SLOW: Duration = Duration::from_secs(1);
 
 /// What to export, and how.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Opening {
     /// A regular file or block device.
     pub path: PathBuf,

@@ -8,16 +8,7 @@ fn file(bytes: usize) -> tempfile::NamedTempFile {
 }
 
 fn opening(file: &tempfile::NamedTempFile) -> Opening {
-    Opening {
-        path: file.path().to_owned(),
-        offset: 0,
-        length: None,
-        read_only: false,
-        direct: false,
-        sync: false,
-        write_back: false,
-        exclusive: false,
-    }
+    Opening { path: file.path().to_owned(), ..Opening::default() }
 }
 
 /// Opens and claims the export. `None`: it has been claimed already.

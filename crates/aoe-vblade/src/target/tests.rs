@@ -1,10 +1,12 @@
 use nines_proto::aoe::ata::{error, flag};
 use nines_proto::aoe::config::{Action as ConfigAction, Config};
 use nines_proto::aoe::identify::{Identity, Trim};
-use nines_proto::aoe::mask::{self, Directive, EditError, Mask, Verb};
+use nines_proto::aoe::mask::{self, EditError, Mask, Verb};
 use nines_proto::aoe::reserve::{self, Reserve};
 use nines_proto::aoe::trim::{Range, Ranges};
 use nines_proto::aoe::{MIN_FRAME, Shelf, Slot};
+use nines_testkit::conform::subject::{self, config_argument, mask_argument};
+use nines_testkit::initiator::message;
 
 use super::*;
 
@@ -53,13 +55,6 @@ fn header(source: Mac, address: Address, command: Command) -> Header {
     }
 }
 
-fn message(header: &Header, argument: &[u8]) -> Vec<u8> {
-    let mut frame = vec![0; Header::LENGTH];
-    header.encode(&mut frame).unwrap();
-    frame.extend_from_slice(argument);
-    frame
-}
-
 /// The answer to a frame when the disk always succeeds. Checks what all answers have in common.
 fn ask(target: &mut Target, frame: &[u8]) -> Result<Vec<u8>, Ignored> {
     let mut answer = vec![0xee; ANSWER];
@@ -101,10 +96,7 @@ fn ata_from(source: Mac, address: Address, code: u8, sector: u64, count: u8, dat
         command_status: code,
         lba: Registers::lba_bytes(sector),
     };
-    let mut argument = vec![0; 12];
-    registers.encode(&mut argument).unwrap();
-    argument.extend_from_slice(data);
-    message(&header(source, address, Command::Ata), &argument)
+    message(&header(source, address, Command::Ata), &subject::ata(&registers, data))
 }
 
 fn ata(code: u8, sector: u64, count: u8, data: &[u8]) -> Vec<u8> {
@@ -123,10 +115,7 @@ const DONE: (u8, u8) = (0x40, 0);
 const ABORTED: (u8, u8) = (0x41, error::ABORTED);
 
 fn config_from(source: Mac, address: Address, action: ConfigAction, string: &[u8]) -> Vec<u8> {
-    let config = Config { buffers: 0, firmware: 0, sectors: 0, version: 0, action, string };
-    let mut argument = vec![0; Config::LENGTH + string.len()];
-    config.encode(&mut argument).unwrap();
-    message(&header(source, address, Command::Config), &argument)
+    message(&header(source, address, Command::Config), &config_argument(action, string))
 }
 
 fn config(action: ConfigAction, string: &[u8]) -> Vec<u8> {
@@ -138,10 +127,7 @@ fn string(answer: &[u8]) -> &[u8] {
 }
 
 fn mask_from(source: Mac, action: mask::Action, directives: &[(Verb, Mac)]) -> Vec<u8> {
-    let mut argument = vec![0; Mask::LENGTH + directives.len() * Mask::DIRECTIVE];
-    let list = directives.iter().map(|(verb, mac)| Directive { verb: *verb, mac: *mac });
-    Mask::encode(action, list, &mut argument).unwrap();
-    message(&header(source, OURS, Command::Mask), &argument)
+    message(&header(source, OURS, Command::Mask), &mask_argument(action, directives))
 }
 
 /// The error and the addresses of an answer about the mask list.
@@ -520,10 +506,7 @@ fn trim(ranges: &[Range]) -> Vec<u8> {
 
 fn feature(command_status: u8, feature_error: u8, lba: [u8; 6], count: u8, data: &[u8]) -> Vec<u8> {
     let registers = Registers { flags: flag::EXTENDED, feature_error, count, command_status, lba };
-    let mut argument = vec![0; 12];
-    registers.encode(&mut argument).unwrap();
-    argument.extend_from_slice(data);
-    message(&header(HOST, OURS, Command::Ata), &argument)
+    message(&header(HOST, OURS, Command::Ata), &subject::ata(&registers, data))
 }
 
 fn to(destination: Mac, mut frame: Vec<u8>) -> Vec<u8> {

@@ -52,8 +52,7 @@ fn answer(server: &Server, frame: FrameId) -> u8 {
 
 #[test]
 fn a_flush_that_fails_fails_every_write_that_the_disk_has_been_given() {
-    let Some(mut server) = server() else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let Some((mut server, folder)) = server() else { return };
     // ramfs has no direct I/O, so writes wait for a flush.
     run(&format!("mount -t ramfs ramfs {}", folder.path().display()));
     serve(&mut server, &[line(3, folder.path())]);
@@ -80,8 +79,7 @@ fn a_flush_that_fails_fails_every_write_that_the_disk_has_been_given() {
 
 #[test]
 fn a_request_that_is_withdrawn_as_it_gets_ready_does_not_start_the_next_one_in_its_frame() {
-    let Some(mut server) = server() else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let Some((mut server, folder)) = server() else { return };
     serve(&mut server, &[line(3, folder.path())]);
     let first = receive(&mut server, &write(ONE, 7, 1));
     begin(&mut server, first);
@@ -100,8 +98,7 @@ fn a_request_that_is_withdrawn_as_it_gets_ready_does_not_start_the_next_one_in_i
 
 #[test]
 fn a_disk_that_hangs_leaves_frames_to_the_others() {
-    let Some(mut server) = server() else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let Some((mut server, folder)) = server() else { return };
     serve(&mut server, &[3, 4].map(|slot| line(slot, folder.path())));
     let all = server.requests.frames.free();
     for number in 0..all {
@@ -122,8 +119,7 @@ fn a_disk_that_hangs_leaves_frames_to_the_others() {
 
 #[test]
 fn a_batch_does_not_end_within_a_block() {
-    let Some(mut server) = server() else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let Some((mut server, folder)) = server() else { return };
     serve(&mut server, &[line(3, folder.path())]);
     // With two sectors a frame, four frames make a block, and sixteen fill a job.
     let more: Vec<bool> = (0..20)
@@ -137,8 +133,7 @@ fn a_batch_does_not_end_within_a_block() {
 
 #[test]
 fn a_write_that_stops_short_goes_on_where_it_stopped() {
-    let Some(mut server) = server() else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let Some((mut server, folder)) = server() else { return };
     let line = line(3, folder.path());
     serve(&mut server, std::slice::from_ref(&line));
     let mut bytes = write(ONE, 7, 2);
@@ -159,8 +154,7 @@ fn a_write_that_stops_short_goes_on_where_it_stopped() {
 
 #[test]
 fn a_repeated_trim_is_counted_like_any_repeated_request() {
-    let Some(mut server) = server() else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let Some((mut server, folder)) = server() else { return };
     serve(&mut server, &[line(3, folder.path())]);
     let mut argument = registers(ata::op::DATA_SET_MANAGEMENT, 0, 1);
     argument[1] = ata::TRIM;
@@ -174,8 +168,7 @@ fn a_repeated_trim_is_counted_like_any_repeated_request() {
 
 #[test]
 fn neighbours_make_one_job_although_two_interfaces_take_turns() {
-    let Some(mut server) = server() else { return };
-    let folder = tempfile::tempdir().unwrap();
+    let Some((mut server, folder)) = server() else { return };
     serve(&mut server, &[line(3, folder.path())]);
     let [first, third, second, fourth] = [8, 12, 10, 14].map(|sector| receive(&mut server, &write(ONE, sector, 2)));
     server.requests.line_up();
