@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 mod model;
 
-use model::Setup;
+use model::{Event, Setup};
 
 /// There are only three hosts, so that mask lists and reservations often name the host that sends a frame.
 fn source() -> impl Strategy<Value = [u8; 6]> {
@@ -111,15 +111,8 @@ fn frame() -> impl Strategy<Value = Vec<u8>> {
     )
 }
 
-/// An event that owns its frame.
-#[derive(Debug, Clone)]
-enum Event {
-    Frame(Vec<u8>),
-    Other(model::Event<'static>),
-}
-
 fn event() -> impl Strategy<Value = Event> {
-    use model::Event::{Admit, Broken, Deny, Failing, Link, Mask, Resize, Restart, Unmask};
+    use Event::{Admit, Broken, Deny, Failing, Link, Mask, Resize, Restart, Unmask};
     let other = prop_oneof![
         1 => source().prop_map(Deny),
         3 => source().prop_map(Admit),
@@ -131,7 +124,7 @@ fn event() -> impl Strategy<Value = Event> {
         1 => any::<bool>().prop_map(Failing),
         1 => Just(Restart),
     ];
-    prop_oneof![20 => frame().prop_map(Event::Frame), 1 => other.prop_map(Event::Other)]
+    prop_oneof![20 => frame().prop_map(Event::Frame), 1 => other]
 }
 
 fn setup() -> impl Strategy<Value = Setup> {
@@ -143,24 +136,16 @@ fn setup() -> impl Strategy<Value = Setup> {
     })
 }
 
-fn run(setup: Setup, events: &[Event]) {
-    let events = events.iter().map(|event| match event {
-        Event::Frame(frame) => model::Event::Frame(frame),
-        Event::Other(event) => *event,
-    });
-    model::run(setup, events);
-}
-
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
     fn every_answer_and_the_disk_are_what_the_protocol_says(setup in setup(), events in vec(event(), 1..80)) {
-        run(setup, &events);
+        model::run(setup, &events);
     }
 
     #[test]
-    fn arbitrary_bytes_change_nothing(frames in vec(vec(any::<u8>(), 0..1600), 1..8)) {
-        model::run(Setup::default(), frames.iter().map(|frame| model::Event::Frame(frame)));
+    fn arbitrary_bytes_change_nothing(frames in vec(vec(any::<u8>(), 0..1600).prop_map(Event::Frame), 1..8)) {
+        model::run(Setup::default(), &frames);
     }
 }

@@ -21,48 +21,37 @@ const MTUS: [usize; 8] = [1500, 9000, 0, 60, 547, 548, 1060, 65535];
 /// The largest number of events. Any further events in the input are ignored.
 const MOST: usize = 64;
 
-/// An event that owns its frame.
-enum Happening {
-    Frame(Vec<u8>),
-    Other(Event<'static>),
-}
-
 pub fn run(input: &[u8]) {
     let Some((bits, rest)) = input.split_first() else { return };
     let setup = Setup { read_only: bits & 1 == 1, trims: bits & 2 == 0, network_edits: bits & 4 == 0 };
-    let happenings = read(rest);
-    let events = happenings.iter().map(|happening| match happening {
-        Happening::Frame(frame) => Event::Frame(frame),
-        Happening::Other(event) => *event,
-    });
-    model::run(setup, events);
+    model::run(setup, &read(rest));
 }
 
-fn read(mut rest: &[u8]) -> Vec<Happening> {
-    let mut happenings = Vec::new();
+fn read(mut rest: &[u8]) -> Vec<Event> {
+    let mut events = Vec::new();
     while let Some((head, tail)) = rest.split_first_chunk::<2>()
-        && happenings.len() < MOST
+        && events.len() < MOST
     {
         let head = u16::from_be_bytes(*head);
         let low = head & 0x3fff;
         rest = tail;
-        happenings.push(match head >> 14 {
-            0 => Happening::Frame(cut(&mut rest, low.into()).to_vec()),
-            1 => Happening::Frame(composed(low, &mut rest)),
-            2 => Happening::Other(administered(low)),
-            _ => match happenings.iter().rev().nth(usize::from(low >> 2)) {
-                Some(Happening::Frame(frame)) => {
+        events.push(match head >> 14 {
+            0 => Event::Frame(cut(&mut rest, low.into()).to_vec()),
+            1 => Event::Frame(composed(low, &mut rest)),
+            2 => administered(low),
+            _ => match events.iter().rev().nth(usize::from(low >> 2)) {
+                Some(Event::Frame(frame)) => {
                     let mut frame = frame.clone();
                     if let Some(source) = frame.get_mut(6..12) {
                         source.copy_from_slice(&HOSTS[usize::from(low & 3)]);
                     }
-                    Happening::Frame(frame)
+                    Event::Frame(frame)
                 }
                 _ => continue,
             },
         });
     }
-    happenings
+    events
 }
 
 fn cut<'i>(rest: &mut &'i [u8], length: usize) -> &'i [u8] {
@@ -97,7 +86,7 @@ fn composed(bits: u16, rest: &mut &[u8]) -> Vec<u8> {
 }
 
 /// Makes an event that is no frame. The lowest four bits choose its kind, and the others the host or the size.
-fn administered(bits: u16) -> Event<'static> {
+fn administered(bits: u16) -> Event {
     let number = usize::from(bits >> 4);
     let host = HOSTS[number % HOSTS.len()];
     // Enough different hosts to fill a list.

@@ -25,10 +25,10 @@ pub struct Setup {
 }
 
 /// What happens to a target.
-#[derive(Debug, Clone, Copy)]
-pub enum Event<'f> {
+#[derive(Debug, Clone)]
+pub enum Event {
     /// It receives these bytes.
-    Frame(&'f [u8]),
+    Frame(Vec<u8>),
     /// The administrator denies a host.
     Deny([u8; 6]),
     /// The administrator admits a denied host again.
@@ -53,7 +53,7 @@ pub enum Event<'f> {
 ///
 /// # Panics
 /// They differ.
-pub fn run<'f>(setup: Setup, events: impl IntoIterator<Item = Event<'f>>) {
+pub fn run(setup: Setup, events: &[Event]) {
     let mut model = Reference::new(setup);
     let (target, disk) = (target(&model), model.disk.clone());
     let mut real = Real { target, disk, sectors: SECTORS, broken: false, buffer: vec![0; ANSWER] };
@@ -129,8 +129,8 @@ impl Real {
 }
 
 /// Lets an event that is no frame happen to both targets.
-fn happen(event: Event<'_>, model: &mut Reference, real: &mut Real) {
-    match event {
+fn happen(event: &Event, model: &mut Reference, real: &mut Real) {
+    match *event {
         Event::Frame(_) => {}
         Event::Deny(mac) => {
             real.target.deny(Mac(mac));
