@@ -2,7 +2,7 @@ use nines_proto::ctl::{ErrorKind, KeyEntry, KeyEvent, KeyOwner, Request, Value};
 
 use crate::cluster::Cluster;
 
-fn put(key: &str, value: &str) -> Request {
+pub fn put(key: &str, value: &str) -> Request {
     Request::Put { key: key.into(), value: value.into(), if_revision: None, owner: KeyOwner::Cluster }
 }
 

@@ -1,6 +1,7 @@
-use nines_proto::ctl::{ErrorKind, KeyOwner, Mode, Request, Value};
+use nines_proto::ctl::{ErrorKind, Mode, Request, Value};
 
 use crate::cluster::Cluster;
+use crate::keys::put;
 
 fn lock(mode: Mode, wait_ms: Option<u64>, session: Option<&str>) -> Request {
     Request::Lock {
@@ -11,6 +12,10 @@ fn lock(mode: Mode, wait_ms: Option<u64>, session: Option<&str>) -> Request {
         session: session.map(Into::into),
         note: String::new(),
     }
+}
+
+fn convert(mode: Mode, wait_ms: Option<u64>) -> Request {
+    Request::Convert { resource: "r".into(), mode, wait_ms, sticky: false, session: None, value: None }
 }
 
 fn unlock(value: Option<String>, session: Option<&str>) -> Request {
@@ -51,18 +56,14 @@ fn a_conversion_that_cannot_be_undone_ends_in_time_all_the_same() {
         cluster.ask(node, 5, 1, lock(Mode::Pr, None, None));
     }
     cluster.settle();
-    let convert = |wait_ms| {
-        let (resource, mode) = ("r".into(), Mode::Cw);
-        Request::Convert { resource, mode, wait_ms, sticky: false, session: None, value: None }
-    };
-    cluster.ask(2, 5, 2, convert(Some(500)));
+    cluster.ask(2, 5, 2, convert(Mode::Cw, Some(500)));
     cluster.until(|cluster| cluster.engine(2).state().locks.list().any(|(_, _, waiting)| !waiting.is_empty()));
     assert_eq!(cluster.answer(2, 5, 2), None);
     cluster.settle();
     let late = cluster.answer(2, 5, 2).unwrap().unwrap_err();
     assert_eq!((late.kind, late.holders[0].node.as_str()), (ErrorKind::Timeout, "n1"));
 
-    cluster.ask(2, 5, 3, convert(None));
+    cluster.ask(2, 5, 3, convert(Mode::Cw, None));
     cluster.settle();
     cluster.ask(2, 5, 4, Request::Cancel { call: 3 });
     cluster.settle();
@@ -71,7 +72,7 @@ fn a_conversion_that_cannot_be_undone_ends_in_time_all_the_same() {
 
     // Without a majority, nobody knows yet what becomes of the call.
     cluster.cut(2);
-    cluster.ask(2, 5, 5, convert(None));
+    cluster.ask(2, 5, 5, convert(Mode::Cw, None));
     cluster.ask(2, 5, 6, Request::Cancel { call: 5 });
     cluster.settle();
     assert_eq!((cluster.answer(2, 5, 6), cluster.answer(2, 5, 5)), (Some(Ok(Value::Done {})), None));
@@ -80,7 +81,7 @@ fn a_conversion_that_cannot_be_undone_ends_in_time_all_the_same() {
     assert_eq!(cluster.answer(2, 5, 5).unwrap().unwrap_err().kind, ErrorKind::Cancelled);
 
     // The node still holds its lock, and may ask again.
-    cluster.ask(2, 5, 7, convert(Some(60_000)));
+    cluster.ask(2, 5, 7, convert(Mode::Cw, Some(60_000)));
     cluster.ask(1, 5, 2, unlock(None, None));
     cluster.settle();
     generation(cluster.answer(2, 5, 7));
@@ -130,21 +131,13 @@ fn a_value_block_travels_with_the_lock_and_is_in_doubt_after_a_death() {
 #[test]
 fn two_readers_on_two_nodes_that_both_want_to_write_are_told_at_once() {
     let mut cluster = Cluster::new(3);
-    let convert = Request::Convert {
-        resource: "r".into(),
-        mode: Mode::Ex,
-        wait_ms: None,
-        sticky: false,
-        session: None,
-        value: None,
-    };
     for node in [1, 2] {
         cluster.ask(node, 5, 1, lock(Mode::Pr, None, None));
     }
     cluster.settle();
-    cluster.ask(1, 5, 2, convert.clone());
+    cluster.ask(1, 5, 2, convert(Mode::Ex, None));
     cluster.settle();
-    cluster.ask(2, 5, 2, convert);
+    cluster.ask(2, 5, 2, convert(Mode::Ex, None));
     cluster.settle();
     let refused = cluster.answer(2, 5, 2).unwrap().unwrap_err();
     assert_eq!((refused.kind, refused.holders[0].node.as_str()), (ErrorKind::Deadlock, "n1"));
@@ -188,12 +181,7 @@ fn who_waits_goes_on_waiting_when_its_host_missed_how_it_was_dropped() {
     cluster.settle();
     // After so many changes the node needs a snapshot.
     for _ in 0..60 {
-        cluster
-            .call(
-                other,
-                Request::Put { key: "k".into(), value: "v".into(), if_revision: None, owner: KeyOwner::Cluster },
-            )
-            .unwrap();
+        cluster.call(other, put("k", "v")).unwrap();
     }
     let snapshots = cluster.snapshots;
     cluster.mend(node);

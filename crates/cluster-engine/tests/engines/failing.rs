@@ -4,20 +4,16 @@ use cluster_conf::job::{Action as Do, End};
 use cluster_engine::engine::Event;
 use nines_proto::ctl::{Mode, Request, Value};
 
-use crate::world::{Host, World, text};
+use crate::world::{self, Host, World, fenced};
 
 fn cluster(ids: &[u64]) -> World {
-    let devices = "<fencedevices><fencedevice name=\"power\" agent=\"fence_x\"/></fencedevices>";
-    let fenced = "><fence><method name=\"1\"><device name=\"power\"/></method></fence>";
-    let mut world = World::new(&text(1, ids, devices, |_| fenced.into()), ids);
+    let mut world = World::new(&fenced(1, ids, ""), ids);
     world.voters(ids);
     world
 }
 
 fn lock(world: &mut World, id: u64) -> Result<Value, nines_proto::ctl::Failure> {
-    let (resource, note) = ("domain".to_owned(), String::new());
-    let request = Request::Lock { resource, mode: Mode::Ex, wait_ms: Some(0), sticky: true, session: None, note };
-    world.call(id, request)
+    world.call(id, world::lock("domain", true))
 }
 
 #[test]
@@ -39,7 +35,7 @@ fn a_daemon_that_crashes_is_started_again_and_a_host_that_fails_is_fenced_at_onc
     world.wait(8);
     assert_eq!(world.jobs.len(), 1);
     let (by, job) = world.jobs.pop().unwrap();
-    world.tell(by, Event::Fenced { number: job.number, end: End::Done { method: "1".into(), what: "off".into() } });
+    world.step(by, Event::Fenced { number: job.number, end: End::Done { method: "1".into(), what: "off".into() } });
     world.crash(victim);
     world.start(victim);
     world.voters(&[1, 2, 3]);
@@ -63,7 +59,7 @@ fn a_leader_that_cannot_fence_has_another_one_try() {
         assert_eq!(matches!(job.action, Do::Fence(_)), attempt % 3 == 0, "the devices are asked in between");
         let done = End::Done { method: "1".into(), what: "off".into() };
         let end = if by == unable { End::Failed { what: "fence_x: No such file".into() } } else { done };
-        world.tell(by, Event::Fenced { number: job.number, end });
+        world.step(by, Event::Fenced { number: job.number, end });
         if by != unable {
             assert_eq!(attempt, 3);
             break;
@@ -97,13 +93,13 @@ fn a_switch_that_is_back_has_nobody_fenced_who_was_behind_it_with_his_devices() 
     world.until("a fencing", |world| !world.jobs.is_empty());
     let (by, job) = world.jobs.pop().unwrap();
     assert!(matches!(job.action, Do::Fence(_)), "{job:?}");
-    world.tell(by, Event::Fenced { number: job.number, end: End::Failed { what: "fence_x: no route to host".into() } });
+    world.step(by, Event::Fenced { number: job.number, end: End::Failed { what: "fence_x: no route to host".into() } });
     world.until("a question", |world| !world.jobs.is_empty());
     let (by, job) = world.jobs.pop().unwrap();
     assert!(matches!(job.action, Do::Test(_, false)), "{job:?}");
     // The device answers a moment before the nodes hear each other.
     let on = || End::Done { method: "1".into(), what: "on".into() };
-    world.tell(by, Event::Fenced { number: job.number, end: on() });
+    world.step(by, Event::Fenced { number: job.number, end: on() });
     world.mend();
     world.quorate(&[1, 2, 3]);
     world.wait(10);
@@ -116,7 +112,7 @@ fn a_switch_that_is_back_has_nobody_fenced_who_was_behind_it_with_his_devices() 
         let (by, job) = world.jobs.pop().unwrap();
         assert_eq!(matches!(job.action, Do::Test(..)), asks);
         let end = if asks { on() } else { End::Failed { what: "busy".into() } };
-        world.tell(by, Event::Fenced { number: job.number, end });
+        world.step(by, Event::Fenced { number: job.number, end });
     }
 }
 

@@ -1,13 +1,8 @@
 //! The configuration changes, and the voters follow it.
 
-use nines_proto::ctl::{ErrorKind, MemberState, Mode, Request, Role, Value};
+use nines_proto::ctl::{ErrorKind, MemberState, Request, Role, Value};
 
-use crate::world::{World, plain, text};
-
-fn lock(resource: &str, sticky: bool) -> Request {
-    let (resource, note) = (resource.to_owned(), String::new());
-    Request::Lock { resource, mode: Mode::Ex, wait_ms: Some(0), sticky, session: None, note }
-}
+use crate::world::{World, fenced, lock, plain, text};
 
 fn leave(remove: bool, force: bool) -> Request {
     Request::Leave { remove, force }
@@ -22,17 +17,14 @@ fn add(world: &mut World, version: u32, ids: &[u64], id: u64) {
 
 #[test]
 fn who_is_added_is_waited_for_and_not_fenced() {
-    let devices = "<fencedevices><fencedevice name=\"power\" agent=\"fence_x\"/></fencedevices>";
-    let method = "><fence><method name=\"1\"><device name=\"power\"/></method></fence>";
-    let conf = |version, ids: &[u64]| text(version, ids, devices, |_| method.into());
-    let mut world = World::new(&conf(1, &[1, 2]), &[1, 2]);
+    let mut world = World::new(&fenced(1, &[1, 2], ""), &[1, 2]);
     world.quorate(&[1, 2]);
     world.wait(10);
-    world.update(1, conf(2, &[1, 2, 3])).unwrap();
+    world.update(1, fenced(2, &[1, 2, 3], "")).unwrap();
     world.wait(30);
     assert!(world.jobs.is_empty(), "{:?}", world.jobs);
     // A node that a new cluster never hears may still run something, so it is fenced.
-    let mut world = World::new(&conf(1, &[1, 2, 3]), &[1, 2]);
+    let mut world = World::new(&fenced(1, &[1, 2, 3], ""), &[1, 2]);
     world.until("the third is fenced", |world| !world.jobs.is_empty());
 }
 
@@ -162,9 +154,7 @@ fn a_node_is_replaced_while_it_is_down_and_stays_out_when_it_comes_back() {
 
 #[test]
 fn an_old_file_is_brought_up_to_date_and_a_newer_one_left_alone() {
-    let mut world = World::new(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
-    world.quorate(&[1, 2, 3]);
-    world.wait(1);
+    let mut world = World::formed(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
     world.end(3);
     let next = text(2, &[1, 2, 3], "<totem token=\"2000\"/>", |_| ">".into());
     world.update(2, next.clone()).unwrap();
@@ -190,9 +180,7 @@ fn an_old_file_is_brought_up_to_date_and_a_newer_one_left_alone() {
 #[test]
 fn a_node_that_missed_how_the_cluster_moved_on_is_led_to_it() {
     // 3 knows 1 and 2 only; the cluster becomes 2, 3, 4, 5 while it is down.
-    let mut world = World::new(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
-    world.quorate(&[1, 2, 3]);
-    world.wait(1);
+    let mut world = World::formed(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
     world.end(3);
     world.until("3 is lost", |world| world.state_of(1, 3) == Some(MemberState::Lost));
     for (version, id) in [(2, 4), (3, 5)] {
@@ -212,9 +200,7 @@ fn a_node_that_missed_how_the_cluster_moved_on_is_led_to_it() {
 #[test]
 fn an_update_interrupted_at_any_point_is_there_or_not_and_never_half() {
     for after in 0..12 {
-        let mut world = World::new(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
-        world.quorate(&[1, 2, 3]);
-        world.wait(1);
+        let mut world = World::formed(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
         let leader = world.leader().unwrap();
         let next = text(2, &[1, 2, 3], "<totem token=\"1500\"/>", |_| ">".into());
         world.ask(leader, Request::ConfUpdate { text: next.clone() });
@@ -239,9 +225,7 @@ fn an_update_interrupted_at_any_point_is_there_or_not_and_never_half() {
 
 #[test]
 fn what_cannot_be_a_successor_is_refused() {
-    let mut world = World::new(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
-    world.quorate(&[1, 2, 3]);
-    world.wait(1);
+    let mut world = World::formed(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
     let mut refused = |text: String| world.update(1, text).unwrap_err();
     assert_eq!(refused(plain(1, &[1, 2])).kind, ErrorKind::Changed);
     let bad = refused("<cluster name=\"w\"".into());
@@ -281,9 +265,7 @@ fn who_may_only_look_is_not_told_how_fence_devices_are_opened() {
 
 #[test]
 fn an_update_tells_of_a_node_whose_disk_is_full_and_tries_again() {
-    let mut world = World::new(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
-    world.quorate(&[1, 2, 3]);
-    world.wait(1);
+    let mut world = World::formed(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
     world.full.insert(2);
     let next = text(2, &[1, 2, 3], "<!-- more -->", |_| ">".into());
     let nodes = world.update(1, next.clone()).unwrap();
@@ -297,9 +279,7 @@ fn an_update_tells_of_a_node_whose_disk_is_full_and_tries_again() {
 
 #[test]
 fn who_leaves_holds_nothing_is_not_lost_and_may_come_back() {
-    let mut world = World::new(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
-    world.quorate(&[1, 2, 3]);
-    world.wait(1);
+    let mut world = World::formed(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
     let leader = world.leader().unwrap();
     world.call(leader, lock("kept", true)).unwrap();
     let failure = world.call(leader, leave(false, false)).unwrap_err();
@@ -320,9 +300,7 @@ fn who_leaves_holds_nothing_is_not_lost_and_may_come_back() {
 
 #[test]
 fn who_leaves_for_good_is_in_nobodys_file_any_more() {
-    let mut world = World::new(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
-    world.quorate(&[1, 2, 3]);
-    world.wait(1);
+    let mut world = World::formed(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
     let leader = world.leader().unwrap();
     world.call(leader, leave(true, false)).unwrap();
     world.until("it ends", |world| !world.runs(leader));
@@ -394,9 +372,7 @@ fn the_only_voter_hands_its_vote_to_a_node_that_has_joined() {
     // With that file and an empty log, node 2 would form a cluster of its own where it cannot reach node 1.
     let refusal = world.update(1, handed(2)).unwrap_err();
     assert!(refusal.message.contains("none of its voters is a member now"), "{}", refusal.message);
-    world.update(1, plain(2, &[1, 2])).unwrap();
-    world.install(2, &plain(2, &[1, 2]));
-    world.start(2);
+    add(&mut world, 2, &[1, 2], 2);
     world.quorate(&[1, 2]);
     world.update(1, handed(3)).unwrap();
     world.voters(&[2]);
@@ -434,13 +410,19 @@ fn a_witness_that_asks_first_in_a_new_cluster_hurts_nobody() {
     }
 }
 
-#[test]
-fn a_removed_node_whose_vote_is_needed_stays_and_is_not_added_again() {
+/// Node 3 is removed while node 2 is lost, so its vote is still needed.
+fn removed_but_needed() -> World {
     let mut world = World::new(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
     world.voters(&[1, 2, 3]);
     world.crash(2);
     world.until("2 is lost", |world| world.state_of(1, 2) == Some(MemberState::Lost));
     world.update(1, plain(2, &[1, 2])).unwrap();
+    world
+}
+
+#[test]
+fn a_removed_node_whose_vote_is_needed_stays_and_is_not_added_again() {
+    let mut world = removed_but_needed();
     // Without the vote of node 3, node 1 would be one of two voters. With an empty log, node 3 could not help either.
     let refusal = world.update(1, plain(3, &[1, 2, 3])).unwrap_err();
     assert!(refusal.kind == ErrorKind::Busy && refusal.message.contains("n3 was removed and votes"), "{refusal:?}");
@@ -462,11 +444,7 @@ fn a_removed_node_whose_vote_is_needed_stays_and_is_not_added_again() {
 
 #[test]
 fn a_removed_node_whose_vote_is_needed_answers_that_it_was_removed() {
-    let mut world = World::new(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
-    world.voters(&[1, 2, 3]);
-    world.crash(2);
-    world.until("2 is lost", |world| world.state_of(1, 2) == Some(MemberState::Lost));
-    world.update(1, plain(2, &[1, 2])).unwrap();
+    let mut world = removed_but_needed();
     world.wait(2);
     let refusal = world.call(3, lock("r", false)).unwrap_err();
     assert!(refusal.message.contains("was removed from the cluster"), "{refusal:?}");
@@ -503,11 +481,7 @@ fn a_voter_that_never_came_gives_its_vote_to_one_that_did() {
 
 #[test]
 fn who_has_an_empty_log_does_not_send_a_removed_node_away() {
-    let mut world = World::new(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
-    world.voters(&[1, 2, 3]);
-    world.crash(2);
-    world.until("2 is lost", |world| world.state_of(1, 2) == Some(MemberState::Lost));
-    world.update(1, plain(2, &[1, 2])).unwrap();
+    let mut world = removed_but_needed();
     // Node 2 starts with an empty log and reaches only the removed node 3, whose vote is still needed.
     world.install(2, &plain(2, &[1, 2]));
     world.cut(1, 2);
@@ -521,9 +495,7 @@ fn who_has_an_empty_log_does_not_send_a_removed_node_away() {
 
 #[test]
 fn a_vote_is_not_taken_where_no_majority_would_be_left() {
-    let mut world = World::new(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
-    world.quorate(&[1, 2, 3]);
-    world.wait(1);
+    let mut world = World::formed(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
     world.crash(3);
     world.until("3 is lost", |world| world.state_of(1, 3) == Some(MemberState::Lost));
     // Without the vote of node 2, only node 1 and the lost node 3 would vote.

@@ -3,28 +3,21 @@
 use cluster_conf::NodeId;
 use cluster_conf::job::{Action as Do, End};
 use cluster_engine::engine::Event;
-use nines_proto::ctl::{ErrorKind, FenceOperation, KeyOwner, MemberState, Mode, Request, Role, Value};
+use nines_proto::ctl::{ErrorKind, FenceOperation, KeyOwner, MemberState, Request, Role, Value};
 
-use crate::world::{World, text};
+use crate::world::{self, DEVICES, World, fenced, text};
 
-fn pair_file(fenced: bool) -> String {
-    let extra = "<cman two_node=\"1\" expected_votes=\"1\"/>\
-        <fencedevices><fencedevice name=\"power\" agent=\"fence_x\"/></fencedevices>";
-    let method = "><fence><method name=\"1\"><device name=\"power\"/></method></fence>";
-    text(1, &[1, 2], extra, |_| if fenced { method.into() } else { ">".into() })
+fn pair_file(has_methods: bool) -> String {
+    let cman = "<cman two_node=\"1\" expected_votes=\"1\"/>";
+    if has_methods { fenced(1, &[1, 2], cman) } else { text(1, &[1, 2], &format!("{cman}{DEVICES}"), |_| ">".into()) }
 }
 
-fn pair(fenced: bool) -> World {
-    let mut world = World::new(&pair_file(fenced), &[1, 2]);
-    world.quorate(&[1, 2]);
-    world.wait(1);
-    world
+fn pair(has_methods: bool) -> World {
+    World::formed(&pair_file(has_methods), &[1, 2])
 }
 
 fn lock(world: &mut World, id: u64, resource: &str) -> Result<Value, nines_proto::ctl::Failure> {
-    let (resource, note) = (resource.to_owned(), String::new());
-    let request = Request::Lock { resource, mode: Mode::Ex, wait_ms: Some(0), sticky: true, session: None, note };
-    world.call(id, request)
+    world.call(id, world::lock(resource, true))
 }
 
 fn pending(world: &mut World, id: u64) -> FenceOperation {
@@ -43,7 +36,15 @@ fn done(world: &mut World) {
     let (id, job) = world.jobs.pop().unwrap();
     assert!(matches!(job.action, Do::Fence(_)), "{job:?}");
     let end = End::Done { method: "1".into(), what: "off".into() };
-    world.tell(id, Event::Fenced { number: job.number, end });
+    world.step(id, Event::Fenced { number: job.number, end });
+}
+
+/// The host `victim` loses power. The other node fences it, and goes on alone.
+fn crash_and_fence(world: &mut World, victim: u64) {
+    world.crash(victim);
+    world.until("a fencing", |world| !world.jobs.is_empty());
+    done(world);
+    world.quorate(&[3 - victim]);
 }
 
 #[test]
@@ -85,10 +86,7 @@ fn either_node_goes_on_alone_after_the_other_was_fenced_and_takes_it_back_later(
         assert_eq!(world.state_of(1, victim), Some(MemberState::Member));
         // Now the other node goes on alone.
         world.wait(1);
-        world.crash(survivor);
-        world.until("a fencing", |world| !world.jobs.is_empty());
-        done(&mut world);
-        world.quorate(&[victim]);
+        crash_and_fence(&mut world, survivor);
         assert_eq!(world.engine(victim).state().forced, (2, NodeId(victim)));
         world.start(survivor);
         world.voters(&[1, 2]);
@@ -102,7 +100,7 @@ fn a_failed_or_missing_fence_leaves_it_to_a_person() {
     for _ in 0..3 {
         world.until("a fencing", |world| !world.jobs.is_empty());
         let (id, job) = world.jobs.pop().unwrap();
-        world.tell(id, Event::Fenced { number: job.number, end: End::Failed { what: "fence_x exited 1".into() } });
+        world.step(id, Event::Fenced { number: job.number, end: End::Failed { what: "fence_x exited 1".into() } });
     }
     let reason = world.status(1).reason.unwrap();
     assert!(reason.contains("not fenced after attempt 3 (fence_x exited 1)"), "{reason}");
@@ -150,10 +148,7 @@ fn a_stale_node_that_starts_alone_gets_nowhere_and_follows_when_the_other_is_bac
 fn stale_node_returns(late_ends: bool) {
     let mut world = pair(true);
     world.late_ends = late_ends;
-    world.crash(2);
-    world.until("a fencing", |world| !world.jobs.is_empty());
-    done(&mut world);
-    world.quorate(&[1]);
+    crash_and_fence(&mut world, 2);
     let (key, value) = ("since".to_owned(), "alone".to_owned());
     world.call(1, Request::Put { key, value, if_revision: None, owner: KeyOwner::Cluster }).unwrap();
     world.crash(1);
@@ -249,14 +244,14 @@ fn a_switch_that_is_away_for_long_has_nobody_fenced_when_it_is_back() {
     for _ in 0..3 {
         world.until("a fencing", |world| !world.jobs.is_empty());
         let (id, job) = world.jobs.pop().unwrap();
-        world.tell(id, Event::Fenced { number: job.number, end: failed() });
+        world.step(id, Event::Fenced { number: job.number, end: failed() });
     }
     // The devices answer a moment before the nodes hear each other.
     world.until("a question", |world| !world.jobs.is_empty());
     for (id, job) in std::mem::take(&mut world.jobs) {
         assert!(matches!(job.action, Do::Test(_, false)), "{job:?}");
         let end = End::Done { method: "status".into(), what: "on".into() };
-        world.tell(id, Event::Fenced { number: job.number, end });
+        world.step(id, Event::Fenced { number: job.number, end });
     }
     world.mend();
     world.quorate(&[1, 2]);
@@ -296,10 +291,7 @@ fn both_went_on_alone_and_neither_believes_the_other() {
 #[test]
 fn who_went_on_alone_and_lost_its_log_since_is_taken_back() {
     let mut world = pair(true);
-    world.crash(2);
-    world.until("a fencing", |world| !world.jobs.is_empty());
-    done(&mut world);
-    world.quorate(&[1]);
+    crash_and_fence(&mut world, 2);
     world.start(2);
     world.voters(&[1, 2]);
     world.call(1, Request::Leave { remove: false, force: false }).unwrap();
@@ -317,9 +309,7 @@ fn who_went_on_alone_and_lost_its_log_since_is_taken_back() {
 fn a_device_that_waits_for_either_decides_who_is_fenced_first() {
     let file = pair_file(true).replacen("<device name=\"power\"/>", "<device name=\"power\" delay=\"5\"/>", 2);
     let file = file.replacen("<device name=\"power\" delay=\"5\"/>", "<device name=\"power\"/>", 1);
-    let mut world = World::new(&file, &[1, 2]);
-    world.quorate(&[1, 2]);
-    world.wait(1);
+    let mut world = World::formed(&file, &[1, 2]);
     // The device that fences node 2 has a delay, so node 2 should survive. Node 2 fences without a delay.
     world.cut(1, 2);
     world.wait(3);
@@ -330,9 +320,7 @@ fn a_device_that_waits_for_either_decides_who_is_fenced_first() {
 fn a_shorter_token_has_nobody_fenced() {
     for offset in 0..15 {
         let long = pair_file(true).replace("<cman", "<totem token=\"30000\"/><cman");
-        let mut world = World::new(&long, &[1, 2]);
-        world.quorate(&[1, 2]);
-        world.wait(1);
+        let mut world = World::formed(&long, &[1, 2]);
         (0..5 * offset).for_each(|_| world.pass());
         let short = pair_file(true).replace("config_version=\"1\"", "config_version=\"2\"");
         world.update(1, short).unwrap();
@@ -345,7 +333,7 @@ fn a_shorter_token_has_nobody_fenced() {
 fn an_idle_node_of_a_pair_is_started_again() {
     for idle in [1, 2] {
         let mut world = pair(true);
-        world.tell(idle, Event::Stop);
+        world.step(idle, Event::Stop);
         world.wait(1);
         world.end(idle);
         world.wait(10);
@@ -378,10 +366,7 @@ fn a_pair_that_grows_is_one_until_another_node_joins() {
             world.quorate(&[1, 2]);
             world.wait(2);
         }
-        world.crash(2);
-        world.until("a fencing", |world| !world.jobs.is_empty());
-        done(&mut world);
-        world.quorate(&[1]);
+        crash_and_fence(&mut world, 2);
     }
 }
 
@@ -396,10 +381,7 @@ fn a_pair_that_grows_is_one_while_the_third_node_is_not_let_in() {
         |world: &mut World| world.status(1).members.iter().any(|node| node.id == 3 && node.role == Role::Learner);
     world.until("it follows", learns);
     world.wait(5);
-    world.crash(2);
-    world.until("a fencing", |world| !world.jobs.is_empty());
-    done(&mut world);
-    world.quorate(&[1]);
+    crash_and_fence(&mut world, 2);
 }
 
 #[test]
@@ -414,9 +396,7 @@ fn who_leaves_a_pair_that_grows_is_not_fenced() {
 
 #[test]
 fn three_become_a_pair_of_which_one_has_left() {
-    let fenced = "><fence><method name=\"1\"><device name=\"power\"/></method></fence>";
-    let devices = "<fencedevices><fencedevice name=\"power\" agent=\"fence_x\"/></fencedevices>";
-    let mut world = World::new(&text(1, &[1, 2, 3], devices, |_| fenced.into()), &[1, 2, 3]);
+    let mut world = World::new(&fenced(1, &[1, 2, 3], ""), &[1, 2, 3]);
     world.voters(&[1, 2, 3]);
     world.call(2, Request::Leave { remove: false, force: false }).unwrap();
     world.until("it ends", |world| !world.runs(2));
@@ -428,9 +408,7 @@ fn three_become_a_pair_of_which_one_has_left() {
 
 #[test]
 fn who_is_left_in_the_middle_of_a_change_to_two_goes_on_by_a_persons_word() {
-    let extra = "<fencedevices><fencedevice name=\"power\" agent=\"fence_x\"/></fencedevices>";
-    let method = "><fence><method name=\"1\"><device name=\"power\"/></method></fence>";
-    let mut world = World::new(&text(1, &[1, 2, 3], extra, |_| method.into()), &[1, 2, 3]);
+    let mut world = World::new(&fenced(1, &[1, 2, 3], ""), &[1, 2, 3]);
     world.voters(&[1, 2, 3]);
     world.wait(1);
     let dies = if world.leader() == Some(2) { 1 } else { 2 };

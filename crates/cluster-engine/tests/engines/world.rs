@@ -7,9 +7,12 @@ use cluster_conf::{Conf, NodeId};
 use cluster_engine::engine::{Action, Caller, Engine, Event, LogLength, Now};
 use cluster_engine::log::{Identity, Loaded, Write, decode_snapshot, header, recover};
 use cluster_engine::peer::Hello;
-use nines_proto::ctl::{Call, ConfStored, Failure, MemberState, Request, Role, Status, Value};
+use nines_proto::ctl::{Call, ConfStored, Failure, MemberState, Mode, Request, Role, Status, Value};
+
+pub const DEVICES: &str = "<fencedevices><fencedevice name=\"power\" agent=\"fence_x\"/></fencedevices>";
 
 /// A host: what is on its disk, which boot it is in, and its daemon if that runs.
+#[derive(Default)]
 pub struct Host {
     pub identity: Option<Identity>,
     pub snapshot: Option<Vec<u8>>,
@@ -24,6 +27,7 @@ pub struct Host {
     pub exit: Option<String>,
 }
 
+#[derive(Default)]
 pub struct World {
     pub now: u64,
     pub hosts: BTreeMap<u64, Host>,
@@ -65,28 +69,22 @@ pub fn plain(version: u32, ids: &[u64]) -> String {
     text(version, ids, "", |_| ">".into())
 }
 
+/// As [`text`], with a fence method for each node.
+pub fn fenced(version: u32, ids: &[u64], extra: &str) -> String {
+    let method = "><fence><method name=\"1\"><device name=\"power\"/></method></fence>";
+    text(version, ids, &format!("{extra}{DEVICES}"), |_| method.into())
+}
+
+/// A request for an exclusive lock, which does not wait.
+pub fn lock(resource: &str, sticky: bool) -> Request {
+    let (resource, note) = (resource.to_owned(), String::new());
+    Request::Lock { resource, mode: Mode::Ex, wait_ms: Some(0), sticky, session: None, note }
+}
+
 impl World {
     /// Hosts with this file, all running.
     pub fn new(file: &str, ids: &[u64]) -> Self {
-        let mut world = Self {
-            now: 1000,
-            hosts: BTreeMap::new(),
-            wire: VecDeque::new(),
-            links: BTreeMap::new(),
-            next_link: 1,
-            greetings: BTreeMap::new(),
-            late_ends: false,
-            cut: BTreeSet::new(),
-            refused: BTreeMap::new(),
-            answers: BTreeMap::new(),
-            next_call: 1,
-            jobs: Vec::new(),
-            stored: Vec::new(),
-            reconnect: Vec::new(),
-            full: BTreeSet::new(),
-            held: None,
-            unread: Vec::new(),
-        };
+        let mut world = Self { now: 1000, next_link: 1, next_call: 1, ..Self::default() };
         for id in ids {
             world.install(*id, file);
             world.start(*id);
@@ -94,22 +92,18 @@ impl World {
         world
     }
 
+    /// Hosts with this file that have been quorate for a second.
+    pub fn formed(file: &str, ids: &[u64]) -> Self {
+        let mut world = Self::new(file, ids);
+        world.quorate(ids);
+        world.wait(1);
+        world
+    }
+
     /// A host with this file and an empty state directory.
     pub fn install(&mut self, id: u64, file: &str) {
         let stores = self.hosts.get(&id).map_or(0, |host| host.stores) + 1;
-        let host = Host {
-            identity: None,
-            snapshot: None,
-            log: header(),
-            file: file.into(),
-            boot: 1,
-            stores,
-            engine: None,
-            wired: Vec::new(),
-            stop_at: None,
-            lines: Vec::new(),
-            exit: None,
-        };
+        let host = Host { log: header(), file: file.into(), boot: 1, stores, ..Host::default() };
         self.hosts.insert(id, host);
     }
 
@@ -226,7 +220,8 @@ impl World {
         }
     }
 
-    fn step(&mut self, id: u64, event: Event) {
+    /// Passes an event to a daemon.
+    pub fn step(&mut self, id: u64, event: Event) {
         if self.held == Some(id) {
             if !matches!(event, Event::Tick) {
                 self.unread.push(event);
@@ -375,11 +370,6 @@ impl World {
         let caller = Caller { connection: 1, may_steer, who: "uid 0".into() };
         self.step(id, Event::Call { caller, call: Call { id: call, request } });
         call
-    }
-
-    /// Passes an event to a daemon.
-    pub fn tell(&mut self, id: u64, event: Event) {
-        self.step(id, event);
     }
 
     pub fn answered(&mut self, id: u64, call: u64) -> Option<Result<Value, Failure>> {

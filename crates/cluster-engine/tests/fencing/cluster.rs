@@ -38,8 +38,11 @@ pub fn method() -> Method {
 }
 
 pub fn lock(sticky: bool) -> Request {
-    let (resource, note) = ("disk".into(), String::new());
-    Request::Lock { resource, mode: Mode::Ex, wait_ms: None, sticky, note, session: None }
+    lock_of("disk", None, sticky)
+}
+
+pub fn lock_of(resource: &str, wait_ms: Option<u64>, sticky: bool) -> Request {
+    Request::Lock { resource: resource.into(), mode: Mode::Ex, wait_ms, sticky, note: String::new(), session: None }
 }
 
 impl Cluster {

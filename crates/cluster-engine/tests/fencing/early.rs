@@ -3,9 +3,9 @@
 use cluster_conf::job::Action;
 use cluster_conf::{Conf, Device};
 use cluster_engine::engine::Watchdog;
-use nines_proto::ctl::{ErrorKind, Mode, Request, Value};
+use nines_proto::ctl::{ErrorKind, Request, Value};
 
-use crate::cluster::{Cluster, lock};
+use crate::cluster::{Cluster, lock, lock_of};
 use crate::watchdog;
 
 /// Every host has a watchdog, and a port on a storage switch.
@@ -20,8 +20,7 @@ fn ports(conf: &mut Conf) {
 }
 
 fn waits(wait_ms: u64) -> Request {
-    let (resource, note) = ("disk".into(), String::new());
-    Request::Lock { resource, mode: Mode::Ex, wait_ms: Some(wait_ms), sticky: true, note, session: None }
+    lock_of("disk", Some(wait_ms), true)
 }
 
 fn notes(cluster: &mut Cluster, node: u64) -> Vec<(String, Option<String>)> {
@@ -91,14 +90,7 @@ fn a_host_whose_fencing_came_to_nothing_asks_for_its_access_again() {
     cluster.mend();
     cluster.until(5000, |cluster| !cluster.hosts[&node].jobs.is_empty());
     assert!(matches!(cluster.hosts[&node].jobs[0].action, Action::Unfence(_)));
-    let other_disk = Request::Lock {
-        resource: "other".into(),
-        mode: Mode::Ex,
-        wait_ms: Some(0),
-        sticky: true,
-        note: String::new(),
-        session: None,
-    };
+    let other_disk = lock_of("other", Some(0), true);
     let refusal = cluster.call(node, 2, other_disk.clone()).unwrap_err();
     assert_eq!(refusal.message, "other: this host is not unfenced: its agents run");
     cluster.end_job(node, true);

@@ -6,10 +6,11 @@ mod early;
 
 use std::time::Duration;
 
-use cluster::{Cluster, lock};
+use cluster::{Cluster, lock, lock_of, method};
 use cluster_conf::{Bound, Conf, NodeId, Watchdog as WatchdogConf};
 use cluster_engine::engine::{Event, Watchdog};
-use nines_proto::ctl::{FenceEnd, MemberState, Mode, Request, Value};
+use cluster_engine::ms;
+use nines_proto::ctl::{FenceEnd, MemberState, Request, Value};
 
 fn usual(_: &mut Conf) {}
 
@@ -25,8 +26,9 @@ fn watchdog(conf: &mut Conf) {
     }
 }
 
-fn ms(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap()
+fn watchdog_and_method(conf: &mut Conf) {
+    watchdog(conf);
+    conf.nodes.iter_mut().for_each(|node| node.methods.push(method()));
 }
 
 #[test]
@@ -251,11 +253,7 @@ fn a_host_that_went_down_is_not_shot_while_it_boots_unless_somebody_waits_for_it
 
 #[test]
 fn the_watchdog_of_a_host_that_went_down_frees_its_locks_and_no_agent_is_asked() {
-    let mut cluster = Cluster::new(3, |conf| {
-        let methods = conf.nodes[0].methods.clone();
-        watchdog(conf);
-        conf.nodes.iter_mut().for_each(|node| node.methods.clone_from(&methods));
-    });
+    let mut cluster = Cluster::new(3, watchdog_and_method);
     let (_, other, node) = cluster.roles();
     cluster.call(node, 1, lock(true)).unwrap();
     cluster.pass(1000);
@@ -288,9 +286,7 @@ fn who_is_left_of_a_pair_waits_as_long_as_its_own_watchdog_allows() {
         let pair = |conf: &mut Conf| {
             conf.two_node = true;
             conf.nodes.truncate(2);
-            let methods = conf.nodes[0].methods.clone();
-            watchdog(conf);
-            conf.nodes.iter_mut().for_each(|node| node.methods.clone_from(&methods));
+            watchdog_and_method(conf);
             conf.watchdog.as_mut().unwrap().quorum_grace = Duration::from_secs(grace);
         };
         let mut cluster = Cluster::new(2, pair);
@@ -406,9 +402,7 @@ fn whom_only_a_leaving_member_hears_is_not_fenced_while_that_is_there() {
     let (leader, other, victim) = cluster.roles();
     // Both nodes hold a lock. So whichever leads next would want to fence the other.
     for node in [leader, victim] {
-        let (resource, note) = (format!("of-{node}"), String::new());
-        let request = Request::Lock { resource, mode: Mode::Ex, wait_ms: None, sticky: true, note, session: None };
-        cluster.call(node, 1, request).unwrap();
+        cluster.call(node, 1, lock_of(&format!("of-{node}"), None, true)).unwrap();
     }
     cluster.cut(leader, victim);
     cluster.until(3000, |cluster| cluster.engine(other).leads());
