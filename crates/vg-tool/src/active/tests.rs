@@ -334,6 +334,15 @@ fn an_active_volume_gets_a_new_table_and_so_does_its_gate() {
     .unwrap();
 }
 
+/// The group with a snapshot `s` of the volume `a`.
+fn with_snapshot(vg: &Vg) -> Vg {
+    let [id, tie] = [1, 2].map(|byte| lvm2_format::Id::from_random([byte; 32]));
+    let (name, creation) = ("s".into(), (1, "h".into()));
+    let new =
+        lvm2_edit::NewVolume { name, id, creation, extents: 1, alloc: lvm2_edit::Alloc::default(), tags: Vec::new() };
+    lvm2_edit::create_snapshot(vg.clone(), "a", new, 8, tie, &lvm2_edit::allocatable(vg)).unwrap()
+}
+
 #[test]
 fn the_device_behind_a_gate_is_paused_while_a_snapshot_begins_and_the_gate_is_not() {
     let fake = Fake::default();
@@ -341,17 +350,7 @@ fn the_device_behind_a_gate_is_paused_while_a_snapshot_begins_and_the_gate_is_no
         let lv = vg.lv("a").unwrap();
         activation.on(lv, LvMode::Exclusive)?;
         activation.gate(lv)?;
-        let [id, tie] = [1, 2].map(|byte| lvm2_format::Id::from_random([byte; 32]));
-        let (name, creation) = ("s".into(), (1, "h".into()));
-        let new = lvm2_edit::NewVolume {
-            name,
-            id,
-            creation,
-            extents: 1,
-            alloc: lvm2_edit::Alloc::default(),
-            tags: Vec::new(),
-        };
-        let later = lvm2_edit::create_snapshot(vg.clone(), "a", new, 8, tie, &lvm2_edit::allocatable(vg))?;
+        let later = with_snapshot(vg);
         fake.log.take();
         activation.reload(&later, &later.lvs[0], false)?;
         let steps = fake.steps();
@@ -387,12 +386,7 @@ fn a_pool_starts_only_if_it_is_new_or_passes_the_check_that_lvm_conf_names() {
 
 #[test]
 fn a_snapshot_with_a_gate_has_gates_below_it_and_the_snapshot_of_a_gated_origin_has_none() {
-    let (fake, vg) = (Fake::default(), Vg::clone(&group().1.vg));
-    let [id, tie] = [1, 2].map(|byte| lvm2_format::Id::from_random([byte; 32]));
-    let (name, creation) = ("s".into(), (1, "h".into()));
-    let new =
-        lvm2_edit::NewVolume { name, id, creation, extents: 1, alloc: lvm2_edit::Alloc::default(), tags: Vec::new() };
-    let vg = lvm2_edit::create_snapshot(vg.clone(), "a", new, 8, tie, &lvm2_edit::allocatable(&vg)).unwrap();
+    let (fake, vg) = (Fake::default(), with_snapshot(&group().1.vg));
     let gates = |name| {
         let (lv, mut stack) = (vg.lv(name).unwrap(), stack::Stack::new(&vg, &fake));
         stack.new_gate = Some(lv);
