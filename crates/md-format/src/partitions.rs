@@ -15,7 +15,7 @@ const PROTECTIVE: u8 = 0xee;
 /// The length of an entry of a GPT. Linux accepts no other.
 const GPT_ENTRY: usize = 128;
 
-/// The partitions of a volume as ranges of bytes, in the order of their places. Empty: there is no valid table.
+/// The partitions of a volume as ranges of bytes, sorted by their offsets. Empty: there is no valid table.
 ///
 /// # Errors
 /// The volume cannot be read.

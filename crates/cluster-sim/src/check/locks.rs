@@ -26,7 +26,7 @@ pub struct Storage {
     next: u64,
     /// For each resource and mode: the highest generation that a client was granted, and the client's node.
     last_grants: BTreeMap<String, [(u64, u64); 6]>,
-    /// The highest generation in the newest state.
+    /// The highest generation of a lock in the newest state that any node has applied.
     last_generation: u64,
     /// Nodes whose port at the storage switch is closed.
     closed: BTreeSet<u64>,
