@@ -112,12 +112,14 @@ mod tests {
     }
 
     #[test]
-    fn the_status_lines_of_linux_6_1_are_read() {
+    fn the_status_lines_of_linux_6_1_and_6_12_are_read() {
         for (status, wanted) in [
             ("raid1 2 AA 16384/16384 idle 0 0 -", [Whole, Whole]),
             ("raid1 2 Aa 4096/16384 recover 0 0 -", [Whole, Resyncing(25)]),
             ("raid1 2 aa 4096/16384 resync 0 0 -", [Resyncing(25), Resyncing(25)]),
             ("raid1 2 AA 16384/16384 frozen 0 0 -", [Resyncing(99), Resyncing(99)]),
+            // After lvextend, 6.12 resyncs the new part first, and shows a stale leg as `A` meanwhile.
+            ("raid1 2 AA 16384/16384 repair 0 0 -", [Resyncing(99), Resyncing(99)]),
             ("raid1 2 DA 16384/16384 idle 0 0 -", [Dead, Whole]),
         ] {
             assert_eq!(read("raid", RAID, status).unwrap(), wanted, "{status}");
