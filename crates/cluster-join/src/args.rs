@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Parser;
-
-use crate::serve::Options;
+use nines_proto::ctl;
 
 /// Keep this host a member of the cluster.
 #[derive(Debug, Parser)]
@@ -15,47 +14,37 @@ pub struct Args {
     conf: Option<PathBuf>,
     /// The name of this host's node in the configuration [default: the one with its name or address]
     #[arg(long, value_name = "NAME")]
-    node: Option<String>,
+    pub node: Option<String>,
     /// The directory of the cluster's log [default: /var/lib/cluster]
-    #[arg(long, value_name = "DIR")]
-    state: Option<PathBuf>,
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/cluster", hide_default_value = true)]
+    pub state: PathBuf,
     /// The socket for clients [default: /run/cluster/cluster-join.sock]
-    #[arg(long, value_name = "PATH")]
-    socket: Option<PathBuf>,
+    #[arg(long, value_name = "PATH", default_value = ctl::SOCKET, hide_default_value = true)]
+    pub socket: PathBuf,
     /// The file with the cluster's key [default: cluster.conf's keyfile or /etc/cluster/cluster.key]
     #[arg(long, value_name = "FILE")]
-    key: Option<PathBuf>,
+    pub key: Option<PathBuf>,
     /// Let the members of this group read the cluster's state through the socket
     #[arg(long, value_name = "NAME")]
-    group: Option<String>,
+    pub group: Option<String>,
     /// Do not lock the memory, and do not use real-time scheduling
     #[arg(long)]
-    no_realtime: bool,
+    pub no_realtime: bool,
     /// An id for the present boot of this host [default: the kernel's boot_id]
+    // For several daemons on one machine.
     #[arg(long, value_name = "ID")]
-    boot: Option<String>,
+    pub boot: Option<String>,
     /// The directory of programs that look for leftovers, such as running domains [default: /etc/cluster/leftovers.d]
-    #[arg(long, value_name = "DIR")]
-    leftovers: Option<PathBuf>,
+    #[arg(long, value_name = "DIR", default_value = "/etc/cluster/leftovers.d", hide_default_value = true)]
+    pub leftovers: PathBuf,
     /// Write a newline to this descriptor when ready
     #[arg(long, value_name = "N")]
-    ready_fd: Option<u32>,
+    pub ready_fd: Option<u32>,
 }
 
 impl Args {
-    pub fn options(self) -> Options {
-        let usual = Options::default();
-        Options {
-            conf: self.conf.unwrap_or(usual.conf),
-            node: self.node,
-            state: self.state.unwrap_or(usual.state),
-            socket: self.socket.unwrap_or(usual.socket),
-            key: self.key,
-            group: self.group,
-            realtime: !self.no_realtime,
-            boot: self.boot,
-            leftovers: self.leftovers.unwrap_or(usual.leftovers),
-            ready_fd: self.ready_fd,
-        }
+    /// The path of the configuration.
+    pub fn conf(&self) -> PathBuf {
+        self.conf.clone().unwrap_or_else(cluster_conf::file::path)
     }
 }

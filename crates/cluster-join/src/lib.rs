@@ -31,5 +31,5 @@ use std::process::ExitCode;
 #[must_use]
 pub fn main() -> ExitCode {
     nines_cli::never_wait_for_stderr();
-    nines_cli::run_parsed("cluster-join", |args: Args| serve::serve(&args.options()))
+    nines_cli::run_parsed("cluster-join", |args: Args| serve::serve(&args))
 }

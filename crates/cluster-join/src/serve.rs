@@ -1,4 +1,4 @@
-//! The start of the daemon: its options, cluster.conf, and what it needs from the kernel.
+//! The start of the daemon: cluster.conf, and what it needs from the kernel.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,7 +17,6 @@ use cluster_conf::{ClusterNode, Conf, NodeId};
 use cluster_engine::engine::Engine;
 use cluster_engine::log::Identity;
 use nines_cli::{Exit, Ready, log, wait_until_there};
-use nines_proto::ctl;
 use nines_proto::session::Keyring;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
@@ -26,6 +25,7 @@ use nix::sys::stat::{Mode, umask};
 
 use crate::abandoned::Abandoned;
 use crate::agents::Agents;
+use crate::args::Args;
 use crate::clock::Clock;
 use crate::conffile::ConfFile;
 use crate::control::Control;
@@ -42,25 +42,6 @@ use crate::survivors;
 /// While the host is booting, the pause between two checks for what the daemon needs, in milliseconds.
 const AGAIN: u16 = 500;
 
-/// The options of the command line.
-#[derive(Debug)]
-pub struct Options {
-    pub conf: PathBuf,
-    pub node: Option<String>,
-    pub state: PathBuf,
-    pub socket: PathBuf,
-    pub key: Option<PathBuf>,
-    /// The members of this group may look at the cluster.
-    pub group: Option<String>,
-    /// Whether to ask for locked memory and real-time scheduling.
-    pub realtime: bool,
-    /// A boot id that replaces the kernel's, for several daemons on one machine.
-    pub boot: Option<String>,
-    /// The directory of the programs that look for leftovers.
-    pub leftovers: PathBuf,
-    pub ready_fd: Option<u32>,
-}
-
 /// Reads and checks cluster.conf.
 ///
 /// # Errors
@@ -71,15 +52,15 @@ pub fn read_conf(path: &Path) -> anyhow::Result<Conf> {
 
 /// Returns the configuration, and this host's node in it. A booting host may lack a disk, an address or its name. Then
 /// the error is [`nines_cli::NotYet`].
-fn host_as_configured(options: &Options) -> anyhow::Result<(Conf, ClusterNode)> {
-    late::mounted(&options.conf)?;
-    let conf = read_conf(&options.conf)?;
-    let me = match &options.node {
+fn host_as_configured(args: &Args) -> anyhow::Result<(Conf, ClusterNode)> {
+    late::mounted(&args.conf())?;
+    let conf = read_conf(&args.conf())?;
+    let me = match &args.node {
         Some(name) => conf.find(name),
         None => own_node(&conf, &late::host_name()?),
     };
-    let me = me.with_context(|| options.conf.display().to_string())?.clone();
-    for path in [&key_path(options, &conf), &options.state, &options.socket] {
+    let me = me.with_context(|| args.conf().display().to_string())?.clone();
+    for path in [&key_path(args, &conf), &args.state, &args.socket] {
         late::mounted(path)?;
     }
     late::own_address(me.resolve(conf.port).map(|choices| first(&choices)))?;
@@ -104,7 +85,7 @@ fn own_node<'a>(conf: &'a Conf, host: &str) -> anyhow::Result<&'a ClusterNode> {
 
 /// Calls [`host_as_configured`] again and again while the host is still booting. `None`: a signal told the daemon to
 /// stop.
-fn wait_for_host(options: &Options, signals: &SignalFd) -> anyhow::Result<Option<(Conf, ClusterNode)>> {
+fn wait_for_host(args: &Args, signals: &SignalFd) -> anyhow::Result<Option<(Conf, ClusterNode)>> {
     let pause = || {
         poll(&mut [PollFd::new(signals.as_fd(), PollFlags::POLLIN)], PollTimeout::from(AGAIN)).context("poll")?;
         while let Some(signal) = signals.read_signal()? {
@@ -114,34 +95,34 @@ fn wait_for_host(options: &Options, signals: &SignalFd) -> anyhow::Result<Option
         }
         Ok(true)
     };
-    wait_until_there(|| host_as_configured(options), pause)
+    wait_until_there(|| host_as_configured(args), pause)
 }
 
-fn key_path(options: &Options, conf: &Conf) -> PathBuf {
-    options.key.clone().unwrap_or_else(|| conf.key())
+fn key_path(args: &Args, conf: &Conf) -> PathBuf {
+    args.key.clone().unwrap_or_else(|| conf.key())
 }
 
 /// Runs the daemon until it is told to stop.
 ///
 /// # Errors
 /// The configuration or the state directory cannot be used, or the disk fails.
-pub fn serve(options: &Options) -> anyhow::Result<Exit> {
+pub fn serve(args: &Args) -> anyhow::Result<Exit> {
     // This must come before any thread starts. Otherwise that thread could receive the signals.
     let signals = nines_sys::proc::signal_fd(&[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP])?;
     umask(Mode::from_bits_truncate(0o077));
-    let Some((conf, me)) = wait_for_host(options, &signals)? else { return Ok(Exit::Ok) };
+    let Some((conf, me)) = wait_for_host(args, &signals)? else { return Ok(Exit::Ok) };
     for warning in &conf.warnings {
         log(format_args!("{warning}"));
     }
     // `cluster-conf update` refuses a file with such errors, but the first file of a cluster is installed without it.
     // So the errors are logged here.
     for finding in check(&conf.text, None).findings.iter().filter(|finding| finding.severity == Severity::Error) {
-        log(format_args!("{}:{}:{}: {}", options.conf.display(), finding.line, finding.column, finding.what));
+        log(format_args!("{}:{}:{}: {}", args.conf().display(), finding.line, finding.column, finding.what));
     }
-    let realtime = options.realtime && hurry();
-    let mut daemon = Daemon::start(options, &conf, me.id, realtime, signals)?;
+    let realtime = !args.no_realtime && hurry();
+    let mut daemon = Daemon::start(args, &conf, me.id, realtime, signals)?;
     log(format_args!("node {} of cluster {}", me.name, conf.name));
-    Ready::new(options.ready_fd).announce().context("--ready-fd")?;
+    Ready::new(args.ready_fd).announce().context("--ready-fd")?;
     daemon.run()
 }
 
@@ -167,18 +148,18 @@ fn random() -> anyhow::Result<u64> {
 }
 
 impl Daemon {
-    fn start(options: &Options, conf: &Conf, me: NodeId, realtime: bool, signals: SignalFd) -> anyhow::Result<Self> {
-        let path = key_path(options, conf);
+    fn start(args: &Args, conf: &Conf, me: NodeId, realtime: bool, signals: SignalFd) -> anyhow::Result<Self> {
+        let path = key_path(args, conf);
         let keys = Keyring::load(&path)?;
         let wanted = Identity::new(conf, me, format!("{:016x}{:016x}", random()?, random()?));
-        let (files, identity, loaded) = Files::open(&options.state, &wanted)?;
+        let (files, identity, loaded) = Files::open(&args.state, &wanted)?;
         if let Some(reset) = files.former_reset()? {
             log(format_args!("a former run announced that this host would be reset by {reset}"));
         }
         // The slow steps run side by side: the previous run may have left an armed watchdog, which nobody feeds until
         // the daemon has started.
         let begun = Instant::now();
-        let socket = options.socket.clone();
+        let socket = args.socket.clone();
         let former = holders::read(&socket).with_context(|| format!("{}", holders::file(&socket).display()))?;
         if UnixStream::connect(&socket).is_ok() {
             // Another daemon is running, so this daemon must not touch its clients.
@@ -193,7 +174,7 @@ impl Daemon {
         let waker = Arc::new(waker);
         let survivors = survivors::watch(former.clone(), Arc::clone(&waker));
         let survivors = survivors.context("no thread to look for programs of the former run")?;
-        let leftovers = leftovers::watch(options.leftovers.clone(), Arc::clone(&waker));
+        let leftovers = leftovers::watch(args.leftovers.clone(), Arc::clone(&waker));
         let leftovers = leftovers.context("no thread to look for what is left over")?;
         let (places, wrong) = Places::known(conf, me)?;
         for what in wrong {
@@ -205,14 +186,14 @@ impl Daemon {
             Err(_) => bail!("the thread that waits for clients of the former run has died"),
         }
         let survived = survivors::left_soon(&survivors, begun);
-        let boot = match &options.boot {
+        let boot = match &args.boot {
             Some(boot) => boot.clone(),
             None => fs::read_to_string("/proc/sys/kernel/random/boot_id").context("boot_id")?.trim_end().to_owned(),
         };
         let clock = Clock::start();
         let now = clock.now();
         let mut engine = Engine::new(conf.clone(), identity, boot, loaded, random()?, now)
-            .with_context(|| options.state.display().to_string())?;
+            .with_context(|| args.state.display().to_string())?;
         engine.set_addresses(places.addresses(me));
         engine.set_leftovers(found);
         let former = if survived.is_empty() { Vec::new() } else { former };
@@ -223,11 +204,10 @@ impl Daemon {
         known.insert(me, Place::new(me, name, places.own.clone()));
         let wired: Vec<NodeId> = conf.nodes.iter().map(|node| node.id).filter(|node| *node != me).collect();
         let all = wired.iter().all(|node| known.contains_key(node));
-        let file =
-            ConfFile::start(&options.conf, options.key.is_none().then(|| KEY.into()), (!all).then(|| conf.clone()))
-                .context("conf")?;
+        let file = ConfFile::start(&args.conf(), args.key.is_none().then(|| KEY.into()), (!all).then(|| conf.clone()))
+            .context("conf")?;
         let counters = Arc::<Counters>::default();
-        let control = Control::bind(&options.socket, options.group.as_deref(), Arc::clone(&counters), former)?;
+        let control = Control::bind(&args.socket, args.group.as_deref(), Arc::clone(&counters), former)?;
         let (times, hello, run) = (Times::of(conf), engine.hello(), random()?);
         let setup = Setup { keys, times, hello, counters: Arc::clone(&counters), realtime, run };
         let (net, arrivals, wakeup) = Net::start(places, setup)?;
@@ -237,7 +217,7 @@ impl Daemon {
         Ok(Self {
             engine,
             files,
-            disk: Disk::new(&options.state),
+            disk: Disk::new(&args.state),
             unwritten: None,
             net,
             arrivals,
@@ -264,23 +244,5 @@ impl Daemon {
             times,
             stop: false,
         })
-    }
-}
-
-/// The defaults of the command line. `$CLUSTER_CONF` can change the path of the configuration.
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            conf: cluster_conf::file::path(),
-            node: None,
-            state: "/var/lib/cluster".into(),
-            socket: ctl::SOCKET.into(),
-            key: None,
-            group: None,
-            realtime: true,
-            boot: None,
-            leftovers: "/etc/cluster/leftovers.d".into(),
-            ready_fd: None,
-        }
     }
 }
