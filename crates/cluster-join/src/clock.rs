@@ -1,9 +1,10 @@
 //! The daemon's clock. It never jumps, and it goes on while the host is suspended. So a lease can end during a
 //! suspension, although no process runs then.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use cluster_engine::engine::Now;
+use cluster_engine::ms;
 use nix::time::{ClockId, clock_gettime};
 
 /// Counts the milliseconds since the daemon started.
@@ -15,10 +16,7 @@ pub struct Clock {
 /// Milliseconds since the host booted, suspensions included.
 fn since_boot() -> u64 {
     // Linux has this clock since version 2.6.39, so this does not fail.
-    clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(0, |time| {
-        let (seconds, nanoseconds) = (time.tv_sec().unsigned_abs(), time.tv_nsec().unsigned_abs());
-        seconds * 1000 + nanoseconds / 1_000_000
-    })
+    clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(0, |time| ms(Duration::from(time)))
 }
 
 impl Clock {
@@ -34,7 +32,6 @@ impl Clock {
 
     #[must_use]
     pub fn now(self) -> Now {
-        let unix = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-        Now { ms: self.ms(), unix }
+        Now { ms: self.ms(), unix: nines_cli::now() }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{ErrorKind, Read};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -57,7 +57,7 @@ impl Files {
             .recursive(true)
             .mode(0o700)
             .create(directory)
-            .with_context(|| format!("{}", directory.display()))?;
+            .with_context(|| directory.display().to_string())?;
         let claim = claim(directory)?;
         let mut identity = match read(&directory.join("identity"))? {
             Some(bytes) => {
@@ -95,7 +95,7 @@ impl Files {
             "{}: the identity file is missing",
             damaged(directory, &name)
         );
-        let file = OpenOptions::new().write(true).open(&path).with_context(|| format!("{}", path.display()))?;
+        let file = OpenOptions::new().write(true).open(&path).with_context(|| path.display().to_string())?;
         let torn = trim_zeros(&bytes[log.length..]);
         if !torn.is_empty() {
             nines_cli::log(format_args!(
@@ -106,13 +106,13 @@ impl Files {
             ));
             // The damaged end is overwritten with zeros. Making the file shorter would give back its reserved blocks.
             file.write_all_at(&vec![0; bytes.len() - log.length], log.length as u64)
-                .with_context(|| format!("{}", path.display()))?;
+                .with_context(|| path.display().to_string())?;
         }
         // The last writes of a killed process may be only in memory, and from now on this node relies on them. So they
         // are written to the disk again. A sync alone is not enough: after a disk error, Linux treats such pages as
         // written.
-        file.write_all_at(&bytes[..log.length], 0).with_context(|| format!("{}", path.display()))?;
-        file.sync_all().with_context(|| format!("{}", path.display()))?;
+        file.write_all_at(&bytes[..log.length], 0).with_context(|| path.display().to_string())?;
+        file.sync_all().with_context(|| path.display().to_string())?;
         let (end, began) = (log.length as u64, HEADER.len() as u64);
         let mut files =
             Self { directory: directory.into(), log: file, number, end, began, slot: 0, snapshot, _claim: claim };
@@ -221,7 +221,7 @@ impl Files {
         bytes.resize(log.len().max(usize::try_from(self.slot)?), 0);
         put(&self.directory, &name, NEXT_LOG, &bytes)?;
         let path = self.directory.join(&name);
-        self.log = OpenOptions::new().write(true).open(&path).with_context(|| format!("{}", path.display()))?;
+        self.log = OpenOptions::new().write(true).open(&path).with_context(|| path.display().to_string())?;
         self.number += 1;
         (self.end, self.began) = (log.len() as u64, log.len() as u64);
         self.snapshot = snapshot;
@@ -246,13 +246,7 @@ impl Files {
 
 fn claim(directory: &Path) -> anyhow::Result<Flock<File>> {
     let path = directory.join("lock");
-    let file = OpenOptions::new()
-        .create(true)
-        .truncate(false)
-        .write(true)
-        .mode(0o600)
-        .open(&path)
-        .with_context(|| format!("{}", path.display()))?;
+    let file = reserve::open(&path).with_context(|| path.display().to_string())?;
     let (mut file, until) = (file, Instant::now() + FORMER);
     loop {
         file = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
@@ -278,8 +272,8 @@ fn log_name(number: u64) -> String {
 /// The indexes of the snapshots and the numbers of the logs in the directory, lowest first.
 fn list(directory: &Path) -> anyhow::Result<(Vec<u64>, Vec<u64>)> {
     let (mut snapshots, mut logs) = (Vec::new(), Vec::new());
-    for entry in fs::read_dir(directory).with_context(|| format!("{}", directory.display()))? {
-        let name = entry.with_context(|| format!("{}", directory.display()))?.file_name();
+    for entry in fs::read_dir(directory).with_context(|| directory.display().to_string())? {
+        let name = entry.with_context(|| directory.display().to_string())?.file_name();
         let name = name.to_string_lossy();
         let number = |prefix| name.strip_prefix(prefix).and_then(|hex| u64::from_str_radix(hex, 16).ok());
         snapshots.extend(number("snapshot-"));
@@ -294,10 +288,10 @@ fn read(path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
     let file = match File::open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error).with_context(|| format!("{}", path.display())),
+        Err(error) => return Err(error).with_context(|| path.display().to_string()),
     };
     let mut bytes = Vec::new();
-    file.take(MAX_FILE + 1).read_to_end(&mut bytes).with_context(|| format!("{}", path.display()))?;
+    file.take(MAX_FILE + 1).read_to_end(&mut bytes).with_context(|| path.display().to_string())?;
     ensure!(bytes.len() as u64 <= MAX_FILE, "{}: more than {MAX_FILE} bytes", path.display());
     Ok(Some(bytes))
 }
@@ -315,7 +309,7 @@ fn damaged(directory: &Path, name: &str) -> String {
 /// reserved, so that this works on a full disk too. [`crate::reserve`] has the details.
 fn put(directory: &Path, name: &str, spare: &str, bytes: &[u8]) -> anyhow::Result<()> {
     let path = directory.join(name);
-    reserve::replace(&path, spare, bytes).with_context(|| format!("{}", path.display()))
+    reserve::replace(&path, spare, bytes).with_context(|| path.display().to_string())
 }
 
 fn is_full(error: &anyhow::Error) -> bool {
@@ -333,15 +327,15 @@ fn trim_zeros(bytes: &[u8]) -> &[u8] {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use cluster_conf::{ClusterNode, Conf, NodeId};
+    use cluster_engine::log::{encode_batch, encode_snapshot};
+    use raft::eraftpb::{HardState, Snapshot};
 
     #[test]
     fn a_node_with_a_damaged_file_does_not_start_keeps_everything_and_says_what_to_do() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();
-        let conf = r#"<cluster name="c" config_version="1"><clusternodes>
-            <clusternode name="n1" nodeid="1"/></clusternodes></cluster>"#;
-        let conf = cluster_conf::Conf::parse("cluster.conf", conf).unwrap();
-        let wanted = Identity::new(&conf, cluster_conf::NodeId(1), "s".into());
+        let wanted = identity();
         for incarnation in 1..=2 {
             let (_, identity, _) = Files::open(directory, &wanted).unwrap();
             assert_eq!(identity.incarnation.0, incarnation);
@@ -367,10 +361,8 @@ mod tests {
         Files::open(directory, &wanted).unwrap();
     }
 
-    fn opened(directory: &Path) -> Files {
-        let conf =
-            cluster_conf::Conf::plain("c", vec![cluster_conf::ClusterNode::plain(cluster_conf::NodeId(1), "n1")]);
-        Files::open(directory, &Identity::new(&conf, cluster_conf::NodeId(1), "s".into())).unwrap().0
+    fn identity() -> Identity {
+        Identity::new(&Conf::plain("c", vec![ClusterNode::plain(NodeId(1), "n1")]), NodeId(1), "s".into())
     }
 
     fn blocks(directory: &Path) -> u64 {
@@ -382,9 +374,10 @@ mod tests {
     fn a_log_that_is_rewritten_again_and_again_takes_no_more_space() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();
-        let mut files = opened(directory);
+        let open = || Files::open(directory, &identity()).unwrap().0;
+        let mut files = open();
         let snapshot = |index| {
-            let mut snapshot = raft::eraftpb::Snapshot { data: vec![7; 100].into(), ..Default::default() };
+            let mut snapshot = Snapshot { data: vec![7; 100].into(), ..Default::default() };
             snapshot.mut_metadata().index = index;
             snapshot
         };
@@ -392,22 +385,21 @@ mod tests {
         let reserved = blocks(directory) + 64;
         for index in 1..6 {
             let mut log = header();
-            cluster_engine::log::encode_batch(1, &raft::eraftpb::HardState::default(), &[], &mut log).unwrap();
-            let bytes = cluster_engine::log::encode_snapshot(&snapshot(index)).unwrap();
+            encode_batch(1, &HardState::default(), &[], &mut log).unwrap();
+            let bytes = encode_snapshot(&snapshot(index)).unwrap();
             files.write(&Write::Replace { index, snapshot: bytes, log }).unwrap();
             let mut number = 1;
             while files.is_long().is_none() {
                 let mut batch = Vec::new();
                 for _ in 0..256 {
                     number += 1;
-                    cluster_engine::log::encode_batch(number, &raft::eraftpb::HardState::default(), &[], &mut batch)
-                        .unwrap();
+                    encode_batch(number, &HardState::default(), &[], &mut batch).unwrap();
                 }
                 files.write(&Write::Append(batch)).unwrap();
             }
             assert!(blocks(directory) <= reserved, "snapshot {index}: {} of {reserved}", blocks(directory));
             drop(files);
-            files = opened(directory);
+            files = open();
             assert_eq!(files.snapshot, Some(index));
         }
     }

@@ -8,7 +8,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
@@ -33,10 +33,6 @@ pub fn slot(directory: &Path, already: u64) -> u64 {
     slot
 }
 
-fn beside(path: &Path, name: &str) -> PathBuf {
-    path.with_file_name(name)
-}
-
 /// Makes the file at least `length` bytes long. The new part reads as zeros, and its blocks are reserved on the disk.
 pub fn extend(file: &File, length: u64) -> io::Result<()> {
     let has = file.metadata()?.len();
@@ -53,7 +49,8 @@ pub fn extend(file: &File, length: u64) -> io::Result<()> {
     }
 }
 
-fn open(path: &Path) -> io::Result<File> {
+/// Opens a file for writing, and keeps what it has. A new file is for its owner alone.
+pub fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(path)
 }
 
@@ -65,7 +62,7 @@ pub fn keep(path: &Path, length: u64) -> io::Result<()> {
 /// Replaces or makes the whole file `path`. The content is written into the blocks of `spare`, a file in the same
 /// directory. The old file then becomes the spare file.
 pub fn replace(path: &Path, spare: &str, bytes: &[u8]) -> io::Result<()> {
-    let (spare, former) = (beside(path, spare), beside(path, &format!("{spare}.former")));
+    let (spare, former) = (path.with_file_name(spare), path.with_file_name(format!("{spare}.former")));
     // After a crash, `former` may be a second name of the file itself, which must never become the spare file.
     nines_sys::file::remove(&former)?;
     let file = open(&spare)?;
@@ -85,7 +82,7 @@ pub fn replace(path: &Path, spare: &str, bytes: &[u8]) -> io::Result<()> {
 
 /// Turns a file that is no longer needed into the spare file, or removes it if there is a spare file already.
 pub fn retire(path: &Path, spare: &str) {
-    let spare = beside(path, spare);
+    let spare = path.with_file_name(spare);
     // If this fails, the next start tries it again.
     let _ = if spare.exists() { fs::remove_file(path) } else { fs::rename(path, spare) };
 }
@@ -100,7 +97,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         fs::write(&path, b"one").unwrap();
-        keep(&beside(&path, "spare"), BLOCK).unwrap();
+        keep(&path.with_file_name("spare"), BLOCK).unwrap();
         let inode = |name: &str| fs::metadata(directory.path().join(name)).unwrap().ino();
         let both = [inode("file"), inode("spare")];
         replace(&path, "spare", b"three").unwrap();
@@ -111,7 +108,7 @@ mod tests {
         fs::hard_link(&path, directory.path().join("spare.former")).unwrap();
         replace(&path, "spare", b"four").unwrap();
         assert_eq!(
-            (fs::read(&path).unwrap(), fs::read(beside(&path, "spare")).unwrap()),
+            (fs::read(&path).unwrap(), fs::read(path.with_file_name("spare")).unwrap()),
             (b"four".into(), b"three".into())
         );
     }

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::RecvTimeoutError::{Disconnected, Timeout};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Instant;
 
@@ -34,9 +35,6 @@ pub struct Waiting {
     frames: Receiver<Arc<[u8]>>,
     bytes: Arc<AtomicUsize>,
 }
-
-/// The other end of the queue was dropped: nothing more will be queued.
-struct Gone;
 
 pub fn queue() -> (Queue, Waiting) {
     let (sender, frames) = sync_channel(QUEUED);
@@ -70,21 +68,21 @@ impl Waiting {
         let (mut ping, mut spoke): (Option<Arc<[u8]>>, _) = (None, Instant::now());
         loop {
             let frame = match (self.take(shared, ping.is_some()), &ping) {
-                (Ok(Some(frame)), _) => {
+                (Ok(frame), _) => {
                     spoke = Instant::now();
                     if is_ping(&frame[HEADER..]) {
                         ping = Some(Arc::clone(&frame));
                     }
                     frame
                 }
-                (Ok(None), Some(again)) if ms(spoke.elapsed()) < shared.stall_ms.load(Ordering::Relaxed) => {
+                (Err(Timeout), Some(again)) if ms(spoke.elapsed()) < shared.stall_ms.load(Ordering::Relaxed) => {
                     Arc::clone(again)
                 }
-                (Ok(None), _) => {
+                (Err(Timeout), _) => {
                     ping = None;
                     continue;
                 }
-                (Err(Gone), _) => return Ok(()),
+                (Err(Disconnected), _) => return Ok(()),
             };
             if has_ended(sender.stream())? {
                 return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "it has closed the session"));
@@ -93,21 +91,11 @@ impl Waiting {
         }
     }
 
-    /// Returns the next frame. With `soon`, waits for at most half a token time, and returns `None` if no frame came.
-    fn take(&self, shared: &Shared, soon: bool) -> Result<Option<Arc<[u8]>>, Gone> {
-        let next = if soon {
-            self.frames.recv_timeout(shared.token() / 2)
-        } else {
-            self.frames.recv().map_err(|_| RecvTimeoutError::Disconnected)
-        };
-        match next {
-            Ok(frame) => {
-                self.bytes.fetch_sub(frame.len(), Ordering::Relaxed);
-                Ok(Some(frame))
-            }
-            Err(RecvTimeoutError::Timeout) => Ok(None),
-            Err(RecvTimeoutError::Disconnected) => Err(Gone),
-        }
+    /// Returns the next frame. With `soon`, waits for at most half a token time.
+    fn take(&self, shared: &Shared, soon: bool) -> Result<Arc<[u8]>, RecvTimeoutError> {
+        let frame = if soon { self.frames.recv_timeout(shared.token() / 2)? } else { self.frames.recv()? };
+        self.bytes.fetch_sub(frame.len(), Ordering::Relaxed);
+        Ok(frame)
     }
 }
 

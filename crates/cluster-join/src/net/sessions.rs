@@ -198,16 +198,14 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (queue, waiting) = queue();
-        (
-            Session {
-                link,
-                incarnation: Incarnation(incarnation),
-                key: Key::from_secret(secret),
-                stream,
-                queue: Some(queue),
-            },
-            waiting,
-        )
+        let (incarnation, key) = (Incarnation(incarnation), Key::from_secret(secret));
+        (Session { link, incarnation, key, stream, queue: Some(queue) }, waiting)
+    }
+
+    /// Sends a message with `send`, and another one with `send_once`.
+    fn send_both_ways(sessions: &Sessions) -> (Sent, Sent) {
+        let frame = Arc::from(&b"message"[..]);
+        (sessions.send(NodeId(2), &frame), sessions.send_once(NodeId(2), &frame))
     }
 
     fn keys() -> Keyring {
@@ -244,17 +242,11 @@ mod tests {
         assert_eq!(sessions.send(NodeId(2), &frame), Sent::Unreachable);
         let (theirs, waits_there) = session(1, 1, b"new");
         sessions.opened(THEIRS, theirs, &keys(), 0).unwrap();
-        assert_eq!(
-            (sessions.send(NodeId(2), &frame), sessions.send_once(NodeId(2), &frame)),
-            (Sent::Queued, Sent::Queued)
-        );
+        assert_eq!(send_both_ways(&sessions), (Sent::Queued, Sent::Queued));
         assert_eq!(waits_there.count(), 2);
         let (ours, waits_here) = session(2, 1, b"new");
         sessions.opened(OURS, ours, &keys(), 0).unwrap();
-        assert_eq!(
-            (sessions.send(NodeId(2), &frame), sessions.send_once(NodeId(2), &frame)),
-            (Sent::Queued, Sent::Queued)
-        );
+        assert_eq!(send_both_ways(&sessions), (Sent::Queued, Sent::Queued));
         assert_eq!((waits_there.count(), waits_here.count()), (0, 2), "one copy is enough");
         assert!(sessions.ended(OURS, 2) && !sessions.ended(OURS, 2));
         assert_eq!(sessions.send(NodeId(2), &frame), Sent::Queued);
@@ -266,11 +258,7 @@ mod tests {
         let mut sessions = Sessions::default();
         let old = Session { queue: None, ..session(1, 1, b"new").0 };
         sessions.opened(THEIRS, old, &keys(), 0).unwrap();
-        let frame: Arc<[u8]> = Arc::from(&b"message"[..]);
-        assert_eq!(
-            (sessions.send(NodeId(2), &frame), sessions.send_once(NodeId(2), &frame)),
-            (Sent::Unreachable, Sent::Unreachable)
-        );
+        assert_eq!(send_both_ways(&sessions), (Sent::Unreachable, Sent::Unreachable));
         assert!(!sessions.reaches(NodeId(2)));
     }
 
