@@ -10,6 +10,7 @@ use roxmltree::{Attribute, Document, Node};
 use crate::conf::{ClusterNode, Conf, ConfError, MAX_NODES};
 use crate::fence::{Device, Method, Watchdog, agent_name, leaves_running};
 use crate::node_id::NodeId;
+use crate::schema;
 use crate::syntax::document;
 
 /// The longest name of a cluster. Longer ones do not fit into the lock tables of gfs2 and the kernel's DLM.
@@ -96,7 +97,7 @@ impl<'a, 'input> Reader<'a, 'input> {
         if root.tag_name().name() != "cluster" {
             return Err(self.node_error(root, format!("<{}> where <cluster> was expected", root.tag_name().name())));
         }
-        self.unknown_attributes(root, &["name", "config_version", "alias", "schemaLocation"]);
+        self.unknown_attributes(root, &attributes_of(root));
         let name = self.required(root, "name")?.to_owned();
         if name.len() > MAX_NAME || !name.chars().all(|c| c.is_ascii_graphic() && !"/:\"'".contains(c)) {
             let what =
@@ -153,8 +154,7 @@ impl<'a, 'input> Reader<'a, 'input> {
 
     fn totem(&mut self, node: Node<'a, 'input>, conf: &mut Conf) -> Result<(), ConfError> {
         // Only `token` is used. The other attributes are settings of cman's token ring.
-        let known = ["token", "token_retransmits_before_loss_const", "join", "consensus", "rrp_mode", "secauth"];
-        self.unknown_attributes(node, &known);
+        self.unknown_attributes(node, &attributes_of(node));
         let fits = |token: &u64| (100..=60_000).contains(token);
         if let Some(token) = self.number(node, "token", "100 to 60000 milliseconds", fits)? {
             conf.token = Duration::from_millis(token);
@@ -163,16 +163,7 @@ impl<'a, 'input> Reader<'a, 'input> {
     }
 
     fn fence_daemon(&mut self, node: Node<'a, 'input>, conf: &mut Conf) -> Result<(), ConfError> {
-        let known = [
-            "post_join_delay",
-            "post_fail_delay",
-            "boot_delay",
-            "clean_start",
-            "override_time",
-            "override_path",
-            "skip_undefined",
-        ];
-        self.unknown_attributes(node, &known);
+        self.unknown_attributes(node, &attributes_of(node));
         let seconds = "0 to 3600 seconds";
         let fits = |seconds: &u64| *seconds <= 3600;
         let joins = |seconds: &i64| (-1..=3600).contains(seconds);
@@ -195,7 +186,7 @@ impl<'a, 'input> Reader<'a, 'input> {
     }
 
     fn watchdog(&mut self, node: Node<'a, 'input>, conf: &mut Conf) -> Result<(), ConfError> {
-        self.unknown_attributes(node, &["device", "timeout", "quorum_grace"]);
+        self.unknown_attributes(node, &attributes_of(node));
         let device = node.attribute("device").unwrap_or("/dev/watchdog");
         if !device.starts_with('/') {
             return Err(self.node_error(node, format!("device=`{device}' of <watchdog> is not an absolute path")));
@@ -225,21 +216,7 @@ impl<'a, 'input> Reader<'a, 'input> {
             return Err(self.node_error(at, "no node has a vote"));
         }
         let Some(node) = node else { return Ok(()) };
-        let known = [
-            "two_node",
-            "expected_votes",
-            "port",
-            "keyfile",
-            "cluster_id",
-            "hash_cluster_id",
-            "quorum_dev_poll",
-            "shutdown_timeout",
-            "upgrading",
-            "disallowed",
-            "broadcast",
-            "transport",
-        ];
-        self.unknown_attributes(node, &known);
+        self.unknown_attributes(node, &attributes_of(node));
         if let Some(port) = self.number(node, "port", "a TCP port", |port| *port > 0)? {
             conf.port = port;
         }
@@ -290,7 +267,7 @@ impl<'a, 'input> Reader<'a, 'input> {
                 self.warn(node.range().start, format!("<{}> is unknown and ignored", node.tag_name().name()));
                 continue;
             }
-            self.unknown_attributes(node, &["name", "nodeid", "votes", "weight", "witness"]);
+            self.unknown_attributes(node, &attributes_of(node));
             let name = self.required(node, "name")?;
             if name.len() > 253 || !name.chars().all(|c| c.is_ascii_graphic()) {
                 return Err(self.node_error(node, format!("`{name}' is not a host name or address")));
@@ -406,4 +383,10 @@ pub(crate) fn keyfile(cman: Node<'_, '_>) -> Option<PathBuf> {
 pub(crate) fn fence_devices<'a, 'input>(root: Node<'a, 'input>) -> BTreeMap<&'a str, Node<'a, 'input>> {
     let devices = root.descendants().filter(|node| node.has_tag_name("fencedevice"));
     devices.filter_map(|device| Some((device.attribute("name")?, device))).collect()
+}
+
+/// The names of the attributes that the schema has for this element.
+fn attributes_of(node: Node<'_, '_>) -> Vec<&'static str> {
+    let attributes = schema::element(node.tag_name().name()).into_iter().flat_map(|element| element.attributes);
+    attributes.map(|(name, _)| *name).collect()
 }
