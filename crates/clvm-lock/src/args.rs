@@ -11,16 +11,6 @@ const USAGE: &str = "clvm-lock [OPTIONS] <RESOURCE> [--] <COMMAND>...
        clvm-lock [OPTIONS] -c <COMMAND> <RESOURCE>
        clvm-lock run|take|convert|drop|list ...";
 
-/// What the command line asks for.
-#[derive(Debug)]
-pub enum Command {
-    Run(Run),
-    Take(Take),
-    Convert(Convert),
-    Drop(GiveBack),
-    List(List),
-}
-
 /// Run a command while holding a cluster lock.
 #[derive(Debug, Parser)]
 #[command(name = "clvm-lock", version, about = "Run a command while holding a cluster lock")]
@@ -89,8 +79,9 @@ pub struct Owner {
     host: bool,
 }
 
+// What the command line asks for.
 #[derive(Debug, Subcommand)]
-enum Named {
+pub enum Command {
     /// Run a command while holding a lock; the lock can also have the name of one of these commands
     #[command(override_usage = "clvm-lock run [OPTIONS] <RESOURCE> -- <COMMAND>...")]
     Run(Run),
@@ -202,7 +193,7 @@ impl Command {
     /// # Errors
     /// The command line is wrong, or asks for help or the version.
     pub fn parse(words: &[OsString]) -> Result<Self, clap::Error> {
-        let named = Named::augment_subcommands(clap::Command::new("clvm-lock"))
+        let named = Self::augment_subcommands(clap::Command::new("clvm-lock"))
             .subcommand_required(true)
             .disable_help_subcommand(true)
             .version(env!("CARGO_PKG_VERSION"));
@@ -224,13 +215,7 @@ impl Command {
             }
         }
         let matches = named.try_get_matches_from(words)?;
-        Ok(match Named::from_arg_matches(&matches)? {
-            Named::Run(run) => Self::Run(run),
-            Named::Take(take) => Self::Take(take),
-            Named::Convert(convert) => Self::Convert(convert),
-            Named::Drop(give_back) => Self::Drop(give_back),
-            Named::List(list) => Self::List(list),
-        })
+        Self::from_arg_matches(&matches)
     }
 }
 

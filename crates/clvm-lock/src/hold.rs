@@ -3,8 +3,8 @@
 use std::io::Write;
 use std::time::Duration;
 
-use nines_cli::{Exit, log};
-use nines_proto::ctl::{Client, ClientError, Granted, Whose};
+use nines_cli::Exit;
+use nines_proto::ctl::{Client, Granted, Whose};
 
 use crate::args::{Convert, GiveBack, Owner, Take};
 use crate::{note, refused};
@@ -21,39 +21,25 @@ pub fn take(args: &Take) -> anyhow::Result<Exit> {
     let whose = args.owner.whose();
     let note = note(args.note.as_deref().unwrap_or_default());
     let granted = client.lock_as(whose, &args.resource, args.mode(), args.ask.wait_ms(), &note);
-    told(granted, args.ask.conflict_exit_code)
+    granted.map_or_else(|error| refused(error, args.ask.conflict_exit_code), print)
 }
 
 pub fn convert(args: &Convert) -> anyhow::Result<Exit> {
     let mut client = Client::connect(args.ask.at.socket.as_deref())?;
     let (whose, value) = (args.owner.whose(), args.value.as_deref());
     let granted = client.convert_as(whose, &args.resource, args.mode(), args.ask.wait_ms(), value);
-    told(granted, args.ask.conflict_exit_code)
+    granted.map_or_else(|error| refused(error, args.ask.conflict_exit_code), print)
 }
 
 pub fn give_back(args: &GiveBack) -> anyhow::Result<Exit> {
     let mut client = Client::connect(args.at.socket.as_deref())?;
     let deadline = Duration::from_secs(30);
-    match client.unlock_as(args.owner.whose(), &args.resource, args.value.as_deref(), Some(deadline)) {
-        Ok(()) => Ok(Exit::Ok),
-        Err(ClientError::Refused(failure)) => {
-            log(format_args!("{failure}"));
-            Ok(refused(failure.kind, 1))
-        }
-        Err(error) => Err(error.into()),
-    }
+    let given = client.unlock_as(args.owner.whose(), &args.resource, args.value.as_deref(), Some(deadline));
+    given.map(|()| Exit::Ok).or_else(|error| refused(error, 1))
 }
 
 /// Prints `GENERATION`, or `GENERATION VALUE valid|doubtful` if the lock has a value block.
-fn told(granted: Result<Granted, ClientError>, conflict: u8) -> anyhow::Result<Exit> {
-    let granted = match granted {
-        Ok(granted) => granted,
-        Err(ClientError::Refused(failure)) => {
-            log(format_args!("{failure}"));
-            return Ok(refused(failure.kind, conflict));
-        }
-        Err(error) => return Err(error.into()),
-    };
+fn print(granted: Granted) -> anyhow::Result<Exit> {
     let mut out = nines_cli::stdout();
     match granted.value {
         None => writeln!(out, "{}", granted.generation)?,

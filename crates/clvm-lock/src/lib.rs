@@ -37,17 +37,19 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// The exit status for a refused call. It is `conflict` if the lock is in use, cannot be granted now or is not held;
-/// otherwise the status of an error.
-fn refused(kind: ErrorKind, conflict: u8) -> Exit {
-    match kind {
+/// Logs a refused call, and returns its exit status. It is `conflict` if the lock is in use, cannot be granted now or
+/// is not held; otherwise the status of an error.
+fn refused(error: ClientError, conflict: u8) -> anyhow::Result<Exit> {
+    let ClientError::Refused(failure) = error else { return Err(error.into()) };
+    log(format_args!("{failure}"));
+    match failure.kind {
         ErrorKind::Busy
         | ErrorKind::Timeout
         | ErrorKind::Inquorate
         | ErrorKind::Deadlock
         | ErrorKind::NotHeld
-        | ErrorKind::Cancelled => Exit::Code(conflict),
-        _ => Exit::Error,
+        | ErrorKind::Cancelled => Ok(Exit::Code(conflict)),
+        _ => Ok(Exit::Error),
     }
 }
 
@@ -59,11 +61,7 @@ fn lock_and_run(args: &Run) -> anyhow::Result<Exit> {
     let lock = || client.lock_as(Whose::Connection, resource, mode, args.ask.wait_ms(), &purpose(args));
     let lock = match nines_cli::saying_what_for(what, lock) {
         Ok(lock) => lock,
-        Err(ClientError::Refused(failure)) => {
-            log(format_args!("{failure}"));
-            return Ok(refused(failure.kind, args.ask.conflict_exit_code));
-        }
-        Err(error) => return Err(error.into()),
+        Err(error) => return refused(error, args.ask.conflict_exit_code),
     };
     if args.verbose {
         let took = asked.elapsed().as_secs_f64();
