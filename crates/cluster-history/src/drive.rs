@@ -166,19 +166,14 @@ impl Driver<'_> {
     }
 
     /// Makes a call and records it. Returns `None` if there is no answer in time.
-    fn call(
-        &mut self,
-        client: &mut Client,
-        asked: Asked,
-        request: Request,
-        waits: Duration,
-    ) -> anyhow::Result<Option<Answered>> {
+    fn call(&mut self, client: &mut Client, asked: Asked, wait_ms: u64) -> anyhow::Result<Option<Answered>> {
+        let request = request(asked.clone(), wait_ms)?;
         self.recorder.ask(asked)?;
         let done = self.shared.operations.fetch_add(1, Ordering::Relaxed);
         if self.shared.limit.is_some_and(|limit| done + 1 >= limit) {
             self.shared.enough.store(true, Ordering::Relaxed);
         }
-        let answered = match client.call(request, Some(TIMEOUT + waits)) {
+        let answered = match client.call(request, Some(TIMEOUT + Duration::from_millis(wait_ms))) {
             Ok(Value::Granted { generation, .. }) => Answered::Granted { generation },
             Ok(Value::Done {}) => Answered::Done,
             Ok(Value::Revision { revision }) => Answered::Wrote { revision },
@@ -218,15 +213,7 @@ impl Driver<'_> {
         let mode = self.mode();
         let wait_ms = [0, 0, 5, 200][usize::try_from(self.below(4)).unwrap_or_default()];
         let asked = Asked::Lock { resource: resource.clone(), mode, wait: wait_ms > 0 };
-        let request = Request::Lock {
-            resource: resource.clone(),
-            mode,
-            wait_ms: Some(wait_ms),
-            sticky: false,
-            session: None,
-            note: String::new(),
-        };
-        match self.call(client, asked, request, Duration::from_millis(wait_ms))? {
+        match self.call(client, asked, wait_ms)? {
             None => return Ok(Err(Broken)),
             Some(Answered::Granted { .. }) => {}
             Some(_) => return Ok(Ok(())),
@@ -238,15 +225,7 @@ impl Driver<'_> {
             let to = self.mode();
             if to != mode {
                 let asked = Asked::Convert { resource: resource.clone(), mode: to, wait: true };
-                let request = Request::Convert {
-                    resource: resource.clone(),
-                    mode: to,
-                    wait_ms: Some(20),
-                    sticky: false,
-                    session: None,
-                    value: None,
-                };
-                if self.call(client, asked, request, Duration::from_millis(20))?.is_none() || !self.hold_lock(client) {
+                if self.call(client, asked, 20)?.is_none() || !self.hold_lock(client) {
                     return Ok(Err(Broken));
                 }
             }
@@ -255,34 +234,42 @@ impl Driver<'_> {
         if self.below(50) == 0 {
             return Ok(Err(Broken));
         }
-        let asked = Asked::Unlock { resource: resource.clone() };
-        let request = Request::Unlock { resource, sticky: false, session: None, value: None };
         // After a refusal the client does not know whether it still has the lock. So it closes its connection.
-        let answered = self.call(client, asked, request, Duration::ZERO)?;
+        let answered = self.call(client, Asked::Unlock { resource }, 0)?;
         Ok(if answered == Some(Answered::Done) { Ok(()) } else { Err(Broken) })
     }
 
     /// One round with a key: reads it, then changes or deletes it, sometimes only if it has not changed.
     fn use_key(&mut self, client: &mut Client) -> anyhow::Result<Result<(), Broken>> {
         let key = format!("k{}", self.below(u64::from(self.options.resources)));
-        let asked = Asked::Get { key: key.clone() };
-        let request = Request::Get { key: key.clone(), stale: false };
-        let seen = match self.call(client, asked, request, Duration::ZERO)? {
+        let seen = match self.call(client, Asked::Get { key: key.clone() }, 0)? {
             None => return Ok(Err(Broken)),
             Some(Answered::Seen { entry, .. }) => entry.map_or(0, |(_, revision)| revision),
             Some(_) => return Ok(Ok(())),
         };
         let if_revision = (self.below(3) > 0).then_some(seen);
-        let (asked, request) = if self.below(6) == 0 {
-            let request = Request::Delete { key: key.clone(), if_revision };
-            (Asked::Delete { key, if_revision }, request)
+        let asked = if self.below(6) == 0 {
+            Asked::Delete { key, if_revision }
         } else {
             self.written += 1;
-            let value = format!("{}.{}", self.name, self.written);
-            let request =
-                Request::Put { key: key.clone(), value: value.clone(), if_revision, owner: KeyOwner::Cluster };
-            (Asked::Put { key, value, if_revision }, request)
+            Asked::Put { key, value: format!("{}.{}", self.name, self.written), if_revision }
         };
-        Ok(self.call(client, asked, request, Duration::ZERO)?.map(|_| ()).ok_or(Broken))
+        Ok(self.call(client, asked, 0)?.map(|_| ()).ok_or(Broken))
     }
+}
+
+/// The call that `asked` records. A lock or a conversion waits for `wait_ms` at most.
+fn request(asked: Asked, wait_ms: u64) -> anyhow::Result<Request> {
+    let (wait_ms, sticky, session, note) = (Some(wait_ms), false, None, String::new());
+    Ok(match asked {
+        Asked::Lock { resource, mode, .. } => Request::Lock { resource, mode, wait_ms, sticky, session, note },
+        Asked::Convert { resource, mode, .. } => {
+            Request::Convert { resource, mode, wait_ms, sticky, session, value: None }
+        }
+        Asked::Unlock { resource } => Request::Unlock { resource, sticky, session, value: None },
+        Asked::Put { key, value, if_revision } => Request::Put { key, value, if_revision, owner: KeyOwner::Cluster },
+        Asked::Delete { key, if_revision } => Request::Delete { key, if_revision },
+        Asked::Get { key } => Request::Get { key, stale: false },
+        Asked::Close => bail!("a close is no call"),
+    })
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use nines_proto::ctl::{ErrorKind, Mode};
@@ -102,12 +103,8 @@ pub struct History {
 /// # Errors
 /// The kernel has no such clock.
 pub fn monotonic() -> io::Result<u64> {
-    let time = clock_gettime(ClockId::CLOCK_MONOTONIC)?;
-    let parts = (u64::try_from(time.tv_sec()), u64::try_from(time.tv_nsec()));
-    match parts {
-        (Ok(seconds), Ok(nanoseconds)) => Ok(seconds * 1_000_000_000 + nanoseconds),
-        _ => Err(io::ErrorKind::InvalidData.into()),
-    }
+    let time = Duration::from(clock_gettime(ClockId::CLOCK_MONOTONIC)?);
+    u64::try_from(time.as_nanos()).map_err(io::Error::other)
 }
 
 /// Writes one client's record. Each line is one write, so that a killed client leaves only whole lines.
