@@ -21,8 +21,9 @@ use nix::unistd::Pid;
 use tempfile::NamedTempFile;
 use wire::{cable, ip, spawn};
 
-use nines_testkit::conform::subject::{self, mask_argument};
+use nines_testkit::conform::subject::mask_argument;
 use nines_testkit::initiator::{Initiator, message};
+use nines_testkit::random::xorshift64;
 
 const OURS: Address = Address { shelf: Shelf(7), slot: Slot(3) };
 /// Longer than anything here takes.
@@ -75,7 +76,7 @@ fn to_target(initiator: &mut Initiator) -> Header {
 
 fn ata_argument(flags: u8, code: u8, sector: u64, count: u8, data: &[u8]) -> Vec<u8> {
     let lba = Registers::lba_bytes(sector);
-    subject::ata(&Registers { flags, feature_error: 0, count, command_status: code, lba }, data)
+    Registers { flags, feature_error: 0, count, command_status: code, lba }.with_data(data)
 }
 
 fn ata(initiator: &mut Initiator, code: u8, sector: u64, count: u8, data: &[u8]) -> Option<(Registers, Vec<u8>)> {
@@ -342,12 +343,7 @@ fn retransmitted_writes_never_land_after_newer_ones() {
     // that older copies are always under way.
     let mut model = vec![0u8; 512 * 512];
     let mut random = 0x9e37_79b9_7f4a_7c15u64;
-    let mut next = || {
-        random ^= random << 13;
-        random ^= random >> 7;
-        random ^= random << 17;
-        usize::try_from(random >> 16).unwrap()
-    };
+    let mut next = || usize::try_from(xorshift64(&mut random) >> 16).unwrap();
     write_all(&mut initiator, &model);
     for round in 0..600u32 {
         let (sectors, copies) = (1 + next() % 16, 1 + next() % 3);

@@ -15,7 +15,6 @@ use nines_proto::aoe::ata::{DATA, Registers, TRIM, op};
 use nines_proto::aoe::trim::{Range, Ranges};
 use nines_proto::aoe::{Address, Command, Header, SECTOR, Shelf, Slot};
 use nines_proto::mac::Mac;
-use nines_testkit::conform::subject::ata;
 use nines_testkit::initiator::Initiator;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -80,7 +79,7 @@ impl Target {
     fn send(&mut self, registers: &Registers, data: &[u8]) -> u32 {
         let header = self.initiator.request(OURS, Command::Ata);
         let header = Header { destination: Mac([2, 0, 0, 0, 0, 1]), ..header };
-        self.initiator.send(&header, &ata(registers, data)).unwrap();
+        self.initiator.send(&header, &registers.with_data(data)).unwrap();
         header.tag
     }
 

@@ -178,10 +178,5 @@ fn number32(bytes: &[u8], at: usize) -> u32 {
 }
 
 fn number64(bytes: &[u8], at: usize) -> u64 {
-    let (low, high) = (number32(bytes, at), number32(bytes, at + 4));
-    if cfg!(target_endian = "little") {
-        u64::from(high) << 32 | u64::from(low)
-    } else {
-        u64::from(low) << 32 | u64::from(high)
-    }
+    u64::from_ne_bytes(std::array::from_fn(|index| bytes[at + index]))
 }

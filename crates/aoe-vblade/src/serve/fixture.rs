@@ -7,7 +7,6 @@ use std::process::Command as Process;
 use nines_proto::aoe::ata::{Registers, op};
 use nines_proto::aoe::{Address, Command, Flags, Header, Shelf, Slot, VERSION};
 use nines_proto::mac::Mac;
-use nines_testkit::conform::subject;
 use nines_testkit::initiator;
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::SigSet;
@@ -71,7 +70,7 @@ pub fn message(slot: u8, source: Mac, command: Command, argument: &[u8]) -> Vec<
 /// The argument of an ATA message without data.
 pub fn registers(code: u8, sector: u64, count: u8) -> Vec<u8> {
     let (flags, lba) = (0x40 | u8::from(code == op::WRITE_EXT), Registers::lba_bytes(sector));
-    subject::ata(&Registers { flags, feature_error: 0, count, command_status: code, lba }, &[])
+    Registers { flags, feature_error: 0, count, command_status: code, lba }.with_data(&[])
 }
 
 pub fn read(source: Mac, sector: u64, count: u8) -> Vec<u8> {

@@ -5,7 +5,7 @@ use nines_proto::aoe::mask::{self, EditError, Mask, Verb};
 use nines_proto::aoe::reserve::{self, Reserve};
 use nines_proto::aoe::trim::{Range, Ranges};
 use nines_proto::aoe::{MIN_FRAME, Shelf, Slot};
-use nines_testkit::conform::subject::{self, config_argument, mask_argument};
+use nines_testkit::conform::subject::{config_argument, mask_argument};
 use nines_testkit::initiator::message;
 
 use super::*;
@@ -96,7 +96,7 @@ fn ata_from(source: Mac, address: Address, code: u8, sector: u64, count: u8, dat
         command_status: code,
         lba: Registers::lba_bytes(sector),
     };
-    message(&header(source, address, Command::Ata), &subject::ata(&registers, data))
+    message(&header(source, address, Command::Ata), &registers.with_data(data))
 }
 
 fn ata(code: u8, sector: u64, count: u8, data: &[u8]) -> Vec<u8> {
@@ -506,7 +506,7 @@ fn trim(ranges: &[Range]) -> Vec<u8> {
 
 fn feature(command_status: u8, feature_error: u8, lba: [u8; 6], count: u8, data: &[u8]) -> Vec<u8> {
     let registers = Registers { flags: flag::EXTENDED, feature_error, count, command_status, lba };
-    message(&header(HOST, OURS, Command::Ata), &subject::ata(&registers, data))
+    message(&header(HOST, OURS, Command::Ata), &registers.with_data(data))
 }
 
 fn to(destination: Mac, mut frame: Vec<u8>) -> Vec<u8> {

@@ -6,7 +6,7 @@ use nines_proto::aoe::{Address, Command, Header, SECTOR, Shelf, Slot};
 use nines_proto::mac::Mac;
 
 use super::Check;
-use super::subject::{Outcome, Skipped, Subject, ata};
+use super::subject::{Outcome, Skipped, Subject};
 
 pub const CHECKS: &[Check] = &[
     Check { name: "what-is-written-is-read-at-every-length", run: lengths },
@@ -204,7 +204,7 @@ fn wildcard(subject: &mut Subject) -> anyhow::Result<String> {
     subject.write(32, &[6; SECTOR])?;
     for address in [Address::ALL, Address { shelf: Shelf::ALL, slot }, Address { shelf, slot: Slot::ALL }] {
         let header = Header { address, ..subject.header(Command::Ata) };
-        let argument = ata(&Subject::registers(op::WRITE_EXT, 32, 1), &[0xdd; SECTOR]);
+        let argument = Subject::registers(op::WRITE_EXT, 32, 1).with_data(&[0xdd; SECTOR]);
         let answer = subject.ask(&header, &argument)?;
         let outcome = answer.map(|answer| answer.outcome()).transpose()?;
         ensure!(subject.read(32, 1)? == [6; SECTOR], "executed by {address}");
@@ -217,7 +217,7 @@ fn broadcast(subject: &mut Subject) -> anyhow::Result<String> {
     subject.write(33, &[6; SECTOR])?;
     for destination in [Mac::BROADCAST, Mac([1, 0, 0x5e, 0, 0, 1])] {
         let header = Header { destination, ..subject.header(Command::Ata) };
-        let argument = ata(&Subject::registers(op::WRITE_EXT, 33, 1), &[0xdd; SECTOR]);
+        let argument = Subject::registers(op::WRITE_EXT, 33, 1).with_data(&[0xdd; SECTOR]);
         let answer = subject.ask(&header, &argument)?;
         let outcome = answer.map(|answer| answer.outcome()).transpose()?;
         ensure!(subject.read(33, 1)? == [6; SECTOR], "executed, sent to {destination}");

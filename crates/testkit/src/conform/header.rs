@@ -7,8 +7,9 @@ use nines_proto::aoe::{Address, Command, Flags, Header, MIN_FRAME, Shelf, Slot};
 use nines_proto::mac::Mac;
 
 use super::Check;
-use super::subject::{Subject, ata, config_argument};
+use super::subject::{Subject, config_argument};
 use crate::initiator::message;
+use crate::random::xorshift64;
 
 pub const CHECKS: &[Check] = &[
     Check { name: "an-answer-echoes-command-and-tag", run: echo },
@@ -103,8 +104,8 @@ fn unknown(subject: &mut Subject) -> anyhow::Result<String> {
 
 /// Requests of all kinds with short answers. The number is the length of the answer without padding.
 fn short(subject: &mut Subject) -> Vec<(&'static str, Header, Vec<u8>, usize)> {
-    let beyond = ata(&Subject::registers(op::READ_EXT, subject.sectors, 1), &[]);
-    let flush = ata(&Subject::registers(op::FLUSH, 0, 0), &[]);
+    let beyond = Subject::registers(op::READ_EXT, subject.sectors, 1).with_data(&[]);
+    let flush = Subject::registers(op::FLUSH, 0, 0).with_data(&[]);
     vec![
         ("flush", subject.header(Command::Ata), flush, DATA),
         ("config", subject.header(Command::Config), vec![0; 8], 32),
@@ -126,7 +127,7 @@ fn padded(subject: &mut Subject) -> anyhow::Result<String> {
 fn zero(subject: &mut Subject) -> anyhow::Result<String> {
     for (what, header, mut argument, used) in short(subject) {
         // If the target does not clear its buffer, these bytes appear in the next answer.
-        let junk = ata(&Subject::registers(op::READ_EXT, u64::MAX >> 16, 1), &[0xee; 512]);
+        let junk = Subject::registers(op::READ_EXT, u64::MAX >> 16, 1).with_data(&[0xee; 512]);
         let other = subject.header(Command::Ata);
         subject.require_answer(&other, &junk)?;
         argument.resize((MIN_FRAME - Header::LENGTH).max(argument.len()), 0);
@@ -167,12 +168,7 @@ fn cut(subject: &mut Subject) -> anyhow::Result<String> {
 fn random(subject: &mut Subject) -> anyhow::Result<String> {
     subject.mark()?;
     let mut seed = 0x9e37_79b9_7f4a_7c15_u64;
-    let mut next = || {
-        seed ^= seed << 13;
-        seed ^= seed >> 7;
-        seed ^= seed << 17;
-        seed.to_le_bytes()
-    };
+    let mut next = || xorshift64(&mut seed).to_le_bytes();
     for round in 0..2000 {
         let [command, length, extra, ..] = next();
         let command = if command % 8 == 2 { Command::Reserve } else { Command::from(command % 8) };

@@ -9,7 +9,7 @@ use nines_proto::aoe::{Command, Flags, MIN_FRAME, sectors_per_frame};
 use nines_proto::mac::Mac;
 
 use super::Check;
-use super::subject::{Answer, Outcome, Skipped, Subject, ata};
+use super::subject::{Answer, Outcome, Skipped, Subject};
 
 pub const CHECKS: &[Check] = &[
     Check { name: "a-smaller-mtu-is-followed", run: mtu },
@@ -71,7 +71,7 @@ fn smaller(subject: &mut Subject, before: usize) -> anyhow::Result<String> {
     let deadline = Instant::now() + WAIT;
     let answer = loop {
         let header = subject.header(Command::Ata);
-        subject.send(&header, &ata(&Subject::registers(op::READ_EXT, 0, old), &[]))?;
+        subject.send(&header, &Subject::registers(op::READ_EXT, 0, old).with_data(&[]))?;
         if let Some(answer) = subject.answer(header.tag, Duration::from_millis(200))? {
             break answer;
         }

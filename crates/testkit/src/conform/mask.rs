@@ -8,7 +8,7 @@ use nines_proto::mac::Mac;
 
 use super::Check;
 use super::reserve::OTHERS;
-use super::subject::{Subject, ata, mask_argument, mask_list};
+use super::subject::{Subject, mask_argument, mask_list};
 
 pub const CHECKS: &[Check] = &[
     Check { name: "an-empty-mask-is-shown", run: empty },
@@ -39,7 +39,7 @@ fn empty(subject: &mut Subject) -> anyhow::Result<String> {
 fn silence(subject: &mut Subject) -> anyhow::Result<String> {
     let me = subject.initiator.mac;
     expect(subject, &[(Verb::Add, me)], &[me])?;
-    let identify = ata(&Subject::registers(op::IDENTIFY, 0, 1), &[]);
+    let identify = Subject::registers(op::IDENTIFY, 0, 1).with_data(&[]);
     let table = [
         (Command::Ata, &identify[..]),
         (Command::Config, &[0; 36]),

@@ -8,7 +8,8 @@ use nines_proto::aoe::ata::op;
 use nines_proto::aoe::{Command, SECTOR};
 
 use super::Check;
-use super::subject::{Outcome, PATIENCE, Subject, ata};
+use super::subject::{Outcome, PATIENCE, Subject};
+use crate::random::xorshift64;
 
 pub const CHECKS: &[Check] = &[
     Check { name: "every-duplicate-is-answered", run: duplicates },
@@ -33,7 +34,7 @@ fn send(subject: &mut Subject, sector: u64, count: u8, fill: Option<u8>) -> anyh
         Some(fill) => (op::WRITE_EXT, vec![fill; usize::from(count) * SECTOR]),
         None => (op::READ_EXT, Vec::new()),
     };
-    subject.send(&header, &ata(&Subject::registers(code, sector, count), &data))?;
+    subject.send(&header, &Subject::registers(code, sector, count).with_data(&data))?;
     Ok(header.tag)
 }
 
@@ -68,7 +69,7 @@ fn duplicates(subject: &mut Subject) -> anyhow::Result<String> {
     collect(subject, burst)?;
     // The same frame twice, as a switch may deliver it.
     let header = subject.header(Command::Ata);
-    let argument = ata(&Subject::registers(op::READ_EXT, 40, 1), &[]);
+    let argument = Subject::registers(op::READ_EXT, 40, 1).with_data(&[]);
     let deadline = Instant::now() + PATIENCE;
     subject.send(&header, &argument)?;
     subject.send(&header, &argument)?;
@@ -97,12 +98,7 @@ fn queued(subject: &mut Subject) -> anyhow::Result<String> {
 fn overlapping(subject: &mut Subject) -> anyhow::Result<String> {
     const SPAN: usize = 64;
     let mut seed = 0x2545_f491_4f6c_dd1d_u64;
-    let mut next = |below: usize| {
-        seed ^= seed << 13;
-        seed ^= seed >> 7;
-        seed ^= seed << 17;
-        usize::try_from(seed >> 33).unwrap_or(0) % below
-    };
+    let mut next = |below: usize| usize::try_from(xorshift64(&mut seed) >> 33).unwrap_or(0) % below;
     let base = 2048;
     for sector in 0..SPAN as u64 {
         subject.write(base + sector, &[0; SECTOR])?;

@@ -7,7 +7,7 @@ use nines_proto::aoe::{Command, Header, SECTOR};
 use nines_proto::mac::Mac;
 
 use super::Check;
-use super::subject::{Subject, ata};
+use super::subject::Subject;
 
 pub const CHECKS: &[Check] = &[
     Check { name: "a-reservation-is-set-read-and-released", run: set },
@@ -53,7 +53,7 @@ fn data(subject: &mut Subject) -> anyhow::Result<String> {
     expect(subject, me, Action::Set, &[me], (0, &[me]))?;
     for (code, data) in [(op::READ_EXT, &[][..]), (op::WRITE_EXT, &[2; SECTOR]), (op::FLUSH, &[])] {
         let header = Header { source: OTHERS[0], ..subject.header(Command::Ata) };
-        let answer = subject.require_answer(&header, &ata(&Subject::registers(code, 50, 1), data))?;
+        let answer = subject.require_answer(&header, &Subject::registers(code, 50, 1).with_data(data))?;
         ensure!(answer.header.error == 6, "{code:02x}h: AoE error {}", answer.header.error);
     }
     ensure!(subject.read(50, 1)? == [1; SECTOR], "another's write was executed");
@@ -64,7 +64,7 @@ fn data(subject: &mut Subject) -> anyhow::Result<String> {
 fn harmless(subject: &mut Subject) -> anyhow::Result<String> {
     let me = subject.initiator.mac;
     expect(subject, me, Action::Set, &[me], (0, &[me]))?;
-    let identify = ata(&Subject::registers(op::IDENTIFY, 0, 1), &[]);
+    let identify = Subject::registers(op::IDENTIFY, 0, 1).with_data(&[]);
     for (command, argument) in [(Command::Ata, &identify[..]), (Command::Config, &[0; 36]), (Command::Mask, &[0; 4])] {
         let header = Header { source: OTHERS[0], ..subject.header(command) };
         let answer = subject.require_answer(&header, argument)?;

@@ -350,7 +350,7 @@ impl Subject {
     /// There is no answer.
     pub fn ata(&mut self, registers: Registers, data: &[u8]) -> anyhow::Result<Answer> {
         let header = self.header(Command::Ata);
-        self.require_answer(&header, &ata(&registers, data))
+        self.require_answer(&header, &registers.with_data(data))
     }
 
     /// Reads sectors.
@@ -428,18 +428,6 @@ fn shell(command: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Encodes an ATA message without its AoE header.
-///
-/// # Panics
-/// Never, because the buffer is long enough.
-#[must_use]
-pub fn ata(registers: &Registers, data: &[u8]) -> Vec<u8> {
-    let mut argument = vec![0; DATA - Header::LENGTH];
-    registers.encode(&mut argument).expect("room for registers");
-    argument.extend_from_slice(data);
-    argument
-}
-
 /// Encodes a config message without its AoE header.
 ///
 /// # Panics
@@ -475,13 +463,6 @@ pub fn mask_list(answer: &Answer) -> anyhow::Result<Vec<Mac>> {
 }
 
 /// The reason why a check was skipped.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct Skipped(pub &'static str);
-
-impl std::fmt::Display for Skipped {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.0)
-    }
-}
-
-impl std::error::Error for Skipped {}

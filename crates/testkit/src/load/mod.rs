@@ -23,6 +23,7 @@ use nines_proto::aoe::{Address, Command, Flags, Header, MIN_FRAME, SECTOR, secto
 use nines_sys::packet::link::Link;
 
 use crate::initiator::{ANSWERS, Initiator};
+use crate::random::xorshift64;
 use histogram::Histogram;
 use model::{Expected, Model, Wrong};
 use sector::Content;
@@ -486,10 +487,7 @@ impl Load {
     }
 
     fn random(&mut self) -> u64 {
-        self.random ^= self.random << 13;
-        self.random ^= self.random >> 7;
-        self.random ^= self.random << 17;
-        self.random >> 8
+        xorshift64(&mut self.random) >> 8
     }
 }
 

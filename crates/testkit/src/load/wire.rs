@@ -71,26 +71,19 @@ impl Wire {
         Ok(())
     }
 
-    /// Waits a moment for frames and calls `handle` with each. Returns false if there were none.
+    /// Waits a moment for frames and calls `handle` with each.
     ///
     /// # Errors
     /// The interface fails.
-    pub fn receive(&mut self, mut handle: impl FnMut(&[u8])) -> io::Result<bool> {
-        self.received.clear();
-        let received = &mut self.received;
-        let note = |frame, length| received.push((frame, length));
-        match self.socket.receive_batch(&mut self.batch, &mut self.input, &self.order, note) {
-            Ok(_) => {}
-            Err(error) if idle(&error) => return Ok(false),
-            Err(error) => return Err(error),
-        }
+    pub fn receive(&mut self, mut handle: impl FnMut(&[u8])) -> io::Result<()> {
+        self.receive_batch()?;
         for (frame, length) in &self.received {
             // A frame that is longer than the buffer cannot be an answer to this program.
             if let Some(bytes) = self.input.bytes(*frame).get(..*length) {
                 handle(bytes);
             }
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Waits a moment for frames and answers them. `answer` gets a frame and its length, overwrites it with the answer,
@@ -99,14 +92,7 @@ impl Wire {
     /// # Errors
     /// The interface fails.
     pub fn answer(&mut self, mut answer: impl FnMut(&mut [u8], usize) -> Option<usize>) -> io::Result<()> {
-        self.received.clear();
-        let received = &mut self.received;
-        let note = |frame, length| received.push((frame, length));
-        match self.socket.receive_batch(&mut self.batch, &mut self.input, &self.order, note) {
-            Ok(_) => {}
-            Err(error) if idle(&error) => return Ok(()),
-            Err(error) => return Err(error),
-        }
+        self.receive_batch()?;
         let input = &mut self.input;
         self.received.retain_mut(|(frame, length)| match answer(input.bytes_mut(*frame), *length) {
             Some(answered) => {
@@ -116,6 +102,16 @@ impl Wire {
             None => false,
         });
         send_all(&self.socket, &mut self.batch, &self.input, &self.received)
+    }
+
+    /// Waits a moment for frames, and lists them in `received`.
+    fn receive_batch(&mut self) -> io::Result<()> {
+        self.received.clear();
+        let note = |frame, length| self.received.push((frame, length));
+        match self.socket.receive_batch(&mut self.batch, &mut self.input, &self.order, note) {
+            Err(error) if !idle(&error) => Err(error),
+            _ => Ok(()),
+        }
     }
 }
 
