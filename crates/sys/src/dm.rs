@@ -68,7 +68,7 @@ pub enum By<'a> {
 }
 
 /// The state of a device.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Info {
     pub major: u32,
     pub minor: u32,

@@ -7,7 +7,7 @@
 //! - [`middlebox`] simulates a cable that loses, duplicates and reorders frames.
 //! - [`slow`] simulates a slow disk.
 //! - [`random`] makes random numbers that depend only on a seed.
-//! - [`locks`] makes the cluster's locks, for tests of the programs that read them.
+//! - [`locks`] makes the cluster's locks and members, for tests of the programs that read them.
 #![forbid(unsafe_code)]
 
 pub mod conform;

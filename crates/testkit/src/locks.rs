@@ -1,6 +1,6 @@
-//! Locks as cluster-join lists them.
+//! Locks and members as cluster-join lists them.
 
-use nines_proto::ctl::{LockHolder, LockState, Mode};
+use nines_proto::ctl::{LockHolder, LockState, Member, MemberState, Mode, Role};
 
 /// The host `node` with a sticky, exclusive lock, such as that of a domain.
 #[must_use]
@@ -21,4 +21,22 @@ pub fn holder(node: &str) -> LockHolder {
 #[must_use]
 pub fn held(resource: &str, holder: LockHolder) -> LockState {
     LockState { resource: resource.into(), granted: vec![holder], waiting: Vec::new() }
+}
+
+/// A node with one vote, in its first run.
+#[must_use]
+pub fn member(name: &str, state: MemberState) -> Member {
+    let (name, address, boot) = (name.into(), "127.0.0.1:5405".into(), String::new());
+    Member {
+        id: 1,
+        name,
+        address,
+        votes: 1,
+        state,
+        since: None,
+        incarnation: 1,
+        role: Role::Voter,
+        links: Vec::new(),
+        boot,
+    }
 }

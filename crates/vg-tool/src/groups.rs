@@ -17,7 +17,7 @@ use crate::scan::{Content, Found, Texts};
 use crate::stop::{Result, Stop};
 
 /// The result of a scan of all disks.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct World {
     pub devices: Vec<Device>,
     pub pvs: Vec<Found>,

@@ -11,36 +11,26 @@ fn client(name: &str, reads: u64) -> Client {
         client: name.to_owned(),
         reads,
         bytes_read: 4096 * reads,
-        writes: 0,
-        bytes_written: 0,
         flushes: 1,
         trims: 1,
         others: 5,
-        errors: 0,
         refused: 3,
         duplicates: 7,
-        ignored: 0,
         queue: 2,
         queue_most: 32,
         read_latency,
-        change_latency: Latency::default(),
+        ..Client::default()
     }
 }
 
 fn report() -> Report {
     let export = Export {
         export: "e7.3".into(),
-        write_back: false,
         frames: 20,
-        disk_errors: 0,
         malformed: 1,
-        masked: 0,
-        denied: 0,
-        tests_failed: 0,
-        too_long: 0,
         all: client("all", 1000),
         clients: vec![client("02:00:00:00:00:01", 990), client("others\x1b[2J", 10)],
-        doubles: Vec::new(),
+        ..Export::default()
     };
     let interface = Interface {
         interface: "eth\"1".into(),

@@ -15,7 +15,7 @@ use super::{screen, wrong_disks};
 /// How many records of the audit log are shown.
 const LOG: usize = 40;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Survey {
     /// When the survey was made, in seconds since 1970.
     pub now: u64,
@@ -63,17 +63,7 @@ impl Survey {
         let copies = records.into_iter().filter(|entry| !entry.record.copies.is_empty());
         let copies = copies.map(|entry| (entry.domain, entry.record.copies)).collect();
         let wrong_disks = wrong_disks::notes(&status, &entries);
-        Ok(Self {
-            wrong_disks,
-            now,
-            status,
-            fences: Fences::default(),
-            notes: Vec::new(),
-            situation,
-            copies,
-            absent,
-            log: Vec::new(),
-        })
+        Ok(Self { now, status, situation, copies, absent, wrong_disks, ..Self::default() })
     }
 
     /// All domains, enrolled or not.

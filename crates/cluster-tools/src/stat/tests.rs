@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use nines_proto::ctl::{
     FenceEnd, FenceNode, FenceOperation, FenceTested, Fences, KeyEntry, LinkState, LockHolder, LockState, Member,
-    MemberState, Mode, Note, NoteKind, Role, Status,
+    MemberState, Note, NoteKind, Role, Status,
 };
+use nines_testkit::locks;
 use proptest::prelude::*;
 
 use super::*;
@@ -15,15 +16,10 @@ pub const NOW: u64 = 1_795_368_001;
 fn member(id: u64, state: MemberState) -> Member {
     Member {
         id,
-        name: format!("xen{id}.san"),
         address: format!("10.0.0.{id}:5405"),
-        votes: 1,
-        state,
         since: (state != MemberState::Absent).then_some(NOW - 11_525),
         incarnation: if state == MemberState::Absent { 0 } else { 43 + id },
-        role: Role::Voter,
-        links: Vec::new(),
-        boot: String::new(),
+        ..locks::member(&format!("xen{id}.san"), state)
     }
 }
 
@@ -42,10 +38,8 @@ pub fn status(states: [MemberState; 2], quorate: bool) -> Status {
         leader: quorate.then(|| "xen2.san".into()),
         term: 7,
         applied: 812,
-        danger: Vec::new(),
-        notes: Vec::new(),
-        counters: BTreeMap::new(),
         members: vec![member(1, MemberState::Member), member(2, states[0]), member(3, states[1])],
+        ..Status::default()
     }
 }
 
@@ -250,14 +244,12 @@ Node  Sts   Inc   Joined               Name
 
 fn lock(resource: &str, note: &str) -> LockState {
     let holder = |generation: u64| LockHolder {
-        node: "xen1.san".into(),
-        mode: Mode::Ex,
         generation,
         since: NOW,
         sticky: generation > 0,
-        session: None,
         offered_to: (generation > 0).then(|| ("xen2.san".into(), 4)),
         note: note.into(),
+        ..locks::holder("xen1.san")
     };
     LockState { resource: resource.into(), granted: vec![holder(5)], waiting: vec![holder(0)] }
 }

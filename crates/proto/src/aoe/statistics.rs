@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The counters of one export.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Export {
     /// Such as `e7.3`.
     pub export: String,

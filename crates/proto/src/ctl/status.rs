@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::Mode;
 
 /// The cluster as one daemon sees it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
     /// The version of the protocol: [`super::VERSION`].
     pub version: u32,

@@ -36,18 +36,7 @@ impl Mapper for Fake {
 
     fn create(&self, name: &str, uuid: &str) -> io::Result<()> {
         self.note(&format!("create {name}"));
-        let info = Info {
-            major: 253,
-            minor: 7,
-            name: name.into(),
-            uuid: uuid.into(),
-            open_count: 0,
-            suspended: false,
-            read_only: false,
-            live_table: false,
-            inactive_table: false,
-            target_count: 0,
-        };
+        let info = Info { major: 253, minor: 7, name: name.into(), uuid: uuid.into(), ..Info::default() };
         self.devices.borrow_mut().insert(uuid.into(), info);
         Ok(())
     }
@@ -137,14 +126,7 @@ fn group() -> (World, Group) {
         identity: lvm2_format::Identity::find(&head).unwrap(),
         areas: Vec::new(),
     };
-    let world = World {
-        devices: Vec::new(),
-        pvs: vec![pv],
-        groups: Vec::new(),
-        duplicates: Vec::new(),
-        unreadable: Vec::new(),
-        warnings: Vec::new(),
-    };
+    let world = World { pvs: vec![pv], ..World::default() };
     let group = Group {
         vg,
         devices: vec![Some(0)],
@@ -158,11 +140,15 @@ fn group() -> (World, Group) {
 }
 
 fn with(fake: &Fake, act: impl FnOnce(&mut Activation<'_>, &Vg) -> Result<()>) -> Result<()> {
-    configured("", fake, act)
+    configured("", group(), fake, act)
 }
 
-fn configured(text: &str, fake: &Fake, act: impl FnOnce(&mut Activation<'_>, &Vg) -> Result<()>) -> Result<()> {
-    let (world, group) = group();
+fn configured(
+    text: &str,
+    (world, group): (World, Group),
+    fake: &Fake,
+    act: impl FnOnce(&mut Activation<'_>, &Vg) -> Result<()>,
+) -> Result<()> {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("dm-7"), "").unwrap();
     let nodes = Nodes::new(dir.path().to_path_buf());
@@ -215,7 +201,8 @@ fn a_read_only_volume_is_loaded_read_only() {
 fn a_volume_that_lvm_conf_leaves_to_others_gets_no_device() {
     let steps = |text: &str| {
         let fake = Fake::default();
-        configured(text, &fake, |activation, vg| activation.on(vg.lv("a").unwrap(), LvMode::Exclusive)).unwrap();
+        configured(text, group(), &fake, |activation, vg| activation.on(vg.lv("a").unwrap(), LvMode::Exclusive))
+            .unwrap();
         fake.steps()
     };
     assert_eq!(steps(r#"activation { volume_list = ["@other", "fx1/b-dash"] }"#), [""; 0]);
@@ -233,18 +220,11 @@ fn what_stands_on_other_devices_is_not_taken_away_alone() {
     group.vg = Rc::clone(&moving);
     let lv = moving.lv("p").unwrap();
     fake.create("v-p", &dm_uuid(&moving, lv)).unwrap();
-    let (conf, nodes) = (Conf::default(), Nodes::new("/nonexistent".into()));
-    let mut activation = Activation {
-        conf: &conf,
-        mapper: &fake,
-        nodes: &nodes,
-        world: &world,
-        group: &group,
-        cluster: None,
-        accept_stale: None,
-    };
-    assert!(activation.off(lv).unwrap_err().message.contains("type pvmove, which vg-tool does not map"));
-    assert!(activation.on(lv, LvMode::Exclusive).is_err());
+    let refused = configured("", (world, group), &fake, |activation, _| {
+        assert!(activation.off(lv).unwrap_err().message.contains("type pvmove, which vg-tool does not map"));
+        activation.on(lv, LvMode::Exclusive)
+    });
+    assert!(refused.is_err());
     assert_eq!(fake.steps(), ["create v-p"]);
 }
 
@@ -366,7 +346,8 @@ fn a_pool_starts_only_if_it_is_new_or_passes_the_check_that_lvm_conf_names() {
     let starts = |program: &str, metadata: u8| {
         let fake = Fake::default();
         // The fake has no state of a pool, so this fails in any case.
-        let stop = configured(&format!("global/thin_check_executable = {program:?}"), &fake, |activation, vg| {
+        let text = format!("global/thin_check_executable = {program:?}");
+        let stop = configured(&text, group(), &fake, |activation, vg| {
             std::fs::write(activation.conf.locking_dir().join("dm-7"), [metadata; 64]).unwrap();
             let [id, ids @ ..] = [1, 2, 3].map(|byte| lvm2_format::Id::from_random([byte; 32]));
             let (name, creation, alloc) = ("p".into(), (1, "h".into()), lvm2_edit::Alloc::default());

@@ -222,22 +222,7 @@ fn describe(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn member(name: &str, state: MemberState) -> Member {
-        let (address, boot) = ("127.0.0.1:5405".into(), String::new());
-        Member {
-            id: 1,
-            name: name.into(),
-            address,
-            votes: 1,
-            state,
-            role: nines_proto::ctl::Role::Voter,
-            links: Vec::new(),
-            since: None,
-            incarnation: 1,
-            boot,
-        }
-    }
+    use nines_testkit::locks::member;
 
     #[test]
     fn a_destination_is_another_member_that_is_there() {

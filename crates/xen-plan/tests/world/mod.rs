@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use nines_proto::ctl::{KeyEntry, LockHolder, Member, MemberState, Role, Status};
+use nines_proto::ctl::{KeyEntry, LockHolder, Member, MemberState, Status};
 use nines_proto::records::outages::Stall;
 use nines_proto::records::processor::{GuestCpu, HostCpu};
 use nines_proto::records::{Enrolment, Wanted, domain_lock, keys};
-use nines_testkit::locks::{held, holder};
+use nines_testkit::locks::{held, holder, member};
 use xen_plan::{Cause, Change, Decision, Found, Here, Keeper, Outcome, Situation};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -239,36 +239,12 @@ impl World {
     }
 
     fn read(&self, node: &str) -> Situation {
-        let member = |(name, host): (&String, &Host)| Member {
-            id: host.id,
-            name: name.clone(),
-            address: String::new(),
-            votes: 1,
-            state: host.state,
-            since: Some(EPOCH + host.since.as_secs()),
-            incarnation: host.incarnation,
-            role: Role::Voter,
-            links: Vec::new(),
-            boot: host.boot.to_string(),
+        let listed = |(name, host): (&String, &Host)| {
+            let (since, boot) = (Some(EPOCH + host.since.as_secs()), host.boot.to_string());
+            Member { id: host.id, since, incarnation: host.incarnation, boot, ..member(name, host.state) }
         };
-        let status = Status {
-            version: 1,
-            cluster: "test".into(),
-            config_version: 1,
-            node: node.into(),
-            quorate: true,
-            reason: None,
-            votes: 1,
-            votes_needed: 1,
-            votes_expected: 1,
-            leader: None,
-            term: 1,
-            applied: 1,
-            danger: Vec::new(),
-            notes: Vec::new(),
-            counters: BTreeMap::new(),
-            members: self.hosts.iter().map(member).collect(),
-        };
+        let members = self.hosts.iter().map(listed).collect();
+        let status = Status { node: node.into(), quorate: true, members, ..Status::default() };
         let entry = |(key, (revision, value)): (&String, &(u64, String))| KeyEntry {
             key: key.clone(),
             value: value.clone(),
@@ -291,23 +267,17 @@ impl World {
         };
         let used: u64 = host.found.iter().map(takes).sum();
         let held = host.found.iter().filter(|(name, _)| situation.is_on(name, &situation.node));
+        let cpu = |name: &String| Some((name.clone(), self.cpus.get(name)?.clone()));
         Here {
             free: Some(host.memory.saturating_sub(used)),
             domains: held.map(|(name, found)| (name.clone(), *found)).collect(),
-            lacks: Vec::new(),
-            checked: 0,
-            macs: BTreeSet::new(),
             unplugged: host.unplugged.clone(),
             cpu: host.cpu.clone(),
-            guest_cpus: host
-                .found
-                .keys()
-                .filter_map(|name| Some((name.clone(), self.cpus.get(name)?.clone())))
-                .collect(),
+            guest_cpus: host.found.keys().filter_map(cpu).collect(),
             stalls: self.stalls.clone(),
             last_alive: host.last_alive,
-            booting: BTreeSet::new(),
             time: EPOCH + host.jumped + (self.now + host.clock).as_secs(),
+            ..Here::default()
         }
     }
 

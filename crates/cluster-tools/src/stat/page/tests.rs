@@ -47,12 +47,10 @@ fn survey() -> Survey {
     };
     let read = |entry: &KeyEntry| Entry::read(entry).unwrap();
     let mut survey = Survey {
-        wrong_disks: Vec::new(),
         now: NOW,
         notes: screen::notes(&status, &fences, NOW),
         situation: Situation::read(&status, &entries, &locks),
         copies: entries[5..6].iter().map(read).map(|entry| (entry.domain, entry.record.copies)).collect(),
-        absent: std::collections::BTreeMap::new(),
         log: vec![
             record(9, "fence-asked", "silent for 1 s"),
             record(8, "lost", "silent for 1 s"),
@@ -60,6 +58,7 @@ fn survey() -> Survey {
         ],
         status,
         fences,
+        ..Survey::default()
     };
     survey.notes.extend(survey.notes_on_domains());
     survey
