@@ -1,7 +1,6 @@
 //! The command line.
 
 use std::ffi::OsString;
-use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
@@ -10,8 +9,8 @@ use crate::cmd::backup::restored::Changes;
 use crate::cmd::create::Losses;
 use crate::cmd::enroll::rules::Rules;
 use crate::cmd::maintenance::Order;
-use crate::cmd::passthrough;
 use crate::cmd::sizes::mebibytes;
+use crate::cmd::{passthrough, receive};
 use crate::migrate;
 
 /// Create, list, move and stop Xen domains in the cluster.
@@ -202,19 +201,7 @@ pub(crate) enum Command {
         session: Session,
     },
     /// Receive domains from other hosts, in the foreground
-    Receive {
-        /// Address to listen on [default: this host's address in the cluster]
-        #[arg(long, value_name = "ADDR")]
-        listen: Option<IpAddr>,
-        /// TCP port to listen on
-        #[arg(long, default_value_t = migrate::PORT)]
-        port: u16,
-        #[command(flatten)]
-        session: Session,
-        /// File descriptor that gets a newline when domains can arrive
-        #[arg(long, value_name = "N")]
-        ready_fd: Option<u32>,
-    },
+    Receive(receive::Options),
     /// Have the cluster keep a domain running
     Enroll {
         /// A domain file, or a NAME as for `create`

@@ -108,11 +108,7 @@ pub fn conclude(
         (Ok(()), Ok(())) => Ok(()),
         (Err(error), Ok(())) => {
             let text = format!("{error:#}; {}", context.seen(run, name));
-            Err(if error.downcast_ref::<nines_cli::No>().is_some() {
-                nines_cli::No(text).into()
-            } else {
-                anyhow!(text)
-            })
+            Err(if error.is::<nines_cli::No>() { nines_cli::No(text).into() } else { anyhow!(text) })
         }
         (Ok(()), Err(error)) => Err(anyhow!("{error:#}; {}", context.seen(run, name))),
         (Err(error), Err(undo)) => Err(anyhow!("{error:#}; {undo:#}")),

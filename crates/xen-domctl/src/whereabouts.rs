@@ -3,7 +3,6 @@
 
 use std::path::Path;
 
-use nines_proto::records::Saved;
 use xen_host::identity::Identity;
 use xen_host::notes::RunDir;
 use xen_host::row::Row;
@@ -19,13 +18,9 @@ pub fn now(xl: &Xl, socket: Option<&Path>, run: &RunDir, name: &str) -> String {
     };
     match rows.first() {
         Some(row) => here(name, row),
-        None => match owner(socket, name) {
-            Ok(Owner::File(saved)) => format!("it is {}", saved.told()),
-            Ok(Owner::This) => format!("it has ended here; xen-domctl create {name} starts it again"),
-            Ok(Owner::Other(node)) => format!("it is not here, and its lock is with {node}: see xen-domctl list there"),
-            Ok(Owner::Nobody) => format!("it runs nowhere; xen-domctl create {name} starts it again"),
-            Err(error) => format!("it is not here, and whether another host has it could not be seen: {error:#}"),
-        },
+        None => elsewhere(socket, name).unwrap_or_else(|error| {
+            format!("it is not here, and whether another host has it could not be seen: {error:#}")
+        }),
     }
 }
 
@@ -50,24 +45,17 @@ pub fn is_ours(socket: Option<&Path>, name: &str) -> bool {
     Cluster::connect(socket.map(Path::to_path_buf)).is_ok_and(|mut cluster| cluster.require_ours(name).is_ok())
 }
 
-enum Owner {
-    This,
-    Other(String),
-    Nobody,
-    /// The domain is saved.
-    File(Box<Saved>),
-}
-
-fn owner(socket: Option<&Path>, name: &str) -> anyhow::Result<Owner> {
+/// Says what the cluster knows of a domain that this host does not run.
+fn elsewhere(socket: Option<&Path>, name: &str) -> anyhow::Result<String> {
     let mut cluster = Cluster::connect(socket.map(Path::to_path_buf))?;
     if let Some(saved) = cluster.last_seen_saved(name) {
-        return Ok(Owner::File(Box::new(saved)));
+        return Ok(format!("it is {}", saved.told()));
     }
     let node = cluster.client.status()?.node;
     Ok(match cluster.holder(name)? {
-        Some(holder) if holder.node == node => Owner::This,
-        Some(holder) => Owner::Other(holder.node),
-        None => Owner::Nobody,
+        Some(holder) if holder.node == node => format!("it has ended here; xen-domctl create {name} starts it again"),
+        Some(holder) => format!("it is not here, and its lock is with {}: see xen-domctl list there", holder.node),
+        None => format!("it runs nowhere; xen-domctl create {name} starts it again"),
     })
 }
 

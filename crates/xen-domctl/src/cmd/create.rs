@@ -163,14 +163,9 @@ fn refuse_open(context: &Context, domain: &Domain) -> anyhow::Result<()> {
 
 /// xl could not build the domain with this name, although nothing was missing on this host. Keepers count such
 /// failures.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 struct NotBuilt(String);
-
-impl std::fmt::Display for NotBuilt {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
-    }
-}
 
 /// How far a start has come.
 struct Started<'a> {

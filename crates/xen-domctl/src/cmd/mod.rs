@@ -115,9 +115,9 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         Command::Migrate { domain, node, live: _, kept: _, port, session: Session { conf, key } } => {
             move_to(&context, &domain, &node, &migrate::Options { port, conf, key })
         }
-        Command::Receive { listen, port, session: Session { conf, key }, ready_fd } => {
+        Command::Receive(options) => {
             let Some(_presence) = Daemon::Receive.attend(&context.signals)? else { return Ok(Exit::Ok) };
-            receive::receive(&context, &receive::Options { listen, port, conf, key, ready_fd })
+            receive::receive(&context, &options)
         }
         Command::Enroll { file, rules } => enroll::enroll(&context, &file, &rules),
         Command::Unenroll { domain } => enroll::unenroll(&context, &domain),

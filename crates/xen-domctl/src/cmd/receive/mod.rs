@@ -5,7 +5,6 @@ pub mod sweep;
 
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use std::{io, thread};
@@ -26,7 +25,7 @@ use crate::context::Context;
 use crate::migrate::destination::driver::Admitted;
 use crate::migrate::link;
 use crate::migrate::message::{Hello, Lock, Outcome, PURPOSE, ToSource, VERSION, Welcome};
-use crate::xendomains;
+use crate::{args, migrate, xendomains};
 
 /// At most this many migrations run at a time. Each builds a domain, and all share one network.
 const MAX_MIGRATIONS: usize = 4;
@@ -35,13 +34,19 @@ const MAX_CONNECTIONS: usize = 16;
 /// Pause after a connection that could not be accepted.
 const REST: Duration = Duration::from_millis(200);
 
-#[derive(Debug, Clone)]
+#[derive(Debug, clap::Args)]
 pub struct Options {
-    pub listen: Option<IpAddr>,
-    pub port: u16,
-    pub conf: Option<PathBuf>,
-    pub key: Option<PathBuf>,
-    pub ready_fd: Option<u32>,
+    /// Address to listen on [default: this host's address in the cluster]
+    #[arg(long, value_name = "ADDR")]
+    listen: Option<IpAddr>,
+    /// TCP port to listen on
+    #[arg(long, default_value_t = migrate::PORT)]
+    port: u16,
+    #[command(flatten)]
+    session: args::Session,
+    /// File descriptor that gets a newline when domains can arrive
+    #[arg(long, value_name = "N")]
+    ready_fd: Option<u32>,
 }
 
 /// Serves until a signal arrives. Then it cancels each migration that has not got the source's "go", and finishes the
@@ -51,7 +56,7 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
         return Ok(Exit::Ok);
     };
     // Each connection reads the keys again, so a new key counts at once. Reading them here too reports a bad key early.
-    let keys = || conf::keys(options.key.clone(), options.conf.clone());
+    let keys = || conf::keys(options.session.key.clone(), options.session.conf.clone());
     keys()?;
     xendomains::warn();
     let run = RunDir::open()?;
