@@ -44,14 +44,14 @@ fn run() -> Result<End, Box<dyn std::error::Error>> {
         "unfence" => Action::Unfence(node.unfence.clone()),
         _ => return Err(format!("`{what}' is not one of fence, test, really, unfence and check").into()),
     };
-    Ok(fence::run(&Job { number: 1, node: name, action }))
+    Ok(fence::Agents::from_env().run(&Job { number: 1, node: name, action }))
 }
 
 /// Reports what is wrong with the devices according to their agents.
 fn check(methods: &[cluster_conf::Method]) -> End {
     let mut complaints = Vec::new();
     for device in methods.iter().flat_map(|method| &method.devices) {
-        match fence::describe::metadata(&device.agent) {
+        match fence::Agents::from_env().metadata(&device.agent) {
             Ok(metadata) => complaints.extend(metadata.complaints(device).into_iter().map(|(_, what)| what)),
             Err(error) => complaints.push(error.to_string()),
         }

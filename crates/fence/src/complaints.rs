@@ -70,8 +70,7 @@ impl Metadata {
         let mut complaints = Vec::new();
         let (agent, action) = (&device.agent, options::action(device));
         if let Some(action) = action.as_deref().filter(|action| !action.is_empty() && !self.offers(action)) {
-            let offered: Vec<&str> = self.actions.iter().map(|offered| offered.name.as_str()).collect();
-            let what = format!("{agent} does not offer the action {action}, only {}", offered.join(", "));
+            let what = format!("{agent} does not offer the action {action}, only {}", self.actions.join(", "));
             complaints.push((Severity::Error, what));
         }
         if !self.offers("off") && !self.offers("reboot") {

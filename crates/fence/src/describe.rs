@@ -27,14 +27,6 @@ pub enum MetadataError {
     Document { agent: String, source: DocumentError },
 }
 
-/// The metadata of an agent of this host.
-///
-/// # Errors
-/// There is no such agent, it fails, or its output is not metadata.
-pub fn metadata(agent: &str) -> Result<Metadata, MetadataError> {
-    Agents::from_env().metadata(agent)
-}
-
 impl Agents {
     /// Asks one of these agents for its metadata.
     ///

@@ -24,4 +24,4 @@ pub mod way;
 pub use agent::Agents;
 pub use cluster_conf::job::{Action, End, Job};
 pub use metadata::Metadata;
-pub use run::{Rest, run};
+pub use run::Rest;

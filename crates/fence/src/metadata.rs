@@ -14,7 +14,7 @@ pub struct Metadata {
     /// One line about the agent.
     pub about: String,
     pub parameters: Vec<Parameter>,
-    pub actions: Vec<AgentAction>,
+    pub actions: Vec<String>,
 }
 
 /// An option of an agent.
@@ -40,14 +40,6 @@ pub enum Content {
     Second,
     /// One of these values.
     Select(Vec<String>),
-}
-
-/// An action of an agent.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AgentAction {
-    pub name: String,
-    /// Every node has to run the agent with this action before it joins the cluster, to unfence itself.
-    pub automatic: bool,
 }
 
 /// Why a text is not an agent's metadata.
@@ -86,9 +78,7 @@ impl Metadata {
             Ok::<_, DocumentError>(found.children().filter(move |node| node.has_tag_name(item)))
         };
         let named = |node: Node<'_, '_>| Some(node.attribute("name").filter(|name| !name.is_empty())?.to_owned());
-        let actions = list("actions", "action")?.filter_map(|node| {
-            Some(AgentAction { name: named(node)?, automatic: node.attribute("automatic") == Some("1") })
-        });
+        let actions = list("actions", "action")?.filter_map(named);
         let parameters = list("parameters", "parameter")?.filter_map(|node| Some(parameter(named(node)?, node)));
         Ok(Self {
             name: named(root).ok_or(DocumentError::Missing("name"))?,
@@ -109,7 +99,7 @@ impl Metadata {
     /// Whether the agent lists `action`.
     #[must_use]
     pub fn offers(&self, action: &str) -> bool {
-        self.actions.iter().any(|offered| offered.name == action)
+        self.actions.iter().any(|offered| offered == action)
     }
 
     /// Whether the agent would reboot a node when asked for `action`, because it does not know that action.

@@ -12,12 +12,6 @@ use crate::options;
 use crate::plan::{self, Step, same_outlet};
 use crate::step::by_hand;
 
-/// Does the job with the agents of this host. Returns when they have ended.
-#[must_use]
-pub fn run(job: &Job) -> End {
-    Agents::from_env().run(job)
-}
-
 /// The work that is left after a node has been off: switching its devices on again.
 #[derive(Debug)]
 #[must_use = "the node stays off"]

@@ -50,7 +50,7 @@ impl Agents for Installed {
         if !self.ask {
             return Vec::new();
         }
-        match fence::describe::metadata(&device.agent) {
+        match fence::Agents::from_env().metadata(&device.agent) {
             Ok(metadata) => metadata.complaints(device),
             Err(error) => {
                 // An agent that prints no metadata may still work, so this is only a warning.

@@ -299,5 +299,7 @@ fn metadata_are_requested_on_stdin_then_on_the_command_line() {
     }
     lab.agent("fence_c", "echo no metadata >&2; exit 4");
     assert_eq!(lab.agents.metadata("fence_c").unwrap_err().to_string(), "fence_c exited 4: no metadata");
-    assert!(Path::new("/usr/sbin/fence_no_such").exists() || fence::describe::metadata("fence_no_such").is_err());
+    assert!(
+        Path::new("/usr/sbin/fence_no_such").exists() || fence::Agents::from_env().metadata("fence_no_such").is_err()
+    );
 }
