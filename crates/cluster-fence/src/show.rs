@@ -1,33 +1,21 @@
 //! Formats the output: a record a line with tabs between its fields, or a JSON object a line.
 
-use std::fmt::Write;
-
 use nines_cli::record;
 use nines_proto::ctl::{FenceEnd, FenceNode, FenceOperation, FenceTested, Fences, utc};
 use serde_json::json;
 
 /// Lists the pending fencings, and then every node.
 pub fn list(fences: &Fences, json: bool) -> serde_json::Result<String> {
-    let mut text = String::new();
-    for operation in &fences.pending {
-        let line = if json { serde_json::to_string(&json!({ "pending": operation }))? } else { pending(operation) };
-        add_line(&mut text, &line);
-    }
-    for node in &fences.nodes {
-        let line = if json { serde_json::to_string(&json!({ "node": node }))? } else { described(node) };
-        add_line(&mut text, &line);
-    }
-    Ok(text)
+    let operation = |operation| if json { json!({ "pending": operation }).to_string() } else { pending(operation) };
+    let node = |node| if json { json!({ "node": node }).to_string() } else { described(node) };
+    let lines = fences.pending.iter().map(operation).chain(fences.nodes.iter().map(node));
+    Ok(lines.map(|line| line + "\n").collect())
 }
 
 /// Lists the past fencings.
 pub fn history(fences: &Fences, json: bool) -> serde_json::Result<String> {
-    let mut text = String::new();
-    for operation in &fences.history {
-        let line = if json { serde_json::to_string(operation)? } else { past(operation) };
-        add_line(&mut text, &line);
-    }
-    Ok(text)
+    let line = |operation| if json { serde_json::to_string(operation) } else { Ok(past(operation)) };
+    fences.history.iter().map(|operation| Ok(line(operation)? + "\n")).collect()
 }
 
 /// The result of a test.
@@ -84,11 +72,6 @@ fn verdict(tested: &FenceTested) -> &'static str {
         (true, false) => "answers",
         (false, _) => "failed",
     }
-}
-
-fn add_line(text: &mut String, line: &str) {
-    // Writing to a String cannot fail.
-    let _ = writeln!(text, "{line}");
 }
 
 #[cfg(test)]

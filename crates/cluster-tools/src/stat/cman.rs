@@ -96,17 +96,6 @@ pub fn address(member: &Member) -> String {
     }
 }
 
-/// The name and the state of a node. The view `nodes` compares them to find changes.
-#[derive(Debug)]
-pub struct NodeRow {
-    pub name: String,
-    pub state: String,
-}
-
-pub fn node(member: &Member) -> NodeRow {
-    NodeRow { name: member.name.clone(), state: format!("{} {}", letter(member.state), member.incarnation) }
-}
-
 pub fn letter(state: MemberState) -> char {
     match state {
         MemberState::Member => 'M',

@@ -1,6 +1,6 @@
 //! One look at the cluster: asks the daemon, and formats its answers.
 
-use nines_proto::ctl::{Client, Fences, Status};
+use nines_proto::ctl::{Client, Fences, Member, Status};
 use serde::Serialize;
 
 use super::picture::Picture;
@@ -70,8 +70,9 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
         }
         View::Nodes { all } => {
             let status = client.status()?;
-            let rows = status.members.iter().map(cman::node);
-            let facts = rows.map(|row| (row.name, row.state)).collect();
+            // The name and the state of a node are compared to find changes.
+            let state = |member: &Member| format!("{} {}", cman::letter(member.state), member.incarnation);
+            let facts = status.members.iter().map(|member| (member.name.clone(), state(member))).collect();
             let text = cman::nodes(&status, *all);
             Picture { text, facts, json: objects(&status.members)?, good: is_good(&status) }
         }
