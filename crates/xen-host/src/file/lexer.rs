@@ -73,12 +73,7 @@ impl<'a> Lexer<'a> {
                 Token::Number(-self.number(first, at)?)
             }
             b'a'..=b'z' | b'A'..=b'Z' | b'_' => {
-                let mut word = String::from(char::from(byte));
-                while let Some(next) = self.peek().filter(|c| c.is_ascii_alphanumeric() || matches!(c, b'_' | b'.')) {
-                    word.push(char::from(next));
-                    self.bump();
-                }
-                Token::Word(word)
+                Token::Word(self.word(byte, |c| c.is_ascii_alphanumeric() || matches!(c, b'_' | b'.')))
             }
             other => {
                 let shown = other.escape_ascii();
@@ -96,6 +91,16 @@ impl<'a> Lexer<'a> {
         self.skip_blanks();
         let start = self.position;
         self.next().ok().map(|(token, _)| (token, start..self.position))
+    }
+
+    /// `first` and the bytes after it, as long as they belong to the word.
+    fn word(&mut self, first: u8, belongs: impl Fn(&u8) -> bool) -> String {
+        let mut word = String::from(char::from(first));
+        while let Some(next) = self.peek().filter(&belongs) {
+            word.push(char::from(next));
+            self.bump();
+        }
+        word
     }
 
     fn peek(&self) -> Option<u8> {
@@ -133,11 +138,7 @@ impl<'a> Lexer<'a> {
 
     /// Reads a number as xl does: decimal, or hexadecimal after `0x`.
     fn number(&mut self, first: u8, at: At) -> Result<i64, SyntaxError> {
-        let mut digits = String::from(char::from(first));
-        while let Some(next) = self.peek().filter(u8::is_ascii_alphanumeric) {
-            digits.push(char::from(next));
-            self.bump();
-        }
+        let digits = self.word(first, u8::is_ascii_alphanumeric);
         let number = match digits.strip_prefix("0x") {
             Some(hex) => i64::from_str_radix(hex, 16),
             None => digits.parse(),
@@ -171,11 +172,8 @@ impl<'a> Lexer<'a> {
             Some(b'r') => b'\r',
             Some(b't') => b'\t',
             Some(b'v') => 0x0b,
-            Some(b'x') => self.digits(2, 2, 16).unwrap_or(0),
-            Some(first @ b'0'..=b'7') => {
-                let more = self.digits_from(u32::from(first - b'0'), 0, 2, 8);
-                more.unwrap_or(0)
-            }
+            Some(b'x') => self.digits(0, 2, 2, 16).unwrap_or(0),
+            Some(first @ b'0'..=b'7') => self.digits(u32::from(first - b'0'), 0, 2, 8).unwrap_or(0),
             _ => {
                 return Err(SyntaxError::new(
                     at,
@@ -190,11 +188,7 @@ impl<'a> Lexer<'a> {
         Ok(byte)
     }
 
-    fn digits(&mut self, fewest: usize, most: usize, radix: u32) -> Option<u8> {
-        self.digits_from(0, fewest, most, radix)
-    }
-
-    fn digits_from(&mut self, start: u32, fewest: usize, most: usize, radix: u32) -> Option<u8> {
+    fn digits(&mut self, start: u32, fewest: usize, most: usize, radix: u32) -> Option<u8> {
         let mut value = start;
         let mut count = 0;
         while count < most

@@ -5,10 +5,6 @@ fn text(text: &str) -> Value {
     Value::Text(text.into())
 }
 
-fn list(items: &[&str]) -> Vec<String> {
-    items.iter().map(|item| (*item).to_owned()).collect()
-}
-
 fn texts(value: &Value) -> Vec<String> {
     let Value::List(items) = value else { panic!("{value:?}") };
     items
@@ -32,18 +28,15 @@ fn the_white_papers_file_is_read_as_it_stands() {
         (value("memory"), value("cpu"), value("vcpus")),
         (&Value::Number(64), &Value::Number(-1), &Value::Number(1))
     );
-    assert_eq!(texts(value("vif")), list(&["mac=aa:00:0a:00:00:0a, bridge=xenbr0"]));
-    assert_eq!(
-        texts(value("disk")),
-        list(&["phy:vg/blenke-web-00_mirror0,sda1,w", "phy:vg/blenke-web-00_mirror1,sda2,w"])
-    );
+    assert_eq!(texts(value("vif")), ["mac=aa:00:0a:00:00:0a, bridge=xenbr0"]);
+    assert_eq!(texts(value("disk")), ["phy:vg/blenke-web-00_mirror0,sda1,w", "phy:vg/blenke-web-00_mirror1,sda2,w"]);
     assert_eq!(file[8].value_at, At { line: 9, column: 8 });
 }
 
 #[test]
 fn lists_break_over_lines_and_may_end_in_a_comma() {
     let file = parse(b"disk = [\n  'a', # one\n\n  \"b\",\n]; x = [[1, 0x10], [],]\n").unwrap();
-    assert_eq!(texts(&file[0].value), list(&["a", "b"]));
+    assert_eq!(texts(&file[0].value), ["a", "b"]);
     assert_eq!(file[1].value.to_string(), "[ [ 1, 16, ], [ ], ]");
 }
 
@@ -57,7 +50,7 @@ fn escapes_are_those_of_xl() {
 fn the_last_value_counts_and_plus_equals_adds() {
     let file = parse(b"a=1\na=2\nb='x'\nb+='y'\nc=['p']\nc+=['q']\n").unwrap();
     assert_eq!((&file[0].value, &file[1].value), (&Value::Number(2), &text("xy")));
-    assert_eq!(texts(&file[2].value), list(&["p", "q"]));
+    assert_eq!(texts(&file[2].value), ["p", "q"]);
     assert_eq!(parse(b"a=1\na+='x'").unwrap_err().at, At { line: 2, column: 1 });
 }
 
