@@ -60,7 +60,6 @@ pub fn vg(row: &Row<'_>) -> String {
 pub fn lv(row: &Row<'_>) -> String {
     let (Some(view), Some(lv)) = (row.view, row.lv) else { return String::new() };
     let role = view.roles.role(lv);
-    let kind = lv.segments.first().map(|segment| segment.kind()).unwrap_or_default();
     let group = family(row, lv);
     let partial = view.is_partial(lv);
     let (vg, info, usage) = (&*view.group.vg, row.info(), row.usage());
@@ -74,25 +73,15 @@ pub fn lv(row: &Row<'_>) -> String {
         None => ('X', 'X'),
         Some(None) => ('-', '-'),
         Some(Some(info)) => {
-            let state = match () {
-                () if usage == Some(Usage::Invalid) => {
-                    if info.suspended {
-                        'S'
-                    } else {
-                        'I'
-                    }
-                }
-                () if usage == Some(Usage::MergeFailed) => {
-                    if info.suspended {
-                        'M'
-                    } else {
-                        'm'
-                    }
-                }
-                () if info.suspended => 's',
-                () if info.live_table => 'a',
-                () if info.inactive_table => 'i',
-                () => 'd',
+            let state = match usage {
+                Some(Usage::Invalid) if info.suspended => 'S',
+                Some(Usage::Invalid) => 'I',
+                Some(Usage::MergeFailed) if info.suspended => 'M',
+                Some(Usage::MergeFailed) => 'm',
+                _ if info.suspended => 's',
+                _ if info.live_table => 'a',
+                _ if info.inactive_table => 'i',
+                _ => 'd',
             };
             // A pool counts as open when the device with its `thin-pool` target is open.
             let target =
@@ -115,7 +104,7 @@ pub fn lv(row: &Row<'_>) -> String {
     let is_merging =
         role == Role::Merging || (role == Role::Origin && vg.snapshots_of(lv).iter().any(|it| it.is_merging));
     let is_whole = role == Role::Image && row.leg_health() == Some(replica::host_raid::Health::Whole);
-    let letter = if is_whole { 'i' } else { kind_letter(role, kind, lv) };
+    let letter = if is_whole { 'i' } else { kind_letter(role, lv) };
     [
         if is_merging { letter.to_ascii_uppercase() } else { letter },
         permission,
@@ -132,7 +121,7 @@ pub fn lv(row: &Row<'_>) -> String {
     .collect()
 }
 
-fn kind_letter(role: Role, kind: &str, lv: &Lv) -> char {
+fn kind_letter(role: Role, lv: &Lv) -> char {
     let unsynced = lv.status.has("NOTSYNCED");
     match role {
         Role::Pvmove => 'p',
@@ -142,7 +131,7 @@ fn kind_letter(role: Role, kind: &str, lv: &Lv) -> char {
         Role::PoolData => 'T',
         Role::Origin => 'o',
         Role::Snapshot | Role::Merging => 's',
-        Role::Plain | Role::Tie | Role::Component => match kind {
+        Role::Plain | Role::Tie | Role::Component => match lv.kind() {
             "mirror" if unsynced => 'M',
             "mirror" => 'm',
             "thin-pool" => 't',
@@ -171,6 +160,6 @@ fn family(row: &Row<'_>, lv: &Lv) -> char {
             let user = view.group.vg.lvs.iter().flat_map(|lv| &lv.segments).find(|segment| uses(segment));
             user.map_or('-', |segment| of(segment.kind()))
         }
-        _ => of(lv.segments.first().map(|segment| segment.kind()).unwrap_or_default()),
+        _ => of(lv.kind()),
     }
 }

@@ -14,22 +14,15 @@ pub enum Scope {
     Segment,
 }
 
+#[derive(Debug)]
 pub struct Field {
     pub name: &'static str,
     pub heading: &'static str,
     /// The smallest width in a report with headings.
     pub width: usize,
-    /// The smallest width in a report without headings.
-    pub floor: usize,
     pub right: bool,
     pub scope: Scope,
     pub cell: fn(&Row<'_>) -> Cell,
-}
-
-impl std::fmt::Debug for Field {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.name)
-    }
 }
 
 const fn left(
@@ -39,7 +32,7 @@ const fn left(
     scope: Scope,
     cell: fn(&Row<'_>) -> Cell,
 ) -> Field {
-    Field { name, heading, width, floor: usize::MAX, right: false, scope, cell }
+    Field { name, heading, width, right: false, scope, cell }
 }
 
 const fn right(
@@ -49,7 +42,7 @@ const fn right(
     scope: Scope,
     cell: fn(&Row<'_>) -> Cell,
 ) -> Field {
-    Field { name, heading, width, floor: usize::MAX, right: true, scope, cell }
+    Field { name, heading, width, right: true, scope, cell }
 }
 
 fn empty() -> Cell {
@@ -106,7 +99,7 @@ fn snapshots(row: &Row<'_>) -> u64 {
 
 /// Free and total sectors of the metadata areas of a device, and whether each is in use.
 fn areas<'a>(row: &Row<'a>) -> Vec<(u64, u64, bool)> {
-    row.pv.and_then(|pv| pv.found).map(areas_of).unwrap_or_default()
+    row.found().map(areas_of).unwrap_or_default()
 }
 
 fn areas_of(found: &crate::scan::Found) -> Vec<(u64, u64, bool)> {
@@ -140,7 +133,7 @@ fn pv_name(row: &Row<'_>) -> Cell {
 fn pv_size(row: &Row<'_>) -> Cell {
     match row.pv_record() {
         Some(record) => extents(row, record.pe_count.into()),
-        None => row.size(row.pv.and_then(|pv| pv.found).map_or(0, |found| found.size / 512)),
+        None => row.size(row.found().map_or(0, |found| found.size / 512)),
     }
 }
 
@@ -157,17 +150,12 @@ fn pv_free(row: &Row<'_>) -> Cell {
 }
 
 fn bootloader(row: &Row<'_>) -> lvm2_format::Region {
-    let found = row.pv.and_then(|pv| pv.found);
-    found.and_then(|found| found.label.extension.as_ref()?.bootloader.first().copied()).unwrap_or_default()
+    row.found().and_then(|found| found.label.extension.as_ref()?.bootloader.first().copied()).unwrap_or_default()
 }
 
-fn own(segment: &Segment, key: &str) -> Option<String> {
-    let Mapping::Other(keys) = &segment.mapping else { return None };
-    keys.value(key).and_then(|value| value.as_text()).map(str::to_owned)
-}
-
-fn of_first(row: &Row<'_>, key: &str) -> Option<String> {
-    row.lv.and_then(|lv| own(lv.segments.first()?, key))
+/// The volume that a key of the first segment names.
+fn named_by(row: &Row<'_>, key: &str) -> Cell {
+    row.lv.and_then(|lv| lv.text(key)).map_or_else(empty, |name| Cell::text(named(row, name)))
 }
 
 /// The name of a volume, in brackets when it is hidden.
@@ -243,7 +231,9 @@ fn own_number(row: &Row<'_>, key: &str) -> u64 {
 fn chunk_size(row: &Row<'_>) -> Cell {
     let tied = row.vg().zip(row.lv).and_then(|(vg, lv)| {
         let stores = |segment: &&Segment| {
-            ["cow_store", "merging_store"].iter().any(|key| own(segment, key).as_deref() == Some(lv.name.as_str()))
+            ["cow_store", "merging_store"]
+                .iter()
+                .any(|key| segment.keys().and_then(|keys| keys.value(key)?.as_text()) == Some(&lv.name))
         };
         vg.lvs.iter().flat_map(|lv| &lv.segments).find(stores)
     });
@@ -256,7 +246,7 @@ fn chunk_size(row: &Row<'_>) -> Cell {
 fn lv_path(row: &Row<'_>) -> Cell {
     match (row.vg(), row.lv, row.view) {
         // A pool has no path, because only its volumes are used.
-        _ if row.lv.and_then(|lv| lv.segments.first()).is_some_and(|segment| segment.kind() == "thin-pool") => empty(),
+        _ if row.lv.is_some_and(lvm2_format::Lv::is_pool) => empty(),
         (Some(vg), Some(lv), Some(view)) if view.roles.is_visible(lv) => {
             Cell::text(format!("{}/{}/{}", row.dev_dir, vg.name, lv.name))
         }
@@ -276,37 +266,27 @@ fn kernel_number(row: &Row<'_>, part: fn(&nines_sys::dm::Info) -> u32) -> Cell {
     Cell::number(row.info().flatten().map_or(-1, |info| i128::from(part(&info))))
 }
 
-fn policy(name: Option<&str>, default: &'static str) -> Cell {
-    Cell::text(name.unwrap_or(default))
-}
-
 use Scope::{Lv, Pv, Segment as Seg, Vg};
 
 /// All columns. Their order has no meaning.
 pub const FIELDS: &[Field] = &[
     left("pv_fmt", "Fmt", 3, Pv, |_| Cell::text("lvm2")),
     left("pv_uuid", "PV UUID", 38, Pv, |row| {
-        let found = row.pv.and_then(|pv| pv.found).map(|found| found.label.id);
+        let found = row.found().map(|found| found.label.id);
         found.or(row.pv_record().map(|record| record.id)).map_or_else(empty, |id| Cell::text(id.to_string()))
     }),
-    right("dev_size", "DevSize", 7, Pv, |row| {
-        row.size(row.pv.and_then(|pv| pv.found).map_or(0, |found| found.size / 512))
-    }),
+    right("dev_size", "DevSize", 7, Pv, |row| row.size(row.found().map_or(0, |found| found.size / 512))),
     left("pv_name", "PV", 10, Pv, pv_name),
-    left("pv_major", "Maj", 3, Pv, |row| {
-        Cell::number(row.pv.and_then(|pv| pv.found).map_or(0, |found| found.device.major))
-    }),
-    left("pv_minor", "Min", 3, Pv, |row| {
-        Cell::number(row.pv.and_then(|pv| pv.found).map_or(0, |found| found.device.minor))
-    }),
+    left("pv_major", "Maj", 3, Pv, |row| Cell::number(row.found().map_or(0, |found| found.device.major))),
+    left("pv_minor", "Min", 3, Pv, |row| Cell::number(row.found().map_or(0, |found| found.device.minor))),
     right("pv_mda_free", "PMdaFree", 9, Pv, |row| row.size(areas(row).iter().map(|area| area.0).min().unwrap_or(0))),
     right("pv_mda_size", "PMdaSize", 9, Pv, |row| row.size(areas(row).iter().map(|area| area.1).min().unwrap_or(0))),
-    right("pv_ext_vsn", "PExtVsn", 7, Pv, |row| match row.pv.and_then(|pv| pv.found) {
+    right("pv_ext_vsn", "PExtVsn", 7, Pv, |row| match row.found() {
         Some(found) => Cell::number(found.label.extension.as_ref().map_or(0, |extension| extension.version)),
         None => empty(),
     }),
     right("pe_start", "1st PE", 7, Pv, |row| {
-        let label = row.pv.and_then(|pv| pv.found).map_or(0, |found| found.label.data_start() / 512);
+        let label = row.found().map_or(0, |found| found.label.data_start() / 512);
         row.size(row.pv_record().map_or(label, |record| record.pe_start))
     }),
     right("pv_size", "PSize", 5, Pv, pv_size),
@@ -330,7 +310,7 @@ pub const FIELDS: &[Field] = &[
     right("pv_ba_start", "BA Start", 8, Pv, |row| row.size(bootloader(row).offset / 512)),
     right("pv_ba_size", "BA Size", 7, Pv, |row| row.size(bootloader(row).size / 512)),
     right("pv_in_use", "PInUse", 6, Pv, |row| {
-        let used = row.pv.and_then(|pv| pv.found).is_some_and(|found| found.label.is_used());
+        let used = row.found().is_some_and(|found| found.label.is_used());
         word(used || row.pv_record().is_some(), "used")
     }),
     right("pv_duplicate", "Duplicate", 10, Pv, |row| word(row.pv.is_some_and(|pv| pv.duplicate), "duplicate")),
@@ -359,7 +339,7 @@ pub const FIELDS: &[Field] = &[
         word(row.view.is_some_and(|view| !view.missing.is_empty()), "partial")
     }),
     left("vg_allocation_policy", "AllocPol", 10, Vg, |row| {
-        of_vg(row, |vg| policy(vg.allocation_policy.as_deref(), "normal"))
+        of_vg(row, |vg| Cell::text(vg.allocation_policy.as_deref().unwrap_or("normal")))
     }),
     right("vg_clustered", "Clustered", 10, Vg, |row| of_vg(row, |vg| word(vg.is_clustered(), "clustered"))),
     right("vg_shared", "Shared", 7, Vg, |row| word(attr::vg(row).ends_with('s'), "shared")),
@@ -416,7 +396,7 @@ pub const FIELDS: &[Field] = &[
     right("lv_size", "LSize", 5, Lv, |row| of_lv(row, |lv| extents(row, lv.extents()))),
     right("seg_count", "#Seg", 4, Lv, |row| of_lv(row, |lv| Cell::number(lv.segments.len() as u64))),
     left("lv_allocation_policy", "AllocPol", 10, Lv, |row| {
-        of_lv(row, |lv| policy(lv.allocation_policy.as_deref(), "inherit"))
+        of_lv(row, |lv| Cell::text(lv.allocation_policy.as_deref().unwrap_or("inherit")))
     }),
     right("lv_fixed_minor", "FixMin", 10, Lv, |row| of_lv(row, |lv| word(lv.status.has("FIXED_MINOR"), "fixed minor"))),
     right("lv_skip_activation", "SkipAct", 15, Lv, |row| {
@@ -451,9 +431,7 @@ pub const FIELDS: &[Field] = &[
             Some(sectors) => row.size(u64::try_from(sectors).unwrap_or(0)),
         })
     }),
-    left("pool_lv", "Pool", 4, Lv, |row| {
-        of_first(row, "thin_pool").map_or_else(empty, |pool| Cell::text(named(row, &pool)))
-    }),
+    left("pool_lv", "Pool", 4, Lv, |row| named_by(row, "thin_pool")),
     left("origin", "Origin", 6, Lv, |row| {
         let origin = row.view.zip(row.lv).and_then(|(view, lv)| view.roles.origin(lv));
         origin.map_or_else(empty, |origin| Cell::text(named(row, origin)))
@@ -469,9 +447,7 @@ pub const FIELDS: &[Field] = &[
         }
         _ => empty(),
     }),
-    left("mirror_log", "Log", 3, Lv, |row| {
-        of_first(row, "mirror_log").map_or_else(empty, |log| Cell::text(named(row, &log)))
-    }),
+    left("mirror_log", "Log", 3, Lv, |row| named_by(row, "mirror_log")),
     left("copy_percent", "Cpy%Sync", 8, Lv, super::legs::synced),
     left("copy_state", "Copy", 4, Lv, |row| of_copy(row, |copy| Cell::text(copy.state().word()))),
     left("copy_since", "CopySince", 9, Lv, |row| of_copy(row, |copy| Cell::text(nines_proto::ctl::utc(copy.since)))),

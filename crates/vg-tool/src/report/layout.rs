@@ -43,7 +43,7 @@ fn basic(cells: &[Vec<String>], columns: &[&Field], headings: bool, separator: O
     let between = separator.unwrap_or(" ");
     let mut widths: Vec<usize> = columns
         .iter()
-        .map(|column| if headings { column.width.max(column.heading.len()) } else { column.width.min(column.floor) })
+        .map(|column| if headings { column.width.max(column.heading.len()) } else { column.width })
         .collect();
     for row in cells {
         for (width, cell) in widths.iter_mut().zip(row) {

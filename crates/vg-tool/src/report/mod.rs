@@ -69,14 +69,7 @@ fn columns<'a>(
 }
 
 fn names(kind: &str, names: &[&str], allowed: &[Scope]) -> Result<Vec<&'static Field>> {
-    let mut found = Vec::new();
-    for name in names {
-        match find(kind, name, allowed) {
-            Some(field) => found.push(field),
-            None => return Err(unknown(name, allowed)),
-        }
-    }
-    Ok(found)
+    names.iter().map(|name| find(kind, name, allowed).ok_or_else(|| unknown(name, allowed))).collect()
 }
 
 /// Finds a field. Its name may lack the prefix: `name` is `lv_name` in lvs.

@@ -89,6 +89,12 @@ impl<'a> Row<'a> {
         self.view.map(|view| &*view.group.vg)
     }
 
+    /// What was found on the disk of this physical volume.
+    #[must_use]
+    pub fn found(&self) -> Option<&'a Found> {
+        self.pv?.found
+    }
+
     /// The group's record of the physical volume.
     #[must_use]
     pub fn pv_record(&self) -> Option<&'a lvm2_format::Pv> {

@@ -43,7 +43,7 @@ pub fn pvs(report: &Report<'_>, print: impl FnOnce(Vec<Row<'_>>) -> Result<()>) 
         }
     }
     if !options.args.is_empty() {
-        let path = |row: &Row<'_>| row.pv.and_then(|pv| pv.found).map(|found| found.device.name());
+        let path = |row: &Row<'_>| row.found().map(|found| found.device.name());
         for name in &named {
             if !rows.iter().any(|row| path(row).as_deref() == Some(name)) {
                 error(format_args!("Failed to find physical volume \"{name}\"."));
@@ -94,7 +94,7 @@ pub fn lvs(report: &Report<'_>, print: impl FnOnce(Vec<Row<'_>>) -> Result<()>) 
         let names = selection.and_then(|selection| selection.lvs.as_ref());
         let mut lvs: Vec<_> = vg.lvs.iter().collect();
         // LVM2 lists thin pools first.
-        lvs.sort_by_key(|lv| lv.segments.first().is_none_or(|segment| segment.kind() != "thin-pool"));
+        lvs.sort_by_key(|lv| !lv.is_pool());
         for lv in lvs {
             let is_wanted = names.map_or(all || view.roles.is_visible(lv), |names| names.contains(&lv.name));
             if !is_wanted || view.roles.role(lv) == Role::Tie {
