@@ -12,8 +12,6 @@ mod known;
 mod system_id;
 mod tags;
 
-use tags::BadTag;
-
 /// The folder with lvm.conf, the backups and the archive, unless another one is set.
 const SYSTEM_DIR: &str = "/etc/lvm";
 /// The largest file that is read, in bytes.
@@ -95,7 +93,7 @@ impl Conf {
     }
 
     /// Adds the settings of a file. They override the files that were added before.
-    fn add(&mut self, layer: Section<'static>, host: &str) -> std::result::Result<(), BadTag> {
+    fn add(&mut self, layer: Section<'static>, host: &str) -> std::result::Result<(), String> {
         for tag in tags::of_host(&layer, host)? {
             if !self.tags.contains(&tag) {
                 self.tags.push(tag);

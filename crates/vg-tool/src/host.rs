@@ -2,6 +2,7 @@
 
 use lvm2_format::Id;
 use lvm2_format::vg::Origin;
+use nix::sys::utsname::{UtsName, uname};
 
 use crate::stop::{Context, Result};
 
@@ -18,18 +19,13 @@ pub struct Host {
 impl Host {
     #[must_use]
     pub fn new(command: String) -> Self {
-        let uname = nix::sys::utsname::uname().ok();
-        let part = |part: fn(&nix::sys::utsname::UtsName) -> &std::ffi::OsStr| {
+        let uname = uname().ok();
+        let part = |part: fn(&UtsName) -> &std::ffi::OsStr| {
             uname.as_ref().map(|uname| part(uname).to_string_lossy().into_owned()).unwrap_or_default()
         };
-        let name = part(nix::sys::utsname::UtsName::nodename);
-        let system = format!(
-            "{} {name} {} {} {}",
-            part(nix::sys::utsname::UtsName::sysname),
-            part(nix::sys::utsname::UtsName::release),
-            part(nix::sys::utsname::UtsName::version),
-            part(nix::sys::utsname::UtsName::machine)
-        );
+        let name = part(UtsName::nodename);
+        let system = [UtsName::sysname, UtsName::nodename, UtsName::release, UtsName::version, UtsName::machine];
+        let system = system.map(part).join(" ");
         Self { name, system, program: format!("vg-tool {}", env!("CARGO_PKG_VERSION")), command }
     }
 

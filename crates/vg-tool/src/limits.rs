@@ -69,8 +69,7 @@ mod tests {
 
     /// Which of `names` the host `node1` may activate with these files. The group fx1 has the tag `vgtag`.
     fn allowed(texts: &[&str]) -> Vec<&'static str> {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/lvm/01-single.vgcfgbackup");
-        let vg = Vg::parse(&std::fs::read(path).unwrap()).unwrap();
+        let vg = Vg::parse(include_bytes!("../../../tests/golden/lvm/01-single.vgcfgbackup")).unwrap();
         let conf = Conf::from_texts(texts, "node1");
         ["a", "b-dash"].into_iter().filter(|name| may_activate(&conf, &vg, vg.lv(name).unwrap())).collect()
     }
@@ -104,8 +103,7 @@ mod tests {
 
     #[test]
     fn what_starts_by_itself_is_a_choice_of_its_own() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/lvm/01-single.vgcfgbackup");
-        let vg = Vg::parse(&std::fs::read(path).unwrap()).unwrap();
+        let vg = Vg::parse(include_bytes!("../../../tests/golden/lvm/01-single.vgcfgbackup")).unwrap();
         let starts = |text: &str| starts_by_itself(&Conf::from_text(text), &vg, vg.lv("a").unwrap());
         assert!(starts("") && starts("activation/auto_activation_volume_list = [\"fx1\"]"));
         assert!(!starts("activation/auto_activation_volume_list = []"));

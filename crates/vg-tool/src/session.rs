@@ -170,8 +170,7 @@ impl Session {
     /// The kernel does not answer.
     pub fn is_active(&self, vg: &Vg, lv: &Lv) -> Result<Option<nines_sys::dm::Info>> {
         let Some(mapper) = self.mapper() else { return Ok(None) };
-        crate::active::device(mapper, vg, lv)
-            .map_err(|error| Stop::failed(format_args!("{}/{}: {error}", vg.name, lv.name)))
+        crate::active::device(mapper, vg, lv).at(format_args!("{}/{}", vg.name, lv.name))
     }
 
     /// Whether the family of a volume has any device on this host.

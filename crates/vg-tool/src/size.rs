@@ -87,12 +87,6 @@ pub struct Shown {
     pub suffix: bool,
 }
 
-impl Default for Shown {
-    fn default() -> Self {
-        Self { unit: 'r', suffix: true }
-    }
-}
-
 impl Shown {
     /// Reads `--units`.
     ///
@@ -172,7 +166,7 @@ fn hundredths(bytes: u128, divisor: u128) -> (String, std::cmp::Ordering) {
 /// A size as messages show it: `4.00 MiB`.
 #[must_use]
 pub fn in_words(sectors: u64) -> String {
-    Shown::default().long(sectors)
+    Shown { unit: 'r', suffix: true }.long(sectors)
 }
 
 #[cfg(test)]

@@ -250,8 +250,7 @@ mod tests {
 
     #[test]
     fn volumes_come_in_the_order_of_the_group() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/lvm/01-single.vgcfgbackup");
-        let vg = Vg::parse(&std::fs::read(path).unwrap()).unwrap();
+        let vg = Vg::parse(include_bytes!("../../../tests/golden/lvm/01-single.vgcfgbackup")).unwrap();
         let names = |lvs: Option<&[&str]>| {
             let lvs = lvs.map(|lvs| lvs.iter().map(|name| (*name).to_owned()).collect());
             let selection = Selection { vg: "fx1".into(), lvs };

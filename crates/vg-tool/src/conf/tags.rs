@@ -6,21 +6,11 @@
 
 use lvm2_format::text::{Content, Section, Value};
 
-/// A text that cannot be a tag.
-#[derive(Debug)]
-pub struct BadTag(String);
-
-impl std::fmt::Display for BadTag {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Invalid tag in config file: {}", self.0)
-    }
-}
-
 /// The tags that a file gives to the host `host`.
 ///
 /// # Errors
 /// A tag has characters that cannot be in the name of a file. Each tag has a file, `lvm_TAG.conf`.
-pub fn of_host(layer: &Section<'_>, host: &str) -> Result<Vec<String>, BadTag> {
+pub fn of_host(layer: &Section<'_>, host: &str) -> Result<Vec<String>, String> {
     let mut found = Vec::new();
     let sections = layer.0.iter().filter(|node| node.key == "tags").filter_map(|node| match &node.content {
         Content::Section(section) => Some(section),
@@ -35,7 +25,7 @@ pub fn of_host(layer: &Section<'_>, host: &str) -> Result<Vec<String>, BadTag> {
     for node in sections.iter().flat_map(|section| &section.0) {
         let Content::Section(tag) = &node.content else { continue };
         let name = node.key.trim_start_matches('@');
-        lvm2_format::name::check(name).map_err(|_| BadTag(node.key.to_string()))?;
+        lvm2_format::name::check(name).map_err(|_| format!("Invalid tag in config file: {}", node.key))?;
         let here = |hosts: &Value<'_>| hosts.as_list().iter().any(|other| other.as_text() == Some(host));
         if tag.value("host_list").is_none_or(here) {
             found.push(name.to_owned());

@@ -247,16 +247,13 @@ fn group_and_devices(session: &Session, is_snapshot: bool) -> Result<(Named, Vec
     };
     let named = if is_snapshot { Named::volume(&session.conf, first) } else { Named::parse(&session.conf, first) }?;
     if named.lv.as_deref() == Some("") {
-        return Err(
-            Stop::usage("Volume group name expected (no slash)").then("Run `lvcreate --help' for more information.")
-        );
+        return Err(wrong_usage("lvcreate", "Volume group name expected (no slash)"));
     }
     if let Some(other) = from_name.filter(|other| other.vg != named.vg) {
-        return Err(Stop::usage(format_args!(
-            "Inconsistent volume group names given: \"{}\" and \"{}\"",
-            other.vg, named.vg
-        ))
-        .then("Run `lvcreate --help' for more information."));
+        return Err(wrong_usage(
+            "lvcreate",
+            format_args!("Inconsistent volume group names given: \"{}\" and \"{}\"", other.vg, named.vg),
+        ));
     }
     Ok((named, rest.to_vec()))
 }

@@ -93,11 +93,13 @@ fn device(sysfs: &Path, dev_dir: &Path) -> Option<Device> {
 }
 
 fn is_node(device: &Device) -> bool {
-    let Ok(metadata) = fs::metadata(&device.path) else { return false };
-    let rdev = metadata.rdev();
-    metadata.file_type().is_block_device()
-        && (nix::sys::stat::major(rdev), nix::sys::stat::minor(rdev))
-            == (u64::from(device.major), u64::from(device.minor))
+    numbers(&device.path) == Some((device.major, device.minor))
+}
+
+/// The numbers of the block device at `path`, if there is one.
+fn numbers(path: &Path) -> Option<(u32, u32)> {
+    let rdev = fs::metadata(path).ok().filter(|metadata| metadata.file_type().is_block_device())?.rdev();
+    Some((nix::sys::stat::major(rdev).try_into().ok()?, nix::sys::stat::minor(rdev).try_into().ok()?))
 }
 
 /// Whether LVM2 looks at this kind of device: no RAM disk, no CD, nothing suspended, and a logical volume only if
@@ -135,14 +137,9 @@ fn aliases(dev_dir: &Path) -> Names {
             {
                 dirs.push((path, depth + 1));
             } else if (kind.is_symlink() || kind.is_block_device())
-                && let Ok(metadata) = fs::metadata(&path)
-                && metadata.file_type().is_block_device()
+                && let Some(numbers) = numbers(&path)
             {
-                let rdev = metadata.rdev();
-                let key = (nix::sys::stat::major(rdev), nix::sys::stat::minor(rdev));
-                if let (Ok(major), Ok(minor)) = (u32::try_from(key.0), u32::try_from(key.1)) {
-                    found.entry((major, minor)).or_default().push(path.to_string_lossy().into_owned());
-                }
+                found.entry(numbers).or_default().push(path.to_string_lossy().into_owned());
             }
         }
     }
@@ -166,14 +163,9 @@ pub fn named<'a>(candidates: &'a [Device], path: &str) -> Result<&'a Device> {
     if let Some(device) = candidates.iter().find(|device| device.path == Path::new(path)) {
         return Ok(device);
     }
-    let metadata = fs::metadata(path).ok().filter(|metadata| metadata.file_type().is_block_device());
-    let rdev = metadata.map(|metadata| metadata.rdev());
-    rdev.and_then(|rdev| {
-        let numbers = (nix::sys::stat::major(rdev), nix::sys::stat::minor(rdev));
-        candidates.iter().find(|device| (u64::from(device.major), u64::from(device.minor)) == numbers)
-    })
-    .ok_or_else(|| {
-        if rdev.is_some() {
+    let numbers = numbers(Path::new(path));
+    candidates.iter().find(|device| Some((device.major, device.minor)) == numbers).ok_or_else(|| {
+        if numbers.is_some() {
             Stop::failed(format_args!("Cannot use {path}: device is rejected by filter config"))
         } else if path.starts_with("/dev/etherd/") {
             Stop::failed(format_args!("No device found for {path}.\nAoE disks appear after aoe-boot: see aoe-stat."))

@@ -22,7 +22,7 @@ pub enum Kind {
 #[derive(Debug)]
 pub struct FileLock {
     path: PathBuf,
-    lock: Option<Flock<File>>,
+    lock: Flock<File>,
 }
 
 impl FileLock {
@@ -66,7 +66,7 @@ impl FileLock {
             };
             // During the wait, the file may have been removed and created again.
             if is_same(&lock, path) {
-                return Ok(Self { path: path.to_path_buf(), lock: Some(lock) });
+                return Ok(Self { path: path.to_path_buf(), lock });
             }
         }
     }
@@ -81,9 +81,8 @@ fn is_same(lock: &File, path: &Path) -> bool {
 
 impl Drop for FileLock {
     fn drop(&mut self) {
-        let Some(lock) = self.lock.take() else { return };
         // Remove the file only if no other command holds the lock. A waiting command notices the removal and retries.
-        if lock.relock(FlockArg::LockExclusiveNonblock).is_ok() && is_same(&lock, &self.path) {
+        if self.lock.relock(FlockArg::LockExclusiveNonblock).is_ok() && is_same(&self.lock, &self.path) {
             let _ = fs::remove_file(&self.path);
         }
     }
@@ -120,6 +119,6 @@ mod tests {
         }
         drop(holder);
         let lock = waiter.join().unwrap();
-        assert!(is_same(lock.lock.as_ref().unwrap(), &dir.path().join("V_vg")));
+        assert!(is_same(&lock.lock, &dir.path().join("V_vg")));
     }
 }

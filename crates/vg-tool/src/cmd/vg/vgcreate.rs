@@ -46,12 +46,9 @@ const EXTENT: u64 = 4 << 20;
 
 fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
-    let [name, devices @ ..] = options.args.as_slice() else {
+    let Some((name, devices)) = options.args.split_first().filter(|(_, devices)| !devices.is_empty()) else {
         return Err(no_such_syntax("vgcreate"));
     };
-    if devices.is_empty() {
-        return Err(no_such_syntax("vgcreate"));
-    }
     let empty = empty_group(session, name)?;
     let layout = Layout::parse(session)?;
     let (name, is_clustered) = (empty.name.clone(), empty.is_clustered());
