@@ -4,6 +4,7 @@
 use lvm2_format::vg::{LV_FLAGS, LV_STATUS, VG_FLAGS, VG_STATUS};
 use lvm2_format::{Lv, Vg};
 
+use crate::keys::find_mut;
 use crate::refusal::Refusal;
 
 /// A property of a group.
@@ -63,10 +64,7 @@ pub fn set_clustered(vg: Vg, on: bool, system_id: Option<String>) -> Vg {
 /// # Errors
 /// The group has no such volume.
 pub fn set_volume(mut vg: Vg, name: &str, property: VolumeProperty, on: bool) -> Result<Vg, Refusal> {
-    match vg.lvs.iter_mut().find(|lv| lv.name == name) {
-        Some(lv) => property.set(lv, on),
-        None => return Err(Refusal::NoSuchVolume { vg: vg.name, lv: name.to_owned() }),
-    }
+    property.set(find_mut(&mut vg, name)?, on);
     Ok(vg)
 }
 

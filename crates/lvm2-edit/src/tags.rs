@@ -2,6 +2,7 @@
 
 use lvm2_format::Vg;
 
+use crate::keys::find_mut;
 use crate::refusal::Refusal;
 
 /// Tags to add and tags to remove. It is no error if a tag is there already, or is not there.
@@ -30,9 +31,7 @@ impl Retag {
     /// # Errors
     /// The group has no such volume.
     pub fn volume(&self, mut vg: Vg, name: &str) -> Result<Vg, Refusal> {
-        let Some(lv) = vg.lvs.iter_mut().find(|lv| lv.name == name) else {
-            return Err(Refusal::NoSuchVolume { vg: vg.name, lv: name.to_owned() });
-        };
+        let lv = find_mut(&mut vg, name)?;
         self.add_to(&mut lv.tags);
         self.remove_from(&mut lv.tags);
         Ok(vg)

@@ -47,14 +47,8 @@ impl FromStr for Id {
     type Err = BadId;
 
     fn from_str(text: &str) -> Result<Self, BadId> {
-        let mut bytes = [0; 32];
-        let mut filled = 0;
-        for byte in text.bytes().filter(|byte| *byte != b'-') {
-            *bytes.get_mut(filled).ok_or_else(|| BadId(text.chars().take(64).collect()))? = byte;
-            filled += 1;
-        }
-        if filled < bytes.len() { None } else { Self::from_bytes(bytes) }
-            .ok_or_else(|| BadId(text.chars().take(64).collect()))
+        let bytes: Vec<u8> = text.bytes().filter(|byte| *byte != b'-').collect();
+        bytes.try_into().ok().and_then(Self::from_bytes).ok_or_else(|| BadId(text.chars().take(64).collect()))
     }
 }
 

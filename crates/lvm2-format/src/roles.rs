@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use crate::vg::{Lv, Mapping, Vg};
+use crate::vg::{Lv, Vg};
 
 /// The role of a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,9 +53,7 @@ impl<'a> Roles<'a> {
                 roles.insert(lv.name.as_str(), Role::Spare);
             }
             for segment in &lv.segments {
-                let Mapping::Other(keys) = &segment.mapping else {
-                    continue;
-                };
+                let Some(keys) = segment.keys() else { continue };
                 let name = |key: &str| keys.value(key).and_then(|value| value.as_text());
                 let list = |key: &str| {
                     let cells = keys.value(key).map(|value| value.as_list()).unwrap_or_default();

@@ -69,11 +69,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vg, ReadError> {
 fn outermost<'s, 't>(root: &'s Section<'t>) -> Option<(&'s str, &'s Section<'t>)> {
     let is_group = root.value("contents").and_then(Value::as_text) == Some("Text Format Volume Group")
         && root.value("version").and_then(Value::as_int) == Some(1);
-    let first = root.0.iter().find_map(|node| match &node.content {
-        Content::Section(section) => Some((node.key.as_ref(), section)),
-        Content::Value(_) => None,
-    });
-    first.filter(|_| is_group)
+    sections(Some(root)).next().filter(|_| is_group)
 }
 
 pub(super) fn name(bytes: &[u8]) -> Option<String> {
@@ -230,10 +226,7 @@ fn sections<'s, 't>(section: Option<&'s Section<'t>>) -> impl Iterator<Item = (&
 
 fn pv((key, section): (&str, &Section<'_>), unknown: &mut Vec<String>) -> Result<Pv, ReadError> {
     let mut reader = Reader::new(key.to_owned(), section);
-    let bootloader = match (reader.number("ba_start")?, reader.number("ba_size")?) {
-        (Some(start), Some(size)) => Some((start, size)),
-        _ => None,
-    };
+    let bootloader = reader.number("ba_start")?.zip(reader.number("ba_size")?);
     let pv = Pv {
         key: key.to_owned(),
         id: reader.id()?,
