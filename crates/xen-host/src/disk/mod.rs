@@ -91,13 +91,6 @@ impl Disk {
         }
     }
 
-    /// The text of a disk with another path, and otherwise as it was written. `None`: the text has no path.
-    #[must_use]
-    pub fn with_path(text: &str, path: &str) -> Option<String> {
-        let target = Parameters::read(text.trim_end()).ok()?.target?;
-        Some([&text[..target.start], path, &text[target.end..]].concat())
-    }
-
     /// Replaces the path by another one to the same data.
     pub fn point_to(&mut self, path: &str) {
         self.replace(self.target.clone(), path);

@@ -6,14 +6,14 @@ pub mod restored;
 mod tests;
 
 use std::io::Write;
+use std::ops::Range;
 use std::path::Path;
 
 use anyhow::Context as _;
 use nines_cli::{Exit, No, decode, now};
-use nines_proto::records::Volume;
 use nines_proto::records::copies::Entry;
+use nines_proto::records::{Volume, keys};
 use serde::Deserialize;
-use xen_host::disk::Disk;
 use xen_host::identity::Identity;
 use xen_host::monitor;
 use xen_host::notes::{RunDir, read_bounded};
@@ -32,7 +32,9 @@ struct Pv {
 /// `xen-domctl backup-plan`: prints a [`plan::Plan`]. `given` is the domain file that the user has named.
 pub fn print_plan(context: &Context, name: &str, given: Option<&Path>) -> anyhow::Result<Exit> {
     let (run, mut cluster) = (RunDir::open()?, context.cluster()?);
-    let entry = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)?;
+    // This host's last view will do, so local volumes can be saved without quorum. domu-backup checks the copies later.
+    let (_, entry) = cluster.client.get(&keys::copies(name), true)?;
+    let entry = entry.as_ref().map(Entry::read).transpose().map_err(anyhow::Error::msg)?;
     let state = state_here(context, &run, &mut cluster, name)?;
     let note = if state.is_some() { run.read(name)? } else { None };
     let pvs: Vec<Pv> = context.vg_tool.report("pvs", "pv_name,pv_host")?;
@@ -56,29 +58,34 @@ fn state_here(context: &Context, run: &RunDir, cluster: &mut Cluster, name: &str
     if holder.node != cluster.client.status()?.node {
         return Err(No(format!("{name}: is on {}: make the backup there", holder.node)).into());
     }
-    let row = context.xl.find(&Identity::of(run, name)?)?.into_iter().find(|row| !row.is_half_moved());
+    let row = Identity::of(run, name)?.among(&context.xl.list()?).into_iter().find(|row| !row.is_half_moved());
     if holder.offered_to.is_some() || (row.is_none() && monitor::of(name)?.is_some()) {
         return Err(No(format!("{name}: moves or reboots: try again")).into());
     }
     Ok(row.map(|row| row.state))
 }
 
-/// The text of the given file, or else of the enrolled one, the one in /etc/xen, or this host's note.
+/// The first text that is not empty: of the given file, the enrolled one, the one in /etc/xen, or this host's note.
 fn domain_file(run: &RunDir, cluster: &mut Cluster, name: &str, given: Option<&Path>) -> anyhow::Result<String> {
-    if given.is_none()
-        && let Some(enrolled) = cluster.enrolment(name, false)?
-    {
-        return Ok(enrolled.value.file);
-    }
-    let note = || Some(run.config(name)).filter(|path| path.is_file());
-    let path = given.map(Path::to_owned).or_else(|| file_of(name)).or_else(note);
-    let path = path.ok_or_else(|| No(format!("{name}: no such domain: name its file with --file")))?;
-    Ok(decode(&read_bounded(&path).with_context(|| path.display().to_string())?))
+    let read = |path: Option<&Path>| match path.filter(|path| path.is_file()) {
+        Some(path) => read_bounded(path).map(|bytes| decode(&bytes)).with_context(|| path.display().to_string()),
+        None => Ok(String::new()),
+    };
+    let enrolled = cluster.enrolment(name, true)?.map(|enrolled| enrolled.value.file).unwrap_or_default();
+    let texts = [read(given)?, enrolled, read(file_of(name).as_deref())?, read(Some(&run.config(name)))?];
+    let text = texts.into_iter().find(|text| !text.is_empty());
+    Ok(text.ok_or_else(|| No(format!("{name}: no such domain: name its file with --file")))?)
 }
 
-/// Whether the disk has one of the volume's two paths. Other links do not count: on the host of a restore they would
-/// still lead to the original volume, and nothing would show that they have to be changed.
-fn is_on(disk: &Disk, Volume { vg, lv }: &Volume) -> bool {
-    let paths = [format!("/dev/{vg}/{lv}"), format!("/dev/mapper/{}-{}", vg.replace('-', "--"), lv.replace('-', "--"))];
-    disk.path().is_some_and(|path| paths.iter().any(|own| path == Path::new(own)))
+/// Where the text of a disk names the volume. The text need not be valid: a restore must leave no name of the original's
+/// volumes in it. For the same reason, a link to the volume is no name.
+fn name_in(disk: &str, Volume { vg, lv }: &Volume) -> Option<Range<usize>> {
+    let mapper = format!("/dev/mapper/{}-{}", vg.replace('-', "--"), lv.replace('-', "--"));
+    let names = [format!("/dev/{vg}/{lv}"), format!("{vg}/{lv}"), mapper];
+    let mut places = names.iter().flat_map(|name| disk.match_indices(name).map(|(at, name)| at..at + name.len()));
+    places.find(|place| {
+        let (before, after) = (&disk[..place.start], &disk[place.end..]);
+        (before.is_empty() || before.ends_with([',', ':', '=', ' ', '\t']))
+            && (after.trim().is_empty() || after.starts_with(','))
+    })
 }

@@ -10,7 +10,7 @@ use xen_host::disk::Disk;
 use xen_host::domain::disks_of;
 use xen_host::file::{self, Value};
 
-use super::is_on;
+use super::name_in;
 
 pub const LV_COLUMNS: &str = "lv_full_name,lv_uuid,lv_attr,lv_size,lv_tags,origin,segtype,devices";
 
@@ -116,8 +116,7 @@ impl Survey<'_> {
     pub fn plan(mut self, now: u64) -> Result<Plan, String> {
         // They come last, so a volume that exists is found first.
         self.volumes.extend(self.copies.iter().filter(|copy| !copy.current).filter_map(Lv::removed));
-        let disks = file::parse(self.file.as_bytes()).and_then(|file| disks_of(&file));
-        let disks = disks.map_err(|error| format!("its file cannot be read: {error}"))?;
+        let disks = disks_in(&self.file).map_err(|error| format!("a disk in its file cannot be read: {error}"))?;
         let (file, own) = self.own_volumes(&disks)?;
         let parts = parts(&own)?;
         let sources: Vec<_> = parts.iter().map(|part| part[0]).collect();
@@ -174,7 +173,7 @@ impl Survey<'_> {
     }
 
     fn volume_of(&self, disk: &Disk) -> Result<&Lv, String> {
-        let found = self.volumes.iter().find(|lv| is_on(disk, &lv.name));
+        let found = self.volumes.iter().find(|lv| name_in(&disk.specification, &lv.name).is_some());
         found.ok_or_else(|| format!("its disk {} is no volume, and cannot be backed up", disk.specification))
     }
 
@@ -208,6 +207,19 @@ fn parts<'a>(own: &'a [Own<'a>]) -> Result<Vec<Vec<&'a Own<'a>>>, String> {
         }
     }
     if parts.is_empty() { Err("has no volume of its own".into()) } else { Ok(parts.into_values().collect()) }
+}
+
+/// The disks of a domain file. A mistake elsewhere in the file must not stop the nightly backup.
+fn disks_in(text: &str) -> Result<Vec<Disk>, String> {
+    if let Ok(file) = file::parse(text.as_bytes()) {
+        return disks_of(&file).map_err(|error| error.to_string());
+    }
+    let mut disks = Vec::new();
+    file::edit_strings(text, |key, text| {
+        disks.extend((key == "disk").then(|| Disk::parse(text)));
+        None
+    });
+    disks.into_iter().collect()
 }
 
 fn is_own(disk: &Disk) -> bool {

@@ -4,10 +4,9 @@ use std::io::{self, Write};
 
 use nines_cli::Exit;
 use nines_proto::records::Volume;
-use xen_host::disk::Disk;
 use xen_host::file::edit_strings;
 
-use super::is_on;
+use super::name_in;
 use crate::cluster::registry::new_uuid;
 
 #[derive(Debug, clap::Args)]
@@ -41,9 +40,9 @@ impl Changes {
     }
 
     fn disk(&self, text: &str) -> Option<String> {
-        let disk = Disk::parse(text).ok()?;
-        let [_, new] = self.volumes.as_chunks().0.iter().find(|[old, _]| is_on(&disk, old))?;
-        Disk::with_path(text, &format!("/dev/{new}"))
+        self.volumes.as_chunks().0.iter().find_map(|[old, new]| {
+            name_in(text, old).map(|name| format!("{}/dev/{new}{}", &text[..name.start], &text[name.end..]))
+        })
     }
 
     fn vif(&self, text: &str, card: usize) -> Option<String> {

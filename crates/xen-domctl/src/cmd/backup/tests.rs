@@ -1,9 +1,9 @@
 use nines_proto::records::copies::Copy;
 use serde_json::{Value, json};
+use xen_host::disk::Disk;
 
 use super::plan::{Lv, Plan, Survey};
 use super::restored::Changes;
-use super::*;
 
 const MIRROR: &str = "disk = [ 'phy:vg/far,xvda,w', '/dev/mapper/vg-near,,xvdb' ]\n";
 
@@ -43,7 +43,9 @@ fn of_a_mirror_one_current_copy_is_read_and_a_local_one_is_preferred() {
     assert_eq!((plan.copies, plan.inactive.len()), (vec!["groupidnear:7".into()], 2));
     let degraded = running(survey(MIRROR, &[copy("far", true), copy("near", false)])).plan(9).unwrap();
     assert_eq!((degraded.sources, degraded.inactive.len()), (vec!["vg/far:512".into()], 1));
-    assert_eq!(survey(MIRROR, &[]).plan(9).unwrap().sources, ["vg/far:512", "vg/near:512"]);
+    for file in [MIRROR, &format!("import os\nmemory = 2*1024\n{MIRROR}")] {
+        assert_eq!(survey(file, &[]).plan(9).unwrap().sources, ["vg/far:512", "vg/near:512"]);
+    }
 }
 
 #[test]
@@ -71,7 +73,7 @@ fn a_domain_that_cannot_be_saved_whole_is_refused() {
         (survey(MIRROR, &stale), "no current copy of vg/near and vg/far"),
         (survey("disk = [ 'file:/srv/a,xvda,w' ]", &[]), "is no volume"),
         (survey("name = 'web'", &[]), "has no volume"),
-        (survey("disk = [", &[]), "1:8: this list is never closed"),
+        (survey("disk = [ '/dev/vg/far,xvda,w' ]", &[]), "1:10: `xvda' is not a format"),
         (running(survey("disk = [ 'phy:vg/cow,xvda,w' ]", &[])), "vg/cow is a snapshot"),
     ] {
         assert!(survey.plan(9).unwrap_err().contains(why), "{why}");
@@ -84,7 +86,7 @@ fn a_restored_file_keeps_its_layout_and_under_its_own_name_its_identity() {
         format!(
             "name = '{name}' # disk = [ 'phy:vg/a,xvda,w' ] é\nuuid=\"{uuid}\"; x = 1 + 1\n\
              vif = [ 'mac={}, bridge=b', '',\n 'mac={}' ]\n\
-             disk = [ 'phy:{},xvda,w!', 'phy:vg/ab,xvdb,w' ]\ndisk += [ \" vdev=xvdc, target={}\" ]",
+             disk = [ 'phy:{},xvda,w!', 'phy:vg/ab,xvdb,w', 'file:/vg/a,xvdd,r' ]\ndisk += [ \" backend=drv, x, target={}\" ]",
             macs[0], macs[1], disks[0], disks[1]
         )
     };
