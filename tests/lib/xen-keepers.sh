@@ -63,7 +63,8 @@ guest() {
 }
 # place NAME: the numbers of the hosts where xl has the domain.
 place() { (cd "$tmp" && for file in h*/xl/domains/"$1"; do [ ! -e "$file" ] || echo "$file"; done | sed 's/^h//; s|/.*||' | tr '\n' ' ' | sed 's/ $//'); }
-runs() { [ "$(place "$1")" = "$2" ]; }
+# runs NAME NUMBER: only that host has the domain, and xl has finished building it. Until then xl overwrites its state.
+runs() { [ "$(place "$1")" = "$2" ] && ! grep -qs -- --p--- "$tmp/h$2/xl/domains/$1"; }
 nowhere() { [ -z "$(place "$1")" ] && ! ctl 2 '{"id":1,"op":"locks"}' | grep -q "\"D_$1\""; }
 # kept NAME: what the cluster wants of the domain.
 kept() { on 2 xen-domctl list --cluster --json 2>/dev/null | jq -r "select(.name == \"$1\").kept"; }
