@@ -53,6 +53,13 @@ lvm2() {
     return "$status"
 }
 
+# lvm2_of_debian_12: vg-tool has that version's words, so tests that compare words use it on a later Debian too. The other
+# tests use this machine's LVM2.
+lvm2_of_debian_12() {
+    PATH=${XDG_CACHE_HOME:-$HOME/.cache}/fivenines/lvm2:$PATH
+    lvm version 2>/dev/null | grep -q 'LVM version: *2.03.16' || skip 'needs LVM2 2.03.16: run scripts/install-deps'
+}
+
 # ours COMMAND...: vg-tool under the same conditions.
 ours() {
     command=$1

@@ -2,6 +2,7 @@
 # The scan and display commands print byte for byte what LVM2's print about the same disks.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lvm.sh"
+lvm2_of_debian_12
 
 # same COMMAND...: both print the same results and end with the same exit status.
 same() {

@@ -4,6 +4,7 @@
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lvm.sh"
 . "$top/tests/lib/lvm-steps.sh"
+lvm2_of_debian_12
 
 new_disk a 16M
 a=$disk

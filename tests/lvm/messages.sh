@@ -2,6 +2,7 @@
 # What goes wrong is said in LVM2's words, with its exit codes: scripts read both.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lvm.sh"
+lvm2_of_debian_12
 
 new_disk a 64M
 a=$disk

@@ -3,12 +3,13 @@
 # Slow.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lvm.sh"
+lvm2_of_debian_12
 
 same() {
     lvm2 "$@" >"$tmp/theirs" 2>/dev/null || theirs=$?
     ours "$@" >"$tmp/mine" 2>/dev/null || mine=$?
-    # LVM2 lets this line slip into its reports. Debian 13's also puts its messages into JSON; ours stay on stderr.
-    sed '/Retrying metadata scan/d; /^      ,$/,/^      ]$/d' "$tmp/theirs" >"$tmp/wanted"
+    # LVM2 lets this line slip into its reports.
+    grep -v 'Retrying metadata scan' "$tmp/theirs" >"$tmp/wanted" || :
     diff -u "$tmp/wanted" "$tmp/mine" || fail "$name: $*"
     equal "$name: exit status of $*" "${mine:-0}" "${theirs:-0}"
     theirs='' mine=''
