@@ -181,7 +181,7 @@ grep -q "Cannot access clustered VG v: .*/1.sock: is cluster-join running?" "$tm
 equal "still shown" "$(on 1 lvs --noheadings -o lv_name v | wc -l)" 10
 
 # The way out: LVM2 takes the group over, for one host.
-lvm2 vgchange -y --lock-type none --lockopt force v >"$tmp/out" 2>&1 || fail "$(cat "$tmp/out")"
+lvm2 vgchange -y --lock-type none --lockopt force --config global/use_lvmlockd=1 v >"$tmp/out" 2>&1 || fail "$(cat "$tmp/out")"
 equal "LVM2 has it" "$(lvm2 lvs --noheadings -o lv_name v | wc -l)" 10
 equal "not clustered" "$(on 1 vgs --noheadings -o vg_attr v)" "  wz--n-"
 on 1 lvcreate -q -an -l 1 -n four v 2>/dev/null || fail "a group that is not clustered needs no cluster"
