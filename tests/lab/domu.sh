@@ -24,7 +24,7 @@ inside() {
 }
 
 hosts_of_disks() { on node1 'vg-tool pvs --noheadings --separator = -o pv_name,pv_host' | xargs; }
-mac=$(on node2 'cat /sys/class/net/eth1/address')
+mac=$(on node2 'tr -d : </sys/class/net/eth1/address')
 equal 'the hosts of the disks' "$(hosts_of_disks)" "/dev/etherd/e0.1=$mac /dev/vdc="
 put xen/host/node2 "{\"macs\":[\"$mac\"]}"
 equal 'the hosts of the disks' "$(hosts_of_disks)" '/dev/etherd/e0.1=node2 /dev/vdc='
