@@ -23,12 +23,6 @@ inside() {
     on node1 "vg-tool lvchange -aey vg/$1 && mount -t ext4 -o ro /dev/vg/$1 /mnt && (cd /mnt && $2); umount /mnt; vg-tool lvchange -an vg/$1"
 }
 
-hosts_of_disks() { on node1 'vg-tool pvs --noheadings --separator = -o pv_name,pv_host' | xargs; }
-mac=$(on node2 'tr -d : </sys/class/net/eth1/address')
-equal 'the hosts of the disks' "$(hosts_of_disks)" "/dev/etherd/e0.1=$mac /dev/vdc="
-put xen/host/node2 "{\"macs\":[\"$mac\"]}"
-equal 'the hosts of the disks' "$(hosts_of_disks)" '/dev/etherd/e0.1=node2 /dev/vdc='
-
 on node1 'set -e; vg-tool lvcreate -q -y -n small -L 8M vg; mkfs.ext4 -q /dev/vg/small; mount /dev/vg/small /mnt; cd /mnt
     mkdir bin sbin etc; cp /usr/bin/busybox bin/sh; ln -s sh bin/sleep; ln -s /bin/sh sbin/init; ln -s /etc/hosts etc/hostname
     printf "/dev/old / ext4 rw 0 1\ntmpfs /tmp tmpfs rw\n" >etc/fstab; cd /; umount /mnt; vg-tool lvchange -an vg/small'
@@ -121,3 +115,10 @@ on node1 'set -e; vg-tool lvcreate -q -y -n virgin -L 300M vg; mkfs.xfs -q /dev/
 on node1 'domu-new paper --from vg/virgin --size 400M --no-enroll && vg-tool lvchange -aey vg/paper_mirror1'
 equal 'the guest' "$(on node1 'mount -t xfs -o ro /dev/vg/paper_mirror1 /mnt; cd /mnt; cut -d " " -f 2,3 etc/fstab
     tail -n 1 etc/network/interfaces; df -Pm . | awk "END { print (\$2 > 310) }"' | xargs)" '/ xfs iface eth0 inet dhcp 1'
+
+echo 'pvs names the host of a disk once that has reported its addresses'
+hosts_of_disks() { on node1 'vg-tool pvs --noheadings --separator = -o pv_name,pv_host' | xargs; }
+mac=$(on node2 'tr -d : </sys/class/net/eth1/address')
+equal 'the hosts of the disks' "$(hosts_of_disks)" "/dev/etherd/e0.1=$mac /dev/vdc="
+put xen/host/node2 "{\"macs\":[\"$mac\"]}"
+equal 'the hosts of the disks' "$(hosts_of_disks)" '/dev/etherd/e0.1=node2 /dev/vdc='
