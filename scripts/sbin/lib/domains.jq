@@ -2,8 +2,8 @@
 
 def rows($field): [.[] | .report[0][]?[] | select(has($field))];
 
-# Each volume once, with the size of its device. For a snapshot the report has only its room for changes.
+# Each volume, with the size of its device. For a snapshot the report has only its room for changes.
 def volumes:
-    rows("lv_size") | unique_by(.lv_full_name) | . as $all
+    rows("lv_size") | . as $all
     | map(if .lv_attr | test("^[sS]") then "\(.lv_full_name | split("/")[0])/\(.origin)" as $origin
           | .lv_size = first($all[] | select(.lv_full_name == $origin)).lv_size else . end);

@@ -27,7 +27,7 @@ survey() {
         xen-domctl list --cluster --json 2>"$work/said" || die "$(cat "$work/said")"
         set -- --reportformat json --units b --nosuffix -o
         vg-tool pvs "$@" pv_name,pv_attr,pv_free,pv_host,vg_name,vg_clustered
-        vg-tool lvs "$@" lv_full_name,lv_uuid,lv_attr,lv_size,lv_tags,origin,segtype,devices
+        vg-tool lvs "$@" lv_full_name,lv_uuid,lv_attr,lv_size,origin
     } >"$work/survey"
 }
 
