@@ -175,7 +175,15 @@ impl Engine {
             // This node gets no ticks, so the raft library would never forget the last leader. But the only other voter
             // asks for votes, so there is no leader.
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote if self.view.identity.catching_up => {
-                self.view.raw.raft.leader_id = raft::INVALID_ID;
+                let raft = &mut self.view.raw.raft;
+                raft.leader_id = raft::INVALID_ID;
+                // A leader sends entries before they are on its own disk, so after a crash this log may be the longer
+                // one. Such entries were never committed. This node cannot lead, so it must not refuse because of them.
+                let log = &raft.raft_log;
+                if message.index >= log.committed && !log.is_up_to_date(message.index, message.log_term) {
+                    (message.index, message.log_term) = (last, log.last_term());
+                    message.priority = message.priority.max(raft.priority);
+                }
             }
             // A refusal carries this node's term. In a new cluster that is 0, which the raft library does not allow.
             // Not answering refuses the vote too.
