@@ -3,9 +3,12 @@
 
 use nines_proto::records::denials::Denials;
 use nines_proto::records::dlm::ranges::Ranges;
+use nines_proto::records::groups::Group;
 use nines_proto::records::mirrors::Mirror;
 use nines_proto::records::outages::Ledger;
-use nines_proto::records::{Enrolment, Maintenance, Plan, Registration, Report, Saved, WrongDisk, copies, dlm, keys};
+use nines_proto::records::{
+    Enrolment, Maintenance, Plan, Registration, Report, Saved, Told, WrongDisk, copies, dlm, keys,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -72,4 +75,20 @@ fn a_maintenance_keeps_the_mark_of_a_person() {
 fn a_wrong_disk_keeps_the_names_of_its_fields() {
     let text = r#"[{"address":"e0.1","expected":"a","found":null,"path":"/dev/sdb","volumes":["vg/db"]}]"#;
     assert_eq!(again::<Vec<WrongDisk>>(text).unwrap(), text);
+}
+
+#[test]
+fn a_group_keeps_the_names_of_its_fields_and_those_of_later_versions() {
+    let text = include_str!("../../../tests/golden/records/group.json").trim_end();
+    let group: Group = serde_json::from_str(text).unwrap();
+    assert_eq!((group.committed, group.begun, group.behind.len(), group.moves), (7, 8, 1, 2));
+    assert_eq!(again::<Group>(text).unwrap(), text);
+    assert!((0..text.len()).all(|end| again::<Group>(&text[..end]).is_none()));
+}
+
+#[test]
+fn an_event_that_was_told_keeps_the_names_of_its_fields() {
+    let text = r#"{"mark":7,"level":"critical","before":"ok","time":60,"pending":["mail"],"later":1}"#;
+    assert_eq!(again::<Told>(text).unwrap(), text);
+    assert!((0..text.len()).all(|end| again::<Told>(&text[..end]).is_none()));
 }

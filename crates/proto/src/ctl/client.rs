@@ -80,15 +80,19 @@ impl ClientError {
 }
 
 impl Client {
-    /// Connects to `socket`, or to `$CLUSTER_SOCKET`, or to [`SOCKET`].
+    /// `socket`, or else `$CLUSTER_SOCKET`, or else [`SOCKET`].
+    #[must_use]
+    pub fn path(socket: Option<&Path>) -> PathBuf {
+        let named = socket.map(Path::to_path_buf).or_else(|| std::env::var_os("CLUSTER_SOCKET").map(PathBuf::from));
+        named.unwrap_or_else(|| PathBuf::from(SOCKET))
+    }
+
+    /// Connects to the socket of [`Client::path`].
     ///
     /// # Errors
     /// [`ClientError::Connect`] when nothing listens there.
     pub fn connect(socket: Option<&Path>) -> Result<Self, ClientError> {
-        let path = socket
-            .map(Path::to_path_buf)
-            .or_else(|| std::env::var_os("CLUSTER_SOCKET").map(PathBuf::from))
-            .unwrap_or_else(|| PathBuf::from(SOCKET));
+        let path = Self::path(socket);
         let connected = UnixStream::connect(&path).and_then(|stream| Ok((stream, presence(&path)?)));
         match connected {
             Ok((stream, presence)) => {

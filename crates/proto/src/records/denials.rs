@@ -32,6 +32,11 @@ pub fn due(status: &Status) -> BTreeMap<String, u64> {
 /// [`keys::DENIALS`]. A host without a key has no target that could be asked.
 #[must_use]
 pub fn hindrance(status: &Status, entries: &[KeyEntry], home: &str, exports: &BTreeSet<String>) -> Option<String> {
+    // The disks are in several hosts.
+    if home.is_empty() {
+        let mut names = status.members.iter().map(|member| &member.name).filter(|name| !name.is_empty());
+        return names.find_map(|name| hindrance(status, entries, name, exports));
+    }
     status.members.iter().find(|member| member.name == home && member.state == MemberState::Member)?;
     let Denials { hosts, only, .. } = value_of(entries, &keys::denials(home))?;
     let have_answered = only.is_none_or(|only| exports.is_subset(&only));

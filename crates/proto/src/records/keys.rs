@@ -1,4 +1,4 @@
-//! The names of all keys. [`PLAN`] is a whole key, and every other constant is a prefix of keys.
+//! The names of all keys. [`PLAN`] and [`TOLD`] are whole keys, and every other constant is a prefix of keys.
 
 /// All keys about domains and their disks, except those of the [`REGISTRY`].
 pub const XEN: &str = "xen/";
@@ -12,10 +12,12 @@ pub const MIRRORS: &str = "xen/mirrors/";
 pub const OUTAGES: &str = "xen/outages/";
 pub const PLAN: &str = "xen/plan";
 pub const SAVED: &str = "xen/saved/";
+pub const TOLD: &str = "xen/told";
 pub const WRONG_DISKS: &str = "xen/wrong-disks/";
 pub const REGISTRY: &str = "xen-domctl/";
 /// Hosts that were shut down in an orderly way. cluster-join writes these keys itself.
 pub const HOSTS_DOWN: &str = "cluster/hosts-down/";
+pub const GROUPS: &str = "lvm/groups/";
 /// All keys of cluster-dlm.
 pub const DLM: &str = "dlm/";
 pub const DLM_FILES: &str = "dlm/files/";
@@ -34,6 +36,11 @@ pub fn denials(node: &str) -> String {
 #[must_use]
 pub fn domain(name: &str) -> String {
     format!("{DOMAIN}{name}")
+}
+
+#[must_use]
+pub fn group(id: &str) -> String {
+    format!("{GROUPS}{id}")
 }
 
 #[must_use]

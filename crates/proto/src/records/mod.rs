@@ -11,6 +11,7 @@ pub mod denials;
 pub mod dlm;
 pub mod domain_lock;
 mod enrolment;
+pub mod groups;
 pub mod keys;
 mod maintenance;
 pub mod mirrors;
@@ -20,6 +21,7 @@ pub mod processor;
 mod registry;
 mod report;
 mod saved;
+mod told;
 mod wrong_disks;
 
 use serde::de::DeserializeOwned;
@@ -31,6 +33,7 @@ pub use plan::Plan;
 pub use registry::{Access, Registration, Use, Volume};
 pub use report::{Boot, Refusal, Report, Tied, hosts_by_mac};
 pub use saved::{Fingerprint, Saved};
+pub use told::{Level, Told};
 pub use wrong_disks::WrongDisk;
 
 /// The value of a key and the revision of its last change; 0 if there is no such key.

@@ -1,0 +1,46 @@
+//! The key `xen/told`: the last event for which `cluster-stat --notify` has run an administrator's programs. With it, one
+//! host tells each change, and not all of them.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Map;
+
+/// How urgent trouble is. The numbers are the exit statuses of a Nagios plugin.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Level {
+    #[default]
+    Ok = 0,
+    /// All domains run, but the next failure could stop one.
+    Warning = 1,
+    Critical = 2,
+}
+
+impl Level {
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Told {
+    /// The CRC32 of the sorted causes of trouble, each with a newline. 0: there is none.
+    pub mark: u32,
+    pub level: Level,
+    /// The level of the event before.
+    pub before: Level,
+    /// When the programs were last run, in seconds since 1970.
+    pub time: u64,
+    /// The names of the programs that have not succeeded yet.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub pending: BTreeSet<String>,
+    /// Fields that only later versions know. They are written back unchanged.
+    #[serde(flatten)]
+    pub other: Map<String, serde_json::Value>,
+}
