@@ -10,7 +10,10 @@ save() {
 }
 load() {
     for one in $disks; do dd if="$tmp/${one##*/}.saved" of="$one" bs=128k status=none oflag=direct; done
+    loaded
 }
+# loaded: a test with a cluster takes the cluster's records back as well.
+loaded() { :; }
 
 # state TOOL: the groups and their volumes, as `ours' or `lvm2' sees them.
 state() {

@@ -156,6 +156,8 @@ equal "its lock" "$(ctl 1 '{"id":1,"op":"locks"}' | grep -c "$resource" || :)" 0
 (
     export CLUSTER_SOCKET="$tmp/1.sock"
     lvm_conf 'global { system_id_source = "uname" }'
+    key=lvm/groups/$(field vgs -o vg_uuid v | tr -d -)
+    loaded() { ctl 1 "{\"id\":1,\"op\":\"delete\",\"key\":\"$key\"}" >/dev/null; }
     save
     ours vgchange -q -cn v
     equal "LVM2 has it" "$(lvm2 vgs --noheadings -o vg_attr,vg_systemid v | xargs)" "wz--n- $(uname -n)"

@@ -42,7 +42,8 @@ halves true false
 echo 'with its id alone, a disk counts as missing'
 takes_id "$second"
 equal 'the group' "$(field vgs vg_attr v)" wz-pnc
-fails 5 ours lvcreate -an -l 1 -n more v
+fails 5 ours lvcreate -an -l 1 -n more v "$second"
+ours vgchange -q --addtag other v 2>"$tmp/err"
 says "$second has the id of PV $id, but not its data"
 ours vgcfgbackup -q v 2>/dev/null
 

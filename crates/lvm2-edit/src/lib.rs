@@ -10,10 +10,11 @@
 //! snapshot   create snapshots, and merge them
 //! thin       create thin pools and their volumes
 //! mirror     create, resize and repair mirrored volumes
+//! moves      move the extents of volumes to other disks
 //! new_size   how many extents a volume gets when it is resized
 //! resize     make logical volumes longer and shorter
 //! rename     give groups and volumes other names
-//! member     add and remove physical volumes
+//! member     add, resize and remove physical volumes
 //! property   switch properties of groups and volumes on and off
 //! tags       add and remove tags
 //! earlier    what going back to earlier metadata would change
@@ -25,6 +26,7 @@ mod keys;
 mod length;
 mod member;
 mod mirror;
+mod moves;
 mod new_size;
 mod policy;
 mod property;
@@ -39,8 +41,9 @@ mod volume;
 
 pub use earlier::{changed_volumes, check_fit};
 pub use length::Length;
-pub use member::{Disk, add_pv, check_resizeable, mark_missing, remove_pv, volumes_on};
+pub use member::{Disk, add_pv, check_resizeable, mark_missing, remove_pv, resize_pv, volumes_on};
 pub use mirror::{Mirroring, Places, create_mirror, disks, longest_mirror, repair_mirror, resize_mirror};
+pub use moves::{Leaving, Move, advance_move, begin_move, call_off_move, extents_on};
 pub use new_size::{Amount, NewSize, Sign};
 pub use policy::{Alloc, Policy};
 pub use property::{GroupProperty, VolumeProperty, set_clustered, set_group, set_volume};

@@ -27,14 +27,7 @@ pub fn add_pv(mut vg: Vg, disk: Disk<'_>) -> Result<Vg, Refusal> {
         return Err(Refusal::TooManyPvs { max: vg.max_pv, vg: vg.name, device: disk.device.to_owned() });
     }
     let start = label.data_start() / 512;
-    // The label may reserve the end of the disk for something else, or the disk may have grown since it was labelled.
-    let dev_size = if label.device_size == 0 { disk.size } else { disk.size.min(label.device_size) } / 512;
-    // A second metadata area lies after the extents.
-    let end =
-        label.metadata.iter().map(|area| area.offset / 512).filter(|area| *area >= start).fold(dev_size, u64::min);
-    let extents = end.saturating_sub(start) / vg.extent_size;
-    let pe_count = u32::try_from(extents).ok().filter(|count| *count > 0);
-    let pe_count = pe_count.ok_or_else(|| Refusal::BadPvSize(disk.device.to_owned()))?;
+    let (dev_size, pe_count) = room(&vg, start, disk)?;
     let bootloader = label.extension.as_ref().and_then(|extension| extension.bootloader.first());
     vg.pvs.push(Pv {
         key: unused_key(&vg),
@@ -50,6 +43,32 @@ pub fn add_pv(mut vg: Vg, disk: Disk<'_>) -> Result<Vg, Refusal> {
         pe_count,
         bootloader: bootloader.map(|region| (region.offset / 512, region.size / 512)),
     });
+    Ok(vg)
+}
+
+/// The sectors of the disk that its label uses, and how many extents fit there from the sector `start` on.
+fn room(vg: &Vg, start: u64, Disk { device, size, label }: Disk<'_>) -> Result<(u64, u32), Refusal> {
+    // The label may reserve the end of the disk for something else, or the disk may have grown since it was labelled.
+    let dev_size = if label.device_size == 0 { size } else { size.min(label.device_size) } / 512;
+    // A second metadata area lies after the extents.
+    let end =
+        label.metadata.iter().map(|area| area.offset / 512).filter(|area| *area >= start).fold(dev_size, u64::min);
+    let extents = u32::try_from(end.saturating_sub(start) / vg.extent_size).ok().filter(|count| *count > 0);
+    Ok((dev_size, extents.ok_or_else(|| Refusal::BadPvSize(device.to_owned()))?))
+}
+
+/// Gives a physical volume as many extents as its new label has room for.
+///
+/// # Errors
+/// The disk is not in the group, or a volume has extents beyond the new end.
+pub fn resize_pv(mut vg: Vg, disk: Disk<'_>) -> Result<Vg, Refusal> {
+    let device = disk.device.to_owned();
+    let Some(at) = vg.pvs.iter().position(|pv| pv.id == disk.label.id) else { return Err(Refusal::NoSuchPv(device)) };
+    let (dev_size, count) = room(&vg, vg.pvs[at].pe_start, disk)?;
+    if vg.used().iter().any(|(pv, start, length)| *pv == at && start.saturating_add(*length) > count) {
+        return Err(Refusal::LaterExtents { device, count });
+    }
+    (vg.pvs[at].dev_size, vg.pvs[at].pe_count) = (dev_size, count);
     Ok(vg)
 }
 

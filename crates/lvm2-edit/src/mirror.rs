@@ -4,6 +4,7 @@ use lvm2_format::mirrored::{Kind, Leg, Mirrored};
 use lvm2_format::{Id, Lv, Segment, Vg};
 
 use crate::keys::{create_hidden, find, find_mut};
+use crate::moves::Move;
 use crate::policy::{Alloc, Policy};
 use crate::refusal::Refusal;
 use crate::resize::{check_kind, resize_linear};
@@ -35,7 +36,7 @@ pub struct Places<'a> {
 
 impl Places<'_> {
     /// Groups the runs of extents by host. If there are fewer than `wanted` hosts, groups them by disk.
-    fn apart(self, wanted: usize) -> Vec<Vec<Run>> {
+    pub(crate) fn apart(self, wanted: usize) -> Vec<Vec<Run>> {
         let split = |is_same: &dyn Fn(usize, usize) -> bool| {
             let mut sets: Vec<Vec<Run>> = Vec::new();
             for run in self.within {
@@ -205,6 +206,9 @@ pub fn repair_mirror(
     let within: Vec<_> = places.within.iter().filter(|run| !lost.contains(&run.pv)).copied().collect();
     let places = Places { within: &within, ..places };
     let mut images: Vec<_> = whole.iter().map(|leg| leg.image.clone()).collect();
+    // A leg that is being moved has its destination too.
+    let is_whole = |lv: &Lv| whole.iter().any(|leg| leg.image.id == lv.id);
+    images.extend(Move::all(old).filter(|going| going.volume.is_some_and(is_whole)).map(|going| going.reserve.clone()));
     let mut moved = Vec::new();
     let mut relocate = |mut vg: Vg, part: &Lv, within: &[Run]| {
         find_mut(&mut vg, &part.name)?.segments.clear();

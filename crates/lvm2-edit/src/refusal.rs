@@ -23,6 +23,13 @@ pub enum Refusal {
          --alloc anywhere, --mirrorlog core or --type raid1."
     )]
     NoRoomForLog(String),
+    #[error(
+        "Insufficient suitable allocatable extents for logical volume {lv}: no host has {needed} free extents away from \
+         its disk and its other copies. Add a disk, or use --alloc anywhere."
+    )]
+    NoRoomForMove { lv: String, needed: u64 },
+    #[error("{device}: cannot resize to {count} extents as later ones are allocated.")]
+    LaterExtents { device: String, count: u32 },
     #[error("Insufficient free space: {needed} extents needed, but only {free} available")]
     TooFewFree { needed: u64, free: u64 },
     #[error("Unable to reduce {vg}/{lv} below 1 extent.")]

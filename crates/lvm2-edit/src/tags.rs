@@ -26,6 +26,14 @@ impl Retag {
         vg
     }
 
+    /// Changes the tags of the physical volume with this index.
+    #[must_use]
+    pub fn pv(&self, mut vg: Vg, index: usize) -> Vg {
+        self.add_to(&mut vg.pvs[index].tags);
+        self.remove_from(&mut vg.pvs[index].tags);
+        vg
+    }
+
     /// Changes the tags of the volume `name`. As with LVM2, the volume loses a tag that is both added and removed.
     ///
     /// # Errors

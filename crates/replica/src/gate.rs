@@ -131,7 +131,7 @@ impl Gate {
     }
 
     fn tell(&self, control: &Control, message: &str) -> io::Result<()> {
-        control.message(By::Uuid(&format!("LVM-{}", self.id)), message)
+        control.message(By::Uuid(&format!("LVM-{}", self.id)), message).map(drop)
     }
 }
 

@@ -4,15 +4,17 @@
 //! name in sysfs and its identity.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use lvm2_format::Identity;
 use nines_sys::file::replace;
+use nix::fcntl::{Flock, FlockArg};
 
 /// The folder of the notes. It is in memory, so a reboot removes the notes together with the devices.
 pub const FOLDER: &str = "/run/lvm/mapped";
+const HELD: &str = "held-";
 
 /// The identities of disks, by their names in sysfs, such as `etherd!e0.1`.
 pub type Disks = BTreeMap<String, Identity>;
@@ -34,6 +36,43 @@ pub fn write(uuid: &str, disks: &Disks) -> io::Result<()> {
     }
     fs::create_dir_all(FOLDER)?;
     replace(&path, 0o644, |file| file.write_all(text(disks).as_bytes()))
+}
+
+/// Keeps [`hold`] waiting until the result is dropped. vg-keeper has this lock while it replaces a table.
+///
+/// # Errors
+/// The folder cannot be made.
+pub fn lock() -> io::Result<Flock<File>> {
+    fs::create_dir_all(FOLDER)?;
+    Flock::lock(File::open(FOLDER)?, FlockArg::LockExclusive).map_err(|(_, errno)| errno.into())
+}
+
+/// Marks a device that vg-tool suspends to give it other extents. Nobody else may resume it, or keep its table for later.
+///
+/// # Errors
+/// The folder cannot be written.
+pub fn hold(uuid: &str) -> io::Result<()> {
+    let _lock = lock()?;
+    File::create(mark(uuid)).map(drop)
+}
+
+/// Removes the mark of [`hold`], if there is one.
+///
+/// # Errors
+/// The folder cannot be written.
+pub fn release(uuid: &str) -> io::Result<()> {
+    fs::remove_file(mark(uuid)).or_else(|error| if mark(uuid).exists() { Err(error) } else { Ok(()) })
+}
+
+/// The uuids of the devices that have the mark of [`hold`].
+#[must_use]
+pub fn held() -> Vec<String> {
+    let names = fs::read_dir(FOLDER).into_iter().flatten().flatten().map(|entry| entry.file_name());
+    names.filter_map(|name| Some(name.to_str()?.strip_prefix(HELD)?.to_owned())).collect()
+}
+
+fn mark(uuid: &str) -> PathBuf {
+    Path::new(FOLDER).join(format!("{HELD}{uuid}"))
 }
 
 fn text(disks: &Disks) -> String {

@@ -32,6 +32,7 @@ const INACTIVE_PRESENT: u32 = 1 << 6;
 const BUFFER_FULL: u32 = 1 << 8;
 const SKIP_LOCKFS: u32 = 1 << 10;
 const NOFLUSH: u32 = 1 << 11;
+const HAS_ANSWER: u32 = 1 << 16;
 /// In a reply: the kernel has sent an event to udev.
 const UEVENT_GENERATED: u32 = 1 << 13;
 /// In the command for a list: include the uuids.
@@ -420,16 +421,17 @@ impl Control {
         Ok(targets)
     }
 
-    /// Sends a message to the first target of a device.
+    /// Sends a message to the first target of a device, or with `@` to the device itself. Returns the answer, if any.
     ///
     /// # Errors
     /// There is no such device, or the target does not know the message.
-    pub fn message(&self, by: By<'_>, message: &str) -> io::Result<()> {
+    pub fn message(&self, by: By<'_>, message: &str) -> io::Result<String> {
         // struct dm_target_msg: a sector of the target, then the text.
         let mut payload = 0u64.to_ne_bytes().to_vec();
         payload.extend_from_slice(message.as_bytes());
         payload.push(0);
-        self.call(Command::Message, Some(by), &Setup { payload: &payload, ..Setup::default() }).map(drop)
+        let reply = self.call(Command::Message, Some(by), &Setup { payload: &payload, ..Setup::default() })?;
+        if reply.flags()? & HAS_ANSWER == 0 { Ok(String::new()) } else { reply.text(reply.data_start()?) }
     }
 
     /// From now on, the control node becomes readable as soon as any device has an event, such as a failed path.

@@ -67,8 +67,16 @@ fn follow(socket: Option<&Path>, trouble: &mut String) -> Result<(), ClientError
 /// # Errors
 /// vg-tool has failed. The error is its message.
 pub fn refresh(path: &str) -> Result<(), String> {
+    vg_tool(&["lvchange", "--refresh", path])
+}
+
+/// Runs vg-tool.
+///
+/// # Errors
+/// As [`refresh`].
+pub fn vg_tool(args: &[&str]) -> Result<(), String> {
     let mut command = Command::new("vg-tool");
-    command.args(["lvchange", "--refresh", path]).stdin(Stdio::null());
+    command.args(args).stdin(Stdio::null());
     let output = unblock_signals(&mut command).output().map_err(|error| format!("vg-tool: {error}"))?;
     if output.status.success() {
         return Ok(());

@@ -84,7 +84,7 @@ impl Known {
     }
 
     /// The host that has all these disks. Each disk is given as the Ethernet address of its AoE target, or as `None` if
-    /// this host has it. Returns `None` if the disks are in several hosts, or if nothing is known yet.
+    /// this host has it. The name is empty if the disks are in several hosts. `None`: nothing is known yet.
     #[must_use]
     pub fn home<'a>(&'a self, disks: &'a [Option<String>]) -> Option<&'a str> {
         let home = |disk: &'a Option<String>| match disk {
@@ -93,7 +93,8 @@ impl Known {
             Some(mac) => self.macs.get(mac).unwrap_or(mac),
         };
         let first = home(disks.first()?);
-        disks.iter().all(|disk| home(disk) == first).then_some(first.as_str()).filter(|home| !home.is_empty())
+        let name = if disks.iter().all(|disk| home(disk) == first) { first.as_str() } else { "" };
+        disks.iter().all(|disk| !home(disk).is_empty()).then_some(name)
     }
 }
 
@@ -167,9 +168,10 @@ mod tests {
         assert_eq!(known.home(&[None]), Some("n1"));
         assert_eq!(known.home(&[mac(1), mac(2)]), Some("n2"));
         assert_eq!(known.home(&[mac(3)]), mac(3).as_deref(), "a host that is no member");
-        for unknown in [vec![], vec![None, mac(1)], vec![mac(1), mac(3)]] {
-            assert_eq!(known.home(&unknown), None, "{unknown:?}");
+        for several in [[None, mac(1)], [mac(1), mac(3)]] {
+            assert_eq!(known.home(&several), Some(""), "{several:?}");
         }
+        assert_eq!(known.home(&[]), None);
         assert_eq!(Known::default().home(&[None]), None);
     }
 

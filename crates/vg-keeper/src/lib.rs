@@ -12,6 +12,7 @@
 //! disks       keeps AoE disks warm, and fails the dead ones     (a thread)
 //! deny        has this host's AoE targets ignore fenced hosts   (a thread)
 //! elsewhere   reloads volumes that other hosts have extended    (a thread)
+//! groups      has vg-tool move data, and update returned disks  (a thread)
 //! cluster     reads and writes the records through cluster-join
 //! mirrors     the same for the volumes that this host mirrors
 //! revive      gets back a disk that the aoe driver has given up
@@ -29,6 +30,7 @@ pub mod decide;
 mod deny;
 mod disks;
 mod elsewhere;
+mod groups;
 mod keeper;
 pub mod known;
 mod labels;

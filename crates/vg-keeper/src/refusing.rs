@@ -11,6 +11,7 @@ use nines_proto::records::WrongDisk;
 use nines_sys::dm::{By, Control, Event, Target};
 use nines_sys::file::replace;
 use replica::gate::BEHIND;
+use replica::mapped;
 
 use crate::labels::{Labels, Place, Verdict};
 use crate::revive::{disks, is_down};
@@ -95,6 +96,11 @@ pub fn refuses(control: &Control, uuid: &str) -> bool {
 /// # Errors
 /// Device-mapper refuses a step.
 pub fn refuse(control: &Control, uuid: &str) -> io::Result<()> {
+    let _lock = mapped::lock()?;
+    // The table may be about to get other extents. A later round closes the disk.
+    if mapped::held().iter().any(|held| held == uuid) {
+        return Ok(());
+    }
     let mapping = Mapping::of(control, uuid)?;
     let length = mapping.table.iter().map(|target| target.length).sum();
     fs::create_dir_all(TABLES)?;

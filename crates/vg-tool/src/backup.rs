@@ -1,7 +1,7 @@
 //! The backup of each group: a text file with its metadata after the last change, for `vgcfgrestore`.
 
-use std::fs;
-use std::io::Write;
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
 use std::path::Path;
 
 use lvm2_format::Vg;
@@ -50,4 +50,24 @@ pub fn write_file(dir: &Path, name: &str, text: &str) -> Result<()> {
     }
     let path = dir.join(name);
     replace(&path, 0o600, |file| file.write_all(text.as_bytes())).at(path.display())
+}
+
+/// Reads a backup or archive file.
+///
+/// # Errors
+/// The file cannot be read.
+pub fn read(path: &Path) -> Result<Vec<u8>> {
+    /// The file may be a disk that was named by mistake.
+    const LONGEST: u64 = 128 << 20;
+    let mut bytes = Vec::new();
+    match File::open(path).and_then(|file| file.take(LONGEST).read_to_end(&mut bytes)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            Err("stat failed: No such file or directory").at(path.display())
+        }
+        // An editor has changed the encoding. Other files are not converted, because their bytes go to the disks.
+        Ok(_) if nines_cli::is_utf16(&bytes) || bytes.starts_with("\u{feff}".as_bytes()) => {
+            Ok(nines_cli::decode(&bytes).into_bytes())
+        }
+        read => read.map(|_| bytes).at(path.display()),
+    }
 }

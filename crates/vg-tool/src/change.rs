@@ -5,7 +5,7 @@
 //! 2. let the command edit it,
 //! 3. archive the old metadata,
 //! 4. prepare the devices, so that none maps an extent that becomes free (`restack`),
-//! 5. write the new metadata,
+//! 5. write the new metadata, and record its number in the cluster,
 //! 6. make the devices agree with the metadata,
 //! 7. erase the metadata on disks that have left the group, and back it up,
 //! 8. activate a new or renamed volume,
@@ -17,7 +17,7 @@
 //! deactivated for a removal stay inactive, and a volume that has grown keeps its new extents.
 
 use lvm2_edit::remove_volumes;
-use lvm2_format::{Lv, Pv, Vg};
+use lvm2_format::{Lv, Vg};
 
 use crate::active::FirstActivation;
 use crate::commit::Writer;
@@ -26,11 +26,12 @@ use crate::groups::World;
 use crate::halves;
 use crate::lock::{Cluster, Kind};
 use crate::mirror::record;
+use crate::newest::Newest;
 use crate::opened::{Opened, Purpose};
 use crate::session::Session;
 use crate::stop::{Result, Stop};
-use crate::write::{left, release, rewrite, write};
-use crate::{apart, backup, restack};
+use crate::write::{left, precommit, release, rewrite};
+use crate::{apart, backup, partial, restack};
 
 /// What a command changes.
 #[derive(Debug)]
@@ -98,40 +99,38 @@ fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
         Change::RemoveGroup => remove(session, opened),
         Change::Reactivate(vg, active) => reactivate(session, opened, vg, &active),
         Change::Rewrite => {
-            let (old, outdated) = (opened.vg(), &opened.group().outdated);
-            rewrite(session, &opened.world, Some(&old), Vg::clone(&old), outdated, opened.cluster.as_ref())
+            let (old, group) = (opened.vg(), opened.group());
+            partial::check_change(&opened.world, group, &old)?;
+            let others = (&group.outdated[..], &group.replaced[..]);
+            rewrite(session, &opened.world, Some(&old), Vg::clone(&old), others, opened.cluster.as_ref())
         }
     }
 }
 
 /// Writes the group, and updates the devices of the volumes that are active here to match it.
 fn commit(session: &Session, opened: &mut Opened, mut vg: Vg) -> Result<()> {
-    // A disk that has become another group's still has its id, but this group has no device for it.
-    let group = opened.group();
-    let is_lost = |id| group.vg.pvs.iter().zip(&group.devices).any(|(pv, device)| pv.id == id && device.is_none());
-    let devices = opened.world.devices_of(&vg);
-    let is_unfit =
-        |(pv, device): &(&Pv, Option<usize>)| if device.is_some() { is_lost(pv.id) } else { !pv.flags.has("MISSING") };
-    if let Some((pv, _)) = vg.pvs.iter().zip(devices).find(is_unfit) {
-        return Err(Stop::failed(format_args!("{}: physical volume {} not found", pv.device, pv.id)));
-    }
+    partial::check_change(&opened.world, opened.group(), &vg)?;
     opened.archive(session)?;
     let old = opened.vg();
     halves::prepare(session, opened.cluster.as_mut(), &opened.world, &old, &vg)?;
     record::prepare(&old, &vg)?;
-    let pools = restack::prepare(session, opened, &vg).and_then(|pools| {
-        write(session, &opened.world, &mut vg, opened.cluster.as_ref())?;
-        Ok(pools)
-    });
-    let pools = pools.map_err(|stop| match opened.finish_devices(session) {
+    let written = restack::prepare(session, opened, &vg).and_then(|pools| Ok((opened.write(session, &mut vg)?, pools)));
+    let (written, pools) = written.map_err(|stop| match opened.finish_devices(session) {
         Ok(()) => stop,
         Err(also) => stop.then(also.message),
     })?;
     let old = opened.replace(vg);
+    let recorded = match (written.is_everywhere(), written.record(&opened.vg())) {
+        (false, Err(stop)) => return Err(stop.then("The next command changes the devices, if this metadata stays.")),
+        (_, recorded) => recorded,
+    };
     let finished = opened.finish_devices(session).map_err(|stop| {
         stop.then(format_args!("VG {} has changed. The next command tries again to change the devices.", old.name))
     });
     record::forget(&old, &opened.vg());
+    if old.is_clustered() && !opened.vg().is_clustered() {
+        Newest::forget(&old);
+    }
     release(session, &opened.world, &left(&opened.world, &old, &opened.vg()), &old.name, opened.cluster.as_ref());
     let finished = finished.and_then(|()| restack::forget_messages(session, opened, &pools));
     backup::backup(&session.conf, &session.host, &opened.vg(), session.say);
@@ -139,7 +138,7 @@ fn commit(session: &Session, opened: &mut Opened, mut vg: Vg) -> Result<()> {
     if !opened.world.groups.iter().any(|group| group.vg.name == old.name) {
         backup::forget(&session.conf, &old);
     }
-    finished
+    recorded.and(finished)
 }
 
 /// Writes a group with a new volume, and activates the volume. If that fails, the volume is removed again.
@@ -190,6 +189,9 @@ fn remove(session: &Session, opened: &mut Opened) -> Result<()> {
     let pvs: Vec<usize> = opened.group().devices.iter().flatten().copied().collect();
     Writer::open(&opened.world, &pvs)?.remove(&opened.vg().name, opened.cluster.as_ref())?;
     record::forget(&old, &empty);
+    if old.is_clustered() {
+        Newest::forget(&old);
+    }
     backup::forget(&session.conf, &opened.vg());
     Ok(())
 }
@@ -224,7 +226,8 @@ pub fn create_group(
     if let Some((pv, _)) = vg.pvs.iter().zip(world.devices_of(&vg)).find(|(_, device)| device.is_none()) {
         return Err(Stop::failed(format_args!("{}: its new label is not there", pv.device)));
     }
-    write(session, &world, &mut vg, global.cluster.as_ref())?;
+    let lock = global.cluster.as_ref();
+    precommit(Writer::open, session, &world, &mut vg, &[], lock)?.commit(session, lock)?.record(&vg)?;
     backup::backup(&session.conf, &session.host, &vg, session.say);
     Ok(())
 }

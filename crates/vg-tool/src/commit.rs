@@ -5,10 +5,12 @@
 //! 3. Write every header with the text as committed. The first header that is written is the commit.
 //!
 //! Each step is on the disks themselves, and not only in their write caches, before the next one begins.
+//!
+//! A clustered group goes on without a disk that fails a write, as it does without one that is away.
 
 use lvm2_format::mda::{Header, Slot};
 use lvm2_format::vg::to_disk;
-use lvm2_format::{Label, Vg, crc};
+use lvm2_format::{Id, Label, Vg, crc};
 
 use crate::dev::Disk;
 use crate::groups::World;
@@ -18,6 +20,7 @@ use crate::say::Say;
 use crate::scan::Found;
 use crate::stop::{Context, Result, Stop};
 
+#[derive(Clone)]
 struct Target {
     disk: usize,
     name: String,
@@ -26,12 +29,19 @@ struct Target {
 }
 
 /// The devices of a group, open for writing.
+#[derive(Default)]
 pub struct Writer {
     disks: Vec<(String, Disk)>,
     targets: Vec<Target>,
     /// The metadata areas that are marked as ignored.
     spares: Vec<Target>,
     labels: Vec<(usize, Label)>,
+    /// The ids of the disks.
+    ids: Vec<Id>,
+    /// Whether a disk may be left out.
+    is_clustered: bool,
+    /// The disks that were left out, each with its error.
+    failed: Vec<(Id, Stop)>,
 }
 
 impl Writer {
@@ -40,7 +50,7 @@ impl Writer {
     /// # Errors
     /// A physical volume cannot be opened.
     pub fn open(world: &World, pvs: &[usize]) -> Result<Self> {
-        let mut writer = Self { disks: Vec::new(), targets: Vec::new(), spares: Vec::new(), labels: Vec::new() };
+        let mut writer = Self::default();
         for pv in pvs {
             writer.add(&world.pvs[*pv])?;
         }
@@ -58,6 +68,7 @@ impl Writer {
         }
         self.labels.push((at, found.label.clone()));
         self.disks.push((name, disk));
+        self.ids.push(found.label.id);
         Ok(())
     }
 
@@ -81,12 +92,13 @@ impl Writer {
         Ok(writer)
     }
 
-    /// Writes the group to its metadata areas. If the cluster's `lock` is lost during a slow write, this stops writing,
-    /// because another host may have changed the group since.
+    /// The steps 1 and 2. If the cluster's `lock` is lost during a slow write, this stops writing, because another host
+    /// may have changed the group since. Returns how many percent of the smallest area are used.
     ///
     /// # Errors
     /// The group has not changed, because a text counts only when it is committed.
-    pub fn commit(&mut self, vg: &Vg, host: &Host, description: &str, say: Say, lock: Option<&Cluster>) -> Result<()> {
+    pub fn precommit(&mut self, vg: &Vg, host: &Host, description: &str, lock: Option<&Cluster>) -> Result<u8> {
+        self.is_clustered = vg.is_clustered();
         let locked = || still_locked(lock, &vg.name);
         // Never write metadata that readers would refuse, whatever the command has built.
         vg.check().at(format_args!("VG {}", vg.name))?;
@@ -112,42 +124,81 @@ impl Writer {
         locked()?;
         self.write_labels()?;
         locked()?;
-        self.write_texts(&text)?;
-        let step = |target: &Target, slots| Header { slots, ..target.old };
-        for index in 0..self.targets.len() {
+        self.each(|writer, target| writer.write_text(target, &text))?;
+        self.sync_targets()?;
+        for (index, target) in self.targets.clone().iter().enumerate() {
             locked()?;
-            let target = &self.targets[index];
-            let header = step(target, [target.old.slots[0], target.new]);
-            if let Err(stop) = self.write_header(target.disk, &header) {
+            if self.targets.iter().all(|kept| kept.disk != target.disk) {
+                continue;
+            }
+            let header = Header { slots: [target.old.slots[0], target.new], ..target.old };
+            if let Err(stop) = self.write_header(target.disk, &header).or_else(|stop| self.leave_out(target.disk, stop))
+            {
                 locked()?;
                 self.revert(index);
                 return Err(stop);
             }
         }
-        if let Err(stop) = self.sync() {
+        if let Err(stop) = self.sync_targets() {
             locked()?;
             self.revert(self.targets.len());
             return Err(stop);
         }
+        let used = self.targets.iter().map(|target| size * 100 / target.old.max_text().max(1)).max();
+        Ok(used.and_then(|used| u8::try_from(used).ok()).unwrap_or(100))
+    }
+
+    /// Lets the commit begin with this disk.
+    pub fn begin_with(&mut self, id: Id) {
+        self.targets.sort_by_key(|target| self.ids[target.disk] != id);
+    }
+
+    /// Step 3. Returns the ids of the disks that have missed it.
+    ///
+    /// # Errors
+    /// No area was written, as far as the disks have said.
+    pub fn commit(mut self, group: &str, say: Say, lock: Option<&Cluster>) -> Result<Vec<Id>> {
         let mut committed = 0;
-        let mut failed = Vec::new();
         for target in &self.targets {
-            let header = step(target, [target.new, Slot::default()]);
-            let written = locked().and_then(|()| self.write_header(target.disk, &header));
+            let header = Header { slots: [target.new, Slot::default()], ..target.old };
+            let written = still_locked(lock, group).and_then(|()| self.write_header(target.disk, &header));
             match written.and_then(|()| self.disks[target.disk].1.sync().at(&target.name)) {
                 Ok(()) => committed += 1,
-                Err(stop) => failed.push(stop.message),
+                Err(stop) => self.failed.push((self.ids[target.disk], stop)),
             }
         }
+        let messages = self.failed.iter().map(|(_, stop)| stop.message.as_str());
         if committed == 0 {
-            locked()?;
+            still_locked(lock, group)?;
             self.revert(self.targets.len());
-            return Err(Stop::failed(failed.join("\n")));
+            return Err(Stop::failed(messages.collect::<Vec<_>>().join("\n")));
         }
         // One written area is enough: it has the highest sequence number, and the next change writes the other areas.
-        for message in failed {
-            say.warning(format_args!("Failed to commit VG {}: {message}", vg.name));
+        messages.for_each(|message| say.warning(format_args!("Failed to commit VG {group}: {message}")));
+        Ok(self.failed.iter().map(|(id, _)| *id).collect())
+    }
+
+    fn each(&mut self, step: impl Fn(&Self, &Target) -> Result<()>) -> Result<()> {
+        let targets = self.targets.clone();
+        targets.iter().try_for_each(|target| step(self, target).or_else(|stop| self.leave_out(target.disk, stop)))
+    }
+
+    fn sync_targets(&mut self) -> Result<()> {
+        (0..self.disks.len()).try_for_each(|at| {
+            let (name, disk) = &self.disks[at];
+            disk.sync().at(name).or_else(|stop| self.leave_out(at, stop))
+        })
+    }
+
+    /// Goes on without a disk that has failed with `stop`, if the group may and has another one.
+    fn leave_out(&mut self, disk: usize, stop: Stop) -> Result<()> {
+        if !self.is_clustered || self.targets.iter().all(|target| target.disk == disk) {
+            return Err(stop);
         }
+        if self.targets.iter().any(|target| target.disk == disk) {
+            self.failed.push((self.ids[disk], stop));
+        }
+        self.targets.retain(|target| target.disk != disk);
         Ok(())
     }
 
@@ -192,22 +243,17 @@ impl Writer {
         Ok(())
     }
 
-    fn write_texts(&self, text: &[u8]) -> Result<()> {
-        for target in &self.targets {
-            let disk = &self.disks[target.disk].1;
-            let ranges = target.old.ranges(target.new.offset, target.new.size).at(&target.name)?;
-            let [first, wrapped] = ranges;
-            let cut = usize::try_from(first.end - first.start).at(&target.name)?;
-            let (head, tail) = text.split_at(cut);
-            if tail.is_empty() {
-                disk.write(first.start, &padded(head)).at(&target.name)?;
-            } else {
-                // The first piece ends with the area, which is a whole number of sectors.
-                disk.write(first.start, head).at(&target.name)?;
-                disk.write(wrapped.start, &padded(tail)).at(&target.name)?;
-            }
+    fn write_text(&self, target: &Target, text: &[u8]) -> Result<()> {
+        let disk = &self.disks[target.disk].1;
+        let [first, wrapped] = target.old.ranges(target.new.offset, target.new.size).at(&target.name)?;
+        let cut = usize::try_from(first.end - first.start).at(&target.name)?;
+        let (head, tail) = text.split_at(cut);
+        if tail.is_empty() {
+            return disk.write(first.start, &padded(head)).at(&target.name);
         }
-        self.sync()
+        // The first piece ends with the area, which is a whole number of sectors.
+        disk.write(first.start, head).at(&target.name)?;
+        disk.write(wrapped.start, &padded(tail)).at(&target.name)
     }
 
     fn write_header(&self, disk: usize, header: &Header) -> Result<()> {
@@ -222,7 +268,7 @@ impl Writer {
     /// Removes the precommitted text from the first `count` headers. A failure does no more harm than a crash at this
     /// point, because readers never look at a precommitted text.
     fn revert(&self, count: usize) {
-        for target in &self.targets[..count] {
+        for target in self.targets.iter().take(count) {
             let _ =
                 self.write_header(target.disk, &Header { slots: [target.old.slots[0], Slot::default()], ..target.old });
         }

@@ -2,8 +2,8 @@
 
 use lvm2_edit::add_pv;
 use lvm2_format::label::{EXTENSION_VERSION, Extension, SECTORS};
-use lvm2_format::mda::Header;
-use lvm2_format::{Id, Label, Region, SECTOR, Vg};
+use lvm2_format::mda::{Header, IGNORED, Slot};
+use lvm2_format::{Id, Label, Pv, Region, SECTOR, Vg};
 
 use crate::active::{Search, wipe_signatures};
 use crate::dev::{self, Device, Disk, sectors};
@@ -47,6 +47,8 @@ pub struct Layout {
     sector: u64,
     /// Whether to clear the first sectors.
     clear: bool,
+    /// The bytes that a lost physical volume had for its boot loader and its extents, if this one replaces it.
+    former: Option<(Option<Region>, Region)>,
 }
 
 impl Layout {
@@ -87,7 +89,17 @@ impl Layout {
                     .ok_or_else(|| bad_value("labelsector", text))?,
             },
             clear: options.yes_no("zero")?.unwrap_or(true) && !options.has("uuid"),
+            former: None,
         })
+    }
+
+    /// Leaves the extents of `pv` where they are.
+    #[must_use]
+    pub fn like(self, vg: &Vg, pv: &Pv) -> Self {
+        let bytes =
+            |(start, size): (u64, u64)| Region { offset: start.saturating_mul(512), size: size.saturating_mul(512) };
+        let extents = bytes((pv.pe_start, u64::from(pv.pe_count).saturating_mul(vg.extent_size)));
+        Self { former: Some((pv.bootloader.map(bytes), extents)), ..self }
     }
 
     /// The label of a device of `size` bytes.
@@ -96,7 +108,17 @@ impl Layout {
         let mut start = self.alignment.max(PAGE.next_multiple_of(self.alignment));
         if self.copies > 0 {
             start = (PAGE + self.area).next_multiple_of(self.alignment);
-            metadata.push(Region { offset: PAGE, size: start - PAGE });
+        }
+        let mut first_end = start;
+        if let Some((bootloader, extents)) = self.former {
+            (start, first_end) = (extents.offset, bootloader.map_or(extents.offset, |area| area.offset));
+        }
+        if self.copies > 0 {
+            let size = first_end.checked_sub(PAGE).filter(|size| *size >= PAGE);
+            metadata.push(Region {
+                offset: PAGE,
+                size: size.ok_or("has no room for metadata before its extents").at(name)?,
+            });
         }
         let mut end = size;
         if self.copies > 1 {
@@ -106,7 +128,11 @@ impl Layout {
         if end <= start {
             return Err(Stop::failed(format_args!("{name}: too small for its metadata areas and an extent")));
         }
-        let extension = Extension { version: EXTENSION_VERSION, flags: 0, bootloader: Vec::new() };
+        if self.former.is_some_and(|(_, extents)| end - start < extents.size) {
+            return Err(Stop::failed(format_args!("{name}: too small for the extents that the file describes")));
+        }
+        let bootloader = self.former.and_then(|(bootloader, _)| bootloader).into_iter().collect();
+        let extension = Extension { version: EXTENSION_VERSION, flags: 0, bootloader };
         let data = vec![Region { offset: start, size: 0 }];
         Ok(Label { sector: self.sector, id, device_size: size, data, metadata, extension: Some(extension) })
     }
@@ -138,13 +164,7 @@ impl Layout {
         if self.clear {
             disk.write(0, &vec![0; usize::try_from(LABEL_SECTORS).at(name)?]).at(name)?;
         }
-        for region in &label.metadata {
-            disk.write(region.offset, &[0; 8 * SECTOR]).at(name)?;
-            disk.write(region.offset, &Header::empty(region.offset, region.size).encode()).at(name)?;
-        }
-        disk.sync().at(name)?;
-        disk.write(label.sector * SECTOR as u64, &label.encode().at(name)?).at(name)?;
-        disk.sync().at(name)
+        write(disk, label, label.metadata.iter(), name)
     }
 }
 
@@ -188,4 +208,66 @@ pub fn already_in(device: &str, vg: &str) -> Stop {
     Stop::failed(format_args!("Physical volume '{device}' is already in volume group '{vg}'"))
         .then(format_args!("Unable to add physical volume '{device}' to volume group '{vg}'"))
         .then(format_args!("{device}: physical volume not initialized."))
+}
+
+/// The label of a physical volume that uses `size` bytes of its device. A metadata area at the end moves there.
+///
+/// # Errors
+/// No extent would fit.
+pub fn resized(found: &Found, size: u64) -> Result<Label> {
+    let mut label = Label { device_size: size, ..found.label.clone() };
+    let (start, mut end) = (label.data_start(), size);
+    for area in label.metadata.iter_mut().filter(|area| area.offset >= start && size != found.label.device_size) {
+        end = size.saturating_sub(area.size) / ALIGNMENT * ALIGNMENT;
+        area.offset = end;
+    }
+    if end <= start {
+        let name = found.device.name();
+        return Err(Stop::failed(format_args!("{name}: too small for its metadata areas and an extent")));
+    }
+    Ok(label)
+}
+
+/// Replaces the label of a physical volume. Metadata areas that it has at new places begin empty.
+///
+/// # Errors
+/// The device cannot be written.
+pub fn write_changed(session: &Session, found: &Found, label: &Label) -> Result<()> {
+    if session.is_test {
+        return Ok(());
+    }
+    let name = found.device.name();
+    let new = label.metadata.iter().filter(|area| !found.label.metadata.contains(area));
+    write(&Disk::open(&found.device.path, true, false).at(&name)?, label, new, &name)
+}
+
+/// Empties the metadata `areas`, and then writes the label.
+fn write<'a>(disk: &Disk, label: &Label, areas: impl Iterator<Item = &'a Region>, name: &str) -> Result<()> {
+    for region in areas {
+        disk.write(region.offset, &[0; 8 * SECTOR]).at(name)?;
+        disk.write(region.offset, &Header::empty(region.offset, region.size).encode()).at(name)?;
+    }
+    disk.sync().at(name)?;
+    disk.write(label.sector * SECTOR as u64, &label.encode().at(name)?).at(name)?;
+    disk.sync().at(name)
+}
+
+/// Empties the metadata areas of a physical volume, and marks them as ignored or as used.
+///
+/// # Errors
+/// They are that already, or the device cannot be written.
+pub fn set_ignored(session: &Session, found: &Found, on: bool) -> Result<()> {
+    let name = found.device.name();
+    let headers: Vec<_> =
+        found.areas.iter().filter_map(|area| area.header).filter(|it| it.is_ignored() != on).collect();
+    if headers.is_empty() {
+        let state = if on { "ignored" } else { "in-use" };
+        return Err(Stop::failed(format_args!("Metadata areas on physical volume \"{name}\" already {state}.")));
+    }
+    let disk = Disk::open(&found.device.path, true, false).at(&name)?;
+    let slots = [Slot { flags: if on { IGNORED } else { 0 }, ..Slot::default() }, Slot::default()];
+    for header in headers.into_iter().filter(|_| !session.is_test) {
+        disk.write(header.start, &Header { slots, ..header }.encode()).at(&name)?;
+    }
+    disk.sync().at(&name)
 }

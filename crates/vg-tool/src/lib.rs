@@ -16,6 +16,8 @@
 //! owner, label   whether a disk is free, and making it a physical volume
 //! change         one change of a group, in one transaction:
 //!   opened         lock and read the group (lock)
+//!   newest         refuse metadata that is older than the cluster's record
+//!   partial        check that the change needs no missing disk
 //!   inactive       check that no host uses the volumes that change
 //!   removal        deactivate volumes that the change removes
 //!   apart          check that the legs of a mirror are as far apart as lvm.conf says
@@ -29,6 +31,7 @@
 //! copy           clone: the data, with `progress` on a terminal
 //! halves         copies in a guest's mirror: what changes one alone is recorded first, or refused
 //! merge          lvconvert: a snapshot into its origin
+//! moving         pvmove: the data of volumes to other disks
 //! resize         lvextend, lvreduce and lvresize
 //! restore        earlier metadata in place of what is on the disks
 //! switch         lvchange and vgchange: activate and deactivate, nothing else
@@ -61,9 +64,12 @@ mod limits;
 mod lock;
 mod merge;
 mod mirror;
+mod moving;
+mod newest;
 mod opened;
 mod opts;
 mod owner;
+mod partial;
 mod progress;
 mod ranges;
 mod removal;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use lvm2_edit::{merge_snapshot, merge_thin, remove_volumes};
+use lvm2_edit::{Move, merge_snapshot, merge_thin, remove_volumes};
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Usage;
 
@@ -87,6 +87,10 @@ pub fn merge(session: &Session, group: &str, name: &str) -> Result<()> {
 fn mark(session: &Session, opened: &mut Opened, vg: &Vg, lv: &Lv) -> Result<Change> {
     let Some(snapshot) = vg.snapshot(lv) else { return thin(session, opened, vg, lv) };
     resizing::check_free(&session.conf, vg, snapshot.origin)?;
+    // A move may be counting the writes at a device that the merge would bypass.
+    if !snapshot.is_merging && Move::all(vg).any(|going| going.volume.is_some_and(|it| it.id == snapshot.origin.id)) {
+        crate::moving::check_none(vg)?;
+    }
     opened.lock_alone(lv)?;
     if snapshot.is_merging {
         // The origin may have been closed since the merge was asked for.

@@ -2,29 +2,44 @@
 
 use std::rc::Rc;
 
-use lvm2_format::{Lv, Vg};
+use lvm2_edit::mark_missing;
+use lvm2_format::{Id, Lv, Pv, Vg};
 use nines_proto::ctl::Mode;
+use nines_proto::records::groups::Standing;
 
-use crate::active::{Activation, Intent};
+use crate::active::{Activation, Intent, held};
+use crate::commit::Writer;
 use crate::dev::Device;
 use crate::groups::{Group, World};
 use crate::lock::{Cluster, FileLock, Kind, LvMode};
+use crate::newest::Newest;
 use crate::session::{Session, WaitForUdev};
 use crate::stop::{Context, Result, Stop};
-use crate::{archive, claims, halves, limits};
+use crate::write::{Precommitted, Written, precommit};
+use crate::{archive, backup, claims, halves, limits, partial, target};
 
 /// What a command does with the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// The command writes new metadata.
+    /// The command writes new metadata. Only a clustered group may lack disks.
     Change,
-    /// As `Change`, but disks may be missing. The new metadata must mark them, or not name them.
+    /// As `Change`, and any group may lack disks. The new metadata of a local group must mark them, or not name them.
     Repair,
+    /// As `Change`, although the cluster knows of newer metadata than the disks in reach have.
+    AcceptStale,
     /// As `Change`, and it takes the cluster's lock also for a group that is not clustered yet. Other hosts see a
     /// clustered group as soon as the first disk has the new metadata, and must wait for the other disks.
     MakeClustered,
     /// The command activates and deactivates volumes. The metadata does not change.
     Activate,
+    /// The command only deactivates volumes, for which old metadata is good enough.
+    Deactivate,
+}
+
+impl Purpose {
+    fn writes(self) -> bool {
+        !matches!(self, Self::Activate | Self::Deactivate)
+    }
 }
 
 /// A locked group.
@@ -66,9 +81,10 @@ impl Opened {
     ) -> Result<Self> {
         lvm2_format::name::check(name)
             .map_err(|error| Stop::usage(format_args!("Volume group name \"{name}\" is invalid: {error}")))?;
-        if purpose != Purpose::Activate {
+        if purpose.writes() {
             session.check_may_change()?;
         }
+        let mut mode = if purpose.writes() { Mode::Pw } else { Mode::Pr };
         let mut cluster: Option<Cluster> = None;
         let lock_name = format!("V_{name}");
         loop {
@@ -84,13 +100,19 @@ impl Opened {
                 let mut joined = Cluster::join().map_err(|stop| {
                     Stop::failed(format_args!("Cannot access clustered VG {name}: {}", stop.message))
                 })?;
-                let mode = if purpose == Purpose::Activate { Mode::Pr } else { Mode::Pw };
                 joined.lock(&lock_name, mode, session.command)?;
                 cluster = Some(joined);
                 continue;
             }
+            check(session, group, Purpose::Activate).inspect_err(|_| warn())?;
+            let is_recorded = group.vg.is_clustered() && purpose != Purpose::AcceptStale;
+            let newest = is_recorded.then(|| Newest::read(&group.vg)).transpose()?;
+            let must_write = newest.as_ref().is_some_and(|newest| needs_writing(group, newest));
+            if must_write && mode == Mode::Pr {
+                (mode, cluster) = (Mode::Pw, None);
+                continue;
+            }
             warn();
-            check(session, group, Purpose::Activate)?;
             // The group may have stopped being clustered while this command waited.
             let cluster = cluster.take().filter(|_| needs_cluster);
             let mut opened = Self {
@@ -103,15 +125,80 @@ impl Opened {
                 _lock: file,
                 world,
             };
+            match newest.map_or(Ok(()), |newest| opened.catch_up(session, newest)) {
+                Err(_) if purpose == Purpose::Deactivate => return Ok(opened),
+                caught_up => caught_up?,
+            }
             if let Err(stop) = opened.finish_devices(session) {
                 session.say.warning(format_args!("The work of an earlier command is not finished: {}", stop.message));
             }
             check(session, opened.group(), purpose)?;
-            if purpose != Purpose::Activate {
+            if purpose.writes() {
                 claims::check_unshared(&opened.world, opened.group())?;
             }
             return Ok(opened);
         }
+    }
+
+    /// Makes sure that the metadata of a clustered group is the newest and stays so, and gives it to returned disks.
+    fn catch_up(&mut self, session: &Session, newest: Newest) -> Result<()> {
+        let (vg, standing) = (self.vg(), newest.standing(&self.vg()));
+        if standing == Standing::TooOld {
+            return Err(newest.refusal(&vg));
+        }
+        if self.is_test {
+            return Ok(());
+        }
+        if needs_writing(self.group(), &newest) {
+            let Err(stop) = self.write_again(session) else { return Ok(()) };
+            let stop = stop.then(format_args!("VG {}: its disks do not all have the newest metadata.", vg.name));
+            if standing == Standing::InDoubt || self.vg().seqno != vg.seqno {
+                return Err(stop);
+            }
+            // A disk that cannot be written must not keep domains from starting.
+            session.say.warning(stop.message);
+        }
+        let absent = vg.pvs.iter().zip(&self.group().devices).filter(|(_, device)| device.is_none());
+        let behind = absent.map(|(pv, _)| pv.id.to_string()).collect();
+        if standing == Standing::Unrecorded { newest.commit(&vg, behind) } else { Ok(()) }
+    }
+
+    /// Writes the same group with a higher sequence number. Disks that are back lose their mark as missing, because the
+    /// cluster's records say which copies on them are stale.
+    fn write_again(&mut self, session: &Session) -> Result<()> {
+        session.check_may_change()?;
+        check(session, self.group(), Purpose::Change)?;
+        claims::check_unshared(&self.world, self.group())?;
+        let old = self.vg();
+        let mut vg = in_reach(self.group()).fold(Vg::clone(&old), |vg, pv| mark_missing(vg, pv.id, false));
+        partial::check_change(&self.world, self.group(), &vg)?;
+        let written = self.write(session, &mut vg)?;
+        self.replace(vg);
+        written.record(&self.vg())?;
+        backup::backup(&session.conf, &session.host, &self.vg(), session.say);
+        self.read_again(session)
+    }
+
+    /// Writes `vg` to the disks of the group.
+    ///
+    /// # Errors
+    /// The write has failed, and the group is unchanged.
+    pub fn write(&self, session: &Session, vg: &mut Vg) -> Result<Written> {
+        self.precommit(session, vg)?.commit(session, self.cluster.as_ref())
+    }
+
+    /// The steps of [`Opened::write`] that no reader sees. Replaced disks are left out, unless [`Opened::adopt`] has named
+    /// them.
+    ///
+    /// # Errors
+    /// As [`Opened::write`].
+    pub fn precommit(&self, session: &Session, vg: &mut Vg) -> Result<Precommitted> {
+        precommit(Writer::open, session, &self.world, vg, &self.group().replaced, self.cluster.as_ref())
+    }
+
+    /// Lets the next write give the group's metadata to the disk that has replaced the physical volume `id`.
+    pub fn adopt(&mut self, id: Id) {
+        self.world.groups[self.at].replaced.retain(|replaced| *replaced != id);
     }
 
     #[must_use]
@@ -129,6 +216,17 @@ impl Opened {
     pub fn member(&self, device: &Device) -> Option<usize> {
         let found = self.world.pv_on(device)?;
         self.group().devices.iter().position(|member| *member == Some(found))
+    }
+
+    /// The indexes of a device of the group, in [`Vg::pvs`] and in [`World::pvs`].
+    ///
+    /// # Errors
+    /// The device is not in the group, or counts as missing.
+    pub fn present(&self, path: &str) -> Result<(usize, usize)> {
+        let (found, group) = (target::pv(&self.world, path)?, self.group());
+        let index = group.devices.iter().position(|device| *device == Some(found));
+        let index = index.filter(|index| !group.missing().contains(index));
+        Ok((index.ok_or_else(|| Stop::failed(format_args!("{path} is not in use in VG {}.", group.vg.name)))?, found))
     }
 
     /// Reads the disks again. This is needed before a second write to a disk, and after labelling a disk.
@@ -150,13 +248,17 @@ impl Opened {
         std::mem::replace(&mut group.vg, Rc::new(vg))
     }
 
-    /// Prepares `vg` for being written without the disks that this host does not find, or that were replaced.
+    /// Prepares `vg` for being written without the disks that this host does not find, or that were replaced. A
+    /// clustered group needs no marks: see [`crate::newest`].
     #[must_use]
     pub fn with_missing(&self, vg: Vg) -> Vg {
+        if vg.is_clustered() {
+            return vg;
+        }
         let group = self.group();
         let pvs = group.vg.pvs.iter().zip(&group.devices);
         let gone = pvs.filter(|(pv, device)| device.is_none() || group.replaced.contains(&pv.id));
-        let vg = gone.fold(vg, |vg, (pv, _)| lvm2_edit::mark_missing(vg, pv.id, true));
+        let vg = gone.fold(vg, |vg, (pv, _)| mark_missing(vg, pv.id, true));
         // Skip a sequence number. A host may have committed the next number only to a missing disk, and then died. If
         // that disk comes back, its metadata must count as older.
         Vg { seqno: vg.seqno.saturating_add(group.devices.contains(&None).into()), ..vg }
@@ -201,7 +303,9 @@ impl Opened {
     /// The first failure. The other families are finished nevertheless.
     pub fn finish_devices(&mut self, session: &Session) -> Result<()> {
         let vg = self.vg();
-        let roots = Intent::unfinished(&session.conf, &vg)?;
+        let mut roots = Intent::unfinished(&session.conf, &vg)?;
+        roots.extend(held(&vg).into_iter().map(|(_, lv)| vg.root(lv)));
+        roots.dedup_by_key(|root| root.id);
         if roots.is_empty() || self.is_test || session.mapper().is_none() {
             return Ok(());
         }
@@ -291,6 +395,22 @@ impl Opened {
     }
 }
 
+/// The physical volumes whose own disks this host finds.
+fn in_reach(group: &Group) -> impl Iterator<Item = &Pv> {
+    let pvs = group.vg.pvs.iter().zip(&group.devices);
+    pvs.filter(|(pv, device)| device.is_some() && !group.replaced.contains(&pv.id)).map(|(pv, _)| pv)
+}
+
+/// Whether a change of a clustered group was interrupted, or a disk has come back that has missed one.
+fn needs_writing(group: &Group, newest: &Newest) -> bool {
+    let is_back = |pv: &Pv| pv.flags.has("MISSING") || pv.status.has("MISSING") || newest.is_behind(&pv.id.to_string());
+    match newest.standing(&group.vg) {
+        Standing::TooOld => false,
+        Standing::InDoubt => true,
+        Standing::Unrecorded | Standing::Newest => group.unsettled || in_reach(group).any(is_back),
+    }
+}
+
 /// Checks that this host may use the group for this purpose now.
 fn check(session: &Session, group: &Group, purpose: Purpose) -> Result<()> {
     let vg = &group.vg;
@@ -302,16 +422,14 @@ fn check(session: &Session, group: &Group, purpose: Purpose) -> Result<()> {
     if let Some(cause) = &group.unsafe_to_change {
         return Err(Stop::failed(cause).then(cannot));
     }
-    if purpose == Purpose::Activate {
+    if !purpose.writes() {
         return Ok(());
     }
     if !vg.is_writeable() {
         return Err(Stop::failed(format_args!("Volume group {} is read-only", vg.name)));
     }
-    if purpose != Purpose::Repair && !group.missing().is_empty() {
-        return Err(Stop::failed(format_args!("Cannot change VG {} while PVs are missing.", vg.name))
-            .then("See vgreduce --removemissing and vgextend --restoremissing.")
-            .then(cannot));
+    if purpose != Purpose::Repair && !vg.is_clustered() {
+        partial::check_whole(group)?;
     }
     check_known(vg, "change").map_err(|stop| stop.then(cannot))
 }

@@ -22,6 +22,11 @@ impl Progress {
         Self { what: what.into(), total, began: Instant::now(), is_shown: !say.quiet && io::stderr().is_terminal() }
     }
 
+    #[must_use]
+    pub fn is_shown(&self) -> bool {
+        self.is_shown
+    }
+
     /// Shows that `done` bytes are done.
     pub fn show(&self, done: u64) {
         self.print(&line(&self.what, done, self.total, self.began.elapsed().as_millis()));

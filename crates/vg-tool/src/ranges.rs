@@ -8,29 +8,46 @@ use crate::dev;
 use crate::opened::Opened;
 use crate::stop::{Result, Stop};
 
-/// The extents that the arguments name, in their order. Without arguments, all of the group. Extents
-/// beyond the end of a disk that has shrunk are left out.
+/// The extents that the arguments name, in their order. Without arguments, all of the group. Missing disks are left
+/// out, and so are extents beyond the end of a disk that has shrunk.
 ///
 /// # Errors
 /// A device is not in the group or not allocatable, a range cannot be read, or two overlap.
 pub fn named(opened: &Opened, devices: &[String]) -> Result<Vec<Run>> {
     let vg = opened.vg();
     let mut all = allocatable(&vg);
+    let missing = opened.group().missing();
+    all.retain(|run| !missing.contains(&run.pv));
     for run in &mut all {
         let Some(found) = opened.group().devices[run.pv] else { continue };
         let sectors = (opened.world.pvs[found].size / 512).saturating_sub(vg.pvs[run.pv].pe_start);
         run.count = run.count.min(u32::try_from(sectors / vg.extent_size).unwrap_or(u32::MAX));
     }
-    if devices.is_empty() {
-        return Ok(all);
-    }
+    if devices.is_empty() { Ok(all) } else { among(opened, &all, devices) }
+}
+
+/// The extents that one argument names, also on a device that is not allocatable.
+///
+/// # Errors
+/// As [`named`].
+pub fn source(opened: &Opened, text: &str) -> Result<Vec<Run>> {
+    let vg = opened.vg();
+    let all: Vec<_> =
+        vg.pvs.iter().enumerate().map(|(pv, found)| Run { pv, start: 0, count: found.pe_count }).collect();
+    among(opened, &all, &[text.to_owned()])
+}
+
+/// Splits an argument into the device and its ranges. The name of a device can contain colons itself.
+#[must_use]
+pub fn split(text: &str) -> (&str, &str) {
+    text.split_once(':').filter(|_| !Path::new(text).exists()).unwrap_or((text, ""))
+}
+
+fn among(opened: &Opened, all: &[Run], devices: &[String]) -> Result<Vec<Run>> {
+    let vg = opened.vg();
     let mut named: Vec<Run> = Vec::new();
     for text in devices {
-        // The name of a device can contain colons itself.
-        let (path, ranges) = match text.split_once(':') {
-            Some((path, ranges)) if !Path::new(text).exists() => (path, ranges),
-            _ => (text.as_str(), ""),
-        };
+        let (path, ranges) = split(text);
         let not_here =
             || Stop::failed(format_args!("Physical Volume \"{path}\" not found in Volume Group \"{}\".", vg.name));
         let device = dev::find(&opened.world.devices, path).map_err(|_| not_here())?;

@@ -1,5 +1,6 @@
 //! Deactivates volumes that are about to be removed.
 
+use lvm2_edit::Move;
 use lvm2_format::roles::{Role, Roles};
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Usage;
@@ -79,6 +80,7 @@ fn check_removable(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
         Err(Stop::failed(format_args!("Can't remove {what}logical volume {}/{}{whose}.", vg.name, lv.name)))
     };
     match Roles::of(vg).role(lv) {
+        _ if Move::of(vg, lv).is_some() => crate::moving::check_none(vg),
         Role::RaidMeta => cannot("", " used as RAID device"),
         Role::Image if lv.name.contains("_rimage_") => cannot("", " used as RAID device"),
         Role::Image => cannot("", " used by a mirror"),

@@ -11,7 +11,6 @@ use crate::lock::still_locked;
 use crate::opened::Opened;
 use crate::session::Session;
 use crate::stop::Result;
-use crate::write::write;
 
 /// Prepares every family that differs in `new`. Returns the names of the pools that get a new transaction.
 ///
@@ -75,7 +74,7 @@ pub fn forget_messages(session: &Session, opened: &mut Opened, pools: &[String])
     }
     opened.read_again(session)?;
     let mut vg = pools.iter().try_fold(Vg::clone(&opened.vg()), |vg, pool| lvm2_edit::forget_messages(vg, pool))?;
-    write(session, &opened.world, &mut vg, opened.cluster.as_ref())?;
+    let written = opened.write(session, &mut vg)?;
     opened.replace(vg);
-    Ok(())
+    written.record(&opened.vg())
 }

@@ -41,6 +41,7 @@ pub fn restore(session: &Session, vg: Vg, is_chosen: bool) -> Result<()> {
     let now = world.groups.iter().find(|group| group.vg.id == vg.id);
     match now {
         Some(Group { vg: now, .. }) => {
+            crate::moving::check_none(now)?;
             check_same_group(session, now, &vg, is_chosen)?;
             // The disk may come back with newer metadata, which would undo the restore.
             if let Some((pv, _)) = now.pvs.iter().zip(world.devices_of(now)).find(|(_, device)| device.is_none()) {
@@ -66,7 +67,7 @@ pub fn restore(session: &Session, vg: Vg, is_chosen: bool) -> Result<()> {
         }
     }
     let outdated = now.map(|group| group.outdated.as_slice()).unwrap_or_default();
-    rewrite(session, &world, now.map(|group| &*group.vg), vg, outdated, cluster.as_ref())
+    rewrite(session, &world, now.map(|group| &*group.vg), vg, (outdated, &[]), cluster.as_ref())
 }
 
 /// Checks that every disk of `vg` is there once, and that no other group has one of them, or the name.

@@ -6,6 +6,7 @@ use lvm2_format::{Lv, Vg};
 
 use crate::cmd::wrong_usage;
 use crate::conf::Conf;
+use crate::groups::World;
 use crate::say::error;
 use crate::session::Session;
 use crate::stop::{Result, Stop};
@@ -208,6 +209,25 @@ fn what_is_wrong(error: &BadName) -> String {
 #[must_use]
 pub fn default_group(conf: &Conf) -> Option<String> {
     Some(below_dev(conf, &std::env::var_os("LVM_VG_NAME")?.to_string_lossy()).to_owned())
+}
+
+/// The index in [`World::pvs`] of the physical volume on a device.
+///
+/// # Errors
+/// The device has none.
+pub fn pv(world: &World, path: &str) -> Result<usize> {
+    let found = crate::dev::find(&world.devices, path).ok().and_then(|device| world.pv_on(device));
+    found.ok_or_else(|| lvm2_edit::Refusal::NoSuchPv(path.to_owned()).into())
+}
+
+/// The name of the group that a device belongs to.
+///
+/// # Errors
+/// It belongs to none.
+pub fn group_of(session: &Session, path: &str) -> Result<String> {
+    let world = session.look()?;
+    let group = world.group_of(pv(&world, path)?).map(|(group, _)| group.vg.name.clone());
+    group.ok_or_else(|| Stop::failed(format_args!("Physical volume {path} not in a volume group.")))
 }
 
 #[cfg(test)]

@@ -1,30 +1,71 @@
 //! Brings new metadata to the disks of a group, and erases it on disks that have left the group.
 
 use lvm2_edit::{Disk, check_fit};
-use lvm2_format::Vg;
+use lvm2_format::{Id, Vg};
 
 use crate::commit::Writer;
 use crate::groups::World;
-use crate::lock::Cluster;
+use crate::lock::{Cluster, still_locked};
+use crate::newest::Newest;
 use crate::session::Session;
 use crate::stop::{Result, Stop};
 use crate::{archive, backup, replaced};
 
-/// Writes the group with the next sequence number to all its disks.
+/// Metadata that is on the disks, and that no reader sees yet.
+pub struct Precommitted {
+    pub writer: Writer,
+    group: String,
+    newest: Option<Newest>,
+    /// The disks that were away.
+    behind: Vec<Id>,
+}
+
+impl Precommitted {
+    /// # Errors
+    /// No disk has taken the commit, as far as the disks have said.
+    pub fn commit(self, session: &Session, lock: Option<&Cluster>) -> Result<Written> {
+        let failed = self.writer.commit(&self.group, session.say, lock)?;
+        Ok(Written { newest: self.newest, behind: self.behind.into_iter().chain(failed).collect() })
+    }
+}
+
+/// Metadata that is committed on the disks, except on those that are `behind`.
+#[must_use = "the cluster has to record the metadata before any device follows it"]
+pub struct Written {
+    newest: Option<Newest>,
+    behind: Vec<Id>,
+}
+
+impl Written {
+    /// Whether no disk has older metadata. Then devices may follow it even if it cannot be recorded.
+    #[must_use]
+    pub fn is_everywhere(&self) -> bool {
+        self.behind.is_empty()
+    }
+
+    /// Records `vg` as the newest metadata of a clustered group.
+    ///
+    /// # Errors
+    /// The cluster has no majority.
+    pub fn record(self, vg: &Vg) -> Result<()> {
+        let behind = self.behind.iter().map(Id::to_string).collect();
+        let recorded = self.newest.map_or(Ok(()), |newest| newest.commit(vg, behind));
+        recorded.map_err(|stop| stop.then(format_args!("VG {} has changed on its disks nevertheless.", vg.name)))
+    }
+}
+
+/// Gives the group its next sequence number, and brings it to its disks, except those with the ids `left_out`.
 ///
 /// # Errors
 /// The write has failed, and the group is unchanged.
-pub fn write(session: &Session, world: &World, vg: &mut Vg, lock: Option<&Cluster>) -> Result<()> {
-    write_with(Writer::open, session, world, vg, lock)
-}
-
-fn write_with(
+pub fn precommit(
     open: fn(&World, &[usize]) -> Result<Writer>,
     session: &Session,
     world: &World,
     vg: &mut Vg,
+    left_out: &[Id],
     lock: Option<&Cluster>,
-) -> Result<()> {
+) -> Result<Precommitted> {
     vg.seqno = vg.seqno.checked_add(1).ok_or_else(|| Stop::failed(format_args!("VG {}: seqno overflow", vg.name)))?;
     let devices = world.devices_of(vg);
     let used = vg.used();
@@ -37,14 +78,21 @@ fn write_with(
             pv.flags.set(lvm2_format::vg::PV_FLAGS, "MISSING", false);
         }
     }
-    let mut writer = open(world, &replaced::adopt(session, world, vg)?)?;
+    let disks = replaced::adopt(session, world, vg, left_out)?;
+    let mut writer = open(world, &disks)?;
     writer.set_used(true);
+    still_locked(lock, &vg.name)?;
+    let mut newest = vg.is_clustered().then(|| Newest::read(vg)).transpose()?;
+    newest.as_ref().map_or(Ok(()), |newest| newest.renumber(vg))?;
     let description = format!("Write from {}.", session.host.command);
-    writer.commit(vg, &session.host, &description, session.say, lock)
+    let used = writer.precommit(vg, &session.host, &description, lock)?;
+    newest.as_mut().map_or(Ok(()), |newest| newest.begin(vg, used))?;
+    let behind = vg.pvs.iter().zip(devices).filter(|(_, device)| device.is_none_or(|at| !disks.contains(&at)));
+    Ok(Precommitted { writer, group: vg.name.clone(), newest, behind: behind.map(|(pv, _)| pv.id).collect() })
 }
 
 /// Writes `vg` over the metadata on its disks, even if that is damaged, and erases the group on the disks `outdated`.
-/// `old` is the present group, if it can be read. The caller has the group's locks, and has found all its disks.
+/// `old` is the present group, if it can be read. The caller has the group's locks. `left_out` is as for [`precommit`].
 ///
 /// # Errors
 /// A disk does not fit `vg`, or cannot be written. The group is as it was.
@@ -53,7 +101,7 @@ pub fn rewrite(
     world: &World,
     old: Option<&Vg>,
     mut vg: Vg,
-    outdated: &[usize],
+    (outdated, left_out): (&[usize], &[Id]),
     lock: Option<&Cluster>,
 ) -> Result<()> {
     let devices = world.devices_of(&vg);
@@ -70,7 +118,7 @@ pub fn rewrite(
         // Readers use the highest sequence number, so the new text needs a higher number than every text on the disks.
         vg.seqno = vg.seqno.max(old.seqno);
     }
-    write_with(Writer::open_for_repair, session, world, &mut vg, lock)?;
+    precommit(Writer::open_for_repair, session, world, &mut vg, left_out, lock)?.commit(session, lock)?.record(&vg)?;
     release(session, world, &leaving, &vg.name, lock);
     backup::backup(&session.conf, &session.host, &vg, session.say);
     Ok(())

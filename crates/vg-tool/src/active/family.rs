@@ -203,6 +203,7 @@ impl<'a> Activation<'a> {
     /// As [`Activation::reload`]. The next command tries again.
     pub fn refresh(&mut self, root: &Lv) -> Result<()> {
         let vg = &*self.group.vg;
+        self.end_holds(root)?;
         self.claim_parked(root)?;
         // Start the pool only if this host has a device of the family. Otherwise another host may have it by now.
         let wake = !root.messages().is_empty() && has_devices(self.mapper, vg, root).at(&root.name)?;

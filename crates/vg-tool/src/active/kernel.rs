@@ -174,7 +174,7 @@ impl Mapper for Kernel {
         self.control.table(By::Uuid(uuid), true)
     }
 
-    fn message(&self, uuid: &str, text: &str) -> io::Result<()> {
+    fn message(&self, uuid: &str, text: &str) -> io::Result<String> {
         self.control.message(By::Uuid(uuid), text)
     }
 

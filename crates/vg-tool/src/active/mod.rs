@@ -5,6 +5,7 @@
 //! family     on, off, gate, refresh: which volumes of a family are to be active
 //! stack      the layers that these volumes need; `table`, `snapshot`, `thin` and `mirror` have those of each kind
 //! legs       which legs a mirrored volume gets, and what is written before
+//! moving     the device of a volume whose extents move to another disk
 //! park       the device of a mirrored volume while its domain moves
 //! settle     makes the kernel's devices agree with the layers
 //! intent     lets the next command go on if this one is killed
@@ -19,6 +20,7 @@ mod intent;
 mod kernel;
 mod legs;
 mod mirror;
+mod moving;
 mod nodes;
 mod park;
 mod settle;
@@ -43,8 +45,9 @@ use crate::groups::{Group, World};
 use crate::lock::Cluster;
 pub use first::FirstActivation;
 pub use intent::Intent;
-pub use kernel::{Kernel, Udev};
+pub use kernel::{Kernel, Udev, Undisturbed};
 pub use mirror::{numbers, top};
+pub use moving::{Writes, held};
 pub use nodes::Nodes;
 pub use snapshot::{TRANSIENT, has_expired, is_merging};
 pub use stack::mappable;
@@ -68,7 +71,7 @@ pub trait Mapper {
     fn table(&self, uuid: &str) -> io::Result<Vec<Target>>;
     /// The status line of each target.
     fn state(&self, uuid: &str) -> io::Result<Vec<Target>>;
-    fn message(&self, uuid: &str, text: &str) -> io::Result<()>;
+    fn message(&self, uuid: &str, text: &str) -> io::Result<String>;
 
     /// The disks that a device was made on, see [`mapped`].
     fn disks(&self, uuid: &str) -> mapped::Disks;

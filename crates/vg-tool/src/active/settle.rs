@@ -8,7 +8,7 @@ use lvm2_format::name::split_dm_name;
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::{Info, Target};
 use nix::errno::Errno;
-use replica::mapped::Disks;
+use replica::mapped::{self, Disks};
 
 use super::intent::{Fact, Intent};
 use super::stack::{Layer, Table};
@@ -196,7 +196,7 @@ impl Work<'_> {
         let until = Instant::now() + if is_own(&info) { Duration::ZERO } else { OPEN };
         loop {
             let Err(error) = self.mapper.remove(uuid, is_own(&info)) else {
-                return self.mapper.note_disks(uuid, &Disks::new()).at(&info.name);
+                return mapped::release(uuid).and_then(|()| self.mapper.note_disks(uuid, &Disks::new())).at(&info.name);
             };
             let is_busy = error.raw_os_error() == Some(Errno::EBUSY as i32);
             if is_busy && Instant::now() < until {

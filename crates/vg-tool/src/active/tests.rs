@@ -75,7 +75,7 @@ impl Mapper for Fake {
         Ok(Vec::new())
     }
 
-    fn message(&self, _: &str, _: &str) -> io::Result<()> {
+    fn message(&self, _: &str, _: &str) -> io::Result<String> {
         Err(io::ErrorKind::Unsupported.into())
     }
 

@@ -70,12 +70,12 @@ impl Work<'_> {
                 Message::Delete(id) => (format!("delete {id}"), Errno::ENODATA),
                 Message::Create(thin) => (self.creation(vg, thin)?, Errno::EEXIST),
             };
-            match self.mapper.message(&uuid, &text) {
+            match self.mapper.message(&uuid, &text).map(drop) {
                 Err(error) if error.raw_os_error() == Some(done_before as i32) => {}
                 sent => sent.at(format_args!("Thin pool {name}: {text}"))?,
             }
         }
-        self.mapper.message(&uuid, &format!("set_transaction_id {transaction} {wanted}")).at(&name)
+        self.mapper.message(&uuid, &format!("set_transaction_id {transaction} {wanted}")).map(drop).at(&name)
     }
 
     /// The message that creates a thin volume. For a snapshot, this pauses the origin.

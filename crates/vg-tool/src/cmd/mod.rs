@@ -2,9 +2,12 @@
 //! is in files beside this folder.
 
 mod pv {
+    pub mod pvchange;
     pub mod pvcreate;
     pub mod pvdisplay;
+    pub mod pvmove;
     pub mod pvremove;
+    pub mod pvresize;
     pub mod pvs;
     pub mod pvscan;
 }
@@ -78,6 +81,9 @@ pub const COMMANDS: &[Command] = &[
     lv::lvreduce::COMMAND,
     lv::lvresize::COMMAND,
     lv::lvconvert::COMMAND,
+    pv::pvmove::COMMAND,
+    pv::pvresize::COMMAND,
+    pv::pvchange::COMMAND,
     lv::lvrename::COMMAND,
     vg::vgrename::COMMAND,
     lv::lvremove::COMMAND,

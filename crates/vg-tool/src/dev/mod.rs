@@ -35,6 +35,19 @@ impl Device {
     pub fn name(&self) -> String {
         self.path.to_string_lossy().into_owned()
     }
+
+    /// Whether another device is built on this one.
+    #[must_use]
+    pub fn has_holders(&self) -> bool {
+        !names(&self.sysfs.join("holders")).is_empty()
+    }
+
+    /// The address of an AoE disk, such as `e0.1`, also if the device is a partition of it.
+    #[must_use]
+    pub fn aoe_address(&self) -> Option<String> {
+        let name = self.sysfs.file_name()?.to_str()?.strip_prefix("etherd!")?;
+        name.split('p').next().map(str::to_owned)
+    }
 }
 
 /// The text of a file with one line, such as those in /sys.

@@ -53,7 +53,7 @@ pub struct Cluster {
     /// The records of the domains' copies, once this command has read them.
     pub records: Option<Vec<Entry>>,
     /// This host's name in the cluster.
-    node: String,
+    pub node: String,
 }
 
 impl Cluster {
@@ -91,6 +91,20 @@ impl Cluster {
             }
             _ => Stop::failed(format_args!("Can't get lock for {resource}: {}", error.with_causes())),
         })
+    }
+
+    /// Takes a lock for this command if it is free, and returns whether it was.
+    ///
+    /// # Errors
+    /// The cluster refuses.
+    pub fn try_lock(&mut self, resource: &str, mode: Mode, note: &str) -> Result<bool> {
+        match self.client.lock(resource, mode, Some(0), note) {
+            Ok(_) => Ok(true),
+            Err(error) if error.refusal().is_some_and(|it| matches!(it.kind, ErrorKind::Busy | ErrorKind::Timeout)) => {
+                Ok(false)
+            }
+            Err(error) => Err(Stop::failed(format_args!("Can't get lock for {resource}: {}", error.with_causes()))),
+        }
     }
 
     /// Takes the lock of a logical volume for this host, or changes its mode. Does not wait for other hosts.

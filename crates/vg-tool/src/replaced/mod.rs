@@ -1,5 +1,5 @@
 //! Handles replaced disks. A disk that was given the id of another disk has none of that disk's data. It counts as
-//! missing until the group's metadata is written to it. Before that write, the copies on it are marked as stale, and it
+//! missing until a person has the group's metadata written to it. Before that write, the copies on it are marked as stale, and it
 //! gets a stamp (see `lvm2_format::identity`). A clustered group also keeps the stamp in a tag, in case the former disk
 //! comes back.
 
@@ -7,7 +7,7 @@ mod local;
 mod records;
 
 use lvm2_format::identity::{Life, STAMP_AT, Stamp};
-use lvm2_format::{Pv, Vg};
+use lvm2_format::{Id, Pv, Vg};
 
 use crate::dev::{self, Disk};
 use crate::groups::World;
@@ -28,16 +28,22 @@ pub fn is_replaced(pv: &Pv, found: &Found) -> bool {
     }
 }
 
+#[must_use]
+pub fn is_stamp(tag: &str) -> bool {
+    tag.starts_with(TAG)
+}
+
 fn recorded(pv: &Pv) -> Option<Stamp> {
     pv.tags.iter().find_map(|tag| Stamp::parse(tag.strip_prefix(TAG)?.as_bytes()))
 }
 
 /// Prepares the replaced disks of `vg`, which is about to be written. Returns the indexes in [`World::pvs`] of the disks
-/// to write it to. A replaced disk that is marked as missing is left out, so it is still recognised later.
+/// to write it to. A replaced disk that is marked as missing or is among `left_out` gets nothing, so it is still
+/// recognised later.
 ///
 /// # Errors
 /// A mirror has its only in-sync copy on a replaced disk, or the cluster has no majority.
-pub fn adopt(session: &Session, world: &World, vg: &mut Vg) -> Result<Vec<usize>> {
+pub fn adopt(session: &Session, world: &World, vg: &mut Vg, left_out: &[Id]) -> Result<Vec<usize>> {
     // A file that is restored may be older than the last stamp.
     let now = world.groups.iter().find(|group| group.vg.id == vg.id).map_or(&vg.pvs, |group| &group.vg.pvs);
     let pvs: Vec<_> = vg.pvs.iter().map(|pv| now.iter().find(|now| now.id == pv.id).unwrap_or(pv).clone()).collect();
@@ -47,7 +53,7 @@ pub fn adopt(session: &Session, world: &World, vg: &mut Vg) -> Result<Vec<usize>
         used.iter().any(|(pv, ..)| pv == index) && is_replaced(&pvs[*index], &world.pvs[*device])
     };
     let (mut new, known): (Vec<_>, Vec<_>) = present.partition(is_new);
-    new.retain(|(index, _)| !vg.pvs[*index].flags.has("MISSING"));
+    new.retain(|(index, _)| !vg.pvs[*index].flags.has("MISSING") && !left_out.contains(&vg.pvs[*index].id));
 
     let intact = session.options.values("has-data").map(|path| Ok(world.pv_on(dev::find(&world.devices, path)?)));
     let intact = intact.collect::<Result<Vec<_>>>()?;
@@ -69,7 +75,7 @@ pub fn adopt(session: &Session, world: &World, vg: &mut Vg) -> Result<Vec<usize>
             _ => found.identity.life,
         };
         let (is_clustered, tags) = (vg.is_clustered(), &mut vg.pvs[index].tags);
-        tags.retain(|tag| !tag.starts_with(TAG));
+        tags.retain(|tag| !is_stamp(tag));
         if let (Life::Stamped(stamp), true) = (life, is_clustered) {
             tags.push(format!("{TAG}{stamp}"));
         }

@@ -26,7 +26,7 @@ use crate::say::{ask, error};
 use crate::session::Session;
 use crate::size::in_words;
 use crate::stop::{OK, Result, Stop};
-use crate::{inactive, ranges};
+use crate::{inactive, partial, ranges};
 
 /// Which changes of the size a command allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -164,7 +164,7 @@ fn new_length(session: &Session, opened: &Opened, request: &Request, direction: 
     let (vg, size, say) = (opened.vg(), request.size, session.say);
     let lv = find(&vg, request)?;
     let within = ranges::named(opened, &request.devices)?;
-    let named = (!request.devices.is_empty()).then_some(within.as_slice());
+    let named = (!request.devices.is_empty() || !opened.group().missing().is_empty()).then_some(within.as_slice());
     let words = |extents: u64| in_words(extents.saturating_mul(vg.extent_size));
     let amount = size.amount_in_extents(&vg, lv, named);
     if matches!(size.amount, Amount::Length(Length::Bytes(bytes)) if bytes % (vg.extent_size * 512) != 0) {
@@ -212,6 +212,7 @@ fn limit(session: &Session, opened: &mut Opened, request: &Request, mut extents:
 fn plan(session: &Session, opened: &mut Opened, request: &Request, extents: u64) -> Result<Plan> {
     let old = opened.vg();
     let lv = find(&old, request)?;
+    partial::check_volume(opened.group(), &old, lv)?;
     mappable(&old, old.whole(lv).filter(|whole| whole.is_pool()).unwrap_or(lv))?;
     // A table that is too short does no harm. So the metadata of a longer volume need not wait for other hosts.
     let cluster = opened.cluster.as_mut().filter(|_| extents > lv.extents() && !session.options.has("resizefs"));

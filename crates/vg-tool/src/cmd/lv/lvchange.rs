@@ -93,7 +93,9 @@ fn change_tags(session: &Session, selection: &Selection, retag: &Retag) -> Resul
 
 /// Carries out `--activate` (its value is `wanted`), `--gate`, `--park` and `--refresh`. Returns whether all succeeded.
 fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<LvMode>>) -> Result<bool> {
-    let mut opened = Opened::lock_and_read(session, &selection.vg, Purpose::Activate)?;
+    let is_off = wanted == Some(None) && !["gate", "park", "refresh"].into_iter().any(|it| session.options.has(it));
+    let purpose = if is_off { Purpose::Deactivate } else { Purpose::Activate };
+    let mut opened = Opened::lock_and_read(session, &selection.vg, purpose)?;
     Ok(each_visible(&opened.vg(), selection, |lv| {
         if let Some(wanted) = wanted {
             let switch = |opened: &mut Opened| switch(session, opened, lv, wanted);

@@ -1,9 +1,10 @@
 //! pvcreate: makes devices physical volumes.
 
-use lvm2_format::Id;
+use std::path::Path;
+
+use lvm2_format::{Id, Vg};
 
 use crate::cmd::Command;
-use crate::dev;
 use crate::each::{each, exit_code};
 use crate::groups::World;
 use crate::host::Host;
@@ -11,7 +12,8 @@ use crate::label::{Layout, OPTIONS};
 use crate::opts::{bad_value, opt};
 use crate::owner::check_free;
 use crate::session::Session;
-use crate::stop::{Result, Stop};
+use crate::stop::{Context, Result, Stop};
+use crate::{backup, dev};
 
 pub const COMMAND: Command = Command {
     name: "pvcreate",
@@ -25,7 +27,13 @@ pub const COMMAND: Command = Command {
         OPTIONS,
         &[
             opt("uuid", Some('u'), Some("UUID"), "the id of the physical volume, to replace a lost one"),
-            opt("norestorefile", None, None, "needed with --uuid: vg-tool reads no layout from a backup"),
+            opt(
+                "restorefile",
+                None,
+                Some("FILE"),
+                "with --uuid: put the extents where this backup of the group has them",
+            ),
+            opt("norestorefile", None, None, "with --uuid: use the layout of a new physical volume"),
         ],
     ],
     run,
@@ -36,15 +44,21 @@ fn run(session: &Session) -> Result<u8> {
     if options.args.is_empty() {
         return Err(Stop::usage("Please enter a physical volume path."));
     }
-    let layout = Layout::parse(session)?;
+    let mut layout = Layout::parse(session)?;
     let id = match options.value("uuid") {
+        None if options.has("restorefile") => return Err(Stop::usage("--uuid is required with --restorefile")),
         None => None,
-        Some(_) if !options.has("norestorefile") => {
+        Some(_) if !options.has("norestorefile") && !options.has("restorefile") => {
             return Err(Stop::usage("--restorefile is required with --uuid, or say --norestorefile."));
         }
         Some(_) if options.args.len() != 1 => return Err(Stop::usage("Can only set uuid on one volume at once")),
         Some(text) => Some(text.parse::<Id>().map_err(|_| bad_value("uuid", text))?),
     };
+    if let (Some(id), Some(file)) = (id, options.value("restorefile")) {
+        let vg = Vg::parse(&backup::read(Path::new(file))?).at(file)?;
+        let absent = || Stop::failed(format_args!("Can't find uuid {id} in backup file {file}"));
+        layout = layout.like(&vg, vg.pvs.iter().find(|pv| pv.id == id).ok_or_else(absent)?);
+    }
     let _lock = session.lock_global()?;
     let world = World::scan(&session.conf, &session.filter);
     session.warn(&world, |_| false);

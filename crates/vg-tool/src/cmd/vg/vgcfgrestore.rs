@@ -1,12 +1,11 @@
 //! vgcfgrestore: writes the metadata in a backup or archive file to the disks of a group, or lists such files.
 
-use std::fs::File;
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use lvm2_format::Vg;
 use lvm2_format::text::{self, Value, timestamp};
 
+use crate::backup::read;
 use crate::cmd::{Command, no_more, no_such_syntax, wrong_usage};
 use crate::each::{each, exit_code};
 use crate::opts::opt;
@@ -32,9 +31,6 @@ pub const COMMAND: Command = Command {
     run,
 };
 
-/// The most bytes that are read of a file, which may be a disk that was named by mistake.
-const LONGEST: u64 = 128 << 20;
-
 fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
     no_more(options.args.get(1..).unwrap_or_default())?;
@@ -56,20 +52,6 @@ fn run(session: &Session) -> Result<u8> {
             Ok(OK)
         }
         (_, None, _) => Err(no_such_syntax("vgcfgrestore")),
-    }
-}
-
-fn read(path: &Path) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    match File::open(path).and_then(|file| file.take(LONGEST).read_to_end(&mut bytes)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            Err("stat failed: No such file or directory").at(path.display())
-        }
-        // An editor has changed the encoding. Other files are not converted, because their bytes go to the disks.
-        Ok(_) if nines_cli::is_utf16(&bytes) || bytes.starts_with("\u{feff}".as_bytes()) => {
-            Ok(nines_cli::decode(&bytes).into_bytes())
-        }
-        read => read.map(|_| bytes).at(path.display()),
     }
 }
 

@@ -16,12 +16,12 @@ use crate::session::Session;
 use crate::stop::{Result, Stop};
 use crate::switch::{OPTIONS, switch};
 use crate::values::{self, TAG_OPTIONS};
-use crate::{inactive, target};
+use crate::{inactive, moving, partial, target};
 
 pub const COMMAND: Command = Command {
     name: "vgchange",
     about: "activate or deactivate all volumes of groups, or change groups",
-    usage: "-a y|n|ey|sy|--addtag TAG|--deltag TAG [VG...], or -c y|n VG...",
+    usage: "-a y|n|ey|sy|--addtag TAG|--deltag TAG|--poll y [VG...], or -c y|n VG...",
     examples: &[
         ("vgchange -ay local", "activate every volume of a group"),
         ("vgchange -an", "deactivate every volume on this host"),
@@ -30,7 +30,10 @@ pub const COMMAND: Command = Command {
     ],
     options: &[
         OPTIONS,
-        &[opt("clustered", Some('c'), Some("y|n"), "y: lock the group in the cluster; n: do not")],
+        &[
+            opt("clustered", Some('c'), Some("y|n"), "y: lock the group in the cluster; n: do not"),
+            opt("poll", None, Some("y"), "go on with the moves of pvmove that this host can carry out; for vg-keeper"),
+        ],
         TAG_OPTIONS,
     ],
     run,
@@ -40,6 +43,12 @@ fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
     let (retag, clustered) = (values::retag(options)?, options.yes_no("clustered")?);
     let is_change = clustered.is_some() || !retag.is_empty();
+    if options.has("poll") {
+        if is_change || options.has("activate") || options.yes_no("poll")? != Some(true) {
+            return Err(no_such_syntax("vgchange"));
+        }
+        return Ok(exit_code(each(target::groups_or_all(session)?, |name| poll(session, &name).map(|()| true))));
+    }
     match options.value("activate") {
         Some(how) if is_change => {
             return Err(Stop::usage(format_args!("Command does not accept option: --activate {how}.")));
@@ -62,6 +71,13 @@ fn run(session: &Session) -> Result<u8> {
     })))
 }
 
+/// Opening a group updates the disks that have come back, and finishes the devices of a command that was killed.
+fn poll(session: &Session, name: &str) -> Result<()> {
+    session.refuse_test()?;
+    let vg = Opened::lock_and_read(session, name, Purpose::Activate)?.vg();
+    moving::work(session, &vg, &|_| true, &mut |_| ()).map(drop)
+}
+
 fn change(session: &Session, name: &str, retag: &Retag, clustered: Option<bool>) -> Result<()> {
     let purpose = if clustered == Some(true) { Purpose::MakeClustered } else { Purpose::Change };
     change_opened(session, Opened::lock_and_read(session, name, purpose)?, |opened| {
@@ -72,6 +88,8 @@ fn change(session: &Session, name: &str, retag: &Retag, clustered: Option<bool>)
             let not = if on { "" } else { "not " };
             return Err(Stop::failed(format_args!("Volume group \"{name}\" is already {not}clustered.")));
         }
+        partial::check_whole(opened.group())?;
+        moving::check_none(&old)?;
         // The volumes must be inactive. Otherwise they would lack a lock in a group that becomes clustered, or keep
         // their lock for ever in a group that becomes local.
         inactive::everywhere(session, opened.cluster.as_mut(), &old, &old.lvs.iter().collect::<Vec<_>>())?;
@@ -86,7 +104,8 @@ fn change(session: &Session, name: &str, retag: &Retag, clustered: Option<bool>)
 
 /// Activates or deactivates the volumes of one group; returns whether all of them are as wanted.
 fn switch_group(session: &Session, name: &str, wanted: Option<LvMode>) -> Result<bool> {
-    let mut opened = Opened::lock_and_read(session, name, Purpose::Activate)?;
+    let purpose = if wanted.is_some() { Purpose::Activate } else { Purpose::Deactivate };
+    let mut opened = Opened::lock_and_read(session, name, purpose)?;
     if wanted.is_some() && !session.is_test {
         session.need_mapper()?;
     }

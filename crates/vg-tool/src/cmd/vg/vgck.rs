@@ -1,9 +1,10 @@
 //! vgck: checks the metadata of volume groups, and repairs its copies.
 
-use crate::change::{Change, change_group};
+use crate::change::{Change, change_opened};
 use crate::cmd::{Command, no_more};
 use crate::each::{each, exit_code};
 use crate::groups::World;
+use crate::opened::{Opened, Purpose};
 use crate::opts::opt;
 use crate::session::Session;
 use crate::stop::{OK, Result, Stop};
@@ -12,12 +13,15 @@ use crate::target;
 pub const COMMAND: Command = Command {
     name: "vgck",
     about: "check the metadata of volume groups",
-    usage: "[VG...], or --updatemetadata VG",
+    usage: "[VG...], or --updatemetadata [--accept-stale] VG",
     examples: &[
         ("vgck", "print nothing if all groups are well"),
         ("vgck --updatemetadata pool", "repair old and damaged copies of the metadata"),
     ],
-    options: &[&[opt("updatemetadata", None, None, "write the newest metadata to all disks, and free outdated ones")]],
+    options: &[&[
+        opt("updatemetadata", None, None, "write the newest metadata to all disks, and free outdated ones"),
+        opt("accept-stale", None, None, "with --updatemetadata: the disks with newer metadata are gone for good"),
+    ]],
     run,
 };
 
@@ -51,5 +55,6 @@ fn update(session: &Session) -> Result<u8> {
     no_more(rest)?;
     let name = target::group(session, name)?;
     let _lock = session.lock_global()?;
-    change_group(session, &name, |_| Ok((Change::Rewrite, OK)))
+    let purpose = if session.options.has("accept-stale") { Purpose::AcceptStale } else { Purpose::Change };
+    change_opened(session, Opened::lock_and_read(session, &name, purpose)?, |_| Ok((Change::Rewrite, OK)))
 }

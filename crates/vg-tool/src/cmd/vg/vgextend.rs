@@ -21,7 +21,7 @@ pub const COMMAND: Command = Command {
     options: &[
         &[
             opt("restoremissing", None, None, "use a device again that was away while the group was changed"),
-            opt("partial", Some('P'), None, "add the devices although others are missing, to replace those"),
+            opt("partial", Some('P'), None, "add the devices to a local group although others are missing"),
         ],
         OPTIONS,
     ],
@@ -61,16 +61,23 @@ fn extend(session: &Session, opened: &mut Opened, paths: &[String], layout: &Lay
     Ok(opened.with_missing(vg))
 }
 
-fn restore(session: &Session, opened: &Opened, paths: &[String]) -> Result<Vg> {
+fn restore(session: &Session, opened: &mut Opened, paths: &[String]) -> Result<Vg> {
     let old = opened.vg();
-    let mut vg = Vg::clone(&old);
+    let mut restored = Vec::new();
     for path in paths {
         let index = dev::find(&opened.world.devices, path).ok().and_then(|device| opened.member(device));
         match index.map(|index| &old.pvs[index]) {
             None => session.say.warning(format_args!("PV {path} not found in VG {}", old.name)),
-            Some(pv) if pv.flags.has("MISSING") || pv.status.has("MISSING") => vg = mark_missing(vg, pv.id, false),
+            // The disks of a clustered group have no marks. Only a replaced one still needs this command.
+            Some(pv) if old.is_clustered() || pv.flags.has("MISSING") || pv.status.has("MISSING") => {
+                restored.push(pv.id);
+            }
             Some(_) => session.say.warning(format_args!("PV {path} was not missing in VG {}", old.name)),
         }
     }
-    if vg == *old { Err(Stop::failed("No PV has been restored.")) } else { Ok(vg) }
+    if restored.is_empty() {
+        return Err(Stop::failed("No PV has been restored."));
+    }
+    restored.iter().for_each(|id| opened.adopt(*id));
+    Ok(restored.into_iter().fold(Vg::clone(&old), |vg, id| mark_missing(vg, id, false)))
 }

@@ -10,7 +10,7 @@ use crate::removal::deactivate;
 use crate::say::ask;
 use crate::session::Session;
 use crate::stop::{Result, Stop};
-use crate::target;
+use crate::{partial, target};
 
 pub const COMMAND: Command = Command {
     name: "vgremove",
@@ -32,6 +32,8 @@ fn run(session: &Session) -> Result<u8> {
 
 fn remove(session: &Session, name: &str) -> Result<()> {
     let removed = change_group(session, name, |opened| {
+        // A disk that is away would bring the group back.
+        partial::check_whole(opened.group())?;
         let vg = opened.vg();
         let roles = Roles::of(&vg);
         let visible: Vec<String> = vg.lvs.iter().filter(|lv| roles.is_visible(lv)).map(|lv| lv.name.clone()).collect();

@@ -11,7 +11,7 @@ use crate::lock::Kind;
 use crate::opened::{Opened, Purpose};
 use crate::session::Session;
 use crate::stop::{OK, Result, Stop};
-use crate::{inactive, target};
+use crate::{inactive, moving, partial, target};
 
 pub const COMMAND: Command = Command {
     name: "vgrename",
@@ -50,6 +50,8 @@ fn run(session: &Session) -> Result<u8> {
         world.groups.iter().position(|group| group.vg.id == id && group.vg.name == old).ok_or_else(gone)
     })?;
     change_opened(session, opened, |opened| {
+        partial::check_whole(opened.group())?;
+        moving::check_none(&opened.vg())?;
         if let Some(cluster) = &mut opened.cluster {
             cluster.lock(&new_lock, Mode::Pw, session.command)?;
         }

@@ -1,0 +1,208 @@
+//! Moves of a volume's extents to other disks. The extents that it will get are reserved in a hidden linear volume, whose
+//! tag says what moves there. So a move outlives any program and host, and LVM2 reads the group meanwhile.
+
+use std::ops::Range;
+
+use lvm2_format::{Id, Lv, Segment, Vg};
+
+use crate::keys::{create_hidden, find, find_mut};
+use crate::mirror::{Places, disks};
+use crate::policy::{Alloc, Policy};
+use crate::refusal::Refusal;
+use crate::space::{Run, free, linear, run_of, total};
+use crate::volume::NewVolume;
+
+/// After this prefix, the tag has `ID.START-END`: the id of the volume, and the extents of it that move.
+const TAG: &str = "vg-tool.move.";
+
+/// A move that has not ended.
+#[derive(Debug, Clone)]
+pub struct Move<'a> {
+    /// The hidden volume with the extents that are still to be filled.
+    pub reserve: &'a Lv,
+    /// `None`: the move was called off, or its volume was removed or has shrunk. Only the reserve is left to be removed.
+    pub volume: Option<&'a Lv>,
+    /// The extents of the volume that have not moved yet.
+    pub left: Range<u32>,
+    /// How many extents were left at the start.
+    pub total: u32,
+}
+
+impl<'a> Move<'a> {
+    /// `None`: the volume is not the reserve of a move.
+    #[must_use]
+    pub fn of(vg: &'a Vg, reserve: &'a Lv) -> Option<Self> {
+        let tag = reserve.tags.iter().find_map(|tag| tag.strip_prefix(TAG)).filter(|_| !reserve.is_visible())?;
+        let going = || {
+            let (id, range) = tag.split_once('.')?;
+            let (start, end) = range.split_once('-')?;
+            let (start, end): (u32, u32) = (start.parse().ok()?, end.parse().ok()?);
+            let left = end.checked_sub(u32::try_from(reserve.extents()).ok()?).filter(|next| *next >= start)?..end;
+            let fits = |lv: &&Lv| lv.id.compact() == id && lv.id != reserve.id && lv.extents() >= u64::from(end);
+            let volume = vg.lvs.iter().find(fits).filter(|lv| runs(vg, lv).and(runs(vg, reserve)).is_some())?;
+            Some(Self { reserve, volume: Some(volume), left, total: end - start })
+        };
+        Some(going().unwrap_or(Self { reserve, volume: None, left: 0..0, total: 0 }))
+    }
+
+    pub fn all(vg: &'a Vg) -> impl Iterator<Item = Self> {
+        vg.lvs.iter().filter_map(|lv| Self::of(vg, lv))
+    }
+
+    /// Where the next `count` extents are, and where they go.
+    #[must_use]
+    pub fn next(&self, vg: &Vg, count: u32) -> [Vec<Run>; 2] {
+        let of =
+            |lv: Option<&Lv>, start| slice(&lv.and_then(|lv| runs(vg, lv)).unwrap_or_default(), start..start + count);
+        [of(self.volume, self.left.start), of(Some(self.reserve), 0)]
+    }
+}
+
+/// The extents of a volume, in their order. `None`: it is not linear.
+fn runs(vg: &Vg, lv: &Lv) -> Option<Vec<Run>> {
+    lv.segments.iter().map(|segment| run_of(vg, segment)).collect()
+}
+
+/// The part `range` of a volume that consists of `runs`.
+fn slice(runs: &[Run], range: Range<u32>) -> Vec<Run> {
+    let mut at = 0;
+    let part = |run: &Run| {
+        let (start, end) = (range.start.max(at) - at, range.end.saturating_sub(at).min(run.count));
+        at += run.count;
+        (start < end).then(|| Run { pv: run.pv, start: run.start + start, count: end - start })
+    };
+    runs.iter().filter_map(part).collect()
+}
+
+/// The fewest segments that map these runs.
+fn segments(vg: &Vg, runs: &[Run]) -> Vec<Segment> {
+    let mut at = 0;
+    let segment = |joined: &[Run]| {
+        let count = joined.iter().map(|run| run.count).sum();
+        at += count;
+        linear(vg, joined[0], at - count, count)
+    };
+    runs.chunk_by(|a, b| (a.pv, a.end()) == (b.pv, b.start)).map(segment).collect()
+}
+
+/// The ranges of a volume's extents that lie in `within`.
+#[must_use]
+pub fn extents_on(vg: &Vg, lv: &Lv, within: &[Run]) -> Vec<Range<u32>> {
+    let mut found = Vec::new();
+    for segment in &lv.segments {
+        for area in segment.areas() {
+            let Some(pv) = vg.pvs.iter().position(|pv| pv.key == area.on) else { continue };
+            let own = Run { pv, start: area.extent, count: segment.area_length() };
+            let in_volume = |extent: u32| segment.start + (extent.clamp(own.start, own.end()) - own.start);
+            found.extend(
+                within.iter().filter(|run| run.overlaps(&own)).map(|run| in_volume(run.start)..in_volume(run.end())),
+            );
+        }
+    }
+    found.sort_by_key(|range| range.start);
+    found.chunk_by(|a, b| a.end == b.start).map(|joined| joined[0].start..joined[joined.len() - 1].end).collect()
+}
+
+/// Volumes that move to one host: a plain volume, or both parts of a leg.
+#[derive(Debug, Clone, Copy)]
+pub struct Leaving<'a> {
+    pub volumes: &'a [&'a Lv],
+    /// The extents that they give up.
+    pub from: &'a [Run],
+    /// The volumes with other copies of their data.
+    pub copies: &'a [&'a Lv],
+}
+
+/// Reserves extents for a move. The data gets no closer to its other copies, unless the policy is `anywhere`. It goes to
+/// the host that has the rest of it, or else to the one with most room. `new` has the creation and policy of the reserves.
+///
+/// # Errors
+/// A volume is not linear or moves already, or no host has room.
+pub fn begin_move(
+    mut vg: Vg,
+    leaving: Leaving<'_>,
+    places: Places<'_>,
+    new: &NewVolume,
+    mut ids: impl Iterator<Item = Id>,
+) -> Result<Vg, Refusal> {
+    let mut wanted = Vec::new();
+    for lv in leaving.volumes {
+        if runs(&vg, lv).is_none() || lv.status.has("LOCKED") {
+            return Err(Refusal::unfit(&vg, &lv.name, "is not linear, so vg-tool does not move it"));
+        }
+        if Move::all(&vg).any(|going| going.volume.is_some_and(|volume| volume.id == lv.id)) {
+            return Err(Refusal::unfit(
+                &vg,
+                &lv.name,
+                "is being moved already. Wait with pvmove, or use pvmove --abort",
+            ));
+        }
+        wanted.extend(extents_on(&vg, lv, leaving.from).into_iter().map(|range| (*lv, range)));
+    }
+    let Some((last, _)) = wanted.last() else { return Ok(vg) };
+    let alloc = Alloc { policy: Some(new.alloc.policy_for(&vg, Some(last))), ..new.alloc.clone() };
+    let needed = wanted.iter().map(|(_, range)| u64::from(range.end - range.start)).sum();
+    let within = destination(&vg, leaving, places, alloc.policy == Some(Policy::Anywhere), needed)
+        .ok_or_else(|| Refusal::NoRoomForMove { lv: last.name.clone(), needed })?;
+    for (lv, range) in wanted {
+        let name =
+            (0u32..).map(|number| format!("pvmove{number}")).find(|name| vg.lv(name).is_none()).unwrap_or_default();
+        let id = ids.next().ok_or_else(|| Refusal::unfit(&vg, &lv.name, "has too many segments"))?;
+        let (tag, extents) =
+            (format!("{TAG}{}.{}-{}", lv.id.compact(), range.start, range.end), range.end - range.start);
+        let reserve =
+            NewVolume { id, extents: extents.into(), tags: vec![tag], alloc: alloc.clone(), ..new.part(name) };
+        vg = create_hidden(vg, reserve, &within)?;
+    }
+    Ok(vg)
+}
+
+/// The extents of the best host that has room for `needed` extents.
+fn destination(vg: &Vg, leaving: Leaving<'_>, places: Places<'_>, is_anywhere: bool, needed: u64) -> Option<Vec<Run>> {
+    let is_left = |pv: usize| leaving.from.iter().any(|run| run.pv == pv);
+    let is_copy = |lv: &Lv| leaving.copies.iter().any(|copy| copy.id == lv.id);
+    let reserves = Move::all(vg).filter(|going| going.volume.is_some_and(is_copy)).map(|going| going.reserve);
+    let taken: Vec<_> = leaving.copies.iter().copied().chain(reserves).flat_map(|lv| disks(vg, lv)).collect();
+    let own: Vec<_> = leaving.volumes.iter().flat_map(|lv| disks(vg, lv)).collect();
+    let shares_host = |pv: usize, others: &[usize]| others.iter().any(|other| places.hosts[*other] == places.hosts[pv]);
+    let is_apart =
+        |pv: usize| !is_left(pv) && !taken.contains(&pv) && (!shares_host(pv, &taken) || shares_host(pv, &own));
+    let within: Vec<_> = places.within.iter().filter(|run| is_anywhere || is_apart(run.pv)).copied().collect();
+    let staying: Vec<_> = own.iter().copied().filter(|pv| !is_left(*pv)).collect();
+    let hosts = Places { within: &within, ..places }.apart(1).into_iter().map(|runs| (total(&free(vg, &runs)), runs));
+    let rank =
+        |(room, runs): &(u64, Vec<Run>)| (shares_host(runs[0].pv, &staying), !shares_host(runs[0].pv, &taken), *room);
+    let best = hosts.rev().filter(|(room, _)| *room >= needed).max_by_key(rank).map(|(_, runs)| runs);
+    best.or_else(|| (is_anywhere && total(&free(vg, &within)) >= needed).then_some(within))
+}
+
+/// Gives the volume the first `count` extents of the reserve, which must have its data by now. Its former extents become
+/// free. The reserve is removed when nothing is left to move.
+///
+/// # Errors
+/// The group has no such reserve.
+pub fn advance_move(old: &Vg, reserve: &str, count: u32) -> Result<Vg, Refusal> {
+    let going = Move::of(old, find(old, reserve)?).ok_or_else(|| Refusal::unfit(old, reserve, "is not a move"))?;
+    let (mut vg, Range { start, end }) = (old.clone(), going.left);
+    let count = count.min(end - start);
+    let reserved = runs(old, going.reserve).unwrap_or_default();
+    if let Some((volume, own)) = going.volume.and_then(|volume| Some((volume, runs(old, volume)?))) {
+        let new = [slice(&own, 0..start), slice(&reserved, 0..count), slice(&own, start + count..u32::MAX)];
+        find_mut(&mut vg, &volume.name)?.segments = segments(old, &new.concat());
+    }
+    find_mut(&mut vg, reserve)?.segments = segments(old, &slice(&reserved, count..u32::MAX));
+    vg.lvs.retain(|lv| lv.name != reserve || start + count < end);
+    Ok(vg)
+}
+
+/// Calls a move off. Its extents stay reserved, because a program may still be writing to them.
+///
+/// # Errors
+/// The group has no such reserve.
+pub fn call_off_move(mut vg: Vg, reserve: &str) -> Result<Vg, Refusal> {
+    find_mut(&mut vg, reserve)?.tags = vec![format!("{TAG}off")];
+    Ok(vg)
+}
+
+#[cfg(test)]
+mod tests;

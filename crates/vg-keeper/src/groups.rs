@@ -1,0 +1,89 @@
+//! Has vg-tool go on with what is unfinished in clustered groups: it moves the data of the volumes that are active here or
+//! nowhere, and gives the newest metadata to disks that have come back.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use nines_cli::{clean, log};
+use nines_proto::ctl::{Client, ClientError};
+use nines_proto::records::groups::Group;
+use nines_proto::records::keys::GROUPS;
+use replica::mapped;
+
+use crate::elsewhere::vg_tool;
+
+/// Time between two looks while anything is unfinished.
+const LOOK: Duration = Duration::from_secs(1);
+/// Time between two runs of vg-tool while another host moves data, or a move fails.
+const MOVING: Duration = Duration::from_secs(5);
+/// Time between two runs of vg-tool that look for a disk. Each activation looks for it too.
+const BEHIND: Duration = Duration::from_secs(20);
+
+/// The runs of vg-tool for one group.
+#[derive(Debug, Default)]
+struct Runs {
+    thread: Option<JoinHandle<Result<(), String>>>,
+    ended: Option<Instant>,
+    /// The last logged error, so that it is not logged again.
+    trouble: String,
+}
+
+/// Starts the thread. It ends with the process.
+///
+/// # Errors
+/// The system allows no more threads.
+pub fn watch(socket: Option<PathBuf>) -> io::Result<()> {
+    let run = move || {
+        let mut runs = BTreeMap::new();
+        loop {
+            // The main loop logs it if cluster-join does not answer.
+            let _ = follow(socket.as_deref(), &mut runs);
+            thread::sleep(LOOK);
+        }
+    };
+    thread::Builder::new().name("groups".into()).spawn(run).map(drop)
+}
+
+fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>) -> Result<(), ClientError> {
+    let mut client = Client::connect(socket)?;
+    loop {
+        let (revision, entries) = client.keys(GROUPS, true)?;
+        runs.retain(|key, _| entries.iter().any(|entry| entry.key == *key));
+        let mut is_unfinished = false;
+        for entry in entries {
+            let Ok(group) = serde_json::from_str::<Group>(&entry.value) else { continue };
+            let pause = match () {
+                // A guest waits for a command that may have been killed.
+                () if mapped::held().iter().any(|uuid| uuid.contains(&entry.key[GROUPS.len()..])) => LOOK,
+                () if group.moves > 0 => MOVING,
+                () if !group.behind.is_empty() => BEHIND,
+                () => continue,
+            };
+            runs.entry(entry.key).or_default().keep(group.name, pause);
+            is_unfinished = true;
+        }
+        match client.watch(GROUPS, revision, is_unfinished.then_some(LOOK)) {
+            Ok(_) | Err(ClientError::Slow { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+impl Runs {
+    /// Starts vg-tool for the group `name`, unless it runs, or has ended less than `pause` ago.
+    fn keep(&mut self, name: String, pause: Duration) {
+        if let Some(thread) = self.thread.take_if(|thread| thread.is_finished()) {
+            let trouble = thread.join().ok().and_then(Result::err).unwrap_or_default();
+            if !trouble.is_empty() && trouble != self.trouble {
+                log(format_args!("{}: {trouble}", clean(&name)));
+            }
+            (self.trouble, self.ended) = (trouble, Some(Instant::now()));
+        }
+        if self.thread.is_none() && self.ended.is_none_or(|ended| ended.elapsed() >= pause) {
+            self.thread = Some(thread::spawn(move || vg_tool(&["vgchange", "--poll", "y", "--", &name])));
+        }
+    }
+}

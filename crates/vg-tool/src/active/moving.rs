@@ -1,0 +1,194 @@
+//! The device of a volume whose extents move (see [`crate::moving`]). It keeps its table while the data is copied, so the
+//! guest never waits for the destination. Device-mapper's statistics show where the guest has written meanwhile.
+
+use std::ops::Range;
+
+use lvm2_format::{Lv, Vg};
+use nines_sys::dm::Target;
+use replica::mapped;
+
+use super::intent::Intent;
+use super::stack::{Layer, Stack, Table, possible};
+use super::{Activation, Mapper, dm_uuid, flush, targets};
+use crate::stop::{Context, Result, Stop};
+
+/// Writes are counted in at most this many areas. Each costs the kernel about 100 bytes for each processor.
+const AREAS: u64 = 8192;
+/// The smallest area, in sectors.
+const SMALLEST: u64 = 64;
+
+impl Activation<'_> {
+    /// The uuid of the device that maps the extents of `lv`. `None`: the volume has no device here.
+    ///
+    /// # Errors
+    /// Its devices are being changed, or do not have the table of its metadata, as when its disk is away.
+    pub fn extents_device(&self, lv: &Lv) -> Result<Option<String>> {
+        let vg = &*self.group.vg;
+        let (own, name) = (dm_uuid(vg, lv), format!("{}/{}", vg.name, lv.name));
+        let is_settled = Intent::unfinished(self.conf, vg)?.iter().all(|root| root.id != vg.root(lv).id);
+        let mut has_devices = false;
+        for uuid in possible(vg, vg.root(lv)).into_iter().filter(|uuid| uuid.starts_with(&own)) {
+            let Some(info) = self.mapper.status(&uuid).at(&name)? else { continue };
+            if is_settled && info.live_table && !info.suspended && self.maps(&uuid, lv)? {
+                return Ok(Some(uuid));
+            }
+            has_devices = true;
+        }
+        if has_devices {
+            return Err(Stop::failed(format_args!("{name}: its device is suspended, or does not map its extents.")));
+        }
+        Ok(None)
+    }
+
+    fn maps(&self, uuid: &str, lv: &Lv) -> Result<bool> {
+        let trimmed = |target: Target| Target { params: target.params.trim_end().into(), ..target };
+        let wanted = targets(self.world, self.group, lv, flush::sink)?;
+        Ok(self.mapper.table(uuid).at(&lv.name)?.into_iter().map(trimmed).eq(wanted))
+    }
+
+    /// Suspends the device `uuid` of `lv`. Only [`Activation::refresh`] resumes it, and never with a table of other
+    /// extents than the metadata has by then.
+    ///
+    /// # Errors
+    /// The kernel refuses, or vg-keeper has just taken the table away.
+    pub fn hold(&self, lv: &Lv, uuid: &str) -> Result<()> {
+        let vg = &*self.group.vg;
+        mapped::hold(uuid).at(&lv.name)?;
+        if !self.maps(uuid, lv)? {
+            return Err(Stop::failed(format_args!("{}/{}: its disk is away.", vg.name, lv.name)));
+        }
+        self.mapper.suspend(uuid, false).at(format_args!("{}/{}: cannot suspend it", vg.name, lv.name))
+    }
+
+    /// Resumes the devices of a family that [`Activation::hold`] has suspended. If a disk has gone meanwhile, the device
+    /// fails its requests, so that the gate or the mirror above deals with them, and keeps its mark until the disk is back.
+    pub(super) fn end_holds(&self, root: &Lv) -> Result<()> {
+        let vg = &*self.group.vg;
+        for (uuid, lv) in held(vg).into_iter().filter(|(_, lv)| vg.root(lv).id == root.id) {
+            let Some(info) = self.mapper.status(&uuid).at(&uuid)? else {
+                mapped::release(&uuid).at(&uuid)?;
+                continue;
+            };
+            let own = Stack::new(vg, self.mapper).own(lv, Table::Extents);
+            let is_public = own.is_public && own.uuid == uuid;
+            let mut layer = Layer { name: info.name, uuid: uuid.clone(), is_public, is_forced: info.suspended, ..own };
+            let is_in_reach = self.own(&layer).is_ok();
+            if !is_in_reach {
+                layer.table = Table::line(vg.sectors(lv), "error", String::new());
+            }
+            self.begin(vg, root)?.build(vg, &[layer], |layer| self.own(layer))?;
+            if is_in_reach {
+                mapped::release(&uuid).at(&uuid)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The devices of a group that [`Activation::hold`] has marked: their uuids and their volumes.
+#[must_use]
+pub fn held(vg: &Vg) -> Vec<(String, &Lv)> {
+    let with_volume = |uuid: String| vg.lvs.iter().find(|lv| uuid.starts_with(&dm_uuid(vg, lv))).map(|lv| (uuid, lv));
+    mapped::held().into_iter().filter_map(with_volume).collect()
+}
+
+/// Counts the completed writes to a range of a device (Linux, `Documentation/admin-guide/device-mapper/statistics.rst`).
+pub struct Writes<'a> {
+    mapper: &'a dyn Mapper,
+    pub uuid: String,
+    /// The name under which the kernel lists this range.
+    program: String,
+    region: String,
+    seen: Vec<Area>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Area {
+    sectors: Range<u64>,
+    /// The number of writes, and of their sectors.
+    written: (u64, u64),
+}
+
+impl<'a> Writes<'a> {
+    /// Begins to count. No other process may use `program` at the same time.
+    ///
+    /// # Errors
+    /// The kernel refuses.
+    pub fn count(mapper: &'a dyn Mapper, uuid: String, program: String, sectors: &Range<u64>) -> Result<Self> {
+        let mut writes = Self { mapper, uuid, program, region: String::new(), seen: Vec::new() };
+        // A command that was killed has left its counters behind.
+        writes.delete()?;
+        let length = sectors.end - sectors.start;
+        let step = length.div_ceil(AREAS).next_power_of_two().max(SMALLEST);
+        let create = format!("@stats_create {}+{length} {step} {}", sectors.start, writes.program);
+        writes.region = writes.ask(&create)?.trim().to_owned();
+        writes.seen = writes.read()?;
+        Ok(writes)
+    }
+
+    /// Whether the device is still the one on which the counting began.
+    #[must_use]
+    pub fn is_unbroken(&self) -> bool {
+        self.regions().is_ok_and(|regions| regions == [self.region.clone()])
+    }
+
+    /// The ranges of sectors that were written since the last call, in their order.
+    ///
+    /// # Errors
+    /// The device was removed.
+    pub fn since(&mut self) -> Result<Vec<Range<u64>>> {
+        let now = self.read()?;
+        if !self.is_unbroken() || now.len() != self.seen.len() {
+            return Err(Stop::failed(format_args!("{}: was deactivated", self.uuid)));
+        }
+        let changed: Vec<_> =
+            now.iter().zip(&self.seen).filter(|(a, b)| a != b).map(|(a, _)| a.sectors.clone()).collect();
+        self.seen = now;
+        Ok(changed.chunk_by(|a, b| a.end == b.start).map(|run| run[0].start..run[run.len() - 1].end).collect())
+    }
+
+    fn read(&self) -> Result<Vec<Area>> {
+        let text = self.ask(&format!("@stats_print {}", self.region))?;
+        let areas = text.lines().map(area).collect::<Option<Vec<_>>>().filter(|areas| !areas.is_empty());
+        areas.ok_or("the kernel's statistics have an unknown form").at(&self.uuid)
+    }
+
+    fn regions(&self) -> Result<Vec<String>> {
+        let list = self.ask(&format!("@stats_list {}", self.program))?;
+        Ok(list.lines().filter_map(|line| Some(line.split_once(':')?.0.to_owned())).collect())
+    }
+
+    fn delete(&self) -> Result<()> {
+        self.regions()?.iter().try_for_each(|region| self.ask(&format!("@stats_delete {region}")).map(drop))
+    }
+
+    fn ask(&self, message: &str) -> Result<String> {
+        self.mapper.message(&self.uuid, message).at(format_args!("{}: {message}", self.uuid))
+    }
+}
+
+impl Drop for Writes<'_> {
+    fn drop(&mut self) {
+        // The counters have gone with the device if this fails.
+        let _ = self.delete();
+    }
+}
+
+/// Reads a line `START+LENGTH`, four counters of reads, and the same four of writes.
+fn area(line: &str) -> Option<Area> {
+    let numbers = line.split([' ', '+']).take(10).map(|word| word.parse().ok()).collect::<Option<Vec<u64>>>()?;
+    let [start, length, _, _, _, _, writes, _, sectors, _] = numbers[..] else { return None };
+    Some(Area { sectors: start..start.checked_add(length)?, written: (writes, sectors) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_counters_of_writes_are_read() {
+        let line = "8192+64 1 0 8 3 2 0 16 5 0 7 8 3 5";
+        assert_eq!(area(line), Some(Area { sectors: 8192..8256, written: (2, 16) }));
+        assert!((0..line.len()).all(|end| area(&line[..end]).is_none_or(|cut| Some(cut) == area(line))));
+    }
+}

@@ -1,0 +1,108 @@
+//! pvchange: changes whether physical volumes get new extents or metadata, and their tags.
+
+use lvm2_edit::Retag;
+use lvm2_format::Vg;
+use lvm2_format::vg::PV_STATUS;
+
+use crate::change::{Change, change_group};
+use crate::cmd::{Command, no_such_syntax};
+use crate::each::{each, exit_code};
+use crate::label::set_ignored;
+use crate::opened::Opened;
+use crate::opts::opt;
+use crate::replaced::is_stamp;
+use crate::say::error;
+use crate::session::Session;
+use crate::stop::{Result, Stop};
+use crate::values::TAG_OPTIONS;
+use crate::{target, values};
+
+pub const COMMAND: Command = Command {
+    name: "pvchange",
+    about: "keep new volumes or the metadata off physical volumes, or change their tags",
+    usage: "-x y|n|--metadataignore y|n|--addtag TAG|--deltag TAG DEVICE...|-a",
+    examples: &[
+        ("pvchange -x n /dev/etherd/e0.1", "before pvmove empties it"),
+        ("pvchange --metadataignore y /dev/etherd/e0.1", "its metadata area is full, and other disks have larger ones"),
+    ],
+    options: &[
+        &[
+            opt("all", Some('a'), None, "change all devices that belong to a group"),
+            opt("allocatable", Some('x'), Some("y|n"), "n: no volume gets new extents on the device"),
+            opt("metadataignore", None, Some("y|n"), "y: the device gets no copy of the group's metadata"),
+        ],
+        TAG_OPTIONS,
+    ],
+    run,
+};
+
+fn run(session: &Session) -> Result<u8> {
+    let options = &session.options;
+    let (allocatable, ignored) = (options.yes_no("allocatable")?, options.yes_no("metadataignore")?);
+    let retag = values::retag(options)?;
+    if options.args.is_empty() != options.has("all") || allocatable.is_none() && ignored.is_none() && retag.is_empty() {
+        return Err(no_such_syntax("pvchange"));
+    }
+    if let Some(tag) = retag.add.iter().chain(&retag.remove).find(|tag| is_stamp(tag)) {
+        return Err(Stop::failed(format_args!(
+            "The tag {tag} tells a disk from its predecessor, and cannot be changed."
+        )));
+    }
+    let (mut paths, mut done) = (options.args.clone(), 0);
+    if options.has("all") {
+        let world = session.look()?;
+        let members = (0..world.pvs.len()).filter(|pv| world.group_of(*pv).is_some());
+        paths.extend(members.map(|pv| world.pvs[pv].device.name()));
+    }
+    let complete = each(&paths, |path| {
+        let group = target::group_of(session, path)?;
+        let is_changed = change_group(session, &group, |opened| {
+            let Some(vg) = edit(opened, path, allocatable, &retag)? else { return Ok((Change::Nothing, false)) };
+            let vg = ignored.into_iter().try_fold(vg, |vg, ignored| ignore(session, opened, vg, path, ignored))?;
+            Ok((Change::Write(vg), true))
+        })?;
+        if is_changed {
+            session.say.result(format_args!("Physical volume \"{path}\" changed"));
+            done += 1;
+        } else {
+            session.say.result(format_args!("Physical volume {path} not changed"));
+        }
+        Ok(true)
+    });
+    let count = |count: usize| format!("{count} physical volume{}", if count == 1 { "" } else { "s" });
+    session.say.result(format_args!("{} changed / {} not changed", count(done), count(paths.len() - done)));
+    Ok(exit_code(complete))
+}
+
+/// `None`: the device is as `allocatable` says already. LVM2 then changes nothing else either.
+fn edit(opened: &Opened, path: &str, allocatable: Option<bool>, retag: &Retag) -> Result<Option<Vg>> {
+    let (index, _) = opened.present(path)?;
+    let mut vg = retag.pv(Vg::clone(&opened.vg()), index);
+    if let Some(on) = allocatable {
+        if vg.pvs[index].status.has("ALLOCATABLE") == on {
+            let un = if on { "" } else { "un" };
+            error(format_args!("Physical volume \"{path}\" is already {un}allocatable."));
+            return Ok(None);
+        }
+        vg.pvs[index].status.set(PV_STATUS, "ALLOCATABLE", on);
+    }
+    Ok(Some(vg))
+}
+
+/// Changes the headers of the device's metadata areas.
+fn ignore(session: &Session, opened: &mut Opened, mut vg: Vg, path: &str, on: bool) -> Result<Vg> {
+    let (_, own) = opened.present(path)?;
+    let others = opened.group().devices.iter().flatten().filter(|at| **at != own).map(|at| &opened.world.pvs[*at]);
+    let texts = others.flat_map(|found| &found.areas).filter_map(|area| area.text.as_ref());
+    let copies = u32::try_from(texts.filter(|text| text.seqno == vg.seqno).count()).unwrap_or(u32::MAX);
+    if on && copies == 0 {
+        return Err(Stop::failed(format_args!("Cannot disable all metadata areas in volume group {}.", vg.name)));
+    }
+    set_ignored(session, &opened.world.pvs[own], on)?;
+    opened.read_again(session)?;
+    // A higher number of copies would put the area back into use.
+    if on {
+        vg.metadata_copies = vg.metadata_copies.min(copies);
+    }
+    Ok(vg)
+}

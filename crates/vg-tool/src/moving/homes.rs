@@ -1,0 +1,47 @@
+//! The cluster's records say which host has each copy. Maintenances and failovers rely on that, so a volume that moves
+//! loses its host there. vg-keeper records the new one when the whole volume is on one host, and active.
+
+use std::collections::BTreeSet;
+
+use nines_proto::ctl::{Client, ClientError, ErrorKind};
+use nines_proto::records::copies::Entry;
+use nines_proto::records::keys;
+use nines_proto::records::mirrors::Stored;
+
+/// Removes the host of the volume `id` from all records, and gives it the AoE addresses `added` as well.
+///
+/// # Errors
+/// The cluster has no majority.
+pub fn spread(client: &mut Client, id: &str, added: &BTreeSet<String>) -> Result<(), String> {
+    loop {
+        match try_spread(client, id, added) {
+            Err(error) if error.refusal().is_some_and(|it| it.kind == ErrorKind::Changed) => {}
+            done => return done.map_err(|error| error.with_causes()),
+        }
+    }
+}
+
+fn try_spread(client: &mut Client, id: &str, added: &BTreeSet<String>) -> Result<(), ClientError> {
+    let change = |own: &str, home: &mut String, exports: &mut BTreeSet<String>| {
+        if own == id {
+            home.clear();
+            exports.extend(added.iter().cloned());
+        }
+    };
+    for mut entry in Entry::all(client)? {
+        let mut next = entry.record.clone();
+        next.copies.iter_mut().for_each(|copy| change(&copy.id, &mut copy.home, &mut copy.exports));
+        next.singles.iter_mut().for_each(|single| change(&single.id, &mut single.home, &mut single.exports));
+        if next != entry.record {
+            entry.put(client, next)?;
+        }
+    }
+    for mut stored in client.keys(keys::MIRRORS, false)?.1.iter().filter_map(|entry| Stored::read(entry)?.ok()) {
+        let mut next = stored.mirror.clone();
+        next.legs.iter_mut().for_each(|leg| change(&leg.copy.id, &mut leg.copy.home, &mut leg.copy.exports));
+        if next != stored.mirror {
+            stored.put(client, Some(next))?;
+        }
+    }
+    Ok(())
+}

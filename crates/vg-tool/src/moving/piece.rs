@@ -1,0 +1,212 @@
+//! Moves the next piece of a volume.
+//!
+//! A piece of an inactive volume is copied under the group's lock, which keeps every host from activating it. A piece of
+//! an active volume is copied without that lock, and then again where it was written meanwhile. Its device is suspended
+//! only for the last of these writes and for the change of the metadata.
+
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use lvm2_edit::{Move, advance_move, disks};
+use lvm2_format::{Id, Lv, Vg};
+use nines_proto::ctl::Mode;
+
+use super::homes;
+use super::spans::Spans;
+use crate::active::{Undisturbed, Writes};
+use crate::dev::Device;
+use crate::lock::{Cluster, lv_resource};
+use crate::opened::{Opened, Purpose};
+use crate::session::Session;
+use crate::stop::{Context, Result, Stop};
+use crate::{backup, partial};
+
+/// The longest piece of an active volume, in sectors: 1 GiB.
+const LONGEST: u64 = 1 << 21;
+/// How long data is copied under the group's lock, for which a failover may be waiting.
+const LOCKED: Duration = Duration::from_secs(1);
+/// How long data is copied while the guest's requests wait.
+const SUSPENDED: Duration = Duration::from_millis(150);
+/// How often the written parts of a piece are copied again before the group is locked.
+const ROUNDS: usize = 4;
+
+pub enum Step {
+    /// The group is this now. The move may have come no further, if the volume was started or stopped meanwhile.
+    Moved(Rc<Vg>),
+    Ended,
+    /// Another host has the volume active.
+    Elsewhere,
+}
+
+/// Carries out one move.
+pub struct Mover<'a> {
+    session: &'a Session,
+    group: &'a str,
+    reserve: Id,
+    /// The connection with the lock of the reserve.
+    lock: Option<&'a Cluster>,
+    /// The length of the next piece, in extents. It is short if the guest writes faster than its writes are copied.
+    length: u32,
+}
+
+/// What must not change while a piece of an active volume is copied.
+#[derive(PartialEq, Eq)]
+struct Setting {
+    volume: Id,
+    /// The first extent of the piece.
+    start: u32,
+    /// The uuid of the device with the volume's extents, if it has one.
+    device: Option<String>,
+    /// The generation of this host's lock of the volume.
+    generation: Option<u64>,
+}
+
+impl<'a> Mover<'a> {
+    pub fn new(session: &'a Session, vg: &'a Vg, reserve: Id, lock: Option<&'a Cluster>) -> Self {
+        Self { session, group: &vg.name, reserve, lock, length: u32::MAX }
+    }
+
+    /// # Errors
+    /// A disk is missing or fails, or the group cannot be changed. The piece has moved completely or not at all.
+    pub fn piece(&mut self) -> Result<Step> {
+        let mut opened = self.open()?;
+        let vg = opened.vg();
+        let Some(going) = self.find(&vg) else { return Ok(Step::Ended) };
+        let Some(lv) = going.volume else { return self.commit(opened, &going, 0) };
+        let Some(setting) = self.setting(&mut opened, &going, lv)? else { return Ok(Step::Elsewhere) };
+        let longest = u32::try_from(LONGEST / vg.extent_size).unwrap_or(u32::MAX).max(1);
+        let mut spans = Spans::open(&opened, &going, longest.min(self.length), self.lock)?;
+        let Some(uuid) = setting.device.clone() else {
+            spans.copy(&[spans.sectors()], LOCKED)?;
+            return self.commit(opened, &going, spans.extents());
+        };
+        let program = format!("vg-tool-{}", self.reserve.compact().replace(['!', '#'], "-"));
+        let mut writes = Writes::count(self.session.need_mapper()?, uuid, program, &spans.sectors())?;
+        drop(opened);
+        spans.copy(&[spans.sectors()], Duration::MAX)?;
+        for _ in 0..ROUNDS {
+            let began = Instant::now();
+            let Ok(written) = writes.since() else { break };
+            spans.copy(&written, Duration::MAX)?;
+            if began.elapsed() < SUSPENDED {
+                break;
+            }
+        }
+        self.switch(&setting, spans, writes)
+    }
+
+    /// Gives the active volume the extents that were copied, or a first part of them.
+    fn switch(&mut self, before: &Setting, mut spans: Spans<'_>, mut writes: Writes<'_>) -> Result<Step> {
+        let mut opened = self.open()?;
+        let vg = opened.vg();
+        let Some((going, lv)) = self.find(&vg).and_then(|going| Some((going.clone(), going.volume?))) else {
+            return Ok(Step::Moved(vg));
+        };
+        let is_same = self.setting(&mut opened, &going, lv)?.as_ref() == Some(before);
+        if !is_same || !writes.is_unbroken() || !spans.are_those_of(&opened, &going) {
+            return Ok(Step::Moved(vg));
+        }
+        spans.copy(&writes.since()?, LOCKED)?;
+        self.prepare(&mut opened, &going)?;
+        // Block signals: after an exit, the guest would wait for the next command.
+        let _undisturbed = Undisturbed::begin().at(&lv.name)?;
+        self.hold_and_write(opened, &going, lv, spans, writes)
+    }
+
+    fn hold_and_write(
+        &mut self,
+        mut opened: Opened,
+        going: &Move<'_>,
+        lv: &Lv,
+        mut spans: Spans<'_>,
+        mut writes: Writes<'_>,
+    ) -> Result<Step> {
+        let held = opened.activation(self.session)?.hold(lv, &writes.uuid);
+        if let Err(stop) = held.and_then(|()| spans.copy(&writes.since()?, SUSPENDED)) {
+            return opened.finish_devices(self.session).and(Err(stop));
+        }
+        // After the last piece, no later command would delete the counters of this one.
+        drop(writes);
+        self.length = spans.extents().saturating_mul(2);
+        self.write(opened, going, spans.extents())
+    }
+
+    /// Locks the group. A local group with a missing disk is opened too, so that a move to that disk can be called off.
+    fn open(&self) -> Result<Opened> {
+        Opened::lock_and_read(self.session, self.group, Purpose::Repair)
+    }
+
+    fn find<'v>(&self, vg: &'v Vg) -> Option<Move<'v>> {
+        Move::all(vg).find(|going| going.reserve.id == self.reserve)
+    }
+
+    /// `None`: another host may write to the volume.
+    fn setting(&self, opened: &mut Opened, going: &Move<'_>, lv: &Lv) -> Result<Option<Setting>> {
+        let (vg, mut generation) = (opened.vg(), None);
+        if let Some(cluster) = &mut opened.cluster {
+            let resource = lv_resource(&vg, lv);
+            for (_, holder) in cluster.granted()?.into_iter().filter(|(name, _)| *name == resource) {
+                if holder.node != cluster.node || holder.mode != Mode::Ex {
+                    return Ok(None);
+                }
+                generation = Some(holder.generation);
+            }
+        }
+        if !vg.is_clustered() {
+            partial::check_whole(opened.group())?;
+        }
+        [lv, going.reserve].into_iter().try_for_each(|lv| partial::check_volume(opened.group(), &vg, lv))?;
+        // Without device-mapper, a volume is known to be inactive only if nothing at all is built on its disks.
+        let is_held =
+            |pv: usize| opened.group().devices[pv].is_some_and(|at| opened.world.pvs[at].device.has_holders());
+        let is_asked =
+            generation.is_some() || self.session.mapper().is_some() || disks(&vg, lv).into_iter().any(is_held);
+        let device = if is_asked { opened.activation(self.session)?.extents_device(lv)? } else { None };
+        Ok(Some(Setting { volume: lv.id, start: going.left.start, device, generation }))
+    }
+
+    fn commit(&self, mut opened: Opened, going: &Move<'_>, count: u32) -> Result<Step> {
+        self.prepare(&mut opened, going)?;
+        self.write(opened, going, count)
+    }
+
+    /// The slow steps before a change of the metadata.
+    fn prepare(&self, opened: &mut Opened, going: &Move<'_>) -> Result<()> {
+        let vg = opened.vg();
+        partial::check_change(&opened.world, opened.group(), &opened.with_missing(Vg::clone(&vg)))?;
+        let (devices, disks) = (&opened.group().devices, disks(&vg, going.reserve));
+        let destinations = disks.into_iter().filter_map(|pv| Some(&opened.world.pvs[devices[pv]?].device));
+        let exports = destinations.filter_map(Device::aoe_address).collect();
+        let (Some(cluster), Some(lv)) = (opened.cluster.as_mut(), going.volume) else { return Ok(()) };
+        homes::spread(&mut cluster.client, &vg.id_of(lv), &exports).at(format_args!("{}/{}", self.group, lv.name))
+    }
+
+    /// Writes the group with `count` more extents moved, and resumes the volume. It is not archived: the former extents
+    /// are stale from now on, and a long move would push all other files out of the archive.
+    fn write(&self, mut opened: Opened, going: &Move<'_>, count: u32) -> Result<Step> {
+        let session = self.session;
+        let old = opened.vg();
+        let mut vg = opened.with_missing(advance_move(&old, &going.reserve.name, count)?);
+        let mut precommitted = match opened.precommit(session, &mut vg) {
+            Ok(precommitted) => precommitted,
+            Err(stop) => return opened.finish_devices(session).and(Err(stop)),
+        };
+        // No cluster keeps a local group from using the source alone, so that disk must be the first to know.
+        going.next(&old, count)[0].iter().for_each(|run| precommitted.writer.begin_with(old.pvs[run.pv].id));
+        let outcome = precommitted.commit(session, opened.cluster.as_ref()).map(|written| {
+            opened.replace(vg);
+            (written.is_everywhere(), written.record(&opened.vg()))
+        });
+        match outcome {
+            Ok((_, Ok(()))) => opened.finish_devices(session)?,
+            Ok((true, Err(stop))) => return opened.finish_devices(session).and(Err(stop)),
+            // It is open which metadata will count. The next reading of the group decides that.
+            Ok((false, Err(stop))) | Err(stop) => {
+                drop(opened);
+                return Err(self.open().err().into_iter().fold(stop, |stop: Stop, also| stop.then(also.message)));
+            }
+        }
+        backup::backup(&session.conf, &session.host, &opened.vg(), session.say);
+        Ok(Step::Moved(opened.vg()))
+    }
+}

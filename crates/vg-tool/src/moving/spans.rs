@@ -1,0 +1,182 @@
+//! Copies a piece of a volume straight from disk to disk. The volume's device stays closed, so its domain can stop and
+//! migrate at any time.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::ops::Range;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use lvm2_edit::{Move, Run};
+use lvm2_format::{Id, Identity, Vg};
+
+use crate::dev::Disk;
+use crate::lock::{Cluster, still_locked};
+use crate::opened::Opened;
+use crate::stop::{Context, Result, Stop};
+
+/// One thread reads while the other writes. More requests would only make the guests wait behind them.
+const THREADS: usize = 2;
+/// The longest request, in sectors.
+const BLOCK: u64 = 2048;
+
+/// A physical volume, and a sector on it.
+type Place = (Id, u64);
+
+/// A piece of a volume: where each of its extents is, and where it goes.
+pub struct Spans<'a> {
+    group: String,
+    extent_size: u64,
+    /// The sector of the volume at which the piece begins.
+    start: u64,
+    extents: Vec<[Place; 2]>,
+    disks: BTreeMap<Id, (String, Identity, Disk)>,
+    lock: Option<&'a Cluster>,
+}
+
+impl<'a> Spans<'a> {
+    /// Opens the disks of the next extents of a move, at most `count`. Nothing is written after `lock` is lost.
+    ///
+    /// # Errors
+    /// A disk cannot be opened, or may still get the writes of a host that has failed.
+    pub fn open(opened: &Opened, going: &Move<'_>, count: u32, lock: Option<&'a Cluster>) -> Result<Self> {
+        let vg = opened.vg();
+        let (extents, mut disks, mut paths) = (places(&vg, going, count), BTreeMap::new(), Vec::new());
+        for (id, _) in extents.iter().flatten() {
+            let Entry::Vacant(entry) = disks.entry(*id) else { continue };
+            let found = opened.world.pvs.iter().find(|found| found.label.id == *id).ok_or("is missing").at(id)?;
+            let name = found.device.name();
+            entry.insert((name.clone(), found.identity, Disk::open(&found.device.path, true, false).at(name)?));
+            paths.push(found.device.path.clone());
+        }
+        if vg.is_clustered() {
+            replica::late_writes::wait_for(paths).map_err(Stop::failed)?;
+        }
+        let start = u64::from(going.left.start) * vg.extent_size;
+        Ok(Self { group: vg.name.clone(), extent_size: vg.extent_size, start, extents, disks, lock })
+    }
+
+    /// Whether the move still has these extents, on the same disks.
+    pub fn are_those_of(&self, opened: &Opened, going: &Move<'_>) -> bool {
+        let is_there = |identity: &Identity| opened.world.pvs.iter().any(|found| found.identity == *identity);
+        self.extents == places(&opened.vg(), going, self.extents())
+            && self.disks.values().all(|(_, it, _)| is_there(it))
+    }
+
+    pub fn extents(&self) -> u32 {
+        u32::try_from(self.extents.len()).unwrap_or(u32::MAX)
+    }
+
+    /// The piece, as sectors of the volume.
+    pub fn sectors(&self) -> Range<u64> {
+        self.start..self.start + u64::from(self.extents()) * self.extent_size
+    }
+
+    /// Copies these sectors of the volume durably, in their order. When the `time` is over, the piece is cut off before
+    /// the next extent that needs copying. It always keeps its first extent.
+    ///
+    /// # Errors
+    /// A disk fails, or the lock is lost.
+    pub fn copy(&mut self, ranges: &[Range<u64>], time: Duration) -> Result<()> {
+        let began = Instant::now();
+        let queue = Mutex::new(Queue::new(ranges, self.sectors(), self.extent_size));
+        let has_failed = AtomicBool::new(false);
+        let next = || queue.lock().ok()?.take(began.elapsed() >= time).filter(|_| !has_failed.load(Relaxed));
+        let work = || {
+            while let Some(block) = next() {
+                self.copy_block(&block).inspect_err(|_| has_failed.store(true, Relaxed))?;
+            }
+            Ok(())
+        };
+        thread::scope(|scope| {
+            let threads: Vec<_> = (0..THREADS).map(|_| scope.spawn(work)).collect();
+            threads
+                .into_iter()
+                .try_for_each(|it| it.join().unwrap_or_else(|_| Err(Stop::failed("A thread has failed."))))
+        })?;
+        if let Some(uncopied) = queue.into_inner().at(&self.group)?.blocks.last() {
+            self.extents.truncate(uncopied.extent);
+        }
+        let is_destination = |id: &Id| self.extents.iter().any(|[_, (to, _)]| to == id);
+        self.disks.iter().filter(|(id, _)| is_destination(id)).try_for_each(|(_, (name, _, disk))| disk.sync().at(name))
+    }
+
+    fn copy_block(&self, Block { extent, sectors }: &Block) -> Result<()> {
+        let [(from, source), (to, destination)] =
+            self.extents[*extent].map(|(id, at)| (&self.disks[&id], at + sectors.start));
+        let length = (sectors.end - sectors.start) * 512;
+        let bytes = from.2.read(source * 512, length).at(format_args!("{}: cannot read sector {source}", from.0))?;
+        if bytes.len() as u64 != length {
+            return Err(Stop::failed(format_args!("{}: ends before sector {}", from.0, source + length / 512)));
+        }
+        still_locked(self.lock, &self.group)?;
+        to.2.write(destination * 512, &bytes).at(format_args!("{}: cannot write sector {destination}", to.0))
+    }
+}
+
+fn places(vg: &Vg, going: &Move<'_>, count: u32) -> Vec<[Place; 2]> {
+    let each = |runs: Vec<Run>| {
+        let extents = runs.into_iter().flat_map(|run| (run.start..run.end()).map(move |at| (&vg.pvs[run.pv], at)));
+        extents.map(|(pv, at)| (pv.id, pv.pe_start + u64::from(at) * vg.extent_size))
+    };
+    let [from, to] = going.next(vg, count.min(going.left.end - going.left.start)).map(each);
+    from.zip(to).map(Into::into).collect()
+}
+
+/// One request: the index of an extent of the piece, and sectors of that extent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Block {
+    extent: usize,
+    sectors: Range<u64>,
+}
+
+struct Queue {
+    /// The next block is the last.
+    blocks: Vec<Block>,
+    /// The extent of the block that was taken last.
+    extent: usize,
+}
+
+impl Queue {
+    fn new(ranges: &[Range<u64>], piece: Range<u64>, extent_size: u64) -> Self {
+        let mut blocks = Vec::new();
+        for range in ranges {
+            let (mut at, end) = (range.start.max(piece.start), range.end.min(piece.end));
+            while at < end {
+                let (extent, start) = ((at - piece.start) / extent_size, (at - piece.start) % extent_size);
+                let length = BLOCK.min(end - at).min(extent_size - start);
+                blocks.push(Block {
+                    extent: usize::try_from(extent).unwrap_or(usize::MAX),
+                    sectors: start..start + length,
+                });
+                at += length;
+            }
+        }
+        blocks.reverse();
+        Self { blocks, extent: 0 }
+    }
+
+    /// An extent is never left half copied.
+    fn take(&mut self, is_late: bool) -> Option<Block> {
+        let block = self.blocks.pop_if(|block| !is_late || block.extent == self.extent)?;
+        self.extent = block.extent;
+        Some(block)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_copy_ends_with_an_extent() {
+        let block = |extent, sectors| Some(Block { extent, sectors });
+        let mut queue = Queue::new(&[4000..8200, 12_000..99_000], 4096..16_384, 4096);
+        assert_eq!([(); 3].map(|()| queue.take(true)), [block(0, 0..2048), block(0, 2048..4096), None]);
+        assert_eq!(queue.take(false), block(1, 0..8));
+        assert_eq!([(); 2].map(|()| queue.take(true)), [block(1, 3808..4096), None]);
+        assert_eq!(queue.blocks.last().map(|block| block.extent), Some(2));
+    }
+}

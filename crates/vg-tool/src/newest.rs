@@ -1,0 +1,117 @@
+//! Keeps old metadata of a clustered group from being used. The group can be changed while a disk is away, and later
+//! that disk may be the only one in reach. So the cluster records each sequence number twice: before the first disk
+//! commits it, and before any device follows it.
+
+use lvm2_format::Vg;
+use nines_proto::ctl::{Client, ClientError, ErrorKind};
+use nines_proto::records::groups::{Group, Standing};
+use nines_proto::records::keys;
+
+use crate::stop::{Context, Result, Stop};
+
+/// The record of a group, as it was read.
+#[derive(Debug)]
+pub struct Newest {
+    client: Client,
+    key: String,
+    revision: u64,
+    record: Group,
+}
+
+impl Newest {
+    /// # Errors
+    /// The cluster has no majority.
+    pub fn read(vg: &Vg) -> Result<Self> {
+        let key = keys::group(vg.id.compact());
+        let mut client = Client::connect(None).map_err(|error| failed(&vg.name, &error))?;
+        let (_, entry) = client.get(&key, false).map_err(|error| failed(&vg.name, &error))?;
+        let record = entry.as_ref().map(|entry| serde_json::from_str(&entry.value)).transpose().at(&key)?;
+        Ok(Self { client, key, revision: entry.map_or(0, |entry| entry.revision), record: record.unwrap_or_default() })
+    }
+
+    #[must_use]
+    pub fn standing(&self, vg: &Vg) -> Standing {
+        self.record.standing(vg.seqno)
+    }
+
+    /// Whether the disk with this id was away during the last change.
+    #[must_use]
+    pub fn is_behind(&self, id: &str) -> bool {
+        self.record.behind.iter().any(|behind| behind == id)
+    }
+
+    /// The error for metadata that is [`Standing::TooOld`].
+    #[must_use]
+    pub fn refusal(&self, vg: &Vg) -> Stop {
+        let (name, found, newest) = (&vg.name, vg.seqno, self.record.committed);
+        Stop::failed(format_args!(
+            "Cannot use VG {name}: the disks in reach have seqno {found}, and a disk that is away has {newest}."
+        ))
+        .then(format_args!(
+            "If that disk is gone for good, undo the changes since: vg-tool vgck --updatemetadata --accept-stale {name}"
+        ))
+    }
+
+    /// Raises the sequence number of `vg` above every number that a disk may have.
+    ///
+    /// # Errors
+    /// There is no higher number.
+    pub fn renumber(&self, vg: &mut Vg) -> Result<()> {
+        vg.seqno = vg.seqno.max(self.record.begun.checked_add(1).ok_or("seqno overflow").at(&vg.name)?);
+        Ok(())
+    }
+
+    /// Records that `vg` is about to be committed. It takes `percent` of the smallest metadata area.
+    ///
+    /// # Errors
+    /// The cluster has no majority. Nothing may be committed.
+    pub fn begin(&mut self, vg: &Vg, percent: u8) -> Result<()> {
+        (self.record.begun, self.record.name, self.record.metadata) = (vg.seqno, vg.name.clone(), percent);
+        self.put().map_err(|error| failed(&vg.name, &error))
+    }
+
+    /// Records that `vg` is on the disks, except on those with the ids `behind`.
+    ///
+    /// # Errors
+    /// The cluster has no majority. Then the next command decides whether this metadata counts.
+    pub fn commit(mut self, vg: &Vg, behind: Vec<String>) -> Result<()> {
+        let used: u64 = vg.used().iter().map(|(_, _, count)| u64::from(*count)).sum();
+        let bytes = |extents: u64| extents.saturating_mul(vg.extent_size).saturating_mul(512);
+        self.record = Group {
+            name: vg.name.clone(),
+            committed: vg.seqno,
+            begun: vg.seqno,
+            behind,
+            moves: lvm2_edit::Move::all(vg).count(),
+            size: bytes(vg.extent_count()),
+            free: bytes(vg.extent_count().saturating_sub(used)),
+            ..std::mem::take(&mut self.record)
+        };
+        match self.put() {
+            // Several hosts may activate volumes at once, and all of them record the same metadata.
+            Err(error) if is_changed(&error) && Self::read(vg)?.standing(vg) == Standing::Newest => Ok(()),
+            put => put.map_err(|error| failed(&vg.name, &error)),
+        }
+    }
+
+    /// Deletes the record of a group that was removed or has left the cluster. A leftover record does no harm.
+    pub fn forget(vg: &Vg) {
+        if let Ok(mut newest) = Self::read(vg) {
+            let _ = newest.client.replace(&newest.key, None, newest.revision);
+        }
+    }
+
+    fn put(&mut self) -> std::result::Result<(), ClientError> {
+        let value = serde_json::to_string(&self.record).unwrap_or_default();
+        self.revision = self.client.replace(&self.key, Some(value), self.revision)?;
+        Ok(())
+    }
+}
+
+fn is_changed(error: &ClientError) -> bool {
+    error.refusal().is_some_and(|failure| failure.kind == ErrorKind::Changed)
+}
+
+fn failed(group: &str, error: &ClientError) -> Stop {
+    Stop::failed(format_args!("VG {group}: the record of its seqno: {}", error.with_causes()))
+}
