@@ -16,6 +16,12 @@ pub fn path() -> PathBuf {
     std::env::var_os("CLUSTER_CONF").unwrap_or_else(|| "/etc/cluster/cluster.conf".into()).into()
 }
 
+/// The folder of the programs that tell a person of trouble, see cluster-stat(8).
+#[must_use]
+pub fn notify_folder() -> PathBuf {
+    path().with_file_name("notify.d")
+}
+
 /// The text of the file at `path`.
 ///
 /// # Errors

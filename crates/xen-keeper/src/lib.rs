@@ -9,6 +9,7 @@ mod freshness;
 mod host;
 mod network;
 mod news;
+mod notify;
 mod overdue;
 mod packages;
 mod probes;

@@ -19,6 +19,7 @@ use crate::commands::Domctl;
 use crate::freshness::Freshness;
 use crate::host::Host;
 use crate::news::{self, Ended, News};
+use crate::notify::Notifier;
 use crate::overdue::{self, Overdue};
 use crate::packages::Packages;
 use crate::probes::Probes;
@@ -51,6 +52,7 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
     news::watch_domains(sender.clone(), hears_ends.clone());
     let stalls = Stalls::default();
     stalls.watch(sender.clone());
+    let notifier = Notifier::start(socket.clone());
     let mut serving = Serving {
         domctl: Domctl::from_env(socket.clone()),
         socket,
@@ -77,6 +79,7 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
             }
             Err(error) => serving.report(&format!("{error:#}")),
         }
+        notifier.look();
         if !serving.wait(&news)? {
             return Ok(Exit::Ok);
         }

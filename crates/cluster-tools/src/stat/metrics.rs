@@ -5,8 +5,10 @@ use std::fmt::{Display, Write};
 use nines_proto::ctl::MemberState;
 use nines_proto::records::Wanted;
 use nines_proto::records::copies::Copy;
+use nines_proto::records::groups::Group;
 
 use super::availability::REASONS;
+use super::check;
 use super::survey::Survey;
 
 /// All metrics. Without a survey the only metric is `up`, which says that cluster-join does not answer.
@@ -17,13 +19,16 @@ pub fn text(survey: Option<&Survey>) -> String {
     if let Some(survey) = survey {
         of_cluster(&mut out, survey);
         of_domains(&mut out, survey);
+        of_groups(&mut out, survey);
     }
     out.0
 }
 
 fn of_cluster(out: &mut Metrics, survey: &Survey) {
     let status = &survey.status;
+    let level = check::all(survey).first().map_or(0, |worst| worst.level as u64);
     for (name, help, value) in [
+        ("check", "The exit status of cluster-stat --check.", level),
         ("quorate", "Whether this host is part of a majority.", u64::from(status.quorate)),
         ("votes", "Votes of the members.", status.votes.into()),
         ("votes_needed", "Votes that make a majority.", status.votes_needed.into()),
@@ -56,6 +61,10 @@ fn of_domains(out: &mut Metrics, survey: &Survey) {
     out.family("domain_wanted", "gauge", "Whether the enrolled domain is to run.");
     for (domain, enrolled) in &situation.domains {
         out.add("domain_wanted", &[("domain", domain)], u8::from(enrolled.value.state == Wanted::Up));
+    }
+    out.family("domain_up", "gauge", "Whether a member has the enrolled domain, and keeps it running.");
+    for domain in situation.domains.keys() {
+        out.add("domain_up", &[("domain", domain)], u8::from(situation.standing(domain).0 == "up"));
     }
     out.family("homeless_domains", "gauge", "How many enrolled domains would find no host if this node were lost.");
     let homeless = situation.clone().homeless();
@@ -91,6 +100,18 @@ fn of_domains(out: &mut Metrics, survey: &Survey) {
     });
     of_copies("copy_filled_ratio", "How much of the old copy the guest has filled, from 0 to 1.", &|copy| {
         Some(f64::from(copy.percent()?) / 100.0)
+    });
+}
+
+fn of_groups(out: &mut Metrics, survey: &Survey) {
+    let mut of_each = |name: &str, help: &str, value: &dyn Fn(&Group) -> f64| {
+        out.family(name, "gauge", help);
+        survey.groups.iter().for_each(|group| out.add(name, &[("group", &group.name)], value(group)));
+    };
+    of_each("group_size_bytes", "The size of the clustered volume group.", &|group| group.size as f64);
+    of_each("group_free_bytes", "How much of it no volume has.", &|group| group.free as f64);
+    of_each("group_metadata_ratio", "How full its smallest metadata area is, from 0 to 1.", &|group| {
+        f64::from(group.metadata) / 100.0
     });
 }
 

@@ -2,6 +2,7 @@
 
 mod availability;
 mod changes;
+mod check;
 pub(crate) mod cman;
 mod domains;
 mod files;
@@ -53,6 +54,12 @@ struct Args {
     /// Write metrics for Prometheus into this file
     #[arg(long, value_name = "FILE", conflicts_with_all = ["json", "watch", "locks"])]
     metrics: Option<PathBuf>,
+    /// Print one line, and exit as a Nagios plugin does: 0 ok, 1 warning, 2 critical, 3 unknown
+    #[arg(long, conflicts_with_all = ["watch", "locks", "html", "metrics"])]
+    check: bool,
+    /// Run the programs in /etc/cluster/notify.d if the findings of --check have changed; xen-keeper does this
+    #[arg(long, conflicts_with_all = ["json", "watch", "locks", "html", "metrics", "check"])]
+    notify: bool,
     #[command(subcommand)]
     subject: Option<Subject>,
 }
@@ -131,6 +138,12 @@ pub fn main() -> ExitCode {
 
 fn stat(args: Args) -> anyhow::Result<Exit> {
     let socket = args.socket.as_deref();
+    if args.check || args.notify {
+        if args.subject.is_some() {
+            bail!("--check and --notify cannot be used together with a view");
+        }
+        return if args.check { check::check(socket, args.json) } else { check::notify(socket) };
+    }
     if args.html.is_some() || args.metrics.is_some() {
         if args.subject.is_some() {
             bail!("--html and --metrics cannot be used together with a view");

@@ -72,7 +72,7 @@ pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
 }
 
 /// Whether the node has no device that a test could ask.
-fn is_fenced_by_hand(node: &FenceNode) -> bool {
+pub fn is_fenced_by_hand(node: &FenceNode) -> bool {
     let is_person =
         |device: &str| device.rsplit_once('(').is_some_and(|(_, agent)| is_a_person(agent.trim_end_matches(')')));
     node.methods.iter().flat_map(|method| method.split(", ")).all(is_person)

@@ -7,10 +7,12 @@ use nines_proto::ctl::{AuditRecord, Client, Fences, MemberState, Note, NoteKind,
 use nines_proto::records::copies;
 use nines_proto::records::copies::Copy;
 use nines_proto::records::copies::State;
-use nines_proto::records::{Wanted, keys};
+use nines_proto::records::groups::Group;
+use nines_proto::records::{Keyed, Told, Wanted, keys};
 use xen_plan::{Node, Situation};
 
-use super::{screen, wrong_disks};
+use super::check::Finding;
+use super::{cman, screen, wrong_disks};
 
 /// How many records of the audit log are shown.
 const LOG: usize = 40;
@@ -30,6 +32,11 @@ pub struct Survey {
     pub absent: BTreeMap<String, BTreeMap<String, u32>>,
     /// Notes about addresses that have the wrong disk.
     pub wrong_disks: Vec<Note>,
+    /// The clustered volume groups, as of their last change.
+    pub groups: Vec<Group>,
+    /// Whether cluster.conf has `two_node`.
+    pub is_pair: bool,
+    pub told: Keyed<Told>,
     /// The last records of the audit log, the newest first.
     pub log: Vec<AuditRecord>,
 }
@@ -37,10 +44,7 @@ pub struct Survey {
 impl Survey {
     /// Reads everything. This also works if the cluster has no majority.
     pub fn take(client: &mut Client, now: u64) -> anyhow::Result<Self> {
-        let mut survey = Self::of_domains(client, now)?;
-        survey.fences = client.fences().unwrap_or_default();
-        survey.notes = screen::notes(&survey.status, &survey.fences, now);
-        survey.notes.extend(survey.notes_on_domains());
+        let mut survey = Self::without_log(client, now)?;
         let mut after = 0;
         loop {
             let records = client.log(after, false, None)?;
@@ -54,6 +58,18 @@ impl Survey {
         Ok(survey)
     }
 
+    /// Reads everything but the audit log.
+    pub fn without_log(client: &mut Client, now: u64) -> anyhow::Result<Self> {
+        let mut survey = Self::of_domains(client, now)?;
+        survey.fences = client.fences().unwrap_or_default();
+        survey.notes = screen::notes(&survey.status, &survey.fences, now);
+        survey.notes.extend(survey.notes_on_domains());
+        let (_, groups) = client.keys(keys::GROUPS, true)?;
+        survey.groups = groups.iter().filter_map(|entry| serde_json::from_str(&entry.value).ok()).collect();
+        survey.is_pair = cman::conf(client).is_some_and(|conf| conf.two_node);
+        Ok(survey)
+    }
+
     /// Reads only the status and the domains. The other fields stay empty.
     pub fn of_domains(client: &mut Client, now: u64) -> anyhow::Result<Self> {
         let (status, entries, locks) = client.snapshot(keys::XEN)?;
@@ -63,7 +79,11 @@ impl Survey {
         let copies = records.into_iter().filter(|entry| !entry.record.copies.is_empty());
         let copies = copies.map(|entry| (entry.domain, entry.record.copies)).collect();
         let wrong_disks = wrong_disks::notes(&status, &entries);
-        Ok(Self { now, status, situation, copies, absent, wrong_disks, ..Self::default() })
+        let told = entries.iter().find(|entry| entry.key == keys::TOLD).map_or_else(Keyed::default, |entry| Keyed {
+            revision: entry.revision,
+            value: serde_json::from_str(&entry.value).unwrap_or_default(),
+        });
+        Ok(Self { now, status, situation, copies, absent, wrong_disks, told, ..Self::default() })
     }
 
     /// All domains, enrolled or not.
@@ -84,11 +104,15 @@ impl Survey {
         self.domains().into_iter().filter_map(|domain| self.copies.get(domain)).flatten().filter(|copy| !copy.current)
     }
 
-    /// Notes about domains that should run and do not, domains that could not fail over, stale copies, wrong disks, and
-    /// hosts that accept no domains.
     pub fn notes_on_domains(&self) -> Vec<Note> {
+        self.findings_on_domains().into_iter().map(|finding| finding.note).collect()
+    }
+
+    /// Findings about domains that should run and do not, domains that could not fail over, stale copies, wrong disks, and
+    /// hosts that accept no domains.
+    pub fn findings_on_domains(&self) -> Vec<Finding> {
         let situation = &self.situation;
-        let mut notes = self.wrong_disks.clone();
+        let mut notes: Vec<_> = self.wrong_disks.iter().map(|it| Finding::warning("wrong-disk", it.clone())).collect();
         for (domain, enrolled) in situation.domains.iter().filter(|(domain, _)| !situation.held.contains_key(*domain)) {
             let command = match enrolled.value.state {
                 Wanted::Up if !situation.plan.value.starts.contains_key(domain) => {
@@ -99,36 +123,38 @@ impl Survey {
                 _ => continue,
             };
             let note = Note::new(NoteKind::Domain, format!("{domain} does not run: {}", situation.standing(domain).1));
-            notes.push(Note { command, ..note });
+            notes.push(Finding::critical(format!("down {domain}"), Note { command, ..note }));
         }
         // The record of a domain's copies outlives the domain until its name is used again. Such records are skipped.
         for (domain, copies) in self.copies.iter().filter(|(domain, _)| self.domains().contains(domain.as_str())) {
             for copy in copies.iter().filter(|copy| copy.state() == State::Stale) {
                 let why = if copy.why.is_empty() { String::new() } else { format!(": {}", copy.why) };
                 let what = format!("{domain} has an old copy, {}, for {}{why}", copy.volume, age(self.now, copy.since));
-                notes.push(Note::new(NoteKind::Domain, what));
+                notes.push(Finding::warning("degraded", Note::new(NoteKind::Domain, what)));
             }
             for copy in copies.iter().filter(|copy| copy.blank) {
                 let what = format!("{domain} could not start again: {} has no md superblock any more", copy.volume);
-                notes.push(Note::new(NoteKind::Domain, what));
+                notes.push(Finding::warning(format!("cannot-start {domain}"), Note::new(NoteKind::Domain, what)));
             }
         }
         for (domain, absent) in self.absent.iter().filter(|(domain, _)| self.domains().contains(domain.as_str())) {
             for (volume, count) in absent {
                 let what = format!("{domain} has a degraded mirror on {volume}: its disks lack {count} of the members");
-                notes.push(Note::new(NoteKind::Domain, what));
+                notes.push(Finding::warning("degraded", Note::new(NoteKind::Domain, what)));
             }
         }
         for (name, node) in &situation.nodes {
             let no_starts = node.report.as_ref().map(|report| &report.value.no_starts).filter(|why| !why.is_empty());
             if node.is_in_maintenance() {
                 let note = Note::new(NoteKind::Domain, format!("{name} is in maintenance, and takes no domains"));
-                notes.push(note.about(name).with(format!("xen-domctl maintenance {name}")));
+                let note = note.about(name).with(format!("xen-domctl maintenance {name}"));
+                notes.push(Finding::warning(format!("maintenance {name}"), note));
             } else if let Some(why) = no_starts {
-                notes.push(Note::new(NoteKind::Domain, format!("{name} starts no domains: {why}")).about(name));
+                let note = Note::new(NoteKind::Domain, format!("{name} starts no domains: {why}")).about(name);
+                notes.push(Finding::warning(format!("no-starts {name}"), note));
             }
         }
-        notes.extend(self.notes_on_failovers());
+        notes.extend(self.notes_on_failovers().into_iter().map(|note| Finding::warning("no-room", note)));
         notes
     }
 

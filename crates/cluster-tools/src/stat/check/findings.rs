@@ -1,0 +1,139 @@
+//! Everything that a person should hear of, each with how urgent it is.
+
+use nines_proto::ctl::{MemberState, Note, NoteKind};
+use nines_proto::records::Level;
+use nines_proto::records::copies::State;
+use serde::Serialize;
+
+use crate::stat::screen::is_fenced_by_hand;
+use crate::stat::survey::Survey;
+
+/// A backup's snapshot takes a tenth of its volume, so a group needs this many percent free.
+const LEAST_FREE: u64 = 10;
+/// From this many percent on, a metadata area counts as nearly full.
+const METADATA_FULL: u8 = 80;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    pub level: Level,
+    /// A word, and for some what it is about. Unlike the note's text, it stays the same while the trouble lasts.
+    pub cause: String,
+    /// Only this host knows of it.
+    #[serde(skip)]
+    pub is_local: bool,
+    #[serde(flatten)]
+    pub note: Note,
+}
+
+impl Finding {
+    pub fn warning(cause: impl Into<String>, note: Note) -> Self {
+        Self { level: Level::Warning, cause: cause.into(), is_local: false, note }
+    }
+
+    pub fn critical(cause: impl Into<String>, note: Note) -> Self {
+        Self { level: Level::Critical, ..Self::warning(cause, note) }
+    }
+
+    pub fn local(self) -> Self {
+        Self { is_local: true, ..self }
+    }
+}
+
+/// All findings, the worst first.
+pub fn all(survey: &Survey) -> Vec<Finding> {
+    let mut findings = of_hosts(survey);
+    findings.extend(survey.findings_on_domains());
+    findings.extend(of_running_domains(survey));
+    findings.extend(of_failovers(survey));
+    findings.extend(of_groups(survey));
+    findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
+    findings
+}
+
+fn of_hosts(survey: &Survey) -> Vec<Finding> {
+    let status = &survey.status;
+    let mut findings: Vec<_> = status.danger.iter().map(|it| Finding::critical("danger", it.clone()).local()).collect();
+    if !status.quorate {
+        let what = format!("not quorate: {}", status.reason.as_deref().unwrap_or("no reason given"));
+        findings.push(Finding::critical("no-quorum", Note::new(NoteKind::Lost, what)).local());
+    }
+    let is_away = |name: &str| status.members.iter().any(|it| it.name == name && it.state != MemberState::Member);
+    for note in crate::stat::screen::notes(status, &survey.fences, survey.now) {
+        let node = note.node.clone().unwrap_or_default();
+        let kind = serde_json::to_value(note.kind).ok().and_then(|word| word.as_str().map(str::to_owned));
+        let cause = format!("{} {node}", kind.unwrap_or_default()).trim_end().to_owned();
+        findings.push(match note.kind {
+            NoteKind::Reset => Finding::critical(cause, note).local(),
+            NoteKind::Devices => Finding::warning(cause, note),
+            // Hosts differ in what they know of a node that is away, and agree that it is.
+            _ if is_away(&node) => Finding::warning(format!("away {node}"), note),
+            _ => Finding::warning(cause, note).local(),
+        });
+    }
+    findings
+}
+
+/// What the overview shows in its tables, and not as notes.
+fn of_running_domains(survey: &Survey) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for domain in survey.domains() {
+        if let ("lost", why) = survey.situation.standing(domain) {
+            let note = Note::new(NoteKind::Domain, format!("{domain} is lost {why}"));
+            findings.push(Finding::critical(format!("down {domain}"), note));
+        }
+        let copies = survey.copies.get(domain).into_iter().flatten();
+        for copy in copies.filter(|copy| !copy.current && copy.state() != State::Stale) {
+            let progress = copy.progress().map(|progress| format!(": {progress}")).unwrap_or_default();
+            let what = format!("{domain} is degraded until the resync of {}{progress}", copy.volume);
+            findings.push(Finding::warning("degraded", Note::new(NoteKind::Domain, what)));
+        }
+    }
+    findings
+}
+
+/// The hosts after whose loss enrolled domains would wait for a person.
+fn of_failovers(survey: &Survey) -> Vec<Finding> {
+    let (status, situation) = (&survey.status, &survey.situation);
+    let is_kept = situation.domains.values().any(|enrolled| !enrolled.value.best_effort);
+    if !is_kept || !status.quorate || status.members.iter().any(|it| it.state != MemberState::Member) {
+        return Vec::new();
+    }
+    // A witness has no keeper, and no domains.
+    let hosts =
+        status.members.iter().filter(|it| situation.nodes.get(&it.name).is_some_and(|node| node.report.is_some()));
+    let of_host = |name: &String| {
+        let fencing = survey.fences.nodes.iter().find(|fencing| fencing.node == *name)?;
+        // A node of a pair has no majority that could wait for the other's watchdog.
+        let (cause, why) = match () {
+            () if status.votes <= status.votes_needed && !survey.is_pair => ("no-majority", "no majority is left"),
+            () if is_fenced_by_hand(fencing) && (survey.is_pair || fencing.bound.is_none()) => {
+                ("no-fencing", "domains wait until a person confirms that it is off")
+            }
+            () => return None,
+        };
+        let note = Note::new(NoteKind::Configuration, format!("if {name} fails, {why}")).about(name);
+        Some(Finding::warning(format!("{cause} {name}"), note.with("man cluster.conf")))
+    };
+    hosts.filter_map(|member| of_host(&member.name)).collect()
+}
+
+fn of_groups(survey: &Survey) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for group in &survey.groups {
+        let name = &group.name;
+        let mut warn = |cause: &str, what: String, command: String| {
+            findings.push(Finding::warning(format!("{cause} {name}"), Note::new(NoteKind::Disk, what).with(command)));
+        };
+        if let Some(id) = group.behind.first() {
+            warn("disk-away", format!("{name} was changed without its PV {id}"), format!("vg-tool vgck {name}"));
+        }
+        if let Some(free) = group.free.saturating_mul(100).checked_div(group.size).filter(|free| *free < LEAST_FREE) {
+            warn("group-full", format!("{name} has {free} % free"), "vg-tool pvs".into());
+        }
+        if group.metadata >= METADATA_FULL {
+            let what = format!("the metadata of {name} takes {} % of its smallest area", group.metadata);
+            warn("metadata-full", what, "vg-tool pvs -o +pv_mda_size".into());
+        }
+    }
+    findings
+}

@@ -1,0 +1,104 @@
+//! `--check` and `--notify`: one verdict on the cluster, for a monitoring system and for the programs that tell a person.
+
+mod findings;
+mod notify;
+
+use std::io::Write;
+use std::path::Path;
+
+use nines_cli::{Exit, clean};
+use nines_proto::ctl::{Client, Note, NoteKind};
+use nines_proto::records::{Keyed, Level, Told};
+use nix::errno::Errno;
+use serde::Serialize;
+
+use super::survey::Survey;
+pub use findings::{Finding, all};
+pub use notify::notify;
+
+/// How many findings the one line names.
+const NAMED: usize = 3;
+/// The exit status of a Nagios plugin that cannot find out.
+const UNKNOWN: u8 = 3;
+
+#[derive(Debug, Default, Serialize)]
+pub struct Verdict {
+    cluster: String,
+    node: String,
+    level: Level,
+    /// One line for a person.
+    summary: String,
+    /// The worst come first.
+    findings: Vec<Finding>,
+    /// Nagios's performance data.
+    #[serde(skip)]
+    figures: String,
+    /// What the cluster's hosts have told last. `None`: this host is in no majority.
+    #[serde(skip)]
+    told: Option<Keyed<Told>>,
+}
+
+impl Verdict {
+    /// # Errors
+    /// This user may not ask, so nothing is known. A daemon that does not answer is a finding.
+    fn take(socket: Option<&Path>) -> anyhow::Result<Self> {
+        let client = Client::connect(socket).map_err(anyhow::Error::from);
+        Ok(match client.and_then(|mut client| Survey::without_log(&mut client, nines_cli::now())) {
+            Err(error) if format!("{error:#}").contains(Errno::EACCES.desc()) => return Err(error),
+            Ok(survey) => Self::of(&survey),
+            Err(error) => {
+                let note = Note::new(NoteKind::Other, format!("{error:#}"));
+                let node = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
+                Self { node, ..Self::default() }.with(vec![Finding::critical("no-daemon", note).local()], "")
+            }
+        })
+    }
+
+    fn of(survey: &Survey) -> Self {
+        let (status, situation) = (&survey.status, &survey.situation);
+        let up = situation.domains.keys().filter(|name| situation.standing(name).0 == "up").count();
+        let (enrolled, stale) = (situation.domains.len(), survey.old_copies().count());
+        let (votes, expected) = (status.votes, status.votes_expected);
+        let verdict = Self {
+            cluster: status.cluster.clone(),
+            node: status.node.clone(),
+            figures: format!(" | votes={votes};;;0;{expected} domains={up};;;0;{enrolled} stale_copies={stale};;;0"),
+            told: status.quorate.then(|| survey.told.clone()),
+            ..Self::default()
+        };
+        verdict.with(all(survey), &format!("{votes} of {expected} votes, {up} of {enrolled} domains up"))
+    }
+
+    /// `otherwise` is the summary if there is no finding.
+    fn with(self, findings: Vec<Finding>, otherwise: &str) -> Self {
+        let mut named: Vec<_> = findings.iter().take(NAMED).map(|finding| finding.note.what.clone()).collect();
+        named.extend((findings.len() > NAMED).then(|| format!("and {} more", findings.len() - NAMED)));
+        let summary = if named.is_empty() { otherwise.into() } else { clean(&named.join("; ")).to_string() };
+        Self { level: findings.first().map_or(Level::Ok, |worst| worst.level), summary, findings, ..self }
+    }
+
+    fn line(&self) -> String {
+        // Nagios takes all that follows a bar as figures.
+        format!("CLUSTER {} - {}{}", self.level.word().to_uppercase(), self.summary.replace('|', "/"), self.figures)
+    }
+}
+
+/// Prints the verdict, and returns the exit status of a Nagios plugin.
+pub fn check(socket: Option<&Path>, is_json: bool) -> anyhow::Result<Exit> {
+    let (line, code) = match Verdict::take(socket) {
+        Ok(verdict) if is_json => (serde_json::to_string(&verdict)?, verdict.level as u8),
+        Ok(verdict) => (verdict.line(), verdict.level as u8),
+        Err(error) => {
+            let summary = format!("{error:#}; this needs root");
+            let json = serde_json::json!({ "level": "unknown", "summary": summary, "findings": [] });
+            (if is_json { json.to_string() } else { format!("CLUSTER UNKNOWN - {}", clean(&summary)) }, UNKNOWN)
+        }
+    };
+    let mut out = nines_cli::stdout();
+    writeln!(out, "{line}")?;
+    out.flush()?;
+    Ok(Exit::Code(code))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,151 @@
+//! Runs the programs of a folder when the findings have changed.
+//!
+//! What all hosts know is told by one of them: the first that changes the key [`TOLD`]. What only this host knows, such as
+//! that it has no majority, it tells itself, and remembers in a file.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use nines_cli::{Exit, log, now};
+use nines_proto::ctl::{Client, ClientError};
+use nines_proto::records::keys::TOLD;
+use nines_proto::records::{Level, Told};
+use nines_sys::child::Running;
+use nines_sys::file::replace;
+use serde::Serialize;
+
+use super::Verdict;
+
+/// How long a change must last. An election or a failover takes several steps, and they are no news one by one.
+const SETTLING: Duration = Duration::from_secs(5);
+/// How long a program may take.
+const LIMIT: Duration = Duration::from_secs(30);
+/// After this many seconds, the programs that have not succeeded are run again.
+const AGAIN: u64 = 300;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Scope {
+    Cluster,
+    Host,
+}
+
+/// What a program gets on its standard input.
+#[derive(Serialize)]
+struct Event<'a> {
+    time: u64,
+    scope: Scope,
+    /// The level of the scope's previous event.
+    before: Level,
+    #[serde(flatten)]
+    verdict: &'a Verdict,
+}
+
+/// Tells what has changed. The answer is no if a program has failed.
+pub fn notify(socket: Option<&Path>) -> anyhow::Result<Exit> {
+    let folder = cluster_conf::file::notify_folder();
+    let programs = programs(&folder).with_context(|| folder.display().to_string())?;
+    let file = Client::path(socket).with_extension("told");
+    let own = || fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+    let due = |verdict: &Verdict| {
+        let shared = verdict.told.as_ref().and_then(|told| next(verdict, Scope::Cluster, &told.value, &programs));
+        (shared, next(verdict, Scope::Host, &own(), &programs))
+    };
+    if programs.is_empty() || due(&Verdict::take(socket)?) == (None, None) {
+        return Ok(Exit::Ok);
+    }
+    thread::sleep(SETTLING);
+    let verdict = Verdict::take(socket)?;
+    let (shared, local) = due(&verdict);
+    let mut is_told = true;
+    if let Some((told, former)) = shared.zip(verdict.told.as_ref()) {
+        let mut revision = former.revision;
+        is_told &= tell(&folder, &verdict, Scope::Cluster, told, |told| {
+            match Client::connect(socket)?.replace(TOLD, Some(serde_json::to_string(told)?), revision) {
+                Ok(next) => revision = next,
+                // Another host tells it.
+                Err(ClientError::Refused(_)) => return Ok(false),
+                Err(error) => return Err(error.into()),
+            }
+            Ok(true)
+        })?;
+    }
+    if let Some(told) = local {
+        is_told &= tell(&folder, &verdict, Scope::Host, told, |told| {
+            file.parent().map_or(Ok(()), fs::create_dir_all)?;
+            let text = serde_json::to_string(told)?;
+            replace(&file, 0o644, |file| file.write_all(text.as_bytes()))
+                .with_context(|| file.display().to_string())?;
+            Ok(true)
+        })?;
+    }
+    Ok(if is_told { Exit::Ok } else { Exit::No })
+}
+
+/// The names of the programs in the folder. As for run-parts(8), a name with a dot or a tilde is a leftover.
+fn programs(folder: &Path) -> std::io::Result<BTreeSet<String>> {
+    let is_program =
+        |path: &PathBuf| fs::metadata(path).is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
+    let paths = fs::read_dir(folder)?.flatten().map(|entry| entry.path()).filter(is_program);
+    let names = paths.filter_map(|path| path.file_name()?.to_str().map(str::to_owned));
+    Ok(names.filter(|name| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))).collect())
+}
+
+/// The record for an event that is due, if one is.
+fn next(verdict: &Verdict, scope: Scope, former: &Told, programs: &BTreeSet<String>) -> Option<Told> {
+    let findings = || verdict.findings.iter().filter(|finding| finding.is_local == (scope == Scope::Host));
+    let causes: BTreeSet<_> = findings().map(|finding| format!("{}\n", finding.cause)).collect();
+    let mark = crc32fast::hash(causes.into_iter().collect::<String>().as_bytes());
+    let level = findings().map(|finding| finding.level).max().unwrap_or_default();
+    if mark != former.mark {
+        return Some(Told {
+            mark,
+            level,
+            before: former.level,
+            time: now(),
+            pending: programs.clone(),
+            ..former.clone()
+        });
+    }
+    let is_late = now().abs_diff(former.time) >= AGAIN && !former.pending.is_disjoint(programs);
+    is_late.then(|| Told { time: now(), pending: &former.pending & programs, ..former.clone() })
+}
+
+/// Runs the pending programs, if `record` accepts the event. It is recorded with all of them pending first, so that
+/// another host runs them if this one dies. Returns whether none has failed.
+fn tell(
+    folder: &Path,
+    verdict: &Verdict,
+    scope: Scope,
+    mut told: Told,
+    mut record: impl FnMut(&Told) -> anyhow::Result<bool>,
+) -> anyhow::Result<bool> {
+    if !record(&told)? {
+        return Ok(true);
+    }
+    let event = serde_json::to_string(&Event { time: told.time, scope, before: told.before, verdict })? + "\n";
+    told.pending.retain(|name| {
+        let failure = run(&folder.join(name), &event).err();
+        failure
+            .inspect(|why| log(format_args!("{}: {why:#}; it is tried again", folder.join(name).display())))
+            .is_some()
+    });
+    record(&told)?;
+    Ok(told.pending.is_empty())
+}
+
+fn run(program: &Path, event: &str) -> anyhow::Result<()> {
+    let mut command = Command::new(program);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut running = Running::start(&mut command, event.into(), 0)?;
+    let status = running.wait(Instant::now() + LIMIT)?.context("took too long")?;
+    anyhow::ensure!(status.success(), "{status}: {}", running.last_line());
+    Ok(())
+}

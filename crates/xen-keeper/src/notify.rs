@@ -1,0 +1,48 @@
+//! Runs `cluster-stat --notify` after each look, if the administrator has programs for it. A thread waits for it, because
+//! mail may be slow and no failover must wait for that.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::sync::mpsc::{self, SyncSender};
+use std::thread;
+use std::time::Duration;
+
+use nines_cli::log;
+use nines_sys::proc::unblock_signals;
+
+/// The least time between two runs. Looks come in bursts.
+const PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub struct Notifier(SyncSender<()>);
+
+impl Notifier {
+    pub fn start(socket: Option<PathBuf>) -> Self {
+        // One run is remembered while another is under way.
+        let (sender, looks) = mpsc::sync_channel(1);
+        thread::spawn(move || {
+            let mut trouble = String::new();
+            let has_programs =
+                || fs::read_dir(cluster_conf::file::notify_folder()).is_ok_and(|mut all| all.next().is_some());
+            for () in looks.iter().filter(|()| has_programs()) {
+                let mut command = Command::new("cluster-stat");
+                command.arg("--notify").env_remove(nines_cli::LOG).stdin(Stdio::null());
+                command.envs(socket.iter().map(|path| ("CLUSTER_SOCKET", path)));
+                let said = match unblock_signals(&mut command).output() {
+                    Ok(output) => String::from_utf8_lossy(&output.stderr).into_owned(),
+                    Err(error) => format!("cluster-stat: {error}"),
+                };
+                said.lines().filter(|_| said != trouble).for_each(|line| log(format_args!("{line}")));
+                trouble = said;
+                thread::sleep(PAUSE);
+            }
+        });
+        Self(sender)
+    }
+
+    pub fn look(&self) {
+        // If this fails, a run is due already.
+        let _ = self.0.try_send(());
+    }
+}

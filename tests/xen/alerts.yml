@@ -1,0 +1,32 @@
+# For promtool test rules, see tests/xen/notify.sh: node2 dies after five minutes, and web is stuck on it.
+rule_files: [../../scripts/dist/examples/prometheus-rules.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'fivenines_up{instance="node1"}', values: 1x200}
+      - {series: 'fivenines_quorate{instance="node1"}', values: 1x200}
+      - {series: 'fivenines_quorate{instance="node3"}', values: 1x4 0x3 1x190}
+      - {series: 'fivenines_dangers{instance="node1"}', values: 0x198 1}
+      - {series: 'fivenines_check{instance="node1"}', values: 0x4 1x195}
+      - {series: 'fivenines_node_member{instance="node1",node="node2"}', values: 1x4 0x195}
+      - {series: 'fivenines_node_member{instance="node3",node="node2"}', values: 1x4 0x195}
+      - {series: 'fivenines_node_member{instance="node1",node="node3"}', values: 1x200}
+      - {series: 'fivenines_domain_wanted{instance="node1",domain="web"}', values: 1x200}
+      - {series: 'fivenines_domain_up{instance="node1",domain="web"}', values: 1x4 0x9 1x185}
+      - {series: 'fivenines_domain_wanted{instance="node1",domain="stopped"}', values: 0x200}
+      - {series: 'fivenines_domain_up{instance="node1",domain="stopped"}', values: 0x200}
+      - {series: 'fivenines_copy_current{instance="node1",domain="web",volume="vg/web1"}', values: 1x4 0x195}
+    promql_expr_test:
+      - {expr: 'count(ALERTS)', eval_time: 4m, exp_samples: []}
+      - expr: count by (alertname, domain) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="ClusterNotQuorate"}', value: 1}
+          - {labels: '{alertname="DomainDown",domain="web"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 199m
+        exp_samples:
+          - {labels: '{alertname="ClusterDataInDanger"}', value: 1}
+          - {labels: '{alertname="ClusterNeedsAttention"}', value: 1}
+          - {labels: '{alertname="HostAway"}', value: 1}
+          - {labels: '{alertname="MirrorDegraded"}', value: 1}

@@ -1,0 +1,71 @@
+#!/bin/sh
+# Trouble reaches a person: cluster-stat --check, the programs of notify.d with the two examples, and the Prometheus rules.
+# Slow.
+. "$(dirname -- "$0")/../lib/base.sh"
+. "$top/tests/lib/cluster.sh"
+. "$top/tests/lib/fences.sh"
+. "$top/tests/lib/xen-keepers.sh"
+PATH=$tmp/bin:${XDG_CACHE_HOME:-$HOME/.cache}/fivenines/prometheus:$PATH
+requires promtool
+examples=$top/scripts/dist/examples
+
+# mail and curl only write down what they get.
+mkdir "$tmp/bin" "$tmp/notify.d"
+program() { printf '#!/bin/sh\n%s\n' "$2" >"$tmp/$1" && chmod +x "$tmp/$1"; }
+program bin/mail "{ echo \"subject \$2 to \$3\"; cat; } >>'$tmp/mails'"
+program bin/curl "[ ! -e '$tmp/offline' ] && cat >>'$tmp/events'"
+program notify.d/old.dpkg-old "touch '$tmp/leftover'"
+cp "$examples/mail" "$examples/webhook" "$tmp/notify.d/"
+: >"$tmp/events"
+events() { jq -r '"\(.scope) \(.before)>\(.level) \([.findings[].cause] | unique | join(","))"' "$tmp/events"; }
+has_event() { events | tail -n 1 | grep -x -- "$1"; }
+checks() {
+    fails "$1" on 1 cluster-stat --check
+    grep -q -- "^CLUSTER $2" "$tmp/out" || fail "$(cat "$tmp/out")"
+    equal 'lines' "$(wc -l <"$tmp/out")" 1
+}
+told() { ctl 1 '{"id":1,"op":"get","key":"xen/told"}' | jq -c '.ok.key.entry.value | fromjson'; }
+
+cluster_of 3
+guest web 64 vg/spare
+on 3 xen-domctl create "$tmp/web.cfg"
+on 3 xen-domctl enroll "$tmp/web.cfg"
+wait_for 10 on 1 cluster-stat --check
+checks 0 'OK - 3 of 3 votes, 1 of 1 domains up |'
+
+echo 'a failover hides the dead host, and one host tells of it'
+power_cut 3
+wait_for 20 has_event "cluster .*>warning away $net.3"
+checks 1 "WARNING - .*$net.3"
+on 1 cluster-stat >/dev/null
+grep -q "^subject .* warning: .*$net.3.* to root\$" "$tmp/mails" || fail "$(cat "$tmp/mails")"
+on 1 cluster-stat --notify
+on 2 cluster-stat --notify
+equal 'events about it' "$(events | grep -c ">warning away $net.3")" 1
+[ ! -e "$tmp/leftover" ] || fail 'a leftover of dpkg was run'
+
+echo 'a program that fails is run again, and only that one'
+: >"$tmp/offline"
+power_on 3
+is_pending() { [ "$(told | jq -c '[.level, .pending]')" = '["ok",["webhook"]]' ]; }
+wait_for 20 is_pending
+mails=$(cat "$tmp/mails")
+rm "$tmp/offline"
+ctl 1 "$(told | jq -c '{ id: 1, op: "put", key: "xen/told", value: (.time -= 300 | tojson) }')" >"$tmp/out"
+wait_for 20 has_event 'cluster warning>ok '
+equal 'the mails' "$(cat "$tmp/mails")" "$mails"
+
+echo 'the rules know only metrics that there are'
+on 1 cluster-stat --metrics - >"$tmp/metrics"
+grep -o 'fivenines_[a-z_]*' "$examples/prometheus-rules.yml" | while read -r name; do
+    grep -q "^# TYPE $name " "$tmp/metrics" || fail "no metric $name"
+done
+promtool test rules "$top/tests/xen/alerts.yml"
+
+echo 'a host without a majority tells that itself'
+power_cut 2
+power_cut 3
+wait_for 20 has_event 'host .*>critical .*no-quorum.*'
+checks 2 'CRITICAL - not quorate'
+fails 2 cluster-stat --check --json --socket "$tmp/none.sock"
+equal 'without a daemon' "$(jq -r '.findings[].cause' "$tmp/out")" no-daemon
