@@ -6,7 +6,7 @@
 //!
 //! Each step is on the disks themselves, and not only in their write caches, before the next one begins.
 //!
-//! A clustered group goes on without a disk that fails a write, as it does without one that is away.
+//! If a disk of a clustered group fails a write, the other disks get the change all the same.
 
 use lvm2_format::mda::{Header, Slot};
 use lvm2_format::vg::to_disk;

@@ -10,7 +10,7 @@ pub struct Group {
     pub name: String,
     /// This metadata may have been used, so no older metadata may be.
     pub committed: u32,
-    /// No disk has newer metadata than this. It is above `committed` during a change, and after one that has failed.
+    /// The highest number that a disk may have. vg-tool raises it before a commit, and raises `committed` afterwards.
     pub begun: u32,
     /// The ids of the disks that were away when the committed metadata was written.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
