@@ -5,7 +5,15 @@
 . "$top/tests/lib/xen-hosts.sh"
 cfg=$tmp/$domain.cfg
 
-at a xen-domctl create "$cfg"
+echo 'a start waits for a program that has the lock for a moment, as keepers do after a fencing'
+mkfifo "$tmp/go"
+start holder.log at b clvm-lock -m CR "D_$domain" -- head -c 1 "$tmp/go"
+locks_show() { at a clvm-lock list | grep -q "$1"; }
+wait_for 10 locks_show "D_$domain"
+start create.log at a xen-domctl create "$cfg"
+wait_for 10 locks_show wait
+echo >"$tmp/go"
+wait "$pid" || fail "$(cat "$tmp/create.log")"
 runs_on a
 grep -q '^cmdline = "root=/dev/md0 ro ip=10.0.0.10 console=hvc0"$' "$tmp/a/run/$domain.cfg" || fail "resolved: $(cat "$tmp/a/run/$domain.cfg")"
 equal "mode of the resolved file" "$(stat -c %a "$tmp/a/run/$domain.cfg")" 600

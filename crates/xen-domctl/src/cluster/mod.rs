@@ -17,6 +17,8 @@ use xen_plan::Situation;
 
 /// How long cluster-join may take to change a lock. If the change is possible at all, it takes milliseconds.
 const ANSWER: Duration = Duration::from_secs(10);
+/// How long a start waits for a program that has the domain's lock, in milliseconds.
+const PROGRAM_MS: u64 = 10_000;
 
 /// A domain, and the host that has its lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,6 +79,16 @@ impl Cluster {
                 if matches!(failure.kind, ErrorKind::Busy | ErrorKind::Timeout) && !failure.holders.is_empty() =>
             {
                 let holder = &failure.holders[0];
+                // No host has the domain. Keepers ask for its lock to get its lost host fenced, and so they have the
+                // lock for a moment just when the domain is to start.
+                if failure.holders.iter().all(|holder| !holder.sticky) {
+                    return if wait_ms < PROGRAM_MS {
+                        self.take_within(domain, PROGRAM_MS)
+                    } else {
+                        let (lock, node) = (resource(domain), &holder.node);
+                        Err(No(format!("{domain}: a program on {node} has its lock {lock}; see clvm-lock list")).into())
+                    };
+                }
                 // A killed migration may have left its offer open. No other migration is under way, because this
                 // process has the domain's guard.
                 if let Some((_, offer)) = holder.offered_to
