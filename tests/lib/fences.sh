@@ -44,7 +44,10 @@ echo "$action $port" >>"$room/log"
     echo 'fence_room: the switch does not answer' >&2
     exit 1
 }
-[ -e "$room/lies" ] || while read -r process; do kill -KILL "$process" 2>/dev/null; done <"$room/$port.power"
+[ -e "$room/lies" ] || while read -r process; do
+    # The number of a process that has ended can be another test's by now.
+    ! grep -qszxF "TEST_FOLDER=${room%/*}" "/proc/$process/environ" || kill -KILL "$process" 2>/dev/null
+done <"$room/$port.power"
 exit 0
 SH
 chmod +x "$tmp/agents/fence_room"
