@@ -23,7 +23,7 @@ run_cleanups() {
     trap '' INT TERM
     set +e
     # All processes are told to end before the first one is waited for.
-    for command in $started; do ours "$command" && kill "$command" && kill -CONT "$command"; done 2>/dev/null
+    for command in $started; do was_started "$command" && kill "$command" && kill -CONT "$command"; done 2>/dev/null
     # Not in a pipe: only this shell can wait for what it started.
     while IFS= read -r command; do
         [ -z "$command" ] || eval "$command" </dev/null
@@ -124,9 +124,9 @@ start() {
     cleanup "end $pid"
 }
 
-# ours PID: whether this test has started that process. Linux may have only 32,768 numbers, which tests use up within a
-# minute. So the number of a process that has ended can be another test's by now.
-ours() {
+# was_started PID: whether this test has started that process. Linux may have only 32,768 numbers, which tests use up
+# within a minute. So the number of a process that has ended can be another test's by now.
+was_started() {
     grep -qszxF "TEST_FOLDER=$tmp" "/proc/$1/environ" || [ "$(process_group "$1")" = "$(process_group $$)" ]
 }
 process_group() { sed 's/.*) . [0-9]* //; s/ .*//' "/proc/$1/stat" 2>/dev/null; }
@@ -134,7 +134,7 @@ process_group() { sed 's/.*) . [0-9]* //; s/ .*//' "/proc/$1/stat" 2>/dev/null; 
 # end PID: ends that process of this test, even if it is stopped or ignores signals, and waits until it has
 # ended.
 end() {
-    ours "$1" && kill "$1" 2>/dev/null || return 0
+    was_started "$1" && kill "$1" 2>/dev/null || return 0
     kill -CONT "$1" 2>/dev/null || :
     patience=60
     while [ "$patience" -gt 0 ] && running "$1"; do

@@ -37,7 +37,7 @@ power_on() {
 }
 # power_cut NUMBER: everything on that host ends, its guests too.
 power_cut() {
-    while read -r process; do ! ours "$process" || kill -KILL "$process" || :; done <"$tmp/room/$1.power"
+    while read -r process; do ! was_started "$process" || kill -KILL "$process" || :; done <"$tmp/room/$1.power"
     rm -rf "$tmp/h$1/xl/domains" "$tmp/h$1/run" "$tmp/h$1/keeper" "$tmp/vg"/*."$1"
 }
 # cluster_of COUNT: that many hosts with their keepers.
