@@ -39,6 +39,9 @@ pub struct Hello {
     /// Whether the sender reads what arrives over the sessions that it opened itself.
     #[serde(default)]
     pub both_ways: bool,
+    /// Whether the sender acts as one of a pair when a larger cluster has only two voters left.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shrinks: bool,
     pub boot: String,
     pub store: String,
     /// Descriptions of things on the sender's host that only a member may have, such as active volumes.
@@ -398,6 +401,7 @@ mod tests {
             incarnation: Incarnation(1),
             greeting: 1,
             both_ways: true,
+            shrinks: false,
             boot: "b".into(),
             store: "s".into(),
             leftovers: vec![],

@@ -8,15 +8,39 @@ use std::io::Write;
 
 use anyhow::{Context, bail};
 use nines_cli::{Exit, No};
-use nines_proto::ctl::{Client, FenceOperation, Request, utc};
+use nines_proto::ctl::{Client, ClientError, ErrorKind, FenceOperation, Request, Value, utc};
 
 use crate::ask::{confirm, course};
 use crate::{Args, fences};
 
-pub fn acknowledge(args: &Args, node: &str) -> anyhow::Result<Exit> {
+/// Several nodes are the voters that a host without a majority is to go on without.
+pub fn acknowledge(args: &Args, nodes: &[String]) -> anyhow::Result<Exit> {
     let mut client = Client::connect(args.socket.as_deref())?;
-    let pending = fences(&mut client)?.pending;
-    let (operation, incarnation) = match chosen(args, node, &pending)? {
+    let confirmed = nodes.iter().map(|node| confirmed(args, &mut client, node)).collect::<anyhow::Result<Vec<_>>>()?;
+    let mut lines = Vec::new();
+    for (node, (operation, incarnation)) in nodes.iter().zip(confirmed) {
+        let request = Request::FenceAck { node: node.into(), operation, incarnation, newest: args.i_am_the_newest };
+        let answer = match client.call(request, None) {
+            // The host has no majority until it has heard of the last node.
+            Err(ClientError::Refused(no)) if no.kind == ErrorKind::Inquorate && Some(node) != nodes.last() => {
+                Value::Done {}
+            }
+            answer => answer?,
+        };
+        lines.push(if args.json {
+            serde_json::to_string(&answer)?
+        } else {
+            format!("{node}\tacknowledged\t{operation}")
+        });
+    }
+    writeln!(nines_cli::stdout(), "{}", lines.join("\n")).context("stdout")?;
+    Ok(Exit::Ok)
+}
+
+/// Asks the person, and returns the fencing and the node's run that the answer is about.
+fn confirmed(args: &Args, client: &mut Client, node: &str) -> anyhow::Result<(u64, u64)> {
+    let pending = fences(client)?.pending;
+    Ok(match chosen(args, node, &pending)? {
         Some(operation) => {
             confirm(args, node, &statement(operation))?;
             (operation.operation, operation.incarnation)
@@ -31,12 +55,7 @@ pub fn acknowledge(args: &Args, node: &str) -> anyhow::Result<Exit> {
             confirm(args, node, &alone(node, incarnation))?;
             (args.operation.unwrap_or_default(), incarnation)
         }
-    };
-    let newest = args.i_am_the_newest;
-    let answer = client.call(Request::FenceAck { node: node.into(), operation, incarnation, newest }, None)?;
-    let line = if args.json { serde_json::to_string(&answer)? } else { format!("{node}\tacknowledged\t{operation}") };
-    writeln!(nines_cli::stdout(), "{line}").context("stdout")?;
-    Ok(Exit::Ok)
+    })
 }
 
 /// The fencing to acknowledge, or `None` if this host should go on alone, without a majority.

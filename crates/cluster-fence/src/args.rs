@@ -27,9 +27,9 @@ pub struct Args {
     /// Stop waiting after this many seconds; the cluster goes on trying
     #[arg(long, value_name = "SECS", conflicts_with = "ack")]
     pub timeout: Option<u64>,
-    /// Confirm that this node, which the cluster wants to fence, is off
+    /// Confirm that this node, which the cluster wants to fence, is off; with --i-am-the-newest, once for each lost voter
     #[arg(long, value_name = "NODE", conflicts_with_all = ["operand", "node", "why"])]
-    pub ack: Option<String>,
+    pub ack: Vec<String>,
     /// Acknowledge this fencing and no other
     #[arg(long, value_name = "N", requires = "ack")]
     pub operation: Option<u64>,
@@ -78,7 +78,7 @@ pub enum Command {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Task {
     Fence { node: String, why: String },
-    Acknowledge { node: String },
+    Acknowledge { nodes: Vec<String> },
     Other(Command),
 }
 
@@ -93,13 +93,16 @@ impl Args {
         if let Some(node) = node {
             tasks.push(Task::Fence { node: node.clone(), why: self.why.clone().unwrap_or_default() });
         }
-        if let Some(node) = &self.ack {
-            tasks.push(Task::Acknowledge { node: node.clone() });
+        if self.ack.len() > 1 && (!self.i_am_the_newest || self.operation.or(self.incarnation).is_some()) {
+            anyhow::bail!("several --ack go with --i-am-the-newest, and without --operation and --incarnation");
+        }
+        if !self.ack.is_empty() {
+            tasks.push(Task::Acknowledge { nodes: self.ack.clone() });
         }
         tasks.extend(self.command.clone().map(Task::Other));
         // clap does not check `requires` if the required option would conflict with another one.
         let names_a_fencing = self.operation.is_some() || self.incarnation.is_some() || self.i_am_the_newest;
-        if names_a_fencing && self.ack.is_none() {
+        if names_a_fencing && self.ack.is_empty() {
             anyhow::bail!("--operation, --incarnation and --i-am-the-newest go with --ack");
         }
         let only = tasks.pop().filter(|_| tasks.is_empty());
@@ -124,7 +127,7 @@ mod tests {
         assert_eq!(task(&["--socket", "x", "--json", "list"]), Some(Task::Other(Command::List)));
         assert_eq!(task(&["--", "list"]), fence("list"));
         assert_eq!(task(&["--node", "list"]), fence("list"));
-        assert_eq!(task(&["--ack", "list"]), Some(Task::Acknowledge { node: "list".into() }));
+        assert_eq!(task(&["--ack", "list"]), Some(Task::Acknowledge { nodes: vec!["list".into()] }));
         let test = Command::Test { node: "list".into(), really: true };
         assert_eq!(task(&["test", "--really", "list"]), Some(Task::Other(test)));
     }

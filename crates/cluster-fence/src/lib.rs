@@ -29,7 +29,7 @@ pub fn main() -> ExitCode {
 fn run(args: &Args) -> anyhow::Result<Exit> {
     let done = match args.task()? {
         Task::Fence { node, why } => ask::fence(args, &node, &why),
-        Task::Acknowledge { node } => ack::acknowledge(args, &node),
+        Task::Acknowledge { nodes } => ack::acknowledge(args, &nodes),
         Task::Other(Command::List) => list(args, show::list),
         Task::Other(Command::History) => list(args, show::history),
         Task::Other(Command::Test { node, really }) => test(args, &node, really),

@@ -1,6 +1,6 @@
 //! Writes the text of cluster.conf for the simulated hosts.
 
-use cluster_conf::{Conf, Device};
+use cluster_conf::{Conf, Device, FenceDaemon};
 
 /// The text of a cluster.conf. Parsing it gives `conf`.
 #[must_use]
@@ -11,8 +11,10 @@ pub fn text(conf: &Conf) -> String {
     }
     let fence = &conf.fence_daemon;
     let join = fence.post_join_delay.map_or(-1, |delay| i64::try_from(delay.as_secs()).unwrap_or(i64::MAX));
+    let is_usual = fence.boot_delay == FenceDaemon::default().boot_delay;
+    let boot = if is_usual { String::new() } else { format!(" boot_delay=\"{}\"", fence.boot_delay.as_secs()) };
     text += &format!(
-        "<fence_daemon clean_start=\"{}\" post_join_delay=\"{join}\" post_fail_delay=\"{}\" override_time=\"{}\"/>\n",
+        "<fence_daemon clean_start=\"{}\" post_join_delay=\"{join}\" post_fail_delay=\"{}\" override_time=\"{}\"{boot}/>\n",
         u8::from(fence.clean_start),
         fence.post_fail_delay.as_secs(),
         fence.override_time.as_secs()

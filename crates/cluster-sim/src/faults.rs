@@ -85,7 +85,8 @@ impl World {
         if self.faults.crash && self.random.one_in(150) && self.host(id).daemon.is_some() {
             self.crash(id);
         }
-        if self.faults.power && self.random.one_in(150) {
+        // Hosts that stay off for long must fail less often, or there would never be a majority.
+        if self.faults.power && self.random.one_in(if self.plan.shrinks { 250 } else { 150 }) {
             self.power_fault(id);
         }
         if self.faults.power && self.random.one_in(1500) || self.plan.old_copies && self.extra_random.one_in(150) {
@@ -136,7 +137,11 @@ impl World {
             }
         }
         self.random = random;
-        let longest = if self.plan.kept { 30 * SECOND } else { 5 * SECOND };
+        let longest = match () {
+            () if self.plan.kept => 30 * SECOND,
+            () if self.plan.shrinks => 15 * SECOND,
+            () => 5 * SECOND,
+        };
         let after = self.random.between(500 * MS, longest);
         self.after(after, Happening::Boot { host: id });
     }

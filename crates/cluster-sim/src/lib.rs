@@ -10,7 +10,7 @@ mod backup;
 pub mod check;
 mod clients;
 mod clock;
-mod conffile;
+pub mod conffile;
 mod count;
 mod daemon;
 mod disk;

@@ -143,6 +143,8 @@ pub struct Plan {
     /// A reset by the watchdog can take a whole second, and not only half a second. The bound of cluster.conf allows
     /// for a second.
     pub slow_resets: bool,
+    /// Hosts stay off for longer than `boot_delay`, so that they lose their votes.
+    pub shrinks: bool,
     /// The hosts run enrolled domains. No other clients use locks or keys.
     pub kept: bool,
 }
@@ -205,7 +207,23 @@ impl Plan {
             plan.length_ms += 8_000;
         }
         plan.slow_clients = Random::new(seed ^ 0x57a_4d5).one_in(3);
+        if plan.conf.nodes.len() > 2 && plan.faults.power && Random::new(seed ^ 0x5_4214).one_in(4) {
+            plan = plan.shrinking();
+        }
         plan
+    }
+
+    /// The same plan, in which the majority shrinks. What a pair does not survive is left out.
+    #[must_use]
+    pub fn shrinking(mut self) -> Self {
+        (self.shrinks, self.length_ms) = (true, self.length_ms + 15_000);
+        (self.faults.bit_rot, self.old_copies, self.false_successes, self.storage_switch) = Default::default();
+        self.conf.fence_daemon.boot_delay = Duration::from_secs(1);
+        for node in &mut self.conf.nodes {
+            (node.methods, node.unfence) = (vec![Self::power()], Vec::new());
+        }
+        self.conf.text = conffile::text(&self.conf);
+        self
     }
 
     /// The plan of a history in which the configuration stays the same and no node goes on alone.
@@ -259,6 +277,7 @@ impl Plan {
             old_copies: false,
             slow_clients: false,
             slow_resets: false,
+            shrinks: false,
             kept: false,
         }
     }

@@ -148,11 +148,13 @@ impl World {
         };
         self.check.record(must("f5_never_oneself", target != id, || format!("node {id} fences itself")));
         // A node of a pair may fence the other one although it has no majority, so pairs are not checked.
-        if !self.conf.two_node && !self.healing && !self.reaches_majority(id) {
+        let is_pair = self.conf.two_node || self.engines().any(|(node, engine)| node == id && engine.probe().pair);
+        self.counts.add("fencings by the last two voters", (is_pair && !self.conf.two_node).into());
+        if !is_pair && !self.healing && !self.reaches_majority(id) {
             let verdict = Fencing::f4_by_a_majority(id, self.time.saturating_sub(self.host(id).majority_at));
             self.check.record(verdict);
         }
-        if !self.conf.two_node && !self.healing {
+        if !is_pair && !self.healing {
             let verdict = self.check_target_is_not_heard(id, target);
             self.check.record(verdict);
         }
@@ -164,7 +166,7 @@ impl World {
                 took += self.random.between(0, 8 * SECOND);
             }
             let dead = self.faults.dead_devices && self.random.one_in(2) || self.plan.unable_to_fence == id;
-            let lies = self.plan.false_successes && !self.healing && self.extra_random.one_in(3);
+            let lies = self.plan.false_successes && !self.healing && self.extra_random.one_in(3) && !is_pair;
             if !dead && !lies {
                 if method.devices.iter().any(|device| device.name == "port") {
                     self.after(took / 2, Happening::PortCloses { host: target });

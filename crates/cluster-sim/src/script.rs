@@ -1,5 +1,6 @@
 //! Histories that follow a script, for situations that random histories reach too rarely.
 
+use cluster_conf::NodeId;
 use nines_proto::ctl::{Mode, Request};
 
 use crate::clock::MS;
@@ -49,6 +50,28 @@ impl World {
         let connection = self.connect(id, client);
         let (session, note) = (None, String::new());
         self.call(id, connection, Request::Lock { resource, mode, wait_ms: None, sticky, session, note });
+    }
+
+    /// A person on host `id` says that `node` is gone for good, and that the log of that host is the newest.
+    pub fn give_up(&mut self, id: u64, node: u64) {
+        let known =
+            self.engines().find(|(own, _)| *own == id).and_then(|(_, it)| it.state().members.get(&NodeId(node)));
+        let incarnation = known.map_or(0, |member| member.incarnation.0);
+        self.type_command(id, Request::FenceAck { node: format!("n{node}"), operation: 0, incarnation, newest: true });
+    }
+
+    /// The host is switched off, and gets an empty state directory.
+    pub fn reinstall(&mut self, id: u64) {
+        self.wipe(id, &self.conf.text.clone());
+    }
+
+    /// The voters, as the host's daemon knows them.
+    #[must_use]
+    pub fn voters(&self, id: u64) -> Vec<u64> {
+        let own = self.engines().filter(|(node, _)| *node == id);
+        let mut voters: Vec<_> = own.flat_map(|(_, engine)| engine.conf_state().voters.clone()).collect();
+        voters.sort_unstable();
+        voters
     }
 
     /// Whether a client on the host has the lock.

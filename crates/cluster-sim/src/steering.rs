@@ -243,7 +243,7 @@ impl World {
 
     /// Gives the host an empty state directory. The number of its run still grows, so that the checks can tell its runs
     /// apart.
-    fn wipe(&mut self, id: u64, text: &str) {
+    pub(crate) fn wipe(&mut self, id: u64, text: &str) {
         self.trace.note(self.time, || format!("n{id} gets a file and an empty log"));
         self.counts.increment("nodes added");
         if self.host(id).daemon.is_some() {

@@ -104,6 +104,11 @@ impl Engine {
         {
             return reply;
         }
+        if let (_, incarnation, true) = said
+            && let Some(reply) = self.pair.give_up(now, &self.view, (caller, id), (node, incarnation))
+        {
+            return reply;
+        }
         if let Some(by) = self.view.heard_by(now, node) {
             return Err((ErrorKind::Invalid, format!("{name}: {by} hears it: it is not off")));
         }

@@ -57,7 +57,9 @@ impl Engine {
     /// The replicated state now says that a node of a pair went on alone. Answers the clients that asked for it, and
     /// keeps the new epoch.
     pub(super) fn forced_applied(&mut self) {
-        self.out.extend(self.pair.answer_acknowledged());
+        if !self.pair.goes_on_again(&self.view) {
+            self.out.extend(self.pair.answer_acknowledged());
+        }
         let (epoch, node) = self.view.state.forced;
         if epoch > self.view.identity.forced.epoch {
             self.take_epoch(epoch, node);

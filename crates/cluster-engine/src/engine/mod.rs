@@ -274,6 +274,7 @@ impl Engine {
             incarnation: view.run(),
             greeting: self.greetings(),
             both_ways: true,
+            shrinks: true,
             boot: view.boot.clone(),
             store: view.identity.store.clone(),
             leftovers: view.leftovers.clone(),

@@ -12,6 +12,8 @@ pub struct Probe {
     /// The node that this node voted for in that term, or 0.
     pub vote: u64,
     pub leads: bool,
+    /// The node is one of a pair.
+    pub pair: bool,
     /// The last entry in the node's log, the last one that the node knows to be committed, and the last one in its
     /// state.
     pub last: u64,
@@ -27,6 +29,7 @@ impl Engine {
             term: raft.term,
             vote: raft.vote,
             leads: raft.state == StateRole::Leader,
+            pair: self.view.peer_of_pair().is_some(),
             last: raft.raft_log.last_index(),
             commit: raft.raft_log.committed,
             applied: self.view.state_at,

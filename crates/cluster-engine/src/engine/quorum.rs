@@ -27,6 +27,11 @@ impl Lead {
         self.elections
     }
 
+    /// For how many milliseconds there has been no leader.
+    pub(super) fn leaderless_for(&self, now: Now) -> u64 {
+        self.leaderless_since.map_or(0, |since| now.ms.saturating_sub(since))
+    }
+
     pub(super) fn election(&mut self) {
         self.elections += 1;
     }

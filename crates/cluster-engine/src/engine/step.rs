@@ -146,7 +146,7 @@ impl Engine {
                 return;
             }
         };
-        if let Some(message) = self.acceptable(message) {
+        if let Some(message) = self.acceptable(now, message) {
             // The raft library refuses answers that it does not expect and messages of an old term. That is normal.
             let _ = self.view.raw.step(message);
         }
@@ -154,7 +154,10 @@ impl Engine {
 
     /// Drops or corrects messages that the raft library cannot handle, and keeps a node that has lost its log out of
     /// the elections.
-    fn acceptable(&mut self, mut message: Message) -> Option<Message> {
+    fn acceptable(&mut self, now: Now, mut message: Message) -> Option<Message> {
+        if message.get_msg_type() == MessageType::MsgRequestPreVote {
+            self.pair.candidates.insert(NodeId(message.from), (message.log_term, message.index));
+        }
         let last = self.view.raw.raft.raft_log.last_index();
         // In the raft library, a voter refuses a candidate of a lower priority unless the candidate's log is longer.
         // There are two exceptions here. A candidate whose last entry has a later term may be the only node with all
@@ -165,10 +168,8 @@ impl Engine {
             message.priority = message.priority.max(self.view.raw.raft.priority);
         }
         match message.get_msg_type() {
-            // A node that lost its log may vote only as one of two voters: the other has all committed entries.
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote
-                if self.view.identity.catching_up
-                    && !self.view.peers.pairs_with(NodeId(message.from), self.view.me()) =>
+                if self.view.identity.catching_up && !self.view.trusts_log_of(now, NodeId(message.from)) =>
             {
                 return None;
             }
@@ -216,7 +217,9 @@ impl Engine {
         if self.view.leads() {
             commands.extend(self.pair.command(now, &self.view));
             commands.extend(self.membership.joins_and_losses(now, &self.view, &self.fencer));
-            if let Some(change) = self.voters_change(now) {
+            if !self.pair.stays_alone()
+                && let Some(change) = self.voters_change(now)
+            {
                 // This is refused while another change is under way. A later turn then proposes it again.
                 let _ = self.view.raw.propose_conf_change(Vec::new(), change);
             }

@@ -27,6 +27,9 @@ pub struct Status {
     pub votes_needed: u32,
     /// Votes of all nodes.
     pub votes_expected: u32,
+    /// Whether this host is one of two voters, each of which goes on alone when it has fenced the other.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pair: bool,
     /// The node that leads the consensus now, if this host knows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,

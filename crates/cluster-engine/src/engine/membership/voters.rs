@@ -1,6 +1,9 @@
 //! The voters follow the configuration. The leader proposes one change after the other until the consensus has the
 //! right nodes. A node is added as a learner once it is heard. It becomes a voter when it has caught up, and it is
 //! removed when the configuration does not have it any more.
+//!
+//! The majority shrinks with the cluster: a voter that has been off for `boot_delay` becomes a learner until it is back.
+//! So the hosts that are left survive the next failure too.
 
 use cluster_conf::{MAX_VOTERS, NodeId};
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2};
@@ -110,6 +113,14 @@ fn changes(now: Now, view: &View, quorate_for: u64) -> (Changes, Vec<(NodeId, St
             kept.push((node, format!("{why}, but without it no majority of the others is here and up to date")));
         }
     }
+    // One at a time, and only while nothing else changes.
+    if changes.is_empty() && spare.is_empty() {
+        let without = |node: NodeId| voters.iter().copied().filter(|other| *other != node).collect::<Vec<_>>();
+        let goes = |node: &&NodeId| {
+            !here(**node) && is_off(now, view, **node) && majority(&without(**node)) && gains(view, &without(**node))
+        };
+        changes.extend(voters.iter().find(goes).map(|node| (ConfChangeType::AddLearnerNode, *node, "demoted")));
+    }
     for node in learners.iter().filter(|node| view.conf.node(**node).is_none()) {
         changes.push((ConfChangeType::RemoveNode, *node, "removed"));
     }
@@ -128,4 +139,22 @@ fn changes(now: Now, view: &View, quorate_for: u64) -> (Changes, Vec<(NodeId, St
         }
     }
     (changes, kept)
+}
+
+/// Whether a silent node has held nothing for as long as a host may take to boot.
+fn is_off(now: Now, view: &View, node: NodeId) -> bool {
+    let is_over = |since: u64| now.unix >= since.saturating_add(view.conf.fence_daemon.boot_delay.as_secs());
+    view.member(node).is_some_and(|member| !member.is_present() && is_over(member.since))
+        && !view.state.protected(node)
+        && view.state.fencing.pending(node).is_none()
+}
+
+/// Whether these voters could go on after the loss of one of them. Two can only as a pair. A node of an earlier version
+/// would not act as one, and is better off with a third voter that may return.
+fn gains(view: &View, voters: &[NodeId]) -> bool {
+    let knows = |node: NodeId| node == view.me() || view.peers.hello(node).is_some_and(|hello| hello.shrinks);
+    match *voters {
+        [one, other] => view.could_be_pair([one, other]) && knows(one) && knows(other),
+        _ => voters.len() > 2,
+    }
 }

@@ -3,8 +3,11 @@
 //! The node with the lower id does so at once. The other one waits a few seconds, so that they do not fence each other.
 //! How this node then goes on alone is in `engine/forced.rs`.
 
+mod lost_majority;
 mod other;
 mod report;
+
+use std::collections::BTreeMap;
 
 use cluster_conf::job::End;
 use cluster_conf::{Bound, NodeId};
@@ -38,6 +41,12 @@ pub struct Pair {
     /// The calls that are answered when this node has gone on alone, each as connection and id.
     acknowledged: Vec<(u64, u64)>,
     proposed: Option<u64>,
+    /// The voters that a person has just called gone for good, and when. See `lost_majority.rs`.
+    gone: BTreeMap<NodeId, u64>,
+    /// The runs among them that the log does not have as fenced yet, and the person.
+    unconfirmed: Vec<(NodeId, Incarnation, String)>,
+    /// The term and the index of the last entry of each node that has asked for votes.
+    pub(super) candidates: BTreeMap<NodeId, (u64, u64)>,
 }
 
 /// The fencing of the other node while it is silent.

@@ -2,20 +2,21 @@
 
 use std::time::Duration;
 
-use cluster_conf::NodeId;
 use cluster_conf::bound::{HEAD_START, grace_of_pair};
+use cluster_conf::fence::is_a_person;
+use cluster_conf::{ClusterNode, NodeId};
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, EntryType};
 
 use super::OPERATIONS;
 use crate::Incarnation;
-use crate::engine::View;
 use crate::engine::fencing::Target;
+use crate::engine::{Now, View};
 use crate::ms;
 use crate::state::fence::OperationId;
 
 impl View {
-    /// The only other voter, if the configuration says that the two are a pair.
+    /// The only other voter, if the two are a pair.
     pub(crate) fn peer_of_pair(&self) -> Option<NodeId> {
         self.second_of_two().filter(|_| self.raw.store().conf_state().voters_outgoing.is_empty())
     }
@@ -29,7 +30,34 @@ impl View {
         let peer = voters.into_iter().find(|node| *node != me && self.conf.node(*node).is_some())?;
         // A pair that grows stays a pair until a third node votes, which may take days.
         let grows = self.was_pair && self.conf.nodes.len() > 2;
-        (self.conf.two_node || grows).then_some(peer)
+        (self.conf.two_node || grows || self.could_be_pair([me, peer])).then_some(peer)
+    }
+
+    /// Whether these nodes act as a pair when they are the last two voters of a larger cluster. Each must be able to cut
+    /// the other's power before its own watchdog resets it, and to do nothing else to it. They must not both do so. A
+    /// witness must never outlive the last host.
+    pub(crate) fn could_be_pair(&self, nodes: [NodeId; 2]) -> bool {
+        let is_fit = |node: &ClusterNode| {
+            let mut devices = node.methods.iter().flat_map(|method| &method.devices);
+            node.votes > 0 && !node.witness && node.unfence.is_empty() && devices.any(|it| !is_a_person(&it.agent))
+        };
+        let grace = grace_of_pair(self.conf.fence_daemon.post_fail_delay);
+        let apart = || (self.delay_of(nodes[0]) - self.delay_of(nodes[1])).abs();
+        self.conf.nodes.iter().filter(|node| node.votes > 0).count() > 2
+            && self.conf.watchdog.as_ref().is_none_or(|watchdog| watchdog.quorum_grace >= grace)
+            && nodes.into_iter().all(|node| self.conf.node(node).is_some_and(is_fit))
+            && !(f64::EPSILON..self.conf.token.as_secs_f64()).contains(&apart())
+    }
+
+    /// Whether this node, which has lost its log, may vote for `candidate`. The other one of two voters has all committed
+    /// entries, unless this node once went on without it. Then a third node may know more, so all others must be heard.
+    pub(crate) fn trusts_log_of(&self, now: Now, candidate: NodeId) -> bool {
+        let me = self.me();
+        let is_not_ahead = |node: NodeId| {
+            node == me || self.present(now, node) && self.peers.epoch(node) <= self.peers.epoch(candidate)
+        };
+        let mut others = self.conf.nodes.iter().filter(|node| node.votes > 0).map(|node| node.id);
+        self.peers.pairs_with(candidate, me) && (!self.could_be_pair([me, candidate]) || others.all(is_not_ahead))
     }
 
     /// Whether the other nodes may have formed a majority without this node. That is possible in two cases. A change of

@@ -1,0 +1,120 @@
+//! The way on when a majority of the voters is gone for good. A person names each of them, and this node goes on alone
+//! as the survivor of a pair does. Changes that only those voters had are lost.
+
+use cluster_conf::NodeId;
+use nines_proto::ctl::{ErrorKind, FenceEnd, Note, NoteKind};
+
+use super::Pair;
+use crate::engine::calls::{Refused, Reply};
+use crate::engine::{Caller, Engine, Now, View};
+use crate::{Incarnation, ms};
+
+/// All voters have to be named within this time, in milliseconds.
+const NAMED_MS: u64 = 60_000;
+const HOW: &str = "acknowledged, with this log as the newest";
+
+impl View {
+    /// Whether `node` could help to elect a leader. A host that was installed anew has an empty log, and cannot.
+    fn can_vote(&self, now: Now, node: NodeId) -> bool {
+        let is_new = self
+            .peers
+            .hello(node)
+            .is_some_and(|hello| hello.last == 0 && self.member(node).is_some_and(|member| member.boot != hello.boot));
+        node == self.me() || self.heard_by(now, node).is_some() && !is_new
+    }
+
+    /// The voters that keep the others from a majority. Empty if these have one, or if this node has no log to go on with.
+    fn missed_voters(&self, now: Now) -> Vec<NodeId> {
+        let all = self.voters_and_outgoing();
+        let missed: Vec<_> = all.iter().copied().filter(|node| !self.can_vote(now, *node)).collect();
+        let has_log = !self.identity.catching_up && self.applied() > 0 && self.state.members.contains_key(&self.me());
+        if has_log && self.leader().is_none() && 2 * missed.len() >= all.len() { missed } else { Vec::new() }
+    }
+
+    fn way_on(&self, missed: &[NodeId]) -> String {
+        let nodes: String = missed.iter().flat_map(|node| [" --ack ".into(), self.conf.name_of(*node)]).collect();
+        format!("cluster-fence{nodes} --i-am-the-newest")
+    }
+}
+
+impl Pair {
+    /// A person says that the run `incarnation` of `node` is gone for good, and that this node's log is the newest.
+    /// `None`: the cluster can get a majority without that node.
+    pub fn give_up(
+        &mut self,
+        now: Now,
+        view: &View,
+        (caller, id): (&Caller, u64),
+        (node, incarnation): (NodeId, Incarnation),
+    ) -> Option<Result<Reply, Refused>> {
+        let (missed, name) = (view.missed_voters(now), view.conf.name_of(node));
+        if !missed.contains(&node) || self.go.is_some() {
+            return None;
+        }
+        let known = view.committed_run(node);
+        if incarnation != known {
+            return Some(Err((
+                ErrorKind::Changed,
+                format!("{name}'s last run that the log knows is {known}, not {incarnation}"),
+            )));
+        }
+        let log = &view.raw.raft.raft_log;
+        let is_newer = |(node, last): &(&NodeId, &(u64, u64))| {
+            view.can_vote(now, **node) && **last > (log.last_term(), log.last_index())
+        };
+        if let Some((newer, _)) = self.candidates.iter().find(is_newer) {
+            let message = format!("{} has a newer log: type this command there", view.conf.name_of(*newer));
+            return Some(Err((ErrorKind::Invalid, message)));
+        }
+        self.gone.retain(|node, at| missed.contains(node) && now.ms < *at + NAMED_MS);
+        self.gone.insert(node, now.ms);
+        if self.gone.len() < missed.len() {
+            let message = format!("other voters are away too; if all are gone for good: {}", view.way_on(&missed));
+            return Some(Err((ErrorKind::Inquorate, message)));
+        }
+        let gone = std::mem::take(&mut self.gone).into_keys();
+        self.unconfirmed = gone.map(|node| (node, view.committed_run(node), view.who(caller))).collect();
+        self.acknowledged.push((caller.connection, id));
+        self.confirm_next(view);
+        Some(Ok(Reply::Later))
+    }
+
+    /// Goes on without one more of the named voters, because an entry of the log confirms only one. Returns false if
+    /// none is left.
+    fn confirm_next(&mut self, view: &View) -> bool {
+        while let Some((node, run, who)) = self.unconfirmed.pop() {
+            if view.committed_run(node) == run {
+                self.go_alone(view, node, FenceEnd::Acknowledged { who: who.clone() }, HOW.into(), who);
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Whether no other node may get a vote yet.
+    pub fn stays_alone(&self) -> bool {
+        !self.unconfirmed.is_empty()
+    }
+
+    /// This node has gone on alone. Returns whether it has to do so once more. It must not once another node votes.
+    pub fn goes_on_again(&mut self, view: &View) -> bool {
+        if view.voters_and_outgoing() != [view.me()] || view.may_be_outvoted() {
+            self.unconfirmed.clear();
+        }
+        self.proposed = None;
+        self.confirm_next(view)
+    }
+}
+
+impl Engine {
+    /// Names the way on, when the voters have been away for longer than a boot takes.
+    pub(crate) fn lost_majority_notes(&self, now: Now) -> Vec<Note> {
+        let (view, missed) = (&self.view, self.view.missed_voters(now));
+        let is_late = self.lead.leaderless_for(now) >= ms(view.conf.fence_daemon.boot_delay);
+        if missed.is_empty() || !is_late || view.other_of_pair().is_some() {
+            return Vec::new();
+        }
+        let what = "if the voters that are away are gone for good, this host can go on without them";
+        vec![Note::new(NoteKind::Lost, what).with(view.way_on(&missed))]
+    }
+}
