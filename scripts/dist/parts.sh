@@ -31,7 +31,7 @@ describe() {
             scripts='domu-backup domu-new domu-restore node-drain node-layout rolling-upgrade'
             libraries='await-mirror boot-guard copy domains.jq domains.sh guest.sh restore.jq steps.sh undo.sh'
             pages='fivenines-keys.5 fivenines-trouble.7 xen-domain.cfg.5 xend.8' names='xm:xen-domctl xend:xen-domctl'
-            units='node-drain.service xen-keeper.service xen-receive.service'
+            units='node-drain.service xen-keeper.service xen-receive.service xen-scrub.service xen-scrub.timer'
             ;;
         *) echo "$1: no such part: there are aoe, cluster, vg and xen" >&2 && exit 2 ;;
     esac

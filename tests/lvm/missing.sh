@@ -110,3 +110,16 @@ only "$a" "$b"
 ours vgchange -q -cn v 2>/dev/null
 equal 'what LVM2 reads' "$(lvm2 lvs --noheadings -o lv_name v 2>&1 | xargs)" 'here later new raid renamed'
 equal 'keys that are left' "$(cluster-stat keys lvm/ --json)" ''
+
+echo 'a local group goes on with the last leg of a mirror'
+new_disk d 32M && d=$disk
+new_disk e 32M && e=$disk
+only "$d" "$e"
+ours vgcreate -q -c n -s 1M own "$d" "$e"
+create -l 2 -m 1 -n raid own
+denied 'use LVM2' lvconvert -y -m 0 own/raid
+place=$(field lvs -a -o devices own | xargs -n 1 | grep "^$e(1)")
+only "$e"
+ours lvconvert -q -y -m 0 own/raid 2>/dev/null
+ours vgreduce -q --removemissing own 2>/dev/null
+equal 'what LVM2 says' "$(lvm2 vgck own 2>&1)$(lvm2 lvs -a --noheadings -o lv_name,segtype,devices own | xargs)" "raid linear $place"

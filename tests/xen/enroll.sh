@@ -138,7 +138,6 @@ echo 'a domain that prefers another host is proposed for a move, and stays'
 at a xen-domctl enroll "$tmp/big.cfg" --prefer "$(address b)"
 at a xen-domctl balance --dry-run >"$tmp/out"
 grep -q "^big  *$(address a)  *$(address b)  *$(address b) is preferred" "$tmp/out" || fail "$(cat "$tmp/out")"
-fails 2 at a xen-domctl balance
 
 echo 'a maintenance is told what it costs, and more memory is refused if it would cost a place'
 fails 0 at a xen-domctl maintenance "$(address b)" on

@@ -44,6 +44,15 @@ wait_for 60 runs own 1
 no_key() { ctl 1 '{"id":1,"op":"keys","prefix":"xen/maintenance/"}' | grep -q '"entries":\[\]'; }
 wait_for 20 no_key
 
+echo 'balance moves a domain to the host that it prefers'
+for number in 2 1; do
+    on 1 xen-domctl enroll web --prefer "$net.$number"
+    on 1 xen-domctl balance
+    wait_for 20 runs web $number
+    wait_for 20 no_key
+done
+on 1 xen-domctl enroll web --reset prefer
+
 echo 'an upgrade of all hosts, one after the other'
 cat >"$tmp/rsh" <<END
 #!/bin/sh

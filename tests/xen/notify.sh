@@ -33,6 +33,23 @@ on 3 xen-domctl enroll "$tmp/web.cfg"
 wait_for 10 on 1 cluster-stat --check
 checks 0 'OK - 3 of 3 votes, 1 of 1 domains up |'
 
+fails 3 cluster-stat --check --wrong
+
+echo 'SMART calls a disk failing'
+# shellcheck disable=SC2016 # expanded by that program
+program bin/smartctl 'case "$*" in
+    --scan) printf "/dev/sda -d scsi # SCSI device\n/dev/nvme0 -d nvme # NVMe device\n" ;;
+    *" /dev/sda") exit 8 ;;
+    *) exit 4 ;;
+esac'
+again_keeps() { end "$(cat "$tmp/h2/keeper.pid")" && keeper 2; }
+again_keeps
+wait_for 20 has_event "cluster ok>warning disk-failing $net.2"
+checks 1 "WARNING - SMART says that /dev/sda of $net.2 is failing |"
+program bin/smartctl 'exit 0'
+again_keeps
+wait_for 20 has_event 'cluster warning>ok '
+
 echo 'a failover hides the dead host, and one host tells of it'
 power_cut 3
 wait_for 20 has_event "cluster .*>warning away $net.3"

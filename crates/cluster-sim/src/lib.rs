@@ -30,8 +30,10 @@ mod sessions;
 mod steering;
 mod trace;
 mod world;
+mod years;
 
 pub use check::Violation;
 pub use count::Counts;
 pub use plan::{Faults, Plan};
 pub use world::World;
+pub use years::Years;

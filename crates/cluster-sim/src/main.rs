@@ -9,7 +9,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Instant;
 
 use clap::Parser;
-use cluster_sim::{Counts, Plan, World};
+use cluster_sim::{Counts, Plan, Violation, World, Years};
 use nines_cli::{Exit, log};
 
 /// Simulate a cluster under faults, and check that it keeps its promises.
@@ -31,6 +31,9 @@ struct Args {
     /// Run histories of enrolled domains and their keepers instead
     #[arg(long)]
     domains: bool,
+    /// Run histories of years instead, in which hosts and disks die for good and copies are rebuilt
+    #[arg(long, conflicts_with = "domains")]
+    years: bool,
     /// Print everything that happens in the history of --seed
     #[arg(long, requires = "seed")]
     trace: bool,
@@ -65,6 +68,7 @@ const EXPECTED: &[&str] = &[
     "boots with leftovers",
     "watchdogs closed",
     "starts beside old clients",
+    "fencings by the last two voters",
 ];
 /// Events that must also happen if the configuration may change.
 const EXPECTED_CHANGES: &[&str] =
@@ -92,6 +96,19 @@ const EXPECTED_DOMAINS: &[&str] = &[
     "partitions",
 ];
 
+/// Events that must happen in histories of years.
+const EXPECTED_YEARS: &[&str] = &[
+    "hosts dead for good",
+    "disks dead for good",
+    "disks replaced",
+    "hosts evacuated",
+    "copies balanced",
+    "copies resynced",
+    "rebuilds",
+    "rebuilds queued",
+    "rebuilds without room",
+];
+
 /// How many lines of a failed history's trace are shown: the last ones.
 const SHOWN: usize = 60;
 
@@ -116,7 +133,7 @@ fn run(args: &Args) -> anyhow::Result<Exit> {
         usual(panic);
     }));
     if let Some(seed) = args.seed {
-        return replay(&plan(args, seed), args.trace);
+        return replay(args, seed, args.trace);
     }
     let threads = args.threads.map_or_else(std::thread::available_parallelism, |threads| {
         threads.max(1).try_into().map_err(io::Error::other)
@@ -137,14 +154,13 @@ fn run(args: &Args) -> anyhow::Result<Exit> {
                     }
                     let seed = args.first + number;
                     SEED.set(seed);
-                    let mut world = World::new(plan(args, seed), false);
-                    world.run();
-                    counts.merge(&world.counts);
+                    let history = history(args, seed, false);
+                    counts.merge(&history.counts);
                     let second = started.elapsed().as_secs();
                     if terminal && shown.fetch_max(second, Ordering::Relaxed) < second {
                         progress(number, args.histories, second);
                     }
-                    if world.check.violation.is_some() {
+                    if history.violation.is_some() {
                         // Only one failed history is shown: the first one that gets here.
                         let _ = failed.set(seed);
                     }
@@ -157,7 +173,7 @@ fn run(args: &Args) -> anyhow::Result<Exit> {
         eprint!("\r\x1b[K");
     }
     if let Some(seed) = failed.get() {
-        replay(&plan(args, *seed), false)?;
+        replay(args, *seed, false)?;
     }
     let total = total.into_inner().unwrap_or_else(PoisonError::into_inner);
     let seconds = started.elapsed().as_secs_f64();
@@ -171,6 +187,7 @@ fn run(args: &Args) -> anyhow::Result<Exit> {
     printed?;
     let (expected, changes) = match args {
         Args { domains: true, .. } => (EXPECTED_DOMAINS, &[][..]),
+        Args { years: true, .. } => (EXPECTED_YEARS, &[][..]),
         Args { fixed_configuration: true, .. } => (EXPECTED, &[][..]),
         _ => (EXPECTED, EXPECTED_CHANGES),
     };
@@ -198,25 +215,46 @@ fn plan(args: &Args, seed: u64) -> Plan {
     Plan { reconfigures: plan.reconfigures && !args.fixed_configuration, ..plan }
 }
 
+/// How a history has ended.
+struct History {
+    counts: Counts,
+    violation: Option<Violation>,
+    /// The first line describes its plan.
+    trace: Vec<String>,
+}
+
+fn history(args: &Args, seed: u64, is_traced: bool) -> History {
+    if args.years {
+        let mut years = Years::new(seed);
+        let violation = years.run().err();
+        return History { counts: years.counts, violation, trace: [vec!["three years".into()], years.trace].concat() };
+    }
+    let plan = plan(args, seed);
+    let mut trace = Vec::from_iter(is_traced.then(|| format!("{} nodes, {:?}", plan.conf.nodes.len(), plan.faults)));
+    let mut world = World::new(plan, is_traced);
+    world.run();
+    trace.extend_from_slice(world.trace.lines());
+    History { counts: world.counts, violation: world.check.violation, trace }
+}
+
 /// Runs one history again, and prints which promise it broke, with the last lines of the trace. With `all`, prints the
 /// whole trace, even if no promise was broken.
-fn replay(plan: &Plan, all: bool) -> anyhow::Result<Exit> {
-    let seed = plan.seed;
+fn replay(args: &Args, seed: u64, all: bool) -> anyhow::Result<Exit> {
     SEED.set(seed);
-    let mut world = World::new(plan.clone(), true);
-    world.run();
-    let (mut out, lines) = (nines_cli::stdout(), world.trace.lines());
-    let Some(violation) = &world.check.violation else {
+    let (History { violation, mut trace, .. }, mut out) = (history(args, seed, true), nines_cli::stdout());
+    let Some(violation) = violation else {
         if all {
-            writeln!(out, "{:?}\n{}", plan.faults, lines.join("\n"))?;
+            writeln!(out, "{}", trace.join("\n"))?;
         }
         writeln!(out, "seed {seed}: every promise was kept")?;
         return Ok(Exit::Ok);
     };
-    let skipped = if all { 0 } else { lines.len().saturating_sub(SHOWN) };
+    if !all {
+        trace.drain(1..trace.len().saturating_sub(SHOWN).max(1));
+    }
     // This fails if the reader of the trace has ended, as after `| head`. The broken promise is reported on stderr all
     // the same.
-    let _ = writeln!(out, "{} nodes, {:?}\n{}", plan.conf.nodes.len(), plan.faults, lines[skipped..].join("\n"));
+    let _ = writeln!(out, "{}", trace.join("\n"));
     log(format_args!("seed {seed}: {}: {}", violation.invariant, violation.what));
     log(format_args!("seed {seed}: replay it with the same options and --seed {seed} --trace"));
     Ok(Exit::No)

@@ -10,6 +10,7 @@
 //! snapshot   create snapshots, and merge them
 //! thin       create thin pools and their volumes
 //! mirror     create, resize and repair mirrored volumes
+//! legs       add legs to volumes, and take them away
 //! moves      move the extents of volumes to other disks
 //! new_size   how many extents a volume gets when it is resized
 //! resize     make logical volumes longer and shorter
@@ -23,6 +24,7 @@
 
 mod earlier;
 mod keys;
+mod legs;
 mod length;
 mod member;
 mod mirror;
@@ -40,9 +42,10 @@ mod thin;
 mod volume;
 
 pub use earlier::{changed_volumes, check_fit};
+pub use legs::{add_legs, renumber_legs, set_max_rate, take_legs};
 pub use length::Length;
 pub use member::{Disk, add_pv, check_resizeable, mark_missing, remove_pv, resize_pv, volumes_on};
-pub use mirror::{Mirroring, Places, create_mirror, disks, longest_mirror, repair_mirror, resize_mirror};
+pub use mirror::{Mirroring, Places, create_mirror, disks, longest_mirror, repair_copy, repair_mirror, resize_mirror};
 pub use moves::{Leaving, Move, advance_move, begin_move, call_off_move, extents_on};
 pub use new_size::{Amount, NewSize, Sign};
 pub use policy::{Alloc, Policy};

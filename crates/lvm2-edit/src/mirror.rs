@@ -60,6 +60,16 @@ impl Places<'_> {
         let elsewhere = without(&|a, b| self.hosts[a] == self.hosts[b]);
         if elsewhere.is_empty() { without(&|a, b| a == b) } else { elsewhere }
     }
+
+    /// The runs of the host with most room for one more copy of the data on `others`, if it has `needed` free extents.
+    /// A copy that is being moved is on its destination too.
+    pub(crate) fn for_copy(self, vg: &Vg, others: &[&Lv], needed: u64) -> Option<Vec<Run>> {
+        let is_other = |lv: &Lv| others.iter().any(|other| other.id == lv.id);
+        let reserves = Move::all(vg).filter(|going| going.volume.is_some_and(is_other)).map(|going| going.reserve);
+        let away = self.away_from(vg, others.iter().copied().chain(reserves));
+        let hosts = Places { within: &away, ..self }.apart(1).into_iter().map(|runs| (total(&free(vg, &runs)), runs));
+        hosts.rev().filter(|(room, _)| *room >= needed).max_by_key(|(room, _)| *room).map(|(_, runs)| runs)
+    }
 }
 
 /// The indexes of the physical volumes that a linear volume lies on.
@@ -69,7 +79,7 @@ pub fn disks(vg: &Vg, lv: &Lv) -> Vec<usize> {
     areas.filter_map(|area| vg.pvs.iter().position(|pv| pv.key == area.on)).collect()
 }
 
-fn bitmap_extents(vg: &Vg) -> u64 {
+pub(crate) fn bitmap_extents(vg: &Vg) -> u64 {
     BITMAP.div_ceil(vg.extent_size)
 }
 
@@ -143,17 +153,19 @@ pub fn create_mirror(
         Ok(Leg { image: find(&vg, image)?, meta: meta.as_ref().and_then(|meta| vg.lv(meta)) })
     };
     let legs = names.iter().map(leg).collect::<Result<_, Refusal>>()?;
-    let sectors = new.extents.saturating_mul(vg.extent_size);
-    // Regions fit the extents, and are so large that the volume can grow to twice its size.
-    let smallest = (sectors / (MOST_REGIONS / 2)).next_power_of_two();
-    let region_size = REGION.min(1 << vg.extent_size.trailing_zeros()).max(smallest);
-    let segment =
-        Mirrored { kind: how.kind, region_size, legs, log: vg.lv(&log).filter(|_| how.has_log) }.segment(count);
+    let (region_size, log) = (region_size(&vg, new.extents), vg.lv(&log).filter(|_| how.has_log));
+    let segment = Mirrored { kind: how.kind, region_size, max_rate: 0, legs, log }.segment(count);
     vg.insert_lv(new.into_lv(vec![segment]));
     Ok(vg)
 }
 
-fn mirrored<'a>(vg: &'a Vg, name: &str) -> Result<Mirrored<'a>, Refusal> {
+/// Regions fit the extents, and are so large that a volume with `extents` can grow to twice its size.
+pub(crate) fn region_size(vg: &Vg, extents: u64) -> u64 {
+    let smallest = (extents.saturating_mul(vg.extent_size) / (MOST_REGIONS / 2)).next_power_of_two();
+    REGION.min(1 << vg.extent_size.trailing_zeros()).max(smallest)
+}
+
+pub(crate) fn mirrored<'a>(vg: &'a Vg, name: &str) -> Result<Mirrored<'a>, Refusal> {
     Mirrored::of(vg, find(vg, name)?).ok_or_else(|| Refusal::unfit(vg, name, "is not mirrored"))
 }
 
@@ -206,9 +218,6 @@ pub fn repair_mirror(
     let within: Vec<_> = places.within.iter().filter(|run| !lost.contains(&run.pv)).copied().collect();
     let places = Places { within: &within, ..places };
     let mut images: Vec<_> = whole.iter().map(|leg| leg.image.clone()).collect();
-    // A leg that is being moved has its destination too.
-    let is_whole = |lv: &Lv| whole.iter().any(|leg| leg.image.id == lv.id);
-    images.extend(Move::all(old).filter(|going| going.volume.is_some_and(is_whole)).map(|going| going.reserve.clone()));
     let mut moved = Vec::new();
     let mut relocate = |mut vg: Vg, part: &Lv, within: &[Run]| {
         find_mut(&mut vg, &part.name)?.segments.clear();
@@ -217,9 +226,7 @@ pub fn repair_mirror(
     };
     for leg in gone {
         let needed = leg.parts().map(Lv::extents).sum();
-        let away = places.away_from(&vg, images.iter());
-        let mut hosts = Places { within: &away, ..places }.apart(1).into_iter();
-        let Some(runs) = hosts.find(|runs| total(&free(&vg, runs)) >= needed) else {
+        let Some(runs) = places.for_copy(&vg, &images.iter().collect::<Vec<_>>(), needed) else {
             return Err(Refusal::NoRoomForLeg { lv: name.to_owned(), legs: mirrored.legs.len(), needed });
         };
         vg = leg.parts().try_fold(vg, |vg, part| relocate(vg, part, &runs))?;
@@ -233,26 +240,40 @@ pub fn repair_mirror(
     Ok((vg, moved))
 }
 
+/// Gives a linear volume new extents, which have no data yet. `others` have the other copies of its data.
+///
+/// # Errors
+/// The volume is not linear, or no host without another copy has room.
+pub fn repair_copy(old: &Vg, name: &str, others: &[&Lv], places: Places<'_>, alloc: &Alloc) -> Result<Vg, Refusal> {
+    let (mut vg, lv) = (old.clone(), find(old, name)?);
+    crate::legs::check_plain(old, lv)?;
+    let needed = lv.extents();
+    let runs = places.for_copy(old, others, needed);
+    let runs = runs.ok_or_else(|| Refusal::NoRoomForLeg { lv: name.to_owned(), legs: others.len() + 1, needed })?;
+    find_mut(&mut vg, name)?.segments.clear();
+    resize_linear(vg, name, needed, &runs, alloc)
+}
+
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use lvm2_format::Pv;
 
     use super::*;
     use crate::allocatable;
 
     const TWO: Mirroring = Mirroring { kind: Kind::Raid1, legs: 2, has_log: false };
-    const RAID1: (Mirroring, Policy) = (TWO, Policy::Normal);
+    pub const RAID1: (Mirroring, Policy) = (TWO, Policy::Normal);
     const MIRROR: (Mirroring, Policy) = (Mirroring { kind: Kind::Mirror, has_log: true, ..TWO }, Policy::Normal);
 
     /// A group with an empty disk of 15 extents on each of these hosts.
-    fn group(hosts: &str) -> (Vg, Vec<String>) {
+    pub fn group(hosts: &str) -> (Vg, Vec<String>) {
         let vg = Vg::parse(include_bytes!("../../../tests/golden/lvm/01-single.vgcfgbackup")).unwrap();
         let pv = |at: u8| Pv { key: format!("pv{at}"), id: Id::from_random([at; 32]), ..vg.pvs[0].clone() };
         let pvs = (0..).map(pv).take(hosts.len()).collect();
         (Vg { pvs, lvs: Vec::new(), ..vg }, hosts.chars().map(String::from).collect())
     }
 
-    fn create(vg: &Vg, hosts: &[String], (how, policy): (Mirroring, Policy), extents: u64) -> Result<Vg, Refusal> {
+    pub fn create(vg: &Vg, hosts: &[String], (how, policy): (Mirroring, Policy), extents: u64) -> Result<Vg, Refusal> {
         let mut ids = (20..).map(|number| Id::from_random([number; 32]));
         let (id, creation) = (ids.next().unwrap(), (1, "h".into()));
         let alloc = Alloc { policy: Some(policy), tags: Vec::new() };
@@ -261,7 +282,7 @@ mod tests {
     }
 
     /// The disks of each part.
-    fn layout(vg: &Vg) -> String {
+    pub fn layout(vg: &Vg) -> String {
         vg.check().unwrap();
         let of = |part| disks(vg, part).iter().map(usize::to_string).collect::<String>();
         mirrored(vg, "m").unwrap().parts().map(of).collect::<Vec<_>>().join(" ")

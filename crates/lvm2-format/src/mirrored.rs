@@ -40,6 +40,8 @@ pub struct Mirrored<'a> {
     pub kind: Kind,
     /// How many sectors one bit of the bitmap or the log stands for.
     pub region_size: u64,
+    /// The limit of a `raid1` resync, in KiB a second. 0: md's default.
+    pub max_rate: u64,
     pub legs: Vec<Leg<'a>>,
     pub log: Option<&'a Lv>,
 }
@@ -65,6 +67,7 @@ impl<'a> Mirrored<'a> {
         let mirrored = Self {
             kind,
             region_size: keys.value("region_size")?.as_int()?.try_into().ok()?,
+            max_rate: lv.number("max_recovery_rate").filter(|_| kind == Kind::Raid1).unwrap_or(0),
             legs: keys.value(list)?.as_list().chunks(2).map(leg).collect::<Option<_>>()?,
             log: keys.value("mirror_log").and_then(part),
         };
@@ -95,7 +98,9 @@ impl<'a> Mirrored<'a> {
         };
         let mut keys = vec![Node::new(counted, number(self.legs.len() as u64))];
         keys.extend(self.log.map(|log| Node::new("mirror_log", name(log))));
-        keys.extend([Node::new("region_size", number(self.region_size)), Node::new(listed, Value::List(pairs))]);
+        keys.push(Node::new("region_size", number(self.region_size)));
+        keys.extend((self.max_rate > 0).then(|| Node::new("max_recovery_rate", number(self.max_rate))));
+        keys.push(Node::new(listed, Value::List(pairs)));
         let (kind, mapping) = (self.kind.name().into(), Mapping::Other(Section(keys)));
         Segment { start: 0, count, reshape_count: None, kind, tags: Vec::new(), mapping }
     }

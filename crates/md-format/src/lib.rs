@@ -5,6 +5,7 @@
 //! bitmap       md's write-intent bitmap
 //! partitions   the MBR or GPT in which a guest's md members may lie
 //! comparison   whether md has finished the resync after a crash, by the data itself
+//! scrub        where two members of a mirror differ, or cannot be read
 //! raid_meta    the metadata part of a leg of LVM2's raid1
 //! medium       what all these are read from
 //! ```
@@ -15,6 +16,7 @@ mod comparison;
 mod medium;
 pub mod partitions;
 mod raid_meta;
+pub mod scrub;
 pub mod superblock;
 
 pub use comparison::{Compared, Comparison};

@@ -3,6 +3,8 @@
 //!
 //! ```text
 //!  0  "DmRd"                    40  the legs are resynced up to here    4096 + 32  events when a bit was last cleared
+//!  8  number of legs
+//! 12  place of this leg
 //! 16  events                    88  sectors of the volume               4096 + 48  flags
 //! 24  failed legs, a bit each   4096       "bitm"                       4096 + 52  bytes of a region
 //! 32  recovered up to here      4096 + 24  events                       4096 + 256 a bit for each region
@@ -12,6 +14,8 @@ use std::ops::Range;
 
 use crate::medium::{SECTOR, u32_at, u64_at};
 
+const LEGS: usize = 8;
+const PLACE: usize = 12;
 const EVENTS: usize = 16;
 const FAILED: usize = 24;
 const RECOVERY: usize = 32;
@@ -92,6 +96,20 @@ impl Meta {
         }
     }
 
+    /// Makes the superblock that of leg `index` among `legs`, after other legs have left. Returns whether it has
+    /// changed. The failed legs are forgotten, because their bits would now mean other legs. That is safe: legs leave
+    /// only while all that stay are in sync.
+    pub fn renumber(bytes: &mut [u8], index: u32, legs: u32) -> bool {
+        let fits = u32_at(bytes, PLACE) == Some(index) && u32_at(bytes, LEGS).is_some_and(|former| former <= legs);
+        if fits || Self::events(bytes).is_none() || bytes.len() < RECOVERY {
+            return false;
+        }
+        bytes[LEGS..LEGS + 4].copy_from_slice(&legs.to_le_bytes());
+        bytes[PLACE..PLACE + 4].copy_from_slice(&index.to_le_bytes());
+        bytes[FAILED..RECOVERY].fill(0);
+        true
+    }
+
     /// Whether this leg's superblock lists the leg `index` as failed.
     #[must_use]
     pub fn misses(&self, index: usize) -> bool {
@@ -153,6 +171,20 @@ mod tests {
         let meta = Meta { events: 77, failed: 6, is_resyncing: false, events_cleared: 0, ..read };
         meta.write(&mut bytes, SIZE);
         assert_eq!(Meta::read(&bytes, SIZE), Some(meta));
+    }
+
+    #[test]
+    fn a_leg_is_renumbered_only_when_others_have_left() {
+        let alone = md_disk("dm-raid-alone");
+        for legs in [2, 3] {
+            assert!(!Meta::renumber(&mut alone.clone(), 0, legs), "{legs}");
+        }
+        let mut bytes = alone.clone();
+        bytes[LEGS] = 3;
+        assert!(Meta::renumber(&mut bytes, 1, 2));
+        assert_eq!((u32_at(&bytes, LEGS), u32_at(&bytes, PLACE)), (Some(2), Some(1)));
+        assert_eq!(Meta::read(&bytes, SIZE), Meta::read(&alone, SIZE).map(|meta| Meta { failed: 0, ..meta }));
+        assert!((0..RECOVERY).all(|length| !Meta::renumber(&mut bytes[..length], 0, 1)));
     }
 
     #[test]

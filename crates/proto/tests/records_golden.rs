@@ -7,7 +7,7 @@ use nines_proto::records::groups::Group;
 use nines_proto::records::mirrors::Mirror;
 use nines_proto::records::outages::Ledger;
 use nines_proto::records::{
-    Enrolment, Maintenance, Plan, Registration, Report, Saved, Told, WrongDisk, copies, dlm, keys,
+    Enrolment, Maintenance, Order, Plan, Registration, Report, Saved, Scrub, Told, WrongDisk, copies, dlm, keys,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -91,4 +91,21 @@ fn an_event_that_was_told_keeps_the_names_of_its_fields() {
     let text = r#"{"mark":7,"level":"critical","before":"ok","time":60,"pending":["mail"],"later":1}"#;
     assert_eq!(again::<Told>(text).unwrap(), text);
     assert!((0..text.len()).all(|end| again::<Told>(&text[..end]).is_none()));
+}
+
+#[test]
+fn the_records_of_rebuilds_and_scrubs_keep_the_names_of_their_fields() {
+    let kinds: [(&str, Again); 4] = [
+        (keys::GROUPS, again::<Group>),
+        (&keys::orders("node1"), again::<Order>),
+        (&keys::scrub("web"), again::<Scrub>),
+        (keys::HOST, again::<Report>),
+    ];
+    let lines: Vec<_> = include_str!("../../../tests/golden/records/rebuilds.txt").lines().collect();
+    assert_eq!(lines.len(), kinds.len());
+    for ((prefix, again), (key, value)) in kinds.into_iter().zip(lines.iter().map(|it| it.split_once(' ').unwrap())) {
+        assert!(key.starts_with(prefix), "{key}");
+        assert_eq!(again(value).unwrap(), value);
+        assert!((0..value.len()).all(|end| again(&value[..end]).is_none()));
+    }
 }

@@ -8,19 +8,23 @@
 //! A thin pool or a snapshot does not recover from an error of its own disks, so it has gates below it as well. While a
 //! lower gate has failed, the gates above it count as failed too, although their requests wait further down.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use nines_sys::dm::{By, Control, Listed, Target};
 
+use crate::host_raid::LEGS;
+
 /// The suffix that the device behind a gate adds to the name and the uuid of the volume.
 pub const BEHIND: &str = "-path";
 /// The uuid of a gate below a thin pool or a snapshot ends with one of these.
 const BELOW: [&str; 4] = ["-tdata", "-tmeta", "-real", "-cow"];
 /// The message that fails a copy: from then on, failed requests fail for the guest as well.
-const FAIL: &str = "fail_if_no_path";
-const HOLDS: &str = "queue_if_no_path";
+pub const FAIL: &str = "fail_if_no_path";
+/// The feature, and the message, with which a gate queues failed requests.
+pub const HOLDS: &str = "queue_if_no_path";
 
 /// The table of a gate. `length` is in sectors. `major` and `minor` are the numbers of the device behind the gate.
 #[must_use]
@@ -46,6 +50,8 @@ pub struct Gate {
     pub failed: bool,
     /// Whether failed requests wait in the gate. If not, the copy has been failed: the guest sees the errors.
     pub holds: bool,
+    /// The size of the volume in bytes.
+    pub size: u64,
 }
 
 impl Gate {
@@ -55,7 +61,18 @@ impl Gate {
     /// Device-mapper does not answer.
     pub fn all(control: &Control) -> io::Result<Vec<Self>> {
         let devices = control.list()?;
-        let behind = devices.iter().filter_map(|device| volume(device).map(|id| (id, device)));
+        let behind = devices.iter().filter_map(|device| volume(device, BEHIND).map(|id| (id, device)));
+        let legs = devices.iter().filter_map(|device| Some((volume(device, LEGS)?, device)));
+        let legs: BTreeMap<_, _> = legs.collect();
+        // A volume that has become a mirror keeps its former gate, which does nothing. Its legs have the gates.
+        let is_idle = |(id, _): &(&str, &Listed)| {
+            legs.get(id).is_some_and(|legs| {
+                let table = control.table(By::Uuid(&format!("LVM-{id}{BEHIND}")), false).unwrap_or_default();
+                let params = format!("{}:{} 0", legs.major, legs.minor);
+                table.iter().any(|target| target.kind == "linear" && target.params == params)
+            })
+        };
+        let behind = behind.filter(|gate| !is_idle(gate));
         let gate = |(id, device): (&str, &Listed)| {
             let uuid = format!("LVM-{id}");
             // The gate may just have been removed. Then the table is empty here, and `read` returns `None`.
@@ -96,7 +113,8 @@ impl Gate {
         // In the status, the path's number is followed by A (active) or F (failed).
         let state = status.params.split(' ').skip_while(|word| *word != number).nth(1)?;
         let holds = !passes_errors(std::slice::from_ref(table));
-        (table.kind == "multipath").then(|| Self { id: id.into(), path, failed: state == "F", holds })
+        let size = table.length.saturating_mul(512);
+        (table.kind == "multipath").then(|| Self { id: id.into(), path, failed: state == "F", holds, size })
     }
 
     /// The path of the device behind the gate. A request to the gate itself could wait for ever.
@@ -142,9 +160,9 @@ fn built_on(device: &Path) -> Vec<String> {
     holders.flat_map(|holder| id(&holder).into_iter().chain(built_on(&holder))).collect()
 }
 
-/// The id of the volume, if this is the device behind a volume's gate.
-fn volume(device: &Listed) -> Option<&str> {
-    device.uuid.as_deref()?.strip_prefix("LVM-")?.strip_suffix(BEHIND)
+/// The id of the volume, if this is its device with this suffix.
+fn volume<'a>(device: &'a Listed, suffix: &str) -> Option<&'a str> {
+    device.uuid.as_deref()?.strip_prefix("LVM-")?.strip_suffix(suffix)
 }
 
 #[cfg(test)]
@@ -159,7 +177,7 @@ mod tests {
         let holding = "4 queue_if_no_path retain_attached_hw_handler queue_mode bio 0 1 1 round-robin 0 1 1 254:3 1 ";
         let letting_go = "3 retain_attached_hw_handler queue_mode bio 0 1 1 round-robin 0 1 1 254:3 1 ";
         let (well, broken) = ("2 0 0 0 1 1 A 0 1 0 254:3 A 0 ", "2 0 0 0 1 1 E 0 1 0 254:3 F 5 ");
-        let gate = |failed, holds| Some(Gate { id: "id".into(), path: (254, 3), failed, holds });
+        let gate = |failed, holds| Some(Gate { size: 4096, id: "id".into(), path: (254, 3), failed, holds });
         assert_eq!(read(holding, well), gate(false, true));
         assert_eq!(read(holding, broken), gate(true, true));
         assert_eq!(read(letting_go, broken), gate(true, false));

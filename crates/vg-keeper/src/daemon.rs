@@ -29,7 +29,7 @@ use crate::pause::Pauses;
 use crate::refusing::restore;
 use crate::revive::{close_exchanged, close_idle, exports, revive, targets};
 use crate::silence::is_cut_off;
-use crate::{Args, deny, disks, elsewhere, groups};
+use crate::{Args, deny, disks, elsewhere, groups, orders};
 
 /// Time between two rounds when nothing happens.
 const ROUND: Duration = Duration::from_secs(1);
@@ -51,6 +51,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     deny::watch(args.socket.clone()).context("AoE targets")?;
     elsewhere::watch(args.socket.clone()).context("volumes that grow")?;
     groups::watch(args.socket.clone()).context("volume groups")?;
+    orders::watch(args.socket.clone()).context("commands of other hosts")?;
     let report = Report::start(args.socket.clone()).context("wrong disks")?;
     thread::spawn(load_modules);
     let Some(control) = wait_until_there(open, pause)? else { return Ok(()) };

@@ -170,10 +170,11 @@ fn change(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, String)> {
         }
     }
     let mut now = Record { generation: domain.generation, ..record.clone() };
-    let copies = now.copies.iter_mut().map(|copy| (&copy.id, &mut copy.home, &mut copy.exports));
-    let singles = now.singles.iter_mut().map(|single| (&single.id, &mut single.home, &mut single.exports));
-    for (id, home, exports) in copies.chain(singles) {
+    let copies = now.copies.iter_mut().map(|copy| (&copy.id, &mut copy.home, &mut copy.exports, &mut copy.size));
+    let singles = now.singles.iter_mut().map(|it| (&it.id, &mut it.home, &mut it.exports, &mut it.size));
+    for (id, home, exports, size) in copies.chain(singles) {
         let Some(seen) = gates.get(id) else { continue };
+        *size = seen.gate.size;
         if let Some(seen) = &seen.home {
             home.clone_from(seen);
         }

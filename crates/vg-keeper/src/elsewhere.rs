@@ -19,15 +19,27 @@ const AGAIN: Duration = Duration::from_secs(3);
 /// # Errors
 /// The system allows no more threads.
 pub fn watch(socket: Option<PathBuf>) -> io::Result<()> {
+    let mut trouble = String::new();
+    keep_following("elsewhere", AGAIN, move || follow(socket.as_deref(), &mut trouble))
+}
+
+/// Starts a thread that calls `follow` again and again, with a pause in between.
+///
+/// # Errors
+/// The system allows no more threads.
+pub fn keep_following(
+    name: &str,
+    pause: Duration,
+    mut follow: impl FnMut() -> Result<(), ClientError> + Send + 'static,
+) -> io::Result<()> {
     let run = move || {
-        let mut trouble = String::new();
         loop {
             // The main loop logs it if cluster-join does not answer.
-            let _ = follow(socket.as_deref(), &mut trouble);
-            thread::sleep(AGAIN);
+            let _ = follow();
+            thread::sleep(pause);
         }
     };
-    thread::Builder::new().name("elsewhere".into()).spawn(run).map(drop)
+    thread::Builder::new().name(name.into()).spawn(run).map(drop)
 }
 
 /// Serves the requests for this host until something fails. `trouble` is the last logged error.

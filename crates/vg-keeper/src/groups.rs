@@ -13,7 +13,7 @@ use nines_proto::records::groups::Group;
 use nines_proto::records::keys::GROUPS;
 use replica::mapped;
 
-use crate::elsewhere::vg_tool;
+use crate::elsewhere::{keep_following, vg_tool};
 
 /// Time between two looks while anything is unfinished.
 const LOOK: Duration = Duration::from_secs(1);
@@ -36,15 +36,8 @@ struct Runs {
 /// # Errors
 /// The system allows no more threads.
 pub fn watch(socket: Option<PathBuf>) -> io::Result<()> {
-    let run = move || {
-        let mut runs = BTreeMap::new();
-        loop {
-            // The main loop logs it if cluster-join does not answer.
-            let _ = follow(socket.as_deref(), &mut runs);
-            thread::sleep(LOOK);
-        }
-    };
-    thread::Builder::new().name("groups".into()).spawn(run).map(drop)
+    let mut runs = BTreeMap::new();
+    keep_following("groups", LOOK, move || follow(socket.as_deref(), &mut runs))
 }
 
 fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>) -> Result<(), ClientError> {

@@ -229,7 +229,7 @@ mod tests {
 
     #[test]
     fn a_disk_gets_time_to_come_back_unless_its_host_was_fenced() {
-        let gate = Gate { id: "m1".into(), path: (253, 1), failed: true, holds: true };
+        let gate = Gate { size: 0, id: "m1".into(), path: (253, 1), failed: true, holds: true };
         let (mut keeper, soon) = (Rounds::default(), Duration::from_secs(1));
         assert!(!keeper.was_tried(soon, &gate, Some("n2")));
         keeper.learn(soon, None);

@@ -13,6 +13,7 @@
 //! deny        has this host's AoE targets ignore fenced hosts   (a thread)
 //! elsewhere   reloads volumes that other hosts have extended    (a thread)
 //! groups      has vg-tool move data, and update returned disks  (a thread)
+//! orders      runs vg-tool for commands on other hosts          (a thread)
 //! cluster     reads and writes the records through cluster-join
 //! mirrors     the same for the volumes that this host mirrors
 //! revive      gets back a disk that the aoe driver has given up
@@ -36,6 +37,7 @@ pub mod known;
 mod labels;
 mod look;
 mod mirrors;
+mod orders;
 mod pause;
 mod refusing;
 mod revive;

@@ -45,7 +45,7 @@ impl World {
     }
 
     fn attach(&mut self, host: &str) {
-        let gate = Gate { id: host.into(), path: (0, 0), failed: false, holds: true };
+        let gate = Gate { size: 0, id: host.into(), path: (0, 0), failed: false, holds: true };
         self.gates.insert(host.into(), Seen { gate, home: Some(host.into()), ..Seen::default() });
     }
 

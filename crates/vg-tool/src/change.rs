@@ -31,7 +31,7 @@ use crate::opened::{Opened, Purpose};
 use crate::session::Session;
 use crate::stop::{Result, Stop};
 use crate::write::{left, precommit, release, rewrite};
-use crate::{apart, backup, partial, restack};
+use crate::{apart, backup, needed, partial, restack};
 
 /// What a command changes.
 #[derive(Debug)]
@@ -113,8 +113,11 @@ fn commit(session: &Session, opened: &mut Opened, mut vg: Vg) -> Result<()> {
     opened.archive(session)?;
     let old = opened.vg();
     halves::prepare(session, opened.cluster.as_mut(), &opened.world, &old, &vg)?;
-    record::prepare(&old, &vg)?;
-    let written = restack::prepare(session, opened, &vg).and_then(|pools| Ok((opened.write(session, &mut vg)?, pools)));
+    let written = restack::hold_mirrors(session, opened, &vg).and_then(|()| {
+        record::prepare(&old, &vg)?;
+        let pools = restack::prepare(session, opened, &vg)?;
+        Ok((opened.write(session, &mut vg)?, pools))
+    });
     let (written, pools) = written.map_err(|stop| match opened.finish_devices(session) {
         Ok(()) => stop,
         Err(also) => stop.then(also.message),
@@ -128,6 +131,7 @@ fn commit(session: &Session, opened: &mut Opened, mut vg: Vg) -> Result<()> {
         stop.then(format_args!("VG {} has changed. The next command tries again to change the devices.", old.name))
     });
     record::forget(&old, &opened.vg());
+    needed::note(session, &old, &opened.vg());
     if old.is_clustered() && !opened.vg().is_clustered() {
         Newest::forget(&old);
     }

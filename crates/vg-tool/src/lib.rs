@@ -26,11 +26,14 @@
 //!   write          choose the disks that get the new metadata, and those that lose it
 //!   commit         write the new metadata
 //!   active         activate volumes with device-mapper
+//!   needed         note the volumes that enrolled domains have lost
 //!   backup         keep a copy of the new metadata
 //! create         lvcreate: linear volumes, snapshots, thin pools and their volumes
 //! copy           clone: the data, with `progress` on a terminal
 //! halves         copies in a guest's mirror: what changes one alone is recorded first, or refused
 //! merge          lvconvert: a snapshot into its origin
+//! mirror         lvconvert and lvchange: the legs of mirrored volumes, and their records
+//! forward        a command for a volume that another host has active
 //! moving         pvmove: the data of volumes to other disks
 //! resize         lvextend, lvreduce and lvresize
 //! restore        earlier metadata in place of what is on the disks
@@ -54,6 +57,7 @@ mod create;
 mod dev;
 mod display;
 mod each;
+mod forward;
 mod groups;
 mod halves;
 mod help;
@@ -65,6 +69,7 @@ mod lock;
 mod merge;
 mod mirror;
 mod moving;
+mod needed;
 mod newest;
 mod opened;
 mod opts;

@@ -2,11 +2,16 @@
 //! that disk may be the only one in reach. So the cluster records each sequence number twice: before the first disk
 //! commits it, and before any device follows it.
 
+use std::collections::BTreeMap;
+
+use lvm2_edit::{allocatable, free};
 use lvm2_format::Vg;
 use nines_proto::ctl::{Client, ClientError, ErrorKind};
-use nines_proto::records::groups::{Group, Standing};
+use nines_proto::records::groups::{Group, Space, Standing};
 use nines_proto::records::keys;
 
+use crate::groups::World;
+use crate::mirror::host_of;
 use crate::stop::{Context, Result, Stop};
 
 /// The record of a group, as it was read.
@@ -70,11 +75,14 @@ impl Newest {
         self.put().map_err(|error| failed(&vg.name, &error))
     }
 
-    /// Records that `vg` is on the disks, except on those with the ids `behind`.
+    /// Records that `vg` is on the disks, except on those with the ids `behind`. `hosts` is the result of [`space`].
     ///
     /// # Errors
     /// The cluster has no majority. Then the next command decides whether this metadata counts.
-    pub fn commit(mut self, vg: &Vg, behind: Vec<String>) -> Result<()> {
+    pub fn commit(mut self, vg: &Vg, behind: Vec<String>, mut hosts: BTreeMap<String, Space>) -> Result<()> {
+        if let Some(own) = hosts.remove("") {
+            hosts.insert(self.client.status().map_err(|error| failed(&vg.name, &error))?.node, own);
+        }
         let used: u64 = vg.used().iter().map(|(_, _, count)| u64::from(*count)).sum();
         let bytes = |extents: u64| extents.saturating_mul(vg.extent_size).saturating_mul(512);
         self.record = Group {
@@ -82,6 +90,7 @@ impl Newest {
             committed: vg.seqno,
             begun: vg.seqno,
             behind,
+            hosts,
             moves: lvm2_edit::Move::all(vg).count(),
             size: bytes(vg.extent_count()),
             free: bytes(vg.extent_count().saturating_sub(used)),
@@ -92,6 +101,21 @@ impl Newest {
             Err(error) if is_changed(&error) && Self::read(vg)?.standing(vg) == Standing::Newest => Ok(()),
             put => put.map_err(|error| failed(&vg.name, &error)),
         }
+    }
+
+    /// See [`Group::lacks`].
+    #[must_use]
+    pub fn lacks(&self) -> &[String] {
+        &self.record.lacks
+    }
+
+    /// # Errors
+    /// The cluster has no majority.
+    pub fn set_lacks(mut self, lacks: Vec<String>) -> Result<()> {
+        if std::mem::replace(&mut self.record.lacks, lacks) == self.record.lacks {
+            return Ok(());
+        }
+        self.put().map_err(|error| failed(&self.record.name, &error))
     }
 
     /// Deletes the record of a group that was removed or has left the cluster. A leftover record does no harm.
@@ -106,6 +130,21 @@ impl Newest {
         self.revision = self.client.replace(&self.key, Some(value), self.revision)?;
         Ok(())
     }
+}
+
+/// The allocatable space of each host, on the disks with these indexes in [`World::pvs`]. This host has an empty name.
+#[must_use]
+pub fn space(world: &World, vg: &Vg, disks: &[usize]) -> BTreeMap<String, Space> {
+    let (devices, all, mut hosts) = (world.devices_of(vg), allocatable(vg), BTreeMap::<_, Space>::new());
+    let bytes = |extents: u32| u64::from(extents).saturating_mul(vg.extent_size).saturating_mul(512);
+    let unused = free(vg, &all);
+    for run in &all {
+        let Some(device) = devices[run.pv].filter(|device| disks.contains(device)) else { continue };
+        let free = unused.iter().filter(|it| it.pv == run.pv).map(|it| bytes(it.count)).sum();
+        let host = host_of(&world.pvs[device], &BTreeMap::new());
+        hosts.entry(host).or_default().add(Space { size: bytes(run.count), free });
+    }
+    hosts
 }
 
 fn is_changed(error: &ClientError) -> bool {

@@ -61,6 +61,12 @@ impl Options {
         self.given.iter().filter(move |(name, _)| *name == long).map(|(_, value)| value.as_str())
     }
 
+    /// The options as words of a command line, except those that are `left_out`.
+    pub fn words<'a>(&'a self, left_out: &'a [&str]) -> impl Iterator<Item = String> {
+        let given = self.given.iter().filter(|(name, _)| !left_out.contains(name));
+        given.map(|(name, value)| if value.is_empty() { format!("--{name}") } else { format!("--{name}={value}") })
+    }
+
     /// # Errors
     /// The value is neither yes nor no.
     pub fn yes_no(&self, long: &str) -> Result<Option<bool>> {

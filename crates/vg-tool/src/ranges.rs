@@ -43,15 +43,24 @@ pub fn split(text: &str) -> (&str, &str) {
     text.split_once(':').filter(|_| !Path::new(text).exists()).unwrap_or((text, ""))
 }
 
-fn among(opened: &Opened, all: &[Run], devices: &[String]) -> Result<Vec<Run>> {
+/// The index in the group of the disk with this path or UUID. Only the UUID names a missing disk, and the same disk on
+/// every host.
+///
+/// # Errors
+/// The group has no such disk.
+pub fn disk(opened: &Opened, name: &str) -> Result<usize> {
     let vg = opened.vg();
+    let by_path = || opened.member(dev::find(&opened.world.devices, name).ok()?);
+    vg.pvs.iter().position(|pv| pv.id.to_string() == name).or_else(by_path).ok_or_else(|| {
+        Stop::failed(format_args!("Physical Volume \"{name}\" not found in Volume Group \"{}\".", vg.name))
+    })
+}
+
+fn among(opened: &Opened, all: &[Run], devices: &[String]) -> Result<Vec<Run>> {
     let mut named: Vec<Run> = Vec::new();
     for text in devices {
         let (path, ranges) = split(text);
-        let not_here =
-            || Stop::failed(format_args!("Physical Volume \"{path}\" not found in Volume Group \"{}\".", vg.name));
-        let device = dev::find(&opened.world.devices, path).map_err(|_| not_here())?;
-        let pv = opened.member(device).ok_or_else(not_here)?;
+        let pv = disk(opened, path)?;
         let Some(whole) = all.iter().find(|run| run.pv == pv) else {
             return Err(Stop::failed(format_args!("Physical Volume \"{path}\" is not allocatable.")));
         };

@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 
+use lvm2_format::mirrored::Mirrored;
 use lvm2_format::roles::{Role, Roles};
 use lvm2_format::{Id, Lv, Vg};
 
@@ -11,6 +12,24 @@ use crate::lock::still_locked;
 use crate::opened::Opened;
 use crate::session::Session;
 use crate::stop::Result;
+
+/// Suspends the mirrors that have fewer legs in `new`. A leg must get no request once it has left the cluster's record,
+/// because vg-keeper would not notice its failure.
+///
+/// # Errors
+/// A leg that is to stay has failed, or the kernel refuses.
+pub fn hold_mirrors(session: &Session, opened: &mut Opened, new: &Vg) -> Result<()> {
+    let old = opened.vg();
+    let after = by_id(new);
+    let is_split_off = |image: &&Lv| after.get(&image.id).is_some_and(|lv| new.whole(lv).is_none());
+    for (lv, mirrored) in old.lvs.iter().filter_map(|lv| Some((lv, Mirrored::of(&old, lv)?))) {
+        let (leaving, staying): (Vec<&Lv>, Vec<_>) = mirrored.legs.iter().map(|leg| leg.image).partition(is_split_off);
+        if old.is_clustered() && !leaving.is_empty() && session.has_devices(&old, lv)? {
+            opened.activation(session)?.hold_mirror(lv, &staying)?;
+        }
+    }
+    Ok(())
+}
 
 /// Prepares every family that differs in `new`. Returns the names of the pools that get a new transaction.
 ///

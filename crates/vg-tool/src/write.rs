@@ -1,12 +1,15 @@
 //! Brings new metadata to the disks of a group, and erases it on disks that have left the group.
 
+use std::collections::BTreeMap;
+
 use lvm2_edit::{Disk, check_fit};
 use lvm2_format::{Id, Vg};
+use nines_proto::records::groups::Space;
 
 use crate::commit::Writer;
 use crate::groups::World;
 use crate::lock::{Cluster, still_locked};
-use crate::newest::Newest;
+use crate::newest::{Newest, space};
 use crate::session::Session;
 use crate::stop::{Result, Stop};
 use crate::{archive, backup, replaced};
@@ -18,6 +21,7 @@ pub struct Precommitted {
     newest: Option<Newest>,
     /// The disks that were away.
     behind: Vec<Id>,
+    hosts: BTreeMap<String, Space>,
 }
 
 impl Precommitted {
@@ -25,7 +29,7 @@ impl Precommitted {
     /// No disk has taken the commit, as far as the disks have said.
     pub fn commit(self, session: &Session, lock: Option<&Cluster>) -> Result<Written> {
         let failed = self.writer.commit(&self.group, session.say, lock)?;
-        Ok(Written { newest: self.newest, behind: self.behind.into_iter().chain(failed).collect() })
+        Ok(Written { newest: self.newest, hosts: self.hosts, behind: self.behind.into_iter().chain(failed).collect() })
     }
 }
 
@@ -34,6 +38,7 @@ impl Precommitted {
 pub struct Written {
     newest: Option<Newest>,
     behind: Vec<Id>,
+    hosts: BTreeMap<String, Space>,
 }
 
 impl Written {
@@ -49,7 +54,7 @@ impl Written {
     /// The cluster has no majority.
     pub fn record(self, vg: &Vg) -> Result<()> {
         let behind = self.behind.iter().map(Id::to_string).collect();
-        let recorded = self.newest.map_or(Ok(()), |newest| newest.commit(vg, behind));
+        let recorded = self.newest.map_or(Ok(()), |newest| newest.commit(vg, behind, self.hosts));
         recorded.map_err(|stop| stop.then(format_args!("VG {} has changed on its disks nevertheless.", vg.name)))
     }
 }
@@ -88,7 +93,8 @@ pub fn precommit(
     let used = writer.precommit(vg, &session.host, &description, lock)?;
     newest.as_mut().map_or(Ok(()), |newest| newest.begin(vg, used))?;
     let behind = vg.pvs.iter().zip(devices).filter(|(_, device)| device.is_none_or(|at| !disks.contains(&at)));
-    Ok(Precommitted { writer, group: vg.name.clone(), newest, behind: behind.map(|(pv, _)| pv.id).collect() })
+    let hosts = newest.as_ref().map(|_| space(world, vg, &disks)).unwrap_or_default();
+    Ok(Precommitted { writer, group: vg.name.clone(), newest, hosts, behind: behind.map(|(pv, _)| pv.id).collect() })
 }
 
 /// Writes `vg` over the metadata on its disks, even if that is damaged, and erases the group on the disks `outdated`.

@@ -71,10 +71,15 @@ pub(crate) enum Command {
         /// Give up what only this copy has, and resync all of it
         #[arg(long, value_name = "VG/LV")]
         overwrite: Option<String>,
-        /// Ordered by vg-keeper: attach only one copy, and none that the guest has already
+        /// Give up the copies whose disks are away, and rebuild them on other disks now
+        #[arg(long, conflicts_with = "overwrite")]
+        rebuild: bool,
+        /// Ordered by a keeper: do only what is due, and attach no copy that the guest has already
         #[arg(long, hide = true)]
         kept: bool,
     },
+    /// Read and compare the copies of a domain, or of this host's domains that were not scrubbed for 30 days
+    Scrub { domain: Option<String> },
     /// Ask a domain to shut down, then free its volumes and its lock
     Shutdown {
         domain: String,
@@ -214,13 +219,16 @@ pub(crate) enum Command {
     Unenroll { domain: String },
     /// Say for each host why it can or cannot run an enrolled domain
     Explain { domain: String },
-    /// Show which enrolled domains would be better placed on another host
+    /// Move the enrolled domains that would be better placed on another host, and their data
     Balance {
-        /// Only show the moves; required, because this command moves nothing
-        #[arg(long, required = true)]
+        /// First move copies, until the hosts' disks are about equally full
+        #[arg(long)]
+        data: bool,
+        /// Only show the moves
+        #[arg(long)]
         dry_run: bool,
         /// Print one JSON object a line
-        #[arg(long)]
+        #[arg(long, requires = "dry_run")]
         json: bool,
     },
     /// Compare the hosts' processors, and print the line for domain files that levels them

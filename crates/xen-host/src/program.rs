@@ -7,6 +7,7 @@ use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, Receiver};
+use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -210,13 +211,25 @@ fn collect(stdout: impl Read + Send + 'static) -> Receiver<io::Result<Vec<u8>>> 
     receiver
 }
 
+/// Whether this is a warning that was logged a moment ago. Each run of vg-tool warns of a missing disk.
+fn is_repeated(text: &str) -> bool {
+    static RECENT: Mutex<Vec<(String, Instant)>> = Mutex::new(Vec::new());
+    let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
+    recent.retain(|(_, at)| at.elapsed() < Duration::from_secs(60));
+    let is_known = recent.iter().any(|(known, _)| known == text);
+    if !is_known && text.starts_with("  WARNING: ") && recent.len() < 64 {
+        recent.push((text.to_owned(), Instant::now()));
+    }
+    is_known
+}
+
 fn relay(stderr: impl Read + Send + 'static, label: &'static str) -> Receiver<()> {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
         each_line(stderr, |line| {
             // libxl overwrites its progress line with carriage returns; only the last text counts.
             let text = line.rsplit('\r').next().unwrap_or_default();
-            if !text.is_empty() && !ECHOES.iter().any(|echo| text.contains(echo)) {
+            if !text.is_empty() && !ECHOES.iter().any(|echo| text.contains(echo)) && !is_repeated(text) {
                 log(format_args!("{label}: {text}"));
             }
         });

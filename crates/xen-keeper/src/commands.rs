@@ -54,6 +54,7 @@ impl Domctl {
                 (domain, [&["put-away", domain, "--why", why][..], state].concat())
             }
             Decision::Move { domain, to } => (domain, vec!["migrate", "--kept", domain, to]),
+            Decision::Rebuild { domain } => (domain, vec!["heal", "--kept", "--rebuild", domain]),
         };
         let domain = domain.clone();
         self.spawn(&arguments, news, |outcome| News::Ended(Ended { domain, outcome }));

@@ -14,6 +14,7 @@ use crate::booting::Booting;
 use crate::commands::Domctl;
 use crate::probes::Probes;
 use crate::processors::Processors;
+use crate::smart::Smart;
 use crate::stalls::Stalls;
 use crate::suspended::Suspended;
 use crate::{cause, network};
@@ -66,6 +67,7 @@ pub struct Host {
     processors: Processors,
     stalls: Stalls,
     probes: Probes,
+    smart: Smart,
     last_alive: Option<u64>,
 }
 
@@ -82,6 +84,7 @@ impl Host {
             processors,
             stalls,
             probes,
+            smart: Smart::start(),
             last_alive,
         }
     }
@@ -133,6 +136,7 @@ impl Host {
             cpu: self.processors.host(),
             guest_cpus: self.processors.guests(),
             last_alive: self.last_alive,
+            failing_disks: self.smart.failing(),
             ..Here::default()
         };
         let running = self.domains.iter().filter(|listed| listed.id.is_some() && !listed.ended);

@@ -16,6 +16,7 @@ mod probes;
 mod processors;
 mod restarts;
 mod serve;
+mod smart;
 mod stalls;
 mod suspended;
 mod tending;

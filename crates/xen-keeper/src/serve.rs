@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use nines_cli::{Exit, Ready, log};
 use nines_proto::ctl::{Client, ClientError};
-use nines_proto::records::keys;
+use nines_proto::records;
 use nix::sys::signal::Signal;
 use xen_host::notes::interrupted;
 use xen_host::presence::Daemon;
@@ -235,7 +235,7 @@ fn write(client: &mut Client, situation: &Situation, decision: &Decision) -> Res
 
 /// Reads what this host knows of the cluster's domains. This needs no majority.
 fn situation(client: &mut Client) -> Result<Situation, ClientError> {
-    let (status, entries, locks) = client.snapshot(keys::XEN)?;
+    let (status, entries, locks) = records::snapshot(client)?;
     Ok(Situation::read(&status, &entries, &locks))
 }
 

@@ -1,4 +1,4 @@
-//! Decides which host runs which domain, and what each host does about it. `xen-keeper` and `xen-domctl` read the
+//! Decides which host runs which domain and has its data, and what each host does about it. `xen-keeper` and `xen-domctl` read the
 //! situation and carry the decisions out. This crate has no clock, socket, file or thread.
 //!
 //! All hosts know the same keys and locks, so all come to the same decisions. A wrong decision costs time and never
@@ -11,12 +11,16 @@ mod keeper;
 mod place;
 mod plan;
 pub mod processor;
+mod protection;
+mod rebuild;
 mod situation;
-mod spare;
+mod spread;
 
 pub use balance::Proposal;
 pub use cold::COLD_START;
 pub use keeper::{Cause, Change, Decision, Found, Here, Keeper, Outcome};
 pub use place::{Board, Hindrance};
+pub use protection::{Exposure, Gap};
+pub use rebuild::{Outlook, Rebuild};
 pub use situation::{Holder, Node, Situation};
-pub use spare::Homeless;
+pub use spread::Transfer;

@@ -1,14 +1,16 @@
 //! What all hosts of the cluster know: its nodes, the enrolled domains, and who has which domain's lock.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use nines_proto::ctl::{KeyEntry, LockState, Member, MemberState, Status};
 use nines_proto::records::Keyed;
-use nines_proto::records::copies::{Copy, Record};
+use nines_proto::records::copies::{Copy, Record, Single};
 use nines_proto::records::domain_lock::held;
+use nines_proto::records::groups::Group;
 use nines_proto::records::mirrors::{Mirror, Stored};
 use nines_proto::records::outages::Ledger;
-use nines_proto::records::{Enrolment, Maintenance, Plan, Report, Saved, Wanted, keys};
+use nines_proto::records::{Enrolment, Maintenance, Plan, Report, Saved, Scrub, Wanted, hosts_by_mac, keys};
 use serde::de::DeserializeOwned;
 
 use crate::COLD_START;
@@ -51,6 +53,12 @@ pub struct Situation {
     /// This host's name.
     pub node: String,
     pub quorate: bool,
+    /// Whether a majority would be left after the loss of a voter.
+    pub has_spare_vote: bool,
+    /// Whether each of two voters goes on alone when it has fenced the other.
+    pub is_pair: bool,
+    /// The hosts that only a person can fence. Empty until [`Self::learn_fencing`].
+    pub unfenced: BTreeSet<String>,
     pub nodes: BTreeMap<String, Node>,
     /// The enrolled domains.
     pub domains: BTreeMap<String, Keyed<Enrolment>>,
@@ -62,8 +70,11 @@ pub struct Situation {
     pub saved: BTreeMap<String, Saved>,
     /// The copies of each domain's data, if the domain has several.
     pub copies: BTreeMap<String, Vec<Copy>>,
-    /// The hosts whose disks have unmirrored volumes of each domain.
-    pub singles: BTreeMap<String, Vec<String>>,
+    /// The volumes of each domain that its guest does not mirror. The legs of those that the host mirrors are in `copies`.
+    pub singles: BTreeMap<String, Vec<Single>>,
+    pub scrubs: BTreeMap<String, Scrub>,
+    /// The clustered volume groups, by their ids.
+    pub groups: BTreeMap<String, Group>,
     pub plan: Keyed<Plan>,
     /// Keys of nodes that are not in cluster.conf any more, and of domains that are not enrolled, with their revisions.
     pub strays: Vec<(String, u64)>,
@@ -72,7 +83,7 @@ pub struct Situation {
 }
 
 impl Situation {
-    /// Builds the situation from the answers of cluster-join. `entries` are the keys that begin with [`keys::XEN`].
+    /// Builds the situation from the answers of cluster-join. `entries` are those of [`nines_proto::records::snapshot`].
     #[must_use]
     pub fn read(status: &Status, entries: &[KeyEntry], locks: &[LockState]) -> Self {
         let node = |member: &Member| Node {
@@ -87,6 +98,8 @@ impl Situation {
         let mut situation = Self {
             node: status.node.clone(),
             quorate: status.quorate,
+            has_spare_vote: status.votes > status.votes_needed,
+            is_pair: status.pair,
             nodes: status.members.iter().map(|member| (member.name.clone(), node(member))).collect(),
             ..Self::default()
         };
@@ -104,6 +117,16 @@ impl Situation {
         let strays = situation.ledgers.iter().filter(|(name, _)| !kept(name));
         let strays: Vec<_> = strays.map(|(name, ledger)| (keys::outages(name), ledger.revision)).collect();
         situation.strays.extend(strays);
+        let is_gone = |name: &str| !situation.copies.contains_key(name);
+        let scrubs = entries.iter().filter(|entry| entry.key.strip_prefix(keys::SCRUBS).is_some_and(is_gone));
+        let scrubs: Vec<_> = scrubs.map(|entry| (entry.key.clone(), entry.revision)).collect();
+        situation.strays.extend(scrubs);
+        let hosts = LazyCell::new(|| hosts_by_mac(status, entries));
+        for group in situation.groups.values_mut() {
+            for (host, space) in std::mem::take(&mut group.hosts) {
+                group.hosts.entry(hosts.get(&host).cloned().unwrap_or(host)).or_default().add(space);
+            }
+        }
         for (domain, holder) in locks.iter().filter_map(held) {
             let moving = holder.offered_to.is_some();
             let holder = Holder { node: holder.node.clone(), since: holder.since, moving };
@@ -129,11 +152,13 @@ impl Situation {
                 self.saved.insert(name.to_owned(), value);
             }
         } else if let Some(name) = key.strip_prefix(keys::COPIES) {
-            let Record { copies, singles, .. } = self.parse::<Record>(entry).unwrap_or_default().with_legs(mirrors);
-            if !singles.is_empty() {
-                self.singles.insert(name.to_owned(), singles.into_iter().map(|single| single.home).collect());
-            }
-            self.copies.insert(name.to_owned(), copies);
+            let record = self.parse::<Record>(entry).unwrap_or_default();
+            self.copies.insert(name.to_owned(), record.with_legs(mirrors).copies);
+            self.singles.insert(name.to_owned(), record.singles);
+        } else if let Some(name) = key.strip_prefix(keys::SCRUBS) {
+            self.scrubs.extend(serde_json::from_str(&entry.value).map(|scrub| (name.to_owned(), scrub)));
+        } else if let Some(id) = key.strip_prefix(keys::GROUPS) {
+            self.groups.extend(serde_json::from_str(&entry.value).map(|group| (id.to_owned(), group)));
         } else if let Some(name) = key.strip_prefix(keys::HOST) {
             let value = self.parse(entry).unwrap_or_default();
             match self.nodes.get_mut(name) {
@@ -180,9 +205,37 @@ impl Situation {
     /// Whether some of the domain's data is known to be only on the disks of `node`.
     #[must_use]
     pub fn needs_disks_of(&self, domain: &str, node: &str) -> bool {
-        let mut current = self.copies.get(domain).into_iter().flatten().filter(|copy| copy.current);
-        self.has_copy(domain, node, true) && current.all(|copy| copy.home == node)
-            || self.singles.get(domain).is_some_and(|homes| homes.iter().any(|home| home == node))
+        self.only_on(domain, node).is_some()
+    }
+
+    /// A volume of the domain whose data is known to be only on the disks of `node`.
+    pub(crate) fn only_on(&self, domain: &str, node: &str) -> Option<&str> {
+        let current = || self.copies.get(domain).into_iter().flatten().filter(|copy| copy.current);
+        let is_last = |copy: &&Copy| current().all(|other| other.array != copy.array || other.home == node);
+        let single = || self.unmirrored(domain).find(|single| single.home == node).map(|single| &*single.volume);
+        current().find(is_last).map(|copy| &*copy.volume).or_else(single)
+    }
+
+    /// The volumes of the domain that neither its guest nor its host mirrors.
+    pub fn unmirrored<'a>(&'a self, domain: &str) -> impl Iterator<Item = &'a Single> + use<'a> {
+        let copies = self.copies.get(domain).map_or(&[][..], Vec::as_slice);
+        let singles = self.singles.get(domain).into_iter().flatten();
+        singles.filter(move |single| copies.iter().all(|copy| copy.array != single.id))
+    }
+
+    /// The volume that vg-tool knows a copy by: the half itself, or the volume that has the leg.
+    #[must_use]
+    pub fn volume_of<'a>(&'a self, domain: &str, copy: &'a Copy) -> &'a str {
+        let mut singles = self.singles.get(domain).into_iter().flatten();
+        singles.find(|single| single.id == copy.array).map_or(&copy.volume, |single| &single.volume)
+    }
+
+    /// Since when a mirror of the domain has had only one copy in sync. `None`: each has more.
+    #[must_use]
+    pub fn on_one_copy_since(&self, domain: &str) -> Option<u64> {
+        let copies = self.copies.get(domain)?;
+        let is_left = |stale: &&Copy| copies.iter().filter(|it| it.current && it.array == stale.array).count() < 2;
+        copies.iter().filter(|copy| !copy.current).filter(is_left).map(|copy| copy.since).max()
     }
 
     /// A bridge that the domain needs, and whose cable is out on `node`.

@@ -24,7 +24,8 @@ fn size(text: &str) -> u64 {
     }
 }
 
-/// `domain NAME SIZE [on HOST] [class N] [delay S] [prefer HOST] [apart DOMAIN] [bridge NAME] [best-effort]`
+/// `domain NAME SIZE [on HOST] [class N] [delay S] [prefer HOST] [apart DOMAIN] [bridge NAME] [best-effort]
+/// [copies N] [rebuild-after S]`
 fn enrolment(words: &[&str]) -> (Enrolment, Option<String>) {
     let mut enrolment = Enrolment { memory: size(words[0]), delay: 120, class: 5, ..Enrolment::default() };
     let (mut host, mut rest) = (None, words[1..].iter());
@@ -37,6 +38,8 @@ fn enrolment(words: &[&str]) -> (Enrolment, Option<String>) {
             "prefer" => enrolment.prefer.push(value()),
             "apart" => enrolment.apart.push(value()),
             "bridge" => enrolment.needs.push(Need { kind: "bridge".into(), what: "bridge".into(), name: value() }),
+            "copies" => enrolment.copies = value().parse().ok(),
+            "rebuild-after" => enrolment.rebuild_after = Some(value().parse().unwrap_or(records::NEVER)),
             "best-effort" => enrolment.best_effort = true,
             other => panic!("{other}"),
         }
@@ -180,7 +183,41 @@ fn command(world: &mut World, line: &str) {
             world.put(&format!("xen/copies/{name}"), Some(record.to_string()), None);
         }
         ["pass", seconds] => world.pass(seconds.parse().unwrap()),
-        _ => check(world, &words),
+        _ => storage(world, &words),
+    }
+}
+
+/// Runs the commands about disks, and about mirrors that fail and are resynced by themselves.
+fn storage(world: &mut World, words: &[&str]) {
+    let time = EPOCH + world.now.as_secs();
+    match *words {
+        ["disk", host, bytes] => drop(world.storage.disks.insert(host.into(), size(bytes) << 20)),
+        ["disk-fails", host] => drop(world.storage.failed.insert(host.into())),
+        // The guest mirrors, or the host does. With one host, the volume is linear.
+        [kind @ ("halves" | "raid1"), name, bytes, ref homes @ ..] => {
+            world.mirror(name, size(bytes) << 20, homes, kind == "raid1");
+        }
+        ["minutes", count] => world.pass_minutes(count.parse().unwrap()),
+        // As `xen-domctl balance --data`.
+        ["spread"] => {
+            world.keep_copies();
+            for one in world.situation("n1").spread() {
+                world.actions.push(format!("{} moves from {} to {}", one.volume, one.from, one.to));
+                world.move_copy(&one.domain, &one.from, &one.to);
+            }
+        }
+        ["copies", name, ref wanted @ ..] => assert_eq!(world.homes(name), wanted.join(" "), "{name}"),
+        // What cluster-stat says of the domain's missing copy.
+        ["outlook", name, ref wanted @ ..] => {
+            let all = world.situation("n1").rebuilds(time, None);
+            let own = all.iter().find(|one| one.domain == name).map(|one| one.outlook.to_string());
+            assert_eq!(own.unwrap_or_default(), wanted.join(" "), "{name}");
+        }
+        ["one-copy", name, minutes] => {
+            let seconds = world.situation("n1").ledgers[name].value.on_one_copy(0, time);
+            assert_eq!((seconds / 60).to_string(), minutes, "{name}");
+        }
+        _ => check(world, words),
     }
 }
 
@@ -200,6 +237,7 @@ fn check(world: &mut World, words: &[&str]) {
             let hindrance = Board::new(&world.situation(host)).hindrance(name, &world.enrolment(name).unwrap(), host);
             assert!(format!("{hindrance:?}").contains(kind), "{name}: {hindrance:?}");
         }
+        ["key", key, "lacks", text] => assert!(!world.keys[key].1.contains(text), "{:?}", world.keys[key]),
         ["late-writes", count] => assert_eq!(world.late_writes.to_string(), count),
         ["no-key", name] => {
             assert!(!world.keys.keys().any(|key| key.ends_with(&format!("/{name}"))), "{:?}", world.keys);
@@ -251,7 +289,8 @@ fn the_keepers_do_what_each_case_says() {
         .iter()
         .filter_map(|file| {
             let text = fs::read_to_string(file).unwrap();
-            run(&text).err().map(|error| format!("{}: {error}", file.file_name().unwrap().display()))
+            let result = std::panic::catch_unwind(|| run(&text)).unwrap_or_else(|_| Err("see above".into()));
+            result.err().map(|error| format!("{}: {error}", file.file_name().unwrap().display()))
         })
         .collect();
     assert!(failed.is_empty(), "\n{}", failed.join("\n"));

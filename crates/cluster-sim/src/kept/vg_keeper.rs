@@ -110,7 +110,7 @@ impl World {
         let mut gates = Gates::new();
         for (volume, home, was_equal) in homes {
             let Some(gate) = kept.gates.get(&volume) else { continue };
-            let gate = Gate { id: volume.clone(), path: (253, 0), failed: gate.failed, holds: gate.holds };
+            let gate = Gate { size: 0, id: volume.clone(), path: (253, 0), failed: gate.failed, holds: gate.holds };
             let read = kept.superblocks.get(&volume).filter(|(read, _)| time < read + FRESH);
             let disks = [(home != id).then(|| mac(home))];
             let home = kept.vg_keeper.view.known.home(&disks).map(str::to_owned);

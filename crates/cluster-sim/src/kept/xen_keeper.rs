@@ -54,6 +54,8 @@ impl World {
                     self.host(id).kept.orders.insert(domain.clone());
                     self.release(id, domain, state, why);
                 }
+                // These hosts have no room for another copy. The crate `xen-plan` has its own histories of rebuilds.
+                Decision::Rebuild { domain } => unreachable!("{domain} is rebuilt without a group"),
                 Decision::Move { domain, to } => {
                     let (from, to) = (id, super::id(&to));
                     let cut_off = self.host(id).kept.unplugged.is_some_and(|since| self.time >= since + 10 * SECOND);

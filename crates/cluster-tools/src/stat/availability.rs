@@ -14,7 +14,7 @@ pub const REASONS: [Why; 6] = [Why::Host, Why::Storage, Why::Crash, Why::NoRoom,
 /// A row for each domain, about the time from `since` to `now`. With `failures`, the number of times that each host may
 /// fail in a year, also shows what to expect.
 pub fn picture(situation: &Situation, since: u64, failures: Option<f64>, now: u64) -> Picture {
-    let heads = ["domain", "since", "availability"].into_iter().chain(REASONS.map(Why::word));
+    let heads = ["domain", "since", "availability"].into_iter().chain(REASONS.map(Why::word)).chain(["one-copy"]);
     let mut rows = vec![heads.map(str::to_owned).collect::<Vec<_>>()];
     let mut picture = Picture { good: true, ..Picture::default() };
     let outage = failures.and_then(|_| mean_host_outage(situation));
@@ -23,8 +23,10 @@ pub fn picture(situation: &Situation, since: u64, failures: Option<f64>, now: u6
         let availability = share.availability();
         let mut row = vec![domain.clone(), utc(share.from), availability.map_or_else(|| "-".into(), percent)];
         row.extend(REASONS.map(|why| share.away.get(&why).map_or_else(|| "-".into(), |seconds| age(*seconds, 0))));
+        let one_copy = ledger.value.on_one_copy(since, now);
+        row.push(if one_copy == 0 { "-".into() } else { age(one_copy, 0) });
         rows.push(row);
-        picture.json.push(object(domain, &share).to_string());
+        picture.json.push(object(domain, &share, one_copy).to_string());
         // The facts contain no durations, because `--watch` would report a growing duration as a change.
         let open = ledger.value.open.map_or("", |open| open.why.word());
         picture.facts.insert(domain.clone(), format!("{} outages {open}", ledger.value.outages.len()));
@@ -43,7 +45,7 @@ pub fn picture(situation: &Situation, since: u64, failures: Option<f64>, now: u6
     picture
 }
 
-fn object(domain: &str, share: &Share) -> serde_json::Value {
+fn object(domain: &str, share: &Share, one_copy: u64) -> serde_json::Value {
     let away: serde_json::Map<_, _> =
         share.away.iter().map(|(why, seconds)| (why.word().to_owned(), (*seconds).into())).collect();
     json!({
@@ -52,6 +54,7 @@ fn object(domain: &str, share: &Share) -> serde_json::Value {
         "seconds": share.seconds,
         "away": away,
         "availability": share.availability(),
+        "one_copy": one_copy,
     })
 }
 

@@ -1,11 +1,13 @@
 //! The cluster as text for Prometheus, for instance for the textfile collector of its node exporter.
 
+use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
 
 use nines_proto::ctl::MemberState;
 use nines_proto::records::Wanted;
 use nines_proto::records::copies::Copy;
 use nines_proto::records::groups::Group;
+use xen_plan::Gap;
 
 use super::availability::REASONS;
 use super::check;
@@ -67,10 +69,19 @@ fn of_domains(out: &mut Metrics, survey: &Survey) {
         out.add("domain_up", &[("domain", domain)], u8::from(situation.standing(domain).0 == "up"));
     }
     out.family("homeless_domains", "gauge", "How many enrolled domains would find no host if this node were lost.");
-    let homeless = situation.clone().homeless();
+    let exposures = situation.clone().exposures();
+    let after = |node| exposures.iter().filter(move |exposure| exposure.lost.as_ref() == Some(node));
     for node in situation.nodes.keys() {
-        let count = homeless.iter().filter(|homeless| homeless.lost.as_ref() == Some(node)).count();
-        out.add("homeless_domains", &[("node", node)], count);
+        out.add("homeless_domains", &[("node", node)], after(node).filter(|it| it.gap == Gap::Host).count());
+    }
+    out.family("unprotected_domains", "gauge", "How many enrolled domains would stay down if this node were lost.");
+    for node in situation.nodes.keys() {
+        let domains: BTreeSet<_> = after(node).map(|exposure| &exposure.domain).collect();
+        out.add("unprotected_domains", &[("node", node)], domains.len());
+    }
+    out.family("domain_one_copy_seconds", "gauge", "How long a mirror of the domain has had only one copy in sync.");
+    for (domain, ledger) in &situation.ledgers {
+        out.add("domain_one_copy_seconds", &[("domain", domain)], ledger.value.on_one_copy(0, survey.now));
     }
     out.family("domain_counted_seconds", "gauge", "Time since the enrolled domain's first run.");
     for (domain, ledger) in &situation.ledgers {
@@ -106,7 +117,7 @@ fn of_domains(out: &mut Metrics, survey: &Survey) {
 fn of_groups(out: &mut Metrics, survey: &Survey) {
     let mut of_each = |name: &str, help: &str, value: &dyn Fn(&Group) -> f64| {
         out.family(name, "gauge", help);
-        survey.groups.iter().for_each(|group| out.add(name, &[("group", &group.name)], value(group)));
+        survey.situation.groups.values().for_each(|group| out.add(name, &[("group", &group.name)], value(group)));
     };
     of_each("group_size_bytes", "The size of the clustered volume group.", &|group| group.size as f64);
     of_each("group_free_bytes", "How much of it no volume has.", &|group| group.free as f64);

@@ -133,7 +133,13 @@ fn count(text: &str) -> Result<f64, String> {
 
 #[must_use]
 pub fn main() -> ExitCode {
-    nines_cli::run_parsed("cluster-stat", stat)
+    let is_plugin = std::env::args_os().any(|word| word == "--check");
+    nines_cli::run("cluster-stat", || match nines_cli::parse() {
+        Ok(args) => stat(args),
+        Err(code) if code == ExitCode::SUCCESS => Ok(Exit::Ok),
+        // Nagios takes 2 for a critical cluster.
+        Err(_) => Ok(if is_plugin { Exit::Code(check::UNKNOWN) } else { Exit::Error }),
+    })
 }
 
 fn stat(args: Args) -> anyhow::Result<Exit> {

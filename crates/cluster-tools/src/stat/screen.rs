@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use cluster_conf::fence::is_a_person;
 use nines_cli::{age, clean};
-use nines_proto::ctl::{FenceNode, Fences, LinkState, Member, MemberState, Note, NoteKind, Role, Status, utc};
+use nines_proto::ctl::{Fences, LinkState, Member, MemberState, Note, NoteKind, Role, Status, utc};
 
 /// The daemon's notes, and notes about further problems that the status shows.
 pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
@@ -61,7 +61,7 @@ pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
             notes.push(note(NoteKind::Network, format!("the link to {name} at {address} {since}")));
         }
     }
-    let with_devices = fences.nodes.iter().filter(|node| !is_fenced_by_hand(node));
+    let with_devices = fences.nodes.iter().filter(|node| !node.is_by_hand(is_a_person));
     let failed = with_devices.filter_map(|node| Some((node, node.tested.as_ref().filter(|test| !test.good)?)));
     for (node, test) in failed {
         let what = format!("the last test of {}'s fence devices failed: {}", node.node, test.what);
@@ -69,13 +69,6 @@ pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
         notes.push(Note::new(NoteKind::Devices, what).about(&node.node).with(command));
     }
     notes
-}
-
-/// Whether the node has no device that a test could ask.
-pub fn is_fenced_by_hand(node: &FenceNode) -> bool {
-    let is_person =
-        |device: &str| device.rsplit_once('(').is_some_and(|(_, agent)| is_a_person(agent.trim_end_matches(')')));
-    node.methods.iter().flat_map(|method| method.split(", ")).all(is_person)
 }
 
 /// The cluster on one screen. With `is_narrow`, the table has no dates.
@@ -182,7 +175,7 @@ fn fencing(member: &Member, fences: &Fences) -> String {
     match fences.nodes.iter().find(|node| node.node == member.name) {
         Some(node) if node.held => "held".into(),
         Some(node) if node.armed => "armed".into(),
-        Some(node) if is_fenced_by_hand(node) && node.bound.is_none() => "by hand".into(),
+        Some(node) if node.is_by_hand(is_a_person) && node.bound.is_none() => "by hand".into(),
         Some(node) => match &node.tested {
             Some(test) if test.good => "tested".into(),
             Some(_) => "test failed".into(),

@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster_conf::fence::is_a_person;
 use nines_cli::age;
-use nines_proto::ctl::{AuditRecord, Client, Fences, MemberState, Note, NoteKind, Status};
+use nines_proto::ctl::{AuditRecord, Client, Fences, Note, NoteKind, Status};
 use nines_proto::records::copies;
 use nines_proto::records::copies::Copy;
 use nines_proto::records::copies::State;
-use nines_proto::records::groups::Group;
-use nines_proto::records::{Keyed, Told, Wanted, keys};
-use xen_plan::{Node, Situation};
+use nines_proto::records::{self, Keyed, Told, Wanted, keys};
+use xen_plan::Situation;
 
-use super::check::Finding;
-use super::{cman, screen, wrong_disks};
+use super::check::{self, Finding};
+use super::{screen, wrong_disks};
 
 /// How many records of the audit log are shown.
 const LOG: usize = 40;
@@ -32,10 +32,6 @@ pub struct Survey {
     pub absent: BTreeMap<String, BTreeMap<String, u32>>,
     /// Notes about addresses that have the wrong disk.
     pub wrong_disks: Vec<Note>,
-    /// The clustered volume groups, as of their last change.
-    pub groups: Vec<Group>,
-    /// Whether cluster.conf has `two_node`.
-    pub is_pair: bool,
     pub told: Keyed<Told>,
     /// The last records of the audit log, the newest first.
     pub log: Vec<AuditRecord>,
@@ -62,17 +58,15 @@ impl Survey {
     pub fn without_log(client: &mut Client, now: u64) -> anyhow::Result<Self> {
         let mut survey = Self::of_domains(client, now)?;
         survey.fences = client.fences().unwrap_or_default();
+        survey.situation.learn_fencing(&survey.fences, is_a_person);
         survey.notes = screen::notes(&survey.status, &survey.fences, now);
         survey.notes.extend(survey.notes_on_domains());
-        let (_, groups) = client.keys(keys::GROUPS, true)?;
-        survey.groups = groups.iter().filter_map(|entry| serde_json::from_str(&entry.value).ok()).collect();
-        survey.is_pair = cman::conf(client).is_some_and(|conf| conf.two_node);
         Ok(survey)
     }
 
     /// Reads only the status and the domains. The other fields stay empty.
     pub fn of_domains(client: &mut Client, now: u64) -> anyhow::Result<Self> {
-        let (status, entries, locks) = client.snapshot(keys::XEN)?;
+        let (status, entries, locks) = records::snapshot(client)?;
         let situation = Situation::read(&status, &entries, &locks);
         let (records, _) = copies::with_legs(&entries);
         let absent = records.iter().map(|entry| (entry.domain.clone(), entry.record.absent.clone())).collect();
@@ -125,12 +119,23 @@ impl Survey {
             let note = Note::new(NoteKind::Domain, format!("{domain} does not run: {}", situation.standing(domain).1));
             notes.push(Finding::critical(format!("down {domain}"), Note { command, ..note }));
         }
+        let rebuilds = situation.rebuilds(self.now, None);
+        for rebuild in rebuilds.iter().filter(|rebuild| rebuild.lost.is_none()) {
+            let what =
+                format!("{} is to have one more copy of {}; {}", rebuild.domain, rebuild.volume, rebuild.outlook);
+            notes.push(Finding::warning("degraded", Note::new(NoteKind::Domain, what)));
+        }
         // The record of a domain's copies outlives the domain until its name is used again. Such records are skipped.
         for (domain, copies) in self.copies.iter().filter(|(domain, _)| self.domains().contains(domain.as_str())) {
             for copy in copies.iter().filter(|copy| copy.state() == State::Stale) {
                 let why = if copy.why.is_empty() { String::new() } else { format!(": {}", copy.why) };
-                let what = format!("{domain} has an old copy, {}, for {}{why}", copy.volume, age(self.now, copy.since));
-                notes.push(Finding::warning("degraded", Note::new(NoteKind::Domain, what)));
+                let rebuild = rebuilds.iter().find(|rebuild| rebuild.lost.as_ref() == Some(&copy.id));
+                let next = rebuild.map(|rebuild| format!("; {}", rebuild.outlook)).unwrap_or_default();
+                let (volume, age) = (&copy.volume, age(self.now, copy.since));
+                let note =
+                    Note::new(NoteKind::Domain, format!("{domain} has an old copy, {volume}, for {age}{why}{next}"));
+                let needs_disk = rebuild.is_some_and(|rebuild| rebuild.outlook.needs_disk());
+                notes.push(Finding::warning(if needs_disk { "no-rebuild" } else { "degraded" }, note));
             }
             for copy in copies.iter().filter(|copy| copy.blank) {
                 let what = format!("{domain} could not start again: {} has no md superblock any more", copy.volume);
@@ -154,28 +159,7 @@ impl Survey {
                 notes.push(Finding::warning(format!("no-starts {name}"), note));
             }
         }
-        notes.extend(self.notes_on_failovers().into_iter().map(|note| Finding::warning("no-room", note)));
+        notes.extend(check::of_protection(self));
         notes
-    }
-
-    /// A note for each host whose domains could not all fail over to other hosts (N+1).
-    fn notes_on_failovers(&self) -> Vec<Note> {
-        let situation = &self.situation;
-        let is_missed = |node: &Node| !matches!(node.state, MemberState::Member | MemberState::Left);
-        // No notes without quorum or while a host is missing. The note about the missing host says more.
-        if !situation.quorate || situation.nodes.values().any(is_missed) {
-            return Vec::new();
-        }
-        let mut hosts: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for (host, domain) in situation.clone().homeless().into_iter().filter_map(|one| Some((one.lost?, one.domain))) {
-            hosts.entry(host).or_default().push(domain);
-        }
-        let note = |(host, domains): (&String, &Vec<String>)| {
-            let (first, others) = domains.split_first()?;
-            let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-            let what = format!("if {host} fails, no other host can take {first}{more}");
-            Some(Note::new(NoteKind::Domain, what).with(format!("xen-domctl explain {first}")))
-        };
-        hosts.iter().filter_map(note).collect()
     }
 }

@@ -1,5 +1,6 @@
 //! One look at the cluster: asks the daemon, and formats its answers.
 
+use cluster_conf::fence::is_a_person;
 use nines_proto::ctl::{Client, Fences, Member, Status};
 use serde::Serialize;
 
@@ -43,7 +44,8 @@ pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Pictur
             // If the fencings cannot be read, the rest is shown without them.
             let fences = client.fences().unwrap_or_default();
             let mut notes = screen::notes(&status, &fences, now);
-            let survey = Survey::of_domains(client, now).ok();
+            let mut survey = Survey::of_domains(client, now).ok();
+            survey.iter_mut().for_each(|survey| survey.situation.learn_fencing(&fences, is_a_person));
             notes.extend(survey.iter().flat_map(Survey::notes_on_domains));
             let mut text = if *is_narrow {
                 let (status, notes) = narrow::without_repeats(&status, &notes);

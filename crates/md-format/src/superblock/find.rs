@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use nines_sys::blk::Disk;
 
-use super::{LENGTH, Superblock, v0, v1};
+use super::{LENGTH, Patch, Superblock, v0, v1};
 use crate::medium::{Medium, SECTOR};
 use crate::{bitmap, partitions};
 
@@ -48,11 +48,20 @@ impl Superblock {
     /// # Errors
     /// The disk cannot be written.
     pub fn erase(disk: &Disk) -> io::Result<()> {
+        Self::erase_with(disk, |patch| disk.write(patch.place, &patch.bytes))?;
+        disk.sync()
+    }
+
+    /// As [`Self::erase`], for a volume that `write` writes to.
+    ///
+    /// # Errors
+    /// The volume cannot be read or written.
+    pub fn erase_with(volume: &impl Medium, write: impl Fn(&Patch) -> io::Result<()>) -> io::Result<()> {
         // A disk can have superblocks of all four versions, and each search finds only one of them.
         for _ in 0..4 {
-            members(disk)?.iter().try_for_each(|member| disk.write(member.place, &[0; LENGTH]))?;
+            members(volume)?.iter().try_for_each(|it| write(&Patch { place: it.place, bytes: vec![0; LENGTH] }))?;
         }
-        disk.sync()
+        Ok(())
     }
 
     /// Marks members as failed in the superblocks of a disk: all except those on the volumes `present`. md does the

@@ -73,6 +73,14 @@ pub struct FenceNode {
 }
 
 impl FenceNode {
+    /// Whether the node has no fence device. `is_person` tells the agents that stand for a person.
+    #[must_use]
+    pub fn is_by_hand(&self, is_person: fn(&str) -> bool) -> bool {
+        let agent =
+            |device: &str| device.rsplit_once('(').is_some_and(|(_, agent)| is_person(agent.trim_end_matches(')')));
+        self.methods.iter().flat_map(|method| method.split(", ")).all(agent)
+    }
+
     /// `held`, `armed` or `-`, for a table.
     #[must_use]
     pub fn state(&self) -> &'static str {

@@ -10,6 +10,10 @@ pub const MAX_ENROLMENT: usize = 15 << 10;
 /// The reason that `xen-domctl enroll` records for the stopped domain while it asks the other hosts whether they could
 /// run the domain. The text remains in the key only if that command is interrupted.
 pub const BEING_ENROLLED: &str = "its enrolment was interrupted";
+/// The default of [`Enrolment::rebuild_after`]. A reboot or a changed fan must not copy terabytes.
+pub const REBUILD_AFTER: u64 = 3600;
+/// The value of [`Enrolment::rebuild_after`] with which only a person begins a rebuild.
+pub const NEVER: u64 = u32::MAX as u64;
 
 /// A domain that the cluster keeps running.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -43,6 +47,18 @@ pub struct Enrolment {
     /// A TCP port that takes connections while the guest works.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<SocketAddr>,
+    /// How many copies each of its volumes should have. `None`: as many as it has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copies: Option<u8>,
+    /// Seconds after which the copies on a host that is away are rebuilt elsewhere. `None`: [`REBUILD_AFTER`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rebuild_after: Option<u64>,
+    /// The volumes that the domain file names, as VG/LV.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
+    /// The domain file names devices of a host, such as PCI cards. Only the preferred hosts are known to have them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub devices: bool,
     /// The things that a host must have to boot the domain.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<Need>,

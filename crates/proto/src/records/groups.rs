@@ -1,6 +1,8 @@
 //! The key `lvm/groups/ID`: which metadata of a clustered volume group is the newest. The disks alone cannot say that
 //! while some of them are away. vg-tool changes the key while it has the group's lock.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
@@ -26,9 +28,34 @@ pub struct Group {
     /// How many percent of the smallest metadata area are used.
     #[serde(default)]
     pub metadata: u8,
+    /// The allocatable disks that were in reach, by their host: a node's name, or the Ethernet address of an AoE target.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub hosts: BTreeMap<String, Space>,
+    /// The volumes that enrolled domains name and the group does not have, as VG/LV.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lacks: Vec<String>,
     /// Fields that only later versions know. They are written back unchanged.
     #[serde(flatten)]
     pub other: Map<String, serde_json::Value>,
+}
+
+/// The extents of one host's disks in a group, in bytes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Space {
+    pub size: u64,
+    pub free: u64,
+}
+
+impl Space {
+    pub fn add(&mut self, other: Self) {
+        (self.size, self.free) = (self.size.saturating_add(other.size), self.free.saturating_add(other.free));
+    }
+}
+
+/// The id of the group that has the volume with this id.
+#[must_use]
+pub fn group_of(volume: &str) -> &str {
+    volume.get(..32).unwrap_or_default()
 }
 
 /// What a host may do with the newest metadata that it can read.

@@ -12,12 +12,14 @@ pub const MIRRORS: &str = "xen/mirrors/";
 pub const OUTAGES: &str = "xen/outages/";
 pub const PLAN: &str = "xen/plan";
 pub const SAVED: &str = "xen/saved/";
+pub const SCRUBS: &str = "xen/scrubs/";
 pub const TOLD: &str = "xen/told";
 pub const WRONG_DISKS: &str = "xen/wrong-disks/";
 pub const REGISTRY: &str = "xen-domctl/";
 /// Hosts that were shut down in an orderly way. cluster-join writes these keys itself.
 pub const HOSTS_DOWN: &str = "cluster/hosts-down/";
 pub const GROUPS: &str = "lvm/groups/";
+pub const ORDERS: &str = "lvm/orders/";
 /// All keys of cluster-dlm.
 pub const DLM: &str = "dlm/";
 pub const DLM_FILES: &str = "dlm/files/";
@@ -66,6 +68,17 @@ pub fn registry(domain: &str) -> String {
 #[must_use]
 pub fn saved(domain: &str) -> String {
     format!("{SAVED}{domain}")
+}
+
+#[must_use]
+pub fn scrub(domain: &str) -> String {
+    format!("{SCRUBS}{domain}")
+}
+
+/// The prefix of the keys with an [`Order`](super::Order) for `node`. The rest of the key is the id of the volume.
+#[must_use]
+pub fn orders(node: &str) -> String {
+    format!("{ORDERS}{node}/")
 }
 
 /// The prefix of the keys that ask the vg-keeper of `node` to load a volume's new table. The rest of the key is the

@@ -15,24 +15,28 @@ pub mod groups;
 pub mod keys;
 mod maintenance;
 pub mod mirrors;
+mod order;
 pub mod outages;
 mod plan;
 pub mod processor;
 mod registry;
 mod report;
 mod saved;
+mod scrub;
 mod told;
 mod wrong_disks;
 
 use serde::de::DeserializeOwned;
 
-use crate::ctl::KeyEntry;
-pub use enrolment::{BEING_ENROLLED, Enrolment, MAX_ENROLMENT, Need, Wanted, left_with};
+use crate::ctl::{Client, ClientError, KeyEntry, LockState, Status};
+pub use enrolment::{BEING_ENROLLED, Enrolment, MAX_ENROLMENT, NEVER, Need, REBUILD_AFTER, Wanted, left_with};
 pub use maintenance::{Maintenance, Moved, vacated};
+pub use order::{Answer, Order};
 pub use plan::Plan;
 pub use registry::{Access, Registration, Use, Volume};
 pub use report::{Boot, Refusal, Report, Tied, hosts_by_mac};
 pub use saved::{Fingerprint, Saved};
+pub use scrub::{SCRUB_EVERY, Scrub};
 pub use told::{Level, Told};
 pub use wrong_disks::WrongDisk;
 
@@ -41,6 +45,16 @@ pub use wrong_disks::WrongDisk;
 pub struct Keyed<T> {
     pub revision: u64,
     pub value: T,
+}
+
+/// As [`Client::snapshot`] of the keys about domains, with the keys of the volume groups.
+///
+/// # Errors
+/// cluster-join does not answer.
+pub fn snapshot(client: &mut Client) -> Result<(Status, Vec<KeyEntry>, Vec<LockState>), ClientError> {
+    let (status, mut entries, locks) = client.snapshot(keys::XEN)?;
+    entries.extend(client.keys(keys::GROUPS, true)?.1);
+    Ok((status, entries, locks))
 }
 
 /// The value of `key`, if it is among `entries` and this version can read it.

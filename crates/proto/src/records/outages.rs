@@ -111,6 +111,9 @@ pub struct Ledger {
     /// The last move because of an unplugged network cable. It is written before the move begins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cable_move: Option<CableMove>,
+    /// The times in which a mirror of the domain had only one copy in sync, recorded like outages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub one_copy: Option<Box<Ledger>>,
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
 }
@@ -166,6 +169,24 @@ impl Ledger {
             }
         }
         ledger
+    }
+
+    /// The ledger at the time `now`, if a mirror has had only one copy in sync `since` then, or has more.
+    #[must_use]
+    pub fn with_one_copy(mut self, since: Option<u64>, now: u64) -> Self {
+        let former = self.one_copy.as_deref().cloned().unwrap_or_else(|| Self::begin(self.from));
+        match (former.open, since) {
+            (None, Some(since)) => self.one_copy = Some(Box::new(former.down(since.min(now), Why::Storage))),
+            (Some(_), None) => self.one_copy = Some(Box::new(former.up(now))),
+            _ => {}
+        }
+        self
+    }
+
+    /// For how many seconds between `since` and `now` a mirror had only one copy in sync.
+    #[must_use]
+    pub fn on_one_copy(&self, since: u64, now: u64) -> u64 {
+        self.one_copy.as_ref().map_or(0, |times| times.share(since, now).lost())
     }
 
     /// The ledger without its open outage, because the domain has run all the time.

@@ -46,6 +46,18 @@ pub struct Report {
     /// The boot of the host in which this report was written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot: Option<Boot>,
+    /// The host's clock when the report was written, in seconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time: Option<u64>,
+    /// The hosts whose clocks differ from this host's, each with how many seconds it is ahead.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub clocks: BTreeMap<String, i64>,
+    /// The disks of this host that SMART calls failing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failing_disks: Vec<String>,
+    /// The domains of this host whose rebuild is due, and could not be begun. Other rebuilds do not wait for them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub not_rebuilt: BTreeSet<String>,
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use nines_sys::dm::Target;
+use nines_sys::dm::{By, Control, Target};
 
 /// The state of one part in the table of its volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,9 +27,25 @@ pub struct Top {
     pub is_parked: bool,
     /// The volume has the type `raid1`, which goes on writing when it has dropped a leg.
     pub is_raid: bool,
+    /// For `raid1`, how many legs the table has places for.
+    pub places: usize,
+    /// For `raid1`, what md does: `idle`, `check`, `repair`, `resync`, `recover` or `frozen`.
+    pub action: String,
+    /// How many sectors differed in the last `check` or `repair`.
+    pub mismatches: u64,
+    /// The limit of a resync, in KiB a second. 0: md's default.
+    pub max_rate: u64,
 }
 
 impl Top {
+    /// Asks the kernel about the volume with this id, in a clustered group.
+    #[must_use]
+    pub fn of(control: &Control, id: &str) -> Option<Self> {
+        let uuid = format!("LVM-{id}{}", super::LEGS);
+        let table = |status| control.table(By::Uuid(&uuid), status).ok();
+        Self::read(&table(false)?, &table(true)?)
+    }
+
     /// Parses the table and the status of a device. `None`: the device is not a mirrored volume.
     #[must_use]
     pub fn read(table: &[Target], status: &[Target]) -> Option<Self> {
@@ -64,7 +80,7 @@ fn resyncing((done, all): (u64, u64)) -> Health {
 }
 
 fn raid(params: &[&str], state: &[&str]) -> Option<Top> {
-    let [_, _, letters, synced, action, ..] = state else { return None };
+    let [_, _, letters, synced, action, rest @ ..] = state else { return None };
     let synced = ratio(synced)?;
     // The table ends with two devices for each leg: its metadata and its data.
     let devices = params.get(params.len().checked_sub(2 * letters.len())?..)?;
@@ -77,7 +93,10 @@ fn raid(params: &[&str], state: &[&str]) -> Option<Top> {
     };
     let legs = devices.chunks_exact(2).zip(letters.chars()).filter(|(leg, _)| leg[1] != "-");
     let parts = legs.map(|(leg, letter)| (leg[1].into(), health(letter))).collect();
-    Some(Top { parts, synced, is_raid: true, ..Top::default() })
+    let number = |word: Option<&&str>| word.and_then(|word| word.parse().ok()).unwrap_or(0);
+    let max_rate = number(params.iter().skip_while(|word| **word != "max_recovery_rate").nth(1));
+    let (places, action, mismatches) = (letters.len(), (*action).to_owned(), number(rest.first()));
+    Some(Top { parts, synced, is_parked: false, is_raid: true, places, action, mismatches, max_rate })
 }
 
 fn mirror(state: &[&str]) -> Option<Top> {

@@ -25,7 +25,7 @@ impl World {
         };
         let record = Record { generation: 4, copies: vec![copy("m0"), copy("m1")], ..Record::default() };
         let seen = |number: u32| Seen {
-            gate: Gate { id: format!("m{number}"), path: (253, number), failed: false, holds: true },
+            gate: Gate { size: 0, id: format!("m{number}"), path: (253, number), failed: false, holds: true },
             superblock: Some(superblock(number)),
             ..Seen::default()
         };
@@ -502,7 +502,7 @@ fn a_copy_with_write_behind_is_old_until_that_is_switched_off() {
 #[test]
 fn a_gate_below_a_pool_holds_as_long_as_a_gate_above_it_does() {
     let mut world = World::new();
-    let gate = Gate { id: "p-tmeta".into(), path: (253, 9), failed: true, holds: true };
+    let gate = Gate { size: 0, id: "p-tmeta".into(), path: (253, 9), failed: true, holds: true };
     world.gates.insert(gate.id.clone(), Seen { gate, tried: true, ..Seen::default() });
     assert_eq!(world.steps(), [revive(&["p-tmeta"])]);
     world.gate("p-tmeta").is_needless = true;

@@ -181,6 +181,7 @@ impl LegFacts<'_> {
         let (mut next, mut why) = (self.mirror.clone(), "notes where its legs are".to_owned());
         for Leg { copy, rests, .. } in &mut next.legs {
             if let Some(seen) = self.gates.get(&copy.id) {
+                copy.size = seen.gate.size;
                 copy.home = seen.home.clone().unwrap_or_else(|| copy.home.clone());
                 // A host does not see the addresses of its own disks.
                 if !seen.exports.is_empty() {

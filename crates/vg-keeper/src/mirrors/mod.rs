@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use nines_cli::{log, now};
 use nines_sys::dm::{By, Control};
+use replica::gate::BEHIND;
 use replica::host_raid::{Health, LEGS, Top};
 
 use crate::cluster::Cluster;
@@ -43,12 +44,6 @@ struct Device {
     table: Table,
 }
 
-fn top(control: &Control, id: &str) -> Option<Top> {
-    let uuid = format!("LVM-{id}{LEGS}");
-    let table = |status| control.table(By::Uuid(&uuid), status).ok();
-    Top::read(&table(false)?, &table(true)?)
-}
-
 /// This host's volumes that have a table with legs. A volume that is just being removed may be missing.
 fn devices(control: &Control) -> Vec<Device> {
     let listed = control.list().unwrap_or_default();
@@ -57,8 +52,10 @@ fn devices(control: &Control) -> Vec<Device> {
     let status = |id: &str| control.status(By::Uuid(&format!("LVM-{id}"))).ok().flatten();
     let device = |legs: &str| {
         let id = legs.strip_suffix(LEGS)?;
-        let (info, is_suspended) = (status(id)?, status(legs)?.suspended);
-        let top = top(control, id)?;
+        // A volume that was linear is suspended behind its former gate.
+        let is_behind_suspended = status(&format!("{id}{BEHIND}")).is_some_and(|info| info.suspended);
+        let (info, is_suspended) = (status(id)?, status(legs)?.suspended || is_behind_suspended);
+        let top = Top::of(control, id)?;
         let parts = top.parts.iter().filter_map(|(numbers, health)| Some((ids.get(numbers)?.to_string(), *health)));
         let parts = parts.collect();
         let table = Table { parts, is_raid: top.is_raid, is_changing: info.suspended || is_suspended };
@@ -87,12 +84,23 @@ pub fn parked(control: &Control) -> io::Result<Vec<(String, String)>> {
     let mut parked = Vec::new();
     for device in control.list()? {
         if let Some(id) = device.uuid.as_deref().and_then(|uuid| uuid.strip_prefix("LVM-")?.strip_suffix(LEGS))
-            && top(control, id).is_some_and(|top| top.is_parked)
+            && Top::of(control, id).is_some_and(|top| top.is_parked)
         {
             parked.push((id.to_owned(), format!("/dev/mapper/{}", device.name.strip_suffix(LEGS).unwrap_or_default())));
         }
     }
     Ok(parked)
+}
+
+/// The paths of the active volumes that have a record of legs, and no table with legs. vg-tool is converting them, or was
+/// killed while it did. Then they may be suspended.
+fn unconverted(control: &Control, view: &View) -> Vec<String> {
+    let mirrors = &view.known.mirrors;
+    let listed = if view.quorate && !mirrors.is_empty() { control.list().unwrap_or_default() } else { Vec::new() };
+    let lacks_legs = |id: &str| mirrors.iter().any(|stored| stored.id == id) && Top::of(control, id).is_none();
+    let found =
+        listed.iter().filter(|it| it.uuid.as_deref().and_then(|it| it.strip_prefix("LVM-")).is_some_and(lacks_legs));
+    found.map(|device| format!("/dev/mapper/{}", device.name)).collect()
 }
 
 /// The step for each volume that has a part on this host, with the volume's index in `known.mirrors` and its path.
@@ -116,7 +124,7 @@ impl Mirrors {
     /// Whether nothing is due, as far as is known without asking the cluster.
     pub fn can_rest(control: &Control, view: &View, gates: &Gates, refreshes: &Refreshes) -> bool {
         let is_due = |(_, path, step): &(usize, String, Step)| *step != Step::Heal || refreshes.is_due(path);
-        !steps(control, &view.known, view.quorate, gates).iter().any(is_due)
+        !steps(control, &view.known, view.quorate, gates).iter().any(is_due) && unconverted(control, view).is_empty()
     }
 
     /// Does what is due. Returns whether more may follow at once.
@@ -127,6 +135,7 @@ impl Mirrors {
         gates: &Gates,
     ) -> bool {
         let (former, mut done) = (std::mem::take(&mut self.due), false);
+        unconverted(control, view).iter().for_each(|path| refreshes.hurry(path));
         for (index, path, step) in steps(control, &view.known, view.quorate, gates) {
             let stored = &mut view.known.mirrors[index];
             let is_same = |(revision, due, _): &&(u64, Step, Instant)| {

@@ -5,7 +5,7 @@ use lvm2_format::{Lv, Vg};
 use replica::gate::BEHIND;
 
 use super::intent::Intent;
-use super::mirror::not_shared;
+use super::mirror::{not_shared, was_mirrored};
 use super::settle::{Own, Work, active};
 use super::snapshot::{COW, has_expired, is_merging};
 use super::stack::{Layer, Stack, Table, mappable, possible};
@@ -269,17 +269,23 @@ impl<'a> Activation<'a> {
 
     fn build(&self, work: &mut Work<'_>, vg: &Vg, layers: &[Layer<'_>]) -> Result<()> {
         let Some(legs) = layers.iter().find(|layer| layer.table == Table::Mirror) else {
+            for layer in layers.iter().filter(|layer| matches!(layer.table, Table::Gate(_))) {
+                if was_mirrored(self.mapper, vg, layer.lv).at(&layer.name)? {
+                    gate::set_queueing(self.mapper, vg, layer.lv, true).at(&layer.name)?;
+                }
+            }
             let built =
                 self.check_pool(work, vg, layers).and_then(|()| work.build(vg, layers, |layer| self.own(layer)));
             work.release();
             return built;
         };
         if self.is_parked(legs.lv)? {
-            work.pause(&dm_uuid(vg, legs.lv), false)?;
+            work.pause(&self.front(vg, legs.lv)?, false)?;
         }
         let built = self.mirror(work, vg, legs).and_then(|()| work.build(vg, layers, |layer| self.own(layer)));
-        // Requests go on waiting in a volume that is still parked.
-        if !self.is_parked(legs.lv)? {
+        let built = built.and_then(|()| gate::set_queueing(self.mapper, vg, legs.lv, false).at(&legs.name));
+        // Requests go on waiting in a volume that is still parked, or whose writes a resync would miss.
+        if !self.is_parked(legs.lv)? && (built.is_ok() || !self.bypasses_legs(vg, legs.lv)?) {
             work.release();
         }
         built

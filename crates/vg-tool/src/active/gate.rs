@@ -10,7 +10,7 @@ use std::io;
 
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Target;
-use replica::gate::{BEHIND, passes_errors};
+use replica::gate::{BEHIND, FAIL, HOLDS, passes_errors};
 
 use super::settle::Work;
 use super::snapshot::{COW, REAL};
@@ -32,6 +32,17 @@ pub fn is_there(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<bool> {
     Ok(mapper.status(&dm_uuid(vg, lv))?.is_some() && is_one(&mapper.table(&dm_uuid(vg, lv))?))
 }
 
+/// Sets whether the volume's gate, if it has one, queues failed requests.
+///
+/// # Errors
+/// The kernel refuses.
+pub fn set_queueing(mapper: &dyn Mapper, vg: &Vg, lv: &Lv, queues: bool) -> io::Result<()> {
+    if is_there(mapper, vg, lv)? {
+        mapper.message(&dm_uuid(vg, lv), if queues { HOLDS } else { FAIL })?;
+    }
+    Ok(())
+}
+
 /// Whether a gate keeps its table `live` when the volume has `length` sectors. A gate that passes errors on keeps its
 /// old length, because a new table would make it queue requests again.
 ///
@@ -41,7 +52,7 @@ pub fn stays(mapper: &dyn Mapper, uuid: &str, live: &[Target], length: u64) -> i
     if live.iter().map(|target| target.length).sum::<u64>() == length {
         return Ok(true);
     }
-    Ok(!has(live, "queue_if_no_path") && has(&mapper.state(uuid)?, "F"))
+    Ok(!has(live, HOLDS) && has(&mapper.state(uuid)?, "F"))
 }
 
 /// Makes writes wait in a full pool until it is extended. Otherwise they fail with ENOSPC, which no gate holds (Linux,

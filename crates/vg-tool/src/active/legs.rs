@@ -1,10 +1,11 @@
 //! Chooses the legs for the next table of a mirrored volume, and writes what has to be durable before that table is
 //! loaded: first the record, then the metadata on the disks.
 
-use lvm2_format::mirrored::Mirrored;
+use lvm2_format::mirrored::{Kind, Mirrored};
 use lvm2_format::{Lv, Vg};
 use md_format::Meta;
 use nines_cli::now;
+use nines_proto::records::copies::REBUILDING;
 use replica::host_raid::{Found, Plan, needs_metas, plan};
 
 use super::wipe::{read_start_on_disk, write_start_on_disk};
@@ -13,7 +14,8 @@ use crate::mirror::record::Record;
 use crate::stop::Result;
 
 impl Activation<'_> {
-    /// Prepares the legs of a `raid1` volume. `replica::host_raid::plan` explains the steps.
+    /// Prepares the legs of a `raid1` volume. `replica::host_raid::plan` explains the steps. `places` is the number of
+    /// legs that the running table has places for. Also returns the kind of table to load.
     pub(super) fn prepare_raid(
         &self,
         vg: &Vg,
@@ -21,9 +23,10 @@ impl Activation<'_> {
         mirrored: &Mirrored<'_>,
         record: &mut Record<'_>,
         mut usable: Vec<bool>,
-        is_running: bool,
-    ) -> Result<Plan> {
-        let (sectors, is_needed) = (vg.sectors(lv), needs_metas(record.mirror(), &usable, is_running));
+        places: Option<usize>,
+    ) -> Result<(Plan, Kind)> {
+        let (sectors, is_running, count) = (vg.sectors(lv), places.is_some(), usable.len());
+        let is_needed = places != Some(count) || needs_metas(record.mirror(), &usable, is_running);
         let mut starts = vec![Vec::new(); usable.len()];
         for ((leg, usable), start) in mirrored.legs.iter().zip(&mut usable).zip(&mut starts) {
             let Some(part) = leg.meta.filter(|_| is_needed && *usable) else { continue };
@@ -38,8 +41,31 @@ impl Activation<'_> {
                 }
             }
         }
-        let metas: Vec<_> = starts.iter().map(|bytes| Meta::read(bytes, sectors)).collect();
+        for ((index, leg), start) in (0..).zip(&mirrored.legs).zip(&mut starts) {
+            if let Some(part) = leg.meta
+                && Meta::renumber(start, index, u32::try_from(count).unwrap_or(u32::MAX))
+            {
+                write_start_on_disk(self.world, vg, part, start)?;
+            }
+        }
+        let mut metas: Vec<_> = starts.iter().map(|bytes| Meta::read(bytes, sectors)).collect();
         let legs = record.choose(&usable, self.accept_stale)?;
+        let known = &record.mirror().legs;
+        let is_empty = |index: usize| !known[index].copy.current && known[index].copy.why == REBUILDING;
+        // The volume was linear, and its first leg has no superblock yet. The kernel writes one only if all legs are there.
+        if is_needed && metas[legs[0]].is_none() && (0..count).all(|index| index == legs[0] || is_empty(index)) {
+            if legs.len() < count {
+                let (running, legs) = (record.mirror().clone(), vec![legs[0]]);
+                record.write(running.clone(), &legs)?;
+                let plan = Plan { loading: running.clone(), source: None, legs, rebuilt: Vec::new(), running };
+                return Ok((plan, Kind::Mirror));
+            }
+            for (leg, meta) in mirrored.legs.iter().zip(&mut metas) {
+                leg.meta
+                    .filter(|_| meta.take().is_some())
+                    .map_or(Ok(()), |part| clear_on_disk(self.world, vg, part))?;
+            }
+        }
         let plan = plan(record.mirror(), &Found { legs: &legs, metas: &metas, is_running, sectors, now: now() });
         record.write(plan.loading.clone(), &plan.legs)?;
         if let Some((index, meta)) = plan.source
@@ -48,7 +74,7 @@ impl Activation<'_> {
             meta.write(&mut starts[index], sectors);
             write_start_on_disk(self.world, vg, part, &starts[index])?;
         }
-        Ok(plan)
+        Ok((plan, Kind::Raid1))
     }
 
     /// Prepares the legs of a volume of type `mirror`. Also returns the `log`, if the table can use it.

@@ -4,6 +4,11 @@
 //! ```text
 //! VG-web   linear ──> VG-web-real   raid or mirror ──> VG-web_rimage_0   gate ──> VG-web_rimage_0-path   extents
 //! ```
+//!
+//! A volume that was linear keeps its gate until it is deactivated, because the kernel gives a `multipath` device no other
+//! kind of table. That gate queues nothing, and `VG-web-path` behind it takes the part of the volume's own device.
+
+use std::io;
 
 use lvm2_edit::disks;
 use lvm2_format::mirrored::{Kind, Leg, Mirrored};
@@ -15,7 +20,7 @@ use replica::host_raid::{Health, LEGS, Top};
 use super::kernel::Undisturbed;
 use super::settle::Work;
 use super::stack::{Layer, Stack, Table};
-use super::{Activation, Mapper, dm_uuid};
+use super::{Activation, Mapper, dm_uuid, working_uuid};
 use crate::lock::{Cluster, LvMode};
 use crate::mirror::record::Record;
 use crate::stop::{Context, Result, Stop};
@@ -38,6 +43,15 @@ pub fn top(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> Result<Option<Top>> {
         return Ok(None);
     }
     Ok(Top::read(&mapper.table(&uuid).at(&lv.name)?, &mapper.state(&uuid).at(&lv.name)?))
+}
+
+/// Whether a linear volume still has a table with legs.
+pub(super) fn was_mirrored(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<bool> {
+    let legs = legs_uuid(vg, lv);
+    if !vg.is_clustered() || lv.kind() != "striped" || mapper.status(&legs)?.is_none() {
+        return Ok(false);
+    }
+    Ok(mapper.table(&legs)?.iter().any(|target| target.kind == "raid"))
 }
 
 /// The device's `major:minor`, as in tables.
@@ -110,7 +124,13 @@ impl Activation<'_> {
         // meanwhile.
         let is_new = |part: &&Lv| self.state_of(vg, part, running.as_ref()).is_ok_and(|state| state == State::InReach);
         self.wait_for_late_writes(vg, mirrored.parts().filter(is_new))?;
-        let is_running = running.is_some();
+        let places = running.as_ref().map(|top| top.places);
+        if running.is_none() && vg.is_clustered() && working_uuid(self.mapper, vg, lv).at(&lv.name)?.is_some() {
+            // The volume was linear until now. Its guest need not wait while the parts get their devices.
+            let (stack, parts) = (Stack::new(vg, self.mapper), mirrored.parts().filter(is_new));
+            let layers: Vec<_> = parts.flat_map(|part| stack.part(part)).collect();
+            work.build(vg, &layers, |layer| self.own(layer))?;
+        }
         self.stand_still(work, vg, layer, running.as_ref())?;
         // Block signals: an exit between the two writes of the record would cost a full resync.
         let _undisturbed = Undisturbed::begin().at(&lv.name)?;
@@ -119,9 +139,12 @@ impl Activation<'_> {
         let mut record = Record::read(vg, lv, mirrored)?;
         let usable = self.usable(vg, mirrored, &record, running.as_ref())?;
         let log = mirrored.log.filter(|log| !usable.contains(&false) && state(log).is_ok_and(State::is_usable));
-        let (plan, log) = match mirrored.kind {
-            Kind::Raid1 => (self.prepare_raid(vg, lv, mirrored, &mut record, usable, is_running)?, None),
-            Kind::Mirror => self.prepare_mirror(vg, mirrored, &mut record, &usable, log)?,
+        let ((plan, kind), log) = match mirrored.kind {
+            Kind::Raid1 => (self.prepare_raid(vg, lv, mirrored, &mut record, usable, places)?, None),
+            Kind::Mirror => {
+                let (plan, log) = self.prepare_mirror(vg, mirrored, &mut record, &usable, log)?;
+                ((plan, Kind::Mirror), log)
+            }
         };
 
         let used: Vec<_> = plan.legs.iter().flat_map(|index| mirrored.legs[*index].parts()).chain(log).collect();
@@ -135,7 +158,7 @@ impl Activation<'_> {
                 lines.into_iter().map(|layer| if stays { Layer { table: Table::Part, ..layer } } else { layer }),
             );
         }
-        let table = table(vg, lv, mirrored, &plan.legs, &plan.rebuilt, log);
+        let table = table(vg, lv, &Mirrored { kind, ..mirrored.clone() }, &plan.legs, &plan.rebuilt, log);
         layers.push(Layer { table, is_forced: true, ..layer.clone() });
         work.build(vg, &layers, |layer| self.own(layer))?;
         if plan.running != plan.loading
@@ -151,14 +174,47 @@ impl Activation<'_> {
         Ok(has_failed)
     }
 
+    /// The uuid of the device in which a mirrored volume's requests can wait.
+    pub(super) fn front(&self, vg: &Vg, lv: &Lv) -> Result<String> {
+        Ok(working_uuid(self.mapper, vg, lv).at(&lv.name)?.unwrap_or_else(|| dm_uuid(vg, lv)))
+    }
+
+    /// Suspends a mirrored volume until its next refresh.
+    ///
+    /// # Errors
+    /// One of the legs `needed` has failed, or the kernel refuses.
+    pub fn hold_mirror(&self, lv: &Lv, needed: &[&Lv]) -> Result<()> {
+        let vg = &*self.group.vg;
+        let mut work = self.begin(vg, lv)?;
+        [self.front(vg, lv)?, legs_uuid(vg, lv)].iter().try_for_each(|uuid| work.pause(uuid, false))?;
+        let top = top(self.mapper, vg, lv)?;
+        needed.iter().try_for_each(|leg| match self.state_of(vg, leg, top.as_ref())? {
+            State::Running => Ok(()),
+            _ => Err(Stop::failed(format_args!("{}/{} has just failed.", vg.name, leg.name))),
+        })
+    }
+
+    /// Whether a volume that was linear has its table with legs, and still maps its first leg alone.
+    pub(super) fn bypasses_legs(&self, vg: &Vg, lv: &Lv) -> Result<bool> {
+        let legs = self.mapper.status(&legs_uuid(vg, lv)).at(&lv.name)?.filter(|info| info.live_table);
+        let working = working_uuid(self.mapper, vg, lv).at(&lv.name)?.filter(|_| vg.is_clustered());
+        let Some((legs, working)) = legs.zip(working) else { return Ok(false) };
+        let table = self.mapper.table(&working).at(&lv.name)?;
+        Ok(!table.iter().any(|target| target.params.split(' ').any(|word| word == numbers(&legs))))
+    }
+
     /// Makes sure that no table writes to the legs' superblocks, bitmaps and logs before the next one reads them.
     fn stand_still(&self, work: &mut Work<'_>, vg: &Vg, layer: &Layer<'_>, running: Option<&Top>) -> Result<()> {
+        // A volume that was linear until now still writes to its first leg alone. The resync would miss these writes.
+        if running.is_none() && vg.is_clustered() {
+            work.pause(&self.front(vg, layer.lv)?, false)?;
+        }
         let Some(info) = self.mapper.status(&layer.uuid).at(&layer.name)? else { return Ok(()) };
         if let Some(top) = running {
             // Linux 6.1 writes the bitmap of the old table once more, after the new one has begun to run. That would
             // erase the bits of the first writes, so these wait in the volume's own device.
             if top.is_raid && !info.suspended {
-                work.pause(&dm_uuid(vg, layer.lv), false)?;
+                work.pause(&self.front(vg, layer.lv)?, false)?;
             }
             // While the device is suspended, vg-keeper records no leg as in sync.
             work.pause(&layer.uuid, false)?;
@@ -176,7 +232,8 @@ impl Activation<'_> {
     fn is_up_to_date(&self, vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, top: &Top) -> Result<bool> {
         let (uuid, record) = (legs_uuid(vg, lv), Record::read(vg, lv, mirrored)?);
         let is_suspended = self.mapper.status(&uuid).at(&lv.name)?.is_some_and(|info| info.suspended);
-        let mut is_same = !is_suspended && self.length(&uuid)? == vg.sectors(lv) && !record.is_lost();
+        let mut is_same = !is_suspended && self.length(&uuid)? == vg.sectors(lv) && !record.is_outdated();
+        is_same &= !top.is_raid || (top.places, top.max_rate) == (mirrored.legs.len(), mirrored.max_rate);
         for (leg, is_usable) in mirrored.legs.iter().zip(self.usable(vg, mirrored, &record, Some(top))?) {
             let image = self.mapper.status(&dm_uuid(vg, leg.image)).at(&lv.name)?;
             is_same &= is_usable == image.is_some_and(|info| top.parts.contains_key(&numbers(&info)));
@@ -225,7 +282,7 @@ impl Activation<'_> {
 
 /// The table with the legs `order`. Type `mirror` copies from the first of them.
 fn table(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, order: &[usize], rebuilt: &[usize], log: Option<&Lv>) -> Table {
-    let Mirrored { kind, region_size, legs, .. } = mirrored;
+    let Mirrored { kind, region_size, max_rate, legs, .. } = mirrored;
     let images: Vec<_> = order.iter().map(|index| format!("{} 0", dm_uuid(vg, legs[*index].image))).collect();
     let (kind, params) = match (kind, &images[..]) {
         (Kind::Mirror, [image]) => ("linear", image.clone()),
@@ -239,9 +296,11 @@ fn table(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, order: &[usize], rebuilt: &[
             let device = |index, part| if order.contains(&index) { dm_uuid(vg, part) } else { "-".into() };
             let parts = legs.iter().enumerate().flat_map(|(index, leg)| leg.parts().map(move |part| (index, part)));
             let devices: Vec<_> = parts.map(|(index, part)| device(index, part)).collect();
-            let rebuild: String = rebuilt.iter().map(|index| format!(" rebuild {index}")).collect();
-            let count = 3 + 2 * rebuilt.len();
-            ("raid", format!("raid1 {count} 0{rebuild} region_size {region_size} {} {}", legs.len(), devices.join(" ")))
+            let mut settings: Vec<_> = rebuilt.iter().map(|index| format!("rebuild {index}")).collect();
+            settings.extend((*max_rate > 0).then(|| format!("max_recovery_rate {max_rate}")));
+            settings.push(format!("region_size {region_size}"));
+            let count = 1 + 2 * settings.len();
+            ("raid", format!("raid1 {count} 0 {} {} {}", settings.join(" "), legs.len(), devices.join(" ")))
         }
     };
     Table::line(vg.sectors(lv), kind, params)

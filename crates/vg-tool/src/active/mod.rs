@@ -46,7 +46,7 @@ use crate::lock::Cluster;
 pub use first::FirstActivation;
 pub use intent::Intent;
 pub use kernel::{Kernel, Udev, Undisturbed};
-pub use mirror::{numbers, top};
+pub use mirror::{legs_uuid, numbers, top};
 pub use moving::{Writes, held};
 pub use nodes::Nodes;
 pub use snapshot::{TRANSIENT, has_expired, is_merging};

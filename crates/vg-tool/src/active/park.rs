@@ -3,6 +3,7 @@
 
 use lvm2_format::Lv;
 use lvm2_format::mirrored::Mirrored;
+use replica::gate::BEHIND;
 use replica::host_raid::{LEGS, Top};
 
 use super::family::check_alone;
@@ -35,13 +36,14 @@ impl Activation<'_> {
         let real = Layer { is_forced: true, read_only: Some(false), ..stack.inner(lv, LEGS, parked) };
         let own = stack.own(lv, Table::line(vg.sectors(lv), "linear", format!("{} 0", real.uuid)));
         let mut work = self.begin(vg, lv)?;
-        let layers = [real, own];
+        let front = self.front(vg, lv)?;
+        let layers = [real, own, stack.inner(lv, BEHIND, Table::Part)];
         // An existing device of the volume keeps its table. So it is never resumed on the table that fails all
         // requests.
         let is_there = self.mapper.status(&layers[1].uuid).at(&name)?.is_some_and(|info| info.live_table);
-        work.pause(&layers[1].uuid, false)?;
+        work.pause(&front, false)?;
         work.build(vg, &layers[..if is_there { 1 } else { 2 }], |layer| self.own(layer))?;
-        self.mapper.suspend(&layers[1].uuid, false).at(&name)?;
+        self.mapper.suspend(&front, false).at(&name)?;
         work.prune(&possible(vg, lv), &layers)?;
         work.intent.end()?;
         self.cluster.as_deref_mut().map_or(Ok(()), |cluster| cluster.unlock_lv(vg, lv))
@@ -58,7 +60,7 @@ impl Activation<'_> {
         let (true, Some(cluster)) = (self.is_parked(lv)?, self.cluster.as_deref_mut()) else { return Ok(()) };
         let Err(stop) = cluster.lock_lv(vg, lv, LvMode::Exclusive) else { return Ok(()) };
         if self.mapper.status(&dm_uuid(vg, lv)).at(&lv.name)?.is_some_and(|info| info.live_table) {
-            self.mapper.suspend(&dm_uuid(vg, lv), false).at(&lv.name)?;
+            self.mapper.suspend(&self.front(vg, lv)?, false).at(&lv.name)?;
         }
         self.begin(vg, lv)?.intent.end()?;
         Err(stop)

@@ -11,6 +11,7 @@ use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Target;
 use replica::gate::BEHIND;
 
+use super::mirror::was_mirrored;
 use super::snapshot::{COW, REAL};
 use super::thin::TPOOL;
 use super::{Mapper, dm_uuid, own_uuid};
@@ -139,6 +140,7 @@ impl<'a> Stack<'a> {
             Layer { pauses: own.pauses.clone(), follows: own.follows, ..self.inner(lv, BEHIND, own.table.clone()) };
         if self.new_gate.is_none_or(|gated| gated.id != lv.id)
             && self.mapper.status(&behind.uuid).at(&own.name)?.is_none()
+            && !self.loses_legs(&own)?
         {
             self.layers.push(own);
             return Ok(());
@@ -153,6 +155,12 @@ impl<'a> Stack<'a> {
         };
         self.layers.extend([behind, Layer { table: Table::Gate(length), pauses: Vec::new(), follows: false, ..own }]);
         Ok(())
+    }
+
+    /// Whether a mirrored volume that is in use becomes linear. It needs a gate then, in place of those of its legs.
+    fn loses_legs(&self, own: &Layer<'_>) -> Result<bool> {
+        Ok(was_mirrored(self.mapper, self.vg, own.lv).at(&own.name)?
+            && self.mapper.status(&own.uuid).at(&own.name)?.is_some_and(|info| info.open_count > 0))
     }
 
     /// Adds a layer below a pool or a snapshot. A layer with extents gets a gate if `is_gated`, or if it had one.

@@ -16,7 +16,7 @@ use crate::session::Session;
 use crate::stop::Result;
 
 /// LVM2's limit for type `mirror`.
-const MOST_LEGS: usize = 8;
+pub const MOST_LEGS: usize = 8;
 
 /// Reads `--type`, `--mirrors` and the options of the log. `None`: the volume is not to be mirrored.
 pub fn mirroring(options: &Options) -> Result<Option<Mirroring>> {

@@ -3,6 +3,7 @@
 mod mirrored;
 mod request;
 
+pub use mirrored::MOST_LEGS;
 pub use request::{Kind, Request};
 
 use lvm2_edit::{

@@ -4,6 +4,7 @@
 //! ```text
 //! alone      read-only activation, and who may write to one copy: --accept-stale, and a merge
 //! layout     copies that are removed, shrink or move
+//! rebuild    a copy that gets new extents, or is overwritten
 //! grow       the superblock at the end of a volume that grows
 //! extents    an inactive volume, straight on its disks
 //! ```
@@ -12,6 +13,7 @@ mod alone;
 mod extents;
 mod grow;
 mod layout;
+mod rebuild;
 
 use lvm2_format::{Lv, Vg};
 use nines_cli::clean;
@@ -24,6 +26,7 @@ use crate::lock::Cluster;
 use crate::stop::{Result, Stop};
 pub use alone::{Alone, activate};
 pub use layout::{check_places, prepare};
+pub use rebuild::{check_none, rebuild, repair};
 
 /// The volume of `vg` that holds this copy, if any.
 fn volume_of<'a>(vg: &'a Vg, copy: &Copy) -> Option<&'a Lv> {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use lvm2_edit::disks;
-use lvm2_format::Vg;
 use lvm2_format::mirrored::Mirrored;
+use lvm2_format::{Lv, Vg};
 use nines_proto::ctl::Client;
 use nines_proto::records::hosts_by_mac;
 use nines_proto::records::keys;
@@ -37,6 +37,13 @@ pub fn hosts(opened: &Opened) -> Vec<String> {
     let nodes = opened.cluster.as_ref().map(|_| nodes_by_mac()).unwrap_or_default();
     let host = |device: &Option<usize>| device.map(|device| host_of(&opened.world.pvs[device], &nodes));
     opened.group().devices.iter().map(|device| host(device).unwrap_or_default()).collect()
+}
+
+/// The node whose disk has the start of a volume. `hosts` is the result of [`hosts`].
+#[must_use]
+pub fn home_of(opened: &Opened, hosts: &[String], vg: &Vg, lv: &Lv) -> String {
+    let host = disks(vg, lv).first().map(|pv| &hosts[*pv]).filter(|host| !host.is_empty());
+    host.or(opened.cluster.as_ref().map(|cluster| &cluster.node)).cloned().unwrap_or_default()
 }
 
 /// Warns if the loss of one host would take all legs of the volume `name`.

@@ -1,8 +1,31 @@
 //! Mirrored volumes, apart from their devices (see `active/mirror.rs`).
+//!
+//! ```text
+//! convert    more legs, fewer legs, and a leg that is split off
+//! repair     new extents for a copy whose disk is lost
+//! resync     a scrub, a full resync of one copy, and the limit of the speed
+//! record     the cluster's record of which legs are in sync
+//! hosts      which host has each disk
+//! ```
 
+pub mod convert;
 mod hosts;
 pub mod record;
 mod repair;
+pub mod resync;
 
-pub use hosts::{host_of, hosts, nodes_by_mac, warn_of_one_host};
+use lvm2_format::{Lv, Vg};
+
+use crate::stop::{Result, Stop};
+pub use hosts::{home_of, host_of, hosts, nodes_by_mac, warn_of_one_host};
 pub use repair::repair;
+
+/// The volume `name` of a clustered group. Only there does a record say which legs are in sync.
+fn clustered<'a>(vg: &'a Vg, name: &str) -> Result<&'a Lv> {
+    let absent = || Stop::failed(format_args!("Failed to find logical volume \"{}/{name}\"", vg.name));
+    let lv = vg.lv(name).ok_or_else(absent)?;
+    if vg.is_clustered() {
+        return Ok(lv);
+    }
+    Err(Stop::failed(format_args!("vg-tool does this in clustered groups. For {}/{name}, use LVM2.", vg.name)))
+}

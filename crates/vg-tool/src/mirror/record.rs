@@ -5,7 +5,7 @@ use lvm2_format::mirrored::{Kind, Mirrored};
 use lvm2_format::{Lv, Vg};
 use nines_cli::now;
 use nines_proto::ctl::Client;
-use nines_proto::records::copies::Copy;
+use nines_proto::records::copies::{Copy, REBUILDING};
 use nines_proto::records::mirrors::{Leg, Mirror, Stored, Unusable};
 
 use crate::stop::{Result, Stop};
@@ -46,9 +46,10 @@ impl<'a> Record<'a> {
         Ok(Self { name, mirrored, cluster, mirror })
     }
 
-    /// Whether the group is clustered, and the cluster has no record.
-    pub fn is_lost(&self) -> bool {
-        self.cluster.as_ref().is_some_and(|(_, stored)| stored.revision == 0)
+    /// Whether the group is clustered, and the cluster has no record, or one with other legs.
+    pub fn is_outdated(&self) -> bool {
+        let volumes = |mirror: &Mirror| mirror.legs.iter().map(|leg| leg.copy.id.clone()).collect::<Vec<_>>();
+        self.cluster.as_ref().is_some_and(|(_, stored)| volumes(&stored.mirror) != volumes(&self.mirror))
     }
 
     pub fn mirror(&self) -> &Mirror {
@@ -122,14 +123,21 @@ impl<'a> Record<'a> {
         self.put()
     }
 
-    fn put(&mut self) -> Result<()> {
+    /// Writes the record with the present names of the legs.
+    ///
+    /// # Errors
+    /// The record was not written.
+    pub fn put(&mut self) -> Result<()> {
         let Some((client, stored)) = &mut self.cluster else { return Ok(()) };
         let failed = |why| Stop::failed(format_args!("{}: the record of its legs: {why}", self.name));
         stored.put(client, Some(self.mirror.clone())).map_err(|error| failed(error.with_causes()))
     }
 
     /// Refuses a change of the volume unless all legs and the log are in sync.
-    fn check_whole(&self, change: &str) -> Result<()> {
+    ///
+    /// # Errors
+    /// A leg is stale.
+    pub fn check_whole(&self, change: &str) -> Result<()> {
         let is_whole = self.mirror.legs.iter().all(|leg| leg.copy.current);
         if self.cluster.is_none() || is_whole {
             return Ok(());
@@ -144,12 +152,22 @@ impl<'a> Record<'a> {
 /// # Errors
 /// The change would hide that a leg is stale, or the cluster has no majority.
 pub fn prepare(old: &Vg, new: &Vg) -> Result<()> {
+    for (lv, mirrored) in old.lvs.iter().filter_map(|lv| Some((lv, Mirrored::of(old, lv)?))) {
+        let legs = |after| Mirrored::of(new, after).map_or(1, |after| after.legs.len());
+        if old.is_clustered() && new.lvs.iter().any(|after| after.id == lv.id && legs(after) < mirrored.legs.len()) {
+            shrink(old, new, lv, &mirrored)?;
+        }
+    }
     for (lv, mirrored) in new.lvs.iter().filter_map(|lv| Some((lv, Mirrored::of(new, lv)?))) {
         let before = old.lvs.iter().find(|before| before.id == lv.id);
         match before.and_then(|before| Some((before, Mirrored::of(old, before)?))) {
             Some((before, parts)) if old.is_clustered() && !new.is_clustered() => {
                 Record::read(old, before, &parts)?.check_whole("make the group local")?;
             }
+            Some((_, parts)) if old.is_clustered() && parts.legs.len() < mirrored.legs.len() => {
+                grow(old, new, lv, &mirrored)?;
+            }
+            None if old.is_clustered() && before.is_some() => grow(old, new, lv, &mirrored)?,
             Some((before, parts)) if old.is_clustered() && before.extents() != lv.extents() => {
                 Record::read(old, before, &parts)?.check_whole("change the size")?;
             }
@@ -170,31 +188,82 @@ pub fn prepare(old: &Vg, new: &Vg) -> Result<()> {
     Ok(())
 }
 
-/// Records that these parts of a volume are about to get other extents, which have no data.
+/// Records that parts of a volume are about to get other extents, which have no data. `homes` has the id of each such
+/// part, and the host of its new extents.
 ///
 /// # Errors
 /// No in-sync leg would be left, or the cluster has no majority.
-pub fn replace(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, parts: &[String]) -> Result<()> {
+pub fn replace(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, homes: &[(String, String)]) -> Result<()> {
     let mut record = Record::read(vg, lv, mirrored)?;
-    let stays: Vec<_> = mirrored.legs.iter().map(|leg| !parts.contains(&leg.image.name)).collect();
+    let home = |leg: &Leg| homes.iter().find(|(id, _)| *id == leg.copy.id).map(|(_, home)| home);
+    let stays: Vec<_> = record.mirror.legs.iter().map(|leg| home(leg).is_none()).collect();
     record.choose(&stays, None)?;
-    for (leg, _) in record.mirror.legs.iter_mut().zip(stays).filter(|(_, stays)| !stays) {
+    for leg in &mut record.mirror.legs {
+        let Some(home) = home(leg) else { continue };
         (leg.rebuild, leg.rests) = (true, false);
-        leg.copy.home.clear();
-        leg.copy.exports.clear();
+        leg.copy.rebuild_on(home, now());
     }
     record.mirror.log_is_old = true;
     record.put()
 }
 
-/// Deletes the records that the group `new` does not need any more. A leftover record does no harm.
-pub fn forget(old: &Vg, new: &Vg) {
-    let is_gone = |lv: &&Lv| !new.is_clustered() || new.lvs.iter().all(|other| other.id != lv.id);
-    for lv in old.lvs.iter().filter(|lv| old.is_clustered() && Mirrored::of(old, lv).is_some()).filter(is_gone) {
-        if let Ok(mut client) = Client::connect(None)
-            && let Ok(mut stored) = Stored::get(&mut client, &old.id_of(lv))
-        {
-            let _ = stored.put(&mut client, None);
+/// Records that the legs with the ids `images` need a full resync. vg-keeper takes them out of the table and puts them
+/// back, as it does after their disk was replaced.
+///
+/// # Errors
+/// No in-sync leg would be left, or the cluster has no majority.
+pub fn rebuild(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, images: &[String]) -> Result<()> {
+    let mut record = Record::read(vg, lv, mirrored)?;
+    let last = |_| Stop::failed(format_args!("Cannot rebuild the only current leg of {}.", record.name));
+    record.mirror = record.mirror.after_replacing(images, now()).map_err(last)?;
+    for leg in record.mirror.legs.iter_mut().filter(|leg| images.contains(&leg.copy.id)) {
+        leg.copy.why = REBUILDING.into();
+    }
+    record.put()
+}
+
+/// Records the legs of a volume that is linear or has other legs until now. A new leg is stale.
+fn grow(old: &Vg, new: &Vg, lv: &Lv, mirrored: &Mirrored<'_>) -> Result<()> {
+    let mut record = Record::read(new, lv, mirrored)?;
+    let is_new = |leg: &Leg| old.lvs.iter().all(|known| old.id_of(known) != leg.copy.id);
+    let was_linear = record.mirror.legs.iter().all(is_new);
+    for (index, leg) in record.mirror.legs.iter_mut().enumerate().filter(|(_, leg)| is_new(leg)) {
+        if was_linear && index == 0 {
+            leg.mark(true, now(), "");
+        } else {
+            leg.rebuild = true;
+            leg.copy.rebuild_on("", now());
         }
+    }
+    if !record.mirror.has_current() {
+        return Err(Stop::failed(format_args!("Nobody knows which legs of {} are current.", record.name))
+            .then("vg-keeper finds out while the volume is active."));
+    }
+    record.put()
+}
+
+/// Takes the legs out of the record that are plain volumes in `new`. So no leg counts as in sync that may miss a write.
+fn shrink(old: &Vg, new: &Vg, lv: &Lv, mirrored: &Mirrored<'_>) -> Result<()> {
+    let mut record = Record::read(old, lv, mirrored)?;
+    let is_plain = |id: &String| new.lvs.iter().any(|part| new.id_of(part) == *id && new.whole(part).is_none());
+    record.mirror.legs.retain(|leg| !is_plain(&leg.copy.id));
+    record.check_whole("remove other legs")?;
+    record.put()
+}
+
+/// Deletes the records that the group `new` does not need any more.
+pub fn forget(old: &Vg, new: &Vg) {
+    let is_gone = |lv: &&Lv| !new.is_clustered() || !new.lvs.iter().any(|it| it.id == lv.id && it.kind() == lv.kind());
+    let mirrored = old.lvs.iter().filter(|lv| old.is_clustered() && Mirrored::of(old, lv).is_some());
+    mirrored.filter(is_gone).for_each(|lv| delete(old, lv));
+}
+
+/// Deletes the record of a volume that has no legs. If that fails, vg-keeper finds the record and has the volume refreshed.
+pub fn delete(vg: &Vg, lv: &Lv) {
+    if let Ok(mut client) = Client::connect(None)
+        && let Ok(mut stored) = Stored::get(&mut client, &vg.id_of(lv))
+        && stored.revision != 0
+    {
+        let _ = stored.put(&mut client, None);
     }
 }

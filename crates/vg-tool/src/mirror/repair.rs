@@ -1,50 +1,39 @@
-//! `lvconvert --repair`: replaces the legs of a mirrored volume whose disks are lost for good.
+//! `lvconvert --repair`: gives new extents to a copy whose disk is lost for good. The copy is a leg of a mirrored volume,
+//! or a half of a guest's mirror.
 
 use lvm2_edit::{Places, repair_mirror};
 use lvm2_format::mirrored::Mirrored;
+use lvm2_format::{Lv, Vg};
 
-use super::{hosts, record, warn_of_one_host};
+use super::{clustered, home_of, hosts, record, warn_of_one_host};
 use crate::active::{clear_on_disk, dm_uuid};
 use crate::change::{Change, change_opened};
 use crate::opened::{Opened, Purpose};
 use crate::session::Session;
 use crate::stop::{Context, Result, Stop};
-use crate::{ranges, values};
+use crate::{forward, halves, ranges, values};
 
 /// Moves the parts on missing disks to `devices`, or to any disk of the group.
 ///
 /// # Errors
-/// The volume is not mirrored in a clustered group, is active on another host, has no in-sync leg left, or there is no
-/// room.
+/// The volume is no mirror and no half of one, no in-sync copy is left, or there is no room.
 pub fn repair(session: &Session, group: &str, volume: &str, devices: &[String]) -> Result<()> {
-    let name = format!("{group}/{volume}");
-    let alloc = values::alloc(&session.options, &session.conf)?;
-    let opened = Opened::lock_and_read(session, group, Purpose::Repair)?;
+    let mut opened = Opened::lock_and_read(session, group, Purpose::Repair)?;
+    let (old, name) = (opened.vg(), format!("{group}/{volume}"));
+    let lv = clustered(&old, volume)?;
+    let mirrored = Mirrored::of(&old, lv);
+    if mirrored.is_some() {
+        let Some(here) = forward::unless_here(session, opened, lv, devices)? else { return Ok(()) };
+        opened = here;
+    }
     let is_repaired = change_opened(session, opened, |opened| {
-        let old = opened.vg();
-        let lv =
-            old.lv(volume).ok_or_else(|| Stop::failed(format_args!("Failed to find logical volume \"{name}\"")))?;
-        let Some(mirrored) = Mirrored::of(&old, lv).filter(|_| old.is_clustered()) else {
-            return Err(Stop::failed(format_args!(
-                "vg-tool repairs mirrored volumes of clustered groups; {name} is none."
-            )));
-        };
         let (within, hosts) = (ranges::named(opened, devices)?, hosts(opened));
-        let (vg, moved) =
-            repair_mirror(&old, volume, &opened.group().missing(), Places { within: &within, hosts: &hosts }, &alloc)?;
-        if moved.is_empty() {
-            return Ok((Change::Nothing, false));
-        }
-        opened.lock_alone(lv)?;
-        for part in moved.iter().filter_map(|part| vg.lv(part)) {
-            if session.need_mapper()?.status(&dm_uuid(&vg, part)).at(&name)?.is_some() {
-                return Err(Stop::failed(format_args!("{name} still uses {}, until vg-keeper lets it go.", part.name)));
-            }
-            clear_on_disk(&opened.world, &vg, part)?;
-        }
-        record::replace(&old, lv, &mirrored, &moved)?;
-        warn_of_one_host(session, &vg, volume, &hosts);
-        Ok((Change::Write(opened.with_missing(vg)), true))
+        let places = Places { within: &within, hosts: &hosts };
+        let new = match &mirrored {
+            Some(mirrored) => legs(session, opened, (lv, mirrored), places)?,
+            None => halves::repair(session, opened, lv, places)?,
+        };
+        Ok(new.map_or((Change::Nothing, false), |vg| (Change::Write(vg), true)))
     })?;
     if is_repaired {
         session.say.result(format_args!("Faulty devices in {name} successfully replaced."));
@@ -52,4 +41,34 @@ pub fn repair(session: &Session, group: &str, volume: &str, devices: &[String]) 
         session.say.result(format_args!("{name} does not contain devices specified to replace."));
     }
     Ok(())
+}
+
+/// The group in which the lost parts have new extents. `None`: no part is lost.
+fn legs(
+    session: &Session,
+    opened: &mut Opened,
+    (lv, mirrored): (&Lv, &Mirrored<'_>),
+    places: Places<'_>,
+) -> Result<Option<Vg>> {
+    let (old, alloc) = (opened.vg(), values::alloc(&session.options, &session.conf)?);
+    let name = format!("{}/{}", old.name, lv.name);
+    let (vg, moved) = repair_mirror(&old, &lv.name, &opened.group().missing(), places, &alloc)?;
+    if moved.is_empty() {
+        return Ok(None);
+    }
+    opened.lock_alone(lv)?;
+    warn_of_one_host(session, &vg, &lv.name, places.hosts);
+    if session.is_test {
+        return Ok(Some(vg));
+    }
+    let mut homes = Vec::new();
+    for part in moved.iter().filter_map(|part| vg.lv(part)) {
+        if session.need_mapper()?.status(&dm_uuid(&vg, part)).at(&name)?.is_some() {
+            return Err(Stop::failed(format_args!("{name} still uses {}, until vg-keeper lets it go.", part.name)));
+        }
+        clear_on_disk(&opened.world, &vg, part)?;
+        homes.push((vg.id_of(part), home_of(opened, places.hosts, &vg, part)));
+    }
+    record::replace(&old, lv, mirrored, &homes)?;
+    Ok(Some(vg))
 }

@@ -4,6 +4,7 @@
 //! comes back.
 
 mod local;
+mod missing;
 mod records;
 
 use lvm2_format::identity::{Life, STAMP_AT, Stamp};
@@ -15,6 +16,7 @@ use crate::host::Host;
 use crate::scan::Found;
 use crate::session::Session;
 use crate::stop::{Context, Result};
+pub use missing::replace_missing;
 
 /// The prefix of the tag that records the stamp of a physical volume's disk.
 const TAG: &str = "vg-tool.stamp.";
@@ -61,7 +63,7 @@ pub fn adopt(session: &Session, world: &World, vg: &mut Vg, left_out: &[Id]) -> 
         new.iter().filter(|(_, device)| !intact.contains(&Some(*device))).map(|(index, _)| *index).collect();
     match (blank.is_empty(), vg.is_clustered()) {
         (true, _) => {}
-        (false, true) => records::mark_old(session, vg, &blank)?,
+        (false, true) => records::mark_old(session, vg, &blank, false)?,
         (false, false) => local::resync(session, world, vg, &blank)?,
     }
 

@@ -17,11 +17,11 @@ use crate::stop::{Context, Result, Stop};
 
 const AGAIN: &str = "the record of its copies is not changed; run this command again";
 
-/// `blank` has the indexes of the replaced disks in [`Vg::pvs`].
+/// `blank` has the indexes of the replaced disks in [`Vg::pvs`]. With `is_test`, no record changes.
 ///
 /// # Errors
 /// Some data would have no in-sync copy left; then no record has changed. Or the cluster refuses a record.
-pub fn mark_old(session: &Session, vg: &Vg, blank: &[usize]) -> Result<()> {
+pub fn mark_old(session: &Session, vg: &Vg, blank: &[usize], is_test: bool) -> Result<()> {
     let id = |lv: &Lv| vg.id_of(lv);
     let lost: Vec<_> = vg.lvs.iter().filter(|lv| lies_on(vg, lv, blank, MAX_DEPTH)).map(id).collect();
     let mut client = Client::connect(None).at(&vg.name)?;
@@ -44,6 +44,9 @@ pub fn mark_old(session: &Session, vg: &Vg, blank: &[usize]) -> Result<()> {
             next.map_err(|_| last(&name, &format!("xen-domctl create --accept-stale REASON {}", entry.domain)))?;
         domains.push((name, entry, next));
     }
+    if is_test {
+        return Ok(());
+    }
     let tell = |copy: &Copy| {
         if lost.contains(&copy.id) {
             session.say.warning(format_args!("{} is on a new disk, and is an old copy until its resync.", copy.volume));
@@ -61,7 +64,7 @@ pub fn mark_old(session: &Session, vg: &Vg, blank: &[usize]) -> Result<()> {
 }
 
 /// Whether the volume needs one of the disks `blank`. A mirrored volume does not, because it has other legs.
-fn lies_on(vg: &Vg, lv: &Lv, blank: &[usize], depth: usize) -> bool {
+pub fn lies_on(vg: &Vg, lv: &Lv, blank: &[usize], depth: usize) -> bool {
     let origin = vg.snapshot(lv).map(|snapshot| snapshot.origin);
     let mut below = vg.parts(lv).into_iter().chain(vg.named_by(lv, "thin_pool")).chain(origin);
     disks(vg, lv).iter().any(|pv| blank.contains(pv))

@@ -3,6 +3,7 @@
 use lvm2_format::{Mapping, Segment};
 use nines_proto::records::copies::Copy;
 
+use super::legs::of_raid;
 use super::{Cell, Row, attr, usage};
 
 /// What a field is about, and so which reports may have it.
@@ -449,6 +450,11 @@ pub const FIELDS: &[Field] = &[
     }),
     left("mirror_log", "Log", 3, Lv, |row| named_by(row, "mirror_log")),
     left("copy_percent", "Cpy%Sync", 8, Lv, super::legs::synced),
+    right("raid_mismatch_count", "Mismatches", 10, Lv, |row| of_raid(row, |top| Cell::number(top.mismatches))),
+    left("raid_sync_action", "SyncAction", 10, Lv, |row| of_raid(row, |top| Cell::text(top.action))),
+    right("raid_max_recovery_rate", "MaxSync", 7, Lv, |row| {
+        row.lv.and_then(|lv| lv.number("max_recovery_rate")).map_or_else(empty, Cell::number)
+    }),
     left("copy_state", "Copy", 4, Lv, |row| of_copy(row, |copy| Cell::text(copy.state().word()))),
     left("copy_since", "CopySince", 9, Lv, |row| of_copy(row, |copy| Cell::text(nines_proto::ctl::utc(copy.since)))),
     right("copy_filled", "Filled%", 7, Lv, |row| of_copy(row, |copy| copy.percent().map_or_else(empty, Cell::number))),

@@ -31,6 +31,11 @@ impl Row<'_> {
     }
 }
 
+/// A column that only an active `raid1` volume has.
+pub fn of_raid(row: &Row<'_>, cell: fn(Top) -> Cell) -> Cell {
+    row.lv.and_then(|lv| row.top(lv)).filter(|top| top.is_raid).map_or_else(|| Cell::text(""), cell)
+}
+
 pub fn synced(row: &Row<'_>) -> Cell {
     match row.lv.and_then(|lv| row.top(lv)) {
         Some(Top { synced: (used, total @ 1..), .. }) => percent(Fill { used, total }),

@@ -11,9 +11,9 @@ use std::time::Duration;
 use anyhow::anyhow;
 use nines_cli::No;
 use nines_proto::ctl::{Client, ClientError, ErrorKind, LockHolder, Mode, Request, Value, utc};
+use nines_proto::records;
 use nines_proto::records::domain_lock::{held, resource};
-use nines_proto::records::keys;
-use xen_plan::Situation;
+use xen_plan::{Exposure, Situation};
 
 /// How long cluster-join may take to change a lock. If the change is possible at all, it takes milliseconds.
 const ANSWER: Duration = Duration::from_secs(10);
@@ -41,8 +41,18 @@ pub enum Ownership {
 /// # Errors
 /// cluster-join does not answer.
 pub fn situation(client: &mut Client) -> Result<Situation, ClientError> {
-    let (status, entries, locks) = client.snapshot(keys::XEN)?;
+    let (status, entries, locks) = records::snapshot(client)?;
     Ok(Situation::read(&status, &entries, &locks))
+}
+
+/// The ways in which the enrolled domain `name` would stay down after the loss of a host.
+///
+/// # Errors
+/// cluster-join does not answer.
+pub fn exposures(client: &mut Client, name: &str) -> Result<Vec<Exposure>, ClientError> {
+    let mut situation = situation(client)?;
+    situation.learn_fencing(&client.fences()?, cluster_conf::fence::is_a_person);
+    Ok(situation.exposures().into_iter().filter(|exposure| exposure.domain == name).collect())
 }
 
 /// A connection to cluster-join, for questions about domains.

@@ -1,29 +1,126 @@
-//! `xen-domctl balance`: shows which enrolled domains would be better placed on another host.
+//! `xen-domctl balance`: moves the enrolled domains that would be better placed on another host, and their data.
 
 use std::io::Write;
+use std::time::{Duration, Instant};
 
-use nines_cli::{Exit, aligned, log};
+use nines_cli::{Exit, No, aligned, clean, log};
+use nines_proto::ctl::ClientError;
+use nines_proto::records::{Keyed, Maintenance, Moved, keys};
 use serde_json::json;
+use xen_plan::{Proposal, Transfer};
 
-use crate::cluster::situation;
+use crate::cluster::{Cluster, situation};
 use crate::context::Context;
+use crate::volume::disks::Disks;
 
-pub fn balance(context: &Context, json: bool) -> anyhow::Result<Exit> {
-    let proposals = situation(&mut context.cluster()?.client)?.balance();
-    let mut out = nines_cli::stdout();
-    if json {
-        for one in &proposals {
-            writeln!(out, "{}", json!({"domain": one.domain, "from": one.from, "to": one.to, "why": one.why}))?;
-        }
-    } else if proposals.is_empty() {
-        writeln!(out, "no enrolled domain would be better placed on another host")?;
-    } else {
-        let head = ["Domain", "From", "To", "Why"].map(str::to_owned).to_vec();
-        let lines = proposals.into_iter().map(|one| vec![one.domain, one.from, one.to, one.why]);
-        let lines: Vec<_> = std::iter::once(head).chain(lines).collect();
-        out.write_all(aligned(&lines, &[0, 1, 2, 3]).as_bytes())?;
-        out.flush()?;
-        log(format_args!("to move a domain, type on the host that has it: xen-domctl migrate --live DOMAIN TO"));
+/// How long a domain may stay where it is without a migration under way. Its keeper tries several times meanwhile.
+const BEGINS: Duration = Duration::from_secs(60);
+/// A lock changes hands without news on a key, so a migration is looked at this often.
+const LOOK: Duration = Duration::from_secs(1);
+
+pub fn balance(context: &Context, data: bool, dry_run: bool, json: bool) -> anyhow::Result<Exit> {
+    let mut cluster = context.cluster()?;
+    let mut situation = situation(&mut cluster.client)?;
+    let mut transfers = Vec::new();
+    if data {
+        Disks::read(&context.vg_tool, &situation.node)?.update(&mut situation);
+        transfers = situation.spread();
+    }
+    let proposals = situation.balance();
+    show(data.then_some(&transfers), &proposals, json)?;
+    if !data && !json && !situation.spread().is_empty() {
+        log(format_args!("the hosts' disks are not equally full; --data moves copies too"));
+    }
+    if !dry_run {
+        transfers.iter().try_for_each(|transfer| move_copy(context, &situation.node, transfer))?;
+        proposals.iter().try_for_each(|proposal| move_domain(&mut cluster, proposal))?;
     }
     Ok(Exit::Ok)
+}
+
+fn show(transfers: Option<&Vec<Transfer>>, proposals: &[Proposal], json: bool) -> anyhow::Result<()> {
+    let mut out = nines_cli::stdout();
+    if json {
+        for Transfer { domain, volume, from, to, size } in transfers.into_iter().flatten() {
+            writeln!(out, "{}", json!({"domain": domain, "volume": volume, "from": from, "to": to, "bytes": size}))?;
+        }
+        for one in proposals {
+            writeln!(out, "{}", json!({"domain": one.domain, "from": one.from, "to": one.to, "why": one.why}))?;
+        }
+        return Ok(());
+    }
+    let table = |head: [&str; 4], rows: Vec<[&str; 4]>, none: &str| {
+        let lines = std::iter::once(head).chain(rows).map(|row| row.map(|cell| clean(cell).into_owned()).to_vec());
+        let lines: Vec<_> = lines.collect();
+        if lines.len() == 1 { format!("{none}\n") } else { aligned(&lines, &[0, 1, 2, 3]) }
+    };
+    if let Some(transfers) = transfers {
+        let sizes: Vec<_> = transfers.iter().map(|one| (one.size >> 20).to_string()).collect();
+        let rows = transfers.iter().zip(&sizes).map(|(one, size)| [&*one.volume, &one.from, &one.to, size]).collect();
+        let none = "no copy would be better placed on another host";
+        out.write_all(table(["Volume", "From", "To", "MiB"], rows, none).as_bytes())?;
+    }
+    let rows = proposals.iter().map(|one| [&*one.domain, &one.from, &one.to, &one.why]).collect();
+    let none = "no enrolled domain would be better placed on another host";
+    out.write_all(table(["Domain", "From", "To", "Why"], rows, none).as_bytes())?;
+    Ok(out.flush()?)
+}
+
+/// `node` is this host.
+fn move_copy(context: &Context, node: &str, Transfer { volume, from, to, .. }: &Transfer) -> anyhow::Result<()> {
+    let disks = Disks::read(&context.vg_tool, node)?;
+    let destinations = disks.free_on(volume, to);
+    if destinations.is_empty() {
+        return Err(No(format!("{volume}: {to} has no disk for it any more")).into());
+    }
+    let is_its = |name: &String| {
+        let rest = name.strip_prefix(volume);
+        rest.is_some_and(|rest| {
+            ["_rimage_", "_rmeta_", "_mimage_"].iter().any(|it| rest.starts_with(it)) || rest.is_empty()
+        })
+    };
+    log(format_args!("{}: moves to {}", clean(volume), clean(to)));
+    for disk in disks.of_host(from).filter(|disk| disk.volumes.iter().any(is_its)) {
+        context.vg_tool.run_shown(&[&["pvmove", "--name", volume, "--", disk.path], &destinations[..]].concat())?;
+    }
+    Ok(())
+}
+
+/// Has the domain's keeper move it, as it does when a maintenance of the destination has ended.
+fn move_domain(cluster: &mut Cluster, Proposal { domain, from, to, .. }: &Proposal) -> anyhow::Result<()> {
+    log(format_args!("{}: moves to {}", clean(domain), clean(to)));
+    order(cluster, domain, to, Some(from))?;
+    let mut since = Instant::now();
+    while since.elapsed() < BEGINS {
+        let (revision, _) = cluster.client.get(&keys::registry(domain), true)?;
+        match cluster.holder(domain)? {
+            Some(holder) if holder.node == *to => return Ok(()),
+            Some(holder) if holder.offered_to.is_some() => since = Instant::now(),
+            _ => {}
+        }
+        match cluster.client.watch(&keys::registry(domain), revision, Some(LOOK)) {
+            Ok(_) | Err(ClientError::Slow { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    order(cluster, domain, to, None)?;
+    Err(No(format!("{domain}: has not moved to {to}; the log of xen-keeper on {from} says why")).into())
+}
+
+/// Lists the domain as one that is to go to the host `to`. Without `from`, takes it off the list.
+fn order(cluster: &mut Cluster, domain: &str, to: &str, from: Option<&String>) -> anyhow::Result<()> {
+    loop {
+        cluster.catch_up()?;
+        let host = situation(&mut cluster.client)?.nodes.remove(to);
+        let Keyed::<Maintenance> { revision, mut value } = host.and_then(|host| host.maintenance).unwrap_or_default();
+        if value.on {
+            return Err(No(format!("{domain}: {to} is in maintenance now")).into());
+        }
+        value.moves.remove(domain);
+        value.moves.extend(from.map(|from| (domain.to_owned(), Moved { to: from.clone(), failed: String::new() })));
+        let text = (!value.moves.is_empty()).then(|| serde_json::to_string(&value)).transpose()?;
+        if text.is_none() && revision == 0 || cluster.replace(keys::maintenance(to), text, revision)? {
+            return Ok(());
+        }
+    }
 }

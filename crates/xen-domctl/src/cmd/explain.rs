@@ -2,12 +2,12 @@
 
 use std::io::Write;
 
-use nines_cli::{Exit, No, clean};
+use nines_cli::{Exit, No, clean, now};
 use nines_proto::ctl::utc;
 use nines_proto::records::outages::CableMove;
 use xen_plan::Board;
 
-use crate::cluster::situation;
+use crate::cluster::{exposures, situation};
 use crate::context::Context;
 
 pub fn explain(context: &Context, name: &str) -> anyhow::Result<Exit> {
@@ -37,6 +37,12 @@ pub fn explain(context: &Context, name: &str) -> anyhow::Result<Exit> {
             (None, None) => format!("can take it: {} MiB free", board.free(node)),
         };
         writeln!(out, "{node:<16} {}", clean(&told))?;
+    }
+    for rebuild in situation.rebuilds(now(), None).iter().filter(|rebuild| rebuild.domain == name) {
+        writeln!(out, "{name}: {} lacks a copy; {}", clean(&rebuild.volume), clean(&rebuild.outlook.to_string()))?;
+    }
+    for exposure in exposures(&mut cluster.client, name)? {
+        writeln!(out, "{name}: is not protected: {}", clean(&exposure.to_string()))?;
     }
     Ok(Exit::Ok)
 }

@@ -26,6 +26,7 @@ pub mod receive;
 pub mod rename;
 pub mod restore;
 pub mod save;
+pub mod scrub;
 pub mod sizes;
 pub mod stop;
 pub mod tend;
@@ -54,7 +55,7 @@ use crate::{enrolled, image, names};
 /// What the command could not do.
 pub fn main(args: Args) -> anyhow::Result<Exit> {
     let stoppable: &[Signal] = match args.command {
-        // These commands change nothing, or one key at most. So any signal may end them at once.
+        // These commands change nothing, or one key, or only order work that others finish. So any signal may end them at once.
         Command::List { .. }
         | Command::Copies { .. }
         | Command::Console { .. }
@@ -64,6 +65,8 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         | Command::BootFiles
         | Command::BackupPlan { .. }
         | Command::RestoredFile(_)
+        | Command::Scrub { .. }
+        | Command::Maintenance(_)
         | Command::Balance { .. } => &[],
         // Under nohup(1), a command has to outlive its terminal. SIGHUP is left out, because a signalfd would report it
         // although it is ignored.
@@ -85,7 +88,9 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         Command::Copies { domain: Some(domain), forget: true, .. } => copies::forget::forget(&context, &domain),
         Command::Copies { domain: Some(domain), record: true, .. } => copies::record::record(&context, &domain),
         Command::Copies { domain, json, .. } => copies::show::show(&context, domain.as_deref(), json),
-        Command::Heal { domain, overwrite, kept } => heal::heal(&context, &domain, overwrite.as_deref(), kept),
+        Command::Heal { domain, rebuild: true, kept, .. } => heal::rebuild::rebuild(&context, &domain, !kept),
+        Command::Scrub { domain } => scrub::scrub(&context, domain.as_deref()),
+        Command::Heal { domain, overwrite, kept, .. } => heal::heal(&context, &domain, overwrite.as_deref(), kept),
         Command::Shutdown { domain, again, patience } => {
             stop::shutdown(&context, &domain, Duration::from_secs(patience.wait), again)
         }
@@ -122,7 +127,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         Command::Enroll { file, rules } => enroll::enroll(&context, &file, &rules),
         Command::Unenroll { domain } => enroll::unenroll(&context, &domain),
         Command::Explain { domain } => explain::explain(&context, &domain),
-        Command::Balance { dry_run: _, json } => balance::balance(&context, json),
+        Command::Balance { data, dry_run, json } => balance::balance(&context, data, dry_run, json),
         Command::Cpuid { json } => cpuid::cpuid(&context, json),
         Command::BootFiles => boot_files::show(&context),
         Command::Maintenance(order) => maintenance::maintenance(&context, &order),

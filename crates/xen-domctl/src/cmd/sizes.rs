@@ -7,7 +7,7 @@ use nines_cli::{Exit, log};
 use xen_host::domain::Domain;
 
 use crate::context::Context;
-use crate::enrolled::check_growth;
+use crate::enrolled::{check_growth, note_growth};
 use crate::names::is_host;
 
 /// If a guest's memory has not changed for this long, the guest has finished resizing it.
@@ -99,6 +99,10 @@ fn set(
     changed.with_context(|| format!("{}: not changed", running.name))?;
     note(&mut running.domain);
     running.write_note()?;
+    let more = memory.map_or(0, |size| u64::from(size).saturating_sub(running.row.memory));
+    if let Err(error) = note_growth(&mut running.cluster, more) {
+        log(format_args!("{}: the other hosts learn of its memory later: {error:#}", running.name));
+    }
     running.warn_if_enrolled();
     Ok((running.name, running.row.id))
 }

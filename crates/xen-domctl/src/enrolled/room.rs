@@ -2,8 +2,8 @@
 
 use nines_cli::{No, log};
 use nines_proto::ctl::MemberState;
-use nines_proto::records::{Enrolment, Keyed};
-use xen_plan::{Homeless, Node, Situation};
+use nines_proto::records::{Enrolment, Keyed, keys};
+use xen_plan::{Exposure, Node, Situation};
 
 use crate::cluster::{self, Cluster};
 use crate::context::Context;
@@ -34,11 +34,11 @@ fn crowd(situation: &Situation, name: &str, enrolment: &Enrolment) -> Option<Str
 
 /// Names the domains that fit on some host in `now`, and on no host in `next`.
 pub fn displaced(now: &Situation, next: Situation) -> Option<String> {
-    named(next.homeless().difference(&now.clone().homeless()))
+    named(&now.clone().crowded_out_in(next))
 }
 
-fn named<'a>(victims: impl IntoIterator<Item = &'a Homeless>) -> Option<String> {
-    let told = |victim: &Homeless| match &victim.lost {
+fn named<'a>(victims: impl IntoIterator<Item = &'a Exposure>) -> Option<String> {
+    let told = |victim: &Exposure| match &victim.lost {
         Some(lost) => format!("{} would have no place if {lost} were lost", victim.domain),
         None => format!("{} has no place", victim.domain),
     };
@@ -58,6 +58,21 @@ pub fn check_growth(cluster: &mut Cluster, name: &str, size: u64) -> anyhow::Res
     displaced(&now, next).map_or(Ok(()), |victims| {
         Err(No(format!("{name}: not changed: {victims}; enroll --best-effort keeps nothing free for {name}")).into())
     })
+}
+
+/// Takes `more` MiB off the room in this host's report. Its keeper would measure that only after a while, and another
+/// command could give the same memory away meanwhile.
+pub fn note_growth(cluster: &mut Cluster, more: u64) -> anyhow::Result<()> {
+    loop {
+        let mut situation = cluster::situation(&mut cluster.client)?;
+        let own = situation.nodes.remove(&situation.node).and_then(|own| own.report);
+        let Some(Keyed { revision, mut value }) = own.filter(|_| more > 0) else { return Ok(()) };
+        value.room = value.room.saturating_sub(more);
+        if cluster.replace(keys::host(&situation.node), Some(serde_json::to_string(&value)?), revision)? {
+            return Ok(());
+        }
+        cluster.catch_up()?;
+    }
 }
 
 /// Warns if a domain that a person has started again leaves too little memory for other domains.

@@ -1,5 +1,6 @@
 //! Activates and deactivates a domain's volumes through vg-tool(8).
 
+pub mod disks;
 pub mod paths;
 pub mod write_cache;
 
@@ -153,13 +154,14 @@ impl VgTool {
         parse_lvs(&String::from_utf8_lossy(&output)).context("vg-tool lvs")
     }
 
-    /// The rows of `pvs` or `lvs` with these columns. Sizes are in bytes.
+    /// The rows of `pvs` or `lvs` with these columns. `command` may have options. Sizes are in bytes.
     pub fn report<Row: DeserializeOwned>(&self, command: &str, columns: &str) -> anyhow::Result<Vec<Row>> {
         #[derive(Deserialize)]
         struct Answer<Row> {
             report: Vec<BTreeMap<String, Vec<Row>>>,
         }
-        let arguments = [command, "--reportformat", "json", "--units", "b", "--nosuffix", "-o", columns];
+        let options = ["--reportformat", "json", "--units", "b", "--nosuffix", "-o", columns];
+        let arguments: Vec<_> = command.split(' ').chain(options).collect();
         let answer = serde_json::from_slice::<Answer<Row>>(&self.program.run(&arguments, LIMIT, None)?);
         let tables = answer.with_context(|| format!("vg-tool {command}"))?.report;
         Ok(tables.into_iter().flat_map(BTreeMap::into_values).flatten().collect())
@@ -174,6 +176,18 @@ impl VgTool {
     pub fn accept_stale(&self, used: &Use, reason: &str, stop: Option<BorrowedFd<'_>>) -> anyhow::Result<()> {
         let name = used.volume.to_string();
         self.program.run(&["lvchange", "-aey", "--accept-stale", reason, &name], LIMIT, stop).map(drop).context(name)
+    }
+
+    /// Runs `lvconvert` with the options `how`, for a volume that is to get extents on these disks.
+    pub fn convert(&self, how: &[&str], volume: &str, disks: &[&str]) -> anyhow::Result<()> {
+        self.program.run(&[&["lvconvert", "--yes"], how, &["--", volume], disks].concat(), LIMIT, None).map(drop)
+    }
+
+    /// Runs a command that may take hours. It prints its progress itself.
+    pub fn run_shown(&self, arguments: &[&str]) -> anyhow::Result<()> {
+        let what = || format!("vg-tool {}", arguments.join(" "));
+        let status = self.program.command(arguments).status().with_context(what)?;
+        if status.success() { Ok(()) } else { Err(anyhow!("{}: {status}", what())) }
     }
 
     /// Puts a gate in front of each of these active volumes: requests that fail wait there for vg-keeper.

@@ -157,10 +157,13 @@ fn next(view: View<'_>, domain: &str, ledger: Option<&Ledger>, seen: Seen) -> Op
             let place = Some(Place { boot: view.situation.nodes.get(&host)?.boot.clone(), host });
             let now =
                 ledger.map_or_else(|| Ledger::begin(view.here.time), |ledger| running(view, domain, ledger, since));
+            let now = now.with_one_copy(view.situation.on_one_copy_since(domain), view.here.time);
             Some(Ledger { place, ..now }).filter(|now| Some(now) != ledger)
         }
         Seen::Down(from, why) => {
-            let ledger = ledger?;
+            // A guest can lose its host before it has counted as booted for the first time.
+            let first = (why == Why::Host).then(|| Ledger::begin(from));
+            let ledger = ledger.or(first.as_ref())?;
             match ledger.open {
                 Some(open) if why == open.why || why == Why::Unknown => None,
                 // There is room again, so the earlier loss of the host shows up once more. It is recorded already.

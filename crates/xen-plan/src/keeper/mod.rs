@@ -2,6 +2,7 @@
 //! "look". Between looks, the keeper remembers only timers and what it has tried.
 
 mod cables;
+mod clocks;
 mod counting;
 mod departed;
 mod ended;
@@ -9,6 +10,7 @@ mod fault;
 mod moves;
 mod order;
 mod planning;
+mod rebuilds;
 mod refusals;
 mod report;
 mod saved;
@@ -31,6 +33,7 @@ use fault::Fault;
 use moves::Moves;
 use order::Order;
 use planning::Planning;
+use rebuilds::Rebuilds;
 use refusals::Refusals;
 use report::Reporting;
 
@@ -68,7 +71,9 @@ pub struct Here {
     pub stalls: BTreeMap<String, Vec<Stall>>,
     /// When the previous keeper of this host last worked, in seconds since 1970.
     pub last_alive: Option<u64>,
-    /// This host's clock, in seconds since 1970. Only the outages that are written down depend on it.
+    /// The disks that SMART calls failing.
+    pub failing_disks: Vec<String>,
+    /// This host's clock, in seconds since 1970. Only the recorded outages and the start of rebuilds depend on it.
     pub time: u64,
 }
 
@@ -106,6 +111,21 @@ pub enum Decision {
     Release { domain: String, state: Wanted, why: String },
     /// Move a running domain to another host.
     Move { domain: String, to: String },
+    /// Begin the rebuilds that are due for a running domain.
+    Rebuild { domain: String },
+}
+
+impl Decision {
+    /// The domain that a command is run for.
+    fn domain(&self) -> Option<&String> {
+        match self {
+            Self::Write { .. } => None,
+            Self::Start { domain }
+            | Self::Release { domain, .. }
+            | Self::Move { domain, .. }
+            | Self::Rebuild { domain } => Some(domain),
+        }
+    }
 }
 
 /// The new value of a key.
@@ -194,6 +214,10 @@ impl Work {
         self.commands.values().filter(|command| matches!(command, Decision::Start { .. })).count()
     }
 
+    fn rebuilds(&self) -> usize {
+        self.commands.values().filter(|command| matches!(command, Decision::Rebuild { .. })).count()
+    }
+
     fn moves(&self) -> usize {
         self.commands.values().filter(|command| matches!(command, Decision::Move { .. })).count()
     }
@@ -246,6 +270,7 @@ pub struct Keeper {
     reporting: Reporting,
     moves: Moves,
     cables: Cables,
+    rebuilds: Rebuilds,
     counting: Counting,
 }
 
@@ -285,7 +310,7 @@ impl Keeper {
         }
         let mut decisions = self.departed.look(view);
         decisions.extend(self.refusals.give_up(view));
-        decisions.extend(self.reporting.look(view, &self.refusals, &self.fault));
+        decisions.extend(self.reporting.look(view, &self.refusals, &self.fault, &self.rebuilds));
         decisions.extend(self.planning.look(view, &self.order, &self.departed));
         decisions.extend(self.ended.look(view, &self.refusals));
         decisions.extend(saved::look(view));
@@ -293,15 +318,15 @@ impl Keeper {
         let for_maintenance = self.moves.look(view);
         decisions.extend(self.cables.look(view, for_maintenance.is_none()));
         decisions.extend(for_maintenance);
+        // Starts and moves are more urgent.
+        if decisions.iter().all(|decision| decision.domain().is_none()) && self.work.starts() == 0 {
+            decisions.extend(self.rebuilds.look(view));
+        }
         decisions.extend(forget_stray(situation));
         // The outages come last, because nothing waits for them.
         decisions.extend(self.counting.look(view));
         for command in &decisions {
-            if let Decision::Start { domain } | Decision::Release { domain, .. } | Decision::Move { domain, .. } =
-                command
-            {
-                self.work.commands.insert(domain.clone(), command.clone());
-            }
+            self.work.commands.extend(command.domain().map(|domain| (domain.clone(), command.clone())));
         }
         decisions
     }
@@ -347,6 +372,7 @@ impl Keeper {
                 self.refusals.ended(now, domain, outcome);
             }
             Decision::Move { to, .. } => self.moves.ended(domain, to, outcome),
+            Decision::Rebuild { .. } => self.rebuilds.ended(now, domain, &outcome),
             Decision::Release { .. } | Decision::Write { .. } => {}
         }
     }

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use nines_proto::records::{Need, Report};
 
+use super::clocks::Clocks;
 use super::fault::Fault;
+use super::rebuilds::Rebuilds;
 use super::refusals::Refusals;
 use super::{Change, Decision, View};
 
@@ -28,6 +30,7 @@ pub struct Reporting {
     differs: Option<Duration>,
     /// This host waits for others after a cold start.
     waits: bool,
+    clocks: Clocks,
 }
 
 impl Reporting {
@@ -39,8 +42,15 @@ impl Reporting {
         self.differs.is_some()
     }
 
-    pub fn look(&mut self, view: View<'_>, refusals: &Refusals, fault: &Fault) -> Option<Decision> {
+    pub fn look(
+        &mut self,
+        view: View<'_>,
+        refusals: &Refusals,
+        fault: &Fault,
+        rebuilds: &Rebuilds,
+    ) -> Option<Decision> {
         let situation = view.situation;
+        self.clocks.look(view);
         let former = situation.nodes.get(&situation.node)?.report.as_ref();
         let measured = room(view);
         let changed = match former {
@@ -71,11 +81,16 @@ impl Reporting {
             cpu: view.here.cpu.clone(),
             tied: situation.tied(&view.here.guest_cpus),
             boot,
+            time: former.and_then(|former| former.time),
+            clocks: self.clocks.ahead(),
+            failing_disks: view.here.failing_disks.clone(),
+            not_rebuilt: rebuilds.failed(),
             unknown: former.map(|former| former.unknown.clone()).unwrap_or_default(),
         };
         // The plan lists this host as silent, so it gets no domains until its keeper reports again.
         let missed = situation.plan.value.silent.get(&situation.node) == Some(&revision);
-        let news = former != Some(&report) || missed;
+        let news = former != Some(&report) || missed || self.clocks.is_due(view, &report);
+        let report = Report { time: Some(view.here.time), ..report };
         news.then(|| Decision::Write { change: Change::Report(Box::new(report)), revision })
     }
 

@@ -2,6 +2,8 @@
 //! keepers look at the same moment, and then their decisions are carried out one after the other.
 #![allow(dead_code)] // each test uses its part
 
+mod storage;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -68,6 +70,7 @@ pub struct World {
     pub stalls: BTreeMap<String, Vec<Stall>>,
     /// The processor that each domain has booted with.
     cpus: BTreeMap<String, GuestCpu>,
+    pub storage: storage::Storage,
     pub writes: usize,
     /// Writes that were refused because another keeper had changed the key before.
     pub late_writes: usize,
@@ -292,6 +295,7 @@ impl World {
                 self.finish(name, &command);
             }
         }
+        self.keep_copies();
         let mut decided = Vec::new();
         let mut situation = self.situation(&names[0]);
         for name in &names {
@@ -321,6 +325,11 @@ impl World {
         (0..seconds / 5).for_each(|_| self.step(5 * SECOND));
     }
 
+    /// Lets minutes pass with two looks each.
+    pub fn pass_minutes(&mut self, minutes: u64) {
+        (0..2 * minutes).for_each(|_| self.step(30 * SECOND));
+    }
+
     fn begin(&mut self, name: &str, decision: Decision) {
         let mut takes = Duration::from_secs(2);
         match &decision {
@@ -345,7 +354,7 @@ impl World {
                 self.actions.push(format!("{name} starts {domain}"));
                 let free = self.locks.get(domain).is_none_or(|(holder, _)| holder == name);
                 let wanted = self.enrolment(domain).is_some_and(|of| of.state == Wanted::Up);
-                if free && wanted && !self.hosts[name].refuses.contains(domain) {
+                if free && wanted && !self.hosts[name].refuses.contains(domain) && self.has_data(domain) {
                     self.locks.insert(domain.clone(), (name.to_owned(), false));
                     self.find(domain, name, Found::Running { memory: 0 });
                 } else {
@@ -358,6 +367,7 @@ impl World {
                 Wanted::GivenUp => format!("{name} gives up {domain}"),
             }),
             Decision::Move { domain, to } => self.actions.push(format!("{name} moves {domain} to {to}")),
+            Decision::Rebuild { .. } => {}
         }
         let end = self.now + takes;
         self.hosts.get_mut(name).unwrap().commands.push((end, decision));
@@ -385,6 +395,7 @@ impl World {
                     (domain, Outcome::Refused("it runs".into()))
                 }
             }
+            Decision::Rebuild { domain } => (domain, self.rebuild(name, domain)),
             Decision::Move { domain, to } => {
                 let there = self.hosts[to].state == MemberState::Member && !self.hosts[to].is_deaf;
                 if mine(self, domain) && there && !self.hosts[name].fails.contains(domain) {

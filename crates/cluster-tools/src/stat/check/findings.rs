@@ -5,7 +5,6 @@ use nines_proto::records::Level;
 use nines_proto::records::copies::State;
 use serde::Serialize;
 
-use crate::stat::screen::is_fenced_by_hand;
 use crate::stat::survey::Survey;
 
 /// A backup's snapshot takes a tenth of its volume, so a group needs this many percent free.
@@ -44,7 +43,6 @@ pub fn all(survey: &Survey) -> Vec<Finding> {
     let mut findings = of_hosts(survey);
     findings.extend(survey.findings_on_domains());
     findings.extend(of_running_domains(survey));
-    findings.extend(of_failovers(survey));
     findings.extend(of_groups(survey));
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
     findings
@@ -91,35 +89,9 @@ fn of_running_domains(survey: &Survey) -> Vec<Finding> {
     findings
 }
 
-/// The hosts after whose loss enrolled domains would wait for a person.
-fn of_failovers(survey: &Survey) -> Vec<Finding> {
-    let (status, situation) = (&survey.status, &survey.situation);
-    let is_kept = situation.domains.values().any(|enrolled| !enrolled.value.best_effort);
-    if !is_kept || !status.quorate || status.members.iter().any(|it| it.state != MemberState::Member) {
-        return Vec::new();
-    }
-    // A witness has no keeper, and no domains.
-    let hosts =
-        status.members.iter().filter(|it| situation.nodes.get(&it.name).is_some_and(|node| node.report.is_some()));
-    let of_host = |name: &String| {
-        let fencing = survey.fences.nodes.iter().find(|fencing| fencing.node == *name)?;
-        // A node of a pair has no majority that could wait for the other's watchdog.
-        let (cause, why) = match () {
-            () if status.votes <= status.votes_needed && !survey.is_pair => ("no-majority", "no majority is left"),
-            () if is_fenced_by_hand(fencing) && (survey.is_pair || fencing.bound.is_none()) => {
-                ("no-fencing", "domains wait until a person confirms that it is off")
-            }
-            () => return None,
-        };
-        let note = Note::new(NoteKind::Configuration, format!("if {name} fails, {why}")).about(name);
-        Some(Finding::warning(format!("{cause} {name}"), note.with("man cluster.conf")))
-    };
-    hosts.filter_map(|member| of_host(&member.name)).collect()
-}
-
 fn of_groups(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for group in &survey.groups {
+    for group in survey.situation.groups.values() {
         let name = &group.name;
         let mut warn = |cause: &str, what: String, command: String| {
             findings.push(Finding::warning(format!("{cause} {name}"), Note::new(NoteKind::Disk, what).with(command)));

@@ -2,6 +2,7 @@
 
 mod findings;
 mod notify;
+mod protection;
 
 use std::io::Write;
 use std::path::Path;
@@ -15,11 +16,12 @@ use serde::Serialize;
 use super::survey::Survey;
 pub use findings::{Finding, all};
 pub use notify::notify;
+pub use protection::of_protection;
 
 /// How many findings the one line names.
 const NAMED: usize = 3;
 /// The exit status of a Nagios plugin that cannot find out.
-const UNKNOWN: u8 = 3;
+pub const UNKNOWN: u8 = 3;
 
 #[derive(Debug, Default, Serialize)]
 pub struct Verdict {

@@ -1,7 +1,9 @@
 use nines_proto::ctl::MemberState::{Fenced, Lost, Member};
 use nines_proto::ctl::{Fences, KeyEntry, Status};
 use nines_proto::records::groups::Group;
-use nines_proto::records::{Enrolment, keys};
+use nines_proto::records::keys;
+use serde_json::json;
+use xen_plan::{Holder, Situation};
 
 use super::*;
 use crate::stat::tests::{NOW, pending, status};
@@ -31,28 +33,80 @@ fn a_host_that_is_away_is_a_warning_and_a_lost_majority_is_critical() {
     assert!(Verdict::of(&alone).told.is_none(), "it cannot speak for the cluster");
 }
 
+/// Three hosts with a keeper each and with these further keys. web runs on the last host.
+fn with_web(status: Status, more: &[(String, serde_json::Value)]) -> Survey {
+    let mut survey = survey(status);
+    let reports = survey.status.members.iter().map(|member| (keys::host(&member.name), json!({"room": 1024})));
+    let web = (keys::domain("web"), json!({"file": "", "memory": 64, "volumes": ["vg/web"]}));
+    let entry = |(key, value): (String, serde_json::Value)| KeyEntry {
+        key,
+        value: value.to_string(),
+        revision: 1,
+        owner: None,
+    };
+    let entries: Vec<_> = reports.chain([web]).chain(more.iter().cloned()).map(entry).collect();
+    survey.situation = Situation::read(&survey.status, &entries, &[]);
+    let node = survey.status.members.last().unwrap().name.clone();
+    survey.situation.held.insert("web".into(), Holder { node, since: 0, moving: false });
+    survey
+}
+
 #[test]
 fn a_failover_that_would_need_a_person_is_a_warning() {
-    let mut survey = survey(status([Member; 2], true));
-    survey.fences.nodes.iter_mut().for_each(|node| node.methods.clear());
-    survey.fences.nodes[2].bound = None;
-    assert_eq!(causes(&survey), [""; 0], "nothing is enrolled");
-    let web: Enrolment = serde_json::from_str(r#"{"file":"","memory":64,"state":"stopped"}"#).unwrap();
-    survey.situation.domains.insert("web".into(), Keyed { revision: 1, value: web });
-    assert_eq!(causes(&survey), [""; 0], "no host runs domains");
-    let report = |name: &str| KeyEntry { key: keys::host(name), value: "{}".into(), revision: 1, owner: None };
-    let reports: Vec<_> = survey.status.members.iter().map(|member| report(&member.name)).collect();
-    survey.situation.nodes = xen_plan::Situation::read(&survey.status, &reports, &[]).nodes;
-    assert_eq!(causes(&survey), ["warning no-fencing xen3.san"]);
-    survey.status.members.pop();
-    survey.status.votes = 2;
-    assert_eq!(causes(&survey), ["warning no-majority xen1.san", "warning no-majority xen2.san"]);
-    survey.is_pair = true;
-    assert_eq!(
-        causes(&survey),
-        ["warning no-fencing xen1.san", "warning no-fencing xen2.san"],
-        "despite the watchdogs"
-    );
+    let after = |change: fn(&mut Status), has_watchdog: bool| {
+        let mut status = status([Member; 2], true);
+        change(&mut status);
+        let mut survey = with_web(status, &[]);
+        for node in &mut survey.fences.nodes {
+            (node.methods, node.bound) = (Vec::new(), has_watchdog.then_some(20));
+        }
+        survey.situation.learn_fencing(&survey.fences, |_| false);
+        causes(&survey)
+    };
+    assert_eq!(after(|_| (), true), [""; 0]);
+    assert_eq!(after(|_| (), false), ["warning no-fencing xen3.san"]);
+    assert_eq!(after(|status| status.votes = 2, true), ["warning no-majority xen3.san"]);
+    assert_eq!(after(|status| (status.votes, status.pair) = (2, true), true), ["warning no-fencing xen3.san"]);
+}
+
+#[test]
+fn what_would_go_wrong_next_is_told_with_its_cause() {
+    let copy = |id: &str, home: &str| json!({"volume": id, "id": id, "array": "a", "current": true, "home": home});
+    let copies = json!({"generation": 1, "copies": [copy("a", "xen1.san"), copy("b", "xen2.san")]});
+    let (mirror, host) = ((keys::copies("web"), copies), keys::host("xen1.san"));
+    let single =
+        json!({"generation": 1, "copies": [], "singles": [{"volume": "vg/web", "id": "a", "home": "xen1.san"}]});
+    let group = json!({"name": "vg", "committed": 1, "begun": 1, "lacks": ["vg/web", "vg/other"]});
+    let scrub = |value| (keys::scrub("web"), value);
+    for (more, cause, text) in [
+        ((keys::copies("web"), single), "no-mirror xen1.san", "if xen1.san fails, no copy of vg/web is left for web"),
+        ((keys::group("g"), group), "cannot-start web", "vg/web is gone"),
+        (
+            (keys::domain("web"), json!({"file": "", "memory": 64, "devices": true, "prefer": ["xen3.san"]})),
+            "no-devices xen3.san",
+            "no host of --prefer has the devices for web",
+        ),
+        ((keys::domain("web"), json!({"file": "", "memory": 2048})), "no-room xen3.san", "no other host can take web"),
+        (scrub(json!({"time": NOW - 46 * 86_400})), "scrub-overdue", "web was not scrubbed for 46d"),
+        (scrub(json!({"time": NOW, "unexplained": 8192})), "scrub-differs", "8 KiB"),
+        (scrub(json!({"time": NOW, "unreadable": ["vg/a"]})), "scrub-unreadable", "could not read all of vg/a"),
+        (
+            (host.clone(), json!({"room": 1024, "failing_disks": ["/dev/sdb"]})),
+            "disk-failing xen1.san",
+            "/dev/sdb of xen1.san",
+        ),
+        (
+            (host, json!({"room": 1024, "clocks": {"xen2.san": -7200}})),
+            "clocks",
+            "xen1.san is 2h00m ahead of that of xen2.san",
+        ),
+    ] {
+        let survey = with_web(status([Member; 2], true), &[mirror.clone(), more]);
+        assert_eq!(causes(&survey), [format!("warning {cause}")]);
+        assert!(Verdict::of(&survey).line().contains(text), "{}", Verdict::of(&survey).line());
+    }
+    let recent = scrub(json!({"time": NOW - 44 * 86_400, "different": 8192}));
+    assert_eq!(causes(&with_web(status([Member; 2], true), &[mirror, recent])), [""; 0]);
 }
 
 #[test]
@@ -60,7 +114,8 @@ fn groups_are_told_of_from_their_limits_on_and_names_stay_in_the_line() {
     let mut survey = survey(status([Member; 2], true));
     let group =
         |name: &str, free, metadata| Group { name: name.into(), size: 1000, free, metadata, ..Group::default() };
-    survey.groups = vec![group("fine", 100, 79), Group::default(), group("a|b\n", 99, 80), group("c", 0, 99)];
+    let groups = [group("fine", 100, 79), Group::default(), group("a|b\n", 99, 80), group("c", 0, 99)];
+    survey.situation.groups = groups.into_iter().map(|group| (group.name.clone(), group)).collect();
     let line = Verdict::of(&survey).line();
     assert!(
         line.starts_with("CLUSTER WARNING - a/b") && line.contains("; c has 0 % free; and 1 more | votes"),

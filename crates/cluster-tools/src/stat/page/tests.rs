@@ -74,7 +74,7 @@ fn the_page_shows_domains_with_their_hosts_copies_and_outages() {
         "<p class=\"verdict warn\">3 things to look at</p>",
         "<code># cluster-fence --ack xen3.san</code>",
         "<li>&lt;b&gt; does not run: it has ended by itself",
-        "<li>web has an old copy, vg/web1, for 10m00s: its disk failed</li>",
+        "<li>web has an old copy, vg/web1, for 10m00s: its disk failed; no rebuild: no other host has a disk</li>",
         "<b>web</b> <span>on xen1.san</span>",
         "<span class=warn>vg/web1 old for 10m00s: its disk failed</span>",
         ": away for 42s (host)\"",

@@ -12,7 +12,7 @@ use serde_json::Map;
 use crate::ctl::{Client, ClientError, KeyEntry};
 use crate::records::keys;
 use crate::records::mirrors::Stored;
-pub use replaced::REPLACED;
+pub use replaced::{REBUILDING, REPLACED};
 
 /// The record of a domain's copies. Only the host that has the domain's lock changes it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +45,8 @@ pub struct Single {
     /// Seconds that the disk may be unreachable before the guest gets I/O errors. `None`: the guest waits for ever.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<u64>,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub size: u64,
     #[serde(flatten)]
     pub other: Map<String, serde_json::Value>,
 }
@@ -99,6 +101,9 @@ pub struct Copy {
     /// The AoE addresses of its disks, such as `e0.1`. Empty while no host has used them over AoE.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub exports: BTreeSet<String>,
+    /// Its size in bytes. 0: no vg-keeper has noted it.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub size: u64,
     /// When `current` last changed, in seconds since 1970.
     #[serde(default)]
     pub since: u64,
@@ -107,6 +112,11 @@ pub struct Copy {
     pub why: String,
     #[serde(flatten)]
     pub other: Map<String, serde_json::Value>,
+}
+
+#[allow(clippy::trivially_copy_pass_by_ref)] // serde passes a reference
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// Whether a copy is in sync.

@@ -6,8 +6,17 @@ use crate::records::mirrors::Mirror;
 
 /// The reason that is recorded for a copy whose disk was replaced.
 pub const REPLACED: &str = "its disk was replaced";
+/// The reason that is recorded for a copy that has got new extents, or is new.
+pub const REBUILDING: &str = "it is being rebuilt";
 
 impl Copy {
+    /// Notes that the copy gets empty extents on the disks of `home`.
+    pub fn rebuild_on(&mut self, home: &str, now: u64) {
+        (self.home, self.since, self.why) = (home.into(), now, REBUILDING.into());
+        (self.attached, self.fill, self.furthest, self.taken_back) = (None, None, None, None);
+        self.exports.clear();
+    }
+
     fn replace(&mut self, now: u64) {
         self.since = if self.current { now } else { self.since };
         (self.current, self.resync, self.was_whole, self.replaced) = (false, false, false, true);

@@ -1,4 +1,4 @@
-//! lvchange: activates and deactivates volumes, and changes their tags.
+//! lvchange: activates and deactivates volumes, changes their tags, and has mirrors resynced.
 
 use lvm2_edit::Retag;
 use lvm2_format::roles::Roles;
@@ -6,30 +6,32 @@ use lvm2_format::{Lv, Vg};
 
 use crate::active::{TRANSIENT, has_expired, mappable};
 use crate::change::{Change, change_group};
-use crate::cmd::{Command, no_such_syntax};
+use crate::cmd::{Command, no_such_syntax, wrong_usage};
 use crate::each::{each, exit_code};
 use crate::halves::Alone;
 use crate::lock::{LvMode, resizing};
+use crate::mirror::{record, resync};
 use crate::opened::{Opened, Purpose};
 use crate::opts::{Opt, opt};
 use crate::session::Session;
-use crate::stop::{Context, Result, Stop};
+use crate::stop::{Context, OK, Result, Stop};
 use crate::switch::{OPTIONS, switch};
-use crate::target::Selection;
+use crate::target::{Named, Selection};
 use crate::values::{self, TAG_OPTIONS};
 
 pub const COMMAND: Command = Command {
     name: "lvchange",
-    about: "activate or deactivate logical volumes, or change their tags",
-    usage: "-a y|n|ey|sy|--gate|--park|--refresh|--addtag TAG|--deltag TAG VG|VG/LV...",
+    about: "activate or deactivate logical volumes, change their tags, or scrub and resync mirrors",
+    usage: "-a y|n|ey|sy|--gate|--park|--refresh|--addtag TAG|--deltag TAG VG|VG/LV..., or --syncaction|--rebuild|--maxrecoveryrate VALUE VG/LV...",
     examples: &[
         ("lvchange -aey pool/web-00", "make /dev/pool/web-00, for this host alone"),
         ("lvchange -asy pool/web-00", "share it with other hosts, while a domain moves"),
         ("lvchange --gate pool/web-00", "hold its failed requests until vg-keeper decides"),
         ("lvchange -an pool/web-00", "remove its device, so that another host can activate it"),
         ("lvchange --addtag web pool/web-00", "give it a tag"),
+        ("lvchange --maxrecoveryrate 20m pool/web-00", "its resyncs leave the disks more time for guests"),
     ],
-    options: &[OPTIONS, DEVICE_OPTIONS, TAG_OPTIONS],
+    options: &[OPTIONS, DEVICE_OPTIONS, TAG_OPTIONS, resync::OPTIONS],
     run,
 };
 
@@ -49,8 +51,15 @@ fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
     let retag = values::retag(options)?;
     let is_switch = ["activate", "gate", "park", "refresh"].into_iter().any(|option| options.has(option));
-    if options.args.is_empty() || (retag.is_empty() && !is_switch) {
+    let resyncs = resync::OPTIONS.iter().filter(|option| options.has(option.long)).count();
+    if options.args.is_empty() || resyncs + usize::from(!retag.is_empty() || is_switch) != 1 {
         return Err(no_such_syntax("lvchange"));
+    }
+    if resyncs == 1 {
+        return options.args.iter().try_fold(OK, |code, text| match Named::volume(&session.conf, text)? {
+            Named { vg, lv: Some(lv) } => resync::change(session, &vg, &lv).map(|()| code),
+            Named { .. } => Err(wrong_usage("lvchange", "Please specify a logical volume path.")),
+        });
     }
     let wanted = options.has("activate").then(|| values::activation(options)).transpose()?;
     let selections = Selection::parse(&session.conf, &options.args)?;
@@ -117,6 +126,9 @@ fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<Lv
             let vg = opened.vg();
             mappable(&vg, lv)?;
             opened.activation(session)?.refresh(vg.root(lv))?;
+            if vg.is_clustered() && lv.kind() == "striped" {
+                record::delete(&vg, lv);
+            }
         }
         Ok(())
     }))

@@ -9,6 +9,7 @@ use crate::dev;
 use crate::label::{Layout, OPTIONS, add_all, already_in};
 use crate::opened::{Opened, Purpose};
 use crate::opts::opt;
+use crate::replaced::replace_missing;
 use crate::session::Session;
 use crate::stop::{OK, Result, Stop};
 use crate::target;
@@ -16,11 +17,15 @@ use crate::target;
 pub const COMMAND: Command = Command {
     name: "vgextend",
     about: "add devices to a volume group",
-    usage: "[OPTION...] VG DEVICE...",
-    examples: &[("vgextend pool /dev/etherd/e2.1", "the disk of a third host")],
+    usage: "[OPTION...] VG DEVICE..., or --replacemissing VG DEVICE [UUID]",
+    examples: &[
+        ("vgextend pool /dev/etherd/e2.1", "the disk of a third host"),
+        ("vgextend --replacemissing pool /dev/etherd/e1.1", "a new disk in the place of a dead one"),
+    ],
     options: &[
         &[
             opt("restoremissing", None, None, "use a device again that was away while the group was changed"),
+            opt("replacemissing", None, None, "give DEVICE the id and the volumes of the missing disk, for a resync"),
             opt("partial", Some('P'), None, "add the devices to a local group although others are missing"),
         ],
         OPTIONS,
@@ -36,10 +41,19 @@ fn run(session: &Session) -> Result<u8> {
     let layout = Layout::parse(session)?;
     let is_restore = session.options.has("restoremissing");
     let _lock = session.lock_global()?;
-    let purpose = if is_restore || session.options.has("partial") { Purpose::Repair } else { Purpose::Change };
+    let is_replace = session.options.has("replacemissing");
+    if is_replace && (is_restore || paths.len() > 2) {
+        return Err(no_such_syntax("vgextend"));
+    }
+    let purpose =
+        if is_restore || is_replace || session.options.has("partial") { Purpose::Repair } else { Purpose::Change };
     let opened = Opened::lock_and_read(session, &name, purpose)?;
     change_opened(session, opened, |opened| {
-        let vg = if is_restore { restore(session, opened, paths)? } else { extend(session, opened, paths, &layout)? };
+        let vg = match () {
+            () if is_restore => restore(session, opened, paths)?,
+            () if is_replace => replace_missing(session, opened, &paths[0], paths.get(1), layout)?,
+            () => extend(session, opened, paths, &layout)?,
+        };
         Ok((Change::Write(vg), ()))
     })?;
     session.say.result(format_args!("Volume group \"{name}\" successfully extended"));

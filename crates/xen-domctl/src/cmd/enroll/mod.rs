@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::anyhow;
 use nines_cli::{Exit, No, clean, log};
 use nines_proto::records::copies::Entry;
-use nines_proto::records::{BEING_ENROLLED, Enrolment, Keyed, MAX_ENROLMENT, Need, Wanted, keys};
+use nines_proto::records::{Access, BEING_ENROLLED, Enrolment, Keyed, MAX_ENROLMENT, Need, Wanted, keys};
 use xen_host::disk::Backing;
 use xen_host::domain::Domain;
 use xen_host::file::Value;
@@ -69,12 +69,15 @@ pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<E
         memory: domain.number("memory").unwrap_or(32),
         vcpus: domain.number("vcpus").unwrap_or(1),
         needs: needs::of(&domain),
+        volumes: surveyed.iter().map(|disk| disk.on.volume.to_string()).collect(),
+        devices: devices(&domain).next().is_some(),
         ..rules.applied_to(former.map(|former| &former.value))
     };
     // A domain that a person has stopped stays stopped.
     if situation.held.contains_key(name) || enrolment.why == BEING_ENROLLED {
         (enrolment.state, enrolment.why) = (Wanted::Up, String::new());
     }
+    check_copies(&domain, &surveyed, &enrolment)?;
     if !enrolment.best_effort {
         check_place(&situation, name, &enrolment)?;
     }
@@ -89,6 +92,10 @@ pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<E
         log(format_args!("{name}: is enrolled with {}; --reset takes an option back", clean(&all)));
     }
     warn_of_devices(&domain);
+    // The domain is enrolled, whatever can be said about it.
+    for exposure in cluster::exposures(&mut cluster.client, name).unwrap_or_default() {
+        log(format_args!("{name}: is not protected: {}", clean(&exposure.to_string())));
+    }
     if let Err(error) = advice::advise(&mut cluster, &domain, &surveyed) {
         log(format_args!("{name}: is enrolled, but nothing can be said about its mirrors: {error:#}"));
     }
@@ -104,10 +111,26 @@ fn survey(context: &Context, domain: &Domain) -> anyhow::Result<(Vec<Surveyed>, 
     })
 }
 
+/// Refuses `--copies` for a domain that shares a volume. A volume that its host mirrors is active on one host only.
+fn check_copies(domain: &Domain, surveyed: &[Surveyed], enrolment: &Enrolment) -> Result<(), No> {
+    let is_shared = |disk: &&Surveyed| domain.disks[disk.disk].access != Access::Write && !disk.on.mirrored;
+    match surveyed.iter().find(is_shared).filter(|_| enrolment.copies.is_some_and(|copies| copies > 1)) {
+        None => Ok(()),
+        Some(Surveyed { on, .. }) => Err(No(format!(
+            "{}: --copies would mirror {}, which other hosts may use too; use vg-tool lvconvert -m for the other volumes",
+            domain.name, on.volume
+        ))),
+    }
+}
+
+/// The settings with which the domain has devices of its host.
+fn devices(domain: &Domain) -> impl Iterator<Item = &'static str> {
+    DEVICES.into_iter().filter(|key| matches!(domain.get(key), Some(Value::List(items)) if !items.is_empty()))
+}
+
 /// Warns of host devices that the domain uses. This is no error, because other hosts may have the same devices.
 fn warn_of_devices(domain: &Domain) {
-    let is_set = |key: &&str| matches!(domain.get(key), Some(Value::List(items)) if !items.is_empty());
-    for key in DEVICES.into_iter().filter(is_set) {
+    for key in devices(domain) {
         log(format_args!(
             "{}: `{key}' names devices of a host: the domain cannot move, and fails over only to a host that has the \
              same ones; name those with --prefer",

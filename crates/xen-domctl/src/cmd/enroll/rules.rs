@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use clap::ValueEnum;
 use nines_cli::{No, log};
-use nines_proto::records::Enrolment;
+use nines_proto::records::{Enrolment, NEVER};
 use xen_plan::Situation;
 
 const CLASS: u32 = 5;
@@ -32,6 +32,12 @@ pub struct Rules {
     /// Keep no memory free for this domain
     #[arg(long)]
     best_effort: bool,
+    /// Give each volume this many copies, on as many hosts [default: as many as it has]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=8))]
+    copies: Option<u8>,
+    /// Rebuild the copies of a host that has been away for so many seconds, or `never' [default: 3600]
+    #[arg(long, value_name = "SECS", value_parser = seconds_or_never)]
+    rebuild_after: Option<u64>,
     /// Take back these options of an earlier enrolment; the others stay
     #[arg(long, value_name = "OPTIONS", value_delimiter = ',')]
     reset: Vec<Rule>,
@@ -45,7 +51,13 @@ enum Rule {
     Delay,
     Probe,
     BestEffort,
+    Copies,
+    RebuildAfter,
     All,
+}
+
+fn seconds_or_never(text: &str) -> Result<u64, &'static str> {
+    if text == "never" { Ok(NEVER) } else { text.parse().map_err(|_| "a number of seconds, or never") }
 }
 
 impl Rules {
@@ -61,6 +73,8 @@ impl Rules {
             delay: self.delay.unwrap_or(base(Rule::Delay).delay),
             probe: self.probe.or(base(Rule::Probe).probe),
             best_effort: self.best_effort || base(Rule::BestEffort).best_effort,
+            copies: self.copies.or(base(Rule::Copies).copies),
+            rebuild_after: self.rebuild_after.or(base(Rule::RebuildAfter).rebuild_after),
             ..former.clone()
         }
     }
@@ -82,7 +96,8 @@ impl Rules {
 
 /// The command-line options that produce this enrolment. `None`: it has only defaults.
 pub fn typed(enrolment: &Enrolment) -> Option<String> {
-    let Enrolment { prefer, apart, class, delay, probe, best_effort, .. } = enrolment;
+    let Enrolment { prefer, apart, class, delay, probe, best_effort, copies, rebuild_after, .. } = enrolment;
+    let after = |seconds: u64| if seconds >= NEVER { "never".into() } else { seconds.to_string() };
     let options = [
         (!prefer.is_empty()).then(|| format!("--prefer {}", prefer.join(","))),
         (!apart.is_empty()).then(|| format!("--apart {}", apart.join(","))),
@@ -90,6 +105,8 @@ pub fn typed(enrolment: &Enrolment) -> Option<String> {
         (*delay != DELAY).then(|| format!("--delay {delay}")),
         probe.map(|probe| format!("--probe {probe}")),
         best_effort.then(|| "--best-effort".to_owned()),
+        copies.map(|copies| format!("--copies {copies}")),
+        rebuild_after.map(|seconds| format!("--rebuild-after {}", after(seconds))),
     ];
     options.into_iter().flatten().reduce(|all, one| format!("{all} {one}"))
 }
@@ -112,8 +129,9 @@ mod tests {
 
     #[test]
     fn each_option_stays_until_it_is_changed_or_reset() {
-        let all = ["prefer a,b", "apart db", "class 1", "delay 7", "probe 192.0.2.1:80", "best-effort"]
-            .map(|one| format!("--{one}"));
+        let all = ["prefer a,b", "apart db", "class 1", "delay 7", "probe 192.0.2.1:80", "best-effort"];
+        let all: Vec<_> =
+            all.iter().chain(&["copies 3", "rebuild-after never"]).map(|one| format!("--{one}")).collect();
         let first = after(None, &all.join(" "));
         assert_eq!(typed(&first), Some(all.join(" ")));
         assert_eq!(after(Some(&first), ""), first);

@@ -1,5 +1,6 @@
 //! Attaches the stale mirror copies of a running domain again, so that the guest resyncs them.
 
+pub mod rebuild;
 pub mod resync;
 
 use std::collections::BTreeSet;
@@ -30,14 +31,24 @@ use crate::volume::Active;
 pub fn heal(context: &Context, typed: &str, overwrite: Option<&str>, only_one: bool) -> anyhow::Result<Exit> {
     let (run, name, guard) = context.guard(typed)?;
     guard.mark_brief()?;
-    let name = name.as_str();
+    attach_stale(context, &run, &name, overwrite, only_one)
+}
+
+/// As [`heal`], for a command that has the domain's guard.
+fn attach_stale(
+    context: &Context,
+    run: &RunDir,
+    name: &str,
+    overwrite: Option<&str>,
+    only_one: bool,
+) -> anyhow::Result<Exit> {
     let mut cluster = context.cluster()?;
     cluster.require_ours(name)?;
     let entry = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)?;
     let Some(entry) = entry.filter(|entry| !entry.record.copies.is_empty()) else {
         return Err(No(format!("{name}: has no copies that are kept")).into());
     };
-    let rows = context.xl.find(&Identity::of(&run, name)?)?;
+    let rows = context.xl.find(&Identity::of(run, name)?)?;
     let [row] = &rows[..] else { return Err(No(format!("{name}: does not run")).into()) };
     let mut domain = run.read(name)?.ok_or_else(|| anyhow!("{}: is missing", run.config(name).display()))?;
     // A disk may be back before the aoe driver notices. Errors are ignored: hosts without AoE lack this program.
@@ -63,7 +74,7 @@ pub fn heal(context: &Context, typed: &str, overwrite: Option<&str>, only_one: b
             continue;
         }
         let overwrite = overwrite == Some(copy.volume.as_str());
-        match attach(context, (&run, &mut cluster), (row.id, &mut domain), copy, &newest, overwrite) {
+        match attach(context, (run, &mut cluster), (row.id, &mut domain), copy, &newest, overwrite) {
             Ok(()) => {
                 log(format_args!("{name}: has {} again; it is current when the guest has filled it", copy.volume));
                 attached += 1;

@@ -1,6 +1,7 @@
 //! `xen-domctl maintenance`: has the keepers move all domains off a host, and move them back afterwards.
 
 pub mod emptiness;
+mod evacuate;
 
 use clap::ValueEnum;
 use nines_cli::{Exit, No, clean, log};
@@ -26,6 +27,12 @@ pub struct Order {
     node: String,
     /// Without it, show which domains are still there
     switch: Option<Switch>,
+    /// With `on': first move all data off the host's disks, so that it can leave for good
+    #[arg(long, requires = "switch", conflicts_with = "drain")]
+    evacuate: bool,
+    /// Only show what --evacuate would move
+    #[arg(long, requires = "evacuate")]
+    dry_run: bool,
     /// Print one JSON object
     #[arg(long, conflicts_with = "switch")]
     json: bool,
@@ -39,6 +46,13 @@ pub struct Order {
 
 /// Begins or ends the maintenance of a host, or shows what is still there.
 pub fn maintenance(context: &Context, order: &Order) -> anyhow::Result<Exit> {
+    if order.evacuate {
+        anyhow::ensure!(order.switch == Some(Switch::On), "--evacuate goes with `on'");
+        evacuate::evacuate(context, &order.node, order.dry_run)?;
+        if order.dry_run {
+            return Ok(Exit::Ok);
+        }
+    }
     let (node, mut cluster) = (order.node.as_str(), context.cluster()?);
     // Read the newest state. With an outdated key, this command could wrongly find nothing to do.
     if order.switch.is_some() {

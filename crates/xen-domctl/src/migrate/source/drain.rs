@@ -146,7 +146,7 @@ mod tests {
         let used = Use::alone("vg/web".parse().unwrap());
         let with = |inflight: &str, failed, holds| {
             fs::write(&counter, inflight).unwrap();
-            let gates = [(&used, Gate { id: String::new(), path: (253, 1), failed, holds })];
+            let gates = [(&used, Gate { size: 0, id: String::new(), path: (253, 1), failed, holds })];
             settle(&[(&disk, counter.path().into())], Duration::from_secs(60), || check_gates(&gates))
         };
         assert_eq!(with("0 0", false, true), Ok(()));

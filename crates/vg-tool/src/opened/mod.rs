@@ -1,11 +1,12 @@
 //! A volume group that a command has locked and read.
 
+mod catching_up;
+
 use std::rc::Rc;
 
 use lvm2_edit::mark_missing;
-use lvm2_format::{Id, Lv, Pv, Vg};
+use lvm2_format::{Id, Lv, Vg};
 use nines_proto::ctl::Mode;
-use nines_proto::records::groups::Standing;
 
 use crate::active::{Activation, Intent, held};
 use crate::commit::Writer;
@@ -16,7 +17,8 @@ use crate::newest::Newest;
 use crate::session::{Session, WaitForUdev};
 use crate::stop::{Context, Result, Stop};
 use crate::write::{Precommitted, Written, precommit};
-use crate::{archive, backup, claims, halves, limits, partial, target};
+use crate::{archive, claims, halves, limits, partial, target};
+use catching_up::needs_writing;
 
 /// What a command does with the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -138,45 +140,6 @@ impl Opened {
             }
             return Ok(opened);
         }
-    }
-
-    /// Makes sure that the metadata of a clustered group is the newest and stays so, and gives it to returned disks.
-    fn catch_up(&mut self, session: &Session, newest: Newest) -> Result<()> {
-        let (vg, standing) = (self.vg(), newest.standing(&self.vg()));
-        if standing == Standing::TooOld {
-            return Err(newest.refusal(&vg));
-        }
-        if self.is_test {
-            return Ok(());
-        }
-        if needs_writing(self.group(), &newest) {
-            let Err(stop) = self.write_again(session) else { return Ok(()) };
-            let stop = stop.then(format_args!("VG {}: its disks do not all have the newest metadata.", vg.name));
-            if standing == Standing::InDoubt || self.vg().seqno != vg.seqno {
-                return Err(stop);
-            }
-            // A disk that cannot be written must not keep domains from starting.
-            session.say.warning(stop.message);
-        }
-        let absent = vg.pvs.iter().zip(&self.group().devices).filter(|(_, device)| device.is_none());
-        let behind = absent.map(|(pv, _)| pv.id.to_string()).collect();
-        if standing == Standing::Unrecorded { newest.commit(&vg, behind) } else { Ok(()) }
-    }
-
-    /// Writes the same group with a higher sequence number. Disks that are back lose their mark as missing, because the
-    /// cluster's records say which copies on them are stale.
-    fn write_again(&mut self, session: &Session) -> Result<()> {
-        session.check_may_change()?;
-        check(session, self.group(), Purpose::Change)?;
-        claims::check_unshared(&self.world, self.group())?;
-        let old = self.vg();
-        let mut vg = in_reach(self.group()).fold(Vg::clone(&old), |vg, pv| mark_missing(vg, pv.id, false));
-        partial::check_change(&self.world, self.group(), &vg)?;
-        let written = self.write(session, &mut vg)?;
-        self.replace(vg);
-        written.record(&self.vg())?;
-        backup::backup(&session.conf, &session.host, &self.vg(), session.say);
-        self.read_again(session)
     }
 
     /// Writes `vg` to the disks of the group.
@@ -392,22 +355,6 @@ impl Opened {
             }
         }
         Ok(())
-    }
-}
-
-/// The physical volumes whose own disks this host finds.
-fn in_reach(group: &Group) -> impl Iterator<Item = &Pv> {
-    let pvs = group.vg.pvs.iter().zip(&group.devices);
-    pvs.filter(|(pv, device)| device.is_some() && !group.replaced.contains(&pv.id)).map(|(pv, _)| pv)
-}
-
-/// Whether a change of a clustered group was interrupted, or a disk has come back that has missed one.
-fn needs_writing(group: &Group, newest: &Newest) -> bool {
-    let is_back = |pv: &Pv| pv.flags.has("MISSING") || pv.status.has("MISSING") || newest.is_behind(&pv.id.to_string());
-    match newest.standing(&group.vg) {
-        Standing::TooOld => false,
-        Standing::InDoubt => true,
-        Standing::Unrecorded | Standing::Newest => group.unsettled || in_reach(group).any(is_back),
     }
 }
 

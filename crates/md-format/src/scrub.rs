@@ -1,0 +1,102 @@
+//! Reads two members of a guest's mirror while the guest uses them, and counts the blocks that differ.
+
+use std::io;
+
+use crate::medium::{Medium, SECTOR};
+use crate::superblock::members;
+
+/// The most bytes of each member that one piece has.
+const PIECE: u64 = 4 << 20;
+const BLOCK: usize = 4096;
+/// How often a piece that differs is read. The guest may just have been writing to it.
+const TRIES: usize = 3;
+
+/// Bytes that two volumes should have in common.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Piece {
+    /// Where they begin on each volume.
+    places: [u64; 2],
+    pub length: u64,
+}
+
+/// All pieces of the arrays that both volumes are members of.
+///
+/// # Errors
+/// A volume cannot be read.
+pub fn pieces<M: Medium>([first, second]: [&M; 2]) -> io::Result<impl Iterator<Item = Piece> + Clone + use<M>> {
+    let (seconds, mut arrays) = (members(second)?, Vec::new());
+    for one in members(first)? {
+        let Some(other) = seconds.iter().find(|it| it.superblock.array == one.superblock.array) else { continue };
+        // A superblock may claim more data than its volume has.
+        let room = first.size().saturating_sub(one.data).min(second.size().saturating_sub(other.data));
+        arrays.push(([one.data, other.data], one.superblock.size.saturating_mul(SECTOR).min(room)));
+    }
+    Ok(arrays.into_iter().flat_map(|(starts, size)| {
+        let piece = move |at: u64| Piece { places: starts.map(|start| start + at), length: PIECE.min(size - at) };
+        (0..size.div_ceil(PIECE)).map(move |number| piece(number * PIECE))
+    }))
+}
+
+impl Piece {
+    /// How many bytes are in blocks that differ, and that do not change between the reads.
+    ///
+    /// # Errors
+    /// For each volume, whether it cannot be read.
+    pub fn different(&self, volumes: [&impl Medium; 2]) -> Result<u64, [bool; 2]> {
+        let read = |index: usize| volumes[index].read(self.places[index], self.length);
+        let mut blocks: Vec<_> = (0..usize::try_from(self.length).unwrap_or(0).div_ceil(BLOCK)).collect();
+        let mut before: Option<(Vec<u8>, Vec<u8>)> = None;
+        for _ in 0..TRIES {
+            let (first, second) = match (read(0), read(1)) {
+                (Ok(first), Ok(second)) => (first, second),
+                (first, second) => return Err([first.is_err(), second.is_err()]),
+            };
+            let is_same =
+                |one: &[u8], other: &[u8], at: usize| one.chunks(BLOCK).nth(at) == other.chunks(BLOCK).nth(at);
+            let rests = |at| before.as_ref().is_none_or(|it| is_same(&it.0, &first, at) && is_same(&it.1, &second, at));
+            blocks.retain(|at| !is_same(&first, &second, *at) && rests(*at));
+            if blocks.is_empty() {
+                break;
+            }
+            before = Some((first, second));
+        }
+        Ok((blocks.len() * BLOCK) as u64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nines_testkit::md_disk;
+
+    /// Has other bytes at each read.
+    struct Busy<'a>(&'a std::cell::Cell<u8>);
+
+    impl Medium for Busy<'_> {
+        fn size(&self) -> u64 {
+            PIECE
+        }
+
+        fn read(&self, _: u64, _: u64) -> io::Result<Vec<u8>> {
+            Ok(vec![self.0.replace(self.0.get() + 1); BLOCK])
+        }
+    }
+
+    #[test]
+    fn a_block_that_the_guest_writes_all_the_time_does_not_count() {
+        let count = 0.into();
+        assert_eq!(Piece { places: [0, 0], length: BLOCK as u64 }.different([&Busy(&count), &Busy(&count)]), Ok(0));
+    }
+
+    #[test]
+    fn the_first_and_the_last_block_of_the_data_count_and_nothing_else() {
+        // The first and the last byte of data, by mdadm --examine and sfdisk --list.
+        for (name, first, last) in [("1.2", 1 << 20, (16 << 20) - 1), ("gpt", 3 << 20, (23 << 20) - 1)] {
+            let [mut one, other] = [0, 1].map(|number| md_disk(&format!("{name}-{number}")));
+            (one[first - 1], one[first], one[last]) = (1, 1, 1);
+            let volumes = [&&one[..], &&other[..]];
+            let different = pieces(volumes).unwrap().map(|piece| piece.different(volumes).unwrap());
+            assert_eq!(different.sum::<u64>(), 2 * BLOCK as u64, "{name}");
+        }
+    }
+}

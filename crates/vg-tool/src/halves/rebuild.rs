@@ -1,0 +1,99 @@
+//! Prepares the rebuild of a half. The guest resyncs it when `xen-domctl heal` has attached it as a spare.
+
+use lvm2_edit::{Places, repair_copy};
+use lvm2_format::{Lv, Vg};
+use md_format::Superblock;
+use nines_cli::now;
+use nines_proto::records::copies::{REBUILDING, Record};
+
+use super::extents::Extents;
+use super::{Half, volume_of};
+use crate::active::clear_on_disk;
+use crate::groups::Group;
+use crate::mirror::home_of;
+use crate::opened::Opened;
+use crate::session::Session;
+use crate::stop::{Context, Result, Stop};
+use crate::{partial, values};
+
+fn half(opened: &mut Opened, lv: &Lv) -> Result<Half> {
+    let vg = opened.vg();
+    let none =
+        || Stop::failed(format_args!("{}/{} is not mirrored, and no half of a guest's mirror.", vg.name, lv.name));
+    let cluster = opened.cluster.as_mut().ok_or_else(none)?;
+    Half::of(cluster, &vg, lv)?.ok_or_else(none)
+}
+
+impl Half {
+    /// Checks that another half is in sync, and that its disks are there.
+    fn check_source(&self, group: &Group) -> Result<()> {
+        let vg = &*group.vg;
+        let check = |source| volume_of(vg, source).map_or(Ok(()), |lv| partial::check_volume(group, vg, lv));
+        self.record.partners(&self.copy).map(check).reduce(Result::or).unwrap_or_else(|| {
+            let advice = format!("See: xen-domctl copies {}", self.domain);
+            Err(self.refusal("which has no other current one").then(advice))
+        })
+    }
+}
+
+/// Checks that the volume is no half of a guest's mirror.
+///
+/// # Errors
+/// It is one, or the cluster has no majority.
+pub fn check_none(opened: &mut Opened, lv: &Lv) -> Result<()> {
+    let vg = opened.vg();
+    let half = opened.cluster.as_mut().map(|cluster| Half::of(cluster, &vg, lv)).transpose()?.flatten();
+    half.map_or(Ok(()), |half| Err(half.refusal("and only its guest can give that more members")))
+}
+
+/// Records that the half needs a full resync.
+///
+/// # Errors
+/// The volume is no half, or the only one in sync.
+pub fn rebuild(opened: &mut Opened, lv: &Lv) -> Result<()> {
+    let half = half(opened, lv)?;
+    half.check_source(opened.group())?;
+    let change = |record: &Record| record.with_spoiled(&half.copy.id, now(), REBUILDING);
+    opened.cluster.as_mut().map_or(Ok(()), |cluster| half.change(cluster, change))
+}
+
+/// Returns the group in which a half on a missing disk has new extents, and records that they have no data. `None`: its
+/// disks are there.
+///
+/// # Errors
+/// The volume is no half, is active, or is the only one in sync. Or there is no room.
+pub fn repair(session: &Session, opened: &mut Opened, lv: &Lv, places: Places<'_>) -> Result<Option<Vg>> {
+    let old = opened.vg();
+    let is_lost = partial::check_volume(opened.group(), &old, lv).is_err();
+    let half = half(opened, lv)?;
+    if is_lost {
+        half.check_source(opened.group())?;
+    }
+    let Some(cluster) = opened.cluster.as_mut().filter(|_| is_lost) else { return Ok(None) };
+    cluster.check_unsaved(&old, &[lv])?;
+    if cluster.check_unlocked(&old, &[lv], true).is_err() {
+        let on = half.host(cluster)?.map(|host| format!(" on {host}")).unwrap_or_default();
+        let advice = format!("Run this{on}: xen-domctl heal {} --rebuild", half.domain);
+        return Err(half.refusal("and is still active").then(advice));
+    }
+    let others: Vec<_> = half.others().filter_map(|other| volume_of(&old, other)).collect();
+    let present = others.into_iter().filter(|other| partial::check_volume(opened.group(), &old, other).is_ok());
+    let alloc = values::alloc(&session.options, &session.conf)?;
+    let vg = repair_copy(&old, &lv.name, &present.collect::<Vec<_>>(), places, &alloc)?;
+    let (Some(new), false) = (vg.lv(&lv.name), session.is_test) else { return Ok(Some(vg)) };
+    // The extents may have held this very half before a move. md would take its superblock for that of a stale half.
+    clear_on_disk(&opened.world, &vg, new)?;
+    let extents = Extents::of(&opened.world, &vg, new).ok_or("has lost a disk").at(&half.name)?;
+    Superblock::erase_with(&extents, |patch| extents.write(patch)).at(&half.name)?;
+    let home = home_of(opened, places.hosts, &vg, new);
+    let change = |record: &Record| {
+        let mut record = record.with_spoiled(&half.copy.id, now(), REBUILDING);
+        for copy in record.copies.iter_mut().filter(|copy| copy.id == half.copy.id) {
+            copy.replaced = true;
+            copy.rebuild_on(&home, now());
+        }
+        record
+    };
+    opened.cluster.as_mut().map_or(Ok(()), |cluster| half.change(cluster, change))?;
+    Ok(Some(vg))
+}

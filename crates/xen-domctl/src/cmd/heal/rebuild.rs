@@ -1,0 +1,72 @@
+//! `xen-domctl heal --rebuild`: gives the lost copies of a running domain new extents, where `xen_plan` wants them.
+
+use anyhow::anyhow;
+use nines_cli::{Exit, No, clean, log, now};
+use nines_proto::records::copies::Copy;
+use xen_host::identity::Identity;
+use xen_host::notes::RunDir;
+use xen_plan::{Outlook, Rebuild};
+
+use super::{attach_stale, detach};
+use crate::cluster::situation;
+use crate::context::Context;
+use crate::volume::disks::Disks;
+
+/// `is_ordered`: a person has asked for it, so nothing waits for a host's return or for other rebuilds.
+pub fn rebuild(context: &Context, typed: &str, is_ordered: bool) -> anyhow::Result<Exit> {
+    let (run, name, guard) = context.guard(typed)?;
+    guard.mark_brief()?;
+    let mut cluster = context.cluster()?;
+    cluster.catch_up()?;
+    cluster.require_ours(&name)?;
+    let mut situation = situation(&mut cluster.client)?;
+    let disks = Disks::read(&context.vg_tool, &situation.node)?;
+    // The keys may still list a disk that has failed since the group's last change.
+    disks.update(&mut situation);
+    let (mut begun, mut has_half, mut obstacles) = (0, false, Vec::new());
+    let rebuilds = situation.rebuilds(now(), is_ordered.then_some(&name));
+    for Rebuild { volume, lost, outlook, .. } in rebuilds.into_iter().filter(|rebuild| rebuild.domain == name) {
+        let lost = situation.copies[&name].iter().find(|copy| Some(&copy.id) == lost.as_ref());
+        let host = match outlook {
+            Outlook::Due(_) if lost.is_some_and(|copy| !disks.miss(&copy.volume)) => {
+                Err("its disk is there, so it needs a resync at most".to_owned())
+            }
+            Outlook::Due(host) => Ok(host),
+            Outlook::Queued if begun > 0 => continue,
+            other => Err(other.to_string()),
+        };
+        let half = lost.filter(|copy| copy.volume == volume);
+        let how: &[&str] = if lost.is_some() { &["--repair"] } else { &["--mirrors", "+1"] };
+        let result = host.map_err(anyhow::Error::msg).and_then(|host| {
+            half.map_or(Ok(()), |half| take_away(context, &run, &name, half))?;
+            context.vg_tool.convert(how, &volume, &disks.free_on(&volume, &host)).map(|()| host)
+        });
+        match result {
+            Ok(host) => {
+                log(format_args!("{name}: a copy of {volume} is being rebuilt on {}", clean(&host)));
+                (begun, has_half) = (begun + 1, has_half || half.is_some());
+            }
+            Err(error) => obstacles.push(format!("{volume}: {error:#}")),
+        }
+    }
+    // If this fails, vg-keeper tries again.
+    if has_half && let Err(error) = attach_stale(context, &run, &name, None, true) {
+        log(format_args!("{error:#}"));
+    }
+    match (obstacles.is_empty(), begun) {
+        (true, 0) => Err(No(format!("{name}: lacks no copy")).into()),
+        (true, _) => Ok(Exit::Ok),
+        (false, _) => Err(No(format!("{name}: {}", clean(&obstacles.join("; ")))).into()),
+    }
+}
+
+/// Detaches a half whose disk is lost.
+fn take_away(context: &Context, run: &RunDir, name: &str, half: &Copy) -> anyhow::Result<()> {
+    if half.current {
+        return Err(No("the guest has not noticed yet that its disk is away".into()).into());
+    }
+    let rows = context.xl.find(&Identity::of(run, name)?)?;
+    let [row] = &rows[..] else { return Err(No("its domain does not run".into()).into()) };
+    let mut domain = run.read(name)?.ok_or_else(|| anyhow!("{}: is missing", run.config(name).display()))?;
+    detach(context, run, (row.id, &mut domain), half)
+}

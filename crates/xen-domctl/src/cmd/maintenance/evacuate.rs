@@ -1,0 +1,52 @@
+//! `xen-domctl maintenance NODE on --evacuate`: moves all data off a host's disks. That comes before the maintenance
+//! itself, which would make the copies there stale.
+
+use std::io::Write;
+
+use nines_cli::{No, clean, log};
+use nines_proto::ctl::MemberState;
+
+use crate::cluster::situation;
+use crate::context::Context;
+use crate::volume::disks::Disks;
+
+/// A command that is interrupted can be typed again. The move that has begun goes on without it.
+pub fn evacuate(context: &Context, node: &str, dry_run: bool) -> anyhow::Result<()> {
+    let situation = situation(&mut context.cluster()?.client)?;
+    let host = situation.nodes.get(node).ok_or_else(|| No(format!("{node}: not one of the cluster's nodes")))?;
+    if host.state != MemberState::Member {
+        return Err(No(format!("{node}: is away, so its data cannot be read; see xen-domctl heal --rebuild")).into());
+    }
+    if host.report.is_none() && node != situation.node {
+        return Err(No(format!("{node}: xen-keeper has not run there, so nobody knows which disks it has")).into());
+    }
+    let (vg_tool, disks) = (&context.vg_tool, Disks::read(&context.vg_tool, &situation.node)?);
+    let stays =
+        |other: &str| other != node && !situation.nodes.get(other).is_some_and(xen_plan::Node::is_in_maintenance);
+    let (own, mut moves, mut out) = (disks.of_host(node).collect::<Vec<_>>(), Vec::new(), nines_cli::stdout());
+    for disk in own.iter().filter(|disk| !disk.volumes.is_empty()) {
+        writeln!(out, "{}: {}", disk.path, Vec::from_iter(disk.volumes.iter().map(String::as_str)).join(" "))?;
+        let destinations = disks.free(disk.group, stays);
+        if destinations.is_empty() {
+            return Err(No(format!("{node}: no other host has a disk in the group {}", disk.group)).into());
+        }
+        moves.push([&["--", disk.path], &destinations[..]].concat());
+    }
+    for domain in situation.held.keys().filter(|domain| situation.is_on(domain, node)) {
+        writeln!(out, "{}: moves afterwards", clean(domain))?;
+    }
+    out.flush()?;
+    // Nothing changes unless there is room.
+    moves.iter().try_for_each(|disks| vg_tool.run_shown(&[&["pvmove", "--test", "--quiet"], &disks[..]].concat()))?;
+    if dry_run {
+        return Ok(());
+    }
+    for disk in own.iter().filter(|disk| disks.free(disk.group, |_| true).contains(&disk.path)) {
+        vg_tool.run_shown(&["pvchange", "--quiet", "--allocatable", "n", "--", disk.path])?;
+        log(format_args!("{0}: takes no new data, nor rebuilds; to undo that: vg-tool pvchange -x y {0}", disk.path));
+    }
+    moves.iter().try_for_each(|disks| vg_tool.run_shown(&[&["pvmove"], &disks[..]].concat()))?;
+    let steps: String = own.iter().map(|disk| format!("vg-tool vgreduce {} {}; ", disk.group, disk.path)).collect();
+    log(format_args!("{node}: its disks are empty; when its domains have left: {steps}cluster-leave --remove there"));
+    Ok(())
+}

@@ -1,0 +1,181 @@
+//! `xen-domctl scrub`: reads all copies of a running domain's data, so that a bad sector shows while the others are good.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, anyhow};
+use md_format::scrub::{Piece, pieces};
+use nines_cli::{Exit, No, clean, log, now};
+use nines_proto::ctl::Mode;
+use nines_proto::records::copies::{Copy, Last};
+use nines_proto::records::mirrors::Stored;
+use nines_proto::records::{SCRUB_EVERY, Scrub, keys};
+use nines_sys::blk::Disk;
+use nines_sys::dm::Control;
+use replica::host_raid::Top;
+use xen_plan::Situation;
+
+use crate::cluster::{Cluster, situation};
+use crate::context::Context;
+use crate::mirror::all_gates;
+use crate::progress;
+
+/// Time between two looks at the kernel's scrub.
+const LOOK: Duration = Duration::from_secs(1);
+/// With more unreadable pieces than this, the whole disk is failing. That is vg-keeper's business.
+const MOST_BAD: usize = 64;
+const INTERRUPTED: &str = "a copy has failed, or the domain has moved";
+
+/// Without a `domain`, scrubs those of this host that are due.
+pub fn scrub(context: &Context, domain: Option<&str>) -> anyhow::Result<Exit> {
+    if let Some(name) = domain {
+        return scrub_one(context, name);
+    }
+    let situation = situation(&mut context.cluster()?.client)?;
+    let is_due = |name: &&String| {
+        let is_recent = situation.scrubs.get(*name).is_some_and(|last| now().abs_diff(last.time) < SCRUB_EVERY);
+        situation.is_on(name, &situation.node) && !situation.copies[*name].is_empty() && !is_recent
+    };
+    let mut exit = Exit::Ok;
+    for name in situation.copies.keys().filter(is_due) {
+        match scrub_one(context, name) {
+            Ok(Exit::Ok) => {}
+            Ok(worse) => exit = worse,
+            // It is still due at the next run, and cluster-stat warns when it is overdue.
+            Err(error) => log(format_args!("{error:#}")),
+        }
+    }
+    Ok(exit)
+}
+
+fn scrub_one(context: &Context, name: &str) -> anyhow::Result<Exit> {
+    let mut cluster = context.cluster()?;
+    let generation = cluster.require_ours(name)?.generation;
+    let situation = situation(&mut cluster.client)?;
+    let copies = situation.copies.get(name).filter(|copies| !copies.is_empty());
+    let copies = copies.ok_or_else(|| No(format!("{name}: has no mirror")))?;
+    if let Some(stale) = copies.iter().find(|copy| !copy.current) {
+        return Err(No(format!("{name}: not scrubbed: {} is not in sync", stale.volume)).into());
+    }
+    // The disks of a host serve one scrub at a time. The locks end with this connection.
+    for host in copies.iter().map(|copy| &copy.home).collect::<BTreeSet<_>>() {
+        cluster.client.lock(&format!("S_{host}"), Mode::Ex, None, &format!("scrub of {name}"))?;
+    }
+    let (in_halves, in_legs, bad) =
+        compare(context, &mut cluster, &situation, name).with_context(|| format!("{name}: not scrubbed"))?;
+    if cluster.require_ours(name)?.generation != generation {
+        return Err(No(format!("{name}: not scrubbed: {INTERRUPTED}")).into());
+    }
+    let former = situation.scrubs.get(name);
+    let scrub = Scrub {
+        time: now(),
+        different: in_halves + in_legs,
+        unexplained: in_legs + former.map_or(0, |former| in_halves.saturating_sub(former.different)),
+        unreadable: bad.iter().map(|copy| copy.volume.clone()).collect(),
+        unknown: former.map(|former| former.unknown.clone()).unwrap_or_default(),
+    };
+    let (_, entry) = cluster.client.get(&keys::scrub(name), false)?;
+    cluster.replace(keys::scrub(name), Some(serde_json::to_string(&scrub)?), entry.map_or(0, |it| it.revision))?;
+    let mut out = nines_cli::stdout();
+    writeln!(out, "{name}: scrubbed: {} KiB differ", scrub.different >> 10)?;
+    // If several halves have bad sectors, none may be overwritten: each may have the only good copy of a sector.
+    if let [Copy { id, volume, .. }] = &bad[..] {
+        cluster.change_copies(name, |record| {
+            if record.without(id, now(), "") != Err(Last) {
+                *record = record.with_spoiled(id, now(), "a scrub could not read it");
+            }
+        })?;
+        writeln!(out, "{name}: {} has unreadable sectors, and is resynced", clean(volume))?;
+    } else if !bad.is_empty() {
+        writeln!(out, "{name}: {} have unreadable sectors", clean(&scrub.unreadable.join(" and ")))?;
+    }
+    Ok(if scrub.unexplained == 0 && bad.is_empty() { Exit::Ok } else { Exit::No })
+}
+
+/// How many bytes differ between halves and between legs, and the halves with unreadable sectors.
+fn compare<'a>(
+    context: &Context,
+    cluster: &mut Cluster,
+    situation: &'a Situation,
+    name: &str,
+) -> anyhow::Result<(u64, u64, Vec<&'a Copy>)> {
+    let (copies, mut in_halves, mut in_legs, mut bad) = (&situation.copies[name], 0, 0, Vec::<&Copy>::new());
+    for copy in copies {
+        let first = copies.iter().find(|first| first.array == copy.array).unwrap_or(copy);
+        let volume = situation.volume_of(name, copy);
+        match (volume == copy.volume, first.id == copy.id) {
+            (false, true) => in_legs += compare_legs(context, cluster, volume, &copy.array)?,
+            (true, false) => in_halves += compare_halves([first, copy], &mut bad)?,
+            _ => {}
+        }
+    }
+    bad.sort_by_key(|copy| &copy.id);
+    bad.dedup_by_key(|copy| &copy.id);
+    Ok((in_halves, in_legs, bad))
+}
+
+/// Has the kernel compare the legs. It also writes unreadable sectors again, from another leg.
+fn compare_legs(context: &Context, cluster: &mut Cluster, volume: &str, id: &str) -> anyhow::Result<u64> {
+    // Each new table ends the scrub, and gives the record a new revision.
+    let mut revision = || Stored::get(&mut cluster.client, id).map(|it| it.revision).map_err(anyhow::Error::msg);
+    let (control, before) = (Control::open()?, revision()?);
+    let top = || Top::of(&control, id).filter(|top| top.is_raid).ok_or_else(|| anyhow!("{volume}: is no active raid1"));
+    let sectors = top()?.synced.1;
+    context.vg_tool.run_shown(&["lvchange", "--syncaction", "check", "--", volume])?;
+    let wait = || {
+        loop {
+            thread::sleep(LOOK);
+            match top()? {
+                top if top.action == "check" => {}
+                top => return anyhow::Ok(top.mismatches * 512),
+            }
+        }
+    };
+    let different = progress::during(volume, sectors >> 11, || Some(top().ok()?.synced.0 * 512), wait)?;
+    if revision()? == before { Ok(different) } else { Err(anyhow!(INTERRUPTED)) }
+}
+
+fn compare_halves<'a>(halves: [&'a Copy; 2], bad: &mut Vec<&'a Copy>) -> anyhow::Result<u64> {
+    // The devices are opened for each piece, so that the domain can stop or move meanwhile.
+    let open = || {
+        let gates = all_gates();
+        let open = |half: &Copy| {
+            let gate = gates.iter().find(|gate| gate.id == half.id && gate.holds && !gate.failed);
+            anyhow::Ok(Disk::open_killable(&gate.context(INTERRUPTED)?.device())?)
+        };
+        anyhow::Ok([open(halves[0])?, open(halves[1])?])
+    };
+    let read = |piece: &Piece| open().map(|[first, second]| piece.different([&first, &second]));
+    let all = open().and_then(|[first, second]| Ok(pieces([&first, &second])?))?;
+    let (total, done) = (all.clone().map(|piece| piece.length).sum::<u64>(), AtomicU64::new(0));
+    anyhow::ensure!(total > 0, "{} has no md superblock", halves[1].volume);
+    let work = || {
+        let (mut different, mut unread) = (0, Vec::new());
+        for piece in all {
+            let began = Instant::now();
+            match read(&piece)? {
+                Ok(bytes) => different += bytes,
+                Err(_) if unread.len() < MOST_BAD => unread.push(piece),
+                Err([_, second]) => return Err(anyhow!("{}: cannot be read", halves[usize::from(second)].volume)),
+            }
+            done.fetch_add(piece.length, Relaxed);
+            // The guest has the disks to itself for half of the time.
+            thread::sleep(began.elapsed().min(LOOK));
+        }
+        // The cause may have been the network.
+        for piece in &unread {
+            match read(piece)? {
+                Ok(bytes) => different += bytes,
+                Err(fails) => {
+                    bad.extend(halves.into_iter().zip(fails).filter(|(_, fails)| *fails).map(|(half, _)| half));
+                }
+            }
+        }
+        Ok(different)
+    };
+    progress::during(&halves[1].volume, total >> 20, || Some(done.load(Relaxed)), work)
+}

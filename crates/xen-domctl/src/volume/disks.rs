@@ -1,0 +1,110 @@
+//! The disks of the clustered groups as this host sees them now: whose they are, and what is on them.
+
+use std::collections::BTreeSet;
+
+use nines_proto::records::groups::Space;
+use serde::Deserialize;
+use xen_plan::Situation;
+
+use super::VgTool;
+
+/// A row of `pvs`.
+#[derive(Debug, Deserialize)]
+struct Row {
+    pv_name: String,
+    pv_host: String,
+    pv_attr: String,
+    pv_size: String,
+    pv_free: String,
+    vg_name: String,
+    vg_attr: String,
+    vg_uuid: String,
+}
+
+/// A row of `lvs`. A volume has one for each of its segments.
+#[derive(Debug, Deserialize)]
+struct Segment {
+    vg_name: String,
+    /// The name of a hidden volume is in brackets.
+    lv_name: String,
+    lv_attr: String,
+    /// Such as `/dev/sdb(0),/dev/sdc(7)`.
+    devices: String,
+}
+
+impl Segment {
+    fn is_on(&self, disk: &str) -> bool {
+        self.devices.split(',').any(|place| place.rsplit_once('(').is_some_and(|(path, _)| path == disk))
+    }
+
+    /// Its volume, as VG/LV.
+    fn volume(&self) -> String {
+        format!("{}/{}", self.vg_name, self.lv_name.trim_matches(['[', ']']))
+    }
+}
+
+/// A disk of a host that is in reach.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Disk<'a> {
+    pub path: &'a str,
+    pub group: &'a str,
+    /// The volumes and the parts of volumes on it, as VG/LV.
+    pub volumes: BTreeSet<String>,
+}
+
+#[derive(Debug)]
+pub struct Disks {
+    /// The disks that are in reach.
+    rows: Vec<Row>,
+    segments: Vec<Segment>,
+}
+
+impl Disks {
+    /// `node` is this host.
+    pub fn read(vg_tool: &VgTool, node: &str) -> anyhow::Result<Self> {
+        let mut rows: Vec<Row> =
+            vg_tool.report("pvs", "pv_name,pv_host,pv_attr,pv_size,pv_free,vg_name,vg_attr,vg_uuid")?;
+        rows.retain(|row| row.vg_attr.ends_with('c') && !row.pv_attr.ends_with('m'));
+        for row in rows.iter_mut().filter(|row| row.pv_host.is_empty()) {
+            node.clone_into(&mut row.pv_host);
+        }
+        Ok(Self { rows, segments: vg_tool.report("lvs --all", "vg_name,lv_name,lv_attr,devices")? })
+    }
+
+    fn allocatable(&self) -> impl Iterator<Item = &Row> {
+        self.rows.iter().filter(|disk| disk.pv_attr.starts_with('a'))
+    }
+
+    /// Replaces what the cluster's keys say of each host's space.
+    pub fn update(&self, situation: &mut Situation) {
+        situation.groups.values_mut().for_each(|group| group.hosts.clear());
+        for disk in self.allocatable() {
+            let [size, free] = [&disk.pv_size, &disk.pv_free].map(|bytes| bytes.parse().unwrap_or(0));
+            let group = situation.groups.entry(disk.vg_uuid.replace('-', "")).or_default();
+            group.hosts.entry(disk.pv_host.clone()).or_default().add(Space { size, free });
+        }
+    }
+
+    /// Whether a half or a leg lies on a missing disk.
+    pub fn miss(&self, volume: &str) -> bool {
+        self.segments.iter().any(|segment| segment.lv_attr.get(8..9) == Some("p") && segment.volume() == volume)
+    }
+
+    pub fn of_host<'a>(&'a self, host: &'a str) -> impl Iterator<Item = Disk<'a>> {
+        self.rows.iter().filter(move |disk| disk.pv_host == host).map(|disk| {
+            let on_it = self.segments.iter().filter(|segment| segment.is_on(&disk.pv_name));
+            Disk { path: &disk.pv_name, group: &disk.vg_name, volumes: on_it.map(Segment::volume).collect() }
+        })
+    }
+
+    /// The disks that can take data of this group, on the hosts that are `wanted`.
+    pub fn free(&self, group: &str, wanted: impl Fn(&str) -> bool) -> Vec<&str> {
+        let disks = self.allocatable().filter(|disk| disk.vg_name == group);
+        disks.filter(|disk| wanted(&disk.pv_host)).map(|disk| disk.pv_name.as_str()).collect()
+    }
+
+    /// The disks of `host` that can take data of this volume.
+    pub fn free_on(&self, volume: &str, host: &str) -> Vec<&str> {
+        self.free(volume.split('/').next().unwrap_or_default(), |other| other == host)
+    }
+}

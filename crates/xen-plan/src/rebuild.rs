@@ -1,0 +1,305 @@
+//! Plans rebuilds: which lost copies get new extents now, and on which hosts.
+//!
+//! Every host computes the same list, and the host of a domain carries out that domain's part. The list is not stored.
+//! A rebuild that has begun shows in the group's metadata and in the record of the copy, so it is never begun twice.
+
+use std::cell::LazyCell;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use nines_proto::ctl::{MemberState, age};
+use nines_proto::records::copies::{Copy, REBUILDING};
+use nines_proto::records::groups::group_of;
+use nines_proto::records::{Enrolment, NEVER, REBUILD_AFTER};
+
+use crate::place::{Board, Hindrance};
+use crate::situation::Situation;
+
+/// The disks of a host are read for at most this many resyncs at a time, and written for as many.
+const AT_ONCE: usize = 2;
+/// A disk that has failed in a working host is given up after this many seconds. Nothing is likely to bring it back.
+const DISK_FAILED: u64 = 300;
+/// A copy that was never in sync is given up after this many seconds. Its host's return would save little.
+const UNFINISHED: u64 = 30;
+/// A resync begins within this many seconds after its copy has got new extents.
+const BEGINS: u64 = 600;
+/// A resync without progress for this many seconds keeps no other from its turn. Its source may be dead.
+const STALLED: u64 = 6 * 3600;
+
+/// A copy that a domain lacks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Rebuild {
+    pub domain: String,
+    /// The half, or the volume that its host mirrors or is to mirror, as VG/LV.
+    pub volume: String,
+    /// The id of the lost copy. `None`: the volume needs one more copy than it has.
+    pub lost: Option<String>,
+    pub outlook: Outlook,
+}
+
+/// What happens about a missing copy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outlook {
+    /// It is to be rebuilt on this host now, if its disk is still away.
+    Due(String),
+    /// It is rebuilt after this many seconds, unless its disk returns.
+    Waits(u64),
+    /// Other rebuilds occupy the disks.
+    Queued,
+    Maintenance(String),
+    /// Only a person begins the rebuild.
+    ByHand,
+    Stopped,
+    NoSource,
+    NoHost,
+    NoRoom,
+    /// Only the guest can give its own mirror more members.
+    GuestOnly,
+}
+
+impl Outlook {
+    /// Whether nothing happens until a person gives the cluster another disk.
+    #[must_use]
+    pub fn needs_disk(&self) -> bool {
+        matches!(self, Self::NoHost | Self::NoRoom)
+    }
+}
+
+impl fmt::Display for Outlook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Due(host) => write!(f, "rebuild on {host}"),
+            Self::Waits(seconds) => write!(f, "rebuild in {}", age(*seconds, 0)),
+            Self::Queued => f.write_str("rebuild after others"),
+            Self::Maintenance(host) => write!(f, "no rebuild during the maintenance of {host}"),
+            Self::ByHand => f.write_str("no rebuild without xen-domctl heal --rebuild"),
+            Self::Stopped => f.write_str("no rebuild until the domain runs"),
+            Self::NoSource => f.write_str("no rebuild: no copy in sync is in reach"),
+            Self::NoHost => f.write_str("no rebuild: no other host has a disk"),
+            Self::NoRoom => f.write_str("no rebuild: no other host has room"),
+            Self::GuestOnly => f.write_str("no rebuild: only the guest can add members to its mirror"),
+        }
+    }
+}
+
+/// A missing copy, before it has a host.
+struct Lack<'a> {
+    domain: &'a str,
+    enrolment: Option<&'a Enrolment>,
+    volume: &'a str,
+    lost: Option<&'a Copy>,
+    /// The id of the volume or of one of its copies.
+    id: &'a str,
+    /// The same for all copies of this data.
+    array: &'a str,
+    size: u64,
+    /// The hosts with other copies, and those of them that have a copy in sync and answer.
+    taken: Vec<&'a str>,
+    sources: Vec<&'a str>,
+    /// Why no host is looked for now.
+    obstacle: Option<Outlook>,
+}
+
+/// How many resyncs read from each host, and write to it. And how many bytes this plan gives away in each group.
+#[derive(Default)]
+struct Load<'a> {
+    reads: BTreeMap<&'a str, usize>,
+    writes: BTreeMap<&'a str, usize>,
+    given: BTreeMap<(&'a str, &'a str), u64>,
+    /// The mirrors that get a copy in this plan, with their domains. Another copy waits until the host of that one is recorded.
+    mirrors: BTreeSet<(&'a str, &'a str)>,
+}
+
+impl<'a> Load<'a> {
+    fn add(&mut self, source: &'a str, destination: &'a str) {
+        *self.reads.entry(source).or_default() += 1;
+        *self.writes.entry(destination).or_default() += 1;
+    }
+}
+
+impl Situation {
+    /// The missing copies of all domains at the time `now`, the most urgent first. The domain `ordered` does not wait,
+    /// because a person has asked for its rebuild.
+    #[must_use]
+    pub fn rebuilds(&self, now: u64, ordered: Option<&str>) -> Vec<Rebuild> {
+        let (mut lacks, mut load) = (Vec::new(), Load::default());
+        let exists = |domain: &&String| self.held.contains_key(*domain) || self.domains.contains_key(*domain);
+        for domain in self.copies.keys().filter(exists) {
+            self.find_lacks(domain, (now, ordered == Some(domain)), &mut lacks, &mut load);
+        }
+        lacks.sort_by_key(|lack| {
+            (lack.sources.len(), lack.enrolment.map_or(u32::MAX, |it| it.class), lack.size, lack.domain)
+        });
+        let board = LazyCell::new(|| Board::new(self));
+        let plan = |lack: Lack<'_>, outlook| Rebuild {
+            domain: lack.domain.to_owned(),
+            volume: lack.volume.to_owned(),
+            lost: lack.lost.map(|copy| copy.id.clone()),
+            outlook,
+        };
+        let mut rebuilds = Vec::new();
+        for lack in lacks {
+            let outlook = match (&lack.obstacle, self.destinations(&lack, &load)) {
+                (Some(Outlook::Waits(_)) | None, Err(none)) => none,
+                (Some(obstacle), _) => obstacle.clone(),
+                (None, Ok(hosts)) => self.choose(&lack, hosts, &board, &mut load, ordered == Some(lack.domain)),
+            };
+            rebuilds.push(plan(lack, outlook));
+        }
+        rebuilds
+    }
+
+    fn is_member(&self, host: &str) -> bool {
+        self.nodes.get(host).is_some_and(|node| node.state == MemberState::Member)
+    }
+
+    /// Whether the copy's host is known, and does not answer.
+    fn is_away(&self, copy: &Copy) -> bool {
+        self.nodes.contains_key(&copy.home) && !self.is_member(&copy.home)
+    }
+
+    /// Whether the copy's disk works, so that it needs a resync at most.
+    fn is_in_use(&self, copy: &Copy, now: u64) -> bool {
+        let has_begun = copy.why == REBUILDING && now.abs_diff(copy.since) < BEGINS;
+        let is_attached = copy.current || copy.resync || copy.fill.is_some() || copy.attached.is_some();
+        !self.is_away(copy) && (is_attached || has_begun)
+    }
+
+    /// Adds the missing copies of one domain to `lacks`, and its resyncs to `load`.
+    fn find_lacks<'a>(
+        &'a self,
+        domain: &'a str,
+        (now, is_ordered): (u64, bool),
+        lacks: &mut Vec<Lack<'a>>,
+        load: &mut Load<'a>,
+    ) {
+        let enrolment = self.domains.get(domain).map(|keyed| &keyed.value);
+        let wanted = enrolment.and_then(|enrolment| enrolment.copies).map(usize::from);
+        let runs = self.held.get(domain).is_some_and(|holder| self.is_member(&holder.node));
+        let lack = |volume, id, size, taken, sources: Vec<_>| {
+            let obstacle = match () {
+                () if sources.is_empty() => Some(Outlook::NoSource),
+                () => (!runs).then_some(Outlook::Stopped),
+            };
+            Lack { domain, enrolment, volume, lost: None, id, array: id, size, taken, sources, obstacle }
+        };
+        for single in self.unmirrored(domain).filter(|_| wanted.is_some_and(|wanted| wanted > 1)) {
+            let home = vec![single.home.as_str()];
+            lacks.push(lack(&single.volume, &single.id, single.size, home.clone(), home));
+        }
+        let mut mirrors: BTreeMap<&str, Vec<&Copy>> = BTreeMap::new();
+        self.copies[domain].iter().for_each(|copy| mirrors.entry(&copy.array).or_default().push(copy));
+        for copies in mirrors.into_values() {
+            let (working, lost): (Vec<&Copy>, Vec<_>) = copies.iter().partition(|copy| self.is_in_use(copy, now));
+            let homes =
+                |copies: &mut dyn Iterator<Item = &&'a Copy>| copies.map(|copy| &*copy.home).collect::<Vec<_>>();
+            let sources = homes(&mut working.iter().filter(|copy| copy.current));
+            let is_resyncing = |copy: &&&Copy| {
+                let has_begun = copy.fill.is_some() || copy.why == REBUILDING && copy.taken_back != Some(false);
+                !copy.current && has_begun && now.abs_diff(copy.fill.map_or(copy.since, |fill| fill.noted)) < STALLED
+            };
+            // md reads from the first copy that is in sync.
+            if let Some(source) = sources.first().filter(|_| runs) {
+                working.iter().filter(is_resyncing).for_each(|copy| load.add(source, &copy.home));
+            }
+            let size = copies.iter().map(|copy| copy.size).max().unwrap_or(0);
+            let of = |copy: &'a Copy, lost: Option<&Copy>| {
+                let taken = homes(&mut copies.iter().filter(|other| lost.is_none_or(|lost| other.id != lost.id)));
+                Lack {
+                    array: &copy.array,
+                    ..lack(self.volume_of(domain, copy), &copy.id, size, taken, sources.clone())
+                }
+            };
+            let missing = wanted.unwrap_or(copies.len()).saturating_sub(working.len());
+            for copy in lost.iter().take(missing) {
+                let lack = of(copy, Some(copy));
+                let obstacle = lack.obstacle.or_else(|| self.delay(copy, enrolment, now).filter(|_| !is_ordered));
+                lacks.push(Lack { lost: Some(copy), obstacle, ..lack });
+            }
+            // A leg is added only to a mirror that is in sync, and one at a time.
+            if missing > 0 && sources.len() == copies.len() {
+                let lack = of(copies[0], None);
+                let is_guests = lack.volume == copies[0].volume;
+                lacks.push(Lack { obstacle: is_guests.then_some(Outlook::GuestOnly).or(lack.obstacle), ..lack });
+            }
+        }
+    }
+
+    /// Why a lost copy is not given up yet.
+    fn delay(&self, copy: &Copy, enrolment: Option<&Enrolment>, now: u64) -> Option<Outlook> {
+        let host = self.nodes.get(&copy.home);
+        if host.is_some_and(crate::Node::is_in_maintenance) {
+            return Some(Outlook::Maintenance(copy.home.clone()));
+        }
+        let after = enrolment.map_or(NEVER, |enrolment| enrolment.rebuild_after.unwrap_or(REBUILD_AFTER));
+        let after = match () {
+            () if after >= NEVER => return Some(Outlook::ByHand),
+            () if copy.why == REBUILDING && !copy.current => after.min(UNFINISHED),
+            () if self.is_member(&copy.home) => after.min(DISK_FAILED),
+            () => after,
+        };
+        // A time in the future is from a wrong clock, and must not put the rebuild off.
+        let times = [Some(copy.since), host.and_then(|host| host.since)].into_iter().flatten();
+        let since = times.filter(|time| *time <= now.saturating_add(after)).max().unwrap_or(0);
+        Some(since.saturating_add(after).saturating_sub(now)).filter(|left| *left > 0).map(Outlook::Waits)
+    }
+
+    /// The hosts that could take the copy, each with its free bytes.
+    fn destinations<'a>(&'a self, lack: &Lack<'a>, load: &Load<'a>) -> Result<Vec<(&'a str, u64)>, Outlook> {
+        let group = group_of(lack.id);
+        let is_fit =
+            |host: &str| self.is_member(host) && !self.nodes[host].is_in_maintenance() && !lack.taken.contains(&host);
+        let hosts = self.groups.get(group).into_iter().flat_map(|group| &group.hosts).filter(|(host, _)| is_fit(host));
+        let given = |host: &str| load.given.get(&(group, host)).copied().unwrap_or(0);
+        let mut hosts: Vec<_> = hosts.map(|(host, space)| (&**host, space.free.saturating_sub(given(host)))).collect();
+        let none = if hosts.is_empty() { Outlook::NoHost } else { Outlook::NoRoom };
+        // A leg also needs an extent for its bitmap.
+        let is_half = lack.lost.is_some_and(|copy| copy.volume == lack.volume);
+        hosts.retain(|(_, free)| *free >= lack.size.saturating_add((!is_half).into()).max(1));
+        if hosts.is_empty() { Err(none) } else { Ok(hosts) }
+    }
+
+    /// Takes the host with most room, among those where the domain could run if there are any.
+    fn choose<'a>(
+        &self,
+        lack: &Lack<'a>,
+        mut hosts: Vec<(&'a str, u64)>,
+        board: &Board<'_>,
+        load: &mut Load<'a>,
+        is_ordered: bool,
+    ) -> Outlook {
+        let cannot_run = |host: &str| {
+            let hindrance = lack.enrolment.and_then(|enrolment| board.hindrance(lack.domain, enrolment, host));
+            hindrance.is_some_and(|it| !matches!(it, Hindrance::Processor(_))) && !self.is_on(lack.domain, host)
+        };
+        let count = |counts: &BTreeMap<&str, usize>, host: &str| counts.get(host).copied().unwrap_or(0);
+        let source = lack.sources.first().copied().unwrap_or_default();
+        if load.mirrors.contains(&(lack.domain, lack.array)) || !is_ordered && count(&load.reads, source) >= AT_ONCE {
+            return Outlook::Queued;
+        }
+        let any_could_run = hosts.iter().any(|(host, _)| !cannot_run(host));
+        hosts.retain(|(host, _)| !(any_could_run && cannot_run(host)));
+        hosts.retain(|(host, _)| is_ordered || count(&load.writes, host) < AT_ONCE);
+        let Some((host, _)) = hosts.into_iter().min_by_key(|(_, free)| Reverse(*free)) else { return Outlook::Queued };
+        load.mirrors.insert((lack.domain, lack.array));
+        if self.will_rebuild(lack.domain) {
+            let given = load.given.entry((group_of(lack.id), host)).or_default();
+            *given = given.saturating_add(lack.size);
+            // Other rebuilds do not wait for one that may never happen: the disk may be there after all, and a volume
+            // may be of a kind that cannot be mirrored.
+            if lack.lost.is_some_and(|copy| self.is_away(copy)) {
+                load.add(source, host);
+            }
+        }
+        Outlook::Due(host.to_owned())
+    }
+
+    /// Whether the domain's keeper is likely to begin a rebuild that is due. A keeper whose report has no time is of a
+    /// version without rebuilds.
+    fn will_rebuild(&self, domain: &str) -> bool {
+        let host = self.held.get(domain).and_then(|holder| self.nodes.get(&holder.node));
+        let report = host.filter(|host| !host.is_in_maintenance()).and_then(|host| host.report.as_ref());
+        report.is_some_and(|report| report.value.time.is_some() && !report.value.not_rebuilt.contains(domain))
+    }
+}

@@ -1,0 +1,89 @@
+//! Finds the copies that should move to other hosts, so that the hosts' disks are about equally full.
+
+use std::collections::BTreeMap;
+
+use nines_proto::ctl::MemberState;
+use nines_proto::records::copies::Copy;
+use nines_proto::records::groups::{Space, group_of};
+
+use crate::situation::Situation;
+
+/// After a move, its destination must be emptier by this share than its source was. Less is not worth the copying.
+const WORTH: f64 = 0.02;
+
+/// A move of one copy to the disks of another host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Transfer {
+    pub domain: String,
+    /// The half, or the volume that has the leg, as VG/LV.
+    pub volume: String,
+    pub from: String,
+    pub to: String,
+    /// In bytes.
+    pub size: u64,
+}
+
+/// How full the disks are if `change` more bytes are in use, from 0 to 1.
+fn fullness(space: Space, change: f64) -> f64 {
+    (space.size.saturating_sub(space.free) as f64 + change) / space.size.max(1) as f64
+}
+
+impl Situation {
+    /// Lists the moves in the order in which they fit, and changes the situation as if they were made. Only the copies of
+    /// mirrors that are in sync move.
+    pub fn spread(&mut self) -> Vec<Transfer> {
+        let mut transfers = Vec::new();
+        for group in self.groups.keys().cloned().collect::<Vec<_>>() {
+            // Each move makes the hosts more even. The limit only guards against absurd numbers in keys.
+            for _ in 0..2 * self.copies.values().map(Vec::len).sum::<usize>() {
+                let Some((transfer, id)) = self.next_transfer(&group) else { break };
+                let copies = self.copies.get_mut(&transfer.domain).into_iter().flatten();
+                copies.filter(|copy| copy.id == id).for_each(|copy| copy.home.clone_from(&transfer.to));
+                for (host, space) in self.groups.get_mut(&group).into_iter().flat_map(|group| &mut group.hosts) {
+                    if *host == transfer.from {
+                        space.free = space.free.saturating_add(transfer.size);
+                    } else if *host == transfer.to {
+                        space.free = space.free.saturating_sub(transfer.size);
+                    }
+                }
+                transfers.push(transfer);
+            }
+        }
+        transfers
+    }
+
+    /// The best move from the fullest host that has one, and the id of its copy.
+    fn next_transfer(&self, group: &str) -> Option<(Transfer, String)> {
+        let works = |host: &str| {
+            self.nodes.get(host).is_some_and(|node| node.state == MemberState::Member && !node.is_in_maintenance())
+        };
+        let mut hosts: Vec<_> = self.groups.get(group)?.hosts.iter().filter(|(host, _)| works(host)).collect();
+        hosts.sort_by(|(_, a), (_, b)| fullness(**a, 0.0).total_cmp(&fullness(**b, 0.0)));
+        let mut movable: BTreeMap<&str, Vec<(&String, &Copy)>> = BTreeMap::new();
+        for (domain, copies) in self.copies.iter().filter(|(domain, _)| self.domains.contains_key(*domain)) {
+            let is_sound = copies.iter().all(|copy| copy.current && works(&copy.home));
+            for copy in copies.iter().filter(|copy| is_sound && copy.size > 0 && group_of(&copy.id) == group) {
+                movable.entry(&copy.home).or_default().push((domain, copy));
+            }
+        }
+        let mut pairs =
+            hosts.iter().enumerate().rev().flat_map(|(at, from)| hosts[..at].iter().map(move |to| (from, to)));
+        pairs.find_map(|((from, source), (to, destination))| {
+            let (before, even) = (fullness(**source, 0.0), fullness(**destination, 0.0) + 2.0 * WORTH);
+            let after =
+                |copy: &Copy| fullness(**source, -(copy.size as f64)).max(fullness(**destination, copy.size as f64));
+            let fits = |(domain, copy): &&(&String, &Copy)| {
+                let is_there = |other: &Copy| other.array == copy.array && other.home == **to;
+                // A move that only swaps the roles of two hosts would be undone by the next run: a leg takes more
+                // than its size.
+                let [once, more] = [1.0, 1.25].map(|times| fullness(**destination, copy.size as f64 * times));
+                let is_better = more.max(once + WORTH) < before;
+                is_better && copy.size < destination.free && !self.copies[*domain].iter().any(is_there)
+            };
+            let candidates = movable.get(from.as_str()).filter(|_| before > even)?.iter().filter(fits);
+            let (domain, copy) = candidates.min_by(|(_, a), (_, b)| after(a).total_cmp(&after(b)))?;
+            let (volume, from, to) = (self.volume_of(domain, copy).to_owned(), (*from).clone(), (*to).clone());
+            Some((Transfer { domain: (*domain).clone(), volume, from, to, size: copy.size }, copy.id.clone()))
+        })
+    }
+}

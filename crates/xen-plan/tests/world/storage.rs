@@ -1,0 +1,135 @@
+//! The disks of the simulated hosts, with what vg-keeper and `xen-domctl heal --rebuild` do to the mirrors on them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use nines_proto::ctl::MemberState;
+use nines_proto::records::copies::{Copy, Record, Resync, Single};
+use nines_proto::records::groups::{Group, Space};
+use nines_proto::records::keys;
+use serde_json::json;
+use xen_plan::{Outcome, Outlook, Rebuild};
+
+use super::{EPOCH, World};
+
+const GROUP: &str = "gggggggggggggggggggggggggggggggg";
+/// A resync takes this many seconds.
+const RESYNC: u64 = 300;
+
+#[derive(Default)]
+pub struct Storage {
+    /// The size of each host's disk, in bytes.
+    pub disks: BTreeMap<String, u64>,
+    /// The hosts whose disk has failed.
+    pub failed: BTreeSet<String>,
+    /// The copies of each domain, and whether its host mirrors them.
+    mirrors: BTreeMap<String, (Vec<Copy>, bool)>,
+}
+
+impl World {
+    /// Gives the domain one mirror of `size` bytes, on these hosts.
+    pub fn mirror(&mut self, domain: &str, size: u64, homes: &[&str], by_host: bool) {
+        let copies =
+            homes.iter().enumerate().map(|(number, home)| Copy { current: true, ..copy(domain, number, home, size) });
+        self.storage.mirrors.insert(domain.into(), (copies.collect(), by_host));
+    }
+
+    /// The hosts of the domain's copies. `old:` marks a stale one.
+    pub fn homes(&self, domain: &str) -> String {
+        let home = |copy: &Copy| format!("{}{}", if copy.current { "" } else { "old:" }, copy.home);
+        self.storage.mirrors[domain].0.iter().map(home).collect::<Vec<_>>().join(" ")
+    }
+
+    /// Moves the domain's copy on `from`, as pvmove does.
+    pub fn move_copy(&mut self, domain: &str, from: &str, to: &str) {
+        let copies = self.storage.mirrors.get_mut(domain).unwrap().0.iter_mut();
+        copies.filter(|copy| copy.home == from).for_each(|copy| copy.home = to.into());
+        self.keep_copies();
+    }
+
+    fn reaches(&self, host: &str) -> bool {
+        self.hosts[host].state == MemberState::Member && !self.storage.failed.contains(host)
+    }
+
+    pub(super) fn has_data(&self, domain: &str) -> bool {
+        let mirror = self.storage.mirrors.get(domain);
+        mirror.is_none_or(|(copies, _)| copies.iter().any(|copy| copy.current && self.reaches(&copy.home)))
+    }
+
+    /// Fails the copies that are out of reach, resyncs the others, and writes the keys.
+    pub fn keep_copies(&mut self) {
+        let (now, mut mirrors) = (EPOCH + self.now.as_secs(), self.storage.mirrors.clone());
+        for (domain, (copies, by_host)) in &mut mirrors {
+            let host = self.locks.get(domain).map(|(host, _)| &self.hosts[host]);
+            let runs = host.is_some_and(|host| host.state == MemberState::Member) && self.has_data(domain);
+            for copy in copies.iter_mut().filter(|_| runs) {
+                if !self.reaches(&copy.home) {
+                    copy.since = if copy.current { now } else { copy.since };
+                    (copy.current, copy.fill) = (false, None);
+                } else if !copy.current
+                    && now >= copy.fill.get_or_insert(Resync::after(None, Some(0), now)).began + RESYNC
+                {
+                    (copy.current, copy.fill, copy.since, copy.why) = (true, None, now, String::new());
+                }
+            }
+            let mut record = Record { copies: copies.clone(), ..Record::default() };
+            if *by_host {
+                let Copy { array, home, size, .. } = copies[0].clone();
+                let legs = std::mem::take(&mut record.copies);
+                if legs.len() > 1 {
+                    self.put_changed(&format!("{}{array}", keys::MIRRORS), json!({ "legs": legs }).to_string());
+                }
+                record.singles.push(Single {
+                    volume: format!("vg/{domain}"),
+                    id: array,
+                    home,
+                    size,
+                    ..Single::default()
+                });
+            }
+            self.put_changed(&keys::copies(domain), serde_json::to_string(&record).unwrap());
+        }
+        self.storage.mirrors = mirrors;
+        if !self.storage.disks.is_empty() {
+            let used = |host: &str| -> u64 {
+                let copies = self.storage.mirrors.values().flat_map(|(copies, _)| copies);
+                copies.filter(|copy| copy.home == host).map(|copy| copy.size).sum()
+            };
+            let disks = self.storage.disks.iter().filter(|(host, _)| self.reaches(host));
+            let hosts =
+                disks.map(|(host, size)| (host.clone(), Space { size: *size, free: size - used(host) })).collect();
+            self.put_changed(&keys::group(GROUP), serde_json::to_string(&Group { hosts, ..Group::default() }).unwrap());
+        }
+    }
+
+    fn put_changed(&mut self, key: &str, value: String) {
+        if self.keys.get(key).is_none_or(|(_, former)| *former != value) {
+            self.put(key, Some(value), None);
+        }
+    }
+
+    /// As `xen-domctl heal --kept --rebuild` on `host`.
+    pub(super) fn rebuild(&mut self, host: &str, domain: &str) -> Outcome {
+        let now = EPOCH + self.now.as_secs();
+        if self.hosts[host].refuses.contains(domain) {
+            return Outcome::Refused("it has a snapshot".into());
+        }
+        let mut rebuilds = self.situation(host).rebuilds(now, None).into_iter();
+        let Some(Rebuild { lost, outlook: Outlook::Due(to), .. }) = rebuilds.find(|one| one.domain == domain) else {
+            return Outcome::Refused("nothing is due".into());
+        };
+        let copies = &mut self.storage.mirrors.get_mut(domain).unwrap().0;
+        let at = copies.iter().position(|copy| Some(&copy.id) == lost.as_ref()).unwrap_or_else(|| {
+            copies.push(copy(domain, copies.len(), "", copies[0].size));
+            copies.len() - 1
+        });
+        copies[at].rebuild_on(&to, now);
+        self.actions.push(format!("{host} rebuilds {domain} on {to}"));
+        self.keep_copies();
+        Outcome::Done
+    }
+}
+
+fn copy(domain: &str, number: usize, home: &str, size: u64) -> Copy {
+    let (volume, array) = (format!("vg/{domain}_{number}"), format!("{GROUP}{domain}"));
+    Copy { volume, id: format!("{array}{number}"), array, home: home.into(), size, ..Copy::default() }
+}

@@ -1,0 +1,92 @@
+#!/bin/sh
+# While two guests write: a disk is replaced, a host is added and filled, another one is evacuated and removed, and the
+# copies are scrubbed. The commands are those of fivenines-trouble(7). md runs in the hosts.
+# shellcheck disable=SC2016 # commands for the hosts
+. "$(dirname -- "$0")/../lib/base.sh"
+. "$top/tests/lib/lab.sh"
+. "$top/tests/lib/guests.sh"
+. "$top/tests/lib/halves.sh"
+. "$top/tests/lib/three-hosts.sh"
+three_hosts
+on node1 'vg-tool vgcreate vg /dev/vdc /dev/etherd/e0.2'
+two_guests vg /dev/vdc
+for guest in web db; do
+    on node1 "xen-domctl enroll $guest --rebuild-after never --prefer node1"
+    begins_to_write node1 $guest
+done
+are_all_on() { for guest in web db; do wait_for 120 are_on node1 $guest "$1" && goes_on $guest; done; }
+# pauses COMMAND...: runs it, and prints the longest time between two records of each guest.
+pauses() {
+    web=$(acknowledged web) db=$(acknowledged db)
+    "$@"
+    for from in "web $web" "db $db"; do
+        goes_on "${from% *}"
+        awk -v guest="${from% *}" -v from="${from#* }" '$1 == "record" && NF == 3 {
+                if ($2 > from && $3 - last > most) most = $3 - last; last = $3 }
+            END { print guest ": at most " most " ms between two records" }' "$tmp/${from% *}.log"
+    done
+}
+
+echo 'a linear volume gets a mirror, from another host'
+await node1 30 'cluster-stat | grep "if node1 fails, no copy of vg/db is left"'
+pauses example fivenines-trouble.7 mirror node3
+are_all_on 'node1 node2'
+
+echo 'a scrub finds a change behind the mirror'
+example fivenines-trouble.7 scrub
+on node1 'xen-domctl scrub && cluster-stat --check'
+# The guests do not use these blocks.
+for part in web_mirror1 db_rimage_1; do
+    on node1 "echo wrong | dd of=/dev/mapper/vg-$part-path bs=4k seek=5500 conv=sync oflag=direct status=none"
+done
+for guest in web db; do
+    fails 1 on node1 "xen-domctl scrub $guest"
+    on node2 "cluster-stat | grep 'scrub of $guest found [0-9]* KiB that differ'"
+done
+example fivenines-trouble.7 overwrite
+on node3 'vg-tool lvchange -y --rebuild /dev/etherd/e0.2 vg/web_mirror1'
+are_all_on 'node1 node2'
+equal 'afterwards' "$(on node1 'xen-domctl scrub web && xen-domctl scrub db' | xargs)" 'web: scrubbed: 0 KiB differ db: scrubbed: 0 KiB differ'
+
+echo 'a disk is replaced'
+id=$(on node2 'vg-tool pvs --noheadings -o pv_uuid /dev/vdc' | xargs)
+stop node2 target
+on node2 'dd if=/dev/zero of=/dev/vdc bs=1M count=128 oflag=direct status=none'
+are_all_on 'node1 old:node2'
+fails 1 on node1 'xen-domctl heal web --rebuild'
+says 'no other host has a disk'
+daemon node2 target aoe-vblade --control /run/aoe-vblade/0.sock --replaces "$id" 0 2 eth1 /dev/vdb
+pauses example fivenines-trouble.7 adopt node2
+are_all_on 'node1 node2'
+
+echo 'a host is added and filled'
+pauses example fivenines-trouble.7 add
+await node1 30 'xen-domctl balance --data --dry-run | grep "no copy would be better"'
+[ "$(on node1 'vg-tool pvs --noheadings -o pv_pe_alloc_count /dev/etherd/e0.3')" -gt 0 ] || fail 'node3 has no data'
+
+echo 'a host is evacuated and removed'
+pauses example fivenines-trouble.7 evacuate
+await node1 60 'xen-domctl maintenance node2'
+are_all_on 'node1 node3'
+on node2 'cluster-leave --remove'
+"$LAB" kill node2
+are_all_on 'node1 node3'
+equal 'starts of guests' "$(on node1 'cat /run/xl/last-id')" 2
+
+echo 'a person has a copy rebuilt, and the cluster adds one'
+on node1 'vg-tool vgextend vg /dev/vdb'
+daemon node3 second aoe-vblade --control /run/aoe-vblade/1.sock 1 3 eth1 /dev/vdb
+await node1 30 'aoe-discover && aoe-stat e1.3'
+on node1 'vg-tool vgextend vg /dev/etherd/e1.3'
+stop node3 target
+on node3 'dd if=/dev/zero of=/dev/vdc bs=1M count=128 oflag=direct status=none'
+are_all_on 'node1 old:node3'
+example fivenines-trouble.7 rebuild
+on node1 'xen-domctl heal db --rebuild'
+are_all_on 'node1 node3'
+example fivenines-trouble.7 removemissing
+example fivenines-trouble.7 copies
+on node1 'xen-domctl explain db' | grep 'vg/db lacks a copy; no rebuild: no other host has a disk'
+for guest in web db; do
+    on node1 "records check --upto $(acknowledged $guest) /run/guests/$guest/records && xen-domctl scrub $guest | grep ' 0 KiB'"
+done
