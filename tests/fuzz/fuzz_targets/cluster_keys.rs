@@ -1,13 +1,14 @@
-//! The values of the cluster's keys for mirrored volumes and lockspaces: any text is a record or an error, and a record
-//! that was read reads back the same.
+//! The values of the cluster's keys for mirrored volumes, lockspaces and the planner: any text is a record or an error,
+//! and a record that was read reads back the same.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use nines_proto::ctl::KeyEntry;
-use nines_proto::records::dlm;
+use nines_proto::ctl::{KeyEntry, LockState, Status};
 use nines_proto::records::mirrors::Mirror;
+use nines_proto::records::{Order, dlm};
 use nines_sys::dm::Target;
 use replica::host_raid::Top;
+use xen_plan::Situation;
 
 fuzz_target!(|text: &str| {
     if let Ok(mirror) = serde_json::from_str::<Mirror>(text) {
@@ -18,6 +19,11 @@ fuzz_target!(|text: &str| {
     if let Ok(entries) = serde_json::from_str::<Vec<KeyEntry>>(text) {
         let _ = dlm::read(&entries);
     }
+    if let Ok((status, entries, locks)) = serde_json::from_str::<(Status, Vec<KeyEntry>, Vec<LockState>)>(text) {
+        let situation = Situation::read(&status, &entries, &locks);
+        let _ = (situation.rebuilds(1, None), situation.spread(), situation.exposures());
+    }
+    let _ = serde_json::from_str::<Order>(text);
     // The kernel's lines about a mirrored volume.
     let (table, status) = text.split_once('\n').unwrap_or((text, text));
     for kind in ["raid", "mirror", "linear"] {
