@@ -19,7 +19,7 @@ export CLUSTER_SOCKET="$tmp/3.sock"
 echo 'one name is not enough'
 has_no_leader() { ! cluster-fence --yes --ack "$net.1" --i-am-the-newest 2>"$tmp/err" && grep -q 'other voters' "$tmp/err"; }
 wait_for 20 has_no_leader
-says "cluster-fence --ack $net.1 --ack $net.2 --i-am-the-newest"
+grep "cluster-fence --ack $net.1 --ack $net.2 --i-am-the-newest" "$tmp/err"
 is_alone
 
 echo 'both are'

@@ -18,7 +18,8 @@ types() {
 }
 # Each look takes seconds from a host.
 between_looks=10
-is_well() { on "$1" 'cluster-stat' | grep -q '^well     yes'; }
+# This pair has no fence devices, so cluster-stat warns of that once a domain is enrolled.
+is_well() { on "$1" 'cluster-stat --check --json' | jq -e 'all(.findings[].cause; startswith("no-fencing "))' >/dev/null; }
 answers() { "$LAB" net ping -c 1 -W 5 192.0.2.10; }
 asked=node1
 host_of_web() { on "$asked" 'xen-domctl list --cluster --json' | jq -r 'select(.name == "web").host'; }

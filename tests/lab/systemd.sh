@@ -50,7 +50,8 @@ on node2 'cp -rp /mnt/cluster /etc/'
 for host in node1 node2; do
     on "$host" "cd /mnt; $(readme_block fivenines.target | sed 's/^apt-get -y install/dpkg --force-depends -i/; /xendomains/d; s|/dev/md3|/var/disk|')" >/dev/null
 done
-is_well() { on "$1" cluster-stat | grep -q '^well     yes'; }
+# This pair has no fence devices, so cluster-stat warns of that once a domain is enrolled.
+is_well() { on "$1" 'cluster-stat --check --json' | jq -e 'all(.findings[].cause; startswith("no-fencing "))' >/dev/null; }
 wait_for 30 is_well node1
 on node1 'aoe-stat --interface eth1' | grep -q 'e0\.2 .* up' || fail "node2's disk is not exported"
 setup() { on node1 'node-setup --check' 2>&1 | grep 'e0\.. .*exported' | xargs; }
