@@ -17,7 +17,10 @@ on node1 'set -e; vg-tool vgcreate vg /dev/vdc /dev/etherd/e0.1; vg-tool lvcreat
     dd if=/dev/urandom of=/dev/vg/m bs=4M count=64 iflag=fullblock oflag=direct status=none'
 
 row() { printf '%s\t%s\t%s\t%s\n' "$@"; }
-took() { on node1 "began=\$(date +%s%3N); { $1; } >&2 && echo \$((\$(date +%s%3N) - began))"; }
+took() {
+    on node1 "cat /proc/uptime; { $1; } >&2 && cat /proc/uptime" |
+        awk 'NR == 2 { printf "%d\n", ($1 - began) * 1000 } { began = $1 } END { exit NR != 2 }'
+}
 is_synced='dmsetup status vg-m-real | grep -q " AA .* idle"'
 dd=$(took 'dd if=/dev/vdc of=/dev/etherd/e0.1 bs=4M skip=1 seek=1 count=64 iflag=direct oflag=direct conv=fsync status=none')
 row 'a rebuild of 256 MiB, against dd' "$(took "vg-tool lvconvert -y -m 1 vg/m && until $is_synced; do sleep 0.5; done")" "$dd" 0.8
