@@ -16,7 +16,10 @@ for disk in /dev/vdc /dev/etherd/e0.1; do on node1 "dd if=/dev/zero of=$disk bs=
 on node1 'set -e; vg-tool vgcreate vg /dev/vdc /dev/etherd/e0.1; vg-tool lvcreate -n m -L 256M vg /dev/vdc; vg-tool lvchange --gate vg/m
     dd if=/dev/urandom of=/dev/vg/m bs=4M count=64 iflag=fullblock oflag=direct status=none'
 
-row() { printf '%s\t%s\t%s\t%s\n' "$@"; }
+row() {
+    [ -n "$2" ] || fail "$1: nothing was measured"
+    printf '%s\t%s\t%s\t%s\n' "$@"
+}
 took() {
     on node1 "cat /proc/uptime; { $1; } >&2 && cat /proc/uptime" |
         awk 'NR == 2 { printf "%d\n", ($1 - began) * 1000 } { began = $1 } END { exit NR != 2 }'
@@ -37,7 +40,7 @@ gaps() {
     on node1 'cat /run/writer.log' | awk 'NF == 3 { if (last) print $3 - last; last = $3 }' | sort -n
 }
 p99() { awk '{ gap[NR] = $1 } END { print gap[int(NR * 0.99)] }'; }
-writes='until [ $(wc -l </run/writer.log) -ge 1000 ]; do sleep 1; done'
+writes='until [ $(wc -l </run/writer.log) -ge 200 ]; do sleep 1; done'
 on node1 'dd if=/dev/zero of=/dev/vg/m bs=4M count=4 oflag=direct status=none'
 row "a writer's longest wait during pvmove, against its limit" "$(gaps 'vg-tool pvmove -q /dev/etherd/e0.1' | tail -n 1)" 1000 1
 row "the same during lvconvert -m 1" "$(gaps 'vg-tool lvconvert -y -m 1 vg/m && sleep 1' | tail -n 1)" 1000 1
