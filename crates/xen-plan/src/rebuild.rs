@@ -97,7 +97,7 @@ struct Lack<'a> {
     /// The hosts with other copies, and those of them that have a copy in sync and answer.
     taken: Vec<&'a str>,
     sources: Vec<&'a str>,
-    /// Why no host is looked for now.
+    /// Why the plan gives this copy no host yet.
     obstacle: Option<Outlook>,
 }
 

@@ -36,7 +36,7 @@ impl Half {
     }
 }
 
-/// Checks that the volume is no half of a guest's mirror.
+/// Refuses a volume that is a half of a guest's mirror.
 ///
 /// # Errors
 /// It is one, or the cluster has no majority.

@@ -107,7 +107,7 @@ fn move_domain(cluster: &mut Cluster, Proposal { domain, from, to, .. }: &Propos
     Err(No(format!("{domain}: has not moved to {to}; the log of xen-keeper on {from} says why")).into())
 }
 
-/// Lists the domain as one that is to go to the host `to`. Without `from`, takes it off the list.
+/// Asks the keepers to move the domain from the host `from` to `to`. Without `from`, withdraws that request.
 fn order(cluster: &mut Cluster, domain: &str, to: &str, from: Option<&String>) -> anyhow::Result<()> {
     loop {
         cluster.catch_up()?;

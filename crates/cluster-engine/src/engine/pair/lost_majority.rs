@@ -14,7 +14,7 @@ const NAMED_MS: u64 = 60_000;
 const HOW: &str = "acknowledged, with this log as the newest";
 
 impl View {
-    /// Whether `node` could help to elect a leader. A host that was installed anew has an empty log, and cannot.
+    /// Whether `node` could help to elect a leader. A reinstalled host cannot, because its log is empty.
     fn can_vote(&self, now: Now, node: NodeId) -> bool {
         let is_new = self
             .peers
