@@ -95,7 +95,23 @@ impl Disk {
         let mut memory = if whole { Aligned::new(0, length) } else { self.read_blocks(start, stop)? };
         let from = usize::try_from(offset - start).map_err(io::Error::other)?;
         memory[from..from + bytes.len()].copy_from_slice(bytes);
-        self.file.write_all_at(&memory, start)
+        self.write_aligned(start, &memory)
+    }
+
+    /// Fills `memory` without a copy. Its address, its length and `offset` must be multiples of the device's blocks.
+    ///
+    /// # Errors
+    /// As pread(2). `UnexpectedEof`: the device ends before `memory` is full.
+    pub fn read_aligned(&self, offset: u64, memory: &mut [u8]) -> io::Result<()> {
+        self.file.read_exact_at(memory, offset)
+    }
+
+    /// Writes `memory` without a copy. It must be aligned as for [`Self::read_aligned`].
+    ///
+    /// # Errors
+    /// As pwrite(2).
+    pub fn write_aligned(&self, offset: u64, memory: &[u8]) -> io::Result<()> {
+        self.file.write_all_at(memory, offset)
     }
 
     /// Waits until everything that was written is on stable storage, and not only in the device's cache.

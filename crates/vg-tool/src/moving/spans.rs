@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use lvm2_edit::{Move, Run};
 use lvm2_format::{Id, Identity, Vg};
+use nines_sys::blk::Aligned;
 
 use crate::dev::Disk;
 use crate::lock::{Cluster, still_locked};
@@ -85,8 +86,9 @@ impl<'a> Spans<'a> {
         let has_failed = AtomicBool::new(false);
         let next = || queue.lock().ok()?.take(began.elapsed() >= time).filter(|_| !has_failed.load(Relaxed));
         let work = || {
+            let mut memory = Aligned::new(0, bytes(BLOCK));
             while let Some(block) = next() {
-                self.copy_block(&block).inspect_err(|_| has_failed.store(true, Relaxed))?;
+                self.copy_block(&block, &mut memory).inspect_err(|_| has_failed.store(true, Relaxed))?;
             }
             Ok(())
         };
@@ -103,17 +105,19 @@ impl<'a> Spans<'a> {
         self.disks.iter().filter(|(id, _)| is_destination(id)).try_for_each(|(_, (name, _, disk))| disk.sync().at(name))
     }
 
-    fn copy_block(&self, Block { extent, sectors }: &Block) -> Result<()> {
+    fn copy_block(&self, Block { extent, sectors }: &Block, memory: &mut [u8]) -> Result<()> {
         let [(from, source), (to, destination)] =
             self.extents[*extent].map(|(id, at)| (&self.disks[&id], at + sectors.start));
-        let length = (sectors.end - sectors.start) * 512;
-        let bytes = from.2.read(source * 512, length).at(format_args!("{}: cannot read sector {source}", from.0))?;
-        if bytes.len() as u64 != length {
-            return Err(Stop::failed(format_args!("{}: ends before sector {}", from.0, source + length / 512)));
-        }
+        let memory = &mut memory[..bytes(sectors.end - sectors.start)];
+        from.2.read_aligned(source * 512, memory).at(format_args!("{}: cannot read sector {source}", from.0))?;
         still_locked(self.lock, &self.group)?;
-        to.2.write(destination * 512, &bytes).at(format_args!("{}: cannot write sector {destination}", to.0))
+        to.2.write_aligned(destination * 512, memory).at(format_args!("{}: cannot write sector {destination}", to.0))
     }
+}
+
+/// The length of a request of at most [`BLOCK`] sectors.
+fn bytes(sectors: u64) -> usize {
+    usize::try_from(sectors * 512).unwrap_or(usize::MAX)
 }
 
 fn places(vg: &Vg, going: &Move<'_>, count: u32) -> Vec<[Place; 2]> {
