@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
+use nines_cli::log;
 use nines_proto::records::copies::Copy;
 use nines_proto::records::{Access, Use, Volume};
 use serde::Deserialize;
@@ -188,6 +189,19 @@ impl VgTool {
         let what = || format!("vg-tool {}", arguments.join(" "));
         let status = self.program.command(arguments).status().with_context(what)?;
         if status.success() { Ok(()) } else { Err(anyhow!("{}: {status}", what())) }
+    }
+
+    /// Runs a command with `--test`. Its messages are shown, except that nothing will be changed: the real command may follow.
+    pub fn try_out(&self, command: &str, arguments: &[&str]) -> anyhow::Result<()> {
+        let arguments = [&[command, "--test", "--quiet"], arguments].concat();
+        let what = || format!("vg-tool {}", arguments.join(" "));
+        let output = self.program.command(&arguments).output().with_context(what)?;
+        let messages = String::from_utf8_lossy(&output.stderr);
+        messages
+            .lines()
+            .filter(|line| !line.contains("TEST MODE"))
+            .for_each(|line| log(format_args!("{}", line.trim_start())));
+        if output.status.success() { Ok(()) } else { Err(anyhow!("{}: {}", what(), output.status)) }
     }
 
     /// Puts a gate in front of each of these active volumes: requests that fail wait there for vg-keeper.

@@ -37,7 +37,7 @@ pub fn evacuate(context: &Context, node: &str, dry_run: bool) -> anyhow::Result<
     }
     out.flush()?;
     // Nothing changes unless there is room.
-    moves.iter().try_for_each(|disks| vg_tool.run_shown(&[&["pvmove", "--test", "--quiet"], &disks[..]].concat()))?;
+    moves.iter().try_for_each(|disks| vg_tool.try_out("pvmove", disks))?;
     if dry_run {
         return Ok(());
     }
