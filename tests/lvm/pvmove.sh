@@ -52,7 +52,9 @@ ours vgextend -q $small v "$a"
 
 echo 'a move that is only recorded keeps its extents, until it is called off'
 free=$(field vgs -o vg_free_count v)
-ours pvmove -b -n long "$(on long | cut -d ' ' -f 1)" "$a"
+from=$(on long | cut -d ' ' -f 1)
+ours pvmove -b -n long "$from" "$a"
+equal 'the report' "$(field lvs -a -o move_pv,copy_percent v/pvmove0)" "$from 0.00"
 equal 'what LVM2 says' "$(lvm2 vgck v 2>&1) $(lvm2 lvs --noheadings -o lv_name v | xargs)" ' long split'
 for command in 'lvremove -y v/pvmove0' 'vgremove -y v' 'vgcfgrestore v' "pvmove $a"; do
     # shellcheck disable=SC2086 # a command line

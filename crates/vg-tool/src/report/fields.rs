@@ -4,7 +4,7 @@ use lvm2_format::{Mapping, Segment};
 use nines_proto::records::copies::Copy;
 
 use super::legs::of_raid;
-use super::{Cell, Row, attr, usage};
+use super::{Cell, Row, attr, moves, usage};
 
 /// What a field is about, and so which reports may have it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -440,16 +440,9 @@ pub const FIELDS: &[Field] = &[
     left("data_percent", "Data%", 6, Lv, usage::data),
     left("snap_percent", "Snap%", 6, Lv, usage::data),
     left("metadata_percent", "Meta%", 6, Lv, usage::metadata),
-    left("move_pv", "Move", 4, Lv, |row| match (row.lv, row.view) {
-        (Some(lv), Some(view)) if lv.status.has("PVMOVE") => {
-            let source = lv.segments.first().and_then(|segment| segment.areas().into_iter().next());
-            let index = source.and_then(|area| view.group.vg.pvs.iter().position(|pv| pv.key == area.on));
-            index.map_or_else(empty, |index| Cell::text(view.group.device_name(row.world, index)))
-        }
-        _ => empty(),
-    }),
+    left("move_pv", "Move", 4, Lv, moves::source),
     left("mirror_log", "Log", 3, Lv, |row| named_by(row, "mirror_log")),
-    left("copy_percent", "Cpy%Sync", 8, Lv, super::legs::synced),
+    left("copy_percent", "Cpy%Sync", 8, Lv, |row| moves::moved(row).unwrap_or_else(|| super::legs::synced(row))),
     right("raid_mismatch_count", "Mismatches", 10, Lv, |row| of_raid(row, |top| Cell::number(top.mismatches))),
     left("raid_sync_action", "SyncAction", 10, Lv, |row| of_raid(row, |top| Cell::text(top.action))),
     right("raid_max_recovery_rate", "MaxSync", 7, Lv, |row| {

@@ -4,6 +4,7 @@ mod attr;
 mod fields;
 mod layout;
 mod legs;
+mod moves;
 mod records;
 mod row;
 mod run;
