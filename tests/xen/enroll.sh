@@ -109,6 +109,17 @@ at a xen-domctl copies old --forget
 fails 1 at a xen-domctl copies old --forget
 says 'old: there is no record of its copies'
 
+echo 'two domains cannot both grow into the memory that one of them needs after a failover'
+guest two '' phy:/dev/xen/guest,xvda,w
+at b xen-domctl create "$tmp/two.cfg"
+at b xen-domctl enroll "$tmp/two.cfg"
+at a xen-domctl mem-set web 2200
+fails 1 at b xen-domctl mem-set two 2200
+says 'two: not changed: .*would have no place'
+at a xen-domctl mem-set web 64
+at b xen-domctl destroy two
+at b xen-domctl unenroll two
+
 echo 'every domain keeps its place'
 guest big 'maxvcpus = 1' phy:/dev/xen/guest,xvda,w
 sed -i 's/memory = 64/memory = 3000/' "$tmp/big.cfg"
