@@ -147,6 +147,12 @@ are_current() { [ "$(ask xen-domctl copies web --json | jq -r 'select(.current) 
 only_current() { wait_for 30 are_current "$(half "$1")"; }
 # waits_at_gate HOST VOLUME: a leg has a second gate, for its metadata.
 waits_at_gate() { await "$1" 30 "dmsetup status | sed s/_rmeta_/_rimage_/ | grep -q '^vg-${2#vg/}: .* F '"; }
+# a_spare_disk HOST: its vdb joins the group.
+a_spare_disk() {
+    daemon "$1" spare aoe-vblade --control /run/aoe-vblade/1.sock 1 0 eth1 /dev/vdb
+    await "node$((3 - ${1#node}))" 30 'aoe-discover && aoe-stat e1.0'
+    on "$1" 'vg-tool vgextend vg /dev/vdb'
+}
 boots() { "$LAB" start --no-wait "$1"; }
 # The cluster keeps a host out that it has fenced twice in ten minutes, until a person lets it in.
 lets_in() {
