@@ -82,8 +82,9 @@ impl Years {
             let pause =
                 if self.random.one_in(3) { self.random.below(3 * 60) * MINUTE } else { self.random.below(90) * DAY };
             let (began, until) = (self.now, self.now + pause);
-            while self.look()? && self.now < until.min(began + SETTLED) {
-                self.now += STEP;
+            let end = until.min(began + SETTLED);
+            while let Some(next) = self.look()?.filter(|_| self.now < end) {
+                self.now += (next.min(end) - self.now).next_multiple_of(STEP).max(STEP);
             }
             if pause >= SETTLED {
                 self.y4_copies_are_restored()?;
@@ -135,22 +136,30 @@ impl Years {
         let space = |host: &String| (host.clone(), Space { size: self.hosts[host].disk, free: self.free(host) });
         let hosts = self.hosts.keys().filter(|host| self.reaches(host)).map(space).collect();
         self.situation.groups.insert(GROUP.into(), Group { hosts, ..Group::default() });
-        self.situation.copies = self.guests.iter().map(|(name, it)| (name.clone(), it.record.copies.clone())).collect();
+        for (name, guest) in &self.guests {
+            if self.situation.copies.get(name) != Some(&guest.record.copies) {
+                self.situation.copies.insert(name.clone(), guest.record.copies.clone());
+            }
+        }
     }
 
-    /// Does what the keepers do at one moment. Returns whether more may follow without an event.
-    fn look(&mut self) -> Result<bool, Violation> {
+    /// Does what the keepers do at one moment. Returns when more may follow without an event.
+    fn look(&mut self) -> Result<Option<u64>, Violation> {
         let due = self.hosts.iter().filter(|(_, host)| host.returns.is_some_and(|time| time <= self.now));
         for host in due.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             self.join(&host);
         }
-        let mut is_busy = self.hosts.values().any(|host| host.returns.is_some());
+        let mut times: Vec<_> = self.hosts.values().filter_map(|host| host.returns).collect();
         for name in self.guests.keys().cloned().collect::<Vec<_>>() {
-            is_busy |= self.keep(&name)?;
+            times.extend(self.keep(&name)?.then_some(self.now));
         }
         self.publish();
         for rebuild in self.situation.rebuilds(self.now, None) {
-            is_busy |= matches!(rebuild.outlook, Outlook::Due(_) | Outlook::Waits(_) | Outlook::Queued);
+            match rebuild.outlook {
+                Outlook::Due(_) | Outlook::Queued => times.push(self.now),
+                Outlook::Waits(seconds) => times.push(self.now + seconds),
+                _ => {}
+            }
             match (&rebuild.outlook, &rebuild.lost) {
                 (Outlook::Due(to), Some(lost)) => self.rebuild(&rebuild.domain, lost, to)?,
                 (Outlook::Queued, _) => self.counts.increment("rebuilds queued"),
@@ -159,12 +168,12 @@ impl Years {
             }
         }
         self.y2_copies_are_apart_and_fit()?;
-        Ok(is_busy)
+        Ok(times.into_iter().min())
     }
 
     /// Starts a domain, lets its guest write, and fails and resyncs its copies. Returns whether a resync is under way.
     fn keep(&mut self, name: &str) -> Result<bool, Violation> {
-        let (now, copies) = (self.now, self.guests[name].record.copies.clone());
+        let (now, copies) = (self.now, &self.guests[name].record.copies);
         let reached: Vec<_> = copies.iter().map(|copy| self.reaches(&copy.home)).collect();
         let Some(source) = (0..copies.len()).find(|at| copies[*at].current && reached[*at]) else { return Ok(false) };
         let host = || Holder { node: copies[source].home.clone(), since: now, moving: false };
@@ -172,14 +181,19 @@ impl Years {
         self.y1_current_copies_have_every_write(name, &reached)?;
         let Some(guest) = self.guests.get_mut(name) else { return Ok(false) };
         guest.written += 1;
-        for (at, copy) in copies.iter().enumerate() {
+        for (at, is_reached) in reached.into_iter().enumerate() {
+            let copy = &guest.record.copies[at];
             // Each GiB takes five minutes.
             let is_resynced = copy.fill.is_some_and(|fill| now >= fill.began + (copy.size >> 30) * 5 * MINUTE);
-            if !reached[at] {
-                guest.record = guest.record.without(&copy.id, now, "its disk failed").unwrap_or(guest.record.clone());
+            if !is_reached {
+                if let Ok(record) = guest.record.without(&copy.id, now, "its disk failed") {
+                    guest.record = record;
+                }
                 guest.record.copies[at].fill = None;
-            } else if copy.current || is_resynced {
-                self.counts.add("copies resynced", is_resynced.into());
+            } else if copy.current {
+                guest.has[at] = Some(guest.written);
+            } else if is_resynced {
+                self.counts.increment("copies resynced");
                 (guest.record, guest.has[at]) = (guest.record.with_whole(&copy.id, now), Some(guest.written));
             } else {
                 guest.record.copies[at].fill.get_or_insert(Resync::after(None, Some(0), now));
