@@ -2,29 +2,26 @@
 
 use std::process::Command;
 
-use lvm2_edit::{
-    Places, Refusal, add_legs, disks, mark_missing, remove_volumes, rename_volume, renumber_legs, take_legs,
-};
-use lvm2_format::mirrored::{Leg, Mirrored};
+use lvm2_edit::{Places, Refusal, add_legs, disks, remove_volumes, rename_volume, renumber_legs, take_legs};
+use lvm2_format::mirrored::Mirrored;
 use lvm2_format::name::{MAX_NAME, dm_name};
 use lvm2_format::{Id, Lv, Vg};
-use md_format::Meta;
 use replica::gate::BEHIND;
 use replica::host_raid::Health;
 
+use super::last_leg::keep_last_leg;
 use super::record::Record;
-use super::{clustered, hosts, warn_of_one_host};
-use crate::active::{dm_uuid, numbers, read_start_on_disk, top};
+use super::{clustered, confirm, hosts, warn_of_one_host};
+use crate::active::{dm_uuid, numbers, top};
 use crate::change::{Change, change_group, change_opened};
 use crate::create::{MOST_LEGS, new_volume};
 use crate::host::Host;
 use crate::lock::LvMode;
 use crate::opened::{Opened, Purpose};
 use crate::opts::bad_value;
-use crate::say::ask;
 use crate::session::Session;
 use crate::stop::{Context, Result, Stop};
-use crate::{forward, halves, inactive, partial, ranges, target};
+use crate::{forward, halves, partial, ranges, target};
 
 /// Carries out `--mirrors`. Its value `text` is the number of legs beside the first one, or with a sign, how many more.
 /// `devices` get the new legs, or have the legs that go.
@@ -83,38 +80,8 @@ pub fn split(session: &Session, (group, volume): (&str, &str), new: &str, device
     Ok(())
 }
 
-/// Makes an inactive `raid1` of a local group linear, when the disks of all its legs but one are missing. The group can be
-/// changed again only without these disks.
-fn keep_last_leg(session: &Session, opened: Opened, lv: &Lv) -> Result<()> {
-    let old = opened.vg();
-    let name = format!("{}/{}", old.name, lv.name);
-    let legs = Mirrored::of(&old, lv).map(|mirrored| mirrored.legs).unwrap_or_default();
-    let is_whole = |leg: &&Leg<'_>| leg.parts().all(|part| partial::check_volume(opened.group(), &old, part).is_ok());
-    let (left, lost): (Vec<_>, Vec<_>) = legs.iter().partition(is_whole);
-    let [Leg { meta: Some(meta), image }] = left[..] else { return clustered(&old, &lv.name).map(drop) };
-    inactive::everywhere(session, None, &old, &[lv])?;
-    let start = read_start_on_disk(&opened.world, &old, meta, Meta::LENGTH)?;
-    if Meta::read(&start, old.sectors(lv)).is_some_and(|meta| meta.is_resyncing) {
-        return Err(Stop::failed(format_args!("Cannot convert {name} while {} is not in sync.", image.name)));
-    }
-    confirm(session, &name, &format!("convert raid1 LV {name} to type linear losing all resilience"))?;
-    let (vg, parts) = take_legs(&old, &lv.name, &lost.iter().map(|leg| leg.image.id).collect::<Vec<_>>())?;
-    let missing: Vec<_> = opened.group().missing().into_iter().map(|index| old.pvs[index].id).collect();
-    let vg = missing.into_iter().fold(remove_volumes(vg, &parts)?, |vg, id| mark_missing(vg, id, true));
-    change_opened(session, opened, |_| Ok((Change::Write(vg), ())))?;
-    session.say.result(format_args!("Logical volume {name} successfully converted."));
-    Ok(())
-}
-
 fn count(vg: &Vg, lv: &Lv) -> usize {
     Mirrored::of(vg, lv).map_or(1, |mirrored| mirrored.legs.len())
-}
-
-fn confirm(session: &Session, name: &str, what: &str) -> Result<()> {
-    if session.options.has("yes") || ask(format_args!("Are you sure you want to {what}?")) {
-        return Ok(());
-    }
-    Err(Stop::failed(format_args!("Logical volume {name} NOT converted.")))
 }
 
 /// Takes the volume's lock. A host that shares the volume with others keeps it as it is.

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! convert    more legs, fewer legs, and a leg that is split off
+//! last_leg   a mirror of a local group goes on with one leg
 //! repair     new extents for a copy whose disk is lost
 //! resync     a scrub, a full resync of one copy, and the limit of the speed
 //! record     the cluster's record of which legs are in sync
@@ -10,12 +11,15 @@
 
 pub mod convert;
 mod hosts;
+mod last_leg;
 pub mod record;
 mod repair;
 pub mod resync;
 
 use lvm2_format::{Lv, Vg};
 
+use crate::say::ask;
+use crate::session::Session;
 use crate::stop::{Result, Stop};
 pub use hosts::{home_of, host_of, hosts, nodes_by_mac, warn_of_one_host};
 pub use repair::repair;
@@ -28,4 +32,11 @@ fn clustered<'a>(vg: &'a Vg, name: &str) -> Result<&'a Lv> {
         return Ok(lv);
     }
     Err(Stop::failed(format_args!("vg-tool does this in clustered groups. For {}/{name}, use LVM2.", vg.name)))
+}
+
+fn confirm(session: &Session, name: &str, what: &str) -> Result<()> {
+    if session.options.has("yes") || ask(format_args!("Are you sure you want to {what}?")) {
+        return Ok(());
+    }
+    Err(Stop::failed(format_args!("Logical volume {name} NOT converted.")))
 }

@@ -1,0 +1,37 @@
+//! `lvconvert --mirrors 0` in a local group: the way on when a mirror's other disks are dead.
+
+use lvm2_edit::{mark_missing, remove_volumes, take_legs};
+use lvm2_format::Lv;
+use lvm2_format::mirrored::{Leg, Mirrored};
+use md_format::Meta;
+
+use super::{clustered, confirm};
+use crate::active::read_start_on_disk;
+use crate::change::{Change, change_opened};
+use crate::opened::Opened;
+use crate::session::Session;
+use crate::stop::{Result, Stop};
+use crate::{inactive, partial};
+
+/// Makes an inactive `raid1` of a local group linear, when the disks of all its legs but one are missing. The group can be
+/// changed again only without these disks.
+pub fn keep_last_leg(session: &Session, opened: Opened, lv: &Lv) -> Result<()> {
+    let old = opened.vg();
+    let name = format!("{}/{}", old.name, lv.name);
+    let legs = Mirrored::of(&old, lv).map(|mirrored| mirrored.legs).unwrap_or_default();
+    let is_whole = |leg: &&Leg<'_>| leg.parts().all(|part| partial::check_volume(opened.group(), &old, part).is_ok());
+    let (left, lost): (Vec<_>, Vec<_>) = legs.iter().partition(is_whole);
+    let [Leg { meta: Some(meta), image }] = left[..] else { return clustered(&old, &lv.name).map(drop) };
+    inactive::everywhere(session, None, &old, &[lv])?;
+    let start = read_start_on_disk(&opened.world, &old, meta, Meta::LENGTH)?;
+    if Meta::read(&start, old.sectors(lv)).is_some_and(|meta| meta.is_resyncing) {
+        return Err(Stop::failed(format_args!("Cannot convert {name} while {} is not in sync.", image.name)));
+    }
+    confirm(session, &name, &format!("convert raid1 LV {name} to type linear losing all resilience"))?;
+    let (vg, parts) = take_legs(&old, &lv.name, &lost.iter().map(|leg| leg.image.id).collect::<Vec<_>>())?;
+    let missing: Vec<_> = opened.group().missing().into_iter().map(|index| old.pvs[index].id).collect();
+    let vg = missing.into_iter().fold(remove_volumes(vg, &parts)?, |vg, id| mark_missing(vg, id, true));
+    change_opened(session, opened, |_| Ok((Change::Write(vg), ())))?;
+    session.say.result(format_args!("Logical volume {name} successfully converted."));
+    Ok(())
+}
