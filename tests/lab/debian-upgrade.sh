@@ -1,55 +1,53 @@
 #!/bin/sh
-# A cluster goes from Debian 12 to 13, one host at a time, while a guest without disks runs. The hosts keep what they have
-# written, and boot the other release's Xen, kernel and programs.
+# A cluster goes from Debian 12 to 13, one host at a time, while a guest writes to its mirror. The hosts keep what they have
+# written, and boot the other release's Xen, kernel and programs. Until its upgrade, node1 runs our released version.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
-between_looks=5
+. "$top/tests/lib/failures.sh"
+. "$top/tests/lib/released.sh"
+released 8502d55 aoe-vblade cluster-join vg-keeper vg-tool xen-domctl xen-keeper
 export LAB_DEBIAN=12
 hosts_up 2
-give_programs node1 node2
-a_cluster node1 node2
-daemon node1 receive xen-domctl receive
+cleanup clues
+tar -C "$old" -cf "$tmp/released.tar" .
+"$LAB" push node1 "$tmp/released.tar" /run/
+on node1 'mkdir /run/first && tar -C /run/first -xf /run/released.tar && rm /run/released.tar'
+a_kept_domain
+# shellcheck disable=SC2016 # for the host's shell
+equal 'the keeper of node1' "$(on node1 'readlink /proc/$(cat /run/xen-keeper.pid)/exe')" /run/first/xen-keeper
+on node1 'xen-domctl enroll web --reset prefer'
 
-# upgrade NODE
+step() { echo "$1" && mark; }
+is_on() { wait_for 120 stands "up: on $1" && all_is_whole && runs_on; }
+moves() { on "$1" "PATH=/run/first:\$PATH xen-domctl migrate web $2" && is_on "$2"; }
+# upgrade HOST: as in rolling-upgrade(8).
 upgrade() {
+    ask xen-domctl maintenance "$1" on
+    wait_for 120 ask xen-domctl maintenance "$1"
     on "$1" 'cluster-leave --wait && sync'
     "$LAB" kill "$1"
     LAB_DEBIAN=13 "$LAB" start --upgrade "$1"
     equal "Xen of $1" "$(on "$1" 'xl info xen_version | cut -d. -f1,2')" 4.20
-    daemon "$1" cluster-join cluster-join
-    await "$1" 60 cluster-stat
-    daemon "$1" receive xen-domctl receive
-    await "$1" 30 'grep receiving /run/receive.log'
-}
-# The guest counts, and would begin again after a boot.
-count() { on "$1" 'cat /var/log/xen/console/guest-g*.log' | sed -n 's/.*count \([0-9]*\).*/\1/p' | sort -n | tail -n 1; }
-has_passed() { [ "$(count "$1")" -gt "$2" ]; }
-# moves FROM TO
-moves() {
-    # shellcheck disable=SC2016 # for the host's shell
-    on "$2" 'for log in /var/log/xen/console/guest-g*.log; do : >"$log"; done'
-    on "$1" "xen-domctl migrate g $2"
-    wait_for 30 has_passed "$2" "$(count "$1")"
-    ! on "$2" "grep -w 'count 1' /var/log/xen/console/guest-g*.log" || fail 'the guest has booted again'
+    wait_for 60 all_joined
+    ask xen-domctl maintenance "$1" off
 }
 
-upgrade node2
-on node1 'cat >/etc/xen/g.cfg; xen-domctl create g' <<END
-name = "g"
-kernel = "/boot/vmlinuz-xenU"
-memory = 128
-extra = 'console=hvc0 $guest_arguments rdinit=/bin/sh -- -c "while echo count \$((n += 1)); do sleep 3; done"'
-END
-wait_for 120 has_passed node1 1
-
-echo 'the guest moves from Xen 4.17 to 4.20'
+step 'the guest moves from the released version to this one'
 moves node1 node2
+step 'and back'
+moves node2 node1
 
-echo 'Xen 4.17 does not take it back, and it runs on'
-fails 2 on node2 'xen-domctl migrate g node1'
-on node1 'grep "Unable to restore HVM context" /run/receive.log'
-wait_for 30 has_passed node2 "$(count node2)"
+step 'node2 gets Debian 13'
+upgrade node2
+is_on node1
+step 'the guest moves from Xen 4.17 to 4.20'
+moves node1 node2
+step 'Xen 4.17 does not take it back, and it runs on'
+fails 2 on node2 'xen-domctl migrate web node1'
+on node1 'dmesg | grep "Unable to restore HVM context"'
+is_on node2
 
-echo 'it returns when its host has 13 too'
+step 'it returns when node1 has Debian 13 too'
 upgrade node1
+is_on node2
 moves node2 node1

@@ -2,18 +2,8 @@
 # The daemon of the released version and this one form one cluster, and a host goes from one to the other with its log.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/cluster.sh"
-released=b025e36
-old=${FIVENINES_CACHE:-$HOME/.cache/fivenines}/released-$released
-[ -d "$old" ] || {
-    git -C "$top" cat-file -e "$released" || skip "needs the commit $released"
-    mkdir "$tmp/source" "$tmp/built"
-    git -C "$top" archive "$released" | tar -C "$tmp/source" -x
-    CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0 cargo build -q --locked --manifest-path "$tmp/source/Cargo.toml" \
-        --target-dir "$tmp/target" --bin cluster-join --bin clvm-lock
-    mv "$tmp/target/debug/cluster-join" "$tmp/target/debug/clvm-lock" "$tmp/built/"
-    mkdir -p "${old%/*}"
-    mv "$tmp/built" "$old"
-}
+. "$top/tests/lib/released.sh"
+released b025e36 cluster-join clvm-lock
 is_whole() { stat "$1" | grep -q '^well     yes'; }
 
 conf 3
