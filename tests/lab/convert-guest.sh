@@ -1,7 +1,6 @@
 #!/bin/sh
 # The only volume of a running guest on Xen gets a mirror. The guest migrates, a leg moves to another disk, and is rebuilt
 # when that disk dies. The guest never boots again.
-# shellcheck disable=SC2119 # runs_on is called without a limit
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/failures.sh"

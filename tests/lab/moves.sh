@@ -2,7 +2,6 @@
 # A stock Linux guest, with a journal and md's defaults, survives its moves: tests/lab/moves.sh [CASE...]
 #
 # Without arguments all cases run. MOVES is the number of moves in the case `many'.
-# shellcheck disable=SC2119 # runs_on is called without a limit
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/failures.sh"

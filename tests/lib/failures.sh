@@ -202,6 +202,7 @@ goes_on() {
         { last = $1 } END { exit bad }' "$tmp/client" || fail 'an acknowledged record is lost'
 }
 # runs_on [MILLISECONDS]: the guest has not booted again, and has not stood still for longer than that.
+# shellcheck disable=SC2120 # the limit is optional
 runs_on() {
     goes_on
     ! is_new_boot || fail 'the domain was started again'
