@@ -71,6 +71,10 @@ on node1 'systemctl restart xen-keeper xen-receive node-drain cluster-join; pgre
 wait_for 30 is_well node1
 runs node1
 
+echo "the scrub's timer is set, and its service runs"
+on node1 'systemctl is-active xen-scrub.timer && systemctl start xen-scrub.service' >/dev/null
+equal 'its last run' "$(on node1 'systemctl show -P ConditionResult -P ExecMainStatus xen-scrub.service' | sort | xargs)" '0 yes'
+
 echo 'a reboot moves it away first, leaves the cluster, and takes it back'
 on node1 'systemctl poweroff' || :
 wait_for 60 has_ended node1
