@@ -201,7 +201,8 @@ impl Ledger {
         let last = self.outages.last().filter(|last| last.end() > now.saturating_add(CLOCKS))?;
         let mut ledger = self.clone();
         ledger.outages.pop();
-        let from = last.from.min(now);
+        // If the same wrong clock gave its beginning too, its length is right.
+        let from = if last.from > now { now.saturating_sub(last.seconds) } else { last.from };
         ledger.outages.push(Outage { from, seconds: now - from, ..*last });
         Some(ledger)
     }
@@ -334,6 +335,8 @@ mod tests {
         assert_eq!((away(&ledger.share(0, 2000)), ledger.corrected(1300)), (vec![(Why::Host, 300)], None));
         let ledger = Ledger::begin(9000).down(1000, Why::Host).up(1010).corrected(1020).unwrap();
         assert_eq!(ledger.corrected(1020), None, "it is written once");
+        let ledger = Ledger::begin(0).down(9000, Why::Host).up(9018).corrected(1830).unwrap();
+        assert_eq!(away(&ledger.share(0, 2000)), [(Why::Host, 18)], "it does not vanish");
     }
 
     #[test]
