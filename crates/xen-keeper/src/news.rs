@@ -1,5 +1,5 @@
-//! Wakes the main loop when the cluster's keys, its members, this host's domains or its cables have changed, and when a
-//! signal asks the program to end. Each of these has a thread that waits for it.
+//! Wakes the main loop when the cluster's keys, its members, this host's domains, its cables or its clock have changed,
+//! and when a signal asks the program to end. Threads wait for these.
 
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -11,6 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 use nines_proto::ctl::{Client, ClientError};
+use nines_proto::records::outages::CLOCKS;
 use nines_sys::proc::{die_with_parent, unblock_signals};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
@@ -130,14 +131,14 @@ fn wait_for_events(count: &str) -> bool {
     unblock_signals(die_with_parent(&mut command, Signal::SIGTERM)).status().is_ok_and(|status| status.success())
 }
 
-/// Watches the cables of this host's bridges.
-pub fn watch_cables(news: Sender<News>) {
-    let mut known = network::unplugged();
+/// Watches the cables of this host's bridges, and whether its clock is set.
+pub fn watch_cables_and_clock(news: Sender<News>) {
+    let (mut known, mut time) = (network::unplugged(), nines_cli::now());
     thread::spawn(move || {
         loop {
             thread::sleep(CABLES);
-            let now = network::unplugged();
-            if now != known {
+            let (now, before) = (network::unplugged(), std::mem::replace(&mut time, nines_cli::now()));
+            if now != known || time.abs_diff(before) > CLOCKS {
                 known = now;
                 tell(&news);
             }

@@ -47,7 +47,7 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
     let (sender, news) = mpsc::channel();
     news::watch_signals(signals, sender.clone());
     news::watch_cluster(socket.as_deref(), &sender);
-    news::watch_cables(sender.clone());
+    news::watch_cables_and_clock(sender.clone());
     let hears_ends = Arc::new(AtomicBool::new(false));
     news::watch_domains(sender.clone(), hears_ends.clone());
     let stalls = Stalls::default();
