@@ -27,7 +27,9 @@ cat >"$tmp/bin/vg-tool" <<'END'
 END
 chmod +x "$tmp/bin/vg-tool"
 
-PATH=$tmp/bin:$PATH at a "$top/scripts/sbin/domu-new" fresh --raid1 --disks a,b --ip 192.0.2.10 --kernel "$tmp/vmlinuz" --ramdisk "$tmp/initrd" \
+# The dpkg of the new system needs its own database.
+PATH=$tmp/bin:$PATH at a env -u DPKG_ADMINDIR "$top/scripts/sbin/domu-new" fresh --raid1 --disks a,b --ip 192.0.2.10 \
+    --kernel "$tmp/vmlinuz" --ramdisk "$tmp/initrd" \
     --suite "$("$top/tests/lab/image/release" suite)" --mirror "file://$tmp/mirror" --variant minbase --include sysvinit-core,iproute2 --no-enroll >"$tmp/out"
 mount -o ro "$volume" "$tmp/root"
 cleanup "umount $tmp/root"
