@@ -8,8 +8,7 @@ more_programs=vg-extender
 give_programs node1
 tar -C "$top/tests/lab" -c volumes | on node1 'tar -C /run -x'
 # The hosts have dmeventd, but not the libraries that it loads.
-(cd /usr/lib/x86_64-linux-gnu && tar -ch liblvm2cmd.so.* libdevmapper-event-lvm2.so.* libdevmapper-event-lvm2snapshot.so) |
-    on node1 'tar -C /usr/lib/x86_64-linux-gnu -x'
+on node1 'tar -C / -x' <"$("$top/tests/lab/image/extra" dmeventd)/libraries.tar"
 a_cluster node1
 [ $# -gt 0 ] || set -- same data guards xfs clone-speed 'extender 2048'
 for name in "$@"; do
