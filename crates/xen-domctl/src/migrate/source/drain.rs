@@ -55,11 +55,14 @@ fn flush(disks: &[PathBuf], limit: Duration) -> Result<(), String> {
 /// Refuses a migration while a gate holds requests or was failed. A held request would be sent when the disk is back,
 /// after newer writes from the destination. And a failed copy would accept requests again on the destination.
 pub fn check_gates(gates: &[(&Use, Gate)]) -> Result<(), String> {
-    gates.iter().try_for_each(|(used, gate)| match (gate.holds, gate.failed) {
-        (true, false) => Ok(()),
-        (true, true) => Err(format!("{}: requests wait for its disk", used.volume)),
-        (false, _) => Err(format!("{}: this copy has just been let go; try again", used.volume)),
-    })
+    // The cause that lasts comes first: trying again would not help against it.
+    if let Some((used, _)) = gates.iter().find(|(_, gate)| gate.holds && gate.failed) {
+        return Err(format!("{}: requests wait for its disk", used.volume));
+    }
+    match gates.iter().find(|(_, gate)| !gate.holds) {
+        Some((used, _)) => Err(format!("{}: this copy has just been let go; try again", used.volume)),
+        None => Ok(()),
+    }
 }
 
 /// Waits as [`drain`] does, for pairs of a disk and the file with its counters. An error of `check` ends the wait.
@@ -154,5 +157,13 @@ mod tests {
             assert_eq!(with(inflight, true, true).unwrap_err(), "vg/web: requests wait for its disk");
         }
         assert!(with("0 0", true, false).unwrap_err().contains("let go"));
+    }
+
+    #[test]
+    fn requests_that_wait_are_named_before_a_copy_that_was_failed() {
+        let [copy, single] = ["vg/m1", "vg/single"].map(|volume| Use::alone(volume.parse().unwrap()));
+        let gate = |holds| Gate { size: 0, id: String::new(), path: (253, 1), failed: true, holds };
+        let why = check_gates(&[(&copy, gate(false)), (&single, gate(true))]).unwrap_err();
+        assert_eq!(why, "vg/single: requests wait for its disk");
     }
 }
