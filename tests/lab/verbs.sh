@@ -66,9 +66,12 @@ equal 'the cluster' "$(on node2 'xm list --cluster --json' | jq -r '"\(.name) \(
 equal 'current copies' "$(copies node2 www)" 'vg/m0 vg/m1 '
 on node2 'xm block-detach www xvdb && ! dmsetup ls | grep vg-data'
 
-echo 'a save that is called off ends the process of xl; when the guest reboots, xen-keeper builds it again'
+echo 'a save is called off; when the guest reboots without the process of xl, xen-keeper builds it again'
 on node2 'xm save www /var/tmp/www.xen 2>/run/refused & until [ -s /var/tmp/www.xen.www.part ]; do sleep 0.2; done
     kill $!; ! wait $! && grep "not saved: interrupted; it runs here" /run/refused && ! ls /var/tmp | grep www'
+# That process ends with the save in Xen 4.17, and outlives it in 4.20.
+watcher=$(on node2 'cat /var/log/xen/xl-www.log' | sed -n 's/.* to die .pid \([0-9]*\).$/\1/p' | tail -n 1)
+on node2 "[ ! -e /proc/$watcher ] || kill $watcher"
 card=$(on node2 'xm network-list www' | awk 'NR == 2 { print $3 }')
 on node2 'xl reboot www'
 wait_for 120 has_booted node2 2
