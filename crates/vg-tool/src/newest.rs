@@ -53,7 +53,8 @@ impl Newest {
             "Cannot use VG {name}: the disks in reach have seqno {found}, and a disk that is away has {newest}."
         ))
         .then(format_args!(
-            "If that disk is gone for good, undo the changes since: vg-tool vgck --updatemetadata --accept-stale {name}"
+            "If that disk is gone for good, or was overwritten with an older image, undo the changes since: \
+             vg-tool vgck --updatemetadata --accept-stale {name}"
         ))
     }
 

@@ -9,8 +9,14 @@ echo 'backup { backup = 0 archive = 0 } devices { filter = ["a|vdb|", "r|.*|"] }
     >"$LVM_SYSTEM_DIR/lvm.conf"
 
 listed() { "$1" lvs -a --noheadings -o lv_name,lv_size,origin v | xargs; }
+# A mirror that stops during a resync starts with a stale leg, and no vg-keeper runs here to record it as current again.
+in_sync() {
+    [ -n "$clustered" ] && ! dmsetup info -c --noheadings -o attr | grep -q s || return 0
+    while dmsetup status --target raid | grep ' raid1 ' | grep -qv ' AA \([0-9]*\)/\1 idle'; do sleep 0.1; done
+}
 restore() {
     dd if=image of=/dev/vdb bs=1M oflag=direct status=none
+    [ -z "$clustered" ] || vg-tool vgck -qq --updatemetadata --accept-stale v 2>/dev/null
     vg-tool vgchange -q -ay v
     $prepare
 }
@@ -23,6 +29,7 @@ once() {
     { strace -qq -o trace -e "trace=$call" -e "inject=$call:signal=KILL:when=$number" vg-tool "$@" || status=$?; } >out 2>&1
     equal "$step: exit status" "$status" 137
     if [ "$power" = off ]; then
+        in_sync
         dmsetup remove_all
         rm -rf /dev/v /dev/mapper/v-* /run/lock/lvm/U_*
     fi
@@ -69,12 +76,13 @@ killed() {
 }
 image() {
     vg-tool lvcreate -q -an -l 1 -n other v 2>/dev/null
+    in_sync
     vg-tool vgchange -q -an v
     dd if=/dev/vdb of=image bs=1M count=10 iflag=direct status=none
 }
 # apart ORIGIN SNAPSHOT: a write to the origin does not reach the snapshot.
 apart() { put "$1" newest && echo "=$(got "$1") $(got "$2")"; }
-cases=$* prepare=: between='^$' parked=
+cases=$* prepare=: between='^$' parked='' clustered=''
 
 new_group 1M
 vg-tool lvcreate -q -y -n o -L 2M v
@@ -151,7 +159,9 @@ for type in raid1 mirror; do
 done
 
 # In a clustered group they have gates and a record. LVM2 does not read such a group.
+# The cluster also knows that the image is older than the last change.
 lvm2() { vg-tool "$@"; }
+clustered=y
 new_group 1M y
 image
 data=newest
