@@ -20,6 +20,10 @@ in_sync() {
         sleep 0.5
     done
 }
+# The group's lock keeps out the commands that vg-keeper runs, whose work is unfinished while they do it.
+unfinished() {
+    flock /run/lock/lvm/V_v sh -c "dmsetup info -c --noheadings -o attr | grep -v '^L--'; find /run/lock/lvm -name 'U_*'"
+}
 # becomes COUNT: the volume gets so many more legs than one, and no former leg is left.
 becomes() {
     for left in $(vg-tool lvs --noheadings -o lv_name v | grep _extracted); do vg-tool lvremove -q -y "v/$left"; done
@@ -41,7 +45,7 @@ for legs in 1 0; do
         # The write waits if the device is suspended.
         put m "after $step"
         vg-tool lvchange -aey v/m 2>out || fail "-m $legs, $step: $(cat out)"
-        equal "-m $legs, $step: what is left" "$(dmsetup info -c --noheadings -o attr | grep -v '^L--' || :)$(find /run/lock/lvm -name 'U_*')" ''
+        equal "-m $legs, $step: what is left" "$(unfinished)" ''
         equal "-m $legs, $step: the data" "$(got m)" "after $step"
         if is_mirrored; then
             in_sync
