@@ -60,8 +60,11 @@ set_mirror() {
     printf 'POLICY action=re-add\nARRAY /dev/md0 UUID=%s\n' "$array_uuid" | cat "$work/lines" - | put /etc/mdadm/mdadm.conf
 }
 
-# systemd finds the console by itself.
+# systemd finds the console by itself. But if a slow boot takes more than 90 seconds until udev reports it, systemd
+# gives up, and the guest has no login.
 set_console() {
+    ! has /lib/systemd/systemd ||
+        printf '[Unit]\nJobRunningTimeoutSec=infinity\n' | put /etc/systemd/system/dev-hvc0.device.d/wait.conf
     has /etc/inittab || return 0
     without /etc/inittab 'getty.* (tty[0-9]|hvc0)'
     echo 'co:2345:respawn:/sbin/getty 38400 hvc0' | cat "$work/lines" - | put /etc/inittab
