@@ -39,7 +39,7 @@ pub struct Hello {
     /// Whether the sender reads what arrives over the sessions that it opened itself.
     #[serde(default)]
     pub both_ways: bool,
-    /// Whether the sender acts as one of a pair when a larger cluster has only two voters left.
+    /// Whether the sender can fence the other voter and go on alone, once a larger cluster has shrunk to two voters.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shrinks: bool,
     pub boot: String,

@@ -63,7 +63,7 @@ pub enum Command {
     Test {
         /// Its name in cluster.conf
         node: String,
-        /// Let the first method switch it off and on
+        /// Really switch the node off and on, with its first fence method
         #[arg(long)]
         really: bool,
     },

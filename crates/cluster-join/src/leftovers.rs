@@ -29,7 +29,7 @@ const AGAIN: Duration = Duration::from_secs(5);
 /// The most bytes that are read from a program's output.
 const MAX_OUTPUT: usize = 16 << 10;
 
-/// The leftovers that are on this host now. The programs in `directory` look for them too.
+/// What is in use on this host although only a member may use it. Runs the programs in `directory`, which report more.
 #[must_use]
 pub fn collect(directory: &Path) -> Vec<String> {
     let mut found: Vec<String> =

@@ -37,7 +37,7 @@ pub enum Work {
     },
     /// Rebuilding a rebooting domain that has no xl monitor process.
     Reboot,
-    /// `was_up`: the domain is enrolled, and was to run.
+    /// `was_up`: when the rename began, the domain was enrolled and wanted up.
     Rename {
         to: String,
         was_up: bool,

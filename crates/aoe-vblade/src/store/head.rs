@@ -27,7 +27,7 @@ impl Store {
 }
 
 impl Head {
-    /// `None`: the export is no physical volume.
+    /// Reads which LVM physical volume the export is. `None`: it has no LVM label.
     ///
     /// # Errors
     /// The disk cannot be read.

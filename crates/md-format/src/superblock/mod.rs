@@ -59,7 +59,7 @@ pub struct Superblock {
 }
 
 impl Superblock {
-    /// This member and the other members on its volume.
+    /// All superblocks on this volume. A partitioned volume has one for each partition that belongs to an array.
     pub fn parts(&self) -> impl Iterator<Item = &Self> {
         std::iter::once(self).chain(&self.further)
     }

@@ -88,7 +88,7 @@ pub fn grown(node: &str) -> String {
     format!("{GROWN}{node}/")
 }
 
-/// The name of a host's key in a lockspace, and of the sticky lock that it holds beside the key.
+/// The key that says that a host is in a lockspace. The host also holds a lock of the same name.
 #[must_use]
 pub fn dlm_space(space: &str, node: u32) -> String {
     format!("{DLM_SPACES}{space}/{node}")

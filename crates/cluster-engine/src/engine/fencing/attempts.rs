@@ -33,7 +33,7 @@ pub(super) struct Attempts {
     failures: u32,
 }
 
-/// The run of a node that is to be fenced, with the number of failed attempts so far.
+/// Which incarnation of which node is to be fenced, and how many attempts have failed so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Target {
     pub operation: OperationId,
