@@ -12,7 +12,11 @@ listed() { "$1" lvs -a --noheadings -o lv_name,lv_size,origin v | xargs; }
 # A mirror that stops during a resync starts with a stale leg, and no vg-keeper runs here to record it as current again.
 in_sync() {
     [ -n "$clustered" ] && ! dmsetup info -c --noheadings -o attr | grep -q s || return 0
-    while dmsetup status --target raid | grep ' raid1 ' | grep -qv ' AA \([0-9]*\)/\1 idle'; do sleep 0.1; done
+    tries=0
+    while dmsetup status --target raid | grep ' raid1 ' | grep -qv ' AA \([0-9]*\)/\1 idle'; do
+        [ $((tries += 1)) -lt 600 ] || fail "the resync does not end: $(dmsetup status)"
+        sleep 0.1
+    done
 }
 restore() {
     dd if=image of=/dev/vdb bs=1M oflag=direct status=none

@@ -22,7 +22,8 @@ in_sync() {
 }
 # The group's lock keeps out the commands that vg-keeper runs, whose work is unfinished while they do it.
 unfinished() {
-    flock /run/lock/lvm/V_v sh -c "dmsetup info -c --noheadings -o attr | grep -v '^L--'; find /run/lock/lvm -name 'U_*'"
+    flock /run/lock/lvm/V_v sh -c "dmsetup info -c --noheadings -o attr | grep -v '^L--'; find /run/lock/lvm -name 'U_*'" ||
+        echo 'the check has failed'
 }
 # becomes COUNT: the volume gets so many more legs than one, and no former leg is left.
 becomes() {
