@@ -7,11 +7,11 @@ use crate::log;
 #[error("{0}")]
 pub struct NotYet(pub String);
 
-/// Repeats `attempt` while it fails with [`NotYet`], and logs each reason once. `pause` waits between two attempts and
-/// returns whether to go on. If not, the result is `None`.
+/// Repeats `attempt` while it fails with [`NotYet`], and logs each reason once. `pause` waits between two attempts. If
+/// `pause` returns false, the waiting ends and the result is `None`.
 ///
 /// # Errors
-/// Any other failure of `attempt`, or one of `pause`.
+/// `attempt` fails with an error other than [`NotYet`], or `pause` fails.
 pub fn wait_until_there<T>(
     attempt: impl Fn() -> anyhow::Result<T>,
     pause: impl Fn() -> anyhow::Result<bool>,

@@ -4,7 +4,7 @@ use std::io;
 
 use nix::errno::Errno;
 
-/// The text of an error of the operating system without its number, or the text of any other error.
+/// Returns the text of an error. For an error of the operating system, the errno number is left out.
 #[must_use]
 pub fn cause(error: &io::Error) -> String {
     match error.raw_os_error().map(Errno::from_raw) {

@@ -1,7 +1,7 @@
-//! Reads text as editors save it. Every file that a person writes goes through here.
+//! Decodes text in the encodings that editors use. All files that people edit are read with this module.
 
-/// The text in these bytes, without a byte-order mark. They may be UTF-8, UTF-16 of either byte order, or Latin-1. A
-/// line may still end with CR LF, and the last one with nothing.
+/// Decodes UTF-8, UTF-16 of either byte order, or Latin-1, and removes a byte-order mark. In the result, lines may
+/// still end with CR LF, and the last line may have no newline.
 #[must_use]
 pub fn decode(bytes: &[u8]) -> String {
     let text = match utf16_order(bytes) {
@@ -9,7 +9,7 @@ pub fn decode(bytes: &[u8]) -> String {
         None => utf8_or_latin1(bytes),
     };
     let text = text.trim_start_matches('\u{feff}');
-    // If CR alone ends the lines, a comment in the first one would hide the whole file.
+    // Convert CR-only line ends to LF. Otherwise a comment in the first line would hide the whole file.
     if text.contains('\n') { text.to_owned() } else { text.replace('\r', "\n") }
 }
 
@@ -28,12 +28,12 @@ fn utf16_order(bytes: &[u8]) -> Option<fn([u8; 2]) -> u16> {
 }
 
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
-    // An odd byte at the end becomes U+FFFD, which the syntax of none of our files allows.
+    // An odd byte at the end becomes U+FFFD, which is a syntax error in all our file formats.
     let units: Vec<_> = bytes.chunks(2).map(|pair| pair.try_into().map_or(0xfffd, unit)).collect();
     String::from_utf16_lossy(&units)
 }
 
-/// A file that two editors have saved may have both encodings.
+/// Decodes UTF-8, and treats invalid bytes as Latin-1. A file that was saved by two editors may mix both encodings.
 fn utf8_or_latin1(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {

@@ -1,5 +1,5 @@
-//! Parses command lines like getopt(3): with clustered letters, options after operands, and `--`. Also parses long
-//! options, which the programs that ours replace do not have.
+//! Parses command lines like getopt(3): with combined option letters, options after operands, and `--`. Also parses
+//! long options, which the original programs that this project replaces do not have.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -10,13 +10,13 @@ use anyhow::Context;
 /// The options of a program.
 #[derive(Debug, Clone, Copy)]
 pub struct Grammar<'a> {
-    /// Letters, each followed by a colon if it takes an argument.
+    /// The short options: letters, each followed by a colon if it takes an argument.
     pub letters: &'a str,
-    /// Names without the dashes, each followed by a colon if it takes an argument.
+    /// The long options, without the dashes. Each is followed by a colon if it takes an argument.
     pub names: &'a [&'a str],
 }
 
-/// One option with its argument, which is empty for an option without one.
+/// One option and its argument. `value` is empty if the option takes no argument.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Opt {
     /// The letter, or the name without its dashes.
@@ -42,13 +42,13 @@ pub enum Wrong {
     /// The letter's argument is missing.
     #[error("option requires an argument -- '{0}'")]
     LetterAlone(char),
-    /// The name is unknown. Contains everything after the dashes, and a suggestion.
+    /// The long option is unknown. Contains everything after the dashes, and a spelling suggestion.
     #[error("unrecognized option '--{0}'{1}")]
     Name(String, String),
-    /// The name's argument is missing.
+    /// The long option's argument is missing.
     #[error("option '--{0}' requires an argument")]
     NameAlone(String),
-    /// The name takes no argument, but has one.
+    /// The long option takes no argument, but was given one.
     #[error("option '--{0}' doesn't allow an argument")]
     NameWithArgument(String),
 }
@@ -57,7 +57,7 @@ impl Grammar<'_> {
     /// Parses the arguments.
     ///
     /// # Errors
-    /// The first error in them.
+    /// Returns the first error in the arguments.
     pub fn parse(&self, arguments: &[OsString]) -> Result<Line, Wrong> {
         let mut line = Line::default();
         self.parse_into(&mut line, arguments)?;
@@ -68,7 +68,7 @@ impl Grammar<'_> {
     /// program can obey a `--help` among them.
     ///
     /// # Errors
-    /// The first error in them.
+    /// Returns the first error in the arguments.
     pub fn parse_into(&self, line: &mut Line, arguments: &[OsString]) -> Result<(), Wrong> {
         let mut rest = arguments.iter();
         while let Some(argument) = rest.next() {
@@ -142,7 +142,7 @@ impl Grammar<'_> {
 /// Parses a decimal number from `least` to `most`.
 ///
 /// # Errors
-/// The text is anything else. The error quotes it.
+/// The text is not a number in that range. The error quotes the text.
 pub fn number<T: FromStr + PartialOrd + Copy + std::fmt::Display>(
     text: &OsStr,
     least: T,
@@ -156,7 +156,7 @@ pub fn number<T: FromStr + PartialOrd + Copy + std::fmt::Display>(
 /// Parses a number in the notation of C: decimal, octal with `0`, hexadecimal with `0x`.
 ///
 /// # Errors
-/// The text is anything else, or more than `most`. The error quotes it.
+/// The text is not such a number, or the number is greater than `most`. The error quotes the text.
 pub fn c_number(text: &OsStr, most: u16) -> anyhow::Result<u16> {
     let text = text.to_string_lossy();
     let (digits, base) = match text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
@@ -164,7 +164,7 @@ pub fn c_number(text: &OsStr, most: u16) -> anyhow::Result<u16> {
         None if text.len() > 1 && text.starts_with('0') => (&text[1..], 8),
         None => (&*text, 10),
     };
-    // from_str_radix also accepts a sign.
+    // `from_str_radix` accepts a leading `+`, so that sign is rejected here.
     let number = u16::from_str_radix(digits, base).ok().filter(|number| *number <= most && !digits.starts_with('+'));
     number.with_context(|| format!("`{text}': not a number from 0 to {most}"))
 }
@@ -172,7 +172,7 @@ pub fn c_number(text: &OsStr, most: u16) -> anyhow::Result<u16> {
 /// Parses a time in seconds, with an optional fraction, of a day at most.
 ///
 /// # Errors
-/// The text is anything else. The error quotes it.
+/// The text is not a number from 0.001 to 86400. The error quotes the text.
 pub fn seconds(text: &OsStr) -> anyhow::Result<std::time::Duration> {
     let text = text.to_string_lossy();
     let seconds = text.parse::<f64>().ok().filter(|seconds| (0.001..=86400.0).contains(seconds));

@@ -1,4 +1,4 @@
-//! What every `main` of the project shares: exit codes, error lines, readiness, and text that is safe to show.
+//! Code that all programs share: exit codes, error lines, readiness notification, and escaping of text for terminals.
 //!
 //! stdout has the program's data. stderr is for people, and every line on it has the form `program: object: cause`.
 #![forbid(unsafe_code)]
@@ -63,7 +63,7 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// The answer "no" and its reason. As the error of a program it leads to exit status 1 instead of 2.
+/// The answer "no" and its reason. A program that fails with this error exits with status 1 instead of 2.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct No(pub String);
@@ -91,13 +91,13 @@ pub fn run_parsed<P: clap::Parser>(program: &'static str, main: impl FnOnce(P) -
 /// Logs the error that ends the program.
 pub fn report(error: &anyhow::Error) {
     let text = format!("{error:#}");
-    // Search the text, because many errors keep only the message of their cause and not its errno.
+    // Look for the errno's message in the text, because many errors keep only the message of their cause.
     let is_denied = [Errno::EACCES, Errno::EPERM].iter().any(|errno| text.contains(errno.desc()));
     let hint = if is_denied && !nix::unistd::geteuid().is_root() { "; this needs root" } else { "" };
     log::at(home::Priority::Error, format_args!("{text}{hint}"));
 }
 
-/// The command line with `--help` at its end, if it begins with the word `help`.
+/// Rewrites `PROGRAM help ARGS` as `PROGRAM ARGS --help`. Returns `None` for any other command line.
 #[must_use]
 pub fn as_help(words: &[OsString]) -> Option<Vec<OsString>> {
     let [program, first, rest @ ..] = words else { return None };
@@ -121,7 +121,7 @@ pub fn print(message: &clap::Error) -> ExitCode {
     printed(&message.print(), message.use_stderr())
 }
 
-/// The exit code of a program that has printed a usage error, or the text that it was asked for.
+/// The exit code after printing a usage error (`is_usage`), or after printing the help or the version.
 fn printed(result: &io::Result<()>, is_usage: bool) -> ExitCode {
     match result {
         _ if is_usage => Exit::Error.into(),

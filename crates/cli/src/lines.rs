@@ -1,4 +1,4 @@
-//! Reads what another program writes for people, line by line.
+//! Reads the human-readable output of another program, line by line.
 
 use std::io::{BufRead, BufReader, Read};
 

@@ -20,8 +20,8 @@ pub fn set_program(name: &'static str) {
     HOME.get_or_init(Home::find);
 }
 
-/// From now on, [`log`] drops lines that stderr cannot take at once, and later logs how many it has dropped.
-/// Daemons need this: otherwise a stopped console, or a pipe that nobody reads, would stop them.
+/// After this call, [`log`] drops a line if writing it to stderr would block, and later logs how many were dropped.
+/// Otherwise a stopped console, or a pipe that nobody reads, would block a daemon.
 pub fn never_wait_for_stderr() {
     NEVER_WAITS.store(true, Ordering::Relaxed);
 }
@@ -39,7 +39,7 @@ pub fn log(message: Arguments<'_>) {
     at(Priority::Notice, message);
 }
 
-/// As [`log`], for something that does not work.
+/// Like [`log`], but with the priority of a warning. Use it to report that something does not work.
 pub fn warn(message: Arguments<'_>) {
     at(Priority::Warning, message);
 }

@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 
-/// Where the report goes: to a file descriptor from the command line, which gets a newline and is closed
-/// (`--ready-fd N`, as in s6), and to the socket in `$NOTIFY_SOCKET` (systemd).
+/// Where a daemon reports that it is ready: to a file descriptor from the command line, which gets a newline and is
+/// closed (`--ready-fd N`, as in s6), and to the socket in `$NOTIFY_SOCKET` (systemd).
 #[derive(Debug, Default)]
 pub struct Ready {
     fd: Option<u32>,

@@ -1,4 +1,4 @@
-//! Finds the name that a person has mistyped.
+//! Suggests the correct spelling for a mistyped name.
 
 /// A "did you mean" suffix for a message about an unknown name. It is empty if no known name is similar.
 #[must_use]
@@ -8,7 +8,7 @@ pub fn did_you_mean<'a>(prefix: &str, name: &str, known: impl IntoIterator<Item 
 
 /// The name in `known` that the author of a misspelled `name` probably meant.
 fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    // All known names are much shorter.
+    // Such a long name cannot be a misspelling, because all known names are much shorter.
     if name.len() > 64 {
         return None;
     }

@@ -66,7 +66,7 @@ pub fn wait_readable(fds: &[BorrowedFd<'_>], until: Option<Instant>) -> io::Resu
 }
 
 fn wait(stdout: BorrowedFd<'_>, fds: &[BorrowedFd<'_>], until: Option<Instant>) -> io::Result<Vec<bool>> {
-    // No events are requested here. A pipe without a reader reports its error even so.
+    // No events are requested for stdout: poll(2) always reports the error of a pipe without a reader.
     let mut polled = vec![PollFd::new(stdout, PollFlags::empty())];
     polled.extend(fds.iter().map(|fd| PollFd::new(*fd, PollFlags::POLLIN)));
     poll_until(&mut polled, until)?;

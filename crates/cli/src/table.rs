@@ -11,8 +11,8 @@ pub fn record<T: AsRef<str>>(fields: impl IntoIterator<Item = T>) -> String {
     fields.into_iter().map(field).collect::<Vec<_>>().join("\t")
 }
 
-/// Formats rows as lines. The columns with the numbers in `words` contain text and are aligned to the left. The others
-/// contain numbers and are aligned to the right.
+/// Formats rows as aligned columns. `words` lists the indexes of the text columns, which are aligned to the left. The
+/// other columns contain numbers and are aligned to the right.
 #[must_use]
 pub fn aligned(rows: &[Vec<String>], words: &[usize]) -> String {
     let cells: Vec<Vec<String>> =
