@@ -1,4 +1,4 @@
-//! Reads and writes the keys through cluster-join.
+//! Reads and writes the cluster's keys about lockspaces, through cluster-join.
 
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -16,7 +16,7 @@ use nix::poll::{PollFd, PollFlags};
 
 use crate::decide::{Cluster, Host, Standing};
 
-/// Timeout for a change of a key. Without quorum the call would block, and kernel events would go unhandled.
+/// Timeout for changing a key. Without it the call would block during a loss of quorum, and delay kernel events.
 const ANSWER: Option<Duration> = Some(Duration::from_secs(10));
 
 /// A connection that waits for changes of keys. It becomes readable when a key changes.
@@ -92,7 +92,7 @@ fn node_id(member: &Member) -> anyhow::Result<u32> {
 pub struct Link {
     client: Client,
     pub watch: Watch,
-    /// The keys as they were last read. `None`: there has been no majority yet.
+    /// The keys as they were last read. `None` until the first read succeeds, which needs quorum.
     entries: Option<Vec<KeyEntry>>,
 }
 
@@ -104,8 +104,8 @@ impl Link {
     /// Returns this host's identity and, if the keys are known, the state of the cluster.
     pub fn look(&mut self) -> anyhow::Result<(Identity, Option<Cluster>)> {
         self.watch.take()?;
-        // The first read asks the majority, so it includes all earlier writes of this host. Later reads are at least as
-        // new.
+        // The first read goes through the quorum, so it includes all earlier writes of this host. Later reads are
+        // local, and never return older data than the first.
         match self.client.keys(keys::DLM_SPACES, self.entries.is_some()) {
             Ok((revision, entries)) => {
                 self.watch.ask(keys::DLM_SPACES, revision)?;
@@ -114,7 +114,7 @@ impl Link {
             Err(error) if is(&error, ErrorKind::Inquorate) => {}
             Err(error) => return Err(error.into()),
         }
-        // The status comes last: if a key is gone because its host was fenced, the status must say so.
+        // Read the status after the keys: if a key is gone because its host was fenced, the status must show that.
         let status = self.client.status()?;
         let me = Identity::of(&status)?;
         let Some(entries) = &self.entries else { return Ok((me, None)) };

@@ -1,4 +1,4 @@
-//! The loop: looks at the cluster and at the kernel, and does what [`crate::decide`] says.
+//! The main loop: reads the state of the cluster and the kernel, and carries out the actions from [`crate::decide`].
 
 use std::collections::BTreeMap;
 use std::os::fd::AsFd;
@@ -19,7 +19,7 @@ use crate::kernel::{self, Events};
 use crate::overdue::Overdue;
 use crate::{Args, posix, targets};
 
-/// Poll interval while a lockspace or an error exists. The loss of a host or of quorum changes no key.
+/// Poll interval while a lockspace or an error exists. Watching keys does not show the loss of a host or of quorum.
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// Runs until a signal arrives. A kernel error ends the daemon; its next run starts from the kernel's state.
@@ -57,7 +57,7 @@ struct Daemon<'a> {
     args: &'a Args,
     presence: &'a Presence,
     events: Events,
-    /// The readiness notification. `None` once the kernel has been told who this host is.
+    /// The readiness notification. `None` after it was sent, which happens when the kernel knows this host's identity.
     ready: Option<Ready>,
     link: Option<Link>,
     decider: Decider,
@@ -121,7 +121,7 @@ impl Daemon<'_> {
         }
     }
 
-    /// Reads the kernel's state. Also returns whether an event has arrived, so that the state may be out of date.
+    /// Reads the kernel's state. Also returns whether an event has arrived, in which case the state may be out of date.
     fn look_at_kernel(&mut self) -> anyhow::Result<(Kernel, bool)> {
         let mut kernel = kernel::look();
         // Read the events after the state. The "leave" event of an earlier lockspace of the same name is then read

@@ -1,7 +1,7 @@
 //! Decides when a lockspace stops, and with which members it starts again.
 //!
-//! A start makes the kernel drop the locks of each host that is no longer a member, and GFS2 replay its journal. Two
-//! rules make that safe:
+//! When a lockspace starts, the kernel drops the locks of each host that is no longer a member, and GFS2 replays that
+//! host's journal. Two rules make this safe:
 //!
 //! 1. The members are the hosts that have a key (see `records::dlm`). A lost host has its key until it is fenced.
 //! 2. All members stop before one starts. A host stops, and then writes a new round with the members into its key. It
@@ -24,7 +24,7 @@ pub enum Phase {
     /// The lockspace is new, and the program that joins it has waited too long.
     Overdue,
     Joined,
-    /// The program that uses the lockspace has released all locks, and waits to leave.
+    /// The program that uses the lockspace has released all locks, and waits to leave the lockspace.
     Ending,
     /// The kernel is removing the lockspace.
     Gone,
@@ -94,7 +94,7 @@ pub enum Action {
     Stop {
         space: String,
     },
-    /// Let the kernel remove a lockspace that is stopped. If it is new, its program gets an error.
+    /// Let the kernel remove a stopped lockspace. If the lockspace is new, the program that joins it gets an error.
     Release {
         space: String,
     },
@@ -190,8 +190,8 @@ fn is_used(name: &str, lockspace: &Lockspace) -> bool {
     matches!(lockspace.phase, Phase::New | Phase::Joined) && name::is_name(name)
 }
 
-/// Gives the kernel the addresses of the members, and removes the addresses of boots that have ended. A running host
-/// keeps its address: both kernels number the messages between them, and only this kernel would restart at 0.
+/// Gives the kernel the addresses of the members, and removes those of boots that have ended. A running host's address
+/// must stay: both kernels number their messages, and a removal would reset the numbers only in this kernel.
 fn peers(kernel: &Kernel, cluster: &Cluster) -> Vec<Action> {
     let records = || cluster.spaces.iter().flat_map(|(name, space)| space.0.values().map(move |record| (name, record)));
     let is_over = |node: u32, boot: &str| {
@@ -270,8 +270,8 @@ impl Turn<'_> {
             return self.actions.push(Action::Start { space: self.name.into(), nodes });
         }
 
-        // Every node that the kernel has must be a member in this host's record. From the record, a later run of the
-        // daemon can tell whether a node has left and rejoined since the kernel got it.
+        // Remove from the kernel each node that will not stay a member in this host's key. With this rule, a restarted
+        // daemon can tell from the key whether a node has left and rejoined since it was added to the kernel.
         let stays = own.iter().flat_map(|own| own.members.intersection(&members));
         let stays: BTreeSet<_> = stays.map(|member| member.node).collect();
         self.remove_nodes(|node| stays.contains(&node));

@@ -35,7 +35,7 @@ pub struct Args {
     /// Control socket of cluster-join [default: $CLUSTER_SOCKET or /run/cluster/cluster-join.sock]
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
-    /// Fail a mount that has waited so long for the other hosts
+    /// Fail a mount that has waited this long for the other hosts
     #[arg(long, value_name = "SECS", default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..))]
     timeout: u32,
     /// File descriptor that gets a newline when file systems can be mounted

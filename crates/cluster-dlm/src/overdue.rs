@@ -14,7 +14,7 @@ use crate::decide::{Cluster, Standing};
 
 /// How long a lost member may take to finish its shutdown.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How long the lock request stays queued, in milliseconds. Fencing that has begun continues without the request.
+/// How long the lock request stays queued, in milliseconds. Once fencing has begun, it no longer needs the request.
 const WAIT_MS: u64 = 10_000;
 
 /// The locks of lost members, each with the time of its next request.
@@ -41,7 +41,7 @@ impl Overdue {
 }
 
 fn wait_for(lock: String, socket: Option<&Path>) {
-    // Only the request matters, not its result. The lock ends with the connection.
+    // The request triggers the fencing; its result does not matter. Closing the connection releases the lock.
     if let Ok(mut client) = Client::connect(socket) {
         thread::spawn(move || client.lock(&lock, Mode::Cr, Some(WAIT_MS), "cluster-dlm waits for a fencing").is_ok());
     }

@@ -1,7 +1,7 @@
-//! A dead host's last writes may still wait in an AoE target. They must land before its journal is replayed.
+//! Waits for a dead host's last writes in the AoE targets. They must reach the disk before its journal is replayed.
 //!
-//! A target runs overlapping requests in order, which is enough for the hosts that reach a disk over AoE. But the host
-//! of the target uses the disk directly. So each member asks its own targets before it agrees to a start.
+//! A target runs overlapping requests in order, which protects hosts that use the disk over AoE. But the target's own
+//! host uses the disk directly. So each member waits for its local targets before it agrees to start a lockspace.
 
 use std::path::Path;
 use std::time::Duration;

@@ -10,7 +10,7 @@ use nix::sys::socket::{
 
 /// The netlink group with the events that the kernel itself sends.
 const GROUP: u32 = 1;
-/// Room for the events of several thousand devices, which arrive on the same socket.
+/// The size of the receive buffer. It must hold the events of several thousand devices, which use the same socket.
 const BUFFER: usize = 16 << 20;
 
 #[derive(Debug)]
@@ -37,7 +37,7 @@ impl Events {
     }
 
     /// # Errors
-    /// Events were lost. The next run of the daemon finds out what they were.
+    /// Events were lost. The daemon then exits, and its next run finds out what was missed.
     pub fn take(&self) -> anyhow::Result<News> {
         let (mut news, mut buffer) = (News::default(), [0; 4096]);
         loop {

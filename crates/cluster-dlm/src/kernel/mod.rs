@@ -69,7 +69,7 @@ fn spaces() -> BTreeMap<String, Lockspace> {
     lockspaces().into_iter().filter_map(read).collect()
 }
 
-/// Returns when the kernel grants no more locks in the lockspace.
+/// Stops the lockspace. Returns when the kernel grants no more locks in it.
 pub(crate) fn stop(space: &str) -> anyhow::Result<()> {
     set(&attribute(space, "control"), "0")
 }
@@ -93,7 +93,7 @@ pub(crate) fn remove_node(space: &str, node: u32) -> anyhow::Result<()> {
     remove(&configured(space).join(format!("nodes/{node}")))
 }
 
-/// Lets the kernel remove the lockspace. `error` is for a program that waits to join it.
+/// Lets the kernel remove the lockspace. A program that waits to join the lockspace gets `error`.
 pub(crate) fn release(space: &str, error: Option<Errno>) -> anyhow::Result<()> {
     remove(&configured(space))?;
     mark_gone(space)?;
@@ -104,8 +104,8 @@ fn mark_gone(space: &str) -> anyhow::Result<()> {
     set(&attribute(space, "id"), GONE.to_string())
 }
 
-/// Wakes the program that waits to join or to leave. If no program waits, the kernel keeps the answer for the next one,
-/// and then removes the lockspace without asking the daemon.
+/// Wakes the program that waits to join or leave the lockspace. If no program waits, the kernel keeps the answer for
+/// the next program, and then removes the lockspace without asking the daemon.
 fn answer(space: &str, error: Option<Errno>) -> anyhow::Result<()> {
     set(&attribute(space, "event_done"), error.map_or(0, |error| -(error as i32)).to_string())
 }

@@ -1,4 +1,4 @@
-//! The addresses of the nodes, in configfs. A node's boot id has no place there, so it is in a file beside our lock.
+//! The addresses of the nodes, in configfs. configfs has no field for a boot id, so those are in `/run/cluster-dlm`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -27,19 +27,19 @@ fn is_local(node: u32) -> bool {
     fs::read_to_string(comm(node).join("local")).is_ok_and(|text| text.trim() == "1")
 }
 
-/// The other nodes and their boots. The boot is empty if a previous run was killed while it added or removed the node.
+/// The other nodes and their boot ids. The id is empty if a previous run was killed while adding or removing the node.
 pub(super) fn list() -> BTreeMap<u32, String> {
     let others = numbers(&comms()).into_iter().filter(|node| !is_local(*node));
     others.map(|node| (node, fs::read_to_string(boot_file(node)).unwrap_or_default())).collect()
 }
 
-/// Tells the kernel who this host is, unless that was done before. From then on the kernel accepts lockspaces.
+/// Gives the kernel this host's cluster, node id and address, once. From then on the kernel accepts lockspaces.
 pub fn introduce(cluster: &str, node: u32, address: IpAddr) -> anyhow::Result<()> {
     if is_local(node) {
         return Ok(());
     }
     set(&Path::new(CLUSTER).join("cluster_name"), cluster)?;
-    // Without this, GFS2 expects a daemon of its own to tell it of dead hosts.
+    // Without this setting, GFS2 expects a separate daemon to report dead hosts.
     set(&Path::new(CLUSTER).join("recover_callbacks"), "1")?;
     add(node, address)?;
     set(&comm(node).join("local"), "1")

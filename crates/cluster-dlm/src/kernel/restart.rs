@@ -1,4 +1,4 @@
-//! Finishes a join or a leave during which the previous run of the daemon ended.
+//! Finishes joining or leaving a lockspace, if the previous run of the daemon ended in the middle of that.
 //!
 //! The kernel sends its event only once, and sysfs does not show that a program waits for the answer. So this module
 //! looks for that program in the list of processes. The kernel lets only one program join or leave at a time.
@@ -35,7 +35,7 @@ pub(super) fn finish_interrupted() -> anyhow::Result<()> {
     if in_phase(Phase::New).is_empty() && in_phase(Phase::Gone).is_empty() && sleeps_in(ASKS) {
         answer_waiter()?;
     }
-    // A lockspace that the kernel is removing looks like any other, but has lost its thread. It must not be started.
+    // A lockspace that is being removed looks joined, but has no recovery thread. It must not be started, so wait.
     wait_while(|| threads() < in_phase(Phase::Joined).len() && !sleeps_in(DISCONNECTS));
     match &lockspaces()[..] {
         [space] if sleeps_in(DISCONNECTS) => mark_gone(space),
@@ -43,8 +43,8 @@ pub(super) fn finish_interrupted() -> anyhow::Result<()> {
     }
 }
 
-/// Answers the waiting program, but only if exactly one lockspace can be meant: a wrong lockspace would keep the
-/// answer.
+/// Answers the program that waits to join or leave, but only if exactly one lockspace is possible. If the answer went
+/// to a wrong lockspace, the kernel would keep it for that lockspace's next event.
 fn answer_waiter() -> anyhow::Result<()> {
     let unused: Vec<_> = in_phase(Phase::Joined).into_iter().filter(|space| !is_in_use(space)).collect();
     if let [space] = &unused[..] {

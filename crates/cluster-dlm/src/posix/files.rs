@@ -26,7 +26,7 @@ pub struct Files {
 impl Files {
     pub fn connect(socket: Option<&Path>) -> anyhow::Result<Self> {
         let mut client = Client::connect(socket)?;
-        // This read asks the majority, so every later read includes all keys that this host has written.
+        // This read goes through the quorum, so every later read includes all keys that this host has written.
         client.get(DLM_FILES, false)?;
         Ok(Self { node: Identity::of(&client.status()?)?.node, client })
     }
@@ -36,7 +36,7 @@ impl Files {
         Ok(self.client.get(DLM_FILES, true)?.0)
     }
 
-    /// Carries out a request, and returns its answer. `None`: it waits for a lock. Repeating a request is safe.
+    /// Carries out a request and returns its answer, or `None` if it must wait for a lock. A retry is safe.
     pub fn serve(&mut self, request: Request) -> anyhow::Result<Option<Request>> {
         let Some((space, member)) = self.member(request.space)? else { return Ok(Some(request.failed(Errno::ENOLCK))) };
         let key = format!("{DLM_FILES}{space}/{}", request.inode);
@@ -89,7 +89,7 @@ impl Files {
         dlm::read(&self.client.keys(keys::DLM_SPACES, true)?.1).map_err(anyhow::Error::msg)
     }
 
-    /// The lockspace with this id, and this host as its member.
+    /// Returns the name of the lockspace with this id, and this host's member entry in it.
     fn member(&mut self, id: u32) -> anyhow::Result<Option<(String, Member)>> {
         let find = |spaces: Spaces, node| {
             let (name, mut space) = spaces.into_iter().find(|(name, _)| name::id(name) == id)?;
@@ -98,8 +98,8 @@ impl Files {
         Ok(find(self.spaces()?, self.node))
     }
 
-    /// The locks in these keys, without those of former members. The members are read after the keys, so an owner that
-    /// is missing has left or was fenced.
+    /// Returns the POSIX locks in these keys, without those of former members. The members are read after the keys, so
+    /// a lock holder that is not among them has left or was fenced.
     fn valid(&mut self, entries: &[KeyEntry]) -> anyhow::Result<Vec<Ranges>> {
         let spaces = self.spaces()?;
         let read = |entry: &KeyEntry| {
@@ -115,7 +115,7 @@ impl Files {
     fn has_room(&mut self, ranges: &Ranges) -> anyhow::Result<bool> {
         let (_, entries) = self.client.keys(DLM_FILES, true)?;
         let bytes: usize = entries.iter().map(|entry| entry.value.len()).sum();
-        // A quarter of the value stays free, because the numbers in it can get longer without a new range.
+        // Keep a quarter of the size limit free, because the numbers in the value can get longer without a new range.
         let fits = serde_json::to_string(ranges)?.len() <= MAX_VALUE / 4 * 3;
         Ok(fits && entries.len() < MAX_FILES && bytes < MAX_BYTES)
     }

@@ -25,7 +25,7 @@ use request::{CANCEL, Request};
 const DEVICE: &str = "/dev/dlm_plock";
 /// The file with the unanswered requests. The kernel delivers each only once, so a restarted daemon reads them here.
 const PENDING: &str = "/run/cluster-dlm/requests";
-/// Time between two tries while cluster-join does not answer, or has no majority.
+/// The retry interval while cluster-join does not answer or has no quorum.
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// Starts the thread. It ends with the process.

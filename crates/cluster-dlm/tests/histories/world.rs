@@ -1,5 +1,5 @@
-//! Hosts with the production decisions, a model of their kernels, and a model of the cluster. Each daemon sees the keys
-//! late, and does one action at a time, so that anything can happen between two of them.
+//! Simulated hosts that run the real decision code, with models of their kernels and of the cluster. Each daemon sees
+//! the keys with a delay and does one action at a time, so that any event can happen between two actions.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -135,7 +135,7 @@ impl World {
             None if node.is_on => drop(node.dlm.spaces.insert(name.into(), Space::new(instance))),
             Some(_) if stays => {}
             Some(space) if space.phase == Phase::Joined => space.phase = Phase::Ending,
-            // The daemon finds that a lockspace is overdue at the beginning of a turn.
+            // The real daemon marks a lockspace as overdue only at the start of a turn, when no action is pending.
             Some(space) if space.phase == Phase::New && node.daemon.to_do.is_empty() => space.phase = Phase::Overdue,
             _ => {}
         }
@@ -145,7 +145,7 @@ impl World {
         self.node(id).dlm.spaces.retain(|_, space| space.phase != Phase::Gone);
     }
 
-    /// Lets the daemon do its next action, or decide. Returns whether it has changed anything.
+    /// Lets the daemon do its next action, or decide on new actions. Returns whether the daemon had anything to do.
     pub fn run(&mut self, id: u32, is_late: bool) -> bool {
         if let Some(action) = self.node(id).daemon.to_do.pop_front() {
             self.act(id, &action);
