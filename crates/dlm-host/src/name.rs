@@ -1,4 +1,4 @@
-//! The name of a lockspace, and the number that stands for it.
+//! Checks the name of a lockspace, and computes its numeric id.
 
 /// Whether a lockspace may have this name. It becomes a part of keys and of paths.
 #[must_use]

@@ -29,7 +29,7 @@ fn byte(stage: Stage) -> libc::flock {
     libc::flock { l_type, l_whence, l_start: stage as libc::off_t, l_len: 1, l_pid: 0 }
 }
 
-/// The daemon's process, if it has reached this stage.
+/// Returns the process id of cluster-dlm, if the daemon has reached this stage.
 ///
 /// # Errors
 /// The file cannot be read.
