@@ -1,7 +1,7 @@
 //! Connections whose client was killed before it released its locks and keys.
 //!
-//! Programs that the client had started may still write. So its locks stay held until all these programs have ended, or
-//! were killed by [`crate::survivors`].
+//! Programs that the client had started may still write to shared disks. So the client's locks stay held until all
+//! these programs have ended, or were killed by [`crate::survivors`].
 
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
@@ -26,7 +26,7 @@ struct Connection {
 }
 
 impl Abandoned {
-    /// `waker` wakes the main loop when there is news of the programs that ended clients have left running.
+    /// `waker` wakes the main loop when the list of programs that a dead client left running changes.
     #[must_use]
     pub fn new(waker: Arc<Waker>) -> Self {
         Self { waker, connections: Vec::new() }
@@ -45,8 +45,8 @@ impl Abandoned {
 
 impl Connection {
     fn has_ended(&mut self, waker: &Arc<Waker>) -> bool {
-        // The kernel did not tell the number of the client's socket. Without it, the programs that the client has
-        // started cannot be found, so nothing is waited for.
+        // The kernel did not report the inode number of the client's socket. Without that number, the programs that the
+        // client has started cannot be found, so the daemon does not wait for them.
         if self.holder.socket == 0 {
             return true;
         }

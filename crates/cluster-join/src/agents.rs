@@ -16,7 +16,7 @@ pub struct Agents {
     ends: Sender<(u64, End)>,
     arrivals: Receiver<(u64, End)>,
     waker: Arc<Waker>,
-    /// The agents of this host. Their metadata is remembered here once it was read.
+    /// The fence agents of this host, with a cache of their metadata.
     programs: fence::Agents,
 }
 
@@ -33,7 +33,7 @@ impl Agents {
         let devices = conf.nodes.iter().flat_map(|node| &node.methods).flat_map(|method| &method.devices);
         let names: BTreeSet<String> = devices.map(|device| device.agent.clone()).collect();
         let programs = self.programs.clone();
-        // If this fails, the first fencing asks the agents again.
+        // If the thread cannot start, the metadata is read at the first fencing instead.
         let _ = thread::Builder::new().name("agents".into()).spawn(move || {
             for name in names {
                 let _ = programs.describe(&name);
@@ -52,12 +52,12 @@ impl Agents {
         };
         let run = move || {
             let report = |end| {
-                // If nobody receives this, the daemon is ending.
+                // The send fails only if the daemon is exiting.
                 let _ = ends.send((job.number, end));
                 waker.wake();
             };
             if matches!(job.action, Action::Fence(_)) {
-                // The cluster waits only until the node has been off. Its power is switched on again after that.
+                // Report success as soon as the node is off: the cluster waits for that. Power it on afterwards.
                 let (end, rest) = programs.begin(&job);
                 report(end);
                 for complaint in rest.finish() {

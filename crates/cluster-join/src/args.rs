@@ -31,7 +31,7 @@ pub struct Args {
     #[arg(long)]
     pub no_realtime: bool,
     /// An id for the present boot of this host [default: the kernel's boot_id]
-    // For several daemons on one machine.
+    // This option allows several daemons on one machine.
     #[arg(long, value_name = "ID")]
     pub boot: Option<String>,
     /// The directory of programs that look for leftovers, such as running domains [default: /etc/cluster/leftovers.d]

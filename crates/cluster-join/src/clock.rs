@@ -1,5 +1,5 @@
-//! The daemon's clock. It never jumps, and it goes on while the host is suspended. So a lease can end during a
-//! suspension, although no process runs then.
+//! The daemon's clock. It never jumps, and it keeps running while the host is suspended. So a lease can expire during a
+//! suspend, although no process runs then.
 
 use std::time::Duration;
 

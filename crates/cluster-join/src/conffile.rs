@@ -1,4 +1,4 @@
-//! Writes cluster.conf to the disk, and looks up the addresses of its nodes. Both can take long, so a thread does them.
+//! Writes cluster.conf to disk, and looks up the addresses of its nodes. Both can be slow, so they run in a thread.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -24,7 +24,7 @@ const AGAIN: Duration = Duration::from_secs(5);
 /// A result of the thread that writes cluster.conf and looks up addresses.
 #[derive(Debug)]
 pub enum Done {
-    /// The thread was told to write the file. `Err` says why it could not. `Ok` means that the file is written; its
+    /// The result of writing cluster.conf. `Err` says why the write failed. `Ok` means that the file is written; its
     /// text names problems with the addresses or the key, and is empty if there are none.
     Stored { version: u32, result: Result<String, String> },
     /// The addresses of the nodes whose names could be looked up.
@@ -62,7 +62,7 @@ impl ConfFile {
         Ok(Self { jobs, done, wakeup, path: path.into(), is_edited })
     }
 
-    /// A note if somebody has changed the file, which has no effect by itself.
+    /// Returns a warning if cluster.conf was edited on disk, because such an edit has no effect by itself.
     pub fn note(&self) -> Option<Note> {
         let path = self.path.display();
         let what =
@@ -73,7 +73,7 @@ impl ConfFile {
 
     /// Writes `text` to the file. [`Done::Stored`] has the result.
     pub fn store(&self, version: u32, text: String) {
-        // The thread runs for as long as this end of the queue exists, so this does not fail.
+        // The send cannot fail, because the thread runs for as long as this sender exists.
         let _ = self.jobs.send(Job::Store(version, text));
     }
 
@@ -94,7 +94,7 @@ struct Writer {
 }
 
 impl Writer {
-    /// `open` is as in [`ConfFile::start`].
+    /// Runs the thread's loop. `open` is a configuration with nodes whose addresses are not known yet.
     fn run(self, mut open: Option<Box<Conf>>) {
         let read = || cluster_conf::file::read(&self.path).ok();
         let mut in_force = read();
@@ -127,7 +127,7 @@ impl Writer {
     }
 
     fn tell(&self, done: Done) {
-        // If nobody receives this, the process is ending.
+        // The send fails only if the process is exiting.
         let _ = self.outbox.send(done);
         self.waker.wake();
     }
@@ -162,7 +162,7 @@ impl Writer {
 /// alone.
 ///
 /// # Errors
-/// The disk does not take the new file. The old one is unchanged then.
+/// The new file cannot be written. The old file is then unchanged.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let old = match fs::read(path) {
         Ok(old) if old == bytes => return Ok(()),

@@ -28,7 +28,7 @@ const MAX_LOOKING: usize = 128;
 /// How many bytes are read in one turn from a read-only client. The number is small, because a call of thirty bytes can
 /// cause an answer of a hundred kilobytes.
 const LOOK: usize = 512;
-/// How many bytes of answers can wait until the client reads them. If there are more, the client is disconnected.
+/// The limit for answers that a client has not read yet, in bytes. Above it, the client is disconnected.
 const MAX_UNREAD: usize = 2 * MAX_LINE;
 
 /// How long a starting daemon waits for the clients of the previous run, if that run kept no list of them. They need
@@ -58,8 +58,8 @@ pub struct Control {
     next: u64,
     counters: Arc<Counters>,
     holders: Holders,
-    /// Accepting a connection has failed. The next poll leaves the listener out: otherwise it would return at once,
-    /// again and again.
+    /// Set after accept(2) has failed. The next poll then skips the listener, because otherwise it would return at once
+    /// and cause a busy loop.
     resting: bool,
 }
 
@@ -104,7 +104,7 @@ impl Control {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => return Err(error).with_context(|| format!("{name}")),
         }
-        // The umask of this process keeps all other users out from the moment that the socket exists.
+        // The umask of this process denies access to all other users from the moment that the socket is created.
         let listener = UnixListener::bind(path).with_context(|| format!("{name}"))?;
         listener.set_nonblocking(true)?;
         if let Some(group) = group {
@@ -139,8 +139,8 @@ impl Control {
         nines_cli::log(format_args!("waiting until the clients of the previous run have ended"));
         let (gone, waiting) = std::sync::mpsc::channel();
         std::thread::Builder::new().name("clients".into()).spawn(move || {
-            // The receiver is gone after [`FORMER_CLIENTS`], which does no harm. The file is unlocked again at once,
-            // because the daemon only needs to know that no client has it locked.
+            // The send fails after the timeout `FORMER_CLIENTS`, which does no harm. The file is unlocked again at
+            // once, because the daemon only needs to know that no client has it locked.
             let _ = gone.send(Flock::lock(file, FlockArg::LockExclusive).is_ok());
         })?;
         if waiting.recv_timeout(FORMER_CLIENTS).is_err() {
@@ -166,7 +166,7 @@ impl Control {
         list
     }
 
-    /// Accepts the connections that wait. `any` says whether poll has found some.
+    /// Accepts pending connections. `any` says whether poll has reported the listener as readable.
     ///
     /// # Errors
     /// The kernel does not say which user has connected.
@@ -286,21 +286,21 @@ impl Control {
         }
     }
 
-    /// Whether the connection is in the file of holders, because it may hold something.
+    /// Whether the connection is in the holders file, which means that it may hold locks or keys.
     #[must_use]
     pub fn remembers(&self, id: u64) -> bool {
         self.holders.get(id).is_some()
     }
 
-    /// Removes the connection from the file of holders, because it holds nothing any more.
+    /// Removes the connection from the holders file. Called when it holds no more locks or keys.
     pub fn forget(&mut self, id: u64) {
-        // If this fails, the next run of the daemon waits for this program, although it need not.
+        // An error is harmless: the next run of the daemon only waits for this program without need.
         let _ = self.holders.forget(id);
     }
 
     /// Forgets a closed connection, after all programs that used its locks have ended.
     pub fn closed(&mut self, id: u64) {
-        // If this fails, the next run of the daemon waits for these programs, although it need not.
+        // An error is harmless: the next run of the daemon only waits for these programs without need.
         let _ = self.holders.closed(id);
     }
 
@@ -310,10 +310,10 @@ impl Control {
         let _ = self.holders.forget_former();
     }
 
-    /// Sends an answer. What the client does not read at once is sent later.
+    /// Sends an answer. Bytes that the socket does not accept at once are buffered and sent later.
     ///
     /// # Errors
-    /// The answer has no JSON form.
+    /// The answer cannot be serialized as JSON.
     pub fn answer(&mut self, id: u64, answer: &Answer) -> anyhow::Result<()> {
         let Some(connection) = self.connections.get_mut(&id) else { return Ok(()) };
         if connection.output.len() > MAX_UNREAD {
@@ -354,7 +354,7 @@ fn make_directory(socket: &Path) -> anyhow::Result<()> {
     if directory.is_dir() {
         return Ok(());
     }
-    // This must not depend on the umask: the members of --group must be able to reach the socket.
+    // Set the mode explicitly, whatever the umask is: the members of --group must be able to reach the socket.
     let made = DirBuilder::new().recursive(true).create(directory);
     let made = made.and_then(|()| fs::set_permissions(directory, Permissions::from_mode(0o755)));
     made.with_context(|| format!("{}", directory.display()))

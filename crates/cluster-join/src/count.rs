@@ -1,4 +1,4 @@
-//! Counts what this daemon has refused or given up since its start, by cause.
+//! Counts, by cause, the sessions, messages and clients that this daemon has refused or dropped since its start.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,9 +22,9 @@ pub enum Cause {
     Crowd,
     /// A session was ended, because a record was altered, replayed, reordered or left out.
     Record,
-    /// A node sent a message that no node should send.
+    /// A node sent a malformed message.
     Message,
-    /// A message was dropped, because too many already waited for its node.
+    /// A message was dropped, because the send queue for its node was full.
     Dropped,
     /// A client was disconnected: it sent a line without an end, it did not read its answers, or there were too many
     /// clients.

@@ -31,11 +31,11 @@ use crate::files::Files;
 use crate::net::{Arrival, Net, Place, Times, Wakeup};
 use crate::watchdog::Guard;
 
-/// How long a stopping daemon may go on, so that another node can become the leader.
+/// How long a stopping daemon keeps running to hand the leadership over to another node.
 const HANDOVER: Duration = Duration::from_millis(500);
 /// How often the greeting for new sessions is renewed, because the facts in it change.
 const HELLO_MS: u64 = 50;
-/// The pause before a write is tried again that failed because the disk is full.
+/// The retry interval for a write that failed because the disk is full.
 const UNWRITTEN_MS: u64 = 500;
 /// The pause between two attempts to listen at an address.
 const MOVES_MS: u64 = 5000;
@@ -71,10 +71,10 @@ pub struct Daemon {
     pub me: NodeId,
     /// The nodes whose addresses were found, this one included.
     pub known: BTreeMap<NodeId, Place>,
-    /// The nodes with which this one should have sessions.
+    /// The nodes with which this node should have sessions.
     pub wired: Vec<NodeId>,
     pub times: Times,
-    /// The daemon has to stop, because of a signal or because the engine wants it.
+    /// The daemon has to stop, because of a signal or at the engine's request.
     pub stop: bool,
     pub signals: SignalFd,
     pub clock: Clock,
@@ -91,7 +91,7 @@ pub struct Daemon {
     /// Reports the programs that still use locks of the previous run.
     pub survivors: Receiver<Vec<String>>,
     pub abandoned: Abandoned,
-    /// All threads except those of the network use this to wake the main loop.
+    /// Wakes the main loop for the threads that run fence agents, or look for leftovers and surviving programs.
     pub helped: Wakeup,
 }
 
@@ -301,7 +301,7 @@ impl Daemon {
                 }
                 self.engine.written(now)?;
             }
-            // An action can give the engine an event, and that can lead to more work.
+            // An action can create a new event for the engine, so repeat until no action is left.
             if !self.perform()? || self.unwritten.is_some() {
                 break;
             }

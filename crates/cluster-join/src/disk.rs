@@ -20,7 +20,7 @@ const LOOK_MS: u64 = 10_000;
 pub struct Disk {
     directory: PathBuf,
     next_look: u64,
-    /// If the disk is nearly full: what it lacks, and the command that shows which files take the most.
+    /// If the disk is nearly full: a text about the shortage, and the command that finds the largest users.
     short: Option<(String, &'static str)>,
     /// After a failed write: the error, and when the cluster last counted this host as a member. The daemon ends when
     /// that time is too long ago.
@@ -28,8 +28,8 @@ pub struct Disk {
     read_only: bool,
 }
 
-/// Whether the disk is short of space or of inodes: less than a tenth is free, and also less than `few`. One faulty
-/// program can use up `few` in minutes.
+/// Whether the disk is short of space or of inodes: less than a tenth is free, and also less than `few`. `few` is an
+/// amount that one faulty program can use up in minutes.
 fn short_of(free: u64, all: u64, few: u64) -> bool {
     all > 0 && free < all / 10 && free < few
 }
@@ -64,8 +64,8 @@ impl Disk {
     }
 
     /// Takes the result of a write, and returns whether to retry it. `carried` says whether the cluster still counts
-    /// this host as a member. After the time `stall` without that, the daemon must end, so that the other nodes can
-    /// fence the host.
+    /// this host as a member. If it has not done so for the time `stall`, the daemon must exit, so that the other nodes
+    /// can fence the host.
     pub fn written(&mut self, result: &anyhow::Result<()>, now: u64, carried: bool, stall: Duration) -> bool {
         let Err(error) = result else {
             if self.stuck.take().is_some() {
@@ -88,7 +88,7 @@ impl Disk {
         now < since + ms(stall)
     }
 
-    /// The directory at which the disk is mounted, for the command in the note.
+    /// The mount point of the disk, for the command that [`Self::notes`] suggests.
     fn root(&self) -> &Path {
         let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
         let own = device(&self.directory);

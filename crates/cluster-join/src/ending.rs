@@ -13,14 +13,14 @@ use nix::libc::{RUN_LVL, utmpx};
 const UTMP: &str = "utmp";
 /// This directory exists in /run if systemd is running.
 const SYSTEMD: &str = "systemd/system";
-/// The daemon's unit makes this file in /run before it ends the daemon in a shutdown. systemd is busy then, and may not
-/// answer within [`DEADLINE`].
+/// During a shutdown, the daemon's systemd unit creates this file in /run before it stops the daemon. systemd is busy
+/// then, and may not answer within [`DEADLINE`].
 const ANNOUNCED: &str = "cluster/going-down";
 /// How long leaving the cluster may take. sysvinit kills the remaining processes after three seconds, while systemd
 /// waits for them.
 const LEAVE: Duration = Duration::from_secs(2);
 const LEAVE_UNHURRIED: Duration = Duration::from_secs(15);
-/// How long `systemctl` may take to say whether the host shuts down. The ending daemon has little time.
+/// How long `systemctl` may take to say whether the host shuts down. It is short, because the daemon must exit soon.
 const DEADLINE: Duration = Duration::from_millis(700);
 
 /// Whether the last runlevel in a utmp file means halt or reboot. The records of the file are this machine's `struct

@@ -16,7 +16,7 @@ use crate::reserve::{self, BLOCK};
 
 /// This file says when and why this host was about to be reset.
 const RESET: &str = "reset";
-/// How long a previous daemon may take to end after it was told to.
+/// How long a starting daemon waits for the previous daemon to exit and unlock the state directory.
 const FORMER: Duration = Duration::from_secs(3);
 /// The spare files of the log, the snapshot and the small files. [`crate::reserve`] explains them.
 const NEXT_LOG: &str = "next-log";
@@ -42,13 +42,13 @@ pub struct Files {
     /// The length of the disk space that is reserved for the log.
     slot: u64,
     snapshot: Option<u64>,
-    /// Keeps other processes out of the directory, for as long as this one lives.
+    /// The lock that keeps other processes out of the directory while this process runs.
     _claim: Flock<File>,
 }
 
 impl Files {
-    /// Opens `directory`, or makes it, and reads its files. `wanted` is this node's identity according to cluster.conf.
-    /// The returned identity also has what the directory has saved, and a higher incarnation than all earlier runs.
+    /// Opens or creates `directory`, and reads its files. `wanted` is this node's identity according to cluster.conf.
+    /// Returns the saved identity, if there is one, with a higher incarnation than in all earlier runs.
     ///
     /// # Errors
     /// The directory belongs to another cluster or node, is in use, is damaged, or cannot be read or written.
@@ -104,13 +104,13 @@ impl Files {
                 log.length,
                 torn.len()
             ));
-            // The damaged end is overwritten with zeros. Making the file shorter would give back its reserved blocks.
+            // Overwrite the damaged end with zeros. Truncating the file would free its reserved blocks.
             file.write_all_at(&vec![0; bytes.len() - log.length], log.length as u64)
                 .with_context(|| path.display().to_string())?;
         }
-        // The last writes of a killed process may be only in memory, and from now on this node relies on them. So they
-        // are written to the disk again. A sync alone is not enough: after a disk error, Linux treats such pages as
-        // written.
+        // The last writes of a killed process may be only in the page cache, and from now on this node relies on them.
+        // So they are written again. An fsync alone is not enough: after a disk error, Linux marks such pages as clean
+        // although they are not on the disk.
         file.write_all_at(&bytes[..log.length], 0).with_context(|| path.display().to_string())?;
         file.sync_all().with_context(|| path.display().to_string())?;
         let (end, began) = (log.length as u64, HEADER.len() as u64);
@@ -139,8 +139,8 @@ impl Files {
             [self.snapshot.map_or_else(|| at(SECOND_SNAPSHOT), |index| at(&snapshot_name(index))), at(NEXT_SNAPSHOT)];
         let length = |path: &PathBuf| fs::metadata(path).map_or(0, |metadata| metadata.len());
         self.slot = reserve::slot(&self.directory, logs.iter().chain(&snapshots).map(length).sum());
-        // An existing snapshot is never written again, so it needs no more space. The file that replaces it gets the
-        // space.
+        // An existing snapshot is never rewritten, so it needs no reserved space. The space is reserved for the spare
+        // file that will replace it.
         let large = logs.into_iter().chain(snapshots.into_iter().skip(usize::from(self.snapshot.is_some())));
         let large = large.map(|path| (path, self.slot));
         let small = [NEXT_IDENTITY, NEXT_RESET].map(|name| (at(name), BLOCK));
@@ -176,7 +176,7 @@ impl Files {
         put(&self.directory, RESET, NEXT_RESET, format!("{} {why}\n", nines_proto::ctl::utc(*by)).as_bytes())
     }
 
-    /// Returns what the previous run wrote about a coming reset. Only the first call returns it.
+    /// Returns the previous run's note about when and why the host would be reset. Only the first call returns it.
     ///
     /// # Errors
     /// The file cannot be read or renamed.
@@ -190,8 +190,8 @@ impl Files {
     /// Writes to the log, and returns when the write is durable.
     ///
     /// # Errors
-    /// The disk does not take the write. This process must not write to the log again. A new process can read and
-    /// repair it.
+    /// The write to the disk fails. This process must not write to the log again. A new process can read and repair the
+    /// log.
     pub fn write(&mut self, write: &Write) -> anyhow::Result<()> {
         match write {
             Write::Append(bytes) => {

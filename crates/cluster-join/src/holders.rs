@@ -30,7 +30,7 @@ pub struct Holder {
     /// When the program started, in clock ticks since boot. This distinguishes it from a later process with the same
     /// `pid`.
     pub start: u64,
-    /// The number of the program's socket. It is 0 if the kernel does not tell it.
+    /// The inode number of the program's socket, or 0 if the kernel does not report it.
     pub socket: u64,
 }
 
@@ -52,7 +52,7 @@ pub struct Holders {
     /// The programs of all open connections that were ever in `known`. They are kept, so that the kernel is asked about
     /// each connection only once.
     seen: BTreeMap<u64, Holder>,
-    /// The programs of previous runs.
+    /// The programs that earlier runs of the daemon have recorded.
     former: Vec<Holder>,
 }
 
@@ -187,7 +187,7 @@ impl Holders {
     }
 }
 
-/// The number of the socket at the other end of a Unix connection, as `/proc/PID/fd` shows it.
+/// The inode number of the socket at the other end of a Unix connection, as `/proc/PID/fd` shows it.
 fn other_end(stream: &impl AsFd) -> Option<u64> {
     let ours = u32::try_from(fstat(stream).ok()?.st_ino).ok()?;
     ask_for_peer(ours).or_else(|| {
@@ -216,7 +216,7 @@ fn ask_for_peer(ours: u32) -> Option<u64> {
     let kernel = kernel.ok()?;
     sendto(kernel.as_raw_fd(), &request, &NetlinkAddr::new(0, 0), MsgFlags::empty()).ok()?;
     let mut answer = [0; 512];
-    // The kernel answers before the call that sends the request returns, so the answer is there.
+    // The kernel queues its answer before `sendto` returns, so there is no need to wait.
     let length = recv(kernel.as_raw_fd(), &mut answer, MsgFlags::MSG_DONTWAIT).ok()?;
     let answer = answer.get(..length)?;
     if u16::from_ne_bytes(answer.get(4..6)?.try_into().ok()?) != BY_FAMILY {

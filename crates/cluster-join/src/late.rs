@@ -38,7 +38,7 @@ fn resolved(path: &Path) -> PathBuf {
 /// Checks that the disk with `path` is mounted. If it is not, `path` leads into the empty directory at the mount point.
 ///
 /// # Errors
-/// [`NotYet`]: it is not mounted.
+/// [`NotYet`]: the disk is not mounted.
 pub fn mounted(path: &Path) -> anyhow::Result<()> {
     let read = |name: &str| fs::read_to_string(name).unwrap_or_default();
     let (fstab, mountinfo) = (read("/etc/fstab"), read("/proc/self/mountinfo"));
@@ -59,7 +59,7 @@ pub fn mounted(path: &Path) -> anyhow::Result<()> {
 pub fn own_address(found: anyhow::Result<[Option<SocketAddr>; 2]>) -> anyhow::Result<()> {
     let own = found.map_err(|error| {
         let asked = |cause: &(dyn std::error::Error + 'static)| {
-            // The library shows EAI_AGAIN only as a text. glibc and musl use these words.
+            // Rust's std reports EAI_AGAIN only as text. These are the messages of glibc and musl.
             let text = cause.downcast_ref::<io::Error>().map(io::Error::to_string).unwrap_or_default();
             text.ends_with("Temporary failure in name resolution") || text.ends_with("Try again")
         };

@@ -1,6 +1,6 @@
-//! Finds leftovers: things on this host that only a member may have. These are lockspaces of the kernel's DLM, and
-//! whatever the programs in a directory find, such as domains or active volumes. After a new boot, a host with
-//! leftovers is not let in, because no locks protect them.
+//! Finds leftovers: resources in use on this host that only a member may use. These are lockspaces of the kernel's DLM,
+//! and whatever the check programs in `leftovers.d` find, such as domains or active volumes. After a new boot, a host
+//! with leftovers may not join, because no locks protect them.
 
 use std::fs;
 use std::io;
@@ -20,16 +20,16 @@ use crate::net::Waker;
 
 /// The directory in which the kernel lists its lockspaces.
 const DLM: &str = "/sys/kernel/dlm";
-/// How long one program may take.
+/// How long one check program may take.
 const DEADLINE: Duration = Duration::from_secs(20);
-/// How long a starting daemon waits for all programs.
+/// How long a starting daemon waits for all check programs.
 const SOON: Duration = Duration::from_secs(1);
 /// The pause before a host with leftovers is checked again.
 const AGAIN: Duration = Duration::from_secs(5);
 /// The most bytes that are read from a program's output.
 const MAX_OUTPUT: usize = 16 << 10;
 
-/// What is in use on this host although only a member may use it. Runs the programs in `directory`, which report more.
+/// Lists the leftovers on this host: the DLM lockspaces, and what the check programs in `directory` report.
 #[must_use]
 pub fn collect(directory: &Path) -> Vec<String> {
     let mut found: Vec<String> =
@@ -72,7 +72,7 @@ fn ask(path: &Path, name: &str) -> Vec<String> {
     }
 }
 
-/// Reports the leftovers, and each change until there are none.
+/// Starts a thread that sends the list of leftovers, and sends it again after each change until it is empty.
 ///
 /// # Errors
 /// The thread for this cannot be started.

@@ -1,4 +1,4 @@
-//! The membership daemon. The crate `cluster-engine` decides what a node does. This one has the daemon's network,
+//! The membership daemon. The crate `cluster-engine` decides what a node does. This crate has the daemon's network,
 //! files, control socket and watchdog, and the loop around the engine.
 #![forbid(unsafe_code)]
 

@@ -1,15 +1,15 @@
-//! Writes log lines, but repeats the same line only from time to time.
+//! Rate-limited logging: the same line is repeated at most once a minute.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long the same text about the same subject is not repeated.
+/// The minimum time before the same text about the same subject is logged again.
 const AGAIN: Duration = Duration::from_secs(60);
 /// The most subjects that are remembered.
 const MAX: usize = 64;
 
-/// The most texts that are remembered about one subject. Attempts to reach a dead host fail in a few ways by turns.
+/// The most texts remembered per subject. Attempts to reach a dead host alternate between a few different errors.
 const TEXTS: usize = 8;
 
 /// The last texts about each subject and when they were logged, the newest at the end.
@@ -37,8 +37,8 @@ impl Notices {
         if !said.contains_key(key) && said.len() >= MAX {
             match said.iter().map(|(key, texts)| (last(texts), key.clone())).min() {
                 Some((at, oldest)) if !is_fresh(at) => drop(said.remove(&oldest)),
-                // Only connection attempts of strangers cause this many subjects within a second. The lines that are
-                // already in the log are enough.
+                // Only connection attempts from unknown hosts cause this many subjects within a second. Drop the line:
+                // the log already has enough of them.
                 _ => return false,
             }
         }
@@ -53,7 +53,7 @@ impl Notices {
         true
     }
 
-    /// Forgets `key`, because its problem is over. If it comes back, it is logged at once.
+    /// Forgets `key`, because its problem is solved. If the problem comes back, it is logged at once.
     pub fn forget(&self, key: &str) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(key);
     }

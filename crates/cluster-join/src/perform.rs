@@ -74,7 +74,7 @@ impl Daemon {
                 Action::Fence(job) => self.agents.start(job),
                 Action::Watchdog(order) => told |= self.watchdog(order),
                 Action::Reset(reset) => {
-                    // The note is only for people. If it cannot be written, the daemon goes on.
+                    // The note is only for the administrator, so a failed write does not stop the daemon.
                     if let Err(error) = self.files.save_reset(reset.as_ref()) {
                         log(format_args!("{error:#}"));
                     }
@@ -104,7 +104,7 @@ impl Daemon {
                     self.times = Times::of(&conf);
                     for (node, choices) in addresses {
                         let mut place = Place::new(node, conf.name_of(node), choices);
-                        // The address that works stays in use.
+                        // If the node's addresses have not changed, keep using the one that was chosen before.
                         if let Some(known) = self.known.get(&node).filter(|known| known.choices == place.choices) {
                             place.addresses = known.addresses;
                         }

@@ -14,10 +14,10 @@ use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::statvfs::statvfs;
 
-/// The length of a slot, in bytes. A slot is the disk space that is reserved for one file: the log, the snapshot, or a
-/// spare file of them. Before the log fills its slot, a shorter log replaces it.
+/// The length of a slot, in bytes. A slot is the disk space that is reserved for one file: the log, the snapshot, or
+/// one of their spare files. The log is compacted before it fills its slot.
 const SLOT: u64 = 4 << 20;
-/// The length of a slot on the smallest disk.
+/// The minimum length of a slot, used when the disk has little free space.
 const LEAST: u64 = 64 << 10;
 /// The length that is reserved for a small file: one block.
 pub const BLOCK: u64 = 4096;
@@ -49,7 +49,7 @@ pub fn extend(file: &File, length: u64) -> io::Result<()> {
     }
 }
 
-/// Opens a file for writing, and keeps what it has. A new file is for its owner alone.
+/// Opens a file for writing without truncating it. A new file gets mode 0600.
 pub fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(path)
 }
@@ -63,14 +63,14 @@ pub fn keep(path: &Path, length: u64) -> io::Result<()> {
 /// directory. The old file then becomes the spare file.
 pub fn replace(path: &Path, spare: &str, bytes: &[u8]) -> io::Result<()> {
     let (spare, former) = (path.with_file_name(spare), path.with_file_name(format!("{spare}.former")));
-    // After a crash, `former` may be a second name of the file itself, which must never become the spare file.
+    // After a crash, `former` may be a hard link to `path`. Remove it: the current file must never become the spare.
     nines_sys::file::remove(&former)?;
     let file = open(&spare)?;
     file.write_all_at(bytes, 0)?;
     file.set_len(bytes.len() as u64)?;
     file.sync_all()?;
-    // A second name keeps the blocks of the old file. Without it they would be freed, and on a full disk the next write
-    // could fail.
+    // The hard link keeps the blocks of the old file allocated. Without it they would be freed, and on a full disk the
+    // next write could fail.
     let kept = fs::hard_link(path, &former).is_ok();
     fs::rename(&spare, path)?;
     File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()?;

@@ -1,4 +1,4 @@
-//! The start of the daemon: cluster.conf, and what it needs from the kernel.
+//! Starts the daemon: reads cluster.conf, waits for a booting host, and sets up signals and real-time scheduling.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -107,7 +107,7 @@ fn key_path(args: &Args, conf: &Conf) -> PathBuf {
 /// # Errors
 /// The configuration or the state directory cannot be used, or the disk fails.
 pub fn serve(args: &Args) -> anyhow::Result<Exit> {
-    // This must come before any thread starts. Otherwise that thread could receive the signals.
+    // Block the signals before any thread starts. Otherwise such a thread could receive them.
     let signals = nines_sys::proc::signal_fd(&[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP])?;
     umask(Mode::from_bits_truncate(0o077));
     let Some((conf, me)) = wait_for_host(args, &signals)? else { return Ok(Exit::Ok) };
@@ -156,7 +156,7 @@ impl Daemon {
         if let Some(reset) = files.former_reset()? {
             log(format_args!("a former run announced that this host would be reset by {reset}"));
         }
-        // The slow steps run side by side: the previous run may have left an armed watchdog, which nobody feeds until
+        // The slow steps run in parallel: the previous run may have left an armed watchdog, which nobody feeds until
         // the daemon has started.
         let begun = Instant::now();
         let socket = args.socket.clone();

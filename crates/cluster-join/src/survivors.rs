@@ -1,9 +1,9 @@
 //! Finds programs that still use a lock after its client or the daemon has ended.
 //!
 //! A program that seems idle may still write later: it may be stopped, swapped out, or waiting for a disk. So this
-//! looks in /proc for processes that still have the connection, or were started by a process that had it. Processes
-//! that do not end by themselves are killed. As long as a process cannot be killed, the locks of the previous run stay
-//! held.
+//! module searches /proc for processes that still have the client's connection open, or were started by a process that
+//! had it open. Processes that do not end by themselves are killed. As long as a process cannot be killed, the locks of
+//! the previous run stay held.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -28,7 +28,7 @@ const GRACE: Duration = Duration::from_millis(2500);
 /// of the previous run held until they have ended.
 const SOON: Duration = Duration::from_millis(500);
 
-/// The number of the client's socket, if the process was started under a lock. clvm-lock puts the number into the
+/// The inode number of the client's socket, if the process was started under a lock. clvm-lock puts the number into the
 /// environment of its command.
 fn started_under(process: &Process) -> Option<u64> {
     let environment = nines_sys::proc::environment(process.pid).ok()?;
@@ -63,7 +63,7 @@ fn is_one_of(process: &Process, holders: &[Holder]) -> bool {
     })
 }
 
-/// The processes that use the locks of `holders`: those that [`is_one_of`] finds, and all that these have started.
+/// The processes that use the locks of `holders`: those that [`is_one_of`] finds, and all their descendants.
 fn find(holders: &[Holder]) -> Vec<Process> {
     if holders.is_empty() {
         return Vec::new();
@@ -91,7 +91,7 @@ fn find(holders: &[Holder]) -> Vec<Process> {
     }
 }
 
-/// Kills a process, unless another process has its number by now.
+/// Kills a process, unless its pid has been reused by another process.
 fn kill(process: &Process) -> io::Result<()> {
     let handle = nines_sys::proc::open_process(process.pid.unsigned_abs())?;
     if Process::read(process.pid).is_some_and(|now| now.start == process.start) {
@@ -160,7 +160,7 @@ pub fn watch(mut holders: Vec<Holder>, waker: Arc<Waker>) -> io::Result<Receiver
     Ok(changes)
 }
 
-/// The programs that still run shortly after `since`. Normally there are none.
+/// Waits until no surviving program is left, at most until [`SOON`] after `since`. Returns those that still run.
 #[must_use]
 pub fn left_soon(changes: &Receiver<Vec<String>>, since: Instant) -> Vec<String> {
     let mut left = vec!["a program".to_owned()];
@@ -199,7 +199,7 @@ mod tests {
         assert_eq!(found.len(), 2, "{found:?}");
         found.iter().for_each(|process| kill(process).unwrap());
         child.wait().unwrap();
-        // The other process has lost its parent. It disappears when init has read its exit status.
+        // The `sleep` process is an orphan now. It disappears when init has reaped it.
         while Process::read(found[1].pid).is_some_and(|process| !process.over) {
             thread::sleep(Duration::from_millis(1));
         }

@@ -1,8 +1,8 @@
 //! The watchdog device. Opening it arms it, and each write feeds it. A `V` written before it is closed disarms it
 //! (kernel `Documentation/watchdog/watchdog-api.rst`).
 //!
-//! A thread of its own feeds the device, four times per timeout. The engine says until when the thread may do so. After
-//! that moment the thread stops, and closes the device without a `V`, so that it stays armed.
+//! A separate thread feeds the device four times per timeout. The engine sets a deadline for the feeding. After the
+//! deadline the thread stops feeding, and closes the device without a `V`, so that it stays armed.
 //!
 //! So a slow disk or a long turn of the main loop does not reset a host that has a lease. And if the main loop hangs,
 //! the host is reset soon after its lease has ended. Tests use a FIFO instead of the device.
@@ -52,8 +52,8 @@ impl Shared {
     }
 }
 
-/// The times of a watchdog driver, in seconds. `set` asks for a timeout, and returns the one that the driver says it
-/// uses.
+/// Access to the timeouts of a watchdog driver, in seconds. `set` requests a timeout, and returns the timeout that the
+/// driver reports.
 trait Driver {
     fn set(&self, seconds: i32) -> io::Result<i32>;
     fn timeout(&self) -> io::Result<i32>;
@@ -77,7 +77,7 @@ impl Driver for File {
 /// Sets the timeout, and returns how long the device may go without being fed. That can be shorter than `wanted`, but
 /// never longer: the other nodes count this host as reset when its watchdog has not been fed for `wanted` seconds.
 fn agree(driver: &impl Driver, wanted: i32) -> anyhow::Result<i32> {
-    // Some drivers only repeat the requested timeout in their answer. So the timeout is read as well.
+    // Some drivers only echo the requested timeout. So the real timeout is read back as well.
     let set = |seconds| match (driver.set(seconds), driver.timeout()) {
         (_, Ok(timeout)) if timeout > 0 => Ok(timeout),
         (Ok(timeout), _) if timeout > 0 => Ok(timeout),
@@ -114,10 +114,10 @@ impl Guard {
     /// Opens the device, and feeds it until `clock` shows `until_ms`.
     ///
     /// # Errors
-    /// The device does not exist, is in use, or cannot do what is needed. It is not left armed then.
+    /// The device does not exist, is in use, or lacks a required feature. It is then not left armed.
     pub fn arm(path: &Path, timeout: Duration, clock: Clock, until_ms: u64, realtime: bool) -> anyhow::Result<Self> {
         let name = path.display().to_string();
-        // This is checked first, because opening the device starts it.
+        // Check for `nowayout` first, because opening the device arms the watchdog.
         ensure!(
             !device::is_endless(path),
             "{name}: it cannot be disarmed, so it would reset this host even without locks: load its module with \
@@ -169,7 +169,7 @@ impl Guard {
     /// Disarms the device, and closes it.
     ///
     /// # Errors
-    /// The device does not take the `V`. It stays armed, and will reset this host.
+    /// Writing the `V` fails. The watchdog stays armed, and will reset this host.
     pub fn disarm(self) -> anyhow::Result<()> {
         self.shared.orders().close = true;
         self.shared.changed.notify_all();
@@ -181,7 +181,7 @@ impl Guard {
 }
 
 fn open(path: &Path) -> io::Result<File> {
-    // With this flag, opening a FIFO that nobody reads is an error. Without it, the call would wait.
+    // With `O_NONBLOCK`, opening a FIFO that has no reader fails instead of blocking.
     OpenOptions::new().write(true).custom_flags(O_NONBLOCK).open(path)
 }
 

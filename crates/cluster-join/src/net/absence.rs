@@ -18,7 +18,7 @@ pub enum Why {
     Mute,
     /// The connection was closed after this node's greeting. That happens if the nodes have different keys.
     Key,
-    /// The greetings do not fit together, for this reason.
+    /// The two greetings are incompatible. The text gives the reason.
     Refused(String),
 }
 

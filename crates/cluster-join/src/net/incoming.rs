@@ -19,15 +19,15 @@ use super::{SEGMENT, Shared, locked};
 use crate::count::Cause;
 
 /// The limits for connections without a valid greeting yet: per address of a node, and for all other addresses
-/// together. One more connection ends the oldest, or is refused if the ended connections are not gone yet. With these
-/// limits a node can still connect while strangers open some hundred connections a second.
+/// (strangers) together. One more connection closes the oldest, or is refused if closed connections are not cleaned up
+/// yet. With these limits a node can still connect while strangers open a few hundred connections a second.
 const PER_NODE: usize = 16;
 const STRANGERS: usize = 32;
 /// The most connections that the kernel keeps for this node until they are accepted.
 const BACKLOG: i32 = 1024;
 
-/// Connections that have not sent a valid greeting yet, oldest first: by the address of a node, or under `None` for all
-/// strangers.
+/// Connections that have not sent a valid greeting yet, oldest first. The key is the source address if that belongs to
+/// a node, and `None` for all other addresses.
 #[derive(Debug, Default)]
 pub struct Handshakes(BTreeMap<Option<IpAddr>, Vec<(u64, TcpStream)>>);
 
@@ -39,7 +39,7 @@ pub struct Listening {
 }
 
 impl Listening {
-    /// Listens at `address`. With `later`, the host need not have the address yet.
+    /// Listens at `address`. If `later` is true, the host need not have the address yet (`IP_FREEBIND`).
     pub fn start(address: SocketAddr, ring: usize, later: bool, shared: &Arc<Shared>) -> io::Result<Self> {
         let socket = Arc::new(listen(address, later)?);
         let ended = Arc::new(AtomicBool::new(false));
@@ -66,7 +66,7 @@ impl Listening {
 impl Drop for Listening {
     fn drop(&mut self) {
         self.ended.store(true, Ordering::Release);
-        // This ends the thread's call that waits for connections.
+        // The shutdown interrupts the thread's accept(2).
         let _ = SockRef::from(&*self.socket).shutdown(Shutdown::Both);
     }
 }
@@ -115,7 +115,7 @@ fn admit(stream: TcpStream, from: SocketAddr, ring: usize, shared: &Arc<Shared>)
     }
 }
 
-/// Removes a connection whose greeting was valid, or which has failed.
+/// Removes a connection from the pending handshakes, after its greeting has succeeded or failed.
 fn leave(handshakes: &Mutex<Handshakes>, class: Option<IpAddr>, id: u64) {
     let mut handshakes = locked(handshakes);
     if let Some(waiting) = handshakes.0.get_mut(&class) {
@@ -173,7 +173,7 @@ fn register(
     let threads = Arc::clone(shared);
     let send = move || {
         threads.hurry();
-        // The thread that reads reports why the session broke.
+        // The error is ignored here, because the reader thread reports why the session broke.
         let _ = waiting.send_all(&mut sender, &threads);
         sender.close();
     };

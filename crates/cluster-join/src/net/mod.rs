@@ -67,7 +67,7 @@ pub enum Arrival {
     },
     /// A node that has the cluster's key was refused because of its greeting.
     Refused(Box<Hello>),
-    /// A node has removed this one from its configuration, as
+    /// Another node has removed this node from its configuration, as
     /// [`Event::Dropped`](cluster_engine::engine::Event::Dropped) explains.
     Dropped {
         version: u32,
@@ -75,7 +75,7 @@ pub enum Arrival {
     },
 }
 
-/// The most events that wait for the main loop. When there are more, the senders are slowed down.
+/// The capacity of the main loop's event queue. When it is full, the network threads block.
 const ARRIVALS: usize = 256;
 /// A message of this size or more goes over one link only. Snapshots can be so large. Messages with parts of the log
 /// have about half this size at most.
@@ -86,7 +86,7 @@ const HEADER: usize = 16;
 /// The most bytes in one TCP segment. Every network carries packets of this size. Some networks lose larger packets
 /// without telling the sender, and a session would then hang at the first large message.
 const SEGMENT: u32 = 536;
-/// If a session does not open for this time, although another session with the node works, cluster-stat shows a note.
+/// cluster-stat shows a note if a session fails to open for this long while another session with the node works.
 const TOLD_AFTER: Duration = Duration::from_secs(5);
 
 /// The sessions of this node.
@@ -124,7 +124,7 @@ struct Shared {
     counters: Arc<Counters>,
 }
 
-/// How long a node may be silent, by the configuration in force.
+/// The timeouts for a silent node, from the current configuration.
 #[derive(Debug, Clone, Copy)]
 pub struct Times {
     pub token: Duration,
@@ -193,11 +193,11 @@ impl Net {
         Ok((net, inbox, wakeup))
     }
 
-    /// Changes to these addresses and times. Sessions with nodes that are gone end, sessions with new nodes open, and
-    /// the others are left alone.
+    /// Applies new addresses and timeouts. Closes the sessions with removed nodes, opens sessions with new nodes, and
+    /// keeps all other sessions.
     ///
     /// # Errors
-    /// This node cannot listen at its first address nor anywhere else, or no thread can be started for a new node.
+    /// This node cannot listen at any address, or no thread can be started for a new node.
     pub fn set_places(&mut self, places: Places, times: Times) -> anyhow::Result<()> {
         let Places { own: choices, others } = places;
         let mut own = first(&choices);
@@ -277,13 +277,13 @@ impl Net {
         self.outlets.iter().filter(|(_, outlet)| fails(outlet)).map(|(at, _)| *at).collect()
     }
 
-    /// Whether this node listens at the addresses where it should.
+    /// Whether this node listens at all addresses in `wanted`.
     pub fn is_settled(&self) -> bool {
         *locked(&self.shared.own) == self.wanted
     }
 
     /// Queues a message on every link to `to` that is up, or on only one link if the message is large. The message is
-    /// dropped if no link is up, or if too much waits already.
+    /// dropped if no link is up, or if the queues are full.
     pub fn send(&mut self, to: NodeId, message: &[u8]) {
         let large = message.len() >= LARGE;
         let number = if large || !peer::is_numbered(message) {
@@ -305,7 +305,7 @@ impl Net {
         }
     }
 
-    /// Notes for people about sessions that do not open although the other node is there.
+    /// Notes for the administrator about outgoing sessions that do not open although the other node can connect.
     #[must_use]
     pub fn notes(&self) -> Vec<Note> {
         let sessions = locked(&self.shared.sessions);
@@ -331,7 +331,7 @@ impl Net {
         *locked(&self.shared.hello) = hello;
     }
 
-    /// Changes to these keys. Sessions with a key that is no longer valid end.
+    /// Replaces the keyring, and closes the sessions whose key is no longer valid.
     pub fn set_keys(&self, keys: &Keyring) {
         locked(&self.shared.keys).clone_from(keys);
         locked(&self.shared.sessions).keep_keys(keys);
@@ -346,7 +346,7 @@ impl Net {
 impl Shared {
     /// Tells the main loop about the greeting of a node that was refused.
     fn refused(&self, theirs: Hello) {
-        // If nobody receives this, the main loop has ended.
+        // The send fails only if the main loop has ended.
         let _ = self.arrivals.send(Arrival::Refused(Box::new(theirs)));
         self.waker.wake();
     }
@@ -378,16 +378,16 @@ impl Shared {
         Duration::from_millis(self.token_ms.load(Ordering::Relaxed))
     }
 
-    /// Gives this thread real-time priority. An error is ignored, because the start of the daemon has logged it.
+    /// Gives this thread real-time priority. An error is ignored, because the daemon has logged it at startup.
     fn hurry(&self) {
         if self.realtime {
             let _ = nines_sys::proc::run_realtime();
         }
     }
 
-    /// Sends small messages without delay, and ends connections whose other end is gone. Lost packets are sent again at
-    /// even intervals. With the usual doubled intervals, the silence could last twice as long as a pause of the
-    /// network.
+    /// Sets the TCP options: send small messages without delay, and close the connection if the other end is gone. Lost
+    /// packets are retransmitted at constant intervals. With the usual exponential backoff, the silence could last
+    /// twice as long as the network outage.
     fn tune(&self, stream: &TcpStream) -> io::Result<()> {
         let socket = SockRef::from(stream);
         socket.set_tcp_nodelay(true)?;

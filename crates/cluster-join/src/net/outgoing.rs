@@ -1,5 +1,5 @@
-//! The session that this node opens to another node over one network. It is opened again whenever it has ended, for as
-//! long as it is wanted.
+//! The session that this node opens to another node over one network. A thread reconnects whenever the session ends,
+//! until the [`Outlet`] is dropped.
 
 use std::convert::Infallible;
 use std::io;
@@ -22,16 +22,16 @@ use super::{Arrival, Place, SEGMENT, Shared, locked};
 
 /// The longest pause between two attempts to connect.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The longest time for one attempt.
+/// The timeout for one attempt to connect.
 const CONNECT: Duration = Duration::from_millis(500);
 
-/// A session that this node wants to have. Dropping this ends the session and its thread.
+/// An outgoing session that this node keeps open. Dropping this ends the session and its thread.
 #[derive(Debug)]
 pub struct Outlet {
     pub address: SocketAddr,
     at: At,
     wanted: Option<Sender<Infallible>>,
-    /// When the attempts to open the session began to fail, and why the last one has. `None` if it is open.
+    /// When the attempts to open the session began to fail, and why the last one failed. `None` if the session is open.
     fails: Arc<Mutex<Option<(Instant, Why)>>>,
     shared: Arc<Shared>,
 }
@@ -113,12 +113,12 @@ impl Outgoing {
         }
     }
 
-    /// Sends until the session ends. If the other node sends over this session too, a thread is started that reads.
+    /// Sends until the session ends. If the other node sends over this session too, starts a reader thread.
     fn serve(&self, opened: Opened) -> io::Result<()> {
         let Opened { session, hello, link, waiting } = opened;
         let (mut sender, receiver, at) = (session.sender, session.receiver, self.at);
         if hello.both_ways {
-            // The other node may send over another session, so silence is no error on this one.
+            // No read timeout: the other node may send over another session, so this session may stay silent.
             receiver.stream().set_read_timeout(None)?;
             let (shared, from) = (Arc::clone(&self.shared), self.address.ip());
             let read = move || {
@@ -156,8 +156,8 @@ impl Outgoing {
         format!("{} at {}", self.name, self.address)
     }
 
-    /// Opens a session with the main key. If the other node refuses it, tries the other keys: while an administrator
-    /// changes the key, nodes have different ones.
+    /// Opens a session with the main key. If the other node refuses it, tries the other keys, because nodes have
+    /// different main keys during a key rotation.
     fn dial(&self) -> Result<Opened, Failed> {
         let began = locked(&self.shared.sessions).began();
         let keys = locked(&self.shared.keys).clone();
@@ -199,7 +199,7 @@ impl Outgoing {
         let address = self.address;
         let theirs = Hello::decode(&session.hello)?;
         if ours.is_dropped_by(&theirs) {
-            // If nobody receives this, the main loop has ended.
+            // The send fails only if the main loop has ended.
             let _ =
                 self.shared.arrivals.send(Arrival::Dropped { version: theirs.config_version, applied: theirs.applied });
         }
@@ -222,7 +222,7 @@ impl Outgoing {
     fn connect(&self) -> io::Result<TcpStream> {
         let socket = Socket::new(Domain::for_address(self.address), Type::STREAM, None)?;
         socket.set_tcp_mss(SEGMENT)?;
-        // The other node knows this one by its address in cluster.conf, so the connection has to come from that
+        // The other node identifies this node by its address in cluster.conf, so the connection must have that source
         // address.
         let own = locked(&self.shared.own)[self.at.ring];
         if let Some(own) = own.filter(|own| own.is_ipv4() == self.address.is_ipv4()) {

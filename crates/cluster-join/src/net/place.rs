@@ -63,8 +63,8 @@ pub fn doubled<'a>(found: impl IntoIterator<Item = (&'a str, Addresses)>) -> Vec
 
 impl Places {
     /// Looks up the addresses in `conf` that node `me` can use. Also returns texts about what is wrong with them.
-    /// Another node is left out if its address is not found within [`PATIENCE`]. The daemon starts without it, because
-    /// the name server may be a guest that waits for this daemon.
+    /// Another node is left out if its address is not found within [`PATIENCE`]. The daemon starts without that node,
+    /// because the name server may be a guest that waits for this daemon.
     ///
     /// # Errors
     /// The name of this node has no address.

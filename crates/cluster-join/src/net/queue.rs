@@ -17,12 +17,12 @@ use nix::sys::socket::{MsgFlags, recv};
 
 use super::{HEADER, Shared};
 
-/// The most messages and bytes that wait for one session. Further messages are dropped. That is allowed, because the
-/// consensus repeats lost messages.
+/// The limits of one session's send queue, in messages and in bytes. Further messages are dropped. That is safe,
+/// because the consensus protocol repeats lost messages.
 const QUEUED: usize = 1024;
 const QUEUED_BYTES: usize = 96 << 20;
 
-/// The end of the queue that takes messages. When it is dropped, [`Waiting::send_all`] ends.
+/// The producer's end of the queue. When it is dropped, [`Waiting::send_all`] returns.
 #[derive(Debug)]
 pub struct Queue {
     frames: SyncSender<Arc<[u8]>>,
@@ -43,7 +43,7 @@ pub fn queue() -> (Queue, Waiting) {
 }
 
 impl Queue {
-    /// Queues a frame. Returns false if too much waits already.
+    /// Queues a frame. Returns false if the queue is full.
     pub fn offer(&self, frame: &Arc<[u8]>) -> bool {
         let length = frame.len();
         let taken = self.bytes.fetch_add(length, Ordering::Relaxed) + length <= QUEUED_BYTES
@@ -58,9 +58,9 @@ impl Queue {
 impl Waiting {
     /// Sends what is queued, until the other end of the queue is dropped.
     ///
-    /// The main loop sends something several times in a token time, except while it waits for the disk with the log.
-    /// Then this thread repeats the last ping. The ping has an old stamp, so it extends no lease. It says only that
-    /// this host runs.
+    /// The main loop sends several messages per token time, except while it is blocked on a write to the log. During
+    /// such a write, this thread repeats the last ping. That ping has an old stamp, so it extends no lease. It only
+    /// shows that this host is still running.
     ///
     /// # Errors
     /// The session broke.
@@ -107,8 +107,8 @@ impl Waiting {
     }
 }
 
-/// Whether the other end has closed the connection. A write does not show it in time: the first write after the end
-/// gives no error, and its data is lost.
+/// Whether the other end has closed the connection. A write shows that too late: the first write after the close
+/// succeeds, and its data is lost.
 fn has_ended(stream: &TcpStream) -> io::Result<bool> {
     match recv(stream.as_raw_fd(), &mut [0], MsgFlags::MSG_PEEK | MsgFlags::MSG_DONTWAIT) {
         Ok(length) => Ok(length == 0),

@@ -10,7 +10,7 @@ use super::sessions::At;
 use super::{Arrival, HEADER, Shared, locked};
 use crate::count::Cause;
 
-/// Reports to the main loop that the session has opened, then its messages, and at last its end.
+/// Reads a session until it ends. Reports its opening, each message, and its end to the main loop.
 pub fn read_all(mut receiver: Receiver, at: At, link: u64, hello: Hello, from: IpAddr, shared: &Shared) {
     let node = at.node;
     let arrived = |arrival| {

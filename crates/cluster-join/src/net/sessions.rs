@@ -1,4 +1,4 @@
-//! The open sessions, whichever end opened them, and which messages came over them already.
+//! The table of open sessions, both incoming and outgoing, and the detection of duplicate messages.
 
 use std::collections::BTreeMap;
 use std::net::{Shutdown, TcpStream};
@@ -29,7 +29,7 @@ pub struct Session {
     pub incarnation: Incarnation,
     pub key: Key,
     pub stream: TcpStream,
-    /// `None` if the other end does not read what is sent to it.
+    /// The send queue. `None` if the other node does not read from this session.
     pub queue: Option<Queue>,
 }
 
@@ -37,8 +37,8 @@ pub struct Session {
 pub struct Sessions {
     open: BTreeMap<At, Session>,
     windows: BTreeMap<NodeId, Window>,
-    /// Counts how often sessions were ended in order to replace them. A session that began to open before the count
-    /// grew is out of date too, and is refused.
+    /// Counts how often sessions were closed because this node's state or key changed. A session whose handshake began
+    /// before the last increment is out of date too, and is refused.
     ended: u64,
 }
 
@@ -46,9 +46,9 @@ pub struct Sessions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sent {
     Queued,
-    /// There is no session that can take it.
+    /// No session with the node can send the message.
     Unreachable,
-    /// Too much waits already for each session.
+    /// The send queues of all sessions are full.
     Full,
 }
 
@@ -93,8 +93,8 @@ impl Sessions {
         self.open.iter().filter(move |(at, _)| at.node == node)
     }
 
-    /// Whether a message that came over `link` is the first copy with its number. False as well if another session has
-    /// replaced this one.
+    /// Whether the message with this `number` arrives for the first time. Also false if another session has replaced
+    /// the session `link` over which it came.
     pub fn fresh(&mut self, at: At, link: u64, run: u64, number: u64) -> bool {
         let current = self.open.get(&at).is_some_and(|session| session.link == link);
         current && self.windows.entry(at.node).or_default().fresh(run, number)
@@ -121,7 +121,7 @@ impl Sessions {
         self.ended
     }
 
-    /// Whether there is a session over which `node` can be sent anything.
+    /// Whether any session can send messages to `node`.
     pub fn reaches(&self, node: NodeId) -> bool {
         self.with(node).any(|(_, session)| session.queue.is_some())
     }

@@ -12,7 +12,7 @@ pub struct Waker {
     woken: Arc<AtomicBool>,
 }
 
-/// The end that the main loop polls.
+/// The receiving end of the wake-up socket, which the main loop polls.
 #[derive(Debug)]
 pub struct Wakeup {
     stream: UnixStream,
@@ -31,15 +31,15 @@ impl Waker {
     /// Wakes the main loop. Queue the event for the main loop before calling this.
     pub fn wake(&self) {
         if !self.woken.swap(true, Ordering::SeqCst) {
-            // If the socket is full, the main loop wakes up anyway.
+            // The error is ignored: if the socket is full, it is readable, so the main loop wakes up anyway.
             let _ = (&self.stream).write(&[0]);
         }
     }
 }
 
 impl Wakeup {
-    /// Makes the next call of [`Waker::wake`] wake the main loop again. Call this before looking for news, so that none
-    /// is missed.
+    /// Resets the wake-up, so that the next [`Waker::wake`] wakes the main loop again. Call this before reading the
+    /// event queue, so that no event is missed.
     pub fn clear(&self) {
         let mut bytes = [0; 16];
         let _ = (&self.stream).read(&mut bytes);

@@ -1,14 +1,14 @@
-//! Recognises messages that came before over the other link to the same node.
+//! Detects duplicate messages, which have already arrived over the other link to the same node.
 //!
-//! A message goes over every link, under the same number. Only the first copy is used. Each link keeps the order of its
-//! messages, so the first copies are in order too, as long as no link comes or goes while messages are on their way.
+//! A message is sent over every link with the same number. Only the first copy is used. Each link keeps its messages in
+//! order, so the first copies are in order too, unless a link goes up or down while messages are in flight.
 
-/// A duplicate is recognised only among this many latest messages. The number is larger than the queue of one link and
-/// its socket buffers can hold.
+/// The size of the window: a duplicate is detected only among this many latest messages. That is more messages than the
+/// queue of one link and its socket buffers can hold.
 const WIDTH: u64 = 8192;
 const WORDS: usize = (WIDTH / 64) as usize;
 
-/// The numbers that came from one run of a node's daemon.
+/// The message numbers that were received from one run of a node's daemon.
 #[derive(Debug)]
 pub struct Window {
     run: u64,
@@ -23,7 +23,7 @@ impl Default for Window {
 }
 
 impl Window {
-    /// Notes message `number` of the run `run`. Returns false if it was noted before, or is too old to tell.
+    /// Records message `number` of the run `run`. Returns false if it is a duplicate, or is older than the window.
     pub fn fresh(&mut self, run: u64, number: u64) -> bool {
         if run != self.run {
             *self = Self { run, ..Self::default() };
