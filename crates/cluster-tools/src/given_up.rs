@@ -13,14 +13,14 @@ pub struct GivenUp(Vec<Domain>);
 #[derive(Debug)]
 struct Domain {
     name: String,
-    /// The revision of the enrolment after the marking, and its text before. If the request got no answer, the revision
-    /// is the old one. `None`: the domain was not marked, because it is not enrolled or should not run.
+    /// The revision of the domain's key after the marking, and its value before. If the request got no answer, the
+    /// revision is the old one. `None`: the domain was not marked, because it is not enrolled or should not run.
     former: Option<(u64, String)>,
 }
 
 impl GivenUp {
-    /// Marks the domains that `node` has. Domains may arrive or leave at the same time, so this repeats until it finds
-    /// no new one.
+    /// Marks the domains whose locks `node` holds. Domains may arrive or leave meanwhile, so this repeats until it
+    /// finds no new domain.
     ///
     /// # Errors
     /// A domain could not be marked, or is moving to `node`. Then the host must not leave.
@@ -60,7 +60,7 @@ impl GivenUp {
                     continue;
                 }
                 Err(error @ ClientError::Refused(_)) => return Err(error),
-                // There was no answer, but the domain may be marked all the same.
+                // The request got no answer, but the mark may have been written anyway.
                 Err(error) => (entry.revision, Err(error)),
             };
             self.0.push(Domain { name: name.to_owned(), former: Some((revision, entry.value)) });
@@ -68,7 +68,7 @@ impl GivenUp {
         }
     }
 
-    /// The host stays in the cluster. Removes the marks, so that the domains are kept running as before.
+    /// Removes the marks when the host stays in the cluster, so that the domains are kept running as before.
     pub fn restore(self, client: &mut Client) {
         for (name, (revision, former)) in self.marked() {
             if let Err(error) = client.replace(&keys::domain(&name), Some(former), revision) {
@@ -79,7 +79,7 @@ impl GivenUp {
         }
     }
 
-    /// It is not known whether the host leaves. Tells people what to do if it stays.
+    /// Logs what to do about each marked domain, for the case that it is unknown whether the host has left.
     pub fn may_stay(self) {
         for (name, _) in self.marked() {
             log(format_args!(
@@ -89,7 +89,7 @@ impl GivenUp {
         }
     }
 
-    /// The host has left. Tells people how its domains can be started again.
+    /// Logs how to start the marked domains again. Called after the host has left.
     pub fn tell(self) {
         for (name, _) in self.marked() {
             log(format_args!(
@@ -116,8 +116,8 @@ fn refuse_arrivals(locks: &[LockState], node: &str) -> Result<(), ClientError> {
     Err(ClientError::Refused(Failure { kind: ErrorKind::Busy, message, holders: Vec::new() }))
 }
 
-/// The text of an enrolment, marked as given up because `node` has left with the domain. Fields that this version does
-/// not know stay. `None` if the domain should not run, because then no keeper starts it anyway.
+/// Returns the JSON of an enrolled domain, marked as given up because `node` has left with it. Unknown fields are kept.
+/// `None` if the domain should not run, because then no keeper starts it anyway.
 fn given_up(enrolment: &str, node: &str) -> Option<String> {
     let mut enrolment: Map<String, Value> = serde_json::from_str(enrolment).ok()?;
     if enrolment.get("state").is_some_and(|state| state != "up") {

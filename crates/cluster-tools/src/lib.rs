@@ -1,5 +1,5 @@
-//! The commands `cluster-conf`, `cluster-leave` and `cluster-stat`, which use cluster-join's control socket, and the names
-//! that the cman suite had for them.
+//! The commands `cluster-conf`, `cluster-leave` and `cluster-stat`, which use cluster-join's control socket, and their
+//! cman-compatible counterparts, such as `cman_tool`.
 #![forbid(unsafe_code)]
 
 pub mod classic;

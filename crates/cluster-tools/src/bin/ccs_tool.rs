@@ -1,4 +1,4 @@
-//! `ccs_tool`: change the cluster's configuration, as with ccsd.
+//! `ccs_tool`: changes the cluster's configuration, like the ccsd tool of the same name.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! `cman_tool`: the commands of cman.
+//! `cman_tool`: joins, leaves and shows the cluster, like the cman tool of the same name.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! `fence_tool`: the commands of cman's fence domain.
+//! `fence_tool`: starts and stops cluster-dlm and shows the fencing, with the commands of cman's tool.
 
 use std::process::ExitCode;
 

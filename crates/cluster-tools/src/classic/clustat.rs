@@ -1,4 +1,4 @@
-//! `clustat`: the members and the enrolled domains, which rgmanager called services.
+//! `clustat`: shows the members and the enrolled domains in rgmanager's format, where domains are called services.
 
 use std::fmt::Write;
 use std::process::ExitCode;
@@ -20,7 +20,7 @@ use crate::stat::page::markup::escape;
 #[derive(Debug, Parser)]
 #[command(name = "clustat", version)]
 struct Args {
-    /// Print again every so many seconds
+    /// Repeat the output every SECS seconds
     #[arg(short, value_name = "SECS", value_parser = clap::value_parser!(u32).range(1..))]
     interval: Option<u32>,
     /// Print only this host's node id

@@ -1,4 +1,4 @@
-//! `cman_tool`: joins and leaves the cluster, and shows it.
+//! `cman_tool`: joins and leaves the cluster, and shows its state.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ struct Args {
     /// Wait until the cluster is quorate
     #[arg(short, global = true)]
     quorum: bool,
-    /// Give up the wait after so many seconds, with exit status 2
+    /// Stop waiting after SECS seconds, with exit status 2
     #[arg(short, global = true, value_name = "SECS")]
     time: Option<u32>,
     #[command(subcommand)]
@@ -36,7 +36,7 @@ struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Join or create the cluster: start cluster-join, unless it runs
+    /// Join or create the cluster: start cluster-join, unless it is already running
     Join {
         /// This host's name in cluster.conf [default: the host name]
         #[arg(short, value_name = "NAME")]
@@ -54,7 +54,7 @@ enum Verb {
     Status,
     /// List the nodes
     Nodes {
-        /// With their addresses
+        /// Also show the nodes' addresses
         #[arg(short)]
         addresses: bool,
         /// Only this node
@@ -68,13 +68,13 @@ enum Verb {
     Services,
     /// Show the version of the configuration
     Version {
-        /// Make sure that the version in cluster.conf is in force, and that it has this number
+        /// Apply cluster.conf to the cluster if it is not in force yet; it must have version NUMBER
         #[arg(short, value_name = "NUMBER", num_args = 0..=1, default_missing_value = "0")]
         reload: Option<u32>,
     },
     /// Check the number of expected votes; it follows from the configuration
     Expected {
-        /// The number
+        /// The number of expected votes
         #[arg(short = 'e')]
         votes: u32,
     },

@@ -1,5 +1,5 @@
-//! `fence_tool`: every member fences and can be fenced, so there is no fence domain to join. But in cman this was the
-//! step after which GFS could be mounted, so `join` and `leave` start and end cluster-dlm.
+//! `fence_tool`: `join` starts cluster-dlm and `leave` stops it, because in cman GFS could be mounted only after
+//! `join`. There is no fence domain to join here: every member can fence and be fenced.
 
 use std::fmt::Write;
 use std::process::ExitCode;
@@ -24,7 +24,7 @@ struct Args {
     /// Accepted; join and leave always wait
     #[arg(short = 'w', global = true)]
     _wait: bool,
-    /// Give up the wait for a quorum after so many seconds; 0 is never
+    /// Stop waiting for quorum after SECS seconds; 0 waits forever
     #[arg(short, global = true, value_name = "SECS", default_value_t = 300)]
     time: u32,
     /// With ls: also print a line for each node
@@ -38,9 +38,9 @@ struct Args {
 enum Verb {
     /// Wait for a quorum, and start cluster-dlm unless it runs
     Join,
-    /// End cluster-dlm, unless a file system needs it
+    /// Stop cluster-dlm, unless a file system needs it
     Leave,
-    /// Show the members, and who waits to be fenced
+    /// Show the members, and the nodes that are about to be fenced
     Ls,
 }
 

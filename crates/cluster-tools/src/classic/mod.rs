@@ -1,5 +1,5 @@
 //! The commands of the cman suite, for people and scripts that know them. They have cman's output and exit codes: 1 for
-//! every failure, and 2 if the time is over.
+//! every failure, and 2 for a timeout.
 
 pub mod ccs_tool;
 pub mod clustat;

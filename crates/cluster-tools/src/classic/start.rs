@@ -21,7 +21,7 @@ const START: Duration = Duration::from_secs(60);
 /// The most bytes of the daemon's log that are shown.
 const SHOWN: u64 = 4096;
 
-/// Returns when `is_ready` holds. Starts `program` unless it `runs`, or init is about to start it.
+/// Starts `program`, unless it `runs` already or init is about to respawn it. Then waits until `is_ready` is true.
 pub fn ensure(
     program: &str,
     arguments: &[&str],
@@ -59,7 +59,7 @@ pub fn ensure(
     bail!("{program} {what}; {} has:\n{}", path.display(), String::from_utf8_lossy(&said).trim_end())
 }
 
-/// Returns whether the condition came true in time.
+/// Polls `condition` for at most `limit`. Returns whether it became true.
 pub fn wait(limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let until = Instant::now() + limit;
     while !condition() {

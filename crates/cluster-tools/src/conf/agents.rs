@@ -1,4 +1,4 @@
-//! Checks fence devices with the agents of this host, and names with its resolver.
+//! Checks a configuration on this host: the fence devices with the installed agents, the node names with the resolver.
 
 use std::cell::Cell;
 use std::net::{IpAddr, ToSocketAddrs};

@@ -1,4 +1,4 @@
-//! Changes the configuration: to that of a file, or back to an earlier version.
+//! Changes the cluster's configuration: installs a file, or rolls back to an earlier version.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -20,7 +20,7 @@ pub fn update(client: &mut Client, file: &Path, agents: bool, json: bool) -> any
     commit(client, &text, json)
 }
 
-/// Makes the file the configuration, and returns its version. Nodes that have not stored it are logged.
+/// Installs the file as the cluster's configuration, and returns its version. Logs the nodes that have not stored it.
 pub fn distribute(client: &mut Client, file: &Path) -> anyhow::Result<u32> {
     let text = read_newer(client, file, false)?;
     let (version, nodes) = client.conf_update(&text, Some(STORED))?;
@@ -30,7 +30,7 @@ pub fn distribute(client: &mut Client, file: &Path) -> anyhow::Result<u32> {
     Ok(version)
 }
 
-/// The text of the file, if it has no error and a higher version than the cluster.
+/// Reads the file. Fails if it has an error, or if its version is not higher than the cluster's.
 fn read_newer(client: &mut Client, file: &Path, agents: bool) -> anyhow::Result<String> {
     let text = read(file)?;
     let version = validate(file, &text, agents)?;

@@ -23,7 +23,7 @@ pub fn line(file: &Path, finding: &Finding) -> String {
     format!("{}:{line}:{column}: {severity}: {}", clean(&file), clean(what))
 }
 
-/// Prints the findings, their number, and the parts of the bound.
+/// Prints the findings, their number, and the parts of the bound: the time until a lost host has reset itself.
 pub fn print(file: &Path, report: &Report, json: bool) -> anyhow::Result<()> {
     let mut out = nines_cli::stdout();
     if json {

@@ -31,12 +31,12 @@ struct Args {
 #[derive(Debug, Subcommand)]
 #[command(disable_help_subcommand = true)]
 enum Subject {
-    /// Report the errors in a file, and what may surprise its author
+    /// Report the errors in a file, and warn about surprising settings
     Check {
         /// The file; - is standard input
         #[arg(default_value_os_t = file::path())]
         file: PathBuf,
-        /// Also ask the fence agents, which have to be installed on this host
+        /// Also check the fence devices with their agents, which must be installed on this host
         #[arg(long)]
         agents: bool,
         /// Treat warnings as errors
@@ -51,7 +51,7 @@ enum Subject {
         /// The file; - is standard input
         #[arg(default_value_os_t = file::path())]
         file: PathBuf,
-        /// Also ask the fence agents, which have to be installed on this host
+        /// Also check the fence devices with their agents, which must be installed on this host
         #[arg(long)]
         agents: bool,
     },
@@ -93,7 +93,7 @@ fn run(args: &Args) -> anyhow::Result<Exit> {
             let check = |looks_up| cluster_conf::check::check(&text, Some(&agents::Installed::new(*agents, looks_up)));
             let report = check(!no_lookup);
             check::print(file, &report, args.json)?;
-            // A name without an address is a fault of this host, and not of the file.
+            // A name that does not resolve is this host's fault, not the file's, so --strict ignores that warning.
             let is_good = check::is_good(&report, *strict) || *strict && check::is_good(&check(false), true);
             Ok(if is_good { Exit::Ok } else { Exit::No })
         }

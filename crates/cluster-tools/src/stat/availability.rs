@@ -11,8 +11,8 @@ use super::picture::Picture;
 const YEAR: f64 = 365.25 * 86_400.0;
 pub const REASONS: [Why; 6] = [Why::Host, Why::Storage, Why::Crash, Why::NoRoom, Why::Unknown, Why::Planned];
 
-/// A row for each domain, about the time from `since` to `now`. With `failures`, the number of times that each host may
-/// fail in a year, also shows what to expect.
+/// A row for each domain, with its availability from `since` to `now`. If `failures` gives the failures per host and
+/// year, the expected availability is shown too.
 pub fn picture(situation: &Situation, since: u64, failures: Option<f64>, now: u64) -> Picture {
     let heads = ["domain", "since", "availability"].into_iter().chain(REASONS.map(Why::word)).chain(["one-copy"]);
     let mut rows = vec![heads.map(str::to_owned).collect::<Vec<_>>()];

@@ -1,4 +1,4 @@
-//! Finds and prints the changes since the last look at the cluster.
+//! Finds and prints the changes between two states of the cluster, for `--watch`.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -11,10 +11,10 @@ use super::screen::{role, state};
 /// The subject of a note begins with this word.
 const NOTE: &str = "note ";
 
-/// What was seen: the subjects, such as `node xen1`, and the state of each.
+/// The state of the cluster as a map from a subject, such as `node xen1`, to the state of that subject.
 pub type Facts = BTreeMap<String, String>;
 
-/// The facts in a status. Numbers that grow all the time are left out, such as the number of the last log entry.
+/// Extracts the facts from a status. Numbers that grow all the time, such as the last log index, are left out.
 pub fn of_status(status: &Status, notes: &[Note]) -> Facts {
     let mut facts = Facts::new();
     let mut add = |about: String, what: String| facts.insert(about, what);

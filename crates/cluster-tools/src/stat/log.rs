@@ -29,7 +29,7 @@ impl Filter {
 /// The time between two attempts to reach a daemon that has ended.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Prints the log. With `follow`, goes on with new records. If the daemon ends, waits for the next one.
+/// Prints the audit log. With `follow`, keeps printing new records, and reconnects after a restart of the daemon.
 pub fn run(socket: Option<&Path>, filter: &Filter, follow: bool, json: bool) -> anyhow::Result<Exit> {
     let mut client = Client::connect(socket)?;
     let mut out = nines_cli::stdout();

@@ -67,15 +67,15 @@ struct Args {
 #[derive(Debug, Subcommand)]
 #[command(disable_help_subcommand = true)]
 enum Subject {
-    /// What `cman_tool status` printed
+    /// Show the cluster in the format of `cman_tool status`
     Status,
-    /// What `cman_tool nodes` printed
+    /// List the nodes in the format of `cman_tool nodes`
     Nodes {
         /// Show the nodes' addresses
         #[arg(short, long)]
         all: bool,
     },
-    /// What `cman_tool services` printed
+    /// List the services in the format of `cman_tool services`
     Services,
     /// The holders of each lock, and who waits for it
     Locks,
@@ -100,18 +100,18 @@ enum Subject {
     Conf,
     /// Keys of the cluster's other programs
     Keys {
-        /// Only those that begin with this
+        /// Only keys that begin with this prefix
         #[arg(default_value = "")]
         prefix: String,
     },
-    /// The networks to each other node
+    /// The state of the network links to each other node
     Links,
     /// How long each enrolled domain did not run, and why
     Availability {
         /// Only the time since then: 90s, 15m, 2h, 3d, or a date such as 2026-11-22 14:00 (UTC)
         #[arg(long, value_name = "WHEN")]
         since: Option<String>,
-        /// What to expect if each host fails so often a year
+        /// Estimate the availability if each host fails COUNT times a year
         #[arg(long, value_name = "COUNT", value_parser = count)]
         failures: Option<f64>,
     },
@@ -137,7 +137,7 @@ pub fn main() -> ExitCode {
     nines_cli::run("cluster-stat", || match nines_cli::parse() {
         Ok(args) => stat(args),
         Err(code) if code == ExitCode::SUCCESS => Ok(Exit::Ok),
-        // Nagios takes 2 for a critical cluster.
+        // With --check, a usage error must not exit with 2, which means CRITICAL to Nagios.
         Err(_) => Ok(if is_plugin { Exit::Code(check::UNKNOWN) } else { Exit::Error }),
     })
 }

@@ -1,4 +1,4 @@
-//! The result of one look at the cluster: for people, for programs, and for finding changes.
+//! The output of one view of the cluster: text for people, JSON for programs, and facts for finding changes.
 
 use super::changes::Facts;
 

@@ -21,7 +21,7 @@ pub fn notes(status: &Status, fences: &Fences, now: u64) -> Vec<Note> {
             operation.state
         );
         let note = Note::new(NoteKind::Lost, what).about(&operation.node);
-        // While the first attempt is under way, there is nothing to do, so the note has no command.
+        // During the first fencing attempt the administrator need not act, so the note suggests no command.
         notes.push(if operation.attempts == 0 {
             note
         } else {

@@ -25,12 +25,12 @@ pub struct Survey {
     pub fences: Fences,
     pub notes: Vec<Note>,
     pub situation: Situation,
-    /// For each domain that has copies, the list of them.
+    /// The mirror copies of each domain that has any.
     pub copies: BTreeMap<String, Vec<Copy>>,
     /// For each domain, the mirror members that were missing at its start: see
     /// [`nines_proto::records::copies::Record::absent`].
     pub absent: BTreeMap<String, BTreeMap<String, u32>>,
-    /// Notes about addresses that have the wrong disk.
+    /// Notes about AoE addresses that have the wrong disk.
     pub wrong_disks: Vec<Note>,
     pub told: Keyed<Told>,
     /// The last records of the audit log, the newest first.
@@ -112,7 +112,7 @@ impl Survey {
                 Wanted::Up if !situation.plan.value.starts.contains_key(domain) => {
                     Some(format!("xen-domctl explain {domain}"))
                 }
-                // For these domains, the text of the note already names the command.
+                // For given-up domains, the text of the note already names the command.
                 Wanted::GivenUp => None,
                 _ => continue,
             };

@@ -1,4 +1,4 @@
-//! Views that print a record a line, with tabs between its fields.
+//! Views that print one record per line, with tabs between the fields.
 
 use nines_cli::record;
 use nines_proto::ctl::{
@@ -17,7 +17,7 @@ impl Table {
         self.0.push(record(cells));
     }
 
-    /// Formats the rows. `key` has the numbers of the columns that say what a row is about. The other columns are its
+    /// Formats the rows. `key` lists the indexes of the columns that identify a row. The other columns are the row's
     /// state, which is compared to find changes.
     pub fn picture(&self, key: &[usize], json: Vec<String>) -> Picture {
         let mut picture = Picture { good: true, json, ..Picture::default() };

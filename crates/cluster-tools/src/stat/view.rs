@@ -1,4 +1,4 @@
-//! One look at the cluster: asks the daemon, and formats its answers.
+//! Builds one view of the cluster: queries the daemon, and formats its answers.
 
 use cluster_conf::fence::is_a_person;
 use nines_proto::ctl::{Client, Fences, Member, Status};
@@ -36,7 +36,7 @@ pub enum View {
     },
 }
 
-/// Looks at the cluster. `now` is the time in seconds since 1970.
+/// Queries the daemon, and builds the view. `now` is the time in seconds since 1970.
 pub fn take(view: &View, client: &mut Client, now: u64) -> anyhow::Result<Picture> {
     Ok(match view {
         View::Screen { is_narrow } => {

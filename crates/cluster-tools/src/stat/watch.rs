@@ -1,5 +1,5 @@
-//! Watches the cluster. It looks again as soon as the audit log has a new record. It also looks at regular intervals,
-//! because the log does not show everything, such as a broken link.
+//! `--watch`: refreshes the view as soon as the audit log has a new record. It also refreshes at regular intervals,
+//! because some changes, such as a broken link, are not in the log.
 
 use std::io::{self, IsTerminal, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -17,7 +17,7 @@ use super::picture::Picture;
 use super::terminal::Terminal;
 use super::view::{self, View};
 
-/// The shortest pause between two looks at the cluster.
+/// The shortest pause between two refreshes.
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long the daemon may take for an answer that does not wait for an event.
 const ANSWER: Duration = Duration::from_secs(5);
@@ -29,10 +29,10 @@ const ENDS: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Sign
 /// Watches until a signal or the key `q` ends the program.
 ///
 /// # Errors
-/// Standard output cannot be written, or the first look fails.
+/// Standard output cannot be written, or the first query of the daemon fails.
 pub fn run(socket: Option<&Path>, view: &View, every: Duration, json: bool) -> anyhow::Result<Exit> {
     let mut daemon = Daemon { socket: socket.map(Path::to_path_buf), client: None, log: None, recent: Vec::new() };
-    // An error in the first look ends the program, so that people notice a wrong path at once.
+    // An error in the first query ends the program, so that the user notices a wrong socket path at once.
     let first = daemon.look(view)?;
     if json || !io::stdout().is_terminal() {
         lines(&mut daemon, view, every, json, first)
@@ -100,8 +100,8 @@ impl Daemon {
                 self.log = ask(client, records.last().map_or(after, |last| last.number.max(after)));
                 self.remember(records);
             }
-            // If the daemon has ended, the next look at the cluster finds that out. If the daemon refuses to show its
-            // log, changes are found only by the looks at regular intervals.
+            // If the daemon has ended, the next refresh detects that. If the daemon refuses to show its log, changes
+            // are found only by the regular refreshes.
             Ok(_) | Err(ClientError::Refused(_) | ClientError::Broken { .. } | ClientError::Connect { .. }) => {}
             Err(ClientError::Slow { .. }) => self.log = Some((client, id, after)),
         }
@@ -227,7 +227,7 @@ fn screen(daemon: &mut Daemon, view: &View, every: Duration, first: Picture) -> 
             }
         }
         if woken.signals && !woken.log {
-            // The terminal may have another size, but the cluster has not changed.
+            // Redraw without a new query: the terminal may have been resized, but the cluster has not changed.
             continue;
         }
         if woken.log {

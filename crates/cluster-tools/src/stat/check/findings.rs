@@ -1,4 +1,4 @@
-//! Everything that a person should hear of, each with how urgent it is.
+//! Collects the findings: all problems that an administrator should know about, each with its severity.
 
 use nines_proto::ctl::{MemberState, Note, NoteKind};
 use nines_proto::records::Level;
@@ -7,17 +7,17 @@ use serde::Serialize;
 
 use crate::stat::survey::Survey;
 
-/// A backup's snapshot takes a tenth of its volume, so a group needs this many percent free.
+/// Warn if a volume group has fewer percent free than this. A backup's snapshot needs a tenth of its volume's size.
 const LEAST_FREE: u64 = 10;
-/// From this many percent on, a metadata area counts as nearly full.
+/// A metadata area counts as nearly full at this percentage.
 const METADATA_FULL: u8 = 80;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
     pub level: Level,
-    /// A word, and for some what it is about. Unlike the note's text, it stays the same while the trouble lasts.
+    /// A keyword for the problem, often with its subject: `away xen3`. Unlike the note's text, it is stable over time.
     pub cause: String,
-    /// Only this host knows of it.
+    /// Only this host knows about the problem.
     #[serde(skip)]
     pub is_local: bool,
     #[serde(flatten)]
@@ -63,7 +63,7 @@ fn of_hosts(survey: &Survey) -> Vec<Finding> {
         findings.push(match note.kind {
             NoteKind::Reset => Finding::critical(cause, note).local(),
             NoteKind::Devices => Finding::warning(cause, note),
-            // Hosts differ in what they know of a node that is away, and agree that it is.
+            // Hosts know different details about a missing node. All use this `cause`, so it is reported only once.
             _ if is_away(&node) => Finding::warning(format!("away {node}"), note),
             _ => Finding::warning(cause, note).local(),
         });
@@ -71,7 +71,7 @@ fn of_hosts(survey: &Survey) -> Vec<Finding> {
     findings
 }
 
-/// What the overview shows in its tables, and not as notes.
+/// Findings about lost domains and running resyncs. The overview shows these in its tables, so they have no notes.
 fn of_running_domains(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
     for domain in survey.domains() {

@@ -1,4 +1,4 @@
-//! `--check` and `--notify`: one verdict on the cluster, for a monitoring system and for the programs that tell a person.
+//! `--check` and `--notify`: one verdict on the cluster's health, for a monitoring system and for alert programs.
 
 mod findings;
 mod notify;
@@ -18,9 +18,9 @@ pub use findings::{Finding, all};
 pub use notify::notify;
 pub use protection::of_protection;
 
-/// How many findings the one line names.
+/// How many findings the summary line names.
 const NAMED: usize = 3;
-/// The exit status of a Nagios plugin that cannot find out.
+/// The exit status UNKNOWN of a Nagios plugin: the state could not be determined.
 pub const UNKNOWN: u8 = 3;
 
 #[derive(Debug, Default, Serialize)]
@@ -28,21 +28,21 @@ pub struct Verdict {
     cluster: String,
     node: String,
     level: Level,
-    /// One line for a person.
+    /// A one-line summary for people.
     summary: String,
-    /// The worst come first.
+    /// The findings, the most severe first.
     findings: Vec<Finding>,
     /// Nagios's performance data.
     #[serde(skip)]
     figures: String,
-    /// What the cluster's hosts have told last. `None`: this host is in no majority.
+    /// The last notification that any host has sent for the cluster. `None`: this host has no quorum.
     #[serde(skip)]
     told: Option<Keyed<Told>>,
 }
 
 impl Verdict {
     /// # Errors
-    /// This user may not ask, so nothing is known. A daemon that does not answer is a finding.
+    /// This user may not use the control socket. A daemon that does not answer is a finding, not an error.
     fn take(socket: Option<&Path>) -> anyhow::Result<Self> {
         let client = Client::connect(socket).map_err(anyhow::Error::from);
         Ok(match client.and_then(|mut client| Survey::without_log(&mut client, nines_cli::now())) {
@@ -71,7 +71,7 @@ impl Verdict {
         verdict.with(all(survey), &format!("{votes} of {expected} votes, {up} of {enrolled} domains up"))
     }
 
-    /// `otherwise` is the summary if there is no finding.
+    /// Adds the findings, and sets the level and the summary. `otherwise` is the summary if there is no finding.
     fn with(self, findings: Vec<Finding>, otherwise: &str) -> Self {
         let mut named: Vec<_> = findings.iter().take(NAMED).map(|finding| finding.note.what.clone()).collect();
         named.extend((findings.len() > NAMED).then(|| format!("and {} more", findings.len() - NAMED)));
@@ -80,7 +80,7 @@ impl Verdict {
     }
 
     fn line(&self) -> String {
-        // Nagios takes all that follows a bar as figures.
+        // Nagios reads everything after a `|` as performance data, so the summary must not contain one.
         format!("CLUSTER {} - {}{}", self.level.word().to_uppercase(), self.summary.replace('|', "/"), self.figures)
     }
 }

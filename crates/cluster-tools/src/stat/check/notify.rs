@@ -1,7 +1,7 @@
-//! Runs the programs of a folder when the findings have changed.
+//! Runs the alert programs in `notify.d` when the findings have changed.
 //!
-//! What all hosts know is told by one of them: the first that changes the key [`TOLD`]. What only this host knows, such as
-//! that it has no majority, it tells itself, and remembers in a file.
+//! Cluster-wide findings are reported by only one host: the first that changes the key [`TOLD`]. Each host reports its
+//! local findings itself, such as a loss of quorum, and records that in a file.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -23,9 +23,9 @@ use serde::Serialize;
 
 use super::Verdict;
 
-/// How long a change must last. An election or a failover takes several steps, and they are no news one by one.
+/// How long a change must last to be reported. This hides the intermediate steps of an election or a failover.
 const SETTLING: Duration = Duration::from_secs(5);
-/// How long a program may take.
+/// The timeout for one alert program.
 const LIMIT: Duration = Duration::from_secs(30);
 /// After this many seconds, the programs that have not succeeded are run again.
 const AGAIN: u64 = 300;
@@ -37,7 +37,7 @@ enum Scope {
     Host,
 }
 
-/// What a program gets on its standard input.
+/// The event that an alert program gets as JSON on its standard input.
 #[derive(Serialize)]
 struct Event<'a> {
     time: u64,
@@ -48,7 +48,7 @@ struct Event<'a> {
     verdict: &'a Verdict,
 }
 
-/// Tells what has changed. The answer is no if a program has failed.
+/// Runs the alert programs if the findings have changed. Returns [`Exit::No`] if a program has failed.
 pub fn notify(socket: Option<&Path>) -> anyhow::Result<Exit> {
     let folder = cluster_conf::file::notify_folder();
     let programs = programs(&folder).with_context(|| folder.display().to_string())?;
@@ -70,7 +70,7 @@ pub fn notify(socket: Option<&Path>) -> anyhow::Result<Exit> {
         is_told &= tell(&folder, &verdict, Scope::Cluster, told, |told| {
             match Client::connect(socket)?.replace(TOLD, Some(serde_json::to_string(told)?), revision) {
                 Ok(next) => revision = next,
-                // Another host tells it.
+                // Another host has changed the key first, so that host sends the notification.
                 Err(ClientError::Refused(_)) => return Ok(false),
                 Err(error) => return Err(error.into()),
             }
@@ -89,7 +89,7 @@ pub fn notify(socket: Option<&Path>) -> anyhow::Result<Exit> {
     Ok(if is_told { Exit::Ok } else { Exit::No })
 }
 
-/// The names of the programs in the folder. As for run-parts(8), a name with a dot or a tilde is a leftover.
+/// The names of the programs in the folder. As in run-parts(8), names with a dot or a tilde are skipped.
 fn programs(folder: &Path) -> std::io::Result<BTreeSet<String>> {
     let is_program =
         |path: &PathBuf| fs::metadata(path).is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
@@ -98,7 +98,7 @@ fn programs(folder: &Path) -> std::io::Result<BTreeSet<String>> {
     Ok(names.filter(|name| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))).collect())
 }
 
-/// The record for an event that is due, if one is.
+/// Returns the record for the next notification, if the findings have changed or a retry is due.
 fn next(verdict: &Verdict, scope: Scope, former: &Told, programs: &BTreeSet<String>) -> Option<Told> {
     let findings = || verdict.findings.iter().filter(|finding| finding.is_local == (scope == Scope::Host));
     let causes: BTreeSet<_> = findings().map(|finding| format!("{}\n", finding.cause)).collect();
@@ -118,8 +118,8 @@ fn next(verdict: &Verdict, scope: Scope, former: &Told, programs: &BTreeSet<Stri
     is_late.then(|| Told { time: now(), pending: &former.pending & programs, ..former.clone() })
 }
 
-/// Runs the pending programs, if `record` accepts the event. It is recorded with all of them pending first, so that
-/// another host runs them if this one dies. Returns whether none has failed.
+/// Runs the pending programs, unless `record` returns false. The event is first recorded with all programs pending, so
+/// that another host runs them if this host dies. Returns whether no program has failed.
 fn tell(
     folder: &Path,
     verdict: &Verdict,

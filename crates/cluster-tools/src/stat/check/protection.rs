@@ -1,4 +1,4 @@
-//! The findings about what would go wrong next: failovers that would fail, disks that are wearing out, wrong clocks.
+//! Findings about future risks: failovers that would fail, disks that are wearing out, wrong clocks.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub fn of_protection(survey: &Survey) -> Vec<Finding> {
 
 /// One finding for each host and each reason why domains would not survive its loss.
 fn of_failovers(situation: &Situation) -> Vec<Finding> {
-    // While a host is away, the finding about that host says more.
+    // Skip this check while a host is missing: the finding about that host is more useful.
     let is_there = |node: &Node| matches!(node.state, MemberState::Member | MemberState::Left);
     let is_whole = situation.quorate && situation.nodes.values().all(is_there);
     let exposures = if is_whole { situation.clone().exposures() } else { [].into() };
@@ -89,7 +89,7 @@ fn of_reports(situation: &Situation) -> Vec<Finding> {
             findings.push(Finding::warning(format!("disk-failing {host}"), note.with(format!("smartctl -a {disk}"))));
         }
     }
-    // One wrong clock shows in several reports, so only the largest difference is told.
+    // One wrong clock appears in the reports of several hosts, so only the largest difference is reported.
     let clocks = reports.flat_map(|(host, report)| report.clocks.iter().map(move |(other, by)| (*by, other, host)));
     if let Some((by, other, host)) = clocks.max_by_key(|(by, ..)| by.unsigned_abs()) {
         let (ahead, behind) = if by > 0 { (other, host) } else { (host, other) };

@@ -33,7 +33,7 @@ fn a_host_that_is_away_is_a_warning_and_a_lost_majority_is_critical() {
     assert!(Verdict::of(&alone).told.is_none(), "it cannot speak for the cluster");
 }
 
-/// Three hosts with a keeper each and with these further keys. web runs on the last host.
+/// A survey of three hosts with a keeper each, plus the keys in `more`. The domain `web` runs on the last host.
 fn with_web(status: Status, more: &[(String, serde_json::Value)]) -> Survey {
     let mut survey = survey(status);
     let reports = survey.status.members.iter().map(|member| (keys::host(&member.name), json!({"room": 1024})));
