@@ -24,7 +24,7 @@ pub struct Agents {
     cache: Arc<Mutex<Cache>>,
 }
 
-/// The metadata of agents, by the paths of their programs, and the time at which each program was last changed.
+/// The metadata of agents by program path, each with the program's modification time.
 type Cache = BTreeMap<PathBuf, (Option<SystemTime>, Arc<Metadata>)>;
 
 /// The result of a call.
@@ -64,7 +64,7 @@ impl Agents {
     #[must_use]
     pub fn from_env() -> Self {
         let path = env::var_os("FENCE_PATH").filter(|path| !path.is_empty()).unwrap_or_else(|| DIRECTORIES.into());
-        // A relative directory would depend on the daemon's working directory.
+        // Relative directories are ignored, because they would depend on the daemon's working directory.
         Self::within(env::split_paths(&path).filter(|directory| directory.is_absolute()))
     }
 

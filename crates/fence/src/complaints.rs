@@ -11,9 +11,9 @@ use crate::way::Way;
 const COMMON: [&str; 5] = ["nodename", "agent", "timeout", "delay", "power_timeout"];
 
 impl Metadata {
-    /// What is wrong with the device. With an error, the agent cannot work: an option is missing, a value is wrong, or
-    /// the agent does not offer the action. Warnings are about options that the agent ignores or gets under another
-    /// name, and about agents that may report success too early.
+    /// Lists what is wrong with the device. An error means that the agent cannot work: an option is missing, a value is
+    /// wrong, or the agent does not offer the action. Warnings are about options that the agent ignores or gets under
+    /// another name, and about agents that may report success too early.
     #[must_use]
     pub fn complaints(&self, device: &Device) -> Vec<(Severity, String)> {
         let mut complaints = self.check_options(device);

@@ -1,4 +1,4 @@
-//! Asks an agent for its metadata, and remembers them.
+//! Asks an agent for its metadata, and caches the result.
 
 use std::fs::File;
 use std::io::Read;
@@ -49,10 +49,10 @@ impl Agents {
         parsed.map_err(|source| MetadataError::Document { agent: agent.into(), source })
     }
 
-    /// Returns the metadata of an agent. Asks the agent for them only if its program has changed since the last time.
+    /// Returns the metadata of an agent from the cache. Runs the agent again only if its program file has changed.
     ///
     /// # Errors
-    /// There is no such agent, it fails, or its output is not metadata. Then it is asked again the next time.
+    /// There is no such agent, it fails, or its output is not metadata. Errors are not cached.
     pub fn describe(&self, agent: &str) -> Result<Arc<Metadata>, MetadataError> {
         let path = self.find(agent)?;
         let changed = path.metadata().and_then(|file| file.modified()).ok();
@@ -71,7 +71,7 @@ impl Agents {
 /// programs are trusted.
 fn describes_itself(path: &Path) -> bool {
     let mut text = Vec::new();
-    // A file that cannot be read fails with a better message when it is started.
+    // Treat an unreadable file as safe: the attempt to start it then fails with a better message.
     let read = File::open(path).and_then(|file| file.take(MAX_SCRIPT).read_to_end(&mut text));
     let text = String::from_utf8_lossy(&text);
     read.is_err() || !text.starts_with("#!") || text.contains("metadata") || text.contains("fencing")

@@ -1,9 +1,9 @@
 //! Runs fence agents: programs that get `name=value` lines on stdin, and whose exit status says whether a
 //! node is off.
 //!
-//! [`run`] does a [`Job`]. [`plan`] decides in which order the devices of a method are switched, and [`way`] how
-//! each of them is switched off for certain. [`options`] makes what the agent reads, and [`agent`] calls the
-//! agent with a deadline.
+//! [`run`] carries out a [`Job`]. [`plan`] decides in which order the devices of a method are switched, and [`way`] how
+//! to make sure that each device is really off. [`options`] builds the agent's input, and [`agent`] calls the agent
+//! with a deadline.
 //!
 //! [`metadata`] is an agent's description of itself, and [`describe`] asks the agent for it. With its help,
 //! [`complaints`] finds the errors of a device in cluster.conf.

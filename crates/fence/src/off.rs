@@ -14,9 +14,9 @@ use crate::way::Way;
 /// How long a device may go on reporting `on` after its agent has succeeded, unless it has a `power_timeout`. The
 /// agents of the fence-agents package wait for the same time.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// If a device does not answer, how long it is asked again.
+/// How long to retry the status query if the device does not answer.
 const SILENCE: Duration = Duration::from_secs(3);
-/// How long one answer may take.
+/// The timeout for one status query.
 const ANSWER: Duration = Duration::from_secs(20);
 /// The pause between two requests.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -32,14 +32,14 @@ enum State {
 
 /// A successful step.
 pub(crate) struct Off {
-    /// A text for people.
+    /// A description of what was done, for people.
     pub what: String,
     /// cluster.conf asks for a reboot, but the device was only switched off: it has to be switched on again.
     pub on_again: bool,
 }
 
 impl Agents {
-    /// Runs one step of a method. When it succeeds, the device has been off.
+    /// Runs one step of a method. Success means that the device was off, at least for a moment.
     pub(crate) fn switch_off(&self, node: &str, step: &Step<'_>) -> Result<Off, String> {
         let metadata = self.describe(&step.device.agent).ok();
         let way = Way::of(step.device, step.action.as_deref(), metadata.as_deref());
@@ -58,8 +58,8 @@ impl Agents {
         }
     }
 
-    /// Power-cycles a device that could not be switched off and on in two separate steps. After the order, the device
-    /// must report `off` at some time.
+    /// Power-cycles a device that could not be switched off and on in two separate steps. After the command, the device
+    /// must report `off` at least once.
     fn cycle(&self, node: &str, step: &Step<'_>, metadata: Option<&Metadata>) -> Result<Off, String> {
         let what = self.step(node, step, metadata)?;
         if metadata.is_some() && self.wait_until_off(node, step.device, metadata) != State::Off {
@@ -75,7 +75,7 @@ impl Agents {
         loop {
             match self.query(node, device, "status", metadata, ANSWER) {
                 Ok(reply) if reply.code == Some(2) => return State::Off,
-                // Some scripts answer every request with 0, which says nothing about the node.
+                // Some scripts exit with 0 for every action, so the status proves nothing without the word "on".
                 Ok(reply) if reply.code == Some(0) && !reports_on(&reply.output) => return State::Unknown,
                 Ok(reply) if reply.code == Some(0) => last = State::On,
                 _ => {}

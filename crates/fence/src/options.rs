@@ -1,7 +1,7 @@
 //! The options for an agent: the attributes of cluster.conf under the names that this agent knows.
 //!
-//! A file may be older than its agents, and Debian's agents ignore names that they do not know. If such an agent got
-//! `option="off"` from a file of 2005, it would ignore that too, and do its default action: a reboot.
+//! A cluster.conf may be older than the agents, and Debian's agents ignore option names that they do not know. Such an
+//! agent would ignore `option="off"` from a file of 2005, and do its default action: a reboot.
 
 use cluster_conf::Device;
 use cluster_conf::fence::{ADDRESS, PLUG};
@@ -34,7 +34,7 @@ pub fn is_action(name: &str) -> bool {
 /// The action that cluster.conf sets for the device. An old name, such as `disable`, is replaced by the present one.
 #[must_use]
 pub fn action(device: &Device) -> Option<String> {
-    // If there are several, the last one counts, as it would for the agent.
+    // If the device has several action attributes, the last one counts, as it would for the agent.
     let (_, action) = device.attributes.iter().rfind(|(name, _)| is_action(name))?;
     let action = action.trim().to_ascii_lowercase();
     // Old agents for storage switches have other names for the actions.
@@ -74,8 +74,8 @@ impl Metadata {
         known(name).or_else(|| known(&plain)).or_else(|| Some(newer()?.name.as_str())).or_else(other)
     }
 
-    /// The name under which the agent gets the device's attribute `name`. `None` if the agent does not know this
-    /// option, or if the agent does not know `name` and the device also sets the option under a name that it knows.
+    /// The name under which the agent gets the device's attribute `name`. `None` if the agent lacks this option, or if
+    /// `name` would have to be translated and the device also sets the option under a name that the agent knows.
     #[must_use]
     pub fn passed_as<'a>(&'a self, device: &Device, name: &'a str) -> Option<&'a str> {
         let known = self.name_of(name)?;
@@ -108,7 +108,7 @@ pub fn build(device: &Device, node: &str, action: Option<&str>, metadata: Option
             continue;
         }
         let known = metadata.and_then(|metadata| metadata.passed_as(device, name));
-        // Blanks can be a part of a password, but not of an address or a plug.
+        // Trim addresses and plugs. Other values stay as they are, because blanks can be part of a password.
         let plain = name.to_ascii_lowercase();
         let selects = PLUG.contains(&plain.as_str()) || ADDRESS.contains(&plain.as_str());
         let value = if selects { value.trim() } else { value };

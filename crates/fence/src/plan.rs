@@ -1,8 +1,8 @@
 //! Decides in which order the devices of a method are switched off and on.
 //!
-//! A node with two power supplies is off only while both are off. So if several devices should each reboot the
-//! node, all are switched off first, and then all are switched on. The node is fenced after the first half, even
-//! if it does not come on again.
+//! A node with two power supplies is off only while both are off. So if several devices should each reboot the node,
+//! all are switched off first, and then all are switched on. The node counts as fenced as soon as all are off, even if
+//! it does not come on again.
 
 use cluster_conf::{Device, Method};
 
@@ -20,9 +20,9 @@ pub struct Step<'a> {
 /// The steps of a method.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan<'a> {
-    /// The first steps. When all of them have succeeded, the node has been off.
+    /// The steps that switch the node off. When all of them have succeeded, the node is fenced.
     pub off: Vec<Step<'a>>,
-    /// The steps after that.
+    /// The steps that switch devices on again, after the `off` steps.
     pub on: Vec<Step<'a>>,
     /// Devices in `off` with no action in cluster.conf. They are switched on again if their agents reboot by default.
     pub by_default: Vec<&'a Device>,

@@ -12,7 +12,7 @@ use crate::options;
 use crate::plan::{self, Step, same_outlet};
 use crate::step::by_hand;
 
-/// The work that is left after a node has been off: switching its devices on again.
+/// The work that remains after a node is fenced: switching its devices on again.
 #[derive(Debug)]
 #[must_use = "the node stays off"]
 pub struct Rest {
@@ -24,7 +24,7 @@ pub struct Rest {
 /// Devices that were switched off.
 #[derive(Debug, Default)]
 struct SwitchedOff {
-    /// These have to be switched on again.
+    /// The devices that have to be switched on again.
     on: Vec<Device>,
     /// Devices with no action in cluster.conf. They are switched on again if their agents reboot by default.
     by_default: Vec<Device>,
@@ -81,7 +81,7 @@ impl Rest {
 }
 
 impl Agents {
-    /// Does the job with these agents.
+    /// Runs the whole job, including switching the devices on again.
     #[must_use]
     pub fn run(&self, job: &Job) -> End {
         let (end, rest) = self.begin(job);
@@ -89,7 +89,7 @@ impl Agents {
         match end {
             End::Done { method, what } if !failures.is_empty() => {
                 let what = format!("{what}; {}", failures.join("; "));
-                // The node may stay off now. That is a failure for a test, but a fencing has still succeeded.
+                // The node may have stayed off. That fails a test, but a real fencing has still succeeded.
                 if matches!(job.action, Action::Test(..)) { End::Failed { what } } else { End::Done { method, what } }
             }
             End::Failed { what } if !failures.is_empty() => {

@@ -1,4 +1,4 @@
-//! Reads the state of devices, which changes nothing.
+//! Queries the state of fence devices without switching them.
 //!
 //! An agent that does not know an action does its default action, which is a reboot for most agents. So an agent is
 //! asked only if its metadata offer `status` or `monitor`.
@@ -18,7 +18,7 @@ use crate::{options, plan};
 /// The result of reading one device's state.
 enum Status {
     Known(&'static str),
-    /// The agent has no action that only reads the state. The text says so. The device may be all right.
+    /// The agent has no read-only action, as the text explains. The device may still work.
     NotAsked(String),
 }
 

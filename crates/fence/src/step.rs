@@ -1,4 +1,4 @@
-//! Carries out one step of a plan: has an agent switch its device.
+//! Carries out one step of a plan: calls the agent that switches the step's device.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ pub(crate) fn by_hand(node: &str, why: &str) -> String {
     format!("{node} {why}: switch it off, see that it is off, and type `cluster-fence --ack {node}'")
 }
 
-/// How long the device's agent may take: its `timeout`, or a minute and the pauses that its options ask for.
+/// The timeout for the device's agent: its `timeout` attribute, or else a minute plus `delay` and `power_wait`.
 pub(crate) fn deadline(device: &Device) -> Duration {
     match seconds(device, "timeout") {
         Some(timeout) if !timeout.is_zero() => timeout,

@@ -1,9 +1,9 @@
 //! Chooses how a device switches a node off, so that its agent's success proves that the node has been off.
 //!
 //! The agents of the fence-agents package wait until the device reports `off`, and list the parameter `power_timeout`
-//! for that. With `method="cycle"` they do not wait: the device accepts the order, and the node runs on for a moment.
-//! Agents that administrators write themselves may return too early as well. So after their success the device is asked
-//! for its state, if the agent can do that.
+//! for that. With `method="cycle"` they do not wait: the device accepts the command, and the node runs on for a moment.
+//! Agents that administrators write themselves may return too early as well. So after such an agent has succeeded, the
+//! device's status is queried, if the agent supports that.
 
 use cluster_conf::Device;
 
@@ -22,7 +22,7 @@ pub struct Way {
     pub confirm: bool,
     /// cluster.conf asks for a reboot, but the device is only switched off: it has to be switched on again.
     pub on_again: bool,
-    /// cluster.conf asks for `method="cycle"`, and this way is used instead.
+    /// cluster.conf asks for `method="cycle"`, but separate `off` and `on` steps are used instead.
     pub replaces_cycle: bool,
 }
 

@@ -1,5 +1,5 @@
-//! Tests that an agent's success counts only if the node has been off. The files are old, and some agents report
-//! success too early.
+//! Tests that an agent's success counts only if the node was really off. The tests use old-style cluster.conf
+//! attributes, and agents that report success too early.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -90,7 +90,7 @@ fn a_device_that_can_only_cycle_has_to_report_off() {
     let cycle = device("fence_a", &[("port", "1"), ("method", "cycle"), ("power_timeout", "1"), ("cycle", "true")]);
     let what = failed(lab.fence(&[method("1", std::slice::from_ref(&cycle))]));
     assert!(what.ends_with("it accepted the power cycle, but never reported off"), "{what}");
-    // This thread stands for the device. The agent cannot leave a process behind for that, because it would be killed.
+    // This thread simulates the device. A background process of the agent cannot do that, because it would be killed.
     let directory = lab.directory.path().to_owned();
     let device = std::thread::spawn(move || {
         std::thread::sleep(Duration::from_millis(300));

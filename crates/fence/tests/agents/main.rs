@@ -13,7 +13,7 @@ use fence::{Action, Job};
 use lab::{Lab, REBOOTS, RECORD, device, done, failed, method};
 
 fn alive(pid: &str) -> bool {
-    // A zombie counts as dead. Its parent has only not read its exit status yet.
+    // A zombie counts as dead: it has exited, and is only waiting to be reaped.
     let state = fs::read_to_string(format!("/proc/{}/stat", pid.trim())).unwrap_or_default();
     !state.is_empty() && !state.contains(") Z ")
 }
