@@ -22,7 +22,7 @@ const FRAME: usize = 1 << 17;
 #[derive(Debug)]
 pub struct Initiator {
     pub socket: PacketSocket,
-    /// The sender of its frames. This is the interface's address, but tests may change it.
+    /// The source address of the initiator's frames. This is the interface's address, but tests may change it.
     pub mac: Mac,
     /// The MTU of the interface when it was opened.
     pub mtu: usize,

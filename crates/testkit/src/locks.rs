@@ -1,8 +1,8 @@
-//! Locks and members as cluster-join lists them.
+//! Builds locks and members for tests, in the form in which cluster-join lists them.
 
 use nines_proto::ctl::{LockHolder, LockState, Member, MemberState, Mode, Role};
 
-/// The host `node` with a sticky, exclusive lock, such as that of a domain.
+/// A lock holder on host `node` with a sticky, exclusive lock, such as the lock of a domain.
 #[must_use]
 pub fn holder(node: &str) -> LockHolder {
     LockHolder {

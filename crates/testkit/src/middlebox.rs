@@ -55,7 +55,7 @@ pub struct Counts {
     pub dropped: u64,
     pub duplicated: u64,
     pub reordered: u64,
-    /// Frames that were to follow the next frame, but no frame came in time.
+    /// Frames that were held back for reordering, and sent alone because no next frame came in time.
     pub late: u64,
     /// Frames that could not be sent, because the interface is down or its queue is full.
     pub unsent: u64,
@@ -110,7 +110,7 @@ impl Direction {
         }
     }
 
-    /// Sends a waiting frame if its time is over.
+    /// Sends the frame that is held back for reordering, if its hold time has expired.
     pub fn release(&mut self, now: Instant, mut out: impl FnMut(&[u8])) {
         if let Some((held, _)) = self.held.take_if(|(_, until)| *until <= now) {
             self.counts.late += 1;
@@ -266,7 +266,7 @@ mod tests {
         let Counts { frames, dropped, duplicated, reordered, late, unsent } = direction.counts;
         assert_eq!((frames, unsent), (10_000, 0));
         assert!((900..1100).contains(&dropped) && (900..1100).contains(&duplicated), "{:?}", direction.counts);
-        // One in ten of the frames that should be reordered is not, because another frame is waiting already.
+        // A tenth of the frames chosen for reordering keep their order, because another frame is already held back.
         assert!((800..1000).contains(&reordered) && late <= 1, "{:?}", direction.counts);
         assert_eq!(came.len() as u64, frames - dropped + duplicated);
     }

@@ -1,5 +1,5 @@
-//! Random numbers that depend only on a seed. They are the same on every machine and in every version, because the
-//! lab's block test finds out from the seed what it has written to a disk.
+//! Random numbers that depend only on a seed. They must be the same on every machine and in every version, because the
+//! lab's block test uses the seed to recompute what it has written to a disk.
 
 /// Returns the next number of the generator splitmix64. `state` is the seed at first.
 pub fn splitmix64(state: &mut u64) -> u64 {

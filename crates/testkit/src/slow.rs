@@ -137,9 +137,9 @@ impl Slow {
                 return Ok(());
             }
             RELEASE | FLUSH => {}
-            // The kernel expects no answer to these.
+            // The kernel expects no answer to these requests.
             FORGET | BATCH_FORGET => return Ok(()),
-            // This includes fsync. After this error the kernel does not send fsync again and reports success for it.
+            // Refuse all other requests. After ENOSYS for fsync, the kernel stops sending it and reports success.
             _ => answer.refuse(Errno::ENOSYS),
         }
         self.kernel.write_all(&answer.whole())

@@ -36,7 +36,7 @@ fn identify(subject: &mut Subject) -> anyhow::Result<String> {
 }
 
 fn padding(subject: &mut Subject) -> anyhow::Result<String> {
-    // aoe-sancheck sends such frames to find the longest one that a path can carry.
+    // aoe-sancheck sends padded IDENTIFY frames to find the longest frame that a path can carry.
     let steps = usize::from(subject.max_sectors);
     for step in 0..=steps {
         let answer = subject.ata(Subject::registers(op::IDENTIFY, 0, 1), &vec![0; step * SECTOR])?;

@@ -150,7 +150,7 @@ fn far(subject: &mut Subject) -> anyhow::Result<String> {
     if subject.sectors <= (1 << 32) + 100 {
         return Err(Skipped("needs a disk of more than 2 TiB").into());
     }
-    // If a target loses the high bits of the number, it writes all of these to the same sectors.
+    // A target that drops the high bits of the sector number would write all these places to the same sectors.
     let places = [5, (1 << 28) + 5, (1 << 31) + 5, (1 << 32) + 5];
     for (seed, place) in (1..).zip(places) {
         subject.write(place, &pattern(2, seed))?;

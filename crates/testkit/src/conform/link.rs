@@ -33,7 +33,7 @@ fn change_and_wait(subject: &mut Subject, change: &str) -> anyhow::Result<Answer
     }
 }
 
-/// Checks what initiators expect of an advertisement.
+/// Checks that an advertisement has the header and the length that initiators expect.
 fn check_advertisement(answer: &Answer) -> anyhow::Result<()> {
     let header = answer.header;
     ensure!(header.version == 1, "version {} in the advertisement", header.version);

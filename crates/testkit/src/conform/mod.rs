@@ -18,7 +18,7 @@ use subject::{Skipped, Subject};
 /// A check. `run` returns details for the report.
 #[derive(Debug, Clone, Copy)]
 pub struct Check {
-    /// The rule that a target follows if it passes.
+    /// The name of the check. It states the rule that the target must follow.
     pub name: &'static str,
     run: fn(&mut Subject) -> anyhow::Result<String>,
 }
@@ -28,7 +28,7 @@ pub struct Check {
 pub enum Verdict {
     Pass(String),
     Fail(String),
-    /// The check could not be made.
+    /// The check could not be run.
     Skip(String),
 }
 
@@ -50,7 +50,7 @@ impl Verdict {
     }
 }
 
-/// Returns all checks in the order in which they are made. Those that crash some targets come last.
+/// Returns all checks in the order in which they run. The checks that crash some targets come last.
 pub fn checks() -> impl Iterator<Item = Check> {
     let groups = [
         header::CHECKS,
@@ -66,7 +66,7 @@ pub fn checks() -> impl Iterator<Item = Check> {
 }
 
 impl Check {
-    /// Makes the check. The verdict is also `Fail` if the target does not answer afterwards.
+    /// Runs the check. The verdict is also `Fail` if the target does not answer afterwards.
     ///
     /// # Errors
     /// The target does not come back, or the interface fails.

@@ -67,7 +67,7 @@ fn duplicates(subject: &mut Subject) -> anyhow::Result<String> {
         burst.push(Sent { tag, sector: 40, count: 1, finds: (copy % 2 == 1).then(|| vec![1]) });
     }
     collect(subject, burst)?;
-    // The same frame twice, as a switch may deliver it.
+    // Send the same frame twice, because a switch may duplicate frames.
     let header = subject.header(Command::Ata);
     let argument = Subject::registers(op::READ_EXT, 40, 1).with_data(&[]);
     let deadline = Instant::now() + PATIENCE;

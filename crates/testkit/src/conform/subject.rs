@@ -19,8 +19,8 @@ use crate::initiator::{Initiator, message};
 pub const PATIENCE: Duration = Duration::from_secs(3);
 /// The longest time to wait for a restarted target.
 const RETURN: Duration = Duration::from_secs(20);
-/// Some messages must get no answer. A check for that sends a second message and waits for its answer. Then it waits
-/// this much longer for a wrong answer to the first message.
+/// When checking that a message gets no answer, a second message is sent as a probe. After the probe's answer, the
+/// check waits this much longer for a wrong answer to the first message.
 const GRACE: Duration = Duration::from_millis(40);
 
 /// A config string that shows whether the target was restarted.
@@ -101,7 +101,7 @@ pub struct Subject {
     pub address: Address,
     /// The target's Ethernet address.
     pub mac: Mac,
-    /// The size of the disk.
+    /// The size of the disk, in sectors.
     pub sectors: u64,
     /// How many sectors fit into a frame.
     pub max_sectors: u8,
@@ -250,7 +250,7 @@ impl Subject {
         loop {
             match self.initiator.socket.send(frame) {
                 Ok(()) => return Ok(()),
-                // The check has set the other end down. It comes up again in a moment.
+                // A check has taken the other end of the link down. It comes up again in a moment, so retry.
                 Err(error) if error.kind() == io::ErrorKind::NetworkDown && Instant::now() < deadline => {
                     std::thread::yield_now();
                 }

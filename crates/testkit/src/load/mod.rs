@@ -3,8 +3,8 @@
 //! All requests have the same size. A fixed number of them runs at the same time, each divided into as many frames as
 //! necessary. There are never more frames than the target can queue.
 //!
-//! Like Linux's driver, this sends a frame again with a new tag if the answer is late, and doubles the time to wait.
-//! The time of a request includes all repetitions.
+//! Like the Linux driver, the load generator retransmits a frame with a new tag if the answer is late, and doubles the
+//! timeout. The measured time of a request includes all retransmissions.
 
 pub mod histogram;
 mod model;
@@ -42,7 +42,7 @@ pub struct Plan {
     pub address: Address,
     /// The number of requests at the same time.
     pub depth: usize,
-    /// The size of a request.
+    /// The size of a request, in sectors.
     pub sectors: u32,
     /// The percentage of writes.
     pub writes: u64,
@@ -395,7 +395,7 @@ impl Load {
             Registers { flags: flags | flag::EXTENDED, feature_error: 0, count: sectors, command_status, lba };
         let (run, numbered) = (self.run, self.model.is_some());
         self.wire.send(|frame| {
-            // This cannot fail, because both fit into the shortest frame.
+            // This cannot fail, because the header and the registers fit into the shortest frame.
             let rest = header.encode(frame).and_then(|rest| registers.encode(rest));
             debug_assert!(rest.is_ok());
             if write == 0 {

@@ -49,8 +49,8 @@ impl Wire {
         Ok(Self { socket, batch: Batch::default(), input, output, order: (0..BATCH).collect(), unsent, received })
     }
 
-    /// Adds a frame to the batch. It is sent when the batch is full, or by [`flush`](Self::flush). `write` writes the
-    /// frame and returns its length. The buffer still contains an earlier frame.
+    /// Adds a frame to the batch, which is sent when it is full, or by [`flush`](Self::flush). `write` fills the buffer
+    /// and returns the frame's length. The buffer is not cleared first: it still contains an earlier frame.
     ///
     /// # Errors
     /// The interface fails.
