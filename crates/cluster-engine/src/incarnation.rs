@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The number of one run of a node's daemon. Each start gets a higher one. In JSON and in text it is the plain number.
+/// The number of one run of a node's daemon. It grows with each start. JSON and text show it as a plain number.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Incarnation(pub u64);

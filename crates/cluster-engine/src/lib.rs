@@ -1,4 +1,4 @@
-//! What a node of the cluster decides: its replicated state, its locks, its log, and the engine that drives them.
+//! The decision logic of a cluster node: its replicated state, its locks, its log, and the engine that drives them.
 //!
 //! There is no clock, socket, file or thread in this crate. The daemon tells [`engine::Engine`] what has happened, and
 //! carries out the actions that the engine returns. `cluster-sim` does the same in simulated histories.

@@ -1,4 +1,4 @@
-//! What nodes say to each other: a greeting when a session opens, then small binary messages.
+//! The protocol between nodes: a greeting when a session opens, then small binary messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ pub const RINGS: usize = 2;
 /// The longest message, in bytes. A snapshot of the largest state fits.
 pub const MAX_MESSAGE: usize = 64 << 20;
 
-/// The largest number of leftovers that a node names, and the longest name in bytes.
+/// The largest number of leftovers (such as active volumes) in a greeting, and the longest name in bytes.
 pub const MAX_LEFTOVERS: usize = 16;
 pub const MAX_LEFTOVER: usize = 128;
 /// The largest number of nodes that a ping names.
@@ -47,7 +47,7 @@ pub struct Hello {
     /// Descriptions of things on the sender's host that only a member may have, such as active volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leftovers: Vec<String>,
-    /// The sender's programs that still use locks of a former run of its daemon, for people.
+    /// Descriptions of the sender's programs that still use locks of a former run of its daemon.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outliving: Vec<String>,
     /// The voters and learners before the first entry of the sender's log. If the log is empty: those with which the
@@ -56,7 +56,7 @@ pub struct Hello {
     pub learners: Vec<NodeId>,
     /// The nodes that the sender has sessions with: those of its configuration, and those that still vote.
     pub nodes: Vec<NodeId>,
-    /// The voters, as far as the sender's log goes.
+    /// The voters, according to the sender's log.
     pub voting: Vec<NodeId>,
     /// How often a node of a two-node cluster has gone on without the other one, and which node did so last.
     pub forced: (u64, NodeId),
@@ -149,7 +149,7 @@ impl Hello {
         let began = |hello: &Self| (hello.voters.clone(), hello.learners.clone());
         (theirs.protocol, &theirs.cluster) == (self.protocol, &self.cluster)
             && if theirs.node == self.node {
-                // An address may lead back to this daemon itself.
+                // The same run is no conflict: a peer's address may lead back to this daemon itself.
                 run(theirs) != run(self)
             } else {
                 self.last > 0 && theirs.last > 0 && began(theirs) != began(self)
@@ -312,7 +312,7 @@ fn change(data: &[u8]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether a cluster can have these voters and learners. The raft library panics on others.
+/// Whether these voters and learners are a valid combination. The raft library panics on an invalid one.
 #[must_use]
 pub fn plausible(state: &ConfState) -> bool {
     let distinct = |ids: &[u64]| {
@@ -426,7 +426,7 @@ mod tests {
             refused(Hello { node: NodeId(9), ..theirs.clone() }),
             "calls itself node 9, which is not in cluster.conf (version 1, it has version 1)"
         );
-        // This node does not know the newer configuration with that node yet.
+        // Node 9 is accepted: it is in a newer configuration, which this node does not know yet.
         let later = Hello { node: NodeId(9), config_version: 2, nodes: NodeId::all(&[1, 2, 9]), ..theirs.clone() };
         assert_eq!(ours.conflict(&later), None);
         assert!(refused(Hello { nodes: NodeId::all(&[2, 9]), ..later.clone() }).contains("it was removed"));

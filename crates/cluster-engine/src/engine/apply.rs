@@ -101,7 +101,7 @@ impl Engine {
         } else if self.view.admitted() {
             self.view.was_admitted = true;
             self.adopt_current(now);
-            // The cluster ignored the calls that this node sent while it counted as lost. Send them again.
+            // If the test result cannot be recorded in the log now, the client still gets it.
             self.calls.new_leader();
             if self.view.identity.catching_up {
                 self.change_identity(|identity| identity.catching_up = false);

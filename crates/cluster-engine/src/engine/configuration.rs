@@ -7,7 +7,7 @@ use crate::ms;
 use crate::peer::Peer;
 use crate::state::{Op, State};
 
-/// Whether the last configuration with two nodes was that of a pair.
+/// Whether the most recent configuration with exactly two nodes had `two_node="1"`.
 fn was_pair(state: &State) -> bool {
     let texts: Vec<&str> = state.configured.history().map(|conf| conf.text.as_str()).collect();
     let mut former = texts.iter().rev().filter_map(|text| Conf::parse("cluster.conf", text).ok());
@@ -40,7 +40,7 @@ impl Engine {
         let token_ms = ms(conf.token);
         if token_ms < self.view.token_ms {
             // The token time is now shorter. Nodes that still use the old token time may be silent for longer than the
-            // new one allows. So the silence of every present node counts from 0 again.
+            // new one allows. So the timeout of every present node starts again.
             self.view.peers.count_anew(now, self.view.token_ms);
             self.time.hurry(now.ms);
         }
@@ -97,7 +97,7 @@ impl Engine {
         }
     }
 
-    /// Gives a witness a lower priority, so that it leads only where no other node can.
+    /// Gives a witness a lower election priority, so that it becomes leader only if no other node can.
     pub(super) fn set_priority(&mut self) {
         let witness = self.view.conf.node(self.view.me()).is_some_and(|node| node.witness);
         self.view.raw.raft.set_priority(i64::from(!witness));

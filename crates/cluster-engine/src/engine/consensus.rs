@@ -20,7 +20,7 @@ impl View {
         voters
     }
 
-    /// The ids of the present voters, and of the old ones, which also count until a change of the voters is complete.
+    /// The ids of the present voters and of the outgoing voters, which count until a change of the voters is complete.
     pub(super) fn voters_and_outgoing(&self) -> Vec<NodeId> {
         let mut voters = self.voters();
         voters.extend(NodeId::all(&self.raw.store().conf_state().voters_outgoing));
@@ -33,7 +33,7 @@ impl View {
         NodeId::all(&self.raw.store().conf_state().learners)
     }
 
-    /// What this leader knows of the log of `node`.
+    /// The leader's record of how much of the log `node` has.
     pub(super) fn progress(&self, node: NodeId) -> Option<&Progress> {
         self.raw.raft.prs().get(node.0)
     }
@@ -62,8 +62,8 @@ impl Engine {
             if self.view.raw.raft.lead_transferee.is_none() {
                 self.transfer_leader(successor);
             }
-            // A node that is to lose its vote leaves the changes below to the next leader. It makes them itself only
-            // while no node can take over, because the changes may make a node able to lead.
+            // A leader that is to lose its vote leaves the changes of voters to the next leader. It makes them itself
+            // only while no node can take over, because the changes may make a node able to lead.
             if self.view.away(self.view.me()) {
                 return None;
             }

@@ -13,7 +13,7 @@ fn down_key(node: NodeId) -> String {
     format!("{HOSTS_DOWN}{node}")
 }
 
-/// The connection number in calls that this node makes for itself. No client's connection has it.
+/// The connection number in calls that the daemon makes itself. No client connection has this number.
 const OWN: u64 = 0;
 
 impl View {
@@ -78,7 +78,7 @@ impl Engine {
         self.out.extend(self.calls.answer_leave());
         self.out.extend(self.calls.refuse_all("cluster-join is stopping"));
         self.out.extend(self.leases.disarm_for_good());
-        // With two voters, the other node can go on alone only after this node has agreed. So this node waits longer.
+        // With two voters, the other node needs this node's vote before it can go on alone. So this node waits longer.
         let wait = if self.view.voters().len() <= 2 { 5 * self.view.token_ms } else { 2 * self.view.token_ms };
         self.view.leaving = Some(now.ms + wait);
         if self.view.leads()
@@ -93,7 +93,7 @@ impl Engine {
     pub(super) fn watch_membership(&mut self, now: Now) {
         self.out.extend(self.membership.answer_updates(now, &self.view));
         if self.membership.is_expelled(&self.view) {
-            // This node may still have to vote for a while, but nobody gives it a lease or a lock any more.
+            // The removed node may still have to vote for a while, but it gets no more leases or locks.
             self.out.extend(self.leases.disarm_for_good());
             self.out.extend(self.calls.refuse_all("this host was removed from the cluster"));
         }

@@ -11,7 +11,7 @@ use crate::Incarnation;
 use crate::state::Op;
 use crate::state::fence::OperationId;
 
-/// The largest number of bytes in the reason that a person gives.
+/// The maximum length in bytes of the reason that an administrator gives for a fencing.
 const MAX_WHY: usize = 255;
 
 impl View {
@@ -43,7 +43,7 @@ impl View {
         }
     }
 
-    /// The name of a node that hears `node`, if there is one.
+    /// The name of a node that still receives messages from `node`, if there is one.
     pub(super) fn heard_by(&self, now: Now, node: NodeId) -> Option<String> {
         if self.present(now, node) {
             return Some(self.name());
@@ -114,9 +114,9 @@ impl Engine {
         }
         self.can_decide(now, name)?;
         let (operation, incarnation, _) = said;
-        // An acknowledgement may reach the log late, when a new operation has begun. It must not confirm that
-        // operation. So a number that no operation has yet is refused here: the administrator cannot have read it
-        // anywhere.
+        // An acknowledgement may reach the log late, when a new operation has begun, and must not confirm that
+        // operation. So an operation number that is not assigned yet is refused here: the administrator cannot have
+        // read it anywhere.
         if operation > self.view.state.fencing.last() {
             return Err((ErrorKind::Unknown, format!("{name}: no operation {operation} is known here")));
         }
@@ -167,7 +167,7 @@ impl Engine {
         self.run_job(name, purpose, job::Action::Unfence(unfence))
     }
 
-    /// Starts to switch a node off and on as a test, after the log has recorded the test.
+    /// Starts to power-cycle a node as a test, after the log has recorded the test.
     pub(super) fn test_devices(&mut self, call: &Waiting, node: NodeId, name: &str) -> Result<Reply, Refused> {
         let methods = self.view.conf.node(node).map(|node| node.methods.clone()).unwrap_or_default();
         let purpose = Purpose::Test { node, really: true, connection: call.connection, id: call.id };

@@ -12,8 +12,8 @@
 //! 3. It becomes the leader.
 //! 4. It commits, before anything else, that it went on alone.
 //!
-//! If a node was started without its peer, the peer may have gone on alone before, and this node does not know. So it
-//! waits for the peer or for a person.
+//! A node that starts without its peer cannot know whether the peer has gone on alone in the meantime. So it waits for
+//! the peer, or for an administrator.
 
 use cluster_conf::NodeId;
 use raft::Storage;
@@ -54,8 +54,8 @@ impl Engine {
         Ok(Some(write))
     }
 
-    /// The replicated state now says that a node of a pair went on alone. Answers the clients that asked for it, and
-    /// keeps the new epoch.
+    /// Handles the log's record that a node of a pair went on alone. Answers the clients that asked for this, and
+    /// stores the new epoch.
     pub(super) fn forced_applied(&mut self) {
         if !self.pair.goes_on_again(&self.view) {
             self.out.extend(self.pair.answer_acknowledged());

@@ -5,7 +5,7 @@
 //! lease and its locks. New calls of clients wait, because the log numbers calls per run. When the last of these
 //! programs has ended, this run joins as itself.
 //!
-//! Nodes that do not know this procedure only see a run that was silent for a moment.
+//! The other nodes need not know about this: they only see that the former run was silent for a moment.
 
 use cluster_conf::NodeId;
 use nines_proto::ctl::{Note, NoteKind};
@@ -18,7 +18,7 @@ use crate::Incarnation;
 pub struct Former {
     /// The run that gave the programs their locks. `None` when all of them have ended.
     run: Option<Incarnation>,
-    /// The programs, as people see them: `pid 17 (dd)`.
+    /// The programs, in the form used in messages: `pid 17 (dd)`.
     programs: Vec<String>,
 }
 
@@ -49,7 +49,7 @@ impl View {
         if self.speaks_for_former() { self.identity.incarnation.0 << 40 } else { 0 }
     }
 
-    /// Why no call of this host is decided, if programs of a former run are the reason.
+    /// The reason why this host's calls must wait, if programs of a former run still use locks.
     pub(super) fn former_reason(&self) -> Option<String> {
         self.speaks_for_former().then(|| {
             let who = self.former.programs.join(", ");
@@ -89,8 +89,8 @@ impl Engine {
     pub fn set_former_programs(&mut self, programs: Vec<String>) {
         let waits = !programs.is_empty();
         if waits && self.view.former.run.is_none() {
-            // This node's log may not have reached that run yet. Greetings of other nodes, or the log, will name it
-            // later.
+            // This node's log may not have reached the former run yet. Then a greeting of another node, or the log,
+            // supplies its number later.
             let known = self.view.member(self.view.me()).map_or(Incarnation::NONE, |member| member.incarnation);
             self.view.former.run = Some(known.min(Incarnation(self.view.identity.incarnation.0.saturating_sub(1))));
             self.log(format!(
@@ -105,7 +105,7 @@ impl Engine {
         self.view.former.programs = programs;
     }
 
-    /// The number of the present greeting. A daemon that acts as a former run uses higher numbers than the former run
+    /// The serial number of the present greeting. A daemon that acts as a former run uses higher numbers than that run
     /// can have used.
     pub(super) fn greetings(&self) -> u64 {
         if self.view.speaks_for_former() {

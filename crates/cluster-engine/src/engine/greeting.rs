@@ -36,8 +36,8 @@ impl Engine {
         if self.blank && hello.last > 0 {
             self.adopt_formation(now, &hello);
         }
-        // This must come before the return below, because perhaps no second greeting arrives. Until `catching_up` is
-        // set, a node that lost its log votes like one that never had any.
+        // This check must come before the return below, because a second greeting may never arrive. Until `catching_up`
+        // is set, a node that lost its log votes as if it were a new node.
         if self.blank && hello.commit > 0 && !self.view.identity.catching_up {
             self.change_identity(|identity| identity.catching_up = true);
             self.log("this node's log is empty and the cluster has one: no vote before it has caught up");

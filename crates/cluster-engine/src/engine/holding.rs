@@ -13,7 +13,7 @@ impl Engine {
         self.fencer.is_unfenced(&self.view) && self.leases.is_guarded(&self.view) && !self.view.is_contested(now)
     }
 
-    /// Runs with every tick: starts the agents that unfence this host, when it is time for that.
+    /// Runs with every tick: starts this host's unfence agents if they are needed and due.
     pub(super) fn watch_unfence(&mut self, now: Now) {
         if !self.fencer.may_lack_access(&self.view) {
             return;
@@ -26,7 +26,7 @@ impl Engine {
         }
     }
 
-    /// Takes the result of the agents that unfence this host.
+    /// Handles the result of this host's unfence agents.
     pub(super) fn own_unfence_ended(&mut self, now: Now, end: End) {
         match end {
             End::Done { .. } => {
@@ -57,7 +57,7 @@ impl Engine {
         }
     }
 
-    /// Takes the answer to [`super::Watchdog::Arm`].
+    /// Handles the result of [`super::Watchdog::Arm`].
     pub(super) fn watchdog_opened(&mut self, now: Now, result: Result<(), String>) {
         if !self.leases.opened(now, &self.view, result.is_ok()) {
             return;
@@ -99,7 +99,7 @@ impl Engine {
         self.out.extend(self.calls.check_early(now, reason.as_ref()));
     }
 
-    /// Why the watchdog cannot be armed soon. `None`: only the next lease is missing, and every call waits for it.
+    /// Why the watchdog cannot be armed soon. `None` if only the next lease is missing: all calls wait for that.
     fn cannot_arm(&self, now: Now) -> Option<String> {
         if self.view.stopping || self.view.is_leaving() {
             Some("this host is leaving the cluster".into())
@@ -110,7 +110,7 @@ impl Engine {
         }
     }
 
-    /// Handles the early calls again, because their reason to wait may be gone.
+    /// Retries the queued early calls, because the reason for queuing them may be gone.
     pub(super) fn take_early(&mut self, now: Now) {
         for (caller, call) in self.calls.take_early(now) {
             self.call(now, &caller, call);

@@ -6,8 +6,8 @@
 //! step(event)...  then  while let Some(write) = turn() { make it durable; written() }
 //! ```
 //!
-//! Each folder here is a part of the engine. A part reads the `View`, changes only its own fields, and returns actions.
-//! The files beside the folders carry out these actions.
+//! Each subdirectory of this module is a part of the engine. A part reads the `View`, changes only its own fields, and
+//! returns actions. The other files of this module carry out these actions.
 
 mod agents;
 mod apply;
@@ -100,11 +100,11 @@ pub enum Event {
     Call { caller: Caller, call: Call },
     /// A client's connection closed.
     Closed { connection: u64 },
-    /// A fence job of [`Action::Fence`] ended.
+    /// A job that [`Action::Fence`] started has ended.
     Fenced { number: u64, end: End },
     /// The answer to [`Watchdog::Arm`]: the watchdog is open, or the reason why it cannot be opened.
     Armed(Result<(), String>),
-    /// The end of [`Action::Configuration`]. `Ok`: the file is on the disk; the text names other problems, and is
+    /// The result of [`Action::Configuration`]. `Ok`: the file is on the disk; the text names other problems, and is
     /// empty if there are none. `Err`: why the file could not be written.
     Stored { version: u32, result: Result<String, String> },
     /// The daemon is about to end.
@@ -128,7 +128,7 @@ pub enum Action {
     Identity(Identity),
     /// End all sessions, and open new ones with the present greeting.
     Reconnect,
-    /// Run the fence agents of this job, and report its end as [`Event::Fenced`].
+    /// Run the fence agents of this job, and report the result as [`Event::Fenced`].
     Fence(Job),
     Watchdog(Watchdog),
     /// Record on the disk that this host is about to be reset, and why. `None` removes the record.
@@ -166,7 +166,7 @@ pub struct Engine {
     seed: u64,
     /// This node's log has no entries yet.
     blank: bool,
-    /// The number of this run's present greeting. It grows each time the greeting is replaced.
+    /// The serial number of this run's present greeting. It grows each time the greeting changes.
     greeting: u64,
     /// The number of messages from other nodes that could not be read.
     malformed: u64,
@@ -219,7 +219,7 @@ impl Engine {
         self.time.next_tick() + self.view.tick_ms()
     }
 
-    /// Whether this node is the leader. If it stops, the other nodes first have to elect another one.
+    /// Whether this node is the leader. If the leader stops, the other nodes must first elect a new one.
     #[must_use]
     pub fn leads(&self) -> bool {
         self.view.leads()
@@ -232,13 +232,13 @@ impl Engine {
         self.view.leads() || self.leases.is_disarming(&self.view) || !self.calls.is_idle()
     }
 
-    /// Whether the client of this connection holds a lock or a key, or may get one by a call that is not decided yet.
+    /// Whether the client of this connection holds a lock or a key, or has an undecided call that may give it one.
     #[must_use]
     pub fn may_hold(&self, connection: u64) -> bool {
         self.calls.may_hold(&self.view, connection)
     }
 
-    /// Sets how long the watchdog stays armed after this host has given back everything. The usual time is
+    /// Sets how long the watchdog stays armed after this host has released its last lock or key. The default is
     /// `LINGER_MS`.
     pub fn set_linger(&mut self, linger_ms: u64) {
         self.leases.set_linger(linger_ms);

@@ -19,10 +19,10 @@ use crate::state::{Command, State};
 /// A run of a node's daemon: its incarnation, the boot of its host and the name of its log.
 pub(super) type Run<'a> = (Incarnation, &'a str, &'a str);
 
-/// What this node knows about old copies of state directories, its own and those of others.
+/// What this node knows about state directories that were restored from an old copy, here or on other nodes.
 #[derive(Debug, Default)]
 pub(super) struct OldCopies {
-    /// The state directory is an old copy. The next turn drops its log.
+    /// This node's own state directory is an old copy. The next turn drops the log.
     is_own: bool,
     /// The nodes that were told that their state directory is an old copy, each with the run that the cluster knows.
     told: BTreeMap<NodeId, Incarnation>,
@@ -42,7 +42,7 @@ struct Entered {
 }
 
 impl OldCopies {
-    /// Notes who joined in these log entries.
+    /// Records the runs that join in these log entries.
     pub(super) fn note(&mut self, entries: &[Entry]) {
         // Most entries are about locks. Only those that may contain a join are decoded, which saves time.
         let joins = |entry: &&Entry| entry.data.windows(8).any(|bytes| bytes == b"\"joined\"");
@@ -55,7 +55,7 @@ impl OldCopies {
         }
     }
 
-    /// The state has all entries up to `index`.
+    /// Forgets the recorded joins up to entry `index`, because the replicated state now contains them.
     pub(super) fn applied(&mut self, index: u64) {
         self.entered.retain(|_, entered| entered.index > index);
     }
@@ -69,7 +69,7 @@ impl OldCopies {
         self.is_own
     }
 
-    /// The last run of `node` that this node's log has, in an applied entry or in a later one.
+    /// The last run of `node` in this node's log, whether its entry is applied yet or not.
     fn last_run<'a>(&'a self, view: &'a View, node: NodeId) -> Option<Run<'a>> {
         let member = view.member(node);
         let member = member.map(|member| (member.incarnation, member.boot.as_str(), member.store.as_str()));
@@ -78,7 +78,7 @@ impl OldCopies {
         entered.filter(|entered| member.is_none_or(|member| member.0 < entered.0)).or(member)
     }
 
-    /// The last run of each node that this node's log has.
+    /// The last run of each node, according to this node's log.
     pub(super) fn last_runs<'a>(&'a self, view: &'a View) -> impl Iterator<Item = (NodeId, Run<'a>)> {
         let nodes: BTreeSet<NodeId> = view.state.members.keys().chain(self.entered.keys()).copied().collect();
         nodes.into_iter().filter_map(|node| Some((node, self.last_run(view, node)?)))
@@ -99,7 +99,7 @@ impl OldCopies {
         }
     }
 
-    /// The run of `node` that the cluster knows, if the run that now speaks as `node` uses an old copy of its log.
+    /// If the daemon now running as `node` uses an old copy of its log: the last run of `node` that the cluster knows.
     fn known_run(&self, view: &View, node: NodeId) -> Option<Incarnation> {
         let hello = view.peers.hello(node)?;
         if self.forgetful.get(&node) == Some(&hello.incarnation) {
@@ -118,9 +118,9 @@ impl OldCopies {
 }
 
 impl Engine {
-    /// Handles the news that the cluster knows the run `incarnation` of this node, with the log `store`, although the
-    /// present run is not later. Either the state directory was emptied or restored from an old copy, or another daemon
-    /// runs as this node.
+    /// Handles the news that the cluster already knows the run `incarnation` of this node, with the log `store`, and
+    /// that the present run has no higher number. Either the state directory was emptied or restored from an old copy,
+    /// or another daemon runs as this node.
     pub(super) fn known_as_later(&mut self, incarnation: Incarnation, store: &str) {
         if self.finds_former(incarnation) {
             return;
@@ -130,7 +130,7 @@ impl Engine {
                 format!("another daemon has joined as this node (incarnation {incarnation}): two hosts of one name?");
             return self.out.push(Action::Exit(line));
         }
-        // After a directory was emptied, everything in it came from the cluster.
+        // An emptied state directory is no old copy: everything in it has come from the cluster since then.
         let emptied = self.view.identity.catching_up && store != self.view.identity.store;
         let drops_log = !self.blank && !emptied;
         if drops_log {
@@ -153,7 +153,7 @@ impl Engine {
         self.reconnect();
     }
 
-    /// Goes on with an empty log. Returns false if that fails.
+    /// Restarts the consensus on this node with an empty log. Returns false if that fails.
     pub(super) fn begin_anew(&mut self, now: Now) -> bool {
         self.pair = Pair::default();
         self.view.state = State::default();

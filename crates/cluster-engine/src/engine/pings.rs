@@ -39,8 +39,8 @@ impl Engine {
     }
 
     /// Sends the configuration in force to non-members that have an older version. They may need it to find the members
-    /// that can let them join. It is also sent after a greeting, but is lost then if this node has no session to the
-    /// other node yet.
+    /// that can let them join. The configuration is also sent after a greeting, but that message is lost if this node
+    /// has no session to the other node yet.
     fn watch_configurations(&mut self, now: Now) {
         let Some(version) = self.view.state.configured.current().map(|current| current.version) else { return };
         for (node, incarnation, known) in self.view.peers.behind(now, version, self.view.token_ms) {

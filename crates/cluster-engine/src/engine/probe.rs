@@ -5,17 +5,17 @@ use raft::eraftpb::{ConfState, Entry};
 
 use super::Engine;
 
-/// A node's part in the consensus at one moment.
+/// A node's raft state at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Probe {
     pub term: u64,
     /// The node that this node voted for in that term, or 0.
     pub vote: u64,
     pub leads: bool,
-    /// The node is one of a pair.
+    /// The node belongs to a pair.
     pub pair: bool,
-    /// The last entry in the node's log, the last one that the node knows to be committed, and the last one in its
-    /// state.
+    /// The indexes of the last entry in the node's log, of the last entry known to be committed, and of the last entry
+    /// applied to its state.
     pub last: u64,
     pub commit: u64,
     pub applied: u64,

@@ -1,4 +1,4 @@
-//! Who leads, whether there is a majority, and why nothing can be decided without one.
+//! Tracks the leader and the quorum, and explains why nothing can be decided when the quorum is missing.
 
 use cluster_conf::NodeId;
 use nines_proto::ctl::{ErrorKind, utc};
@@ -6,7 +6,7 @@ use nines_proto::ctl::{ErrorKind, utc};
 use super::calls::Refused;
 use super::{Engine, Now, View};
 
-/// Who leads, as this node has reported it.
+/// The leader and the quorum, as this node last reported them in its messages.
 #[derive(Debug)]
 pub(super) struct Lead {
     /// The last leader that was reported.
@@ -14,7 +14,7 @@ pub(super) struct Lead {
     /// Since when there is no leader.
     leaderless_since: Option<u64>,
     quorate: Option<bool>,
-    /// The number of elections that this node began or saw end. It makes the nodes' election times differ.
+    /// The number of elections that this node started or saw end. It varies the election timeout.
     elections: u64,
 }
 

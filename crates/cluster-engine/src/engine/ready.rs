@@ -27,7 +27,7 @@ enum InFlight {
         ready: Box<Ready>,
         messages: Vec<Message>,
     },
-    /// The commit of a change of the voters, and the messages that may be sent after it.
+    /// The write records the commit of a change of the voters. `messages` may be sent when it is durable.
     Committed {
         messages: Vec<Message>,
     },
@@ -36,7 +36,7 @@ enum InFlight {
 }
 
 impl Writes {
-    /// Nothing is being written. The log file ends with this batch.
+    /// Starts with no write under way. `batch` is the last batch in the log file.
     pub(super) fn new(batch: u64) -> Self {
         Self { batch, in_flight: None, commit_due: false, withheld: Vec::new() }
     }
@@ -49,7 +49,7 @@ impl Writes {
         self.in_flight.is_some()
     }
 
-    /// The log was replaced. Its file ends with this batch, and the write that was under way does not count.
+    /// Starts again after the log was replaced: the file ends with `batch`, and any write under way is forgotten.
     pub(super) fn restart(&mut self, batch: u64) {
         *self = Self::new(batch);
     }
@@ -66,7 +66,7 @@ impl Engine {
     /// # Errors
     /// The state cannot be encoded.
     pub fn turn(&mut self, now: Now) -> anyhow::Result<Option<Write>> {
-        // Before a silent node is fenced, all messages that were waiting must have been read.
+        // Fencing starts only after all waiting messages are read, because one of them may be from the silent node.
         if self.time.ticked() {
             self.start_agents(now);
             self.out.extend(self.pair.due(now, &self.view, &mut self.fencer, !self.calls.is_empty()));
@@ -141,7 +141,7 @@ impl Engine {
         }
     }
 
-    /// The write that [`Engine::turn`] returned is durable.
+    /// Tells the engine that the write which [`Engine::turn`] returned is durable.
     ///
     /// # Errors
     /// A message cannot be encoded.
@@ -177,7 +177,7 @@ impl Engine {
 
     pub(super) fn send(&mut self, messages: Vec<Message>) -> anyhow::Result<()> {
         if self.old_copies.is_own() {
-            // These messages make promises that depend on a log which is about to be dropped.
+            // Drop the messages: their votes and acknowledgements depend on a log that is about to be dropped.
             return Ok(());
         }
         for message in messages {
@@ -198,7 +198,7 @@ impl Engine {
         Ok(Write::Append(bytes))
     }
 
-    /// A new log that begins with `snapshot`.
+    /// The write that replaces the log file with a new log that begins at `snapshot`.
     pub(super) fn replace(&mut self, snapshot: &Snapshot, entries: &[Entry]) -> anyhow::Result<Write> {
         self.writes.batch = 1;
         let mut log = header();

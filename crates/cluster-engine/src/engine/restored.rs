@@ -38,7 +38,7 @@ impl Engine {
         }
     }
 
-    /// The log has decided the call `seq`, which asks for `op`. The state shows how.
+    /// Answers the call `seq` for `op`, whose decision is only in a snapshot. Reads the result from the state.
     fn decided_unseen(&mut self, now: Now, seq: u64, op: &Op) {
         let kind = match self.view.outcome(seq, op) {
             Outcome::Waits => return,

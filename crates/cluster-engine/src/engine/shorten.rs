@@ -33,17 +33,17 @@ impl Default for Limits {
 }
 
 impl Engine {
-    /// Sets another length for the log than [`LogLength::USUAL`].
+    /// Overrides the default log length, [`LogLength::USUAL`].
     pub fn set_log_length(&mut self, log_length: LogLength) {
         self.limits.length = log_length;
     }
 
-    /// Has the next turn rewrite the log, so that it takes only a small part of `room` bytes.
+    /// Makes the next turn compact the log, so that it takes only a small part of `room` bytes.
     pub fn shorten_log(&mut self, room: usize) {
         self.limits.room = Some(room);
     }
 
-    /// Rewrites the log shorter when it has become long.
+    /// Compacts the log when it has become too long.
     pub(super) fn shorten(&mut self) -> anyhow::Result<Option<Write>> {
         // The daemon ended after it had written a snapshot, and before it had written the log that begins there.
         if self.view.raw.mut_store().take_outdated() {
@@ -78,7 +78,7 @@ impl Engine {
         let cut = (applied + 1 - (tail as u64)).clamp(first, applied);
         let all = self.view.raw.store().entries();
         let (old, kept) = all.split_at(all.partition_point(|entry| entry.index < cut));
-        // While most entries are not applied yet, the log would be rewritten again and again for a small gain.
+        // Do not compact while most entries are unapplied: the log would be rewritten again and again for little gain.
         let gone: usize = old.iter().map(|entry| entry.data.len()).sum();
         if room.is_none() && 4 * (entries - kept.len()) < entries && 4 * gone < bytes {
             return Ok(None);

@@ -54,7 +54,7 @@ fn raw_node(id: NodeId, applied: u64, store: Store) -> anyhow::Result<RawNode<St
 }
 
 impl Engine {
-    /// Creates an engine that goes on with what was loaded from the disk.
+    /// Creates an engine from the state that was loaded from the disk.
     ///
     /// # Errors
     /// Log and snapshot do not belong together.

@@ -1,4 +1,4 @@
-//! Takes events (passing time, messages and calls), and proposes the changes that this node wants in the log.
+//! Handles events (passing time, messages and calls), and proposes the changes that this node wants in the log.
 
 use std::collections::VecDeque;
 
@@ -30,19 +30,19 @@ impl Time {
         self.next_tick
     }
 
-    /// The next tick is due at `at` at the latest.
+    /// Moves the next tick forward to `at`, unless it is due earlier.
     pub(super) fn hurry(&mut self, at: u64) {
         self.next_tick = self.next_tick.min(at);
     }
 
-    /// Whether time has passed since this was last asked, and all messages that were waiting have been read.
+    /// Whether a tick has happened since the last call of this function, and all waiting messages have been read.
     pub(super) fn ticked(&mut self) -> bool {
         std::mem::take(&mut self.ticked) && !self.unread
     }
 }
 
 impl Engine {
-    /// Takes an event. [`Engine::turn`] then says what has to be written.
+    /// Handles an event. [`Engine::turn`] then returns what has to be written.
     pub fn step(&mut self, now: Now, event: Event) {
         self.pass_time(now);
         match event {
@@ -78,7 +78,7 @@ impl Engine {
             self.view.peers.overslept(now, late, self.view.token_ms);
         }
         while now.ms >= self.time.next_tick {
-            // After a pause of the whole process, the missed ticks say nothing about the other nodes.
+            // After a pause of the whole process, skip the missed ticks: they do not mean that other nodes were silent.
             if ticks == 4 {
                 self.time.next_tick = now.ms;
             }
@@ -95,8 +95,8 @@ impl Engine {
             self.spread_elections();
         }
         if ticks > 0 {
-            // After a pause, the receiving threads may need a moment too. So decisions that depend on silence wait for
-            // the next tick. On a host that is always late, they wait only at every second tick.
+            // After a pause, the receiving threads may need a moment too. So decisions that depend on a node's silence
+            // wait for the next tick. If every tick is late, they are delayed only at every second tick.
             self.time.unread = overslept && !self.time.unread;
             self.time.ticked = true;
             self.watch_peers(now);
@@ -173,13 +173,13 @@ impl Engine {
             {
                 return None;
             }
-            // This node gets no ticks, so the raft library would never forget the last leader. But the only other voter
-            // asks for votes, so there is no leader.
+            // A node that is catching up gets no ticks, so the raft library would never forget the last leader. But the
+            // only other voter asks for votes, so there is no leader.
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote if self.view.identity.catching_up => {
                 let raft = &mut self.view.raw.raft;
                 raft.leader_id = raft::INVALID_ID;
                 // A leader sends entries before they are on its own disk, so after a crash this log may be the longer
-                // one. Such entries were never committed. This node cannot lead, so it must not refuse because of them.
+                // one. The extra entries were never committed. This node cannot lead, so it ignores them to vote.
                 let log = &raft.raft_log;
                 if message.index >= log.committed && !log.is_up_to_date(message.index, message.log_term) {
                     (message.index, message.log_term) = (last, log.last_term());
@@ -220,12 +220,12 @@ impl Engine {
             if !self.pair.stays_alone()
                 && let Some(change) = self.voters_change(now)
             {
-                // This is refused while another change is under way. A later turn then proposes it again.
+                // raft refuses this while another change of voters is under way. A later turn proposes it again.
                 let _ = self.view.raw.propose_conf_change(Vec::new(), change);
             }
         }
         commands.extend(self.fence_changes(now));
-        // The calls of a lost node are ignored. It proposes them again when it is back.
+        // The log ignores the calls of a lost node, so the node proposes them only when it is a member again.
         let goes = self.view.leader().is_some()
             && self.view.admitted()
             && self.view.is_member(self.view.me())
@@ -244,7 +244,7 @@ impl Engine {
         if commands.is_empty() {
             return;
         }
-        // Every command can be written as JSON. If one could not, the commands would count as lost on the way.
+        // Encoding a command as JSON cannot fail. If it did, the commands would count as lost in transit.
         let Ok(data) = serde_json::to_vec(&commands) else { return };
         if self.view.raw.propose(Vec::new(), data).is_ok()
             && let Some(last) = last

@@ -33,7 +33,7 @@ pub(super) struct View {
     /// The addresses of each node, one for each network that it shares with this node.
     pub addresses: BTreeMap<NodeId, Vec<String>>,
     pub peers: Peers,
-    /// The raft library, which has the log.
+    /// The raft library's node, which holds the log.
     pub raw: RawNode<Store>,
     pub state: State,
     /// The last log entry that `state` contains. The raft library is told a little later that the entry was applied.
@@ -81,7 +81,7 @@ impl View {
         self.peers.present(now, node, self.token_ms)
     }
 
-    /// What the log has about `node`.
+    /// The log's member record for `node`.
     pub fn member(&self, node: NodeId) -> Option<&MemberRecord> {
         self.state.members.get(&node)
     }
@@ -91,7 +91,7 @@ impl View {
         self.member(node).is_some_and(MemberRecord::is_present)
     }
 
-    /// Whether the log has the watchdog of `node` as armed.
+    /// Whether the log records the watchdog of `node` as armed.
     pub fn is_armed(&self, node: NodeId) -> bool {
         self.member(node).is_some_and(|member| member.armed)
     }

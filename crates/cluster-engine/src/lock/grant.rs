@@ -1,4 +1,4 @@
-//! Takes, converts and gives back locks.
+//! Acquires, converts and releases locks.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ pub struct Asked<'a> {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
-    /// The holder gave it back, or never knew that it had the lock.
+    /// The holder released the lock, or never knew that it was granted.
     Given,
     /// The holder has died. It might have been about to write the value block.
     Died,
@@ -45,14 +45,14 @@ impl Table {
         }
     }
 
-    /// The answer, or `None` when the request waits.
+    /// The answer to a lock request, or `None` if the request was queued.
     fn try_lock(&mut self, asked: Asked<'_>) -> Option<Result<Value, Refusal>> {
         let Asked { resource: name, owner, mode, .. } = asked;
         let full = self.count >= MAX_LOCKS;
         let resource = self.resources.entry(name.to_owned()).or_default();
         if let Some(grant) = resource.granted_to(owner) {
             if let Some(offer) = grant.offer {
-                // A caller that got the offered lock now would still use it after the other host accepts.
+                // Refuse, or the caller would still use the offered lock after the other host has accepted it.
                 let message = format!("{name}: offered to another host, as {}: retract that first", offer.number);
                 let mut refusal = Refusal::new(ErrorKind::Busy, message);
                 refusal.holders.push(grant.holder());
@@ -177,7 +177,7 @@ impl Table {
         generation
     }
 
-    /// Gives a lock back. A holder in PW or EX can write a new value block with that.
+    /// Releases a lock. A holder in PW or EX can write a new value block at the same time.
     ///
     /// # Errors
     /// The lock is not held by `owner`, or not in a mode that writes the value block.
@@ -206,8 +206,8 @@ impl Table {
         Ok(Value::Done {})
     }
 
-    /// Undoes the call `call`, whether it still waits or was granted. Only a conversion that gave up rights stays,
-    /// because it cannot be undone safely.
+    /// Undoes the call `call`, whether it still waits or was granted. The exception is a conversion that gave up
+    /// rights: it cannot be undone safely, so it stays in effect.
     pub fn withdraw(&mut self, name: &str, call: CallId, time: u64, decided: &mut Vec<Decided>) {
         let Some(resource) = self.resources.get_mut(name) else { return };
         let made = |wait: &Wait| wait.owner.node == call.node && wait.seq == call.seq;
@@ -330,7 +330,7 @@ impl Table {
         }
     }
 
-    /// Grants what has become possible, and removes the resource when nobody holds it or waits for it.
+    /// Grants the queued requests that are no longer blocked, and removes the resource if it has no holder or waiter.
     pub(super) fn serve(&mut self, name: &str, time: u64, decided: &mut Vec<Decided>) {
         while let Some(resource) = self.resources.get_mut(name) {
             let (call, generation) = if let Some(next) = resource.converting.front() {

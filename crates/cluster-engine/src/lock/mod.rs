@@ -53,7 +53,7 @@ impl Owner {
 /// died that might have written new ones.
 pub type Block = (String, bool);
 
-/// A call with the number that its node gave it. The node finds the caller by this number.
+/// Identifies a call by its node and the number that the node gave it. The node finds the caller by this number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CallId {
     pub node: NodeId,
@@ -97,7 +97,7 @@ impl Refusal {
 pub struct Holder {
     pub owner: Owner,
     pub mode: Mode,
-    /// 0 while the owner waits.
+    /// The generation of the grant, or 0 while the owner waits.
     pub generation: u64,
     pub since: u64,
     pub offered: Option<Offer>,
@@ -120,7 +120,7 @@ struct Grant {
     note: String,
     /// The number of the call that led to this grant. 0 when that call can no longer be withdrawn.
     seq: u64,
-    /// The mode before that call, if the call was a conversion.
+    /// The mode before the call `seq`, if that call was a conversion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     before: Option<Mode>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -158,8 +158,7 @@ pub struct Table {
     resources: BTreeMap<String, Resource>,
     /// The last generation or offer number given out.
     generation: u64,
-    /// The resources of each owner. So the locks of a closed connection are found without a search through all
-    /// resources.
+    /// An index of the resources by owner, to find the locks of a closed connection without searching all resources.
     owned: BTreeMap<Owner, BTreeSet<String>>,
     count: usize,
 }
@@ -195,7 +194,7 @@ impl Resource {
         self.granted.iter().map(|grant| grant.owner.clone()).chain(self.waiting.iter().map(|wait| wait.owner.clone()))
     }
 
-    /// Whether `owner` may have `mode` beside the locks of the others.
+    /// Whether `mode` is compatible with the locks of all owners other than `owner`.
     fn admits(&self, owner: &Owner, mode: Mode) -> bool {
         self.granted.iter().all(|grant| grant.owner == *owner || grant.mode.compatible(mode))
     }
@@ -255,7 +254,7 @@ impl Table {
         })
     }
 
-    /// Who keeps `owner` from having `resource` in `mode` now.
+    /// The holders or waiters that now block `owner` from getting `resource` in `mode`.
     #[must_use]
     pub fn in_the_way(&self, resource: &str, owner: &Owner, mode: Mode) -> Vec<Holder> {
         self.resources.get(resource).map(|resource| resource.in_the_way(owner, mode)).unwrap_or_default()
@@ -271,7 +270,7 @@ impl Table {
         self.resources.get(resource)?.granted.iter().find(|grant| grant.owner == *owner)
     }
 
-    /// What became of the call `seq` of `owner`, which asked for `resource` in `mode`.
+    /// The result of the call `seq` of `owner`, which asked for `resource` in `mode`.
     #[must_use]
     pub fn outcome(&self, resource: &str, owner: &Owner, mode: Mode, seq: u64) -> Outcome {
         // A lock that is on offer to another host is not granted to its present owner again.
@@ -331,7 +330,7 @@ impl Table {
         self.owned.range(Owner::host(node)..).take_while(move |(owner, _)| owner.node == node)
     }
 
-    /// The answer that tells a holder of `resource` about its grant.
+    /// The answer to a holder of `resource`: the generation of its grant, and the value block.
     fn told(&self, resource: &str, generation: u64) -> Value {
         let value = self.resources.get(resource).and_then(|resource| resource.value.clone());
         Value::Granted { generation, value }

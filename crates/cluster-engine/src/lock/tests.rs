@@ -44,7 +44,7 @@ impl Story {
         self.table.unlock("r", &owner, None, 2, &mut self.decided).unwrap();
     }
 
-    /// Converts a lock in PW or EX to `mode`, and writes the value block with that.
+    /// Converts a lock in PW or EX to `mode`, and writes the value block at the same time.
     fn write(&mut self, owner: &Owner, mode: Mode, value: &str) -> Result<Value, Refusal> {
         self.seq += 1;
         let (seq, value) = (self.seq, Some(value));
@@ -53,7 +53,7 @@ impl Story {
         self.decided.pop().unwrap().result
     }
 
-    /// What the next holder is told about the value block.
+    /// The value block that the next holder gets.
     fn value(&mut self) -> Option<Block> {
         let seq = self.ask(connection(9, 9), Mode::Nl, true, false);
         let told = self.decided.iter().find(|decided| decided.call.seq == seq).unwrap().result.clone();
@@ -84,7 +84,7 @@ fn requests_are_served_in_their_order() {
     let mut story = Story::default();
     let first = story.lock(connection(1, 1), Mode::Pr);
     let writer = story.lock(connection(2, 1), Mode::Ex);
-    // PR is compatible with the first lock, but the writer came before.
+    // PR is compatible with the first lock, but the writer is ahead in the queue.
     let reader = story.lock(connection(3, 1), Mode::Pr);
     assert_eq!((story.answer(first), story.answer(writer), story.answer(reader)), (Some(Ok(1)), None, None));
     story.unlock(connection(1, 1));
@@ -147,7 +147,7 @@ fn a_withdrawn_call_leaves_no_trace_granted_or_not() {
     withdraw(&mut story, 1, granted);
     assert!(matches!(story.answer(last), Some(Ok(_))));
     let up = story.convert(connection(3, 1), Mode::Pr);
-    // A conversion that gave up rights cannot be undone. One that gained rights can.
+    // A conversion to a weaker mode cannot be undone. A conversion to a stronger mode can.
     withdraw(&mut story, 3, up);
     assert_eq!(story.modes(), [(connection(3, 1), Mode::Pr)]);
     let up = story.convert(connection(3, 1), Mode::Ex);
@@ -356,7 +356,7 @@ fn a_value_block_is_in_doubt_when_one_died_who_might_have_written_it() {
         _ => None,
     });
     assert_eq!(told, Some(Some(("a".into(), false))));
-    // The holder of a lock that is withdrawn never knew of it, so it wrote nothing.
+    // A withdrawn lock leaves the value block valid: its holder never knew of the grant, so it wrote nothing.
     let mut story = Story::default();
     story.lock(connection(2, 2), Mode::Ex);
     story.write(&connection(2, 2), Mode::Nl, "a").unwrap();
@@ -384,8 +384,8 @@ fn a_stream_of_readers_does_not_starve_a_writer() {
 
 #[test]
 fn no_conversion_waits_for_itself() {
-    // The two conversions would wait for each other, so the second is refused at once. The first is granted when it can
-    // be.
+    // The two conversions would deadlock, so the second is refused at once. The first is granted when the other holders
+    // are gone.
     for (held, wanted) in [(Mode::Pr, Mode::Ex), (Mode::Cw, Mode::Pr), (Mode::Pr, Mode::Pw), (Mode::Cr, Mode::Ex)] {
         let mut story = Story::default();
         for node in 1..=3 {

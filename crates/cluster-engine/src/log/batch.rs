@@ -10,18 +10,18 @@
 //! the checksum. The numbers of batches count up from 1 in each file, so that an old sector in a reused disk block is
 //! not taken for one of this file.
 //!
-//! # A last batch that is not whole
+//! # An incomplete last batch
 //!
 //! There are two possible causes. If a crash interrupted the write, nothing in the batch was promised to anybody, and
 //! it is cut off. If the batch was written and acknowledged, and was damaged later, cutting it off would forget a vote
 //! or an entry that this node promised to remember. Then the file is refused.
 //!
-//! The content of the sectors tells the two causes apart. A disk writes a sector whole or not at all, in any order.
-//! Where nothing was written, a file has zeros, or ends. So each sector of the last batch is whole, or zeros, or after
-//! the end of the file. Any other sector was damaged later. No two batches share a sector, so an interrupted write
-//! damages no earlier batch.
+//! The content of the sectors tells the two causes apart. A disk writes each sector atomically, but in any order. Where
+//! nothing was written, a file has zeros, or ends. So after a crash each sector of the last batch is intact, all zeros,
+//! or beyond the end of the file. Any other sector was damaged later. No two batches share a sector, so an interrupted
+//! write damages no earlier batch.
 //!
-//! It would be simpler if every node whose log ends in an odd way had to catch up before it votes. But if all hosts
+//! It would be simpler if every node with an incomplete last batch had to catch up before it votes. But if all hosts
 //! lost their power during a write, the cluster would never have a leader again. Another way is to mark acknowledged
 //! batches on disk, but then each acknowledgement would wait for the disk twice. One limit remains: if a disk returns
 //! zeros for sectors that it reported as written, this goes unnoticed in the last batch. In any other batch it is
@@ -30,7 +30,7 @@
 use protobuf::{CodedOutputStream, Message};
 use raft::eraftpb::{Entry, HardState};
 
-/// The unit that a disk writes whole or not at all.
+/// The unit that a disk writes atomically.
 pub const SECTOR: usize = 512;
 /// The first bytes of every log file; the last one is the format's version.
 const MAGIC: [u8; 8] = *b"5nlog\0\0\x02";
@@ -47,7 +47,7 @@ const DATA: usize = SECTOR - FRONT;
 /// The longest batch that is accepted, in bytes. A log that is rewritten is a single batch.
 const MAX_BATCH: usize = 256 << 20;
 
-/// Why a log file is refused: no daemon can have written it like this.
+/// Damage in a log file: content that no daemon can have written. Such a file is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("byte {offset}: {what}")]
 pub struct Damage {
@@ -132,7 +132,7 @@ pub fn recover(bytes: &[u8]) -> Result<Recovered, Damage> {
     Ok(recovered)
 }
 
-/// What a sector says about itself, if its checksum is right.
+/// The header fields and the data of a sector whose checksum is right.
 struct Sector<'a> {
     length: usize,
     number: u64,

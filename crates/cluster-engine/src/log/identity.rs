@@ -1,7 +1,7 @@
 //! The identity file: it says which node and cluster own the log in a state directory.
 //!
-//! The file is JSON, which people can read. Its last line, `crc32 XXXXXXXX`, is the checksum of all lines before it.
-//! Without it, one changed digit could turn this node into another one, or make it forget the number of its run.
+//! The file is JSON, so that people can read it. Its last line, `crc32 XXXXXXXX`, is the checksum of all lines before
+//! it. Without the checksum, one changed digit could give this node another id or another incarnation.
 
 use anyhow::{Context as _, ensure};
 use cluster_conf::{Conf, NodeId};
@@ -20,36 +20,36 @@ pub struct Identity {
     /// The voters and learners before the first entry of the cluster's log. Later changes are in the log.
     pub voters: Vec<NodeId>,
     pub learners: Vec<NodeId>,
-    /// A random name for this log. It is a different one after the directory was emptied.
+    /// A random name for this log. The log gets a new name when the directory was emptied.
     pub store: String,
     pub incarnation: Incarnation,
     /// The directory was empty at the start although the cluster already had a log. This node may have forgotten votes
     /// and acknowledged entries. So it must not vote before it has caught up.
     #[serde(default)]
     pub catching_up: bool,
-    /// The log is useless and is about to be emptied, if necessary at the next start.
+    /// The log is invalid and must be emptied. If the daemon ends before that, the next start empties it.
     #[serde(default)]
     pub start_over: bool,
-    /// The last time a node of a pair went on alone.
+    /// The most recent case in which a node of a pair went on alone.
     #[serde(default)]
     pub forced: Forced,
 }
 
-/// The fact that a node of a pair went on without the other one, which was certainly off.
+/// Records that a node of a pair went on without its peer, which was certainly off.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forced {
     /// How often a node of a pair went on alone. 0 means never.
     pub epoch: u64,
-    /// The node that went on.
+    /// The node that went on alone.
     pub node: NodeId,
-    /// The node that was off. `incarnation` is its run that is over.
+    /// The node that was off. `incarnation` is the run of that node which has ended.
     pub peer: NodeId,
     pub incarnation: Incarnation,
-    /// How this node knew that the other one was off: `end` for programs, `how` for people.
+    /// How the survivor knew that its peer was off: `end` is for programs, `how` is a text for people.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<FenceEnd>,
     pub how: String,
-    /// Who asked the node to go on.
+    /// Who asked the node to go on alone: an administrator, or the node itself.
     pub who: String,
 }
 

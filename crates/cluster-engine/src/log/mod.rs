@@ -21,13 +21,13 @@ pub use identity::{Forced, Identity};
 pub use snapshot::{decode as decode_snapshot, encode as encode_snapshot, pad};
 pub use store::{Loaded, Store};
 
-/// What the engine wants on disk before it goes on.
+/// A write that must be durable before the engine goes on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Write {
     /// Append to the log.
     Append(Vec<u8>),
-    /// Put a snapshot and a new log in place of the present ones, the snapshot first.
+    /// Replace the snapshot and the log. The snapshot is written first.
     Replace { index: u64, snapshot: Vec<u8>, log: Vec<u8> },
-    /// Put a new log in place of everything.
+    /// Discard the snapshot and the log, and start with this new log.
     StartOver { log: Vec<u8> },
 }

@@ -26,7 +26,7 @@ pub fn encode(snapshot: &Snapshot) -> anyhow::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Pads the file to `length` bytes. A file that lacks fewer than six bytes stays as it is.
+/// Pads the file to `length` bytes. The padding field needs at least six bytes: with less room, nothing is added.
 ///
 /// # Errors
 /// `length` is more than 4 GiB.
@@ -34,7 +34,7 @@ pub fn pad(file: &[u8], length: usize) -> anyhow::Result<Vec<u8>> {
     let mut bytes = file.to_vec();
     if let Some(zeros) = length.checked_sub(file.len() + 6) {
         bytes.push(PADDING);
-        // The length always takes five bytes, with seven bits in each.
+        // The padding's length is a protobuf varint, always written as five bytes of seven bits each.
         let zeros = u32::try_from(zeros)?;
         let seven = |at: u32| (zeros >> (7 * at)).to_le_bytes()[0] & 0x7f;
         bytes.extend([seven(0) | 0x80, seven(1) | 0x80, seven(2) | 0x80, seven(3) | 0x80, seven(4)]);

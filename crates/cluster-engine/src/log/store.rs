@@ -7,7 +7,7 @@ use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use super::Recovered;
 
-/// What a state directory held at start.
+/// The snapshot and the log that were read from the state directory at start.
 #[derive(Debug, Default)]
 pub struct Loaded {
     pub snapshot: Option<Snapshot>,
@@ -24,7 +24,7 @@ pub struct Store {
     entries: Vec<Entry>,
     /// Bytes of data in `entries`.
     bytes: usize,
-    /// A snapshot for a node that is too far behind, as long as it is recent enough.
+    /// A cached snapshot for nodes that are too far behind. It is used as long as it is recent enough.
     snapshot: Option<Snapshot>,
     /// Whether the raft library asked for a snapshot when there was none.
     wanted: Cell<bool>,
@@ -33,8 +33,8 @@ pub struct Store {
 }
 
 impl Store {
-    /// Creates the store from what was read from the disk. A crash can leave a snapshot that is newer than the log. It
-    /// then replaces the log.
+    /// Creates the store from what was read from the disk. A crash can leave a snapshot that is newer than the log. The
+    /// snapshot then replaces the log.
     ///
     /// # Errors
     /// Log and snapshot contradict each other.
@@ -87,7 +87,7 @@ impl Store {
         self.before.0 + 1
     }
 
-    /// The number of entries and their bytes, which decide when the log is shortened.
+    /// The number of entries and their size in bytes. They decide when the log is compacted.
     pub fn size(&self) -> (usize, usize) {
         (self.entries.len(), self.bytes)
     }
@@ -114,7 +114,7 @@ impl Store {
         self.hard_state = hard_state;
     }
 
-    /// Appends `new`, in place of all entries from its first index on.
+    /// Appends `new`. Existing entries at or after the index of its first entry are replaced.
     pub fn append(&mut self, new: &[Entry]) {
         let Some(first) = new.first() else { return };
         // The raft library never overwrites committed entries, and compaction removes only committed entries.
@@ -152,12 +152,12 @@ impl Store {
         std::mem::take(&mut self.outdated)
     }
 
-    /// Whether a snapshot was asked for that [`Store::offer`] should provide.
+    /// Whether the raft library has asked for a snapshot, which the caller then provides with [`Store::offer`].
     pub fn snapshot_wanted(&self) -> bool {
         self.wanted.take()
     }
 
-    /// Takes a snapshot that can be sent to nodes which are too far behind.
+    /// Stores a snapshot that can be sent to nodes which are too far behind.
     pub fn offer(&mut self, snapshot: Snapshot) {
         self.snapshot = Some(snapshot);
     }

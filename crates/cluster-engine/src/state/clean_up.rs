@@ -5,7 +5,7 @@ use cluster_conf::NodeId;
 use super::State;
 use crate::lock::Decided;
 
-/// What is certainly over.
+/// What has certainly ended on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Over {
     /// The daemon's run, and with it the connections of its clients. The host's sticky locks and keys stay.

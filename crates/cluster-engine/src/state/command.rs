@@ -1,4 +1,4 @@
-//! What the log carries: changes to the replicated state.
+//! The commands in the log, which change the replicated state.
 
 use cluster_conf::NodeId;
 use nines_proto::ctl::{FenceTested, KeyOwner, Mode};
@@ -10,7 +10,7 @@ use super::is_false;
 use crate::Incarnation;
 use crate::log::Forced;
 
-/// One change, as the log carries it.
+/// One change to the replicated state, as it is stored in the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Command {
@@ -30,9 +30,9 @@ pub enum Command {
     /// A call of one of a node's clients. The node numbers its calls. They take effect in that order and each only
     /// once, even if some were sent twice or overtook others on the way to the leader.
     Call { node: NodeId, incarnation: Incarnation, seq: u64, time: u64, call: Op },
-    /// Asks to fence a lost run that holds something. Incarnation 0 is a node that never joined.
+    /// Requests the fencing of a lost run that holds locks or keys. Incarnation 0 means that the node never joined.
     FenceAsked { node: NodeId, name: String, incarnation: Incarnation, who: String, why: String, time: u64 },
-    /// An attempt at an operation has ended.
+    /// An attempt to fence a node has ended.
     FenceDone { operation: OperationId, incarnation: Incarnation, end: Ended, time: u64 },
     /// A node is up, but is kept out of the cluster because of what it reported about itself.
     Held { node: NodeId, name: String, why: String, time: u64 },
@@ -40,7 +40,7 @@ pub enum Command {
     Configured { conf: Box<Proposed>, time: u64 },
     /// The audit record for a change of the voters in the same log entry: each change with its node.
     Voters { changes: Vec<(String, NodeId)>, who: String, time: u64 },
-    /// A node of a pair went on alone, because the run of the other one is certainly over.
+    /// A node of a pair went on alone, because the run of its peer has certainly ended.
     Forced { forced: Box<Forced>, time: u64 },
 }
 
@@ -114,14 +114,14 @@ pub enum Op {
     Keys {
         prefix: String,
     },
-    /// A person wants a node fenced. The call is answered when the fencing has ended.
+    /// An administrator asks to fence a node. The call is answered when the fencing has ended.
     Fence {
         node: NodeId,
         name: String,
         who: String,
         why: String,
     },
-    /// A person says that this run of a node is over.
+    /// An administrator confirms that this run of a node has ended.
     FenceAck {
         node: NodeId,
         name: String,
@@ -129,7 +129,7 @@ pub enum Op {
         incarnation: Incarnation,
         who: String,
     },
-    /// A person wants to test whether the fence devices switch a node off and on. The log records the test first.
+    /// An administrator asks to test whether the fence devices power-cycle a node. The log records the test first.
     FenceTest {
         node: NodeId,
         name: String,
@@ -140,7 +140,7 @@ pub enum Op {
         node: NodeId,
         tested: FenceTested,
     },
-    /// A node may join again. With `devices`, its `<unfence>` agents have succeeded for that boot.
+    /// A node may join again. If `devices` is set, it is the boot id for which the node's `<unfence>` agents succeeded.
     Unfence {
         node: NodeId,
         name: String,
@@ -155,7 +155,7 @@ pub enum Op {
     Restarts {
         name: String,
     },
-    /// The calling node's watchdog runs, or is about to be closed.
+    /// The calling node has armed its watchdog, or is about to disarm it.
     Armed {
         name: String,
         armed: bool,

@@ -114,7 +114,7 @@ pub struct Configured {
     #[serde(default)]
     watchdog: Option<WatchdogFacts>,
     stored: BTreeMap<NodeId, Stored>,
-    /// The removed nodes, by the name of the log.
+    /// The removed nodes, by the name of their log.
     removed: BTreeMap<String, Removed>,
 }
 
@@ -146,7 +146,7 @@ impl Configured {
         self.removed.get(store)
     }
 
-    /// Whether there is a configuration and it does not have the node `id`, which then cannot be a member.
+    /// Whether a configuration is in force and lacks the node `id`. Such a node cannot be a member.
     #[must_use]
     pub fn lacks(&self, id: NodeId) -> bool {
         !self.nodes.is_empty() && !self.nodes.contains_key(&id)
@@ -256,8 +256,8 @@ impl State {
                 self.configured.removed.insert(member.store, Removed { node: id, name, version, time });
             }
             self.configured.stored.remove(&id);
-            // The node holds nothing, but its waiting requests could still be granted. Those locks would never be
-            // released.
+            // The removed node holds nothing, but its queued requests could still be granted. Those locks would never
+            // be released.
             self.clean_up(id, Over::Boot, time, decided);
         }
         while self.configured.removed.len() > REMOVED {
@@ -320,7 +320,7 @@ impl State {
         Ok(Value::Done {})
     }
 
-    /// Why `node` never gets a lock, even a free one. `None` if it may.
+    /// The refusal for a node that may never get a lock, which is a witness. `None` for any other node.
     pub(super) fn never_granted(&self, node: NodeId) -> Option<Refusal> {
         self.configured.witness(node).then(|| {
             let message = format!("{} is a witness: it votes and holds no locks", self.name_of(node));
@@ -329,10 +329,10 @@ impl State {
     }
 }
 
-/// How a node leaves.
+/// The options of a node's request to leave the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leave {
-    /// Whether the node leaves even if it holds something, and gives that back.
+    /// Leave even if the node holds locks or keys, and release them.
     pub force: bool,
     /// The configuration without the node, if it is to be removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -469,7 +469,7 @@ mod tests {
             let refusal = update(&mut state, 3, other).unwrap_err();
             assert!(refusal.kind == ErrorKind::Busy && refusal.message.contains("the watchdog of n3 is armed"));
         }
-        // A longer lease only makes the others wait longer. A host that does not know of it is reset in time.
+        // A longer lease is allowed: the others only wait longer, so a host with the old lease is reset in time.
         update(&mut state, 3, facts(5000, 2000)).unwrap();
         arm(&mut state, false);
         update(&mut state, 4, facts(4000, 1000)).unwrap();
@@ -554,7 +554,7 @@ mod tests {
         assert_eq!(state.locks.list().count(), 0);
         joined(&mut state, 3);
         assert!(state.members[&NodeId(3)].has_left(), "its joining was proposed before it left");
-        // A call that was already on its way has no effect any more.
+        // A call that was sent before the node left has no effect any more.
         let seq = state.members[&NodeId(3)].next_seq;
         state.apply(
             Command::Call { node: NodeId(3), incarnation: Incarnation(1), seq, time: 3, call: lock("late", None) },

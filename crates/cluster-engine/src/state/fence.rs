@@ -2,8 +2,8 @@
 //! fencing ended.
 //!
 //! An operation belongs to one run of one node. It ends when the agents succeed, when the node's watchdog has certainly
-//! reset it, when a person says that it is off, or when the node returns. A report about another operation or run
-//! changes nothing. The command that confirms a fencing also frees the locks, so both happen in one step.
+//! reset it, when an administrator confirms that it is off, or when the node returns. A report about another operation
+//! or run changes nothing. The command that confirms a fencing also frees the locks, in the same step.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -18,7 +18,7 @@ use crate::lock::{CallId, Decided, Refusal};
 
 /// The number of ended operations that are kept for the history.
 const MAX_HISTORY: usize = 64;
-/// A node that agents fenced twice within this many seconds is kept out until a person lets it in.
+/// A node that agents fenced twice within this many seconds is kept out until an administrator lets it in.
 pub(super) const HELD_WITHIN: u64 = 600;
 /// The longest text of an agent that is kept, in bytes.
 const MAX_TEXT: usize = 512;
@@ -31,7 +31,7 @@ pub enum Ended {
     Agent { method: String, by: String, what: String },
     /// So much time has passed since the node's last lease that its watchdog has certainly reset it.
     Watchdog { bound_ms: u64 },
-    /// An attempt failed, after `attempt` others had failed.
+    /// An attempt failed. `attempt` is the number of attempts that had failed before it.
     Failed { attempt: u32, what: String },
 }
 
@@ -41,7 +41,7 @@ pub struct Hold {
     pub why: String,
     /// Seconds since 1970.
     pub since: u64,
-    /// Whether only a person can end this hold. Otherwise it ends when its cause is gone.
+    /// Whether only an administrator can end this hold. Otherwise the hold ends when its cause is gone.
     pub firm: bool,
 }
 
@@ -74,7 +74,7 @@ pub struct Operation {
     pub why: String,
     pub asked: u64,
     pub attempts: u32,
-    /// What happened last.
+    /// The last event of the operation, such as the error of a failed attempt.
     pub state: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<u64>,
@@ -85,7 +85,7 @@ pub struct Operation {
     pub waiting: Vec<CallId>,
 }
 
-/// All that the cluster knows about fencing.
+/// The fencing records: pending and past operations, and the last test of each node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fencing {
     last: OperationId,
@@ -96,7 +96,7 @@ pub struct Fencing {
     pub(super) tested: BTreeMap<NodeId, FenceTested>,
 }
 
-/// What a command about fencing has changed. Each node's engine logs it, and acts on it if that concerns the node.
+/// A change made by a fencing command. Each node's engine logs it, and acts on it if it concerns that node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum News {
     Asked {
@@ -130,7 +130,7 @@ pub enum News {
     Released {
         node: NodeId,
     },
-    /// The node's devices gave back the access that a fencing took away.
+    /// The node's unfence devices have restored the access that a fencing took away.
     Unfenced {
         node: NodeId,
         who: String,
@@ -142,7 +142,7 @@ pub enum News {
 }
 
 impl Fencing {
-    /// The operation that waits for `node` to be fenced.
+    /// The pending fencing operation for `node`, if there is one.
     #[must_use]
     pub fn pending(&self, node: NodeId) -> Option<&Operation> {
         self.pending.get(&node)
@@ -158,7 +158,7 @@ impl Fencing {
         self.history.iter()
     }
 
-    /// The number of the newest operation there was.
+    /// The number of the newest operation, whether it is pending or has ended.
     #[must_use]
     pub fn last(&self) -> OperationId {
         self.last
@@ -252,13 +252,13 @@ impl State {
         self.holds_anything(node) || self.members.get(&node).is_some_and(|member| member.armed)
     }
 
-    /// Whether `node` holds or waits for something.
+    /// Whether `node` holds a lock or a key, or waits for a lock.
     #[must_use]
     pub fn holds_anything(&self, node: NodeId) -> bool {
         self.locks.owns_any(node) || self.keys.owned_by(node) > 0
     }
 
-    /// Whether this boot of `node` is certainly over.
+    /// Whether this boot of `node` is confirmed as fenced.
     #[must_use]
     pub fn is_fenced_boot(&self, node: NodeId, boot: &str) -> bool {
         self.members.get(&node).is_some_and(|member| member.is_fenced() && member.boot == boot)
@@ -272,8 +272,8 @@ impl State {
         held.is_some_and(|hold| hold.firm) && self.members.values().any(|member| member.is_present())
     }
 
-    /// Whether `node` is let in although it has leftovers: a person allowed it, or they are from a boot in which it was
-    /// a member.
+    /// Whether `node` may join although it has leftovers, such as running domains: an administrator allowed it, or they
+    /// are from a boot in which the node was a member.
     #[must_use]
     pub fn may_have_leftovers(&self, node: NodeId, boot: &str) -> bool {
         self.members.get(&node).is_some_and(|member| member.waived || member.boot == boot)

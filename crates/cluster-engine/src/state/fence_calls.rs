@@ -1,4 +1,4 @@
-//! Calls about fencing: what people ask for and acknowledge, and what nodes report about themselves.
+//! Applies calls about fencing: administrators' requests and acknowledgements, and nodes' reports about themselves.
 
 use cluster_conf::NodeId;
 use nines_proto::ctl::{ErrorKind, FenceEnd, FenceTested, Value};
@@ -13,7 +13,7 @@ use crate::lock::{CallId, Refusal};
 const MAX_WAITING: usize = 16;
 
 impl State {
-    /// Applies a call about fencing. Returns any other call as the error.
+    /// Applies a call about fencing. Any other call is handed back unchanged in `Err`.
     pub(super) fn fence_op(&mut self, id: CallId, time: u64, op: Op, results: &mut Results<'_>) -> Result<(), Op> {
         let result = match op {
             Op::Fence { node, name, who, why } => {
@@ -60,7 +60,7 @@ impl State {
         Ok(())
     }
 
-    /// A person wants a node fenced.
+    /// Applies an administrator's request to fence a node.
     #[allow(clippy::too_many_arguments)] // the fields of one call
     pub(super) fn fence_requested(
         &mut self,
@@ -97,7 +97,7 @@ impl State {
         results.answer(&[call], &refusal);
     }
 
-    /// A person says that a run of a node is over.
+    /// Applies an administrator's confirmation that a run of a node has ended.
     ///
     /// # Errors
     /// No such operation waits, or it is about another run.
@@ -149,14 +149,14 @@ impl State {
         Ok(Value::Done {})
     }
 
-    /// A test of a node's devices has ended.
+    /// Stores the result of a test of a node's fence devices.
     pub(super) fn fence_tested(&mut self, node: NodeId, mut tested: FenceTested) -> Value {
         tested.what = cut(&tested.what);
         self.fencing.tested.insert(node, tested.clone());
         Value::Tested(tested)
     }
 
-    /// A person lets in a node that was kept out.
+    /// Ends the hold on a node that was kept out of the cluster, so that it may join.
     pub(super) fn unfenced(
         &mut self,
         node: NodeId,
@@ -168,7 +168,7 @@ impl State {
         if let Some(member) = self.members.get_mut(&node)
             && let Some(hold) = member.held.take()
         {
-            // Ending a firm hold does not permit leftovers, because the person was not shown them.
+            // Ending a firm hold does not permit leftovers, because the administrator was not shown them.
             member.waived = !hold.firm;
             self.audit.record(time, "released", name, who, &format!("it was held: {}", hold.why));
             results.news(News::Released { node });

@@ -1,4 +1,4 @@
-//! The course of a fencing: how it begins, how it ends, and what that frees.
+//! The life cycle of a fencing: how it begins, how it ends, and which locks and keys are freed then.
 
 use cluster_conf::NodeId;
 use nines_proto::ctl::{ErrorKind, FenceEnd, Value};
@@ -78,7 +78,7 @@ impl State {
         operation
     }
 
-    /// An attempt to fence a node has ended.
+    /// Applies the result of an attempt to fence a node.
     pub(super) fn fence_done(
         &mut self,
         operation: OperationId,
@@ -104,7 +104,7 @@ impl State {
                     self.audit.record(time, "fence-failed", &name, "leader", &why);
                 }
                 results.news(News::Failed { node, operation, attempts, what: what.clone() });
-                // A person wanted a living member fenced, and the attempt failed. There is no reason to try again.
+                // An administrator asked to fence a live member, and the attempt failed. That is not retried.
                 if member.is_some_and(|member| member.is_present()) {
                     self.void(node, &format!("it is a member and could not be fenced: {what}"), time, results);
                 }
@@ -114,7 +114,7 @@ impl State {
                 self.confirm(node, FenceEnd::Agent { method, by: by.clone() }, &by, &how, time, results);
             }
             Ended::Watchdog { bound_ms } => {
-                // Only a watchdog that ran when the node was last a member can have reset it.
+                // The watchdog can have reset the node only if it was armed when the node was last a member.
                 if member.is_some_and(|member| member.armed && !member.is_present()) {
                     let how = format!("its watchdog has reset it: {bound_ms} ms have passed since its last lease");
                     self.confirm(node, FenceEnd::Watchdog, "leader", &how, time, results);
@@ -154,8 +154,8 @@ impl State {
         }
     }
 
-    /// As [`Self::confirm`], for a fencing that was decided outside the log: the surviving node of a pair did that
-    /// before it could commit anything.
+    /// As [`Self::confirm`], for a fencing that was decided outside the log. The survivor of a pair fences its peer
+    /// before it can commit anything.
     #[allow(clippy::too_many_arguments)] // the fields of one operation
     pub fn confirmed_outside(
         &mut self,
@@ -190,8 +190,8 @@ impl State {
         results.answer(&operation.waiting, &Err(Refusal::new(ErrorKind::Changed, message)));
     }
 
-    /// Whether a node may join, and what that means for a pending fencing. If the node is in another boot, the boot
-    /// that was to be fenced is over. If it is in the same boot, the fencing is not needed any more.
+    /// Whether a node may join. Also ends a pending fencing of it: if the node is in another boot, the boot that was to
+    /// be fenced is over. If it is in the same boot, the fencing is not needed any more.
     ///
     /// An administrator's permission lets a node with leftovers join once. The leader checks the permission before it
     /// proposes the join, but an earlier proposal may have used it up. So the final check is here.
@@ -224,7 +224,7 @@ impl State {
         true
     }
 
-    /// Keeps a node out of the cluster. If this is `firm`, only a person can let the node in.
+    /// Keeps a node out of the cluster. If `firm` is set, only an administrator can let the node in.
     pub(super) fn hold(
         &mut self,
         node: NodeId,

@@ -385,7 +385,7 @@ fn a_person_s_word_lets_one_boot_in_with_leftovers() {
     world.apply(Command::Held { node: NodeId(3), name: "n3".into(), why: "it has domain web1".into(), time: TIME });
     let (name, who) = ("n3".into(), "uid 0 on n1".into());
     world.call(1, Op::Unfence { node: NodeId(3), name, who, devices: None, after: None });
-    // The leader proposed both runs before the first one had joined. The permission counts for one of them.
+    // The leader proposed both joins before the first was applied. The administrator's permission counts only once.
     assert!(world.joins(3, 2, "b", true) && !world.joins(3, 3, "c", true));
     assert_eq!((world.state.members[&NodeId(3)].incarnation, world.holder()), (Incarnation(2), 1));
     assert!(world.joins(3, 4, "b", true), "in the same boot they are its own");
@@ -443,7 +443,7 @@ fn what_unfence_devices_said_before_a_fencing_counts_for_nothing_after_it() {
     let operation = world.asked(3, 1).unwrap();
     let end = Ended::Agent { method: "port".into(), by: "n1".into(), what: String::new() };
     world.done(operation, 1, end, TIME);
-    // The devices were asked before the fencing, and their answer comes late.
+    // The unfence agents were started before the fencing, and their result arrives after it.
     let effects = world.call(2, unfence(after));
     let refused = |effect: &Effect| matches!(effect, Effect::Decided(decided) if decided.result.is_err());
     assert!(effects.iter().any(refused), "{effects:?}");
@@ -451,10 +451,10 @@ fn what_unfence_devices_said_before_a_fencing_counts_for_nothing_after_it() {
     assert!(world.joined(3, 2, "b") && world.state.members[&NodeId(3)].unfenced.is_none());
     world.call(2, unfence(operation));
     assert!(world.state.members[&NodeId(3)].unfenced.is_some());
-    // The answer does not count for the next boot either.
+    // The unfencing counts for a new run in the same boot, but not for the next boot.
     assert!(world.joined(3, 3, "b") && world.state.members[&NodeId(3)].unfenced.is_some());
     assert!(world.joined(3, 4, "c") && world.state.members[&NodeId(3)].unfenced.is_none());
-    // An answer for an earlier boot does not count either if it comes late.
+    // A late unfence result for an earlier boot does not count either.
     assert_eq!(answered(&world.call(2, unfence(operation))), Some(false));
     assert!(world.state.members[&NodeId(3)].unfenced.is_none());
 }
@@ -464,7 +464,7 @@ fn a_fencing_takes_back_what_unfence_devices_gave_however_it_ends() {
     let mut world = World::new();
     let after = Some(world.state.fencing.last());
     world.lost(3);
-    // The devices were asked while the node was a member, and answer after it was lost.
+    // The unfence agents were started while the node was a member, and finish after it was lost.
     world.call(
         2,
         Op::Unfence { node: NodeId(3), name: "n3".into(), who: "a".into(), devices: Some("b3".into()), after },

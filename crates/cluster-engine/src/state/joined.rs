@@ -42,7 +42,7 @@ impl State {
         let former = known.map_or(Incarnation::NONE, |member| member.incarnation);
         let restarted = incarnation > former;
         let rebooted = known.is_none_or(|member| member.boot != boot);
-        // The watchdog of a daemon that ended runs on until another run in the same boot closes it.
+        // When a daemon ends, its watchdog stays armed until another run in the same boot disarms it.
         let armed = !rebooted && known.is_some_and(|member| member.armed);
         // An unfencing counts only for its own boot, because a late fence agent may have closed the port since.
         let unfenced = known.and_then(|member| member.unfenced.clone()).filter(|of| *of == boot);

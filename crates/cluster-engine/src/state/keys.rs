@@ -12,14 +12,14 @@ use crate::lock::Refusal;
 /// The largest number of keys, and of bytes in keys and values together.
 pub const MAX_KEYS: usize = 16_384;
 pub const MAX_TOTAL: usize = 4 << 20;
-/// The largest number of changes that are kept for those who watch, and of bytes in them.
+/// The largest number of changes that are kept for watching clients, and of bytes in these changes.
 pub const MAX_EVENTS: usize = 4096;
 pub const MAX_EVENT_BYTES: usize = 1 << 20;
-/// The number of results that are kept for each node: as many as it can have calls in flight. A node that skipped
-/// entries by loading a snapshot finds the answers to its calls there.
+/// The number of call results that are kept for each node: as many as it can have calls in flight. A node that skipped
+/// entries by loading a snapshot finds the answers to its calls in these results.
 pub const MAX_RESULTS: usize = 1024;
 
-/// The owner of a key: a connection to a node's present run or, without one, the node's present boot.
+/// The owner of a key: a connection to a node's present run or, if `connection` is `None`, the node's present boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Owner {
     pub node: NodeId,
@@ -37,7 +37,7 @@ pub struct Entry {
     pub owner: Option<Owner>,
 }
 
-/// How a node's call ended: its number, the revision that it made, and why it was refused, if it was.
+/// The result of a node's call: the call's number, the new revision, and the reason if the call was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Ended(u64, u64, Option<ErrorKind>);
 
@@ -52,7 +52,7 @@ pub struct Keys {
     /// The revision of the newest change that is not kept any more.
     forgotten: u64,
     results: BTreeMap<NodeId, VecDeque<Ended>>,
-    /// The keys of each owner. So the keys of a closed connection are found without a search through all keys.
+    /// An index of the keys by owner, to find the keys of a closed connection without searching all keys.
     owned: BTreeMap<Owner, BTreeSet<String>>,
     bytes: usize,
     event_bytes: usize,
@@ -207,8 +207,8 @@ impl Keys {
         }
     }
 
-    /// A run of `node` is over. Deletes the keys of its connections and, if its boot is over as well, those of the
-    /// host. Returns how many.
+    /// Cleans up after a run of `node` has ended. Deletes the keys of its connections and, if the host has `rebooted`,
+    /// the keys of the host too. Returns the number of deleted keys.
     pub fn drop_node(&mut self, node: NodeId, rebooted: bool) -> usize {
         let before = self.entries.len();
         let over: Vec<Owner> = self.owners(node).filter(|owner| rebooted || owner.connection.is_some()).collect();
@@ -261,7 +261,7 @@ impl Keys {
         }
     }
 
-    /// Keeps the change that made the present revision, for those who watch.
+    /// Records the change that made the present revision, for watching clients.
     fn note(&mut self, key: &str, value: Option<String>) {
         let event = KeyEvent { key: key.to_owned(), revision: self.revision, value };
         self.event_bytes += size(&event);

@@ -1,4 +1,4 @@
-//! A node as the log knows it.
+//! The log's record of a node.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +7,7 @@ use super::is_false;
 
 use crate::Incarnation;
 
-/// Where a node stands in the cluster.
+/// The membership state of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
     /// The node never joined.
@@ -33,11 +33,11 @@ pub struct MemberRecord {
     pub store: String,
     /// The number that the node's next call must have.
     pub next_seq: u64,
-    /// Whether its watchdog runs, which resets the host when it is no longer a member.
+    /// Whether the node's watchdog is armed. It resets the host when the node is no longer a member.
     pub armed: bool,
     /// Why the node is kept out of the cluster, although it may be up.
     pub held: Option<Hold>,
-    /// Whether a person let it in with the leftovers that it reports.
+    /// Whether an administrator allowed the node to join with the leftovers that it reports.
     pub waived: bool,
     /// The boot for which the node's unfence agents have succeeded. Cleared when the node is lost or fenced.
     pub unfenced: Option<String>,

@@ -1,4 +1,4 @@
-//! A few engines in one process. Their disks always work, and so do their cables, unless a node is cut off.
+//! A few engines in one process. Their disks always work. Their network works too, unless a node is cut off.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -50,7 +50,7 @@ impl Cluster {
         cluster
     }
 
-    /// A node's daemon starts, or starts over in the same boot of its host.
+    /// Starts a node's daemon, or restarts it in the same boot of its host.
     pub fn start(&mut self, node: u64) {
         let disk = self.disks.get_mut(&node).unwrap();
         disk.identity.incarnation = disk.identity.incarnation.next();

@@ -74,7 +74,7 @@ fn a_key_goes_with_its_connection_and_a_hosts_key_stays() {
     assert_eq!(entries.iter().map(|entry| entry.owner.as_deref()).collect::<Vec<_>>(), [Some("n2"), Some("n2")]);
     cluster.close(2, 7);
     assert_eq!(keys(&mut cluster, 2).iter().map(|entry| entry.key.as_str()).collect::<Vec<_>>(), ["ours"]);
-    // A daemon that starts again ends its connections, but not the boot of its host.
+    // A restart of the daemon deletes the keys of its connections, but not those of the host.
     cluster.ask(2, 8, 1, owned("mine", KeyOwner::Connection));
     cluster.settle();
     cluster.start(2);
@@ -111,7 +111,7 @@ fn a_watch_goes_on_over_a_change_of_leaders_and_a_snapshot_without_a_gap() {
     let leader = cluster.leader();
     let watcher = leader % 3 + 1;
     cluster.ask(watcher, 5, 1, watch(1));
-    // First the leader is cut off, and another one follows.
+    // First the leader is cut off, and a new leader is elected.
     cluster.cut(leader);
     cluster.settle();
     let third = 6 - leader - watcher;
@@ -155,7 +155,7 @@ fn calls_that_wait_can_be_cancelled_and_end_with_their_connection() {
     assert_eq!(cluster.answer(1, 5, 2), Some(Ok(Value::Done {})));
     cluster.ask(1, 5, 3, Request::Cancel { call: 1 });
     assert_eq!(cluster.answer(1, 5, 3).unwrap().unwrap_err().kind, ErrorKind::Unknown);
-    // A connection cannot cancel the calls of another one.
+    // A connection cannot cancel the calls of another connection.
     cluster.ask(1, 5, 4, watch(0));
     cluster.ask(1, 6, 1, Request::Cancel { call: 4 });
     assert_eq!(cluster.answer(1, 6, 1).unwrap().unwrap_err().kind, ErrorKind::Unknown);

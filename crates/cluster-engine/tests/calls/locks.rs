@@ -70,7 +70,7 @@ fn a_conversion_that_cannot_be_undone_ends_in_time_all_the_same() {
     assert_eq!(cluster.answer(2, 5, 4), Some(Ok(Value::Done {})));
     assert_eq!(cluster.answer(2, 5, 3).unwrap().unwrap_err().kind, ErrorKind::Cancelled);
 
-    // Without a majority, nobody knows yet what becomes of the call.
+    // Without a majority, the result of the call is not known yet.
     cluster.cut(2);
     cluster.ask(2, 5, 5, convert(Mode::Cw, None));
     cluster.ask(2, 5, 6, Request::Cancel { call: 5 });
@@ -179,7 +179,7 @@ fn who_waits_goes_on_waiting_when_its_host_missed_how_it_was_dropped() {
     cluster.settle();
     cluster.cut(node);
     cluster.settle();
-    // After so many changes the node needs a snapshot.
+    // Make enough changes that the node needs a snapshot to catch up.
     for _ in 0..60 {
         cluster.call(other, put("k", "v")).unwrap();
     }

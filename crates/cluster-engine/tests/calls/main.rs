@@ -1,4 +1,4 @@
-//! Which answers clients get, on clusters whose network and disks work.
+//! Tests the answers that clients get, on clusters whose network and disks work.
 
 mod cluster;
 mod keys;

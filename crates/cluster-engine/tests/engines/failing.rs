@@ -30,7 +30,7 @@ fn a_daemon_that_crashes_is_started_again_and_a_host_that_fails_is_fenced_at_onc
     assert!(world.jobs.is_empty(), "{:?}", world.jobs);
     // The host still has its lock.
     lock(&mut world, victim).unwrap();
-    // A daemon that does not come back is fenced after all.
+    // If the daemon does not come back, its host is fenced.
     world.end(victim);
     world.wait(8);
     assert_eq!(world.jobs.len(), 1);
@@ -97,7 +97,7 @@ fn a_switch_that_is_back_has_nobody_fenced_who_was_behind_it_with_his_devices() 
     world.until("a question", |world| !world.jobs.is_empty());
     let (by, job) = world.jobs.pop().unwrap();
     assert!(matches!(job.action, Do::Test(_, false)), "{job:?}");
-    // The device answers a moment before the nodes hear each other.
+    // The fence device answers again a moment before the nodes hear each other again.
     let on = || End::Done { method: "1".into(), what: "on".into() };
     world.step(by, Event::Fenced { number: job.number, end: on() });
     world.mend();
@@ -143,7 +143,7 @@ fn a_log_that_lacks_what_was_acknowledged_gives_its_node_no_vote() {
     let mut world = cluster(&[1, 2, 3]);
     let leader = world.leader().unwrap();
     let node = leader % 3 + 1;
-    // A backup is copied like this while the daemon runs.
+    // Copy the state directory as a backup would, while the daemon runs.
     let copy = |host: &Host| (host.identity.clone(), host.snapshot.clone(), host.log.clone());
     let copied = copy(&world.hosts[&node]);
     lock(&mut world, leader).unwrap();

@@ -1,4 +1,4 @@
-//! The configuration changes, and the voters follow it.
+//! Tests that the voters follow changes of the configuration.
 
 use nines_proto::ctl::{ErrorKind, MemberState, Request, Role, Value};
 
@@ -23,7 +23,7 @@ fn who_is_added_is_waited_for_and_not_fenced() {
     world.update(1, fenced(2, &[1, 2, 3], "")).unwrap();
     world.wait(30);
     assert!(world.jobs.is_empty(), "{:?}", world.jobs);
-    // A node that a new cluster never hears may still run something, so it is fenced.
+    // In a new cluster, a node that is never heard is fenced, because it may still run domains.
     let mut world = World::new(&fenced(1, &[1, 2, 3], ""), &[1, 2]);
     world.until("the third is fenced", |world| !world.jobs.is_empty());
 }
@@ -73,13 +73,13 @@ fn one_node_grows_to_three_and_to_nine_of_which_seven_vote() {
         assert_eq!(world.hosts[&id].file, plain(9, &(1..=9).collect::<Vec<_>>()), "node {id}");
         assert_eq!(world.engine(id).state(), world.engine(1).state());
     }
-    // A voter that leaves gives its vote to a learner. So does a voter that is lost for long.
+    // A voter that leaves gives its vote to a learner. So does a voter that is lost for a long time.
     world.call(3, leave(false, false)).unwrap();
     world.voters(&[1, 2, 4, 5, 6, 7, 8]);
     assert_eq!(world.state_of(1, 3), Some(MemberState::Left));
     world.crash(5);
     world.voters(&[1, 2, 4, 6, 7, 8, 9]);
-    // Both come back as learners, because all votes are taken.
+    // Both nodes come back as learners, because all seven votes are taken.
     world.start(5);
     world.start(3);
     world.until("members again", |world| [3, 5].iter().all(|id| world.state_of(1, *id) == Some(MemberState::Member)));
@@ -170,7 +170,7 @@ fn an_old_file_is_brought_up_to_date_and_a_newer_one_left_alone() {
     let status = world.status(3);
     assert_eq!(status.config_version, 2);
     assert!(status.notes[0].what.contains("has version 9, 2 is in force"), "{:?}", status.notes);
-    // A different text with the version that is in force is replaced.
+    // A file with the version in force but a different text is replaced.
     world.end(3);
     world.hosts.get_mut(&3).unwrap().file = plain(2, &[1, 2, 3]);
     world.start(3);
@@ -179,7 +179,7 @@ fn an_old_file_is_brought_up_to_date_and_a_newer_one_left_alone() {
 
 #[test]
 fn a_node_that_missed_how_the_cluster_moved_on_is_led_to_it() {
-    // 3 knows 1 and 2 only; the cluster becomes 2, 3, 4, 5 while it is down.
+    // Node 3 knows only nodes 1 and 2. While it is down, the cluster changes to the nodes 2, 3, 4 and 5.
     let mut world = World::formed(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
     world.end(3);
     world.until("3 is lost", |world| world.state_of(1, 3) == Some(MemberState::Lost));
@@ -328,7 +328,7 @@ fn a_witness_votes_leads_only_alone_and_holds_nothing() {
         let leader = world.leader().unwrap();
         let failure = world.call(3, lock("r", false)).unwrap_err();
         assert!(failure.message.contains("n3 is a witness"), "{}", failure.message);
-        // The witness and the other host go on.
+        // The witness and the remaining host keep the quorum.
         world.end(leader);
         let other = 3 - leader;
         world.quorate(&[other, 3]);
@@ -399,7 +399,7 @@ fn a_witness_that_asks_first_in_a_new_cluster_hurts_nobody() {
         let witness = |id| if id == first { "witness=\"1\">".into() } else { ">".into() };
         let file = text(1, &[1, 2, 3], "", witness);
         let mut world = World::new(&file, &[first]);
-        // This node stands for election long before the others start.
+        // The witness starts an election long before the other nodes start.
         world.wait(3);
         for id in [1, 2, 3].into_iter().filter(|id| *id != first) {
             world.install(id, &file);
@@ -459,7 +459,7 @@ fn a_node_that_is_replaced_is_not_taken_for_a_double_by_one_that_was_away() {
     world.until("4 is lost", |world| world.state_of(1, 4) == Some(MemberState::Lost));
     world.update(1, plain(2, &[1, 2, 4])).unwrap();
     world.until("3 has gone", |world| !world.runs(3));
-    // After this many changes the new node begins with a snapshot, which does not show the node's former log.
+    // After this many changes the added node starts from a snapshot, which does not show the node's former log.
     for number in 0..80 {
         world.call(1, lock(&format!("r{number}"), false)).unwrap();
     }

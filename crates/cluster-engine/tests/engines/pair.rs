@@ -1,4 +1,4 @@
-//! Two nodes, of which one goes on without the other.
+//! Tests of a pair: one of two nodes goes on without the other.
 
 use cluster_conf::NodeId;
 use cluster_conf::job::{Action as Do, End};
@@ -78,13 +78,13 @@ fn either_node_goes_on_alone_after_the_other_was_fenced_and_takes_it_back_later(
         world.quorate(&[survivor]);
         world.wait(2);
         assert!(world.jobs.is_empty());
-        // The other node comes back with its old log, and drops it.
+        // The fenced node comes back with its old log, and drops it.
         world.start(victim);
         world.voters(&[1, 2]);
         assert!(world.hosts[&victim].lines.iter().any(|line| line.contains("this node drops its log")));
         assert_eq!(world.engine(1).state(), world.engine(2).state());
         assert_eq!(world.state_of(1, victim), Some(MemberState::Member));
-        // Now the other node goes on alone.
+        // Now the roles are swapped: the former victim fences the survivor and goes on alone.
         world.wait(1);
         crash_and_fence(&mut world, survivor);
         assert_eq!(world.engine(victim).state().forced, (2, NodeId(victim)));
@@ -183,7 +183,7 @@ fn who_crashes_after_the_decision_and_before_its_effect_carries_it_out_at_its_ne
     let before = (world.hosts[&1].snapshot.clone(), world.hosts[&1].log.clone());
     done(&mut world);
     world.crash(1);
-    // The crash came when only the identity was written.
+    // Simulate a crash after the identity was written, but before the snapshot and the log were.
     let host = world.hosts.get_mut(&1).unwrap();
     assert_eq!(host.identity.as_ref().map(|identity| identity.forced.epoch), Some(1));
     (host.snapshot, host.log) = before;
@@ -246,7 +246,7 @@ fn a_switch_that_is_away_for_long_has_nobody_fenced_when_it_is_back() {
         let (id, job) = world.jobs.pop().unwrap();
         world.step(id, Event::Fenced { number: job.number, end: failed() });
     }
-    // The devices answer a moment before the nodes hear each other.
+    // The fence devices answer again a moment before the nodes hear each other again.
     world.until("a question", |world| !world.jobs.is_empty());
     for (id, job) in std::mem::take(&mut world.jobs) {
         assert!(matches!(job.action, Do::Test(_, false)), "{job:?}");

@@ -32,12 +32,12 @@ pub struct World {
     pub now: u64,
     pub hosts: BTreeMap<u64, Host>,
     wire: VecDeque<(u64, u64, u64, Vec<u8>)>,
-    /// The session from the first node of each pair to the second one.
+    /// The number of each open session, by its two nodes (from, to).
     links: BTreeMap<(u64, u64), u64>,
     next_link: u64,
     /// The greeting that opened each session.
     greetings: BTreeMap<u64, Hello>,
-    /// Whether a node hears of a new session before it hears that the old one has ended.
+    /// Whether a node is told of a new session before it is told that the old session has ended.
     pub late_ends: bool,
     cut: BTreeSet<(u64, u64)>,
     /// Why a session was refused, by the node that refused and the node that was refused.
@@ -47,7 +47,7 @@ pub struct World {
     pub jobs: Vec<(u64, cluster_conf::job::Job)>,
     stored: Vec<(u64, u32)>,
     reconnect: Vec<u64>,
-    /// Hosts whose disk does not take a new cluster.conf.
+    /// Hosts on which writing a new cluster.conf fails.
     pub full: BTreeSet<u64>,
     /// The host whose daemon waits for its disk, and the events that have arrived for it since.
     held: Option<u64>,
@@ -138,7 +138,7 @@ impl World {
         self.links.retain(|(from, to), _| *from != id && *to != id);
     }
 
-    /// The daemon ends, the host goes on.
+    /// Ends the daemon. The host keeps running.
     pub fn end(&mut self, id: u64) {
         self.hosts.get_mut(&id).unwrap().engine = None;
         self.hang_up(id);

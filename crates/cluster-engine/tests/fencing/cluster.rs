@@ -27,7 +27,7 @@ pub struct Cluster {
     /// Messages on their way: the time of arrival, the sender, the receiver and the bytes.
     wire: Vec<(u64, u64, u64, Vec<u8>)>,
     cut: BTreeSet<(u64, u64)>,
-    /// How many milliseconds later messages to a node arrive.
+    /// The extra delay of the messages to each node, in milliseconds.
     pub slow: BTreeMap<u64, u64>,
     answers: BTreeMap<(u64, u64), Result<Value, Failure>>,
 }
@@ -220,7 +220,7 @@ impl Cluster {
         self.answers.remove(&(node, id)).unwrap()
     }
 
-    /// The oldest job of a node ends.
+    /// Ends the oldest fence job of `node`, with success if `good`.
     pub fn end_job(&mut self, node: u64, good: bool) {
         let job = self.hosts.get_mut(&node).unwrap().jobs.remove(0);
         let what = "said so".to_owned();
@@ -228,7 +228,7 @@ impl Cluster {
         self.step(node, Event::Fenced { number: job.number, end });
     }
 
-    /// Up to when the watchdog of `node` may be fed.
+    /// The time until which the watchdog of `node` may be fed.
     pub fn fed_until(&self, node: u64) -> u64 {
         let until = self.hosts[&node].orders.iter().filter_map(|(_, order)| match order {
             Watchdog::Arm { until_ms } | Watchdog::Feed { until_ms } => Some(*until_ms),

@@ -1,4 +1,4 @@
-//! Calls that come before a host may hold anything.
+//! Tests of calls that arrive before a host may hold locks or keys.
 
 use cluster_conf::job::Action;
 use cluster_conf::{Conf, Device};

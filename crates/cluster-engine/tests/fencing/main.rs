@@ -1,5 +1,5 @@
-//! When a node is fenced and by which one, and how long leases last. The engines run as in the daemon, on a clock that
-//! the test controls.
+//! Tests when a node is fenced and by which node, and how long leases last. The engines run as in the daemon, on a
+//! clock that the test controls.
 
 mod cluster;
 mod early;
@@ -209,7 +209,7 @@ fn when_a_switch_is_back_nobody_is_fenced_for_being_the_last_to_be_heard() {
     cluster.isolate(victim);
     cluster.pass(4000);
     assert!(cluster.hosts.values().all(|host| host.jobs.is_empty()));
-    // A node that does not come back is fenced after all.
+    // A node that does not come back is fenced in the end.
     cluster.until(10_000, |cluster| cluster.hosts.values().any(|host| !host.jobs.is_empty()));
 }
 
@@ -235,7 +235,7 @@ fn a_host_that_went_down_is_not_shot_while_it_boots_unless_somebody_waits_for_it
         let (_, other, node) = cluster.roles();
         cluster.call(node, 1, lock(true)).unwrap();
         cluster.shut_down(node);
-        // This is longer than a restart of the daemon may take.
+        // Wait longer than a restart of the daemon may take.
         cluster.pass(40_000);
         assert!(!any_job(&cluster));
         let Ok(Value::Status(status)) = cluster.call(other, 2, Request::Status) else { panic!() };
@@ -308,7 +308,7 @@ fn who_leaves_is_not_reset_afterwards() {
     let force = Request::Leave { remove: false, force: true };
     cluster.call(node, 2, force).unwrap();
     assert_eq!(cluster.hosts[&node].orders.last().unwrap().1, Watchdog::Disarm);
-    // A call that comes now does not arm the watchdog again.
+    // A call after the node has left does not arm the watchdog again.
     cluster.ask(node, 3, lock(true));
     cluster.pass(1000);
     assert_eq!(cluster.hosts[&node].orders.last().unwrap().1, Watchdog::Disarm);

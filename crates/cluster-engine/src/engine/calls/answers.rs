@@ -33,7 +33,7 @@ impl Action {
 }
 
 impl Calls {
-    /// Removes the waiting calls that `ends` picks, and returns each with its number.
+    /// Removes the waiting calls for which `ends` is true, and returns each with its number.
     fn take_waiting(&mut self, ends: impl Fn(&Waiting) -> bool) -> Vec<(u64, Waiting)> {
         let seqs: Vec<u64> = self.waiting.iter().filter(|(_, call)| ends(call)).map(|(seq, _)| *seq).collect();
         seqs.into_iter().filter_map(|seq| Some((seq, self.waiting.remove(&seq)?))).collect()
@@ -61,7 +61,7 @@ impl Calls {
         }
     }
 
-    /// Whether the client of this connection holds a lock or a key, or may get one by a call that is not decided yet.
+    /// Whether the client of this connection holds a lock or a key, or has an undecided call that may give it one.
     pub fn may_hold(&self, view: &View, connection: u64) -> bool {
         let node = view.me();
         let asks = |op: &Op| match op {

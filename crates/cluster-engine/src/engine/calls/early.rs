@@ -24,7 +24,7 @@ pub(crate) fn takes(request: &Request) -> bool {
     }
 }
 
-/// Whether the caller wants to be refused rather than to wait.
+/// Whether the caller prefers an immediate refusal to waiting.
 fn at_once(request: &Request) -> bool {
     !matches!(request, Request::Lock { wait_ms, .. } if *wait_ms != Some(0))
 }
@@ -34,7 +34,7 @@ impl Early {
         self.0.is_empty()
     }
 
-    /// Whether a call of the connection waits here.
+    /// Whether this queue has a call of `connection`.
     pub fn is_of(&self, connection: u64) -> bool {
         self.0.iter().any(|(caller, _, _)| caller.connection == connection)
     }
@@ -43,7 +43,7 @@ impl Early {
         self.0.retain(|(caller, _, _)| caller.connection != connection);
     }
 
-    /// Removes a call, and returns whether it waited here.
+    /// Removes a call from the queue. Returns whether it was queued.
     pub fn cancel(&mut self, connection: u64, id: u64) -> bool {
         let before = self.0.len();
         self.0.retain(|(caller, call, _)| (caller.connection, call.id) != (connection, id));

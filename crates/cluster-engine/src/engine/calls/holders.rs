@@ -1,4 +1,4 @@
-//! The owners and holders of locks, as clients are told about them.
+//! Describes the owners and holders of locks for clients.
 
 use nines_proto::ctl::{Failure, LockHolder, utc};
 

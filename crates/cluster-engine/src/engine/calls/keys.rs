@@ -18,7 +18,7 @@ const MAX_EVENT_BYTES: usize = 256 << 10;
 #[derive(Debug, Default)]
 pub struct Watches {
     list: Vec<Watch>,
-    /// The key revision and the audit record up to which all waiting calls have been checked.
+    /// All waiting calls have been checked up to this key revision and this audit record.
     seen: (u64, u64),
 }
 
@@ -84,7 +84,7 @@ fn records(state: &State, after: u64) -> Vec<AuditRecord> {
 }
 
 impl Watches {
-    /// The number of calls of `connection` that wait here.
+    /// The number of calls of `connection` that wait for a change.
     pub fn of(&self, connection: u64) -> usize {
         self.list.iter().filter(|watch| watch.connection == connection).count()
     }
@@ -93,7 +93,7 @@ impl Watches {
         self.list.retain(|watch| watch.connection != connection);
     }
 
-    /// Removes the call `id`, and returns whether it waited here.
+    /// Removes the call `id`. Returns whether it was waiting for a change.
     pub fn cancel(&mut self, connection: u64, id: u64) -> bool {
         let before = self.list.len();
         self.list.retain(|watch| (watch.connection, watch.id) != (connection, id));
@@ -120,7 +120,7 @@ impl Calls {
         self.watch(view, Watch { connection, id, wants: Wants::Changes(prefix, after) })
     }
 
-    /// The audit records after number `after`. If there is none, `wait` says whether the call waits for the next one.
+    /// The audit records after number `after`. If there are none and `wait` is set, the call waits for the next record.
     pub fn read_log(
         &mut self,
         view: &View,
@@ -135,7 +135,7 @@ impl Calls {
         Ok(Reply::Now(Value::Log(records(&view.state, after))))
     }
 
-    /// Answers a call if its change has happened already. Otherwise the call waits.
+    /// Answers a call at once if the change that it asks for has already happened. Otherwise the call waits.
     fn watch(&mut self, view: &View, mut watch: Watch) -> Result<Reply, Refused> {
         if let Some(answer) = watch.wants.look(&view.state) {
             return answer.map(Reply::Now);
@@ -150,7 +150,7 @@ impl Calls {
         Ok(Reply::Later)
     }
 
-    /// Answers the calls whose change has happened.
+    /// Answers the waiting calls for which a matching change has happened.
     pub fn serve_watches(&mut self, state: &State) -> Vec<Action> {
         let now = (state.keys.revision(), state.audit.last());
         if self.watches.seen == now {
@@ -174,7 +174,7 @@ impl View {
         Value::Key { revision: keys.revision(), entry: keys.get(key).map(|of| self.key_entry(key, of)) }
     }
 
-    /// The keys that begin with `prefix`, as this node has them now.
+    /// The keys that begin with `prefix`, from this node's copy of the state.
     pub(crate) fn keys(&self, prefix: &str) -> Result<Value, Refused> {
         let keys = &self.state.keys;
         // In the answer, each entry takes about 80 bytes more than its key and value.

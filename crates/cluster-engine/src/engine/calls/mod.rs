@@ -93,7 +93,7 @@ impl Calls {
         Reply::Later
     }
 
-    /// The log has all calls up to `seq`, so they are not proposed again.
+    /// Records that the log has all calls up to `seq`, so that they are not proposed again.
     pub fn taken(&mut self, now: Now, seq: u64) {
         while self.unapplied.front().is_some_and(|(first, _, _)| *first <= seq) {
             if let Some((_, _, op)) = self.unapplied.pop_front() {
@@ -106,7 +106,7 @@ impl Calls {
 
     /// The log lacks call `wanted`: sends it and all later ones again.
     pub fn resend(&mut self, now: Now, wanted: u64) {
-        // Each command after the missing one reports the gap. Only the first report counts.
+        // Every command after the missing call reports the same gap. Only the first report causes a resend.
         if self.sent >= wanted && now.ms > self.progress {
             self.sent = wanted - 1;
             self.progress = now.ms;
@@ -117,7 +117,7 @@ impl Calls {
         self.sent = self.unapplied.front().map_or(self.last_seq, |(first, _, _)| first - 1);
     }
 
-    /// Removes the call `seq` from those that wait, because the log has decided it.
+    /// Removes the call `seq` from the waiting calls, because the log has decided it.
     pub fn take(&mut self, seq: u64) -> Option<Waiting> {
         self.waiting.remove(&seq)
     }
@@ -128,7 +128,7 @@ impl Calls {
         self.waiting.insert(seq, call);
     }
 
-    /// The waiting calls before number `next`.
+    /// The waiting calls whose number is lower than `next`.
     pub fn waiting_before(&self, next: u64) -> Vec<(u64, Op)> {
         self.waiting.range(..next).map(|(seq, call)| (*seq, call.op.clone())).collect()
     }
@@ -164,11 +164,11 @@ impl Calls {
     }
 }
 
-/// Whether a client is answered at once.
+/// Whether a call is answered at once or later.
 #[derive(Debug)]
 pub(crate) enum Reply {
     Now(Value),
-    /// The call waits for the log, for fence agents or for a change. It is answered then.
+    /// The call is answered later: it waits for the log, for fence agents or for a change.
     Later,
 }
 

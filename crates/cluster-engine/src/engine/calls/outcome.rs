@@ -44,7 +44,7 @@ impl View {
                     None => Outcome::Isnt,
                 }
             }
-            // These calls count as failed, and the client may retry. A second test only power-cycles the host again.
+            // These calls count as failed, so the client may retry. A repeated test only power-cycles the host again.
             Op::Leave(_) | Op::FenceTest { .. } => Outcome::Isnt,
             Op::Stored(_) | Op::Withdraw { .. } | Op::Close { .. } | Op::Get { .. } | Op::Keys { .. } => {
                 Outcome::Is(Value::Done {})

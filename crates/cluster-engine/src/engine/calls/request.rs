@@ -28,7 +28,7 @@ fn resource(request: &Request) -> Option<&str> {
     }
 }
 
-/// What a client's call is about, for the message that refuses it.
+/// The lock, key or node that a call is about, for use in an error message.
 pub(crate) fn about(op: &Op) -> &str {
     match op {
         Op::Lock { resource, .. }

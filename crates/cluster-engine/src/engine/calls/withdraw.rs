@@ -15,7 +15,7 @@ use crate::state::Op;
 /// After this time without progress, the calls are proposed again.
 const RESEND_MS: u64 = 250;
 
-/// Whether a call can end before it is decided.
+/// Whether a call can time out or be cancelled before the log has decided it.
 fn can_end(op: &Op) -> bool {
     matches!(op, Op::Lock { .. } | Op::Convert { .. } | Op::Get { .. } | Op::Keys { .. })
 }
@@ -77,7 +77,7 @@ impl Calls {
         }
     }
 
-    /// Refuses all calls that wait for a lock or for more rights.
+    /// Refuses all calls that wait for a lock, or for a conversion to a stronger mode.
     pub fn give_up_grants(&mut self, now: Now, view: &View, kind: ErrorKind, reason: &str) -> Vec<Action> {
         let gains = |op: &Op| match op {
             Op::Lock { .. } => true,

@@ -22,10 +22,10 @@ fn next(methods: Vec<Method>, attempts: u32, answered: bool) -> job::Action {
     job::Action::Test(method.into_iter().collect(), false)
 }
 
-/// What this host has tried for one operation.
+/// This host's attempts so far for one fencing operation.
 #[derive(Debug, Default)]
 pub(super) struct Attempts {
-    /// The devices have answered since the last attempt.
+    /// The fence devices have answered a status query since the last attempt.
     answered: bool,
     /// The earliest time of the next attempt.
     again: u64,
@@ -58,7 +58,7 @@ impl Fencer {
         !early && !self.runs(operation)
     }
 
-    /// Begins the next attempt.
+    /// Begins the next attempt to fence the target, and returns the job for the agents.
     pub fn attempt(&mut self, of: Target, name: String, methods: Vec<Method>) -> Action {
         let attempts = self.attempts.entry(of.operation).or_default();
         let action = next(methods, of.attempts, std::mem::take(&mut attempts.answered));
@@ -94,7 +94,7 @@ impl Fencer {
         failures.is_multiple_of(3) && (failures / 3).is_power_of_two()
     }
 
-    /// Lets this host try again after it gave up, in case no other host takes over.
+    /// Lets this host retry the fencing after it gave up, in case no other host takes over.
     pub fn goes_on(&mut self, operation: OperationId) {
         self.attempts.entry(operation).or_default().failures += 1;
     }

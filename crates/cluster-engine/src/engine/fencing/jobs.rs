@@ -13,8 +13,8 @@ impl Fencer {
     /// Starts the agents of every pending operation. Returns their jobs and, if another node has to run the agents, the
     /// node that should become the leader.
     ///
-    /// A new leader runs the agents again. That is harmless: the fenced run stays over, however often its host is
-    /// switched off.
+    /// A new leader runs the agents again. That is harmless: the run that is being fenced has ended after the first
+    /// power-off, and another power-off does not change that.
     pub fn start_agents(&mut self, now: Now, view: &View, leases: &Leases) -> (Vec<Action>, Option<NodeId>) {
         let (mut jobs, mut heir) = (Vec::new(), None);
         for operation in view.state.fencing.all_pending() {
@@ -76,7 +76,7 @@ impl Fencer {
         heir.is_some()
     }
 
-    /// Keeps the result of an attempt to fence a node for the log.
+    /// Queues the result of a fencing attempt, to be proposed to the log.
     pub fn report(&mut self, now: Now, view: &View, of: Target, end: End) {
         let end = match end {
             End::Done { method, what } => Ended::Agent { method, by: view.name(), what },

@@ -57,11 +57,11 @@ pub struct Fencer {
     jobs: BTreeMap<u64, Purpose>,
     /// What this host has tried, by operation.
     attempts: BTreeMap<OperationId, Attempts>,
-    /// Since when this node has heard a majority without a break.
+    /// Since when this node has been in contact with a majority, without interruption.
     quorate_at: Option<u64>,
     /// When the log recorded each lost node as lost, on this node's clock.
     lost_at: BTreeMap<NodeId, u64>,
-    /// Lost nodes that hold a lock for which somebody waits. They are fenced sooner.
+    /// Lost nodes that hold a lock for which a client waits. These nodes are fenced sooner.
     missed: BTreeSet<NodeId>,
     /// When this node last proposed a command about the fencing of each node.
     proposed: BTreeMap<NodeId, u64>,
@@ -132,7 +132,7 @@ impl Fencer {
 
     fn change(&self, now: Now, view: &View, leases: &Leases, node: NodeId) -> Option<Command> {
         if node == view.me() {
-            // Leftovers keep a node from joining even if that node is the leader.
+            // Leftovers, such as running domains, keep even the leader from joining.
             return if view.is_member(node) { None } else { view.held_back(now, node) };
         }
         let pending = view.state.fencing.pending(node);
@@ -142,7 +142,7 @@ impl Fencer {
         if view.present(now, node) {
             return view.held_back(now, node);
         }
-        // If another node still hears the silent node, it has not failed: only the path from here is broken.
+        // If another node still hears the silent node, that node is alive: only its path to the leader is broken.
         if pending.is_some() || view.reached_by(now, node).is_some() {
             return None;
         }
@@ -151,13 +151,13 @@ impl Fencer {
         Some(Command::FenceAsked { node, name, incarnation, who, why, time: now.unix })
     }
 
-    /// The fencing of `node` is over. Forgets what this node did for it.
+    /// Clears this node's attempts and proposals for the fencing of `node`, which has ended.
     pub fn fencing_ended(&mut self, node: NodeId, operation: OperationId) {
         self.forget(operation);
         self.proposed.remove(&node);
     }
 
-    /// Whether the leader lets `node` join. The leader hears that node, or is that node.
+    /// Whether the leader allows `node` to join. `node` is the leader itself, or a node that the leader hears.
     pub fn lets_in(&self, view: &View, node: NodeId) -> bool {
         !self.at_work_on(node)
             && view.boot_of(node).is_some_and(|boot| !view.state.is_fenced_boot(node, boot))
@@ -190,7 +190,7 @@ fn reset_by_watchdog(now: Now, view: &View, leases: &Leases, pending: &Operation
 }
 
 impl View {
-    /// The boot of the host of `node`, as far as this node knows.
+    /// The boot id of the host of `node`, as far as this node knows.
     pub(super) fn boot_of(&self, node: NodeId) -> Option<&str> {
         if node == self.me() { Some(&self.boot) } else { Some(&self.peers.hello(node)?.boot) }
     }

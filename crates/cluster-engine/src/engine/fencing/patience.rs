@@ -10,7 +10,7 @@ use crate::engine::{Now, View};
 use crate::ms;
 use crate::state::Standing;
 
-/// How long a daemon that was told to end may take to be started again, before its host is fenced.
+/// How long a daemon may take to come back after an orderly stop, before its host is fenced.
 const RESTART_MS: u64 = 30_000;
 /// How long a daemon may take to be started again after it was killed by a signal or ran out of memory.
 const RESPAWN_MS: u64 = 5000;
@@ -51,7 +51,7 @@ impl Fencer {
         waits.filter_map(|(node, member)| note(*node, member.since)).collect()
     }
 
-    /// The run of a silent node that has to be fenced now, and why. The run is 0 for a node that never joined.
+    /// The run of the silent `node` that must be fenced now, and the reason. The run is 0 if the node never joined.
     pub(super) fn to_be_fenced(
         &self,
         now: Now,
@@ -106,7 +106,7 @@ impl Fencer {
 }
 
 impl View {
-    /// How long a lost node may take to come back, in milliseconds.
+    /// How long the cluster waits for a lost node before it fences the node, in milliseconds.
     pub(crate) fn patience_with(&self, node: NodeId) -> u64 {
         let fail = self.post_fail_delay();
         let Some(member) = self.member(node) else { return fail };

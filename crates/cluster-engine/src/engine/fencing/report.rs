@@ -10,7 +10,7 @@ use crate::state::Standing;
 use crate::state::fence::{News, Operation};
 
 impl Fencer {
-    /// An operation, as clients are told about it.
+    /// Converts a fencing operation to the form that clients get.
     fn told(&self, now: Now, view: &View, leases: &Leases, operation: &Operation) -> FenceOperation {
         let Operation { number, name, incarnation, who, why, asked, attempts, ended, end, .. } = operation.clone();
         let state = if end.is_some() { operation.state.clone() } else { self.waits_for(now, view, leases, operation) };
@@ -28,7 +28,7 @@ impl Fencer {
         }
     }
 
-    /// What an operation waits for.
+    /// Describes what a pending fencing operation waits for.
     fn waits_for(&self, now: Now, view: &View, leases: &Leases, operation: &Operation) -> String {
         let (mut parts, node) = (Vec::new(), operation.node);
         if !operation.state.is_empty() {
@@ -50,7 +50,7 @@ impl Fencer {
         parts.join("; ")
     }
 
-    /// What clients are told about fencing. `outside` is an operation that is not in the log.
+    /// The fencing status for clients. `outside` is an operation that a pair runs outside the log.
     pub fn fences(&self, now: Now, view: &View, leases: &Leases, outside: Option<FenceOperation>) -> Fences {
         let bound = Bound::of(&view.conf).map(|bound| {
             let bound = bound.after_lease();

@@ -25,7 +25,7 @@ pub struct Unfence {
     /// A fencing may have taken away this host's access to storage.
     lost: bool,
     running: bool,
-    /// The number of the last fencing when the agents of this host were started.
+    /// The number of the newest fencing operation at the time when this host's unfence agents were started.
     after: OperationId,
     /// The next attempt is not made before this time.
     again: u64,
@@ -34,7 +34,7 @@ pub struct Unfence {
 }
 
 impl Fencer {
-    /// Whether this host has its access to storage, as far as its devices say.
+    /// Whether this host has been unfenced, or has no unfence devices and so does not need it.
     pub fn is_unfenced(&self, view: &View) -> bool {
         self.unfence.done || view.conf.node(view.me()).is_none_or(|node| node.unfence.is_empty())
     }
@@ -57,7 +57,7 @@ impl Fencer {
         !self.unfence.done && !self.unfence.running && view.is_member(view.me()) && view.admitted()
     }
 
-    /// Whether this host has its access to storage without the help of its own agents.
+    /// Whether this host already has access to storage, so that it need not run its unfence agents.
     pub fn has_access(&self, view: &View) -> bool {
         let me = view.me();
         let lost = self.unfence.lost || view.state.fencing.came_to_nothing(me);
@@ -66,7 +66,7 @@ impl Fencer {
             || !lost && view.state.holds_anything(me)
     }
 
-    /// Starts the agents that unfence this host, when it is time for that.
+    /// Starts the agents that unfence this host, unless the daemon stops, a fencing is pending or a retry is not due.
     pub fn unfence(&mut self, now: Now, view: &View) -> Option<Action> {
         if view.stopping || view.state.fencing.pending(view.me()).is_some() || now.ms < self.unfence.again {
             return None;
@@ -76,8 +76,8 @@ impl Fencer {
         Some(Action::Fence(Job { number: self.begin(Purpose::Own), node: view.name(), action: Task::Unfence(devices) }))
     }
 
-    /// The agents have unfenced this host. Returns the call that tells the log. There is none if the host was fenced
-    /// again in the meantime.
+    /// Handles the success of this host's unfence agents. Returns the call that records it in the log, or `None` if the
+    /// host was fenced again in the meantime.
     pub fn unfence_done(&mut self, view: &View) -> Option<Op> {
         self.unfence.running = false;
         let (node, name, after) = (view.me(), view.name(), self.unfence.after);

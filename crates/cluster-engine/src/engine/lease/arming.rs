@@ -5,7 +5,7 @@ use super::Leases;
 use crate::engine::{Action, Now, View};
 use crate::ms;
 
-/// How long the watchdog stays armed after this host has given back everything.
+/// How long the watchdog stays armed after this host has released its last lock or key.
 pub const LINGER_MS: u64 = 10_000;
 
 /// The time between two attempts to arm the watchdog when this host already holds something.
@@ -20,7 +20,7 @@ pub enum Watchdog {
     /// Open the watchdog, and feed it until `until_ms`. From now on it resets this host when it is not fed. The
     /// answer is [`crate::engine::Event::Armed`].
     Arm { until_ms: u64 },
-    /// Feed the watchdog in time until `until_ms`, and not after that.
+    /// Keep feeding the watchdog until `until_ms`, then stop.
     Feed { until_ms: u64 },
     /// Disarm the watchdog and close it.
     Disarm,
@@ -37,7 +37,7 @@ pub enum Guard {
 }
 
 impl Leases {
-    /// Sets how long the watchdog stays armed after this host has given back everything.
+    /// Sets how long the watchdog stays armed after this host has released its last lock or key.
     pub fn set_linger(&mut self, linger_ms: u64) {
         self.linger_ms = linger_ms;
     }
@@ -79,7 +79,7 @@ impl Leases {
         view.conf.watchdog.is_none() || self.guard == Guard::Armed
     }
 
-    /// Whether the watchdog is just being opened or closed.
+    /// Whether the watchdog is being opened or closed at this moment.
     pub fn is_arming(&self) -> bool {
         !matches!(self.guard, Guard::Idle | Guard::Armed)
     }
@@ -97,7 +97,7 @@ impl Leases {
         Some(Action::Watchdog(Watchdog::Arm { until_ms: until + grace }))
     }
 
-    /// Takes the answer to [`Watchdog::Arm`]. Returns false if nothing waited for it.
+    /// Handles the result of [`Watchdog::Arm`]. Returns false if no such request was pending.
     pub fn opened(&mut self, now: Now, view: &View, opened: bool) -> bool {
         if self.guard != Guard::Opening {
             return false;
@@ -106,7 +106,7 @@ impl Leases {
             (self.guard, self.outdated, self.idle_since) = (Guard::Armed, false, None);
         } else {
             self.guard = Guard::Idle;
-            // Retry soon if a former run left the watchdog armed, because it will reset this host.
+            // Retry soon if a former run left the watchdog armed: unless it is fed, it will reset this host.
             self.again = now.ms + if view.is_armed(view.me()) || self.outdated { SOON_MS } else { AGAIN_MS };
         }
         true
@@ -162,7 +162,7 @@ impl Leases {
         open.then_some(Action::Watchdog(Watchdog::Disarm)).into_iter().chain(self.no_reset()).collect()
     }
 
-    /// Takes back the announcement that the watchdog will reset this host, if there is one.
+    /// Withdraws the announcement that the watchdog will reset this host, if one was made.
     fn no_reset(&mut self) -> Option<Action> {
         self.announced.take().map(|_| Action::Reset(None))
     }

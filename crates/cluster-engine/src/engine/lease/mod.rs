@@ -22,8 +22,8 @@
 //! 3. After the end of its lease, a node feeds the watchdog for the grace, and for as long as its process takes to
 //!    notice the end. Then the watchdog's timeout passes, and the reset itself takes a moment.
 //!
-//! So the host has been reset at the later one of R + [`Bound::after_lease`] and E + [`Bound::after_election`]. The
-//! later one counts, because an earlier leader that does not know yet that there is a new one may grant after R.
+//! So the host has been reset by R + [`Bound::after_lease`] or E + [`Bound::after_election`], whichever is later. The
+//! later time counts, because an earlier leader that has not yet heard of the new leader may grant a lease after R.
 
 mod arming;
 
@@ -52,11 +52,11 @@ pub struct Reset {
 /// What this node knows about its own lease, about the leases that it granted, and about its watchdog.
 #[derive(Debug)]
 pub struct Leases {
-    /// This node's newest stamp that a leader granted.
+    /// The time stamp of this node's newest ping that a leader answered with a lease.
     granted: Option<u64>,
     /// The term in which this node leads, and when that began. `echoed` and `last_grant` are about this term only.
     leading: Option<(u64, u64)>,
-    /// This node's newest stamp that each other node echoed.
+    /// For each other node, the time stamp of the newest ping of this node that it echoed.
     echoed: BTreeMap<NodeId, u64>,
     /// For each node, the arrival time of the last ping that this node answered with a lease.
     last_grant: BTreeMap<NodeId, u64>,
@@ -66,12 +66,12 @@ pub struct Leases {
     /// Since when this host holds nothing. When that has lasted for `linger_ms`, the watchdog is disarmed.
     idle_since: Option<u64>,
     linger_ms: u64,
-    /// The reset that was announced.
+    /// The watchdog reset that this host has announced, if any.
     announced: Option<Reset>,
     /// The watchdog is open with the settings of an earlier configuration, and the log does not list it as armed. This
     /// host proposes no calls until the watchdog is opened again.
     outdated: bool,
-    /// After a failure to open the watchdog: the earliest retry for locks and keys that this host already holds.
+    /// The earliest time to retry opening the watchdog after a failure, for locks and keys that are already held.
     again: u64,
     /// Since when this node has been a member of a quorate cluster without having a lease.
     expected_since: Option<u64>,
@@ -137,7 +137,7 @@ impl Leases {
         self.lease_until(now, view).is_some_and(|until| now.ms < until)
     }
 
-    /// The answer to a ping of `from`, if it gets one: the leader grants a lease, and a voter echoes the stamp.
+    /// Answers a ping of `from`: the leader grants a lease, a follower echoes the leader's stamp. `None`: no answer.
     pub fn answer_ping(
         &mut self,
         now: Now,
@@ -166,7 +166,7 @@ impl Leases {
         Some(Action::Send { to: from, bytes })
     }
 
-    /// Takes the answer to a ping of this node.
+    /// Handles the answer to a ping of this node: a lease or an echo.
     pub fn take_pong(
         &mut self,
         now: Now,
@@ -245,8 +245,8 @@ impl Leases {
         over.then(|| NO_LEASE.to_owned())
     }
 
-    /// Why the watchdog cannot be armed, if the lease for it is overdue. A host that has just joined, or has a new
-    /// leader, gets its lease with the answer to its next ping.
+    /// The reason why the watchdog cannot be armed, if this host's lease is overdue. Normally a host that has just
+    /// joined, or has a new leader, gets its lease with the answer to its next ping.
     pub fn lease_overdue(&self, now: Now, view: &View) -> Option<String> {
         let is_late = self.expected_since.is_some_and(|since| now.ms >= since + view.token_ms);
         (is_late && !self.is_guarded(view) && !self.has_lease(now, view)).then(|| NO_LEASE.to_owned())

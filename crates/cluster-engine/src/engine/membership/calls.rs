@@ -174,7 +174,7 @@ impl View {
 }
 
 impl Membership {
-    /// A configuration is committed. The client that asked for it is answered when the members have stored it.
+    /// Queues the answer to a committed configuration update. The client gets it when the members have stored the file.
     pub fn update_committed(&mut self, now: Now, view: &View, connection: u64, id: u64, version: u32) -> Reply {
         let deadline = now.ms + 2 * view.token_ms + 1000;
         self.updates.push(Asked { connection, id, version, deadline });
@@ -197,7 +197,7 @@ impl Membership {
     }
 }
 
-/// Which nodes have stored the version. `None` until all present members have reported or the time is over.
+/// Which nodes have stored the new version. `None` until all present members have reported or the timeout expires.
 fn update_answer(now: Now, view: &View, asked: &Asked) -> Option<Vec<ConfStored>> {
     let mut complete = true;
     let configured = &view.state.configured;

@@ -8,13 +8,13 @@ use super::Membership;
 use crate::engine::{Action, Now, View};
 use crate::state::configured::Stored;
 
-/// The time between two attempts to write the file, if the first one failed.
+/// The pause before a failed write of cluster.conf is retried.
 const AGAIN_MS: u64 = 10_000;
 
 impl Membership {
     /// The configuration that has to be on the disk: its version, its text and its hash.
     fn wanted<'a>(&self, view: &'a View) -> Option<(u32, &'a str, Cow<'a, str>)> {
-        // This node was removed, but the others may still need its vote. Until then it keeps its old cluster.conf,
+        // This node was removed, but the others may still need its vote. While they do, it keeps its old cluster.conf,
         // because the daemon cannot start with a file that lacks this node.
         if self.removed.is_some() && self.is_needed(view) {
             return None;
@@ -66,7 +66,7 @@ impl Membership {
             }
         };
         let problem = (!why.is_empty()).then(|| Action::Log(format!("configuration {version}: {why}")));
-        // A node that has not joined yet reports after it has joined.
+        // A node that has not joined yet sends its report later, when it has joined.
         if !view.was_admitted || view.is_leaving() || self.removed.is_some() {
             return (problem, None);
         }

@@ -6,21 +6,21 @@ use raft::ProgressState;
 use crate::engine::{Now, View};
 use crate::state::fence::Operation;
 
-/// How many entries a learner may be behind and still count as caught up.
+/// How many log entries a node may lag behind and still count as caught up.
 const BEHIND: u64 = 64;
 
 impl View {
     /// The node to hand the leadership to. It must be a member that can take over, because nothing is decided during
     /// the transfer. A witness is chosen only if no other host can lead, or if the witness reaches more nodes.
     pub(crate) fn heir(&self) -> Option<NodeId> {
-        // The paths are judged as of the last tick.
+        // The network paths are evaluated for the time of the last tick.
         let now = Now { ms: self.peers.last_ms(), unix: 0 };
         let reach = |id| self.merit(now, id);
         let takes = |id: &NodeId| *id != self.me() && !self.away(*id) && self.let_in(*id) && self.caught_up(*id);
         let (witnesses, hosts): (Vec<NodeId>, Vec<NodeId>) =
             self.voters().into_iter().filter(takes).partition(|id| self.is_witness(*id));
         let (host, witness) = (self.peers.heir(&hosts, reach), self.peers.heir(&witnesses, reach));
-        // If only a witness reaches some node, the witness leads.
+        // A witness becomes the leader if it reaches more nodes than the best host does.
         let better = |witness: &NodeId| host.is_none_or(|host| reach(*witness) > reach(host));
         witness.filter(better).or(host)
     }
@@ -31,12 +31,12 @@ impl View {
         if self.away(me) {
             return self.heir();
         }
-        // A witness keeps the leadership while a fencing keeps failing: the host that led before could not fence.
+        // A witness stays leader while a fencing keeps failing, because the host that led before could not fence.
         let tries = |operation: &Operation| operation.node != me && operation.attempts >= 3;
         if !self.is_witness(me) || self.state.fencing.all_pending().any(tries) {
             return None;
         }
-        // A node that is to be fenced would hand the leadership back.
+        // Skip a node that is to be fenced, because it would only hand the leadership back.
         let leads = |heir: &NodeId| {
             !self.is_witness(*heir)
                 && self.state.fencing.pending(*heir).is_none()
@@ -49,7 +49,7 @@ impl View {
         self.conf.node(node).is_some_and(|node| node.witness)
     }
 
-    /// Whether the node is to have no vote: it has left, or the configuration gives it none.
+    /// Whether `node` should have no vote, because it has left or the configuration gives it none.
     pub(crate) fn away(&self, node: NodeId) -> bool {
         self.conf.node(node).is_none_or(|node| node.votes == 0) || self.gone(node)
     }
@@ -59,8 +59,8 @@ impl View {
         self.member(node).is_some_and(|member| member.has_left())
     }
 
-    /// Whether the run of `node` that this node hears is the member in the log, and has made a call as a member. The
-    /// call shows that the run knows it has joined. So it votes again, even if it started without a log.
+    /// Whether the log has the currently heard run of `node` as a member, and that run has made a call. The call proves
+    /// that the run knows it has joined. Such a run votes again, even if it started without a log.
     pub(super) fn let_in(&self, node: NodeId) -> bool {
         let member = self.member(node).filter(|member| member.is_present() && member.next_seq > 1);
         let heard = self.peers.hello(node);

@@ -9,7 +9,7 @@ use crate::state::configured::Proposed;
 use crate::state::{Command, MemberRecord};
 
 impl Membership {
-    /// The commands that the leader has to propose now about nodes that have come or are silent.
+    /// The commands that the leader must propose now for nodes that have appeared or have fallen silent.
     pub fn joins_and_losses(&mut self, now: Now, view: &View, fencer: &Fencer) -> Vec<Command> {
         let mut commands = Vec::new();
         let again = |proposed: Option<u64>| proposed.is_none_or(|at| now.ms >= at + view.token_ms);

@@ -1,5 +1,5 @@
-//! What follows from the configuration in force: the file on this node's disk, the sessions, the members and the
-//! voters, and whether this node still belongs to the cluster.
+//! Keeps these in line with the configuration in force: cluster.conf on this node's disk, the sessions, the members and
+//! the voters. Also decides whether this node still belongs to the cluster.
 
 mod calls;
 mod file;
@@ -26,8 +26,7 @@ pub struct Membership {
     failed: Option<u64>,
     /// The last version for which this node has reported to the log whether the file is on its disk.
     told: u32,
-    /// A version that is in force, but that this node's log has not reached yet. Another node sent it. 0 if there is
-    /// none.
+    /// The version in force, if another node has sent it and this node's log has not reached it yet. Otherwise 0.
     learned: u32,
     updates: Vec<Asked>,
     /// The version of the configuration that removed this node.
@@ -98,7 +97,7 @@ impl Membership {
         self.learned
     }
 
-    /// Another node has sent the version in force, and this node's log has not reached it yet.
+    /// Records the version in force that another node has sent, and that this node's log has not reached yet.
     pub fn learn(&mut self, version: u32) {
         self.learned = version;
     }
@@ -110,7 +109,7 @@ impl Membership {
         }
     }
 
-    /// The configuration `version` is now in force on this node. Notes whether it has this node.
+    /// Records whether the configuration `version`, which is now in force here, has removed this node.
     pub fn adopted(&mut self, view: &View, version: u32) {
         self.removed = match view.conf.node(view.me()) {
             Some(_) => None,
@@ -119,7 +118,7 @@ impl Membership {
         self.dropped &= self.removed.is_some();
     }
 
-    /// Whether the other nodes may still need this node's vote, if only to commit its removal. This node may never see
+    /// Whether the other nodes may still need this node's vote, at least to commit its removal. This node may never see
     /// that commit in its own log, because the others end their sessions with it as soon as they can.
     fn is_needed(&self, view: &View) -> bool {
         // Until a change of the voters is complete, a majority of the old voters has to agree as well.

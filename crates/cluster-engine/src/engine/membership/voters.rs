@@ -1,9 +1,9 @@
-//! The voters follow the configuration. The leader proposes one change after the other until the consensus has the
-//! right nodes. A node is added as a learner once it is heard. It becomes a voter when it has caught up, and it is
-//! removed when the configuration does not have it any more.
+//! Keeps the voters in line with the configuration. The leader proposes one change at a time until the consensus has
+//! the right nodes. A node is added as a learner once it is heard. It becomes a voter when it has caught up, and it is
+//! removed when the configuration no longer lists it.
 //!
-//! The majority shrinks with the cluster: a voter that has been off for `boot_delay` becomes a learner until it is back.
-//! So the hosts that are left survive the next failure too.
+//! The majority shrinks with the cluster: a voter that has been off for `boot_delay` becomes a learner until it is
+//! back. This lets the remaining hosts survive the next failure too.
 
 use cluster_conf::{MAX_VOTERS, NodeId};
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2};
@@ -15,7 +15,7 @@ use crate::state::Command;
 /// After a voter has been lost for this many token times, its vote goes to a node that is present.
 const GIVEN_UP: u64 = 20;
 
-/// The changes of one proposal, each with what the audit log calls it.
+/// The voter changes of one proposal, each with its word for the audit log.
 type Changes = Vec<(ConfChangeType, NodeId, &'static str)>;
 
 impl Membership {
@@ -84,8 +84,8 @@ fn changes(now: Now, view: &View, quorate_for: u64) -> (Changes, Vec<(NodeId, St
         let (kind, what, why) = match view.conf.node(node) {
             None => (ConfChangeType::RemoveNode, "removed", "it is not in the configuration any more"),
             Some(known) if known.votes == 0 => (ConfChangeType::AddLearnerNode, "demoted", "it has votes=\"0\""),
-            // Of an even number of voters, a node that left loses its vote even without a replacement. With two, the
-            // other node could otherwise decide nothing. With four, the leader then needs one more node, not two.
+            // If the number of voters is even, a node that left loses its vote even without a replacement. With two
+            // voters, the other node could otherwise decide nothing. With four, the majority drops from three to two.
             Some(_)
                 if view.gone(node)
                     && (view.conf.two_node
@@ -113,7 +113,7 @@ fn changes(now: Now, view: &View, quorate_for: u64) -> (Changes, Vec<(NodeId, St
             kept.push((node, format!("{why}, but without it no majority of the others is here and up to date")));
         }
     }
-    // One at a time, and only while nothing else changes.
+    // Demote a voter that is switched off. Only one at a time, and only if no other change is due.
     if changes.is_empty() && spare.is_empty() {
         let without = |node: NodeId| voters.iter().copied().filter(|other| *other != node).collect::<Vec<_>>();
         let goes = |node: &&NodeId| {
@@ -141,7 +141,7 @@ fn changes(now: Now, view: &View, quorate_for: u64) -> (Changes, Vec<(NodeId, St
     (changes, kept)
 }
 
-/// Whether a silent node has held nothing for as long as a host may take to boot.
+/// Whether `node` counts as off: it has been away for `boot_delay`, holds nothing, and no fencing of it is pending.
 fn is_off(now: Now, view: &View, node: NodeId) -> bool {
     let is_over = |since: u64| now.unix >= since.saturating_add(view.conf.fence_daemon.boot_delay.as_secs());
     view.member(node).is_some_and(|member| !member.is_present() && is_over(member.since))
@@ -149,8 +149,8 @@ fn is_off(now: Now, view: &View, node: NodeId) -> bool {
         && view.state.fencing.pending(node).is_none()
 }
 
-/// Whether these voters could go on after the loss of one of them. Two can only as a pair. A node of an earlier version
-/// would not act as one, and is better off with a third voter that may return.
+/// Whether these voters could survive the loss of one of them. Two voters can only if they act as a pair. A node with
+/// an older software version would not do that, so it is safer to keep a third voter that may return.
 fn gains(view: &View, voters: &[NodeId]) -> bool {
     let knows = |node: NodeId| node == view.me() || view.peers.hello(node).is_some_and(|hello| hello.shrinks);
     match *voters {

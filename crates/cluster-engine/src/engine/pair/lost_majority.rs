@@ -1,5 +1,5 @@
-//! The way on when a majority of the voters is gone for good. A person names each of them, and this node goes on alone
-//! as the survivor of a pair does. Changes that only those voters had are lost.
+//! Recovery after the permanent loss of a majority of the voters. An administrator names each lost voter, and this node
+//! goes on alone like the survivor of a pair. Changes that only those voters had are lost.
 
 use cluster_conf::NodeId;
 use nines_proto::ctl::{ErrorKind, FenceEnd, Note, NoteKind};
@@ -9,7 +9,7 @@ use crate::engine::calls::{Refused, Reply};
 use crate::engine::{Caller, Engine, Now, View};
 use crate::{Incarnation, ms};
 
-/// All voters have to be named within this time, in milliseconds.
+/// The administrator must name all lost voters within this time, in milliseconds.
 const NAMED_MS: u64 = 60_000;
 const HOW: &str = "acknowledged, with this log as the newest";
 
@@ -23,7 +23,7 @@ impl View {
         node == self.me() || self.heard_by(now, node).is_some() && !is_new
     }
 
-    /// The voters that keep the others from a majority. Empty if these have one, or if this node has no log to go on with.
+    /// The voters whose absence prevents a majority. Empty if a majority is possible, or this node has no usable log.
     fn missed_voters(&self, now: Now) -> Vec<NodeId> {
         let all = self.voters_and_outgoing();
         let missed: Vec<_> = all.iter().copied().filter(|node| !self.can_vote(now, *node)).collect();
@@ -38,8 +38,8 @@ impl View {
 }
 
 impl Pair {
-    /// A person says that the run `incarnation` of `node` is gone for good, and that this node's log is the newest.
-    /// `None`: the cluster can get a majority without that node.
+    /// Handles an administrator's statement that the run `incarnation` of `node` is lost permanently, and that this
+    /// node's log is the newest. Returns `None` if the cluster can get a majority without that node.
     pub fn give_up(
         &mut self,
         now: Now,
@@ -79,8 +79,8 @@ impl Pair {
         Some(Ok(Reply::Later))
     }
 
-    /// Goes on without one more of the named voters, because an entry of the log confirms only one. Returns false if
-    /// none is left.
+    /// Decides to go on without the next of the named voters. One log entry confirms only one voter, so they are taken
+    /// in turn. Returns false if none is left.
     fn confirm_next(&mut self, view: &View) -> bool {
         while let Some((node, run, who)) = self.unconfirmed.pop() {
             if view.committed_run(node) == run {
@@ -91,12 +91,12 @@ impl Pair {
         false
     }
 
-    /// Whether no other node may get a vote yet.
+    /// Whether this node must stay the only voter, because some lost voters are not recorded as fenced yet.
     pub fn stays_alone(&self) -> bool {
         !self.unconfirmed.is_empty()
     }
 
-    /// This node has gone on alone. Returns whether it has to do so once more. It must not once another node votes.
+    /// Goes on alone again for the next lost voter, and returns true. False if none is left or another node may vote.
     pub fn goes_on_again(&mut self, view: &View) -> bool {
         if view.voters_and_outgoing() != [view.me()] || view.may_be_outvoted() {
             self.unconfirmed.clear();
@@ -107,7 +107,7 @@ impl Pair {
 }
 
 impl Engine {
-    /// Names the way on, when the voters have been away for longer than a boot takes.
+    /// A note with the recovery command, if the majority has been missing for longer than `boot_delay`.
     pub(crate) fn lost_majority_notes(&self, now: Now) -> Vec<Note> {
         let (view, missed) = (&self.view, self.view.missed_voters(now));
         let is_late = self.lead.leaderless_for(now) >= ms(view.conf.fence_daemon.boot_delay);

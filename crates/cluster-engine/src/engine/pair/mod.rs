@@ -1,7 +1,7 @@
 //! Each node of a pair watches the other one, and fences it when it is silent.
 //!
-//! The node with the lower id does so at once. The other one waits a few seconds, so that they do not fence each other.
-//! How this node then goes on alone is in `engine/forced.rs`.
+//! The node with the lower id fences at once. The other node waits a few seconds, so that they do not fence each other.
+//! `engine/forced.rs` describes how the survivor then goes on alone.
 
 mod lost_majority;
 mod other;
@@ -22,11 +22,11 @@ use crate::ms;
 use crate::state::Command;
 use crate::state::fence::OperationId;
 
-/// The first number for the operations that a pair decides outside the log. Operations in the log never reach it, and
-/// JSON readers that use doubles still keep it exact.
+/// The first number for fencing operations that a pair runs outside the log. Operations in the log never get this high,
+/// and JSON readers that use doubles can still represent the number exactly.
 pub(super) const OPERATIONS: OperationId = OperationId(1 << 52);
 
-/// What this node of a pair knows about the other one, and does about it.
+/// The state with which a node of a pair watches and fences its peer.
 #[derive(Debug, Default)]
 pub struct Pair {
     /// The other node and its run, if that run was a member at the same time as the present run of this node.
@@ -36,14 +36,14 @@ pub struct Pair {
     go: Option<Forced>,
     /// This node has just gone on alone, and starts an election in the next turn to become the leader.
     campaign: bool,
-    /// The log from the previous run has been applied.
+    /// The log that the previous run left on disk has been applied.
     started: bool,
     /// The calls that are answered when this node has gone on alone, each as connection and id.
     acknowledged: Vec<(u64, u64)>,
     proposed: Option<u64>,
-    /// The voters that a person has just called gone for good, and when. See `lost_majority.rs`.
+    /// The voters that an administrator has just declared permanently lost, and when. See `lost_majority.rs`.
     gone: BTreeMap<NodeId, u64>,
-    /// The runs among them that the log does not have as fenced yet, and the person.
+    /// The runs of those lost voters that the log does not record as fenced yet, each with the administrator's name.
     unconfirmed: Vec<(NodeId, Incarnation, String)>,
     /// The term and the index of the last entry of each node that has asked for votes.
     pub(super) candidates: BTreeMap<NodeId, (u64, u64)>,
@@ -119,7 +119,7 @@ impl Pair {
         actions
     }
 
-    /// An attempt to fence the other node has ended, with this result if it has one.
+    /// Handles the end of an attempt to fence the other node. `end` is `None` if only a status query was answered.
     pub fn fenced(&mut self, now: Now, view: &View, target: Target, end: Option<End>) -> Option<Action> {
         let Target { operation, node: peer, incarnation, .. } = target;
         let work = self.work.as_mut().filter(|work| work.peer == peer && operation == view.pair_operation())?;
@@ -149,8 +149,8 @@ impl Pair {
         }
     }
 
-    /// A person says that the other node is off, and nothing can be decided without it. Returns `None` if `node` is not
-    /// the other node of a pair.
+    /// Handles an administrator's statement that the other node is off, while the cluster has no quorum without that
+    /// node. Returns `None` if `node` is not the other node of a pair.
     pub fn acknowledge(
         &mut self,
         now: Now,
@@ -215,7 +215,7 @@ impl Pair {
         self.go.take()
     }
 
-    /// This node is the only voter now.
+    /// Records that this node is now the only voter, so that the next turn starts an election.
     pub fn went_alone(&mut self) {
         self.campaign = true;
     }

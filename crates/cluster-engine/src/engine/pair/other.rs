@@ -28,14 +28,14 @@ impl View {
             return None;
         }
         let peer = voters.into_iter().find(|node| *node != me && self.conf.node(*node).is_some())?;
-        // A pair that grows stays a pair until a third node votes, which may take days.
+        // A pair that gets more nodes stays a pair until a third node votes, which may take days.
         let grows = self.was_pair && self.conf.nodes.len() > 2;
         (self.conf.two_node || grows || self.could_be_pair([me, peer])).then_some(peer)
     }
 
-    /// Whether these nodes act as a pair when they are the last two voters of a larger cluster. Each must be able to cut
-    /// the other's power before its own watchdog resets it, and to do nothing else to it. They must not both do so. A
-    /// witness must never outlive the last host.
+    /// Whether these nodes act as a pair when they are the last two voters of a larger cluster. Each must be able to
+    /// cut the other's power before its own watchdog resets it, and must have no unfence devices. Their fence delays
+    /// must not let them fence each other. Neither may be a witness, which must never be the only survivor.
     pub(crate) fn could_be_pair(&self, nodes: [NodeId; 2]) -> bool {
         let is_fit = |node: &ClusterNode| {
             let mut devices = node.methods.iter().flat_map(|method| &method.devices);
@@ -49,8 +49,8 @@ impl View {
             && !(f64::EPSILON..self.conf.token.as_secs_f64()).contains(&apart())
     }
 
-    /// Whether this node, which has lost its log, may vote for `candidate`. The other one of two voters has all committed
-    /// entries, unless this node once went on without it. Then a third node may know more, so all others must be heard.
+    /// Whether this node, which has lost its log, may vote for `candidate`. Of two voters, the other has every
+    /// committed entry, unless this node once went on alone. Then a third node may know more, so all must be heard.
     pub(crate) fn trusts_log_of(&self, now: Now, candidate: NodeId) -> bool {
         let me = self.me();
         let is_not_ahead = |node: NodeId| {
@@ -78,8 +78,8 @@ impl View {
         })
     }
 
-    /// The other one of two voters, or the only voter that remained when this node left the cluster. If that node has
-    /// failed, a person may want to go on with the log of this node.
+    /// The second of two voters, or the only voter that remained when this node left the cluster. If that node has
+    /// failed, an administrator may want to continue with this node's log.
     pub(super) fn other_of_pair(&self) -> Option<NodeId> {
         let left_to = match self.voters()[..] {
             [voter] if self.conf.two_node && self.learners().contains(&self.me()) => Some(voter),
@@ -88,7 +88,7 @@ impl View {
         self.second_of_two().or(left_to)
     }
 
-    /// The number of the operation that a person names to acknowledge that the other node is off.
+    /// The operation number that an administrator must give to acknowledge that the other node is off.
     pub(super) fn pair_operation(&self) -> OperationId {
         OperationId(OPERATIONS.0 | (self.identity.forced.epoch + 1))
     }

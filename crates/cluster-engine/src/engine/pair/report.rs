@@ -1,4 +1,4 @@
-//! What a node of a pair reports while it waits for the other node, or for a person.
+//! What a node of a pair reports while it waits for the other node, or for an administrator.
 
 use nines_proto::ctl::{FenceOperation, Note, NoteKind, utc};
 
@@ -39,7 +39,7 @@ impl Pair {
         })
     }
 
-    /// The reason as a note, with the command that helps.
+    /// The result of `reason` as a status note, with the command that helps.
     pub fn notes(&self, now: Now, view: &View, fencer: &Fencer) -> Vec<Note> {
         let (Some(what), Some(peer)) = (self.reason(now, view, fencer), view.other_of_pair()) else {
             return Vec::new();

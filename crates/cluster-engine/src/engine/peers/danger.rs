@@ -1,8 +1,8 @@
 //! Risks of split brain: two clusters, or two histories of one cluster, that may grant the same lock to two hosts.
 //!
-//! A node that notices this danger reports it before everything else. The node also stops granting locks if it decides
-//! without a majority of the configured nodes, while the other side decides without this node. In that case neither
-//! side can know that it is the right one. A single node that contradicts a majority blocks no grants.
+//! A node that notices this danger reports it before everything else. The node also stops granting locks if its side
+//! has no majority of the configured nodes, while the other side decides without this node. In that case neither side
+//! can know that it is the right one. A single node that contradicts a majority does not stop grants.
 
 use cluster_conf::NodeId;
 use nines_proto::ctl::{FenceEnd, Note, NoteKind};
@@ -10,7 +10,7 @@ use nines_proto::ctl::{FenceEnd, Note, NoteKind};
 use crate::engine::peers::Peers;
 use crate::engine::{Now, View};
 
-/// A danger that comes from a conflict between this node and another one.
+/// A risk of split brain, from a conflict between this node and another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Danger {
     pub what: String,
@@ -49,7 +49,7 @@ impl View {
         self.is_contested(now).then(|| format!("{}; what is held stays held", danger.what))
     }
 
-    /// The notes that a status shows first.
+    /// The notes about risks of split brain. The status shows them first.
     pub(crate) fn danger_notes(&self, now: Now) -> Vec<Note> {
         let note = |(node, danger): (&NodeId, &Danger)| {
             Note::new(NoteKind::Danger, &danger.what).about(self.conf.name_of(*node)).with(&danger.command)

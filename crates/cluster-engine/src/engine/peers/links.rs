@@ -1,4 +1,4 @@
-//! The networks between this node and each of the others.
+//! Watches the network links between this node and each peer.
 
 use cluster_conf::NodeId;
 use nines_proto::ctl::{Note, NoteKind};
@@ -26,7 +26,7 @@ impl Peers {
             let present = recent(peer.heard.map(|heard| heard.ms));
             let since = present.then(|| peer.present_since.unwrap_or(ms));
             peer.present_since = since;
-            // A node that has just appeared may need this long before it uses all its links.
+            // A node that has just appeared may need two token times before it uses all its links.
             let settled = since.is_some_and(|since| ms >= since + 2 * token_ms);
             for (ring, link) in peer.links.iter_mut().enumerate().take(networks(*node)) {
                 let up = recent(link.heard);

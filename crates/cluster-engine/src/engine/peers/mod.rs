@@ -25,11 +25,11 @@ pub(super) struct Peer {
     /// The last greeting of the other node.
     hello: Option<Hello>,
     heard: Option<Heard>,
-    /// When the other node was last heard, as of the end of its last session. `None` if it was already silent then.
+    /// When the other node was last heard before its last session closed. `None` if it was already silent by then.
     closed: Option<u64>,
-    /// Since when it has been heard over any network, on the clock of [`Peers::awake`].
+    /// Since when the other node has been heard over any network, on the clock of [`Peers::awake`].
     present_since: Option<u64>,
-    /// When a snapshot was sent to the other node that it has not answered.
+    /// When the other node was sent a snapshot that it has not answered yet.
     snapshot_sent: Option<u64>,
     hears: Option<Hears>,
     /// When a third node last said that it hears the other node, and which node said so.
@@ -43,7 +43,7 @@ pub(super) struct Peer {
 pub(super) struct Hears {
     /// When the ping arrived.
     at: u64,
-    /// The run and the stamp in the ping.
+    /// The sender's run and the time stamp, as given in the ping.
     said: (Incarnation, u64),
     nodes: Vec<NodeId>,
 }
@@ -56,7 +56,7 @@ pub(super) struct Heard {
     unix: u64,
 }
 
-/// A network to a node.
+/// The link to another node over one network.
 #[derive(Debug, Default)]
 pub(super) struct Link {
     /// The sessions that are open: one that the other node opened, one that this node opened, or both. For a moment,
@@ -82,9 +82,9 @@ pub struct Peers {
     asleep: u64,
     /// When `asleep` last grew.
     asleep_noted: Option<u64>,
-    /// When the last pause ended that was longer than a token time.
+    /// The end of the last pause of this process that was longer than a token time.
     woke: Option<u64>,
-    /// Dangers to the data, by the other node that is involved.
+    /// Risks of split brain, by the other node that is involved.
     dangers: BTreeMap<NodeId, Danger>,
 }
 
@@ -111,7 +111,7 @@ impl Peers {
     }
 
     /// Records that this process was paused for `late` milliseconds. Of several pauses in quick succession, only the
-    /// first counts. So a host that is always late still notices which nodes are gone.
+    /// first counts. Otherwise an always overloaded host would never notice that nodes are gone.
     pub fn overslept(&mut self, now: Now, late: u64, token_ms: u64) {
         if late > token_ms {
             self.woke = Some(now.ms);
@@ -123,7 +123,7 @@ impl Peers {
         }
     }
 
-    /// The token time is now shorter than `before`. Nodes that were present under the old one count as heard just now.
+    /// Restarts the timeouts after the token time was reduced from `before`, for the nodes that were present until now.
     pub fn count_anew(&mut self, now: Now, before: u64) {
         let ms = self.awake(now);
         for peer in self.others.values_mut() {
@@ -212,13 +212,13 @@ impl Peers {
         }
     }
 
-    /// Another node that said lately that it hears `node`.
+    /// A third node that has recently reported that it hears `node`.
     pub fn heard_by(&self, now: Now, node: NodeId, token_ms: u64) -> Option<NodeId> {
         let (at, by) = self.others.get(&node)?.vouched?;
         (now.ms < at + token_ms).then_some(by)
     }
 
-    /// The other nodes that this one keeps records of.
+    /// The other nodes of which this node keeps records.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
         self.others.keys().copied()
     }
@@ -276,7 +276,7 @@ impl Peers {
         known.filter(|(_, _, known)| *known < version).collect()
     }
 
-    /// `node` is being sent the configuration in force.
+    /// Records that `node` is being sent the configuration in force.
     pub fn told_configuration(&mut self, now: Now, node: NodeId) {
         if let Some(peer) = self.others.get_mut(&node) {
             peer.told_conf = Some(now.ms);

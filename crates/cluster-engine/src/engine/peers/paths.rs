@@ -2,8 +2,8 @@
 //! between the others. If the leader has a broken path, the leadership moves to a node with more good paths before any
 //! node is fenced because of it.
 //!
-//! A path is good when both ends hear each other. For a node that this node does not hear, the reports of the others
-//! count.
+//! A path is good when both ends hear each other. If this node does not hear a node, it relies on what the other nodes
+//! report about that node.
 
 use std::collections::BTreeMap;
 
@@ -30,22 +30,22 @@ pub(crate) struct Paths {
 }
 
 impl Peers {
-    /// Whether `node` said lately that it hears `other`. `None` if `node` is silent, or said nothing lately.
+    /// Whether `node` recently reported that it hears `other`. `None` if `node` is silent, or has no recent report.
     fn says(&self, now: Now, node: NodeId, other: NodeId, token_ms: u64) -> Option<bool> {
         let hears = self.others.get(&node)?.hears.as_ref()?;
         (self.present(now, node, token_ms) && now.ms < hears.at + token_ms).then(|| hears.nodes.contains(&other))
     }
 
     /// Whether `node`, which reported at the time `at` that it hears `other`, must have heard `other` later than this
-    /// node did. A report just after a failure of `other` proves nothing: it may rest on a message from before.
+    /// node did. A report just after a failure of `other` proves nothing: it may be based on an earlier message.
     fn is_later(&self, now: Now, (at, node): (u64, NodeId), other: NodeId, token_ms: u64) -> bool {
         let span =
             if self.hello(node).is_some_and(|hello| hello.both_ways) { Self::lately(token_ms) } else { token_ms };
         self.heard_ms(now, other).is_none_or(|heard| at > heard + span + token_ms / 20)
     }
 
-    /// The node that last said that it hears `node`, if it said so lately and must have heard `node` later than this
-    /// node did.
+    /// The third node that last reported hearing `node`, if the report is recent and proves that `node` was alive after
+    /// this node last heard it.
     fn outlives(&self, now: Now, node: NodeId, token_ms: u64) -> Option<NodeId> {
         let said = self.others.get(&node)?.vouched?;
         let lately = now.ms < said.0 + token_ms && self.present(now, said.1, token_ms);
@@ -87,7 +87,7 @@ impl Paths {
         let me = view.me();
         let missed = |((listener, speaker), since): (&(NodeId, NodeId), &u64)| {
             if *listener == me {
-                // The silent node would soon be lost, and then fenced.
+                // Do not wait here: the node that this leader does not hear would soon be lost, and then fenced.
                 view.peers.outlives(now, *speaker, view.token_ms).is_some()
             } else {
                 *speaker == me && view.is_settled(now, *since)
@@ -116,7 +116,7 @@ impl Paths {
         Some(heir)
     }
 
-    /// Notes about broken paths between nodes that are there.
+    /// Notes about broken paths between running nodes.
     pub fn notes(&self, now: Now, view: &View) -> Vec<Note> {
         let settled = self.deaf.iter().filter(|(_, since)| view.is_settled(now, **since));
         let notes = settled.filter_map(|((listener, speaker), _)| {

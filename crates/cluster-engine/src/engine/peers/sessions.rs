@@ -10,7 +10,7 @@ use crate::peer::Hello;
 const MAX_STRANGERS: usize = 64;
 
 impl Peers {
-    /// Keeps a session with a node of which there is no record yet.
+    /// Keeps a session with a node that is not in this node's configuration yet.
     pub fn keep_stranger(&mut self, link: u64, ring: usize, hello: Hello) {
         if self.strangers.len() < MAX_STRANGERS {
             self.strangers.insert((hello.node, ring), (link, hello));
@@ -39,7 +39,7 @@ impl Peers {
         slot.heard = Some(ms);
         peer.heard = Some(Heard { ms, at: now.ms, unix: now.unix });
         if second {
-            // This session repeats the greeting of an earlier session. This node has newer information by now.
+            // This session only repeats the greeting of an earlier session, and this node has newer information by now.
             return false;
         }
         (peer.snapshot_sent, peer.told_conf) = (None, Some(now.ms));
@@ -72,7 +72,7 @@ impl Peers {
     }
 
     /// Whether `node` closed its last session, and has not been heard since. A host that loses its power or its network
-    /// closes no session. So only the daemon has ended, and init starts it again.
+    /// closes no session. So a closed session means that only the daemon has ended, and init will restart it.
     pub fn has_closed(&self, node: NodeId) -> bool {
         let peer = self.others.get(&node);
         peer.is_some_and(|peer| peer.closed.is_some() && peer.closed == peer.heard.map(|heard| heard.ms))

@@ -223,7 +223,7 @@ impl Model {
         place.serve(answers);
     }
 
-    /// All owners for whom `gone` is true lose their locks before anybody is served.
+    /// Removes the locks of all owners for which `gone` is true, and only then grants waiting requests.
     fn over(&mut self, gone: impl Fn(&Owner) -> bool, answers: &mut Answers) {
         for place in self.places.values_mut() {
             let all = place.has.iter().map(|has| &has.owner).chain(place.waits.iter().map(|wants| &wants.owner));
@@ -381,7 +381,7 @@ proptest! {
             }
             model.places.retain(|_, place| !place.has.is_empty() || !place.waits.is_empty());
             check(&table);
-            // A new grant has the highest number so far. A repeated answer has the number of its grant.
+            // A new grant has the highest generation so far. A repeated answer has the generation of the earlier grant.
             for decided in &decided {
                 if let Ok(Value::Granted { generation, .. }) = &decided.result {
                     prop_assert!(*generation > highest || known.contains(generation), "{} after {}", generation, highest);

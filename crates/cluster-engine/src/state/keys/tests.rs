@@ -52,7 +52,7 @@ fn keys_go_with_their_connection_their_incarnation_and_their_boot() {
     assert_eq!(names(&keys, ""), ["c2", "cluster", "h1", "h2"]);
     assert_eq!(keys.drop_node(NodeId(1), false), 1);
     assert_eq!(names(&keys, ""), ["cluster", "h1", "h2"]);
-    // Whoever sets a key last owns it.
+    // A key belongs to the owner that set it last.
     keys.put("h1", String::new(), None, host(2)).unwrap();
     assert_eq!(keys.drop_node(NodeId(1), true), 0);
     assert_eq!(keys.drop_node(NodeId(2), true), 2);
@@ -93,7 +93,7 @@ fn whoever_watches_misses_nothing_or_is_told_so() {
     assert_eq!(keys.events(10).unwrap().count(), MAX_EVENTS);
     assert_eq!(keys.events(keys.revision()).unwrap().count(), 0);
     assert_eq!(keys.events(keys.revision() + 5).unwrap().count(), 0);
-    // Large values push out more changes.
+    // With large values, fewer changes are kept.
     let value = "x".repeat(16 << 10);
     for _ in 0..100 {
         keys.put("k", value.clone(), None, None).unwrap();
