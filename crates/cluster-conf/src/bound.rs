@@ -11,7 +11,7 @@ const DECIDE: Duration = Duration::from_millis(1000);
 const RESET: Duration = Duration::from_millis(1000);
 /// The largest error of a clock, in parts per million.
 const DRIFT_PPM: u32 = 1000;
-/// If both nodes of a pair want to fence each other, the higher id waits this long, so that only one node is fenced.
+/// If both nodes of a pair want to fence each other, the node with the higher id waits this long, so that one survives.
 pub const HEAD_START: Duration = Duration::from_secs(5);
 /// A disk that does not answer for this long counts as failed.
 const STALL: Duration = Duration::from_secs(10);
@@ -25,7 +25,7 @@ pub fn grace_of_pair(patience: Duration) -> Duration {
     HEAD_START + AGENT + patience
 }
 
-/// The parts of the bound: lease, grace, decision, watchdog, reset and clock drift.
+/// The bound: the longest time until the watchdog of a lost host has reset it. Clock drift is added to these parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bound {
     /// How long a lease, the proof of membership, lasts.
@@ -36,8 +36,8 @@ pub struct Bound {
     pub reset: Duration,
 }
 
-/// How long a host may wait for its disk before the others treat it as lost. The limit is lower in a pair: without the
-/// answers of this host, the other node has no lease, and must fence this host before the watchdog resets that node.
+/// How long a host may wait for its disk before the others treat it as lost. The limit is lower in a pair: the peer
+/// gets no lease while this host does not answer, and must fence this host before its own watchdog fires.
 #[must_use]
 pub fn longest_stall(conf: &Conf) -> Duration {
     let pair = conf.watchdog.as_ref().filter(|_| conf.two_node);
@@ -58,8 +58,8 @@ impl Bound {
         })
     }
 
-    /// The longest time until a lost host is reset. It starts when the leader gets the last request for a lease that it
-    /// grants to this host.
+    /// The longest time until a lost host is reset, counted from the arrival of its last ping that the leader answered
+    /// with a lease.
     #[must_use]
     pub fn after_lease(&self) -> Duration {
         let sum = self.lease + self.grace + self.decide + self.watchdog + self.reset;

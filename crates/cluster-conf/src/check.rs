@@ -70,7 +70,7 @@ impl Report {
     }
 }
 
-/// The most findings that are kept, so that a file full of errors cannot fill the memory.
+/// The largest number of findings that are kept, so that a file full of errors cannot fill the memory.
 const MAX_FINDINGS: usize = 1000;
 
 /// Checks `text`. With `agents`, also asks the fence agents about their devices.
@@ -153,7 +153,7 @@ impl<'a> Findings<'a, '_> {
         declared.and_then(|device| device.attribute("agent")).map_or("", crate::fence::agent_name)
     }
 
-    /// Adds a finding about the place in the text that is `offset` bytes after its start.
+    /// Adds a finding at the byte `offset` in the text.
     fn add(&mut self, severity: Severity, offset: usize, what: String) {
         if self.is_full() {
             return;

@@ -2,7 +2,7 @@
 
 /// How many unchanged lines are shown before and after a change.
 const CONTEXT: usize = 3;
-/// Most pairs of lines to compare. In longer texts, all from the first to the last difference is shown as replaced.
+/// The largest number of line pairs to compare. Above that, the whole range that differs is shown as replaced.
 const MAX_PAIRS: usize = 16 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

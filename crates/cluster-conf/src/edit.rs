@@ -57,7 +57,7 @@ fn with_indent(text: &str, range: Range<usize>) -> Range<usize> {
 /// The text is not a configuration.
 pub fn with_version(text: &str, version: u32) -> Result<String, ConfError> {
     crate::Conf::parse("cluster.conf", text)?;
-    // The line above makes sure that the attribute exists.
+    // `Conf::parse` above has made sure that the attribute exists.
     let value = Document::parse(text).ok().and_then(|document| {
         let root = document.root_element();
         let attribute = root.attributes().find(|attribute| attribute.name() == "config_version")?;

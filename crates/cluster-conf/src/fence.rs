@@ -26,7 +26,7 @@ pub struct Method {
     pub devices: Vec<Device>,
 }
 
-/// The names of the option that selects the machine on a device that can switch several, the newest name first.
+/// The names of the agent option that selects one machine on a device that switches several. Newest name first.
 pub const PLUG: [&str; 5] = ["plug", "port", "blade", "fm", "domain"];
 /// The names of the option with the address of the device, the newest first.
 pub const ADDRESS: [&str; 3] = ["ip", "ipaddr", "hostname"];
@@ -34,14 +34,14 @@ pub const ADDRESS: [&str; 3] = ["ip", "ipaddr", "hostname"];
 /// How long an agent may take if its device has no `timeout`. If the device's options ask for pauses, these are added.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Whether a person has to fence the node. Old files say so with the agent `fence_manual`, which is not a program.
+/// Whether the node must be fenced by hand. Old files say so with the agent `fence_manual`, which is not a program.
 #[must_use]
 pub fn is_a_person(agent: &str) -> bool {
     agent == "fence_manual"
 }
 
-/// Agents of Debian and our own that leave a node running. They cut it off from its storage or from the network, or do
-/// nothing to it.
+/// The fence agents, of Debian and of this project, that leave a node running. They cut it off from its storage or from
+/// the network, or do nothing to it.
 const LEAVE_RUNNING: [&str; 11] = [
     "fence_aoemask",
     "fence_brocade",

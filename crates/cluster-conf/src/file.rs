@@ -16,7 +16,7 @@ pub fn path() -> PathBuf {
     std::env::var_os("CLUSTER_CONF").unwrap_or_else(|| "/etc/cluster/cluster.conf".into()).into()
 }
 
-/// The folder of the programs that tell a person of trouble, see cluster-stat(8).
+/// The directory of the programs that notify an administrator of problems, see cluster-stat(8).
 #[must_use]
 pub fn notify_folder() -> PathBuf {
     path().with_file_name("notify.d")
@@ -39,7 +39,7 @@ pub fn read_from(source: impl Read, path: &Path) -> anyhow::Result<String> {
     let mut bytes = Vec::new();
     source.take(MAX_FILE + 1).read_to_end(&mut bytes).with_context(|| name.to_string())?;
     let text = match std::str::from_utf8(&bytes) {
-        // Nodes compare their texts, so UTF-8 stays as it is, with its byte-order mark.
+        // Nodes compare their texts, so UTF-8 is kept unchanged, including a byte-order mark.
         Ok(text) if !nines_cli::is_utf16(&bytes) => text.to_owned(),
         _ => nines_cli::decode(&bytes),
     };

@@ -26,7 +26,7 @@ pub enum Action {
 /// The result of a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum End {
-    /// The agents of `method` have succeeded. `what` tells people what they did.
+    /// The agents of `method` have succeeded. `what` describes what they did, for the administrator.
     Done { method: String, what: String },
     /// No method succeeded, so the node's state is unknown. `what` has the reason for each method.
     Failed { what: String },

@@ -244,7 +244,7 @@ impl<'a, 'input> Reader<'a, 'input> {
             if expected > sum {
                 return Err(self.node_error(node, what));
             }
-            // A number that is too low is only a warning: cman also raised it to the sum.
+            // An `expected_votes` that is too low is only a warning: cman also raised it to the sum of the votes.
             self.warn(node.range().start, format!("{what}: a majority of {sum} is needed"));
         }
         for child in node.children().filter(Node::is_element) {

@@ -11,7 +11,7 @@ use crate::fence::{ADDRESS, PLUG, is_a_person, leaves_running};
 use crate::secret::{HIDDEN, is_secret_of};
 use crate::{ClusterNode, Conf};
 
-/// Further options that say which machine to switch, like [`PLUG`]. Only a few agents have them.
+/// More agent options that select the machine to switch, like [`PLUG`]. Only a few agents have them.
 const RARE_PLUG: [&str; 5] = ["uuid", "module_name", "modulename", "systemid", "systems_uri"];
 /// Attributes that select one of several devices at the same address.
 const WITHIN: [&str; 5] = ["ipport", "target", "switch", "managed", "suborg"];
@@ -88,8 +88,8 @@ fn wrong_nodes<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
             }
             let plug = findings.option(device, &plugs);
             let within = WITHIN.iter().filter_map(|name| findings.option(device, &[name])).collect();
-            // Devices with the same address are the same device, whatever their names. Without an address, the name
-            // counts.
+            // Devices with the same address are the same device, whatever their names. A device without an address is
+            // identified by its name.
             let outlet = (agent, address.unwrap_or(name), plug, within);
             match users.get(&outlet) {
                 Some(other) if *other != node => {
@@ -149,7 +149,7 @@ fn hidden_secrets<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
     }
 }
 
-/// Reports nodes that only a person can fence, and nodes that get no access to their storage again after a fencing.
+/// Reports nodes that can only be fenced by hand, and nodes whose storage access nothing restores after a fencing.
 fn missing_methods<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_>) {
     let some_have = conf.nodes.iter().any(|node| !node.methods.is_empty());
     let watchdog = conf.watchdog.is_some();

@@ -350,7 +350,7 @@ proptest! {
         prop_assert!(report.conf.is_some() || report.count(Severity::Error) > 0);
     }
 
-    /// Attributes that are times get numbers of any size, and words that a parser may take for numbers.
+    /// Sets the time attributes to numbers of any size, and to words that a parser may take for numbers.
     #[test]
     fn any_number_is_checked(number in "-?[0-9]{1,40}|[0-9]{1,3}\\.[0-9]{1,9}|[nN]a[nN]|-?inf|1e999") {
         let text = GOOD

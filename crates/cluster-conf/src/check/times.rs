@@ -1,4 +1,4 @@
-//! Finds times that contradict each other.
+//! Finds timeouts and delays that contradict each other.
 
 use std::time::Duration;
 

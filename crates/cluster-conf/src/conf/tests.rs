@@ -104,7 +104,7 @@ fn a_file_that_ends_early_is_reported_as_such() {
     ends_at("<cluster name=\"trio\"", "1:21");
     ends_at("<cluster name=\"tr", "1:18");
     ends_at("<cluster name=\"trio\" config_version=\"1\">\n  <totem", "2:9");
-    // If only a part of a file was copied, the error says so, however long that part is.
+    // A truncated file is reported as truncated, wherever it was cut.
     let whole = CLUSTER3.trim_end();
     for length in 0..whole.len() {
         let error = parse(&whole[..length]).unwrap_err();
