@@ -44,7 +44,7 @@ impl Report {
         }
     }
 
-    /// The result for people: one line, and before it a paragraph for each violation.
+    /// The report as text: a paragraph for each violation, then a summary line.
     #[must_use]
     pub fn text(&self, history: &History) -> String {
         let mut text = String::new();
@@ -221,8 +221,8 @@ fn window<M: Model>(ops: &[Op<M::Event>], at: usize) -> (Vec<usize>, Option<M::S
     (window, if count == 0 { None } else { wrong(start) })
 }
 
-/// Checks a growing number that all clients share. A call must not get a smaller number than a call that was answered
-/// before it began, and no two changes may get the same number.
+/// Checks a counter that all clients share (generations or revisions). A call must not get a smaller number than a call
+/// that was answered before it began, and no two changes may get the same number.
 fn check_counter(
     subject: &str,
     history: &History,

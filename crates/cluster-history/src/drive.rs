@@ -60,7 +60,7 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
     let mut ends = SigSet::empty();
     ends.add(Signal::SIGTERM);
     ends.add(Signal::SIGINT);
-    // This comes before the first thread starts, because threads inherit which signals are blocked.
+    // Block the signals before the first thread starts, because threads inherit the signal mask.
     ends.thread_block().context("block signals")?;
     let shared = Shared { enough: AtomicBool::new(false), operations: AtomicU64::new(0), limit: options.operations };
     let shared = &shared;
@@ -258,7 +258,7 @@ impl Driver<'_> {
     }
 }
 
-/// The call that `asked` records. A lock or a conversion waits for `wait_ms` at most.
+/// Builds the request for the call `asked`. A lock or a conversion waits for `wait_ms` at most.
 fn request(asked: Asked, wait_ms: u64) -> anyhow::Result<Request> {
     let (wait_ms, sticky, session, note) = (Some(wait_ms), false, None, String::new());
     Ok(match asked {

@@ -1,4 +1,4 @@
-//! The model of one lock: who may hold it at the same time.
+//! The model of one lock: which owners may hold it at the same time.
 //!
 //! Generations give the order of the grants, so the search only has to place the other events between them.
 //!
@@ -50,7 +50,7 @@ pub enum LockEvent {
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct LockState {
-    /// Other sessions than those in `holders` may have the lock too.
+    /// Sessions that are not in `holders` may hold the lock too.
     unknown_holders: bool,
     generation: u64,
     holders: BTreeMap<Owner, (Mode, u64)>,
@@ -215,8 +215,8 @@ fn add_session(
 ) {
     let operations = &history.operations[range.clone()];
     let mut held: BTreeMap<&str, Mode> = BTreeMap::new();
-    // The calls of a connection take effect in their order. So when a later call has succeeded, this one is certainly
-    // over.
+    // The calls of a connection take effect in order. So a call is certainly over when a later call of the same
+    // connection has succeeded.
     let next_effect = |after: usize| {
         let later = operations[after + 1..].iter().filter_map(|operation| operation.answered.as_ref());
         let effects = later.filter(|(_, answered)| matches!(answered, Answered::Granted { .. } | Answered::Done));

@@ -33,7 +33,7 @@ pub enum Asked {
     Unlock {
         resource: String,
     },
-    /// The client no longer acts on its locks, and closes its connection. There is no answer.
+    /// The client stops using its locks, and closes its connection. There is no answer.
     Close,
     /// Every `Put` in a history has a different value. So a value shows which `Put` wrote it.
     Put {

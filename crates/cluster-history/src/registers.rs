@@ -1,7 +1,7 @@
 //! The model of one key: a register with compare-and-set.
 //!
-//! Revisions give the order of the changes that were answered. A change without an answer has a known revision only if
-//! somebody read its value, because every change writes another value.
+//! Revisions give the order of the changes that were answered. The revision of an unanswered change is known only if a
+//! client read its value. The value identifies the change, because every change writes a different value.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::search::{Model, Op};
 /// An event of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyEvent {
-    /// `revision` is absent if it is unknown.
+    /// A write of the key. `revision` is `None` if it is unknown.
     Put {
         value: String,
         if_revision: Option<u64>,

@@ -1,9 +1,9 @@
 //! Looks for an order of operations that agrees with their times and with a model. An operation takes effect at one
 //! moment between its call and its answer. Without an answer, it takes effect at any moment after its call, or never.
 //!
-//! The algorithm is that of Wing and Gong: it builds the order step by step, and goes back when no operation fits. It
-//! remembers, as Lowe does, which operations had a place and which state they led to, so that it tries no such
-//! combination twice.
+//! The algorithm is that of Wing and Gong: it builds the order step by step, and backtracks when no operation fits. As
+//! in Lowe's version, it caches each set of placed operations together with the resulting state, so that it tries no
+//! such combination twice.
 
 use std::collections::HashSet;
 use std::fmt::Debug;
@@ -30,7 +30,7 @@ pub trait Model {
 /// An operation, prepared for the search.
 #[derive(Debug, Clone)]
 pub struct Op<E> {
-    /// Its index in [`History::operations`](crate::record::History::operations).
+    /// The operation's index in [`History::operations`](crate::record::History::operations).
     pub id: usize,
     pub called: u64,
     pub returned: Option<u64>,
@@ -127,7 +127,7 @@ impl Events {
     }
 }
 
-/// A random number of 128 bits for each operation. The exclusive or of such numbers identifies a set of operations.
+/// A random 128-bit number for each operation. The XOR of these numbers is the hash of a set of operations.
 fn random_number(op: usize) -> u128 {
     let mix = |mut x: u64| {
         x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -198,7 +198,7 @@ pub fn search<M: Model>(ops: &[Op<M::Event>], start: M::State) -> Found<M::State
             set ^= random_number(op);
             events.unplace(op);
             next_ranked -= usize::from(M::rank(&ops[op].event).is_some());
-            // For an eager operation, a later place would not help.
+            // An eager operation is not retried, because a later place in the order would not help.
             if !eager {
                 (late, at) = (optional(op), events.entries[events.places[op].0].next);
                 break;

@@ -223,7 +223,7 @@ fn a_refusal_needs_another_holder_or_waiter() {
         (1, 1, 20, 30, try_lock(Ex), refused(ErrorKind::Busy)),
     ];
     assert_eq!(bad(rows), ["lock r"]);
-    // A client that waited without success may block others until its next successful operation.
+    // A request that timed out may block other clients until its client's next successful operation.
     good(vec![
         (0, 1, 0, 10, lock(Pr), granted(1)),
         (2, 1, 5, 19, lock(Ex), refused(ErrorKind::Timeout)),
