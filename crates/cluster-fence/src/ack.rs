@@ -1,8 +1,8 @@
-//! A person confirms that a node is off.
+//! `--ack`: an administrator confirms that a node is off.
 //!
-//! The confirmation contains the number of one fencing and the number of the node's run. The person sees both numbers
-//! first, and the cluster checks them. So a confirmation that was meant for an earlier failure, or for another node,
-//! has no effect.
+//! The confirmation contains the number of one fencing and the number of the node's run. The administrator sees both
+//! numbers first, and the cluster checks them. So a confirmation that was meant for an earlier failure, or for another
+//! node, has no effect.
 
 use std::io::Write;
 
@@ -13,7 +13,7 @@ use nines_proto::ctl::{Client, ClientError, ErrorKind, FenceOperation, Request, 
 use crate::ask::{confirm, course};
 use crate::{Args, fences};
 
-/// Several nodes are the voters that a host without a majority is to go on without.
+/// Acknowledges that `nodes` are off. Several nodes mean the lost voters that a host without a majority gives up.
 pub fn acknowledge(args: &Args, nodes: &[String]) -> anyhow::Result<Exit> {
     let mut client = Client::connect(args.socket.as_deref())?;
     let confirmed = nodes.iter().map(|node| confirmed(args, &mut client, node)).collect::<anyhow::Result<Vec<_>>>()?;
@@ -21,7 +21,7 @@ pub fn acknowledge(args: &Args, nodes: &[String]) -> anyhow::Result<Exit> {
     for (node, (operation, incarnation)) in nodes.iter().zip(confirmed) {
         let request = Request::FenceAck { node: node.into(), operation, incarnation, newest: args.i_am_the_newest };
         let answer = match client.call(request, None) {
-            // The host has no majority until it has heard of the last node.
+            // The daemon answers "not quorate" until the last lost voter is acknowledged, so this is no error.
             Err(ClientError::Refused(no)) if no.kind == ErrorKind::Inquorate && Some(node) != nodes.last() => {
                 Value::Done {}
             }
@@ -37,7 +37,7 @@ pub fn acknowledge(args: &Args, nodes: &[String]) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// Asks the person, and returns the fencing and the node's run that the answer is about.
+/// Asks the administrator to confirm. Returns the numbers of the confirmed fencing and of the node's run.
 fn confirmed(args: &Args, client: &mut Client, node: &str) -> anyhow::Result<(u64, u64)> {
     let pending = fences(client)?.pending;
     Ok(match chosen(args, node, &pending)? {
@@ -45,8 +45,8 @@ fn confirmed(args: &Args, client: &mut Client, node: &str) -> anyhow::Result<(u6
             confirm(args, node, &statement(operation))?;
             (operation.operation, operation.incarnation)
         }
-        // No fencing of this node is pending, so the person wants this host to go on alone, without a majority. If the
-        // command line names no run of the node, the last one that this host has seen is meant.
+        // No fencing of this node is pending, so the administrator wants this host to go on alone, without a majority.
+        // Without `--incarnation`, the last run of the node that this host has seen is used.
         None => {
             let members = client.status()?.members;
             let member = members.iter().find(|member| member.name == node);
@@ -88,7 +88,7 @@ fn name(operation: &FenceOperation) -> String {
     format!("fencing {} of run {}", operation.short_number(), operation.incarnation)
 }
 
-/// The text that the person has to confirm about a pending fencing.
+/// The text that the administrator has to confirm about a pending fencing.
 fn statement(operation: &FenceOperation) -> String {
     let FenceOperation { node, who, why, asked, .. } = operation;
     let tried = course(operation).map(|state| format!("\n  {state}")).unwrap_or_default();
@@ -100,7 +100,7 @@ fn statement(operation: &FenceOperation) -> String {
     )
 }
 
-/// The text that the person has to confirm on a host that starts alone.
+/// The text that the administrator has to confirm on a host that starts alone.
 fn alone(node: &str, incarnation: u64) -> String {
     format!(
         "{node}: this host has no majority and will go on without {node}.\n{}\n\

@@ -15,7 +15,7 @@ use clap::{Parser, Subcommand};
                       cluster-fence list | history | test NODE [--really] [--yes] | unfence NODE"
 )]
 pub struct Args {
-    /// The node to fence, by its name in cluster.conf; `-- NODE' if that is also the name of a command
+    /// The node to fence, by its name in cluster.conf; write `-- NODE' if a command has the same name
     #[arg(value_name = "NODE")]
     pub operand: Option<String>,
     /// The same as NODE
@@ -27,7 +27,7 @@ pub struct Args {
     /// Stop waiting after this many seconds; the cluster goes on trying
     #[arg(long, value_name = "SECS", conflicts_with = "ack")]
     pub timeout: Option<u64>,
-    /// Confirm that this node, which the cluster wants to fence, is off; with --i-am-the-newest, once for each lost voter
+    /// Confirm that this node, which waits to be fenced, is off; with --i-am-the-newest, repeat for each lost voter
     #[arg(long, value_name = "NODE", conflicts_with_all = ["operand", "node", "why"])]
     pub ack: Vec<String>,
     /// Acknowledge this fencing and no other
@@ -61,7 +61,7 @@ pub enum Command {
     History,
     /// Ask a node's fence devices for its state
     Test {
-        /// Its name in cluster.conf
+        /// The node's name in cluster.conf
         node: String,
         /// Really switch the node off and on, with its first fence method
         #[arg(long)]
@@ -69,7 +69,7 @@ pub enum Command {
     },
     /// Restore a node's power or access, and let it join again if it was kept out
     Unfence {
-        /// Its name in cluster.conf
+        /// The node's name in cluster.conf
         node: String,
     },
 }

@@ -1,4 +1,4 @@
-//! Fences a node, and asks a person to confirm what cannot be undone.
+//! Fences a node, and asks the administrator to confirm actions that cannot be undone.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::sync::mpsc;
@@ -11,7 +11,7 @@ use nines_proto::ctl::{Client, FenceOperation, Request, Value};
 
 use crate::{Args, fences};
 
-/// The pause between two questions about the progress.
+/// The interval at which the progress of the fencing is polled.
 const POLL: Duration = Duration::from_secs(1);
 
 /// Asks the cluster to fence the node, and waits until it is fenced. The progress and the reasons of failed
@@ -24,7 +24,7 @@ pub fn fence(args: &Args, node: &str, why: &str) -> anyhow::Result<Exit> {
     // The request is sent before the thread starts. So the cluster gets it even if the timeout is very short.
     let id = client.ask(request)?;
     thread::spawn(move || {
-        // After a timeout, nobody receives the answer.
+        // After a timeout the receiver is gone, so a failed send is ignored.
         let _ = sender.send(client.wait_for(id, None));
     });
     let until = args.timeout.map(|seconds| Instant::now() + Duration::from_secs(seconds));
@@ -74,7 +74,7 @@ fn fenced(args: &Args, node: &str, answer: &Value) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// Shows `what`, and asks a person to confirm it with the node's name. Without a terminal it needs `--yes`.
+/// Shows `what`, and asks the user to confirm by typing the node's name. Without a terminal, `--yes` is required.
 pub fn confirm(args: &Args, node: &str, what: &str) -> anyhow::Result<()> {
     log(format_args!("{what}"));
     if args.yes {

@@ -86,7 +86,7 @@ fn unfence(args: &Args, node: &str) -> anyhow::Result<Exit> {
     let mut client = Client::connect(args.socket.as_deref())?;
     let held = fences(&mut client)?.nodes.iter().any(|known| known.node == node && known.held);
     if !held && has_no_devices(&mut client, node)? {
-        // cluster-join would do nothing here, but report success.
+        // Report this case here, because cluster-join would do nothing and still report success.
         log(format_args!("{node}: it is not kept out, and cluster.conf has no <unfence> for it: nothing to do"));
         return Ok(Exit::No);
     }

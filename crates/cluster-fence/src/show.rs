@@ -1,4 +1,4 @@
-//! Formats the output: a record a line with tabs between its fields, or a JSON object a line.
+//! Formats the output: one record per line with tabs between its fields, or one JSON object per line.
 
 use nines_cli::record;
 use nines_proto::ctl::{FenceEnd, FenceNode, FenceOperation, FenceTested, Fences, utc};
