@@ -1,5 +1,5 @@
-//! The command line. Options that also exist in flock(1) have the same names here. Commands such as `take` are for what
-//! flock cannot do.
+//! The command line. Options that also exist in flock(1) have the same names here. Commands such as `take` provide the
+//! features that flock lacks.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -67,7 +67,7 @@ pub struct At {
     pub socket: Option<PathBuf>,
 }
 
-/// The owner of a lock that stays when this program has ended.
+/// The owner of a lock that stays held after this program has ended.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("whose").required(true).args(["session", "host"]))]
 pub struct Owner {
@@ -82,7 +82,7 @@ pub struct Owner {
 // What the command line asks for.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run a command while holding a lock; the lock can also have the name of one of these commands
+    /// Run a command while holding a lock; use this form if the lock is named like one of these commands
     #[command(override_usage = "clvm-lock run [OPTIONS] <RESOURCE> -- <COMMAND>...")]
     Run(Run),
     /// Take a lock, and keep it when this program has ended
@@ -107,7 +107,7 @@ pub struct Take {
     shared: bool,
     #[command(flatten)]
     pub ask: Ask,
-    /// The purpose of the lock, shown to those who have to wait for it
+    /// The purpose of the lock, shown to clients that have to wait for it
     #[arg(long, value_name = "TEXT")]
     pub note: Option<String>,
     /// The resource to lock: any name of up to 255 bytes without blanks

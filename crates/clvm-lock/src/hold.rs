@@ -15,7 +15,7 @@ impl Owner {
     }
 }
 
-/// Takes a lock. It is no error if its owner has it already.
+/// Takes a lock. It is not an error if the owner already holds it.
 pub fn take(args: &Take) -> anyhow::Result<Exit> {
     let mut client = Client::connect(args.ask.at.socket.as_deref())?;
     let whose = args.owner.whose();

@@ -37,8 +37,8 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Logs a refused call, and returns its exit status. It is `conflict` if the lock is in use, cannot be granted now or
-/// is not held; otherwise the status of an error.
+/// Logs a refused call, and returns the exit status: `conflict` if the lock is in use, cannot be granted now or is not
+/// held; otherwise the status of an error.
 fn refused(error: ClientError, conflict: u8) -> anyhow::Result<Exit> {
     let ClientError::Refused(failure) = error else { return Err(error.into()) };
     log(format_args!("{failure}"));
@@ -67,7 +67,7 @@ fn lock_and_run(args: &Run) -> anyhow::Result<Exit> {
         let took = asked.elapsed().as_secs_f64();
         log(format_args!("{resource}: {mode} after {took:.6} seconds, generation {}", lock.generation));
     }
-    // From here on, signals are forwarded to the command. Until now, a signal has ended this program as usual.
+    // From here on, signals are forwarded to the command. Before this point, a signal ends this program as usual.
     let watched: Vec<Signal> = run::FORWARDED.into_iter().chain([Signal::SIGCHLD]).collect();
     let signals = nines_sys::proc::signal_fd(&watched)?;
     let mut command = run::command(&args.argv, args.command.as_deref(), resource, &lock, &client)?;
@@ -104,7 +104,7 @@ fn purpose(args: &Run) -> String {
     note(&text)
 }
 
-/// Makes a text fit for a note: one line, not too long.
+/// Turns a text into a lock note: one line of at most `MAX_NOTE` bytes.
 fn note(text: &str) -> String {
     one_line(text, MAX_NOTE)
 }

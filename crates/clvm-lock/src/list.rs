@@ -46,8 +46,8 @@ pub fn list(args: &List) -> anyhow::Result<Exit> {
 fn lines(lock: &LockState) -> impl Iterator<Item = Line<'_>> {
     let resource = lock.resource.as_str();
     let granted = lock.granted.iter().map(move |holder| Line { resource, state: "granted", holder });
-    // A waiting owner may already hold the lock and want another mode. It is recognised by these fields, and its line
-    // then says `converting`.
+    // A waiting owner may already hold the lock and want another mode. Its line then says `converting`. These fields
+    // identify the owner.
     let owner = |holder: &LockHolder| (holder.node.clone(), holder.sticky, holder.session.clone(), holder.note.clone());
     let waiting = lock.waiting.iter().map(move |holder| {
         let converts = lock.granted.iter().any(|has| owner(has) == owner(holder));
@@ -73,7 +73,7 @@ fn object(line: &Line<'_>, now: u64) -> serde_json::Value {
     })
 }
 
-/// The list for people. It is empty if there are no lines.
+/// Formats the list as a table. The result is empty if there are no lines.
 fn table(lines: &[Line<'_>], now: u64) -> String {
     if lines.is_empty() {
         return String::new();

@@ -35,8 +35,8 @@ pub enum Ended {
 
 /// The command, as the shell would start it. Its environment contains facts about the lock.
 ///
-/// `client` is the connection to which the lock belongs. The number of its socket is in the environment too. If this
-/// process is killed, cluster-join uses the number to find the programs that the command has left running.
+/// `client` is the connection to which the lock belongs. The inode number of its socket is in the environment too. If
+/// this process is killed, cluster-join uses the number to find the programs that the command has left running.
 ///
 /// # Errors
 /// The number of the connection cannot be read.
@@ -84,10 +84,10 @@ fn in_foreground() -> bool {
 }
 
 /// Runs `command` until it ends, or until the lock is lost. `lock` is the connection to which the lock belongs.
-/// cluster-join sends nothing over it while the command runs. So if it becomes readable, it has broken, and the lock is
-/// lost.
+/// cluster-join sends nothing over it while the command runs. So a readable connection is a broken connection, and the
+/// lock is lost.
 ///
-/// `signals` has [`FORWARDED`] and SIGCHLD.
+/// `signals` must deliver [`FORWARDED`] and SIGCHLD.
 ///
 /// # Errors
 /// The kernel refuses to poll or wait.
@@ -118,7 +118,7 @@ pub fn run(command: &mut Command, lock: &impl AsFd, signals: &SignalFd) -> anyho
                 signal_to(&child, *signal);
             }
         }
-        // Check this before the lost lock. If both happen at the same moment, the command ended while it had the lock.
+        // Check for the command's exit first: a lock that is lost at the same moment does not count as lost.
         if let Some(status) = child.try_wait().context("wait for the command")? {
             if lost {
                 signal_to(&child, Signal::SIGKILL);
@@ -140,12 +140,12 @@ pub fn run(command: &mut Command, lock: &impl AsFd, signals: &SignalFd) -> anyho
     }
 }
 
-/// Sends a signal to the command's process group. If the command has no group of its own, it gets the signal alone.
+/// Sends a signal to the command's process group, or to the command itself if it has no group of its own.
 fn signal_to(child: &Child, signal: Signal) {
     let Ok(pid) = i32::try_from(child.id()) else { return };
-    // The process group has the number of the command, and keeps it as long as any process is in the group. The command
-    // itself keeps the number only until this program has waited for it. After that, another process may get it.
-    // SIGKILL may be sent that late, so it goes only to the group.
+    // The process group id equals the command's pid, and stays reserved while any process is in the group. The pid
+    // itself is reserved only until this program has waited for the command, and may then be reused. SIGKILL may be
+    // sent that late, so it goes only to the group.
     if killpg(Pid::from_raw(pid), signal).is_err() && signal != Signal::SIGKILL {
         let _ = kill(Pid::from_raw(pid), signal);
     }
