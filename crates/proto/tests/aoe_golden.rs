@@ -17,7 +17,7 @@ const CLIENT: Mac = Mac([2, 0, 0, 0, 0, 2]);
 const OTHER: Mac = Mac([2, 0, 0, 0, 0, 9]);
 const OURS: Address = Address { shelf: Shelf(7), slot: Slot(3) };
 
-/// The frames of a capture: a file header of 24 bytes, then 16 bytes and a frame each.
+/// Reads the frames of a pcap file. The file has a header of 24 bytes, and each frame has a header of 16 bytes.
 fn frames(name: &str) -> Vec<Vec<u8>> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/aoe").join(name);
     let bytes = std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));

@@ -1,4 +1,4 @@
-//! Issue ATA command (command 0, AoEr11 §3.1): the registers of an ATA device in a frame.
+//! The AoE command "Issue ATA command" (command 0, AoEr11 §3.1). Its frame carries the registers of an ATA device.
 
 use zerocopy::IntoBytes;
 
@@ -23,7 +23,7 @@ pub mod op {
     pub const WRITE_EXT: u8 = 0x34;
     /// WRITE DMA EXT.
     pub const WRITE_DMA_EXT: u8 = 0x35;
-    /// SMART; a [`smart`](super::smart) code in the feature register.
+    /// SMART. The feature register has the subcommand, a code from [`smart`](super::smart).
     pub const SMART: u8 = 0xb0;
     /// READ DMA.
     pub const READ_DMA: u8 = 0xc8;
@@ -39,7 +39,7 @@ pub mod op {
     pub const IDENTIFY: u8 = 0xec;
 }
 
-/// The feature register of DATA SET MANAGEMENT: the data in the ranges is no longer needed.
+/// TRIM, in the feature register of DATA SET MANAGEMENT: the data in the listed sector ranges is no longer needed.
 pub const TRIM: u8 = 0x01;
 
 /// SMART's subcommands, in the feature register. Each needs [`KEY`](smart::KEY) in the LBA.
@@ -52,19 +52,19 @@ pub mod smart {
     pub const DISABLE: u8 = 0xd9;
     /// SMART RETURN STATUS.
     pub const RETURN_STATUS: u8 = 0xda;
-    /// LBA 8 to 23 of every request, and of a healthy disk's answer to RETURN STATUS.
+    /// Bits 8 to 23 of the LBA in every SMART request, and in a healthy disk's answer to RETURN STATUS.
     pub const KEY: [u8; 2] = [0x4f, 0xc2];
-    /// LBA 8 to 23 of a failing disk's answer to RETURN STATUS.
+    /// Bits 8 to 23 of the LBA in a failing disk's answer to RETURN STATUS.
     pub const FAILING: [u8; 2] = [0xf4, 0x2c];
 }
 
 /// Status register bits.
 pub mod status {
-    /// Ready for a command.
+    /// The device is ready for a command.
     pub const READY: u8 = 0x40;
     /// The device itself failed.
     pub const FAULT: u8 = 0x20;
-    /// The error register has the reason.
+    /// The command failed, and the error register has the reason.
     pub const ERROR: u8 = 0x01;
 }
 
@@ -101,12 +101,12 @@ pub struct Registers {
     pub count: u8,
     /// Offset 27: an [`op`] in a request, [`status`] bits in an answer.
     pub command_status: u8,
-    /// Offset 28: least significant byte first.
+    /// Offset 28: the sector number (LBA), least significant byte first.
     pub lba: [u8; 6],
 }
 
 impl Registers {
-    /// IDENTIFY DEVICE, which every disk answers with a sector about itself.
+    /// The registers for IDENTIFY DEVICE. Every disk answers this command with a sector that describes the disk.
     pub const IDENTIFY: Self =
         Self { flags: 0, feature_error: 0, count: 1, command_status: op::IDENTIFY, lba: [0, 0, 0, 0xa0, 0, 0] };
 
@@ -135,7 +135,7 @@ impl Registers {
         put(&self.raw(), out, "ATA registers")
     }
 
-    /// The argument of a message with these registers and this data.
+    /// Builds the argument of an AoE message: these registers, followed by `data`.
     #[must_use]
     pub fn with_data(&self, data: &[u8]) -> Vec<u8> {
         [self.raw().as_bytes(), data].concat()

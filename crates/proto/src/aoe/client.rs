@@ -63,7 +63,7 @@ impl Client {
     }
 }
 
-/// The targets' sockets in `folder`, sorted by name. A folder that does not exist has none.
+/// Lists the targets' sockets in `folder`, sorted by name. The list is empty if the folder does not exist.
 ///
 /// # Errors
 /// The folder cannot be read.

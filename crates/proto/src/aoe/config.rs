@@ -45,7 +45,7 @@ impl From<Action> for u8 {
     }
 }
 
-/// The argument of a query.
+/// Builds the argument (the bytes after the AoE header) of a config query.
 ///
 /// # Errors
 /// The string is too long.
@@ -67,14 +67,14 @@ pub struct Config<'a> {
     pub sectors: u8,
     /// Offset 29, high four bits: the protocol version the target speaks.
     pub version: u8,
-    /// At offset 29 of the frame, in the low four bits.
+    /// Offset 29, low four bits: what to do with the config string.
     pub action: Action,
-    /// Offset 32: any bytes.
+    /// Offset 32: the config string, which may contain any bytes.
     pub string: &'a [u8],
 }
 
 impl<'a> Config<'a> {
-    /// Bytes before the string.
+    /// The length in bytes of the fixed fields before the config string.
     pub const LENGTH: usize = size_of::<raw::Config>();
 
     /// Parses a message's argument.

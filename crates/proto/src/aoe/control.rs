@@ -23,8 +23,8 @@ pub enum Request {
         #[serde(default)]
         export: Option<String>,
     },
-    /// Ignore everything this host sends from now on. The answer comes once none of its earlier
-    /// requests can touch a disk any more.
+    /// Ignore all further frames of the host `mac`. The target answers when none of that host's earlier requests can
+    /// reach a disk any more.
     Deny {
         /// The export's address. `None` means all exports, also those that are added later.
         export: Option<String>,
@@ -38,7 +38,7 @@ pub enum Request {
         /// The host's Ethernet address.
         mac: String,
     },
-    /// Answer once every request that has arrived until now is done.
+    /// Wait for the queued AoE requests: the target answers when all that have arrived so far are finished.
     Settle {
         /// The export's address. `None` means all exports.
         export: Option<String>,
@@ -64,15 +64,15 @@ pub enum Answer {
     Done,
     /// The answer to [`Request::Exports`].
     Exports {
-        /// Sorted by address.
+        /// The exports that are served, sorted by address.
         exports: Vec<Export>,
-        /// Sorted by address.
+        /// The exports that are not served because they have the wrong disk, sorted by address.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         refused: Vec<Refused>,
     },
     /// The answer to [`Request::Statistics`].
     Statistics {
-        /// Sorted by address.
+        /// The counters of each export, sorted by address.
         exports: Vec<statistics::Export>,
         /// Every interface that the target uses.
         interfaces: Vec<statistics::Interface>,
@@ -80,7 +80,7 @@ pub enum Answer {
     /// The request was refused or not understood, and nothing changed. Or the change was made, but could not be saved
     /// in the state folder.
     Error {
-        /// Why.
+        /// The reason, as a message for people.
         error: String,
     },
 }
@@ -88,25 +88,25 @@ pub enum Answer {
 /// An export, as the answer to [`Request::Exports`] describes it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Export {
-    /// Such as `e7.3`.
+    /// The export's AoE address, such as `e7.3`.
     pub export: String,
     /// The file or block device.
     pub path: String,
-    /// The interfaces it is served on.
+    /// The network interfaces on which the export is served.
     pub interfaces: Vec<String>,
-    /// Its size, in sectors of 512 bytes.
+    /// The export's size, in sectors of 512 bytes.
     pub sectors: u64,
     /// Writes are refused.
     pub read_only: bool,
     /// Writes are answered before they are durable.
     pub write_back: bool,
-    /// How many messages it can queue.
+    /// How many AoE messages the export can queue.
     pub buffers: u16,
-    /// The mask list: hosts that are served. When empty, every host is.
+    /// The mask list: the hosts that are served. If the list is empty, every host is served.
     pub mask: Vec<String>,
-    /// Hosts that have reserved it.
+    /// The hosts that have reserved the export.
     pub reserved: Vec<String>,
-    /// Hosts that are denied.
+    /// The hosts whose frames are ignored because of [`Request::Deny`].
     pub denied: Vec<String>,
     /// The config string, in hexadecimal.
     pub config: String,
@@ -115,15 +115,15 @@ pub struct Export {
     pub doubles: Vec<String>,
 }
 
-/// An export that is not served, because its disk is not the physical volume that the address had before.
+/// An export that is not served, because its disk is not the LVM physical volume that was at this address before.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refused {
-    /// Such as `e7.3`.
+    /// The export's AoE address, such as `e7.3`.
     pub export: String,
     /// The file or block device.
     pub path: String,
-    /// The physical volume that the address had.
+    /// The identity of the physical volume that was at this address before.
     pub expected: String,
-    /// The physical volume that is there. `None`: the disk has no label.
+    /// The identity of the physical volume that is there now. `None`: the disk has no LVM label.
     pub found: Option<String>,
 }

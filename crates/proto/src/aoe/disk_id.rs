@@ -1,9 +1,9 @@
 //! The identity of the disk behind a target. Two targets that answer at one address may be two paths to one disk, which
 //! is fine. If they have two disks, a host writes some data to one disk and some to the other.
 //!
-//! The serial number does not show which case it is: it is cut after 20 characters, often within the host's name. So
-//! aoe-vblade puts an identity into the vendor-specific words of IDENTIFY DEVICE, and into the config query with which
-//! it looks for other targets at its own address.
+//! The serial number cannot tell these cases apart: it is cut after 20 characters, often within the host's name. So
+//! aoe-vblade puts an identity into the vendor-specific words of IDENTIFY DEVICE, and into the config query that it
+//! sends to find other targets at its own address.
 
 /// The prefix of the config string in the query with which a target looks for other targets at its address.
 const CLAIM: &[u8; 8] = b"aoe-disk";
@@ -23,21 +23,21 @@ impl DiskId {
                 hash = (hash ^ u128::from(*byte)).wrapping_mul(PRIME);
             }
         }
-        // 0 stands for a sector without an identity.
+        // Avoid 0, which in an IDENTIFY sector means that there is no identity.
         Self(hash.max(1))
     }
 
-    /// The number that stands for the identity in a sector.
+    /// The identity as the number that is stored in an IDENTIFY sector.
     pub(super) fn number(self) -> u128 {
         self.0
     }
 
-    /// Returns the identity that has this number. `None`: the sector has no identity.
+    /// Converts the number from an IDENTIFY sector. `None`: the number is 0, so the sector has no identity.
     pub(super) fn from_number(number: u128) -> Option<Self> {
         (number != 0).then_some(Self(number))
     }
 
-    /// The config string of the query with which the disk's target looks for others at its address.
+    /// The config string with this identity. A target sends it in a query to find other targets at its own address.
     #[must_use]
     pub fn claim(self) -> [u8; 24] {
         let mut string = [0; 24];

@@ -25,7 +25,7 @@ impl Slot {
     pub const ALL: Self = Self(0xff);
 }
 
-/// Where a target is: `e7.3` is shelf 7, slot 3.
+/// The AoE address of a target: `e7.3` is shelf 7, slot 3.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Address {
     /// AoE's major address.
@@ -62,9 +62,9 @@ impl fmt::Display for Address {
 pub struct Flags(pub u8);
 
 impl Flags {
-    /// R: an answer.
+    /// The R flag: the message is an answer.
     pub const RESPONSE: Self = Self(0x08);
-    /// E: the answer is a refusal, and its error byte has the reason.
+    /// The E flag: the request was refused, and the error byte has the reason.
     pub const ERROR: Self = Self(0x04);
 
     /// Whether all of these bits are set.
@@ -97,7 +97,7 @@ pub enum Command {
     Mask,
     /// 3: read or set the list of addresses that may use the disk.
     Reserve,
-    /// Unassigned, or a vendor's (F0h and above).
+    /// An unassigned command, or a vendor-specific one (F0h and above).
     Other(u8),
 }
 
@@ -137,35 +137,35 @@ pub enum Code {
     Unavailable = 3,
     /// A config string is set already.
     ConfigPresent = 4,
-    /// Another protocol version.
+    /// The target does not support the request's protocol version.
     UnsupportedVersion = 5,
     /// Another host has reserved the target.
     Reserved = 6,
 }
 
-/// A message without its argument.
+/// The Ethernet and AoE header: the part of a message before the command's argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
-    /// At offset 0 of the frame.
+    /// Offset 0: the receiver's Ethernet address.
     pub destination: Mac,
-    /// Offset 6: the address that mask and reserve lists are checked against.
+    /// Offset 6: the sender's Ethernet address. Mask and reserve lists are checked against it.
     pub source: Mac,
-    /// At offset 14 of the frame, in the high four bits.
+    /// Offset 14, high four bits: the protocol version.
     pub version: u8,
-    /// At offset 14 of the frame, in the low four bits.
+    /// Offset 14, low four bits: the response and error flags.
     pub flags: Flags,
     /// Offset 15: a [`Code`] when the E flag is set.
     pub error: u8,
-    /// At offsets 16 and 18 of the frame.
+    /// Offsets 16 and 18: the target's shelf and slot.
     pub address: Address,
-    /// At offset 19 of the frame.
+    /// Offset 19: the AoE command.
     pub command: Command,
     /// Offset 20: a number that the answer repeats. Linux's driver keeps bit 31 clear, its user tools set it.
     pub tag: u32,
 }
 
 impl Header {
-    /// Bytes of a header; the command's argument follows.
+    /// The length of a header in bytes. The command's argument follows the header.
     pub const LENGTH: usize = size_of::<raw::Header>();
 
     /// Splits a frame into header and argument. The caller must check version and flags.
@@ -217,8 +217,8 @@ impl Header {
         }
     }
 
-    /// The header of the answer from the target `address` at `source`. It repeats the request's
-    /// sender, command and tag, and nothing else.
+    /// Builds the header of the answer to this request. `source` and `address` are the target's Ethernet and AoE
+    /// addresses. Only the sender, the command and the tag are taken from the request.
     #[must_use]
     pub fn answer(&self, source: Mac, address: Address) -> Self {
         Self {

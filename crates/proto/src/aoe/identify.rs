@@ -16,7 +16,7 @@ const FIRMWARE: usize = 23;
 const MODEL: usize = 27;
 /// The bytes of words 129-136, which are vendor-specific. aoe-vblade puts the disk's identity there.
 const DISK: Range<usize> = 258..274;
-/// The sector has an identity only if the model name begins with this.
+/// The words in [`DISK`] hold a disk identity only if the model name begins with this prefix.
 const VENDOR: &str = "fivenines";
 /// The largest sector count of the 28-bit commands.
 const MAX_LBA28: u64 = 0x0fff_ffff;
@@ -53,24 +53,24 @@ pub enum Trim {
     Zeroes,
 }
 
-/// What a target tells about its disk.
+/// The properties of a disk that a target reports in its answer to IDENTIFY DEVICE.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity<'a> {
-    /// Words 10-19, at most 20 bytes of printable ASCII; the rest is cut off.
+    /// Words 10-19: the serial number, at most 20 bytes of printable ASCII. The rest is cut off.
     pub serial: &'a str,
-    /// Words 23-26, 8 bytes.
+    /// Words 23-26: the firmware version, 8 bytes.
     pub firmware: &'a str,
-    /// Words 27-46, 40 bytes.
+    /// Words 27-46: the model name, 40 bytes.
     pub model: &'a str,
-    /// Words 60-61 and 100-103.
+    /// Words 60-61 and 100-103: the disk's size in sectors.
     pub sectors: u64,
-    /// Words 82 and 85: a power cut may undo writes that were answered since the last FLUSH.
+    /// Words 82 and 85: the disk has a volatile write cache, so a power cut may lose writes since the last FLUSH.
     pub write_cache: bool,
-    /// Word 106: logical sectors in a physical one, as a power of two.
+    /// Word 106: the base-2 logarithm of the number of logical sectors in a physical sector.
     pub physical_exponent: u8,
-    /// Word 217.
+    /// Word 217: whether the medium rotates. Only `Some(false)` is reported.
     pub rotating: Option<bool>,
-    /// Words 69, 105 and 169.
+    /// Words 69, 105 and 169: whether the disk has TRIM, and what trimmed sectors read as.
     pub trim: Trim,
 }
 
@@ -118,7 +118,7 @@ impl Identity<'_> {
             *word = (name >> (48 - 16 * at)) as u16;
         }
         if self.trim != Trim::None {
-            // Each command has at most one sector of ranges, because every frame has room for that.
+            // Allow one sector of TRIM ranges in each command, because every frame has room for one sector.
             (words[105], words[169]) = (1, 1);
         }
         if self.rotating == Some(false) {
@@ -145,14 +145,14 @@ fn seal(sector: &mut Sector) {
     sector[511] = sum(&sector[..511]).wrapping_neg();
 }
 
-/// What an initiator reads from the sector.
+/// The properties of a disk that an initiator reads from an IDENTIFY sector.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identified {
-    /// Without its padding.
+    /// The serial number, without padding.
     pub serial: String,
-    /// Without its padding.
+    /// The firmware version, without padding.
     pub firmware: String,
-    /// Without its padding.
+    /// The model name, without padding.
     pub model: String,
     /// The size for 48-bit commands if the disk has them, else for 28-bit commands.
     pub sectors: u64,
@@ -162,15 +162,15 @@ pub struct Identified {
     pub write_cache: bool,
     /// The disk has SMART commands and they are enabled.
     pub smart: bool,
-    /// Logical sectors in a physical one, as a power of two.
+    /// The base-2 logarithm of the number of logical sectors in a physical sector.
     pub physical_exponent: u8,
-    /// Words 108-111.
+    /// The disk's world wide name from words 108-111, if it has one.
     pub world_wide_name: Option<u64>,
     /// What TRIM does.
     pub trim: Trim,
     /// The disk's identity, if its target is aoe-vblade.
     pub disk: Option<DiskId>,
-    /// `None` when the sector has no checksum.
+    /// Whether the sector's checksum is correct. `None`: the sector has no checksum.
     pub checksum_valid: Option<bool>,
 }
 
@@ -230,8 +230,8 @@ impl Identified {
     }
 }
 
-/// A locally assigned name (NAA 3). It is the 64-bit FNV-1a hash of the serial number, without the hash's four highest
-/// bits. So a disk has the same name on every host and after every restart.
+/// Makes a locally assigned world wide name (NAA 3): the 64-bit FNV-1a hash of the serial number, without its four
+/// highest bits. So a disk has the same name on every host and after every restart.
 #[must_use]
 pub fn world_wide_name(serial: &str) -> u64 {
     let hash = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
@@ -242,7 +242,7 @@ fn sum(bytes: &[u8]) -> u8 {
     bytes.iter().fold(0, |sum: u8, byte| sum.wrapping_add(*byte))
 }
 
-/// Writes a string as ATA has it: filled with spaces, and with the first character in the high byte of each word.
+/// Writes a string in ATA's format: padded with spaces, and with the first character in the high byte of each word.
 fn put_text(words: &mut [u16], text: &str) {
     let mut bytes = text.bytes().map(|byte| if (0x20..0x7f).contains(&byte) { byte } else { b'?' });
     for word in words {

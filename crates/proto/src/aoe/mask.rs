@@ -34,7 +34,7 @@ impl From<Action> for u8 {
     }
 }
 
-/// Why an edit stopped. This is at offset 26 of an answer, which is 0 if the edit did not stop.
+/// Why an edit of the mask list stopped. The code is at offset 26 of the answer; 0 there means success.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum EditError {
@@ -42,7 +42,7 @@ pub enum EditError {
     Unspecified = 1,
     /// A directive has an unassigned verb.
     BadDirective = 2,
-    /// No room for another address.
+    /// The mask list has no room for another address.
     Full = 3,
 }
 
@@ -93,7 +93,7 @@ pub struct Directive {
 /// A mask message's argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mask<'a> {
-    /// At offset 25 of the frame.
+    /// Offset 25: whether the list is read or edited.
     pub action: Action,
     /// Offset 26: an [`EditError`], or 0.
     pub error: u8,
@@ -103,9 +103,9 @@ pub struct Mask<'a> {
 }
 
 impl<'a> Mask<'a> {
-    /// Bytes before the directives.
+    /// The length in bytes of the fixed fields before the directives.
     pub const LENGTH: usize = size_of::<raw::Mask>();
-    /// Bytes of a directive.
+    /// The length of a directive in bytes.
     pub const DIRECTIVE: usize = size_of::<raw::Directive>();
 
     /// Parses a message's argument. [`directives`](Self::directives) checks whether all directives are

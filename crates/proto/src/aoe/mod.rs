@@ -29,7 +29,7 @@ pub const VERSION: u8 = 1;
 /// The shortest Ethernet frame, without its checksum. Shorter answers are padded to this length,
 /// because virtual interfaces do not pad them and initiators discard shorter frames.
 pub const MIN_FRAME: usize = 60;
-/// Bytes in a sector of the protocol, also for disks with larger sectors.
+/// The sector size of the AoE protocol, in bytes. It is the same for disks with larger sectors.
 pub const SECTOR: usize = 512;
 /// The longest config string (AoEr11 §3.2).
 pub const MAX_CONFIG: usize = 1024;
@@ -50,15 +50,15 @@ pub enum Malformed {
     /// A frame of another protocol.
     #[error("EtherType {0:#06x}, not AoE's 0x88a2")]
     EtherType(u16),
-    /// A config string over [`MAX_CONFIG`].
+    /// The config string is longer than [`MAX_CONFIG`].
     #[error("config string of {0} bytes, more than 1024")]
     ConfigLength(usize),
     /// More directives or addresses than the count byte can express.
     #[error("{part}: {count} entries, more than 255")]
     Count {
-        /// Which list.
+        /// The name of the list that is too long.
         part: &'static str,
-        /// Its length.
+        /// The number of entries in the list.
         count: usize,
     },
 }
@@ -84,7 +84,7 @@ pub fn pad(frame: &mut [u8], length: usize) -> usize {
     length.max(MIN_FRAME)
 }
 
-/// Takes a part of a known type from the front of `bytes`. Returns the part and the rest.
+/// Splits a structure of type `T` off the front of `bytes`, and returns it with the rest. `part` names it in errors.
 fn split<'a, T>(bytes: &'a [u8], part: &'static str) -> Result<(&'a T, &'a [u8]), Malformed>
 where
     T: zerocopy::FromBytes + zerocopy::KnownLayout + zerocopy::Immutable + zerocopy::Unaligned,
@@ -92,7 +92,7 @@ where
     T::ref_from_prefix(bytes).map_err(|_| Malformed::Short { part, need: size_of::<T>(), have: bytes.len() })
 }
 
-/// Writes a part to the front of `out` and returns the rest.
+/// Writes `value` to the front of `out` and returns the rest of `out`. `part` names the value in errors.
 fn put<'a, T>(value: &T, out: &'a mut [u8], part: &'static str) -> Result<&'a mut [u8], Malformed>
 where
     T: zerocopy::IntoBytes + zerocopy::Immutable,

@@ -1,4 +1,4 @@
-//! A question to targets, from a host or from another target, and the frame that carries it.
+//! An AoE request that a host or another target sends to targets, and the frame that carries it.
 
 use super::{Address, Command, Flags, Header, MIN_FRAME, VERSION};
 use crate::mac::Mac;
@@ -19,7 +19,7 @@ pub struct Question<'a> {
 }
 
 impl Question<'_> {
-    /// The frame with which the interface `source` sends it, padded to the shortest frame.
+    /// Builds the request's frame, with `source` as the sender. A short frame is padded to Ethernet's minimum.
     #[must_use]
     pub fn frame(&self, source: Mac) -> Vec<u8> {
         let header = Header {

@@ -41,15 +41,15 @@ impl From<Action> for u8 {
 /// A reserve message's argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reserve<'a> {
-    /// At offset 24 of the frame.
+    /// Offset 24: whether the list is read or replaced.
     pub action: Action,
     macs: &'a [[u8; 6]],
 }
 
 impl<'a> Reserve<'a> {
-    /// Bytes before the addresses.
+    /// The length in bytes of the fixed fields before the addresses.
     pub const LENGTH: usize = size_of::<raw::Reserve>();
-    /// Bytes of an address.
+    /// The length of an address in bytes.
     pub const ENTRY: usize = 6;
 
     /// Parses a message's argument. Bytes after the list are Ethernet's padding.

@@ -5,11 +5,11 @@ use serde::{Deserialize, Serialize};
 /// The counters of one export.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Export {
-    /// Such as `e7.3`.
+    /// The export's AoE address, such as `e7.3`.
     pub export: String,
     /// Writes are answered before they are durable.
     pub write_back: bool,
-    /// Frames addressed to it.
+    /// Frames addressed to this export.
     pub frames: u64,
     /// Reads, writes, flushes and trims that have failed on the disk.
     pub disk_errors: u64,
@@ -17,7 +17,7 @@ pub struct Export {
     pub malformed: u64,
     /// Frames from hosts not on the mask list.
     pub masked: u64,
-    /// Frames from hosts that are denied everything.
+    /// Frames from denied hosts, which the export ignores.
     pub denied: u64,
     /// Config queries that got no answer because the config string did not match.
     pub tests_failed: u64,
@@ -25,7 +25,7 @@ pub struct Export {
     pub too_long: u64,
     /// The sums over all clients.
     pub all: Client,
-    /// Each client by itself.
+    /// The counters of each client.
     pub clients: Vec<Client>,
     /// Other targets that answer at this address with a different disk.
     #[serde(default)]
@@ -50,7 +50,7 @@ pub struct Client {
     pub flushes: u64,
     /// Trims carried out.
     pub trims: u64,
-    /// Requests that need no disk.
+    /// Requests that were answered without disk I/O.
     pub others: u64,
     /// Requests that failed because the disk failed.
     pub errors: u64,
@@ -81,16 +81,16 @@ pub struct Latency {
     pub p99_ns: u64,
     /// The 99.9th percentile.
     pub p999_ns: u64,
-    /// The longest.
+    /// The highest latency.
     pub max_ns: u64,
 }
 
 /// The counters of one interface.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interface {
-    /// Its name.
+    /// The interface's name.
     pub interface: String,
-    /// It is up and has a carrier.
+    /// The interface is up and has a carrier.
     pub running: bool,
     /// The largest payload of a frame; 0 when the interface is gone.
     pub mtu: u64,

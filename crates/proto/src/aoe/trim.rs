@@ -1,6 +1,6 @@
 //! The data of DATA SET MANAGEMENT with TRIM (ATA8-ACS2 §7.10): the ranges of sectors to discard.
 
-/// Bytes of an entry.
+/// The length of an encoded range in bytes.
 pub const ENTRY: usize = 8;
 
 /// A range of sectors.
@@ -20,7 +20,7 @@ impl Range {
     }
 }
 
-/// The entries as they lie in a frame: 48 bits of sector and 16 of length, least byte first.
+/// The encoded ranges in a frame. Each has a 48-bit sector number and a 16-bit length, in little endian.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ranges<'a>(&'a [[u8; ENTRY]]);
 

@@ -20,9 +20,9 @@ pub struct Call {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "kebab-case")]
 pub enum Request {
-    /// Members, quorum and what the cluster waits for. Every daemon answers it, also without a quorum.
+    /// Report the members, the quorum and what the cluster waits for. This works without a quorum too.
     Status,
-    /// Every lock that somebody holds or waits for, as this host last saw it.
+    /// List all locks that are held or waited for, as this host last saw them.
     Locks,
     /// Take a lock. The answer comes once it is granted, and has its generation.
     Lock {
@@ -36,14 +36,14 @@ pub enum Request {
         /// a sticky lock that this host holds in the same mode returns the same generation.
         #[serde(default)]
         sticky: bool,
-        /// Divides the sticky locks of this host among several owners: two sessions are two owners.
+        /// The name of a group of this host's sticky locks. Each session counts as a separate lock owner.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         session: Option<String>,
-        /// Shown to every client that is refused because of this lock, such as a pid and a command.
+        /// A text about the holder, such as a pid and a command. Clients that are refused because of this lock see it.
         #[serde(default)]
         note: String,
     },
-    /// Change the mode of a lock that this connection holds or, with `sticky`, this host.
+    /// Change the mode of a lock that this connection holds. With `sticky`, change a lock that this host holds.
     Convert {
         resource: String,
         mode: Mode,
@@ -68,16 +68,16 @@ pub enum Request {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         value: Option<String>,
     },
-    /// Offer a sticky lock to the host `to`. This host keeps it until the other one accepts.
+    /// Offer a sticky lock to the host `to`. This host keeps the lock until `to` accepts the offer.
     Offer { resource: String, to: String },
     /// Become the owner of a sticky lock offered to this host. The mode stays, the generation grows.
     Accept { resource: String, offer: u64 },
     /// Withdraw an offer. Fails with [`ErrorKind::NotHeld`] if it was accepted before.
     Retract { resource: String, offer: u64 },
-    /// Cancel the call `call` of this connection while it waits. That call is then answered with
-    /// [`ErrorKind::Cancelled`], unless it was decided before.
+    /// Cancel a waiting call of this connection; `call` is its id. That call is then answered with
+    /// [`ErrorKind::Cancelled`], unless it has already succeeded or failed.
     Cancel { call: u64 },
-    /// Set a key. With `if_revision`, only if the key has this revision. 0 means that there must be no such key.
+    /// Set a key. With `if_revision`, set it only if it has this revision; 0 means that the key must not exist.
     Put {
         key: String,
         value: String,
@@ -127,7 +127,7 @@ pub enum Request {
         #[serde(default)]
         newest: bool,
     },
-    /// Ask a node's fence devices for the node's status. With `really`, they switch it off and on.
+    /// Ask a node's fence devices for the node's power status. With `really`, power-cycle the node.
     FenceTest {
         node: String,
         #[serde(default)]
@@ -280,7 +280,7 @@ pub struct Failure {
 pub enum ErrorKind {
     /// The line is not a call, or a field is out of range.
     Invalid,
-    /// The members have no majority of the votes. Nothing is granted until they have.
+    /// The cluster has no quorum. No lock is granted until the members have a majority of the votes again.
     Inquorate,
     /// The lock is in use and the caller did not want to wait.
     Busy,
@@ -294,7 +294,7 @@ pub enum ErrorKind {
     Denied,
     /// The call was cancelled.
     Cancelled,
-    /// A key has another revision, or a configuration another version, than the caller expected.
+    /// The key's revision, or the configuration's version, is not the one that the caller expected.
     Changed,
     /// The requested data is no longer stored.
     Gone,

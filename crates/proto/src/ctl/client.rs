@@ -17,9 +17,9 @@ mod steer;
 
 pub use locks::{Granted, Whose};
 
-/// How often [`Client::snapshot`] reads everything again.
+/// The maximum number of attempts of [`Client::snapshot`] to get consistent answers.
 const LOOKS: u32 = 5;
-/// Time limit of calls that do not wait for anybody: `cluster-join` answers them in milliseconds, or refuses them.
+/// The timeout for calls that wait for no other client. `cluster-join` answers or refuses them within milliseconds.
 const ANSWER: Duration = Duration::from_secs(10);
 
 /// One connection to `cluster-join`. Dropping it releases the locks taken over it, except sticky ones.
@@ -80,7 +80,7 @@ impl ClientError {
 }
 
 impl Client {
-    /// `socket`, or else `$CLUSTER_SOCKET`, or else [`SOCKET`].
+    /// Returns the path of the control socket: `socket` if given, otherwise `$CLUSTER_SOCKET`, otherwise [`SOCKET`].
     #[must_use]
     pub fn path(socket: Option<&Path>) -> PathBuf {
         let named = socket.map(Path::to_path_buf).or_else(|| std::env::var_os("CLUSTER_SOCKET").map(PathBuf::from));
@@ -135,8 +135,8 @@ impl Client {
         Result::from(answer.outcome).map_err(ClientError::Refused)
     }
 
-    /// Cancels the request `id` while it waits. Its answer is then [`super::ErrorKind::Cancelled`],
-    /// unless it was decided before.
+    /// Cancels the waiting request `id`. Its answer is then [`super::ErrorKind::Cancelled`], unless it has already
+    /// succeeded or failed.
     ///
     /// # Errors
     /// As [`Client::ask`].
@@ -198,7 +198,7 @@ impl Client {
         loop {
             let (_, entries) = self.keys(prefix, true)?;
             let locks = self.locks()?;
-            // The status comes last: if a lock is free because its host has left, the status must say that it has left.
+            // Read the status last. Then, if a lock is free because its host has left, the status shows that too.
             let status = self.status()?;
             look += 1;
             if look == LOOKS || former.applied == status.applied {

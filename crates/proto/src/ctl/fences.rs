@@ -14,18 +14,18 @@ pub struct Fences {
 /// The fencing of one run of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FenceOperation {
-    /// The number of the operation, which is never used again in this cluster. An acknowledgement has to name it.
+    /// The operation's number, which is never reused in this cluster. A manual acknowledgement must give it.
     pub operation: u64,
     /// The node's name.
     pub node: String,
     /// The run of the node that is fenced. 0 if the cluster has never seen the node.
     pub incarnation: u64,
-    /// Who asked and why.
+    /// Who requested the fencing. The field `why` has the reason.
     pub who: String,
     pub why: String,
-    /// When it was asked for, in seconds since 1970.
+    /// When the fencing was requested, in seconds since 1970.
     pub asked: u64,
-    /// How often all methods failed.
+    /// How many attempts have failed. Each attempt tries all fence methods.
     pub attempts: u32,
     /// The last thing that happened: `agent fence_x exited 1: ...`, `waiting 4 s for the watchdog`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -33,7 +33,7 @@ pub struct FenceOperation {
     /// When the operation ended, in seconds since 1970. Absent while it is pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<u64>,
-    /// How it ended; absent while pending.
+    /// How the operation ended. Absent while it is pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<FenceEnd>,
 }
@@ -48,9 +48,9 @@ pub enum FenceEnd {
     Watchdog,
     /// A person confirmed that the node is off.
     Acknowledged { who: String },
-    /// The node came back in another boot, which proves that the fenced run is over.
+    /// The node came back with a new boot id, which proves that the fenced run has ended.
     Returned,
-    /// Not needed any more: the node came back before an agent ran, or nothing waits for the fencing.
+    /// The fencing is no longer needed: the node came back before an agent ran, or nothing waits for the fencing.
     Void,
 }
 
@@ -58,7 +58,7 @@ pub enum FenceEnd {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FenceNode {
     pub node: String,
-    /// `method: device (agent)`, in the order in which they are tried.
+    /// The node's fence methods as `method: device (agent)`, in the order in which they are tried.
     pub methods: Vec<String>,
     /// After how many seconds the node's watchdog has certainly reset it. Absent without a watchdog.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -73,7 +73,7 @@ pub struct FenceNode {
 }
 
 impl FenceNode {
-    /// Whether the node has no fence device. `is_person` tells the agents that stand for a person.
+    /// Whether the node can only be fenced manually. `is_person` says whether an agent stands for manual fencing.
     #[must_use]
     pub fn is_by_hand(&self, is_person: fn(&str) -> bool) -> bool {
         let agent =
@@ -81,7 +81,7 @@ impl FenceNode {
         self.methods.iter().flat_map(|method| method.split(", ")).all(agent)
     }
 
-    /// `held`, `armed` or `-`, for a table.
+    /// The node's state as a word for a table: `held`, `armed` or `-`.
     #[must_use]
     pub fn state(&self) -> &'static str {
         match (self.held, self.armed) {
@@ -106,8 +106,8 @@ pub struct FenceTested {
 }
 
 impl FenceOperation {
-    /// The number that a person types: `operation` without bit 52. That bit marks a fencing that a two-node cluster has
-    /// decided outside the log.
+    /// The operation's number as an administrator types it: without bit 52. That bit marks a fencing that a two-node
+    /// cluster has decided outside the log.
     #[must_use]
     pub fn short_number(&self) -> u64 {
         self.operation & !(1 << 52)

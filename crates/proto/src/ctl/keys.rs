@@ -14,7 +14,7 @@ pub enum KeyOwner {
     /// The whole cluster: the key stays until somebody deletes it.
     #[default]
     Cluster,
-    /// This host: the key is deleted once the host's boot is certainly over.
+    /// This host: the key is deleted when the host is known to be off or rebooted.
     Host,
     /// This connection: the key is deleted when it closes.
     Connection,
@@ -27,7 +27,7 @@ pub struct KeyEntry {
     pub value: String,
     /// The revision of the key's last change. Each change of any key has a larger revision than the one before.
     pub revision: u64,
-    /// The node that a key of a host or a connection belongs to.
+    /// The node that owns the key, if the owner is a host or a connection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
 }
@@ -37,15 +37,15 @@ pub struct KeyEntry {
 pub struct KeyEvent {
     pub key: String,
     pub revision: u64,
-    /// Absent if the key was deleted.
+    /// The key's new value. Absent if the key was deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
 }
 
-/// A decision that matters to an administrator. It is committed before it takes effect.
+/// An audit log entry: a decision that matters to an administrator. It is committed before it takes effect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditRecord {
-    /// The number of the record. Each record has the next number.
+    /// The record's sequence number, which grows by one with each record.
     pub number: u64,
     /// Seconds since 1970.
     pub time: u64,
@@ -54,12 +54,12 @@ pub struct AuditRecord {
     pub kind: String,
     /// What the record is about, in most cases a node's name.
     pub subject: String,
-    /// Who decided or asked for it: `leader n1`, `uid 0 on n2`.
+    /// Who made or requested the decision, such as `leader n1` or `uid 0 on n2`.
     pub who: String,
     pub why: String,
 }
 
-/// One configuration of the cluster, in force or earlier.
+/// One version of the cluster's configuration: the current one or an earlier one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfEntry {
     pub version: u32,
@@ -68,7 +68,7 @@ pub struct ConfEntry {
     /// Seconds since 1970.
     pub time: u64,
     pub who: String,
-    /// The text itself, if the call asked for one configuration.
+    /// The configuration's text. It is present only if the call asked for a single configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
 }

@@ -71,7 +71,7 @@ pub fn one_line(text: &str, length: usize) -> String {
 /// The longest name of a session of sticky locks, in bytes.
 pub const MAX_SESSION: usize = 64;
 
-/// The number of hexadecimal digits of a lock's value block. It has 32 bytes, like the one of the kernel's DLM.
+/// The number of hexadecimal digits of a lock's value block. The block has 32 bytes, as in the kernel's DLM.
 pub const VALUE_DIGITS: usize = 64;
 
 /// The longest call of a client that may only read, in bytes. Other clients may send [`MAX_LINE`]. If a client sends

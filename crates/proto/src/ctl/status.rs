@@ -27,7 +27,7 @@ pub struct Status {
     pub votes_needed: u32,
     /// Votes of all nodes.
     pub votes_expected: u32,
-    /// Whether this host is one of two voters, each of which goes on alone when it has fenced the other.
+    /// Whether this host is one of only two voters. Each of them may continue alone after it has fenced the other.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pair: bool,
     /// The node that leads the consensus now, if this host knows it.
@@ -76,13 +76,13 @@ pub enum NoteKind {
     Lost,
     /// A node is kept out of the cluster.
     Held,
-    /// The host's devices have not given it access to storage yet, so nothing is granted to it.
+    /// This host is not unfenced yet: its fence devices still block its storage, so it gets no locks.
     Unfence,
     /// Fence devices failed their last test.
     Devices,
     /// Programs still use locks of a former run of cluster-join.
     Programs,
-    /// Something about cluster.conf, or about which nodes vote.
+    /// A problem with cluster.conf, or with the set of voters.
     Configuration,
     /// A link or a path between two nodes does not work.
     Network,
@@ -104,13 +104,13 @@ impl Note {
         Self { what: what.into(), command: None, kind, node: None }
     }
 
-    /// The same note, about this node.
+    /// Sets the node that the note is about.
     #[must_use]
     pub fn about(self, node: impl Into<String>) -> Self {
         Self { node: Some(node.into()), ..self }
     }
 
-    /// The same note, with the command that helps.
+    /// Sets the command that the note recommends to the administrator.
     #[must_use]
     pub fn with(self, command: impl Into<String>) -> Self {
         Self { command: Some(command.into()), ..self }
@@ -126,7 +126,7 @@ pub struct Member {
     pub address: String,
     pub votes: u32,
     pub state: MemberState,
-    /// Since when it has this state, in seconds since 1970; absent if it was never seen.
+    /// When the node entered this state, in seconds since 1970. Absent if the node was never seen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<u64>,
     /// The number of the node's run, which grows with each start of `cluster-join`. 0 if the node never joined.
@@ -148,9 +148,9 @@ pub struct Member {
 pub enum Role {
     #[default]
     Voter,
-    /// Receives the log without a vote: for good, or until it has caught up.
+    /// The node receives the log but does not vote, either permanently or until it has caught up.
     Learner,
-    /// In cluster.conf, but not part of the consensus yet.
+    /// The node is in cluster.conf, but is not part of the consensus yet.
     None,
 }
 
@@ -159,7 +159,7 @@ pub enum Role {
 pub struct LinkState {
     pub address: String,
     pub up: bool,
-    /// Since when it is up or down, in seconds since 1970; absent if it was never up.
+    /// When the link last went up or down, in seconds since 1970. Absent if the link was never up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<u64>,
 }
@@ -199,7 +199,7 @@ pub struct LockHolder {
     pub mode: Mode,
     /// The generation of the grant; 0 while waiting.
     pub generation: u64,
-    /// When it was granted, or requested while waiting, in seconds since 1970.
+    /// When the lock was granted or, for a waiting request, when it was requested. In seconds since 1970.
     pub since: u64,
     pub sticky: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -14,25 +14,25 @@ pub struct Denials {
     /// The denied hosts, and the number of each one's last run.
     #[serde(default)]
     pub hosts: BTreeMap<String, u64>,
-    /// The exports that have answered, if some target or export has not. `None`: all have answered.
+    /// If some target or export has not answered, the exports that have answered. `None`: all have answered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub only: Option<BTreeSet<String>>,
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
 }
 
-/// The hosts that have to be denied, as in [`Denials::hosts`]: fenced hosts, also those that are up but kept out.
+/// The hosts that the targets must deny, as in [`Denials::hosts`]: fenced hosts, and held hosts (up but kept out).
 #[must_use]
 pub fn due(status: &Status) -> BTreeMap<String, u64> {
     let is_out = |member: &&Member| matches!(member.state, MemberState::Fenced | MemberState::Held);
     status.members.iter().filter(is_out).map(|member| (member.name.clone(), member.incarnation)).collect()
 }
 
-/// Why this host cannot start a domain on these exports of the host `home` yet. `entries` are the keys that begin with
-/// [`keys::DENIALS`]. A host without a key has no target that could be asked.
+/// Returns why this host must wait before it starts a domain on these exports of the host `home`. `entries` are the
+/// keys that begin with [`keys::DENIALS`]. A host without such a key has no AoE target to wait for.
 #[must_use]
 pub fn hindrance(status: &Status, entries: &[KeyEntry], home: &str, exports: &BTreeSet<String>) -> Option<String> {
-    // The disks are in several hosts.
+    // An empty `home` means that the disks are on several hosts, so check all hosts.
     if home.is_empty() {
         let mut names = status.members.iter().map(|member| &member.name).filter(|name| !name.is_empty());
         return names.find_map(|name| hindrance(status, entries, name, exports));
@@ -40,7 +40,7 @@ pub fn hindrance(status: &Status, entries: &[KeyEntry], home: &str, exports: &BT
     status.members.iter().find(|member| member.name == home && member.state == MemberState::Member)?;
     let Denials { hosts, only, .. } = value_of(entries, &keys::denials(home))?;
     let have_answered = only.is_none_or(|only| exports.is_subset(&only));
-    // Do not wait for the denial of a held node. Only hosts that hear it see it as held, so `home` may not deny it.
+    // Do not wait for a held node to be denied. Only hosts that hear the node see it as held, and `home` may not.
     let mut fenced = status.members.iter().filter(|member| member.state == MemberState::Fenced);
     let what = match fenced.find(|fenced| !have_answered || hosts.get(&fenced.name) != Some(&fenced.incarnation)) {
         Some(fenced) => format!("may still take writes of {}, which was fenced", fenced.name),

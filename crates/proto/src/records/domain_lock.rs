@@ -11,7 +11,7 @@ pub fn resource(domain: &str) -> String {
     format!("{PREFIX}{domain}")
 }
 
-/// The domain whose lock has this name. None: it is the lock of something else.
+/// Returns the domain's name from the name of its lock. `None`: this is not a domain's lock.
 #[must_use]
 pub fn domain(resource: &str) -> Option<&str> {
     resource.strip_prefix(PREFIX)

@@ -5,14 +5,14 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// Longest enrolment, in bytes. A key's value holds 16 KiB, which leaves room for a later state and its reason.
+/// The longest enrolment, in bytes. A value may have 16 KiB, so there is room to add a state and a reason later.
 pub const MAX_ENROLMENT: usize = 15 << 10;
 /// The reason that `xen-domctl enroll` records for the stopped domain while it asks the other hosts whether they could
 /// run the domain. The text remains in the key only if that command is interrupted.
 pub const BEING_ENROLLED: &str = "its enrolment was interrupted";
-/// The default of [`Enrolment::rebuild_after`]. A reboot or a changed fan must not copy terabytes.
+/// The default of [`Enrolment::rebuild_after`]. It is long, so that a reboot or a short repair starts no rebuild.
 pub const REBUILD_AFTER: u64 = 3600;
-/// The value of [`Enrolment::rebuild_after`] with which only a person begins a rebuild.
+/// The value of [`Enrolment::rebuild_after`] that turns automatic rebuilds off.
 pub const NEVER: u64 = u32::MAX as u64;
 
 /// A domain that the cluster keeps running.
@@ -32,7 +32,7 @@ pub struct Enrolment {
     /// Domains of a lower class start first.
     #[serde(default)]
     pub class: u32,
-    /// Domains of higher classes wait for this domain, but not longer than this, in seconds.
+    /// The longest time, in seconds, that the start of domains of higher classes waits for this domain.
     #[serde(default)]
     pub delay: u64,
     /// Preferred hosts, the best one first.
@@ -44,13 +44,13 @@ pub struct Enrolment {
     /// No memory is reserved for a failover of this domain.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub best_effort: bool,
-    /// A TCP port that takes connections while the guest works.
+    /// The address of a health check: a TCP port that accepts connections while the guest works.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<SocketAddr>,
-    /// How many copies each of its volumes should have. `None`: as many as it has.
+    /// How many copies each of the domain's volumes should have. `None`: keep the present number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copies: Option<u8>,
-    /// Seconds after which the copies on a host that is away are rebuilt elsewhere. `None`: [`REBUILD_AFTER`].
+    /// Seconds that a host may be absent before its copies are rebuilt elsewhere. `None`: [`REBUILD_AFTER`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebuild_after: Option<u64>,
     /// The volumes that the domain file names, as VG/LV.
@@ -67,8 +67,8 @@ pub struct Enrolment {
 }
 
 impl Enrolment {
-    /// What the domain takes of a host's memory, in MiB. Beside the guest's own memory libxl reserves 1 MiB a vcpu and
-    /// two pages for each MiB (Xen 4.17 `libxl__get_required_paging_memory`).
+    /// The host memory that the domain needs, in MiB. In addition to the guest's memory, libxl reserves 1 MiB for each
+    /// vcpu and two pages for each MiB (Xen 4.17 `libxl__get_required_paging_memory`).
     #[must_use]
     pub fn takes(&self) -> u64 {
         self.memory.saturating_add(self.memory / 128).saturating_add(self.vcpus).saturating_add(1)
@@ -87,7 +87,7 @@ pub fn left_with(node: &str) -> String {
     format!("{node} has left the cluster while it had the domain: make sure that it has ended there")
 }
 
-/// Whether a domain is to run.
+/// The wanted state of an enrolled domain.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Wanted {
@@ -95,16 +95,16 @@ pub enum Wanted {
     Up,
     /// A person has stopped the domain, or the guest has powered itself off.
     Stopped,
-    /// It failed too often.
+    /// The domain has failed too often, so the keepers no longer start it.
     GivenUp,
 }
 
-/// One thing that a host must have to boot a domain. A host that does not know the `kind` assumes that it has it.
+/// Something that a host must have to boot a domain. A host that does not know the `kind` treats the need as met.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Need {
     /// `file`, `disk`, `bridge`, or `xen` for a part of Xen.
     pub kind: String,
-    /// What the domain uses it as, for messages: `kernel`, `vif script`.
+    /// The purpose of the needed thing, for messages: `kernel`, `vif script`.
     pub what: String,
     pub name: String,
 }

@@ -1,37 +1,37 @@
-//! The key `lvm/groups/ID`: which metadata of a clustered volume group is the newest. The disks alone cannot say that
-//! while some of them are away. vg-tool changes the key while it has the group's lock.
+//! The key `lvm/groups/ID`: which metadata of a clustered volume group is the newest. The disks alone cannot show that
+//! while some of them are unreachable. vg-tool changes the key while it holds the group's lock.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
-/// The record of a group. The numbers are sequence numbers of its metadata.
+/// The record of a volume group. `committed` and `begun` are sequence numbers of its LVM metadata.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
     pub name: String,
-    /// This metadata may have been used, so no older metadata may be.
+    /// The metadata with this number may have been used, so older metadata must not be used any more.
     pub committed: u32,
-    /// The highest number that a disk may have. vg-tool raises it before a commit, and raises `committed` afterwards.
+    /// The highest sequence number that may be on a disk. vg-tool raises it before a commit, and `committed` after it.
     pub begun: u32,
-    /// The ids of the disks that were away when the committed metadata was written.
+    /// The ids of the disks that were unreachable when the committed metadata was written.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub behind: Vec<String>,
-    /// How many moves of data the committed metadata has.
+    /// The number of unfinished moves (`pvmove`) in the committed metadata.
     #[serde(default)]
     pub moves: usize,
-    /// The bytes of all extents, and of the free ones. These and `metadata` only serve reports.
+    /// The size of all extents in bytes. This field, `free` and `metadata` are used only for reports.
     #[serde(default)]
     pub size: u64,
     #[serde(default)]
     pub free: u64,
-    /// How many percent of the smallest metadata area are used.
+    /// How full the smallest metadata area is, in percent.
     #[serde(default)]
     pub metadata: u8,
-    /// The allocatable disks that were in reach, by their host: a node's name, or the Ethernet address of an AoE target.
+    /// The space on the reachable allocatable disks, by host: a node's name, or the Ethernet address of an AoE target.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hosts: BTreeMap<String, Space>,
-    /// The volumes that enrolled domains name and the group does not have, as VG/LV.
+    /// The volumes that enrolled domains refer to but that do not exist in the group, as VG/LV.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lacks: Vec<String>,
     /// Fields that only later versions know. They are written back unchanged.
@@ -39,7 +39,7 @@ pub struct Group {
     pub other: Map<String, serde_json::Value>,
 }
 
-/// The extents of one host's disks in a group, in bytes.
+/// The total and the free space of one host's disks in a group, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Space {
     pub size: u64,
@@ -52,7 +52,7 @@ impl Space {
     }
 }
 
-/// The id of the group that has the volume with this id.
+/// Returns the group's id from a volume's id, which begins with it.
 #[must_use]
 pub fn group_of(volume: &str) -> &str {
     volume.get(..32).unwrap_or_default()
@@ -61,12 +61,12 @@ pub fn group_of(volume: &str) -> &str {
 /// What a host may do with the newest metadata that it can read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
-    /// Nothing, because newer metadata was in use.
+    /// The metadata must not be used, because newer metadata has been in use.
     TooOld,
-    /// It has to be written again with a higher number first. Otherwise the metadata of an interrupted change could
-    /// return with a disk, and win.
+    /// The metadata must first be written again with a higher number. Otherwise a returning disk could bring back the
+    /// metadata of an interrupted change, which would win.
     InDoubt,
-    /// It has to be recorded as committed first.
+    /// The metadata must first be recorded as committed.
     Unrecorded,
     Newest,
 }

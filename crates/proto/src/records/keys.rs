@@ -88,7 +88,7 @@ pub fn grown(node: &str) -> String {
     format!("{GROWN}{node}/")
 }
 
-/// The key that says that a host is in a lockspace. The host also holds a lock of the same name.
+/// The key that marks a host as a member of a lockspace. The host also holds a lock with the same name.
 #[must_use]
 pub fn dlm_space(space: &str, node: u32) -> String {
     format!("{DLM_SPACES}{space}/{node}")

@@ -8,11 +8,11 @@ use serde_json::{Map, Value};
 use super::{domain_lock, keys, value_of};
 use crate::ctl::{KeyEntry, LockState, Status};
 
-/// The maintenance of a host. After its end, the key stays until the last moved domain is about to move back.
+/// The maintenance state of a host. After maintenance, the key stays until the last domain is about to move back.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Maintenance {
     pub on: bool,
-    /// A person has started the maintenance, so node-drain does not end it when the host boots.
+    /// An administrator has started the maintenance, so node-drain does not end it when the host boots.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lasting: bool,
     /// The domains that the maintenance moves.

@@ -1,4 +1,4 @@
-//! The key `xen/mirrors/ID`: the current legs of a volume that the host mirrors. Only the host that has the volume's
+//! The key `xen/mirrors/ID`: which legs of a host-mirrored volume are in sync. Only the host that holds the volume's
 //! exclusive lock changes the key: vg-tool whenever it loads a table, and vg-keeper in between.
 
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ use crate::ctl::{Client, ClientError, KeyEntry};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mirror {
     pub legs: Vec<Leg>,
-    /// The id of the log on disk, if the volume has one.
+    /// The id of the volume's on-disk mirror log, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<String>,
     /// The volume was written without its log, so the log must be cleared before it is used again.
@@ -25,7 +25,7 @@ pub struct Mirror {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leg {
-    /// The id of the part that has the leg's superblock and bitmap. Only `raid1` has one.
+    /// The id of the hidden volume with the leg's superblock and bitmap. Only legs of type `raid1` have one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub meta: Option<String>,
     /// The bitmap does not cover all differences of this stale leg, so the leg needs a full resync.
@@ -34,18 +34,18 @@ pub struct Leg {
     /// The host of this stale leg is in maintenance, so the leg is not used even if its disk answers.
     #[serde(default)]
     pub rests: bool,
-    /// The part with the data. Its `array` is the id of the whole volume.
+    /// The hidden volume with the leg's data. Its field `array` is the id of the whole mirrored volume.
     #[serde(flatten)]
     pub copy: Copy,
 }
 
 impl Leg {
-    /// The ids of the leg's parts.
+    /// The ids of the leg's hidden volumes: its data and, for `raid1`, its metadata.
     pub fn parts(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.copy.id).chain(&self.meta)
     }
 
-    /// Marks the leg as in sync or stale. If its state does not change, it keeps its time and its reason.
+    /// Marks the leg as in sync or stale. The time and the reason are updated only if the state changes.
     pub fn mark(&mut self, current: bool, now: u64, why: &str) {
         if self.copy.current != current {
             (self.copy.current, self.copy.since, self.copy.why) = (current, now, why.into());
@@ -91,10 +91,10 @@ impl Mirror {
         self.legs.iter().zip(in_reach).map(|(leg, in_reach)| *in_reach && !(has_current && leg.rests)).collect()
     }
 
-    /// The record for running with only the `usable` legs: all other legs become stale.
+    /// Returns the record for running with only the `usable` legs: all other legs become stale.
     ///
     /// # Errors
-    /// Writes that were reported as done could be lost.
+    /// Acknowledged writes could be lost, because no usable leg is known to be in sync.
     pub fn with_only(&self, usable: &[bool], now: u64) -> Result<Self, Unusable> {
         let current: Vec<_> = (0..self.legs.len()).filter(|index| self.legs[*index].copy.current).collect();
         if current.is_empty() && usable.contains(&false) {
@@ -111,7 +111,7 @@ impl Mirror {
         Ok(next)
     }
 
-    /// The record after a person has accepted the data of the leg `index`. All other legs are overwritten from it.
+    /// Returns the record after an admin has accepted the data of leg `index`. All other legs get a full resync.
     #[must_use]
     pub fn accepting(&self, index: usize, now: u64, reason: &str) -> Self {
         let mut next = self.clone();
@@ -124,7 +124,7 @@ impl Mirror {
     }
 }
 
-/// The record of a mirrored volume as it was read.
+/// The record of a mirrored volume, with the revision at which it was read from the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stored {
     /// The UUIDs of the group and of the volume.
@@ -135,7 +135,7 @@ pub struct Stored {
 }
 
 impl Stored {
-    /// Reads the record of a volume from the majority. It has no legs if there is none.
+    /// Reads the record of a volume, which needs a quorum. If there is no record, the result has no legs.
     ///
     /// # Errors
     /// The cluster has no majority, or a later version has written a record that this one cannot read.
@@ -144,8 +144,8 @@ impl Stored {
         entry.and_then(|entry| Self::read(&entry)).unwrap_or_else(|| Ok(Self { id: id.into(), ..Self::default() }))
     }
 
-    /// `None`: the key is not the record of a mirrored volume. An error: a later version has written a record that this
-    /// one cannot read.
+    /// Parses a key. Returns `None` if the key is not the record of a mirrored volume, and an error if a later version
+    /// has written a record that this version cannot read.
     #[must_use]
     pub fn read(entry: &KeyEntry) -> Option<Result<Self, String>> {
         let id = entry.key.strip_prefix(MIRRORS)?.to_owned();

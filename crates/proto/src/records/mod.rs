@@ -4,7 +4,7 @@
 //! below `xen/` that several hosts change keeps the fields that this version does not know. `tests/records_golden.rs`
 //! checks that, and the values of the released version.
 //!
-//! The keys below `xen/` belong to the cluster: a host that owned a key would have to be fenced when it is lost.
+//! The cluster, not a host, owns the keys below `xen/`, because a lost host that owns a key must be fenced.
 
 pub mod copies;
 pub mod denials;
@@ -40,14 +40,14 @@ pub use scrub::{SCRUB_EVERY, Scrub};
 pub use told::{Level, Told};
 pub use wrong_disks::WrongDisk;
 
-/// The value of a key and the revision of its last change; 0 if there is no such key.
+/// The value of a key and the revision of its last change. The revision is 0 if the key does not exist.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Keyed<T> {
     pub revision: u64,
     pub value: T,
 }
 
-/// As [`Client::snapshot`] of the keys about domains, with the keys of the volume groups.
+/// Takes a [`Client::snapshot`] of the keys about domains, and adds the keys of the volume groups.
 ///
 /// # Errors
 /// cluster-join does not answer.

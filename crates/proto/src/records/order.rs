@@ -1,5 +1,5 @@
-//! The key `lvm/orders/NODE/ID`: a vg-tool command for the host that has the volume active. That host's vg-keeper runs
-//! it. The asking command holds a lock with the key's name. Without that lock the order is void, and is deleted.
+//! The key `lvm/orders/NODE/ID`: a vg-tool command for the host on which the volume is active. That host's vg-keeper
+//! runs it. The sender holds a lock with the key's name. Without that lock the order is invalid, and is deleted.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 pub struct Order {
     /// The arguments of vg-tool, beginning with `lvconvert` or `lvchange`.
     pub args: Vec<String>,
-    /// vg-keeper has begun to run it.
+    /// vg-keeper has started the command.
     #[serde(default)]
     pub taken: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub answer: Option<Answer>,
 }
 
-/// How the command has ended, and what it has printed.
+/// The exit status and the output of the command.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
     pub status: u8,

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// This many outages are listed one by one. Of older ones only the sums are kept, because the cluster has room for
-/// thousands of domains only if each key is small.
+/// The number of outages that are stored individually. Older outages are kept only as sums, because the cluster has
+/// room for thousands of domains only if each key is small.
 pub const LISTED: usize = 40;
-/// Clocks of two hosts differ by less than this, in seconds.
+/// The clocks of two hosts are assumed to differ by less than this many seconds.
 pub const CLOCKS: u64 = 60;
 
 /// Why a domain did not run.
@@ -17,13 +17,13 @@ pub const CLOCKS: u64 = 60;
 pub enum Why {
     /// A person has stopped the domain, or the guest has powered itself off.
     Planned,
-    /// Its host was lost.
+    /// The domain's host was lost.
     Host,
     /// The guest waited for a disk.
     Storage,
-    /// It has crashed.
+    /// The domain has crashed.
     Crash,
-    /// No host had enough memory for it.
+    /// No host had enough memory for the domain.
     NoRoom,
     /// Nobody knows the reason, or only a later version of this program knows it.
     #[serde(other)]
@@ -31,7 +31,7 @@ pub enum Why {
 }
 
 impl Why {
-    /// The word for people and programs.
+    /// The reason's name in reports.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -71,7 +71,7 @@ pub struct Open {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stall {
     pub from: u64,
-    /// `None`: the stall goes on.
+    /// When the stall ended. `None`: it has not ended yet.
     pub until: Option<u64>,
     pub why: Why,
 }
@@ -83,7 +83,7 @@ pub struct Place {
     pub boot: String,
 }
 
-/// A move of a domain that a keeper has ordered because the network cable of a bridge was unplugged.
+/// A migration that a keeper has ordered because the network cable of a bridge was unplugged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CableMove {
     pub time: u64,
@@ -130,8 +130,8 @@ impl Ledger {
         self.outages.last().map_or(self.from, Outage::end)
     }
 
-    /// Adds to the ledger of a running domain the `stalls` that it does not have yet, in the order of their start
-    /// times. Where two stalls overlap, the time counts for the earlier stall.
+    /// Adds the new ones among `stalls` to the ledger of a running domain, in the order of their start times. Where two
+    /// stalls overlap, the time counts for the earlier stall.
     #[must_use]
     pub fn stalled(mut self, stalls: &[Stall]) -> Self {
         for stall in stalls {
@@ -145,7 +145,7 @@ impl Ledger {
         self
     }
 
-    /// The ledger after the domain has ended at the time `from`.
+    /// Returns the ledger with an open outage that began at the time `from`.
     #[must_use]
     pub fn down(&self, from: u64, why: Why) -> Self {
         // The clocks of two hosts may differ, so do not let an outage begin before the last outage has ended.
@@ -153,7 +153,7 @@ impl Ledger {
         Self { open: Some(Open { from, why }), ..self.clone() }
     }
 
-    /// The ledger after the open outage has ended at the time `now`.
+    /// Returns the ledger with its open outage ended at the time `now`.
     #[must_use]
     pub fn up(&self, now: u64) -> Self {
         let mut ledger = self.clone();
@@ -171,7 +171,7 @@ impl Ledger {
         ledger
     }
 
-    /// The ledger at the time `now`, if a mirror has had only one copy in sync `since` then, or has more.
+    /// Updates `one_copy` at the time `now`. `since` is when a mirror dropped to one in-sync copy, or else `None`.
     #[must_use]
     pub fn with_one_copy(mut self, since: Option<u64>, now: u64) -> Self {
         let former = self.one_copy.as_deref().cloned().unwrap_or_else(|| Self::begin(self.from));
@@ -189,7 +189,7 @@ impl Ledger {
         self.one_copy.as_ref().map_or(0, |times| times.share(since, now).lost())
     }
 
-    /// The ledger without its open outage, because the domain has run all the time.
+    /// Returns the ledger without its open outage. Use this when the domain turns out to have run all the time.
     #[must_use]
     pub fn cancelled(&self) -> Self {
         Self { open: None, ..self.clone() }
@@ -201,7 +201,7 @@ impl Ledger {
         let last = self.outages.last().filter(|last| last.end() > now.saturating_add(CLOCKS))?;
         let mut ledger = self.clone();
         ledger.outages.pop();
-        // If the same wrong clock gave its beginning too, its length is right.
+        // If the outage also begins in the future, the same wrong clock gave both times, so its length is right.
         let from = if last.from > now { now.saturating_sub(last.seconds) } else { last.from };
         ledger.outages.push(Outage { from, seconds: now - from, ..*last });
         Some(ledger)
@@ -239,7 +239,7 @@ impl Ledger {
 pub struct Share {
     pub from: u64,
     pub seconds: u64,
-    /// Seconds for each reason.
+    /// The downtime in seconds, for each reason.
     pub away: BTreeMap<Why, u64>,
 }
 
@@ -250,14 +250,14 @@ impl Share {
         self.seconds.saturating_sub(self.away.get(&Why::Planned).copied().unwrap_or(0))
     }
 
-    /// How long the domain should have run and did not, in seconds.
+    /// The unplanned downtime, in seconds.
     #[must_use]
     pub fn lost(&self) -> u64 {
         let lost = self.away.iter().filter(|(why, _)| **why != Why::Planned);
         lost.fold(0, |sum, (_, seconds)| sum.saturating_add(*seconds))
     }
 
-    /// The share of the wanted time in which the domain ran, from 0 to 1. `None`: it was never meant to run.
+    /// The uptime divided by [`wanted`](Self::wanted), from 0 to 1. `None`: the domain was never meant to run.
     #[must_use]
     pub fn availability(&self) -> Option<f64> {
         let wanted = self.wanted();

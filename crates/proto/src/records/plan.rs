@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// A host removes a domain from the plan when it has started it.
+/// The pending starts of domains. A host removes a domain from the plan when it has started that domain.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
     /// The host that is to start each domain, by the domain's name.

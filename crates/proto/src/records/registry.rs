@@ -89,11 +89,11 @@ fn is_lvm_name(name: &str) -> bool {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Access {
-    /// Reads. Any number of domains may do so.
+    /// Read-only access. Any number of domains may read the disk.
     Read,
-    /// Writes, and shares the disk with other domains that have this access: xm's `w!`.
+    /// Write access that is shared with other domains, like xm's `w!`.
     WriteShared,
-    /// Writes. No other domain has the disk.
+    /// Exclusive write access. No other domain may use the disk.
     #[default]
     Write,
 }

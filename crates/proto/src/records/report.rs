@@ -1,4 +1,4 @@
-//! The key `xen/host/NODE`: what a xen-keeper says about its host.
+//! The key `xen/host/NODE`: the report of a xen-keeper about its host.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,14 +11,14 @@ use crate::ctl::{KeyEntry, MemberState, Status};
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Report {
-    /// The memory that all enrolled domains on this host can have together, in MiB. Unlike free memory it stays the
-    /// same when a domain starts or moves, so it is seldom written.
+    /// The total memory for enrolled domains on this host, in MiB. Unlike free memory, it stays the same when a domain
+    /// starts or moves, so the key seldom has to be written.
     #[serde(default)]
     pub room: u64,
     /// Domains that ran here without being enrolled when `room` was measured. `room` does not include their memory.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub strangers: BTreeSet<String>,
-    /// The Ethernet addresses of this host's cards. With them, other hosts find out whose disks they see over AoE.
+    /// The MAC addresses of this host's network cards. Other hosts use them to find out which host serves an AoE disk.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub macs: BTreeSet<String>,
     /// Domains that this host could not start.
@@ -40,7 +40,7 @@ pub struct Report {
     /// What this host's processor offers to guests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu: Option<HostCpu>,
-    /// The domains that run here and use features that some other host lacks.
+    /// The domains on this host that use CPU features which some other host lacks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tied: Vec<Tied>,
     /// The boot of the host in which this report was written.
@@ -52,10 +52,10 @@ pub struct Report {
     /// The hosts whose clocks differ from this host's, each with how many seconds it is ahead.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub clocks: BTreeMap<String, i64>,
-    /// The disks of this host that SMART calls failing.
+    /// The disks of this host that are failing according to SMART.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failing_disks: Vec<String>,
-    /// The domains of this host whose rebuild is due, and could not be begun. Other rebuilds do not wait for them.
+    /// The domains on this host whose rebuild is due but could not start. Other rebuilds do not wait for them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub not_rebuilt: BTreeSet<String>,
     #[serde(flatten)]
@@ -69,14 +69,14 @@ pub struct Tied {
     pub domains: Vec<String>,
 }
 
-/// A keeper's facts about the present boot of its host. They distinguish a cluster's cold start from a lost host.
+/// Facts about a host's present boot. Keepers use them to tell a cold start of the cluster from a lost host.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Boot {
     pub id: String,
     /// The nodes that this host has not reached since it has booted.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unmet: BTreeSet<String>,
-    /// Until when this host waits for these nodes, in seconds since its boot. `None`: it does not wait any more.
+    /// When this host stops waiting for the nodes in `unmet`, in seconds since its boot. `None`: it has stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_until: Option<u64>,
     /// Start and end of the time that the host was down before this boot, in seconds since 1970.
@@ -95,10 +95,10 @@ pub struct Refusal {
     pub failures: usize,
 }
 
-/// The host that has each Ethernet address, and so the disks of the AoE target with that address.
+/// Maps each Ethernet address to its host. That host also has the disks of an AoE target with this address.
 #[must_use]
 pub fn hosts_by_mac(status: &Status, entries: &[KeyEntry]) -> BTreeMap<String, String> {
-    // A card may have been moved from a dead host to another one. Then the report of the member counts.
+    // A network card may have moved from a dead host to a member. Members come last, so that their reports win.
     let mut members: Vec<_> = status.members.iter().collect();
     members.sort_by_key(|member| (matches!(member.state, MemberState::Member | MemberState::Lost), &member.name));
     let mut hosts = BTreeMap::new();

@@ -7,17 +7,17 @@ use serde_json::{Map, Value};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Saved {
     pub token: String,
-    /// Where the file was written. It may have been copied since.
+    /// The path to which the memory image was written. The file may have been copied since.
     pub file: String,
     pub host: String,
     /// Seconds since 1970.
     pub since: u64,
-    /// The revision of the key `xen-domctl/NAME`. Every start changes it, also a start by a version that does not know
-    /// saved domains.
+    /// The revision of the key `xen-domctl/NAME`. Every start of the domain changes that revision, even a start by a
+    /// program version that does not know saved domains.
     pub start: u64,
     #[serde(default)]
     pub disks: Vec<Fingerprint>,
-    /// The ids of its volumes. vg-tool merges no snapshot into them.
+    /// The ids of the domain's volumes. vg-tool merges no snapshot into them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<String>,
     /// The host that has last asked for the domain's lock.
@@ -28,7 +28,7 @@ pub struct Saved {
 }
 
 impl Saved {
-    /// A part of a message: the domain's file and host, and the command that restores it.
+    /// Text for a message: the file and the host where the domain is saved, and the command that restores it.
     #[must_use]
     pub fn told(&self) -> String {
         format!("saved to {} on {}; xen-domctl restore lets it run on", self.file, self.host)

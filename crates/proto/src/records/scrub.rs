@@ -13,7 +13,7 @@ pub struct Scrub {
     /// How many bytes differed between the copies.
     #[serde(default)]
     pub different: u64,
-    /// How many of these bytes are a reason to worry. The halves of a guest's mirror differ where the guest has never
+    /// How many of the differing bytes may be damage. The halves of a guest's mirror differ where the guest has never
     /// written, so for them only an increase counts.
     #[serde(default)]
     pub unexplained: u64,

@@ -1,12 +1,12 @@
-//! The key `xen/told`: the last event for which `cluster-stat --notify` has run an administrator's programs. With it, one
-//! host tells each change, and not all of them.
+//! The key `xen/told`: the last event for which `cluster-stat --notify` has run an administrator's programs. The key
+//! makes sure that only one host sends the notification for each change.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
-/// How urgent trouble is. The numbers are the exit statuses of a Nagios plugin.
+/// The severity of a problem. The numbers are the exit statuses of a Nagios plugin.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
@@ -30,10 +30,10 @@ impl Level {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Told {
-    /// The CRC32 of the sorted causes of trouble, each with a newline. 0: there is none.
+    /// The CRC32 of the sorted causes of the problems, each followed by a newline. 0: there is no problem.
     pub mark: u32,
     pub level: Level,
-    /// The level of the event before.
+    /// The level of the previous event.
     pub before: Level,
     /// When the programs were last run, in seconds since 1970.
     pub time: u64,

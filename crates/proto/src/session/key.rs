@@ -71,7 +71,7 @@ impl Keyring {
     /// Reads the key file `path`, and beside it `path.next` and `path.old` where they exist.
     ///
     /// # Errors
-    /// As [`Key::load`], for any of them.
+    /// As [`Key::load`], for any of the three files.
     pub fn load(path: &Path) -> Result<Self, KeyError> {
         let mut keys = vec![Key::load(path)?];
         for suffix in [".next", ".old"] {
@@ -87,7 +87,7 @@ impl Keyring {
         Ok(Self(keys))
     }
 
-    /// The main key, then the others that are accepted.
+    /// All accepted keys, with the main key first.
     #[must_use]
     pub fn keys(&self) -> &[Key] {
         &self.0

@@ -5,10 +5,10 @@
 //! first byte of payload. A host without the key fails at its first message. Somebody who learns the key later cannot
 //! decrypt a recorded session.
 //!
-//! On the stream, each Noise message is a big-endian u16 length and that many bytes. A message of the application can
-//! take several Noise messages: after the handshake, the first decrypted byte of each says whether the next one
-//! continues it ([`MORE`]) or not. The host that opens the session sends an empty message first. This proves that its
-//! handshake was not recorded by somebody else.
+//! On the stream, each Noise message is a big-endian u16 length and that many bytes. An application message can take
+//! several Noise messages: after the handshake, the first decrypted byte of each says whether the next one continues it
+//! ([`MORE`]) or not. The host that opens the session sends an empty message first. This proves that its handshake is
+//! not a replay.
 
 mod key;
 
@@ -115,8 +115,8 @@ impl Session {
         Ok(session)
     }
 
-    /// Answers a session opened by [`Session::connect`] with any of `keys`. Somebody without the key may have recorded
-    /// the peer's greeting. So this waits for the next message, which only a host with the key can send.
+    /// Accepts a session that the peer opens with [`Session::connect`] and any of `keys`. The peer's greeting could be
+    /// a replay. So this function also waits for the next message, which only a host with the key can send.
     ///
     /// # Errors
     /// As [`Session::connect`].
@@ -170,7 +170,7 @@ impl Sender {
             self.plain[0] = if is_last { LAST } else { MORE };
             let length =
                 self.state.write_message(self.nonce, &self.plain[..end], &mut self.wire[2..]).map_err(noise_error)?;
-            // The number cannot overflow: a session ends long before 2^64 messages.
+            // The nonce cannot overflow: a session ends long before 2^64 messages.
             self.nonce += 1;
             self.wire[..2].copy_from_slice(&length_prefix(length)?);
             self.stream.write_all(&self.wire[..length + 2])?;
@@ -182,7 +182,7 @@ impl Sender {
 
     /// Ends the session in both directions. A waiting [`Receiver`] returns.
     pub fn close(&self) {
-        // The only error means that the stream is closed already.
+        // `shutdown` fails only if the stream is closed already.
         let _ = self.stream.shutdown(Shutdown::Both);
     }
 
@@ -290,7 +290,7 @@ fn try_keys(wire: &[u8], keys: &[Key], purpose: &str) -> io::Result<(HandshakeSt
     Err(Refusal::Key.into())
 }
 
-/// Reads the next message's length. If the stream ends first: `None` with `may_end`, otherwise an error.
+/// Reads the next message's length. At the end of the stream, returns `None` if `may_end`, otherwise an error.
 fn read_length(stream: &mut impl Read, may_end: bool) -> io::Result<Option<usize>> {
     let mut prefix = [0; 2];
     let read = loop {

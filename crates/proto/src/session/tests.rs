@@ -20,7 +20,7 @@ fn pair(
     (client, server.join().unwrap())
 }
 
-/// Gets a message of the host that opened the session, and its number. Returns the messages that are passed on instead.
+/// Takes a message from the initiator and its number. Returns the messages that the relay forwards in its place.
 type Tamper = fn(Vec<u8>, usize) -> Vec<Vec<u8>>;
 
 fn counting(length: usize) -> Vec<u8> {
@@ -159,7 +159,7 @@ fn garbage_in_place_of_a_greeting_is_not_reported_as_a_wrong_key() {
     assert_eq!(cause(&[0, 48, 1]), None);
 }
 
-/// The key of the session that `dial` opens with a host that accepts `keys`, if it opens.
+/// Connects with the key `dial` to a host that accepts `keys`. Returns the session's key, if a session opens.
 fn opens(dial: &str, keys: &[&str]) -> Option<Key> {
     let keys: Vec<Key> = keys.iter().map(|key| Key::from_secret(key.as_bytes())).collect();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -64,8 +64,8 @@ impl Client {
         }
     }
 
-    /// Returns all keys that begin with `prefix`, sorted. The number before them is the revision after which
-    /// [`Client::watch`] continues.
+    /// Returns the current revision and all keys that begin with `prefix`, sorted. Pass the revision to
+    /// [`Client::watch`] to get the later changes.
     ///
     /// # Errors
     /// As [`Client::call`].

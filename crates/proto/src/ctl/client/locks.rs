@@ -10,7 +10,7 @@ use crate::ctl::{LockState, Mode, Request, Value};
 pub enum Whose<'a> {
     /// This connection, until it closes.
     Connection,
-    /// This host, until the lock is released or the host's boot is certainly over.
+    /// This host, until the lock is released or the host is known to be off or rebooted.
     Host,
     /// A session of this host. The lock lasts as long as a lock of [`Whose::Host`], but other sessions do not share it.
     Session(&'a str),

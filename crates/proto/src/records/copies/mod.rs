@@ -14,7 +14,7 @@ use crate::records::keys;
 use crate::records::mirrors::Stored;
 pub use replaced::{REBUILDING, REPLACED};
 
-/// The record of a domain's copies. Only the host that has the domain's lock changes it.
+/// The record of a domain's mirror copies and their states. Only the holder of the domain's lock changes it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     /// The generation of the domain's lock. It grows when the domain changes hosts.
@@ -23,8 +23,8 @@ pub struct Record {
     /// The domain's other clustered volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub singles: Vec<Single>,
-    /// How many members of each degraded mirror were missing from the domain's disks at its start. The key is the name
-    /// of a member that was present.
+    /// For each degraded mirror, how many members were not among the domain's disks when it started. The map's key is
+    /// the name of a member that was present.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub absent: BTreeMap<String, u32>,
     /// Fields that only later versions know. They are written back unchanged.
@@ -32,8 +32,8 @@ pub struct Record {
     pub other: Map<String, serde_json::Value>,
 }
 
-/// A volume without a known mirror. The guest waits while the volume's disk is unreachable. Most fields are those of a
-/// [`Copy`](struct@Copy).
+/// A volume that is not known to be mirrored. The guest's I/O blocks while the volume's disk is unreachable. Most
+/// fields have the same meaning as in [`Copy`](struct@Copy).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Single {
     pub volume: String,
@@ -51,7 +51,7 @@ pub struct Single {
     pub other: Map<String, serde_json::Value>,
 }
 
-/// A volume that a guest mirrors with others.
+/// A volume that is a member of a guest's md mirror.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Copy {
     /// The volume's name: VG/LV.
@@ -60,21 +60,21 @@ pub struct Copy {
     pub id: String,
     /// The UUID of the guest's array. A domain may have several.
     pub array: String,
-    /// The copy has all writes that were reported to the guest as done.
+    /// The copy is in sync: it has all writes that were acknowledged to the guest.
     pub current: bool,
-    /// The guest uses this copy, but its md may still be resyncing it from the first member of the array, as in a new
-    /// array or after a crash.
+    /// The guest uses this copy, but the guest's md may still be resyncing it from the array's first member. This
+    /// happens in a new array and after a crash.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resync: bool,
-    /// Before this resync the copy was current, so it has all writes that were reported as done.
+    /// The copy was in sync before this resync began, so it has all acknowledged writes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_whole: bool,
     /// The disk of this stale copy was replaced. The data on the new disk is not valid, and a device that still maps
-    /// the former disk does not count either.
+    /// the old disk does not count as this copy either.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaced: bool,
-    /// md's bitmap does not cover all differences between this stale copy and the in-sync copies. So the copy must be
-    /// made a spare before the guest gets it. Data that only this copy has is then lost.
+    /// This stale copy needs a full resync, because md's bitmap does not cover all its differences. It must be made an
+    /// md spare before the guest gets it. Data that only this copy has is then lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub overwrite: bool,
     /// vg-keeper finds no superblock on the copy, so the domain could not start from it.
@@ -86,7 +86,7 @@ pub struct Copy {
     /// How far the guest has resynced this stale copy. `None`: no resync is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fill: Option<Resync>,
-    /// The highest progress since the copy was attached. A guest can make `fill` go back and forth.
+    /// The highest resync progress since the copy was attached. It is kept because a guest can make `fill` decrease.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub furthest: Option<Resync>,
     /// Whether the guest began the resync soon after this copy was last reattached. `None`: it was never reattached.
@@ -95,19 +95,19 @@ pub struct Copy {
     /// xl's specification of the disk.
     #[serde(default)]
     pub disk: String,
-    /// The host that has the copy on its disks. Empty while that is not known.
+    /// The host whose disks store the copy. Empty while that host is not known.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub home: String,
-    /// The AoE addresses of its disks, such as `e0.1`. Empty while no host has used them over AoE.
+    /// The AoE addresses of the copy's disks, such as `e0.1`. Empty while no host has used them over AoE.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub exports: BTreeSet<String>,
-    /// Its size in bytes. 0: no vg-keeper has noted it.
+    /// The copy's size in bytes. 0: no vg-keeper has recorded the size yet.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub size: u64,
     /// When `current` last changed, in seconds since 1970.
     #[serde(default)]
     pub since: u64,
-    /// The reason for that change, for people.
+    /// Why `current` last changed, as a text for people.
     #[serde(default)]
     pub why: String,
     #[serde(flatten)]
@@ -122,16 +122,16 @@ fn is_zero(number: &u64) -> bool {
 /// Whether a copy is in sync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// The copy has all writes that were reported to the guest as done.
+    /// The copy has all writes that were acknowledged to the guest.
     InSync,
-    /// The guest has used the copy since its start, and md is resyncing the array: it is new, or the guest crashed.
+    /// The guest has used the copy since it booted, but md is resyncing the array because it is new or after a crash.
     Resyncing,
     /// The copy has missed writes. It stays stale during its resync, see [`Copy::progress`].
     Stale,
 }
 
 impl State {
-    /// The word in reports. Scripts read it.
+    /// The state's name in reports. Scripts parse it.
     #[must_use]
     pub fn word(self) -> &'static str {
         if self == Self::InSync { "current" } else { "old" }
@@ -161,7 +161,7 @@ impl Copy {
     }
 }
 
-/// The copy is the last current one of its array, so it must stay current.
+/// Error: the copy is the last in-sync copy of its array, so it must not be marked as stale.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("it is the last current copy")]
 pub struct Last;
@@ -184,13 +184,13 @@ impl Record {
         self.singles.iter().any(|single| single.id == id)
     }
 
-    /// The id, the home and the exports of each volume, mirrored or not.
+    /// Returns the id, the host that stores the data, and the AoE addresses of each volume, mirrored or not.
     pub fn places(&self) -> impl Iterator<Item = (&str, &str, &BTreeSet<String>)> {
         let copies = self.copies.iter().map(|copy| (copy.id.as_str(), copy.home.as_str(), &copy.exports));
         copies.chain(self.singles.iter().map(|single| (single.id.as_str(), single.home.as_str(), &single.exports)))
     }
 
-    /// A copy of the record in which each volume of `mirrors` is replaced by its legs.
+    /// Returns the record with each host-mirrored volume in `mirrors` replaced by its legs, which are listed as copies.
     #[must_use]
     pub fn with_legs(&self, mirrors: &[Stored]) -> Self {
         let mut record = self.clone();
@@ -201,27 +201,27 @@ impl Record {
         record
     }
 
-    /// The other current copies of the same data.
+    /// The other in-sync copies in the same array as `copy`.
     pub fn partners<'a>(&'a self, copy: &'a Copy) -> impl Iterator<Item = &'a Copy> {
         self.copies.iter().filter(|other| other.current && other.array == copy.array && other.id != copy.id)
     }
 
-    /// The new record when the copy `id` has missed a write: the copy is not current any more.
+    /// Returns the record with the copy `id` marked as stale, because it has missed a write.
     ///
     /// # Errors
-    /// [`Last`]
+    /// [`Last`] if no other copy of the array is in sync.
     pub fn without(&self, id: &str, now: u64, why: &str) -> Result<Self, Last> {
         let has_partner = self.copy(id).is_none_or(|copy| self.partners(copy).next().is_some());
         if has_partner { Ok(self.with(id, false, now, why)) } else { Err(Last) }
     }
 
-    /// The new record when the copy `id` has got all writes that it had missed: the copy is current again.
+    /// Returns the record with the copy `id` marked as in sync, because its resync has finished.
     #[must_use]
     pub fn with_whole(&self, id: &str, now: u64) -> Self {
         self.with(id, true, now, "")
     }
 
-    /// The new record before a write to the copy `id` alone: that copy becomes the only in-sync copy of its array.
+    /// Returns the record for a write to the copy `id` alone: that copy becomes the only in-sync copy of its array.
     #[must_use]
     pub fn with_only(&self, id: &str, now: u64, why: &str) -> Self {
         let array = self.copy(id).map(|copy| &copy.array);
@@ -229,7 +229,7 @@ impl Record {
         others.fold(self.with_whole(id, now), |record, other| record.with_spoiled(&other.id, now, why))
     }
 
-    /// The new record when the copy `id` is stale and needs a full resync.
+    /// Returns the record with the copy `id` marked as stale and in need of a full resync.
     #[must_use]
     pub fn with_spoiled(&self, id: &str, now: u64, why: &str) -> Self {
         let mut record = self.with(id, false, now, why);
@@ -250,7 +250,7 @@ impl Record {
     }
 }
 
-/// A domain's record as it was read.
+/// A domain's record, with the revision at which it was read from the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     pub domain: String,
@@ -260,7 +260,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Reads the record of a domain. `None`: there is none.
+    /// Reads the record of a domain. `None`: the domain has no record.
     ///
     /// # Errors
     /// The cluster has no majority, or a later version has written a record that this one cannot read.
@@ -306,14 +306,14 @@ impl Entry {
     }
 }
 
-/// The record that lists the volume `id` as a copy. A domain that had the volume earlier may list it too. Then the newest
-/// record counts.
+/// Finds the record that lists the volume `id` as a copy. If a domain that had the volume earlier also lists it, the
+/// record that was changed last wins.
 #[must_use]
 pub fn owner<'a>(entries: &'a [Entry], id: &str) -> Option<&'a Entry> {
     entries.iter().filter(|entry| entry.record.copy(id).is_some()).max_by_key(|entry| entry.revision)
 }
 
-/// Reads all records, as [`with_legs`] does. Returns also a message for each record that cannot be read.
+/// Fetches all records and parses them with [`with_legs`]. Also returns a message for each unreadable record.
 ///
 /// # Errors
 /// The cluster has no majority.

@@ -10,7 +10,7 @@ pub const REPLACED: &str = "its disk was replaced";
 pub const REBUILDING: &str = "it is being rebuilt";
 
 impl Copy {
-    /// Notes that the copy gets empty extents on the disks of `home`.
+    /// Records that the copy is rebuilt on new, empty extents on the disks of the host `home`.
     pub fn rebuild_on(&mut self, home: &str, now: u64) {
         (self.home, self.since, self.why) = (home.into(), now, REBUILDING.into());
         (self.attached, self.fill, self.furthest, self.taken_back) = (None, None, None, None);

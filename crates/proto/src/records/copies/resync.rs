@@ -13,13 +13,13 @@ const STEP: u8 = 5;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Resync {
-    /// `None`: md does not say how far it is.
+    /// The progress in percent. `None`: md does not report it.
     pub percent: Option<u8>,
     /// When `percent` was noted.
     pub noted: u64,
     /// When the first progress was noted.
     pub began: u64,
-    /// The percentage at that time.
+    /// The value of `percent` at the time `began`.
     pub from: u8,
 }
 
@@ -35,7 +35,7 @@ impl Resync {
         }
     }
 
-    /// How many seconds the rest takes at the speed so far. `None`: no speed is known, or nothing is left.
+    /// Estimates the remaining seconds from the speed so far. `None`: the speed is unknown, or the resync is done.
     #[must_use]
     pub fn left(&self) -> Option<u64> {
         let (done, rest) = (self.percent?.checked_sub(self.from)?, 100u8.checked_sub(self.percent?)?);

@@ -1,7 +1,7 @@
 //! The key `dlm/spaces/NAME/NODEID`, which a host has as long as it is in the lockspace NAME.
 //!
-//! The key belongs to the host's boot. So the cluster fences the host when it is lost, and the key is gone only when
-//! the host has left the lockspace or is certainly off. The keys of a lockspace are therefore its members.
+//! The key is owned by the host's boot. So the cluster fences the host when it is lost, and deletes the key only when
+//! the host has left the lockspace or is certainly off. The keys of a lockspace therefore list its members.
 
 pub mod ranges;
 
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::keys::{self, DLM_SPACES};
 use crate::ctl::KeyEntry;
 
-/// The lockspace that a key or a lock is about.
+/// Returns the name of the lockspace from the name of a key or a lock.
 #[must_use]
 pub fn space_of(key: &str) -> Option<&str> {
     Some(key.strip_prefix(DLM_SPACES)?.rsplit_once('/')?.0)
@@ -32,9 +32,9 @@ pub struct Member {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     pub member: Member,
-    /// Where the host's kernel listens.
+    /// The IP address on which the DLM in the host's kernel listens.
     pub address: IpAddr,
-    /// Grows with each change of the key.
+    /// The number of the round of agreement on `members`. It grows with each change of the key.
     pub round: u64,
     pub members: BTreeSet<Member>,
 }
@@ -74,7 +74,7 @@ pub type Spaces = BTreeMap<String, Space>;
 /// Reads the keys that begin with [`DLM_SPACES`].
 ///
 /// # Errors
-/// A key is not one of ours. It may stand for a host that has locks, so it cannot be left out.
+/// cluster-dlm has not written one of the keys. That key cannot be skipped: it may stand for a host that has locks.
 pub fn read(entries: &[KeyEntry]) -> Result<Spaces, String> {
     let mut spaces = Spaces::new();
     for entry in entries {

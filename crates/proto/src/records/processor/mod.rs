@@ -64,14 +64,14 @@ impl HostCpu {
         if pv { self.pv.as_ref() } else { self.hvm.as_ref() }
     }
 
-    /// The processor of a guest on this host that sees the features `seen`. A `cpuid` setting can show the guest
-    /// another vendor, or features that the host lacks. Both are ignored, so an identical host never refuses it.
+    /// Describes the processor of a guest on this host that sees the features `seen`. A `cpuid` setting may show the
+    /// guest another vendor or extra features. Both are ignored, so that an identical host never refuses the guest.
     #[must_use]
     pub fn guest(&self, pv: bool, seen: &Features) -> Option<GuestCpu> {
         Some(GuestCpu { vendor: self.vendor.clone(), pv, features: seen.within(&self.offer(pv)?.max) })
     }
 
-    /// Why the guest cannot continue on this host. `None`: it can, or xl refuses its type here anyway.
+    /// Why the guest cannot migrate to this host. `None`: it can, or xl refuses this type of guest here anyway.
     #[must_use]
     pub fn mismatch(&self, guest: &GuestCpu) -> Option<Mismatch> {
         if self.vendor != guest.vendor {

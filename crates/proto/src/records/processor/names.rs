@@ -3,10 +3,10 @@
 
 use Register::{Cpuid, Msr};
 
-/// 32 bits that a processor reports.
+/// A 32-bit register in which a processor reports features.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Register {
-    /// The leaf, the subleaf or `u32::MAX` if the leaf has none, and 0 to 3 for eax to edx.
+    /// A CPUID result: the leaf, the subleaf (`u32::MAX` if there is none), and 0 to 3 for eax to edx.
     Cpuid(u32, u32, u8),
     /// The number of a model-specific register, and the lowest of the 32 bits.
     Msr(u32, u8),
@@ -18,7 +18,7 @@ const EBX: u8 = 1;
 const ECX: u8 = 2;
 const EDX: u8 = 3;
 
-/// Each word with its features, as BIT:NAME. Hosts exchange the words, so new ones go to the end.
+/// The feature registers, each with its features as BIT:NAME. Hosts exchange them in this order, so append new ones.
 #[rustfmt::skip]
 pub const WORDS: [(Register, &str); 19] = [
     (Cpuid(1, ANY, EDX), "0:fpu 1:vme 2:de 3:pse 4:tsc 5:msr 6:pae 7:mce 8:cx8 9:apic 11:sep 12:mtrr 13:pge \
