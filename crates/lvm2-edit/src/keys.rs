@@ -1,4 +1,4 @@
-//! Builds and changes the segments whose keys are kept as text, and the hidden volumes that they name.
+//! Builds and changes segments that are stored as raw keys (all types but `striped`), and their hidden volumes.
 
 use lvm2_format::text::{Node, Section, Value};
 use lvm2_format::vg::LV_STATUS;
@@ -16,7 +16,7 @@ pub(crate) fn number(key: &'static str, number: u64) -> Node<'static> {
     Node::new(key, Value::Int(i64::try_from(number).unwrap_or(i64::MAX)))
 }
 
-/// Builds the only segment of a volume that has no extents of its own.
+/// Builds the single segment of a volume that has no extents of its own, such as a thin volume.
 pub(crate) fn segment(kind: &str, extents: u64, keys: Vec<Node<'static>>) -> Result<Segment, Refusal> {
     let count = u32::try_from(extents).map_err(|_| Refusal::TooLong(extents))?;
     let mapping = Mapping::Other(Section(keys));

@@ -1,4 +1,4 @@
-//! Adds legs to linear and `raid1` volumes, and takes them away. The volume keeps its name and its id.
+//! Adds and removes the legs of linear and `raid1` volumes. The volume keeps its name and its id.
 
 use lvm2_format::mirrored::{Kind, Leg, Mirrored};
 use lvm2_format::vg::LV_STATUS;
@@ -27,7 +27,7 @@ pub(crate) fn check_plain(vg: &Vg, lv: &Lv) -> Result<(), Refusal> {
     Err(Refusal::unfit(vg, &lv.name, why))
 }
 
-/// The names of each leg's metadata and data.
+/// For each leg, the names of its metadata volume and its data volume.
 type Names = Vec<[String; 2]>;
 
 fn names(mirrored: &Mirrored<'_>) -> Names {
@@ -49,8 +49,8 @@ fn with_legs(mut vg: Vg, name: &str, like: &Mirrored<'_>, names: &Names) -> Resu
     Ok(vg)
 }
 
-/// Gives the volume `new.name` `count` more legs, which have no data yet. A linear volume's extents become its first leg.
-/// `new` also has the creation and the policy of the new parts.
+/// Adds `count` empty legs to the volume `new.name`. A linear volume's extents become its first leg. The new hidden
+/// volumes take their creation time, creation host and allocation policy from `new`.
 ///
 /// # Errors
 /// The volume is of another kind, or too few hosts have room for a leg.
@@ -105,7 +105,7 @@ pub fn add_legs(
     with_legs(vg, &lv.name, &like, &legs)
 }
 
-/// Runs with `needed` free extents on the volume's own disks, or else on their hosts.
+/// Finds space for `needed` extents: on the volume's own disks if possible, otherwise on the hosts of these disks.
 fn beside(vg: &Vg, lv: &Lv, places: Places<'_>, needed: u64) -> Option<Vec<Run>> {
     let own = disks(vg, lv);
     let on_disks = allocatable(vg).into_iter().filter(|run| own.contains(&run.pv)).collect();
@@ -114,9 +114,9 @@ fn beside(vg: &Vg, lv: &Lv, places: Places<'_>, needed: u64) -> Option<Vec<Run>>
     [on_disks, on_hosts].into_iter().find(|runs: &Vec<Run>| total(&free(vg, runs)) >= needed)
 }
 
-/// Takes the legs with these `images` out of a `raid1` volume. With one leg left, it becomes linear. The parts that are
-/// no longer needed become plain volumes, because the kernel writes to them until it has a new table. Also returns their
-/// names, which end with `_extracted` as with LVM2. The data of each leg comes before its metadata.
+/// Removes the legs with these `images` from a `raid1` volume. With one leg left, the volume becomes linear. The
+/// removed parts become plain volumes, because the kernel writes to them until it has a new table. Also returns their
+/// names, each leg's data before its metadata. As with LVM2, the names end with `_extracted`.
 ///
 /// # Errors
 /// The volume is of another kind, or no leg would be left.
@@ -145,7 +145,7 @@ pub fn take_legs(old: &Vg, name: &str, images: &[Id]) -> Result<(Vg, Vec<String>
     Ok((vg, parts))
 }
 
-/// Names the legs of a volume after their places, as LVM2 expects. Does nothing to a linear volume.
+/// Renames the legs of a volume to match their positions, as LVM2 expects. Does nothing to a linear volume.
 ///
 /// # Errors
 /// Another volume has one of the names.

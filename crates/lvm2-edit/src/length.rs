@@ -1,4 +1,4 @@
-//! How long a volume should be.
+//! Converts a requested volume length from bytes or percent to extents.
 
 use std::collections::BTreeSet;
 

@@ -3,14 +3,14 @@
 //! Nothing here reads a disk, a clock or a random number. The caller passes ids and times, and writes the result.
 //!
 //! ```text
-//! space      which extents are free, and taking some of them
+//! space      find and allocate free extents
 //! policy     which of the free extents a volume may get
 //! length     how many extents a volume gets: bytes, extents or percent
 //! volume     create and remove logical volumes
 //! snapshot   create snapshots, and merge them
 //! thin       create thin pools and their volumes
 //! mirror     create, resize and repair mirrored volumes
-//! legs       add legs to volumes, and take them away
+//! legs       add and remove mirror legs
 //! moves      move the extents of volumes to other disks
 //! new_size   how many extents a volume gets when it is resized
 //! resize     make logical volumes longer and shorter

@@ -46,7 +46,7 @@ pub fn add_pv(mut vg: Vg, disk: Disk<'_>) -> Result<Vg, Refusal> {
     Ok(vg)
 }
 
-/// The sectors of the disk that its label uses, and how many extents fit there from the sector `start` on.
+/// Returns the disk's usable size in sectors, and how many extents fit on it from the sector `start` on.
 fn room(vg: &Vg, start: u64, Disk { device, size, label }: Disk<'_>) -> Result<(u64, u32), Refusal> {
     // The label may reserve the end of the disk for something else, or the disk may have grown since it was labelled.
     let dev_size = if label.device_size == 0 { size } else { size.min(label.device_size) } / 512;
@@ -99,12 +99,12 @@ pub fn check_resizeable(vg: &Vg) -> Result<(), Refusal> {
     if vg.status.has("RESIZEABLE") { Ok(()) } else { Err(Refusal::NotResizeable(vg.name.clone())) }
 }
 
-/// Marks a physical volume as missing, or removes the mark. The mark says that the disk's data may be old.
+/// Sets or clears the `MISSING` flag of a physical volume. The flag means that the disk's data may be stale.
 #[must_use]
 pub fn mark_missing(mut vg: Vg, id: Id, is_missing: bool) -> Vg {
     if let Some(pv) = vg.pvs.iter_mut().find(|pv| pv.id == id) {
         pv.flags.set(PV_FLAGS, "MISSING", is_missing);
-        // Old versions of LVM2 wrote the mark into the status.
+        // Old versions of LVM2 wrote `MISSING` into `status` instead of `flags`.
         pv.status.set(PV_STATUS, "MISSING", false);
     }
     vg

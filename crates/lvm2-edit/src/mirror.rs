@@ -11,7 +11,7 @@ use crate::resize::{check_kind, resize_linear};
 use crate::space::{Run, free, total};
 use crate::volume::{NewVolume, check_room};
 
-/// LVM2's size of a region, in sectors.
+/// LVM2's default size of a mirror region, in sectors.
 const REGION: u64 = 4096;
 /// The bitmap of `raid1` has at most this many regions (Linux, `drivers/md/dm-raid.c`, `validate_region_size`).
 const MOST_REGIONS: u64 = 1 << 21;
@@ -51,7 +51,7 @@ impl Places<'_> {
         if hosts.len() >= wanted { hosts } else { split(&|a, b| a == b) }
     }
 
-    /// The runs of extents on hosts without any of the volumes `others`. Falls back to the runs on other disks.
+    /// The extent runs on hosts that store none of the volumes `others`. If there are none, the runs on other disks.
     fn away_from<'a>(self, vg: &Vg, others: impl Iterator<Item = &'a Lv>) -> Vec<Run> {
         let taken: Vec<_> = others.flat_map(|lv| disks(vg, lv)).collect();
         let without = |is_same: &dyn Fn(usize, usize) -> bool| -> Vec<Run> {
@@ -61,8 +61,8 @@ impl Places<'_> {
         if elsewhere.is_empty() { without(&|a, b| a == b) } else { elsewhere }
     }
 
-    /// The runs of the host with most room for one more copy of the data on `others`, if it has `needed` free extents.
-    /// A copy that is being moved is on its destination too.
+    /// Chooses the host for another copy of the volumes `others`: the one with most free extents, if it has `needed`.
+    /// Returns that host's runs. A copy that is being moved counts as being on its destination too.
     pub(crate) fn for_copy(self, vg: &Vg, others: &[&Lv], needed: u64) -> Option<Vec<Run>> {
         let is_other = |lv: &Lv| others.iter().any(|other| other.id == lv.id);
         let reserves = Move::all(vg).filter(|going| going.volume.is_some_and(is_other)).map(|going| going.reserve);
@@ -83,12 +83,12 @@ pub(crate) fn bitmap_extents(vg: &Vg) -> u64 {
     BITMAP.div_ceil(vg.extent_size)
 }
 
-/// The extents of one leg, if the volume has `extents`.
+/// The extents that one leg needs, with its bitmap, if the volume is `extents` long.
 fn leg_extents(vg: &Vg, kind: Kind, extents: u64) -> u64 {
     extents.saturating_add(if kind == Kind::Raid1 { bitmap_extents(vg) } else { 0 })
 }
 
-/// The length of the longest volume that fits, in extents.
+/// The length in extents of the longest mirrored volume that fits into `places`.
 #[must_use]
 pub fn longest_mirror(vg: &Vg, how: Mirroring, places: Places<'_>) -> u64 {
     let mut room: Vec<_> = places.apart(how.legs).iter().map(|runs| total(&free(vg, runs))).collect();
@@ -159,7 +159,7 @@ pub fn create_mirror(
     Ok(vg)
 }
 
-/// Regions fit the extents, and are so large that a volume with `extents` can grow to twice its size.
+/// Chooses a region size in sectors. It suits the extent size, and lets a volume of `extents` grow to twice its size.
 pub(crate) fn region_size(vg: &Vg, extents: u64) -> u64 {
     let smallest = (extents.saturating_mul(vg.extent_size) / (MOST_REGIONS / 2)).next_power_of_two();
     REGION.min(1 << vg.extent_size.trailing_zeros()).max(smallest)
@@ -169,7 +169,7 @@ pub(crate) fn mirrored<'a>(vg: &'a Vg, name: &str) -> Result<Mirrored<'a>, Refus
     Mirrored::of(vg, find(vg, name)?).ok_or_else(|| Refusal::unfit(vg, name, "is not mirrored"))
 }
 
-/// Gives each leg the length `extents`. A leg grows only on the hosts that it is on, and on no disk of another leg.
+/// Resizes each leg to `extents`. A leg grows only on the hosts that it already uses, and never on another leg's disk.
 ///
 /// # Errors
 /// The volume is not mirrored, its bitmap is too small, or a host has too few free extents.
@@ -240,10 +240,10 @@ pub fn repair_mirror(
     Ok((vg, moved))
 }
 
-/// Gives a linear volume new extents, which have no data yet. `others` have the other copies of its data.
+/// Gives a linear volume new, empty extents. The volumes `others` are the other copies of its data.
 ///
 /// # Errors
-/// The volume is not linear, or no host without another copy has room.
+/// The volume is not linear, or all hosts with enough free space already store one of the other copies.
 pub fn repair_copy(old: &Vg, name: &str, others: &[&Lv], places: Places<'_>, alloc: &Alloc) -> Result<Vg, Refusal> {
     let (mut vg, lv) = (old.clone(), find(old, name)?);
     crate::legs::check_plain(old, lv)?;

@@ -1,5 +1,5 @@
-//! Moves of a volume's extents to other disks. The extents that it will get are reserved in a hidden linear volume, whose
-//! tag says what moves there. So a move outlives any program and host, and LVM2 reads the group meanwhile.
+//! Moves a volume's extents to other disks. A hidden linear volume, the reserve, holds the destination extents, and its
+//! tag names the source. So a move survives the crash of any program or host, and LVM2 can still read the group.
 
 use std::ops::Range;
 
@@ -12,24 +12,24 @@ use crate::refusal::Refusal;
 use crate::space::{Run, free, linear, run_of, total};
 use crate::volume::NewVolume;
 
-/// After this prefix, the tag has `ID.START-END`: the id of the volume, and the extents of it that move.
+/// The prefix of a reserve's tag. `ID.START-END` follows: the id of the moving volume, and its extents that move.
 const TAG: &str = "vg-tool.move.";
 
 /// A move that has not ended.
 #[derive(Debug, Clone)]
 pub struct Move<'a> {
-    /// The hidden volume with the extents that are still to be filled.
+    /// The hidden volume that holds the destination extents which have no data yet.
     pub reserve: &'a Lv,
-    /// `None`: the move was called off, or its volume was removed or has shrunk. Only the reserve is left to be removed.
+    /// The moving volume. `None`: it was removed or has shrunk, or the move was aborted. Then only the reserve remains.
     pub volume: Option<&'a Lv>,
     /// The extents of the volume that have not moved yet.
     pub left: Range<u32>,
-    /// How many extents were left at the start.
+    /// The number of extents in the whole move.
     pub total: u32,
 }
 
 impl<'a> Move<'a> {
-    /// `None`: the volume is not the reserve of a move.
+    /// Reads the move from its reserve. `None`: the volume is not the reserve of a move.
     #[must_use]
     pub fn of(vg: &'a Vg, reserve: &'a Lv) -> Option<Self> {
         let tag = reserve.tags.iter().find_map(|tag| tag.strip_prefix(TAG)).filter(|_| !reserve.is_visible())?;
@@ -49,7 +49,7 @@ impl<'a> Move<'a> {
         vg.lvs.iter().filter_map(|lv| Self::of(vg, lv))
     }
 
-    /// Where the next `count` extents are, and where they go.
+    /// Returns the source runs and the destination runs of the next `count` extents.
     #[must_use]
     pub fn next(&self, vg: &Vg, count: u32) -> [Vec<Run>; 2] {
         let of =
@@ -63,7 +63,7 @@ fn runs(vg: &Vg, lv: &Lv) -> Option<Vec<Run>> {
     lv.segments.iter().map(|segment| run_of(vg, segment)).collect()
 }
 
-/// The part `range` of a volume that consists of `runs`.
+/// Returns the physical runs of the logical extents `range`, for a volume that consists of `runs`.
 fn slice(runs: &[Run], range: Range<u32>) -> Vec<Run> {
     let mut at = 0;
     let part = |run: &Run| {
@@ -107,17 +107,18 @@ pub fn extents_on(vg: &Vg, lv: &Lv, within: &[Run]) -> Vec<Range<u32>> {
 #[derive(Debug, Clone, Copy)]
 pub struct Leaving<'a> {
     pub volumes: &'a [&'a Lv],
-    /// The extents that they give up.
+    /// The source extents, which the volumes leave.
     pub from: &'a [Run],
-    /// The volumes with other copies of their data.
+    /// The volumes that hold other copies of the same data.
     pub copies: &'a [&'a Lv],
 }
 
-/// Reserves extents for a move. The data gets no closer to its other copies, unless the policy is `anywhere`. It goes to
-/// the host that has the rest of it, or else to the one with most room. `new` has the creation and policy of the reserves.
+/// Reserves the destination extents for a move. Unless the policy is `anywhere`, the data does not move to a disk or a
+/// new host that has another copy. The host with the rest of the volume is preferred, then the host with most free
+/// space. The reserves take their creation time, creation host and policy from `new`.
 ///
 /// # Errors
-/// A volume is not linear or moves already, or no host has room.
+/// A volume is not linear or is already being moved, or no host has enough free space.
 pub fn begin_move(
     mut vg: Vg,
     leaving: Leaving<'_>,
@@ -176,8 +177,8 @@ fn destination(vg: &Vg, leaving: Leaving<'_>, places: Places<'_>, is_anywhere: b
     best.or_else(|| (is_anywhere && total(&free(vg, &within)) >= needed).then_some(within))
 }
 
-/// Gives the volume the first `count` extents of the reserve, which must have its data by now. Its former extents become
-/// free. The reserve is removed when nothing is left to move.
+/// Switches the volume to the first `count` extents of the reserve. The caller must have copied the data there. The old
+/// extents become free. The reserve is removed when nothing is left to move.
 ///
 /// # Errors
 /// The group has no such reserve.
@@ -195,7 +196,7 @@ pub fn advance_move(old: &Vg, reserve: &str, count: u32) -> Result<Vg, Refusal> 
     Ok(vg)
 }
 
-/// Calls a move off. Its extents stay reserved, because a program may still be writing to them.
+/// Aborts a move. The destination extents stay reserved, because a program may still be writing to them.
 ///
 /// # Errors
 /// The group has no such reserve.

@@ -6,7 +6,7 @@ use crate::length::Length;
 use crate::refusal::Refusal;
 use crate::space::{Run, allocatable, free, total};
 
-/// Whether an amount is the new size, or the difference to the present one.
+/// Whether an amount is the new size itself, or is added to or subtracted from the present size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sign {
     None,
@@ -28,8 +28,8 @@ pub struct NewSize {
 }
 
 impl NewSize {
-    /// The amount in extents, rounded so that the volume is never smaller than requested. `named` has the extents that
-    /// the user has named, if any.
+    /// The amount in extents, rounded so that the volume is never smaller than requested. `named` is the physical
+    /// volumes or extent ranges from the command line, if any.
     #[must_use]
     pub fn amount_in_extents(self, vg: &Vg, lv: &Lv, named: Option<&[Run]>) -> u64 {
         let divide = |a: u128, b: u128| {
@@ -52,7 +52,7 @@ impl NewSize {
     /// The new length of the volume in extents. As with LVM2, most percentages are capped at the free space.
     ///
     /// # Errors
-    /// Nothing would be left of the volume.
+    /// The new length would be 0.
     pub fn in_extents(self, vg: &Vg, lv: &Lv, named: Option<&[Run]>) -> Result<u64, Refusal> {
         let amount = self.amount_in_extents(vg, lv, named);
         let extents = match self.sign {

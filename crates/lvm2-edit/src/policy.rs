@@ -79,7 +79,7 @@ impl Alloc {
         runs.iter().filter(|run| run.pv == pv || self.shared_tag(vg, pv, run.pv).is_some()).copied().collect()
     }
 
-    /// The free extents of `within` that the policy lets a volume grow onto. A pool grows with its data.
+    /// The free extents of `within` that the policy lets a volume grow onto. For a thin pool, its data volume counts.
     #[must_use]
     pub fn room(&self, vg: &Vg, lv: &Lv, within: &[Run]) -> Vec<Run> {
         let lv = vg.named_by(lv, "pool").unwrap_or(lv);
@@ -92,7 +92,7 @@ impl Alloc {
         }
     }
 
-    /// The segments for `count` extents of the volume `name`, which has none yet.
+    /// Allocates `count` extents for the volume `name`, which has no extents yet, and returns their segments.
     pub(crate) fn place(&self, vg: &Vg, name: &str, count: u32, within: &[Run]) -> Result<Vec<Segment>, Refusal> {
         let (policy, runs) = (self.policy_for(vg, vg.lv(name)), free(vg, within));
         let choices: Vec<Vec<Run>> = match policy {

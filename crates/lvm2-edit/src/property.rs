@@ -1,5 +1,5 @@
-//! Properties that are on or off. The format keeps them in lists of words, and some words mean
-//! that the property is off.
+//! On/off properties of groups and volumes. LVM2 stores them as lists of flags. Some flags, such as `NOAUTOACTIVATE`,
+//! mean that a property is off.
 
 use lvm2_format::vg::{LV_FLAGS, LV_STATUS, VG_FLAGS, VG_STATUS};
 use lvm2_format::{Lv, Vg};

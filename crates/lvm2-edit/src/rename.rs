@@ -1,4 +1,4 @@
-//! Giving groups and volumes other names. Their ids stay, and so do the names of their locks in the cluster.
+//! Renames groups and volumes. Their ids do not change, so the names of their cluster locks stay the same.
 
 use lvm2_format::name::{MAX_NAME, dm_name};
 use lvm2_format::text::{Content, Node, Value};

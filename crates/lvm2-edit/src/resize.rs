@@ -55,7 +55,7 @@ pub(crate) fn check_kind(vg: &Vg, lv: &Lv, extents: u64) -> Result<(), Refusal> 
     Err(Refusal::unfit(vg, &lv.name, why))
 }
 
-/// Resizes a pool's metadata. The spare metadata grows too if there is room, because LVM2 repairs a pool into it.
+/// Resizes a pool's metadata. The spare metadata volume, which LVM2 needs for repairs, grows too if there is room.
 fn resize_metadata(vg: Vg, name: &str, extents: u64, within: &[Run], alloc: &Alloc) -> Result<Vg, Refusal> {
     let vg = resize_linear(vg, name, extents, within, alloc)?;
     let Some(spare) = spare(&vg).filter(|spare| spare.extents() < extents) else { return Ok(vg) };

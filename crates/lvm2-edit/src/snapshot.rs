@@ -10,14 +10,14 @@ use crate::refusal::Refusal;
 use crate::space::Run;
 use crate::volume::{NewVolume, create_volume};
 
-/// As [`full_store`], in extents.
+/// The size in extents of a snapshot store that can hold its whole origin. See [`full_store`].
 #[must_use]
 pub fn longest_store(vg: &Vg, sectors: u64, chunk: u64) -> u64 {
     full_store(sectors, chunk).div_ceil(vg.extent_size)
 }
 
-/// Creates a snapshot of `origin`. `new` is its store, and `tie` the id of the hidden volume that connects the two.
-/// The store goes onto the disks of the origin if they have room, so that the snapshot needs no other host.
+/// Creates a snapshot of `origin`. `new` is the copy-on-write store, and `tie` the id of the hidden volume that links
+/// it to the origin. The store goes onto the origin's disks if they have room, so that it needs no other host.
 ///
 /// # Errors
 /// The origin cannot have a snapshot, or the store cannot be created.

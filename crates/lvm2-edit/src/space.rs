@@ -1,8 +1,8 @@
-//! Free extents, and taking some of them for a volume.
+//! Finds free extents and allocates them to volumes.
 
 use lvm2_format::{Area, Lv, Mapping, Segment, Vg};
 
-/// Neighbouring extents of one physical volume.
+/// A range of consecutive extents on one physical volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Run {
     /// Index in [`Vg::pvs`].
@@ -12,7 +12,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// The extent after the last one.
+    /// The number of the first extent after the run.
     #[must_use]
     pub fn end(&self) -> u32 {
         self.start.saturating_add(self.count)

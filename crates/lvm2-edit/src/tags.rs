@@ -5,7 +5,7 @@ use lvm2_format::Vg;
 use crate::keys::find_mut;
 use crate::refusal::Refusal;
 
-/// Tags to add and tags to remove. It is no error if a tag is there already, or is not there.
+/// Tags to add and tags to remove. Adding a tag that exists, or removing a tag that does not, is not an error.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Retag {
     pub add: Vec<String>,

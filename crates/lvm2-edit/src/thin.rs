@@ -13,15 +13,15 @@ use crate::refusal::Refusal;
 use crate::space::Run;
 use crate::volume::{NewVolume, check_room, remove_volumes, unused_name};
 
-/// The kernel uses no more sectors of a pool's metadata than this.
+/// The largest size of a pool's metadata that the kernel uses, in sectors.
 pub const LONGEST_METADATA: u64 = 255 * ((1 << 14) - 64) * 8;
-/// A device id has 24 bits.
+/// The number of possible thin device ids, which have 24 bits.
 const IDS: u64 = 1 << 24;
 
 /// The properties that a new pool has in addition to those of every volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NewPool {
-    /// The size of a chunk in sectors. `None`: the smallest from 64 KiB on that needs at most 128 MiB of metadata.
+    /// The chunk size in sectors. `None`: the smallest size of 64 KiB or more that needs at most 128 MiB of metadata.
     pub chunk: Option<u64>,
     /// The size of the metadata in sectors. `None`: 64 bytes for each chunk.
     pub metadata: Option<u64>,
@@ -37,7 +37,7 @@ pub struct NewPool {
     pub spare: Option<Id>,
 }
 
-/// Creates a pool of `new.extents` for data.
+/// Creates a thin pool whose data volume is `new.extents` long.
 ///
 /// # Errors
 /// The name is taken, or too few extents are free.
@@ -76,7 +76,7 @@ pub(crate) fn spare(vg: &Vg) -> Option<&Lv> {
     vg.lvs.iter().find(|lv| lv.name.ends_with("_pmspare"))
 }
 
-/// Creates a thin volume in `pool`. With `origin`, a thin volume of that pool, it is a snapshot of it.
+/// Creates a thin volume in `pool`. If `origin` names a thin volume of that pool, the new volume is its snapshot.
 ///
 /// # Errors
 /// The name is taken, or `pool` is no thin pool.
@@ -99,10 +99,10 @@ pub fn create_thin(mut vg: Vg, new: NewVolume, pool: &str, origin: Option<&str>)
     Ok(vg)
 }
 
-/// Gives the origin of a thin snapshot the snapshot's blocks, and removes the snapshot with the origin's blocks.
+/// Merges a thin snapshot into its origin: the two swap their thin devices, and then the snapshot is removed.
 ///
 /// # Errors
-/// The volume is no thin snapshot, or one of the two has snapshots that are not thin.
+/// The volume is not a thin snapshot, or it or its origin has snapshots that are not thin.
 pub fn merge_thin(mut vg: Vg, snapshot: &Lv) -> Result<Vg, Refusal> {
     let origin = vg.named_by(snapshot, "origin").filter(|origin| origin.kind() == "thin").cloned();
     let origin = origin.ok_or_else(|| Refusal::unfit(&vg, &snapshot.name, "is not a snapshot"))?;
@@ -119,7 +119,7 @@ pub fn merge_thin(mut vg: Vg, snapshot: &Lv) -> Result<Vg, Refusal> {
     remove_volumes(vg, std::slice::from_ref(&snapshot.name))
 }
 
-/// Drops the messages of a pool, once the kernel has them.
+/// Removes a pool's pending messages from the metadata. Call this after they were delivered to the kernel.
 ///
 /// # Errors
 /// The group has no such volume.

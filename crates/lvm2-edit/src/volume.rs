@@ -12,7 +12,7 @@ use crate::refusal::Refusal;
 use crate::space::{Run, allocatable, free, total};
 use crate::thin::{begin_transaction, spare};
 
-/// A volume to be created: writeable, and activated with its group, unless [`set_volume`](crate::set_volume) is used.
+/// A volume to be created. It is writeable and autoactivated, until [`set_volume`](crate::set_volume) changes that.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewVolume {
     pub name: String,
@@ -26,7 +26,7 @@ pub struct NewVolume {
 }
 
 impl NewVolume {
-    /// A hidden volume that belongs to this one. The caller gives it its own id.
+    /// Describes a hidden volume that is a part of this volume. The caller must give it a new id.
     pub(crate) fn part(&self, name: String) -> Self {
         Self { name, tags: Vec::new(), ..self.clone() }
     }
@@ -50,7 +50,7 @@ impl NewVolume {
     }
 }
 
-/// The first of lvol0, lvol1, ... that no volume has.
+/// The first unused name among lvol0, lvol1 and so on.
 #[must_use]
 pub fn unused_name(vg: &Vg) -> String {
     let is_free = |name: &String| vg.lv(name).is_none() && vg.lv(&format!("{name}_pmspare")).is_none();
@@ -73,7 +73,7 @@ pub fn create_volume(mut vg: Vg, new: NewVolume, within: &[Run]) -> Result<Vg, R
     Ok(vg)
 }
 
-/// Checks that the group can have another volume, with this name.
+/// Checks that the name is unused, and that the group is below its maximum number of volumes.
 pub(crate) fn check_room(vg: &Vg, name: &str) -> Result<(), Refusal> {
     if vg.lv(name).is_some() {
         return Err(Refusal::VolumeExists { vg: vg.name.clone(), lv: name.to_owned() });
