@@ -4,7 +4,7 @@
 //! IDTYPE=sys_wwid IDNAME=naa.600508b4 DEVNAME=/dev/sda2 PVID=S5dUH66sUNVySzk2UQF2jfjHxjtkddgS PART=2
 //! ```
 
-/// One device. A field is `None` if the line lacks it, or has a dot for it.
+/// One device in the devices file. A field is `None` if it is missing from the line, or its value is a dot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entry<'a> {
     /// The kind of `id_name`, such as `sys_wwid`.
@@ -12,13 +12,13 @@ pub struct Entry<'a> {
     pub id_name: Option<&'a str>,
     /// The path at which the device was last seen.
     pub dev_name: Option<&'a str>,
-    /// The id in its label, without dashes.
+    /// The id in the device's LVM label, without dashes.
     pub pv_id: Option<&'a str>,
     /// The number of the partition.
     pub part: Option<&'a str>,
 }
 
-/// The devices in a file. Lines that are about no device are left out.
+/// Parses the text of a devices file. Lines that name no device are skipped.
 pub fn entries(text: &str) -> impl Iterator<Item = Entry<'_>> {
     text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
         let field = |key: &str| {

@@ -4,13 +4,13 @@
 use crate::text::{Content, Section, Value};
 use crate::vg::{Lv, Mapping, Segment, Vg};
 
-/// The maximum depth of a family. It ends the search in damaged metadata, where a volume may be built on itself.
+/// The maximum depth of a family. It prevents an endless loop on damaged metadata, where a volume may refer to itself.
 pub const MAX_DEPTH: usize = 8;
 
-/// A snapshot that copies the chunks of its origin before they change.
+/// A copy-on-write snapshot: it saves each chunk of its origin before that chunk changes.
 #[derive(Debug, Clone, Copy)]
 pub struct Snapshot<'a> {
-    /// The volume that has the snapshot's name and stores the chunks.
+    /// The copy-on-write store: the volume that has the snapshot's name and holds the saved chunks.
     pub store: &'a Lv,
     pub origin: &'a Lv,
     /// The hidden volume that connects the origin and the store. It is as long as the snapshot's device.
@@ -71,13 +71,13 @@ impl Lv {
         self.kind() == "thin-pool"
     }
 
-    /// The text of a key of the first segment.
+    /// The string value of `key` in the first segment.
     #[must_use]
     pub fn text(&self, key: &str) -> Option<&str> {
         self.segments.first()?.keys()?.value(key)?.as_text()
     }
 
-    /// The number of a key of the first segment.
+    /// The numeric value of `key` in the first segment.
     #[must_use]
     pub fn number(&self, key: &str) -> Option<u64> {
         u64::try_from(self.segments.first()?.keys()?.value(key)?.as_int()?).ok()
@@ -103,7 +103,7 @@ impl Vg {
         lv.extents().saturating_mul(self.extent_size)
     }
 
-    /// The volume that a key of `lv` names, such as `thin_pool`.
+    /// The volume whose name is the value of `key` in the first segment of `lv`, for a key such as `thin_pool`.
     #[must_use]
     pub fn named_by(&self, lv: &Lv, key: &str) -> Option<&Lv> {
         self.lv(lv.text(key)?)

@@ -1,4 +1,4 @@
-//! LVM2's identifiers: 32 letters and digits. People see them in seven groups with dashes between, of 6-4-4-4-4-4-6.
+//! LVM2's UUIDs: 32 letters and digits. They are printed in seven dash-separated groups of 6-4-4-4-4-4-6 characters.
 
 use std::fmt;
 use std::str::FromStr;
@@ -18,7 +18,7 @@ impl Id {
         Self(random.map(|byte| ALPHABET[usize::from(byte) % ALPHABET.len()]))
     }
 
-    /// Reads the form without dashes that is in labels.
+    /// Reads an identifier without dashes, as it is stored in a label.
     #[must_use]
     pub fn from_bytes(bytes: [u8; 32]) -> Option<Self> {
         // LVM2 accepts identifiers with `!` and `#`, but never makes any.

@@ -1,10 +1,10 @@
-//! Tells one disk from another. The id in the label is not enough, because `pvcreate --uuid` can give it to a new disk
-//! that has none of the data. So that disk gets a random stamp when it joins its group. The stamp's sector lies between
-//! the label and the first metadata area, where LVM2 does not write.
+//! Identifies a disk. The id in the label is not enough, because `pvcreate --uuid` can give the same id to a new, empty
+//! disk. So such a disk gets a random stamp when it joins its group. The stamp's sector lies between the label and the
+//! first metadata area, where LVM2 does not write.
 //!
 //! ```text
 //! 3584  "fivenines stamp "
-//! 3600  id[32]      of the label; a stamp from an earlier life of the disk does not count
+//! 3600  id[32]      the label's id; a stamp with another id is left from an earlier label, and is ignored
 //! 3632  stamp[8]    letters and digits
 //! ```
 
@@ -14,7 +14,7 @@ use std::str::FromStr;
 use crate::label::EXTENSION_VERSION;
 use crate::{Id, Label, SECTOR};
 
-/// How many bytes at the start of a disk have its label and its stamp.
+/// The number of bytes at the start of a disk that contain its label and its stamp.
 pub const START: u64 = 4096;
 /// Where the stamp's sector is, in bytes.
 pub const STAMP_AT: u64 = START - SECTOR as u64;
@@ -38,7 +38,7 @@ impl Stamp {
         bytes.try_into().ok().filter(|_| bytes.iter().all(u8::is_ascii_alphanumeric)).map(Self)
     }
 
-    /// The sector for a disk with this label. `None`: metadata or extents lie where the sector would be.
+    /// Builds the stamp's sector for a disk with this label. `None`: metadata or extents occupy that place.
     #[must_use]
     pub fn encode(self, label: &Label) -> Option<Vec<u8>> {
         let mut sector = [MAGIC, label.id.as_bytes(), &self.0].concat();
@@ -67,7 +67,7 @@ pub enum Life {
     Unused,
     /// The disk is the first one with its id.
     First,
-    /// The disk was given the id of another one.
+    /// The disk has reused the id of another disk. The stamp tells them apart.
     Stamped(Stamp),
 }
 
@@ -108,7 +108,7 @@ impl fmt::Display for Identity {
     }
 }
 
-/// A text that names no disk.
+/// Error: the text is not the identity of a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("not the id of a physical volume")]
 pub struct BadIdentity;

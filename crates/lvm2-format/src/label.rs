@@ -32,7 +32,7 @@ pub struct Region {
     pub size: u64,
 }
 
-/// What newer versions of LVM2 write after the PV header.
+/// The optional extension that newer versions of LVM2 write after the PV header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Extension {
     pub version: u32,
@@ -117,8 +117,7 @@ impl Label {
         Ok(Self { sector, id, device_size, data, metadata, extension })
     }
 
-    /// Looks for a label in the first four sectors of a device. `start` has the first bytes of the device. The first
-    /// valid label counts. If there is none, the error is about a sector that looks like a label.
+    /// Returns the first valid label in the first four sectors of a device. `start` is the first bytes of the device.
     ///
     /// # Errors
     /// What is wrong with a sector that looks like a label, or [`LabelError::Absent`] if none does.

@@ -26,7 +26,7 @@ pub const IGNORED: u32 = 1;
 /// text for 100 000 volumes has about 30 megabytes.
 pub const MAX_TEXT: u64 = 64 << 20;
 
-/// Where a text is in the metadata area.
+/// The position and the checksum of one metadata text in the metadata area.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Slot {
     /// The text's offset in bytes, from the start of the area.
@@ -162,10 +162,10 @@ impl Header {
         ((self.size - HEADER) / 2).saturating_sub(HEADER).min(MAX_TEXT)
     }
 
-    /// The bytes of the device that a text takes: one range, or two if it continues at the start of the ring.
+    /// The byte ranges that a text occupies on the device. The second is empty unless the text wraps around the ring.
     ///
     /// # Errors
-    /// A text that is not inside the ring.
+    /// The text is not inside the ring buffer.
     pub fn ranges(&self, offset: u64, size: u64) -> Result<[Range<u64>; 2], MdaError> {
         let bad = MdaError::Text { offset, size, area: self.size };
         if offset < HEADER || offset >= self.size || size == 0 || size > self.size - HEADER || size > MAX_TEXT {
@@ -180,7 +180,7 @@ impl Header {
     /// sector, with at least one sector left before the end of the area.
     ///
     /// # Errors
-    /// A text too large for the area.
+    /// The text is too large for the area, or would overwrite the committed text.
     pub fn place(&self, size: u64) -> Result<u64, MdaError> {
         let max = self.max_text();
         if size > max {

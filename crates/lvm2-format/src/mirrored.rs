@@ -6,9 +6,9 @@ use crate::vg::{Lv, Mapping, Segment, Vg};
 /// The type of a mirrored volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Each leg has a second part, with a superblock and a bitmap.
+    /// Each leg has a second hidden volume, with a superblock and a bitmap.
     Raid1,
-    /// One log knows which regions may differ. It is a part of its own, or only in memory.
+    /// One dirty log records which regions may differ. The log is a hidden volume, or is kept only in memory.
     Mirror,
 }
 
@@ -85,7 +85,7 @@ impl<'a> Mirrored<'a> {
         self.legs.iter().flat_map(|leg| leg.parts()).chain(self.log)
     }
 
-    /// Builds the only segment of the mirrored volume, with `count` extents.
+    /// Builds the mirrored volume's single segment, with `count` extents.
     #[must_use]
     pub fn segment(&self, count: u32) -> Segment {
         let name = |part: &Lv| Value::Text(part.name.clone().into());

@@ -29,10 +29,10 @@ pub enum BadName {
     ReservedPart(&'static str),
 }
 
-/// Whether text is a name for a volume group or a logical volume.
+/// Checks that `name` is valid for a volume group or a logical volume.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The rule that the name breaks.
 pub fn check(name: &str) -> Result<(), BadName> {
     if name.is_empty() {
         return Err(BadName::Empty);
@@ -52,10 +52,10 @@ pub fn check(name: &str) -> Result<(), BadName> {
     Ok(())
 }
 
-/// Whether an admin may give a logical volume this name.
+/// Checks that an admin may give this name to a new logical volume.
 ///
 /// # Errors
-/// What is wrong with it, in LVM2's words where the name is reserved.
+/// The rule that the name breaks. For a reserved name, the message is the same as LVM2's.
 pub fn check_new_lv(name: &str) -> Result<(), BadName> {
     check(name)?;
     if let Some(start) = RESERVED_STARTS.into_iter().find(|start| name.starts_with(start)) {
@@ -73,10 +73,10 @@ pub fn dm_name(vg: &str, lv: &str) -> String {
     format!("{}-{}", vg.replace('-', "--"), lv.replace('-', "--"))
 }
 
-/// The group and the volume of a device-mapper name that has no suffix for an internal layer.
+/// Splits a device-mapper name into group and volume. The name must not have a layer suffix such as `-real`.
 #[must_use]
 pub fn split_dm_name(name: &str) -> Option<(String, String)> {
-    // Two hyphens together belong to a name. The first single one is between the names.
+    // A doubled hyphen is part of a name. The first single hyphen separates the two names.
     let bytes = name.as_bytes();
     let mut at = 0;
     while at < bytes.len() {

@@ -18,7 +18,7 @@ pub enum Role {
     PoolMeta,
     /// A volume that has snapshots.
     Origin,
-    /// A snapshot: the volume that stores its changes and has its name.
+    /// The copy-on-write store of a snapshot. This volume has the snapshot's name.
     Snapshot,
     /// A snapshot whose changes are being merged into its origin. Nobody may use it any more.
     Merging,

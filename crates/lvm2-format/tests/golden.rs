@@ -157,7 +157,7 @@ fn a_header_cut_anywhere_or_with_any_byte_changed_is_no_header() {
 fn a_text_cut_anywhere_is_an_error() {
     for (name, step) in [("08-clustered", 1), ("15-two-pv-all", 13)] {
         let text = golden(&format!("{name}.text"));
-        // After this line there are only comments, and lines that are not needed.
+        // After `version = 1` there are only comments and optional lines.
         let needed = String::from_utf8(text.clone()).unwrap().find("version = 1").unwrap();
         for length in (0..needed).step_by(step) {
             assert!(Vg::parse(&text[..length]).is_err(), "{length} bytes of {name}");

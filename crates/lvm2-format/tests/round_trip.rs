@@ -16,7 +16,7 @@ fn name() -> impl Strategy<Value = String> {
     "[a-z0-9_+][a-z0-9_+.-]{0,20}"
 }
 
-/// A text such as descriptions, host names and tags can contain, including quotes and backslashes.
+/// Generates a string for a description, a host name or a tag. It may contain quotes and backslashes.
 fn text() -> impl Strategy<Value = String> {
     "[ -~\u{e4}\u{20ac}]{0,20}"
 }

@@ -1,5 +1,5 @@
-//! Splits a text into tokens. The rules differ for keys and for values: as a key, `1vg` is a name. As a value, it is
-//! the number 1 and a word after it.
+//! Splits a text into tokens. Keys and values have different rules: as a key, `1vg` is one name, but as a value it is
+//! the number 1 followed by a word.
 
 use std::borrow::Cow;
 
@@ -9,7 +9,7 @@ use super::TextError;
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Token<'a> {
     Int(i64),
-    /// A number with a point. It stays text, because LVM2's metadata needs no such number.
+    /// A number with a decimal point. It is kept as text, because LVM2's metadata needs no such numbers.
     Float(&'a str),
     Text(Cow<'a, str>),
     Open,
@@ -30,7 +30,6 @@ impl<'a> Lexer<'a> {
     }
 
     pub(super) fn error(&self, what: impl Into<String>) -> TextError {
-        // The text up to here, to count its lines.
         let before = &self.text.as_bytes()[..self.at.min(self.text.len())];
         TextError { line: 1 + before.iter().filter(|byte| **byte == b'\n').count(), what: what.into() }
     }
@@ -39,7 +38,7 @@ impl<'a> Lexer<'a> {
         &self.text[self.at..]
     }
 
-    /// Skips white space and comments. Returns the next byte without taking it.
+    /// Skips white space and comments. Returns the next byte without consuming it.
     pub(super) fn peek(&mut self) -> Option<u8> {
         let bytes = self.text.as_bytes();
         while let Some(byte) = bytes.get(self.at) {
@@ -52,7 +51,7 @@ impl<'a> Lexer<'a> {
         None
     }
 
-    /// Takes the next byte if it is `byte`.
+    /// Consumes the next byte if it equals `byte`, and returns whether it did.
     pub(super) fn take(&mut self, byte: u8) -> bool {
         let found = self.peek() == Some(byte);
         if found {
@@ -61,7 +60,7 @@ impl<'a> Lexer<'a> {
         found
     }
 
-    /// The name before `{` or `=`.
+    /// Reads a key: the name before `{` or `=`.
     pub(super) fn key(&mut self) -> Result<Cow<'a, str>, TextError> {
         match self.peek() {
             Some(b'"') => self.double_quoted(),

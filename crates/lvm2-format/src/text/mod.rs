@@ -1,4 +1,4 @@
-//! LVM2's text: the syntax of metadata, of backup files and of lvm.conf.
+//! Parses and prints LVM2's text syntax, which is used for metadata, backup files and lvm.conf.
 
 mod lex;
 mod print;

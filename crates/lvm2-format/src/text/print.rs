@@ -1,10 +1,10 @@
-//! Writes lines as LVM2 does. On disk they are bare. In files for people they have indentation and comments.
+//! Prints text as LVM2 does: with indentation and comments in backup files, and without them in metadata areas.
 
 use std::fmt::{Display, Write};
 
 use super::Value;
 
-/// The readers that a text is written for.
+/// Where a text is stored, which decides its formatting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Style {
     /// For a metadata area: no indentation, no comments.
@@ -48,7 +48,7 @@ impl Sheet {
         self.out.push('\n');
     }
 
-    /// Writes a line. In a file for people, the comment follows.
+    /// Writes a line. With [`Style::File`], `comment` is added at its end.
     pub fn noted(&mut self, text: impl Display, comment: impl Display) {
         self.indent();
         let start = self.out.len();
@@ -67,7 +67,7 @@ impl Sheet {
         self.out.push('\n');
     }
 
-    /// Writes a line about a number of sectors. In a file for people, the comment is the size in words.
+    /// Writes a line. With [`Style::File`], a comment shows `sectors` as a size such as `4 Megabytes`.
     pub fn sized(&mut self, text: impl Display, sectors: u64) {
         match self.style {
             Style::Disk => self.line(text),
@@ -111,7 +111,6 @@ impl Sheet {
     }
 }
 
-/// A value as LVM2 writes it.
 pub(crate) fn shown(value: &Value<'_>) -> String {
     match value {
         Value::Int(number) => number.to_string(),
@@ -121,7 +120,7 @@ pub(crate) fn shown(value: &Value<'_>) -> String {
     }
 }
 
-/// A string between quotes, with the two escapes LVM2 knows.
+/// Puts a string in double quotes. Quotes and backslashes are escaped, which are the only escapes in LVM2.
 #[must_use]
 pub fn quoted(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
@@ -155,13 +154,13 @@ fn six_digits(number: f64) -> String {
     if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.').to_owned() } else { text }
 }
 
-/// Seconds since 1970 as `Sun Nov 22 15:50:09 2026`, or for logical volumes as `2026-11-22 15:50:09 +0000`. The time is
-/// always UTC, because no program reads these comments.
+/// Formats seconds since 1970 as `Sun Nov 22 15:50:09 2026`, or with `iso` as `2026-11-22 15:50:09 +0000`. The time is
+/// always UTC, because no program reads the comments in which it appears.
 #[must_use]
 pub fn timestamp(seconds: u64, iso: bool) -> String {
     const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
     const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    // The end of the year 9999. A later time can only come from damaged metadata.
+    // Limit the time to the end of the year 9999. A later time can only come from damaged metadata.
     let seconds = seconds.min(253_402_300_799);
     let (days, clock) = (seconds / 86_400, seconds % 86_400);
     let (hour, minute, second) = (clock / 3600, clock / 60 % 60, clock % 60);

@@ -9,7 +9,7 @@ use super::{MAX_DEPTH, TextError};
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value<'a> {
     Int(i64),
-    /// A number with a point, as it is written.
+    /// A number with a decimal point, kept as text.
     Float(Cow<'a, str>),
     Text(Cow<'a, str>),
     List(Vec<Value<'a>>),
@@ -29,14 +29,14 @@ pub enum Content<'a> {
     Value(Value<'a>),
 }
 
-/// Nodes in the order of the text. If a name is there twice, the first one counts.
+/// The nodes of a section, in the order of the text. If a key occurs twice, lookups return the first node.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Section<'a>(pub Vec<Node<'a>>);
 
 /// Reads a whole text.
 ///
 /// # Errors
-/// The line and what is wrong there.
+/// A syntax error, with its line number.
 pub fn parse(text: &str) -> Result<Section<'_>, TextError> {
     let mut lexer = Lexer::new(text);
     let mut nodes = Vec::new();

@@ -1,4 +1,4 @@
-//! Contradictions that no volume group may have, whichever program wrote it.
+//! Consistency checks that every volume group must pass, whichever program wrote its metadata.
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,5 +1,5 @@
-//! Status words. LVM2 has two lists: an unknown word in `status` makes a group unreadable, and an unknown word in
-//! `flags` can be ignored.
+//! Status flags. LVM2 has two lists of flag words: an unknown word in `status` makes a group unreadable, and an unknown
+//! word in `flags` can be ignored.
 
 /// The words that are set, in the order LVM2 writes them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -14,7 +14,7 @@ pub const LV_STATUS: &[&str] =
 pub const LV_FLAGS: &[&str] = &["WRITE_LOCKED", "ACTIVATION_SKIP", "NOAUTOACTIVATE", "ERROR_WHEN_FULL", "CACHE_VOL"];
 
 impl Flags {
-    /// The flags `words`, in this order. Words that `known` does not have are left out.
+    /// Builds a list from `words`, in their order. Words that are not in `known` are skipped.
     #[must_use]
     pub fn of(known: &[&'static str], words: &[&str]) -> Self {
         let mut flags = Self::default();

@@ -47,7 +47,7 @@ pub struct Vg {
 /// A physical volume of a group.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Pv {
-    /// The name by which segments refer to it, such as `pv0`.
+    /// The name by which segments refer to this physical volume, such as `pv0`.
     pub key: String,
     pub id: Id,
     /// The path at which the disk was last seen. It is a hint for people, and never trusted.
@@ -85,7 +85,7 @@ pub struct Lv {
     pub segments: Vec<Segment>,
 }
 
-/// Neighbouring extents of a volume that are all mapped in the same way.
+/// A range of consecutive extents of a volume that are all mapped in the same way.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Segment {
     pub start: u32,
@@ -137,7 +137,7 @@ impl Vg {
         check::check(self)
     }
 
-    /// The UUIDs of the group and of its volume `lv`, without dashes. Devices, locks and records are named by this.
+    /// The joined UUIDs of the group and of `lv`, without dashes. This id names devices, locks and records.
     #[must_use]
     pub fn id_of(&self, lv: &Lv) -> String {
         format!("{}{}", self.id.compact(), lv.id.compact())
@@ -153,7 +153,7 @@ impl Vg {
         self.status.has("EXPORTED")
     }
 
-    /// Whether LVM2 may change the group. In groups with a lock type, another flag says so.
+    /// Whether LVM2 may change the group. A group with a lock type has the flag `WRITE_LOCKED` instead of `WRITE`.
     #[must_use]
     pub fn is_writeable(&self) -> bool {
         self.status.has("WRITE") || self.flags.has("WRITE_LOCKED")
@@ -207,9 +207,8 @@ impl Lv {
         self.segments.iter().map(|segment| u64::from(segment.count)).sum()
     }
 
-    /// Whether the metadata marks the volume as visible. A volume that only connects a snapshot with its origin does
-    /// not count. The snapshot itself has no such mark, although people see it, so reports use
-    /// [`Roles`](crate::roles::Roles).
+    /// Whether the metadata marks the volume as visible. False for the volume that links a snapshot to its origin. Also
+    /// false for a snapshot's store, although `lvs` lists it, so reports use [`Roles`](crate::roles::Roles).
     #[must_use]
     pub fn is_visible(&self) -> bool {
         self.status.has("VISIBLE") && !self.segments.iter().any(|segment| segment.kind() == "snapshot")

@@ -23,7 +23,7 @@ pub enum ReadError {
     Invalid(#[from] super::Invalid),
 }
 
-/// Segment types whose keys are copied as they are. Nothing else in the text depends on these keys.
+/// Segment types whose keys are written back unchanged, with their known keys. No other text depends on these keys.
 const CARRIED: &[(&str, &[&str])] = &[
     ("mirror", &["mirror_count", "extents_moved", "mirror_log", "region_size", "mirrors"]),
     ("raid0", &["stripe_count", "stripe_size", "raid0_lvs"]),
@@ -65,7 +65,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vg, ReadError> {
     Ok(vg)
 }
 
-/// The section that is the volume group, with its name.
+/// Finds the top-level section that describes the volume group, and returns its name and its content.
 fn outermost<'s, 't>(root: &'s Section<'t>) -> Option<(&'s str, &'s Section<'t>)> {
     let is_group = root.value("contents").and_then(Value::as_text) == Some("Text Format Volume Group")
         && root.value("version").and_then(Value::as_int) == Some(1);
@@ -159,7 +159,7 @@ impl<'s, 't> Reader<'s, 't> {
         self.section.section(key)
     }
 
-    /// Lists the keys that were not read, and those that are there twice.
+    /// Adds to `unknown` the duplicate keys, and the keys that were not read and that `also` does not accept.
     fn finish(self, also: impl Fn(&str) -> bool, unknown: &mut Vec<String>) {
         let mut met: Vec<&str> = Vec::new();
         for node in &self.section.0 {

@@ -3,12 +3,12 @@
 use super::{Flags, Lv, Mapping, Pv, Segment, Vg};
 use crate::text::{Content, Node, Section, Sheet, Style, Value, quoted, timestamp};
 
-/// Who writes a text and why, for the lines around the group.
+/// The writer of a metadata text and the reason for it. They go into the header lines of the text.
 #[derive(Debug, Clone)]
 pub struct Origin<'a> {
     /// The program and its version, for the first comment.
     pub program: &'a str,
-    /// Why the text is written, with the command.
+    /// Why the text is written, including the command line.
     pub description: &'a str,
     pub host: &'a str,
     /// Kernel name, host, release, version and machine, as uname prints them.
@@ -40,7 +40,7 @@ pub fn to_file(vg: &Vg, origin: &Origin<'_>) -> String {
 }
 
 impl Vg {
-    /// The text of the group alone, as it is on disk.
+    /// The group's section without the header lines, in the on-disk style.
     pub(super) fn to_text(&self) -> String {
         let mut sheet = Sheet::new(Style::Disk);
         group(&mut sheet, self);
@@ -209,7 +209,7 @@ fn segment(sheet: &mut Sheet, vg: &Vg, number: usize, segment: &Segment) {
     sheet.close();
 }
 
-/// Writes one key of a segment whose keys are copied as they are.
+/// Writes one key of a segment that is stored as raw keys ([`Mapping::Other`]).
 fn own_key(sheet: &mut Sheet, segment: &Segment, node: &Node<'_>) {
     let value = match &node.content {
         Content::Section(inner) => return section(sheet, &node.key, inner),
