@@ -1,5 +1,5 @@
-//! md's bitmap, which has a bit for each chunk of a mirror. md sets the bit before it writes to the chunk, and clears it
-//! some seconds after all members have the same data there. All numbers are little endian.
+//! md's write-intent bitmap, which has a bit for each chunk of a mirror. md sets the bit before it writes to the chunk,
+//! and clears it some seconds after all members have the same data there. All numbers are little endian.
 //!
 //! ```text
 //!   0  magic, version        48  flags                    60  how many writes may be behind
@@ -12,15 +12,15 @@ use crate::medium::{Medium, SECTOR, u32_at, u64_at};
 
 const MAGIC: u32 = 0x6d74_6962;
 const HEADER: u64 = 256;
-/// Flags with which md does not trust the bits: they are stale, or could not be written.
+/// If one of these flags is set, md does not trust the bitmap: it is stale, or could not be written.
 const UNTRUSTED: u32 = 2 | 4;
-/// How many bytes of bits are read at a time.
+/// How many bytes of the bitmap are read at a time.
 const PIECE: u64 = 4096;
 
 /// A bitmap whose bits can be trusted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bitmap {
-    /// Where it is on the volume, in bytes.
+    /// The bitmap's offset on the volume, in bytes.
     place: u64,
     /// The size of a chunk, in bytes.
     chunk: u64,
@@ -42,8 +42,8 @@ pub(crate) fn has_write_behind(volume: &impl Medium, place: u64) -> io::Result<b
 }
 
 impl Bitmap {
-    /// Reads the header at `place`. `events` is the number in the member's superblock. `None`: there is no bitmap that
-    /// md would trust.
+    /// Reads the bitmap's header at the offset `place`. `events` is the event counter in the member's superblock.
+    /// `None`: there is no bitmap that md would trust.
     ///
     /// # Errors
     /// The volume cannot be read.
@@ -61,7 +61,7 @@ impl Bitmap {
         Ok(read())
     }
 
-    /// The stretch of data that begins at the byte `from`. Bits beyond the end of the volume count as set.
+    /// Returns the clean or dirty range of data that begins at byte `from`. Bits beyond the volume's end count as set.
     ///
     /// # Errors
     /// The volume cannot be read.

@@ -1,8 +1,8 @@
 //! Finds out when two copies are equal again after a crash, or in a new mirror.
 //!
-//! md resyncs the first member to the others then. Its superblocks show the end of the resync only when writes pause,
-//! and many guests never pause. So this module compares the data itself. A block that was equal once stays equal,
-//! because the guest writes to both copies. Chunks that are clean in md's bitmap are skipped.
+//! In both cases md resyncs the first member to the others. The superblocks show the end of the resync only when writes
+//! pause, and many guests never pause. So this module compares the data itself. A block that was equal once stays
+//! equal, because the guest writes to both copies. Chunks that are clean in md's bitmap are skipped.
 //!
 //! A healthy mirror can have blocks that differ permanently: the guest changed a page while it was being written, or
 //! only one disk carried out a discard (md(4), "Scrubbing and mismatches"). Nobody reads these blocks. So a difference
@@ -30,7 +30,7 @@ const BOOT: Duration = Duration::from_secs(300);
 /// The progress of a comparison. It is valid for one run of the domain, because the next crash makes new differences.
 #[derive(Debug, Default)]
 pub struct Comparison {
-    /// For each array of the volume, how many bytes are done. `None`: all.
+    /// For each array on the volume, how many bytes have been checked. `None`: the whole array is done.
     arrays: BTreeMap<u128, Option<u64>>,
     /// How many bytes were compared. md's resync has to copy the same bytes.
     compared: u64,
@@ -39,7 +39,7 @@ pub struct Comparison {
 /// The result of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Compared {
-    /// The next step can follow at once.
+    /// No difference was found, but the comparison is not finished. The next step can follow at once.
     Partly,
     /// md has not copied the next block yet.
     Different,
@@ -87,8 +87,8 @@ impl Comparison {
     }
 }
 
-/// How many bytes at the start of this range of a mirror's data are equal on two members. Differences among the first
-/// `copied` bytes do not count.
+/// Returns how many bytes at the start of `range` are equal on two members of a mirror. Differences in the first
+/// `copied` bytes are ignored.
 fn equal_bytes(
     (source, from): (&impl Medium, &Member),
     (copy, to): (&impl Medium, &Member),

@@ -1,13 +1,13 @@
-//! What Linux's md and dm-raid keep on a disk. This crate knows nothing of a cluster.
+//! Reads and writes the on-disk formats of Linux's md and dm-raid. This crate knows nothing about the cluster.
 //!
 //! ```text
 //! superblock   md's superblocks, of versions 0.90 and 1
 //! bitmap       md's write-intent bitmap
 //! partitions   the MBR or GPT in which a guest's md members may lie
-//! comparison   whether md has finished the resync after a crash, by the data itself
+//! comparison   whether md has finished the resync after a crash, found by comparing the data
 //! scrub        where two members of a mirror differ, or cannot be read
 //! raid_meta    the metadata part of a leg of LVM2's raid1
-//! medium       what all these are read from
+//! medium       the trait through which a disk or a byte slice is read
 //! ```
 #![forbid(unsafe_code)]
 

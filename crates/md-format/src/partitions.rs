@@ -10,7 +10,7 @@ use crate::medium::{Medium, SECTOR, u32_at, u64_at};
 const MOST: usize = 256;
 /// Types of partitions that contain logical partitions.
 const EXTENDED: [u8; 3] = [0x05, 0x0f, 0x85];
-/// The type that says that the real table is a GPT.
+/// The MBR partition type which says that the real partition table is a GPT.
 const PROTECTIVE: u8 = 0xee;
 /// The length of an entry of a GPT. Linux accepts no other.
 const GPT_ENTRY: usize = 128;
@@ -49,8 +49,8 @@ fn boot_record(volume: &impl Medium, sector: u64) -> io::Result<Vec<(u8, Range<u
     Ok(table.chunks_exact(16).filter_map(entry).collect())
 }
 
-/// Follows the boot records of the extended partition that begins at sector `first`. A record counts the place of its
-/// partition from its own sector, and the place of the next record from `first`.
+/// Lists the logical partitions in the extended partition at sector `first`. In each boot record, the partition's start
+/// is relative to that record, and the position of the next record is relative to `first`.
 fn logical(volume: &impl Medium, first: u64) -> io::Result<Vec<Range<u64>>> {
     let (mut found, mut visited, mut next) = (Vec::new(), Vec::new(), Some(first));
     while let Some(sector) = next.take().filter(|sector| !visited.contains(sector) && visited.len() < MOST) {
@@ -76,7 +76,7 @@ fn gpt(volume: &impl Medium) -> io::Result<Vec<Range<u64>>> {
     Ok(used.filter_map(|entry| Some(u64_at(entry, 32)?..u64_at(entry, 40)?.checked_add(1)?)).collect())
 }
 
-/// The place and the length of the entries in bytes, and their checksum.
+/// Parses a GPT header. Returns the offset and the length of the entry table in bytes, and the table's checksum.
 fn gpt_header(mut header: Vec<u8>) -> Option<(u64, u64, u32)> {
     let (length, sum, count) = (u32_at(&header, 12)?, u32_at(&header, 16)?, u32_at(&header, 80)? as usize);
     header[16..20].fill(0);

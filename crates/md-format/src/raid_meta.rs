@@ -27,26 +27,26 @@ const CLEARED: usize = BITMAP + 32;
 const FLAGS: usize = BITMAP + 48;
 const REGION: usize = BITMAP + 52;
 const BITS: usize = BITMAP + 256;
-/// Flags with which md does not trust the bits: they are stale, or could not be written.
+/// If one of these flags is set, md does not trust the bitmap: it is stale, or could not be written.
 const UNTRUSTED: u8 = 2 | 4;
 /// The value of a resync or recovery offset when the work is finished.
 const DONE: u64 = u64::MAX;
 
-/// What the metadata part of a leg says.
+/// The state of a `raid1` leg, from its superblock and its bitmap.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Meta {
     /// The event counter. The kernel trusts the leg with the most events, even if that leg is stale.
     pub events: u64,
-    /// A bit for each leg that the kernel has dropped. When such a leg returns, the kernel resyncs the bitmap's
-    /// regions.
+    /// A bit for each leg that the kernel has marked as failed. When such a leg returns, the kernel resyncs the regions
+    /// that are dirty in the bitmap.
     pub failed: u64,
-    /// The kernel was still copying to this leg.
+    /// The kernel had not finished the resync of this leg.
     pub is_resyncing: bool,
     /// The size of the volume when it was last active.
     pub sectors: u64,
-    /// The legs may differ somewhere: the host has crashed, a leg was away, or the first resync has not ended.
+    /// The legs may differ: the host has crashed, a leg was missing, or the initial resync has not finished.
     pub is_dirty: bool,
-    /// If this equals `events`, the kernel forgets the bitmap's regions when it starts without a leg.
+    /// The event count when a bit was last cleared. If it equals `events`, a degraded start forgets the dirty regions.
     pub events_cleared: u64,
 }
 
@@ -54,7 +54,7 @@ impl Meta {
     /// The most bytes that a metadata part uses: the kernel allows 2^21 regions.
     pub const LENGTH: u64 = 2 * 4096 + (1 << 18);
 
-    /// The bytes that [`events`](Self::events()) needs.
+    /// How many bytes must be read for [`events`](Self::events()).
     pub const SUPERBLOCK: u64 = SECTOR;
 
     /// The event counter in the superblock, even if the bitmap is invalid. `None`: the leg has never been used.
@@ -96,9 +96,9 @@ impl Meta {
         }
     }
 
-    /// Makes the superblock that of leg `index` among `legs`, after other legs have left. Returns whether it has
-    /// changed. The failed legs are forgotten, because their bits would now mean other legs. That is safe: legs leave
-    /// only while all that stay are in sync.
+    /// Renumbers the superblock as leg `index` of `legs`, after other legs were removed. Returns whether it has
+    /// changed. The failed bits are cleared, because they would now refer to other legs. That is safe: legs are removed
+    /// only while all remaining legs are in sync.
     pub fn renumber(bytes: &mut [u8], index: u32, legs: u32) -> bool {
         let fits = u32_at(bytes, PLACE) == Some(index) && u32_at(bytes, LEGS).is_some_and(|former| former <= legs);
         if fits || Self::events(bytes).is_none() || bytes.len() < RECOVERY {
@@ -136,7 +136,7 @@ fn unsynced(bytes: &[u8], sectors: u64) -> Option<Range<u64>> {
     Some(if resynced >= sectors { end..end } else { resynced / region..end })
 }
 
-/// The byte and the bit of a region.
+/// The byte offset and the bit mask of a region's bit in the bitmap.
 fn place(region: u64) -> Option<(usize, u8)> {
     Some((usize::try_from(region / 8).ok()?.checked_add(BITS)?, 1 << (region % 8)))
 }

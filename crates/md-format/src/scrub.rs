@@ -5,21 +5,21 @@ use std::io;
 use crate::medium::{Medium, SECTOR};
 use crate::superblock::members;
 
-/// The most bytes of each member that one piece has.
+/// The largest length of a [`Piece`], in bytes.
 const PIECE: u64 = 4 << 20;
 const BLOCK: usize = 4096;
 /// How often a piece that differs is read. The guest may just have been writing to it.
 const TRIES: usize = 3;
 
-/// Bytes that two volumes should have in common.
+/// A range of mirror data that should be equal on two volumes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Piece {
-    /// Where they begin on each volume.
+    /// The range's offset on each volume, in bytes.
     places: [u64; 2],
     pub length: u64,
 }
 
-/// All pieces of the arrays that both volumes are members of.
+/// Divides the data of all arrays that both volumes are members of into pieces for comparison.
 ///
 /// # Errors
 /// A volume cannot be read.
@@ -38,10 +38,10 @@ pub fn pieces<M: Medium>([first, second]: [&M; 2]) -> io::Result<impl Iterator<I
 }
 
 impl Piece {
-    /// How many bytes are in blocks that differ, and that do not change between the reads.
+    /// Compares the piece, and returns the bytes in blocks that differ. Blocks that change between reads do not count.
     ///
     /// # Errors
-    /// For each volume, whether it cannot be read.
+    /// A read has failed. The array has `true` for each volume that cannot be read.
     pub fn different(&self, volumes: [&impl Medium; 2]) -> Result<u64, [bool; 2]> {
         let read = |index: usize| volumes[index].read(self.places[index], self.length);
         let mut blocks: Vec<_> = (0..usize::try_from(self.length).unwrap_or(0).div_ceil(BLOCK)).collect();
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
     use nines_testkit::md_disk;
 
-    /// Has other bytes at each read.
+    /// A mock volume that returns different bytes at each read.
     struct Busy<'a>(&'a std::cell::Cell<u8>);
 
     impl Medium for Busy<'_> {

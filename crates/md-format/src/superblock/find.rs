@@ -9,10 +9,9 @@ use super::{LENGTH, Patch, Superblock, v0, v1};
 use crate::medium::{Medium, SECTOR};
 use crate::{bitmap, partitions};
 
-/// A member of a mirror. All places are in bytes from the start of the volume.
+/// A member of an md mirror. All positions are in bytes from the start of the volume.
 pub(crate) struct Member {
     pub superblock: Superblock,
-    /// Where the superblock is.
     pub place: u64,
     /// Where the mirror's data begins.
     pub data: u64,
@@ -20,7 +19,6 @@ pub(crate) struct Member {
     pub bitmap: Option<u64>,
 }
 
-/// The members of mirrors on a volume.
 pub(crate) fn members(volume: &impl Medium) -> io::Result<Vec<Member>> {
     Ok(find(volume)?.0)
 }
@@ -52,7 +50,7 @@ impl Superblock {
         disk.sync()
     }
 
-    /// As [`Self::erase`], for a volume that `write` writes to.
+    /// As [`Self::erase`], but the caller's function `write` does the writing.
     ///
     /// # Errors
     /// The volume cannot be read or written.
@@ -64,7 +62,7 @@ impl Superblock {
         Ok(())
     }
 
-    /// Marks members as failed in the superblocks of a disk: all except those on the volumes `present`. md does the
+    /// In the superblocks of a disk, marks all members as failed except those on the volumes `present`. md does the
     /// same when it loses a member. Without the marks, the guest would wait for the missing members when it boots:
     /// mdadm starts an array only when it has found all members that the superblock expects (`Incremental.c`).
     ///
@@ -112,7 +110,7 @@ fn find(volume: &impl Medium) -> io::Result<(Vec<Member>, usize)> {
     Ok((members, unmirrored))
 }
 
-/// Looks at the places of the versions 1.0, 1.1 and 1.2.
+/// Looks for a superblock at the offsets of the versions 1.0, 1.1 and 1.2.
 fn find_v1(volume: &impl Medium, within: &Range<u64>) -> io::Result<Option<Member>> {
     let Some(last) = v1::at_end(within.end - within.start) else { return Ok(None) };
     for offset in [last, 0, 4096] {

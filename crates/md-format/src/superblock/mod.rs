@@ -29,9 +29,10 @@ pub struct Superblock {
     pub level: i32,
     /// How many members a complete array has.
     pub members: u32,
-    /// This member's number, which is its place in the table of every member.
+    /// This member's number, which is its index in the role table of every superblock.
     pub number: u32,
-    /// Grows when a member fails or is added. In a healthy array it goes up by 1 and down again, so it shows no age.
+    /// The event counter. It grows when a member fails or is added. In a healthy array it goes up and down by 1, so it
+    /// does not show the superblock's age.
     pub events: u64,
     /// When md wrote the superblock, in seconds by the guest's clock. All members get the same time.
     pub updated: u64,
@@ -46,7 +47,7 @@ pub struct Superblock {
     pub size: u64,
     /// How many sectors a running resync has copied to the member. Version 0.90 does not record this.
     pub recovered: Option<u64>,
-    /// md notes which regions change, and copies only those to a member that returns.
+    /// The member has a write-intent bitmap, so md resyncs only the changed regions to a member that returns.
     pub has_bitmap: bool,
     /// md reads from this member only if no other one has the data.
     pub is_write_mostly: bool,
@@ -64,7 +65,7 @@ impl Superblock {
         std::iter::once(self).chain(&self.further)
     }
 
-    /// Each member of this volume, with the member of the same array on the other volume.
+    /// Pairs each superblock of this volume with the superblock of the same array on `other`, if there is one.
     fn pairs<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = (&'a Self, Option<&'a Self>)> {
         self.parts().map(|own| (own, other.parts().find(|other| other.array == own.array)))
     }
@@ -79,13 +80,13 @@ impl Superblock {
         self.pairs(other).any(|(_, other)| other.is_some())
     }
 
-    /// Whether all tables of this volume list `other` as an active member.
+    /// Whether all superblocks on this volume list `other` as an active member.
     #[must_use]
     pub fn counts(&self, other: &Self) -> bool {
         self.pairs(other).all(|(own, other)| other.is_some_and(|other| own.lists(other)))
     }
 
-    /// Whether no table of this volume lists `other` as an active member.
+    /// Whether no superblock on this volume lists `other` as an active member.
     #[must_use]
     pub fn has_dropped(&self, other: &Self) -> bool {
         self.pairs(other).all(|(own, other)| other.is_none_or(|other| !own.lists(other)))
@@ -151,7 +152,7 @@ impl Superblock {
         self.parts().all(|part| part.is_clean)
     }
 
-    /// How many percent of the data of `source` md has copied to this volume. `None`: the superblock does not say.
+    /// The progress in percent of the resync from `source` to this volume. `None`: the superblock does not record it.
     #[must_use]
     pub fn percent_of(&self, source: &Self) -> Option<u8> {
         let (mut done, mut all) = (0, 0);
@@ -174,7 +175,7 @@ impl Superblock {
     }
 }
 
-/// The sum of all words but the checksum itself, which is at byte `own`. The carry is added once.
+/// md's checksum: the sum of all 32-bit words except the checksum field at byte `own`. The carry is added once.
 fn sum(bytes: &[u8], own: usize) -> u32 {
     let words = bytes.chunks(4).enumerate().filter(|(index, _)| *index != own / 4);
     let sum: u64 = words

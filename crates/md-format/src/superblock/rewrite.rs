@@ -1,4 +1,4 @@
-//! Superblocks that the host writes for a guest's md: that of a spare, and that of a volume that grows.
+//! Builds superblocks that the host writes for a guest's md: for a new spare, and for a volume that grows.
 
 use std::io;
 
@@ -11,15 +11,15 @@ const LONGEST: u64 = 16 << 20;
 /// Bytes that are to be written to a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Patch {
-    /// In bytes from the start of the volume.
+    /// Where to write, in bytes from the start of the volume.
     pub place: u64,
     pub bytes: Vec<u8>,
 }
 
 impl Superblock {
-    /// The superblock that makes a volume of `size` bytes a spare of the mirror on `source`. A guest adds a spare to
-    /// its array regardless of its policy, resyncs all of it, and never boots from it. `None`: the mirror has version
-    /// 0.90, or is in partitions.
+    /// Builds the superblock that makes a volume of `size` bytes a spare of the mirror on `source`. A guest adds a
+    /// spare to its array whatever its mdadm policy is, resyncs all of it, and never boots from it. `None`: the mirror
+    /// has version 0.90, or is in partitions.
     ///
     /// # Errors
     /// The volume is too small, or `source` cannot be read.
@@ -65,7 +65,7 @@ impl Superblock {
     }
 }
 
-/// Whether this is a version 1 superblock of the whole volume. A partition's superblock records another `place`.
+/// Whether this is a version 1 superblock of the whole volume. A partition's superblock records a different offset.
 fn is_v1(superblock: &[u8], place: u64) -> bool {
     v1::parse(superblock, place / SECTOR).is_some()
 }

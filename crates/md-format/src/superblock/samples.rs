@@ -3,7 +3,7 @@
 use super::{FAILED, Superblock};
 
 impl Superblock {
-    /// A member of an array that has two members and is whole.
+    /// A member of a healthy two-member mirror.
     #[must_use]
     pub fn sample(number: u32, events: u64) -> Self {
         Self {
@@ -17,7 +17,7 @@ impl Superblock {
         }
     }
 
-    /// This member after md has dropped the member `number`.
+    /// Returns this superblock as it is after md has marked the member `number` as failed.
     #[must_use]
     pub fn without(mut self, number: usize) -> Self {
         self.roles[number] = FAILED;

@@ -4,7 +4,7 @@ use super::*;
 use nines_testkit::md_disk;
 
 impl Superblock {
-    /// What a disk from `tests/golden/md` says.
+    /// Reads the superblocks of a disk image in `tests/golden/md`.
     pub(crate) fn golden(name: &str) -> Self {
         Self::of(&&md_disk(name)[..]).unwrap().unwrap()
     }

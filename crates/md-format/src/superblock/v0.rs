@@ -19,7 +19,7 @@ pub(super) const RESERVED: u64 = 64 << 10;
 /// Flags of the array.
 const CLEAN: u32 = 1;
 const BITMAP: u32 = 1 << 8;
-/// States of a member: it has all data; it has failed or was removed.
+/// State flags of a member. `IN_SYNC`: it has all data. `GONE`: it has failed or was removed.
 const IN_SYNC: u32 = 4;
 const GONE: u32 = 1 | 8;
 const WRITE_MOSTLY: u32 = 1 << 9;

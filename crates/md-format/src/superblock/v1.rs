@@ -16,19 +16,19 @@ use crate::medium::{u32_at, u64_at};
 const TABLE: usize = 256;
 const CHECKSUM: usize = 216;
 const SECTOR: usize = 512;
-/// A flag among the features: the member has a bitmap.
+/// Feature flag: the member has a bitmap.
 const BITMAP: u32 = 1;
-/// A flag among the features: the member is being resynced from the others.
+/// Feature flag: the member is being resynced from the others.
 const RECOVERY: u32 = 2;
-/// A flag among the features: some blocks of the member are missing writes.
+/// Feature flag: the member has bad blocks, which are missing writes.
 const BAD_BLOCKS: u32 = 8;
-/// One of the member's own flags.
+/// The write-mostly bit in the member's own flags (`devflags`).
 const WRITE_MOSTLY: u8 = 1;
-/// The role of a spare, and of a number that no member has.
+/// The role value of a spare, and of an unused entry in the role table.
 const SPARE: u16 = 0xffff;
 
-/// Reads a superblock. `sector` is where the bytes were found. A superblock that names another place belongs to a
-/// partition, or is left from an earlier use of the disk, and does not count.
+/// Parses a superblock that was found at `sector`. A superblock that records a different sector is ignored: it belongs
+/// to a partition, or is left from an earlier use of the disk.
 #[must_use]
 pub fn parse(bytes: &[u8], sector: u64) -> Option<Superblock> {
     if u32_at(bytes, 0)? != MAGIC || u32_at(bytes, 4)? != 1 || u64_at(bytes, 144)? != sector {
@@ -46,7 +46,7 @@ pub fn parse(bytes: &[u8], sector: u64) -> Option<Superblock> {
         members: u32_at(bytes, 92)?,
         number: u32_at(bytes, 160)?,
         events: u64_at(bytes, 200)?,
-        // The bits above these are microseconds, which md leaves at 0.
+        // The low 40 bits are seconds. The higher bits are microseconds, which md leaves at 0.
         updated: u64_at(bytes, 192)? & ((1 << 40) - 1),
         is_write_mostly: bytes.get(184)? & WRITE_MOSTLY != 0,
         is_resyncing: features & RECOVERY != 0,
@@ -60,7 +60,7 @@ pub fn parse(bytes: &[u8], sector: u64) -> Option<Superblock> {
     })
 }
 
-/// Where the data is, in bytes from the start of the member, and where the bitmap is, in bytes from the superblock.
+/// Returns two byte offsets: of the data from the start of the member, and of the bitmap from the superblock.
 pub(super) fn places(bytes: &[u8]) -> Option<(u64, i64)> {
     Some((u64_at(bytes, 128)?.saturating_mul(512), i64::from(u32_at(bytes, 96)?.cast_signed()) * 512))
 }
@@ -86,13 +86,13 @@ pub(super) fn is_at_end(bytes: &[u8]) -> bool {
     u64_at(bytes, 144) > u64_at(bytes, 128)
 }
 
-/// How many bytes in front of a superblock of version 1.0 have its bitmap and its list of bad blocks.
+/// The bytes that the bitmap and the bad block list occupy in front of a superblock of version 1.0.
 pub(super) fn reserved(bytes: &[u8]) -> Option<u64> {
     let bitmap = if u32_at(bytes, 8)? & BITMAP == 0 { 0 } else { u32_at(bytes, 96)?.cast_signed() };
     Some(u64::from(bitmap.min(u32_at(bytes, 188)?.cast_signed()).min(0).unsigned_abs()) * 512)
 }
 
-/// Returns the `bytes` of a superblock for a disk of `size` bytes. `None`: the array's data does not fit there.
+/// Adapts a superblock to a disk of `size` bytes. `None`: the array's data does not fit on that disk.
 pub(super) fn placed(mut bytes: Vec<u8>, size: u64) -> Option<Vec<u8>> {
     let room = if is_at_end(&bytes) {
         let (old, new) = (u64_at(&bytes, 144)?, at_end(size)? / 512);
@@ -108,7 +108,7 @@ pub(super) fn placed(mut bytes: Vec<u8>, size: u64) -> Option<Vec<u8>> {
     sealed(bytes)
 }
 
-/// Returns the `bytes` of a superblock as `mdadm --add` writes them to a new disk. `None`: the table is full.
+/// Turns a member's superblock into that of a spare, as `mdadm --add` writes it. `None`: the role table is full.
 pub(super) fn as_spare(mut bytes: Vec<u8>, uuid: [u8; 16]) -> Option<Vec<u8>> {
     let source = parse(&bytes, u64_at(&bytes, 144)?)?;
     // A failed member keeps its number until the guest removes it. Before Linux 4.15 unused numbers count as failed.
@@ -124,7 +124,7 @@ pub(super) fn as_spare(mut bytes: Vec<u8>, uuid: [u8; 16]) -> Option<Vec<u8>> {
     sealed(bytes)
 }
 
-/// Returns the `bytes` of a superblock with the right checksum.
+/// Updates the checksum in the `bytes` of a superblock.
 fn sealed(mut bytes: Vec<u8>) -> Option<Vec<u8>> {
     let sum = checksum(bytes.get(..TABLE + 2 * u32_at(&bytes, 220)? as usize)?);
     bytes[CHECKSUM..CHECKSUM + 4].copy_from_slice(&sum.to_le_bytes());
@@ -210,7 +210,7 @@ mod tests {
         let noted = parse(&alone, 131_056).unwrap();
         assert_eq!((noted.active(), noted.roles[0], noted.role()), (1, FAILED, Some(1)));
         assert_eq!(without_others(alone, &[1]), None, "once is enough");
-        // The member that was left out still lists the other as active. So it never ran alone, and can be resynced.
+        // The omitted member still lists the present one as active. So it never ran alone, and can be resynced.
         let other = Superblock { array: noted.array, ..Superblock::sample(0, 4) };
         assert!(!noted.counts(&other) && other.counts(&noted));
     }
