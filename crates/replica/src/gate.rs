@@ -17,13 +17,13 @@ use nines_sys::dm::{By, Control, Listed, Target};
 
 use crate::host_raid::LEGS;
 
-/// The suffix that the device behind a gate adds to the name and the uuid of the volume.
+/// The device behind a gate has the volume's name and uuid, with this suffix added.
 pub const BEHIND: &str = "-path";
 /// The uuid of a gate below a thin pool or a snapshot ends with one of these.
 const BELOW: [&str; 4] = ["-tdata", "-tmeta", "-real", "-cow"];
-/// The message that fails a copy: from then on, failed requests fail for the guest as well.
+/// The dm-multipath message that fails a copy: from then on, the gate passes I/O errors on to the guest.
 pub const FAIL: &str = "fail_if_no_path";
-/// The feature, and the message, with which a gate queues failed requests.
+/// The dm-multipath feature that makes a gate queue failed requests. The message of the same name turns it on.
 pub const HOLDS: &str = "queue_if_no_path";
 
 /// The table of a gate. `length` is in sectors. `major` and `minor` are the numbers of the device behind the gate.
@@ -44,9 +44,9 @@ pub fn passes_errors(table: &[Target]) -> bool {
 pub struct Gate {
     /// The UUIDs of the group and of the volume.
     pub id: String,
-    /// The numbers of the device behind the gate.
+    /// The major and minor numbers of the device behind the gate.
     pub path: (u32, u32),
-    /// A request has failed, so no request passes the gate.
+    /// The gate's path has failed after an I/O error, so no request reaches the disk.
     pub failed: bool,
     /// Whether failed requests wait in the gate. If not, the copy has been failed: the guest sees the errors.
     pub holds: bool,
@@ -64,7 +64,7 @@ impl Gate {
         let behind = devices.iter().filter_map(|device| volume(device, BEHIND).map(|id| (id, device)));
         let legs = devices.iter().filter_map(|device| Some((volume(device, LEGS)?, device)));
         let legs: BTreeMap<_, _> = legs.collect();
-        // A volume that has become a mirror keeps its former gate, which does nothing. Its legs have the gates.
+        // A volume that was converted to a mirror keeps its old gate, but that gate is idle: each leg has its own.
         let is_idle = |(id, _): &(&str, &Listed)| {
             legs.get(id).is_some_and(|legs| {
                 let table = control.table(By::Uuid(&format!("LVM-{id}{BEHIND}")), false).unwrap_or_default();
@@ -92,8 +92,8 @@ impl Gate {
         BELOW.iter().any(|layer| self.id.ends_with(layer))
     }
 
-    /// The ids of the failed gates below a pool or snapshot, if no gate above them still queues requests. Their
-    /// requests end only if these gates pass their errors on, and the pool or snapshot does not survive that.
+    /// The ids of failed gates below a pool or snapshot, where no gate above still queues requests. The requests in
+    /// these gates end only if the gates pass the errors on, which breaks the pool or snapshot.
     #[must_use]
     pub fn needless(gates: &[Self]) -> Vec<String> {
         let holds = |id: &String| gates.iter().any(|gate| gate.id == *id && gate.holds && !gate.is_below());
@@ -132,7 +132,7 @@ impl Gate {
         self.close(control)
     }
 
-    /// Lets no request pass, as if the disk had failed.
+    /// Marks the gate's path as failed, so that no request reaches the disk.
     ///
     /// # Errors
     /// The gate is gone.
@@ -160,7 +160,7 @@ fn built_on(device: &Path) -> Vec<String> {
     holders.flat_map(|holder| id(&holder).into_iter().chain(built_on(&holder))).collect()
 }
 
-/// The id of the volume, if this is its device with this suffix.
+/// Returns the volume's id from the device's uuid, if the uuid has the form `LVM-`, id, `suffix`.
 fn volume<'a>(device: &'a Listed, suffix: &str) -> Option<&'a str> {
     device.uuid.as_deref()?.strip_prefix("LVM-")?.strip_suffix(suffix)
 }

@@ -8,14 +8,14 @@ use std::path::PathBuf;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 
-/// The lock of the one vg-keeper that may run on this host. It is free again when the process ends.
+/// The lock file that allows only one vg-keeper on this host. The lock is released when the process ends.
 #[derive(Debug)]
 pub struct KeeperLock {
     _lock: Flock<File>,
 }
 
 impl KeeperLock {
-    /// Makes this process the one vg-keeper of this host. `None`: another one runs.
+    /// Takes the lock for this process. `None`: another vg-keeper is running.
     ///
     /// # Errors
     /// The file cannot be made.

@@ -47,7 +47,7 @@ fn disks(path: &Path) -> BTreeSet<PathBuf> {
     disks
 }
 
-/// Has each target with a socket in `folder` finish the queued requests of its exports that are `used`.
+/// Asks each target with a socket in `folder` to finish the queued requests of the exports that `used` selects.
 fn ask_targets(folder: &Path, used: impl Fn(&str) -> bool) -> Result<(), String> {
     for socket in sockets(folder).map_err(|error| error.to_string())? {
         // A target that has exited may have left its socket behind.
@@ -61,7 +61,7 @@ fn ask_targets(folder: &Path, used: impl Fn(&str) -> bool) -> Result<(), String>
         };
         let Answer::Exports { exports, .. } = target.ask(&Request::Exports).map_err(silent)? else { continue };
         for export in exports.into_iter().filter(|export| used(&export.path)) {
-            // An error is an answer too: a target that does not know this request does not prevent the start.
+            // Ignore an error answer: a target that does not know this request must not prevent the domain's start.
             target.ask(&Request::Settle { export: Some(export.export) }).map_err(silent)?;
         }
     }

@@ -6,12 +6,12 @@
 //! record lists the failed copy as stale.
 //!
 //! ```text
-//! gate         holds the requests that failed, so that the guest does not know yet
+//! gate         queues failed requests, so that the guest does not see the error yet
 //! guest_md     a mirror of the guest's own md: which copies a domain may start from
-//! host_raid    a mirror of the host: the state of its legs, and how they go into its next table
-//! late_writes  what a failed host has sent must land before a copy is used
-//! mapped       which disks a device was made on, so that it gets no other one
-//! keeper_lock  whether vg-keeper runs, without which there are no gates
+//! host_raid    a mirror of the host: the state of its legs, and the plan for its next table
+//! late_writes  waits for a failed host's queued writes before a copy is used
+//! mapped       which disks a device was created on, so that a swapped disk is noticed
+//! keeper_lock  whether vg-keeper runs; volumes get gates only if it does
 //! ```
 //!
 //! The records are in [`nines_proto::records`], and the formats on the disks in [`md_format`].

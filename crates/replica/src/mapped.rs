@@ -1,7 +1,7 @@
-//! Remembers which disks a device-mapper device was created on. Its table has only their device numbers, and the next
-//! disk at the same address gets the same numbers. vg-tool writes a note for each device with extents; vg-keeper does
-//! so for devices of other programs. A note is a file named after the device's uuid, with a line for each disk: its
-//! name in sysfs and its identity.
+//! Remembers which disks a device-mapper device was created on. The table has only device numbers, and a replacement
+//! disk at the same address gets the same numbers. vg-tool writes a note for each device with extents, and vg-keeper
+//! for the devices of other programs. A note is a file named after the device's uuid. It has a line for each disk, with
+//! the disk's name in sysfs and its identity.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -19,13 +19,13 @@ const HELD: &str = "held-";
 /// The identities of disks, by their names in sysfs, such as `etherd!e0.1`.
 pub type Disks = BTreeMap<String, Identity>;
 
-/// The disks of the device with this uuid. Empty: they are not known.
+/// Reads the disks of the device with this uuid from its note. Empty: the disks are not known.
 #[must_use]
 pub fn read(uuid: &str) -> Disks {
     parse(&fs::read_to_string(Path::new(FOLDER).join(uuid)).unwrap_or_default())
 }
 
-/// Replaces the note of a device. Without disks it is removed.
+/// Replaces the note of a device. If `disks` is empty, removes the note.
 ///
 /// # Errors
 /// The folder cannot be written.
@@ -38,7 +38,7 @@ pub fn write(uuid: &str, disks: &Disks) -> io::Result<()> {
     replace(&path, 0o644, |file| file.write_all(text(disks).as_bytes()))
 }
 
-/// Keeps [`hold`] waiting until the result is dropped. vg-keeper has this lock while it replaces a table.
+/// Takes a lock that blocks [`hold`] until the result is dropped. vg-keeper holds it while it replaces a table.
 ///
 /// # Errors
 /// The folder cannot be made.
@@ -47,7 +47,7 @@ pub fn lock() -> io::Result<Flock<File>> {
     Flock::lock(File::open(FOLDER)?, FlockArg::LockExclusive).map_err(|(_, errno)| errno.into())
 }
 
-/// Marks a device that vg-tool suspends to give it other extents. Nobody else may resume it, or keep its table for later.
+/// Marks a device that vg-tool suspends to change its extents. No other program may resume it or save its table.
 ///
 /// # Errors
 /// The folder cannot be written.

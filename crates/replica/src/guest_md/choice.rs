@@ -50,7 +50,7 @@ pub(super) fn choose_in(
         copy.was_whole = copy.resync && old.is_some_and(|old| old.array == name && (old.current || old.was_whole));
         copy.replaced &= !copy.current;
         let is_left_out = !copy.current && !copy.resync;
-        // If an admin has chosen the copy to start from, the other copies keep their data until an admin gives it up.
+        // If an admin has chosen the copy to start from, keep the other copies' data until an admin discards it.
         let differs = is_left_out && reason.is_empty() && array.differs_unknown_to_md(volume, source);
         copy.overwrite = is_left_out && (copy.overwrite || differs);
         let why = match &volume.state {
@@ -106,7 +106,7 @@ impl<'a> Array<'a> {
         let latest = current.iter().rev().max_by_key(|(_, member)| member.last_update()).copied();
         let (first, latest) = latest.ok_or_else(|| self.refusal(&candidates))?;
         current.retain(|(volume, own)| volume.id == first.id || own.was_written_with(latest));
-        // The record may be older than the disks, for instance in a log that was restored.
+        // The record may be older than the disks, for example if the cluster's log was restored from a backup.
         let contradiction = current.iter().find_map(|(volume, own)| {
             let mut others = self.members().filter(|(other, _)| !self.recorded_as(other, |copy| copy.overwrite));
             let (newer, _) =
@@ -129,7 +129,7 @@ impl<'a> Array<'a> {
         self.members().max_by_key(|(_, member)| (!member.is_unfinished(), events(member), member.last_update()))
     }
 
-    /// Whether md would resync this copy by its bitmap alone, although the copy or its source was changed outside md.
+    /// Whether this copy or its source was changed outside md, so that a resync by the bitmap would miss differences.
     fn differs_unknown_to_md(&self, volume: &Volume, source: &Superblock) -> bool {
         let is_paired = |own: &&Superblock| source.counts(own) && own.counts(source) && !own.is_unfinished();
         let Some(own) = member(volume).filter(is_paired) else { return false };

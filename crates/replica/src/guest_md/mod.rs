@@ -1,8 +1,8 @@
 //! Decides which copies of its mirrored disks a domain may start from.
 //!
 //! A copy is in sync if the record says so, and no other copy's superblock lists it as failed. At a domain's first
-//! start there is no record, so all copies must be present. A recorded copy remains a copy when its superblock is gone:
-//! only an admin dissolves a mirror, by deleting the record.
+//! start there is no record, so all copies must be present. A recorded copy still counts as a copy if its superblock is
+//! gone. A mirror ends only when an admin deletes the record.
 
 mod choice;
 
@@ -26,17 +26,17 @@ pub struct Volume {
 pub enum State {
     /// The volume cannot be used on this host now, for this reason.
     Missing(String),
-    /// Nothing on the volume says that it belongs to an md array.
+    /// The volume has no md superblock.
     Single,
     Member(Superblock),
 }
 
-/// What a domain starts with.
+/// The result of [`choose`]: the volumes that a domain starts with and without.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Start {
     /// The copies for the new record. Empty: the domain mirrors nothing.
     pub copies: Vec<Copy>,
-    /// Volumes that the domain starts without, by id, and why.
+    /// The id of each volume that the domain starts without, and the reason.
     pub without: Vec<(String, String)>,
     /// See [`Record::absent`].
     pub absent: BTreeMap<String, u32>,
@@ -95,7 +95,7 @@ pub fn choose(record: Option<&Record>, volumes: &[Volume], stale: Option<&str>, 
         {
             start.absent.insert(name.clone(), newest.members - count);
         }
-        // The array's other members are not among the domain's volumes, so nothing can be said about them.
+        // The array's other members are not among the domain's volumes, so their state cannot be tracked.
         if copies.len() < 2 && !known {
             continue;
         }
@@ -109,11 +109,10 @@ pub fn choose(record: Option<&Record>, volumes: &[Volume], stale: Option<&str>, 
     Ok(start)
 }
 
-/// The array that a volume belongs to. Superblocks on several volumes override the record, because the guest may have
-/// made a new array on them since. A new volume with the name of a removed copy replaces that copy.
+/// The name of the array that a volume belongs to. Superblocks on several volumes override the record, because the
+/// guest may have made a new array on them since. A new volume with the name of a removed copy replaces that copy.
 ///
-/// If the volumes have several arrays, one array's name stands for all. The recorded name stays when the guest adds
-/// one.
+/// Volumes with several arrays go by the name of one array. The recorded name is kept when the guest adds an array.
 #[must_use]
 pub fn array(record: Option<&Record>, volumes: &[Volume], volume: &Volume) -> Option<String> {
     match &volume.state {
@@ -126,7 +125,7 @@ pub fn array(record: Option<&Record>, volumes: &[Volume], volume: &Volume) -> Op
             let recorded = record.and_then(|record| record.copies.iter().find(|copy| all.contains(&copy.array)));
             // Volumes that have only some arrays in common cannot replace each other.
             let are_alike = related.iter().all(|member| names(member) == all);
-            // If an array also has a member outside the record, it could run on that member alone, unrecorded.
+            // An array with an unrecorded member could run on that member alone, and the record would not show it.
             let is_outside = |other: &Volume| record.is_none_or(|record| record.copy(&other.id).is_none());
             let mut outside = volumes.iter().filter(|other| is_outside(other)).filter_map(member);
             let recorded = recorded.filter(|_| are_alike || !outside.any(|other| other.shares_array(own)));
@@ -140,7 +139,7 @@ pub fn array(record: Option<&Record>, volumes: &[Volume], volume: &Volume) -> Op
 /// The volume's copy in the record, or the copy that it replaces.
 fn place<'a>(record: &'a Record, volumes: &[Volume], volume: &Volume) -> Option<&'a Copy> {
     let is_there = |copy: &Copy| volumes.iter().any(|volume| volume.id == copy.id);
-    // If all volumes are new, the record is that of a deleted domain.
+    // If all volumes are new, the record is left over from a deleted domain.
     let has_partner = |copy: &Copy| record.copies.iter().any(|other| other.array == copy.array && is_there(other));
     let is_replaced = |copy: &&Copy| copy.volume == volume.name && !is_there(copy) && has_partner(copy);
     record.copy(&volume.id).or_else(|| record.copies.iter().find(is_replaced))

@@ -1,39 +1,39 @@
-//! What the kernel says of a mirrored volume and its legs. The formats are in Linux,
+//! Parses the kernel's table and status of a mirrored volume and its legs. The formats are described in Linux,
 //! `Documentation/admin-guide/device-mapper/dm-raid.rst` and `drivers/md/dm-raid1.c`.
 
 use std::collections::BTreeMap;
 
 use nines_sys::dm::{By, Control, Target};
 
-/// The state of one part in the table of its volume.
+/// The state of one part (a leg or the log) of an active mirrored volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Health {
     /// The part is in sync.
     Whole,
     /// The kernel is resyncing the part, and has reached this percentage.
     Resyncing(u8),
-    /// The kernel has dropped the part.
+    /// The kernel has marked the part as failed.
     Dead,
 }
 
-/// The device of a mirrored volume.
+/// The state of a mirrored volume's top device, which combines the legs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Top {
-    /// The legs with the data and the log, by the numbers of their devices, such as `253:4`.
+    /// The state of each leg's data device and of the log, by device number, such as `253:4`.
     pub parts: BTreeMap<String, Health>,
-    /// How many sectors or regions are equal on all legs, and how many there are.
+    /// How many sectors or regions are in sync on all legs, and their total number.
     pub synced: (u64, u64),
     /// The device is only a placeholder in which requests wait. Another host may have the volume active.
     pub is_parked: bool,
     /// The volume has the type `raid1`, which goes on writing when it has dropped a leg.
     pub is_raid: bool,
-    /// For `raid1`, how many legs the table has places for.
+    /// For `raid1`, the number of leg slots in the table, including empty slots.
     pub places: usize,
-    /// For `raid1`, what md does: `idle`, `check`, `repair`, `resync`, `recover` or `frozen`.
+    /// For `raid1`, md's sync action: `idle`, `check`, `repair`, `resync`, `recover` or `frozen`.
     pub action: String,
     /// How many sectors differed in the last `check` or `repair`.
     pub mismatches: u64,
-    /// The limit of a resync, in KiB a second. 0: md's default.
+    /// The speed limit of a resync, in KiB a second. 0: md's default.
     pub max_rate: u64,
 }
 
@@ -61,8 +61,8 @@ impl Top {
         }
     }
 
-    /// The table of a parked volume with `length` sectors. It fails all requests. `(major, minor)` is a device with a
-    /// write cache, because Xen's back end asks whether a disk takes flushes only once, when it opens the disk.
+    /// The table of a parked volume with `length` sectors. It fails all requests. `(major, minor)` must be a device
+    /// with a write cache, because Xen's block back end checks for flush support only once, when it opens the disk.
     #[must_use]
     pub fn parked(length: u64, (major, minor): (u32, u32)) -> Target {
         Target { start: 0, length, kind: "flakey".into(), params: format!("{major}:{minor} 0 0 1") }
@@ -137,7 +137,7 @@ mod tests {
             ("raid1 2 Aa 4096/16384 recover 0 0 -", [Whole, Resyncing(25)]),
             ("raid1 2 aa 4096/16384 resync 0 0 -", [Resyncing(25), Resyncing(25)]),
             ("raid1 2 AA 16384/16384 frozen 0 0 -", [Resyncing(99), Resyncing(99)]),
-            // After lvextend, 6.12 resyncs the new part first, and shows a stale leg as `A` meanwhile.
+            // After lvextend, Linux 6.12 resyncs the new part first, and shows a stale leg as `A` meanwhile.
             ("raid1 2 AA 16384/16384 repair 0 0 -", [Resyncing(99), Resyncing(99)]),
             ("raid1 2 DA 16384/16384 idle 0 0 -", [Dead, Whole]),
         ] {

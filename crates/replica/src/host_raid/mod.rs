@@ -9,5 +9,5 @@ mod plan;
 pub use health::{Health, Top};
 pub use plan::{Found, Plan, needs_metas, plan};
 
-/// The suffix that the device with the legs adds to the uuid of the volume.
+/// The device that combines the legs has the volume's uuid, with this suffix added.
 pub const LEGS: &str = "-real";

@@ -1,5 +1,5 @@
 //! Plans the next table of a `raid1` volume, so that the kernel resyncs every region that differs, and in the right
-//! direction. This file uses no disk and no connection.
+//! direction. This module does no I/O.
 //!
 //! dm-raid does not do that by itself: its superblock never records a crash of the host, so it starts without a resync
 //! and forgets the bitmap's regions. So the plan makes one leg the source. All other legs are recorded as stale, and
@@ -10,38 +10,38 @@ use nines_proto::records::mirrors::Mirror;
 
 use md_format::Meta;
 
-/// What is known before a table is loaded.
+/// The state of the volume before a table is loaded: the input of [`plan`].
 #[derive(Debug)]
 pub struct Found<'a> {
     /// The legs that can be used, as [`Mirror::with_only`] has accepted them.
     pub legs: &'a [usize],
     /// The metadata of each leg, by its index. If [`needs_metas`] is true, all of `legs` must have been read.
     pub metas: &'a [Option<Meta>],
-    /// The volume has a table with legs on this host, which is suspended.
+    /// The volume is already active on this host: it has a table with legs, and is suspended.
     pub is_running: bool,
-    /// The size of the volume.
+    /// The size of the volume in sectors.
     pub sectors: u64,
     /// Seconds since 1970.
     pub now: u64,
 }
 
-/// The steps for a new table, in the order of the fields.
+/// The steps to load a new table. The caller carries them out in the order of the fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// The record while the table is being loaded. Linux 6.1 zeroes the bitmap when it drops a table that has never
-    /// run, so this record demands a full resync of every stale leg.
+    /// The record to store while the table is being loaded. Linux 6.1 zeroes the bitmap when it drops a table that has
+    /// never run, so this record demands a full resync of every stale leg.
     pub loading: Mirror,
     /// The index of the source leg, and the metadata to write to it.
     pub source: Option<(usize, Meta)>,
-    /// The legs of the table.
+    /// The indexes of the legs that go into the table.
     pub legs: Vec<usize>,
     /// The legs of the table that get a full resync.
     pub rebuilt: Vec<usize>,
-    /// The record when the table runs.
+    /// The record to store once the table is active.
     pub running: Mirror,
 }
 
-/// Whether a table with the legs that are `usable` depends on their metadata.
+/// Whether the metadata of the `usable` legs must be read before [`plan`] is called.
 #[must_use]
 pub fn needs_metas(mirror: &Mirror, usable: &[bool], is_running: bool) -> bool {
     !is_running || (0..usable.len()).any(|index| usable[index] && mirror.is_old(index))
@@ -97,7 +97,7 @@ fn follow(
     (failed != 0).then_some((source, Meta { events, failed, is_resyncing: false, events_cleared: 0, ..lead }))
 }
 
-/// The record for the case that the bitmap is lost: every stale leg needs a full resync.
+/// Returns the record for a lost bitmap: every stale leg needs a full resync.
 fn without_bitmap(mirror: &Mirror) -> Mirror {
     let mut next = mirror.clone();
     for (index, leg) in next.legs.iter_mut().enumerate() {
