@@ -1,5 +1,5 @@
 //! The messages that our programs and our hosts exchange, one module for each protocol. Nothing here opens a device or
-//! reads a clock.
+//! reads the time of day. The socket clients use a monotonic clock for their timeouts.
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "aoe")]
