@@ -13,7 +13,7 @@ use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 
-/// The addresses of an interface.
+/// The lock file of one interface, in which this process locks the AoE addresses that it serves.
 #[derive(Debug)]
 pub struct AddressLocks {
     /// `None` if the process may not write to the folder. Then it locks nothing.
@@ -27,7 +27,7 @@ impl AddressLocks {
     /// Opens the file of an interface of this network namespace.
     #[must_use]
     pub fn open(interface: &str) -> Self {
-        // An error does not matter here: without the folder, the file cannot be opened either.
+        // Ignore the error: if the folder cannot be created, the open below fails, and then nothing is locked.
         let _ = fs::create_dir(FOLDER);
         let path = Path::new(FOLDER).join(format!("{interface}.lock"));
         let mut options = OpenOptions::new();
@@ -38,7 +38,7 @@ impl AddressLocks {
         Self { file: file.ok(), namespace }
     }
 
-    /// Locks an address. If another process has it, returns the name of that process.
+    /// Locks an address. If another process holds the lock, returns the name of that process.
     #[must_use]
     pub fn lock(&self, address: Address) -> Option<String> {
         let file = self.file.as_ref()?;
@@ -48,7 +48,7 @@ impl AddressLocks {
         }
         let mut holder = self.byte(address, libc::F_WRLCK);
         let _ = fcntl(file.as_fd(), FcntlArg::F_GETLK(&mut holder));
-        // A process of another PID namespace has no number here.
+        // For a lock holder in another PID namespace, the kernel reports no process id.
         Some(if holder.l_pid > 0 { format!("process {}", holder.l_pid) } else { "another process".into() })
     }
 

@@ -1,8 +1,8 @@
-//! vblade's command line, and a few long options. As with getopt(3), options may follow the operands.
+//! Parses the command line: vblade's options and a few long ones. As with getopt(3), options may follow the operands.
 //!
 //! A number with a typing error is refused. vblade reads numbers with atoi(3), which takes `x` for 0.
 //!
-//! A line of a [`table`] of exports is read in the same way.
+//! Each line of the export [`table`] is parsed like a command line.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -52,13 +52,13 @@ pub enum Source {
 pub struct Process {
     /// `--engine`. `None`: io_uring, or threads if the kernel refuses io_uring.
     pub engine: Option<Kind>,
-    /// `--control`
+    /// `--control`: the path of the control socket.
     pub control: Option<PathBuf>,
-    /// `--state`
+    /// `--state`: the folder in which the state of the exports is saved.
     pub state: Option<PathBuf>,
-    /// `--no-sandbox`
+    /// `--no-sandbox`: the process keeps all its privileges.
     pub no_sandbox: bool,
-    /// `--ready-fd`
+    /// `--ready-fd`: the descriptor that gets a newline when the target starts to serve.
     pub ready_fd: Option<u32>,
 }
 
@@ -71,15 +71,15 @@ pub struct ExportOptions {
     pub interfaces: Vec<String>,
     /// The file or device, and how to open it.
     pub opening: Opening,
-    /// `-b`
+    /// `-b`: how many messages the target says it can queue.
     pub buffers: u16,
-    /// `-m`
+    /// `-m`: the initial mask list. An empty list serves all hosts.
     pub mask: Vec<Mac>,
     /// Hosts may change the mask list. `--fixed-mask` forbids that.
     pub network_edits: bool,
-    /// `--disk-id`
+    /// `--disk-id`: a name for the disk, the same on all hosts that export this disk.
     pub disk_id: Option<String>,
-    /// `--replaces`
+    /// `--replaces`: the physical volume that this address had before, and that this disk may replace.
     pub replaces: Option<Identity>,
 }
 
@@ -87,7 +87,7 @@ pub struct ExportOptions {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wrong(pub Option<String>);
 
-/// The default of `-b`: more requests than a Linux host has under way by default.
+/// The default of `-b`. It is more than the number of requests that a Linux host keeps in flight by default.
 const BUFFERS: u16 = 128;
 
 const GRAMMAR: Grammar<'_> = Grammar {
@@ -152,7 +152,7 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Invocation
 }
 
 impl Given {
-    /// Reads these arguments. Returns an invocation only if they ask for the help or the version.
+    /// Stores the options and operands of `arguments` in `self`. Returns `Some` only for `--help` and `--version`.
     fn take(&mut self, arguments: impl IntoIterator<Item = OsString>) -> Result<Option<Invocation>, Wrong> {
         let mut line = getopt::Line::default();
         let parsed = GRAMMAR.parse_into(&mut line, &arguments.into_iter().collect::<Vec<_>>());

@@ -15,7 +15,7 @@ pub struct Disk {
     pub sectors: u64,
     /// Writes are refused.
     pub read_only: bool,
-    /// Sectors can be discarded. `identify` has to say the same.
+    /// Sectors can be discarded (TRIM). The sector in `identify` must announce the same.
     pub trim: bool,
     /// The answer to IDENTIFY DEVICE.
     pub identify: Box<Sector>,
@@ -31,19 +31,19 @@ pub struct Extent {
 }
 
 impl Extent {
-    /// Where it begins, in bytes.
+    /// The offset of the first sector, in bytes.
     #[must_use]
     pub fn offset(self) -> u64 {
         self.first * SECTOR as u64
     }
 
-    /// The numbers of its sectors.
+    /// The sector numbers of the extent.
     #[must_use]
     pub fn range(self) -> Range<u64> {
         self.first..self.first + u64::from(self.sectors)
     }
 
-    /// Its length in bytes.
+    /// The length of the extent in bytes.
     #[must_use]
     pub fn length(self) -> usize {
         usize::from(self.sectors) * SECTOR
@@ -61,7 +61,7 @@ pub enum Operation<'f> {
     Read(Extent),
     /// Write the data that follows the registers to these sectors.
     Write(Extent),
-    /// Make all writes durable that have been answered.
+    /// Make all acknowledged writes durable.
     Flush,
     /// Discard these sectors, all of them on the disk.
     Trim(Ranges<'f>),
@@ -112,8 +112,8 @@ impl Disk {
             op::DATA_SET_MANAGEMENT if registers.feature_error == TRIM => self.trim(registers.count, most, data),
             op::SMART if registers.lba[1..3] == smart::KEY => match registers.feature_error {
                 smart::RETURN_STATUS => Ok(Operation::Health),
-                // A disk that announces SMART has to accept this. SMART is always enabled here, so DISABLE is refused.
-                // A sector of zeros is valid data: no attributes and no self-tests, with the right checksum.
+                // A disk that announces SMART must accept ENABLE. SMART is always enabled here, so DISABLE is refused.
+                // READ DATA gets a sector of zeros, which is valid: no attributes, no self-tests, and a right checksum.
                 smart::ENABLE | smart::READ_DATA => Ok(Operation::Nothing),
                 _ => Err(Failure::ABORTED),
             },
@@ -121,7 +121,7 @@ impl Disk {
         }
     }
 
-    /// Checks all ranges first, so that nothing has been discarded if the command is refused.
+    /// Checks all ranges of a TRIM command in advance, so that a refused command discards nothing.
     fn trim<'f>(&self, count: u8, most: u8, data: &'f [u8]) -> Result<Operation<'f>, Failure> {
         if self.read_only || !self.trim || count == 0 || count > most {
             return Err(Failure::ABORTED);
@@ -136,12 +136,12 @@ impl Disk {
         if self.read_only {
             return Err(Failure::ABORTED);
         }
-        // No frame limit applies here: complete data is written even if the MTU was lowered after it arrived.
+        // The frame size does not limit a write: its data is accepted even if the MTU was lowered after it arrived.
         let extent = self.extent(first, count, u8::MAX)?;
         if data.len() < extent.length() { Err(Failure::ABORTED) } else { Ok(Operation::Write(extent)) }
     }
 
-    /// A count of 0 is refused: in ATA it means 256 or 65536 sectors, which no frame carries.
+    /// Checks the sectors of a command. A count of 0 is refused: in ATA it means 256 or 65536, too many for a frame.
     fn extent(&self, first: u64, count: u8, most: u8) -> Result<Extent, Failure> {
         if count == 0 || count > most {
             return Err(Failure::ABORTED);

@@ -4,18 +4,18 @@
 //! If the flush fails, the writes that ended while it ran fail, too. Their data may be lost, but the next flush would
 //! succeed: Linux drops the data that it could not write, and reports that only once.
 //!
-//! Most disks do nothing else while they flush, and a flush takes as long for one write as for many. So a flush does
-//! not begin as soon as a write has ended. At that moment the disk is still working on other writes, and the flush
-//! waits until about half of them have ended.
+//! Most disks do nothing else while they flush, and a flush takes as long for one write as for many. So the flush is
+//! delayed: when the first write has ended, the flush waits until about half of the other writes in flight have ended,
+//! too.
 //!
-//! On some disks a flush takes as long as another write, and it is quicker to make each write durable by itself. So
-//! both ways are measured: now and then, some writes are made durable in the way that was slower so far.
+//! On some disks a flush takes as long as one more write, and syncing each write separately is quicker. So both methods
+//! are measured: from time to time, some writes use the method that was slower so far.
 
 use std::time::Duration;
 
-/// This many writes at the same time are a burst. For a burst, one flush may be quicker than many durable writes.
+/// A burst begins when this many writes are in flight. Then one shared flush may be quicker than a sync for each write.
 const BURST: usize = 16;
-/// When fewer writes are under way again, this many more writes still count as part of the burst.
+/// After the number of writes in flight has dropped below `BURST`, this many further writes still count as a burst.
 const NEXT: usize = 256;
 
 /// The writes of all bursts are numbered by one counter, which wraps to 0 at this value.
@@ -32,7 +32,7 @@ struct Ways {
     /// durable by themselves, `together` for writes that share a flush. 0 means that there was no such write yet.
     alone: u64,
     together: u64,
-    /// Writes that are durable by themselves are clearly quicker.
+    /// Syncing each write was clearly quicker than a shared flush in the last measurement.
     alone_is_quicker: bool,
 }
 
@@ -58,12 +58,12 @@ impl Ways {
 pub struct Commit {
     /// The requests that wait for the next flush: writes that have ended, and flushes that clients have asked for.
     waiting: Vec<u32>,
-    /// The requests that wait for the end of the present flush.
+    /// The requests that wait for the running flush to end.
     covered: Vec<u32>,
     flushing: bool,
     /// How many writes the disk is working on.
     writing: usize,
-    /// How many of these writes have to end before the next flush begins.
+    /// How many more writes must end before the next flush begins.
     first: usize,
     /// How many further writes still count as part of a burst.
     burst: usize,
@@ -92,7 +92,7 @@ impl Commit {
         }
     }
 
-    /// Counts a write that the disk has been given.
+    /// Counts a write that was submitted to the disk.
     pub fn write_began(&mut self) {
         self.writing += 1;
     }
@@ -113,7 +113,7 @@ impl Commit {
         self.waiting.len() == 1
     }
 
-    /// Whether a flush has to be started now. If so, it counts as begun.
+    /// Whether the caller must start a flush now. If so, the flush is recorded as running.
     #[must_use]
     pub fn begin(&mut self) -> bool {
         if self.flushing || self.waiting.is_empty() || self.first > 0 {
@@ -124,7 +124,7 @@ impl Commit {
         true
     }
 
-    /// Whether a flush is due as soon as enough writes have ended.
+    /// Whether the next flush waits only for writes in flight to end.
     #[must_use]
     pub fn lets_writes_go_first(&self) -> bool {
         !self.flushing && !self.waiting.is_empty()

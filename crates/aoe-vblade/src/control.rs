@@ -49,7 +49,7 @@ impl Control {
         match fs::symlink_metadata(path) {
             Ok(found) if !found.file_type().is_socket() => bail!("exists and is not a socket"),
             Ok(_) if UnixStream::connect(path).is_ok() => bail!("another target listens there"),
-            // A target that was killed has left this socket.
+            // The socket is stale: it was left by a target that was killed.
             Ok(_) => fs::remove_file(path)?,
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => return Err(error.into()),
@@ -75,7 +75,7 @@ impl Control {
         std::iter::once((0, self.listener.as_fd(), EpollFlags::EPOLLIN)).chain(connections)
     }
 
-    /// Returns the requests that have come, and sends the answers that can be sent. It does not wait.
+    /// Accepts new clients, sends pending answers, and returns the requests that have arrived. Never blocks.
     pub fn receive(&mut self) -> Vec<Received> {
         while let Some(stream) = self.accept() {
             // If there are too many connections, the new one is closed.
@@ -119,7 +119,7 @@ impl Control {
         }
     }
 
-    /// Answers a request, if its connection is still there. The answer is sent after those to earlier requests.
+    /// Answers a request, if its connection is still open. The answer is sent after the answers to earlier requests.
     pub fn answer(&mut self, ticket: Ticket, answer: &Answer) {
         let asker = self.connections.iter_mut().find(|connection| connection.number() == ticket.connection);
         if let Some(connection) = asker {
@@ -135,7 +135,7 @@ impl Control {
 
 impl Drop for Control {
     fn drop(&mut self) {
-        // A socket that cannot be removed is replaced by the next target.
+        // Ignore the error: the next target that starts replaces a stale socket.
         let _ = fs::remove_file(&self.path);
     }
 }

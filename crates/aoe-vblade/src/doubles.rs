@@ -10,19 +10,19 @@ use crate::interface::InterfaceId;
 /// How many other targets are remembered for one export. A mistake in a configuration causes only a few. Without a
 /// limit, forged answers could fill the memory.
 const MOST: usize = 8;
-/// If a target does not say within this time which disk it has, it counts as a target with another disk.
+/// Timeout for another target to identify its disk. After the timeout, its disk counts as a different one.
 const PATIENCE: Duration = Duration::from_millis(500);
 /// A target that has sent nothing for this long is considered gone: it has left three queries unanswered.
 const SILENT: Duration = Duration::from_secs(200);
 
-/// Another target that answers from the address.
+/// Another target that answers from the same AoE address as one of our exports.
 #[derive(Debug, Clone, Copy)]
 pub struct Double {
-    /// Its Ethernet address.
+    /// The Ethernet address of the other target.
     pub mac: Mac,
-    /// The interface that its last answer came in on.
+    /// The interface that received the last answer of the other target.
     pub interface: InterfaceId,
-    /// Whether it has the same disk, once that is known.
+    /// Whether the other target serves the same disk as our export. `None`: not known yet.
     same: Option<bool>,
     first: Instant,
     last: Instant,
@@ -64,18 +64,18 @@ impl Doubles {
         self.0.iter_mut().filter(late).map(settle).collect()
     }
 
-    /// Forgets the targets that are gone, and returns those that had another disk.
+    /// Forgets the targets that have been silent for `SILENT`. Returns those of them that had a different disk.
     pub fn forget(&mut self, now: Instant) -> Vec<Mac> {
         let gone = self.0.extract_if(.., |known| now.saturating_duration_since(known.last) >= SILENT);
         gone.filter(|known| known.same == Some(false)).map(|known| known.mac).collect()
     }
 
-    /// The targets that have not answered yet which disk they have.
+    /// The targets that have not identified their disk yet.
     pub fn unknown(&self) -> impl Iterator<Item = &Double> {
         self.0.iter().filter(|known| known.same.is_none())
     }
 
-    /// The targets that have another disk.
+    /// The targets whose disk differs from the disk of our export.
     pub fn others(&self) -> impl Iterator<Item = &Double> {
         self.0.iter().filter(|known| known.same == Some(false))
     }

@@ -31,10 +31,10 @@ id! {
     ExportId
 }
 
-/// A disk that has completed no request for this long counts as hung. Its export may then use only some of the frames.
+/// A disk that has completed no request for this long counts as hung. Its export then gets only a share of the frames.
 const HANGS: Duration = Duration::from_secs(1);
 
-/// An exported disk. Each public field is a part that keeps its own fields private.
+/// An exported disk. The public fields are its components, and each of them keeps its own state private.
 #[derive(Debug)]
 pub struct Export {
     /// Decides the answer to each frame.
@@ -73,7 +73,7 @@ impl Export {
         let disk_id = disk_id(&options, &store)?;
         let settings = Settings {
             address: options.address,
-            // Before each frame, this is set to the address of the interface that has received it.
+            // A placeholder: before each frame is handled, `set_link` sets the address of the receiving interface.
             mac: Mac([0; 6]),
             mtu,
             buffers: options.buffers,
@@ -100,31 +100,31 @@ impl Export {
         })
     }
 
-    /// What the command line or the table says about it.
+    /// The options of the export, from the command line or the table.
     #[must_use]
     pub fn options(&self) -> &ExportOptions {
         &self.options
     }
 
-    /// Its shelf and slot.
+    /// The shelf and slot of the export.
     #[must_use]
     pub fn address(&self) -> Address {
         self.options.address
     }
 
-    /// The id that distinguishes its disk from other disks.
+    /// The id that distinguishes the exported disk from other disks.
     #[must_use]
     pub fn disk_id(&self) -> DiskId {
         self.disk_id
     }
 
-    /// The size and the properties of its disk.
+    /// The size and the properties of the exported disk.
     #[must_use]
     pub fn medium(&self) -> Medium {
         self.medium
     }
 
-    /// The interfaces it is served on.
+    /// The interfaces on which the export is served.
     #[must_use]
     pub fn interfaces(&self) -> &[InterfaceId] {
         &self.interfaces
@@ -134,29 +134,29 @@ impl Export {
         self.interfaces = interfaces;
     }
 
-    /// Whether it takes no more requests, and is removed as soon as the earlier ones are answered.
+    /// Whether the export is being removed: it accepts no new requests, and only finishes those in flight.
     #[must_use]
     pub fn is_leaving(&self) -> bool {
         self.leaving
     }
 
-    /// Marks it as [leaving](Self::is_leaving).
+    /// Marks the export as [being removed](Self::is_leaving).
     pub fn leave(&mut self) {
         self.leaving = true;
     }
 
-    /// Notes that its disk has completed something, or had nothing to do until now.
+    /// Restarts the timer that detects a hung disk: a request has completed, or an idle disk gets a new request.
     pub fn note_progress(&mut self, now: Instant) {
         self.last_progress = now;
     }
 
-    /// Whether its disk has had something to do for [`HANGS`], and has completed nothing.
+    /// Whether the disk has had requests in flight for [`HANGS`] without completing any.
     #[must_use]
     pub fn hangs(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.last_progress) >= HANGS
     }
 
-    /// Claims its disk. Returns false while another process has it.
+    /// Locks the disk against other targets. Returns false while another process holds the lock.
     ///
     /// # Errors
     /// flock(2) fails for another reason.
@@ -195,9 +195,9 @@ impl Export {
     }
 }
 
-/// Whether the disk itself has caused an error. Linux's block layer uses these numbers for errors of the medium and of
-/// the device, for data with a wrong checksum, and for a device that is gone. Other errors are not the disk's fault: a
-/// full file system, a lack of memory, a path that is down.
+/// Whether the disk itself has caused an error. Linux's block layer uses these errno values for media errors, device
+/// errors, checksum errors, and a device that is gone. Other errors are not the disk's fault: a full file system, a
+/// lack of memory, a path that is down.
 fn is_of_the_disk(error: &io::Error) -> bool {
     let errno = error.raw_os_error().map(Errno::from_raw);
     matches!(errno, Some(Errno::EIO | Errno::ENODATA | Errno::EREMOTEIO | Errno::EILSEQ | Errno::ENODEV | Errno::ENXIO))

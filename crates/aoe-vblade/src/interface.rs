@@ -1,4 +1,4 @@
-//! An open network interface: its packet sockets, its state, and what it has sent.
+//! An open network interface: its packet sockets, its link state, and its traffic counters.
 
 use std::fmt;
 use std::io;
@@ -22,7 +22,7 @@ use filter::{ABOUT_ADDRESSES, filter};
 /// The small and the large size of the receive ring, in frames: enough for two and for eight hosts that each fill a
 /// target's queue. The ring is locked memory, so with jumbo frames it stays small until it has overflowed.
 const RING_FRAMES: (usize, usize) = (256, 1024);
-/// The largest MTU that gets the large ring at once.
+/// Interfaces with an MTU up to this value get the large receive ring from the start.
 const USUAL_MTU: usize = 1500;
 /// The smallest and the largest size of a socket's buffers, in bytes.
 const BUFFER_BYTES: (usize, usize) = (1 << 20, 64 << 20);
@@ -39,12 +39,12 @@ pub type Interfaces = Slots<InterfaceId, Interface>;
 #[derive(Debug)]
 pub struct Interface {
     name: String,
-    /// `None` if there was no memory for it. Then each received frame takes a system call.
+    /// The receive ring. `None`: it could not be allocated, so each received frame costs a system call.
     ring: Option<ReceiveRing>,
-    /// How many frames the ring is for.
+    /// The size of the receive ring, in frames.
     ring_frames: usize,
     socket: PacketSocket,
-    /// The socket on which targets ask each other about addresses, and answer.
+    /// The socket for probes: the messages by which targets detect that two of them use the same AoE address.
     probes: PacketSocket,
     /// The addresses that this process serves on this interface.
     pub addresses: AddressLocks,
@@ -52,7 +52,7 @@ pub struct Interface {
     link: Option<Link>,
     /// The interface has been down since [`refresh`](Self::refresh) was last called.
     was_down: bool,
-    /// How many messages the targets on this interface can queue together. Targets that were removed still count.
+    /// The sum of the buffer counts (`-b`) of all targets on this interface, including targets that were removed.
     buffers: usize,
     batch: Batch,
     /// Sent frames bypass the queueing discipline.
@@ -69,7 +69,7 @@ pub struct Traffic {
     pub unsent: u64,
     /// Received frames that the kernel dropped because the socket's buffer was full.
     pub dropped: u64,
-    /// Received frames that were not AoE, not whole, or too long.
+    /// Received frames that were not AoE, were truncated, or were too long.
     pub malformed: u64,
 }
 
@@ -92,7 +92,7 @@ pub fn deafness(name: &str) -> Option<String> {
 }
 
 impl Interface {
-    /// Opens the interface for the frames of one address, or of all.
+    /// Opens the interface. With `only`, it receives only the requests for that AoE address.
     ///
     /// # Errors
     /// There is no such interface, it is not an Ethernet interface, or the process has no CAP_NET_RAW.
@@ -101,7 +101,7 @@ impl Interface {
         let link = Link::named(name).map_err(named)?;
         let socket = PacketSocket::open(ETHERTYPE, &filter(only)).map_err(named)?;
         let probes = PacketSocket::open(ETHERTYPE, &ABOUT_ADDRESSES).map_err(named)?;
-        // A kernel that refuses this sends through the queueing discipline, which is slower.
+        // If the kernel refuses the bypass, frames go through the queueing discipline, which is slower.
         let bypasses = socket.bypass_queue(true).is_ok();
         let mut interface = Self {
             name: name.to_owned(),
@@ -127,7 +127,7 @@ impl Interface {
         self.probes.bind(index)
     }
 
-    /// Makes room for the messages that one more target here can queue.
+    /// Enlarges the socket buffers for one more target, which can queue `buffers` messages.
     pub fn add_target(&mut self, buffers: usize) {
         self.buffers += buffers;
         if let Some(link) = self.link {
@@ -152,13 +152,13 @@ impl Interface {
         self.link
     }
 
-    /// Makes the buffers large enough for several hosts that each send as many requests as a target can queue. A frame
-    /// in the send buffer counts with the memory that it takes, which is a power of two, and not with its length.
+    /// Makes the socket buffers large enough for several hosts that each fill the queues of the targets. The kernel
+    /// charges a frame in the send buffer with its allocated memory (a power of two), not with its length.
     fn size_buffers(&mut self, mtu: usize) -> io::Result<()> {
         let charged = (mtu + 1024).next_power_of_two() + 1024;
         let bytes = 16 * self.buffers * charged;
         self.socket.set_buffers(bytes.clamp(BUFFER_BYTES.0, BUFFER_BYTES.1))?;
-        // Keep the ring as long as frames fit into it. With a new ring, the frames in the old one would be lost.
+        // Keep the ring if its slots are large enough for the MTU, because replacing it loses the frames in it.
         if self.ring.as_ref().is_some_and(|ring| ring.fits(mtu)) {
             return Ok(());
         }
@@ -197,7 +197,7 @@ impl Interface {
         if before.is_none_or(|before| before.index != link.index)
             && let Err(error) = self.bind(link.index)
         {
-            // The interface is gone again. The kernel reports when it comes back.
+            // The interface has been removed again. Netlink reports it when the interface comes back.
             log(format_args!("{name}: bind: {error}"));
             self.link = None;
             return false;
@@ -220,7 +220,7 @@ impl Interface {
         length
     }
 
-    /// Replacing the ring loses frames. So it is enlarged only after an overflow, when hosts retransmit anyway.
+    /// Enlarges the receive ring. That loses frames, so it is done only after an overflow, when hosts retry anyway.
     fn enlarge_ring(&mut self) {
         let Some(link) = self.link else { return };
         self.ring_frames = RING_FRAMES.1;
@@ -235,12 +235,12 @@ impl Interface {
         self.was_down |= matches!(self.socket.take_error(), Ok(Some(_)));
     }
 
-    /// Sends a question about an address to other targets. It is not counted, because no host has caused it.
+    /// Sends a probe for an AoE address to other targets. Probes are not counted as traffic: no host has caused them.
     pub fn send_probe(&self, frame: &[u8]) {
         let _ = self.probes.send(frame);
     }
 
-    /// Receives another target's next message about an address. Returns its length, which may exceed that of `frame`.
+    /// Receives the next probe or probe answer of another target. The returned length may exceed that of `frame`.
     pub fn receive_probe(&self, frame: &mut [u8]) -> Option<usize> {
         self.probes.receive(frame).ok()
     }
@@ -251,7 +251,7 @@ impl Interface {
         self.probes.as_fd()
     }
 
-    /// Counts a received frame that was not AoE, not whole, or too long.
+    /// Counts a received frame that was not AoE, was truncated, or was too long.
     pub fn count_malformed(&mut self) {
         self.traffic.malformed += 1;
     }
@@ -263,9 +263,9 @@ impl Interface {
         statistics::Interface { interface: self.name.clone(), running, mtu, sent, unsent, dropped, malformed }
     }
 
-    /// How many frames it has sent and lost so far.
+    /// How many frames the interface has sent and lost so far.
     pub fn traffic(&mut self) -> Traffic {
-        // The kernel counts from 0 again after each call.
+        // The kernel resets its counter at each read, so the values are added up here.
         self.traffic.dropped += self.socket.statistics().map_or(0, |statistics| statistics.dropped.into());
         self.traffic
     }

@@ -27,8 +27,8 @@ use crate::store::Head;
 /// Time between two reads of the labels: `PAUSE`, or `EACH` times the number of exports if that is longer.
 const PAUSE: Duration = Duration::from_secs(1);
 const EACH: Duration = Duration::from_millis(20);
-/// How long an address stays unserved before a new disk is served there. A host that keeps the former disk open with
-/// aoe-warm must fail that device first, which takes at most 15 seconds with `aoe_deadsecs=8`.
+/// How long an address stays unserved before a new disk is served there. Hosts that keep the old disk open with
+/// aoe-warm need this time to fail their device. That takes at most 15 seconds with `aoe_deadsecs=8`.
 const SILENCE: Duration = Duration::from_secs(20);
 
 /// The disk to be served is not the physical volume that this address had before.
@@ -42,7 +42,7 @@ const SILENCE: Duration = Duration::from_secs(20);
 )]
 pub struct OtherDisk(Refused);
 
-/// `--replaces` allows the new disk, but it may be served only from this time on.
+/// `--replaces` allows the new disk, but the pause of `SILENCE` is not over. Contains the time when the pause ends.
 #[derive(Debug, thiserror::Error)]
 #[error("the new disk is served after {} seconds of silence, so that the hosts give up the former one", SILENCE.as_secs())]
 pub struct TooEarly(pub Instant);
@@ -50,10 +50,10 @@ pub struct TooEarly(pub Instant);
 #[derive(Debug)]
 pub struct Labels {
     memory: Arc<Memory>,
-    /// Asks the thread to read the labels now. The message is the channel for its answer. `None`: there is no thread.
+    /// Tells the label thread to read the labels now; it confirms on the channel that is sent. `None`: not started.
     looks: Option<Sender<Sender<()>>>,
     refused: BTreeMap<Address, Refused>,
-    /// Since when each address has been refused.
+    /// For each address with a different disk than before, the time when that disk was first refused.
     silent: BTreeMap<Address, Instant>,
 }
 
@@ -68,21 +68,21 @@ struct Memory {
 #[derive(Debug, Default)]
 struct Slot {
     disk: Weak<Head>,
-    /// `None`: the disk is no physical volume.
+    /// The LVM physical volume on the disk. `None`: the disk has no LVM label.
     identity: Option<Identity>,
     /// The last attempt to save `identity` has failed, and the error was logged.
     is_unsaved: bool,
 }
 
 impl Labels {
-    /// Without a `folder` the labels are forgotten when the process ends.
+    /// Saves the labels in `folder`. Without a folder, they are forgotten when the process ends.
     #[must_use]
     pub fn new(folder: Option<PathBuf>) -> Self {
         let memory = Arc::new(Memory { folder, slots: Mutex::default() });
         Self { memory, looks: None, refused: BTreeMap::new(), silent: BTreeMap::new() }
     }
 
-    /// Starts the thread. It ends when this value is dropped.
+    /// Starts the thread that reads the labels. The thread ends when `self` is dropped.
     ///
     /// # Errors
     /// The kernel refuses threads.
@@ -103,10 +103,10 @@ impl Labels {
         }
     }
 
-    /// Checks that `disk` may be served as `options` say.
+    /// Checks that `disk` is the physical volume that its address had before, or that `--replaces` allows the change.
     ///
     /// # Errors
-    /// [`OtherDisk`], [`TooEarly`], or the label or the saved one cannot be read.
+    /// [`OtherDisk`], [`TooEarly`], or the label on the disk or the saved label cannot be read.
     pub fn check(&mut self, options: &ExportOptions, disk: &Head, now: Instant) -> anyhow::Result<()> {
         let (address, path) = (options.address, options.opening.path.display().to_string());
         let Some(expected) = self.memory.recall(address)? else { return Ok(()) };
@@ -124,7 +124,7 @@ impl Labels {
         Err(OtherDisk(refused).into())
     }
 
-    /// Notes that `disk` is served from now on.
+    /// Records that `disk` is served at `address` from now on, so that the label thread reads its label.
     pub fn serve(&mut self, address: Address, disk: &Arc<Head>) {
         self.silent.remove(&address);
         // Ignoring the error is safe: with an unreadable file, `check` has already refused the export.
@@ -147,7 +147,7 @@ impl Memory {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The label has its own file, because earlier versions refuse unknown fields in the export's state file.
+    /// The file with the saved label. It is not part of the state file, in which older versions refuse unknown fields.
     fn file(&self, address: Address) -> Option<PathBuf> {
         Some(self.folder.as_ref()?.join(format!("{address}.pv")))
     }

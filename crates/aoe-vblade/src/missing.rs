@@ -10,7 +10,7 @@ use nix::sys::stat::{SFlag, major, minor, stat};
 
 use crate::args::ExportOptions;
 
-/// The time until the first reminder. By then the disks of a host have been found.
+/// The time until the first reminder in the log. A booting host has found all its disks by then.
 const FIRST: Duration = Duration::from_secs(60);
 /// The time between all further reminders.
 const AGAIN: Duration = Duration::from_secs(3600);
@@ -41,7 +41,7 @@ fn is_without_medium(path: &Path) -> bool {
     is_device && size().is_ok_and(|size| size.trim() == "0")
 }
 
-/// Decides when to log again that something is missing. Reminders are needed because a mistyped name never appears.
+/// Decides when to log again that something is missing. A mistyped name would otherwise cause a silent, endless wait.
 #[derive(Debug)]
 pub struct Reminder(Instant);
 

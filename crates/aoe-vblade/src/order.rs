@@ -1,12 +1,12 @@
 //! Which requests may run at the same time. Requests that overlap run in the order they arrived, unless both only read.
 //! All others run at once.
 //!
-//! An initiator that gets no answer in time repeats its request under a new tag, and ignores the answer to the first
-//! one. Without this order a slow first copy of a write could overwrite newer data.
+//! An initiator that gets no answer in time retransmits its request with a new tag, and ignores the answer to the
+//! original. Without ordering, a slow original write could complete late and overwrite newer data.
 
 use std::ops::Range;
 
-/// What a request does to its sectors.
+/// Whether a request reads or writes its sectors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
     Read,
@@ -20,9 +20,9 @@ struct Entry {
     /// The sector after the last one.
     end: u64,
     access: Access,
-    /// The host it comes from.
+    /// The id of the client that sent the request.
     client: u16,
-    /// How many earlier requests have to end first.
+    /// How many earlier, conflicting requests must end before this request may start.
     behind: u32,
 }
 
@@ -36,7 +36,7 @@ impl Entry {
 /// What [`Order::add`] finds out about a new request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Admission {
-    /// The request may run now. If not, [`Order::done`] reports later that it may.
+    /// The request may start now. If false, a later call of [`Order::done`] reports when it may start.
     pub runs: bool,
     /// The request is a retransmission: the same client has sent it before, and the disk has not finished that copy.
     pub repeats: bool,

@@ -11,8 +11,8 @@ use nines_sys::sandbox::{Needs, confine, seal};
 pub struct Sandbox(Needs);
 
 impl Default for Sandbox {
-    /// The rights to serve a single export. Its disk and its interfaces are already open, so the target only reads the
-    /// size of the disk again.
+    /// The rights for a single export. Its disk and its interfaces are already open, so the target needs only the files
+    /// that it reads to measure the disk again.
     fn default() -> Self {
         let read = ["/sys", "/proc/self", "/proc/swaps"].map(PathBuf::from).to_vec();
         Self(Needs { read, ..Needs::default() })
@@ -28,7 +28,7 @@ impl Sandbox {
         self.0.read.push(folder_of(table));
         self.0.read.extend(["/proc", "/dev"].map(PathBuf::from));
         self.0.write.push("/dev".into());
-        // For the lock files of interfaces that are opened later.
+        // Interfaces that are opened later need to create their lock files in this folder.
         self.0.keep.push(FOLDER.into());
         for export in exports {
             let folder = folder_of(export);
@@ -46,7 +46,7 @@ impl Sandbox {
         self
     }
 
-    /// For `--control`: the socket can be removed at the end.
+    /// For `--control`: the target can remove its socket when it exits.
     #[must_use]
     pub fn with_control(mut self, socket: &Path) -> Self {
         self.0.clear.push(folder_of(socket));
@@ -68,8 +68,8 @@ impl Sandbox {
     }
 }
 
-/// The folder of a file. The target gets the right to the whole folder, because the file may have been replaced when it
-/// is opened again.
+/// The folder of a file. The target gets access to the whole folder, because a right to the file alone would be lost
+/// when the file is replaced.
 fn folder_of(path: &Path) -> PathBuf {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
     let folder = folder.unwrap_or(Path::new("."));

@@ -64,8 +64,8 @@ impl<I: From<usize> + Into<usize>, T> Slots<I, T> {
         self.len() == 0
     }
 
-    /// The ids of all entries, and of those that have been removed. The list can change while the caller goes through
-    /// them.
+    /// All ids that have been handed out, including those of removed entries. The iterator does not borrow the list, so
+    /// the caller may change the list while iterating.
     pub fn ids(&self) -> impl Iterator<Item = I> + use<I, T> {
         (0..self.entries.len()).map(I::from)
     }
@@ -75,12 +75,12 @@ impl<I: From<usize> + Into<usize>, T> Slots<I, T> {
         self.entries.iter().enumerate().filter_map(|(place, entry)| Some((place.into(), entry.as_ref()?)))
     }
 
-    /// Each entry with its id, to change.
+    /// Iterates over the ids and mutable references to the entries.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (I, &mut T)> {
         self.entries.iter_mut().enumerate().filter_map(|(place, entry)| Some((place.into(), entry.as_mut()?)))
     }
 
-    /// An entry, if it is still there.
+    /// The entry with this id. `None`: it has been removed.
     #[must_use]
     pub fn get_mut(&mut self, id: I) -> Option<&mut T> {
         self.entries.get_mut(id.into())?.as_mut()

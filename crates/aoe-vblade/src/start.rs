@@ -1,11 +1,11 @@
-//! The start of a target, until it serves.
+//! The startup of a target, up to the point where it serves.
 //!
 //! If a person or a script starts the target and something is wrong, the target prints the error and exits. Under
 //! init(8) that is bad: init would restart it ten times in a moment, and then not at all for minutes. So under init the
 //! target waits for disks and interfaces that do not exist yet.
 //!
-//! The target never waits for an address that another disk has. It would take the address over as soon as the host of
-//! that disk restarts.
+//! The target never waits for an address that another disk uses. If it waited, it would take over the address as soon
+//! as the host of the other disk reboots.
 
 use std::io::Write;
 use std::os::fd::AsFd;
@@ -35,7 +35,7 @@ const SEARCH: Duration = Duration::from_millis(100);
 /// disk, and udev then examines it.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Serves until a signal ends it.
+/// Starts the target, and serves until a signal ends the process.
 ///
 /// # Errors
 /// Something is wrong with the options, the table, a disk or an interface, or the address is taken.
@@ -85,7 +85,7 @@ pub fn serve(options: Options) -> anyhow::Result<()> {
 /// Raises the limit of open files: an export needs up to four, and a table may have a thousand exports.
 pub(crate) fn raise_descriptors() {
     if let Ok((_, most)) = getrlimit(Resource::RLIMIT_NOFILE) {
-        // If this is refused, the last exports of a long table are not served, and the log says so.
+        // If the limit cannot be raised, the last exports of a long table are not served, and an error is logged.
         let _ = setrlimit(Resource::RLIMIT_NOFILE, most, most);
     }
 }
@@ -119,7 +119,7 @@ fn start(
     server.serve()?;
     let mut stdout = nines_cli::stdout();
     for line in server.lines() {
-        // A closed stdout is no reason not to serve the disk.
+        // Ignore a write error: the disk is served even if stdout is closed.
         let _ = writeln!(stdout, "pid {}: {line}", std::process::id());
     }
     let _ = stdout.flush();
@@ -129,8 +129,8 @@ fn start(
     Ok(true)
 }
 
-/// Opens the only export, and waits for what it needs if init started the target. Returns false if a signal has ended
-/// the target.
+/// Opens the single export. If init started the target, waits for a missing disk or interface. Returns false if a
+/// signal has ended the target.
 fn open(server: &mut Server, export: &ExportOptions, signals: &SignalFd) -> anyhow::Result<bool> {
     let (by_init, address) = (is_by_init(), export.address);
     let (mut logged, mut reminder) = (String::new(), Reminder::default());
@@ -162,8 +162,8 @@ fn open(server: &mut Server, export: &ExportOptions, signals: &SignalFd) -> anyh
     }
 }
 
-/// Ends a start that has failed. If init started the target and another disk has the address, the process does not end
-/// yet. It waits for a signal and serves nothing, because an administrator has to act first.
+/// Handles a failed start. If init started the target and another disk uses the address, the process serves nothing and
+/// waits for a signal instead of exiting, because an administrator has to act first.
 ///
 /// # Errors
 /// The error that the start has failed with.

@@ -47,7 +47,7 @@ impl SavedTarget {
     /// Restores the state of a target that is started with this mask list.
     ///
     /// # Errors
-    /// A part of it is invalid; nothing has changed then.
+    /// The saved state is invalid. The target is unchanged then.
     pub fn restore(&self, target: &mut Target, given: &[Mac]) -> Result<(), Unfit> {
         if self.given == texts(given) {
             return target.restore(&self.kept);
@@ -55,17 +55,17 @@ impl SavedTarget {
         target.restore(&Kept { mask: texts(given), ..self.kept.clone() })
     }
 
-    /// Takes a host off the list of those that are denied.
+    /// Removes a host from the list of denied hosts.
     pub fn admit(&mut self, mac: Mac) {
         self.kept.denied.retain(|denied| *denied != mac.to_string());
     }
 }
 
 impl StateFolder {
-    /// Opens the folder. If the folder does not exist, it is made, but its parent is not.
+    /// Opens the folder, and creates it if needed. Its parent must exist.
     ///
     /// # Errors
-    /// It cannot be made, or is no folder.
+    /// The folder cannot be created, or the path is not a folder.
     pub fn open(folder: &Path) -> anyhow::Result<Self> {
         let what = || folder.display().to_string();
         match DirBuilder::new().mode(0o700).create(folder) {
@@ -141,7 +141,7 @@ fn write(file: &Path, what: &impl Serialize) -> anyhow::Result<()> {
     replace(file, 0o666, |file| file.write_all(&text)).with_context(|| file.display().to_string())
 }
 
-/// The content of a file, if there is one.
+/// Reads a JSON file. `None`: the file does not exist.
 fn read<T: DeserializeOwned>(file: &Path) -> anyhow::Result<Option<T>> {
     let what = || file.display().to_string();
     match fs::read(file) {

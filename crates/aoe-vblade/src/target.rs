@@ -22,19 +22,19 @@ pub use kept::{Change, Kept, Unfit};
 use lists::most_masked;
 pub use step::{Ignored, Pending, Step};
 
-/// How long an answer buffer has to be, in bytes: the longest answer is one of ATA with 255 sectors.
+/// The required size of an answer buffer, in bytes. The longest answer is an ATA read of 255 sectors.
 pub const ANSWER: usize = ata::DATA + 255 * 512;
 
-/// The firmware version in config answers: this program's, with the major number in the high byte.
+/// The firmware version in config answers. It is the version of this program, with the major number in the high byte.
 pub const FIRMWARE: u16 = 0x0001;
 
-/// How long a mask or reserve list can be: its length is one byte.
+/// The most entries of a mask or reserve list. The protocol stores the count in one byte.
 const LIST: usize = 255;
 
-/// What a target is started with.
+/// The initial settings of a target.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Its shelf and slot.
+    /// The shelf and slot of the target.
     pub address: Address,
     /// The interface's Ethernet address.
     pub mac: Mac,
@@ -54,9 +54,9 @@ pub struct Settings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{given} addresses, at most {most} fit an answer at this MTU")]
 pub struct MaskTooLong {
-    /// How long it would be.
+    /// The number of addresses that the list would have.
     pub given: usize,
-    /// How long it may be.
+    /// The largest number of addresses that fit into an answer.
     pub most: usize,
 }
 
@@ -71,7 +71,7 @@ pub struct Target {
     config: Vec<u8>,
     mask: Vec<Mac>,
     reserved: Vec<Mac>,
-    /// Sorted, so that even a long list takes little time for each frame.
+    /// The denied hosts. The list is sorted, so that each frame needs only a binary search.
     denied: Vec<Mac>,
     network_edits: bool,
     failing: bool,
@@ -114,7 +114,7 @@ impl Target {
         })
     }
 
-    /// Its shelf and slot.
+    /// The shelf and slot of the target.
     #[must_use]
     pub fn address(&self) -> Address {
         self.address
@@ -125,7 +125,7 @@ impl Target {
         &self.config
     }
 
-    /// Sets the interface that the next frame comes from or goes to, because a target may be served on several.
+    /// Sets the Ethernet address and the MTU for the next frame. They vary if the target has several interfaces.
     pub fn set_link(&mut self, mac: Mac, mtu: usize) {
         (self.mac, self.mtu) = (mac, mtu);
     }
@@ -180,7 +180,7 @@ impl Target {
         if self.mask.is_empty() { &[Mac::BROADCAST] } else { &self.mask }
     }
 
-    /// Decides on a frame. An answer is written to the beginning of `answer`.
+    /// Decides how to handle a frame. An immediate answer is written to the beginning of `answer`.
     ///
     /// # Panics
     /// `answer` is shorter than [`ANSWER`].
@@ -204,14 +204,14 @@ impl Target {
         if request.flags.has(Flags::RESPONSE) || !request.address.reaches(self.address) {
             return Step::Ignore(Ignored::NotOurs);
         }
-        // A group address belongs to no single host. An answer to it would go to several.
+        // Ignore a frame with a multicast source address, because the answer would go to several hosts.
         if request.source.0[0] & 1 != 0 {
             return Step::Ignore(Ignored::Malformed);
         }
         if self.denied.binary_search(&request.source).is_ok() {
             return Step::Ignore(Ignored::Denied);
         }
-        // If another target asks who has this address, it gets an answer even if it is not on the mask list.
+        // The probe of another target for this address is answered even if that target is not on the mask list.
         if !self.serves(request.source) && !query::is_claim(&request, argument) {
             return Step::Ignore(Ignored::Masked);
         }
@@ -219,7 +219,7 @@ impl Target {
         if request.version != VERSION {
             return refuse(header, Code::UnsupportedVersion, answer);
         }
-        // A request has no error flag. The reserved bits 0 and 1 are ignored: aoeping sets them.
+        // The error flag is invalid in a request. The reserved bits 0 and 1 are ignored, because aoeping sets them.
         if request.flags.has(Flags::ERROR) {
             return refuse(header, Code::BadArgument, answer);
         }
@@ -253,7 +253,7 @@ impl Target {
             return Step::Answer(pending.finish(Err(Failure::ABORTED), answer));
         }
         if registers.command_status == op::SMART {
-            // aoeping accepts an answer about SMART only with a sector of data, whatever it has asked for.
+            // aoeping accepts a SMART answer only if it has a sector of data, even for subcommands that return no data.
             pending.data = SECTOR;
             pending.data(answer).fill(0);
         }
@@ -265,7 +265,7 @@ impl Target {
                 Step::Answer(pending.finish(Ok(()), answer))
             }
             Ok(Operation::PowerMode) => {
-                // 0xff means active.
+                // In the answer to CHECK POWER MODE, the count 0xff means that the disk is active.
                 let active = Registers { feature_error: 0, count: 0xff, command_status: status::READY, ..registers };
                 written(encode_ata(&header, &active, answer));
                 Step::Answer(pad(answer, ata::DATA))
@@ -296,7 +296,7 @@ fn encode_ata<'a>(header: &Header, registers: &Registers, answer: &'a mut [u8]) 
     registers.encode(header.encode(answer)?)
 }
 
-/// Everything that a target writes fits into [`ANSWER`] bytes: lists and strings are checked when they grow.
+/// Unwraps the result of encoding an answer. It always fits into [`ANSWER`] bytes: lists and strings have size limits.
 fn written<T>(result: Result<T, Malformed>) -> T {
     result.expect("an answer buffer of ANSWER bytes")
 }

@@ -26,7 +26,7 @@ use nines_testkit::initiator::{Initiator, message};
 use nines_testkit::random::xorshift64;
 
 const OURS: Address = Address { shelf: Shelf(7), slot: Slot(3) };
-/// Longer than anything here takes.
+/// A timeout that is longer than any step of these tests takes.
 const LONG: Duration = Duration::from_secs(10);
 const SECTORS: u64 = 2048;
 
@@ -208,7 +208,7 @@ fn a_link_that_is_down_takes_no_processor_time() {
 fn frames_are_received_however_often_the_ring_has_been_full() {
     for mtu in [1500, 9000] {
         let Some((target, mut initiator)) = connected(mtu, "") else { return };
-        // These are more frames than the ring has room for.
+        // Send more frames than the receive ring has slots, so that the ring wraps around.
         for sector in 0..SECTORS {
             assert_eq!(read(&mut initiator, sector, 1), numbered(sector));
         }
@@ -246,7 +246,7 @@ fn an_interface_that_is_removed_and_comes_back_is_used_again() {
     let target = Target::start("");
     assert_eq!(read(&mut Initiator::open("client0").unwrap(), 1, 1), numbered(1));
     ip("link del target0");
-    // The client's end comes up first, so that it receives what the target sends as soon as the other end comes up.
+    // Bring up the client's end first, so that it receives the advertisement when the target's end comes up.
     ip("link add name client0 address 02:00:00:00:00:02 type veth peer name later0 address 02:00:00:00:00:05");
     ip("link set client0 up");
     let mut initiator = Initiator::open("client0").unwrap();
@@ -275,7 +275,7 @@ fn a_target_on_an_interface_that_is_down_waits_for_it() {
 fn frames_that_end_or_mislead_vblade_are_answered_or_ignored() {
     let Some((target, mut initiator)) = connected(1500, "") else { return };
     let mac = initiator.mac;
-    // Deleting an address that is on the list ends vblade with SIGABRT.
+    // Coraid's vblade dies of SIGABRT when an address is deleted from a short mask list. This target must not.
     let header = initiator.request(OURS, Command::Mask);
     let edit = mask_argument(MaskAction::Edit, &[(Verb::Add, mac), (Verb::Delete, mac)]);
     let answer = initiator.ask(&header, &edit, LONG).unwrap().unwrap();
@@ -290,15 +290,15 @@ fn frames_that_end_or_mislead_vblade_are_answered_or_ignored() {
         let answer = initiator.ask(&header, &argument, LONG).unwrap().unwrap();
         assert_eq!(answer[14..16], [0x1c, 2], "{command:?}");
     }
-    // A write to all disks of the segment.
+    // A write to the wildcard address, which reaches all disks of the network segment, is refused.
     let header = initiator.request(Address::ALL, Command::Ata);
     let argument = [&[0x41, 0, 1, op::WRITE_EXT, 0, 0, 0, 0, 0, 0, 0, 0][..], &[0xff; 512]].concat();
     let answer = initiator.ask(&header, &argument, LONG).unwrap().unwrap();
     assert_eq!((answer[15], answer[25], answer[27]), (0, 4, 0x41));
     assert_eq!(read(&mut initiator, 0, 1), numbered(0));
-    // vblade does not answer CHECK POWER MODE with a count.
+    // Unlike vblade, this target answers CHECK POWER MODE with the power state in the count register.
     assert_eq!(ata(&mut initiator, op::CHECK_POWER_MODE, 0, 1, &[]).unwrap().0.count, 0xff);
-    // Frames that are cut off at any length.
+    // Send frames that are truncated at every length. The target must survive them.
     let mut frame = vec![0; 36];
     initiator.request(OURS, Command::Ata).encode(&mut frame).unwrap();
     for length in 14..36 {
@@ -451,7 +451,7 @@ fn neighbouring_requests_of_a_batch_make_one_call_to_the_disk() {
 #[test]
 fn a_flood_of_frames_does_not_delay_requests() {
     let Some((target, mut initiator)) = connected(1500, "") else { return };
-    // No host can have the address that these frames come from. The target receives and ignores them.
+    // The flood has a multicast source address, so the target receives its frames and ignores them.
     let header = Header { source: Mac([3, 0, 0, 0, 0, 9]), ..to_target(&mut initiator) };
     let noise = message(&header, &[0; 12]);
     let quiet = AtomicBool::new(false);
@@ -459,11 +459,11 @@ fn a_flood_of_frames_does_not_delay_requests() {
         scope.spawn(|| {
             let flood = Initiator::open("client0").unwrap();
             while !quiet.load(Ordering::Relaxed) {
-                // A full send buffer means that there are enough frames.
+                // Ignore send errors: if the send buffer is full, the flood is strong enough.
                 let _ = flood.socket.send(&noise);
             }
         });
-        // Each request fills its frame, so the target waits for a continuation.
+        // Each request fills its frame, so the target waits for a request for the adjacent sectors.
         let answers: Vec<bool> = (0..20)
             .map(|round| {
                 let argument = ata_argument(0x41, op::WRITE_EXT, 4 * round, 2, &numbered(round).repeat(2));

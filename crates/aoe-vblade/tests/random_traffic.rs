@@ -26,9 +26,9 @@ use wire::{cable, spawn};
 
 const OURS: Address = Address { shelf: Shelf(7), slot: Slot(3) };
 const LONG: Duration = Duration::from_secs(10);
-/// Few sectors, so that requests overlap.
+/// The number of sectors that the requests use. It is small, so that requests overlap.
 const SECTORS: usize = 48;
-/// The first of these sectors. They are in the middle of the file, and the sectors around them must not change.
+/// The first sector that the requests use. It is in the middle of the file, and the sectors around must not change.
 const BASE: u64 = 1000;
 const AROUND: u8 = 0xa5;
 /// How many requests the target can queue.
@@ -38,7 +38,7 @@ const BURST: usize = 64;
 enum Request {
     Read(usize, usize),
     Write(usize, usize),
-    /// An earlier write of the burst again, with another tag.
+    /// A retransmission of an earlier write of the burst, with another tag.
     Again(prop::sample::Index),
     Trim(usize, usize, usize),
     Flush,
@@ -59,7 +59,7 @@ struct Target {
     child: Child,
     file: File,
     initiator: Initiator,
-    /// What each sector is filled with.
+    /// For each sector, the byte that it is expected to be filled with.
     model: Vec<u8>,
     fill: u8,
     _disk: NamedTempFile,

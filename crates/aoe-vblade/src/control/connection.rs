@@ -8,13 +8,13 @@ use std::os::unix::net::UnixStream;
 use nines_proto::aoe::control::{Answer, MAX_REQUEST, Request};
 use nix::sys::epoll::EpollFlags;
 
-/// How often a connection is read before others get their turn. A client that sends without a pause must not keep the
-/// disks waiting.
+/// The most read(2) calls on one connection at a time. Without this limit, a client that sends without a pause would
+/// delay the disk I/O.
 const READS: usize = 4;
 /// How many bytes of answers a client may leave unread before its connection is closed.
 const UNREAD: usize = 4 << 20;
 
-/// Identifies a request: its connection, and its number there.
+/// Identifies a request by its connection and its sequence number on that connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ticket {
     pub(super) connection: u64,
@@ -55,13 +55,13 @@ impl Connection {
     /// The epoll(7) events to wait for on this connection.
     pub fn events(&self) -> EpollFlags {
         let mut events = EpollFlags::empty();
-        // A connection whose client sends nothing more is always readable, so it would wake the loop again and again.
+        // After end of file the socket is always readable, so EPOLLIN would wake the event loop again and again.
         events.set(EpollFlags::EPOLLIN, !self.ending);
         events.set(EpollFlags::EPOLLOUT, !self.output.is_empty());
         events
     }
 
-    /// Adds the requests that have come to `received`.
+    /// Reads from the socket, and appends each complete request to `received`.
     pub fn read(&mut self, received: &mut Vec<Received>) {
         let mut buffer = [0; MAX_REQUEST];
         for _ in 0..READS {
@@ -89,7 +89,7 @@ impl Connection {
         }
     }
 
-    /// Makes room for the answer to the request that has just come.
+    /// Reserves a place in `answers` for a new request, and returns the ticket of that request.
     fn ticket(&mut self) -> Ticket {
         self.answers.push_back(None);
         Ticket { connection: self.number, request: self.first + self.answers.len() as u64 - 1 }
@@ -112,10 +112,10 @@ impl Connection {
         }
     }
 
-    /// Sends as much as the client takes now.
+    /// Writes as much of the pending output as the socket accepts without blocking.
     ///
     /// # Errors
-    /// The connection must be closed: it is broken, the client reads no answers, or it has got all of them.
+    /// The connection must be closed: it is broken, the client does not read, or the last answer has been sent.
     pub fn write(&mut self) -> io::Result<()> {
         while !self.output.is_empty() {
             match self.stream.write(&self.output) {

@@ -26,7 +26,7 @@ fn requests_are_lines_and_each_is_answered() {
     let deny = Request::Deny { export: None, mac: "02:00:00:00:00:01".into() };
     assert_eq!((&heard[0].1, &heard[1].1), (&Ok(Request::Exports), &Ok(deny)));
     assert!(heard[2].1.as_ref().unwrap_err().contains("line 1"), "{heard:?}");
-    // The answers may become known in another order.
+    // Answer the second request first. The client must still get the answers in the order of its requests.
     control.answer(heard[1].0, &Answer::Error { error: "second".into() });
     control.answer(heard[0].0, &Answer::Done);
     let mut lines = BufReader::new(client).lines().map(Result::unwrap);

@@ -1,10 +1,10 @@
-//! Which frames the kernel passes to the sockets of an interface.
+//! BPF filters that select the frames for the sockets of an interface.
 
 use nines_proto::aoe::{Address, ETHERTYPE, Flags, Shelf, Slot};
 use nines_sys::packet::{Instruction, OTHER_HOST};
 
-/// Accepts the messages by which targets find out who has an address: all config messages, and answers whose tag has
-/// bit 31 set. Such answers are for programs, and not for Linux's driver.
+/// The filter of the probe socket, which detects address conflicts. It accepts all config messages, and answers whose
+/// tag has bit 31 set. Such answers are for user programs, and Linux's driver ignores them.
 pub(super) const ABOUT_ADDRESSES: [Instruction; 10] = [
     Instruction::LoadPacketType,
     Instruction::IfEqual(OTHER_HOST, 7, 0),
@@ -18,9 +18,9 @@ pub(super) const ABOUT_ADDRESSES: [Instruction; 10] = [
     Instruction::Refuse,
 ];
 
-/// Accepts AoE requests. Refuses answers, and frames for other hosts, which an interface in promiscuous mode receives,
-/// too. If the process has only one target, the filter also checks the address. For a table of exports, that would take
-/// longer than the check in [`crate::serve`].
+/// Accepts AoE requests. Refuses answers, and the frames for other hosts that arrive in promiscuous mode. If the
+/// process has only one target, the filter also checks the AoE address. With a table of exports, [`crate::serve`]
+/// checks the address, because a filter would be slower.
 pub(super) fn filter(only: Option<Address>) -> Vec<Instruction> {
     use Instruction::{Accept, IfAnyBit, IfEqual, Load8, Load16, LoadPacketType, Refuse};
     let Some(Address { shelf, slot }) = only else {

@@ -32,7 +32,7 @@ impl Interface {
             };
             match Errno::from_raw(error.raw_os_error().unwrap_or(0)) {
                 Errno::EINTR => {}
-                // The first call after the link was down fails with this error, even if the link is up again.
+                // The first send after the link was down fails with ENETDOWN, even if the link is up again. Retry once.
                 Errno::ENETDOWN if !reported => (reported, self.was_down) = (true, true),
                 // The driver's queue is full. From now on, frames wait in the queueing discipline.
                 Errno::ENOBUFS if self.bypasses && self.socket.bypass_queue(false).is_ok() => self.bypasses = false,
@@ -40,7 +40,7 @@ impl Interface {
                     waited = true;
                     self.wait_for_room();
                 }
-                // The send buffer is still full: the interface is stuck.
+                // The send buffer is still full after the wait, so the interface is stuck. Drop the remaining frames.
                 Errno::EAGAIN => {
                     self.traffic.unsent += (answers.len() - at) as u64;
                     break;

@@ -20,28 +20,28 @@ use super::log_limit::LogLimit;
 use crate::export::{Export, ExportId};
 use crate::interface::{InterfaceId, Interfaces};
 
-/// The tag of our questions. A host's driver ignores answers whose tag has bit 31 set.
+/// The tag of our probes. It has bit 31 set, so that the aoe driver ignores the answers.
 const TAG: u32 = 0x8f1f_e999;
-/// The target asks the network who has an address in this many of its first checks, before it serves an export there.
+/// Before an export is served, each of the first `QUESTIONS` checks broadcasts a probe for its address.
 const QUESTIONS: u32 = 3;
 /// An address is free if no other disk has answered by the check with this number, counted from 0. The limit is a
 /// number of checks and not a time, because answers take longer on a busy machine.
 const LOOKS: u32 = 5;
-/// The time from the start of the process to the first question about the exports that are served.
+/// The time from the start of the process to the first periodic probe for the addresses of the served exports.
 const FIRST: Duration = Duration::from_secs(1);
-/// The time between all further questions.
+/// The interval between the periodic probes.
 const ROUND: Duration = Duration::from_secs(60);
-/// The pause before another target is asked again which disk it has.
+/// The retry interval for asking another target to identify its disk.
 const AGAIN: Duration = Duration::from_millis(100);
 /// How many messages of other targets are read from an interface at a time.
 const BATCH: usize = 64;
 
-/// Another disk has the address.
+/// The error that another disk already uses the AoE address of an export.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct AddressTaken(pub String);
 
-/// Asks who else has the addresses of the exports, and reads the answers.
+/// Detects address conflicts: probes the network for the addresses of the exports, and reads the answers.
 #[derive(Debug)]
 pub(super) struct AddressWatch {
     next_question: Instant,
@@ -57,7 +57,7 @@ impl Default for AddressWatch {
 }
 
 impl AddressWatch {
-    /// Asks again at once: an interface has come up, and other targets may be there.
+    /// Makes the next probe due now. Call it when an interface comes up, because other targets may be on its network.
     pub fn ask_soon(&mut self) {
         let now = Instant::now();
         (self.next_question, self.next_look) = (now, now);
@@ -77,7 +77,7 @@ impl AddressWatch {
         let export = &mut exports[id];
         let is_running = |id: &InterfaceId| interfaces[*id].link().is_some_and(|link| link.running);
         if !export.interfaces().iter().any(is_running) {
-            // All interfaces are down. The question is sent when one of them comes up.
+            // All interfaces are down, so no probe can be sent. The address is probed when one of them comes up.
             return Ok(true);
         }
         let _ = export.doubles.settle(Instant::now());
@@ -100,7 +100,7 @@ impl AddressWatch {
         Ok(look >= LOOKS && !is_unknown)
     }
 
-    /// Reads what other targets say and ask about the addresses of the exports.
+    /// Reads the probes and answers that other targets have sent for the addresses of our exports.
     pub fn read(&mut self, exports: &mut Exports, interfaces: &Interfaces) {
         let mut frame = [0; 2048];
         for (id, interface) in interfaces.iter() {
@@ -134,8 +134,8 @@ impl AddressWatch {
                     ask_for_disks(interfaces, export);
                 }
             }
-            // Another target asks whether its address is in use. If our export is served, it answers this question like
-            // any other config query, and there is nothing to do here.
+            // Another target probes an address that we do not serve yet. A served export needs no handling here,
+            // because it answers the probe like any other config query.
             Command::Config if !is_served => {
                 let claimed = Config::parse(argument).ok().and_then(|query| DiskId::claimed(query.string));
                 if let Some(theirs) = claimed.filter(|theirs| *theirs != export.disk_id()) {
@@ -146,7 +146,7 @@ impl AddressWatch {
                 let sector = Registers::parse(argument).ok().and_then(|(_, data)| data.first_chunk());
                 let Some(sector) = sector else { return };
                 let ours = Identified::parse(export.target.identify());
-                // If it is not certain that both have the same disk, they count as two disks.
+                // The other target's disk counts as different unless it is certainly the same as ours.
                 let is_same = ours.is_same_disk(&Identified::parse(sector)) == Some(true);
                 if export.doubles.judge(sender, is_same) && is_served {
                     self.warn(export.address(), sender);
@@ -202,7 +202,7 @@ fn contest(interfaces: &Interfaces, export: &mut Export, interface: InterfaceId,
         export.doubles.hear(sender, interface, Instant::now());
         export.doubles.judge(sender, false);
     } else {
-        // The other target may have started after our question was sent, so it gets the question once more.
+        // We win. The other target may have started after our last probe, so send it the probe again.
         claim_address(interfaces, export, interface, sender);
     }
 }
@@ -230,7 +230,7 @@ fn ask_for_disks(interfaces: &Interfaces, export: &Export) {
     }
 }
 
-/// Sends a question. Callers repeat it, so a lost frame does no harm.
+/// Sends one probe. Callers retry, so a lost frame does no harm.
 fn ask(interfaces: &Interfaces, interface: InterfaceId, question: &Question<'_>) {
     let interface = &interfaces[interface];
     if let Some(link) = interface.link().filter(|link| link.running) {

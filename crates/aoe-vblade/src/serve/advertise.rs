@@ -1,12 +1,12 @@
-//! Advertisements: config answers that nobody has asked for.
+//! Advertisements: unsolicited config answers, which tell hosts that an export exists.
 
 use nines_proto::mac::Mac;
 
 use super::exports::Exports;
 use crate::interface::{InterfaceId, Interfaces};
 
-/// Tells the hosts on an interface that is up which exports are there, and how many sectors a frame carries. The
-/// advertisements are written into `buffer`.
+/// Advertises the exports of an interface, if it is up. This also tells the hosts how many sectors a frame carries.
+/// `buffer` is used to build the frames.
 pub(super) fn advertise(exports: &mut Exports, interfaces: &mut Interfaces, id: InterfaceId, buffer: &mut [u8]) {
     let Some(interface) = interfaces.get_mut(id) else { return };
     let Some(link) = interface.link().filter(|link| link.running) else { return };
@@ -20,7 +20,7 @@ pub(super) fn advertise(exports: &mut Exports, interfaces: &mut Interfaces, id: 
         target.set_link(Mac(link.address), link.mtu);
         for to in target.audience() {
             let length = target.advertise(*to, buffer);
-            // A lost frame does no harm: initiators ask every minute.
+            // A lost advertisement does no harm, because initiators query for targets every minute.
             interface.send_now(&buffer[..length]);
         }
     }

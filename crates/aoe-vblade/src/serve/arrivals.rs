@@ -1,7 +1,7 @@
 //! Exports that are not served yet.
 //!
-//! An export needs a disk and an address that nobody else has. Another process may be about to release them, and other
-//! targets need time to answer. So an export that cannot be served at once is tried again for a while.
+//! An export needs exclusive use of its disk and of its address. Another process may be about to release them, and
+//! other targets need time to answer a probe. So an export that cannot be served at once is retried for a while.
 
 use std::time::{Duration, Instant};
 
@@ -13,20 +13,20 @@ use crate::export::ExportId;
 use crate::interface::InterfaceId;
 use crate::missing::{Reminder, missing};
 
-/// How often an export tries to lock its disk and its address. flock(2) and fcntl(2) report no event when another
-/// process releases a lock.
+/// The retry interval for locking the disk and the address of an export. Polling is needed, because flock(2) and
+/// fcntl(2) report no event when another process releases a lock.
 pub(super) const LOOK: Duration = Duration::from_millis(10);
 /// How long another process may take to release the disk or the address of an export. udev locks each device for a
 /// moment after a write.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// How often missing files and interfaces are looked for.
+/// The interval between two checks for missing files and interfaces.
 const SEARCH: Duration = Duration::from_secs(1);
 
 /// A line of the table that is to be served.
 #[derive(Debug)]
 pub(super) struct Line {
     pub options: ExportOptions,
-    /// Whether to ask the network for the address first, because another target may have it.
+    /// Whether the address must be probed first, because another target may use it.
     pub asks: bool,
 }
 
@@ -35,13 +35,13 @@ pub(super) struct Line {
 pub(super) struct Candidate {
     pub id: ExportId,
     pub address: Address,
-    /// It has claimed its disk.
+    /// The export holds the lock on its disk.
     pub has_disk: bool,
-    /// When the export first tried to lock its disk or, after it has the disk, its address on this host.
+    /// When the export began to wait for the present lock: first that of its disk, then that of its address.
     pub since: Option<Instant>,
-    /// When to try again.
+    /// The time of the next retry.
     pub next: Instant,
-    /// How often the network was checked for another disk at the address. `None`: no other target can have it.
+    /// How many checks for an address conflict have been made. `None`: no check is needed.
     pub looks: Option<u32>,
 }
 
@@ -50,13 +50,13 @@ impl Candidate {
         Self { id, address, has_disk: false, since: None, next: Instant::now(), looks: asks.then_some(0) }
     }
 
-    /// Whether another process has had enough time to release what this export needs.
+    /// Whether the wait for a lock that another process holds has timed out. The first call starts the timer.
     pub fn is_impatient(&mut self) -> bool {
         self.since.get_or_insert_with(Instant::now).elapsed() >= PATIENCE
     }
 }
 
-/// A frame that waits for its export.
+/// A received frame that is kept until its export is served.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Held {
     pub address: Address,
@@ -65,7 +65,7 @@ pub(super) struct Held {
     pub length: usize,
 }
 
-/// The exports that are not served yet, and the frames that have come for them.
+/// The exports that are not served yet, and the frames that were received for them.
 #[derive(Debug)]
 pub(super) struct Arrivals {
     /// Lines that have not been opened yet.
@@ -103,13 +103,13 @@ impl Arrivals {
         self.lines.iter().any(|line| line.options.interfaces.iter().any(|name| name == interface))
     }
 
-    /// Remembers a line whose file, device or interface is missing. It is served once that exists, from `earliest` on.
+    /// Remembers a line whose file, device or interface is missing. It is opened when all exist, not before `earliest`.
     pub fn add_missing(&mut self, options: ExportOptions, earliest: Instant) {
         self.missing.push((options, Reminder::default(), earliest));
     }
 
-    /// If a search is due, checks whether the missing files, devices and interfaces exist now. Complete lines are
-    /// opened next. Calls `remind` with each line that has waited long, and the thing that it lacks.
+    /// If a search is due, checks for the missing files, devices and interfaces. Lines that lack nothing are queued for
+    /// opening. Calls `remind` with each line whose reminder is due, and with the name of the missing thing.
     pub fn search(&mut self, mut remind: impl FnMut(&ExportOptions, &str)) {
         let now = Instant::now();
         if self.missing.is_empty() || now < self.next_search {
@@ -129,17 +129,17 @@ impl Arrivals {
         self.lines.extend(found.map(|(options, ..)| Line { options, asks: true }));
     }
 
-    /// Lets the next [`search`](Self::search) look for what is missing, even if the last one was a moment ago.
+    /// Makes the next [`search`](Self::search) due at once, without the usual interval.
     pub fn search_soon(&mut self) {
         self.next_search = Instant::now();
     }
 
-    /// Adds an export that is open.
+    /// Adds an open export that still waits for its disk or its address.
     pub fn add(&mut self, candidate: Candidate) {
         self.candidates.push(candidate);
     }
 
-    /// Takes all candidates out, to be tried.
+    /// Removes and returns all candidates, so that the caller can retry them.
     pub fn take_candidates(&mut self) -> Vec<Candidate> {
         std::mem::take(&mut self.candidates)
     }
@@ -154,7 +154,7 @@ impl Arrivals {
         self.lines.is_empty() && self.candidates.is_empty()
     }
 
-    /// How long until there is something to do, if there is anything.
+    /// The time until the next retry or search. `None`: no export waits.
     pub fn due_in(&self) -> Option<Duration> {
         let search = (!self.missing.is_empty()).then_some(SEARCH);
         if self.candidates.is_empty() { search } else { Some(LOOK) }
@@ -166,8 +166,8 @@ impl Arrivals {
             || self.lines.iter().any(|line| line.options.address == address)
     }
 
-    /// Keeps a frame until its export is served. If too many frames are kept already, this one is dropped: a host
-    /// without an answer repeats its request.
+    /// Keeps a frame until its export is served. If a quarter of all frames are kept already, drops the frame instead;
+    /// its host will retransmit.
     pub fn hold(&mut self, frames: &mut FramePool, held: Held) {
         if self.held.len() < frames.count() / 4 {
             self.held.push(held);
@@ -176,7 +176,7 @@ impl Arrivals {
         }
     }
 
-    /// Takes the held frames out, in the order they came.
+    /// Removes and returns the held frames, in the order of their arrival.
     pub fn take_held(&mut self) -> Vec<Held> {
         std::mem::take(&mut self.held)
     }
@@ -191,7 +191,7 @@ impl Arrivals {
         self.held.iter().any(|held| held.address == address)
     }
 
-    /// Drops the held frames that came over these interfaces: no answer can be sent there.
+    /// Drops the held frames that arrived on closed interfaces, because they can no longer be answered.
     pub fn drop_held(&mut self, frames: &mut FramePool, is_closed: impl Fn(InterfaceId) -> bool) {
         for Held { frame, .. } in self.held.extract_if(.., |held| is_closed(held.interface)) {
             frames.release(frame);

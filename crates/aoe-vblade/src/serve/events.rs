@@ -1,4 +1,4 @@
-//! The event loop's epoll(7) set. With epoll, a wait takes no longer when there are many descriptors.
+//! The event loop's epoll(7) set. Unlike poll(2), epoll does not get slower with many descriptors.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
@@ -28,13 +28,13 @@ pub(super) struct Found {
     /// An interface has appeared, gone or changed.
     pub links: bool,
     pub control: bool,
-    /// Another target has said or asked something about an address.
+    /// Another target has sent a probe for an address, or an answer to a probe.
     pub probes: bool,
     /// A socket has an error: its interface was down.
     pub error: bool,
 }
 
-/// The epoll set, and what has been put into it.
+/// The epoll set, and a record of the descriptors in it.
 #[derive(Debug)]
 pub(super) struct Events {
     epoll: Epoll,
@@ -54,7 +54,7 @@ impl Events {
         Ok(Self { epoll, interfaces: Vec::new(), control: Vec::new() })
     }
 
-    /// Adds the sockets of these interfaces to the set. Request sockets are in the set only while frames are free.
+    /// Updates the interfaces' sockets in the epoll set. Request sockets are watched only while a frame is free.
     pub fn follow_interfaces(&mut self, has_room: bool, interfaces: &Interfaces) -> anyhow::Result<()> {
         let frames = || interfaces.iter().filter(|_| has_room).map(|(_, interface)| (interface.as_fd(), FRAMES));
         let wanted = || frames().chain(interfaces.iter().map(|(_, interface)| (interface.probes(), PROBES)));
@@ -74,7 +74,7 @@ impl Events {
         Ok(())
     }
 
-    /// Call this when an interface has been closed, because the next one may get descriptors with the same numbers.
+    /// Forces an update of the epoll set. Call it after closing an interface: the descriptor numbers may be reused.
     pub fn forget_interfaces(&mut self) {
         self.interfaces.clear();
     }
@@ -90,7 +90,7 @@ impl Events {
         }
         self.control.clear();
         for (number, fd, flags) in wanted() {
-            // epoll(7) reports a closed connection even if it is asked for no events, and would do so again and again.
+            // Leave out a connection that waits for no event: epoll(7) would still report its hangup, in a busy loop.
             if !flags.is_empty() {
                 self.epoll.add(fd, EpollEvent::new(flags, CONTROL)).context("epoll")?;
             }
@@ -99,7 +99,7 @@ impl Events {
         Ok(())
     }
 
-    /// Waits until there is something to do, or for `most`.
+    /// Waits for an event. `most` is the timeout.
     pub fn wait(&self, most: Option<Duration>) -> anyhow::Result<Found> {
         let mut events = [EpollEvent::empty(); 16];
         // epoll_wait(2) takes whole milliseconds, so `most` is rounded down. Add one, or the wait would end too early.

@@ -35,7 +35,7 @@ impl Excluded {
     }
 }
 
-/// Who waits until an exclusion is complete.
+/// The requester that gets an answer when an exclusion is complete.
 #[derive(Debug)]
 enum Asker {
     /// A client of the control socket.
@@ -82,7 +82,7 @@ impl Exclusions {
         self.waiting.is_empty()
     }
 
-    /// Ends the waits for exclusions that are complete: queues the replies, and returns the tickets.
+    /// For each exclusion that is complete, queues the reply to the host or returns the ticket of the control client.
     pub fn settle(&mut self, requests: &mut Requests, exports: &Exports) -> Vec<Ticket> {
         let done: Vec<_> = self.waiting.extract_if(.., |(excluded, _)| excluded.is_done(requests, exports)).collect();
         let mut tickets = Vec::new();

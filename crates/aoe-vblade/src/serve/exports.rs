@@ -11,7 +11,7 @@ use crate::slots::Slots;
 #[derive(Debug, Default)]
 pub(super) struct Exports {
     all: Slots<ExportId, Export>,
-    /// Those that are served, in the order of their addresses.
+    /// The exports that are served, sorted by address.
     served: Vec<(Address, ExportId)>,
 }
 
@@ -26,14 +26,14 @@ impl Exports {
         self.all.remove(id)
     }
 
-    /// From here on the export takes requests.
+    /// Marks an export as served: it accepts requests from now on.
     pub fn serve(&mut self, id: ExportId) {
         let address = self.all[id].address();
         let at = self.served.partition_point(|(known, _)| *known < address);
         self.served.insert(at, (address, id));
     }
 
-    /// From here on the export takes no more requests.
+    /// Marks an export as not served: it accepts no more requests.
     pub fn stop_serving(&mut self, id: ExportId) {
         self.served.retain(|(_, known)| *known != id);
     }
@@ -63,7 +63,7 @@ impl Exports {
         self.all.iter()
     }
 
-    /// An export, if it is still there.
+    /// The export with this id. `None`: it has been removed.
     pub fn get_mut(&mut self, id: ExportId) -> Option<&mut Export> {
         self.all.get_mut(id)
     }

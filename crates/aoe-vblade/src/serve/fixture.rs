@@ -1,4 +1,4 @@
-//! What tests of the server share: a server on an interface in a network namespace of its own, its exports, and frames.
+//! Test fixtures for the server: a server on an interface in its own network namespace, exports, and frames.
 
 use std::fs;
 use std::path::Path;
@@ -99,7 +99,7 @@ pub fn receive(server: &mut Server, bytes: &[u8]) -> FrameId {
     frame
 }
 
-/// Waits until the network has been asked for the addresses of all exports, and the exports are served.
+/// Runs the event loop until all addresses have been probed and all exports are served.
 pub fn settle(server: &mut Server) {
     while !server.arrivals.is_empty() {
         assert!(server.wait().is_ok(), "it wakes up by itself");

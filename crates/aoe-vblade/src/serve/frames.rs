@@ -1,5 +1,5 @@
-//! The memory for frames. A received frame stays in use until its answer has been sent, which is written into the same
-//! memory. A frame that gets no answer is free again at once.
+//! The pool of frame buffers. The answer is written into the buffer of its request, so a buffer stays in use until the
+//! answer has been sent. If a frame gets no answer, its buffer is freed at once.
 
 use anyhow::Context;
 use nines_cli::log;
@@ -16,12 +16,12 @@ use crate::slots::id;
 /// The smallest and the largest number of frames. The largest still fits into the memory of a small machine. Within
 /// these limits, there are enough frames for four hosts that each fill the queues of all targets.
 const COUNT: (usize, usize) = (256, 1024);
-/// The MTU with jumbo frames. Frames in memory are at least that long, so they seldom have to be replaced when an MTU
-/// is raised.
+/// The MTU of jumbo frames. Frame buffers are at least this long, so they seldom have to be replaced when an MTU is
+/// raised.
 const JUMBO: usize = 9000;
 
 id! {
-    /// A frame's place in memory. It also identifies the request that came in the frame.
+    /// The index of a frame buffer. It also identifies the request in that buffer.
     FrameId
 }
 
@@ -32,7 +32,7 @@ pub(super) struct FramePool {
     pub engine: Engine,
     count: usize,
     free: Vec<FrameId>,
-    /// How long a frame in memory has to be to hold the frames of every interface.
+    /// The buffer length that is needed for the largest MTU of all interfaces.
     needed: usize,
 }
 
@@ -71,7 +71,7 @@ impl FramePool {
         self.needed > self.engine.frames().length()
     }
 
-    /// The largest MTU whose frames fit.
+    /// The largest MTU whose frames fit into the buffers.
     pub fn mtu(&self) -> usize {
         self.engine.frames().length() - ETHERNET_HEADER
     }
@@ -94,8 +94,8 @@ impl FramePool {
         self.free.push(frame);
     }
 
-    /// Receives up to a batch of frames. Adds each to `received`, with its length on the network. If that is more than
-    /// the frame in memory holds, the rest was cut off.
+    /// Receives up to a batch of frames. Adds each to `received`, with its length on the network. If that length
+    /// exceeds the buffer, the frame was truncated.
     pub fn receive(&mut self, interface: &mut Interface, received: &mut Vec<(FrameId, usize)>) {
         for _ in 0..BATCH {
             // Use the frame that was released last, because it is probably still in the processor's cache.
@@ -106,14 +106,14 @@ impl FramePool {
         }
     }
 
-    /// Checks whether the frames in memory are long enough for the MTU of every interface. If they are too short, no
-    /// frame is received until [`grow`](Self::grow) has replaced them.
+    /// Computes the buffer length that the largest MTU of the interfaces needs. If the buffers are too short, no frame
+    /// is received until [`grow`](Self::grow) has replaced them.
     pub fn fit(&mut self, interfaces: &Interfaces) {
         let mtu = interfaces.iter().filter_map(|(_, interface)| interface.link()).map(|link| link.mtu).max();
         self.needed = ETHERNET_HEADER + mtu.unwrap_or(0).max(JUMBO);
     }
 
-    /// Replaces frames that are too short, once none is in use.
+    /// Replaces the frame buffers if they are too short and none is in use.
     ///
     /// # Errors
     /// There is not enough memory.
@@ -127,7 +127,7 @@ impl FramePool {
 }
 
 fn frames(count: usize, length: usize) -> anyhow::Result<Frames> {
-    // A sector more than needed, so that a frame that is a little too long is still received as a whole.
+    // Allocate one extra sector, so that a frame that is slightly too long is not truncated.
     Frames::new(count, ata::DATA, length + 512).context("memory for frames")
 }
 

@@ -1,5 +1,5 @@
 //! SIGHUP usually asks for a reload. But if the target was started from a terminal, SIGHUP can also mean that this
-//! terminal is gone. Then the target ends, as vblade does, because whoever has closed the terminal believes that the
+//! terminal is gone. Then the target exits, as vblade does, because the user who closed the terminal expects that the
 //! disk is no longer exported.
 
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use nix::sys::signalfd::siginfo;
 
 /// How long a shell may take to end after it has sent SIGHUP to its jobs.
 const GOODBYE: Duration = Duration::from_secs(1);
-/// How often the target looks whether the shell has ended.
+/// The interval at which the target checks whether the shell has exited.
 const LOOK: Duration = Duration::from_millis(20);
 
 /// The shell and the terminal that the target was started from.
@@ -49,7 +49,7 @@ impl Shell {
         is_gone
     }
 
-    /// How long until [`is_gone`](Self::is_gone) has to be called, if that is necessary.
+    /// The time until [`is_gone`](Self::is_gone) must be called again. `None`: no SIGHUP of the shell is pending.
     pub fn due_in(&self) -> Option<Duration> {
         self.leaving.map(|_| LOOK)
     }

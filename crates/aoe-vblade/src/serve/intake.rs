@@ -15,7 +15,7 @@ use crate::export::ExportId;
 use crate::interface::InterfaceId;
 use crate::target::Step;
 
-/// How long to wait for a request that continues the last one. Gigabit Ethernet needs that long for a kilobyte.
+/// How long to wait for a request for the adjacent sectors. Gigabit Ethernet needs this long to transfer a kilobyte.
 const NEIGHBOUR: Duration = Duration::from_micros(10);
 
 impl Server {
@@ -35,8 +35,8 @@ impl Server {
         any
     }
 
-    /// Waits a moment for the next request, if that is likely to continue the last one. The disk then does both as one
-    /// job, which is faster than two jobs in spite of the wait.
+    /// Waits briefly if the next request is likely to be for the adjacent sectors. Both requests are then merged into
+    /// one disk job, which is faster than two jobs in spite of the wait.
     pub(super) fn await_neighbours(&mut self) {
         wait_while_growing(Instant::now, || {
             let export = self.requests.continued_on(&self.exports, &self.interfaces)?;
@@ -94,7 +94,7 @@ impl Server {
         let Self { exports, requests, scratch, .. } = self;
         let export = &mut exports[id];
         if let Some(link) = self.interfaces[interface].link() {
-            // Our frames may still be shorter than those of an interface whose MTU has just been raised.
+            // If the MTU has just been raised, our frame buffers may still be too short for it. Use the smaller size.
             export.target.set_link(Mac(link.address), link.mtu.min(requests.frames.mtu()));
         }
         export.counters.frames += 1;
@@ -105,7 +105,7 @@ impl Server {
                 export.counters.ignored(why);
                 export.clients.ignored(source);
                 requests.frames.release(frame);
-                // A change may have been made even though the answer to it is too long to be sent.
+                // The frame may have changed the target even if it is ignored, because its answer may exceed the MTU.
                 self.changes.log_change(&mut export.target, source);
                 return;
             }
@@ -147,13 +147,13 @@ fn confirms_state(frame: &[u8]) -> bool {
         Command::Config => {
             Config::parse(argument).is_ok_and(|it| matches!(it.action, config::Action::Set | config::Action::ForceSet))
         }
-        // A host that reads these lists relies on them even after a restart of the target.
+        // A host that has read the mask list or the reservation relies on it even after a restart of the target.
         Command::Mask | Command::Reserve => true,
         Command::Ata | Command::Other(_) => false,
     })
 }
 
-/// Whether an answer is an error, of AoE or of ATA.
+/// Whether an answer reports an AoE error or an ATA error.
 fn refuses(answer: &[u8]) -> bool {
     Header::parse(answer).is_ok_and(|(header, argument)| {
         let failed =
@@ -162,8 +162,8 @@ fn refuses(answer: &[u8]) -> bool {
     })
 }
 
-/// Calls `look`, which returns how many requests are ready, until it returns `None` or the number stays the same for
-/// too long. Other frames do not prolong the wait, because any host could send them without end.
+/// Polls `look`, which returns how many requests are ready, until it returns `None` or the number has not changed for
+/// `NEIGHBOUR`. Other frames do not prolong the wait, because any host could send them without end.
 fn wait_while_growing(mut clock: impl FnMut() -> Instant, mut look: impl FnMut() -> Option<usize>) {
     let mut newest = None;
     while let Some(count) = look() {

@@ -1,4 +1,4 @@
-//! A limit on the log lines that other hosts cause. Without it, any host could cause a line with every frame.
+//! A rate limit for log lines that other hosts cause. Without it, any host could flood the log with its frames.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use crate::target::Target;
 const LINES: u32 = 10;
 const SPAN: Duration = Duration::from_secs(10);
 
-/// Counts the lines of one kind.
+/// Limits the rate of one kind of log line.
 #[derive(Debug, Default)]
 pub(super) struct LogLimit {
     since: Option<Instant>,
@@ -20,7 +20,7 @@ pub(super) struct LogLimit {
 }
 
 impl LogLimit {
-    /// If a line may be written now, returns how many were left out before it.
+    /// Returns `None` if the line must be suppressed. Otherwise returns how many lines were suppressed before it.
     pub fn allows(&mut self, now: Instant) -> Option<u64> {
         if self.since.is_none_or(|since| now.saturating_duration_since(since) >= SPAN) {
             (self.since, self.written) = (Some(now), 0);

@@ -1,4 +1,4 @@
-//! The loop: frames in, requests to the disks, answers out.
+//! The event loop: receives frames, submits requests to the disks, and sends the answers.
 //!
 //! One thread waits for the packet sockets, the disks, the signals, changes of interfaces and the control socket.
 //! Nothing that comes over the network and nothing that happens to an interface ends the loop.
@@ -59,13 +59,13 @@ use requests::Requests;
 use settling::Settling;
 use state::State;
 
-/// How long the loop handles only frames and disks before it looks at everything else.
+/// How long the event loop handles only frames and disk I/O before it checks signals, links and the control socket.
 const BUSY: Duration = Duration::from_millis(50);
 
 /// What a server needs besides its exports.
 #[derive(Debug, Default)]
 pub struct Setup {
-    /// How the disks are used. `None`: with io_uring, or with threads if the kernel refuses io_uring.
+    /// The engine for disk I/O. `None`: io_uring, or threads if the kernel refuses io_uring.
     pub engine: Option<Kind>,
     pub control: Option<Control>,
     /// The folder of `--state`.
@@ -89,9 +89,9 @@ pub struct Server {
     interfaces: Interfaces,
     exports: Exports,
     requests: Requests,
-    /// Frames that have just come, with their lengths; empty between two calls.
+    /// A reusable list for a batch of received frames and their lengths. It is empty outside of `receive`.
     received: Vec<(FrameId, usize)>,
-    /// Where targets write their answers.
+    /// The buffer in which a target builds its answer.
     scratch: Box<[u8]>,
     exclusions: Exclusions,
     settling: Settling,
@@ -112,7 +112,7 @@ impl Server {
     /// There is not enough memory, the kernel refuses netlink, or both io_uring and threads, or saved state is invalid.
     pub fn new(setup: Setup, signals: &SignalFd) -> anyhow::Result<Self> {
         let Setup { engine, control, state, table, buffers } = setup;
-        // Open this before any interface, so that it misses no change of an interface.
+        // Open the netlink socket before any interface, so that no change of an interface is missed.
         let links = LinkWatch::open().context("netlink")?;
         let frames = FramePool::new(engine, if table.is_some() { usize::MAX } else { 4 * buffers })?;
         let events = Events::new(signals, &links, &frames.engine).context("epoll")?;
@@ -163,8 +163,8 @@ impl Server {
             if found.signal {
                 self.take_signals(signals)?;
             }
-            // An interface that was down for a moment is up again by now, and only its error shows that it was down. So
-            // the errors are read before the states of the interfaces.
+            // Read the socket errors before the link states. An interface that was down for a moment may be up again by
+            // now, and then only its socket error shows that it was down.
             if found.error {
                 self.interfaces.iter_mut().for_each(|(_, interface)| interface.take_error());
             }
@@ -182,7 +182,7 @@ impl Server {
             }
             self.addresses.look(&mut self.exports, &self.interfaces);
             self.find_missing();
-            // Do this after every event, because each may have made requests ready or frames free.
+            // Run the I/O loop after every event, because any event may have made requests ready or freed frames.
             self.busy()?;
         }
         self.finish()?;
@@ -192,7 +192,7 @@ impl Server {
     }
 
     fn wait(&mut self) -> anyhow::Result<Found> {
-        // Replace too short frames before the wait. No frame is received until then, so the wait might never end.
+        // Replace buffers that are too short first. They block all receiving, so the wait might never end.
         self.requests.frames.grow()?;
         self.events.follow_interfaces(self.requests.frames.can_receive(), &self.interfaces)?;
         self.events.follow_control(self.control.as_ref())?;
@@ -294,7 +294,7 @@ impl Server {
 
     /// Handles the changes of interfaces that the kernel has reported.
     fn look_at_links(&mut self) {
-        // Drop the reports before the states are read. A change after that is then reported again.
+        // Drain the netlink messages before reading the link states, so that a later change causes a new message.
         if let Err(error) = self.links.drain() {
             log(format_args!("netlink: {error}"));
         }
@@ -308,7 +308,7 @@ impl Server {
         self.arrivals.search_soon();
     }
 
-    /// Tells the hosts on all interfaces that the exports are there.
+    /// Advertises the exports on all interfaces.
     pub fn advertise(&mut self) {
         for interface in self.interfaces.ids() {
             self.advertise_on(interface);

@@ -17,7 +17,7 @@ use crate::interface::{Interface, InterfaceId};
 use crate::labels::TooEarly;
 use crate::missing::missing;
 
-/// Another process has the disk.
+/// The error that another process holds the lock on the disk.
 #[derive(Debug, thiserror::Error)]
 #[error("claimed by another process (flock): is it exported already?")]
 pub struct DiskTaken;
@@ -26,18 +26,18 @@ impl Server {
     /// Opens an export at the start of the process. Call [`claim`](Self::claim) and [`serve`](Self::serve) after that.
     ///
     /// # Errors
-    /// The disk cannot be exported, or an interface is missing. An export is never served on only one of its two
-    /// interfaces, because nobody would notice that the other one does not exist.
+    /// The disk cannot be exported, or an interface is missing. An export with two interfaces is never served on only
+    /// one of them, because the missing redundancy would go unnoticed.
     pub fn open(&mut self, options: &ExportOptions) -> anyhow::Result<()> {
         let id = self.open_export(options)?;
         self.arrivals.add(Candidate::new(id, options.address, true));
         Ok(())
     }
 
-    /// Waits until every open export has claimed its disk, and its address on this host.
+    /// Waits until every open export has locked its disk, and has locked its address on this host.
     ///
     /// # Errors
-    /// Another process has the disk or the address of the only export. An export of a table is left out instead.
+    /// Another process holds the disk or the address. With a table, that export is skipped instead.
     pub fn claim(&mut self) -> anyhow::Result<()> {
         self.try_each(|server, candidate| {
             let claimed = server.has_disk(candidate)?;
@@ -49,10 +49,10 @@ impl Server {
         })
     }
 
-    /// Asks the network for the addresses of all claimed exports, and then serves them.
+    /// Probes the network for the addresses of all claimed exports, and then starts to serve them.
     ///
     /// # Errors
-    /// Another disk has the address of the only export. An export of a table is left out instead.
+    /// Another disk uses the address. With a table, that export is skipped instead.
     pub fn serve(&mut self) -> anyhow::Result<()> {
         self.try_each(Self::has_address)?;
         for Candidate { id, .. } in self.arrivals.take_candidates() {
@@ -62,7 +62,7 @@ impl Server {
         Ok(())
     }
 
-    /// Calls `attempt` for each export that is not served yet, again and again, until it returns true or an error.
+    /// Retries `attempt` for each export that is not served yet, until it returns true or an error.
     fn try_each(
         &mut self,
         mut attempt: impl FnMut(&mut Self, &mut Candidate) -> anyhow::Result<bool>,
@@ -91,11 +91,11 @@ impl Server {
         Ok(())
     }
 
-    /// Claims the disk of an export, and its address on this host. Returns false while another process has one of them
-    /// but may still release it.
+    /// Locks the disk of an export, and locks its address on this host. Returns false while another process holds one
+    /// of these locks and the wait has not timed out.
     ///
     /// # Errors
-    /// The other process has had enough time to release it.
+    /// The other process has not released its lock in time.
     pub(super) fn has_disk(&mut self, candidate: &mut Candidate) -> anyhow::Result<bool> {
         let export = &mut self.exports[candidate.id];
         if !candidate.has_disk {
@@ -132,7 +132,7 @@ impl Server {
 
     /// Opens the disk and the interfaces of an export.
     pub(super) fn open_export(&mut self, options: &ExportOptions) -> anyhow::Result<ExportId> {
-        // Check for missing things before the open as well, because they may appear during the open.
+        // Check for missing files and interfaces before the open, too: they may appear just after it has failed.
         let was_missing = self.table.is_some() && missing(options).is_some();
         let opened = self.open_disk(options).and_then(|mut export| {
             // Check the label before the interfaces are opened, or requests for the former disk would queue up there.
@@ -154,7 +154,7 @@ impl Server {
         })
     }
 
-    /// Opens the disk of an export. As in vblade, this comes before the interfaces: most mistakes concern the disk.
+    /// Opens the disk of an export. As in vblade, it is opened before the interfaces: most mistakes concern the disk.
     fn open_disk(&self, options: &ExportOptions) -> anyhow::Result<Export> {
         let mtu = options.interfaces.iter().filter_map(|name| Link::named(name).ok()).map(|link| link.mtu).min();
         Export::open(options.clone(), mtu.unwrap_or(usize::MAX), self.requests.frames.count())
@@ -176,7 +176,7 @@ impl Server {
                     self.interfaces.add(Interface::open(name, only)?)
                 }
             };
-            // Do this before privileges are dropped: buffers above the system's limit need CAP_NET_ADMIN.
+            // Enlarge the buffers before privileges are dropped: a size above the system's limit needs CAP_NET_ADMIN.
             self.interfaces[id].add_target(options.buffers.into());
             ids.push(id);
         }
@@ -206,7 +206,7 @@ impl Server {
         self.labels.serve(address, &export.head);
         self.requests.frames.fit(&self.interfaces);
         self.exports.serve(id);
-        // `save` has logged any error. Even then, the process keeps the state as long as it runs.
+        // `save` logs its own errors. If it fails, the state still stays in memory while the process runs.
         let _ = self.save(id);
     }
 }

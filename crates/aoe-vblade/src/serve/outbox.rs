@@ -4,7 +4,7 @@ use super::frames::{FrameId, FramePool};
 use crate::export::ExportId;
 use crate::interface::{InterfaceId, Interfaces};
 
-/// An answer that needs no disk, in its frame. It may have to wait before it is queued.
+/// An answer that needs no disk I/O. It may have to wait for a save of the state or for an exclusion before it is sent.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Reply {
     pub export: ExportId,
@@ -18,7 +18,7 @@ pub(super) struct Reply {
 pub(super) struct Outbox {
     /// For each interface, the frames to send and the lengths of the answers in them.
     queues: Vec<Vec<(usize, usize)>>,
-    /// How many frames there are in all.
+    /// The total number of frames, which is the capacity of each queue.
     most: usize,
 }
 
@@ -36,7 +36,7 @@ impl Outbox {
         self.queues[interface].push((frame.into(), length));
     }
 
-    /// Sends all answers. Their frames are free then.
+    /// Sends all queued answers, and frees their frames.
     pub fn send(&mut self, frames: &mut FramePool, interfaces: &mut Interfaces) {
         for (id, interface) in interfaces.iter_mut() {
             if let Some(queue) = self.queues.get_mut(usize::from(id)).filter(|queue| !queue.is_empty()) {

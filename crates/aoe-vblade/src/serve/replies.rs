@@ -1,7 +1,7 @@
 //! Replies are answers that need no disk. A reply that confirms a change waits until `--state` has saved the change.
 //!
-//! All exports wait while a change is written, and any host may change something with every frame. So changes are
-//! written only for a short time. Then there is a pause, in which further replies wait.
+//! Saving blocks all exports, and any host may cause a change with every frame. So saving is rate limited: after a
+//! short time of writing there is a pause, in which further replies wait.
 
 use std::time::{Duration, Instant};
 
@@ -9,12 +9,12 @@ use super::Server;
 use super::outbox::Reply;
 use crate::export::ExportId;
 
-/// After this time of writing changes there is a pause. The changes of one export are always written together, even if
-/// that takes longer.
+/// The longest time that is spent on saving before a pause. The changes of one export are always saved together, even
+/// if that takes longer.
 const WRITING: Duration = Duration::from_millis(10);
-/// The shortest pause.
+/// The shortest pause between two rounds of saving.
 const PAUSE: Duration = Duration::from_millis(50);
-/// How many times longer the pause is than the writing. So writing takes a tenth of the time, also on a slow disk.
+/// The pause is this many times as long as the saving. So saving takes at most a tenth of the time on any disk.
 const REST: u32 = 9;
 
 /// Replies that confirm changes which are not saved yet.
@@ -36,7 +36,7 @@ impl UnsavedReplies {
         (!self.waiting.is_empty()).then(|| self.next.saturating_duration_since(Instant::now()))
     }
 
-    /// Begins a pause. `wrote` says for how long changes have been written before it.
+    /// Starts the pause after a round of saving. `wrote` is how long that round took.
     pub fn pause(&mut self, wrote: Duration) {
         self.next = Instant::now() + PAUSE.max(REST * wrote);
     }
@@ -62,7 +62,7 @@ impl Server {
         while let Some(Reply { export, .. }) = self.unsaved.waiting.first().copied()
             && began.elapsed() < WRITING
         {
-            // `save` has logged any error, and the hosts get no answer then.
+            // `save` logs its own errors. After an error it drops the waiting replies.
             let _ = self.save(export);
         }
         self.unsaved.pause(began.elapsed());

@@ -1,5 +1,5 @@
-//! Answers the request `settle` when all earlier requests are done. A domain that starts on this host uses the disk
-//! directly, so an older write of another host must not overwrite what the domain has written.
+//! The control request `settle`, which is answered when all earlier disk requests have ended. A domain that starts on
+//! this host uses the disk directly, so a delayed write of another host must not overwrite the domain's data.
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +26,7 @@ struct Waiting {
     /// The exports that the client has asked about.
     addresses: Vec<Address>,
     turns: u32,
-    /// When the last frame from before the request was read. `None`: some of those frames may still be unread.
+    /// The time by which all frames that arrived before the `settle` had been read. `None`: some may still be unread.
     received: Option<Instant>,
 }
 
@@ -47,7 +47,7 @@ impl Settling {
         }
     }
 
-    /// How soon the loop must turn again, even if nothing happens until then.
+    /// The time until the event loop must run again, even without an event. `None`: no `settle` needs that.
     pub fn due_in(&self) -> Option<Duration> {
         self.0.iter().any(|waiting| waiting.received.is_none()).then_some(PAUSE)
     }

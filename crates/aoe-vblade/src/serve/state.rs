@@ -9,7 +9,7 @@ use crate::denied::DeniedEverywhere;
 use crate::export::Export;
 use crate::state_files::{SavedTarget, StateFolder};
 
-/// The state of exports that are gone, the hosts that are denied every export, and the files of both.
+/// The state of removed exports, the hosts that are denied every export, and the folder in which both are saved.
 #[derive(Debug)]
 pub(super) struct State {
     /// Without a folder, everything is forgotten when the process ends.
@@ -47,7 +47,7 @@ impl State {
         }
         if let Some((_, saved)) = self.former.iter().find(|(known, _)| *known == address) {
             saved.restore(target, &mask)?;
-            // The file may have an older state, because the last one could not be saved.
+            // The file may be out of date if the last save failed, so save the restored state again.
             target.unsaved();
         }
         for mac in self.denied.at(address) {
@@ -66,17 +66,17 @@ impl State {
     /// Saves the state of an export if it has changed.
     ///
     /// # Errors
-    /// The file cannot be written. The log says so too.
+    /// The file cannot be written. The error is also logged.
     pub fn save(&self, export: &mut Export) -> Result<(), String> {
         let Some(folder) = self.folder.as_ref().filter(|_| export.target.changed()) else { return Ok(()) };
         let mask = export.options().mask.clone();
         folder.save(&mut export.target, &mask).map_err(|error| logged(&error))
     }
 
-    /// Notes that a host is denied an export, or every one if none is named.
+    /// Records that a host is denied `export`. `None` means all exports.
     ///
     /// # Errors
-    /// The file cannot be written. The log says so too.
+    /// The file cannot be written. The error is also logged.
     pub fn deny(&mut self, export: Option<&str>, mac: Mac) -> Result<(), String> {
         self.change_denied(|denied| match export {
             Some(name) => denied.deny(name, mac),
@@ -84,10 +84,10 @@ impl State {
         })
     }
 
-    /// Notes that a host is admitted to an export, or to every one if none is named.
+    /// Records that a host is admitted to `export`. `None` means all exports.
     ///
     /// # Errors
-    /// The file cannot be written. The log says so too.
+    /// The file cannot be written. The error is also logged.
     pub fn admit(&mut self, export: Option<&str>, mac: Mac) -> Result<(), String> {
         if export.is_none() {
             self.former.iter_mut().for_each(|(_, saved)| saved.admit(mac));

@@ -11,7 +11,7 @@ use crate::control::Ticket;
 use crate::export::{Export, ExportId};
 
 impl Server {
-    /// Carries out the requests that have come, and answers those that need not wait.
+    /// Carries out the requests that have arrived on the control socket, and answers those that are complete.
     pub(super) fn steer(&mut self) {
         let Some(control) = &mut self.control else { return };
         for (ticket, request) in control.receive() {
@@ -83,7 +83,7 @@ impl Server {
                     let mask = target.mask_with(&add, &delete);
                     mask.map(|mask| (*id, mask)).map_err(|error| format!("{}: {error}", target.address()))
                 });
-                // All lists are checked before the first one changes.
+                // Check the new mask lists of all exports first, so that an error leaves every list unchanged.
                 for (id, mask) in masks.collect::<Result<Vec<_>, _>>()? {
                     let target = &mut self.exports[id].target;
                     target.set_mask(&mask);
@@ -98,20 +98,20 @@ impl Server {
         }
     }
 
-    /// Saves each of these exports, even if another one cannot be saved. Returns the first error, or that of `before`.
+    /// Saves all of `exports`, even if some fail. Returns the first error; an error in `before` counts as the first.
     fn save_each(&mut self, exports: &[ExportId], before: Result<(), String>) -> Result<(), String> {
         exports.iter().fold(before, |result, id| result.and(self.save(*id)))
     }
 
-    /// The served export of this name, or all that are served.
+    /// The served export with this name or, without a name, all served exports.
     fn served(&self, name: Option<&str>) -> Result<Vec<ExportId>, String> {
         let is_meant = |export: &str| name.is_none_or(|name| name == export);
         let served = self.exports.served().iter().filter(|(address, _)| is_meant(&address.to_string()));
         found(served.map(|(_, id)| *id).collect(), name)
     }
 
-    /// All exports of this name, or of any name. This includes exports that are being removed: they still have requests
-    /// under way, and pass their state on.
+    /// The exports with this name or, without a name, all exports. This includes exports that are being removed: they
+    /// still have requests in flight, and the next export at their address inherits their state.
     fn concerned(&self, name: Option<&str>) -> Result<Vec<ExportId>, String> {
         let is_meant = |export: &Export| name.is_none_or(|name| export.address().to_string() == name);
         found(self.exports.iter().filter(|(_, export)| is_meant(export)).map(|(id, _)| id).collect(), name)

@@ -62,7 +62,7 @@ impl Server {
         }
     }
 
-    /// Serves exactly these exports. Those that stay the same are not interrupted.
+    /// Adds and removes exports until they match `wanted`. Unchanged exports are not interrupted.
     pub(super) fn follow(&mut self, wanted: Vec<ExportOptions>) {
         let present = self.exports.iter().filter(|(_, export)| !export.is_leaving());
         let mut gone: Vec<ExportId> = present.map(|(id, _)| id).collect();
@@ -74,7 +74,7 @@ impl Server {
             }
         }
         let lines = new.into_iter().map(|options| {
-            // Nobody else can have the address of an export that is being replaced on the same interfaces.
+            // No probe is needed if the line replaces a served export with the same address and interfaces.
             let replaces = |id: &ExportId| {
                 let former = self.exports[*id].options();
                 former.address == options.address
@@ -89,7 +89,7 @@ impl Server {
         for id in gone {
             log(format_args!("{}: no longer served as before", self.exports[id].address()));
             self.exports[id].leave();
-            // Save the last changes, and send the replies that wait for that.
+            // Save the last changes, so that the replies that wait for the save can be sent.
             let _ = self.save(id);
             self.exports.stop_serving(id);
             self.arrivals.forget(id);
@@ -97,8 +97,8 @@ impl Server {
         self.sweep();
     }
 
-    /// Removes the exports that are leaving and have answered their requests. Opens and serves the exports that have
-    /// waited for that. Returns true if frames that were held for an export have been delivered or dropped.
+    /// Removes leaving exports that have no request in flight, and then opens and serves the exports that waited.
+    /// Returns true if frames that were held for an export have been delivered or dropped.
     pub(super) fn sweep(&mut self) -> bool {
         let leaving = self.exports.iter().filter(|(_, export)| export.is_leaving());
         let leaving: Vec<ExportId> = leaving.map(|(id, _)| id).collect();
@@ -111,7 +111,7 @@ impl Server {
             }
         }
         self.close_idle_interfaces();
-        // Exports that are leaving count too.
+        // The limit `EXPORTS` includes exports that are being removed.
         while self.exports.len() < EXPORTS {
             let exports = &self.exports;
             let is_blocked = |options: &ExportOptions| {
@@ -122,8 +122,8 @@ impl Server {
             };
             let Some(Line { options, asks }) = self.arrivals.next_line(is_blocked) else { break };
             let opened = self.open_export(&options).and_then(|id| {
-                // Restore before the disk is claimed. From now on the control socket can change the state, and a later
-                // restore would overwrite that change.
+                // Restore the state now, and not after the disk is claimed. From now on the control socket can change
+                // the state, and a later restore would overwrite that change.
                 self.state.restore(&mut self.exports[id]).inspect_err(|_| self.discard(id))?;
                 Ok(id)
             });
@@ -139,7 +139,7 @@ impl Server {
         self.take_held()
     }
 
-    /// Serves the exports that have their disk and their address by now.
+    /// Retries the exports that wait for their disk or their address, and serves those that now have both.
     fn try_candidates(&mut self) {
         let mut advertise_on = BTreeSet::new();
         for mut candidate in self.arrivals.take_candidates() {
@@ -168,8 +168,8 @@ impl Server {
         }
     }
 
-    /// Passes on the frames that were held, in the order they came. An export that is still not served holds its frames
-    /// again. Returns whether any frame was not held again.
+    /// Dispatches the held frames in the order of their arrival. Frames whose export is still not served are held
+    /// again. Returns whether any frame was delivered or dropped.
     fn take_held(&mut self) -> bool {
         let held = self.arrivals.take_held();
         let before = held.len();
@@ -215,7 +215,7 @@ impl Server {
         self.arrivals.drop_held(&mut self.requests.frames, |id| idle.contains(&id));
     }
 
-    /// Looks for what exports of the table lack. Those that lack nothing any more are opened next.
+    /// Checks whether the missing files and interfaces of the table exist now, and logs reminders for the others.
     pub(super) fn find_missing(&mut self) {
         let Some(table) = &self.table else { return };
         self.arrivals.search(|ExportOptions { address, .. }, what| {

@@ -146,7 +146,7 @@ fn changes_are_saved_with_pauses_and_confirmed_after_that() {
 
     server.unsaved.pause(hour);
     receive(&mut server, &set(0));
-    // A host that excludes another by the mask list relies on this answer.
+    // The answer with the mask list waits for the save, because a host that fences another host relies on it.
     let look = mask_argument(mask::Action::Read, &[]);
     receive(&mut server, &message(3, ONE, Command::Mask, &look));
     assert_eq!(free(&server), all - 2);
@@ -154,7 +154,7 @@ fn changes_are_saved_with_pauses_and_confirmed_after_that() {
         receive(&mut server, &set(byte));
     }
     receive(&mut server, &message(3, TWO, Command::Config, &[0; 8]));
-    // A question about the disk does not wait.
+    // An ATA command is answered without waiting for the save.
     receive(&mut server, &message(3, TWO, Command::Ata, &[0, 0, 0, op::CHECK_POWER_MODE, 0, 0, 0, 0, 0, 0, 0, 0]));
     server.save_due();
     server.send();
@@ -168,7 +168,7 @@ fn changes_are_saved_with_pauses_and_confirmed_after_that() {
     }
     assert!(saved().contains("\"ff\""));
 
-    // An export that leaves does not wait for the pause to end, and its interface stays until the answer is sent.
+    // Removing an export saves its state even during a pause. Its interface stays open until the answer is sent.
     server.unsaved.pause(hour);
     receive(&mut server, &set(0xa2));
     server.follow(Vec::new());
@@ -226,7 +226,7 @@ fn a_full_table_changes_line_by_line() {
     server.follow(lines.clone());
     settle(&mut server);
     assert_eq!(server.exports.served().len(), EXPORTS);
-    // One export has a request while another export takes its place in the table.
+    // Replace an export in the table while it has a request in flight.
     let frame = receive(&mut server, &read(ONE, 7, 1));
     begin(&mut server, frame);
     let gone = lines.iter().position(|line| line.address == one.address).unwrap();

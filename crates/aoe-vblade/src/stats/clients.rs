@@ -1,4 +1,4 @@
-//! What each client of an export has asked for, and how long the answers took.
+//! Statistics for each client of an export: request counters and latencies.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ impl From<ClientId> for u16 {
 /// What is counted for a client.
 #[derive(Debug, Clone, Default)]
 struct Tally {
-    /// The client's name and the times in it are not used: `show` sets them.
+    /// The counters. Their name and latency fields stay empty here; `show` fills them in its result.
     counts: Client,
     read_times: Histogram,
     change_times: Histogram,
@@ -53,20 +53,20 @@ impl Tally {
     }
 }
 
-/// The clients of one export, in the order they came in. All that come after the first 64 share one entry.
+/// The clients of one export, in the order of their first request. Clients after the first 64 share one entry.
 #[derive(Debug, Default)]
 pub struct Clients {
     macs: Vec<Mac>,
-    /// Has one more entry than `macs` once there are too many clients.
+    /// One entry for each address in `macs`, and one shared entry for all further clients if there are any.
     tallies: Vec<Tally>,
-    /// The client that asked last: most of the time it also asks next.
+    /// The index of the client that sent the last request. It is checked first, as it usually sends the next one too.
     last: usize,
     queue: u32,
     queue_most: u32,
 }
 
 impl Clients {
-    /// A client's id. A new client gets one.
+    /// Returns the id of a client, and adds an entry if the client is new.
     #[expect(clippy::cast_possible_truncation, reason = "there are 65 at most")]
     pub fn id(&mut self, mac: Mac) -> ClientId {
         if let Some(place) = self.place(mac) {
@@ -99,7 +99,7 @@ impl Clients {
         &mut self.entry(id).counts
     }
 
-    /// Counts a frame that gets no answer, if its sender has an entry. Such a frame alone makes no entry.
+    /// Counts a frame that gets no answer, if its sender has an entry. No entry is created for an ignored frame.
     pub fn ignored(&mut self, mac: Mac) {
         if let Some(place) = self.place(mac) {
             self.tallies[place].counts.ignored += 1;
@@ -112,7 +112,7 @@ impl Clients {
         self.queue as usize
     }
 
-    /// Counts a request for the disk that has come.
+    /// Counts a new disk request of a client as queued.
     pub fn queue(&mut self, id: ClientId) {
         let tally = self.tally(id);
         tally.queue += 1;
@@ -121,26 +121,26 @@ impl Clients {
         self.queue_most = self.queue_most.max(self.queue);
     }
 
-    /// Counts a request that is answered or dropped.
+    /// Removes an answered or dropped request from the count of queued requests.
     pub fn leave(&mut self, id: ClientId) {
         self.tally(id).queue -= 1;
         self.queue -= 1;
     }
 
-    /// Counts the time that an answer took.
+    /// Records the latency of a request.
     pub fn took(&mut self, id: ClientId, read: bool, time: Duration) {
         let tally = self.entry(id);
         if read { &mut tally.read_times } else { &mut tally.change_times }.add(time);
     }
 
-    /// Each client, as the control socket shows it.
+    /// The statistics of each client, in the format of the control socket.
     #[must_use]
     pub fn each(&self) -> Vec<Client> {
         let name = |place: usize| self.macs.get(place).map_or_else(|| "others".to_owned(), Mac::to_string);
         self.tallies.iter().enumerate().map(|(place, tally)| tally.show(name(place))).collect()
     }
 
-    /// All clients together.
+    /// The sum of the statistics of all clients.
     #[must_use]
     pub fn together(&self) -> Client {
         let mut sum = Tally::default();

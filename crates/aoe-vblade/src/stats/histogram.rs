@@ -1,33 +1,33 @@
-//! How long requests took. Each power of two is divided into eight steps. So a percentile is wrong by a sixteenth at
-//! most, and there is enough memory to count the steps for every client.
+//! A latency histogram. Each power of two is divided into eight buckets. So a percentile is off by at most a sixteenth,
+//! and the histogram is small enough to keep one for every client.
 
 use std::time::Duration;
 
 use nines_proto::aoe::statistics::Latency;
 
-/// The shortest step, in nanoseconds, as an exponent of 2.
+/// The narrowest bucket is 2^`FINEST` nanoseconds wide.
 const FINEST: u32 = 7;
-/// The number of steps in each power of two, as an exponent of 2.
+/// Each power of two is divided into 2^`STEPS` buckets.
 const STEPS: u32 = 3;
-/// The longest time that still has a step of its own, as an exponent of 2, in units of the shortest step. This is nine
-/// minutes. Longer times count in the last step.
+/// The histogram covers times up to 2^`POWERS` times the narrowest bucket, which is nine minutes. Longer times are
+/// counted in the last bucket.
 const POWERS: u32 = 32;
-/// The number of steps in each power of two.
+/// The number of buckets in each power of two.
 const ROW: usize = 1 << STEPS;
 const ROWS: usize = (POWERS - STEPS + 1) as usize;
 
-/// How many requests took how long. Memory is allocated only for the powers of two that occur, so that a client with
-/// few requests takes little. There may be many such clients, because addresses are easily forged.
+/// A histogram of request latencies. Memory is allocated only for the powers of two that occur, so that a client with
+/// few requests needs little. There may be many such clients, because Ethernet addresses are easily forged.
 #[derive(Debug, Clone, Default)]
 pub struct Histogram {
-    /// The row of each power of two, counted from 1; 0 if it has none.
+    /// For each power of two, its index in `rows` plus 1. 0 means that no row is allocated.
     places: [u8; ROWS],
     rows: Vec<[u64; ROW]>,
     longest: u64,
 }
 
 impl Histogram {
-    /// Counts a time.
+    /// Records one latency.
     pub fn add(&mut self, time: Duration) {
         let nanoseconds = time.as_secs().saturating_mul(1_000_000_000).saturating_add(time.subsec_nanos().into());
         let bucket = bucket(nanoseconds);
@@ -82,7 +82,7 @@ impl Histogram {
 
     /// A percentile: this many `thousandths` of all requests took no longer than the returned time.
     fn percentile(&self, count: u64, thousandths: u64) -> u64 {
-        // If the product is too large, divide first. With so many requests the remainder does not matter.
+        // If the product overflows, divide first. With so many requests the rounding error does not matter.
         let wanted =
             count.checked_mul(thousandths).map_or(count / 1000 * thousandths, |product| product.div_ceil(1000));
         let mut seen = 0;
@@ -103,7 +103,7 @@ fn bucket(nanoseconds: u64) -> usize {
     };
     let shift = power - STEPS;
     let step = usize::try_from(value >> shift).unwrap_or(0);
-    // `step` is from 8 to 15, because it includes the leading bit. This leaves the first row to the shortest times.
+    // `step` is from 8 to 15, because it includes the leading bit. So buckets 0 to 7 stay free for the shortest times.
     (((shift as usize) << STEPS) + step).min(ROWS * ROW - 1)
 }
 

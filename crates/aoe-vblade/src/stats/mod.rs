@@ -9,7 +9,7 @@ use crate::target::Ignored;
 
 pub use clients::{ClientId, Clients};
 
-/// The counters of one export. Plain numbers are enough, because only one thread counts.
+/// The counters of one export. They need not be atomic, because only one thread updates them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counters {
     /// Frames received for the export.
@@ -26,15 +26,15 @@ pub struct Counters {
     pub trims: u64,
     /// Reads, writes, flushes and trims that have failed on the disk.
     pub disk_errors: u64,
-    /// Frames that were not whole, or from an address that no host can have.
+    /// Frames that were truncated, or had a multicast source address.
     pub malformed: u64,
     /// Frames that were answers, or for another target.
     pub not_ours: u64,
     /// Frames from hosts not on the mask list.
     pub masked: u64,
-    /// Frames from hosts that are denied everything.
+    /// Frames from denied hosts.
     pub denied: u64,
-    /// Config tests that failed.
+    /// Config queries whose test string did not match the config string.
     pub tests_failed: u64,
     /// Answers that were longer than the MTU, and so were not sent.
     pub too_long: u64,

@@ -1,4 +1,4 @@
-//! Finds out who else uses the disk. Only one target can claim it, and it must not be mounted or in use as swap.
+//! Makes sure that the disk is not in use: only one writing target can lock it, and it must not be mounted or be swap.
 
 use std::fs::{self, File};
 use std::io;
@@ -12,7 +12,7 @@ use nix::fcntl::{FcntlArg, Flock, FlockArg, fcntl};
 use nix::libc;
 use nix::sys::stat::{major, makedev, minor};
 
-/// An open file, with or without the claim on it.
+/// An open file that is either locked already (`Held`) or still has to be locked (`Wanted`).
 #[derive(Debug)]
 pub(super) enum Claim {
     Wanted(File),
@@ -20,13 +20,13 @@ pub(super) enum Claim {
 }
 
 impl Claim {
-    /// Claims the file for one writer or any number of readers. Returns false while another process has it. The claim
-    /// is a lock and not O_EXCL, so that device-mapper of this host can use the device at the same time.
+    /// Locks the file for one writer or any number of readers. Returns false while another process holds the lock. A
+    /// lock is used instead of O_EXCL, so that device-mapper on this host can use the device at the same time.
     pub fn take(&mut self, shared: bool) -> anyhow::Result<bool> {
         let Self::Wanted(file) = self else { return Ok(true) };
         let how = if shared { FlockArg::LockSharedNonblock } else { FlockArg::LockExclusiveNonblock };
-        // The lock belongs to the open file, whichever of its descriptors is used. If the file were opened again for
-        // each attempt, udev would examine the device each time.
+        // Lock a duplicate of the descriptor, which shares its locks. Opening the file again for each attempt would
+        // make udev examine the device each time.
         match Flock::lock(file.try_clone()?, how) {
             Ok(held) if !file.metadata()?.file_type().is_block_device() => *self = Self::Held(held),
             Ok(held) if !lock_record(file, shared)? => {
@@ -46,7 +46,7 @@ impl Claim {
     }
 }
 
-/// Takes an fcntl(2) lock on one byte. Returns false if another process has it.
+/// Takes an fcntl(2) lock on one byte. Returns false if another process holds a conflicting lock.
 fn lock_record(file: &File, shared: bool) -> anyhow::Result<bool> {
     let l_type = i16::try_from(if shared { libc::F_RDLCK } else { libc::F_WRLCK })?;
     // The offset avoids the bytes below 300, which qemu locks on its disks.
@@ -93,7 +93,7 @@ fn partitions(disk: &str) -> Vec<(String, u64)> {
     folders.filter_map(|it| Some((it.file_name().to_string_lossy().into_owned(), number(&it.path())?))).collect()
 }
 
-/// How the device itself is used, and not its partitions.
+/// Describes the use of the device itself as a mounted file system or as swap. Partitions are not checked.
 fn used(number: u64, reader: bool) -> io::Result<Option<String>> {
     let is_it = |path: &str| {
         let unescaped = path.replace("\\040", " ");
@@ -105,13 +105,13 @@ fn used(number: u64, reader: bool) -> io::Result<Option<String>> {
         // The third field of a line is the device's number, but not for btrfs. So the name of the device is compared,
         // too. It is the second field after the separator `-`.
         let source = fields.iter().position(|field| *field == "-").and_then(|at| fields.get(at + 2));
-        // The last field has the options of the file system itself, which may be mounted in several places.
+        // Use the superblock options in the last field: a file system may be read-only here and writable elsewhere.
         let is_harmless = reader && fields.last().is_some_and(|options| options.split(',').next() == Some("ro"));
         if !is_harmless && (fields.get(2) == Some(&wanted.as_str()) || source.is_some_and(|path| is_it(path))) {
             return Ok(Some(format!("mounted on {}", fields.get(4).unwrap_or(&"?"))));
         }
     }
-    // A kernel without swap has no such file.
+    // /proc/swaps does not exist if the kernel has no swap support.
     let swaps = fs::read_to_string("/proc/swaps").unwrap_or_default();
     let swap = swaps.lines().skip(1).filter_map(|line| line.split_whitespace().next());
     Ok(swap.into_iter().any(is_it).then(|| "in use as swap".to_owned()))

@@ -25,11 +25,11 @@ pub struct Medium {
     pub trims: bool,
 }
 
-/// Measures a file or device. `trims` says whether sectors can be discarded, if that is known. If not, this function
-/// tries it, and may have to wait for the disk.
+/// Measures a file or device. `trims` says whether sectors can be discarded. If it is `None`, this function tests that,
+/// and may have to wait for the disk.
 ///
 /// # Errors
-/// It cannot be exported with these options.
+/// The file or device cannot be exported with these options.
 pub(super) fn measure(file: &File, device: bool, opening: &Opening, trims: Option<bool>) -> anyhow::Result<Medium> {
     let (mut physical_exponent, mut rotating, mut number) = (0, None, None);
     if device {

@@ -1,9 +1,9 @@
 //! The file or block device behind a target, and how its writes become durable.
 //!
-//! A block device is opened O_DIRECT, because its page cache agrees neither with device-mapper on this host nor with
-//! the page caches of other hosts. A regular file is read through the page cache, and written with O_DIRECT by a second
-//! descriptor: the disk then gets many durable writes at a time, which would wait for each other in the page cache. The
-//! kernel drops the cached pages that such a write changes. Where a file system has no direct I/O in single sectors,
+//! A block device is opened with O_DIRECT, because its page cache is not coherent with device-mapper on this host or
+//! with the caches of other hosts. A regular file is read through the page cache, and written through a second
+//! descriptor with O_DIRECT. Durable writes then reach the disk in parallel, while the page cache would serialize them.
+//! The kernel drops the cached pages that such a write changes. If the file system has no direct I/O in single sectors,
 //! writes go through the page cache, and one flush makes several of them durable.
 
 use std::fs::{self, File, OpenOptions};
@@ -32,9 +32,9 @@ use claim::Claim;
 
 /// A read or write through the page cache that takes longer than this has waited for the disk or for a busy CPU.
 const QUICK: Duration = Duration::from_micros(500);
-/// After this many slow reads or writes in a row, the page cache certainly waits for the disk.
+/// After this many slow reads or writes in a row, the delay is assumed to come from the disk and not from a busy CPU.
 const SLOW_CALLS: u32 = 4;
-/// After `SLOW_CALLS` slow calls, the engine does all reads and writes that may wait for the disk, for this long.
+/// After `SLOW_CALLS` slow calls, I/O that may block is passed to the background engine for this long.
 const SLOW: Duration = Duration::from_secs(1);
 
 /// What to export, and how.
@@ -48,17 +48,17 @@ pub struct Opening {
     pub length: Option<u64>,
     /// Refuse writes.
     pub read_only: bool,
-    /// O_DIRECT for a regular file too.
+    /// `-d`: open a regular file with O_DIRECT, as is always done for a block device.
     pub direct: bool,
     /// Make timestamps durable too: O_SYNC instead of O_DSYNC.
     pub sync: bool,
     /// Answer writes before they are durable.
     pub write_back: bool,
-    /// O_EXCL for a block device: then device-mapper of this host cannot use it either.
+    /// Open a block device with O_EXCL. Then not even device-mapper on this host can use it.
     pub exclusive: bool,
 }
 
-/// An open export, to be claimed before it is used.
+/// The open file or device of an export. Call `claim` before using it.
 #[derive(Debug)]
 pub struct Store {
     file: Claim,
@@ -70,24 +70,24 @@ pub struct Store {
     durability: Durability,
     /// Timestamps have to be durable too.
     timestamps: bool,
-    /// The file system can read from the page cache without waiting for the disk.
+    /// The file system supports non-blocking reads from the page cache (`RWF_NOWAIT`).
     peeks: bool,
-    /// Until this time, the engine does all reads and writes that may wait for the disk.
+    /// Until this time, reads and writes that may block are passed to the background engine.
     slow_until: Option<Instant>,
     /// How many reads and writes in a row were slow.
     slow_calls: u32,
 }
 
-/// What makes a write durable, and so when it may be answered.
+/// How a write is made durable. This decides when the write may be answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
-    /// Nothing: it is answered once the page cache has it.
+    /// The write is not made durable. It is answered as soon as the write call has returned (`--write-back`).
     None,
-    /// A flush after it.
+    /// The write is answered after a later flush.
     Flush,
-    /// The write itself, by RWF_DSYNC.
+    /// The write syncs itself, because it has the flag RWF_DSYNC.
     Each,
-    /// The write itself, by the descriptor's O_SYNC.
+    /// The write syncs itself, because the file is opened with O_SYNC.
     Synchronous,
 }
 
@@ -108,11 +108,11 @@ impl Store {
         let device = kind.is_block_device();
         let direct = device || opening.direct;
         let sync = if opening.sync && !opening.read_only { OFlag::O_SYNC } else { OFlag::empty() };
-        // O_SYNC does not help if writes go through the page cache. If one of several writes fails there, only the
-        // first call that returns reports an error, even if its own write has succeeded. So these writes get a flush
-        // instead.
+        // Writes through the page cache get a flush instead of O_SYNC, which is unreliable there. If one of several
+        // concurrent writes fails, only the first call that returns reports the error, even if its own write has
+        // succeeded.
         let mut flags = if direct { sync | OFlag::O_DIRECT } else { OFlag::empty() };
-        // For a regular file O_EXCL has another meaning.
+        // O_EXCL means exclusive use only for a block device.
         flags.set(OFlag::O_EXCL, device && opening.exclusive);
         let mut options = OpenOptions::new();
         options.read(true).write(!opening.read_only).custom_flags(flags.bits());
@@ -144,7 +144,7 @@ impl Store {
         Ok((store, medium))
     }
 
-    /// Claims the export for one writer or any number of readers. Returns false while another process has it.
+    /// Locks the disk for one writer or any number of readers. Returns false while another process holds the lock.
     ///
     /// # Errors
     /// flock(2) fails for another reason.
@@ -152,7 +152,7 @@ impl Store {
         self.file.take(opening.read_only).with_context(|| opening.path.display().to_string())
     }
 
-    /// Numbers that no other file or device of this host has until its next boot.
+    /// Identifies the file or device on this host until the next boot: its device number and, for a file, its inode.
     ///
     /// # Errors
     /// fstat(2) fails.
@@ -164,7 +164,7 @@ impl Store {
     /// Measures the medium again; `before` is the last result.
     ///
     /// # Errors
-    /// It no longer fits the options it was opened with.
+    /// The file or device no longer fits the options that it was opened with.
     pub fn measure(&self, opening: &Opening, before: Medium) -> anyhow::Result<Medium> {
         let device = self.file.metadata()?.file_type().is_block_device();
         medium::measure(&self.file, device, opening, Some(before.trims))
@@ -188,8 +188,8 @@ impl Store {
         self.start + sector * SECTOR as u64
     }
 
-    /// The quickest way to make a write durable. A single write syncs itself. Writes of a burst (`one_of_many`) share a
-    /// flush.
+    /// Chooses how to make a write durable. Normally a write syncs itself. With `one_of_many`, it shares a flush with
+    /// the other writes of its burst.
     #[must_use]
     pub fn durability(&self, one_of_many: bool) -> Durability {
         match self.durability {
@@ -198,7 +198,7 @@ impl Store {
         }
     }
 
-    /// Whether a read, or a write, always has to wait for the disk.
+    /// Whether every read (or, with `writes`, every write) goes to the disk, so that the page cache cannot serve it.
     #[must_use]
     pub fn asks_the_disk(&self, writes: bool) -> bool {
         let each = matches!(self.durability, Durability::Each | Durability::Synchronous);
@@ -211,8 +211,8 @@ impl Store {
         self.timestamps
     }
 
-    /// Reads these parts if the page cache has all of them. Returns false if it does not have them, or after an error.
-    /// Then the engine has to read them, and reports the error.
+    /// Reads `parts` at once if all their data is in the page cache. Returns false after a cache miss or an error. The
+    /// caller then passes the read to the engine, which reports any error.
     pub fn read_at_once(&mut self, frames: &mut Frames, parts: &[Part], offset: u64) -> bool {
         if self.direct {
             return false;
@@ -222,15 +222,15 @@ impl Store {
             match read_now(self.file.as_fd(), frames, parts, offset, false) {
                 Ok(bytes) => return bytes == all,
                 Err(error) if error.raw_os_error() != Some(Errno::EOPNOTSUPP as i32) => return false,
-                // A file system such as tmpfs does not support this kind of read, so it is not tried again.
+                // Some file systems, such as tmpfs, do not support non-blocking reads. Do not try them again.
                 Err(_) => self.peeks = false,
             }
         }
         self.quickly(|file| read_now(file.as_fd(), frames, parts, offset, true)).is_some_and(|bytes| bytes == all)
     }
 
-    /// Writes these parts into the page cache, if that is quick and durability allows it. Returns false if not, or
-    /// after an error. Then the engine has to write them, and reports the error.
+    /// Writes `parts` into the page cache at once, if that is quick and the durability mode allows it. Returns false
+    /// otherwise, or after an error. The caller then passes the write to the engine, which reports any error.
     pub fn write_at_once(&mut self, frames: &Frames, parts: &[Part], offset: u64) -> bool {
         if self.asks_the_disk(true) {
             return false;
@@ -238,8 +238,8 @@ impl Store {
         self.quickly(|file| write_now(file.as_fd(), frames, parts, offset)).is_some_and(|bytes| bytes == length(parts))
     }
 
-    /// Does `work`, which returns how many bytes it has read or written. `None`: it has failed, or was not done,
-    /// because such work was slow a moment ago.
+    /// Runs the blocking I/O in `work` and measures its duration. Returns the bytes transferred. `None`: `work` failed,
+    /// or was skipped because recent calls were slow.
     fn quickly(&mut self, work: impl FnOnce(&File) -> io::Result<usize>) -> Option<usize> {
         let began = Instant::now();
         if self.slow_until.is_some_and(|until| began < until) {
@@ -261,11 +261,11 @@ fn opened(error: &io::Error) -> anyhow::Error {
     anyhow::Error::msg(format!("open: {}", nines_cli::cause(error)))
 }
 
-/// Whether direct I/O is possible in single sectors. A read finds that out before a write fails.
+/// Whether direct I/O works in single sectors. This is tested with a read, so that no write has to fail first.
 fn takes_sectors(file: &File, offset: u64) -> bool {
     let mut sector = Aligned::new(0, SECTOR);
     let read = file.read_exact_at(&mut sector, offset);
-    // Any other error is about this sector, and is reported to the host that reads it.
+    // Only EINVAL means no. Any other error concerns this sector, and is reported when a host reads it.
     read.err().and_then(|error| error.raw_os_error()) != Some(Errno::EINVAL as i32)
 }
 

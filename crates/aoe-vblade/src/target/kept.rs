@@ -52,17 +52,17 @@ pub enum Unfit {
     TooLong {
         /// The name of the list.
         list: &'static str,
-        /// How long it is.
+        /// The number of entries in the saved list.
         given: usize,
-        /// How long it may be.
+        /// The largest allowed number of entries.
         most: usize,
     },
-    /// An entry of a list is no Ethernet address.
+    /// An entry of a list is not an Ethernet address.
     #[error("{list}: {bad}")]
     Mac {
         /// The name of the list.
         list: &'static str,
-        /// The entry.
+        /// The invalid entry.
         bad: nines_proto::mac::BadMac,
     },
 }
@@ -89,7 +89,7 @@ impl Target {
         self.news = Some(what);
     }
 
-    /// The last change, if it has not been returned before.
+    /// Returns the last change for the log, only once. `None`: nothing has changed since the last call.
     pub fn news(&mut self) -> Option<Change> {
         self.news.take()
     }
@@ -106,11 +106,11 @@ impl Target {
         }
     }
 
-    /// Replaces the state by a saved one. If the mask list has become too long for an answer, it still applies, but
-    /// hosts cannot read it.
+    /// Replaces the state with a saved one. A mask list that is too long for an answer at the present MTU still
+    /// applies, but hosts cannot read it.
     ///
     /// # Errors
-    /// A part of it is invalid; nothing has changed then.
+    /// The saved state is invalid. The target is unchanged then.
     pub fn restore(&mut self, kept: &Kept) -> Result<(), Unfit> {
         let config = config(&kept.config)?;
         let mask = list("mask", &kept.mask, LIST)?;

@@ -50,10 +50,10 @@ impl Target {
     /// The mask list with the hosts of `add` and without those of `delete`.
     ///
     /// # Errors
-    /// It would be too long.
+    /// The new list would not fit into an answer.
     pub fn mask_with(&self, add: &[Mac], delete: &[Mac]) -> Result<Vec<Mac>, MaskTooLong> {
         let most = most_masked(self.mtu);
-        // The list may already be too long, because the link's frames have become shorter. Then it may not grow.
+        // The list may already be too long, because the MTU was lowered. Such a list is accepted if it does not grow.
         let limit = most.max(self.mask.len());
         let delete: BTreeSet<&Mac> = delete.iter().collect();
         let mut mask: Vec<Mac> = self.mask.iter().filter(|mac| !delete.contains(mac)).copied().collect();
@@ -68,7 +68,7 @@ impl Target {
         Ok(mask)
     }
 
-    /// Replaces the mask list, for an administrator.
+    /// Replaces the mask list, on a request from the control socket.
     pub fn set_mask(&mut self, mask: &[Mac]) {
         if self.mask != mask {
             self.mask.clear();

@@ -7,15 +7,15 @@ use nines_proto::mac::Mac;
 
 use super::{Change, FIRMWARE, Ignored, Step, Target, refuse, written};
 
-/// Whether this message is the question of another target that wants to serve a disk at this address.
+/// Whether the message is a probe of another target that wants to serve a disk at this address.
 pub(super) fn is_claim(request: &Header, argument: &[u8]) -> bool {
     let claims = |query: Config<'_>| query.action == config::Action::Read && DiskId::claimed(query.string).is_some();
     request.command == Command::Config && Config::parse(argument).is_ok_and(claims)
 }
 
 impl Target {
-    /// Writes a config answer that nobody has asked for, and returns its length. Its tag is 0, because Linux's driver
-    /// ignores a tag with bit 31 set.
+    /// Writes an advertisement (an unsolicited config answer), and returns its length. The tag is 0, because Linux's
+    /// driver ignores a tag with bit 31 set.
     pub fn advertise(&self, to: Mac, answer: &mut [u8]) -> usize {
         let header = Header {
             destination: to,

@@ -11,21 +11,21 @@ use crate::ata::{Extent, Failure};
 /// Why a frame gets no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Ignored {
-    /// It is not a whole AoE frame, or from an address that no host can have.
+    /// The frame is not a complete AoE frame, or has a multicast source address.
     Malformed,
-    /// It is an answer, or for another target.
+    /// The frame is an answer, or is addressed to another target.
     NotOurs,
-    /// Its sender is not on the mask list.
+    /// The sender is not on the mask list.
     Masked,
-    /// Its sender is denied.
+    /// The sender is a denied host.
     Denied,
-    /// It is a config test that has failed: the protocol demands that there is no answer.
+    /// The string of a config test does not match. The protocol forbids an answer then.
     TestFailed,
     /// The answer is too long for the interface, whose MTU has been lowered.
     TooLong,
 }
 
-/// What to do about a frame.
+/// What the caller must do for a frame.
 #[derive(Debug)]
 pub enum Step<'f> {
     /// Nothing to send.
@@ -36,7 +36,7 @@ pub enum Step<'f> {
     Read(Extent, Pending),
     /// Write these bytes durably, then [`Pending::finish`].
     Write(Extent, &'f [u8], Pending),
-    /// Make everything durable that has been written, then [`Pending::finish`].
+    /// Flush the disk, then call [`Pending::finish`].
     Flush(Pending),
     /// Discard these sectors durably, then [`Pending::finish`]. The ranges are on the disk, and may overlap and be in
     /// any order.
@@ -76,7 +76,7 @@ impl Pending {
     /// `answer` is shorter than [`ANSWER`](super::ANSWER) bytes.
     #[must_use]
     pub fn finish(self, result: Result<(), Failure>, answer: &mut [u8]) -> usize {
-        // aoeping needs the sector of data also in an answer that refuses SMART.
+        // aoeping expects a sector of data even in an answer that refuses a SMART command.
         let smart = self.registers.command_status == op::SMART;
         let data = if result.is_ok() || smart { self.data } else { 0 };
         let registers = match result {

@@ -85,7 +85,7 @@ fn composed(bits: u16, rest: &mut &[u8]) -> Vec<u8> {
     frame
 }
 
-/// Makes an event that is no frame. The lowest four bits choose its kind, and the others the host or the size.
+/// Builds an event other than a frame. The lowest four bits choose its kind, and the others the host or the size.
 fn administered(bits: u16) -> Event {
     let number = usize::from(bits >> 4);
     let host = HOSTS[number % HOSTS.len()];

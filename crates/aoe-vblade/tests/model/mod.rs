@@ -1,6 +1,6 @@
-//! Compares the target with a second one that was written from the protocol's text. Both get the same sequence of
-//! frames and of changes by an administrator; every answer and every byte of the disk have to be the same. A property
-//! test, the fuzzer and the test of the fuzzer's corpus use this.
+//! Compares the target with a reference model that was written from the protocol specification. Both get the same
+//! sequence of frames and administrator commands; every answer and every byte of the disk must be the same. A property
+//! test, the fuzzer and the test of the fuzzer's corpus use this module.
 
 use aoe_vblade::ata::{Disk, Failure};
 use aoe_vblade::target::{ANSWER, Pending, Settings, Step, Target};
@@ -27,7 +27,7 @@ pub struct Setup {
 /// What happens to a target.
 #[derive(Debug, Clone)]
 pub enum Event {
-    /// It receives these bytes.
+    /// The target receives these bytes as a frame.
     Frame(Vec<u8>),
     /// The administrator denies a host.
     Deny([u8; 6]),
@@ -37,22 +37,22 @@ pub enum Event {
     Mask([u8; 6]),
     /// The administrator takes a host off the mask list.
     Unmask([u8; 6]),
-    /// The interface has another MTU.
+    /// The MTU of the interface changes to this value.
     Link(usize),
-    /// The disk has another size, from 1 to [`SECTORS`] sectors.
+    /// The size of the disk changes to this value, from 1 to [`SECTORS`] sectors.
     Resize(usize),
-    /// From here on every request to the disk fails, or succeeds again.
+    /// With `true`, all further disk requests fail. With `false`, they succeed again.
     Broken(bool),
-    /// SMART has to report that the disk is failing, or no longer.
+    /// Sets whether SMART reports that the disk is failing.
     Failing(bool),
     /// The target ends, and a new target restores its state.
     Restart,
 }
 
-/// Lets these events happen one by one, and compares both targets after each.
+/// Applies the events to the target and to the model, and compares them after each event.
 ///
 /// # Panics
-/// They differ.
+/// The target and the model differ.
 pub fn run(setup: Setup, events: &[Event]) {
     let mut model = Reference::new(setup);
     let (target, disk) = (target(&model), model.disk.clone());
@@ -128,7 +128,7 @@ impl Real {
     }
 }
 
-/// Lets an event that is no frame happen to both targets.
+/// Applies an event other than a frame to both the target and the model.
 fn happen(event: &Event, model: &mut Reference, real: &mut Real) {
     match *event {
         Event::Frame(_) => {}

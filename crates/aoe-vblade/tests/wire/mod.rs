@@ -1,4 +1,4 @@
-//! Starts the program on a cable in a network namespace.
+//! Starts the program on a veth pair in a network namespace.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -12,7 +12,7 @@ pub fn ip(arguments: &str) {
     assert!(status.success(), "ip {arguments}");
 }
 
-/// Moves this thread and the processes it starts to a network namespace with a cable from `target0` to `client0`.
+/// Moves this thread and the processes it starts to a network namespace with the veth pair `target0` and `client0`.
 /// Returns false if the test does not run as root.
 pub fn cable(mtu: usize) -> bool {
     if !geteuid().is_root() {
@@ -38,7 +38,7 @@ pub fn spawn(arguments: &str, disk: &Path, stderr: Stdio) -> (Child, String) {
         .spawn()
         .unwrap();
     let mut line = String::new();
-    // The target prints its line when it can receive frames.
+    // The target prints its first line when it is ready to receive frames.
     BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
     (child, line)
 }

@@ -12,7 +12,7 @@ use crate::serve::exports::Exports;
 use crate::serve::frames::FrameId;
 
 impl Requests {
-    /// Admits a client's request for a flush.
+    /// Accepts a client's FLUSH command. It is answered after the next flush.
     pub(super) fn admit_flush(&mut self, exports: &mut Exports, frame: FrameId) {
         let Some(request) = &mut self.table[frame] else { return };
         request.begun = true;
@@ -42,14 +42,14 @@ impl Requests {
             }
             false
         });
-        // Keep the exports that have been added to `self.dirty` in the meantime.
+        // `flush_ended` may have added exports to `self.dirty` during the loop above. Keep them.
         dirty.append(&mut self.dirty);
         self.dirty = dirty;
     }
 
-    /// Answers the requests that a flush has covered. If the flush has failed, all writes that have begun and are not
-    /// durable by themselves fail, too: Linux drops the data that it could not write and reports that only once, so no
-    /// later flush would report it.
+    /// Answers the requests that a flush has covered. If the flush has failed, all submitted writes fail too, except
+    /// those that sync themselves. Linux drops the data that it could not write and reports the error only once, so a
+    /// later flush would succeed although the data is lost.
     pub(super) fn flush_ended(&mut self, exports: &mut Exports, id: ExportId, result: io::Result<()>) {
         let Some(export) = exports.get_mut(id) else { return };
         let result = result.map_err(|error| export.report_failure("flush", None, &error));

@@ -1,8 +1,8 @@
-//! Jobs for the disk: one request, or several that lie side by side.
+//! Disk jobs. A job is one request, or several requests for adjacent sectors that are merged.
 //!
-//! If a host reads or writes more than fits into a frame, it sends several requests. When such requests are ready at
-//! the same time and lie side by side on the disk, they become one job. With frames of 1500 bytes, a page of 4096 bytes
-//! takes four requests, and as one job these are only one durable write.
+//! If a host reads or writes more than fits into a frame, it sends several requests. Requests for adjacent sectors that
+//! are ready at the same time are merged into one job. With frames of 1500 bytes, a page of 4096 bytes takes four
+//! requests, and the merged job needs only one durable write.
 
 use std::io;
 
@@ -27,8 +27,8 @@ impl Requests {
         self.ready.len()
     }
 
-    /// Whether more requests should be added to the next job. This is so if the job has room, or if it would otherwise
-    /// end within a block.
+    /// Whether more requests should be merged into the next job: the job has room, or its last write ends in the middle
+    /// of a file system block.
     pub fn takes_more(&self, exports: &Exports) -> bool {
         self.ready.len() < PARTS || self.ready.last().is_some_and(|frame| self.ends_within_block(exports, *frame))
     }
@@ -40,8 +40,8 @@ impl Requests {
         !exports[export].store.position(extent.range().end).is_multiple_of(BLOCK)
     }
 
-    /// The export of the last request, if the host will probably continue it. `None`: the request does not fill its
-    /// frame, so it is complete, or it does not have to wait for the disk.
+    /// Returns the export of the last ready request if a request for the adjacent sectors is worth waiting for. `None`:
+    /// the request does not fill its frame, so the transfer is complete, or the page cache may serve it.
     pub fn continued_on(&self, exports: &Exports, interfaces: &Interfaces) -> Option<ExportId> {
         let Request { export, interface, work, progress: 0, .. } = self.table[*self.ready.last()?]? else {
             return None;
@@ -81,7 +81,7 @@ impl Requests {
         }
     }
 
-    /// How many of these requests, from the first on, make one job.
+    /// How many requests from the start of `frames` can be merged into one job.
     pub(super) fn side_by_side(&self, frames: &[FrameId]) -> usize {
         let joins = |pair: &[FrameId]| match (self.table[pair[0]], self.table[pair[1]]) {
             (Some(one), Some(next)) => one.joins(&next),
@@ -90,7 +90,7 @@ impl Requests {
         1 + frames.windows(2).take(PARTS - 1).take_while(|pair| joins(pair)).count()
     }
 
-    /// Starts several requests, or the rest of one, as one job. The job has the number of its first request.
+    /// Starts merged requests, or the rest of a partly done request, as one job with the first request's token.
     fn start_job(&mut self, exports: &mut Exports, together: &[FrameId]) {
         let [frame, ..] = *together else { return };
         let Some(Request { export, work, progress, .. }) = self.table[frame] else { return };
@@ -99,7 +99,7 @@ impl Requests {
         for (at, frame) in together.iter().enumerate() {
             if let Some(request) = &mut self.table[*frame] {
                 (request.begun, request.next) = (true, together.get(at + 1).copied());
-                // If the beginning of a request needs a flush, the whole request does.
+                // If an earlier part of this write needs a flush, keep that: the whole request must wait for the flush.
                 if request.progress == 0 || request.durability != Durability::Flush {
                     request.durability = durability;
                 }
@@ -137,7 +137,7 @@ impl Requests {
         Some(Part { frame: frame.into(), range: ata::DATA + progress..ata::DATA + work.length() })
     }
 
-    /// Reads or writes these parts. Returns true if the page cache has done it at once.
+    /// Reads or writes `parts`. Returns true if the page cache served them at once, false if a disk job was started.
     fn transfer(&mut self, exports: &mut Exports, frame: FrameId, parts: &[Part], offset: u64) -> io::Result<bool> {
         let Some(Request { export, work, progress, durability, .. }) = self.table[frame] else { return Ok(false) };
         let (Export { store, commit, .. }, engine) = (&mut exports[export], &mut self.frames.engine);

@@ -1,8 +1,8 @@
 //! Requests for the disks, from their admission to their answer.
 //!
-//! A request owns the frame it came in until its answer has been sent. It starts at once, or after the requests it
-//! overlaps ([`Order`](crate::order::Order)). `jobs` starts it, and `results` answers it. A write that is not durable
-//! by itself waits for a `flush`.
+//! A request owns its frame until its answer has been sent. It starts at once, or after earlier requests that overlap
+//! it ([`Order`](crate::order::Order)). The module `jobs` starts it, and `results` answers it. A write that does not
+//! sync itself waits for a flush, see `flush`.
 
 mod flush;
 mod jobs;
@@ -30,7 +30,7 @@ pub(super) use request::{Request, Work};
 use request::Table;
 use results::Answered;
 
-/// The requests under way, of all exports.
+/// The requests in flight, for all exports.
 #[derive(Debug)]
 pub(super) struct Requests {
     pub frames: FramePool,
@@ -42,9 +42,9 @@ pub(super) struct Requests {
     dirty: Vec<ExportId>,
     /// Requests whose answers have been queued and not yet been sent.
     answered: Vec<Answered>,
-    /// When the clock was last read: when frames or results came, or answers were sent.
+    /// The cached time. It is updated when frames or disk results arrive, and when answers are sent.
     now: Instant,
-    /// Lists that are empty between two calls. They are kept so that no request allocates memory.
+    /// Reusable lists, empty between two calls. They avoid a memory allocation for each request.
     spare: Spare,
 }
 
@@ -76,7 +76,7 @@ impl Requests {
         }
     }
 
-    /// The time at which the clock was last read.
+    /// The cached time from the last call of `read_clock`.
     pub fn now(&self) -> Instant {
         self.now
     }
@@ -91,7 +91,7 @@ impl Requests {
         self.table.iter().any(is_meant)
     }
 
-    /// Takes a request that came in this frame. It starts at once, or after those it overlaps.
+    /// Accepts the request in `frame`. It starts at once, or after the earlier requests that overlap it.
     pub fn admit(&mut self, exports: &mut Exports, frame: FrameId, request: Request) {
         let shares = exports.served().len() > 1;
         let Request { export: id, client, work, .. } = request;
@@ -121,7 +121,7 @@ impl Requests {
         }
     }
 
-    /// Drops the requests for which `is_meant` is true, unless they have begun. They are never answered.
+    /// Drops the requests for which `is_meant` is true, unless they were submitted to the disk. They get no answer.
     pub fn withdraw(&mut self, exports: &mut Exports, is_meant: impl Fn(&Exports, &Request) -> bool) {
         for frame in (0..self.frames.count()).map(FrameId::from) {
             let Some(request) = self.table[frame].filter(|request| !request.begun && is_meant(exports, request)) else {
@@ -132,13 +132,13 @@ impl Requests {
             clients.leave(request.client);
             clients.tally(request.client).ignored += 1;
             self.frames.release(frame);
-            // The request may have become ready: an earlier one, for which it waited, has just been dropped.
+            // The request may be on the ready list, for example because this loop has dropped a request before it.
             self.ready.retain(|ready| *ready != frame);
             self.release_behind(exports, request.export, frame);
         }
     }
 
-    /// Starts everything that can start now.
+    /// Submits all ready requests and all due flushes to the disks.
     ///
     /// # Errors
     /// The kernel refuses the engine's requests, which should not happen.
@@ -148,7 +148,7 @@ impl Requests {
         self.frames.engine.submit().context(self.frames.engine.kind())
     }
 
-    /// Waits until a disk has done something, if one has anything to do.
+    /// Waits until a disk job completes. Returns at once if no job is in flight.
     ///
     /// # Errors
     /// The kernel refuses to wait, which should not happen.
@@ -166,7 +166,7 @@ impl Requests {
         Ranges::parse(data).iter()
     }
 
-    /// Everything between the first sector that a trim names and the last.
+    /// The smallest range of sectors that contains all ranges of a trim.
     fn trimmed(&self, frame: FrameId) -> std::ops::Range<u64> {
         let first = self.ranges(frame).map(|range| range.first).min().unwrap_or(0);
         let end = self.ranges(frame).map(Range::end).max().unwrap_or(0);

@@ -1,4 +1,4 @@
-//! A request that has been understood and not yet been answered.
+//! A request that has been parsed and is not answered yet.
 
 use std::ops::{Index, IndexMut};
 use std::time::Instant;
@@ -19,7 +19,7 @@ pub enum Work {
     Read(Extent),
     Write(Extent),
     Flush,
-    /// The ranges are in the frame, after the registers.
+    /// A discard. Its sector ranges are in the frame, after the ATA registers.
     Trim,
 }
 
@@ -58,17 +58,17 @@ pub struct Request {
     pub(super) arrived: Instant,
     /// The answer, which waits for the disk.
     pub(super) pending: Pending,
-    /// Bytes moved so far, or ranges discarded.
+    /// The bytes transferred so far or, for a trim, the number of ranges discarded so far.
     pub(super) progress: usize,
-    /// The disk has been given at least a part of the request.
+    /// At least a part of the request has been submitted to the disk.
     pub(super) begun: bool,
-    /// For a write that the disk has been given: what makes it durable.
+    /// How the write is made durable. It is set when the write is submitted to the disk.
     pub(super) durability: Durability,
     /// A flush failed after this request began. Its data may be lost, and later flushes would not report the loss.
     pub(super) lost: bool,
     /// The next request of the same job.
     pub(super) next: Option<FrameId>,
-    /// The request must be a job by itself, because a job of several requests has failed.
+    /// The request must not be merged with others, because a merged job that contained it has failed.
     pub(super) alone: bool,
 }
 
@@ -105,7 +105,7 @@ impl Request {
         self.export
     }
 
-    /// The host it comes from.
+    /// The Ethernet address of the host that sent the request.
     pub fn host(&self) -> Mac {
         self.pending.client()
     }

@@ -23,18 +23,18 @@ pub(super) struct Answered {
     client: ClientId,
     arrived: Instant,
     read: bool,
-    /// What made it durable, if it was a write.
+    /// How the write was made durable. `None` for other requests.
     durability: Option<Durability>,
 }
 
 impl Requests {
-    /// Takes the results of the disks. Returns whether there were any.
+    /// Collects and handles the results of completed disk jobs. Returns whether there were any.
     pub fn complete(&mut self, exports: &mut Exports) -> bool {
         let mut done = std::mem::take(&mut self.spare.done);
         self.frames.engine.finished(&mut done);
         let any = !done.is_empty();
         if any {
-            // Answers record this time as the disk's last progress, so it must not be the older time of the last frame.
+            // Update the cached time, because `answer` records it as the disk's last progress.
             self.read_clock();
         }
         for Done { token, result } in done.drain(..) {
@@ -47,7 +47,7 @@ impl Requests {
         any
     }
 
-    /// Takes the result of a job.
+    /// Handles the result of the job that begins with the request in `frame`.
     fn job_ended(&mut self, exports: &mut Exports, frame: FrameId, result: io::Result<usize>) {
         let Some(request) = &mut self.table[frame] else { return };
         if matches!(request.work, Work::Write(_)) {
@@ -64,7 +64,7 @@ impl Requests {
         }
     }
 
-    /// A job has read or written this many bytes. If these are fewer than the job has, the rest is started again.
+    /// Credits the transferred `bytes` to the requests of a job. After a short transfer, the rest is submitted again.
     pub(super) fn bytes_moved(&mut self, exports: &mut Exports, frame: FrameId, mut bytes: usize) {
         let mut next = Some(frame);
         while let Some(frame) = next {
@@ -77,7 +77,7 @@ impl Requests {
             if request.progress == length {
                 self.end(exports, frame, Ok(()));
             } else if here % SECTOR != 0 {
-                // Direct I/O cannot go on within a sector.
+                // The transfer stopped in the middle of a sector, where direct I/O cannot continue.
                 self.end(exports, frame, Err(io::ErrorKind::UnexpectedEof.into()));
             } else {
                 self.ready.push(frame);
@@ -85,8 +85,8 @@ impl Requests {
         }
     }
 
-    /// A job has failed. If it had several requests, each is tried again by itself, because perhaps only one of them
-    /// cannot be done.
+    /// Handles a failed job. The requests of a merged job are retried one by one, because the error may concern only
+    /// one of them.
     pub(super) fn job_failed(&mut self, exports: &mut Exports, frame: FrameId, error: io::Error) {
         let again = error.kind() == io::ErrorKind::Interrupted;
         let Some(Request { next, .. }) = self.table[frame] else { return };
@@ -102,7 +102,7 @@ impl Requests {
         }
     }
 
-    /// Ends a request on the disk. It is answered now or after a flush, and requests that waited for it may start.
+    /// Handles a request whose I/O has ended: answers it now or after a flush, and unblocks overlapping requests.
     pub(super) fn end(&mut self, exports: &mut Exports, frame: FrameId, result: io::Result<()>) {
         let Some(Request { export: id, client, work, durability, lost, .. }) = self.table[frame] else { return };
         let export = &mut exports[id];
@@ -165,7 +165,7 @@ impl Requests {
     }
 }
 
-/// Counts what the disk has done.
+/// Adds a completed request to the counters of its export and of its client.
 fn count(export: &mut Export, client: ClientId, work: Work) {
     let (counters, tally) = (&mut export.counters, export.clients.tally(client));
     match work {

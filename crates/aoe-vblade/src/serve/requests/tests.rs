@@ -13,7 +13,7 @@ use crate::serve::fixture::{ONE, TWO, line, message, receive, registers, run, se
 
 const EXPORT: usize = 0;
 
-/// Pretends that the disk has been given a request, and does nothing about it.
+/// Marks a request as submitted to the disk, without any real I/O.
 pub fn begin(server: &mut Server, frame: FrameId) {
     server.requests.ready.retain(|ready| *ready != frame);
     let request = server.requests.table[frame].as_mut().unwrap();
@@ -104,12 +104,12 @@ fn a_disk_that_hangs_leaves_frames_to_the_others() {
     for number in 0..all {
         receive(&mut server, &write(ONE, 7, 1));
         if number == all / 2 - 1 {
-            // Until now the disk may only have been busy. After another second it counts as hung.
+            // So far the disk only counts as busy. Advance the clock by a second, so that it counts as hung.
             server.requests.now += std::time::Duration::from_secs(1);
         }
     }
     assert_eq!((server.exports[EXPORT.into()].clients.queued(), server.requests.frames.free()), (all / 2, all / 2));
-    // If there is only one disk, it may have all frames.
+    // If only one export is served, it may use all frames even if its disk hangs.
     server.exports.stop_serving(1.into());
     for _ in 0..all / 2 {
         receive(&mut server, &write(ONE, 7, 1));
