@@ -147,13 +147,13 @@ impl Fake {
         {
             let mut frame = answer.to_vec();
             frame[at] = byte;
-            // Bytes 30 and 31 are a length only in a config answer.
+            // Bytes 30 and 31 are damaged only in a config answer, where they hold the length of the string.
             if at < 30 || answer[19] == 1 {
                 wrong.push(frame);
             }
         }
         for frame in wrong {
-            // Some frames are too short to be sent.
+            // Ignore send errors, because the kernel refuses the shortest of these frames.
             let _ = self.socket.send(&frame);
         }
     }

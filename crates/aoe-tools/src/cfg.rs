@@ -32,18 +32,18 @@ is eth0.
 ";
 
 const USAGE: &str = "usage: aoe-cfg [-c cmd] [-s cfgstr] [-t timeout] [shelf slot] [net]\n";
-/// Under this name, the program behaves exactly like the one of aoetools.
+/// The program's name in aoetools. When called by this name, it behaves exactly like the aoetools version.
 pub const ORIGINAL: &str = "aoecfg";
-/// How long aoe-cfg waits without -t. The original waits without a limit.
+/// The default timeout of aoe-cfg, without -t. `aoecfg` of aoetools waits without a limit.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The most targets that are remembered. No network has as many.
+/// The limit on the number of targets that are remembered. No real network has this many.
 const MOST: usize = 1 << 16;
 
 #[derive(Debug)]
 struct Wanted {
     action: Action,
     string: Vec<u8>,
-    /// `None` means without a limit.
+    /// How long to wait for answers. `None`: without a limit.
     timeout: Option<Duration>,
     json: bool,
     address: Address,

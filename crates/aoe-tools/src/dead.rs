@@ -1,4 +1,4 @@
-//! aoe-flush --dead: makes the driver give up devices whose targets are dead, although the devices are in use.
+//! aoe-flush --dead: makes the driver fail devices whose targets are dead, although the devices are in use.
 //!
 //! The driver fails a device when a frame to it has not been answered for `aoe_deadsecs`. It checks this parameter,
 //! which applies to all devices, whenever it sends a frame again. So the program lowers the parameter to one second for
@@ -30,23 +30,23 @@ use crate::signals::{Signals, end_by};
 
 /// A target that has not answered for this long is dead.
 const DEAD: Duration = Duration::from_millis(700);
-/// If another target does not answer for this long, the program stops. The driver would fail its device after two
-/// seconds.
+/// If a target that was not named is silent for this long, the program aborts. With the lowered `aoe_deadsecs`, the
+/// driver would fail that device after two seconds.
 const WORRY: Duration = Duration::from_millis(1000);
-/// The parameter is lowered only if every other busy device has finished a request within this time.
+/// `aoe_deadsecs` is lowered only if every other busy device has completed a request within this time.
 const LATE: Duration = Duration::from_millis(300);
-/// How often all targets are queried.
+/// The interval between two queries to all targets.
 const ROUND: Duration = Duration::from_millis(100);
-/// How often the state of the devices is read.
+/// The interval between two reads of the devices' state in sysfs.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// A device that must not fail while the parameter is lowered.
+/// A device that was not named, and so must not fail while `aoe_deadsecs` is lowered.
 #[derive(Debug)]
 struct Other {
     name: String,
     address: Address,
     answered: Option<Instant>,
-    /// The device's load when its last request ended, and the time since which no further request has ended.
+    /// The device's request counters, and the time since which no request has completed. `None`: the device is idle.
     stuck: Option<(Load, Instant)>,
 }
 
@@ -63,13 +63,13 @@ impl Other {
         };
     }
 
-    /// Whether the target has answered, and no request is late.
+    /// Whether the target has answered a query, and its device has not been stalled for `LATE`.
     fn is_healthy(&self, now: Instant) -> bool {
         let late = |since: Instant| now.saturating_duration_since(since) >= LATE;
         self.answered.is_some() && !self.stuck.is_some_and(|(_, since)| late(since))
     }
 
-    /// What is wrong with the target, if anything. It has been queried since `start`.
+    /// Describes why the driver might fail this device too, if it might. `start` is the time of the first query.
     fn trouble(&self, start: Instant, now: Instant) -> Option<String> {
         let name = &self.name;
         let silent = now.saturating_duration_since(self.answered.unwrap_or(start));
@@ -86,7 +86,7 @@ impl Other {
 
 enum End {
     Done,
-    /// It gave up, with the reason.
+    /// The devices were not failed. Contains the reason.
     No(String),
     Interrupted(Signal),
 }
@@ -112,7 +112,7 @@ pub fn fail(names: &[String], known: &[Device], timeout: Duration) -> anyhow::Re
         return Ok(Exit::Ok);
     }
     let signals = Signals::hold()?;
-    // Ctrl-Z must not stop the process, because the parameter would stay low.
+    // Block Ctrl-Z, because `aoe_deadsecs` would stay low while the process is stopped.
     let _ = pthread_sigmask(SigmaskHow::SIG_BLOCK, Some(&[Signal::SIGTSTP].into_iter().collect()), None);
     let addressed = |name: &str| sysfs::address(name).ok_or_else(|| anyhow::anyhow!("{name}: not a shelf and a slot"));
     let mut dead = Vec::new();
@@ -126,7 +126,7 @@ pub fn fail(names: &[String], known: &[Device], timeout: Duration) -> anyhow::Re
     let ports = ports(known)?;
     let query = config::query(Action::Read, b"")?;
     let mut run = Run { ports, dead, others, signals, query, asked: None, start: Instant::now() };
-    // The driver fails a device only if it has a request that is not answered.
+    // The driver fails a device only if a request is unanswered, so start a read on each idle device.
     for (name, _) in &run.dead {
         if sysfs::load(name).under_way == 0 {
             start_read(name)?;
@@ -167,7 +167,7 @@ fn ports(known: &[Device]) -> anyhow::Result<Vec<Port>> {
     for name in &names {
         match Port::open(name) {
             Ok(port) => ports.push(port),
-            // Go on without this interface. The targets that need it then do not answer.
+            // Continue without this interface. Targets that are reachable only through it will appear silent.
             Err(error) => log(format_args!("{error:#}")),
         }
     }
@@ -188,7 +188,7 @@ fn start_read(name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Reads one sector. The result does not matter, only that the driver has a request.
+/// Reads one sector of a device, so that the driver has a request in flight. The data is not used.
 #[must_use]
 pub fn read_one(node: &OsStr) -> Exit {
     let device = OpenOptions::new().read(true).custom_flags(OFlag::O_DIRECT.bits()).open(node);
@@ -257,7 +257,7 @@ impl Run {
                 let question =
                     Question { to: Mac::BROADCAST, address, command: Ask::Config, tag, argument: &self.query };
                 for port in &self.ports {
-                    // A send error needs no handling here: the target then does not answer, which is handled below.
+                    // Ignore a send error: the target then appears silent, which is handled below.
                     let _ = port.send(&question);
                 }
             }

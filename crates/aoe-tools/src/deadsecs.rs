@@ -17,7 +17,7 @@ use aoe_driver::{control, paths};
 use nines_cli::log;
 use nix::fcntl::{Flock, FlockArg, OFlag};
 
-/// The lowered value, in seconds. It is not 0, because 0 would mean that the driver never gives up a device.
+/// The temporary value of `aoe_deadsecs`. It is not 0, because with 0 the driver would never fail a device.
 const LOWERED: i64 = 1;
 /// The file in `/run` that keeps the old value of `aoe_deadsecs` while the value is lowered.
 const NOTE: &str = "aoe-flush.deadsecs";
@@ -34,7 +34,7 @@ pub struct Note {
     path: PathBuf,
 }
 
-/// The lowered parameter. Dropping it restores the old value.
+/// A guard that exists while `aoe_deadsecs` is lowered. Dropping it restores the old value.
 #[derive(Debug)]
 pub struct Lowered {
     note: Note,
@@ -43,7 +43,7 @@ pub struct Lowered {
     is_back: bool,
 }
 
-/// The present value of the parameter.
+/// Reads the present value of `aoe_deadsecs`.
 ///
 /// # Errors
 /// There is no driver, or the value is not a number.
@@ -58,7 +58,7 @@ fn set(value: i64) -> anyhow::Result<()> {
 }
 
 impl Note {
-    /// Locks the note. Returns `None` if another run has locked it.
+    /// Locks the file that saves the old value. Returns `None` if another run holds the lock.
     ///
     /// # Errors
     /// The note cannot be opened or created.
@@ -78,7 +78,7 @@ impl Note {
     /// Restores the value if an earlier run was killed together with its child.
     ///
     /// # Errors
-    /// The note has other content, or the driver refuses the value.
+    /// The note does not contain a number, or the driver refuses the value.
     pub fn put_right(&mut self) -> anyhow::Result<()> {
         let mut text = String::new();
         let read = self.file.rewind().and_then(|()| (&mut *self.file).take(64).read_to_string(&mut text));
@@ -93,7 +93,7 @@ impl Note {
                 text.trim()
             )
         })?;
-        // Any other value than `LOWERED` was set by somebody after the killed run, and is left unchanged.
+        // If the value is not `LOWERED`, somebody has set it since the killed run. Leave it unchanged then.
         if current()? == LOWERED {
             set(old)?;
             log(format_args!("aoe_deadsecs: put back to {old}, as it was before a run that was killed"));
@@ -186,9 +186,9 @@ pub fn lock_by(until: Instant, mut interrupted: impl FnMut() -> bool) -> anyhow:
     }
 }
 
-/// Restores the value that a killed run left, unless another run is under way.
+/// Restores `aoe_deadsecs` if a killed run has left it lowered. Does nothing while another run holds the lock.
 pub fn put_right() {
-    // Without a note there is nothing to do, even if there is no driver.
+    // Return early if no old value is saved, so that a missing driver causes no error message.
     if !fs::metadata(paths::run().join(NOTE)).is_ok_and(|note| note.len() > 0) {
         return;
     }

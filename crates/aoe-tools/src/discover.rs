@@ -25,10 +25,10 @@ them.
   --version       print the version
 ";
 
-/// When no new target has answered for this long, all have answered.
+/// The default of `--timeout`: the search ends when no new target has answered for this long.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// The options for looking without the driver.
+/// The options of a search for targets that does not use the kernel's driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Raw {
     /// The interfaces to use.
@@ -66,7 +66,7 @@ fn starts_with(argument: &OsStr, beginning: &str) -> bool {
     argument.as_encoded_bytes().starts_with(beginning.as_bytes())
 }
 
-/// Runs the program. Without --interface it ignores its arguments, like the original, but refuses a mistyped option.
+/// Runs the program. Without --interface it ignores its arguments, as aoetools does, but refuses a mistyped option.
 ///
 /// # Errors
 /// The driver refuses the command, or an interface fails.

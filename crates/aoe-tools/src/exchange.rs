@@ -18,11 +18,11 @@ use nines_sys::poll::poll_until;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags};
 
-/// Set in the tags of user tools.
+/// Bit 31, which user tools set in their tags, so that the kernel's driver ignores the answers.
 pub const USER_TAG: u32 = 1 << 31;
 /// The size of the receive buffer. All targets of a network may answer at the same time.
 const BUFFER: usize = 4 << 20;
-/// How long programs that look at many targets wait for an answer before they send a query again.
+/// The retransmit timeout of the programs that query many targets.
 pub const PATIENCE: Duration = Duration::from_millis(300);
 /// How long [`ask`] waits for an answer before it sends the question again.
 const RETRY: Duration = Duration::from_secs(1);
@@ -32,7 +32,7 @@ const RETRY: Duration = Duration::from_secs(1);
 pub struct Port {
     /// The interface's name.
     pub name: String,
-    /// Its index, address and MTU.
+    /// The interface's index, Ethernet address and MTU.
     pub link: Link,
     socket: PacketSocket,
 }
@@ -51,16 +51,16 @@ pub struct Path {
 /// A received answer.
 #[derive(Debug, Clone)]
 pub struct Answer {
-    /// The index of the port that received it.
+    /// The index of the port that received the answer.
     pub port: usize,
-    /// Its header.
+    /// The AoE header of the answer.
     pub header: Header,
     /// The whole frame with Ethernet's padding.
     pub frame: Vec<u8>,
 }
 
 impl Answer {
-    /// The path on which it came.
+    /// The path on which the answer arrived.
     #[must_use]
     pub fn path(&self) -> Path {
         Path { address: self.header.address, port: self.port, mac: self.header.source }
@@ -120,13 +120,13 @@ impl Port {
         Ok(Self { name: name.to_owned(), link, socket })
     }
 
-    /// Its Ethernet address.
+    /// The Ethernet address of the interface.
     #[must_use]
     pub fn mac(&self) -> Mac {
         Mac(self.link.address)
     }
 
-    /// Sends the question, padded to the shortest frame.
+    /// Sends a request, padded to the minimum length of an Ethernet frame.
     ///
     /// # Errors
     /// As send(2).
@@ -136,9 +136,9 @@ impl Port {
 
     fn receive(&self, buffer: &mut [u8]) -> io::Result<Option<usize>> {
         match self.socket.receive(buffer) {
-            // An answer fits into the buffer, so a longer frame is ignored.
+            // Every valid answer fits into the buffer, so a longer frame is ignored.
             Ok(length) => Ok((length <= buffer.len()).then_some(length)),
-            // ENETDOWN comes once after the interface went down. Then nothing comes until it is up again.
+            // ENETDOWN is reported once when the interface goes down. Frames arrive again when it is back up.
             Err(error) if matches!(errno(&error), Errno::EAGAIN | Errno::EINTR | Errno::ENETDOWN) => Ok(None),
             Err(error) => Err(error),
         }
@@ -190,8 +190,8 @@ pub fn wait(ports: &[Port], until: Instant) -> anyhow::Result<Option<Answer>> {
     }
 }
 
-/// Sends a question, and sends it again every second if `repeat` is set. Passes the answers to `take` until that
-/// returns something. Returns `None` at `deadline`.
+/// Sends a request, and retransmits it every second if `repeat` is set. Passes each answer to `take` until `take`
+/// returns `Some`. Returns `None` at `deadline`.
 ///
 /// # Errors
 /// The port failed, or `take` did. If the question cannot be sent, the error begins with `what`.

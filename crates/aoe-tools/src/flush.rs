@@ -1,4 +1,4 @@
-//! aoe-flush: makes the driver forget devices that are down, or named ones, or give up dead ones.
+//! aoe-flush: makes the driver forget devices that are down or are named, or fail devices whose targets are dead.
 
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -82,7 +82,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     Ok(exit)
 }
 
-/// All devices of the driver. If one of `names` is not among them, prints that and returns `None`.
+/// Returns all devices of the driver. If one of `names` is not among them, prints an error and returns `None`.
 fn known(names: &[OsString]) -> anyhow::Result<Option<Vec<Device>>> {
     let devices = sysfs::devices(&paths::sysfs()).map_err(|error| anyhow::Error::msg(error.to_string()));
     let devices = devices.context("sysfs")?;

@@ -32,7 +32,7 @@ use std::process::ExitCode;
 use nines_cli::{Exit, did_you_mean, report};
 
 /// Returns `original` if this process was called by that name, through a link, and `usual` otherwise. Under its
-/// original name a program behaves exactly like the one of aoetools.
+/// original name a program behaves exactly like the aoetools version.
 #[must_use]
 pub fn called(usual: &'static str, original: &'static str) -> &'static str {
     let name = std::env::args_os().next().map(std::path::PathBuf::from);
@@ -40,8 +40,8 @@ pub fn called(usual: &'static str, original: &'static str) -> &'static str {
     if name == Some(OsStr::new(original)) { original } else { usual }
 }
 
-/// Runs a program. Handles `--help`, `help` and `--version` if one of them is the only argument. After an error the exit
-/// status is 1, as in the originals.
+/// Runs a program. Handles `--help`, `help` and `--version` if one of them is the only argument. After an error the
+/// exit status is 1, as in aoetools.
 pub fn main(name: &'static str, help: &str, run: impl FnOnce(&[OsString]) -> anyhow::Result<Exit>) -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     nines_cli::run(name, || {

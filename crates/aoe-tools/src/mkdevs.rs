@@ -146,7 +146,7 @@ fn node(path: &Path, kind: SFlag, mode: u32, minor: u64) -> anyhow::Result<()> {
         Ok(()) | Err(Errno::ENOENT) => mknod(path, kind, mode, makedev(MAJOR, minor)),
         Err(error) => Err(error),
     };
-    // The umask may have removed some of the bits.
+    // Set the mode again, because mknod(2) has applied the umask.
     let moded =
         made.and_then(|()| fchmodat(nix::fcntl::AT_FDCWD, path, mode, nix::sys::stat::FchmodatFlags::FollowSymlink));
     moded.map_err(|error| anyhow::anyhow!("{}: {}", path.display(), error.desc()))

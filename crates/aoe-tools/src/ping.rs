@@ -29,7 +29,7 @@ options taking arguments:
 other options: --help, --version
 ";
 
-/// Under this name, the program behaves exactly like the one of aoetools.
+/// The program's name in aoetools. When called by this name, it behaves exactly like the aoetools version.
 pub const ORIGINAL: &str = "aoeping";
 /// Bytes on a line of a hex dump.
 const COLUMNS: usize = 16;
@@ -125,7 +125,7 @@ pub fn run(program: &str, arguments: &[OsString]) -> anyhow::Result<Exit> {
 }
 
 fn usage(program: &str) -> io::Result<()> {
-    // `aoeping` of aoetools does not print the last line.
+    // Leave out the last line of the help, because `aoeping` of aoetools does not print it.
     let (lines, _) = HELP.trim_end().rsplit_once('\n').unwrap_or((HELP, ""));
     writeln!(io::stderr(), "{}", lines.replacen("aoe-ping", program, 1))
 }
@@ -263,7 +263,7 @@ fn is_config(answer: &Answer) -> bool {
     Config::parse(answer.argument()).is_ok()
 }
 
-/// Whether this is a disk's answer with at least `due` bytes of data. An answer with an error may have less.
+/// Whether the answer is an ATA answer with at least `due` bytes of data. An ATA error may have less data.
 fn is_disk(answer: &Answer, due: usize) -> bool {
     Registers::parse(answer.argument())
         .is_ok_and(|(registers, data)| data.len() >= due || registers.command_status & status::ERROR != 0)
@@ -276,7 +276,7 @@ fn disk_answer(answer: &Answer) -> Option<(Registers, &[u8; SECTOR])> {
     Some((registers, data.first_chunk::<SECTOR>()?)).filter(|_| fine)
 }
 
-/// Reads one sector from stdin. The rest of a shorter input is zeroes.
+/// Reads one sector from stdin. If the input is shorter, the rest of the sector stays zero.
 fn fill(sector: &mut [u8; SECTOR]) -> anyhow::Result<()> {
     let mut data = Vec::new();
     let read = io::stdin().lock().take(SECTOR as u64).read_to_end(&mut data);

@@ -1,16 +1,16 @@
-//! The driver's estimate of a device's round trip time. It decides when the driver sends a lost frame again.
+//! The driver's estimate of a device's round trip time, from which it computes its retransmit timeout.
 
 use std::fs;
 use std::time::Duration;
 
 use aoe_driver::paths;
 
-/// The smoothed mean and deviation in debugfs.
+/// The smoothed mean and deviation of the round trip time, as debugfs shows them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RoundTrip {
     /// The mean time until an answer.
     pub mean: Duration,
-    /// The mean deviation from it.
+    /// The mean deviation of the round trip time.
     pub deviation: Duration,
 }
 
@@ -29,7 +29,7 @@ impl RoundTrip {
         Some(Self { mean: number("rttavg:")?, deviation: number("rttdev:")? })
     }
 
-    /// How long the driver waits before it sends a frame again.
+    /// The driver's retransmit timeout: how long it waits for an answer before it sends a frame again.
     #[must_use]
     pub fn patience(&self) -> Duration {
         self.mean.saturating_mul(2).saturating_add(self.deviation.saturating_mul(8))

@@ -150,7 +150,7 @@ fn carried(ports: &[Port], survey: &Survey) -> anyhow::Result<BTreeMap<Path, u8>
                     let Ok((registers, data)) = Registers::parse(answer.argument()) else { return };
                     let fine = answer.refusal().is_none() && registers.command_status & status::ERROR == 0;
                     let due = if reads(&path, sectors) { usize::from(sectors) * SECTOR } else { SECTOR };
-                    // If the disk refuses the read, a frame of this size has still reached it.
+                    // An error answer counts too: it shows that a frame of this size has reached the target.
                     if !fine || data.len() >= due {
                         carried.insert(path, sectors);
                         // A path that carries this frame also carries smaller ones.
@@ -169,14 +169,14 @@ fn tag(batch: usize, at: usize, sectors: u8) -> u32 {
     USER_TAG | which << 8 | u32::from(sectors)
 }
 
-/// How many sectors the probe with this tag has.
+/// Extracts the probe's number of sectors from its tag.
 fn size(tag: u32) -> u8 {
     let [_, _, _, sectors] = tag.to_be_bytes();
     sectors
 }
 
-/// A probe with this many sectors of zeroes. With `read`, it asks for as many sectors; otherwise it is IDENTIFY DEVICE,
-/// which every disk answers.
+/// Builds a probe that is padded with `sectors` sectors of zeroes. With `read`, it reads the same number of sectors;
+/// otherwise it is IDENTIFY DEVICE, which every disk answers.
 fn probe(sectors: u8, read: bool) -> Vec<u8> {
     let registers = if read {
         Registers { flags: flag::EXTENDED, feature_error: 0, count: sectors, command_status: op::READ_EXT, lba: [0; 6] }

@@ -8,7 +8,7 @@ use nix::sys::signal::{SigSet, SigmaskHow, Signal, pthread_sigmask, raise};
 use nix::sys::signalfd::SignalFd;
 use std::os::fd::AsFd;
 
-/// Holds back the signals that end a program.
+/// Blocks the termination signals, and receives them through a signalfd.
 #[derive(Debug)]
 pub struct Signals(SignalFd);
 
@@ -30,12 +30,12 @@ impl Signals {
         Signal::try_from(i32::try_from(info.ssi_signo).ok()?).ok()
     }
 
-    /// Waits up to `patience` for a signal.
+    /// Waits for a signal. `patience` is the timeout.
     #[must_use]
     pub fn wait(&self, patience: Duration) -> Option<Signal> {
         let mut polled = [PollFd::new(self.0.as_fd(), PollFlags::POLLIN)];
         let patience = PollTimeout::try_from(patience).unwrap_or(PollTimeout::MAX);
-        // If this is interrupted, the caller waits again.
+        // Ignore errors: if the poll is interrupted, the caller waits again.
         let _ = poll(&mut polled, patience);
         self.take()
     }
@@ -50,7 +50,7 @@ impl AsFd for Signals {
 /// Ends the process by the signal, as if it had not been blocked. Returns only if the signal is ignored.
 pub fn end_by(signal: Signal) {
     let one: SigSet = [signal].into_iter().collect();
-    // The signal stays pending until it is unblocked.
+    // The raised signal stays pending while it is blocked. Unblocking it ends the process.
     let _ = raise(signal);
     let _ = pthread_sigmask(SigmaskHow::SIG_UNBLOCK, Some(&one), None);
 }

@@ -86,7 +86,7 @@ impl Smart {
         self.data == Data::In
     }
 
-    /// Whether the command can be sent again. A repeated self-test would start from the beginning.
+    /// Whether the command may be retransmitted. A self-test may not, because it would restart from the beginning.
     #[must_use]
     pub fn may_be_repeated(&self) -> bool {
         self.feature != 0xd4

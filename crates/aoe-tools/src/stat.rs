@@ -107,7 +107,7 @@ fn grep(expression: &OsStr, text: &str) -> anyhow::Result<Exit> {
     let mut grep = Command::new("grep");
     grep.arg("-e").arg(expression).stdin(Stdio::piped());
     let mut child = grep.spawn().context("grep")?;
-    // This fails if grep has ended. Its status tells why.
+    // The write fails if grep has exited early. Its exit status then reports the problem.
     let _ = child.stdin.take().map(|mut stdin| stdin.write_all(text.as_bytes()));
     let status = child.wait().context("grep")?;
     Ok(Exit::Code(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(2)))

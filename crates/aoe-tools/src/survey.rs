@@ -12,9 +12,9 @@ use nines_proto::mac::Mac;
 
 use crate::exchange::{self, PATIENCE, Path, Port, Question, USER_TAG};
 
-/// How often a request is sent before a target counts as silent.
+/// How many times a request is sent before a target counts as silent.
 const TRIES: u32 = 4;
-/// The most paths that are stored. No network has as many, but a faulty target may send any number of addresses.
+/// The limit on stored paths. No real network has this many, but a faulty target may send any number of addresses.
 const MOST: usize = 1 << 14;
 
 /// The answer to a config query.
@@ -24,9 +24,9 @@ pub struct Seen {
     pub buffers: u16,
     /// How many sectors the target accepts in one message.
     pub sectors: u8,
-    /// Its config string.
+    /// The config string of the target.
     pub string: Vec<u8>,
-    /// The identity of its disk, after [`Survey::identify`].
+    /// The identity of the target's disk. It is `None` until [`Survey::identify`] has read it.
     pub disk: Option<Identified>,
 }
 
@@ -41,13 +41,13 @@ impl Seen {
 /// The targets that answered.
 #[derive(Debug, Default)]
 pub struct Survey {
-    /// Sorted by address, interface and Ethernet address.
+    /// The answer on each path, sorted by AoE address, interface and Ethernet address.
     pub paths: BTreeMap<Path, Seen>,
     /// The indexes of interfaces that could not send, with the reason.
     pub mute: BTreeMap<usize, String>,
 }
 
-/// Queries all targets on these interfaces, until no new one has answered for `quiet`.
+/// Queries all targets on these interfaces. Ends when no new target has answered for the time `quiet`.
 ///
 /// # Errors
 /// An interface failed.
@@ -86,7 +86,7 @@ pub fn everybody(ports: &[Port], quiet: Duration) -> anyhow::Result<Survey> {
             if survey.paths.len() < MOST && !survey.paths.contains_key(&path) {
                 let seen = Seen {
                     buffers: config.buffers,
-                    // AoEr11 §3.2: 0 means 2, for targets that are older than this field.
+                    // The AoE specification (revision 11, §3.2) defines 0 as 2 sectors, for old targets.
                     sectors: if config.sectors == 0 { 2 } else { config.sectors },
                     string: config.string.to_vec(),
                     disk: None,

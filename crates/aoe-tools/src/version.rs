@@ -17,7 +17,7 @@ versions of the installed and of the running aoe driver.
   --version  print the version
 ";
 
-/// The version of aoetools with the same commands, output and exit statuses.
+/// The version of aoetools whose commands, output and exit statuses these programs match.
 const AOETOOLS: &str = "36";
 
 /// Runs the program.
@@ -42,7 +42,7 @@ pub fn run(_: &[OsString]) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// The version of the driver on disk, from modinfo(8): the one in its parameter `version`, or the module's own.
+/// The version of the installed driver, from modinfo(8): from its parameter `version`, or else the module's version.
 fn installed() -> Option<String> {
     let output = Command::new("modinfo").arg("aoe").stdin(Stdio::null()).stderr(Stdio::null()).output().ok()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();

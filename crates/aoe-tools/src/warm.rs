@@ -40,17 +40,17 @@ milliseconds.
   --version        print the version
 ";
 
-/// An estimate of the round trip time is small if it is below this.
+/// The driver's estimate counts as small if the retransmit timeout that results from it is below this.
 const SMALL: Duration = Duration::from_millis(50);
-/// On a slow network, an estimate is also small if it is below this many times the duration of a read.
+/// On a slow network, the retransmit timeout also counts as small if it is below `FACTOR` times the duration of a read.
 const FACTOR: u32 = 10;
-/// An estimate above this means that the driver has forgotten the measured one.
+/// A retransmit timeout above this means that the driver has reset its estimate of the round trip time.
 const FORGOTTEN: Duration = Duration::from_secs(1);
-/// The most reads of a burst. The estimate needs about 1,500 reads to fall from 15 seconds to 50 milliseconds.
+/// The limit on reads in one burst. The estimate needs about 1,500 reads to fall from 15 seconds to 50 milliseconds.
 const BURST: usize = 3000;
 /// The smallest possible read: one sector.
 const SIZE: usize = 512;
-/// Time between two messages about a device that is up and fails.
+/// The shortest time between two log messages about a device that is up but whose reads fail.
 const QUIET: Duration = Duration::from_secs(600);
 /// The most devices that one process keeps open.
 const MOST: usize = 256;
@@ -96,7 +96,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     loop {
         let mut polled =
             [PollFd::new(signals.as_fd(), PollFlags::POLLIN), PollFd::new(results.as_fd(), PollFlags::POLLIN)];
-        // After all threads have reported, the pipe is closed and always readable.
+        // Stop polling the pipe after all threads have reported: it is closed then, and so always readable.
         let polled = if left == 0 { &mut polled[..1] } else { &mut polled[..] };
         match poll(polled, PollTimeout::NONE) {
             Ok(_) | Err(Errno::EINTR) => {}
@@ -111,7 +111,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
         }
         let mut states = [0; MOST];
         let count = results.read(&mut states).map_err(|error| anyhow::anyhow!("pipe: {error}"))?;
-        // 0 means that no thread is left that could report.
+        // A count of 0 is end of file: no thread is left that could report.
         left = if count == 0 { 0 } else { left.saturating_sub(count) };
         warm += states[..count].iter().filter(|state| **state == WARM).count();
         if left == 0 {
@@ -172,7 +172,7 @@ impl Warmer {
         }
     }
 
-    /// Opens the device, and reads it until a read fails. The old file in `held` is closed only after the new open.
+    /// Opens the device, and reads it until a read fails. The old file in `held` stays open until the new one is open.
     fn keep_open(&mut self, held: &mut Option<File>) -> anyhow::Result<()> {
         let path = paths::etherd().join(&self.name);
         let mut options = OpenOptions::new();
@@ -218,7 +218,7 @@ impl Warmer {
             let (mean, patience) = (estimate.mean.as_micros(), estimate.patience().as_micros().div_ceil(1000));
             log(format_args!("{}: round trip {mean} us, a lost frame is sent again after {patience} ms", self.name));
         }
-        // Without debugfs the estimate is unknown, but this many reads make it small.
+        // Without debugfs the estimate cannot be read. Assume that it is small after `BURST` reads.
         self.report(if estimate.is_none_or(|estimate| estimate.patience() < FORGOTTEN) { WARM } else { COLD });
         Ok(())
     }

@@ -22,7 +22,7 @@ pub enum Goal {
 /// The next step towards a [`Goal`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// The list is as it should be.
+    /// The mask list already meets the goal.
     Done,
     /// Send these directives in one message.
     Edit(Vec<Directive>),

@@ -13,7 +13,7 @@ use nines_proto::mac::Mac;
 use super::goal::{Goal, Step};
 use super::work::State;
 
-/// Any firmware version that is not vblade's: aoe-vblade needs no special edits.
+/// The firmware version that is assumed for local targets. It is not vblade's, as aoe-vblade needs no workaround.
 const FIRMWARE: u16 = 0;
 
 /// An export of this host, and the control socket of its target.

@@ -32,7 +32,7 @@ use work::{Editor, State};
 
 /// How long `list` waits for answers.
 const LIST_TIME: Duration = Duration::from_secs(1);
-/// The exit status of `status` if no target serves the host. Every failure has the status 1.
+/// The exit status of the action `status` if no target serves the host. Failures have the exit status 1.
 const STATUS_OFF: u8 = 2;
 
 /// Runs the program. It uses the exit statuses of fence agents, so 2 means "off" and not "error".
@@ -43,7 +43,7 @@ pub fn main() -> ExitCode {
     let arguments = nines_cli::as_help(&arguments).unwrap_or(arguments);
     let done = options::read(&arguments, io::stdin().lock()).and_then(|options| run(&options));
     done.unwrap_or_else(|error| match error.downcast_ref::<clap::Error>() {
-        // The caller of a fence agent takes 1 for a failure, and 2 for "off".
+        // Exit with 1 after a usage error, not with clap's 2: the caller of a fence agent reads 2 as "off".
         Some(usage) if nines_cli::print(usage) == ExitCode::SUCCESS => ExitCode::SUCCESS,
         Some(_) => ExitCode::FAILURE,
         None => {
@@ -119,7 +119,7 @@ fn targets(options: &Options, ports: &[Port]) -> Vec<(usize, Address)> {
     targets
 }
 
-/// Prints the result and returns the exit status. `failures` has the problems from before the lists were read.
+/// Prints the result and returns the exit status. `failures` has the errors of interfaces that could not be opened.
 fn report(
     options: &Options,
     editor: &Editor<'_>,

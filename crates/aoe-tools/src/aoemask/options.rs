@@ -10,7 +10,7 @@ use nines_proto::mac::Mac;
 
 /// The longest accepted input, in bytes.
 const MAX_INPUT: u64 = 64 << 10;
-/// The most targets, interfaces or addresses.
+/// The limit on the number of targets, of interfaces, and of addresses in the options.
 const MAX_ITEMS: usize = 256;
 const DEFAULT_TIMEOUT: u64 = 10;
 const MAX_SECONDS: u64 = 3600;
@@ -59,7 +59,7 @@ pub enum Action {
     Validate,
 }
 
-/// A target. Without an interface it is expected at all interfaces.
+/// A target named in the option `plug`. If no interface is given, the target must answer on all interfaces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plug {
     pub address: Address,
@@ -96,8 +96,8 @@ pub fn read(arguments: &[std::ffi::OsString], input: impl Read) -> anyhow::Resul
 }
 
 impl Raw {
-    /// If a name occurs several times, the last line counts. Unknown names are ignored, because a cluster also sends
-    /// options for itself.
+    /// Parses `name=value` lines. If a name occurs several times, the last line counts. Unknown names are ignored,
+    /// because cluster software also passes options that are not meant for the agent.
     fn from_lines(text: &str) -> Self {
         let mut raw = Self::default();
         for line in text.lines().map(str::trim).filter(|line| !line.starts_with('#')) {
@@ -153,7 +153,7 @@ impl Raw {
 }
 
 impl Options {
-    /// Checks that all options for the action are there.
+    /// Checks that the options which the action needs are present.
     fn require_all(self) -> anyhow::Result<Self> {
         let Self { action, interfaces, plugs, victims, .. } = &self;
         if *action == Action::Metadata {

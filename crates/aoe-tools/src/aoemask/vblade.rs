@@ -23,7 +23,7 @@
 use nines_proto::aoe::mask::{Directive, Verb};
 use nines_proto::mac::Mac;
 
-/// The address in entries that vblade counts but has never written. No host has it.
+/// The content of entries that vblade counts in its list but has never written. No host has this address.
 pub const NOBODY: Mac = Mac([0; 6]);
 
 /// Whether a host can have this address: it is neither a group address nor [`NOBODY`].
@@ -101,7 +101,7 @@ pub fn plan(list: &[Mac], remove: &[Mac], add: &[Mac]) -> Option<Vec<Directive>>
         }
         let first = list.places[0];
         let whole = list.length >= 12 && list.length.is_multiple_of(6);
-        // A delete makes the list shorter, so its last entry is lost.
+        // A delete also drops the last entry of the list, so check that this entry is not needed.
         let last = list.places[list.length.saturating_sub(1)];
         let harmless = !wanted.contains(&last) || list.entries()[..list.length - 1].contains(&last);
         if remove.contains(&first) && whole && harmless {

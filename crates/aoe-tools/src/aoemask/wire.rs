@@ -14,7 +14,7 @@ use crate::exchange::{self, Answer, Port, Question};
 /// An answer of a target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reply {
-    /// The index of the port that received it.
+    /// The index of the port that received the answer.
     pub port: usize,
     /// The Ethernet address of the sender.
     pub server: Mac,
@@ -36,14 +36,14 @@ pub enum Content {
 /// Opens an interface that is up.
 ///
 /// # Errors
-/// As [`Port::open`], or it is down.
+/// As [`Port::open`], or the interface is down.
 pub fn open(name: &str) -> anyhow::Result<Port> {
     let port = Port::open(name).map_err(|error| anyhow!("interface {error:#}"))?;
     ensure!(port.link.running, "interface {name}: network is down");
     Ok(port)
 }
 
-/// Sends a mask message: a question for the list if `edit` is empty, otherwise an edit.
+/// Sends a mask message. If `edit` is empty, it reads the mask list; otherwise it edits the list.
 ///
 /// # Errors
 /// As send(2).

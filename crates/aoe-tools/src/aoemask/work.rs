@@ -1,9 +1,9 @@
-//! Edits the mask lists of targets over the network: read a list, edit it, and read it again, until every list is
-//! as it should be or the time is up.
+//! Edits the mask lists of targets over the network: reads a list, edits it, and reads it again, until every list meets
+//! the goal or the timeout expires.
 //!
-//! Several servers can answer for one shelf and slot at one interface. Each of them is edited. If none answers, the
-//! operation fails. Only a list that was read after the last edit is believed: the answer to an edit can be lost, and
-//! an answer that arrives can belong to an earlier edit.
+//! Several servers can answer for one shelf and slot on one interface. The list of each is edited. If none answers, the
+//! operation fails. Only a list that was read after the last edit is trusted: the answer to an edit can be lost, and an
+//! answer that arrives can belong to an earlier edit.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -16,13 +16,13 @@ use super::goal::{Goal, Step};
 use super::wire::{Content, Reply, ask_config, receive, send_mask};
 use crate::exchange::{Port, USER_TAG};
 
-/// A question is sent again if there is no answer after this time.
+/// A request is retransmitted if there is no answer after this time.
 const RETRY: Duration = Duration::from_millis(200);
 /// The search lasts at least this long, because a second server may answer for the same shelf and slot.
 const MIN_SEARCH: Duration = Duration::from_millis(200);
 /// If a list is still wrong after this many edits, the server is assumed to ignore edits.
 const MAX_EDITS: u32 = 8;
-/// The most servers that are remembered for one shelf and slot. More can only be an attack.
+/// The limit on servers that are remembered for one shelf and slot. More answers than this must be forged.
 const MAX_SERVERS: usize = 16;
 
 /// A shelf and slot at an interface.
@@ -30,7 +30,7 @@ const MAX_SERVERS: usize = 16;
 pub struct Target {
     pub port: usize,
     pub address: Address,
-    /// The servers that answered for it.
+    /// The servers that answered for this shelf and slot.
     pub servers: Vec<Server>,
 }
 
@@ -39,7 +39,7 @@ pub struct Server {
     pub mac: Mac,
     pub state: State,
     firmware: Option<u16>,
-    /// The tag of the last question for the list. An answer with another tag is too old.
+    /// The tag of the last request to read the mask list. An answer with another tag is stale.
     tag: u32,
     asked: Instant,
     edits: u32,
@@ -50,13 +50,13 @@ pub struct Server {
 pub enum State {
     /// Not finished. Contains the reason of the last refusal, if there was one.
     Pending(String),
-    /// The list is as it should be.
+    /// The mask list meets the goal. Contains the list.
     Done(Vec<Mac>),
-    /// The list cannot be brought to the goal.
+    /// The goal cannot be reached. Contains the reason.
     Failed(String),
 }
 
-/// The mask lists of all targets on the network.
+/// Edits the mask lists of all targets that are reached over the network.
 #[derive(Debug)]
 pub struct Editor<'a> {
     pub ports: &'a [Port],
@@ -78,7 +78,7 @@ impl<'a> Editor<'a> {
         Self { ports, targets: targets.iter().map(target).collect(), goal, verbose, first_tag, last_tag: first_tag }
     }
 
-    /// Works until every server is done or has failed, but not longer than `until`.
+    /// Edits the lists until every server is done or has failed, or until the deadline `until`.
     ///
     /// # Errors
     /// An interface fails.
@@ -111,7 +111,7 @@ impl<'a> Editor<'a> {
         self.last_tag
     }
 
-    /// Broadcasts a question for each target. Every server of the target answers it.
+    /// Broadcasts a config query for each target, to find all servers that answer for its shelf and slot.
     fn search(&mut self) -> io::Result<()> {
         for at in 0..self.targets.len() {
             let tag = self.next_tag();
@@ -192,7 +192,7 @@ impl<'a> Editor<'a> {
                 let (mac, address, port) = (server.mac, *address, *port);
                 let tag = self.next_tag();
                 send_mask(&self.ports[port], mac, address, &edit, tag)?;
-                // The server handles frames in order, so this answer shows the edited list.
+                // Read the list again at once. The server handles frames in order, so the answer includes the edit.
                 return self.ask_list(target, at);
             }
         }

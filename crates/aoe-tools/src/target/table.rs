@@ -31,7 +31,7 @@ pub(super) fn text(reports: &[Report]) -> String {
         let mut rows = vec![CLIENTS.map(str::to_owned).to_vec()];
         for export in exports {
             rows.push(row(&export.export, &export.all));
-            // With a single client its line would repeat the sum.
+            // Leave out the line of a client that would only repeat the export's total.
             if export.clients.len() > 1 || export.clients.iter().any(|client| client.client != export.all.client) {
                 rows.extend(export.clients.iter().map(|client| row("", client)));
             }
