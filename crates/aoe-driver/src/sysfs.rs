@@ -11,21 +11,21 @@ use crate::paths;
 /// One device. A field is `None` if sysfs does not have it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Device {
-    /// `e1.0`
+    /// The device's name, such as `e1.0`.
     pub name: String,
     /// Minor number, as text.
     pub minor: Option<String>,
     /// Size in 512-byte sectors.
     pub sectors: Option<u64>,
-    /// Local interfaces that reach it, separated by commas.
+    /// The local interfaces that reach the device, separated by commas.
     pub netif: Option<String>,
     /// Bytes of data in a frame.
     pub payload: Option<String>,
-    /// `up`, `down`, ...
+    /// The driver's state of the device, such as `up` or `down`.
     pub state: Option<String>,
 }
 
-/// The AoE devices in a sysfs, unsorted.
+/// The AoE devices in the sysfs that is mounted at `sysfs`, unsorted.
 ///
 /// # Errors
 /// The directory `block` cannot be read.
@@ -98,7 +98,7 @@ pub fn is_up(name: &str) -> bool {
     state(name).starts_with("up")
 }
 
-/// The number of requests of a device.
+/// The request counters of a device.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Load {
     /// Requests that the driver has not finished.
@@ -107,7 +107,7 @@ pub struct Load {
     pub ended: u64,
 }
 
-/// The present load of a device; zero if sysfs does not have it.
+/// Reads the request counters of a device. They are zero if sysfs does not have them.
 #[must_use]
 pub fn load(name: &str) -> Load {
     let numbers = |file: &str| -> Vec<u64> {
