@@ -1,5 +1,5 @@
-//! Runs a program with a limit on its time and its output, and ends it with everything it started. For programs that
-//! may hang and must leave nothing behind, such as fence agents.
+//! Runs a program with a timeout and a limit on its output, and kills it together with all processes that it started.
+//! This is for programs that may hang and must leave no process behind, such as fence agents.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -18,15 +18,15 @@ use crate::group::Group;
 use crate::poll::poll_until;
 use crate::proc::{die_with_parent, environment, kill_process, open_process, schedule_ordinarily};
 
-/// How many bytes are kept from the end of each stream, where a program writes why it fails.
+/// How many bytes are kept from the end of each output stream. A program usually prints its error message last.
 const TAIL: usize = 4 << 10;
-/// The longest last line that is returned, in characters.
+/// The length limit for the result of `last_line`, in characters.
 const MAX_LINE: usize = 200;
 /// How many bytes of each stream are read after the process has ended. It is limited, because a process
 /// that the program started may go on writing.
 const REST: usize = 1 << 20;
-/// How long to wait for a killed process. If the kernel cannot end it yet, another thread waits for it, so
-/// that the caller can go on.
+/// How long to wait for a killed process. If it has not exited by then, a background thread reaps it, so that the
+/// caller does not block.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// This variable is in the environment of everything that the program starts. It shows which processes belong to the
 /// program, even if they have left its process group.
@@ -35,18 +35,18 @@ const MARK: &str = "NINES_CALL";
 /// A pipe to the program, and what is still to be written to it.
 type Input = (ChildStdin, Vec<u8>);
 
-/// Runs the command, and returns its exit status and the first `most` bytes of its standard output. `None`: it had not
-/// ended after `limit`, and was killed.
+/// Runs the command, and returns its exit status and the first `most` bytes of its standard output. `None`: the command
+/// was still running after `limit`, and was killed.
 ///
 /// # Errors
-/// It cannot be started or watched.
+/// The command cannot be started, or waiting for it fails.
 pub fn output(command: &mut Command, most: usize, limit: Duration) -> io::Result<Option<(ExitStatus, Vec<u8>)>> {
     let mut running = Running::start(command.stdin(Stdio::null()).stdout(Stdio::piped()), Vec::new(), most)?;
     let status = running.wait(Instant::now() + limit)?;
     Ok(status.map(|status| (status, running.into_output().0)))
 }
 
-/// A started program. Dropping it kills it.
+/// A running program. Dropping this value kills the program.
 #[derive(Debug)]
 pub struct Running {
     /// `None` after the process was reaped.
@@ -72,7 +72,7 @@ impl Running {
             (group.leader.stdin.take(), group.leader.stdout.take(), group.leader.stderr.take());
         let streams = [Stream::new(stdout.map(OwnedFd::from), most), Stream::new(stderr.map(OwnedFd::from), 0)];
         let running = Self { group: Some(group), mark, input: stdin.map(|stdin| (stdin, input)), streams };
-        // If this fails, the program is killed.
+        // If this fails, `running` is dropped, which kills the program.
         running.never_wait_for_pipes()?;
         Ok(running)
     }
@@ -167,7 +167,7 @@ impl Running {
         errors.last_line().or_else(|| output.last_line()).unwrap_or_default()
     }
 
-    /// The standard output that was kept, and whether there was more.
+    /// Returns the kept part of the standard output, and whether the output was truncated.
     #[must_use]
     pub fn into_output(mut self) -> (Vec<u8>, bool) {
         let output = &mut self.streams[0];
@@ -185,7 +185,7 @@ fn reaped() -> io::Error {
     io::Error::other("it was reaped before")
 }
 
-/// A text that no other call on this host has.
+/// A value for the variable `MARK` that is unique on this host: the process id and a counter.
 fn mark() -> String {
     static CALLS: AtomicU64 = AtomicU64::new(0);
     format!("{}.{}", id(), CALLS.fetch_add(1, Ordering::Relaxed))
@@ -216,15 +216,15 @@ fn kill_marked(mark: &str) {
     }
 }
 
-/// One of the two output streams.
+/// The standard output or the standard error of the program.
 #[derive(Debug)]
 struct Stream {
-    /// `None` after its end, or if it is no pipe.
+    /// The read end of the pipe. `None` after end of file, or if the stream is not a pipe.
     fd: Option<OwnedFd>,
-    /// Its first bytes, `head_limit` at most.
+    /// The first bytes of the stream, `head_limit` at most.
     head: Vec<u8>,
     head_limit: usize,
-    /// Its last bytes, [`TAIL`] at most.
+    /// The last bytes of the stream, [`TAIL`] at most.
     tail: VecDeque<u8>,
     length: usize,
 }
@@ -234,7 +234,7 @@ impl Stream {
         Self { fd, head: Vec::new(), head_limit, tail: VecDeque::new(), length: 0 }
     }
 
-    /// Reads what the pipe has, up to about `most` bytes.
+    /// Reads from the pipe without blocking, up to about `most` bytes.
     fn read(&mut self, most: usize) {
         let mut buffer = [0; 4096];
         let mut read = 0;

@@ -35,7 +35,7 @@ const NOFLUSH: u32 = 1 << 11;
 const HAS_ANSWER: u32 = 1 << 16;
 /// In a reply: the kernel has sent an event to udev.
 const UEVENT_GENERATED: u32 = 1 << 13;
-/// In the command for a list: include the uuids.
+/// A flag for the list command: include the uuids in the reply.
 const UUIDS: u32 = 1 << 14;
 
 #[derive(Clone, Copy)]
@@ -75,13 +75,13 @@ pub struct Info {
     pub minor: u32,
     pub name: String,
     pub uuid: String,
-    /// How often it is open, also by other device-mapper devices.
+    /// How many times the device is open, including opens by other device-mapper devices.
     pub open_count: u32,
     pub suspended: bool,
     pub read_only: bool,
-    /// It has a table that serves I/O.
+    /// The device has a live table, which serves I/O.
     pub live_table: bool,
-    /// It has a table that the next resume makes live.
+    /// The device has an inactive table, which the next resume makes live.
     pub inactive_table: bool,
     pub target_count: u32,
 }
@@ -92,7 +92,7 @@ pub struct Listed {
     pub major: u32,
     pub minor: u32,
     pub name: String,
-    /// `None` with kernels before 5.13, which do not return it.
+    /// The device's uuid. `None` with kernels before 5.13, which do not return it.
     pub uuid: Option<String>,
 }
 
@@ -105,7 +105,7 @@ pub struct Target {
     pub params: String,
 }
 
-/// A command's buffer. It consists of words, so that the kernel's structures are aligned.
+/// The buffer of an ioctl. It consists of `u64` words, so that the kernel's structures in it are aligned.
 struct Buffer(Vec<u64>);
 
 impl Buffer {
@@ -330,8 +330,8 @@ impl Control {
         self.announced(Command::Suspend, by, &Setup { event: event.0, ..Setup::default() })
     }
 
-    /// As [`Control::resume`], but for a running device: the kernel suspends it without freezing a file system, and
-    /// passes the requests that wait inside its targets to the new table. With `resume` those requests would fail.
+    /// Like [`Control::resume`], but for a running device: swaps the table without freezing a file system or flushing.
+    /// Requests that are queued inside the old targets go to the new table. With `resume` they would fail.
     ///
     /// # Errors
     /// There is no such device, or the table cannot be used.
@@ -365,7 +365,7 @@ impl Control {
         self.call(Command::Suspend, Some(by), &Setup { flags, ..Setup::default() })?.info()
     }
 
-    /// Suspends I/O, and does not wait for requests that a target has put aside, as a full thin pool does.
+    /// Suspends I/O without a flush: does not wait for requests that a target has queued, as a full thin pool does.
     ///
     /// # Errors
     /// There is no such device.
@@ -421,7 +421,7 @@ impl Control {
         Ok(targets)
     }
 
-    /// Sends a message to the first target of a device, or with `@` to the device itself. Returns the answer, if any.
+    /// Sends a message to the device's first target or, if it begins with `@`, to the device. Returns any answer.
     ///
     /// # Errors
     /// There is no such device, or the target does not know the message.
@@ -470,7 +470,7 @@ struct Setup<'a> {
     payload: &'a [u8],
 }
 
-/// Copies a name into its field, which must keep a final NUL.
+/// Copies a name into a field of the ioctl. Fails if the field has no room for the final NUL.
 fn put(field: &mut [u8], text: &str) -> io::Result<()> {
     if text.len() >= field.len() || text.contains('\0') {
         return Err(io::Error::new(

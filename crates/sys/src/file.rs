@@ -6,15 +6,15 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// Replaces the file at `path` with what `write` writes. After a crash it has either the whole old content or the whole
-/// new one. `mode` has the permissions of the new file, from which the umask removes some.
+/// Atomically replaces the file at `path` with the output of `write`. After a crash the file has either the whole old
+/// or the whole new content. `mode` gives the permissions of the new file, before the umask is applied.
 ///
 /// # Errors
 /// The file cannot be written. Then the old one is still there.
 pub fn replace(path: &Path, mode: u32, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    // The name begins with a dot, so that programs which read all files of the directory skip it. It contains the
-    // process id, because another process may replace the same file at the same time.
+    // The temporary file's name begins with a dot, so that programs which read the whole directory skip it. It contains
+    // the process id, because another process may replace the same file at the same time.
     let mut name = OsString::from(".");
     name.push(path.file_name().unwrap_or_default());
     name.push(format!(".{}", std::process::id()));
@@ -27,7 +27,7 @@ pub fn replace(path: &Path, mode: u32, write: impl FnOnce(&mut File) -> io::Resu
             File::open(directory)?.sync_all()
         });
     if replaced.is_err() {
-        // This fails if the file was never created, which does not matter.
+        // Remove the temporary file. Ignore an error, because the file may never have been created.
         let _ = fs::remove_file(&new);
     }
     replaced

@@ -13,8 +13,8 @@ const PAGE: usize = 4096;
 
 /// A fixed number of frames with the same size. The memory never grows, so it never moves.
 ///
-/// A frame that the kernel works on cannot be used: [`bytes`](Self::bytes) and [`bytes_mut`](Self::bytes_mut), the only
-/// ways to its content, check that.
+/// A frame must not be accessed while the kernel uses it for I/O. [`bytes`](Self::bytes) and
+/// [`bytes_mut`](Self::bytes_mut) check this, and they are the only ways to access a frame's content.
 #[derive(Debug)]
 pub struct Frames {
     memory: NonNull<u8>,
@@ -25,7 +25,7 @@ pub struct Frames {
     stride: usize,
     /// The length of a frame.
     length: usize,
-    /// For each frame, whether the kernel works on it.
+    /// For each frame, whether the kernel is using it for I/O.
     lent: Box<[bool]>,
 }
 
@@ -65,7 +65,7 @@ impl Frames {
     /// A frame's bytes.
     ///
     /// # Panics
-    /// There is no such frame, or the kernel works on it.
+    /// There is no such frame, or the kernel is using it for I/O.
     #[must_use]
     pub fn bytes(&self, frame: usize) -> &[u8] {
         let (address, length) = self.range(frame, 0..self.length);
@@ -74,10 +74,10 @@ impl Frames {
         unsafe { std::slice::from_raw_parts(address, length) }
     }
 
-    /// A frame's bytes, to change.
+    /// A frame's bytes, for writing.
     ///
     /// # Panics
-    /// There is no such frame, or the kernel works on it.
+    /// There is no such frame, or the kernel is using it for I/O.
     #[must_use]
     pub fn bytes_mut(&mut self, frame: usize) -> &mut [u8] {
         let (address, length) = self.range(frame, 0..self.length);
@@ -107,7 +107,7 @@ impl Frames {
         self.lent[frame] = false;
     }
 
-    /// The whole mapping, for registration with a ring.
+    /// The address and length of the whole mapping, to register it with io_uring.
     #[cfg(feature = "disk")]
     pub(crate) fn whole(&self) -> (*mut u8, usize) {
         (self.memory.as_ptr(), self.mapped.get())

@@ -29,7 +29,7 @@ impl Group {
         match open_process(leader.id()) {
             Ok(process) => Ok(Self { leader, process }),
             Err(error) => {
-                // A process that cannot be watched must not run.
+                // Without a pidfd the process cannot be watched, so kill it.
                 let _ = leader.kill();
                 let _ = leader.wait();
                 Err(error)
@@ -37,8 +37,8 @@ impl Group {
         }
     }
 
-    /// Sends a signal to every process of the group. Call it only before you wait for the program: afterwards the
-    /// group's number may belong to other processes.
+    /// Sends a signal to every process of the group. Call this only before the program is reaped: afterwards the kernel
+    /// may reuse the group's id.
     pub fn signal(&self, signal: Signal) {
         if let Ok(group) = i32::try_from(self.leader.id()) {
             // The only error, ESRCH, means that the group is empty.
@@ -47,7 +47,7 @@ impl Group {
     }
 }
 
-/// Readable when the program itself has ended.
+/// The descriptor is readable when the group's leader has exited.
 impl AsFd for Group {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.process.as_fd()

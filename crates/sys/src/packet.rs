@@ -1,7 +1,7 @@
 //! AF_PACKET sockets: whole Ethernet frames of one EtherType on one interface.
 //!
-//! A socket first receives nothing, then gets its filter, and only then is bound to the interface. So its queue never
-//! has a frame that the filter refuses. [`link`] reads the state of an interface, and reports changes.
+//! A socket is opened so that it receives nothing, then gets its filter, and only then is bound to the interface. So no
+//! unfiltered frame is ever queued. [`link`] reads the state of an interface, and reports changes.
 
 use std::cell::Cell;
 use std::io;
@@ -18,7 +18,7 @@ pub mod shared;
 /// The length of an Ethernet header: two addresses and the EtherType.
 pub const ETHERNET_HEADER: usize = 14;
 
-/// One instruction of a classic BPF filter over the frame, from the destination address on.
+/// One instruction of a classic BPF filter. Offsets count from the start of the Ethernet header.
 ///
 /// Jumps count the instructions to skip. The kernel checks the program when it is attached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,9 +29,9 @@ pub enum Instruction {
     Load16(u32),
     /// Load the packet type; compare it with [`OTHER_HOST`].
     LoadPacketType,
-    /// Jump over `yes` instructions when the loaded value is this one, over `no` otherwise.
+    /// `(value, yes, no)`: skip `yes` instructions if the loaded value equals `value`, and `no` otherwise.
     IfEqual(u32, u8, u8),
-    /// Jump over `yes` instructions when any of these bits is set, over `no` otherwise.
+    /// `(bits, yes, no)`: skip `yes` instructions if the loaded value has any of `bits` set, and `no` otherwise.
     IfAnyBit(u32, u8, u8),
     /// Accept the frame.
     Accept,
@@ -75,7 +75,7 @@ pub struct Statistics {
 pub struct PacketSocket {
     socket: Socket,
     ethertype: u16,
-    /// Its buffers have been set to more than the system's limit.
+    /// The buffer sizes were set with CAP_NET_ADMIN, so they may exceed the system's limit.
     forced: Cell<bool>,
 }
 
@@ -85,7 +85,7 @@ impl PacketSocket {
     /// # Errors
     /// The process has no CAP_NET_RAW, or the kernel refuses the filter.
     pub fn open(ethertype: u16, filter: &[Instruction]) -> io::Result<Self> {
-        // With protocol 0 it receives no frames.
+        // A packet socket with protocol 0 receives no frames until it is bound.
         let socket = Socket::new(Domain::PACKET, Type::RAW.cloexec(), None)?;
         let program: Vec<SockFilter> = filter.iter().map(|instruction| instruction.encode()).collect();
         socket.attach_filter(&program)?;
@@ -98,8 +98,8 @@ impl PacketSocket {
         Ok(Self { socket, ethertype, forced: Cell::new(false) })
     }
 
-    /// Receives and sends frames on the interface with this index. It can be called again when the interface has come
-    /// back with another index.
+    /// Binds the socket to the interface with this index. Call this again if the interface has come back with another
+    /// index.
     ///
     /// # Errors
     /// There is no such interface. An interface that is down is not an error.
@@ -128,7 +128,7 @@ impl PacketSocket {
     /// # Errors
     /// The kernel refuses the size.
     pub fn set_buffers(&self, bytes: usize) -> io::Result<()> {
-        // The kernel doubles the number it is given.
+        // Pass half the size, because the kernel doubles the value.
         let half = libc::c_int::try_from(bytes / 2).unwrap_or(libc::c_int::MAX / 2);
         for (force, plain) in [(libc::SO_RCVBUFFORCE, libc::SO_RCVBUF), (libc::SO_SNDBUFFORCE, libc::SO_SNDBUF)] {
             match set_option(&self.socket, libc::SOL_SOCKET, force, half) {
@@ -156,7 +156,7 @@ impl PacketSocket {
         set_option(&self.socket, libc::SOL_PACKET, libc::PACKET_QDISC_BYPASS, libc::c_int::from(bypass))
     }
 
-    /// Sets how long [`receive_batch`](Self::receive_batch) waits.
+    /// Sets the timeout of [`receive_batch`](Self::receive_batch).
     ///
     /// # Errors
     /// The time is out of the kernel's range.
@@ -164,7 +164,7 @@ impl PacketSocket {
         self.socket.set_read_timeout(Some(patience))
     }
 
-    /// The socket's pending error, which this clears: `NetworkDown` after the interface went down.
+    /// Returns and clears the socket's pending error, such as `NetworkDown` after the interface went down.
     ///
     /// # Errors
     /// As getsockopt(2).

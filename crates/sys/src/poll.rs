@@ -1,4 +1,4 @@
-//! poll(2) with a point in time instead of a number of milliseconds.
+//! poll(2) with a deadline instead of a timeout in milliseconds.
 
 use std::io;
 use std::time::Instant;

@@ -45,12 +45,12 @@ impl Process {
 
     fn parse(stat: &[u8]) -> Option<Self> {
         let text = String::from_utf8_lossy(stat);
-        // The name is in parentheses, and may itself contain some.
+        // The name is in parentheses and may itself contain parentheses, so search for its end from the right.
         let (pid, rest) = text.split_once(" (")?;
         let (name, rest) = rest.rsplit_once(") ")?;
         let fields: Vec<&str> = rest.split(' ').collect();
         let pid = pid.parse().ok()?;
-        // The state describes only the first thread. The process goes on while it has others.
+        // The state in the stat file is that of the main thread. The process is still alive while it has other threads.
         let alone = || fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count) <= 1;
         Some(Self {
             pid,
@@ -85,7 +85,7 @@ pub fn environment(pid: i32) -> io::Result<Vec<u8>> {
 fn has_no_environment(pid: i32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();
-    // proc_pid_stat(5) counts from 1, and two fields stand before the last parenthesis.
+    // proc_pid_stat(5) numbers the fields from 1, and `fields` begins with field 3, after the command's name.
     let field = |number: usize| fields.get(number - 3).and_then(|field| field.trim().parse::<u64>().ok()).unwrap_or(0);
     let (memory, begin, end) = (field(23), field(50), field(51));
     memory == 0 || (end != 0 && begin == end)
@@ -102,7 +102,7 @@ pub fn signal_fd(signals: &[Signal]) -> io::Result<SignalFd> {
     Ok(SignalFd::with_flags(&mask, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?)
 }
 
-/// Starts the child without blocked signals, although this process blocks those of [`signal_fd`].
+/// Unblocks all signals in the child, which would otherwise inherit the signal mask set by [`signal_fd`].
 pub fn unblock_signals(command: &mut Command) -> &mut Command {
     // SAFETY: between fork and exec only pthread_sigmask runs, which is async-signal-safe.
     unsafe { command.pre_exec(|| Ok(pthread_sigmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None)?)) }
@@ -140,8 +140,8 @@ fn set_ordinary_scheduler() -> io::Result<()> {
     if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// A descriptor of the process `pid`, readable when it has ended. It always means this process, even if the kernel
-/// gives the number to another one later.
+/// Opens a pidfd, which becomes readable when process `pid` has exited. It always refers to that process, even if the
+/// kernel reuses the pid later.
 ///
 /// # Errors
 /// `ESRCH`: there is no such process. `ENOSYS`: Linux before 5.3.
@@ -159,7 +159,7 @@ pub fn open_process(pid: u32) -> io::Result<OwnedFd> {
 /// # Errors
 /// `EPERM`: the process has no `CAP_NET_ADMIN` in that namespace.
 pub fn network_of(socket: BorrowedFd<'_>) -> io::Result<OwnedFd> {
-    /// `linux/sockios.h`
+    /// The ioctl that returns a socket's network namespace, from `linux/sockios.h`.
     const SIOCGSKNS: libc::c_ulong = 0x894c;
     // SAFETY: this ioctl has no argument and touches no memory of ours.
     let fd = unsafe { libc::ioctl(socket.as_raw_fd(), SIOCGSKNS) };
@@ -203,8 +203,8 @@ pub fn lock_memory() -> io::Result<()> {
     Ok(mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE | on_fault)?)
 }
 
-/// Lets this thread run before all ordinary ones, and share the processor with other real-time threads. The threads and
-/// programs that it starts are ordinary ones.
+/// Gives this thread the lowest real-time priority, with round-robin scheduling. It then runs before all ordinary
+/// threads. Threads and programs that it starts get ordinary scheduling.
 ///
 /// # Errors
 /// The process has neither `CAP_SYS_NICE` nor a sufficient `RLIMIT_RTPRIO`.
@@ -302,7 +302,7 @@ mod tests {
             Ok(()) => {
                 let before = locked();
                 let block = vec![1_u8; 8 << 20];
-                // Half of the allocation is enough: other tests in this process may free memory in the meantime.
+                // Require only half of the allocation: other tests in this process may free memory in the meantime.
                 assert!(before > 0 && locked() >= before + 4 * 1024, "{before} kB, then {}", locked());
                 drop(block);
                 nix::sys::mman::munlockall().unwrap();

@@ -42,7 +42,7 @@ pub fn options(file: &File) -> io::Result<Option<u32>> {
     }
 }
 
-/// Sets the seconds from the last feeding to the reset. Returns the time that the driver chose.
+/// Sets the timeout: the seconds from the last keepalive to the reset. Returns the timeout that the driver chose.
 ///
 /// # Errors
 /// The driver refuses the time.
@@ -53,7 +53,7 @@ pub fn set_timeout(file: &File, seconds: i32) -> io::Result<i32> {
     Ok(value)
 }
 
-/// The seconds from the last feeding to the reset.
+/// The watchdog's timeout: the seconds from the last keepalive to the reset.
 ///
 /// # Errors
 /// The driver does not report them.
@@ -75,14 +75,14 @@ pub fn pretimeout(file: &File) -> io::Result<i32> {
     Ok(value)
 }
 
-/// Whether the watchdog at `path` goes on after it is closed, even if a `V` was written before (`nowayout`). If sysfs
-/// does not know the device, the answer is no.
+/// Whether the watchdog at `path` keeps running after it is closed, even if a `V` was written before (`nowayout`).
+/// Returns false if sysfs does not know the device.
 #[must_use]
 pub fn is_endless(path: &Path) -> bool {
-    // If this fails, the device cannot be opened either, so the answer does not matter.
+    // If stat(2) fails, the device cannot be opened either, so the result does not matter.
     let device = fs::metadata(path).map_or(0, |metadata| metadata.rdev());
     let place = match (major(device), minor(device)) {
-        // /dev/watchdog, the old name of the first watchdog, has a number of its own.
+        // /dev/watchdog is the legacy node of watchdog0. It has its own device number, 10:130.
         (10, 130) => "/sys/class/watchdog/watchdog0/nowayout".to_owned(),
         (major, minor) => format!("/sys/dev/char/{major}:{minor}/nowayout"),
     };

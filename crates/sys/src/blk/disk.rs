@@ -1,5 +1,5 @@
-//! Reads and writes a disk past the page cache. Other hosts must see at once what this host writes. And device-mapper,
-//! which uses the same disk, does not look into the page cache of the block device.
+//! Reads and writes a disk with direct I/O. The page cache is bypassed, because other hosts must see this host's writes
+//! at once, and because device-mapper uses the same disk without the block device's page cache.
 
 use std::fs::File;
 use std::io;
@@ -10,7 +10,7 @@ use nix::fcntl::OFlag;
 
 use super::{Aligned, PAGE, killable, logical_block_size, size};
 
-/// An open block device, or a file that stands for one in a test.
+/// An open block device or, in tests, a regular file.
 #[derive(Debug)]
 pub struct Disk {
     file: File,
@@ -33,7 +33,7 @@ impl Disk {
         Ok(Self { size: size(&file)?, file, block, is_killable: false })
     }
 
-    /// Opens a device for reads that may wait for ever. The process can end while they do.
+    /// Opens a device for reads that may block forever. The process can still exit or be killed during such a read.
     ///
     /// # Errors
     /// As open(2).
@@ -98,7 +98,7 @@ impl Disk {
         self.write_aligned(start, &memory)
     }
 
-    /// Fills `memory` without a copy. Its address, its length and `offset` must be multiples of the device's blocks.
+    /// Reads directly into `memory`. Its address, its length and `offset` must be multiples of the block size.
     ///
     /// # Errors
     /// As pread(2). `UnexpectedEof`: the device ends before `memory` is full.

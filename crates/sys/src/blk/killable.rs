@@ -1,5 +1,5 @@
-//! Reads that do not keep the process alive. A thread that waits in pread(2) for a block device cannot be killed, so
-//! its process keeps its locks, and init does not see it end. A process can exit while an io_uring read is pending.
+//! Reads during which the process can still be killed. A thread that waits in pread(2) for a block device cannot be
+//! killed, so its process keeps its locks, and init does not see it end. A pending io_uring read does not block exit.
 
 use std::cell::RefCell;
 use std::fs::File;

@@ -37,7 +37,7 @@ pub fn size(file: &File) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// The size of a block device's logical blocks, in bytes. It reads and writes only whole blocks.
+/// The logical block size of a block device, in bytes. The device reads and writes only whole logical blocks.
 ///
 /// # Errors
 /// The file is not a block device.
@@ -48,7 +48,7 @@ pub fn logical_block_size(device: &File) -> io::Result<u32> {
     u32::try_from(bytes).map_err(io::Error::other)
 }
 
-/// The size of a block device's physical blocks, in bytes. To write a part of one, the device has to read it first.
+/// The physical block size of a block device, in bytes. A write of a partial block needs a read-modify-write.
 ///
 /// # Errors
 /// The file is not a block device.
@@ -59,8 +59,8 @@ pub fn physical_block_size(device: &File) -> io::Result<u32> {
     Ok(bytes)
 }
 
-/// Makes a block device refuse writes, or take them again, as `blockdev --setro` and `--setrw` do. A device that its
-/// driver has made read-only stays so.
+/// Makes a block device read-only or writable, as `blockdev --setro` and `--setrw` do. A device that its driver has
+/// made read-only stays read-only.
 ///
 /// # Errors
 /// The file is not a block device, or the caller is not root.

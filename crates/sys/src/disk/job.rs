@@ -16,14 +16,14 @@ pub struct Part {
     pub range: Range<usize>,
 }
 
-/// A task for a file.
+/// An I/O operation on a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Job<'p> {
     /// Read from `offset` into these parts, one after the other.
     Read { parts: &'p [Part], offset: u64 },
     /// Write these parts in order at `offset`. With `durable`, the job ends when the data are on stable storage.
     Write { parts: &'p [Part], offset: u64, durable: bool },
-    /// Bring every finished write to stable storage. With `data`, only the data are certain, not the file's timestamps.
+    /// Flush all completed writes to stable storage. With `data`, timestamps may be left out, as in fdatasync(2).
     Sync { data: bool },
     /// Discard these bytes. Afterwards reads return zeroes or the old data.
     Discard { offset: u64, length: u64 },

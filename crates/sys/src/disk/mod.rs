@@ -1,7 +1,7 @@
 //! Disk I/O in the background, into and out of [`Frames`]. The caller starts jobs and collects the results.
 //!
-//! The engine uses one io_uring, or a pool of threads if the kernel does not allow that. A job owns its frames
-//! while it is under way. Jobs are never cancelled: dropping the engine waits for the last one.
+//! The engine uses one io_uring, or a pool of threads if the kernel refuses io_uring. A job owns its frames while it is
+//! in flight. Jobs are never cancelled: dropping the engine waits until all jobs have completed.
 
 use std::fmt;
 use std::io;
@@ -30,12 +30,12 @@ pub struct Done {
     pub result: io::Result<usize>,
 }
 
-/// How an engine works.
+/// The mechanism that an engine uses for its I/O.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// io_uring.
+    /// One io_uring.
     Ring,
-    /// Threads.
+    /// A pool of threads that make blocking system calls.
     Threads,
 }
 
@@ -48,7 +48,7 @@ impl fmt::Display for Kind {
     }
 }
 
-/// A job in the form for the kernel or for a thread.
+/// A job, converted to the arguments of its system call.
 #[derive(Debug, Clone, Copy)]
 struct Order {
     file: RawFd,
@@ -90,7 +90,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// An engine for tokens below `tokens`. Two jobs at the same time must have different tokens.
+    /// Creates an engine whose jobs have tokens from 0 to `tokens - 1`. Jobs in flight must have different tokens.
     ///
     /// # Errors
     /// io_uring is refused (by the kernel, a sysctl or a sandbox), or no threads can be started.
@@ -102,7 +102,7 @@ impl Engine {
         Ok(Self { backend, frames, under_way: vec![None; tokens].into(), flying: 0 })
     }
 
-    /// How this engine works.
+    /// Whether this engine uses io_uring or threads.
     #[must_use]
     pub fn kind(&self) -> Kind {
         match self.backend {
@@ -123,7 +123,7 @@ impl Engine {
         }
     }
 
-    /// Replaces the frames. A sandboxed process can do this, too.
+    /// Replaces the frame buffers. Unlike creating a new engine, this also works inside the sandbox.
     ///
     /// # Panics
     /// A job is under way.
@@ -135,13 +135,13 @@ impl Engine {
         self.frames = frames;
     }
 
-    /// The frames. Those of jobs under way must not be used.
+    /// The frame buffers. A frame that belongs to a job in flight must not be accessed.
     #[must_use]
     pub fn frames(&self) -> &Frames {
         &self.frames
     }
 
-    /// The frames. Those of jobs under way must not be used.
+    /// The frame buffers, for writing. A frame that belongs to a job in flight must not be accessed.
     pub fn frames_mut(&mut self) -> &mut Frames {
         &mut self.frames
     }
@@ -155,7 +155,7 @@ impl Engine {
     /// Starts a job. [`finished`](Self::finished) returns its result with the token.
     ///
     /// # Errors
-    /// The kernel refuses the ring's work, or threads. The job is not done.
+    /// The kernel refuses the submission to io_uring, or refuses to start threads. The job is not started.
     ///
     /// # Panics
     /// A job with this token is under way, the token is too large, another job owns one of the frames, or there
@@ -190,7 +190,7 @@ impl Engine {
     /// room are submitted the next time.
     ///
     /// # Errors
-    /// The kernel refuses the ring itself, which should not happen.
+    /// The kernel refuses the submission to io_uring, which should not happen.
     pub fn submit(&mut self) -> io::Result<()> {
         match &mut self.backend {
             Backend::Ring(ring) => ring.submit(),
@@ -226,7 +226,7 @@ impl Engine {
 }
 
 impl AsFd for Engine {
-    /// Readable when a job is finished.
+    /// The descriptor is readable when a job has completed.
     fn as_fd(&self) -> BorrowedFd<'_> {
         match &self.backend {
             Backend::Ring(ring) => ring.as_fd(),
@@ -250,7 +250,7 @@ impl Drop for Engine {
     }
 }
 
-/// An offset in the type of the system calls.
+/// Converts an offset to the signed type that the system calls take.
 fn signed(offset: u64) -> io::Result<i64> {
     i64::try_from(offset).map_err(|_| io::ErrorKind::InvalidInput.into())
 }

@@ -1,4 +1,4 @@
-//! Reads and writes that are finished when the call returns.
+//! Synchronous reads and writes, which do not use the background engine.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -14,7 +14,7 @@ use crate::frames::Frames;
 /// As preadv2(2); `Unsupported` from a file system that cannot tell whether it would wait.
 ///
 /// # Panics
-/// The kernel still works on one of the frames for a job, or there is no part, or there are too many.
+/// A job in flight owns one of the frames, or `parts` is empty or too long.
 pub fn read_now(
     file: BorrowedFd<'_>,
     frames: &mut Frames,

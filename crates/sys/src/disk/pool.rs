@@ -12,10 +12,10 @@ use nix::sys::eventfd::{EfdFlags, EventFd};
 
 use super::{Call, Done, Order, signed};
 
-/// The most threads. One disk may use about three quarters of them: 32, the usual queue depth of a disk.
+/// The limit on threads. One disk may use about three quarters of them: 32, the usual queue depth of a disk.
 const MOST: usize = 43;
 
-/// A job on its way to a thread.
+/// A job in the queue of the thread pool.
 struct Work(Order);
 
 // SAFETY: the memory that a call uses belongs to frames that the engine keeps lent until the thread
@@ -35,9 +35,9 @@ struct Queue {
 
 struct Shared {
     queue: Mutex<Queue>,
-    /// There is a new job, or the threads should end.
+    /// Signalled when there is a new job, or when the threads should exit.
     work: Condvar,
-    /// A thread has started.
+    /// Signalled when a thread has started.
     started: Condvar,
     /// Readable while there are results that nobody has collected.
     finished: EventFd,
@@ -96,7 +96,7 @@ impl Pool {
             let name = format!("disk-{}", self.threads.len());
             self.threads.push(thread::Builder::new().name(name).spawn(move || work(&shared))?);
         }
-        // A starting thread makes system calls that the sandbox may forbid later.
+        // Wait until all threads run: a starting thread makes system calls that the sandbox may forbid later.
         let mut queue = self.shared.queue();
         while queue.running < self.threads.len() {
             queue = self.shared.started.wait(queue).unwrap_or_else(PoisonError::into_inner);

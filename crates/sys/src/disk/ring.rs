@@ -12,9 +12,9 @@ use super::job::{PARTS, Vectors};
 use super::{Call, Done, Order};
 use crate::frames::Frames;
 
-/// The most entries of the submission queue. The kernel's limit is 32768.
+/// The largest size of the submission queue, in entries. The kernel's limit is 32768.
 const MOST: usize = 4096;
-/// The fewest entries of a queue.
+/// The smallest size of a queue, in entries.
 const LEAST: usize = 8;
 
 /// Operations of io_uring_register(2), with the numbers of the kernel's enum.
@@ -73,7 +73,7 @@ impl Ring {
     /// under way.
     pub fn register(&mut self, frames: &Frames) {
         if self.registered {
-            // An error can be ignored: the kernel then also refuses to register the new frames.
+            // Ignore an error: the registration below then fails too, and jobs run without registered buffers.
             let _ = self.ring.submitter().unregister_buffers();
         }
         let (address, length) = frames.whole();
@@ -159,7 +159,7 @@ impl Ring {
                 self.pending -= submitted.min(self.pending);
                 Ok(())
             }
-            // A signal interrupted the call, or the caller has to collect completions first.
+            // These errors are temporary: a signal interrupted the call, or completions must be collected first.
             Err(error) if matches!(error.raw_os_error(), Some(libc::EINTR | libc::EBUSY | libc::EAGAIN)) => Ok(()),
             Err(error) => Err(error),
         }
@@ -191,7 +191,7 @@ impl Ring {
     }
 }
 
-/// Builds a ring for an older kernel if this one does not know an option.
+/// Returns `ring`, or calls `build` as a fallback if the kernel has rejected an option of `ring` with EINVAL.
 fn or_older(ring: io::Result<IoUring>, build: impl FnOnce() -> io::Result<IoUring>) -> io::Result<IoUring> {
     match ring {
         Err(error) if error.raw_os_error() == Some(libc::EINVAL) => build(),

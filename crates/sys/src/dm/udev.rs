@@ -24,15 +24,15 @@ unsafe extern "C" {
 pub struct Event(pub(super) u32);
 
 impl Event {
-    /// udev does nothing: the caller makes the device's names.
+    /// udev creates no nodes or links for the device. The caller creates them.
     pub const OURS: Self = Self(0x004f_0000);
-    /// udev makes the device's names, and removes them with the device, whoever removes it. It does not read the
-    /// device's content.
+    /// udev creates the device's nodes and links, and deletes them when any program removes the device. udev does not
+    /// scan the device's content.
     pub const NAMED: Self = Self(0x004c_0000);
     /// As `NAMED`, for a hidden device: it gets a name in /dev/mapper only.
     pub const HIDDEN: Self = Self(0x004e_0000);
 
-    /// The same event, counted by `cookie`.
+    /// Adds `cookie` to the event, so that udev decrements the cookie's count when it has handled the event.
     #[must_use]
     pub fn counted(self, cookie: &Cookie) -> Self {
         Self(self.0 | u32::from(cookie.base))
@@ -55,7 +55,7 @@ impl Cookie {
             && RULES.iter().any(|folder| Path::new(folder).join("95-dm-notify.rules").exists())
     }
 
-    /// Creates a count of zero.
+    /// Creates a new semaphore with a count of zero.
     ///
     /// # Errors
     /// The kernel has no room for another semaphore.
@@ -77,18 +77,18 @@ impl Cookie {
         Err(io::ErrorKind::AddrInUse.into())
     }
 
-    /// Adds an event that is about to be sent.
+    /// Increments the count, for an event that is about to be sent.
     ///
     /// # Errors
-    /// Somebody removed the semaphore.
+    /// Another process has removed the semaphore.
     pub fn expect(&self) -> io::Result<()> {
         self.change(1, None)
     }
 
-    /// Removes an event that will not be sent.
+    /// Decrements the count again, because an expected event will not be sent.
     ///
     /// # Errors
-    /// Somebody removed the semaphore.
+    /// Another process has removed the semaphore.
     pub fn retract(&self) -> io::Result<()> {
         self.change(-1, Some(Duration::ZERO))
     }

@@ -3,7 +3,7 @@
 
 use super::Target;
 
-/// How much of some space is in use.
+/// The used and the total size of a snapshot, a thin pool or a thin volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fill {
     pub used: u64,
@@ -13,8 +13,8 @@ pub struct Fill {
 /// What the status line of a target says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Usage {
-    /// A snapshot, or an origin into which one is merged. The fill is in sectors. An empty snapshot uses only its
-    /// index.
+    /// A snapshot, or an origin into which a snapshot is being merged. `fill` is in sectors. An empty snapshot uses
+    /// space only for its metadata.
     Snapshot {
         fill: Fill,
         is_empty: bool,
@@ -29,7 +29,7 @@ pub enum Usage {
         data: Fill,
         is_read_only: bool,
     },
-    /// The sectors of a thin volume that have a place in its pool.
+    /// A thin volume, with the number of sectors that are allocated in its pool.
     Thin(Fill),
     /// A thin pool or volume that refuses all requests.
     Failed,

@@ -10,7 +10,7 @@ use crate::frames::Frames;
 /// How many frames one call can receive or send.
 pub const BATCH: usize = 64;
 
-/// The description of a batch for the kernel. It is reused for every call.
+/// The message headers and vectors for recvmmsg(2) and sendmmsg(2). They are reused for every call.
 pub struct Batch {
     vectors: [libc::iovec; BATCH],
     headers: [libc::mmsghdr; BATCH],
@@ -33,7 +33,7 @@ impl Default for Batch {
 }
 
 impl Batch {
-    /// Describes the first bytes of these frames, one message for each. Returns the number of messages.
+    /// Fills in one message header for each pair of frame number and length. Returns the number of messages.
     fn describe(&mut self, frames: &Frames, parts: impl Iterator<Item = (usize, usize)>) -> libc::c_uint {
         let mut count = 0;
         for ((frame, length), (vector, header)) in parts.zip(self.vectors.iter_mut().zip(self.headers.iter_mut())) {
@@ -49,15 +49,15 @@ impl Batch {
 }
 
 impl PacketSocket {
-    /// Waits for a frame, up to the time of [`PacketSocket::set_patience`], and receives it and all others that are
-    /// there, one into each frame of `into`. Calls `came` with each frame's number and its length on the wire; if that
-    /// is more than the frame's own length, it was cut. Returns how many frames came.
+    /// Waits for a frame, with the timeout of [`PacketSocket::set_patience`]. Then receives the queued frames into the
+    /// buffers that `into` lists. Calls `came` with each buffer's number and the frame's length on the wire; if that
+    /// length exceeds the buffer, the frame was truncated. Returns how many frames were received.
     ///
     /// # Errors
     /// As recvmmsg(2); `WouldBlock` if no frame came.
     ///
     /// # Panics
-    /// The kernel works on one of the frames.
+    /// A disk job owns one of the frames.
     pub fn receive_batch(
         &self,
         batch: &mut Batch,
@@ -86,7 +86,7 @@ impl PacketSocket {
     /// is full, EMSGSIZE over its MTU, ENETDOWN.
     ///
     /// # Panics
-    /// The kernel works on one of the frames, or a length is more than the frame's.
+    /// A disk job owns one of the frames, or a length exceeds the frame's buffer.
     pub fn send_batch(&self, batch: &mut Batch, frames: &Frames, these: &[(usize, usize)]) -> io::Result<usize> {
         let count = batch.describe(frames, these.iter().copied());
         let headers = batch.headers.as_mut_ptr();

@@ -12,13 +12,13 @@ use nix::sys::socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProto
 /// The state of an Ethernet interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Link {
-    /// The kernel's number for it. It changes when the interface is removed and comes back.
+    /// The interface index. It changes when the interface is removed and comes back.
     pub index: u32,
-    /// Its Ethernet address.
+    /// The interface's Ethernet address.
     pub address: [u8; 6],
     /// The largest payload of a frame, Ethernet header excluded.
     pub mtu: usize,
-    /// It is up and has a carrier.
+    /// The interface is up and has a carrier.
     pub running: bool,
 }
 
@@ -81,7 +81,7 @@ fn ask(any: &OwnedFd, name: &str, request: libc::c_ulong) -> io::Result<libc::if
 const NO_MAP: libc::__c_anonymous_ifru_map =
     libc::__c_anonymous_ifru_map { mem_start: 0, mem_end: 0, base_addr: 0, irq: 0, dma: 0, port: 0 };
 
-/// Readable when an interface of this network namespace is created, removed or changed.
+/// A netlink socket that is readable when an interface of this network namespace is created, removed or changed.
 #[derive(Debug)]
 pub struct LinkWatch(OwnedFd);
 
@@ -107,7 +107,7 @@ impl LinkWatch {
         let mut message = [0; 64];
         loop {
             match recv(self.0.as_raw_fd(), &mut message, MsgFlags::MSG_DONTWAIT) {
-                // ENOBUFS means that notifications were lost, so there were some.
+                // ENOBUFS means that notifications were lost, so it counts as a change, too.
                 Ok(_) | Err(Errno::ENOBUFS) => changed = true,
                 Err(Errno::EINTR) => {}
                 Err(Errno::EAGAIN) => return Ok(changed),

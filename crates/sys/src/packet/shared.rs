@@ -77,7 +77,7 @@ impl PacketSocket {
         })
     }
 
-    /// Lets the kernel put frames into the socket's queue again. Drop the ring first.
+    /// Removes the ring from the socket, so that frames go to the socket's queue again. Drop the `ReceiveRing` first.
     ///
     /// # Errors
     /// The ring is still mapped.

@@ -14,7 +14,7 @@ pub struct Terminal {
     /// The session's leader and the parent process. One of them may be a shell, which sends SIGHUP to its jobs when
     /// the terminal is gone.
     shells: [i32; 2],
-    /// The process had a terminal.
+    /// The process had a controlling terminal when it started.
     had_one: bool,
     /// The process was started with nohup(1), so it goes on without its terminal.
     ignored: bool,
@@ -50,7 +50,7 @@ impl Terminal {
     #[must_use]
     pub fn judge(&self, signal: &siginfo) -> Hangup {
         let by_kernel = signal.ssi_code == libc::SI_KERNEL;
-        // 0 stands for a process in another pid namespace.
+        // The sender's pid is 0 if it is in another pid namespace. That must not match a 0 in `shells`.
         let by_shell = signal.ssi_pid != 0 && self.shells.map(i32::cast_unsigned).contains(&signal.ssi_pid);
         match (by_kernel, by_shell) {
             _ if self.ignored => Hangup::Reload,
@@ -62,7 +62,7 @@ impl Terminal {
     }
 }
 
-/// Whether this process has a controlling terminal. True if /proc cannot be read, so that the process goes on.
+/// Whether this process has a controlling terminal. True if /proc cannot be read, so that the process keeps running.
 fn has_terminal() -> bool {
     Process::this().is_none_or(|process| process.terminal != 0)
 }

@@ -1,8 +1,8 @@
 //! The system calls that a sandboxed daemon may still make.
 //!
-//! Any other call fails with EPERM. It does not end the process, because hosts have their file systems on the disks
-//! that this daemon serves, and a new version of the C library may try a new call. An attacker gains nothing from the
-//! attempt.
+//! Any other call fails with EPERM, but does not kill the process. A new version of the C library may try a new call,
+//! and hosts have their file systems on the disks that this daemon serves. An attacker gains nothing from a failed
+//! call.
 
 use libc::c_long;
 use seccompiler::{
@@ -10,10 +10,10 @@ use seccompiler::{
     apply_filter_all_threads,
 };
 
-/// These are allowed with any arguments. All calls of the hot path are here: for such a call the kernel caches the
-/// result, and does not run the filter.
+/// The system calls that are allowed with any arguments. All calls of the hot path are listed here, because the kernel
+/// caches the verdict for such calls and does not run the filter.
 const ALLOWED: &[c_long] = &[
-    // Frames.
+    // Receiving and sending frames.
     libc::SYS_epoll_ctl,
     libc::SYS_epoll_pwait,
     libc::SYS_ppoll,
@@ -23,7 +23,7 @@ const ALLOWED: &[c_long] = &[
     libc::SYS_sendmmsg,
     libc::SYS_sendmsg,
     libc::SYS_sendto,
-    // The disk.
+    // Disk I/O.
     libc::SYS_fallocate,
     libc::SYS_fdatasync,
     libc::SYS_fsync,
@@ -50,7 +50,7 @@ const ALLOWED: &[c_long] = &[
     libc::SYS_writev,
     // To bind a socket again when its interface was removed and has come back.
     libc::SYS_bind,
-    // Files. Landlock decides which ones.
+    // File access. Landlock restricts which files can be used.
     libc::SYS_flock,
     libc::SYS_ftruncate,
     libc::SYS_getdents64,
@@ -60,7 +60,7 @@ const ALLOWED: &[c_long] = &[
     libc::SYS_renameat2,
     libc::SYS_statx,
     libc::SYS_unlinkat,
-    // Memory, and threads that exist.
+    // Memory management, and the calls of threads that already run.
     libc::SYS_brk,
     libc::SYS_futex,
     libc::SYS_getrandom,
@@ -90,7 +90,7 @@ const ALLOWED: &[c_long] = &[
     libc::SYS_uname,
 ];
 
-/// Older variants of these calls, which only some processors have.
+/// Older variants of the calls in `ALLOWED`, which only some architectures have.
 #[cfg(target_arch = "x86_64")]
 const ALLOWED_HERE: &[c_long] = &[
     libc::SYS_epoll_wait,
@@ -110,7 +110,7 @@ const ALLOWED_HERE: &[c_long] = &[];
 const BUFFERS: u64 = 0;
 const NO_BUFFERS: u64 = 1;
 
-/// BLKGETSIZE64, BLKSSZGET and BLKPBSZGET.
+/// The allowed ioctls for block devices: BLKGETSIZE64, BLKSSZGET and BLKPBSZGET.
 const DISKS: [u64; 3] = [0x8008_1272, 0x1268, 0x127b];
 
 type Rules = Vec<(c_long, Vec<SeccompRule>)>;

@@ -9,7 +9,7 @@ use landlock::{
 
 use super::Needs;
 
-/// The newest version of Landlock whose rights are used here. Older kernels enforce those that they know.
+/// The newest Landlock ABI whose access rights are used here. Older kernels enforce only the rights that they know.
 const KNOWN: ABI = ABI::V9;
 
 pub(super) fn confine(needs: &Needs) -> Result<(), String> {
@@ -42,7 +42,7 @@ fn allow(
     access: BitFlags<AccessFs>,
 ) -> Result<RulesetCreated, RulesetError> {
     for path in paths {
-        // A path that does not exist now is not opened later either.
+        // Skip a path that does not exist, because Landlock needs an open descriptor for each rule.
         let Ok(fd) = PathFd::new(path) else { continue };
         let access = if path.is_dir() { access } else { access & AccessFs::from_file(KNOWN) };
         rules = rules.add_rule(PathBeneath::new(fd, access))?;

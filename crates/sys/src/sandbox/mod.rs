@@ -1,10 +1,10 @@
 //! Drops every privilege that a daemon no longer needs when it starts to serve: capabilities, access to files, and
 //! system calls. An attacker who takes the daemon over has none of them.
 //!
-//! There are two steps. [`confine`] must be called before threads are started, because the kernel applies it to the
-//! calling thread and to threads that this one starts later. [`seal`] is the last step and applies to all threads. If
-//! the kernel lacks a part, the functions report that and go on: serving a disk without a sandbox is better than not
-//! serving it.
+//! There are two steps. [`confine`] must be called before threads are started, because it applies only to the calling
+//! thread and to the threads that it starts later. [`seal`] is the last step and applies to all threads. If the kernel
+//! lacks a feature, the functions report that and continue: serving a disk without a sandbox is better than not serving
+//! it.
 
 mod calls;
 mod files;
@@ -31,12 +31,12 @@ pub struct Needs {
     pub clear: Vec<PathBuf>,
 }
 
-/// Drops capabilities and the access to other files, for this thread and those that it starts later. Returns a text for
-/// each part that could not be done.
+/// Drops capabilities, and access to all files that `needs` does not list. This applies to the calling thread and to
+/// threads that it starts later. Returns a message for each step that failed.
 #[must_use]
 pub fn confine(needs: &Needs) -> Vec<String> {
     let mut missing = Vec::new();
-    // io_uring locks memory, which needs a higher limit once CAP_IPC_LOCK is dropped.
+    // Raise the limit on locked memory first: io_uring locks memory, and the limit applies without CAP_IPC_LOCK.
     let _ = lock_limit();
     if let Err(error) = drop_capabilities(needs.more) {
         missing.push(format!("capabilities: {error}"));
@@ -53,7 +53,7 @@ pub fn confine(needs: &Needs) -> Vec<String> {
 /// Forbids the system calls that the daemon does not need, for all threads.
 ///
 /// # Errors
-/// The kernel or the processor does not support such a filter. The error is a text for people.
+/// The kernel or the architecture does not support a seccomp filter. The error is a message for the log.
 pub fn seal(needs: &Needs) -> Result<(), String> {
     calls::seal(needs.more).map_err(|error| format!("seccomp: {error}"))
 }
