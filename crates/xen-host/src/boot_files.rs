@@ -18,7 +18,7 @@ use nines_sys::file::replace;
 
 const TABLE: &str = "boot-files";
 const APT_CONF: &str = "apt.conf";
-/// How long dpkg-query may take to read the lists of all packages.
+/// Timeout for dpkg-query, which reads the file lists of all packages.
 const LIMIT: Duration = Duration::from_secs(120);
 const OUTPUT: usize = 1 << 20;
 
@@ -49,7 +49,7 @@ pub fn is_noted() -> bool {
     folder().join(TABLE).exists()
 }
 
-/// A line for each file: its path, its packages and its domains. A file that is gone keeps the packages that it had.
+/// Builds a table with one line per boot file: path, packages and domains. A deleted file keeps its former packages.
 ///
 /// # Errors
 /// dpkg-query fails.
@@ -102,7 +102,7 @@ fn is_package(name: &str) -> bool {
 fn sources(file: &Path) -> BTreeSet<String> {
     let mut sources = BTreeSet::new();
     for path in [Some(file.to_owned()), fs::canonicalize(file).ok()].iter().flatten().filter_map(|path| path.to_str()) {
-        // A ramdisk belongs to no package, but is deleted with its kernel.
+        // A ramdisk belongs to no package, but is deleted together with its kernel. So look up the kernel too.
         for path in [path, &path.replace("/initrd.img-", "/vmlinuz-")] {
             sources.insert(path.to_owned());
             // /lib is a link to /usr/lib, and packages use both names.
@@ -121,7 +121,7 @@ fn search(paths: &BTreeSet<&String>) -> anyhow::Result<String> {
     command.arg("--search").args(paths).env("LC_ALL", "C").stderr(Stdio::null());
     match child::output(&mut command, OUTPUT, LIMIT) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
-        // 1 means that some path belongs to no package.
+        // Exit status 1 only means that some path belongs to no package.
         Ok(Some((status, output))) if matches!(status.code(), Some(0 | 1)) => {
             Ok(String::from_utf8_lossy(&output).into())
         }
@@ -131,7 +131,7 @@ fn search(paths: &BTreeSet<&String>) -> anyhow::Result<String> {
     }
 }
 
-/// The packages that have one of the paths, from lines such as `one, other:amd64: /path`.
+/// The packages that own one of `paths`. `owned` is dpkg-query's output, with lines such as `one, other:amd64: /path`.
 fn owners<'a>(owned: &'a str, paths: &'a BTreeSet<String>) -> impl Iterator<Item = &'a str> {
     let lines = owned.lines().filter_map(|line| line.split_once(": ")).filter(|(_, path)| paths.contains(*path));
     let names = lines.flat_map(|(packages, _)| packages.split(", ")).filter_map(|package| package.split(':').next());

@@ -1,5 +1,5 @@
-//! Tells the domains of a host apart. A domain keeps its UUID when it is renamed, reboots or moves; its name is for
-//! people. A domain that was started without a UUID in its configuration is known by its name.
+//! Identifies the domains of a host by UUID, which stays the same when a domain is renamed, reboots or migrates. A
+//! domain that was started without a UUID in its configuration is identified by its name.
 
 use crate::notes::RunDir;
 use crate::row::{Row, away, incoming};
@@ -12,7 +12,7 @@ pub struct Identity {
     uuid: Option<String>,
     /// The UUIDs of this host's other domains.
     others: Vec<String>,
-    /// Only the UUID counts, because another domain may have the name by now.
+    /// Match by UUID only, because another domain may have taken the name meanwhile.
     uuid_only: bool,
 }
 
@@ -35,20 +35,20 @@ impl Identity {
         Ok(identity)
     }
 
-    /// The same domain, known by `uuid` if that is given.
+    /// Returns this identity with its UUID replaced by `uuid`, if that is given.
     #[must_use]
     pub fn with(self, uuid: Option<String>) -> Self {
         Self { uuid: uuid.or(self.uuid), ..self }
     }
 
-    /// The same domain, matched by its UUID alone if it has one. Use this before an automatic action, such as a
-    /// cleanup, which must not hit another domain that somebody has started by hand under the same name.
+    /// Returns an identity that matches by UUID only, if the domain has a UUID. Use this before an automatic action,
+    /// such as a cleanup, which must not hit another domain that somebody has started by hand under the same name.
     #[must_use]
     pub fn by_uuid(self) -> Self {
         Self { uuid_only: self.uuid.is_some(), ..self }
     }
 
-    /// The same domain, known by the UUID that xl shows.
+    /// Returns an identity that matches only the UUID in this row of `xl list`.
     #[must_use]
     pub fn seen_as(&self, row: &Row) -> Self {
         Self { uuid: Some(row.uuid.clone()), uuid_only: true, ..self.clone() }

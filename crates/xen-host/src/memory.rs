@@ -8,7 +8,7 @@ use anyhow::anyhow;
 use crate::file::{self, Value};
 use crate::xl::Xl;
 
-/// How long xl may take. It answers within milliseconds, but on an emulated machine under load within seconds.
+/// Timeout for xl. It normally answers within milliseconds, but needs seconds on an emulated machine under load.
 const LIMIT: Duration = Duration::from_secs(60);
 const XL_CONF: &str = "/etc/xen/xl.conf";
 /// Memory of domain 0 that does not count as free, in MiB. By default xl shrinks domain 0 to make room for a new

@@ -7,9 +7,9 @@ use std::{fs, io};
 
 use anyhow::Context;
 
-/// xl's process for `domain` on this host.
+/// Finds the pid of xl's monitor process for `domain` on this host.
 ///
-/// Its standard output is a file that xl names after the domain (Xen 4.17 `tools/xl/xl_utils.c`, `do_daemonize`).
+/// Its stdout is a log that xl names after the domain (Xen 4.17 `tools/xl/xl_utils.c`, `do_daemonize`).
 ///
 /// # Errors
 /// /proc cannot be read.
@@ -18,7 +18,7 @@ pub fn of(domain: &str) -> anyhow::Result<Option<u32>> {
         for entry in fs::read_dir("/proc")? {
             let entry = entry?;
             let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
-            // A kernel thread has no output, nor has a process that has just ended.
+            // The link cannot be read for a kernel thread or for a process that has just ended.
             if fs::read_link(entry.path().join("fd/1")).is_ok_and(|output| is_log(&output, domain)) {
                 return Ok(Some(pid));
             }
@@ -28,7 +28,7 @@ pub fn of(domain: &str) -> anyhow::Result<Option<u32>> {
     find().context("/proc")
 }
 
-/// The log of xl's process for `domain`, if there is such a process.
+/// The log file of xl's monitor process for `domain`, if there is such a process.
 pub fn log_of(domain: &str) -> anyhow::Result<Option<PathBuf>> {
     Ok(of(domain)?.and_then(|pid| fs::read_link(format!("/proc/{pid}/fd/1")).ok()))
 }
@@ -39,8 +39,8 @@ pub fn log_folder() -> PathBuf {
     std::env::var_os("XL_LOGS").map_or_else(|| "/var/log/xen".into(), PathBuf::from)
 }
 
-/// Whether xl gives this name to the log of `domain`. The name contains `--incoming` if the domain arrived by
-/// migration, and ends in a number or a date if a newer log has replaced it.
+/// Whether `path` is named like xl's log of `domain`. The name contains `--incoming` if the domain arrived by
+/// migration, and ends in a number or a date if the log has been rotated.
 #[must_use]
 pub fn is_log(path: &Path, domain: &str) -> bool {
     let rest = || {

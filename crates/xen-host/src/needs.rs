@@ -9,7 +9,7 @@ pub use nines_proto::records::Need;
 use crate::domain::Domain;
 use crate::file::{self, Value};
 
-/// Keys whose value is a file that each boot reads, if it is a path.
+/// Keys that name a file which is read at each boot. Only values that are absolute paths count.
 const FILES: [&str; 13] = [
     "kernel",
     "ramdisk",
@@ -34,7 +34,7 @@ fn need(kind: &str, what: &str, name: &str) -> Need {
     Need { kind: kind.into(), what: what.into(), name: name.into() }
 }
 
-/// Whether this host has what is needed.
+/// Whether this host has the needed file, disk, bridge or part of Xen.
 #[must_use]
 pub fn is_here(need: &Need) -> bool {
     match need.kind.as_str() {
@@ -58,8 +58,8 @@ fn told(need: &Need, node: &str) -> String {
     format!("{what} {name} ({how})")
 }
 
-/// What `domain` needs of its host. Things that this host lacks are left out: without them, the next boot is no worse
-/// on another host than here.
+/// What `domain` needs of its host. Things that are missing on this host too are left out, because another host without
+/// them is no worse for the next boot than this host.
 #[must_use]
 pub fn of(domain: &Domain) -> Vec<Need> {
     let mut needs: Vec<_> =
@@ -106,7 +106,7 @@ fn named_files(domain: &Domain) -> Vec<(&'static str, &str)> {
     // With a boot loader, kernel and ramdisk are files in the guest.
     let in_guest = |key: &str| matches!(key, "kernel" | "ramdisk") && domain.text("bootloader").is_some();
     let path = |key| Some((key, domain.text(key).filter(|path| path.starts_with('/'))?));
-    // xl always takes its own hvmloader.
+    // xl ignores a configured hvmloader and always uses its own.
     FILES
         .into_iter()
         .filter(|key| !in_guest(key))
@@ -115,13 +115,13 @@ fn named_files(domain: &Domain) -> Vec<(&'static str, &str)> {
         .collect()
 }
 
-/// The disks at `paths`, which are not volumes, as needs of the domain.
+/// Turns the `paths` of disks that are not volumes into needs. Paths that this host lacks are left out.
 #[must_use]
 pub fn of_disks(paths: &[String]) -> Vec<Need> {
     paths.iter().map(|path| need("disk", "disk", path)).filter(is_here).collect()
 }
 
-/// Lists what this host, `node`, lacks, for the person who moves the domain. `None`: it has everything.
+/// A message for the administrator that lists which `needs` this host, `node`, lacks. `None`: it lacks nothing.
 #[must_use]
 pub fn missing(needs: &[Need], node: &str) -> Option<String> {
     let lacking: Vec<_> = needs.iter().filter(|need| !is_here(need)).map(|need| told(need, node)).collect();

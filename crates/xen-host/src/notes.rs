@@ -30,13 +30,13 @@ pub struct RunDir(PathBuf);
 pub struct Guard(Flock<File>);
 
 impl Guard {
-    /// Makes other commands for the domain wait instead of failing. This is for work that vg-keeper begins by itself,
-    /// at times that nobody can foresee, and for the end of a migration. The mark is a byte in the lock's file.
+    /// Makes other commands for the domain wait for this guard instead of failing. This is used for work that vg-keeper
+    /// starts at unpredictable times, and for the end of a migration. The mark is one byte in the lock file.
     pub fn mark_brief(&self) -> io::Result<()> {
         self.0.set_len(1)
     }
 
-    /// The lock file as a child's empty stdin. If this process is killed, the lock stays until the child has ended too.
+    /// The lock file, to be passed as a child's stdin. The lock then lasts until the child ends, even if we are killed.
     pub fn as_input(&self) -> io::Result<Stdio> {
         self.0.try_clone().map(Stdio::from)
     }
@@ -48,7 +48,7 @@ pub fn noted_at(domain: &str) -> Option<SystemTime> {
     fs::metadata(RunDir::open().ok()?.config(domain)).ok()?.modified().ok()
 }
 
-/// The domains with unfinished work whose command is no longer running.
+/// The domains on which a command was interrupted: they have a `Work` mark, but no process holds their guard.
 #[must_use]
 pub fn interrupted() -> Vec<String> {
     let Ok(run) = RunDir::open() else { return Vec::new() };
@@ -63,7 +63,7 @@ impl RunDir {
         Self::at(Self::from_env().0)
     }
 
-    /// The folder, which may be missing.
+    /// The folder of the notes. Unlike [`Self::open`], this does not create it.
     #[must_use]
     pub fn from_env() -> Self {
         Self(std::env::var_os("XEN_DOMCTL_RUN").map_or_else(|| RUN.into(), PathBuf::from))
@@ -108,8 +108,8 @@ impl RunDir {
         let named = || path.display().to_string();
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(&path);
         let (mut file, until) = (file.with_context(named)?, Instant::now() + BRIEF);
-        // Give up only at the second look without a mark. At the first, a brief command may not have set its mark yet,
-        // or `is_guarded` may hold the lock.
+        // Give up only after seeing the lock without the brief mark twice in a row. The first time, the holder may not
+        // have set its mark yet, or `is_guarded` may hold the lock for a moment.
         let mut was_unmarked = false;
         loop {
             file = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
@@ -164,7 +164,7 @@ impl RunDir {
         }
     }
 
-    /// Removes the domain's note, and the marks that are about its present run.
+    /// Removes the domain's note, and the marks that are valid only while the domain runs.
     pub fn forget(&self, domain: &str) -> anyhow::Result<()> {
         self.unmark(domain, Mark::Paused)?;
         self.unmark(domain, Mark::FormerName)?;
@@ -203,16 +203,16 @@ impl RunDir {
     }
 }
 
-/// A small file beside a domain's note.
+/// A mark is a small file beside a domain's note that records some state of the domain.
 #[derive(Debug, Clone, Copy)]
 pub enum Mark {
     /// A person or a command has paused the domain. vg-keeper reads this mark, and leaves the domain paused.
     Paused,
-    /// What a command has begun, and has to finish or undo.
+    /// Work that a command has begun, and that must be finished or undone.
     Work,
-    /// The name that xl gives the domain again when it reboots.
+    /// The name before a rename. xl gives the domain this name again when it reboots.
     FormerName,
-    /// How far a migration has come.
+    /// The progress of a migration.
     Moving,
 }
 

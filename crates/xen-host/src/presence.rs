@@ -1,7 +1,7 @@
-//! How `xend` finds the daemons, and keeps them stopped although init starts them again.
+//! Lets `xend` find the daemons, and keep them stopped although init respawns them.
 //!
-//! Each daemon has a file, and locks some of its bytes. The kernel frees such a lock when its process ends, does not pass
-//! it on to children, and says which process has it.
+//! Each daemon has a file, and holds fcntl locks on some of its bytes. The kernel frees such a lock when its process
+//! ends, does not pass it on to children, and reports which process holds it.
 
 use std::fs::{File, OpenOptions};
 use std::os::fd::AsFd;
@@ -23,7 +23,7 @@ pub const BY_XEND: &str = "STARTED_BY_XEND";
 /// How often a stopped daemon checks for `xend start`, in milliseconds.
 const AGAIN: u16 = 250;
 
-/// The daemons that do today what xend did.
+/// The daemons that replace Xen's former xend daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Daemon {
     Receive,
@@ -33,10 +33,10 @@ pub enum Daemon {
 /// The bytes of a daemon's file. A lock on each byte states one fact about the daemon.
 #[derive(Debug, Clone, Copy)]
 pub enum Byte {
-    /// The process is there. It may be waiting for `xend start`.
+    /// The daemon's process exists. It may be waiting for `xend start`.
     Present,
     Works,
-    /// `xend` has started the process, so nobody starts it again.
+    /// The process was started by `xend`, not by init, so it is not respawned when it ends.
     Unsupervised,
 }
 
@@ -44,7 +44,7 @@ pub enum Byte {
 #[derive(Debug)]
 pub struct Presence(File);
 
-/// While this file is there, no daemon begins to work.
+/// The file that `xend stop` creates. While it exists, no daemon begins to work.
 #[must_use]
 pub fn stop_file(run: &RunDir) -> PathBuf {
     run.hidden("xend.stopped")
@@ -83,7 +83,7 @@ impl Daemon {
                     return Ok(None);
                 }
             }
-            // Lock, then check the stop file. `xend stop` makes the file, then checks the lock: one sees the other.
+            // `xend stop` creates the file, then checks the lock. We do the reverse, so one side sees the other.
             presence.lock(Byte::Works)?;
             if !stop_file(&run).exists() {
                 return Ok(Some(presence));
@@ -100,7 +100,7 @@ impl Daemon {
 }
 
 impl Presence {
-    /// The lock is shared, because a host may run `xen-domctl receive` for several addresses.
+    /// Takes a shared lock on the byte. It is shared because a host may run several `xen-domctl receive`.
     fn lock(&self, byte: Byte) -> nix::Result<()> {
         fcntl(&self.0, FcntlArg::F_SETLK(&region(F_RDLCK, byte))).map(drop)
     }

@@ -28,7 +28,7 @@ const GRACE: Duration = Duration::from_secs(5);
 /// How long to wait for the end of stderr after the program has ended. A daemon that the program left behind may keep
 /// stderr open.
 const AFTERMATH: Duration = Duration::from_secs(1);
-/// xl's lines that blame the destination whenever we cancel a migration. They are hidden; our message has the reason.
+/// xl prints these errors whenever we cancel a migration. We hide them, because they wrongly blame the destination.
 const ECHOES: [&str; 2] = ["Target reports startup failure", "due to problems at target"];
 
 /// A program, and its name in messages.
@@ -36,7 +36,7 @@ const ECHOES: [&str; 2] = ["Target reports startup failure", "due to problems at
 pub struct Program {
     path: OsString,
     label: &'static str,
-    /// A variable that is set to 1 for the program.
+    /// An environment variable that is set to 1 for the program.
     flag: Option<&'static str>,
 }
 
@@ -101,7 +101,7 @@ impl Program {
     }
 }
 
-/// The program had to be ended before it was done.
+/// Why a program had to be ended before it was done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CalledOff {
     /// Somebody has interrupted `xen-domctl`.
@@ -111,7 +111,7 @@ pub enum CalledOff {
     TimedOut(Duration),
 }
 
-/// A started program, such as xl. It goes on when this value is dropped.
+/// A started program, such as xl. The program keeps running when this value is dropped.
 #[derive(Debug)]
 pub struct Process {
     /// The program has a process group of its own, so that Ctrl-C on the terminal reaches only `xen-domctl`.
@@ -211,7 +211,7 @@ fn collect(stdout: impl Read + Send + 'static) -> Receiver<io::Result<Vec<u8>>> 
     receiver
 }
 
-/// Whether this is a warning that was logged a moment ago. Each run of vg-tool warns of a missing disk.
+/// Whether the same warning was logged in the last minute. Otherwise a missing disk is logged at each run of vg-tool.
 fn is_repeated(text: &str) -> bool {
     static RECENT: Mutex<Vec<(String, Instant)>> = Mutex::new(Vec::new());
     let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);

@@ -8,7 +8,7 @@ use serde::Serialize;
 pub struct Row {
     pub name: String,
     pub id: u32,
-    /// MiB.
+    /// Memory in MiB.
     pub memory: u64,
     pub vcpus: u32,
     /// Six letters or dashes: running, blocked, paused, shut down, the reason for the shutdown, dying.
@@ -42,13 +42,13 @@ impl Row {
 const INCOMING: &str = "--incoming";
 const AWAY: &str = "--migratedaway";
 
-/// xl's name for a copy that is arriving.
+/// xl's name for the copy of a domain that is arriving by migration.
 #[must_use]
 pub fn incoming(name: &str) -> String {
     format!("{name}{INCOMING}")
 }
 
-/// xl's name for a copy that has left and is not destroyed yet.
+/// xl's name for the copy that stays on the source after a migration, until it is destroyed.
 #[must_use]
 pub fn away(name: &str) -> String {
     format!("{name}{AWAY}")

@@ -17,13 +17,13 @@ use crate::notes::Guard;
 use crate::program::Program;
 use crate::row::{Row, parse_list};
 
-/// How long xl may take to answer a question. It takes seconds on an emulated machine under load.
+/// Timeout for a query to xl, which takes seconds on an emulated machine under load.
 const ASK: Duration = Duration::from_secs(60);
 /// How long xl may take to build or remove a domain. Each hotplug script alone may take 40 s.
 const BUILD: Duration = Duration::from_secs(300);
 /// How long xl may take to copy a domain's memory. This is practically unlimited, because sizes and disks vary.
 const COPY: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Time between two looks at xl's table while a domain ends or reboots. xl reports neither.
+/// How often `xl list` is polled while a domain ends or reboots. xl sends no event for either.
 const POLL: Duration = Duration::from_millis(100);
 /// How long a rebooting domain may be missing from `xl list`. The gap is longer while other domains are being built.
 const REBOOT: Duration = Duration::from_secs(60);
@@ -92,7 +92,7 @@ impl Xl {
         let name = &identity.name;
         let (asked, mut told) = (Instant::now(), false);
         loop {
-            // Look for the monitor process first. Without it, a domain that is missing in the list will not come back.
+            // Look for xl's monitor process before listing. If there is none, an unlisted domain will not come back.
             let monitor = monitor::of(name)?;
             let rows = self.list()?;
             match monitor {
@@ -138,7 +138,7 @@ impl Xl {
         self.program.run_with(guard.as_input()?, &[arguments, &[utf8(file)?]].concat(), COPY, stop).map(drop)
     }
 
-    /// Asks the guest to shut down or to reboot, which is `verb`, and waits until it has shut down. With `-F`, xl
+    /// Asks the guest to shut down or to reboot, as `verb` says, and waits until it has shut down. With `-F`, xl
     /// presses the power button or the reset button of an HVM guest that has no drivers for Xen.
     pub fn ask_guest(&self, verb: &str, id: u32, limit: Duration, stop: BorrowedFd<'_>) -> anyhow::Result<()> {
         self.program.run(&[verb, "-w", "-F", &id.to_string()], limit, Some(stop)).map(drop)
@@ -157,17 +157,17 @@ impl Xl {
         Ok(devices)
     }
 
-    /// Gives a running domain one more disk.
+    /// Attaches a disk to a running domain.
     pub fn attach(&self, id: u32, disk: &str) -> anyhow::Result<()> {
         self.program.run(&["block-attach", &id.to_string(), disk], BUILD, None).map(drop)
     }
 
-    /// Takes a disk away from a running domain.
+    /// Detaches a disk from a running domain.
     pub fn detach(&self, id: u32, vdev: &str) -> anyhow::Result<()> {
         self.program.run(&["block-detach", &id.to_string(), vdev], BUILD, None).map(drop)
     }
 
-    /// Pauses the domain, and returns whether that has worked. xl's exit status does not say that.
+    /// Pauses the domain, and returns whether it is paused now. xl's exit status does not show this.
     pub fn pause(&self, id: u32) -> anyhow::Result<bool> {
         self.program.run(&["pause", &id.to_string()], ASK, None)?;
         self.is_paused(id)
@@ -181,7 +181,7 @@ impl Xl {
         self.program.run(&["rename", &id.to_string(), name], ASK, None).map(drop)
     }
 
-    /// Destroys the copies that a start or a migration has left. Logs each copy, because no person has asked for this.
+    /// Destroys the copies left over from a start or a migration. Logs each copy, because no user has asked for this.
     pub fn clear_away(&self, identity: Identity) -> anyhow::Result<()> {
         self.end(identity.by_uuid(), |identity, row| {
             log(format_args!("{}: destroying the copy {} with id {}", identity.name, row.name, row.id));
@@ -205,8 +205,8 @@ impl Xl {
                 if !ended.contains(&row.id) {
                     ended.push(row.id);
                     before(&identity, row);
-                    // A failure counts only if the domain is still there in the end, because it may end by itself
-                    // meanwhile.
+                    // A failed `xl destroy` is reported only if the domain is still listed in the end, because the
+                    // domain may have ended by itself.
                     if let Err(error) = self.program.run(&["destroy", &row.id.to_string()], BUILD, None) {
                         failure = Err(error);
                     }

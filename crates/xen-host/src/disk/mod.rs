@@ -1,4 +1,4 @@
-//! One entry of `disk = [ ... ]`: where its data is, and who else may use it.
+//! One entry of `disk = [ ... ]`: where the disk's data is, and whether other domains may use the disk too.
 
 mod syntax;
 #[cfg(test)]
@@ -24,7 +24,7 @@ pub enum Backing {
     Nothing,
 }
 
-/// A disk as xl gets it.
+/// A disk of a domain, in the form that is passed to xl.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Disk {
     /// xl's disk specification. `phy:vg/lv` has become `phy:/dev/vg/lv`.
@@ -33,7 +33,7 @@ pub struct Disk {
     pub access: Access,
     /// The guest's name for the disk.
     pub vdev: String,
-    /// Where the target is in the specification.
+    /// The byte range of the target (the path or name of the data) in `specification`.
     target: Range<usize>,
 }
 
@@ -91,7 +91,7 @@ impl Disk {
         }
     }
 
-    /// Replaces the path by another one to the same data.
+    /// Replaces the disk's path by `path`, which must lead to the same data.
     pub fn point_to(&mut self, path: &str) {
         self.replace(self.target.clone(), path);
         self.target.end = self.target.start + path.len();
@@ -106,7 +106,7 @@ impl Disk {
         let grown = new.len();
         let length = part.len();
         if part.end <= self.target.start {
-            // The target moves by the difference in length.
+            // The replaced text is before the target, so the target's position shifts by the change in length.
             self.target = self.target.start + grown - length..self.target.end + grown - length;
         }
         self.specification.replace_range(part, new);

@@ -208,7 +208,7 @@ impl Parameters {
 }
 
 /// The old-style prefix at the start of the text, such as `phy`. If a lowercase letter or a digit follows the colon,
-/// only the prefixes that xl knows count.
+/// the word is taken as a prefix only if xl knows it.
 fn prefix(text: &str) -> Option<&str> {
     const KNOWN: [&str; 15] = [
         "raw", "qcow", "qcow2", "vhd", "iscsi", "nbd", "enbd", "drbd", "phy", "tap", "tap2", "tapdisk", "aio", "ioemu",

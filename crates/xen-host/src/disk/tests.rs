@@ -7,7 +7,7 @@ fn disk(text: &str) -> Disk {
     Disk::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
-/// Disk specifications, and how `xlu_disk_parse` of Xen 4.17.5 (Debian 12) has read each of them.
+/// Disk specifications, each with the result of parsing it with `xlu_disk_parse` of Xen 4.17.5 (Debian 12).
 const XL: &str = include_str!("../../tests/disks.xl-4.17");
 
 #[test]
@@ -104,7 +104,7 @@ fn names_that_are_not_lvms_are_no_volumes() {
     }
 }
 
-/// A disk, and one of the ways to write it.
+/// Generates a random disk, and its specification in one of the possible notations.
 fn written() -> impl Strategy<Value = (String, String, Access, String)> {
     let path = "/[a-z]{1,4}/[a-z0-9:+_. -]{0,8}[a-z]";
     let mode = prop_oneof![Just(("r", Access::Read)), Just(("rw", Access::Write)), Just(("w!", Access::WriteShared))];

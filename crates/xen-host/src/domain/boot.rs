@@ -53,7 +53,7 @@ impl<'a> Boot<'a> {
         self.exists.is_some_and(|exists| !exists(Path::new(path)))
     }
 
-    /// Finds the value of `key` in `words`. As in xl, the beginning of a word is enough.
+    /// Finds the value of `key` among the allowed `words`. As in xl, the value may be abbreviated.
     fn word(&self, key: &str, words: &[&'static str]) -> Result<Option<&'static str>, SyntaxError> {
         let Some(assignment) = self.find(key) else { return Ok(None) };
         let given = text(assignment)?;
@@ -144,7 +144,7 @@ impl<'a> Boot<'a> {
             let parts = [root, ip.map(|ip| format!("ip={ip}")), nfs, self.text("extra")?.map(str::to_owned)];
             parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
         };
-        // What follows `--` is for init.
+        // The kernel passes all arguments after `--` to init, so `console=` must come before that.
         let end = format!(" {line} ").find(" -- ").unwrap_or(line.len());
         let has_console = line[..end].split_ascii_whitespace().any(|word| word.starts_with("console="));
         if !is_hvm && self.find("kernel").is_some() && !has_console {
@@ -159,7 +159,7 @@ impl<'a> Boot<'a> {
         let (ip, dhcp) = (self.text("ip")?, self.network("dhcp").filter(|how| *how != "off"));
         let keys = ["nfs_server", "gateway", "netmask", "hostname", "interface"];
         let mut fields = keys.map(|key| self.network(key).unwrap_or_default());
-        // `ip` may also be a whole value, such as `dhcp`.
+        // `ip` may be more than an address: a complete value for the kernel's `ip=`, such as `dhcp`.
         let is_complete = match ip {
             Some(ip) => ip.parse::<Ipv4Addr>().is_err() || dhcp.is_none() && fields.concat().is_empty(),
             None => dhcp.is_none(),

@@ -44,7 +44,7 @@ impl Domain {
         items.iter().filter_map(|item| text(&item.value)).collect()
     }
 
-    /// The domain's UUID in small letters, as xl shows it.
+    /// The domain's UUID in lowercase, as xl shows it.
     #[must_use]
     pub fn uuid(&self) -> Option<String> {
         self.text("uuid").map(str::to_ascii_lowercase)
@@ -83,7 +83,7 @@ impl Domain {
         self.list_disks();
     }
 
-    /// Takes away the disk with this specification.
+    /// Removes the disk with this specification.
     pub fn remove_disk(&mut self, specification: &str) {
         self.disks.retain(|disk| disk.specification != specification);
         self.list_disks();

@@ -17,7 +17,7 @@ use crate::domain::keys::known_to_xl;
 use crate::file::{Assignment, At, Item, SyntaxError, Value};
 use boot::{ARGUMENTS, Boot};
 
-/// Keys that are written first, in this order. Their values are computed, not copied.
+/// The keys that come first in the configuration for xl, in this order. Their values are computed, not copied.
 const LEADING: [&str; 13] = [
     "name",
     "uuid",
@@ -33,19 +33,19 @@ const LEADING: [&str; 13] = [
     "disk",
     SHARED,
 ];
-/// A key of this program that xl ignores. It names the disks of mode `w!`, which xl gets as `w`.
+/// A key of our own, which xl ignores. It lists the disks of mode `w!`, because xl gets their mode as `w`.
 const SHARED: &str = "shared_disks";
-/// A key of this program that xl does not get. It says how long a guest waits for disks without a mirror.
+/// A key of our own, which is not passed to xl. It says how long a guest waits for a failed disk that has no mirror.
 const TIMEOUTS: &str = "disk_timeouts";
 /// Longest domain name. It leaves room for the longer names of the domain's lock and of xl's copies in a migration.
 const MAX_NAME: usize = 100;
 
-/// A domain as xl can start it.
+/// A domain's configuration, resolved so that xl can start the domain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Domain {
     pub name: String,
     pub disks: Vec<Disk>,
-    /// After how many seconds a failed disk gives errors, by the guest's name for the disk.
+    /// For each disk, by its name in the guest: the seconds after which a failed disk returns I/O errors.
     pub timeouts: BTreeMap<String, u64>,
     /// The keys and values for xl, in this order.
     pub settings: Vec<(String, Value)>,
@@ -108,7 +108,7 @@ impl Domain {
         for assignment in file.iter().filter(|a| !LEADING.contains(&a.key.as_str())) {
             match assignment.key.as_str() {
                 key if ARGUMENTS.contains(&key) => {}
-                // xend counted interfaces by `nics`, xl counts the vifs.
+                // xend took the number of interfaces from `nics`. xl counts the entries of `vif` instead.
                 "nics" | TIMEOUTS => {}
                 "cpu_cap" if find("cap").is_none() => settings.push(("cap".into(), assignment.value.clone())),
                 // xend's -1 means any processor, which is xl's default.
@@ -165,7 +165,7 @@ pub fn check_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Refuses a text that xl would not take for a UUID.
+/// Refuses a text that xl would not accept as a UUID.
 fn check_uuid(uuid: &str) -> Result<(), String> {
     let parts: Vec<_> = uuid.split('-').map(str::len).collect();
     let plain = uuid.bytes().all(|c| c == b'-' || c.is_ascii_hexdigit());

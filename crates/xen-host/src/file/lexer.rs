@@ -86,14 +86,14 @@ impl<'a> Lexer<'a> {
         Ok((token, at))
     }
 
-    /// As [`Self::next`], with the token's bytes in the text. After an error, reading can go on behind it.
+    /// As [`Self::next`], but also returns the token's byte range. After an error, the next call continues past it.
     pub fn next_spanned(&mut self) -> Option<(Token, Range<usize>)> {
         self.skip_blanks();
         let start = self.position;
         self.next().ok().map(|(token, _)| (token, start..self.position))
     }
 
-    /// `first` and the bytes after it, as long as they belong to the word.
+    /// Reads a word: the byte `first`, and the following bytes as long as `belongs` accepts them.
     fn word(&mut self, first: u8, belongs: impl Fn(&u8) -> bool) -> String {
         let mut word = String::from(char::from(first));
         while let Some(next) = self.peek().filter(&belongs) {

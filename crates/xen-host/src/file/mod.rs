@@ -109,8 +109,8 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Assignment>, SyntaxError> {
     }
 }
 
-/// Changes strings in the text of a file, and nothing else. `edit` gets a string's key and its text, and returns the new
-/// text if there is one. Syntax errors are passed over.
+/// Replaces string values in the text of a domain file, and keeps all other text. `edit` gets a string's key and its
+/// text, and returns the replacement if there is one. Syntax errors are skipped.
 pub fn edit_strings(text: &str, mut edit: impl FnMut(&str, &str) -> Option<String>) -> String {
     let mut lexer = Lexer::new(text);
     let (mut edited, mut copied) = (String::new(), 0);
@@ -186,7 +186,7 @@ impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Text(text) => write_quoted(f, text),
-            // xl's numbers have no sign, but xl takes a string wherever it wants a number.
+            // xl cannot parse a negative number, but accepts a quoted string wherever it expects a number.
             Self::Number(number) if *number < 0 => write!(f, "\"{number}\""),
             Self::Number(number) => write!(f, "{number}"),
             Self::List(items) => {

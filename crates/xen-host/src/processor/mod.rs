@@ -13,7 +13,7 @@ use nines_proto::records::processor::{GuestCpu, HostCpu, Mismatch};
 use crate::notes::RunDir;
 use crate::program::Program;
 
-/// xen-cpuid answers within milliseconds, but on an emulated machine under load within seconds.
+/// Timeout for xen-cpuid. It normally answers within milliseconds, but needs seconds on a loaded, emulated machine.
 const LIMIT: Duration = Duration::from_secs(30);
 
 fn xen_cpuid(arguments: &[&str]) -> anyhow::Result<String> {
@@ -37,12 +37,12 @@ pub fn of_guest(host: &HostCpu, name: &str, id: u32) -> anyhow::Result<GuestCpu>
     host.guest(pv, &seen).context("xen-cpuid --policy: knows no guests of its type")
 }
 
-/// The processor of a domain that is about to leave this host. A failure is only logged, and does not stop the domain.
+/// The processor features of a domain that is about to leave this host. On failure, only logs and returns `None`.
 pub fn to_travel_with(name: &str, id: u32) -> Option<GuestCpu> {
     of_host().and_then(|host| of_guest(&host, name, id)).inspect_err(|error| warn(name, error)).ok()
 }
 
-/// Refuses a guest that cannot go on with the processor of this host, `node`. An older version does not send `guest`.
+/// Refuses a guest that cannot run on the processor of this host, `node`. An older version does not send `guest`.
 pub fn admit(name: &str, guest: Option<&GuestCpu>, node: &str) -> Result<(), No> {
     let compare = |guest| of_host().inspect_err(|error| warn(name, error)).ok()?.mismatch(guest);
     let Some(mismatch) = guest.and_then(compare) else { return Ok(()) };

@@ -83,7 +83,7 @@ impl Policy {
         Features::read(|register| self.get(register))
     }
 
-    /// The letters in ebx, edx and ecx of the first leaf.
+    /// The vendor string, from ebx, edx and ecx of CPUID leaf 0.
     fn vendor(&self) -> String {
         let letters = [1, 3, 2].map(|register| self.get(Register::Cpuid(0, u32::MAX, register)).to_le_bytes());
         letters.as_flattened().escape_ascii().to_string()
