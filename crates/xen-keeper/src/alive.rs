@@ -10,7 +10,7 @@ use nines_cli::log;
 use nines_sys::file::replace;
 use xen_host::boot_files::folder;
 
-/// Time between two timestamps. A power cut is counted as up to this much longer than it was.
+/// Time between two timestamps. The recorded outage of a power cut can be too long by up to this time.
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// The last timestamp, in seconds since 1970.
@@ -18,7 +18,7 @@ pub fn read() -> Option<u64> {
     fs::read_to_string(folder().join("alive")).ok()?.trim().parse().ok()
 }
 
-/// Starts to write timestamps. A thread does that, because the disk may be slow.
+/// Starts a thread that writes the timestamps, so that a slow disk does not block the keeper.
 pub fn keep_writing() {
     thread::spawn(|| {
         let (folder, mut has_failed) = (folder(), false);

@@ -1,19 +1,19 @@
-//! Finds out whether a guest still boots. It counts as booted when it has written to one of its disks. If it has
-//! a probe, the first answer counts instead.
+//! Finds out whether a guest is still booting. A guest counts as booted after its first write to a disk or, if it has a
+//! probe, after its first answer to the probe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-/// A guest that only reads counts as booted after this time.
+/// A guest that has not written to any disk counts as booted after this time.
 const LONG: Duration = Duration::from_secs(120);
-/// xl lists a new domain before it adds the disks. If no disk appears within this time, xen-blkback serves none.
+/// xl lists a new domain before it adds the disks. After this time, we assume that the domain has no xen-blkback disk.
 const BUILT: Duration = Duration::from_secs(10);
 /// Linux's xen-blkback has a folder for each disk of each domain here, `vbd-ID-DISK`.
 const DISKS: &str = "/sys/bus/xen-backend/devices";
 
-/// Since when each domain runs, by xl's id of the domain. `None`: its guest has booted.
+/// When each booting domain was first seen, by xl's id of the domain. `None`: its guest has booted.
 #[derive(Debug, Default)]
 pub struct Booting(BTreeMap<u32, Option<Duration>>);
 

@@ -48,7 +48,7 @@ fn read(text: &str) -> Cause {
         Some(match code {
             "0" => Cause::PoweredOff,
             "1" => Cause::Rebooted,
-            // Suspended: a person has saved it, or destroyed it after a move that failed.
+            // Code 2 is "suspended": a person has saved the domain, or destroyed it after a failed migration.
             "2" => Cause::Destroyed,
             "3" | "4" => Cause::Crashed,
             _ => Cause::Unknown,

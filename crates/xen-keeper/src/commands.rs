@@ -1,5 +1,5 @@
-//! Runs `xen-domctl` for the decisions about domains. Each command has a thread that waits for it. A command goes on if
-//! this program ends. It holds the domain's guard until it is done, so the next keeper cannot disturb it.
+//! Runs `xen-domctl` to carry out the keeper's decisions. Each command has a thread that waits for it. A command keeps
+//! running if the keeper ends. It holds the domain's guard until it is done, so the next keeper cannot disturb it.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
-//! Decides when this host's domains have to be listed again. A listing starts three programs, and the start of a lost
-//! host's domains must not wait for them.
+//! Decides when this host's domains have to be listed again. A listing is slow because it runs three programs, and a
+//! failover must not wait for that.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use nines_proto::ctl::MemberState;
 use xen_plan::{Holder, Situation};
 
-/// After each step of a failover, a new listing is postponed this long if only the age of the last one calls for it.
+/// After each step of a failover, the periodic listing is postponed by this time. Listings for other reasons are not.
 const HURRY: Duration = Duration::from_secs(15);
 /// No listing is put off for longer than this.
 const LONGEST: Duration = Duration::from_secs(60);
@@ -33,8 +33,8 @@ impl Freshness {
         self.listed = Some((now, locks.collect()));
     }
 
-    /// Whether this host's locks have changed, or the last listing is older than `lasts`. A failover extends `lasts`.
-    /// The locks of busy domains are ignored, because a listing follows the end of each command.
+    /// Whether a new listing is due: this host's locks have changed, or the last listing is older than `lasts` (longer
+    /// during a failover). The locks of busy domains are ignored, because a listing follows the end of each command.
     pub fn is_due(
         &mut self,
         now: Duration,

@@ -27,7 +27,7 @@ const OUTPUT: usize = 16 << 20;
 #[derive(Debug, Deserialize)]
 struct Listed {
     name: String,
-    /// Present for this host's domains, if xl answers.
+    /// Whether the domain runs. Set only for this host's domains, and only if xl answers.
     running: Option<bool>,
     id: Option<u32>,
     memory: Option<u64>,
@@ -60,7 +60,7 @@ pub struct Host {
     /// The domains whose locks this host had at the last listing.
     domains: Vec<Listed>,
     free: Option<u64>,
-    /// Why no domain can start here, or which domain is suspended.
+    /// A problem to report: why no domain can start here, or which domain stays suspended.
     trouble: Option<String>,
     suspended: Suspended,
     booting: Booting,
@@ -72,7 +72,7 @@ pub struct Host {
 }
 
 impl Host {
-    /// `last_alive` is for [`Here::last_alive`].
+    /// `last_alive` is the last heartbeat timestamp on this host's disk, see [`Here::last_alive`].
     pub fn new(stalls: Stalls, probes: Probes, last_alive: Option<u64>) -> Self {
         let (suspended, booting, processors) = Default::default();
         Self {
@@ -109,7 +109,7 @@ impl Host {
         Ok(())
     }
 
-    /// A message for people, if something was wrong at the last listing.
+    /// A message for the log, if the last listing found a problem.
     pub fn trouble(&self) -> Option<&str> {
         self.trouble.as_deref()
     }

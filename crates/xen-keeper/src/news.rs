@@ -1,5 +1,5 @@
-//! Wakes the main loop when the cluster's keys, its members, this host's domains, its cables or its clock have changed,
-//! and when a signal asks the program to end. Threads wait for these.
+//! Threads that wake the main loop when something changes: the cluster's keys or members, or this host's domains,
+//! network links or clock. They also wake it when a signal asks the program to end.
 
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -24,16 +24,16 @@ use crate::network;
 const AGAIN: Duration = Duration::from_secs(1);
 /// Time between two tries to reach xenstored.
 const LATER: Duration = Duration::from_secs(60);
-/// Time between the end of a domain and a second look, see [`watch_domains`].
+/// Delay of the second check that follows the end of a domain, see [`watch_domains`].
 const SECOND_LOOK: Duration = Duration::from_secs(1);
-/// Time between two looks at the cables.
+/// How often the link state of the network cards is polled.
 const CABLES: Duration = Duration::from_secs(1);
 /// The prefix of all keys about domains: ours, vg-keeper's, and `xen-domctl/NAME`, which changes when a domain starts.
 const KEYS: &str = "xen";
 
 #[derive(Debug)]
 pub enum News {
-    /// Something has changed: a key, the members, this host's cables, or whether a guest works.
+    /// Something has changed: a key, the members, this host's network links, or whether a guest is stalled.
     Changed,
     /// A domain of this host has ended.
     Released,
@@ -101,13 +101,13 @@ pub fn tell(news: &Sender<News>) {
     let _ = news.send(News::Changed);
 }
 
-/// Watches xenstore for domains that end. `works` tells whether the watch is active; without it, only the next look
-/// notices an end. Domains often end together, and an event between two runs of xenstore-watch is lost. So each event
-/// is followed by a second look.
+/// Watches xenstore for domains that end. `works` is true while the watch is active; without the watch, an end is
+/// noticed only at the next periodic check. Domains often end together, and an event between two runs of xenstore-watch
+/// is lost. So each event is reported a second time after `SECOND_LOOK`.
 pub fn watch_domains(news: Sender<News>, works: Arc<AtomicBool>) {
     thread::spawn(move || {
         loop {
-            // The first event comes at once, the second one when a domain has ended.
+            // xenstore-watch gets one event as soon as it starts. The second event means that a domain has ended.
             let watching = wait_for_events("1");
             works.store(watching, Ordering::Relaxed);
             if watching && wait_for_events("2") {
@@ -131,7 +131,7 @@ fn wait_for_events(count: &str) -> bool {
     unblock_signals(die_with_parent(&mut command, Signal::SIGTERM)).status().is_ok_and(|status| status.success())
 }
 
-/// Watches the cables of this host's bridges, and whether its clock is set.
+/// Wakes the main loop when a bridge of this host loses or regains its link, or when the clock jumps.
 pub fn watch_cables_and_clock(news: Sender<News>) {
     let (mut known, mut time) = (network::unplugged(), nines_cli::now());
     thread::spawn(move || {

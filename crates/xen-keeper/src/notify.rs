@@ -1,5 +1,5 @@
-//! Runs `cluster-stat --notify` after each look, if the administrator has programs for it. A thread waits for it, because
-//! mail may be slow and no failover must wait for that.
+//! Runs `cluster-stat --notify` after each pass of the main loop, if the administrator has installed notification
+//! programs. It runs in a thread, because mail may be slow and must not delay a failover.
 
 use std::fs;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use nines_cli::log;
 use nines_sys::proc::unblock_signals;
 
-/// The least time between two runs. Looks come in bursts.
+/// Minimum time between two runs of `cluster-stat`, because the main loop often runs in bursts.
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub struct Notifier(SyncSender<()>);
 
 impl Notifier {
     pub fn start(socket: Option<PathBuf>) -> Self {
-        // One run is remembered while another is under way.
+        // The channel queues at most one request while `cluster-stat` is running.
         let (sender, looks) = mpsc::sync_channel(1);
         thread::spawn(move || {
             let mut trouble = String::new();
@@ -42,7 +42,7 @@ impl Notifier {
     }
 
     pub fn look(&self) {
-        // If this fails, a run is due already.
+        // If the channel is full, a run of `cluster-stat` is queued already.
         let _ = self.0.try_send(());
     }
 }

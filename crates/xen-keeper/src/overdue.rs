@@ -12,10 +12,10 @@ use nines_proto::ctl::{Client, MemberState, Mode};
 use nines_proto::records::domain_lock;
 use xen_plan::{COLD_START, Situation};
 
-/// How long the request for the lock stays, in milliseconds. A fencing that has begun goes on without it.
+/// How long the lock request waits, in milliseconds. A fencing that has begun continues after the request ends.
 const WAIT_MS: u64 = 10_000;
 
-/// For each lost host with enrolled domains, when the keeper asks for a lock next.
+/// For each lost host with enrolled domains, the time of the keeper's next lock request.
 #[derive(Debug, Default)]
 pub struct Overdue(BTreeMap<String, Duration>);
 
@@ -24,7 +24,7 @@ impl Overdue {
         !self.0.is_empty()
     }
 
-    /// Returns one domain of each host that is overdue now.
+    /// Returns one domain of each lost host that should have been fenced by now. The caller requests its lock.
     pub fn look(&mut self, now: Duration, situation: &Situation) -> Vec<String> {
         let is_lost = |host: &str| situation.nodes.get(host).is_some_and(|node| node.state == MemberState::Lost);
         let wanted = situation.held.iter().filter(|(domain, _)| situation.wanted(domain).is_some());
@@ -46,7 +46,7 @@ impl Overdue {
     }
 }
 
-/// Waits for the domain's lock in the background, and gives it back at once.
+/// Requests the domain's lock in a thread, which triggers the fencing of its holder. Releases the lock at once.
 pub fn ask_for(socket: Option<PathBuf>, domain: &str) {
     log(format_args!("{domain}: its host is still lost, and has to be fenced"));
     let resource = domain_lock::resource(domain);

@@ -1,5 +1,5 @@
-//! Keeps this host's list of the packages that enrolled domains boot from, see [`xen_host::boot_files`]. A thread
-//! writes it, because dpkg may be slow and no failover must wait for that.
+//! Maintains this host's list of the packages that enrolled domains boot from, see [`xen_host::boot_files`]. A thread
+//! writes the list, because dpkg may be slow and must not delay a failover.
 
 use std::path::PathBuf;
 use std::sync::mpsc::{self, Sender};
@@ -43,7 +43,7 @@ impl Packages {
         let places = needed.keys().map(|file| fs::canonicalize(file).ok()).collect();
         let now = (needed, places, fs::metadata(STATUS).and_then(|status| status.modified()).ok());
         if self.seen.as_ref() != Some(&now) {
-            // The thread lives as long as the sender.
+            // The send cannot fail, because the thread lives as long as the sender.
             let _ = self.writer.send(now.0.clone());
             self.seen = Some(now);
         }

@@ -12,15 +12,15 @@ use nines_proto::records::outages::{LISTED, Stall, Why};
 
 use crate::news::{News, tell};
 
-/// Time between two tries, and how long a try may take.
+/// Time between two connection attempts, and the timeout of each.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// What the tries have shown so far.
+/// The results of probing one guest.
 #[derive(Debug, Clone, Default)]
 pub struct Answers {
-    /// Whether the last try has succeeded.
+    /// Whether the last connection attempt has succeeded.
     pub is_up: bool,
-    /// When the last try began, if it has failed.
+    /// When the last connection attempt began, if it has failed.
     failed: Option<u64>,
     pub stalls: Vec<Stall>,
 }
@@ -57,7 +57,7 @@ impl Probes {
         Self { probes: BTreeMap::new(), news }
     }
 
-    /// Probes these domains and no others from now on. Returns what is known of each.
+    /// Probes only the `wanted` domains from now on. Returns the results so far for each of them.
     pub fn look(&mut self, wanted: Vec<(String, SocketAddr)>) -> BTreeMap<String, Answers> {
         self.probes.retain(|probe, _| wanted.contains(probe));
         let look = |(domain, address): (String, SocketAddr)| {

@@ -9,9 +9,9 @@ use xen_host::processor;
 #[derive(Debug, Default)]
 pub struct Processors {
     host: Option<HostCpu>,
-    /// By the domain's name and id. A guest that reboots gets a new id.
+    /// The guests' features, by the domain's name and id. A guest that reboots gets a new id.
     guests: BTreeMap<(String, u32), GuestCpu>,
-    /// What was last logged, so that it is logged once.
+    /// The last logged error, so that the same error is not logged again.
     trouble: String,
 }
 

@@ -27,17 +27,17 @@ use crate::restarts::{self, uptime};
 use crate::stalls::Stalls;
 use crate::tending::Tending;
 
-/// Longest time between two looks while a timer runs, or while xenstored does not report the ends of domains.
+/// Longest wait of the main loop while a timer runs, or while xenstored does not report the ends of domains.
 const TICK: Duration = Duration::from_secs(3);
-/// Longest time between two looks while all other changes are reported.
+/// Longest wait of the main loop while no timer runs and events report all changes.
 const IDLE: Duration = Duration::from_secs(15);
-/// How long a listing of this host is valid. No event reports a change of the free memory, so it is seen this late.
+/// How long a listing of this host is cached. A change of free memory causes no event, so it may be seen this late.
 const LISTING: Duration = Duration::from_secs(60);
 /// Replaces [`LISTING`] while the keeper checks whether a change of the free memory lasts.
 const MEASURING: Duration = Duration::from_secs(10);
-/// Events often come in bursts, as when a host is fenced. So a look begins only after this time without an event.
+/// Events often come in bursts, as when a host is fenced. So the main loop waits for this long a pause between events.
 const PAUSE: Duration = Duration::from_millis(30);
-/// A look begins at the latest this long after the first event of a burst.
+/// The main loop runs at the latest this long after the first event of a burst.
 const SWARM: Duration = Duration::from_millis(300);
 
 /// Runs until a signal asks it to end.
@@ -90,7 +90,7 @@ struct Serving {
     socket: Option<PathBuf>,
     domctl: Domctl,
     keeper: Keeper,
-    /// What was last logged as wrong, so that it is logged once.
+    /// The last logged problem, so that the same problem is not logged again.
     trouble: String,
     host: Host,
     /// Whether [`alive::keep_writing`] was called.
@@ -105,9 +105,9 @@ struct Serving {
 }
 
 impl Serving {
-    /// Looks once, and starts what the keeper decides. Returns a message if there is a problem that is not fatal.
+    /// One pass of the main loop: reads the state and starts what the keeper decides. Returns any non-fatal problem.
     fn look(&mut self) -> anyhow::Result<Option<String>> {
-        // No connection stays open between two looks: a restarted cluster-join kills the clients of its previous run.
+        // Connect again for each pass, because a restarted cluster-join kills the clients of its previous run.
         let socket = self.socket.clone();
         let connect = || Client::connect(socket.as_deref());
         let mut client = connect()?;
@@ -164,7 +164,7 @@ impl Serving {
         self.freshness.is_due(now, situation, lasts, is_busy)
     }
 
-    /// Logs what is wrong, unless it was the last thing that was logged.
+    /// Logs a problem, unless it is the same as the last one. An empty text means that the problem is gone.
     fn report(&mut self, trouble: &str) {
         if self.trouble != trouble {
             trouble.clone_into(&mut self.trouble);
@@ -172,7 +172,7 @@ impl Serving {
         }
     }
 
-    /// Waits for news, at most until the next regular look. False: this program has to end.
+    /// Waits for an event, at most until the next periodic pass. Returns false if the program has to end.
     fn wait(&mut self, news: &Receiver<News>) -> anyhow::Result<bool> {
         let is_idle = self.hears_ends.load(Ordering::Relaxed)
             && !self.keeper.counts_time()
@@ -205,8 +205,8 @@ impl Serving {
     }
 }
 
-/// Writes keys until the first failure. Starts all commands regardless, because the keeper has recorded them as running
-/// and waits for their results.
+/// Carries out the decisions. After a failed write, further keys are not written. All commands are started anyway,
+/// because the keeper has recorded them as running and waits for their results.
 fn carry_out<E>(
     decisions: &[Decision],
     mut write: impl FnMut(&Decision) -> Result<(), E>,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use nines_sys::child;
 
 const EVERY: Duration = Duration::from_secs(3600);
-/// A failing disk may take long to answer.
+/// Timeout for smartctl. It is long because a failing disk may answer slowly.
 const LIMIT: Duration = Duration::from_secs(60);
 /// The bit of smartctl's exit status for "DISK FAILING".
 const FAILING: i32 = 1 << 3;

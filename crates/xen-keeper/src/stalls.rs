@@ -1,6 +1,6 @@
-//! Finds the times in which a guest waits for a disk: the disk has requests, and finishes none for over a second. The
-//! kernel counts a request that a gate holds as under way, too. Stalls are remembered, because the cluster often has no
-//! majority while they last.
+//! Detects I/O stalls of guests: a disk has requests in flight, and completes none for over a second. Requests that a
+//! gate holds count as in flight too. Stalls are kept in memory, because the cluster often has no quorum to record them
+//! while they last.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,9 +13,9 @@ use nines_proto::records::outages::{LISTED, Stall, Why};
 
 use crate::news::{News, tell};
 
-/// Time between two looks at the disks.
+/// How often the disks' statistics are read.
 const PAUSE: Duration = Duration::from_millis(500);
-/// A disk counts as stalled after this many further looks without progress.
+/// A disk counts as stalled after this many further samples without progress.
 const LOOKS: u32 = 2;
 
 /// The stalls of this host's guests.
@@ -48,12 +48,12 @@ struct Disk {
     folder: PathBuf,
     /// xl's id of the domain.
     domain: u32,
-    /// How many requests the kernel has counted.
+    /// The sum of the kernel's counters of reads, writes and discards.
     counted: u64,
     under_way: u64,
 }
 
-/// A disk that has had requests in flight at each look from the time `since` on, and has finished none.
+/// A disk that has had requests in flight at each sample since the time `since`, and has completed none.
 #[derive(Debug, Clone, Copy)]
 struct Busy {
     counted: u64,
@@ -63,8 +63,8 @@ struct Busy {
 }
 
 impl Busy {
-    /// Whether the disk has finished no request since the last look. Some kernels count a request to a volume when it
-    /// ends, others when it begins.
+    /// Whether the disk has completed no request since the last sample. Some kernels count a request to a volume when
+    /// it ends, others when it begins, so both cases are checked.
     fn is_stuck(&self, disk: &Disk) -> bool {
         let new = disk.under_way.checked_sub(self.under_way);
         new.is_some_and(|new| [0, new].contains(&disk.counted.wrapping_sub(self.counted)))
@@ -122,7 +122,7 @@ fn disks(sys: &Path) -> Vec<Disk> {
         let (major, minor) = (u32::from_str_radix(major, 16).ok()?, u32::from_str_radix(minor, 16).ok()?);
         let stat = fs::read_to_string(sys.join(format!("dev/block/{major}:{minor}/stat"))).ok()?;
         let fields: Vec<u64> = stat.split_whitespace().map_while(|field| field.parse().ok()).collect();
-        // Reads, writes and discards; field 8 has the requests under way (Linux, Documentation/block/stat.rst).
+        // Fields 0, 4 and 11 count reads, writes and discards; 8 is in flight (Linux, Documentation/block/stat.rst).
         let counted = [0, 4, 11].iter().filter_map(|at| fields.get(*at)).sum();
         Some(Disk { folder, domain, counted, under_way: *fields.get(8)? })
     };

@@ -1,10 +1,10 @@
 //! Reports guests that stay suspended, as can happen when a migration fails. In xl's list they look like guests that
-//! are being migrated or saved. So no keeper may end them, but a person should know.
+//! are being migrated or saved. So the keeper must not destroy them, and only warns the administrator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A guest that is suspended for longer is reported. A move suspends it for seconds at most.
+/// A guest that is suspended for longer than this is reported. A migration suspends it for seconds at most.
 const LONG: Duration = Duration::from_secs(60);
 
 /// Since when each domain of this host is suspended.

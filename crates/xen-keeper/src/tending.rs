@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use xen_plan::Outcome;
 
-/// The pause after the first try that has failed. Each further pause is twice as long, up to [`LONGEST`].
+/// The delay before the first retry. Each further delay is twice as long, up to [`LONGEST`].
 const FIRST: Duration = Duration::from_secs(5);
 const LONGEST: Duration = Duration::from_secs(60);
 
