@@ -35,8 +35,8 @@ impl Situation {
             let Some(from) = board.take(domain, enrolment) else { continue };
             let to = board.choose(domain, enrolment).unwrap_or(from);
             let (now, then) = (board.rank(domain, enrolment, from), board.rank(domain, enrolment, to));
-            // With the domain, `to` must still have as much memory left as `from` has without it. A smaller difference
-            // is not worth a move.
+            // A move evens out the memory only if `to`, with the domain, has at least as much free memory as `from` has
+            // without the domain. A smaller difference is not worth a migration.
             let evens = then == now && board.free(to) >= board.free(from).saturating_add(enrolment.takes());
             let why = if now.unplugged && !then.unplugged {
                 format!("its cable is out on {from}")

@@ -8,7 +8,7 @@ use nines_proto::records::outages::Ledger;
 use crate::situation::{Node, Situation};
 
 impl Node {
-    /// The boot in the node's last report. The host may have booted again since.
+    /// The boot that the node's last report describes. The host may have rebooted since that report.
     fn reported_boot(&self) -> Option<&Boot> {
         self.report.as_ref()?.value.boot.as_ref()
     }
@@ -22,13 +22,13 @@ impl Node {
 pub const COLD_START: u64 = 60;
 
 impl Situation {
-    /// The members that have a keeper. After a cold start the log also lists hosts as members that are still off.
+    /// The members that have a keeper and that this host has reached. After a cold start, a member may still be off.
     fn present(&self) -> impl Iterator<Item = &Node> {
         self.nodes.values().filter(|node| node.state == MemberState::Member && node.met && node.report.is_some())
     }
 
-    /// The host that the start of the domain waits for. If any member has reached a host since its own boot, this is no
-    /// cold start, and nothing waits for that host.
+    /// The host that must boot before the domain starts, because it has a copy of the domain's data. If any member has
+    /// reached that host since its own boot, this is no cold start, and the domain does not wait.
     pub(crate) fn awaited(&self, domain: &str) -> Option<&str> {
         let waits = |member: &Node, name: &str| {
             let boot = member.reported_boot();
@@ -38,7 +38,7 @@ impl Situation {
         unmet.find(|name| self.has_copy(domain, name, true) && self.present().all(|member| waits(member, name)))
     }
 
-    /// The time when the last host went off, if this ledger's domain was running until all hosts were off.
+    /// When the last host went down, if this ledger's domain was still running before all hosts were off.
     pub(crate) fn all_off_since(&self, ledger: &Ledger) -> Option<u64> {
         let place = ledger.place.as_ref()?;
         let boots = || self.present().filter_map(Node::present_boot);
@@ -57,7 +57,7 @@ impl Situation {
         self.nodes.get(&self.node).and_then(Node::present_boot).is_some()
     }
 
-    /// What this host has to report about its boot, `uptime` seconds after it. `off` is for [`Boot::off`].
+    /// The `Boot` record for this host's next report. `uptime` is in seconds, and `off` is stored in [`Boot::off`].
     pub(crate) fn next_boot(&self, uptime: u64, off: Option<(u64, u64)>) -> Option<Boot> {
         let own = self.nodes.get(&self.node)?;
         let mut boot = match own.reported_boot() {

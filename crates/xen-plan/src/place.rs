@@ -20,7 +20,7 @@ pub enum Hindrance {
     /// The host's keeper did not begin to start the domains that were planned for it.
     Silent,
     Maintenance,
-    /// The host starts no domain, for this reason.
+    /// The host refuses to start any domain, for this reason.
     NoStarts(String),
     /// The host could not start this domain, for this reason.
     Refused(String),
@@ -63,9 +63,9 @@ pub(crate) struct Rank {
     pub unplugged: bool,
     /// How many domains on the host have an anti-affinity rule (`--apart`) with this domain.
     pub near: usize,
-    /// The place of the host in the list of preferred hosts.
+    /// The position of the host in the domain's list of preferred hosts.
     pub liked: usize,
-    /// None of the host's own disks has the domain's data.
+    /// No current copy of the domain's data is on the host's own disks.
     pub far: bool,
 }
 
@@ -79,12 +79,12 @@ pub struct Board<'a> {
     places: BTreeMap<&'a str, &'a str>,
     /// Anti-affinity in reverse: for each domain, the other domains that name it in `--apart`.
     apart: BTreeMap<&'a str, Vec<&'a str>>,
-    /// The silent hosts, as in [`nines_proto::records::Plan`].
+    /// The hosts whose keepers do not respond, as in [`nines_proto::records::Plan`].
     silent: &'a BTreeMap<String, u64>,
 }
 
 impl<'a> Board<'a> {
-    /// Starts with each domain on the host that has its lock.
+    /// Creates a placement with each domain on the host that holds its lock.
     #[must_use]
     pub fn new(situation: &'a Situation) -> Self {
         Self::without(situation, &situation.plan.value.silent)
@@ -116,7 +116,7 @@ impl<'a> Board<'a> {
         board
     }
 
-    /// Notes that the domain is on `node` or will be.
+    /// Places the domain on `node`, and subtracts its memory from that host's room.
     pub fn put(&mut self, domain: &'a str, enrolment: &Enrolment, node: &'a str) {
         self.places.insert(domain, node);
         if let Some(room) = self.room.get_mut(node) {
@@ -124,7 +124,7 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Takes the domain away from its host, and returns that host.
+    /// Removes the domain from the placement, and returns the host that it was on.
     pub(crate) fn take(&mut self, domain: &str, enrolment: &Enrolment) -> Option<&'a str> {
         let node = self.places.remove(domain)?;
         if let Some(room) = self.room.get_mut(node) {
@@ -170,7 +170,7 @@ impl<'a> Board<'a> {
         (needed > free).then_some(Hindrance::NoRoom { needed, free })
     }
 
-    /// Whether no host can take the domain, and at least one host lacks only the memory.
+    /// Whether no host can take the domain, and on at least one host the only obstacle is too little memory.
     pub(crate) fn lacks_room(&self, domain: &str, enrolment: &Enrolment) -> bool {
         let mut hindrances = self.situation.nodes.keys().map(|node| self.hindrance(domain, enrolment, node));
         hindrances.clone().all(|hindrance| hindrance.is_some())

@@ -1,4 +1,4 @@
-//! The next plan: which host starts which of the domains that wait.
+//! Computes the next plan: which host starts each of the domains that are waiting for a start.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,11 +8,11 @@ use nines_proto::records::Plan;
 use crate::place::Board;
 use crate::situation::Situation;
 
-/// Longest plan, in bytes of names, because a key holds only 16 KiB. Further domains are planned when these have
-/// started.
+/// Size limit of the plan in bytes, because a key holds only 16 KiB. Domains that do not fit are planned after the
+/// others have started.
 const LONGEST: usize = 10 << 10;
 
-/// What this keeper knows and the others do not know yet.
+/// Inputs for the plan that only this keeper knows, because they are not in the cluster's keys yet.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Insight {
     /// Domains that this host has started.
@@ -24,7 +24,7 @@ pub(crate) struct Insight {
 }
 
 impl Situation {
-    /// The plan that should be in force now. It is the present one if nothing has to change.
+    /// The plan that should be valid now. It equals the present plan if nothing has to change.
     pub(crate) fn next_plan(&self, insight: &Insight) -> Plan {
         self.plan_within(insight, LONGEST)
     }

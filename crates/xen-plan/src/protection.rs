@@ -1,5 +1,5 @@
-//! "Am I protected?": takes each host away on paper, and finds the enrolled domains that would not come back by
-//! themselves. This includes the N+1 check of the memory. Everything that can make a failover fail belongs here.
+//! Simulates the loss of each host, and finds the enrolled domains that would not be restarted automatically. This
+//! includes the N+1 check of the memory. Everything that can make a failover fail belongs here.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,7 +10,7 @@ use nines_proto::records::{Enrolment, Keyed, Plan, Wanted};
 use crate::plan::Insight;
 use crate::situation::{Holder, Situation};
 
-/// A domain that would stay down.
+/// A domain that would not be restarted after a failure, and the reason.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Exposure {
     pub domain: String,
@@ -54,9 +54,9 @@ impl fmt::Display for Exposure {
 }
 
 impl Situation {
-    /// Notes which hosts only a person can fence. `is_person` tells the agents that stand for a person.
+    /// Records which hosts can be fenced only manually. `is_person` says whether a fence agent is a manual one.
     pub fn learn_fencing(&mut self, fences: &Fences, is_person: fn(&str) -> bool) {
-        // A node of a pair has no majority that could wait for the other's watchdog.
+        // In a pair, the watchdog cannot replace fencing: the survivor has no majority that could wait for it.
         let is_pair = self.is_pair;
         let nodes = fences.nodes.iter().filter(|node| node.is_by_hand(is_person) && (is_pair || node.bound.is_none()));
         self.unfenced = nodes.map(|node| node.node.clone()).collect();
@@ -83,7 +83,7 @@ impl Situation {
     #[must_use]
     pub fn exposures(mut self) -> BTreeSet<Exposure> {
         for keyed in self.domains.values_mut() {
-            // The text of the domain file does not matter for the place, and would be copied again and again below.
+            // Placement does not need the text of the domain file. Drop it, because the situation is cloned below.
             keyed.value.file = String::new();
         }
         let placed = self.plan_all();
@@ -112,7 +112,7 @@ impl Situation {
         all
     }
 
-    /// The domains that are to run, and to come back after a failure.
+    /// The domains that should run and must be restarted after a failure. Best-effort domains are left out.
     fn kept(&self) -> impl Iterator<Item = (&String, &Enrolment)> {
         let all = self.domains.iter().map(|(name, keyed)| (name, &keyed.value));
         all.filter(|(_, enrolment)| enrolment.state == Wanted::Up && !enrolment.best_effort)
@@ -126,7 +126,7 @@ impl Situation {
     fn without_volumes(&self) -> Vec<Exposure> {
         let mut found = Vec::new();
         for volume in self.groups.values().flat_map(|group| &group.lacks) {
-            // A guest starts without one half of its mirror.
+            // A missing half of a guest's mirror does not prevent the start.
             let is_half = |domain: &str| self.copies.get(domain).into_iter().flatten().any(|it| it.volume == *volume);
             let domains = self.kept().filter(|(name, of)| of.volumes.contains(volume) && !is_half(name));
             let gap = || Gap::Volume(volume.clone());

@@ -16,50 +16,50 @@ use nines_proto::records::{Enrolment, NEVER, REBUILD_AFTER};
 use crate::place::{Board, Hindrance};
 use crate::situation::Situation;
 
-/// The disks of a host are read for at most this many resyncs at a time, and written for as many.
+/// Limit of concurrent resyncs that read from one host's disks. The same limit applies to those that write to them.
 const AT_ONCE: usize = 2;
-/// A disk that has failed in a working host is given up after this many seconds. Nothing is likely to bring it back.
+/// A failed disk in a working host is given up after this many seconds, because it is unlikely to come back.
 const DISK_FAILED: u64 = 300;
-/// A copy that was never in sync is given up after this many seconds. Its host's return would save little.
+/// A copy that is lost during its rebuild is given up after this many seconds, because it has little data to save.
 const UNFINISHED: u64 = 30;
-/// A resync begins within this many seconds after its copy has got new extents.
+/// A copy that has got new extents counts as working for this many seconds, while its resync has yet to begin.
 const BEGINS: u64 = 600;
-/// A resync without progress for this many seconds keeps no other from its turn. Its source may be dead.
+/// A resync without progress for this many seconds no longer counts toward [`AT_ONCE`]. Its source may be dead.
 const STALLED: u64 = 6 * 3600;
 
-/// A copy that a domain lacks.
+/// A missing copy of a domain's data, and what will be done about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rebuild {
     pub domain: String,
-    /// The half, or the volume that its host mirrors or is to mirror, as VG/LV.
+    /// As VG/LV: the half of a guest's mirror, or the volume that the host mirrors or should mirror.
     pub volume: String,
     /// The id of the lost copy. `None`: the volume needs one more copy than it has.
     pub lost: Option<String>,
     pub outlook: Outlook,
 }
 
-/// What happens about a missing copy.
+/// Whether and when a missing copy will be rebuilt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outlook {
-    /// It is to be rebuilt on this host now, if its disk is still away.
+    /// The copy is to be rebuilt on the named host now, if its disk is still missing.
     Due(String),
-    /// It is rebuilt after this many seconds, unless its disk returns.
+    /// The copy will be rebuilt after this many seconds, unless its disk returns.
     Waits(u64),
-    /// Other rebuilds occupy the disks.
+    /// The rebuild waits until other rebuilds on the same disks are done.
     Queued,
     Maintenance(String),
-    /// Only a person begins the rebuild.
+    /// The rebuild must be started manually.
     ByHand,
     Stopped,
     NoSource,
     NoHost,
     NoRoom,
-    /// Only the guest can give its own mirror more members.
+    /// The guest does the mirroring, so only the guest can add a member to the mirror.
     GuestOnly,
 }
 
 impl Outlook {
-    /// Whether nothing happens until a person gives the cluster another disk.
+    /// Whether the rebuild is blocked until an administrator adds a disk to the cluster.
     #[must_use]
     pub fn needs_disk(&self) -> bool {
         matches!(self, Self::NoHost | Self::NoRoom)
@@ -83,7 +83,7 @@ impl fmt::Display for Outlook {
     }
 }
 
-/// A missing copy, before it has a host.
+/// A missing copy for which no destination host has been chosen yet.
 struct Lack<'a> {
     domain: &'a str,
     enrolment: Option<&'a Enrolment>,
@@ -91,23 +91,23 @@ struct Lack<'a> {
     lost: Option<&'a Copy>,
     /// The id of the volume or of one of its copies.
     id: &'a str,
-    /// The same for all copies of this data.
+    /// The id of the mirror, which is the same for all its copies.
     array: &'a str,
     size: u64,
-    /// The hosts with other copies, and those of them that have a copy in sync and answer.
+    /// `taken`: the hosts with other copies. `sources`: those of them that are reachable and have a copy in sync.
     taken: Vec<&'a str>,
     sources: Vec<&'a str>,
     /// Why the plan gives this copy no host yet.
     obstacle: Option<Outlook>,
 }
 
-/// How many resyncs read from each host, and write to it. And how many bytes this plan gives away in each group.
+/// The number of resyncs that read from and write to each host, and the bytes that this plan allocates on each host.
 #[derive(Default)]
 struct Load<'a> {
     reads: BTreeMap<&'a str, usize>,
     writes: BTreeMap<&'a str, usize>,
     given: BTreeMap<(&'a str, &'a str), u64>,
-    /// The mirrors that get a copy in this plan, with their domains. Another copy waits until the host of that one is recorded.
+    /// The mirrors (domain and id) that get a copy in this plan. A second copy waits until the first is recorded.
     mirrors: BTreeSet<(&'a str, &'a str)>,
 }
 
@@ -119,8 +119,8 @@ impl<'a> Load<'a> {
 }
 
 impl Situation {
-    /// The missing copies of all domains at the time `now`, the most urgent first. The domain `ordered` does not wait,
-    /// because a person has asked for its rebuild.
+    /// The missing copies of all domains at the time `now`, the most urgent first. `ordered` is a domain whose rebuild
+    /// was requested manually, so the usual delays do not apply to it.
     #[must_use]
     pub fn rebuilds(&self, now: u64, ordered: Option<&str>) -> Vec<Rebuild> {
         let (mut lacks, mut load) = (Vec::new(), Load::default());
@@ -226,7 +226,7 @@ impl Situation {
         }
     }
 
-    /// Why a lost copy is not given up yet.
+    /// Why the rebuild of a lost copy has to wait. `None`: it may begin now.
     fn delay(&self, copy: &Copy, enrolment: Option<&Enrolment>, now: u64) -> Option<Outlook> {
         let host = self.nodes.get(&copy.home);
         if host.is_some_and(crate::Node::is_in_maintenance) {
@@ -239,7 +239,7 @@ impl Situation {
             () if self.is_member(&copy.home) => after.min(DISK_FAILED),
             () => after,
         };
-        // A time in the future is from a wrong clock, and must not put the rebuild off.
+        // Ignore timestamps far in the future. They come from a wrong clock, and must not delay the rebuild.
         let times = [Some(copy.since), host.and_then(|host| host.since)].into_iter().flatten();
         let since = times.filter(|time| *time <= now.saturating_add(after)).max().unwrap_or(0);
         Some(since.saturating_add(after).saturating_sub(now)).filter(|left| *left > 0).map(Outlook::Waits)
@@ -260,7 +260,7 @@ impl Situation {
         if hosts.is_empty() { Err(none) } else { Ok(hosts) }
     }
 
-    /// Takes the host with most room, among those where the domain could run if there are any.
+    /// Chooses the host with the most free disk space. Hosts that could also run the domain are preferred.
     fn choose<'a>(
         &self,
         lack: &Lack<'a>,
@@ -286,8 +286,8 @@ impl Situation {
         if self.will_rebuild(lack.domain) {
             let given = load.given.entry((group_of(lack.id), host)).or_default();
             *given = given.saturating_add(lack.size);
-            // Other rebuilds do not wait for one that may never happen: the disk may be there after all, and a volume
-            // may be of a kind that cannot be mirrored.
+            // Count only a rebuild that is certain to happen, so that others do not wait in vain. Otherwise the disk
+            // may turn out to work, or the volume may be of a kind that cannot be mirrored.
             if lack.lost.is_some_and(|copy| self.is_away(copy)) {
                 load.add(source, host);
             }
@@ -295,8 +295,8 @@ impl Situation {
         Outlook::Due(host.to_owned())
     }
 
-    /// Whether the domain's keeper is likely to begin a rebuild that is due. A keeper whose report has no time is of a
-    /// version without rebuilds.
+    /// Whether the domain's keeper is likely to begin a rebuild that is due. A report without a time comes from an
+    /// older keeper, which cannot rebuild.
     fn will_rebuild(&self, domain: &str) -> bool {
         let host = self.held.get(domain).and_then(|holder| self.nodes.get(&holder.node));
         let report = host.filter(|host| !host.is_in_maintenance()).and_then(|host| host.report.as_ref());

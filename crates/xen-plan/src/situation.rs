@@ -1,4 +1,4 @@
-//! What all hosts of the cluster know: its nodes, the enrolled domains, and who has which domain's lock.
+//! What all hosts of the cluster know: its nodes, the enrolled domains, and the holder of each domain's lock.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,7 +55,7 @@ pub struct Situation {
     pub quorate: bool,
     /// Whether a majority would be left after the loss of a voter.
     pub has_spare_vote: bool,
-    /// Whether each of two voters goes on alone when it has fenced the other.
+    /// Whether the cluster is a pair: each of two voters continues alone after it has fenced the other.
     pub is_pair: bool,
     /// The hosts that only a person can fence. Empty until [`Self::learn_fencing`].
     pub unfenced: BTreeSet<String>,
@@ -64,7 +64,7 @@ pub struct Situation {
     pub domains: BTreeMap<String, Keyed<Enrolment>>,
     /// The outages of enrolled domains. A domain that has not run since it was enrolled is missing here.
     pub ledgers: BTreeMap<String, Keyed<Ledger>>,
-    /// All domains that some host has, enrolled or not.
+    /// The lock holder of each domain that is locked, enrolled or not.
     pub held: BTreeMap<String, Holder>,
     /// The domains whose memory is in a file, enrolled or not.
     pub saved: BTreeMap<String, Saved>,
@@ -166,7 +166,7 @@ impl Situation {
                 None => self.strays.push((key.to_owned(), revision)),
             }
         } else if let Some(name) = key.strip_prefix(keys::MAINTENANCE) {
-            // A host whose key cannot be read counts as one in maintenance, so that nothing starts there.
+            // If a host's maintenance key cannot be read, assume maintenance, so that nothing starts there.
             let value = self.parse(entry).unwrap_or_else(|| Maintenance { on: true, ..Maintenance::default() });
             match self.nodes.get_mut(name) {
                 Some(node) => node.maintenance = Some(Keyed { revision, value }),
@@ -223,14 +223,14 @@ impl Situation {
         singles.filter(move |single| copies.iter().all(|copy| copy.array != single.id))
     }
 
-    /// The volume that vg-tool knows a copy by: the half itself, or the volume that has the leg.
+    /// The volume name that vg-tool uses for a copy: the half itself, or the mirrored volume that the leg belongs to.
     #[must_use]
     pub fn volume_of<'a>(&'a self, domain: &str, copy: &'a Copy) -> &'a str {
         let mut singles = self.singles.get(domain).into_iter().flatten();
         singles.find(|single| single.id == copy.array).map_or(&copy.volume, |single| &single.volume)
     }
 
-    /// Since when a mirror of the domain has had only one copy in sync. `None`: each has more.
+    /// Since when a mirror of the domain has had only one copy in sync. `None`: all its mirrors have more.
     #[must_use]
     pub fn on_one_copy_since(&self, domain: &str) -> Option<u64> {
         let copies = self.copies.get(domain)?;
@@ -238,7 +238,7 @@ impl Situation {
         copies.iter().filter(|copy| !copy.current).filter(is_left).map(|copy| copy.since).max()
     }
 
-    /// A bridge that the domain needs, and whose cable is out on `node`.
+    /// A bridge that the domain needs, and that has no link on `node`.
     #[must_use]
     pub fn unplugged<'a>(&self, enrolment: &'a Enrolment, node: &str) -> Option<&'a str> {
         let report = self.nodes.get(node)?.report.as_ref()?;
@@ -290,7 +290,7 @@ impl Situation {
         }
     }
 
-    /// The domains that are to run, and that no host has.
+    /// The domains that should run, but whose lock no host holds.
     pub fn waiting(&self) -> impl Iterator<Item = (&str, &Enrolment)> {
         let names = self.domains.keys().filter(|name| !self.held.contains_key(*name));
         names.filter_map(|name| Some((name.as_str(), self.wanted(name)?)))

@@ -8,18 +8,18 @@ use nines_proto::records::groups::{Space, group_of};
 
 use crate::situation::Situation;
 
-/// After a move, its destination must be emptier by this share than its source was. Less is not worth the copying.
+/// A move must leave its destination less full than its source was, by this fraction. Less is not worth the copying.
 const WORTH: f64 = 0.02;
 
 /// A move of one copy to the disks of another host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transfer {
     pub domain: String,
-    /// The half, or the volume that has the leg, as VG/LV.
+    /// As VG/LV: the half of a guest's mirror, or the mirrored volume that the leg belongs to.
     pub volume: String,
     pub from: String,
     pub to: String,
-    /// In bytes.
+    /// The size of the copy, in bytes.
     pub size: u64,
 }
 
@@ -29,12 +29,12 @@ fn fullness(space: Space, change: f64) -> f64 {
 }
 
 impl Situation {
-    /// Lists the moves in the order in which they fit, and changes the situation as if they were made. Only the copies of
-    /// mirrors that are in sync move.
+    /// Lists the moves in an order in which each has enough space, and changes the situation as if they were made. Only
+    /// copies of mirrors that are in sync are moved.
     pub fn spread(&mut self) -> Vec<Transfer> {
         let mut transfers = Vec::new();
         for group in self.groups.keys().cloned().collect::<Vec<_>>() {
-            // Each move makes the hosts more even. The limit only guards against absurd numbers in keys.
+            // Each move evens out the hosts, so the loop ends. The limit only guards against absurd numbers in keys.
             for _ in 0..2 * self.copies.values().map(Vec::len).sum::<usize>() {
                 let Some((transfer, id)) = self.next_transfer(&group) else { break };
                 let copies = self.copies.get_mut(&transfer.domain).into_iter().flatten();
@@ -52,7 +52,7 @@ impl Situation {
         transfers
     }
 
-    /// The best move from the fullest host that has one, and the id of its copy.
+    /// The best move away from the fullest host for which a move helps, and the id of the copy to move.
     fn next_transfer(&self, group: &str) -> Option<(Transfer, String)> {
         let works = |host: &str| {
             self.nodes.get(host).is_some_and(|node| node.state == MemberState::Member && !node.is_in_maintenance())
@@ -74,8 +74,8 @@ impl Situation {
                 |copy: &Copy| fullness(**source, -(copy.size as f64)).max(fullness(**destination, copy.size as f64));
             let fits = |(domain, copy): &&(&String, &Copy)| {
                 let is_there = |other: &Copy| other.array == copy.array && other.home == **to;
-                // A move that only swaps the roles of two hosts would be undone by the next run: a leg takes more
-                // than its size.
+                // Allow 25 % extra, because a leg takes more space than its size. Otherwise a move could just make the
+                // destination the fuller host, and the next run would move the copy back.
                 let [once, more] = [1.0, 1.25].map(|times| fullness(**destination, copy.size as f64 * times));
                 let is_better = more.max(once + WORTH) < before;
                 is_better && copy.size < destination.free && !self.copies[*domain].iter().any(is_there)

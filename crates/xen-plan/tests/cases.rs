@@ -16,7 +16,7 @@ use xen_plan::{Board, Cause, Found};
 
 use world::{EPOCH, World};
 
-/// `4G` or `512M` in MiB.
+/// Converts a size such as `4G` or `512M` to MiB.
 fn size(text: &str) -> u64 {
     match text.strip_suffix('G') {
         Some(number) => number.parse::<u64>().unwrap() * 1024,
@@ -78,7 +78,7 @@ fn command(world: &mut World, line: &str) {
             let found = Found::Running { memory: size(memory) };
             world.hosts.get_mut(host).unwrap().found.insert(name.into(), found);
         }
-        // As `xen-domctl enroll`, which refuses a domain if others would have no place because of it.
+        // Simulates `xen-domctl enroll`, which refuses a domain that would leave other domains without a host.
         ["enroll", name, ref rest @ ..] => {
             let (enrolment, _) = enrolment(rest);
             let victims = world.situation("n1").crowded_out_by(name, &enrolment);
@@ -90,7 +90,7 @@ fn command(world: &mut World, line: &str) {
                 world.actions.push(format!("{name} is refused for {}", names.join(" and ")));
             }
         }
-        // As `xen-domctl enroll` of an enrolled domain, while it waits for the other hosts.
+        // Simulates `xen-domctl enroll` of an enrolled domain, while that command waits for the other hosts.
         ["being-enrolled", name] => {
             let why = records::BEING_ENROLLED.to_owned();
             let draft = Enrolment { state: Wanted::Stopped, why, ..world.enrolment(name).unwrap() };
@@ -230,7 +230,7 @@ fn check(world: &mut World, words: &[&str]) {
         ["key", key, "has", ref text @ ..] => {
             assert!(world.keys[key].1.contains(&text.join(" ")), "{:?}", world.keys[key]);
         }
-        // The word for the domain in `xen-domctl list --cluster`.
+        // The domain's state as `xen-domctl list --cluster` shows it.
         ["shown", name, word] => assert_eq!(world.situation("n2").standing(name).0, word, "{name}"),
         // What keeps a host from taking the domain, such as `NoRoom`.
         ["hindrance", name, "on", host, kind] => {

@@ -14,13 +14,13 @@ use crate::place::Board;
 /// all come back in the same second.
 const OUT: Duration = Duration::from_secs(10);
 
-/// A domain whose bridge has no link here, but has a link on another host.
+/// The retry state of a domain whose bridge has no link on this host, but has a link on another host.
 #[derive(Debug, Clone)]
 struct CutOff {
     /// When the next move may begin.
     due: Duration,
     tries: u32,
-    /// The time in the record of the next move.
+    /// The timestamp with which the next migration is recorded in the ledger.
     time: Option<u64>,
 }
 
@@ -32,7 +32,7 @@ impl Cables {
         !self.0.is_empty()
     }
 
-    /// Orders one move at a time, and none unless `may_move`.
+    /// Decides on the next migration. Only one runs at a time, and none begins unless `may_move`.
     pub fn look(&mut self, view: View<'_>, may_move: bool) -> Option<Decision> {
         let situation = view.situation;
         let ways = ways_out(view);
@@ -62,7 +62,7 @@ impl Cables {
 
 /// This host's domains whose bridge has no link here, each with the bridge and a host where it has a link.
 fn ways_out(view: View<'_>) -> BTreeMap<&String, (&str, &str)> {
-    // A maintenance moves all domains anyway.
+    // A host in maintenance migrates all its domains away anyway.
     if view.here.unplugged.is_empty() || view.is_in_maintenance() {
         return BTreeMap::new();
     }

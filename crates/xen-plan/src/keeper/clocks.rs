@@ -1,5 +1,5 @@
-//! Finds the hosts whose clocks differ from this host's. Each report has the time at which it was written, and the other
-//! keepers see it a moment later.
+//! Detects clock skew between the hosts. Each report contains the time at which it was written, and the other keepers
+//! compare that with their own clocks when they see the report a moment later.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,26 +10,26 @@ use nines_proto::records::outages::CLOCKS;
 
 use super::View;
 
-/// A new report is compared only if this keeper has looked within this time before. Otherwise the report may be old.
+/// A new report's time is compared only if the previous look was this recent. Otherwise the report may be old.
 const WATCHING: Duration = Duration::from_secs(20);
 /// A report is written at least this often, in seconds, so that a clock that drifts is noticed.
 const DAILY: u64 = 86_400;
-/// And this often while another host finds that this host's clock differs.
+/// The longest time between two reports, in seconds, while another host says that this host's clock differs.
 const DOUBTED: u64 = 600;
 
 #[derive(Debug, Clone, Default)]
 pub struct Clocks {
-    /// The time of the last look, by the clock that never jumps and by the wall clock.
+    /// The time of the last look, by the monotonic clock and by the wall clock.
     looked: Option<(Duration, u64)>,
     /// The time in each host's report at that look.
     times: BTreeMap<String, Option<u64>>,
     ahead: BTreeMap<String, i64>,
-    /// This host's clock was set, and no report has the new time yet.
+    /// The time in this host's report when its clock last jumped. While the report has this time, a new one is due.
     was_set: Option<u64>,
 }
 
 impl Clocks {
-    /// For [`Report::clocks`].
+    /// How many seconds each differing host's clock is ahead of ours, for [`Report::clocks`].
     pub fn ahead(&self) -> BTreeMap<String, i64> {
         self.ahead.clone()
     }

@@ -1,5 +1,5 @@
-//! Records the outages of enrolled domains, and their reasons. The keeper of the domain's host does that. If that host
-//! is lost, or no host holds the domain, the keeper that writes the plan does it.
+//! Records the outages of enrolled domains, and their reasons. The keeper of the domain's host records them. If that
+//! host is lost, or no host holds the domain's lock, the keeper that writes the plan records them.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -13,9 +13,9 @@ use super::{Cause, Change, Decision, Found, View};
 use crate::place::Board;
 use crate::situation::Situation;
 
-/// At most this many changes are written at a time. A lost host causes many, and its failovers are more urgent.
+/// Limit of ledger writes per look. A lost host causes many such writes, and the failovers are more urgent.
 const MOST: usize = 20;
-/// A change that was refused is tried again after this time.
+/// A ledger write that was refused is retried after this time.
 const AGAIN: Duration = Duration::from_secs(60);
 
 /// What a keeper knows of a domain.
@@ -29,13 +29,13 @@ enum Seen {
 
 #[derive(Debug, Clone, Default)]
 pub struct Counting {
-    /// For each domain, the host that had it at the last look, and the boot of that host.
+    /// For each domain, the host that held its lock at the last look, and the boot id of that host.
     holders: BTreeMap<String, (String, String)>,
     /// For each host that was lost, the boot in which that happened, and since when it was lost.
     lost: BTreeMap<String, (String, u64)>,
     /// The last attempt to write each domain's outages: the revision that it should replace, and when it was made.
     tried: BTreeMap<String, (u64, Duration)>,
-    /// Something is still to be written.
+    /// Whether a ledger still has to be written, so that the keeper must look again soon.
     waits: bool,
 }
 
@@ -95,7 +95,7 @@ impl Counting {
         decisions
     }
 
-    /// The domain's state as this keeper sees it. `None`: another keeper knows better, or nobody can tell yet.
+    /// The domain's state as this keeper sees it. `None`: another keeper is responsible, or the state is not known yet.
     fn see(
         &self,
         view: View<'_>,
@@ -131,10 +131,10 @@ impl Counting {
                     let is_noted = situation.ledgers.get(domain).is_some_and(|ledger| ledger.value.open.is_some());
                     if is_noted && lacks_room(domain, enrolment) { Seen::Down(time, Why::NoRoom) } else { left() }
                 }
-                // The domain was down before it was enrolled again. The reason that was noted then still counts.
+                // `xen-domctl enroll` has set this state only temporarily. The outage keeps its recorded reason.
                 Enrolment { why, .. } if why == records::BEING_ENROLLED => return None,
                 Enrolment { state: Wanted::Stopped, .. } => Seen::Down(time, Why::Planned),
-                // If a reason was noted when the domain ended, it stays: an unknown reason does not replace it.
+                // `Unknown` does not replace a reason that was recorded when the domain ended.
                 Enrolment { state: Wanted::GivenUp, .. } => Seen::Down(time, Why::Unknown),
             }),
         }
@@ -161,12 +161,12 @@ fn next(view: View<'_>, domain: &str, ledger: Option<&Ledger>, seen: Seen) -> Op
             Some(Ledger { place, ..now }).filter(|now| Some(now) != ledger)
         }
         Seen::Down(from, why) => {
-            // A guest can lose its host before it has counted as booted for the first time.
+            // There may be no ledger yet: the host can be lost before the guest has finished its first boot.
             let first = (why == Why::Host).then(|| Ledger::begin(from));
             let ledger = ledger.or(first.as_ref())?;
             match ledger.open {
                 Some(open) if why == open.why || why == Why::Unknown => None,
-                // There is room again, so the earlier loss of the host shows up once more. It is recorded already.
+                // When `NoRoom` ends, the earlier loss of the host is seen again. Do not record it twice.
                 Some(open) if open.why == Why::NoRoom && from < open.from => None,
                 Some(open) if open.why != Why::Unknown || open.from < from => Some(ledger.up(from).down(from, why)),
                 _ => Some(ledger.down(from, why)),
@@ -182,7 +182,7 @@ fn running(view: View<'_>, domain: &str, ledger: &Ledger, since: u64) -> Ledger 
     let is_part = |stall: &Stall, open: Open| stall.why == open.why && stall.until.is_none_or(|end| end > open.from);
     let may_be_host = ledger.open.is_none_or(|open| matches!(open.why, Why::Host | Why::Unknown));
     let ledger = match (ledger.open, view.situation.all_off_since(ledger).filter(|_| may_be_host)) {
-        // No keeper was there to note the beginning of this outage.
+        // All hosts were off, so no keeper could record the beginning of this outage.
         (open, Some(off)) => ledger.down(open.map_or(off, |open| open.from.min(off)), Why::Host).up(time),
         // The host already had the lock before the outage. So the host was only silent, and the domain went on running.
         (Some(open), _) if open.why == Why::Host && since.saturating_add(CLOCKS) < open.from => ledger.cancelled(),

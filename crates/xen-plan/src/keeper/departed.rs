@@ -11,7 +11,7 @@ use super::{Change, Decision, View};
 
 #[derive(Debug, Clone, Default)]
 pub struct Departed {
-    /// For each domain, the host that had it at the last look.
+    /// For each domain, the host that held its lock at the last look.
     holders: BTreeMap<String, String>,
     /// Domains that may still run on a host that has left the cluster, each with that host.
     doubtful: BTreeMap<String, String>,

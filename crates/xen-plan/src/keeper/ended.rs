@@ -11,7 +11,7 @@ use super::{Cause, Decision, Found, Outcome, REST, View, longer};
 
 /// The pauses before the first, the second and the third restart.
 const PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(10), Duration::from_secs(60)];
-/// Restarts are forgotten after this time.
+/// A restart stops counting toward the limit of restarts after this time.
 const MEMORY: Duration = Duration::from_secs(600);
 /// How long the keeper waits before it handles an ended domain, because a person's command may be working on it. The
 /// keeper does not wait if the domain should run and the cause of its end is known.
@@ -26,7 +26,7 @@ pub struct Ended {
     since: BTreeMap<String, Duration>,
     /// For each crashed domain, the times at which this keeper has restarted it.
     restarts: BTreeMap<String, Vec<Duration>>,
-    /// How often the lock or the volumes of each domain could not be given back.
+    /// For each domain, how often releasing its lock or its volumes has failed.
     stuck: BTreeMap<String, u32>,
 }
 
@@ -51,7 +51,7 @@ impl Ended {
             }
             _ => None,
         };
-        // While a domain is being started again, xl lists it as one that runs.
+        // Keep the state while a command runs: during a restart, xl already lists the domain as running.
         let is_here = |domain: &String| ended(domain).is_some() || view.work.is_on(domain);
         self.since.retain(|domain, _| is_here(domain));
         self.stuck.retain(|domain, _| is_here(domain));
@@ -108,7 +108,7 @@ impl Ended {
         }
     }
 
-    /// Notes how the start of a domain has ended. A start counts as a restart if the domain had ended on this host.
+    /// Records the outcome of a start. A start counts as a restart if the domain had ended on this host.
     pub fn restarted(&mut self, now: Duration, domain: &str, outcome: &Outcome) {
         if self.since.contains_key(domain) && !matches!(outcome, Outcome::Refused(_)) {
             self.since.remove(domain);
@@ -116,7 +116,7 @@ impl Ended {
         }
     }
 
-    /// Notes that the lock or the volumes of the domain could not be given back. Returns the pause before the next try.
+    /// Records a failure to release the domain's lock or volumes. Returns the delay before the retry.
     pub fn not_released(&mut self, domain: &str) -> Duration {
         let times = self.stuck.entry(domain.to_owned()).or_default();
         *times += 1;

@@ -49,7 +49,7 @@ impl Fault {
         false
     }
 
-    /// Notes how a start by this keeper has ended.
+    /// Records the outcome of a start by this keeper, so that it is not mistaken for a start by a person.
     pub fn ended(&mut self, domain: &str, outcome: &Outcome) {
         if let (Some(known), Outcome::Done) = (&mut self.known, outcome) {
             known.insert(domain.to_owned());

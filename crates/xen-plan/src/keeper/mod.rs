@@ -39,7 +39,7 @@ use report::Reporting;
 
 /// Longest reason that is written to a key, in characters.
 const WHY: usize = 200;
-/// After a command that was refused, the domain is left alone for this time.
+/// After a command has failed or was refused, no command is run for that domain for this time.
 const REST: Duration = Duration::from_secs(5);
 /// A domain whose lock has been on offer for longer than this no longer counts as migrating.
 const MOVING: Duration = Duration::from_secs(3600);
@@ -49,7 +49,7 @@ const LONGEST: Duration = Duration::from_secs(600);
 /// What a keeper sees on its own host.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Here {
-    /// Memory that a new domain could have, in MiB. `None`: xl does not say.
+    /// Memory available for a new domain, in MiB. `None`: xl does not report it.
     pub free: Option<u64>,
     /// The domains whose locks this host has.
     pub domains: BTreeMap<String, Found>,
@@ -61,9 +61,9 @@ pub struct Here {
     pub macs: BTreeSet<String>,
     /// The bridges that have physical ports, but no carrier on any of them.
     pub unplugged: BTreeSet<String>,
-    /// What this host's processor offers to guests. `None`: Xen does not say.
+    /// The processor features that this host offers to guests. `None`: Xen does not report them.
     pub cpu: Option<HostCpu>,
-    /// The processor that each running domain has booted with.
+    /// The processor features that each running domain has booted with.
     pub guest_cpus: BTreeMap<String, GuestCpu>,
     /// Domains that run, but whose guests have not written to their disks yet, or have not answered their probe.
     pub booting: BTreeSet<String>,
@@ -71,16 +71,16 @@ pub struct Here {
     pub stalls: BTreeMap<String, Vec<Stall>>,
     /// When the previous keeper of this host last worked, in seconds since 1970.
     pub last_alive: Option<u64>,
-    /// The disks that SMART calls failing.
+    /// The disks that SMART reports as failing.
     pub failing_disks: Vec<String>,
     /// This host's clock, in seconds since 1970. Only the recorded outages and the start of rebuilds depend on it.
     pub time: u64,
 }
 
-/// A domain whose lock this host has.
+/// The state of a domain whose lock this host holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Found {
-    /// It runs, or reboots. Memory is in MiB, 0 if it is not known.
+    /// The domain is running or rebooting. `memory` is in MiB, 0 if it is not known.
     Running {
         memory: u64,
     },
@@ -191,7 +191,7 @@ impl Outcome {
 #[derive(Debug, Clone, Default)]
 struct Work {
     commands: BTreeMap<String, Decision>,
-    /// Since when each domain's lock is offered to another host.
+    /// For each domain whose lock is offered to another host, when this keeper first saw the offer.
     offered: BTreeMap<String, Duration>,
     /// For each domain, the time before which no command for it begins.
     resting: BTreeMap<String, Duration>,
@@ -246,7 +246,7 @@ impl View<'_> {
     }
 
     /// Whether the domain is being migrated. An old lock offer does not count, because a killed migration leaves its
-    /// offer open. That is safe: while a migration still runs, xen-domctl refuses other commands for the domain.
+    /// offer open. This is safe: while a migration still runs, xen-domctl refuses other commands for the domain.
     fn is_moving(&self, domain: &str) -> bool {
         self.work.offered.get(domain).is_some_and(|since| self.now < *since + MOVING)
     }
@@ -275,13 +275,13 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// `restarts` is the last result of [`Self::restarts`] of an earlier keeper in this boot of the host.
+    /// `restarts` carries over the result of [`Self::restarts`] from the previous keeper in this boot of the host.
     #[must_use]
     pub fn new(restarts: BTreeMap<String, Vec<Duration>>) -> Self {
         Self { ended: Ended::new(restarts), ..Self::default() }
     }
 
-    /// When crashed domains were started again.
+    /// For each crashed domain, the times at which it was restarted.
     #[must_use]
     pub fn restarts(&self) -> &BTreeMap<String, Vec<Duration>> {
         self.ended.restarts()
@@ -318,12 +318,12 @@ impl Keeper {
         let for_maintenance = self.moves.look(view);
         decisions.extend(self.cables.look(view, for_maintenance.is_none()));
         decisions.extend(for_maintenance);
-        // Starts and moves are more urgent.
+        // Begin a rebuild only while no start or other new command is pending, because those are more urgent.
         if decisions.iter().all(|decision| decision.domain().is_none()) && self.work.starts() == 0 {
             decisions.extend(self.rebuilds.look(view));
         }
         decisions.extend(forget_stray(situation));
-        // The outages come last, because nothing waits for them.
+        // Outages are recorded last, because no other action depends on them.
         decisions.extend(self.counting.look(view));
         for command in &decisions {
             self.work.commands.extend(command.domain().map(|domain| (domain.clone(), command.clone())));
@@ -331,7 +331,7 @@ impl Keeper {
         decisions
     }
 
-    /// Whether a timer is running, so that the keeper must look again soon. Otherwise the next look can wait for news.
+    /// Whether a timer is running, so that the keeper must look again soon. Otherwise it can wait for the next event.
     #[must_use]
     pub fn counts_time(&self) -> bool {
         !self.work.resting.is_empty()
@@ -350,13 +350,13 @@ impl Keeper {
         self.work.is_on(domain)
     }
 
-    /// Whether the free memory has changed, and the keeper waits to see whether that lasts.
+    /// Whether the free memory has changed, and the keeper is waiting to see if the change is permanent.
     #[must_use]
     pub fn measures_room(&self) -> bool {
         self.reporting.measures_room()
     }
 
-    /// Notes how the command for `domain` has ended.
+    /// Records the outcome of the command for `domain`.
     pub fn ended(&mut self, now: Duration, domain: &str, outcome: Outcome) {
         let Some(command) = self.work.commands.remove(domain) else { return };
         let outcome = outcome.shortened();
@@ -383,8 +383,8 @@ fn longer(first: Duration, number: u32) -> Duration {
     (first * 2u32.pow(number.min(10))).min(LONGEST)
 }
 
-/// Deletes a key of a node that has left cluster.conf, or of a domain that is not enrolled. Only the first planner
-/// does.
+/// Deletes one stale key: that of a node which has left cluster.conf, or of a domain which is not enrolled. Only the
+/// keeper that writes the plan does this.
 fn forget_stray(situation: &Situation) -> Option<Decision> {
     let (key, revision) = situation.strays.first()?;
     let is_first = situation.planners().first() == Some(&situation.node.as_str());

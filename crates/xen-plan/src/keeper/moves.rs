@@ -11,7 +11,7 @@ use crate::place::Board;
 
 /// How often the keeper tries to move a domain back, with pauses of 5 seconds.
 const TRIES: u32 = 6;
-/// How long a move back waits for the resync of the copies on the former host. Some guests do not resync by themselves.
+/// How long a move back waits for the former host's copies to resync. Some guests do not resync by themselves.
 const RESYNCED: Duration = Duration::from_secs(600);
 /// How long the keeper does not migrate a domain whose lock is on offer to another host. The wait is limited because an
 /// aborted migration can leave its offer open. Trying is safe: xen-domctl refuses while the first migration still runs.
@@ -21,16 +21,16 @@ const REASONS: usize = 6 << 10;
 
 #[derive(Debug, Clone, Default)]
 pub struct Moves {
-    /// The moves that have failed, until that is noted in the maintenance's key.
+    /// Failed moves that are not yet recorded in the maintenance's key.
     failed: BTreeMap<String, Moved>,
     /// The hosts that each domain could not move to in this maintenance.
     tried: BTreeMap<String, BTreeSet<String>>,
-    /// Domains that are to go back, each with the host that it goes to.
+    /// Domains that must move back after a maintenance, each with its former host.
     returning: BTreeMap<String, String>,
     /// For each domain that moves back, its host and the number of tries. Several tries may be needed, because a host
     /// that has just booted does not run all its daemons yet.
     tries: BTreeMap<String, (String, u32)>,
-    /// Since when each domain waits until its copies on its former host are resynced.
+    /// For each domain, since when it has been waiting for the resync of its copies on its former host.
     waiting: BTreeMap<String, Duration>,
 }
 
@@ -86,7 +86,7 @@ impl Moves {
         over.find_map(|(node, maintenance)| self.bring_back(view, node, maintenance))
     }
 
-    /// Empties this host, one domain after the other.
+    /// Migrates all domains away from this host, one at a time.
     fn leave(&mut self, view: View<'_>, own: &Keyed<Maintenance>) -> Option<Decision> {
         let situation = view.situation;
         let moves = &own.value.moves;
@@ -124,7 +124,7 @@ impl Moves {
         if let Some((domain, moved)) = begun {
             return Some(Decision::Move { domain: domain.clone(), to: moved.to.clone() });
         }
-        // A domain whose moves have all failed comes last. It moves when a further host can take it.
+        // Domains whose moves have all failed come last. They move when an untried host can take them.
         let new = view.here.domains.keys().filter(|domain| !moves.contains_key(*domain));
         let mut left = new.chain(self.tried.keys()).filter(|domain| movable(view, domain));
         left.find_map(|domain| note(domain, self.next_move(view, &board, domain)?))
@@ -135,7 +135,7 @@ impl Moves {
         let Found::Running { memory } = *view.here.domains.get(domain)? else { return None };
         let mut enrolment =
             view.situation.domains.get(domain).map(|enrolled| enrolled.value.clone()).unwrap_or_default();
-        // After `xen-domctl mem-set` the guest has more than its file says.
+        // After `xen-domctl mem-set`, the guest may have more memory than its domain file says.
         enrolment.memory = enrolment.memory.max(memory);
         let was_tried = |node: &str| self.tried.get(domain).is_some_and(|tried| tried.contains(node));
         let has_failed = |node: &str| self.tried.values().any(|tried| tried.contains(node));
@@ -144,8 +144,8 @@ impl Moves {
         Some(Moved { to, failed: String::new() })
     }
 
-    /// Takes the next domain off the list of a maintenance that is over. If the domain is still where it was moved to,
-    /// it goes back.
+    /// Removes the next domain from the list of moves of a finished maintenance. If the domain is still on the host
+    /// that it was moved to, queues its migration back.
     fn bring_back(&mut self, view: View<'_>, node: &str, maintenance: &Keyed<Maintenance>) -> Option<Decision> {
         let situation = view.situation;
         let cleans_up = situation.planners().first() == Some(&situation.node.as_str());

@@ -8,9 +8,9 @@ use super::View;
 
 #[derive(Debug, Clone, Default)]
 pub struct Order {
-    /// The domains that are to run and are not up, and since when.
+    /// The domains that should run but are down, and since when.
     down: BTreeMap<String, Duration>,
-    /// Classes up to this one may start.
+    /// Domains may start if their class is not higher than this number.
     turn: u32,
 }
 

@@ -1,5 +1,5 @@
-//! Writes the plan. All keepers compute the same plan. The host with the lowest id writes it at once. If that does not
-//! happen, the other hosts write it, each a little later than the one before.
+//! Writes the plan. All keepers compute the same plan. The host with the lowest id writes it at once. If that host
+//! fails to write it, the other hosts do, each a little later than the one before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,10 +14,10 @@ use crate::plan::Insight;
 /// If the first host does not write a new plan, the others do it in turn. Each one waits this much longer than the one
 /// before it.
 const TURN: Duration = Duration::from_secs(2);
-/// If a host does not begin to start its planned domains within this time, they go to other hosts.
+/// If a host does not begin to start its planned domains within this time, they are planned for other hosts.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// A host that joined less than this time ago may still be booting, and keeps its domains in the plan. After a power
-/// cut all hosts boot, and the first one must not get all domains.
+/// A host that joined less than this time ago may still be booting, so its planned domains are not reassigned. After a
+/// power cut all hosts boot, and the fastest host must not get all domains.
 const BOOT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Default)]
@@ -95,8 +95,8 @@ impl Planning {
     }
 }
 
-/// The planned domains that this host has started. They are reported together, when no start runs here any more. But if
-/// the plan has several classes, each domain is reported at once, because a later class may wait for it.
+/// The planned domains that this host has started, to be removed from the plan. They are removed together when all
+/// starts here are done. If the plan has several classes, each is removed at once, because a later class may wait.
 fn started(view: View<'_>) -> BTreeSet<String> {
     let (situation, starts) = (view.situation, &view.situation.plan.value.starts);
     let classes: BTreeSet<_> = starts.keys().filter_map(|domain| Some(situation.wanted(domain)?.class)).collect();

@@ -7,7 +7,7 @@ use super::moves::movable;
 use super::{Decision, Outcome, View, longer};
 use crate::rebuild::Outlook;
 
-/// The pause after the first command that has rebuilt nothing, for example because the disk is there after all.
+/// Delay before the first retry of a command that has rebuilt nothing, for example because the disk is not lost.
 const AGAIN: Duration = Duration::from_secs(10);
 /// A report lists at most this many domains, because the size of a key is limited.
 const PUBLISHED: usize = 32;

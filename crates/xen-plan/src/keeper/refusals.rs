@@ -1,5 +1,5 @@
 //! The domains that this host could not start, and when it tries again. A refused start is not the domain's fault: the
-//! keeper retries after a change in the cluster and after growing pauses, and never gives up. A failed start is
+//! keeper retries with exponential backoff and after each change in the cluster, and never gives up. A failed start is
 //! counted, and after too many failures the domain is given up.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use nines_proto::records::{Refusal, Wanted};
 
 use super::{Change, Decision, Outcome, View, longer};
 
-/// The pause after the first try. Each further pause is twice as long.
+/// The delay before the first retry. Each further delay is twice as long.
 const PAUSE: Duration = Duration::from_secs(10);
 /// Failures are forgotten after this time.
 const MEMORY: Duration = Duration::from_secs(600);
@@ -31,7 +31,7 @@ struct Tried {
 #[derive(Debug, Clone, Default)]
 pub struct Refusals {
     tried: BTreeMap<String, Tried>,
-    /// When starts of a domain have failed here.
+    /// For each domain, the times at which its start has failed on this host.
     failures: BTreeMap<String, Vec<Duration>>,
     /// The cause of each domain's last failed start. `tried` forgets the cause as soon as another host tries.
     causes: BTreeMap<String, String>,
@@ -50,7 +50,7 @@ impl Refusals {
         self.tried.get(domain).is_some_and(|tried| tried.again > self.now)
     }
 
-    /// Notes how a start has ended.
+    /// Records the outcome of a start.
     pub fn ended(&mut self, now: Duration, domain: &str, outcome: Outcome) {
         let why = match outcome {
             Outcome::Done => {
@@ -147,7 +147,7 @@ impl Refusals {
         self.failures.keys()
     }
 
-    /// Forgets all failed starts, because their cause was mended.
+    /// Forgets all failed starts. Called when the fault of this host has been fixed.
     pub fn forget_failures(&mut self) {
         self.failures.clear();
     }

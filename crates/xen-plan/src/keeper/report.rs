@@ -12,14 +12,14 @@ use super::rebuilds::Rebuilds;
 use super::refusals::Refusals;
 use super::{Change, Decision, View};
 
-/// Smallest published change of a host's room, its memory for enrolled domains, in MiB.
+/// A change of a host's room (its memory for enrolled domains) is published only if it is at least this many MiB.
 const SMALL: u64 = 64;
 /// On a large host, the smallest published change is the host's room divided by this number.
 const PART: u64 = 50;
 /// How long a change of the memory for domains must last before it is published. While a domain is being built, its
 /// memory is neither free nor counted as the domain's.
 const LASTING: Duration = Duration::from_secs(20);
-/// Longest list of missing things, in bytes, because the size of a key is limited.
+/// Size limit of the report's list of needs that this host lacks, in bytes, because the size of a key is limited.
 const LACKS: usize = 6 << 10;
 /// A report lists at most this many domains that are not enrolled, because the size of a key is limited.
 const STRANGERS: usize = 32;
@@ -28,7 +28,7 @@ const STRANGERS: usize = 32;
 pub struct Reporting {
     /// Since when the measured room has differed from the published room.
     differs: Option<Duration>,
-    /// This host waits for others after a cold start.
+    /// Whether this host is waiting for other hosts to boot after a cold start.
     waits: bool,
     clocks: Clocks,
 }
@@ -94,7 +94,7 @@ impl Reporting {
         news.then(|| Decision::Write { change: Change::Report(Box::new(report)), revision })
     }
 
-    /// The measured room, if it has been very different from the published one for some time.
+    /// The measured room, if it has differed enough from the published room for at least [`LASTING`].
     fn lasting(&mut self, now: Duration, published: u64, measured: Option<u64>) -> Option<u64> {
         let measured = measured.unwrap_or(published);
         if measured.abs_diff(published) < SMALL.max(published / PART) {

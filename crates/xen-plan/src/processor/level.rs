@@ -9,7 +9,7 @@ use crate::situation::Situation;
 /// How the hosts' processors differ. Absent hosts count with their last report.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Level {
-    /// For each host that lacks features, those that it lacks and that a guest gets when it boots on another host.
+    /// For each host, the features that it lacks but that a guest gets when it boots on another host.
     pub lacks: BTreeMap<String, Features>,
     /// The union of the features in `lacks`.
     pub hide: Features,

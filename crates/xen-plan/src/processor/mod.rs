@@ -12,8 +12,8 @@ use nines_proto::records::{Report, Tied};
 use crate::situation::Situation;
 pub use level::Level;
 
-/// Longest list in a report of the domains that cannot migrate to every host, in bytes. The size of a key is limited.
-/// The destination still refuses a domain that is left out.
+/// Size limit, in bytes, of a report's list of the domains that cannot migrate to every host, because the size of a key
+/// is limited. A domain that is cut from the list is still refused by an unsuitable destination.
 const TIED: usize = 4 << 10;
 /// The most bytes that one [`GuestCpu`] takes in the list that [`TIED`] limits.
 const CPU: usize = 250;
@@ -28,8 +28,8 @@ impl Situation {
         self.nodes.keys().filter_map(|node| Some((node, self.report(node)?.cpu.as_ref()?)))
     }
 
-    /// Why the domain cannot move to `node`. A domain that does not run, or whose host is lost, boots with any
-    /// processor.
+    /// Why the domain cannot migrate to the processor of `node`. `None` also for a domain that is stopped or whose host
+    /// is lost, because a fresh boot works on any processor.
     #[must_use]
     pub fn mismatch(&self, domain: &str, node: &str) -> Option<Mismatch> {
         let from = &self.held.get(domain)?.node;

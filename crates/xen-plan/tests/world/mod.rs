@@ -34,7 +34,7 @@ pub struct Host {
     pub jumped: u64,
     pub found: BTreeMap<String, Found>,
     pub keeper: Option<Keeper>,
-    /// The keeper stands still until this time.
+    /// The keeper is paused until this time.
     pub paused: Duration,
     /// Commands that are under way, and when they end.
     pub commands: Vec<(Duration, Decision)>,
@@ -46,7 +46,7 @@ pub struct Host {
     pub refuses: BTreeSet<String>,
     /// Domains whose volumes stay open here after their end.
     pub busy: BTreeSet<String>,
-    /// Bridges whose cable is out.
+    /// Bridges that have no link.
     pub unplugged: BTreeSet<String>,
     pub cpu: Option<HostCpu>,
     /// Hosts that have been away ever since this host's cluster-join has started.
@@ -68,13 +68,13 @@ pub struct World {
     /// What the keepers did with domains, such as `n2 starts web`.
     pub actions: Vec<String>,
     pub stalls: BTreeMap<String, Vec<Stall>>,
-    /// The processor that each domain has booted with.
+    /// The processor features that each domain has booted with.
     cpus: BTreeMap<String, GuestCpu>,
     pub storage: storage::Storage,
     pub writes: usize,
     /// Writes that were refused because another keeper had changed the key before.
     pub late_writes: usize,
-    /// The last situation, and what it was read from. It is used again while nothing has changed.
+    /// A cache of the last situation, with the inputs that it was read from. It is used while they are unchanged.
     seen: Option<(Seen, Situation)>,
 }
 
@@ -325,7 +325,7 @@ impl World {
         (0..seconds / 5).for_each(|_| self.step(5 * SECOND));
     }
 
-    /// Lets minutes pass with two looks each.
+    /// Lets `minutes` minutes pass, with two looks per minute.
     pub fn pass_minutes(&mut self, minutes: u64) {
         (0..2 * minutes).for_each(|_| self.step(30 * SECOND));
     }

@@ -1,4 +1,4 @@
-//! The disks of the simulated hosts, with what vg-keeper and `xen-domctl heal --rebuild` do to the mirrors on them.
+//! The disks of the simulated hosts. Simulates what vg-keeper and `xen-domctl heal --rebuild` do to the mirrors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
