@@ -34,7 +34,7 @@ pub(crate) enum Command {
         /// Attach to the domain's console once it runs
         #[arg(short, long)]
         console: bool,
-        /// Ordered by xen-keeper: start it only if it is still to run
+        /// For xen-keeper: start the domain only if it should still run
         #[arg(long, hide = true)]
         kept: bool,
         #[command(flatten)]
@@ -65,16 +65,16 @@ pub(crate) enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Give a running domain its old copies back, so that the guest resyncs them
+    /// Attach a running domain's old copies again, so that the guest resyncs them
     Heal {
         domain: String,
-        /// Give up what only this copy has, and resync all of it
+        /// Discard the writes that only this copy has, and resync the whole copy
         #[arg(long, value_name = "VG/LV")]
         overwrite: Option<String>,
-        /// Give up the copies whose disks are away, and rebuild them on other disks now
+        /// Give up the copies whose disks are missing, and rebuild them on other disks now
         #[arg(long, conflicts_with = "overwrite")]
         rebuild: bool,
-        /// Ordered by a keeper: do only what is due, and attach no copy that the guest has already
+        /// For a keeper: do only what is due, and attach no copy that the guest has already
         #[arg(long, hide = true)]
         kept: bool,
     },
@@ -83,7 +83,7 @@ pub(crate) enum Command {
     /// Ask a domain to shut down, then free its volumes and its lock
     Shutdown {
         domain: String,
-        /// Let the keepers start it again if it is enrolled; for a host that goes down
+        /// Let the keepers start the domain again if it is enrolled; use this when the host shuts down
         #[arg(long)]
         again: bool,
         #[command(flatten)]
@@ -98,7 +98,7 @@ pub(crate) enum Command {
     /// End a domain at once, and free its volumes and its lock
     Destroy {
         domain: String,
-        /// Let the keepers start it again if it is enrolled; for a host that goes down
+        /// Let the keepers start the domain again if it is enrolled; use this when the host shuts down
         #[arg(long)]
         again: bool,
     },
@@ -110,13 +110,13 @@ pub(crate) enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Make a domain stand still; it keeps its memory
+    /// Pause a domain; it keeps its memory
     Pause { domain: String },
-    /// Let a paused domain run on
+    /// Resume a paused domain
     Unpause { domain: String },
-    /// Write a domain's memory to a file and end it; it does not start until it is restored
+    /// Write a domain's memory to a file and end the domain; it does not start until it is restored
     Save { domain: String, file: PathBuf },
-    /// Let a saved domain run on, on this host; a file can be restored only once
+    /// Resume a saved domain on this host; a file can be restored only once
     #[command(allow_missing_positional = true)]
     Restore {
         /// The name that the domain in the file must have
@@ -126,9 +126,9 @@ pub(crate) enum Command {
         #[arg(short, long)]
         paused: bool,
     },
-    /// Give back the lock of a saved domain; it stays saved
+    /// Release the lock of a saved domain; the domain stays saved
     Release { domain: String },
-    /// Write a domain's memory to a file for a debugger; it is paused meanwhile
+    /// Write a domain's memory to a file for a debugger; the domain is paused meanwhile
     DumpCore { domain: String, file: PathBuf },
     /// Ask a guest to use more or less memory, up to its maxmem
     #[command(visible_alias = "set-mem")]
@@ -154,19 +154,19 @@ pub(crate) enum Command {
         #[arg(short, long)]
         ignore_host: bool,
     },
-    /// Give a running domain one more disk
+    /// Attach a disk to a running domain
     BlockAttach {
         domain: String,
         /// As in a domain file, or in parts: phy:vg/data xvdb w
         #[arg(required = true)]
         disk: Vec<String>,
     },
-    /// Take a disk away from a running domain
+    /// Detach a disk from a running domain
     BlockDetach {
         domain: String,
         /// The guest's name for the disk, such as xvdb
         vdev: String,
-        /// Take it although the guest still uses it
+        /// Detach the disk even if the guest still uses it
         #[arg(short, long)]
         force: bool,
     },
@@ -174,16 +174,16 @@ pub(crate) enum Command {
     CdInsert { domain: String, vdev: String, file: PathBuf },
     /// Empty the CD drive of an HVM guest
     CdEject { domain: String, vdev: String },
-    /// Give a running domain one more network card
+    /// Attach a network card to a running domain
     NetworkAttach {
         domain: String,
         /// As in a domain file, or in parts: bridge=xenbr0 mac=00:16:3e:00:00:01
         vif: Vec<String>,
     },
-    /// Take a network card away from a running domain
+    /// Detach a network card from a running domain
     NetworkDetach {
         domain: String,
-        /// Its number in network-list, or its Ethernet address
+        /// The card's number in network-list, or its Ethernet address
         card: String,
     },
     /// Give a running domain another name in the whole cluster
@@ -193,13 +193,13 @@ pub(crate) enum Command {
         domain: String,
         /// The other host's name in cluster.conf, with or without its DNS domain
         node: String,
-        /// Accepted for xm's users: a domain always runs on while its memory is copied
+        /// Accepted for compatibility with xm: every migration is live
         #[arg(short, long)]
         live: bool,
         /// TCP port of the other host's `xen-domctl receive`
         #[arg(long, default_value_t = migrate::PORT)]
         port: u16,
-        /// Ordered by xen-keeper: wait for another command that is at work on the domain
+        /// For xen-keeper: wait for another command that is working on the domain
         #[arg(long, hide = true)]
         kept: bool,
         #[command(flatten)]
@@ -215,7 +215,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         rules: Rules,
     },
-    /// Keep a domain running no longer; it is not stopped
+    /// Stop keeping a domain running; the domain is not shut down
     Unenroll { domain: String },
     /// Say for each host why it can or cannot run an enrolled domain
     Explain { domain: String },
@@ -231,7 +231,7 @@ pub(crate) enum Command {
         #[arg(long, requires = "dry_run")]
         json: bool,
     },
-    /// Compare the hosts' processors, and print the line for domain files that levels them
+    /// Compare the hosts' processors, and print a line for domain files that hides their differences
     Cpuid {
         /// Print one JSON object
         #[arg(long)]
@@ -241,7 +241,7 @@ pub(crate) enum Command {
     BootFiles,
     /// Move all domains away from a host, and back afterwards
     Maintenance(Order),
-    /// Ordered by xen-keeper: free the volumes and the lock of a domain that has ended
+    /// For xen-keeper: free the volumes and the lock of a domain that has ended
     #[command(hide = true)]
     PutAway {
         domain: String,
@@ -251,7 +251,7 @@ pub(crate) enum Command {
         #[arg(long, default_value = "")]
         why: String,
     },
-    /// Ordered by xen-keeper: clear up after a killed command, or see to a domain that xl does not watch
+    /// For xen-keeper: clean up after a killed command, or handle a domain that has lost its xl monitor process
     #[command(hide = true)]
     Tend { domain: String },
     /// For domu-backup: print what to read, as JSON
@@ -275,10 +275,10 @@ pub(crate) struct Patience {
     /// How many seconds the guest may take
     #[arg(long, value_name = "SECS", default_value_t = 120)]
     pub wait: u64,
-    /// Accepted for xl's users: the command always waits
+    /// Accepted for compatibility with xl: the command always waits
     #[arg(short = 'w')]
     _waits: bool,
-    /// Accepted for xl's users: an HVM guest without Xen's drivers always has its button pressed
+    /// Accepted for compatibility with xl: an HVM guest without Xen's drivers always gets an ACPI button event
     #[arg(short = 'F')]
     _presses: bool,
 }

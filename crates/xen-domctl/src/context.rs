@@ -18,7 +18,7 @@ pub struct Context {
     pub vg_tool: VgTool,
     /// Readable when a signal asks this program to end.
     pub signals: SignalFd,
-    /// xen-keeper has ordered this start or this migration, not a person.
+    /// Whether this start or migration was ordered by xen-keeper and not by a person.
     pub kept: bool,
 }
 

@@ -24,7 +24,7 @@ use crate::unfinished::{Work, conclude};
 const TURN: &str = "xen-domctl-files";
 const TURN_MS: u64 = 60_000;
 
-/// A file that is to get a domain's memory.
+/// A file to which a domain's memory is written.
 #[derive(Debug)]
 pub struct Image {
     /// The file's absolute path.
@@ -46,7 +46,7 @@ impl Image {
         let folder = folder.canonicalize().with_context(named)?;
         let space = statvfs(&folder).with_context(named)?;
         let (free, needed) = (space.blocks_free().saturating_mul(space.fragment_size()) >> 20, running.row.memory);
-        // Some file systems do not know their size.
+        // Some file systems report a size of 0. Their free space is not checked.
         if free <= needed && space.blocks() > 0 {
             return refuse(&format!("{free} MiB are free there, and {} has {needed} MiB of memory", running.name));
         }
@@ -55,8 +55,8 @@ impl Image {
         Ok(Self { file, part })
     }
 
-    /// Has xl write the memory, and returns the open file. `verb` comes before the domain's id. The caller has noted
-    /// the work.
+    /// Has xl write the memory, and returns the open file. `verb` has xl's arguments before the domain's id. The caller
+    /// must have recorded the `Work`, so that a killed command is cleaned up.
     pub fn write(&self, context: &Context, running: &Running, verb: &[&str]) -> anyhow::Result<File> {
         remove(&self.part)?;
         // Create the file here with mode 0600, because xl keeps the mode of an existing file.
@@ -70,7 +70,7 @@ impl Image {
             }
             Some(file.metadata().ok()?.len())
         };
-        // xl is not interrupted: nothing but this run of xl can wake a guest that it has suspended.
+        // Never interrupt xl: only this xl process can resume the guest that it has suspended.
         let copy = || context.xl.copy(&[verb, &[&id]].concat(), &self.part, &running.guard, None);
         progress::during(&format!("{name}: writing"), running.row.memory, written, copy)?;
         if context.is_interrupted() {
@@ -100,14 +100,14 @@ impl Image {
             announce(cluster)
         });
         if has_turn {
-            // The lock also ends with the connection.
+            // A failed unlock is harmless, because the lock also ends with the connection.
             let _ = cluster.client.unlock(TURN);
         }
         announced
     }
 }
 
-/// `xen-domctl dump-core`. The domain is paused meanwhile, because xl would let its memory change.
+/// `xen-domctl dump-core`. Pauses the domain during the dump, because xl would let the guest change its memory.
 pub fn dump_core(context: &Context, typed: &str, file: &Path) -> anyhow::Result<Exit> {
     let mut running = context.listed(typed)?;
     dump(context, &mut running, file)?;

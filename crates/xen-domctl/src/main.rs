@@ -1,7 +1,7 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-/// The program also has the names `xm` and `xend`.
+/// The program is also installed as `xm` and `xend`, and acts according to the name it is called by.
 fn main() -> ExitCode {
     let path = std::env::args_os().next().unwrap_or_default();
     let run = match Path::new(&path).file_name().and_then(|name| name.to_str()) {

@@ -20,8 +20,8 @@ const DIRECTORIES: [&str; 2] = ["/etc/xen/auto", "/etc/xen"];
 const BUSY: Duration = Duration::from_secs(60);
 
 impl Context {
-    /// Finds the domain that a person calls `typed`, and locks it against other `xen-domctl` processes on this host.
-    /// Returns this host's notes, the domain's name in the cluster, and the lock.
+    /// Finds the domain that the user has named as `typed`, and locks it against other `xen-domctl` processes on this
+    /// host. Returns this host's notes, the domain's name in the cluster, and the lock.
     ///
     /// The unfinished work of a killed command is finished or undone first.
     pub fn guard(&self, typed: &str) -> anyhow::Result<(RunDir, String, Guard)> {
@@ -50,7 +50,7 @@ impl Context {
     }
 }
 
-/// The cluster's name of the domain `typed`. That may also be xl's name after `xl rename`, or the domain's local id.
+/// Resolves `typed` to the domain's name in the cluster. `typed` may also be xl's name for the domain, or its id.
 ///
 /// # Errors
 /// `typed` cannot be a domain's name, or the notes cannot be read.
@@ -71,13 +71,13 @@ pub fn called(run: &RunDir, xl: &Xl, typed: &str) -> anyhow::Result<String> {
     Ok(typed.to_owned())
 }
 
-/// The name of the note that is about this row of xl's table.
+/// The name of the note that has the same UUID as this row of `xl list`.
 fn noted_as(run: &RunDir, row: &Row) -> anyhow::Result<Option<String>> {
     let uuid = |noted: &str| run.read(noted).ok().flatten()?.uuid();
     Ok(run.domains()?.into_iter().find(|noted| uuid(noted).as_ref() == Some(&row.uuid)))
 }
 
-/// Whether a person means domain 0, the host itself.
+/// Whether `typed` names domain 0, the host itself.
 #[must_use]
 pub fn is_host(typed: &str) -> bool {
     matches!(typed, "0" | "Domain-0")
@@ -97,7 +97,7 @@ pub fn node<'a>(nodes: &[&'a str], typed: &'a str) -> &'a str {
     }
 }
 
-/// Finds the domain file that a person means: `typed` is a path, or the name of a file in one of [`DIRECTORIES`].
+/// Finds a domain file. `typed` is a path, or the name of a file in one of [`DIRECTORIES`].
 pub fn look_up(typed: &Path) -> anyhow::Result<PathBuf> {
     look_up_in(&DIRECTORIES, typed)
 }

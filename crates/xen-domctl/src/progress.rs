@@ -33,7 +33,7 @@ pub fn during<T>(what: &str, total: u64, mut done: impl FnMut() -> Option<u64> +
     })
 }
 
-/// How far other processes have read a file. `path` is canonical.
+/// The largest offset at which any process has this file open, from /proc. `path` must be canonical.
 #[must_use]
 pub fn position(path: &Path) -> Option<u64> {
     let processes = fs::read_dir("/proc").ok()?.flatten().map(|process| process.path());

@@ -25,7 +25,7 @@ pub struct Running {
 }
 
 impl Context {
-    /// Finds the domain that a person calls `typed`. It may be paused.
+    /// Finds a running domain by the name or id `typed`. The domain may be paused.
     ///
     /// # Errors
     /// [`No`] says where the domain is instead, or why it does not run.
@@ -37,7 +37,7 @@ impl Context {
         Ok(running)
     }
 
-    /// As [`Self::running`], for commands that need an answer of the guest.
+    /// As [`Self::running`], but refuses a paused domain. For commands that need an answer from the guest.
     pub fn answering(&self, typed: &str) -> anyhow::Result<Running> {
         let running = self.running(typed)?;
         if running.row.is_paused() { Err(running.refusal()) } else { Ok(running) }
@@ -83,7 +83,7 @@ impl Running {
         self.run.write(&self.name, &self.domain.to_xl()).map(drop)
     }
 
-    /// Warns that keepers do not know of a change, if the domain is enrolled.
+    /// If the domain is enrolled, warns that a change is lost when the keepers restart the domain.
     pub fn warn_if_enrolled(&mut self) {
         if self.cluster.enrolment(&self.name, true).is_ok_and(|enrolled| enrolled.is_some()) {
             let name = &self.name;

@@ -13,16 +13,16 @@ use xen_host::notes::{Guard, Mark, RunDir, remove};
 use crate::cmd::{block, pause, reboot, rename, restore, save};
 use crate::context::Context;
 
-/// What a command has begun.
+/// The work that a command has begun.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "work", rename_all = "kebab-case")]
 pub enum Work {
-    /// xl writes the domain's memory to `part`. The cluster knows nothing of that yet.
+    /// xl writes the domain's memory to `part`. Nothing is recorded in the cluster yet.
     Write {
         part: PathBuf,
         resume: bool,
     },
-    /// The file of a save is complete, and the cluster may have been told of it.
+    /// The file of a save is complete, and the key `xen/saved/NAME` may have been written.
     Save {
         part: PathBuf,
         file: PathBuf,
@@ -31,13 +31,13 @@ pub enum Work {
     Restore {
         resume: bool,
     },
-    /// The domain gets this disk, or gives it up.
+    /// This disk is being attached to the domain, or detached from it.
     Disk {
         specification: String,
     },
     /// Rebuilding a rebooting domain that has no xl monitor process.
     Reboot,
-    /// `was_up`: when the rename began, the domain was enrolled and wanted up.
+    /// A rename. `was_up`: when it began, the domain was enrolled with the state `Up`.
     Rename {
         to: String,
         was_up: bool,
@@ -122,7 +122,7 @@ pub fn take_over(context: &Context, run: &RunDir, name: &str, guard: &Guard) -> 
     finish(context, run, name, guard)
 }
 
-/// Finishes a killed rename that gives a domain this name. The caller must not have the guard of that name yet.
+/// Finishes an interrupted rename whose new name is `name`. The caller must not hold the guard of `name` yet.
 pub fn take_over_rename_to(context: &Context, run: &RunDir, name: &str) -> anyhow::Result<()> {
     for former in run.with_mark(Mark::Work)? {
         if matches!(Work::of(run, &former), Ok(Some(Work::Rename { to, .. })) if to == name) {

@@ -1,5 +1,5 @@
-//! Says, for messages, where a domain is and whether it runs. xl's exit status does not say that, so xl's table is read
-//! each time.
+//! Describes, for messages, where a domain is and whether it runs. xl's exit status does not show this, so `xl list` is
+//! run each time.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use xen_host::xl::Xl;
 
 use crate::cluster::Cluster;
 
-/// Where the domain is now and whether it runs, with the command that helps.
+/// A message that says where the domain is and whether it runs, and suggests a command to fix its state.
 pub fn now(xl: &Xl, socket: Option<&Path>, run: &RunDir, name: &str) -> String {
     let rows = match Identity::of(run, name).and_then(|identity| xl.find(&identity)) {
         Ok(rows) => rows,

@@ -1,5 +1,5 @@
-//! `xend start|stop|restart|status`. Xen has had no xend since 4.5. Its work, to receive domains and to watch them, is done
-//! by `xen-domctl receive` and `xen-keeper`. As with xend, domains run on while these are stopped.
+//! `xend start|stop|restart|status`. Xen has had no xend since 4.5. `xen-domctl receive` and `xen-keeper` do its work
+//! of receiving and watching domains. As with xend, domains keep running while these daemons are stopped.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
@@ -40,9 +40,9 @@ enum Verb {
     Start,
     /// End the daemons; if init starts them again, they wait for `start`
     Stop,
-    /// Stop them, and start them
+    /// Stop the daemons, and start them again
     Restart,
-    /// Say whether they run; the exit status is 3 if one does not
+    /// Show whether the daemons run; the exit status is 3 if one does not
     Status,
 }
 
@@ -55,7 +55,7 @@ pub fn main(args: &Args) -> anyhow::Result<Exit> {
     if matches!(args.verb, Verb::Status) {
         return status(&run);
     }
-    // Two commands at once could both start a daemon.
+    // Take a lock, because two concurrent commands could both start the same daemon.
     let _alone =
         Flock::lock(File::create(run.hidden("xend.lock"))?, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?;
     if matches!(args.verb, Verb::Stop | Verb::Restart) {
@@ -95,7 +95,7 @@ fn stop(run: &RunDir) -> anyhow::Result<()> {
     for daemon in DAEMONS {
         let file = daemon.file(run)?;
         while let Some(pid) = file.holder(Byte::Works)? {
-            // The process may just have ended.
+            // Errors are ignored, because the process may just have ended.
             let _ = kill(pid, Signal::SIGTERM);
             if !within(END, || Ok(file.holder(Byte::Works)? != Some(pid)))? {
                 bail!("{}: process {pid} has not ended after {} s", daemon.name(), END.as_secs());
@@ -123,7 +123,7 @@ fn spawn(run: &RunDir, daemon: Daemon) -> anyhow::Result<()> {
     let open =
         || fs::create_dir_all(log_folder()).and_then(|()| OpenOptions::new().create(true).append(true).open(&path));
     let messages = open().with_context(|| path.display().to_string())?;
-    // A file, not a pipe: the daemon may get ready long after this command has ended.
+    // The ready notification goes to a file, not a pipe: the daemon may get ready long after this command has ended.
     let ready = File::create(run.hidden("xend.ready"))?;
     remove(&run.hidden("xend.ready"))?;
     let mut words = daemon.name().split(' ');
@@ -141,7 +141,7 @@ fn spawn(run: &RunDir, daemon: Daemon) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether `is_done` becomes true within this time.
+/// Polls `is_done`, and returns whether it became true within `limit`.
 fn within(limit: Duration, mut is_done: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<bool> {
     let until = Instant::now() + limit;
     while !is_done()? {

@@ -1,5 +1,5 @@
-//! The disks of a guest as its front ends describe them in xenstore (Xen `xen/include/public/io/blkif.h`). The guest
-//! writes these keys, so each number has a limit.
+//! Reads the disks of a guest as its front ends describe them in xenstore (Xen `xen/include/public/io/blkif.h`). The
+//! guest writes these keys and cannot be trusted, so each number is checked against a limit.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -16,7 +16,7 @@ const BACK_ENDS: &str = "/sys/bus/xen-backend/devices";
 const LIMIT: Duration = Duration::from_secs(20);
 /// Longest listing, in bytes. xenstored allows a guest 1,000 keys of 2 KiB, and each byte may be escaped.
 const MAX_LISTING: usize = 8 << 20;
-/// Most queues of one disk. A guest has at most one for each of its processors.
+/// Maximum number of queues of one disk. A guest has at most one queue for each of its processors.
 pub const MAX_QUEUES: u32 = 512;
 /// The largest order of a ring: it has at most `2^MAX_ORDER` pages (`XENBUS_MAX_RING_GRANT_ORDER`).
 const MAX_ORDER: u32 = 4;
@@ -28,7 +28,7 @@ const CONNECTED: &str = "4";
 pub struct Frontend {
     /// The disk's number in xenstore, which encodes its name in the guest.
     pub device: u32,
-    /// The grants of each queue's ring, one for each page.
+    /// The grant references of each queue's ring, one for each page.
     pub rings: Vec<Vec<u32>>,
     /// The guest lays out its requests as a 32-bit kernel does.
     pub is_32_bit: bool,

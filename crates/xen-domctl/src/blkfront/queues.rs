@@ -9,7 +9,7 @@ use nix::fcntl::{Flock, FlockArg};
 
 use super::frontend::{MAX_QUEUES, xenstore};
 
-/// The most queues that this host's back ends accept.
+/// The kernel parameter that limits the number of queues of this host's back ends.
 const LIMIT: &str = "/sys/module/xen_blkback/parameters/max_queues";
 
 /// The number of queues of each disk, by the disk's number in xenstore.

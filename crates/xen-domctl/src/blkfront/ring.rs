@@ -13,7 +13,7 @@ const READ: u8 = 0;
 const WRITE: u8 = 1;
 const DISCARD: u8 = 5;
 
-/// The worst kind of request that a guest has sent and not seen completed. Later kinds are worse.
+/// The riskiest kind of request that a guest has sent and not seen completed. The variants are ordered by risk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Pending {
     /// Nothing, or only reads and discards.
@@ -33,7 +33,7 @@ pub struct Ring<'a> {
 }
 
 impl Ring<'_> {
-    /// How many requests can be under way.
+    /// How many requests can be in flight.
     #[must_use]
     pub fn slots(self) -> usize {
         (self.bytes.len().saturating_sub(HEADER) / self.slot()).checked_ilog2().map_or(0, |power| 1 << power)

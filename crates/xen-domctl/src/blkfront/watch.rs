@@ -16,7 +16,7 @@ use super::ring::{Pending, Ring};
 
 /// How often one command suspends a guest before it gives up.
 pub const TRIES: u32 = 8;
-/// Time between two looks at the back ends' counters. The kernel does not report when they change.
+/// How often the back ends' request counters are polled. The kernel does not report when they change.
 const LOOK: Duration = Duration::from_millis(100);
 /// A write that belongs to a flush follows that flush at once. So after this many full rings of writes without a flush,
 /// the writes in flight are plain writes. Without this rule a guest that copies a large file could never migrate.
@@ -26,7 +26,7 @@ const RINGFULS: u64 = 4;
 pub const MID_FLUSH: &str = "each time it was suspended in the middle of a flush, from which Linux cannot resume safely; try \
                              again when it writes less";
 
-/// Tells the person that try number `tried` was called off.
+/// Logs that attempt number `tried` was cancelled, and that another attempt follows.
 pub fn tell_retry(name: &str, tried: u32) {
     log(format_args!("{name}: was suspended in the middle of a flush, and runs on; try {} of {TRIES}", tried + 1));
 }
@@ -76,7 +76,7 @@ impl Watch {
         self.disks.iter().filter_map(|disk| Some((disk.device, u32::try_from(disk.rings.len()).ok()?))).collect()
     }
 
-    /// Whether the suspended guest can resume on other rings. Its disks must be drained.
+    /// Whether the suspended guest can safely resume with new rings. Its disks must have been drained before this call.
     pub fn can_resume(self) -> anyhow::Result<bool> {
         // A booting guest may have connected more disks since `begin`. Their state is known only at the next try.
         if Frontend::all(self.id)? != self.disks {
@@ -104,7 +104,7 @@ impl Watch {
     }
 }
 
-/// How many writes and flushes the back end has taken. Writes are read first, so a flush between the two is not missed.
+/// The back end's counts of writes and flushes. Writes are read first, so a flush between the reads is not missed.
 fn counters(folder: &Path) -> Option<(u64, u64)> {
     let read = |name: &str| fs::read_to_string(folder.join(name)).ok()?.trim().parse().ok();
     Some((read("wr_req")?, read("f_req")?))
@@ -112,7 +112,7 @@ fn counters(folder: &Path) -> Option<(u64, u64)> {
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Requests {
-    /// Writes and flushes at the last look.
+    /// The counts of writes and flushes at the last sample.
     last: Option<(u64, u64)>,
     /// At least this many writes have followed the last flush.
     since_flush: u64,

@@ -1,4 +1,4 @@
-//! Waits until no write of a failed host can land on a domain's volumes any more: see [`replica::late_writes`].
+//! Waits until no delayed write of a failed host can reach a domain's volumes: see [`replica::late_writes`].
 
 use std::collections::HashMap;
 use std::path::Path;

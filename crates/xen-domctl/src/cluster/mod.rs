@@ -1,5 +1,5 @@
-//! Asks the cluster about domains: which host has which domain, and how a domain's lock changes hands (see
-//! [`nines_proto::records::domain_lock`]).
+//! Queries and changes the locks of domains: which host holds each lock, and the handover of a lock to another host
+//! (see [`nines_proto::records::domain_lock`]).
 
 pub mod conf;
 pub mod late_writes;
@@ -17,7 +17,7 @@ use xen_plan::{Exposure, Situation};
 
 /// How long cluster-join may take to change a lock. If the change is possible at all, it takes milliseconds.
 const ANSWER: Duration = Duration::from_secs(10);
-/// How long a start waits for a program that has the domain's lock, in milliseconds.
+/// How long a start waits for a domain's lock that is held by a process and not by a host, in milliseconds.
 const PROGRAM_MS: u64 = 10_000;
 
 /// A domain, and the host that has its lock.
@@ -59,7 +59,7 @@ pub fn exposures(client: &mut Client, name: &str) -> Result<Vec<Exposure>, Clien
 #[derive(Debug)]
 pub struct Cluster {
     socket: Option<PathBuf>,
-    /// The last call got no answer, so the connection is of no further use.
+    /// The last call got no answer, so the next call must open a new connection.
     broken: bool,
     pub client: Client,
 }
@@ -89,8 +89,8 @@ impl Cluster {
                 if matches!(failure.kind, ErrorKind::Busy | ErrorKind::Timeout) && !failure.holders.is_empty() =>
             {
                 let holder = &failure.holders[0];
-                // No host has the domain. Keepers ask for its lock to get its lost host fenced, and so they have the
-                // lock for a moment just when the domain is to start.
+                // The lock is not sticky, so no host runs the domain. Keepers request the lock to trigger the fencing
+                // of a lost host, and so they hold it for a moment just when the domain should start.
                 if failure.holders.iter().all(|holder| !holder.sticky) {
                     return if wait_ms < PROGRAM_MS {
                         self.take_within(domain, PROGRAM_MS)
@@ -174,12 +174,12 @@ impl Cluster {
         }
     }
 
-    /// Withdraws an offer. [`Ownership::NotOurs`]: the other host has accepted it.
+    /// Withdraws an offer of the domain's lock. [`Ownership::NotOurs`]: the other host has accepted the offer.
     pub fn retract(&mut self, domain: &str, offer: u64) -> Ownership {
         self.settle(domain, Request::Retract { resource: resource(domain), offer })
     }
 
-    /// Accepts an offer to this host. [`Ownership::NotOurs`]: it was withdrawn.
+    /// Accepts an offer of the domain's lock to this host. [`Ownership::NotOurs`]: the offer was withdrawn.
     pub fn accept(&mut self, domain: &str, offer: u64) -> Ownership {
         self.settle(domain, Request::Accept { resource: resource(domain), offer })
     }
@@ -205,7 +205,7 @@ impl Cluster {
                     Err(error) => Ownership::Unknown(format!("{error:#}")),
                 }
             }
-            // Any other error comes from this host's daemon alone. The request may still be carried out.
+            // Any other error comes from the local cluster-join, not the cluster. The request may still be carried out.
             Err(error) => Ownership::Unknown(error.with_causes()),
         }
     }
@@ -228,7 +228,7 @@ impl Cluster {
     }
 }
 
-/// Puts `subject`, a lock or a key, in front of the error, unless the refusal begins with it already.
+/// Prefixes the error with `subject`, the name of a lock or a key, unless the message begins with it already.
 pub fn about(subject: impl Into<String>, error: ClientError) -> anyhow::Error {
     let subject = subject.into();
     let is_named = error.refusal().is_some_and(|failure| failure.message.starts_with(&format!("{subject}: ")));

@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, Held, about};
 /// Disks below this path are reached over AoE, and are the same on every host.
 pub const AOE: &str = "/dev/etherd/";
 
-/// The entry of a domain that uses these volumes.
+/// Builds the registry entry of a domain that uses these volumes.
 #[must_use]
 pub fn entry_of(domain: &Domain, volumes: Vec<Use>) -> Registration {
     let disk =
@@ -85,7 +85,7 @@ impl Cluster {
         if entry.revision == 0 { new_uuid() } else { Ok(entry.value.uuid) }
     }
 
-    /// Returns when this host's lock table has every change that the cluster made before this call.
+    /// Waits until this host's lock table has every change that the cluster made before this call.
     ///
     /// # Errors
     /// The cluster has no majority.

@@ -13,9 +13,9 @@ use crate::cluster::{Cluster, situation};
 use crate::context::Context;
 use crate::volume::disks::Disks;
 
-/// How long a domain may stay where it is without a migration under way. Its keeper tries several times meanwhile.
+/// How long to wait for a migration to begin. The domain's keeper tries several times within this time.
 const BEGINS: Duration = Duration::from_secs(60);
-/// A lock changes hands without news on a key, so a migration is looked at this often.
+/// How often the progress of a migration is polled, because the handover of a lock changes no key.
 const LOOK: Duration = Duration::from_secs(1);
 
 pub fn balance(context: &Context, data: bool, dry_run: bool, json: bool) -> anyhow::Result<Exit> {
@@ -66,7 +66,7 @@ fn show(transfers: Option<&Vec<Transfer>>, proposals: &[Proposal], json: bool) -
     Ok(out.flush()?)
 }
 
-/// `node` is this host.
+/// Moves one copy to another host's disks with pvmove. `node` is this host.
 fn move_copy(context: &Context, node: &str, Transfer { volume, from, to, .. }: &Transfer) -> anyhow::Result<()> {
     let disks = Disks::read(&context.vg_tool, node)?;
     let destinations = disks.free_on(volume, to);
@@ -86,7 +86,7 @@ fn move_copy(context: &Context, node: &str, Transfer { volume, from, to, .. }: &
     Ok(())
 }
 
-/// Has the domain's keeper move it, as it does when a maintenance of the destination has ended.
+/// Asks the domain's keeper to migrate it, and waits. The request looks like a return after a maintenance of `to`.
 fn move_domain(cluster: &mut Cluster, Proposal { domain, from, to, .. }: &Proposal) -> anyhow::Result<()> {
     log(format_args!("{}: moves to {}", clean(domain), clean(to)));
     order(cluster, domain, to, Some(from))?;

@@ -162,7 +162,7 @@ pub fn change_cd(context: &Context, typed: &str, vdev: &str, medium: Option<&Pat
     Ok(Exit::Ok)
 }
 
-/// The domain as if it had only this disk.
+/// A copy of the domain's configuration with only this disk.
 fn alone(domain: &Domain, disk: Disk) -> Domain {
     Domain { disks: vec![disk], ..domain.clone() }
 }

@@ -20,7 +20,7 @@ const KINDS: [(&str, &str); 2] = [("serial", "serial/0"), ("pv", "console")];
 
 /// Replaces this process by `xl console`.
 pub fn attach(context: &Context, run: &RunDir, name: &str) -> anyhow::Result<Exit> {
-    // `find` waits for a domain that reboots, so the id is that of the present run.
+    // `find` waits for a rebooting domain, so the id is the one after the reboot.
     let rows = context.xl.find(&Identity::of(run, name)?)?;
     let id = rows.first().map_or_else(|| name.to_owned(), |row| row.id.to_string());
     Err(context.xl.exec(&["console", &id]))

@@ -29,10 +29,10 @@ use crate::{enrolled, mirror, unfinished, whereabouts, xendomains};
 /// Time between two checks whether volumes are open.
 const LOOK: Duration = Duration::from_millis(250);
 
-/// What a person gives up for a start.
+/// The options with which the administrator accepts data loss in order to start a domain.
 #[derive(Debug, Default, clap::Args)]
 pub struct Losses {
-    /// Start from an old copy of the data if no current one is here; what was written since is lost
+    /// Start from an old copy of the data if no current copy is available; newer writes are lost
     #[arg(long, value_name = "REASON")]
     accept_stale: Option<String>,
     /// Boot a saved domain, as after a power cut; its file cannot be restored any more
@@ -130,8 +130,7 @@ pub fn refuse_running(table: &[Row], identity: &Identity) -> anyhow::Result<()> 
     let rows = identity.among(table);
     let Some(row) = rows.first() else { return Ok(()) };
     let (name, called, id) = (&identity.name, &row.name, row.id);
-    // If xl's process for the domain still runs, it is about to remove a domain that has shut down, or to start it
-    // again.
+    // If xl's monitor process still runs, it is about to remove or restart the domain that has shut down.
     let left = row.is_half_moved() || row.state.contains('s') && monitor::of(name)?.is_none();
     Err(No(if left {
         format!("{name}: is here already, and not started again: {}", whereabouts::here(name, row))
@@ -167,11 +166,11 @@ fn refuse_open(context: &Context, domain: &Domain) -> anyhow::Result<()> {
 #[error("{0}")]
 struct NotBuilt(String);
 
-/// How far a start has come.
+/// The steps of a start that are done so far, so that they can be undone.
 struct Started<'a> {
     guard: &'a Guard,
     active: Vec<Use>,
-    /// xl was ended while it built the domain, and may have left a part of it.
+    /// xl was killed while it built the domain, and may have left an incomplete domain.
     halfway: bool,
 }
 
@@ -266,13 +265,13 @@ impl Started<'_> {
                 missing.insert(used.id.clone(), "one of its disks is missing on this host".to_owned());
             }
             if missing.contains_key(&used.id) {
-                // The volume is still active after a crash here. vg-keeper would then think that the guest uses it.
+                // The volume may still be active after a crash. Deactivate it, or vg-keeper assumes the guest uses it.
                 if on.active {
                     context.vg_tool.set_all(std::slice::from_ref(used), Active::No, CLOSE)?;
                 }
                 continue;
             }
-            // The volume is noted before lvchange runs, because an interrupted lvchange may have activated it.
+            // Remember the volume for `undo` before lvchange runs, because an interrupted lvchange may activate it.
             if !self.active.contains(used) {
                 self.active.push(used.clone());
             }
@@ -310,7 +309,7 @@ impl Started<'_> {
         if self.halfway {
             context.xl.clear_away(identity.clone())?;
         } else if let Some(row) = context.xl.find(identity)?.first() {
-            // xl removes a domain that it could not build. So xl has started this domain again after a reboot.
+            // xl removes a domain that it could not build. So this listed domain is one that xl has rebooted.
             bail!("{name} keeps its volumes and its lock: {}", whereabouts::here(name, row));
         }
         let volumes = context.vg_tool.deactivate(run, name, &self.active, CLOSE);

@@ -42,7 +42,7 @@ pub fn local(context: &Context, wanted: &[String], json: bool) -> anyhow::Result
 struct Entry {
     name: String,
     host: String,
-    /// Seconds since 1970.
+    /// When the host got the domain's lock, in seconds since 1970.
     since: u64,
     /// The host that the domain is moving to.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -202,13 +202,13 @@ fn add_enrolled(entries: &mut Vec<Entry>, situation: &Situation) {
     }
 }
 
-/// Marks the saved domains, and adds those that are missing.
+/// Marks the saved domains, and adds entries for those that are not listed yet.
 fn add_saved(entries: &mut Vec<Entry>, situation: &Situation) {
     for (name, saved) in &situation.saved {
         if entries.iter().all(|entry| entry.name != *name) {
             entries.push(Entry { name: name.clone(), ..Entry::default() });
         }
-        // While xl lists the domain, it is just being saved or restored.
+        // Skip a domain that xl lists: it is being saved or restored right now.
         for entry in entries.iter_mut().filter(|entry| entry.name == *name && entry.id.is_none()) {
             entry.saved = Some(format!("{}:{}", saved.host, saved.file));
             entry.why = Some(saved.told());

@@ -36,7 +36,7 @@ pub struct Options {
     pub key: Option<PathBuf>,
 }
 
-/// Moves the domain that a person calls `typed` to the host `node`.
+/// Migrates the domain to the host `node`. `typed` is the domain's name or id as the user gave it.
 pub fn migrate(context: &Context, typed: &str, node: &str, options: &Options) -> anyhow::Result<Exit> {
     let started = Instant::now();
     let (run, name, _guard) = context.guard(typed)?;

@@ -55,7 +55,7 @@ use crate::{enrolled, image, names};
 /// What the command could not do.
 pub fn main(args: Args) -> anyhow::Result<Exit> {
     let stoppable: &[Signal] = match args.command {
-        // These commands change nothing, or one key, or only order work that others finish. So any signal may end them at once.
+        // Any signal may kill these commands: they change at most one key, or order work that others finish.
         Command::List { .. }
         | Command::Copies { .. }
         | Command::Console { .. }
@@ -151,7 +151,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
     }
 }
 
-/// Moves a domain to the node that a person calls `typed`.
+/// Migrates a domain. `typed` is the destination's name as the user gave it.
 fn move_to(context: &Context, domain: &str, typed: &str, options: &migrate::Options) -> anyhow::Result<Exit> {
     let members = context.cluster()?.client.status()?.members;
     let nodes: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();

@@ -58,7 +58,7 @@ pub fn resume(context: &Context, run: &RunDir, identity: &Identity) -> anyhow::R
 
 /// Whether vg-keeper has paused the domain.
 pub fn is_held_by_keeper(name: &str) -> bool {
-    // Tests replace the path of vg-keeper's lock, and its folder lies beside that file.
+    // Tests override the path of vg-keeper's lock file. vg-keeper's folder has that path without the extension.
     let lock = std::env::var_os("VG_KEEPER_LOCK");
     let folder = lock.map_or_else(|| PathBuf::from("/run/vg-keeper"), |lock| Path::new(&lock).with_extension(""));
     folder.join("paused").join(name).exists()

@@ -45,7 +45,7 @@ pub fn reboot(context: &Context, typed: &str, limit: Duration) -> anyhow::Result
     Err(No(failed("has not come back")).into())
 }
 
-/// Builds a domain again that has shut down, with the disks and the network cards that it has now.
+/// Rebuilds a domain that has shut down, with the disks and the network cards that it has now.
 pub fn rebuild(context: &Context, running: &mut Running) -> anyhow::Result<()> {
     // Keep the Ethernet addresses that xl has chosen for cards without `mac=`, as a normal reboot does.
     let nics = context.xl.devices(running.row.id).map(|devices| devices.nics).unwrap_or_default();

@@ -73,7 +73,7 @@ pub fn finish(context: &Context, run: &RunDir, identity: &Identity, to: &str, wa
             run.read(to)?.is_some_and(|other| other.uuid() != domain.uuid()) && cluster.holder(to)?.is_some();
         let taken = if is_another { Err(No(format!("{to}: runs here")).into()) } else { cluster.take(to) };
         match taken {
-            // Nothing was changed yet.
+            // Nothing was changed yet, so the rename can simply be dropped.
             Err(error) if error.downcast_ref::<No>().is_some() => {
                 log(format_args!("{name}: keeps its name, because another domain was faster: {error:#}"));
                 return Ok(());
@@ -101,7 +101,7 @@ fn rename_here(context: &Context, run: &RunDir, identity: &Identity, to: &str) -
     if run.marked(name, Mark::Paused).is_some() {
         run.mark(to, Mark::Paused, "")?;
     }
-    // If the domain has arrived by migration, xl's monitor process restores the name from that time at a reboot.
+    // At a reboot, xl's monitor process gives a migrated domain the name it arrived with. Record the old name.
     run.mark(to, Mark::FormerName, &run.marked(name, Mark::FormerName).unwrap_or_else(|| name.clone()))?;
     for row in context.xl.find(identity)?.iter().filter(|row| row.name != to) {
         context.xl.rename(row.id, to)?;

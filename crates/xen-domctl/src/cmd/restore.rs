@@ -30,7 +30,7 @@ use crate::saved::trailer::{Trailer, Unfit};
 use crate::unfinished::{self, Work, conclude};
 use crate::volume::{Active, uses, write_cache};
 
-/// Restores the domain in `file`. `typed` is the name that a person expects it to have.
+/// Restores the domain in `file`. If `typed` is given, the saved domain must have that name.
 pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool) -> anyhow::Result<Exit> {
     let trailer = read(file)?;
     let (name, file) = (&trailer.name, &file.canonicalize()?);
@@ -53,7 +53,7 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
     cluster.refuse_maintenance(name, &node)?;
     write_cache::check(&trailer.caches).map_err(|why| No(format!("{name}: {why}")))?;
     cluster.take_saved(name)?;
-    // Another host may have restored the domain before it gave back the lock.
+    // Check again under the lock: another host may have restored the domain before it released the lock.
     let saved = admit(&mut cluster, &trailer, file).inspect_err(|_| {
         if cluster.last_seen_saved(name).is_none() {
             let _ = cluster.release(name);
@@ -117,8 +117,8 @@ fn refuse_foreign_disks(domain: &Domain, saved: &Saved) -> Result<(), No> {
     })
 }
 
-/// Gives this host the disks that the guest had, all of them and unchanged. The record of the copies stays as it is:
-/// the guest knows which copies are stale, and goes on resyncing them.
+/// Activates all disks that the guest had, and checks that they are unchanged. The record of the copies is not changed:
+/// the guest knows which copies are stale, and continues to resync them.
 fn prepare_disks(
     context: &Context,
     cluster: &mut Cluster,

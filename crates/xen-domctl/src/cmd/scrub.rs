@@ -1,4 +1,4 @@
-//! `xen-domctl scrub`: reads all copies of a running domain's data, so that a bad sector shows while the others are good.
+//! `xen-domctl scrub`: reads all copies of a running domain's data, to find bad sectors while a good copy exists.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -24,13 +24,13 @@ use crate::context::Context;
 use crate::mirror::all_gates;
 use crate::progress;
 
-/// Time between two looks at the kernel's scrub.
+/// How often the progress of the kernel's scrub is polled.
 const LOOK: Duration = Duration::from_secs(1);
-/// With more unreadable pieces than this, the whole disk is failing. That is vg-keeper's business.
+/// With more unreadable pieces than this, the whole disk is failing. The scrub ends, and leaves the disk to vg-keeper.
 const MOST_BAD: usize = 64;
 const INTERRUPTED: &str = "a copy has failed, or the domain has moved";
 
-/// Without a `domain`, scrubs those of this host that are due.
+/// Scrubs `domain`. Without one, scrubs all domains of this host whose scrub is due.
 pub fn scrub(context: &Context, domain: Option<&str>) -> anyhow::Result<Exit> {
     if let Some(name) = domain {
         return scrub_one(context, name);
@@ -45,7 +45,7 @@ pub fn scrub(context: &Context, domain: Option<&str>) -> anyhow::Result<Exit> {
         match scrub_one(context, name) {
             Ok(Exit::Ok) => {}
             Ok(worse) => exit = worse,
-            // It is still due at the next run, and cluster-stat warns when it is overdue.
+            // The domain is scrubbed again at the next run, and cluster-stat warns when its scrub is overdue.
             Err(error) => log(format_args!("{error:#}")),
         }
     }
@@ -61,7 +61,7 @@ fn scrub_one(context: &Context, name: &str) -> anyhow::Result<Exit> {
     if let Some(stale) = copies.iter().find(|copy| !copy.current) {
         return Err(No(format!("{name}: not scrubbed: {} is not in sync", stale.volume)).into());
     }
-    // The disks of a host serve one scrub at a time. The locks end with this connection.
+    // Allow only one scrub at a time on each host's disks. The locks end with this connection.
     for host in copies.iter().map(|copy| &copy.home).collect::<BTreeSet<_>>() {
         cluster.client.lock(&format!("S_{host}"), Mode::Ex, None, &format!("scrub of {name}"))?;
     }
@@ -118,9 +118,9 @@ fn compare<'a>(
     Ok((in_halves, in_legs, bad))
 }
 
-/// Has the kernel compare the legs. It also writes unreadable sectors again, from another leg.
+/// Lets the kernel compare the legs. The kernel also repairs unreadable sectors from another leg.
 fn compare_legs(context: &Context, cluster: &mut Cluster, volume: &str, id: &str) -> anyhow::Result<u64> {
-    // Each new table ends the scrub, and gives the record a new revision.
+    // A reload of the dm table aborts the scrub. It also changes the record's revision, which is how we detect it.
     let mut revision = || Stored::get(&mut cluster.client, id).map(|it| it.revision).map_err(anyhow::Error::msg);
     let (control, before) = (Control::open()?, revision()?);
     let top = || Top::of(&control, id).filter(|top| top.is_raid).ok_or_else(|| anyhow!("{volume}: is no active raid1"));
@@ -163,10 +163,10 @@ fn compare_halves<'a>(halves: [&'a Copy; 2], bad: &mut Vec<&'a Copy>) -> anyhow:
                 Err([_, second]) => return Err(anyhow!("{}: cannot be read", halves[usize::from(second)].volume)),
             }
             done.fetch_add(piece.length, Relaxed);
-            // The guest has the disks to itself for half of the time.
+            // Pause after each piece, so that the guest has the disks to itself for half of the time.
             thread::sleep(began.elapsed().min(LOOK));
         }
-        // The cause may have been the network.
+        // Retry the unreadable pieces, because the cause may have been the network.
         for piece in &unread {
             match read(piece)? {
                 Ok(bytes) => different += bytes,

@@ -42,7 +42,7 @@ fn ask(context: &Context, identity: &Identity, limit: Duration) -> anyhow::Resul
     }
     let started = Instant::now();
     if let Err(error) = context.xl.ask_guest("shutdown", row.id, limit, context.signals.as_fd()) {
-        // The domain may have ended while xl asked it to.
+        // xl's failure does not matter if the domain has ended meanwhile.
         if let Some(row) = context.xl.find(identity)?.first() {
             let (seconds, seen) = (started.elapsed().as_secs(), whereabouts::here(name, row));
             let end = if seen.contains("destroy") { "" } else { "; xen-domctl destroy ends it" };
@@ -90,7 +90,7 @@ pub fn release_ended(context: &Context, name: &str, state: Wanted, why: &str) ->
     })
 }
 
-/// Gives back the lock of a saved domain, for a person. The domain stays saved.
+/// `xen-domctl release`: releases the lock of a saved domain. The domain stays saved.
 pub fn release(context: &Context, name: &str) -> anyhow::Result<Exit> {
     let (run, name, _guard) = context.guard(name)?;
     if context.cluster()?.saved(&name)?.is_none() {
@@ -99,8 +99,8 @@ pub fn release(context: &Context, name: &str) -> anyhow::Result<Exit> {
     stop(context, (&run, &name), None, true, |_, identity| enrolled::clear_ended(context, identity))
 }
 
-/// Ends a domain with `end`, and then frees its volumes and its lock. The caller has the domain's guard. `command` is the
-/// name of a person's command that keeps the domain stopped. A domain that `was_saved` has no note any more.
+/// Ends a domain with `end`, and then frees its volumes and its lock. The caller has the domain's guard. `command`
+/// names the user's command, recorded as the reason for the stop. A domain that `was_saved` has no note any more.
 fn stop(
     context: &Context,
     (run, name): (&RunDir, &str),

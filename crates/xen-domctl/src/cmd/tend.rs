@@ -1,5 +1,5 @@
-//! Does the work of xl's monitor process for a domain that has lost it. Up to Xen 4.19 that process ends when its guest
-//! is suspended, even if the save or the migration then fails. xen-keeper runs this command.
+//! Does the work of xl's monitor process for a domain whose monitor has ended. Up to Xen 4.19 the monitor ends when its
+//! guest is suspended, even if the save or the migration then fails. xen-keeper runs this command.
 
 use std::fs;
 use std::path::Path;
@@ -58,7 +58,7 @@ fn after_end(domain: &Domain, reason: u8) -> Option<Due> {
     (action != "preserve").then_some(Due::End { dumps: action.starts_with("coredump-"), restarts })
 }
 
-/// Clears up after a killed command, and does what is due.
+/// Cleans up after a killed command, or does the work that [`due`] finds.
 pub fn tend(context: &Context, typed: &str) -> anyhow::Result<Exit> {
     let (run, name, guard) = context.guard_as_it_is(typed)?;
     guard.mark_brief()?;
@@ -77,7 +77,7 @@ pub fn tend(context: &Context, typed: &str) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// Whether the domain is still here after a migration has ended. The destination then does not need its lock.
+/// Whether the domain has stayed on this host after an aborted migration. Then its lock offer can be withdrawn.
 #[must_use]
 pub fn has_stayed(row: &Row) -> bool {
     !row.is_half_moved() && !row.state.contains('s')

@@ -15,7 +15,7 @@ pub use starts::{admit, check_memory, file, started};
 pub use stops::{cancel, clear_ended, release_ended, stopping};
 
 impl Cluster {
-    /// The enrolment of a domain, if it has one. `stale`: as this host last saw it.
+    /// The enrolment of a domain, if it has one. With `stale`, reads this host's last view, which needs no quorum.
     pub fn enrolment(&mut self, domain: &str, stale: bool) -> anyhow::Result<Option<Keyed<Enrolment>>> {
         let key = keys::domain(domain);
         let (_, entry) = self.client.get(&key, stale).map_err(|error| about(&key, error))?;

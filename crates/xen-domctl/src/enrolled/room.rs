@@ -11,7 +11,7 @@ use crate::context::Context;
 /// A message names at most this many domains.
 const NAMED: usize = 5;
 
-/// Refuses a domain if it or others would have no place after the loss of a host.
+/// Refuses to enroll a domain if it or other domains would fit on no host after the loss of a host.
 pub fn check_place(situation: &Situation, name: &str, enrolment: &Enrolment) -> Result<(), No> {
     let silent = |(_, node): &(&String, &Node)| node.state == MemberState::Member && node.report.is_none();
     let silent: Vec<_> = situation.nodes.iter().filter(silent).map(|(name, _)| name.as_str()).collect();
@@ -46,7 +46,7 @@ fn named<'a>(victims: impl IntoIterator<Item = &'a Exposure>) -> Option<String> 
     (!told.is_empty()).then(|| told.join(", "))
 }
 
-/// Refuses to give an enrolled domain `size` MiB if it or others would then have no place after the loss of a host.
+/// Refuses to grow an enrolled domain to `size` MiB if some domain would then fit nowhere after the loss of a host.
 pub fn check_growth(cluster: &mut Cluster, name: &str, size: u64) -> anyhow::Result<()> {
     let grows = |enrolled: Keyed<Enrolment>| !enrolled.value.best_effort && size > enrolled.value.memory;
     if !cluster.enrolment(name, true)?.is_some_and(grows) {
@@ -60,8 +60,8 @@ pub fn check_growth(cluster: &mut Cluster, name: &str, size: u64) -> anyhow::Res
     })
 }
 
-/// Takes `more` MiB off the room in this host's report. Its keeper would measure that only after a while, and another
-/// command could give the same memory away meanwhile.
+/// Subtracts `more` MiB from the room in this host's report. The keeper would measure the change only after a while,
+/// and another command could allocate the same memory meanwhile.
 pub fn note_growth(cluster: &mut Cluster, more: u64) -> anyhow::Result<()> {
     loop {
         let mut situation = cluster::situation(&mut cluster.client)?;

@@ -35,7 +35,7 @@ fn compare(name: &str, path: &Path, enrolled: &[u8]) {
     }
 }
 
-/// Call this after a failed start. An error means that this host has too little free memory: not the domain's fault.
+/// Called after a failed start. Fails if this host has too little free memory, which is not the domain's fault.
 pub fn check_memory(context: &Context, file: &Path) -> anyhow::Result<()> {
     let name = file.to_str().unwrap_or_default();
     let Some(enrolled) = context.cluster()?.enrolment(name, true)? else { return Ok(()) };

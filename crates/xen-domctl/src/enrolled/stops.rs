@@ -9,8 +9,8 @@ use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::whereabouts;
 
-/// Ends a domain with `end`, for a person. If it is enrolled and there is a `command`, it is first marked as stopped, so that no keeper starts
-/// it again.
+/// Ends a domain with `end`, on a user's command. If the domain is enrolled and `command` is given, the domain is first
+/// marked as stopped, so that no keeper starts it again.
 pub fn stopping(
     cluster: &mut Cluster,
     name: &str,
@@ -35,7 +35,7 @@ pub fn stopping(
     ended
 }
 
-/// Stops an enrolled domain that no host holds, by marking it as stopped. Returns true if that was all there was to do.
+/// Marks an enrolled domain that runs on no host as stopped. Returns true if nothing else has to be done.
 pub fn cancel(cluster: &mut Cluster, name: &str, command: &str) -> anyhow::Result<bool> {
     if cluster.holder(name)?.is_some() || cluster.enrolment(name, true)?.is_none() {
         return Ok(false);

@@ -18,10 +18,10 @@ use super::waits::named;
 use crate::cluster::{Cluster, Ownership};
 use crate::volume::{Active, VgTool};
 
-/// How many events may wait for the main thread. Most are pieces of memory.
+/// How many events may be queued for the main thread. Most events are pieces of the domain's memory.
 const QUEUE: usize = 8;
 
-/// The domain that moves, and the tools that change it on this host.
+/// The migrating domain, and the tools that change it on this host.
 #[derive(Debug)]
 pub struct Moving {
     pub name: String,
@@ -36,7 +36,7 @@ pub struct Moving {
 }
 
 impl Moving {
-    /// Makes the volumes exclusive. Tries again until `limit` has passed.
+    /// Activates the volumes exclusively. Retries until `limit` has passed.
     pub fn keep(&self, limit: Duration) -> Result<(), String> {
         told(self.vg_tool.set_all(&self.volumes, Active::Exclusive, limit))
     }
@@ -124,7 +124,7 @@ impl<E: Send + 'static> Driver<E> {
         })?;
         let (questions, asked) = mpsc::channel::<Question<E>>();
         let (asking, out) = (Arc::clone(&domain), events.clone());
-        // This thread asks the cluster one question after the other, over one connection.
+        // This thread sends the requests to the cluster one at a time, over one connection.
         named("cluster", move || {
             for question in asked {
                 if out.send(question(&mut cluster, &asking)).is_err() {
@@ -135,7 +135,7 @@ impl<E: Send + 'static> Driver<E> {
         Ok(Self { domain, sender, broke: None, inputs, events, questions, timer: None })
     }
 
-    /// Waits for the next event. `None`: the time of [`wake_after`](Self::wake_after) is over.
+    /// Waits for the next event. `None`: the timer of [`wake_after`](Self::wake_after) has expired.
     pub fn next(&mut self) -> Option<E> {
         let Some(timer) = self.timer else {
             // This struct holds a sender itself, so the channel never closes.
@@ -148,7 +148,7 @@ impl<E: Send + 'static> Driver<E> {
         event
     }
 
-    /// Wakes [`next`](Self::next) after this time. A later call replaces this one.
+    /// Sets the timer that wakes [`next`](Self::next). A later call replaces the timer.
     pub fn wake_after(&mut self, delay: Duration) {
         self.timer = Some(Instant::now() + delay);
     }
@@ -164,9 +164,9 @@ impl<E: Send + 'static> Driver<E> {
         named("work", move || drop(events.send(work(&domain).into())))
     }
 
-    /// Asks the cluster. The answer is an event.
+    /// Queues a request to the cluster. The answer arrives as an event.
     pub fn ask<R: Into<E>>(&self, question: impl FnOnce(&mut Cluster, &Moving) -> R + Send + 'static) {
-        // The asking thread lives as long as this struct.
+        // The send cannot fail, because the cluster thread lives as long as this struct.
         let _ = self.questions.send(Box::new(|cluster, domain| question(cluster, domain).into()));
     }
 

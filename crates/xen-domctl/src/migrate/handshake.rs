@@ -12,12 +12,12 @@ pub const READY: &[u8] = b"domain received, ready to unpause\0";
 pub const GO: &[u8] = b"domain is yours, you are cleared to unpause\0";
 pub const REPORT: &[u8] = b"my copy unpause results are as follows\0";
 
-/// The domain runs at the destination: the source's xl destroys its copy.
+/// The report that the domain runs at the destination. It makes the source's xl destroy its copy.
 pub fn success() -> Vec<u8> {
     [REPORT, &[0]].concat()
 }
 
-/// The destination has destroyed its copy: the source's xl resumes its own.
+/// The report that the destination has destroyed its copy. It makes the source's xl resume its own copy.
 pub fn failure() -> Vec<u8> {
     [REPORT, &[1], GO].concat()
 }

@@ -15,9 +15,9 @@ use super::message::MAX_MESSAGE;
 const HANDSHAKE: Duration = Duration::from_secs(10);
 /// Time limit for the destination to admit or refuse the domain. It asks xl and the lock table first.
 const ADMISSION: Duration = Duration::from_secs(90);
-/// A peer that acknowledges nothing for this long counts as dead. The cluster notices that in a tenth of the time.
+/// A peer that acknowledges nothing for this long counts as dead. The cluster detects a dead host ten times faster.
 const SILENCE: Duration = Duration::from_secs(15);
-/// How long the other host may acknowledge bytes without reading them. Its xl may be swapping.
+/// Write timeout for a peer that is alive but does not read. It is long because the peer's xl may be swapping.
 const STALL: Duration = Duration::from_secs(300);
 
 /// Connects to `xen-domctl receive`, with the time limits of the handshake.
@@ -43,7 +43,7 @@ pub fn awaiting_admission(stream: &TcpStream) -> io::Result<()> {
     stream.set_read_timeout(Some(ADMISSION))
 }
 
-/// Sets the time limits of the migration itself. There is none for the next message as long as the other host lives.
+/// Sets the timeouts for the migration itself. Reads have no timeout; TCP keepalive detects a dead host.
 pub fn established(stream: &TcpStream) -> io::Result<()> {
     stream.set_read_timeout(None)?;
     stream.set_write_timeout(Some(STALL))

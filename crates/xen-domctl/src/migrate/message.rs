@@ -33,7 +33,7 @@ pub struct Hello {
     /// What the domain's next boot needs of the destination.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<Need>,
-    /// The processor that the guest has booted with.
+    /// The processor features that the guest has booted with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu: Option<GuestCpu>,
 }
@@ -97,7 +97,7 @@ pub enum ToDestination {
     Data(Vec<u8>),
     /// The source's copy stays suspended: accept the lock and start the domain.
     Go,
-    /// Only before `Go`: destroy the copy.
+    /// Cancel the migration and destroy the destination's copy. Sent only before `Go`.
     Cancel,
     /// The source has accepted the returned lock.
     TookBack,
@@ -108,7 +108,7 @@ pub enum ToDestination {
 /// From the destination to the source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ToSource {
-    /// Nothing is known that prevents the migration: send `Start`.
+    /// The destination has found no obstacle, and waits for `Start`.
     Admitted,
     /// The volumes are active and xl is ready for the memory.
     Banner,
@@ -123,9 +123,9 @@ pub enum ToSource {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
-    /// The domain runs there, under the destination's lock.
+    /// The domain runs on the destination, which holds its lock.
     Running,
-    /// The domain never ran there, and its copy is gone.
+    /// The domain never ran on the destination, and its copy there is destroyed.
     Failed { reason: String, lock: Lock },
 }
 

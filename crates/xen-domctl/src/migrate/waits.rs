@@ -20,11 +20,11 @@ pub fn readable(fds: &[PollFd<'_>]) -> bool {
 
 /// Enlarges a pipe to hold several pieces of memory, so that its reader and writer wait for each other less often.
 pub fn lengthen(pipe: impl AsFd) {
-    // Any process may ask for this much (pipe(7), pipe-max-size). If the kernel refuses, the pipe works as it is.
+    // Any process may ask for 1 MiB (pipe(7), pipe-max-size). If the kernel refuses, the smaller pipe still works.
     let _ = fcntl(pipe, FcntlArg::F_SETPIPE_SZ(1 << 20));
 }
 
-/// Writes to a pipe that may be full. Fails if its reader takes nothing for as long as `patience`.
+/// Writes to a non-blocking pipe. Fails if the reader reads nothing for the time `patience`.
 pub fn write_within(file: &mut File, mut bytes: &[u8], patience: Duration) -> io::Result<()> {
     while !bytes.is_empty() {
         match file.write(bytes) {
@@ -44,7 +44,7 @@ pub fn write_within(file: &mut File, mut bytes: &[u8], patience: Duration) -> io
     Ok(())
 }
 
-/// Starts a thread that nobody joins. It ends with its channel or with the process.
+/// Starts a named, detached thread. It ends when its channel closes or the process exits.
 pub fn named(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     thread::Builder::new().name(name.into()).spawn(work).map(drop)
 }

@@ -45,7 +45,7 @@ struct Faults {
     signal: Option<u32>,
     /// The last writes at the source take too long.
     slow_disk: bool,
-    /// Time limits run out while the work that they limit is still under way.
+    /// Timeouts expire while the work that they wait for is still running.
     slow: bool,
 }
 
@@ -131,7 +131,7 @@ impl World {
     }
 
     fn random(&mut self, below: usize) -> usize {
-        // The generator of Numerical Recipes. Its high bits are used, because they are more random.
+        // A 64-bit linear congruential generator (Numerical Recipes). Its high bits are the more random ones.
         self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         usize::try_from(self.seed >> 33).unwrap() % below
     }

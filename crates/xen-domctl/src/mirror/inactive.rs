@@ -72,7 +72,7 @@ impl Layout {
     }
 }
 
-/// The rest of each row that begins with these cells.
+/// For each row of the report that begins with `cells`, the rest of that row.
 fn rows<'a>(report: &'a str, cells: &str) -> impl Iterator<Item = &'a str> {
     report.lines().filter_map(move |row| row.trim().strip_prefix(cells)?.strip_prefix('|'))
 }

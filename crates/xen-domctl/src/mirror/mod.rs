@@ -65,7 +65,7 @@ impl Cluster {
         }
     }
 
-    /// Deletes the record of a domain that has ended, if it lists no copies. A record that stays does no harm.
+    /// Deletes the record of a domain that has ended, if it lists no copies. If that fails, the record does no harm.
     pub fn forget_singles(&mut self, domain: &str) {
         if let Ok((_, Some(key))) = self.client.get(&keys::copies(domain), true)
             && Entry::read(&key).is_ok_and(|entry| entry.record.copies.is_empty())
@@ -122,7 +122,7 @@ pub fn abandon(context: &Context, identity: &Identity) -> anyhow::Result<()> {
             waiting.retain(|(used, _)| theirs.iter().all(|their| their.id != used.id));
         }
     }
-    // Requests can still wait when xl has removed the domain. They keep its volumes open.
+    // Requests may still be waiting after xl has removed the domain. They keep its volumes open.
     if !waiting.is_empty() && context.xl.find(identity)?.first().map_or(Ok(true), |row| context.xl.pause(row.id))? {
         for (used, gate) in waiting {
             gate.fail(&control).with_context(|| used.volume.to_string())?;
@@ -212,7 +212,7 @@ pub fn settle(
     if !entry.record.copies.is_empty() && knows_all {
         expect_only(attached, surveyed)?;
     }
-    // The gates come after the record, because vg-keeper changes the record as soon as there are gates.
+    // Create the gates after writing the record, because vg-keeper changes the record as soon as there are gates.
     vg_tool.gate(&gated.iter().map(|used| used.volume.to_string()).collect::<Vec<_>>())
 }
 

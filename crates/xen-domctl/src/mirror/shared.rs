@@ -43,7 +43,7 @@ pub fn admit(
     }
 }
 
-/// Checks a volume that a running domain is about to get.
+/// Checks a volume that is about to be attached to a running domain.
 pub fn admit_one(cluster: &mut Cluster, name: &str, used: &Use) -> anyhow::Result<()> {
     let (entries, volume) = (Entry::all(&mut cluster.client)?, used.volume.to_string());
     let mut own = entries.iter().filter(|entry| entry.domain == name).flat_map(|entry| &entry.record.copies);

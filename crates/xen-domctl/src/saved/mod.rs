@@ -1,6 +1,6 @@
-//! Saved domains. A guest's memory fits only the disks of the moment when it was saved: with other disks it would write
-//! old metadata over new. So the cluster's key `xen/saved/NAME` names the one file that may be restored. While the key is
-//! there, the domain does not start and no other domain gets its volumes. The key is deleted before the guest runs again.
+//! Saved domains. A guest's memory matches only its disks as they were at the save: on changed disks it would write old
+//! metadata over new. So the cluster's key `xen/saved/NAME` names the one file that may be restored. While the key
+//! exists, the domain cannot start and no other domain gets its volumes. The key is deleted before the guest resumes.
 //!
 //! The domain keeps its lock, but nothing depends on that: the lock is lost when its host reboots.
 
@@ -84,7 +84,7 @@ impl Cluster {
         Err(No(format!("{}: has the memory of the saved domain {name}; take another file", file.display())).into())
     }
 
-    /// Keeps the keepers from starting a saved domain.
+    /// Marks a saved domain as stopped, so that the keepers do not start it.
     pub fn keep_saved(&mut self, name: &str) -> anyhow::Result<()> {
         self.want(name, Wanted::Stopped, WHY).map(drop)
     }
@@ -97,7 +97,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Takes the domain's lock. If another host has it and the domain is saved, that host's keeper is asked for it.
+    /// Takes the domain's lock. If the domain is saved and another host holds the lock, asks that host's keeper for it.
     pub fn take_saved(&mut self, name: &str) -> anyhow::Result<()> {
         let status = self.client.status()?;
         let holder = loop {

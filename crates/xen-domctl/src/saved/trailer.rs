@@ -22,7 +22,7 @@ use crate::volume::write_cache::Caches;
 const XL: &[u8] = b"Xen saved domain, xl format\n \0 \r";
 const MAGIC: &[u8; 16] = b"fivenines save 1";
 const FOOT: u64 = 32;
-/// Longest JSON, in bytes. It has a domain file of 1 MiB at most, with escapes.
+/// Maximum length of the JSON, in bytes. It must hold a domain file of up to 1 MiB, with escapes.
 const MAX_JSON: u32 = 16 << 20;
 
 /// What a host has to know to restore the domain.
@@ -36,7 +36,7 @@ pub struct Trailer {
     /// What the domain's next boot needs.
     #[serde(default)]
     pub needs: Vec<Need>,
-    /// The processor that the guest has booted with.
+    /// The processor features that the guest has booted with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu: Option<GuestCpu>,
     #[serde(default, skip_serializing_if = "Queues::is_empty")]
@@ -93,7 +93,7 @@ impl Trailer {
     }
 }
 
-/// The three numbers in the last bytes of a file.
+/// Parses the end of the file: the length of xl's image, the length of the JSON, and the JSON's CRC.
 fn numbers(foot: &[u8]) -> Option<(u64, u32, u32)> {
     let (image, rest) = foot.strip_suffix(MAGIC)?.split_first_chunk()?;
     let (length, crc) = rest.split_first_chunk()?;

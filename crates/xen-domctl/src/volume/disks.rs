@@ -1,4 +1,4 @@
-//! The disks of the clustered groups as this host sees them now: whose they are, and what is on them.
+//! The disks of the clustered groups as this host sees them now: the host of each disk, and the volumes on it.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ struct Segment {
     /// The name of a hidden volume is in brackets.
     lv_name: String,
     lv_attr: String,
-    /// Such as `/dev/sdb(0),/dev/sdc(7)`.
+    /// The segment's disks, such as `/dev/sdb(0),/dev/sdc(7)`.
     devices: String,
 }
 
@@ -37,30 +37,30 @@ impl Segment {
         self.devices.split(',').any(|place| place.rsplit_once('(').is_some_and(|(path, _)| path == disk))
     }
 
-    /// Its volume, as VG/LV.
+    /// The segment's volume, as VG/LV.
     fn volume(&self) -> String {
         format!("{}/{}", self.vg_name, self.lv_name.trim_matches(['[', ']']))
     }
 }
 
-/// A disk of a host that is in reach.
+/// A reachable disk of one host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Disk<'a> {
     pub path: &'a str,
     pub group: &'a str,
-    /// The volumes and the parts of volumes on it, as VG/LV.
+    /// The volumes and the parts of volumes on this disk, as VG/LV.
     pub volumes: BTreeSet<String>,
 }
 
 #[derive(Debug)]
 pub struct Disks {
-    /// The disks that are in reach.
+    /// The disks that are reachable.
     rows: Vec<Row>,
     segments: Vec<Segment>,
 }
 
 impl Disks {
-    /// `node` is this host.
+    /// Reads the disks and segments from vg-tool. `node` is this host's name.
     pub fn read(vg_tool: &VgTool, node: &str) -> anyhow::Result<Self> {
         let mut rows: Vec<Row> =
             vg_tool.report("pvs", "pv_name,pv_host,pv_attr,pv_size,pv_free,vg_name,vg_attr,vg_uuid")?;
@@ -75,7 +75,7 @@ impl Disks {
         self.rows.iter().filter(|disk| disk.pv_attr.starts_with('a'))
     }
 
-    /// Replaces what the cluster's keys say of each host's space.
+    /// Replaces each host's disk space in `situation`, which comes from the cluster's keys, by the current values.
     pub fn update(&self, situation: &mut Situation) {
         situation.groups.values_mut().for_each(|group| group.hosts.clear());
         for disk in self.allocatable() {

@@ -58,12 +58,12 @@ pub struct Surveyed {
     pub on: Listed,
 }
 
-/// A disk of a domain that names a volume that its group lacks.
+/// A disk of a domain whose volume no longer exists in its group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Removed {
     /// The disk's index in the domain's list.
     pub disk: usize,
-    /// VG/LV.
+    /// The missing volume, as VG/LV.
     pub volume: String,
 }
 
@@ -191,7 +191,7 @@ impl VgTool {
         if status.success() { Ok(()) } else { Err(anyhow!("{}: {status}", what())) }
     }
 
-    /// Runs a command with `--test`. Its messages are shown, except that nothing will be changed: the real command may follow.
+    /// Runs a command with `--test`. Shows its messages except the TEST MODE notice, as the real command may follow.
     pub fn try_out(&self, command: &str, arguments: &[&str]) -> anyhow::Result<()> {
         let arguments = [&[command, "--test", "--quiet"], arguments].concat();
         let what = || format!("vg-tool {}", arguments.join(" "));
@@ -204,7 +204,7 @@ impl VgTool {
         if output.status.success() { Ok(()) } else { Err(anyhow!("{}: {}", what(), output.status)) }
     }
 
-    /// Puts a gate in front of each of these active volumes: requests that fail wait there for vg-keeper.
+    /// Puts a gate in front of each of these active volumes. A gate holds failed requests until vg-keeper decides.
     pub fn gate(&self, volumes: &[String]) -> anyhow::Result<()> {
         if volumes.is_empty() {
             return Ok(());
@@ -255,7 +255,7 @@ impl VgTool {
 
     /// Deactivates the volumes of the domain `name`, except those that another domain of this host uses.
     pub fn deactivate(&self, run: &RunDir, name: &str, volumes: &[Use], limit: Duration) -> anyhow::Result<()> {
-        // No volume comes into use meanwhile: a start first writes the domain's note, and needs this lock for that.
+        // Keep other domains from starting to use a volume meanwhile: a start needs this lock to write its note.
         let _lock = run.lock_notes()?;
         // A damaged note is skipped. That is safe: its domain has the volumes open, so lvchange leaves them active.
         let mut others = Vec::new();
@@ -291,7 +291,7 @@ pub fn uses(domain: &Domain, surveyed: &[Surveyed]) -> Vec<Use> {
 const COLUMNS: &str =
     "vg_name,lv_name,vg_attr,lv_attr,vg_uuid,lv_uuid,lv_path,lv_dm_path,lv_kernel_major,lv_kernel_minor";
 
-/// Reads vg-tool's table. A volume without a path is a part of another one.
+/// Parses the output of `vg-tool lvs`. Rows without a path are parts of other volumes, and are skipped.
 fn parse_lvs(text: &str) -> anyhow::Result<Vec<Listed>> {
     let row = |line: &str| {
         let cells: Vec<_> = line.trim().split('|').collect();

@@ -12,7 +12,7 @@ use nix::sys::stat::{major, minor};
 
 /// How many links are followed in one path, as in the kernel.
 const MAX_LINKS: usize = 40;
-/// The length of a group's UUID, with which the id of each of its devices begins.
+/// The length of a group's UUID. The id of each device of the group begins with this UUID.
 const GROUP_ID: usize = 32;
 /// udev links device-mapper's devices here, as `dm-name-NAME` and `dm-uuid-LVM-ID`.
 const BY_ID: &str = "/dev/disk/by-id";
@@ -69,8 +69,8 @@ pub fn volume_at<'a>(path: &Path, table: &'a [Listed]) -> Option<&'a Listed> {
     table.iter().find(|row| places.iter().any(|place: &PathBuf| is_name(place, row)))
 }
 
-/// The name VG/LV that `path` stands for, if the group exists and the volume does not. Such a path is a mistake, and
-/// not the path of some other device.
+/// The name VG/LV that `path` stands for, if the group exists and the volume does not. Such a path must be reported as
+/// a missing volume, not treated as some other device.
 #[must_use]
 pub fn missing_volume(path: &Path, table: &[Listed]) -> Option<String> {
     if path.exists() {

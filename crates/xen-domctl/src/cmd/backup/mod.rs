@@ -1,4 +1,4 @@
-//! The decisions of domu-backup(8) and domu-restore(8). Those scripts move the data.
+//! Makes the decisions for the scripts domu-backup(8) and domu-restore(8), which copy the data.
 
 mod plan;
 pub mod restored;
@@ -32,7 +32,7 @@ struct Pv {
 /// `xen-domctl backup-plan`: prints a [`plan::Plan`]. `given` is the domain file that the user has named.
 pub fn print_plan(context: &Context, name: &str, given: Option<&Path>) -> anyhow::Result<Exit> {
     let (run, mut cluster) = (RunDir::open()?, context.cluster()?);
-    // This host's last view will do, so local volumes can be saved without quorum. domu-backup checks the copies later.
+    // A possibly stale read lets local volumes be backed up without quorum. domu-backup checks the copies later.
     let (_, entry) = cluster.client.get(&keys::copies(name), true)?;
     let entry = entry.as_ref().map(Entry::read).transpose().map_err(anyhow::Error::msg)?;
     let state = state_here(context, &run, &mut cluster, name)?;
@@ -52,7 +52,7 @@ pub fn print_plan(context: &Context, name: &str, given: Option<&Path>) -> anyhow
     Ok(Exit::Ok)
 }
 
-/// xl's state of the domain, or `None` if it is stopped. A domain that is on another host or between two is refused.
+/// xl's state of the domain, or `None` if it is stopped. Refuses a domain that is on another host or is migrating.
 fn state_here(context: &Context, run: &RunDir, cluster: &mut Cluster, name: &str) -> anyhow::Result<Option<String>> {
     let Some(holder) = cluster.holder(name)? else { return Ok(None) };
     if holder.node != cluster.client.status()?.node {
@@ -65,7 +65,7 @@ fn state_here(context: &Context, run: &RunDir, cluster: &mut Cluster, name: &str
     Ok(row.map(|row| row.state))
 }
 
-/// The first text that is not empty: of the given file, the enrolled one, the one in /etc/xen, or this host's note.
+/// The domain file's text. Tries the given file, the enrolled file, the file in /etc/xen, then this host's note.
 fn domain_file(run: &RunDir, cluster: &mut Cluster, name: &str, given: Option<&Path>) -> anyhow::Result<String> {
     let read = |path: Option<&Path>| match path.filter(|path| path.is_file()) {
         Some(path) => read_bounded(path).map(|bytes| decode(&bytes)).with_context(|| path.display().to_string()),
@@ -77,8 +77,8 @@ fn domain_file(run: &RunDir, cluster: &mut Cluster, name: &str, given: Option<&P
     Ok(text.ok_or_else(|| No(format!("{name}: no such domain: name its file with --file")))?)
 }
 
-/// Where the text of a disk names the volume. The text need not be valid: a restore must leave no name of the original's
-/// volumes in it. For the same reason, a link to the volume is no name.
+/// Finds the volume's name in a disk specification. This works on invalid text too, because a restore must replace
+/// every name of the original's volumes. For the same reason, a symbolic link to the volume does not count.
 fn name_in(disk: &str, Volume { vg, lv }: &Volume) -> Option<Range<usize>> {
     let mapper = format!("/dev/mapper/{}-{}", vg.replace('-', "--"), lv.replace('-', "--"));
     let names = [format!("/dev/{vg}/{lv}"), format!("{vg}/{lv}"), mapper];

@@ -14,7 +14,7 @@ use super::name_in;
 
 pub const LV_COLUMNS: &str = "lv_full_name,lv_uuid,lv_attr,lv_size,lv_tags,origin,segtype,devices";
 
-/// A row of `vg-tool lvs`. There is one for each segment of a volume, and the first one counts.
+/// A row of `vg-tool lvs`. Each segment of a volume has a row, and only the first row is used.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Lv {
     #[serde(rename = "lv_full_name")]
@@ -33,7 +33,7 @@ pub struct Lv {
 }
 
 impl Lv {
-    /// Stands for a stale copy whose volume was removed, so that a restore makes the whole mirror.
+    /// A placeholder for a stale copy whose volume was removed, so that a restore still creates the whole mirror.
     fn removed(copy: &Copy) -> Option<Self> {
         let [size, tags, origin, segtype, devices] = Default::default();
         let (name, uuid, attr) = (copy.volume.parse().ok()?, copy.id.clone(), "-wi-----p-".into());
@@ -61,7 +61,7 @@ impl Lv {
     }
 }
 
-/// All that the plan is made from.
+/// The inputs of the backup plan.
 pub struct Survey<'a> {
     pub name: &'a str,
     /// xl's state, if the domain runs here.
@@ -76,20 +76,20 @@ pub struct Survey<'a> {
     pub hosts: BTreeMap<String, String>,
 }
 
-/// The orders for domu-backup. Each field becomes a variable of its shell.
+/// The instructions for domu-backup. Each field becomes a shell variable in that script.
 #[derive(Debug, Serialize)]
 pub struct Plan {
     /// xl's state if the domain runs here, or else empty.
     pub state: String,
     /// The volumes to read, as VG/LV:BYTES.
     pub sources: Vec<String>,
-    /// Those sources that are copies of a mirror, as ID:SINCE. Each has to be current still when its snapshot is made.
+    /// The sources that are copies of a mirror, as ID:SINCE. Each must still be in sync when its snapshot is made.
     pub copies: Vec<String>,
     /// The volumes to activate.
     pub inactive: Vec<Volume>,
     /// The domain's volumes that are in use on this host.
     pub open: Vec<Volume>,
-    /// The disks that are read-only or shared.
+    /// The disks that are not backed up, because they are read-only or shared.
     pub left_out: Vec<String>,
     /// Snapshots of an earlier backup.
     pub leftovers: Vec<Volume>,
@@ -114,7 +114,7 @@ impl Survey<'_> {
     /// # Errors
     /// Why the domain cannot be backed up.
     pub fn plan(mut self, now: u64) -> Result<Plan, String> {
-        // They come last, so a volume that exists is found first.
+        // Placeholders for removed volumes are appended, so a search finds a real volume first.
         self.volumes.extend(self.copies.iter().filter(|copy| !copy.current).filter_map(Lv::removed));
         let disks = disks_in(&self.file).map_err(|error| format!("a disk in its file cannot be read: {error}"))?;
         let (file, own) = self.own_volumes(&disks)?;
@@ -179,21 +179,21 @@ impl Survey<'_> {
 
     fn locate<'a>(&'a self, lv: &'a Lv) -> Own<'a> {
         let (id, name) = (lv.uuid.replace('-', ""), lv.name.to_string());
-        // A new volume with the name of a removed copy stands for that copy until its resync.
+        // A new volume with the name of a removed copy is treated as that copy until it is resynced.
         let successor = || self.copies.iter().find(|copy| copy.volume == name && !copy.current);
         let copy = self.copies.iter().find(|copy| copy.id.ends_with(&id)).or_else(successor);
         let host = lv.devices.split('(').next().and_then(|disk| self.hosts.get(disk));
         Own { lv, host: host.map_or("", String::as_str), copy }
     }
 
-    /// The size of the volume's device. For a snapshot, the report has only its room for changes.
+    /// The size of the volume's device. For a snapshot this is its origin's size, because lvs reports the COW size.
     fn bytes(&self, lv: &Lv) -> u64 {
         let is_origin = |other: &&Lv| lv.is_snapshot() && other.name.vg == lv.name.vg && other.name.lv == lv.origin;
         self.volumes.iter().find(is_origin).unwrap_or(lv).size.parse().unwrap_or_default()
     }
 }
 
-/// Groups the copies of each mirror. The first of a group is the one to read: a current one, on this host if possible.
+/// Groups the copies by mirror. The first copy of each group is read: it is in sync, and on this host if possible.
 fn parts<'a>(own: &'a [Own<'a>]) -> Result<Vec<Vec<&'a Own<'a>>>, String> {
     let mut parts: BTreeMap<String, Vec<&Own<'_>>> = BTreeMap::new();
     for own in own {

@@ -26,7 +26,7 @@ pub fn print_file(changes: &Changes) -> anyhow::Result<Exit> {
 }
 
 impl Changes {
-    /// Under another name the domain can run beside its original, so it gets another UUID and other addresses.
+    /// Edits the domain file. A renamed domain may run beside its original, so it gets a new UUID and MAC addresses.
     pub(super) fn apply(&self, file: &str, uuid: &str) -> String {
         let mut cards = 0..;
         edit_strings(file, |key, text| match key {

@@ -1,4 +1,4 @@
-//! `xen-domctl copies DOMAIN --record`: records the copies of a domain before its first run, so vg-tool guards them.
+//! `xen-domctl copies DOMAIN --record`: records a domain's copies before its first run, so vg-tool protects them.
 
 use std::path::Path;
 

@@ -43,7 +43,7 @@ pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<E
             let bytes = notes::read_bounded(&path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
             (path, bytes)
         }
-        // The file is often on one host only. The enrolled text lets a person change the options on any host.
+        // The file is often on one host only. Use the enrolled text, so that options can be changed on any host.
         Err(error) => crate::enrolled::file(context, file)?.ok_or(error)?,
     };
     let domain = notes::parse(&bytes, &path, Path::exists)?;
@@ -65,7 +65,7 @@ pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<E
     let former = situation.domains.get(name);
     let mut enrolment = Enrolment {
         file: text,
-        // If the file does not have these numbers, xl's defaults count.
+        // If the file does not set these numbers, xl's defaults apply.
         memory: domain.number("memory").unwrap_or(32),
         vcpus: domain.number("vcpus").unwrap_or(1),
         needs: needs::of(&domain),
@@ -92,7 +92,7 @@ pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<E
         log(format_args!("{name}: is enrolled with {}; --reset takes an option back", clean(&all)));
     }
     warn_of_devices(&domain);
-    // The domain is enrolled, whatever can be said about it.
+    // The domain is enrolled now. The checks below only print advice, so their errors are not fatal.
     for exposure in cluster::exposures(&mut cluster.client, name).unwrap_or_default() {
         log(format_args!("{name}: is not protected: {}", clean(&exposure.to_string())));
     }
@@ -123,7 +123,7 @@ fn check_copies(domain: &Domain, surveyed: &[Surveyed], enrolment: &Enrolment) -
     }
 }
 
-/// The settings with which the domain has devices of its host.
+/// The domain's settings that pass devices of the host through to the guest.
 fn devices(domain: &Domain) -> impl Iterator<Item = &'static str> {
     DEVICES.into_iter().filter(|key| matches!(domain.get(key), Some(Value::List(items)) if !items.is_empty()))
 }
@@ -166,7 +166,7 @@ fn ask_others(
     let former = situation.domains.get(name);
     let draft = match enrolment.state {
         Wanted::Up => Enrolment { state: Wanted::Stopped, why: BEING_ENROLLED.to_owned(), ..enrolment.clone() },
-        // Keep this state, so that the next `enroll` still knows it if this command is interrupted.
+        // Keep the stopped state and its reason, so that they are not lost if this command is interrupted.
         Wanted::Stopped | Wanted::GivenUp => enrolment.clone(),
     };
     write(cluster, name, Some(&draft), former.map_or(0, |former| former.revision))?;

@@ -14,31 +14,31 @@ const DELAY: u64 = 120;
 /// The options as they were typed.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Rules {
-    /// Hosts that are taken before others, the best one first
+    /// Preferred hosts, the best one first
     #[arg(long, value_name = "NODES", value_delimiter = ',')]
     prefer: Option<Vec<String>>,
-    /// Domains that are to run on other hosts than this one, if possible
+    /// Domains that should not run on the same host as this domain, if possible
     #[arg(long, value_name = "DOMAINS", value_delimiter = ',')]
     apart: Option<Vec<String>>,
     /// Domains of a lower class start first [default: 5]
     #[arg(long, value_name = "N")]
     class: Option<u32>,
-    /// Higher classes wait so many seconds for this domain at most [default: 120]
+    /// Domains of higher classes wait at most this many seconds for this domain [default: 120]
     #[arg(long, value_name = "SECS")]
     delay: Option<u64>,
-    /// Count the domain as away while this TCP port takes no connections
+    /// Record an outage of the domain while this TCP port accepts no connections
     #[arg(long, value_name = "ADDRESS:PORT")]
     probe: Option<SocketAddr>,
-    /// Keep no memory free for this domain
+    /// Reserve no memory for a failover of this domain
     #[arg(long)]
     best_effort: bool,
-    /// Give each volume this many copies, on as many hosts [default: as many as it has]
+    /// Give each volume this many copies, each on another host [default: as many as it has]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=8))]
     copies: Option<u8>,
-    /// Rebuild the copies of a host that has been away for so many seconds, or `never' [default: 3600]
+    /// Rebuild the copies of a host that has been away for this many seconds, or `never' [default: 3600]
     #[arg(long, value_name = "SECS", value_parser = seconds_or_never)]
     rebuild_after: Option<u64>,
-    /// Take back these options of an earlier enrolment; the others stay
+    /// Reset these options of an earlier enrolment to their defaults; the others stay
     #[arg(long, value_name = "OPTIONS", value_delimiter = ',')]
     reset: Vec<Rule>,
 }

@@ -25,8 +25,8 @@ use crate::context::Context;
 use crate::mirror::{CLOSE, all_gates, superblock};
 use crate::volume::Active;
 
-/// Heals the domain that a person calls `typed`. `overwrite` names a copy that may be overwritten although it has
-/// writes that no other copy has. With `only_one` a single copy is attached, because vg-keeper limits how many are
+/// Attaches the stale copies of the domain named `typed`. `overwrite` names a copy that may be overwritten although it
+/// has writes that no other copy has. With `only_one` a single copy is attached, because vg-keeper limits how many are
 /// resynced at a time.
 pub fn heal(context: &Context, typed: &str, overwrite: Option<&str>, only_one: bool) -> anyhow::Result<Exit> {
     let (run, name, guard) = context.guard(typed)?;
@@ -90,7 +90,7 @@ fn attach_stale(
     Ok(Exit::Ok)
 }
 
-/// Returns the copy. If a new volume has the copy's name, records that volume in its place; this needs `overwrite`.
+/// Returns the copy's record. If a new volume has taken the copy's name, records that volume; this needs `overwrite`.
 fn follow_name(
     context: &Context,
     cluster: &mut Cluster,
@@ -131,8 +131,8 @@ fn attach(
 ) -> anyhow::Result<()> {
     let copy = &follow_name(context, cluster, &domain.name, copy, overwrite)?;
     let used = Use::alone(copy.volume.parse().map_err(anyhow::Error::msg)?);
-    // Detach first, so that the guest gets a new disk. Its front end never again flushes a disk that has refused a
-    // flush.
+    // Detach first, so that the guest gets a new disk. Once a disk has failed a flush, the guest's front end sends it
+    // no more flushes.
     detach(context, run, (id, domain), copy)?;
     context.vg_tool.set(&used, Active::Exclusive, None)?;
     let mut prepare = || {
@@ -176,11 +176,11 @@ pub fn detach_failed(context: &Context, run: &RunDir, (id, name): (u32, &str), r
     Ok(())
 }
 
-/// Takes a copy away from the guest, if it has the copy, and deactivates the volume.
+/// Detaches a copy from the guest, if it is attached, and deactivates the volume.
 fn detach(context: &Context, run: &RunDir, (id, domain): (u32, &mut Domain), copy: &Copy) -> anyhow::Result<()> {
     let vdev = disk::Disk::parse(&copy.disk).map_err(anyhow::Error::msg)?.vdev;
     if domain.disks.iter().any(|disk| disk.vdev == vdev) {
-        // xl also fails if an earlier attempt has taken the disk away. The next step shows whether the guest has it.
+        // Ignore errors: xl also fails if the disk is detached already. The next step fails if the guest still has it.
         let _ = context.xl.detach(id, &vdev);
     }
     let used = Use::alone(copy.volume.parse().map_err(anyhow::Error::msg)?);

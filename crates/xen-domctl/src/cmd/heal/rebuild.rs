@@ -1,4 +1,4 @@
-//! `xen-domctl heal --rebuild`: gives the lost copies of a running domain new extents, where `xen_plan` wants them.
+//! `xen-domctl heal --rebuild`: gives the lost copies of a running domain new extents on hosts that `xen_plan` chooses.
 
 use anyhow::anyhow;
 use nines_cli::{Exit, No, clean, log, now};
@@ -12,7 +12,7 @@ use crate::cluster::situation;
 use crate::context::Context;
 use crate::volume::disks::Disks;
 
-/// `is_ordered`: a person has asked for it, so nothing waits for a host's return or for other rebuilds.
+/// Begins the rebuilds. `is_ordered`: a person has asked, so do not wait for a host's return or for other rebuilds.
 pub fn rebuild(context: &Context, typed: &str, is_ordered: bool) -> anyhow::Result<Exit> {
     let (run, name, guard) = context.guard(typed)?;
     guard.mark_brief()?;
@@ -49,7 +49,7 @@ pub fn rebuild(context: &Context, typed: &str, is_ordered: bool) -> anyhow::Resu
             Err(error) => obstacles.push(format!("{volume}: {error:#}")),
         }
     }
-    // If this fails, vg-keeper tries again.
+    // If attaching the rebuilt half fails, vg-keeper tries again.
     if has_half && let Err(error) = attach_stale(context, &run, &name, None, true) {
         log(format_args!("{error:#}"));
     }

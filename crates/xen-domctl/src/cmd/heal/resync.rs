@@ -13,17 +13,17 @@ use nines_sys::blk::Disk;
 
 use crate::mirror::superblock;
 
-/// How long to wait until the guest has noted the loss of a copy. A guest that writes needs less time. Other commands
-/// for the domain wait meanwhile.
+/// How long to wait for the guest's md to notice the loss of a copy. A guest that writes notices it sooner. Other
+/// commands for the domain wait meanwhile.
 const NOTED: Duration = Duration::from_secs(3);
-/// Time between two looks at the newest copy.
+/// How often the md superblock of the in-sync copy is polled.
 const LOOK: Duration = Duration::from_millis(250);
-/// lvcreate writes this many zeros to the start of a new volume. File systems and partition tables have their marks there.
+/// lvcreate zeroes this many bytes of a new volume. File systems and partition tables have their signatures there.
 const START: u64 = 4096;
 
 /// The in-sync copy that is the source of a resync.
 pub struct Newest {
-    /// The device behind its gate.
+    /// The copy's device below its gate.
     device: PathBuf,
     pub superblock: Superblock,
 }
@@ -43,7 +43,7 @@ impl Newest {
         let own = match superblock(&path)? {
             _ if overwrite => return self.make_spare(&path),
             None if copy.replaced || is_empty(&path)? => return self.make_spare(&path),
-            // Besides losing data, the guest could mount this volume as its root file system at the next boot.
+            // Overwriting would lose the data. And the guest could mount this volume as its root at the next boot.
             None => return refuse("has data, and no md superblock"),
             Some(own) if copy.overwrite || !own.counts(&own) => return self.make_spare(&path),
             Some(own) => own,
@@ -60,7 +60,7 @@ impl Newest {
         if own.number == self.superblock.number {
             return refuse("is a clone of the current copy, which md cannot tell from it");
         }
-        // Before the guest has noted the loss of this copy, both copies look as if they had the same data.
+        // Until the guest's md has noticed the loss of this copy, the superblocks wrongly show both copies in sync.
         if !self.await_loss_of(&own)? {
             let why = "the guest has not noticed yet that this copy's disk was away; it does when it writes";
             return Err(No(why.into()).into());

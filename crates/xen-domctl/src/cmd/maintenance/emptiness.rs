@@ -12,7 +12,7 @@ use xen_plan::{Board, Situation};
 use crate::cluster::{Cluster, situation};
 use crate::migrate::source::underway::{Migration, migrations};
 
-/// The answer. Its fields are those of `--json`.
+/// Whether a host may be switched off, and why not. The fields are those of `--json`.
 #[derive(Debug, Serialize)]
 struct Emptiness<'a> {
     node: &'a str,
@@ -21,13 +21,13 @@ struct Emptiness<'a> {
     /// The host may be switched off.
     empty: bool,
     domains: Vec<Listed>,
-    /// What still needs the host's disks. This is checked only when the host has no domain.
+    /// The reasons why the host's disks are still needed. They are checked only when the host has no domain.
     needed: Vec<Needed>,
     /// The migrations away from the host. They are known only if this command runs on that host.
     migrations: Vec<Migration>,
 }
 
-/// A domain that the host has, or is about to have.
+/// A domain that is on the host, or is about to arrive there.
 #[derive(Debug, Serialize)]
 struct Listed {
     name: String,
@@ -47,11 +47,11 @@ enum State {
     Stays,
 }
 
-/// A reason why a running domain would stand still, or lose its data, without the host's disks.
+/// A reason why a running domain would hang, or lose its data, without the host's disks.
 #[derive(Debug, Serialize)]
 struct Needed {
     why: String,
-    /// The need is temporary: vg-keeper is about to end it.
+    /// The need is temporary: vg-keeper is about to stop using the copy on this host.
     passing: bool,
 }
 

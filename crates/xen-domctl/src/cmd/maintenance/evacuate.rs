@@ -10,7 +10,7 @@ use crate::cluster::situation;
 use crate::context::Context;
 use crate::volume::disks::Disks;
 
-/// A command that is interrupted can be typed again. The move that has begun goes on without it.
+/// Moves the data with pvmove. If interrupted, the running move continues, and the command can be repeated.
 pub fn evacuate(context: &Context, node: &str, dry_run: bool) -> anyhow::Result<()> {
     let situation = situation(&mut context.cluster()?.client)?;
     let host = situation.nodes.get(node).ok_or_else(|| No(format!("{node}: not one of the cluster's nodes")))?;
@@ -36,7 +36,7 @@ pub fn evacuate(context: &Context, node: &str, dry_run: bool) -> anyhow::Result<
         writeln!(out, "{}: moves afterwards", clean(domain))?;
     }
     out.flush()?;
-    // Nothing changes unless there is room.
+    // Do a test run of all moves first, so that nothing changes unless all data fits.
     moves.iter().try_for_each(|disks| vg_tool.try_out("pvmove", disks))?;
     if dry_run {
         return Ok(());

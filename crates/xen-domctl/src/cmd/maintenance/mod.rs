@@ -25,9 +25,9 @@ enum Switch {
 pub struct Order {
     /// The host's name in cluster.conf
     node: String,
-    /// Without it, show which domains are still there
+    /// Begin or end the maintenance; if omitted, show which domains are still on the host
     switch: Option<Switch>,
-    /// With `on': first move all data off the host's disks, so that it can leave for good
+    /// With `on': first move all data off the host's disks, so that the host can be removed permanently
     #[arg(long, requires = "switch", conflicts_with = "drain")]
     evacuate: bool,
     /// Only show what --evacuate would move
@@ -36,15 +36,15 @@ pub struct Order {
     /// Print one JSON object
     #[arg(long, conflicts_with = "switch")]
     json: bool,
-    /// Ordered by node-drain: it neither begins nor ends a person's maintenance
+    /// For node-drain: neither begin nor end a manual maintenance
     #[arg(long, hide = true, requires = "switch")]
     drain: bool,
-    /// Ordered by node-drain: the host goes down in any case, so nothing is refused
+    /// For node-drain: the host shuts down in any case, so refuse nothing
     #[arg(long, hide = true, requires = "drain")]
     going_down: bool,
 }
 
-/// Begins or ends the maintenance of a host, or shows what is still there.
+/// Begins or ends the maintenance of a host, or shows which domains are still on it.
 pub fn maintenance(context: &Context, order: &Order) -> anyhow::Result<Exit> {
     if order.evacuate {
         anyhow::ensure!(order.switch == Some(Switch::On), "--evacuate goes with `on'");
@@ -66,7 +66,7 @@ pub fn maintenance(context: &Context, order: &Order) -> anyhow::Result<Exit> {
         let Some(switch) = order.switch else { return show(&mut cluster, node, order.json) };
         let former = host.maintenance.clone().unwrap_or_default();
         let mut now = former.value.clone();
-        // A drain never ends a maintenance that a person has begun. Only a person does.
+        // node-drain never ends a maintenance that a person has begun; only a person can end it.
         now.lasting = if order.drain { now.on && now.lasting } else { switch == Switch::On };
         now.on = switch == Switch::On || now.lasting;
         let begins = now.on && !former.value.on;
@@ -74,7 +74,7 @@ pub fn maintenance(context: &Context, order: &Order) -> anyhow::Result<Exit> {
             refuse_last_copies(&mut cluster, &situation, node)?;
         }
         if switch == Switch::On {
-            // Moves that have failed are tried again.
+            // Remove failed moves from the list, so that the keeper tries them again.
             now.moves.retain(|domain, moved| situation.is_on(domain, &moved.to) || !begins && moved.failed.is_empty());
         }
         if now == former.value {
@@ -133,7 +133,7 @@ impl Cluster {
     }
 }
 
-/// Warns if the maintenance leaves too little memory for a failover. That is never a reason to refuse it.
+/// Warns if the maintenance leaves too little memory for a failover. The maintenance is not refused for this.
 fn warn_of_homeless(situation: &Situation, node: &str, maintenance: Maintenance) {
     let mut next = situation.clone();
     next.held.retain(|_, holder| holder.node != node);

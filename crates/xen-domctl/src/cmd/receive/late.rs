@@ -1,4 +1,4 @@
-//! Waits for things that are missing while a host boots, so that init may start `xen-domctl receive` at any moment.
+//! Waits for cluster-join and the network during boot, so that init may start `xen-domctl receive` at any moment.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs};

@@ -31,7 +31,7 @@ use crate::{args, migrate, xendomains};
 const MAX_MIGRATIONS: usize = 4;
 /// At most this many connections are open at a time, including those that are not authenticated yet.
 const MAX_CONNECTIONS: usize = 16;
-/// Pause after a connection that could not be accepted.
+/// Delay after a failed accept(2).
 const REST: Duration = Duration::from_millis(200);
 
 #[derive(Debug, clap::Args)]
@@ -74,7 +74,7 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
     Ready::new(options.ready_fd).announce().context("ready-fd")?;
 
     let (connections, migrations) = (AtomicUsize::new(0), AtomicUsize::new(0));
-    // Every migration watches the reading end. Closing the writing end tells them that the daemon ends.
+    // Every migration watches the read end of this pipe. Closing the write end tells them that the daemon is ending.
     let (stopped, stop) = io::pipe()?;
     thread::scope(|scope| {
         if let Err(error) = swept {
@@ -89,7 +89,7 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
                 Err(error) => {
                     if error.kind() != io::ErrorKind::WouldBlock {
                         log(format_args!("{address}: {error}"));
-                        // The connection stays in the queue until there is a descriptor for it.
+                        // Sleep to avoid a busy loop: the connection stays queued until a descriptor is free.
                         thread::sleep(REST);
                     }
                     continue;
@@ -185,7 +185,7 @@ fn welcome(
     }
 }
 
-/// Checks whether this host can take the domain, as far as it can tell before the memory comes.
+/// Checks whether this host can take the domain, as far as is known before the memory is sent.
 fn admit(context: &Context, hello: &Hello, node: &str) -> anyhow::Result<(RunDir, Guard, Cluster)> {
     if hello.version != VERSION {
         return Err(No(format!("speaks version {VERSION} of the migration protocol, not {}", hello.version)).into());

@@ -56,7 +56,7 @@ pub fn sweep_later(context: &Context, run: &RunDir, stopped: &PipeReader) {
 fn tidy(context: &Context, run: &RunDir, cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
     let _guard = match run.guard(name) {
         Ok(guard) => guard,
-        // Another process works on the domain, so it was not left behind.
+        // Another process is working on the domain, so there is nothing to clean up.
         Err(error) if error.downcast_ref::<No>().is_some() => return Ok(()),
         Err(error) => return Err(error),
     };

@@ -42,14 +42,14 @@ fn check_and_note(run: &RunDir, name: &str, start: &Start) -> anyhow::Result<()>
         bail!("its disk {missing} is not on this host");
     }
     write_cache::check(&start.caches).map_err(anyhow::Error::msg)?;
-    // A source of an older version has not asked whether these files are here.
+    // An older version on the source does not check these files before the migration, so warn here.
     for path in needs::files(&domain).iter().filter(|path| !Path::new(path).exists()) {
         log(format_args!("{name}: {path} is not on this host, and its next boot will need it"));
     }
     run.write(name, &domain.to_xl()).map(drop)
 }
 
-/// Offers the domain, which is built and paused, the queues that its disks had on the source.
+/// Offers the new, still paused domain the same number of queues for each disk as it had on the source.
 pub fn keep_queues(domain: &Moving, queues: &Queues) -> anyhow::Result<()> {
     if queues.is_empty() {
         return Ok(());

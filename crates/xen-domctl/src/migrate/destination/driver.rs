@@ -27,7 +27,7 @@ use crate::migrate::message::{MAX_MESSAGE, Start, ToDestination, ToSource};
 use crate::migrate::waits::{lengthen, named, readable, write_within};
 use crate::whereabouts;
 
-/// How long the source may take to deactivate the volumes, once it has been told to.
+/// How long the source may take to deactivate the volumes, after this host has reported success.
 const RELEASE: Duration = Duration::from_secs(60);
 /// How long the back end of a destroyed copy may keep its volumes open.
 const CLOSE: Duration = Duration::from_secs(15);
@@ -54,7 +54,7 @@ pub struct Admitted<'a> {
 impl Admitted<'_> {
     pub fn run(self) -> anyhow::Result<()> {
         let Session { sender, mut receiver, .. } = self.session;
-        // If this fails, there is nothing to undo yet.
+        // If receiving the first message fails, there is nothing to undo yet.
         let first = receiver.receive(MAX_MESSAGE).with_context(|| self.from.clone())?;
         let Some(first) = first else { bail!("{}: the connection was closed", self.from) };
         let start = match ToDestination::decode(&first) {
@@ -243,7 +243,7 @@ impl DestinationDriver {
                 log(format_args!("xl migrate-receive: {error:#}"));
             }
             let _ = events.send(Event::XlExited);
-            // A process that xl left behind may keep the output open.
+            // Do not wait for the end of the output for ever: a process that xl left behind may keep it open.
             if read.recv_timeout(LAST_WORDS) == Err(RecvTimeoutError::Timeout) {
                 let _ = events.send(Event::XlClosed);
             }

@@ -29,7 +29,7 @@ pub enum Event {
     Activated(Result<(), String>),
     Peer(ToDestination),
     PeerGone(String),
-    /// What xl writes for the source.
+    /// Bytes that xl has written, addressed to the source.
     XlOut(Vec<u8>),
     XlClosed,
     XlExited,
@@ -73,7 +73,7 @@ pub enum Action {
     /// Destroy the copies that xl may have left.
     Destroy,
     Inspect,
-    /// Make the volumes exclusive, once the source has deactivated them.
+    /// Activate the volumes exclusively, once the source has deactivated them.
     VolumesExclusive,
     /// Deactivate the volumes, and remove the domain's note.
     VolumesOff,
@@ -87,7 +87,7 @@ pub enum Action {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum End {
     Running,
-    /// Nothing of the domain is left here.
+    /// The migration has failed, and nothing of the domain is left on this host.
     Failed(String),
     /// The destination had taken the domain over, but the domain runs nowhere. Its lock is free for a new start.
     Lost(String),
@@ -100,12 +100,12 @@ enum State {
     Streaming,
     WantGo,
     Accepting {
-        /// "The cluster does not answer" was logged already.
+        /// Whether the message that the cluster does not answer was logged already.
         said: bool,
     },
     WantReport,
     Inspecting,
-    /// xl exits, and its copy is destroyed.
+    /// The migration has failed: xl exits, and its copy of the domain is destroyed.
     Unwinding(Known),
     OfferingBack {
         tries: u32,
@@ -122,7 +122,7 @@ enum State {
 /// Whether this host has the domain's lock while a failed migration is undone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Known {
-    /// "Go" never came, or the cluster refused the lock.
+    /// The source never sent "go", or the cluster refused to hand over the lock.
     NotOurs,
     Ours,
 }
@@ -134,7 +134,7 @@ pub struct Destination {
     offer: u64,
     peer: bool,
     xl_runs: bool,
-    /// All that xl wrote has been read.
+    /// All of xl's output has been read.
     xl_closed: bool,
     /// The source has deactivated the volumes.
     source_released: bool,
@@ -190,7 +190,7 @@ impl Destination {
                     self.unwound(Known::NotOurs, out);
                 }
             },
-            // The activation is finished first, and then undone.
+            // Only remember the failure. The running activation must finish before it can be undone.
             (State::Activating, Event::PeerGone(reason)) => self.end = End::Failed(reason),
             (State::Activating, Event::Peer(ToDestination::Cancel)) => {
                 self.end = End::Failed("cancelled by the source".into());
@@ -219,7 +219,7 @@ impl Destination {
                 self.unwind(format!("unexpected message from the source: {}", kind(&other)), Known::NotOurs, out);
             }
 
-            // From here on the migration goes on without the source: the cluster's log decides.
+            // After "go", the destination no longer needs the source: the cluster's log decides who has the lock.
             (State::Accepting { said }, Event::Accepted(ownership)) => match ownership {
                 Ownership::Ours if !self.xl_runs => self.unwind("xl ended early".into(), Known::Ours, out),
                 Ownership::Ours => {
@@ -229,7 +229,7 @@ impl Destination {
                 Ownership::NotOurs => {
                     self.unwind("the offer of its lock is no longer open".into(), Known::NotOurs, out);
                 }
-                // There is no time limit. The source's copy also stays suspended until the cluster answers one host.
+                // Retry without a time limit. The source's copy also stays suspended until the cluster answers.
                 Ownership::Unknown(why) => {
                     if !said {
                         let text = "the domain stays paused until the cluster can say whose it is";
@@ -316,7 +316,7 @@ impl Destination {
                                 "volumes are still active here; deactivating them is tried again: {error}"
                             )));
                         }
-                        // The next daemon finds the domain's note, and tries again.
+                        // If this daemon is stopping, the next one finds the domain's note and tries again.
                         if self.stopping { self.finish(out) } else { out.push(Action::Later(AGAIN)) }
                     }
                 }
@@ -344,7 +344,7 @@ impl Destination {
         }
     }
 
-    /// Reads what xl has written so far.
+    /// Parses xl's output so far, and moves to the next state when a handshake message is complete.
     fn heard(&mut self, out: &mut Vec<Action>) {
         let (expected, more) = match self.state {
             State::WantBanner => (handshake::BANNER, 0),

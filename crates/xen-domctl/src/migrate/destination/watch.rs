@@ -19,7 +19,7 @@ use crate::whereabouts;
 
 /// If a domain ends later than this after its arrival, the migration is not the cause.
 const SOON: Duration = Duration::from_secs(600);
-/// How many of the last lines of xl's log are repeated: the reason is not in the very last one.
+/// How many lines from the end of xl's log are logged. The reason for the end is not in the very last line.
 const LINES: usize = 4;
 
 /// Waits until the domain ends, but no longer than [`SOON`].

@@ -20,8 +20,8 @@ use crate::migrate::waits::named;
 use crate::mirror::gates;
 
 const LOOK: Duration = Duration::from_millis(10);
-/// How many looks in a row must find no request. The back end may still take requests from its ring, and the kernel
-/// does not report when it has finished.
+/// How many polls in a row must find no request in flight. One is not enough: the back end may still take requests from
+/// its ring, and the kernel does not report when it has finished.
 const QUIET: u32 = 5;
 
 /// Waits until no request to any of `disks` is under way, and flushes them. Files are only flushed.
@@ -44,7 +44,7 @@ fn flush(disks: &[PathBuf], limit: Duration) -> Result<(), String> {
     let results = disks.iter().map(begin).collect::<Result<Vec<_>, _>>().map_err(|error| format!("flush: {error}"))?;
     disks.iter().zip(results).try_for_each(|(disk, result)| {
         match result.recv_timeout(until.saturating_duration_since(Instant::now())) {
-            // The guest has written nothing to a disk that is missing.
+            // A missing disk needs no flush, because the guest has written nothing to it.
             Ok(Err(error)) if error.kind() != ErrorKind::NotFound => Err(format!("{}: flush: {error}", disk.display())),
             Ok(_) => Ok(()),
             Err(_) => Err(format!("{}: is not flushed after {} s", disk.display(), limit.as_secs())),
@@ -55,7 +55,7 @@ fn flush(disks: &[PathBuf], limit: Duration) -> Result<(), String> {
 /// Refuses a migration while a gate holds requests or was failed. A held request would be sent when the disk is back,
 /// after newer writes from the destination. And a failed copy would accept requests again on the destination.
 pub fn check_gates(gates: &[(&Use, Gate)]) -> Result<(), String> {
-    // The cause that lasts comes first: trying again would not help against it.
+    // Report a lasting cause before a temporary one, whose message tells the user to try again.
     if let Some((used, _)) = gates.iter().find(|(_, gate)| gate.holds && gate.failed) {
         return Err(format!("{}: requests wait for its disk", used.volume));
     }
@@ -90,14 +90,14 @@ fn settle(
     check()
 }
 
-/// The file in which the kernel counts a disk's requests under way.
+/// The sysfs file in which the kernel counts a disk's requests in flight.
 fn counter(disk: &Path) -> Option<PathBuf> {
     let metadata = fs::metadata(disk).ok().filter(|metadata| metadata.file_type().is_block_device())?;
     let device = metadata.rdev();
     Some(format!("/sys/dev/block/{}:{}/inflight", major(device), minor(device)).into())
 }
 
-/// Reads the two counts of requests in flight, reads and writes. If the disk is gone, so is the file: not busy.
+/// Whether any reads or writes are in flight. A disk that is gone has no counter file, and is not busy.
 fn is_busy(counter: &Path) -> bool {
     let text = fs::read_to_string(counter).unwrap_or_default();
     text.split_whitespace().any(|number| number != "0")
@@ -136,7 +136,7 @@ mod tests {
     fn a_flush_that_fails_or_hangs_calls_the_move_off() {
         let why = flush(&["/dev/null".into()], Duration::from_secs(60)).unwrap_err();
         assert!(why.starts_with("/dev/null: flush: Invalid argument"), "{why}");
-        // Opening a pipe waits for its writer.
+        // A FIFO simulates a hanging disk: opening it blocks until there is a writer.
         let folder = tempfile::tempdir().unwrap();
         let pipe = folder.path().join("disk");
         nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();

@@ -30,7 +30,7 @@ use crate::migrate::message::{DATA, Outcome, PIECE, Start, ToDestination, ToSour
 use crate::migrate::waits::{lengthen, named, readable};
 use crate::volume::Active;
 
-/// How long the destination may take to deactivate the volumes, once it has been told to.
+/// How long the destination may take to deactivate the volumes after a failed migration.
 const RELEASE: Duration = Duration::from_secs(60);
 /// How long the back end of the domain that has left may keep its volumes open.
 const CLOSE: Duration = Duration::from_secs(15);
@@ -57,7 +57,7 @@ pub struct Moved {
     pub end: End,
     /// The destination has reported that the domain runs there.
     pub confirmed: bool,
-    /// The move was called off because the guest was suspended in the middle of a flush.
+    /// The migration was cancelled because the guest was suspended in the middle of a flush.
     pub mid_flush: bool,
     pub bytes: u64,
     /// The time from the destination's "ready" to its report that the domain runs.
@@ -71,9 +71,9 @@ pub struct SourceDriver {
     watch: Option<Watch>,
     mid_flush: bool,
     transport: Option<Transport>,
-    /// xl's stream, once its command has connected.
+    /// xl's stream, once `migrate-pipe` has connected.
     stream: Option<(File, UnixStream, PipeWriter)>,
-    /// xl's stream is to be closed as soon as it is there.
+    /// xl's stream must be closed as soon as it connects.
     closed: bool,
     /// Bytes for xl that wait until its stream is connected.
     unsent: Vec<u8>,
@@ -199,7 +199,7 @@ impl SourceDriver {
             Action::AcceptBack(offer) => {
                 driver.ask(move |cluster, domain| Event::TookBack(accept(cluster, domain, offer)));
             }
-            // `encode` would copy the memory once more.
+            // Send the data directly, because `encode` would copy the memory once more.
             Action::Send(ToDestination::Data(bytes)) => {
                 self.bytes += bytes.len() as u64;
                 driver.send_joined(&[DATA], &bytes);

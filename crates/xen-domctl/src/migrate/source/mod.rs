@@ -16,8 +16,8 @@ use super::handshake::{self, Seen};
 use super::message::{Lock, Outcome, Start, ToDestination, ToSource};
 use crate::cluster::Ownership;
 
-/// How often the source tries to withdraw its offer after it has called the migration off. If that never works, the
-/// offer does no harm, because the destination accepts nothing before it is told to go.
+/// How often the source tries to withdraw its lock offer after it has cancelled the migration. If all tries fail, the
+/// open offer does no harm, because the destination accepts the lock only after "go".
 const IDLE_RETRACTS: u32 = 30;
 /// Time between two requests to a cluster that does not answer.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ pub enum Event {
     Offered(Result<u64, String>),
     Peer(ToSource),
     PeerGone(String),
-    /// What xl writes for the destination.
+    /// Bytes that xl has written, addressed to the destination.
     XlData(Vec<u8>),
     /// xl has closed its end of the transport.
     XlClosed,
@@ -42,7 +42,7 @@ pub enum Event {
     Retracted(Ownership),
     /// The answer to [`Action::AcceptBack`].
     TookBack(Ownership),
-    /// The time of [`Action::Later`] is over.
+    /// The timer of [`Action::Later`] has expired.
     Retry,
     Drained(Result<(), String>),
     AwayDestroyed(Result<(), String>),
@@ -74,7 +74,7 @@ pub enum Action {
     /// Destroy the copy that xl has renamed.
     DestroyAway,
     VolumesOff,
-    /// Remove the domain's note, because nothing of it is left here.
+    /// Remove the domain's note, because nothing of the domain is left on this host.
     Forget,
     /// Make the volumes exclusive again, once the destination has deactivated them.
     VolumesBack,
@@ -99,11 +99,11 @@ enum State {
     /// The destination prepares the domain.
     Starting,
     Streaming,
-    /// The destination is ready, and xl knows it. Next xl writes "go".
+    /// xl has been told that the destination is ready. The source waits for xl to write "go".
     WantGo,
-    /// xl has written "go". The domain's last writes are under way.
+    /// xl has written "go". The source waits until the domain's last writes are on disk.
     Draining,
-    /// The destination has been told to go.
+    /// The source has sent "go" to the destination.
     Gone,
     /// The source asks the cluster whether the destination has accepted the lock.
     Retracting,
@@ -111,7 +111,7 @@ enum State {
     TakingBack(u64),
     /// xl has been told whether to resume or to destroy its copy, and is doing that.
     Telling,
-    /// Before "go": xl resumes the domain, and the source withdraws its offer.
+    /// The migration is cancelled before "go": xl resumes the domain, and the source withdraws its lock offer.
     Abandoning {
         retracted: bool,
         tries: u32,
@@ -145,7 +145,7 @@ pub struct Source {
     go_sent: bool,
     /// The destination has reported a failure after "go".
     destination_failed: bool,
-    /// "The cluster does not answer" was logged already.
+    /// Whether the message that the cluster does not answer was logged already.
     waits: bool,
     end: End,
     trouble: Option<String>,
@@ -202,7 +202,7 @@ impl Source {
                 self.started = true;
                 self.send(ToDestination::Start(self.start.clone()), out);
             }
-            // The step that has begun is finished first, and then undone.
+            // Only remember the failure. The running step must finish before it can be undone.
             (State::Sharing | State::Offering, Event::Signal) => self.trouble = Some("interrupted".into()),
             (State::Sharing | State::Offering, Event::PeerGone(reason)) => self.trouble = Some(reason),
 
@@ -253,7 +253,7 @@ impl Source {
 
             (State::Gone, Event::Peer(ToSource::Outcome(Outcome::Running))) => self.tell(End::Moved, out),
             (State::Gone | State::Retracting, Event::Peer(ToSource::Outcome(Outcome::Failed { reason, lock }))) => {
-                // If the source has called the migration off, its own reason counts.
+                // If the source has cancelled the migration, keep the source's reason.
                 self.trouble.get_or_insert(reason);
                 self.destination_failed = true;
                 match lock {
@@ -355,7 +355,7 @@ impl Source {
         self.trouble.clone().unwrap_or_else(|| "the destination failed".into())
     }
 
-    /// Calls the migration off before "go".
+    /// Cancels the migration before xl has written "go".
     fn abandon(&mut self, reason: String, out: &mut Vec<Action>) {
         out.push(Action::Log(format!("called off: {reason}")));
         self.end = End::Failed(reason);
@@ -401,7 +401,7 @@ impl Source {
                 self.state = State::Draining;
                 out.push(Action::Drain);
             }
-            // The destination is gone or has failed, and was not told to go.
+            // The destination is gone or has failed, so "go" is not passed on.
             Seen::Whole => self.never_go(out),
             Seen::SomethingElse => {
                 self.trouble = Some("xl wrote something other than its permission to start".into());
@@ -410,7 +410,7 @@ impl Source {
         }
     }
 
-    /// Takes the domain back without telling the destination to go.
+    /// Cancels the migration after xl has written "go", but before "go" was sent to the destination.
     fn never_go(&mut self, out: &mut Vec<Action>) {
         self.send(ToDestination::Cancel, out);
         self.retract(out);

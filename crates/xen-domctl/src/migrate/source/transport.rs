@@ -1,6 +1,6 @@
-//! Connects this program to `xl migrate`'s stream. xl runs a command with the stream on its standard input and
-//! output. Our command passes both descriptors over a socket to the `xen-domctl migrate` that started xl. So one
-//! process sees everything, and no byte is copied on the way.
+//! Connects this program to `xl migrate`'s stream. xl runs a command with the stream on its standard input and output.
+//! Our command, `migrate-pipe`, passes both descriptors over a socket to the `xen-domctl migrate` that started xl. So
+//! that process sees the whole stream, and the data is not copied through another process.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -20,9 +20,9 @@ pub struct Transport {
 /// The two pipes of xl's stream.
 #[derive(Debug)]
 pub struct Stream {
-    /// What xl writes for the destination.
+    /// The pipe with xl's output for the destination.
     pub from_xl: File,
-    /// What xl reads as the destination's messages.
+    /// The pipe from which xl reads the destination's messages.
     pub to_xl: File,
     /// The connection to `migrate-pipe`. Closing it ends that command, which xl waits for.
     pub command: UnixStream,
@@ -38,7 +38,7 @@ impl Transport {
         Ok(Self { listener, path: path.into() })
     }
 
-    /// The command for xl, which runs it with `sh -c`.
+    /// The `migrate-pipe` command line that xl runs with `sh -c` as its transport.
     pub fn rune(&self) -> anyhow::Result<String> {
         let program = std::env::current_exe().context("/proc/self/exe")?;
         Ok(format!("exec {} migrate-pipe {}", quoted(&program)?, quoted(&self.path)?))
@@ -54,7 +54,7 @@ impl Transport {
 
 impl Drop for Transport {
     fn drop(&mut self) {
-        // The next migration removes a file that is left.
+        // Errors are ignored, because the next migration removes a leftover file.
         let _ = fs::remove_file(&self.path);
     }
 }
@@ -63,7 +63,7 @@ impl Drop for Transport {
 pub fn pipe(path: &Path) -> anyhow::Result<()> {
     let mut stream = UnixStream::connect(path).with_context(|| path.display().to_string())?;
     nines_sys::fds::send(&stream, &[std::io::stdin().as_fd(), std::io::stdout().as_fd()])?;
-    // Only the process that has received the descriptors may keep xl's stream open.
+    // Close our copies of the descriptors, so that only the receiving process keeps xl's stream open.
     let null = File::options().read(true).write(true).open("/dev/null").context("/dev/null")?;
     nix::unistd::dup2_stdin(&null)?;
     nix::unistd::dup2_stdout(&null)?;

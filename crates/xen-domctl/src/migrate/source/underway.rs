@@ -10,7 +10,7 @@ use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use xen_host::notes::{Mark, RunDir};
 
-/// The file is written when the migration has sent this many further bytes.
+/// The progress file is updated each time the migration has sent this many more bytes.
 const STEP: u64 = 64 << 10;
 
 /// A migration that is under way.
@@ -18,7 +18,7 @@ const STEP: u64 = 64 << 10;
 pub struct Migration {
     pub domain: String,
     pub to: String,
-    /// SIGTERM to this process calls the migration off.
+    /// The process that runs the migration. SIGTERM to it cancels the migration.
     pub pid: u32,
     pub bytes: u64,
 }
@@ -65,7 +65,7 @@ impl Drop for Underway {
     }
 }
 
-/// The migrations that leave this host now.
+/// The running migrations away from this host.
 pub fn migrations(run: &RunDir) -> anyhow::Result<Vec<Migration>> {
     let read = |domain: &String| {
         let file = File::open(run.path_of(domain, Mark::Moving)).ok()?;
