@@ -24,7 +24,7 @@ use crate::spaces::Space;
 use crate::watch::Watch;
 
 const RUN: &str = "/run/vg-extender";
-/// The longest time between two lists of the devices.
+/// The longest time between two scans of the device-mapper devices.
 const ROUND: Duration = Duration::from_secs(1);
 
 pub fn run(args: &Args) -> anyhow::Result<()> {
@@ -56,7 +56,7 @@ fn serve(
 ) -> anyhow::Result<()> {
     let mut threads: BTreeMap<Space, JoinHandle<()>> = BTreeMap::new();
     loop {
-        // Any event after this line ends the wait below.
+        // Arm the event notification before the scan, so that any later event ends the wait below.
         control.await_event().context(CONTROL)?;
         let (starting, started) = mpsc::channel();
         threads.retain(|_, thread| !thread.is_finished());
@@ -71,7 +71,7 @@ fn serve(
             }
         }
         if !left.is_empty() {
-            // At their first check, the threads take over the holds of an earlier run that are still needed.
+            // Keep the devices that an earlier run has suspended until the new threads have checked their spaces.
             drop(starting);
             let _ = started.recv_timeout(ROUND);
             left.clear();

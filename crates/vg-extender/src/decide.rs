@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-/// The highest assumed rate of a writer that starts, in bytes a second. It sets how often an idle space is checked.
+/// The assumed maximum write rate, in bytes a second. It sets how often an idle snapshot or pool is checked.
 const FASTEST: u64 = 1 << 30;
 /// A space is extended if it would be full within this time at the measured rate. The time covers a vg-tool that waits
 /// for the cluster, and a restart of this program.
 const AHEAD: Duration = Duration::from_secs(10);
 /// Writers are suspended if the space would be full within this time.
 const LAST: Duration = Duration::from_secs(1);
-/// The rate is measured over at least this time.
+/// The fill rate is measured over at least this time.
 const SAMPLE: Duration = Duration::from_millis(200);
 /// A measured rate decays over about this time, because writes come in bursts.
 const MEMORY: Duration = Duration::from_secs(30);
@@ -21,12 +21,12 @@ const BUSY: Duration = Duration::from_millis(20);
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
 const AFTER_FULL: Duration = Duration::from_secs(5);
 
-/// A space as the kernel reports it.
+/// How full a snapshot, or a pool's data or metadata, is according to the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Look {
     pub used: u64,
     pub total: u64,
-    /// The size at which the space can never become full.
+    /// The size from which the space cannot overflow, so that it needs no further extension.
     pub enough: u64,
     /// How many bytes a burst of writes can use at once. `None`: the kernel itself blocks writers of a full space.
     pub burst: Option<u64>,
@@ -45,7 +45,7 @@ pub enum Job {
 pub struct Decision {
     /// Begin an extension to this size.
     pub extend: Option<u64>,
-    /// Whether the writers wait from now on.
+    /// Whether the devices that write to the space must be suspended.
     pub hold: bool,
     /// The time until the next check.
     pub pause: Duration,
@@ -54,20 +54,20 @@ pub struct Decision {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Trouble {
-    /// vg-tool has found no free extent.
+    /// vg-tool has found no free extent in the volume group.
     NoSpace,
     /// The writers have waited for the longest time that is allowed.
     HeldTooLong,
 }
 
-/// What is remembered of one space.
+/// The fill rate and the past extensions of one snapshot or pool.
 #[derive(Debug, Clone, Default)]
 pub struct History {
     /// The time and the used bytes at the start of the present measurement.
     sample: Option<(Duration, u64)>,
     /// The measured rate of filling, in bytes a second.
     pub rate: u64,
-    /// The size of the space to which `held_since` and `is_full` refer.
+    /// The size of the space at the last check. When it changes, `held_since` and `is_full` are reset.
     total: u64,
     /// The size when the last extension began.
     extended_from: u64,
@@ -81,7 +81,7 @@ fn bytes_in(rate: u64, time: Duration) -> u64 {
 }
 
 impl History {
-    /// Decides what to do about the state `look`. Writers wait at most `patience` for one extension.
+    /// Decides whether to extend the space and suspend its writers. They wait at most `patience` for one extension.
     pub fn decide(&mut self, now: Duration, look: Look, job: Job, patience: Duration) -> Decision {
         self.measure(now, look.used);
         if look.total != self.total {
@@ -177,7 +177,7 @@ mod tests {
             } else if now >= at(60) {
                 look.used += bytes_in(rate, decision.pause);
             }
-            // The kernel may have accepted half a burst that is not counted yet.
+            // Keep a margin of half a burst: the kernel may have accepted writes that it does not report as used yet.
             assert!(look.used + 8 * MIB <= look.total, "{rate} bytes a second, {delay:?}: full at {now:?}");
             now += decision.pause;
         }

@@ -15,13 +15,13 @@ use nix::sys::stat::makedev;
 /// vg-tool needs these paths, so their file systems are never suspended.
 const NEEDED: [&str; 5] = ["/", "/etc/lvm", "/usr", "/usr/local", "/proc/self/exe"];
 
-/// All holds of this run.
+/// The devices that this daemon keeps suspended.
 #[derive(Debug)]
 pub struct Holds {
     folder: PathBuf,
     control: Control,
     needed: Vec<u64>,
-    /// Several snapshots of one origin share its hold.
+    /// The holds by device uuid. The snapshots of one origin share the hold of that origin.
     held: Mutex<HashMap<String, Weak<Hold>>>,
     /// Whether this run is ending. A thread holds the read lock while it suspends a device.
     is_over: RwLock<bool>,
@@ -35,7 +35,7 @@ pub struct Hold {
 }
 
 impl Holds {
-    /// Opens the folder of the holds. Also returns the holds that an earlier run has left.
+    /// Opens the folder of the hold files. Also returns the holds of devices that an earlier run left suspended.
     pub fn open(folder: &Path, control: Control) -> io::Result<(Arc<Self>, Vec<Arc<Hold>>)> {
         fs::create_dir_all(folder)?;
         let needed = NEEDED.iter().filter_map(|path| Some(fs::metadata(path).ok()?.dev())).collect();
@@ -103,7 +103,7 @@ impl Holds {
 impl Drop for Hold {
     fn drop(&mut self) {
         let mut held = self.holds.held.lock().unwrap_or_else(PoisonError::into_inner);
-        // Another thread may have made a new hold of the device just now.
+        // Do not resume the device if another thread has just created a new hold for it.
         if held.get(&self.uuid).is_some_and(|hold| hold.strong_count() > 0) {
             return;
         }

@@ -13,7 +13,7 @@ use crate::decide::Look;
 /// The kernel copies up to this many chunks at a time (`snapshot_cow_threshold`), and allocates them in the store
 /// first. A burst can be twice as large, because the kernel checks the limit before it accepts a request.
 const COPIES: u64 = 2048;
-/// The size of a block of a pool's metadata, in bytes.
+/// The block size of a thin pool's metadata, in bytes.
 const METADATA_BLOCK: u64 = 4096;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +24,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The suffix of the name and uuid of the device that shows that a space of this kind exists.
+    /// The suffix of the device-mapper name and uuid by which a space of this kind is recognised.
     fn suffix(self) -> &'static str {
         match self {
             Self::Snapshot => "-cow",
@@ -40,7 +40,7 @@ pub struct Space {
     uuid: String,
 }
 
-/// The present state of a space.
+/// The state of a snapshot or pool according to the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
     Filling(Look),
@@ -53,7 +53,7 @@ pub enum State {
 }
 
 impl Space {
-    /// The spaces among these devices.
+    /// Finds the snapshots and thin pools among `devices`. A pool has two spaces: its data and its metadata.
     pub fn all(devices: &[Listed]) -> Vec<Self> {
         let uuids = devices.iter().filter_map(|device| device.uuid.as_deref()).filter(|uuid| uuid.starts_with("LVM-"));
         let spaces = |uuid: &str| {
@@ -63,7 +63,7 @@ impl Space {
         uuids.flat_map(spaces).flatten().collect()
     }
 
-    /// The volume's name as `VG/LV`. `None`: it is not active any more.
+    /// The volume's name as `VG/LV`. `None`: the volume is no longer active.
     pub fn name(&self, control: &Control) -> io::Result<Option<String>> {
         let device = control.status(By::Uuid(&(self.uuid.clone() + self.kind.suffix())))?;
         // LVM2 leaves the suffix out of the name of a pool that has never had a volume.

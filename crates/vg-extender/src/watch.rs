@@ -1,5 +1,5 @@
-//! Watches one space for as long as it is active, and carries out the decisions. Each space has a thread, because a
-//! status query or a suspend can block on a disk that is gone.
+//! Watches one snapshot or pool while it is active, extends it, and suspends its writers if necessary. Each space has
+//! its own thread, because a status query or a suspend can block on a disk that is gone.
 
 use std::io;
 use std::process::{Command, Stdio};
@@ -19,7 +19,7 @@ use crate::spaces::{Kind, Space, State};
 /// The poll intervals for a space that needs nothing, and for a space whose devices are being created.
 const SLOW: Duration = Duration::from_secs(1);
 const SOON: Duration = Duration::from_millis(10);
-/// The command that began a merge gets this time to finish it. After a failure, the next try waits for `AGAIN`.
+/// How long the command that began a merge gets to finish it. Then this daemon tries, once every `AGAIN`.
 const MERGE: Duration = Duration::from_secs(2);
 const AGAIN: Duration = Duration::from_secs(60);
 
@@ -30,7 +30,7 @@ pub struct Watch {
     patience: Duration,
     began: Instant,
     history: History,
-    /// A run of vg-tool, which returns whether it has succeeded.
+    /// The thread that runs vg-tool. Its result says whether vg-tool has succeeded.
     job: Option<JoinHandle<bool>>,
     held: Vec<Arc<Hold>>,
     held_since: Option<Instant>,
@@ -39,7 +39,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Starts the thread. It drops `starting` when it has acted on its first check of the space.
+    /// Starts the thread that watches `space`. It drops `starting` after it has acted on its first check.
     pub fn start(
         space: Space,
         holds: Arc<Holds>,
@@ -63,7 +63,7 @@ impl Watch {
     }
 
     fn run(mut self, mut starting: Option<Sender<()>>) {
-        // The writers that fill a snapshot must not keep this thread from running. The main thread logs a refusal.
+        // Use real-time priority, so that busy writers cannot starve this thread. The main thread logs a failure.
         let _ = run_realtime();
         let mut changing_since = None;
         while let Ok(Some(name)) = self.space.name(&self.control) {
