@@ -1,5 +1,5 @@
-//! Checks that new extents of mirrored volumes are as far apart as lvm.conf says. Two legs must not be on disks that
-//! share a tag of `cling_tag_list`. With `mirror_logs_require_separate_pvs`, the log must not share a disk with a leg.
+//! Checks that new extents of mirrored volumes obey the separation rules of lvm.conf. Two legs must not be on disks
+//! that share a tag of `cling_tag_list`. With `mirror_logs_require_separate_pvs`, the log needs a disk without legs.
 
 use lvm2_edit::{Policy, disks};
 use lvm2_format::mirrored::Mirrored;
@@ -9,10 +9,10 @@ use crate::session::Session;
 use crate::stop::{Result, Stop};
 use crate::values;
 
-/// Checks the change from `old` to `new`. Parts that were too close before the change may stay where they are.
+/// Checks the change from `old` to `new`. Only new extents count: parts that broke a rule before may stay in place.
 ///
 /// # Errors
-/// A part gets a disk that is too close to another part.
+/// A leg or the log would get a disk that the rules forbid.
 pub fn check(session: &Session, old: &Vg, new: &Vg) -> Result<()> {
     let alloc = values::alloc(&session.options, &session.conf)?;
     let log_is_apart = session.conf.flag("allocation", "mirror_logs_require_separate_pvs", false);

@@ -12,7 +12,7 @@ use crate::conf::Conf;
 use crate::host::Host;
 use crate::stop::Result;
 
-/// Writes the metadata of a group that is about to change.
+/// Saves the metadata of a group in the archive, before the group is changed.
 ///
 /// # Errors
 /// The archive file cannot be written, so the group must not be changed.
@@ -54,7 +54,7 @@ fn expire(conf: &Conf, kept: &mut Vec<(u64, PathBuf)>) {
     let days = conf.number("backup", "retain_days").and_then(|days| u64::try_from(days).ok()).unwrap_or(30);
     let age = Duration::from_secs(days.saturating_mul(86_400));
     let Some(limit) = SystemTime::now().checked_sub(age) else { return };
-    // The file that was just written is not in the list.
+    // Add one for the archive file that was just written, which is not in `kept`.
     let beyond = (kept.len() + 1).saturating_sub(min.max(1));
     for (_, path) in kept.drain(..beyond.min(kept.len())) {
         let modified = fs::metadata(&path).and_then(|metadata| metadata.modified());

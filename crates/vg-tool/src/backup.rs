@@ -13,7 +13,7 @@ use crate::host::Host;
 use crate::say::Say;
 use crate::stop::{Context, Result};
 
-/// Writes the backup of a changed group. The change is done, so a failure is a warning.
+/// Writes the backup of a changed group. A failure is only a warning, because the change is already committed.
 pub fn backup(conf: &Conf, host: &Host, vg: &Vg, say: Say) {
     if !conf.flag("backup", "backup", true) {
         return;
@@ -39,7 +39,7 @@ pub fn forget(conf: &Conf, vg: &Vg) {
     }
 }
 
-/// Writes a file of a backup or archive directory, so that a crash leaves the old file or the new one.
+/// Writes a backup or archive file atomically: a crash leaves either the old file or the new one.
 ///
 /// # Errors
 /// The directory or the file cannot be written.
@@ -57,14 +57,14 @@ pub fn write_file(dir: &Path, name: &str, text: &str) -> Result<()> {
 /// # Errors
 /// The file cannot be read.
 pub fn read(path: &Path) -> Result<Vec<u8>> {
-    /// The file may be a disk that was named by mistake.
+    /// The most bytes to read. The path may name a whole disk by mistake.
     const LONGEST: u64 = 128 << 20;
     let mut bytes = Vec::new();
     match File::open(path).and_then(|file| file.take(LONGEST).read_to_end(&mut bytes)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             Err("stat failed: No such file or directory").at(path.display())
         }
-        // An editor has changed the encoding. Other files are not converted, because their bytes go to the disks.
+        // Convert only a file that an editor has saved as UTF-16 or with a BOM. Other files must keep their bytes.
         Ok(_) if nines_cli::is_utf16(&bytes) || bytes.starts_with("\u{feff}".as_bytes()) => {
             Ok(nines_cli::decode(&bytes).into_bytes())
         }

@@ -1,5 +1,5 @@
-//! One change of a volume group, in one transaction. A command says what the group becomes; this
-//! file does the rest, always in this order:
+//! One change of a volume group, in one transaction. The command computes the new metadata. This module does the rest,
+//! always in this order:
 //!
 //! 1. lock the group and read it,
 //! 2. let the command edit it,
@@ -9,7 +9,7 @@
 //! 6. make the devices agree with the metadata,
 //! 7. erase the metadata on disks that have left the group, and back it up,
 //! 8. activate a new or renamed volume,
-//! 9. give back the locks.
+//! 9. release the locks.
 //!
 //! In test mode the steps 3 to 8 are left out.
 //!

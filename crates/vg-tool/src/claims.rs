@@ -1,5 +1,5 @@
 //! Finds disks that no longer match a group's metadata: they have shrunk, or have left the group. For example, a disk
-//! that was away while its group was removed brings the old metadata back, which still lists the former disks.
+//! that was missing when its group was removed returns with old metadata, which lists the former disks.
 
 use lvm2_format::Vg;
 use lvm2_format::label::EXTENSION_VERSION;
@@ -24,7 +24,7 @@ pub fn give_up_lost(group: &mut Group, pvs: &[Found]) {
     }
 }
 
-/// The group that a physical volume belongs to now, if not to `vg` any more.
+/// The group that a physical volume belongs to now. `None`: it still belongs to `vg`, or to no group.
 fn taken<'p>(pv: &'p Found, vg: &Vg) -> Option<&'p Vg> {
     let mut texts = pv.areas.iter().filter_map(|area| area.text.as_deref());
     if texts.clone().any(|text| text.id == vg.id) {
@@ -33,8 +33,8 @@ fn taken<'p>(pv: &'p Found, vg: &Vg) -> Option<&'p Vg> {
     texts.find(|text| text.pvs.iter().any(|own| own.id == pv.label.id))
 }
 
-/// Whether a disk was released from a group. A replacement disk with a lost disk's id is free too, but never had
-/// metadata.
+/// Whether a disk was removed from a group: it is free, but once had metadata. A replacement disk that has the id of a
+/// lost disk is free too, but never had metadata.
 fn was_released(pv: &Found) -> bool {
     let tells = pv.label.extension.as_ref().is_some_and(|extension| extension.version >= EXTENSION_VERSION);
     let is_empty = pv.areas.iter().all(|area| area.text.is_none() && area.problem.is_none());
@@ -44,7 +44,7 @@ fn was_released(pv: &Found) -> bool {
 /// Checks that no other group lists a disk of this group. If the disk has no metadata, its owner cannot be determined.
 ///
 /// # Errors
-/// A change could give the other group's extents to a volume.
+/// Two groups list the same disk, so a change could allocate extents that the other group uses.
 pub fn check_unshared(world: &World, group: &Group) -> Result<()> {
     for other in world.groups.iter().filter(|other| other.vg.id != group.vg.id) {
         if let Some(pv) = group.devices.iter().flatten().find(|pv| other.devices.contains(&Some(**pv))) {

@@ -2,11 +2,11 @@
 //!
 //! 1. Write the text into the free part of every metadata area.
 //! 2. Write every header with the text as precommitted.
-//! 3. Write every header with the text as committed. The first header that is written is the commit.
+//! 3. Write every header with the text as committed. The change is committed with the first of these headers.
 //!
-//! Each step is on the disks themselves, and not only in their write caches, before the next one begins.
+//! The disks' write caches are flushed after each step, before the next step begins.
 //!
-//! If a disk of a clustered group fails a write, the other disks get the change all the same.
+//! If a disk of a clustered group fails a write, the other disks still get the change.
 
 use lvm2_format::mda::{Header, Slot};
 use lvm2_format::vg::to_disk;
@@ -36,9 +36,9 @@ pub struct Writer {
     /// The metadata areas that are marked as ignored.
     spares: Vec<Target>,
     labels: Vec<(usize, Label)>,
-    /// The ids of the disks.
+    /// The PV id of each entry of `disks`.
     ids: Vec<Id>,
-    /// Whether a disk may be left out.
+    /// Whether the group is clustered. Only then does a write continue without a disk that has failed.
     is_clustered: bool,
     /// The disks that were left out, each with its error.
     failed: Vec<(Id, Stop)>,
@@ -72,8 +72,8 @@ impl Writer {
         Ok(())
     }
 
-    /// As [`Writer::open`], and the next commit also gives areas with a damaged header a new one. The caller must have
-    /// checked that no area lies among the extents.
+    /// As [`Writer::open`], but the next commit also replaces damaged metadata area headers. The caller must have
+    /// checked that no metadata area overlaps the extents.
     ///
     /// # Errors
     /// As [`Writer::open`].
@@ -92,8 +92,8 @@ impl Writer {
         Ok(writer)
     }
 
-    /// The steps 1 and 2. If the cluster's `lock` is lost during a slow write, this stops writing, because another host
-    /// may have changed the group since. Returns how many percent of the smallest area are used.
+    /// Writes the new metadata as precommitted (steps 1 and 2). Stops if the cluster `lock` is lost, because another
+    /// host may have changed the group since. Returns the percentage of the smallest metadata area that is used.
     ///
     /// # Errors
     /// The group has not changed, because a text counts only when it is committed.
@@ -148,15 +148,15 @@ impl Writer {
         Ok(used.and_then(|used| u8::try_from(used).ok()).unwrap_or(100))
     }
 
-    /// Lets the commit begin with this disk.
+    /// Makes the commit write to the disk with this id first.
     pub fn begin_with(&mut self, id: Id) {
         self.targets.sort_by_key(|target| self.ids[target.disk] != id);
     }
 
-    /// Step 3. Returns the ids of the disks that have missed it.
+    /// Commits the precommitted metadata (step 3). Returns the ids of the disks that have missed the commit.
     ///
     /// # Errors
-    /// No area was written, as far as the disks have said.
+    /// No disk has reported a successful write.
     pub fn commit(mut self, group: &str, say: Say, lock: Option<&Cluster>) -> Result<Vec<Id>> {
         let mut committed = 0;
         for target in &self.targets {
@@ -190,7 +190,7 @@ impl Writer {
         })
     }
 
-    /// Goes on without a disk that has failed with `stop`, if the group may and has another one.
+    /// Continues without a failed disk if the group is clustered and another disk is left. Otherwise returns `stop`.
     fn leave_out(&mut self, disk: usize, stop: Stop) -> Result<()> {
         if !self.is_clustered || self.targets.iter().all(|target| target.disk == disk) {
             return Err(stop);
@@ -214,7 +214,7 @@ impl Writer {
         }
     }
 
-    /// Empties every metadata area of the group. Then says in the labels that the disks are free.
+    /// Empties every metadata area of the group. Then marks the disks as unused in their labels.
     ///
     /// # Errors
     /// A write failed. What is left of the group may still be found.
@@ -251,7 +251,7 @@ impl Writer {
         if tail.is_empty() {
             return disk.write(first.start, &padded(head)).at(&target.name);
         }
-        // The first piece ends with the area, which is a whole number of sectors.
+        // Only the tail needs padding: the head ends at the end of the area, which is on a sector boundary.
         disk.write(first.start, head).at(&target.name)?;
         disk.write(wrapped.start, &padded(tail)).at(&target.name)
     }

@@ -12,19 +12,17 @@ mod known;
 mod system_id;
 mod tags;
 
-/// The folder with lvm.conf, the backups and the archive, unless another one is set.
 const SYSTEM_DIR: &str = "/etc/lvm";
 /// The largest file that is read, in bytes.
 const MAX_CONF: u64 = 4 << 20;
 
-/// The settings in force.
+/// The effective settings, from the command line and the configuration files.
 #[derive(Debug, Clone, Default)]
 pub struct Conf {
     /// The settings from the command line. The last `--config` comes first.
     overrides: Vec<Section<'static>>,
     /// The settings from the files: `lvm_TAG.conf` for each of this host's tags, then `lvmlocal.conf`, then `lvm.conf`.
     files: Vec<Section<'static>>,
-    /// This host's tags.
     tags: Vec<String>,
     system_dir: PathBuf,
 }
@@ -56,7 +54,7 @@ impl Conf {
         conf.add_file("lvm.conf", &host)?;
         conf.add_file("lvmlocal.conf", &host)?;
         let mut read = 0;
-        // A tag's file may give the host more tags.
+        // Do not use a `for` loop: each `lvm_TAG.conf` may add more tags to the list.
         while let Some(tag) = conf.tags.get(read) {
             let name = format!("lvm_{tag}.conf");
             conf.add_file(&name, &host)?;
@@ -127,7 +125,7 @@ impl Conf {
         &self.tags
     }
 
-    /// Every value of a setting. The first one is in force.
+    /// All values of a setting, from the highest precedence to the lowest.
     fn values(&self, section: &str, key: &str) -> impl Iterator<Item = &Value<'static>> {
         debug_assert!(known::is_read(&format!("{section}/{key}")), "settings.txt does not say {section}/{key} is read");
         self.overrides.iter().chain(&self.files).filter_map(move |layer| in_layer(layer, section, key))
@@ -148,7 +146,7 @@ impl Conf {
         self.value(section, key).and_then(Value::as_text)
     }
 
-    /// A setting that is on or off. It is a number, or one of LVM2's words for yes and no.
+    /// Reads a boolean setting. Its value is a number, or one of LVM2's words for yes and no.
     #[must_use]
     pub fn flag(&self, section: &str, key: &str, default: bool) -> bool {
         match self.word(section, key).map(str::to_ascii_lowercase).as_deref() {
@@ -163,7 +161,7 @@ impl Conf {
         self.value(section, key).and_then(Value::as_int)
     }
 
-    /// A list of strings; a single string is a list of one.
+    /// Reads a setting that is a list of strings. A single string counts as a list with one element.
     #[must_use]
     pub fn list(&self, section: &str, key: &str) -> Option<Vec<&str>> {
         let path = format!("{section}/{key}");
@@ -199,7 +197,7 @@ impl Conf {
         self.path("backup", "archive_dir", &self.system_dir.join("archive").to_string_lossy())
     }
 
-    /// LVM2's list of the devices that it uses, if lvm.conf asks for one.
+    /// The path of LVM2's devices file, if lvm.conf enables `use_devicesfile`.
     #[must_use]
     pub fn devices_file(&self) -> Option<PathBuf> {
         let name = self.text("devices", "devicesfile").unwrap_or("system.devices");
@@ -207,7 +205,7 @@ impl Conf {
     }
 }
 
-/// The text of one of LVM2's files with settings. `None`: there is no such file.
+/// Reads one of LVM2's configuration files. `None`: the file does not exist.
 ///
 /// # Errors
 /// The file cannot be read, or is too large.

@@ -1,4 +1,4 @@
-//! Copies one block device to another, past the page cache, with several requests at a time.
+//! Copies one block device to another with direct I/O, with several requests in flight.
 
 use std::fs::{self, File};
 use std::io;
@@ -13,24 +13,24 @@ use nix::sys::stat::{major, minor};
 use crate::progress::Progress;
 use crate::stop::{Context, Result, Stop};
 
-/// Each thread has one request under way, so that one disk is read while the other is written.
+/// The number of copy threads. Each has one request in flight, so one disk is read while the other is written.
 const THREADS: usize = 4;
 /// The bytes that a thread reads at a time.
 const BLOCK: usize = 4 << 20;
-/// Zeros are looked for in pieces of this size. Every chunk of a thin pool consists of such pieces.
+/// The granularity of zero detection. The chunk size of every thin pool is a multiple of it.
 const PIECE: usize = 64 << 10;
 static ZEROS: [u8; PIECE] = [0; PIECE];
 
-/// What is done where the source has only zeros.
+/// How to copy a range of the source that has only zeros.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Zeros {
-    /// Nothing, because the target reads as zeros where it was not written.
+    /// Skip the range, because unwritten parts of the target read as zeros.
     Skip,
-    /// The target has old data there, so its disk is asked to zero the range. Many disks need no transfer for that.
+    /// Ask the target's disk to zero the range, which has old data. Many disks do that without a data transfer.
     Write,
 }
 
-/// An open device.
+/// The source or the target device of a copy.
 #[derive(Debug)]
 pub struct Side {
     file: File,
@@ -48,7 +48,7 @@ impl Side {
         Ok(Self { file, name: path.display().to_string() })
     }
 
-    /// The size in bytes.
+    /// The device's size in bytes.
     ///
     /// # Errors
     /// The device does not answer.
@@ -56,7 +56,7 @@ impl Side {
         blk::size(&self.file).at(&self.name)
     }
 
-    /// Counters of the kernel that change when anybody writes to the device, or discards. `None`: it is a plain file.
+    /// The kernel's I/O counters that change with every write or discard to the device. `None`: it is a plain file.
     pub fn changes(&self) -> Option<[u64; 3]> {
         let device = self.file.metadata().ok()?.rdev();
         let field = |file, index| {
@@ -91,7 +91,7 @@ pub fn copy(from: &Side, to: &Side, zeros: Zeros, progress: &Progress) -> Result
                 return Ok(data);
             }
             let block = &mut memory[..usize::try_from(size - offset).map_or(BLOCK, |left| left.min(BLOCK))];
-            // After a failure, the other threads find nothing left to do.
+            // After a failure, set `next` to the end, so that the other threads stop too.
             data += copy_block(from, to, zeros, offset, block).inspect_err(|_| next.store(size, Relaxed))?;
             progress.show(done.fetch_add(block.len() as u64, Relaxed) + block.len() as u64);
         }

@@ -13,14 +13,14 @@ use crate::ranges;
 use crate::session::Session;
 use crate::stop::{OK, Result, Stop};
 
-/// How long the other host may take to begin, and to end. Its command waits up to a minute for the group's lock.
+/// The timeouts for the other host to start and to finish the command. It may wait a minute for the group's lock.
 const BEGINS: Duration = Duration::from_secs(20);
 const ENDS: Duration = Duration::from_secs(180);
-/// The options that mean something on this host only.
+/// The options that apply only to this host, and so are not forwarded.
 const LOCAL: &[&str] = &["config", "devices", "driverloaded", "nolocking"];
 
-/// Returns the group if this host can change the volume's devices. Otherwise the other host runs this command, for this
-/// volume and these `devices`, and the result is `None`.
+/// Returns the locked group if this host can change the volume's devices. Otherwise forwards the command, with this
+/// volume and these `devices`, to the host that has the volume active, and returns `None`.
 ///
 /// # Errors
 /// Several hosts have the volume active, or the command has failed on the other host.
@@ -45,7 +45,7 @@ pub fn unless_here(session: &Session, mut opened: Opened, lv: &Lv, devices: &[St
         Stop::failed(format_args!("{name} is active on {host}, whose vg-keeper {why}."))
             .then(format_args!("Run this command on {host}."))
     })?;
-    // The lines have their indentation already.
+    // Print the other host's output directly, because its lines are already indented.
     let lines = |text: &str| text.lines().map(|line| format!("{}\n", nines_cli::clean(line))).collect::<String>();
     let _ = nines_cli::stdout().write_all(lines(&answer.stdout).as_bytes());
     eprint!("{}", lines(&answer.stderr));
@@ -55,7 +55,7 @@ pub fn unless_here(session: &Session, mut opened: Opened, lv: &Lv, devices: &[St
     Err(Stop { code: answer.status, message: format!("That was on {host}, which has {name} active.") })
 }
 
-/// Waits for the answer to an order. The inner error says what the other host's vg-keeper has failed to do.
+/// Sends a command to another host's vg-keeper, and waits for the answer. The inner error says why there was no answer.
 fn ask(key: &str, order: &Order) -> std::result::Result<std::result::Result<Answer, &'static str>, ClientError> {
     let mut client = Client::connect(None)?;
     let wait_ms = u64::try_from(ENDS.as_millis()).ok();

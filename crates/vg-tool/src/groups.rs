@@ -27,7 +27,7 @@ pub struct World {
     pub duplicates: Vec<Found>,
     /// Devices whose label is damaged, or that cannot be read at all.
     pub unreadable: Vec<Device>,
-    /// Messages that belong to no group.
+    /// Warnings that are not about a particular group.
     pub warnings: Vec<String>,
 }
 
@@ -39,17 +39,17 @@ pub struct Group {
     pub devices: Vec<Option<usize>>,
     /// Indexes of devices that have old metadata of the group and no longer belong to it.
     pub outdated: Vec<usize>,
-    /// The ids of the physical volumes whose disk was replaced, so that it lacks their data.
+    /// The ids of the physical volumes whose disk was replaced. The new disk has the same id, but not the data.
     pub replaced: Vec<Id>,
     pub warnings: Vec<String>,
-    /// A contradiction on the disks that forbids to change the group.
+    /// Why the group must not be changed, if its disks contradict each other.
     pub unsafe_to_change: Option<String>,
     /// Whether the group's metadata differs from disk to disk. That is normal while a command writes it.
     pub unsettled: bool,
 }
 
 impl World {
-    /// Reads every device that lvm.conf allows.
+    /// Scans every device that lvm.conf allows, and assembles the volume groups.
     #[must_use]
     pub fn scan(conf: &Conf, filter: &Filter) -> Self {
         let mut devices = dev::candidates(conf, filter);
@@ -87,8 +87,10 @@ impl World {
         world
     }
 
+    /// The group with this name.
+    ///
     /// # Errors
-    /// No group has this name, or two have.
+    /// No group has this name, or several groups have it.
     pub fn group(&self, name: &str) -> Result<&Group> {
         self.index_of(name).map(|index| &self.groups[index])
     }
@@ -137,8 +139,8 @@ impl World {
 }
 
 impl Group {
-    /// Indexes of missing physical volumes. A disk that was missing during an earlier change is marked in the metadata.
-    /// It counts as missing while a volume lies on it, because its data may be stale. A replaced disk counts too.
+    /// The indexes of the missing physical volumes. A present disk also counts as missing if it has volumes, and either
+    /// has the MISSING flag from an earlier change or was replaced: its data may be stale.
     #[must_use]
     pub fn missing(&self) -> Vec<usize> {
         let used = self.vg.used();
@@ -185,7 +187,6 @@ fn assemble(found: Vec<Found>) -> World {
     World { devices: Vec::new(), pvs, groups, duplicates, unreadable: Vec::new(), warnings }
 }
 
-/// The newest metadata of each group, by the group's id.
 fn newest(found: &[Found]) -> BTreeMap<Id, Rc<Vg>> {
     let mut newest: BTreeMap<Id, Rc<Vg>> = BTreeMap::new();
     for text in found.iter().flat_map(|pv| &pv.areas).filter_map(|area| area.text.as_ref()) {

@@ -6,7 +6,7 @@ use crate::cmd::{COMMANDS, Command};
 use crate::opts::{COMMON, Opt};
 
 fn print(text: &str) {
-    // This fails if the reader has closed the pipe, which is no error.
+    // Ignore the result: the write fails if the reader has closed the pipe, which is not an error.
     let _ = std::io::stdout().lock().write_all(text.as_bytes());
 }
 

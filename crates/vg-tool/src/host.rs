@@ -34,7 +34,7 @@ impl Host {
         Origin { program: &self.program, description, host: &self.name, system: &self.system, time: nines_cli::now() }
     }
 
-    /// A new identifier.
+    /// Generates a random LVM2 id.
     ///
     /// # Errors
     /// The kernel gives no random numbers.

@@ -9,7 +9,7 @@ use crate::opened::Opened;
 use crate::session::Session;
 use crate::stop::{Context, Result, Stop};
 
-/// Checks that the volumes are active on no host. Other hosts are known only with `cluster`.
+/// Checks that the volumes are active on no host. Other hosts are checked only with `cluster`.
 ///
 /// # Errors
 /// A volume is active. The message says where, and what to do.
@@ -54,7 +54,7 @@ fn is_other(vg: &Vg, ids: &str) -> bool {
 pub fn or_changeable<'a>(session: &Session, opened: &mut Opened, lvs: &[&'a Lv]) -> Result<Vec<(&'a Lv, Info)>> {
     let vg = opened.vg();
     if let Some(cluster) = &mut opened.cluster {
-        // Without device-mapper, only its lock shows that a volume is active here, and its device cannot be changed.
+        // Without device-mapper, this host cannot change a device. So a lock of this host is a reason to refuse too.
         cluster.check_unlocked(&vg, lvs, session.mapper().is_none())?;
     }
     let mut active = Vec::new();
@@ -81,8 +81,8 @@ pub fn check_no_gate(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
     Ok(())
 }
 
-/// As [`or_changeable`], but also checks that the volumes active here are not in use. Returns those that have no
-/// family. Volumes with a family cannot be deactivated alone, so their devices are renamed instead.
+/// As [`or_changeable`], but also checks that the active volumes are not open. Returns the active volumes that have no
+/// snapshots, origin or pool. The others cannot be deactivated alone, so their devices are renamed instead.
 ///
 /// # Errors
 /// A volume cannot be renamed now. The message says why, and what to do.
@@ -97,14 +97,11 @@ pub fn or_unused(session: &Session, opened: &mut Opened, lvs: &[&Lv]) -> Result<
 }
 
 /// Checks that the volumes have no device on this host.
-///
-/// # Errors
-/// A volume has a device, or the kernel does not answer.
 fn here(session: &Session, vg: &Vg, lvs: &[&Lv]) -> Result<()> {
     let Some(mapper) = session.mapper() else { return Ok(()) };
     let devices = mapper.list().at("device-mapper")?;
     for lv in lvs {
-        // The devices of some volumes of LVM2, such as thin pools, have a suffix after the uuid.
+        // Compare only the prefix: the devices of some volumes, such as thin pools, have a suffix after the uuid.
         let uuid = dm_uuid(vg, lv);
         let has_layer = devices.iter().flat_map(|device| &device.uuid).any(|other| other.starts_with(&uuid));
         if has_layer || session.is_active(vg, lv)?.is_some() {

@@ -1,4 +1,4 @@
-//! Makes devices physical volumes.
+//! Writes LVM2 labels and metadata areas, which turn devices into physical volumes.
 
 use lvm2_edit::add_pv;
 use lvm2_format::label::{EXTENSION_VERSION, Extension, SECTORS};
@@ -29,7 +29,6 @@ pub const OPTIONS: &[Opt] = &[
 
 const PAGE: u64 = 4096;
 const ALIGNMENT: u64 = 1 << 20;
-/// The smallest metadata area.
 const MIN_AREA: u64 = 8 * PAGE;
 /// Bytes at the start of a device that LVM2 clears: every sector that can have a label.
 pub const LABEL_SECTORS: u64 = SECTORS * SECTOR as u64;
@@ -43,11 +42,10 @@ pub struct Layout {
     area: u64,
     /// The extents begin at a multiple of this, in bytes.
     alignment: u64,
-    /// The number of the sector for the label.
+    /// The sector that gets the label.
     sector: u64,
-    /// Whether to clear the first sectors.
     clear: bool,
-    /// The bytes that a lost physical volume had for its boot loader and its extents, if this one replaces it.
+    /// The boot loader area and the extent area, in bytes, of the lost physical volume that the new one replaces.
     former: Option<(Option<Region>, Region)>,
 }
 
@@ -93,7 +91,7 @@ impl Layout {
         })
     }
 
-    /// Leaves the extents of `pv` where they are.
+    /// Makes the layout put the extents at the same place as on `pv`, a lost physical volume of `vg`.
     #[must_use]
     pub fn like(self, vg: &Vg, pv: &Pv) -> Self {
         let bytes =
@@ -143,7 +141,7 @@ impl Layout {
     /// The device is in use, too small, or cannot be written.
     pub fn apply(&self, session: &Session, device: &Device, id: Id) -> Result<Label> {
         let name = device.name();
-        // The exclusive open fails if the device is in use. It comes before anything is erased.
+        // Open the device exclusively before anything is erased. That fails if the device is in use.
         let disk = Disk::open(&device.path, true, true).map_err(|error| match error.raw_os_error() {
             Some(code) if code == nix::errno::Errno::EBUSY as i32 => {
                 Stop::failed(format_args!("Can't open {name} exclusively.  Mounted filesystem?"))
@@ -202,7 +200,7 @@ pub fn add_all(session: &Session, world: &World, vg: Vg, paths: &[String], layou
     })
 }
 
-/// The error for a device that cannot be added to a group, because the group `vg` has it.
+/// The error for a device that cannot be added to a group, because it already belongs to the group `vg`.
 #[must_use]
 pub fn already_in(device: &str, vg: &str) -> Stop {
     Stop::failed(format_args!("Physical volume '{device}' is already in volume group '{vg}'"))
@@ -210,7 +208,7 @@ pub fn already_in(device: &str, vg: &str) -> Stop {
         .then(format_args!("{device}: physical volume not initialized."))
 }
 
-/// The label of a physical volume that uses `size` bytes of its device. A metadata area at the end moves there.
+/// The label of a physical volume that is resized to `size` bytes. A metadata area at the end moves to the new end.
 ///
 /// # Errors
 /// No extent would fit.
@@ -228,7 +226,7 @@ pub fn resized(found: &Found, size: u64) -> Result<Label> {
     Ok(label)
 }
 
-/// Replaces the label of a physical volume. Metadata areas that it has at new places begin empty.
+/// Replaces the label of a physical volume. Metadata areas that have moved are initialised as empty.
 ///
 /// # Errors
 /// The device cannot be written.
@@ -241,7 +239,6 @@ pub fn write_changed(session: &Session, found: &Found, label: &Label) -> Result<
     write(&Disk::open(&found.device.path, true, false).at(&name)?, label, new, &name)
 }
 
-/// Empties the metadata `areas`, and then writes the label.
 fn write<'a>(disk: &Disk, label: &Label, areas: impl Iterator<Item = &'a Region>, name: &str) -> Result<()> {
     for region in areas {
         disk.write(region.offset, &[0; 8 * SECTOR]).at(name)?;
@@ -255,7 +252,7 @@ fn write<'a>(disk: &Disk, label: &Label, areas: impl Iterator<Item = &'a Region>
 /// Empties the metadata areas of a physical volume, and marks them as ignored or as used.
 ///
 /// # Errors
-/// They are that already, or the device cannot be written.
+/// The areas are already in that state, or the device cannot be written.
 pub fn set_ignored(session: &Session, found: &Found, on: bool) -> Result<()> {
     let name = found.device.name();
     let headers: Vec<_> =

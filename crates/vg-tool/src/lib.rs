@@ -1,19 +1,19 @@
 //! Volume groups and logical volumes in LVM2's format, with locks in the cluster.
 //!
-//! One program with LVM2's commands. The command is the name it was called by, or its first argument.
+//! One program with LVM2's commands. The name of the program, or else its first argument, selects the command.
 //!
 //! ```text
 //! cmd            the commands, one file each
 //! opts, values   the command line
-//! target         the groups and volumes it names
-//! ranges         the extents it names
+//! target         the groups and volumes that the command line names
+//! ranges         the extents that the command line names
 //! conf, limits   lvm.conf, and which volumes it lets this host activate
 //! session        one run of a command
-//! each           what a command does for several things, and how it ends then
+//! each           runs a command on several objects, and computes its exit code
 //! dev, scan      disks, and what is on each
-//! groups         volume groups out of what is on the disks
-//! claims         disks that a group lists, and that are not as it says
-//! owner, label   whether a disk is free, and making it a physical volume
+//! groups         assembles volume groups from the metadata on the disks
+//! claims         disks that have shrunk, or have left the group that lists them
+//! owner, label   whether a disk is free, and labelling it as a physical volume
 //! change         one change of a group, in one transaction:
 //!   opened         lock and read the group (lock)
 //!   newest         refuse metadata that is older than the cluster's record
@@ -23,23 +23,23 @@
 //!   apart          check that the legs of a mirror are as far apart as lvm.conf says
 //!   archive        keep the old metadata
 //!   restack        prepare the devices of active volumes that change
-//!   write          choose the disks that get the new metadata, and those that lose it
+//!   write          choose the disks that get the new metadata, and erase it on removed disks
 //!   commit         write the new metadata
 //!   active         activate volumes with device-mapper
 //!   needed         note the volumes that enrolled domains have lost
 //!   backup         keep a copy of the new metadata
 //! create         lvcreate: linear volumes, snapshots, thin pools and their volumes
-//! copy           clone: the data, with `progress` on a terminal
-//! halves         copies in a guest's mirror: what changes one alone is recorded first, or refused
-//! merge          lvconvert: a snapshot into its origin
+//! copy           clone: copies the data; `progress` shows the progress on a terminal
+//! halves         copies in a guest's mirror: a change of only one copy is recorded first, or refused
+//! merge          lvconvert: merges a snapshot into its origin
 //! mirror         lvconvert and lvchange: the legs of mirrored volumes, and their records
-//! forward        a command for a volume that another host has active
-//! moving         pvmove: the data of volumes to other disks
+//! forward        runs a command on the host that has the volume active
+//! moving         pvmove: moves the data of volumes to other disks
 //! resize         lvextend, lvreduce and lvresize
-//! restore        earlier metadata in place of what is on the disks
+//! restore        vgcfgrestore: writes earlier metadata to the disks
 //! switch         lvchange and vgchange: activate and deactivate, nothing else
 //! report         pvs, vgs, lvs
-//! display        the same as text: pvdisplay, vgdisplay, lvdisplay
+//! display        pvdisplay, vgdisplay, lvdisplay
 //! ```
 #![forbid(unsafe_code)]
 
@@ -134,7 +134,7 @@ fn dispatch(called: &str, args: &[String]) -> Result<u8> {
         return run(command, args);
     }
     let mut args = args;
-    // `vg-tool lvm lvs` is `lvm lvs`.
+    // Accept `vg-tool lvm lvs` as another form of `lvm lvs`.
     if called != "lvm" && args.first().is_some_and(|word| word == "lvm") {
         args = &args[1..];
     }

@@ -1,5 +1,5 @@
 //! Which volumes lvm.conf lets this host activate, and how: `volume_list`, `auto_activation_volume_list`,
-//! `read_only_volume_list` and `activation_mode`. With the lists two hosts that see the same disks each start their own
+//! `read_only_volume_list` and `activation_mode`. These lists let two hosts with shared disks activate different
 //! volumes.
 
 use lvm2_edit::disks;
@@ -12,7 +12,7 @@ use crate::stop::{Result, Stop};
 /// Whether this host may activate the volume at all.
 #[must_use]
 pub fn may_activate(conf: &Conf, vg: &Vg, lv: &Lv) -> bool {
-    // A host with tags and without a list may activate the volumes that have one of its tags.
+    // If the host has tags but no `volume_list`, it may activate only volumes that have one of its tags.
     let default = || (!conf.tags().is_empty()).then(|| vec!["@*"]);
     conf.list("activation", "volume_list").or_else(default).is_none_or(|list| matches(conf, &list, vg, lv))
 }
@@ -25,7 +25,7 @@ pub fn starts_by_itself(conf: &Conf, vg: &Vg, lv: &Lv) -> bool {
         && listed(conf, "auto_activation_volume_list", vg, lv).unwrap_or(true)
 }
 
-/// Whether this host activates the volume read-only: its metadata says so, or lvm.conf.
+/// Whether this host activates the volume read-only, because the metadata or lvm.conf says so.
 #[must_use]
 pub fn is_read_only(conf: &Conf, vg: &Vg, lv: &Lv) -> bool {
     !lv.is_writeable() || !vg.is_writeable() || listed(conf, "read_only_volume_list", vg, lv).unwrap_or(false)
@@ -96,7 +96,7 @@ mod tests {
         assert_eq!(allowed(&["tags { vgtag { } }"]).len(), 2);
         assert_eq!(allowed(&["tags { @vgtag { host_list = [ \"node1\" ] } }"]).len(), 2);
         assert_eq!(allowed(&["tags { vgtag { host_list = [ \"node2\" ] } hosttags = 1 }"]), [""; 0]);
-        // Without any tag there is no limit.
+        // A host that gets no tag may activate every volume.
         assert_eq!(allowed(&["tags { vgtag { host_list = [ \"node2\" ] } }"]).len(), 2);
         assert_eq!(allowed(&["tags { web { } }", "activation { volume_list = [\"@vgtag\"] }"]).len(), 2);
     }

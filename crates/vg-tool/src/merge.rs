@@ -24,7 +24,7 @@ const LOOK: Duration = Duration::from_millis(200);
 /// Begins or continues the merge of the snapshot `name`.
 ///
 /// # Errors
-/// The volume is no snapshot that can be merged, or the merge has failed.
+/// The volume is not a snapshot that can be merged, or the merge has failed.
 pub fn merge(session: &Session, group: &str, name: &str) -> Result<()> {
     let mapper = session.need_mapper()?;
     let (vg, store) = change_group(session, group, |opened| {
@@ -87,13 +87,13 @@ pub fn merge(session: &Session, group: &str, name: &str) -> Result<()> {
 fn mark(session: &Session, opened: &mut Opened, vg: &Vg, lv: &Lv) -> Result<Change> {
     let Some(snapshot) = vg.snapshot(lv) else { return thin(session, opened, vg, lv) };
     resizing::check_free(&session.conf, vg, snapshot.origin)?;
-    // A move may be counting the writes at a device that the merge would bypass.
+    // Refuse during a pvmove of the origin: the merge would bypass the device at which pvmove counts writes.
     if !snapshot.is_merging && Move::all(vg).any(|going| going.volume.is_some_and(|it| it.id == snapshot.origin.id)) {
         crate::moving::check_none(vg)?;
     }
     opened.lock_alone(lv)?;
     if snapshot.is_merging {
-        // The origin may have been closed since the merge was asked for.
+        // Try to start a delayed merge: the origin may have been closed since the merge was requested.
         opened.activation(session)?.refresh(vg.root(lv))?;
         return Ok(Change::Nothing);
     }
@@ -113,7 +113,7 @@ fn thin(session: &Session, opened: &mut Opened, vg: &Vg, lv: &Lv) -> Result<Chan
         return Err(Stop::failed(format_args!("Logical volume {}/{} in use.", vg.name, origin.name))
             .then("Unmount it, or shut down its domain, before a thin snapshot is merged into it."));
     }
-    // The pool deletes the origin's old blocks only if no device has them.
+    // Deactivate both volumes: the pool deletes the origin's old thin device only if it is not active.
     let was_active = session.is_active(vg, origin)?.is_some();
     opened.deactivate_for_good(session, lv)?;
     opened.deactivate_for_good(session, origin)?;

@@ -1,4 +1,4 @@
-//! Notes which volumes of enrolled domains a clustered group lacks. Otherwise that would show only at their next start.
+//! Records and warns when a volume of an enrolled domain is removed or renamed, before the domain's next start fails.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,10 @@ use crate::newest::Newest;
 use crate::session::Session;
 use crate::stop::{Context, Result};
 
-/// The group's record lists at most this many, because the size of a key is limited.
+/// The most missing volumes that the group's record lists, because the size of a cluster key is limited.
 const MOST: usize = 20;
 
-/// Call this when `new` is written. The change is done by then, so a failure is a warning.
+/// Updates the list of missing volumes after `new` was written. A failure is only a warning: the change is committed.
 pub fn note(session: &Session, old: &Vg, new: &Vg) {
     let names = |vg: &Vg| vg.lvs.iter().map(|lv| format!("{}/{}", vg.name, lv.name)).collect::<BTreeSet<_>>();
     let (before, now) = (names(old), names(new));

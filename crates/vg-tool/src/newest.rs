@@ -1,6 +1,6 @@
-//! Keeps old metadata of a clustered group from being used. The group can be changed while a disk is away, and later
-//! that disk may be the only one in reach. So the cluster records each sequence number twice: before the first disk
-//! commits it, and before any device follows it.
+//! Prevents the use of stale metadata in a clustered group. The group can be changed while a disk is missing, and later
+//! that disk may be the only reachable one. So the cluster records each sequence number twice: before the first disk
+//! commits it, and before any device is changed to match it.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::groups::World;
 use crate::mirror::host_of;
 use crate::stop::{Context, Result, Stop};
 
-/// The record of a group, as it was read.
+/// The cluster's record of a group's newest sequence number, as this command has read it.
 #[derive(Debug)]
 pub struct Newest {
     client: Client,
@@ -24,6 +24,8 @@ pub struct Newest {
 }
 
 impl Newest {
+    /// Reads the cluster's record of the group.
+    ///
     /// # Errors
     /// The cluster has no majority.
     pub fn read(vg: &Vg) -> Result<Self> {
@@ -67,7 +69,7 @@ impl Newest {
         Ok(())
     }
 
-    /// Records that `vg` is about to be committed. It takes `percent` of the smallest metadata area.
+    /// Records that `vg` is about to be committed. `percent` is how much of the smallest metadata area it fills.
     ///
     /// # Errors
     /// The cluster has no majority. Nothing may be committed.
@@ -79,7 +81,7 @@ impl Newest {
     /// Records that `vg` is on the disks, except on those with the ids `behind`. `hosts` is the result of [`space`].
     ///
     /// # Errors
-    /// The cluster has no majority. Then the next command decides whether this metadata counts.
+    /// The cluster has no majority. Then the next command decides whether this metadata is valid.
     pub fn commit(mut self, vg: &Vg, behind: Vec<String>, mut hosts: BTreeMap<String, Space>) -> Result<()> {
         if let Some(own) = hosts.remove("") {
             hosts.insert(self.client.status().map_err(|error| failed(&vg.name, &error))?.node, own);
@@ -98,18 +100,20 @@ impl Newest {
             ..std::mem::take(&mut self.record)
         };
         match self.put() {
-            // Several hosts may activate volumes at once, and all of them record the same metadata.
+            // A conflict is harmless if another host has just recorded the same metadata during an activation.
             Err(error) if is_changed(&error) && Self::read(vg)?.standing(vg) == Standing::Newest => Ok(()),
             put => put.map_err(|error| failed(&vg.name, &error)),
         }
     }
 
-    /// See [`Group::lacks`].
+    /// The volumes that enrolled domains need and the group no longer has, see [`Group::lacks`].
     #[must_use]
     pub fn lacks(&self) -> &[String] {
         &self.record.lacks
     }
 
+    /// Stores the list of volumes that enrolled domains need and the group no longer has.
+    ///
     /// # Errors
     /// The cluster has no majority.
     pub fn set_lacks(mut self, lacks: Vec<String>) -> Result<()> {

@@ -9,7 +9,7 @@ use crate::stop::{Result, Stop};
 pub struct Opt {
     pub long: &'static str,
     pub short: Option<char>,
-    /// The name of its value in the help, or `None` if it has no value.
+    /// The placeholder for the option's value in the help. `None`: the option takes no value.
     pub value: Option<&'static str>,
     pub help: &'static str,
 }
@@ -33,7 +33,7 @@ pub const fn opt(long: &'static str, short: Option<char>, value: Option<&'static
     Opt { long, short, value, help }
 }
 
-/// A command line.
+/// The options and the arguments of a parsed command line.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Options {
     given: Vec<(&'static str, String)>,
@@ -67,6 +67,8 @@ impl Options {
         given.map(|(name, value)| if value.is_empty() { format!("--{name}") } else { format!("--{name}={value}") })
     }
 
+    /// Reads an option whose value is y or n. `None`: the option is absent.
+    ///
     /// # Errors
     /// The value is neither yes nor no.
     pub fn yes_no(&self, long: &str) -> Result<Option<bool>> {
@@ -85,6 +87,8 @@ pub fn bad_value(long: &str, value: &str) -> Stop {
     Stop::usage(format_args!("Invalid argument for --{long}: {value}\nError during parsing of command line."))
 }
 
+/// Splits `line` into options and arguments. `known` has the command's own options.
+///
 /// # Errors
 /// The command has no such option, or the option lacks its value.
 pub fn parse(command: &str, known: &[&[Opt]], line: &[String]) -> Result<Options> {

@@ -1,4 +1,4 @@
-//! Finds out who uses a disk. A disk is free only if every metadata area on it is readable and empty.
+//! Finds out which volume group uses a disk. A disk is free only if all its metadata areas are readable and empty.
 
 use crate::dev::member::check_whole;
 use crate::dev::{Device, foreign};
@@ -7,7 +7,7 @@ use crate::say::ask;
 use crate::session::Session;
 use crate::stop::{Result, Stop};
 
-/// Who uses a disk.
+/// Which volume group uses a disk, or why that is unknown.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Owner {
     Nobody,
@@ -15,8 +15,8 @@ pub enum Owner {
     Group(String),
     /// The label says that a volume group has the disk, but no metadata area on the disk names the group.
     Unnamed,
-    /// Unknown. LVM2 before 2.02.99 did not write into the label whether a group has the disk, and the disk has no
-    /// metadata area in use.
+    /// The disk may be in use. Its label has no in-use flag, because LVM2 before 2.02.99 wrote it, and the disk has no
+    /// active metadata area.
     Untold,
     /// A metadata area cannot be read.
     Unreadable,
@@ -47,7 +47,7 @@ impl Owner {
         }
     }
 
-    /// The reason why the disk `name` may not be taken. Some reasons also say how to find out more.
+    /// The message that says why the disk `name` may not be overwritten, in some cases with advice.
     #[must_use]
     pub fn claim(&self, name: &str) -> String {
         match self {
@@ -99,10 +99,10 @@ pub fn check_single(world: &World, device: &Device) -> Result<()> {
         .then(format_args!("{other} may be the same disk. If you are sure that it is not, add --devices {name}.")))
 }
 
-/// Whether a disk may get a new label: it is free, or `-ff` was given and the question answered with yes.
+/// Checks that a disk may get a new label: it is free, or the user has given `-ff` and confirmed.
 ///
 /// # Errors
-/// The disk is in use. The message says by whom.
+/// The disk is in use. The message says by which group.
 pub fn check_free(session: &Session, world: &World, device: &Device) -> Result<()> {
     let name = device.name();
     check_whole(&session.conf, device)?;

@@ -40,7 +40,7 @@ pub fn check_volume(group: &Group, vg: &Vg, lv: &Lv) -> Result<()> {
 /// # Errors
 /// The change needs a missing disk.
 pub fn check_change(world: &World, group: &Group, new: &Vg) -> Result<()> {
-    // A disk that has become another group's still has its id, but this group has no device for it.
+    // A disk that now belongs to another group is found by its PV id, but counts as missing in this group.
     let was_missing = |id| group.vg.pvs.iter().zip(&group.devices).any(|(pv, device)| pv.id == id && device.is_none());
     let may_be_missing = |pv: &Pv| pv.flags.has("MISSING") || new.is_clustered() && was_missing(pv.id);
     let is_unfit =

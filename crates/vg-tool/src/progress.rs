@@ -10,7 +10,7 @@ use crate::size::in_words;
 #[derive(Debug)]
 pub struct Progress {
     what: String,
-    /// The amount of work, in bytes.
+    /// The total amount of work, in bytes.
     total: u64,
     began: Instant,
     is_shown: bool,
@@ -27,14 +27,14 @@ impl Progress {
         self.is_shown
     }
 
-    /// Shows that `done` bytes are done.
+    /// Updates the progress line. `done` is the number of bytes finished so far.
     pub fn show(&self, done: u64) {
         self.print(&line(&self.what, done, self.total, self.began.elapsed().as_millis()));
     }
 
     fn print(&self, line: &str) {
         if self.is_shown {
-            // The work goes on if the terminal is gone.
+            // Ignore errors, so that the work continues if the terminal is gone.
             let _ = write!(io::stderr().lock(), "\r{line}\x1b[K");
         }
     }

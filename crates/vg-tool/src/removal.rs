@@ -74,7 +74,7 @@ fn confirm(session: &Session, vg: &Vg, lv: &Lv, all: &[&Lv], is_needed_spare: bo
     Err(Stop::failed(format_args!("Logical volume {name} not removed.")))
 }
 
-/// Whether a volume can be removed by itself, with LVM2's messages.
+/// Checks that a volume can be removed on its own. The error messages are LVM2's.
 fn check_removable(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
     let cannot = |what: &str, whose: &str| {
         Err(Stop::failed(format_args!("Can't remove {what}logical volume {}/{}{whose}.", vg.name, lv.name)))
@@ -94,7 +94,7 @@ fn check_removable(session: &Session, vg: &Vg, lv: &Lv) -> Result<()> {
     }
 }
 
-/// Whether a snapshot that is to be merged has not changed its origin: the merge waits, or the snapshot is invalid.
+/// Whether a merging snapshot may be removed: its merge has not started yet, or the snapshot is invalid.
 fn is_harmless(session: &Session, vg: &Vg, store: &Lv) -> Result<bool> {
     let (Some(mapper), Some(snapshot)) = (session.mapper(), vg.snapshot(store)) else { return Ok(false) };
     if is_merging(mapper, vg, snapshot.origin)? {

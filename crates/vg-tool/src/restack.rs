@@ -41,7 +41,7 @@ pub fn prepare(session: &Session, opened: &mut Opened, new: &Vg) -> Result<Vec<S
     let roles = Roles::of(new);
     for lv in new.lvs.iter().filter(|lv| !before.contains_key(&lv.id)) {
         if matches!(roles.role(lv), Role::Snapshot | Role::PoolMeta | Role::RaidMeta | Role::MirrorLog) {
-            // These extents are free only as long as this command has the group's lock.
+            // Check the lock before writing: without it, another host could have allocated these extents.
             still_locked(opened.cluster.as_ref(), &old.name)?;
             clear_on_disk(&opened.world, new, lv)?;
         }
@@ -83,7 +83,7 @@ fn by_id(vg: &Vg) -> HashMap<Id, &Lv> {
     vg.lvs.iter().map(|lv| (lv.id, lv)).collect()
 }
 
-/// Writes the group once more, without the messages that these pools have got.
+/// Writes the metadata once more, without the messages that were delivered to the thin pools `pools`.
 ///
 /// # Errors
 /// The group cannot be written. The messages stay then, and are not delivered a second time.

@@ -1,5 +1,5 @@
-//! Writes earlier metadata of a group in place of what is on its disks. The group may be damaged or gone, so this
-//! cannot be an edit of the group as it is now.
+//! Replaces the metadata on a group's disks with an earlier version. The group may be damaged or gone, so a restore
+//! cannot use the normal transaction, which edits the current metadata.
 
 use lvm2_edit::changed_volumes;
 use lvm2_format::Vg;
@@ -22,7 +22,7 @@ pub fn restore(session: &Session, vg: Vg, is_chosen: bool) -> Result<()> {
     session.check_access(&vg)?;
     check_known(&vg, "restore")?;
     let is_forced = session.options.has("force");
-    // A thin pool has its own metadata, which does not go back with the group's.
+    // A thin pool has its own metadata, which a restore of the group's metadata does not roll back.
     if !is_forced && vg.lvs.iter().flat_map(|lv| &lv.segments).any(|segment| segment.kind().starts_with("thin")) {
         let name = &vg.name;
         return Err(Stop::failed(format_args!(
@@ -43,7 +43,7 @@ pub fn restore(session: &Session, vg: Vg, is_chosen: bool) -> Result<()> {
         Some(Group { vg: now, .. }) => {
             crate::moving::check_none(now)?;
             check_same_group(session, now, &vg, is_chosen)?;
-            // The disk may come back with newer metadata, which would undo the restore.
+            // Require all disks: a missing disk may return with newer metadata, which would undo the restore.
             if let Some((pv, _)) = now.pvs.iter().zip(world.devices_of(now)).find(|(_, device)| device.is_none()) {
                 return Err(Stop::failed(format_args!(
                     "Cannot restore VG {} while PV {} is missing.",
@@ -56,7 +56,7 @@ pub fn restore(session: &Session, vg: Vg, is_chosen: bool) -> Result<()> {
             halves::prepare(session, cluster.as_mut(), &world, now, &vg)?;
         }
         None => {
-            // The group may have joined the cluster after the file was written.
+            // Ask the cluster even about a local group: it may have become clustered after the file was written.
             let mut asked = cluster.as_mut().or(global.cluster.as_mut());
             inactive::all_others(session, asked.as_deref_mut(), &vg)?;
             if !is_forced {
@@ -70,7 +70,7 @@ pub fn restore(session: &Session, vg: Vg, is_chosen: bool) -> Result<()> {
     rewrite(session, &world, now.map(|group| &*group.vg), vg, (outdated, &[]), cluster.as_ref())
 }
 
-/// Checks that every disk of `vg` is there once, and that no other group has one of them, or the name.
+/// Checks that each disk of `vg` is present exactly once, and that no other group uses these disks or the name.
 fn check_disks(session: &Session, world: &World, vg: &Vg) -> Result<()> {
     let name = &vg.name;
     let devices = world.devices_of(vg);
@@ -108,7 +108,7 @@ fn check_disks(session: &Session, world: &World, vg: &Vg) -> Result<()> {
     Ok(())
 }
 
-/// Checks that going back from `now` to `earlier` changes nothing that decides which locks the group needs.
+/// Checks that restoring `earlier` changes neither the group's name nor its clustered flag, which decide its locks.
 fn check_same_group(session: &Session, now: &Vg, earlier: &Vg, is_chosen: bool) -> Result<()> {
     session.check_access(now)?;
     let name = &earlier.name;

@@ -16,7 +16,7 @@ impl Say {
     /// Prints a result on stdout.
     pub fn result(self, line: impl Display) {
         if !self.quiet {
-            // This fails if the reader has closed the pipe, which is no error of the command.
+            // Ignore the result: the write fails if the reader has closed the pipe, which is not an error.
             let _ = writeln!(io::stdout().lock(), "  {line}");
         }
     }
@@ -38,7 +38,7 @@ pub fn hint<'a>(prefix: &str, name: &str, known: impl IntoIterator<Item = &'a st
     if io::stderr().is_terminal() { nines_cli::did_you_mean(prefix, name, known) } else { String::new() }
 }
 
-/// An error, on stderr. Control characters, which may come from a disk, are shown escaped.
+/// Prints an error on stderr. Control characters, which may come from a disk, are escaped.
 pub fn error(lines: impl Display) {
     let mut out = String::new();
     for line in lines.to_string().lines() {
@@ -51,7 +51,7 @@ pub fn error(lines: impl Display) {
     let _ = io::stderr().lock().write_all(out.as_bytes());
 }
 
-/// Asks a yes-or-no question on stderr. Without a terminal or an answer, the answer is no.
+/// Asks a yes-or-no question on stderr, and reads the answer from stdin. End of input counts as no.
 #[must_use]
 pub fn ask(question: impl Display) -> bool {
     eprint!("{question} [y/n]: ");
@@ -61,6 +61,6 @@ pub fn ask(question: impl Display) -> bool {
         eprintln!("[n]");
         return false;
     }
-    // Accept only a form of "yes". In a script's loop, the line may be the next name of a list, and begin with y.
+    // Do not accept any word that begins with y: in a shell loop, stdin may be a list of volume names.
     matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "ye" | "yes")
 }

@@ -14,11 +14,11 @@ use crate::dev::{Device, Disk, md};
 /// The number of bytes that are read first. They contain the label and usually the first metadata area's header.
 const START: u64 = 8192;
 
-/// A device with a label.
+/// A device with an LVM2 label, and what the scan has read from it.
 #[derive(Debug)]
 pub struct Found {
     pub device: Device,
-    /// The device's size in bytes as the kernel says it.
+    /// The device's size in bytes, according to the kernel.
     pub size: u64,
     pub label: Label,
     pub identity: Identity,
@@ -28,12 +28,12 @@ pub struct Found {
 /// A metadata area.
 #[derive(Debug)]
 pub struct Area {
-    /// `None` if it cannot be read. Then `problem` says why.
+    /// The area's header. `None`: it cannot be read, and `problem` says why.
     pub header: Option<Header>,
     /// The volume group in the committed text.
     pub text: Option<Rc<Vg>>,
     pub problem: Option<Problem>,
-    /// Whether the area is known to have had a text since the disk got its label. Clearing the header leaves the text.
+    /// Whether the area has held metadata since the disk was labelled. The text stays when the header is cleared.
     pub was_written: bool,
 }
 
@@ -51,14 +51,14 @@ impl<E: std::error::Error> From<E> for Problem {
     }
 }
 
-/// The texts that were read already. All areas of a group have the same text, so it is parsed only once.
+/// A cache of parsed metadata texts. All areas of a group have the same text, so it is parsed only once.
 #[derive(Debug)]
 pub struct Texts {
     checks: Checks,
     read: HashMap<(u32, u64), Rc<Vg>>,
 }
 
-/// What is on a device.
+/// What a scan finds on a device.
 #[derive(Debug)]
 pub enum Content {
     PhysicalVolume(Box<Found>),
@@ -73,10 +73,10 @@ impl Texts {
         Self { checks, read: HashMap::new() }
     }
 
-    /// Reads a device.
+    /// Reads the label and the metadata areas of a device.
     ///
     /// # Errors
-    /// It cannot be opened or read, or its label is damaged.
+    /// The device cannot be opened or read, or its label is damaged.
     pub fn scan(&mut self, device: &Device) -> Result<Content, String> {
         let said = |error: std::io::Error| format!("WARNING: {}: {error}", device.name());
         let disk = Disk::open(&device.path, false, false).map_err(said)?;

@@ -34,7 +34,7 @@ pub struct Session {
 /// Device-mapper, opened at its first use, or why it cannot be used.
 type Driver = OnceCell<std::result::Result<Kernel, String>>;
 
-/// Waits, when it is dropped, until udev has handled every device that was made and removed.
+/// A guard whose drop waits until udev has handled all devices that this command has created or removed.
 #[derive(Debug)]
 pub struct WaitForUdev(Rc<Driver>);
 
@@ -53,11 +53,13 @@ pub struct GlobalLock {
     // The fields are dropped in this order, the reverse of the order in which the locks were taken.
     _hints: Hints,
     _file: FileLock,
-    /// `None` on a host without cluster.conf.
+    /// The connection that holds the cluster lock. `None` on a host without cluster.conf.
     pub cluster: Option<Cluster>,
 }
 
 impl Session {
+    /// Reads lvm.conf and the common options. `line` is the whole command line.
+    ///
     /// # Errors
     /// lvm.conf or `--config` cannot be read.
     pub fn new(command: &'static str, options: Options, line: String) -> Result<Self> {
@@ -74,7 +76,7 @@ impl Session {
         Ok(Self { command, options, filter, say, host: Host::new(line), nodes, is_test, conf, driver: Rc::default() })
     }
 
-    /// Refuses test mode. This is for a command that needs a real change to continue, or whose caller relies on one.
+    /// Fails in test mode. For a command that cannot continue without a real change, or whose caller relies on one.
     ///
     /// # Errors
     /// The command runs in test mode.
@@ -108,7 +110,7 @@ impl Session {
         }
     }
 
-    /// The system id for a group that becomes this host's. Warns if lvm.conf asks for one and there is none.
+    /// The system id for a new local group. Warns if lvm.conf names a source for the id, and that source has none.
     #[must_use]
     pub fn id_for_new_group(&self) -> Option<String> {
         let id = self.conf.system_id();
@@ -152,7 +154,7 @@ impl Session {
     /// Device-mapper, for a command that needs it.
     ///
     /// # Errors
-    /// Why it cannot be used.
+    /// Device-mapper cannot be used. The message says why.
     pub fn need_mapper(&self) -> Result<&dyn Mapper> {
         self.kernel()
             .map(|kernel| kernel as &dyn Mapper)
@@ -209,7 +211,7 @@ impl Session {
             return Ok(world);
         }
         for name in unsettled {
-            // When this lock is free, the other command has finished. The lock has no other use here.
+            // Take and release the lock only to wait until the command that changes the group has finished.
             drop(self.file_lock(&format!("V_{name}"), Kind::Shared)?);
         }
         Ok(World::scan(&self.conf, &self.filter))
@@ -251,7 +253,7 @@ impl Session {
     /// Checks that this host may use the group.
     ///
     /// # Errors
-    /// It belongs to another host, or needs a lock manager that this program does not speak to.
+    /// The group belongs to another host, or needs lvmlockd, which vg-tool does not support.
     pub fn check_access(&self, vg: &Vg) -> Result<()> {
         if !self.conf.owns(vg.system_id.as_deref()) {
             let theirs = vg.system_id.as_deref().unwrap_or_default();

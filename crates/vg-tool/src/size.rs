@@ -13,7 +13,7 @@ const UNITS: [char; 6] = ['k', 'm', 'g', 't', 'p', 'e'];
 /// Reads a size such as `10`, `1.5g` or `8S`, in MiB if it has no unit. Returns bytes.
 ///
 /// # Errors
-/// The text is no size, or the size does not fit 64 bits.
+/// The text is not a size, or the size does not fit 64 bits.
 pub fn parse(option: &str, text: &str) -> Result<u64> {
     parse_default(text, 'm').ok_or_else(|| {
         let stop = bad_value(option, text);
@@ -21,7 +21,7 @@ pub fn parse(option: &str, text: &str) -> Result<u64> {
     })
 }
 
-/// As [`parse`], with another unit for a size that has none.
+/// As [`parse`], but a size without a unit has the unit `default`.
 #[must_use]
 pub fn parse_default(text: &str, default: char) -> Option<u64> {
     let (number, unit) = match text.char_indices().next_back()? {
@@ -82,7 +82,7 @@ pub fn in_extents(say: Say, length: Length, vg: &Vg, within: &[Run]) -> u64 {
 /// How a report shows sizes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shown {
-    /// `r`, `h`, `b`, `s`, `k`..`e`; upper case for units of 1000.
+    /// The letter from `--units`: `r`, `h`, `b`, `s`, or `k` to `e`. Upper case means powers of 1000.
     pub unit: char,
     pub suffix: bool,
 }
@@ -91,7 +91,7 @@ impl Shown {
     /// Reads `--units`.
     ///
     /// # Errors
-    /// The text is no unit.
+    /// The text is not a unit.
     pub fn parse(unit: &str, suffix: bool) -> Result<Self> {
         let mut letters = unit.chars();
         match (letters.next(), letters.next()) {
@@ -157,7 +157,7 @@ impl Shown {
     }
 }
 
-/// A number with two decimals, rounded to the nearest, and how the exact value compares with it.
+/// Formats `bytes / divisor`, rounded to two decimals. Also returns how the exact value compares with the rounded one.
 fn hundredths(bytes: u128, divisor: u128) -> (String, std::cmp::Ordering) {
     let scaled = (bytes * 100 + divisor / 2) / divisor;
     (format!("{}.{:02}", scaled / 100, scaled % 100), (bytes * 100).cmp(&(scaled * divisor)))

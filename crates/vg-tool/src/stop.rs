@@ -51,8 +51,10 @@ impl From<lvm2_edit::Refusal> for Stop {
 
 /// Adds to an error the name of the object that it is about.
 pub trait Context<T> {
+    /// Converts the error to a [`Stop`] that names `object`.
+    ///
     /// # Errors
-    /// The failure, as `object: cause`.
+    /// The original error, as `object: cause`.
     fn at(self, object: impl fmt::Display) -> Result<T>;
 }
 

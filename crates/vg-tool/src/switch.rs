@@ -28,7 +28,7 @@ pub const OPTIONS: &[Opt] = &[
 /// # Errors
 /// The volume is active on another host, in use, being resized, or of a kind this program cannot map.
 pub fn switch(session: &Session, opened: &mut Opened, lv: &Lv, wanted: Option<LvMode>) -> Result<()> {
-    // A deactivation is refused too, because it would let another host activate the volume.
+    // Refuse even a deactivation during a file system resize, because another host could then activate the volume.
     resizing::check_free(&session.conf, &opened.vg(), lv)?;
     if session.is_test {
         return Ok(());
@@ -56,7 +56,7 @@ pub fn switch(session: &Session, opened: &mut Opened, lv: &Lv, wanted: Option<Lv
 fn off(session: &Session, opened: &mut Opened, lv: &Lv) -> Result<()> {
     let vg = opened.vg();
     let mut activation = opened.activation(session)?;
-    // Several domains may use snapshots of one origin. Each domain can end; the last one removes all devices.
+    // Only warn: several domains may use snapshots of one origin. The last domain to end removes all devices.
     if vg.snapshot(lv).is_some()
         && let Some(open) = activation.open_relative(lv)?.filter(|open| open.id != lv.id)
     {
@@ -69,7 +69,7 @@ fn off(session: &Session, opened: &mut Opened, lv: &Lv) -> Result<()> {
     activation.off(lv)
 }
 
-/// Whether the volume is activated only if the command line asks for it explicitly.
+/// Whether this command skips the volume: it has the activation skip flag, or `-aay` excludes it.
 #[must_use]
 pub fn is_skipped(session: &Session, vg: &Vg, lv: &Lv) -> bool {
     let options = &session.options;

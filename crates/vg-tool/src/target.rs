@@ -27,7 +27,7 @@ fn split_dev<'a>(conf: &Conf, text: &'a str) -> (&'a str, Option<&'a str>) {
     (path, below.map(|rest| rest.trim_start_matches('/')))
 }
 
-/// The part of a path below /dev, or else the whole path. Messages show this if [`Named::parse`] refuses the path.
+/// The part of a path below /dev, or else the whole path. Error messages show this if [`Named::parse`] refuses a path.
 pub fn below_dev<'a>(conf: &Conf, text: &'a str) -> &'a str {
     let (path, below) = split_dev(conf, text);
     below.unwrap_or(path)
@@ -68,8 +68,8 @@ impl Named {
     }
 }
 
-/// What a command line selects in one group. As with LVM2, the order does not matter, nor how often a volume is named.
-/// The name of a group selects all its volumes, even if some are named as well.
+/// The volumes that a command line selects in one group. As in LVM2, their order and repetitions do not matter. The
+/// name of a group selects all its volumes, even if some are named as well.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Selection {
     pub vg: String,
@@ -167,7 +167,7 @@ pub fn group(session: &Session, text: &str) -> Result<String> {
 pub fn new_group(session: &Session, name: &str) -> Result<String> {
     let name = match Named::parse(&session.conf, name) {
         Ok(Named { vg, lv: None }) => vg,
-        // The check below refuses these, because a name has no slash.
+        // Keep the slash in the name, so that the check below refuses it.
         Ok(Named { vg, lv: Some(lv) }) => format!("{vg}/{lv}"),
         Err(_) => below_dev(&session.conf, name).to_owned(),
     };
@@ -192,7 +192,6 @@ pub fn check_new_volume(command: &str, vg: &str, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// What is wrong with a name, in LVM2's words.
 fn what_is_wrong(error: &BadName) -> String {
     match error {
         BadName::Empty => "Name is zero length.".to_owned(),
@@ -214,7 +213,7 @@ pub fn default_group(conf: &Conf) -> Option<String> {
 /// The index in [`World::pvs`] of the physical volume on a device.
 ///
 /// # Errors
-/// The device has none.
+/// The device is not a physical volume.
 pub fn pv(world: &World, path: &str) -> Result<usize> {
     let found = crate::dev::find(&world.devices, path).ok().and_then(|device| world.pv_on(device));
     found.ok_or_else(|| lvm2_edit::Refusal::NoSuchPv(path.to_owned()).into())
@@ -223,7 +222,7 @@ pub fn pv(world: &World, path: &str) -> Result<usize> {
 /// The name of the group that a device belongs to.
 ///
 /// # Errors
-/// It belongs to none.
+/// The device belongs to no group.
 pub fn group_of(session: &Session, path: &str) -> Result<String> {
     let world = session.look()?;
     let group = world.group_of(pv(&world, path)?).map(|(group, _)| group.vg.name.clone());

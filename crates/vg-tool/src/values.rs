@@ -26,7 +26,7 @@ pub fn activation(options: &Options) -> Result<Option<LvMode>> {
     }
 }
 
-/// Reads `--alloc` and `--contiguous`, and the tags in lvm.conf that say where a disk is.
+/// Reads `--alloc` and `--contiguous`, and `cling_tag_list` from lvm.conf.
 ///
 /// # Errors
 /// LVM2 does not know the value.

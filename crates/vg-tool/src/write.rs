@@ -1,4 +1,4 @@
-//! Brings new metadata to the disks of a group, and erases it on disks that have left the group.
+//! Writes new metadata to the disks of a group, and erases the metadata on disks that have left the group.
 
 use std::collections::BTreeMap;
 
@@ -19,14 +19,16 @@ pub struct Precommitted {
     pub writer: Writer,
     group: String,
     newest: Option<Newest>,
-    /// The disks that were away.
+    /// The ids of the disks that did not get the metadata, because they are missing or were replaced.
     behind: Vec<Id>,
     hosts: BTreeMap<String, Space>,
 }
 
 impl Precommitted {
+    /// Commits the metadata, which makes it visible to readers.
+    ///
     /// # Errors
-    /// No disk has taken the commit, as far as the disks have said.
+    /// No disk has reported a successful write.
     pub fn commit(self, session: &Session, lock: Option<&Cluster>) -> Result<Written> {
         let failed = self.writer.commit(&self.group, session.say, lock)?;
         Ok(Written { newest: self.newest, hosts: self.hosts, behind: self.behind.into_iter().chain(failed).collect() })
@@ -42,7 +44,7 @@ pub struct Written {
 }
 
 impl Written {
-    /// Whether no disk has older metadata. Then devices may follow it even if it cannot be recorded.
+    /// Whether all disks have the new metadata. Then devices may be changed even if the cluster cannot record it.
     #[must_use]
     pub fn is_everywhere(&self) -> bool {
         self.behind.is_empty()
@@ -59,7 +61,7 @@ impl Written {
     }
 }
 
-/// Gives the group its next sequence number, and brings it to its disks, except those with the ids `left_out`.
+/// Gives `vg` its next sequence number, and precommits it on its disks, except the replaced disks in `left_out`.
 ///
 /// # Errors
 /// The write has failed, and the group is unchanged.
@@ -130,10 +132,10 @@ pub fn rewrite(
     Ok(())
 }
 
-/// The indexes in [`World::pvs`] of the disks that `old` has and `new` has not.
+/// The indexes in [`World::pvs`] of the disks that are in `old`, but not in `new`.
 pub fn left(world: &World, old: &Vg, new: &Vg) -> Vec<usize> {
     let kept = world.devices_of(new);
-    // A disk may have become another group's since `old` was written.
+    // Skip a disk that has joined another group since `old` was written.
     let is_ours = |pv: &usize| {
         let listing = world.groups.iter().filter(|group| group.devices.contains(&Some(*pv))).map(|group| &group.vg);
         world.pvs[*pv].areas.iter().flat_map(|area| &area.text).chain(listing).all(|vg| vg.id == old.id)
@@ -141,7 +143,7 @@ pub fn left(world: &World, old: &Vg, new: &Vg) -> Vec<usize> {
     world.devices_of(old).into_iter().filter(|pv| !kept.contains(pv)).flatten().filter(is_ours).collect()
 }
 
-/// Erases the group's metadata on disks that have left it. The change is done by then, so a failure is a warning.
+/// Erases the metadata on disks that have left the group. A failure is only a warning: the change is committed.
 pub fn release(session: &Session, world: &World, pvs: &[usize], group: &str, lock: Option<&Cluster>) {
     if let Err(stop) = Writer::open(world, pvs).and_then(|mut writer| writer.remove(group, lock)) {
         session.say.warning(format_args!("A disk that has left VG {group} still has its metadata: {}", stop.message));

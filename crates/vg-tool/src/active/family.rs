@@ -1,4 +1,4 @@
-//! Activates, deactivates and refreshes volumes, each together with what its family needs.
+//! Activates, deactivates and refreshes volumes, together with the related devices: origin, snapshots or thin pool.
 
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
@@ -15,7 +15,7 @@ use crate::lock::LvMode;
 use crate::stop::{Context, Result, Stop};
 
 impl<'a> Activation<'a> {
-    /// Locks the volume in the cluster, then makes its devices. Does nothing if lvm.conf excludes the volume here.
+    /// Locks the volume in the cluster, then creates its devices. Does nothing if lvm.conf excludes the volume here.
     ///
     /// # Errors
     /// The volume is of a kind that this program cannot map, another host has it active, or the kernel
@@ -66,7 +66,7 @@ impl<'a> Activation<'a> {
         Ok(devices.into_iter().all(|info| info.is_some_and(|info| info.live_table && !info.suspended)))
     }
 
-    /// Activates a volume whose family has got I/O errors. The family gets new devices, and keeps its lock.
+    /// Reactivates a volume after I/O errors in its family. Recreates the family's devices, and keeps the cluster lock.
     fn renew(&mut self, lv: &Lv, mode: LvMode) -> Result<()> {
         let (vg, root) = (&*self.group.vg, self.group.vg.root(lv));
         let before = active(self.mapper, vg, root)?;
@@ -103,20 +103,20 @@ impl<'a> Activation<'a> {
         if vg.root(lv).is_pool() {
             gate::keep_writes_in_full_pools().at(&name)?;
         }
-        // A gate that an earlier vg-tool has made may lack the gates below, so check all layers.
+        // Check all layers: an earlier vg-tool version may have created the top gate without the gates below it.
         let has_gate = gate::is_there(self.mapper, vg, lv).at(&name)?;
         if has_gate && self.are_running(&layers)? {
             return Ok(());
         }
         let mut work = self.begin(vg, vg.root(lv))?;
         if !has_gate && is_merging(self.mapper, vg, lv)? {
-            // The kernel cannot hand a running merge to another device. The new device resumes it from the store.
+            // The kernel cannot hand a running merge to another device. The new device resumes it from the COW store.
             work.remove(&dm_uuid(vg, lv))?;
         }
         let Err(stop) = self.build(&mut work, vg, &layers) else { return work.intent.end() };
         let stop =
             stop.then(format_args!("{name}: cannot put a gate in front of it (modprobe dm-multipath dm-round-robin?)"));
-        // Undo. A snapshot has handed its state to the device behind the gate, so it must be rebuilt from its store.
+        // Undo. A snapshot has handed its state to the device behind the gate, so reload it from its COW store.
         let removed = if has_gate {
             Ok(())
         } else if vg.snapshot(lv).is_some() {
@@ -162,7 +162,7 @@ impl<'a> Activation<'a> {
         self.keep_only(self.begin(vg, root)?, root, &others)
     }
 
-    /// The volume if it is in use, or else its origin or one of its snapshots that is.
+    /// Returns the first open volume among `lv`, its origin and the origin's snapshots. `None`: none is in use.
     ///
     /// # Errors
     /// The kernel does not answer.
@@ -180,8 +180,8 @@ impl<'a> Activation<'a> {
         Ok(None)
     }
 
-    /// Gives the active volumes of a family the devices that `vg` describes, and delivers the messages of its pool.
-    /// With `wake`, an inactive pool is started for that. Call [`Activation::refresh`] to finish the change.
+    /// Loads the tables that `vg` describes for the active volumes of a family, and sends the pending messages to its
+    /// thin pool. With `wake`, an inactive pool is started first. Call [`Activation::refresh`] to finish the change.
     ///
     /// # Errors
     /// A disk is missing, or the kernel refuses.
@@ -197,7 +197,7 @@ impl<'a> Activation<'a> {
         self.build(&mut self.begin(vg, root)?, vg, &stack.layers)
     }
 
-    /// Makes the devices of a family agree with the metadata, and ends its change.
+    /// Makes the devices of a family match the metadata, and removes the intent file of the change.
     ///
     /// # Errors
     /// As [`Activation::reload`]. The next command tries again.
@@ -205,7 +205,7 @@ impl<'a> Activation<'a> {
         let vg = &*self.group.vg;
         self.end_holds(root)?;
         self.claim_parked(root)?;
-        // Start the pool only if this host has a device of the family. Otherwise another host may have it by now.
+        // Start the pool only if this host has a device of the family. Otherwise it may be active on another host.
         let wake = !root.messages().is_empty() && has_devices(self.mapper, vg, root).at(&root.name)?;
         let wanted = active(self.mapper, vg, root)?;
         self.reload(vg, root, wake)?;
@@ -221,7 +221,7 @@ impl<'a> Activation<'a> {
         let vg = &*self.group.vg;
         let Some(snapshot) = vg.snapshot(store) else { return Ok(()) };
         let mut work = self.begin(vg, vg.root(store))?;
-        // After a finished merge, the kernel keeps the store until the origin's next table, but never writes to it.
+        // After a merge, the kernel keeps the COW store open until the origin is reloaded, but never writes to it.
         if snapshot.is_merging && is_merging(self.mapper, vg, snapshot.origin)? {
             return Ok(());
         }
@@ -237,7 +237,7 @@ impl<'a> Activation<'a> {
             .try_for_each(|suffix| work.remove(&(dm_uuid(vg, store) + suffix)))
     }
 
-    /// Begins or continues a change of a family's devices.
+    /// Begins or continues a change of a family's devices, and records that in the family's intent file.
     ///
     /// # Errors
     /// The intent file cannot be written.
@@ -284,14 +284,14 @@ impl<'a> Activation<'a> {
         }
         let built = self.mirror(work, vg, legs).and_then(|()| work.build(vg, layers, |layer| self.own(layer)));
         let built = built.and_then(|()| gate::set_queueing(self.mapper, vg, legs.lv, false).at(&legs.name));
-        // Requests go on waiting in a volume that is still parked, or whose writes a resync would miss.
+        // Keep the volume suspended if it is still parked, or if its writes would bypass the mirror's resync.
         if !self.is_parked(legs.lv)? && (built.is_ok() || !self.bypasses_legs(vg, legs.lv)?) {
             work.release();
         }
         built
     }
 
-    /// Removes the devices that `volumes` do not need, and ends the change.
+    /// Removes the family's devices that `volumes` do not need, and then the intent file.
     fn keep_only(&mut self, work: Work<'_>, root: &Lv, volumes: &[&Lv]) -> Result<()> {
         let vg = &*self.group.vg;
         work.prune(&possible(vg, root), &self.layers(vg, volumes, None)?)?;

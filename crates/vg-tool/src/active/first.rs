@@ -10,7 +10,7 @@ use crate::lock::LvMode;
 use crate::say::Say;
 use crate::stop::{Result, Stop};
 
-/// How a new volume is activated.
+/// Settings for the first activation of a new volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FirstActivation {
     /// The volume's name.
@@ -20,7 +20,7 @@ pub struct FirstActivation {
     pub wipe: bool,
     /// Whether to overwrite the first 4 KiB with zeros.
     pub zero: bool,
-    /// Whether to erase signatures without a question.
+    /// Whether to erase signatures without asking the user.
     pub yes: bool,
 }
 

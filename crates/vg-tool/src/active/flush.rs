@@ -1,10 +1,10 @@
-//! Lets a clustered volume take flushes on every host, whichever disk it uses there.
+//! Makes a clustered volume accept flush requests on every host, even if its disk has no write cache there.
 //!
 //! A host's own disk has a write cache. The same disk over AoE has none, because its target answers when a write is
-//! durable. A Xen guest learns from its back end whether to send flushes. When it moves to a back end that takes none,
-//! Linux's front end fails the flushes that are under way (`blkif_request_flush_invalid` in
-//! drivers/block/xen-blkfront.c). For a guest that mirrors its volumes, this means that a disk has failed, so it would
-//! lose one half of its mirror by moving.
+//! durable. A Xen guest learns from its back end whether to send flushes. When it migrates to a back end without flush
+//! support, Linux's front end fails the flushes that are in flight (`blkif_request_flush_invalid` in
+//! drivers/block/xen-blkfront.c). A guest that mirrors its volumes treats this as a disk failure, so the migration
+//! would degrade its mirror.
 //!
 //! So an area without a write cache is mapped by device-mapper's target `delay`, with delays of zero. That target
 //! passes reads and writes on as `linear` does, and sends flushes to another device, the sink. The sink is a loop
@@ -23,7 +23,7 @@ use crate::dev::Device;
 use crate::groups::{Group, World};
 use crate::say;
 
-/// The sink's file. It is in memory, as all of /run, so a flush of it is done at once.
+/// The backing file of the flush sink. /run is in memory, so a flush of this file completes at once.
 const FILE: &str = "/run/lvm/flush-sink";
 /// The length of the sink's file in bytes. Device-mapper wants the sink to be as long as the area, and no volume is
 /// longer than this. The file is sparse, and nobody writes to it.
@@ -34,9 +34,8 @@ pub fn has_write_cache(device: &Device) -> bool {
     blk::queue(&device.sysfs, "write_cache").is_some_and(|cache| cache == "write back")
 }
 
-/// Flushes the write caches of the group's disks. A host does this before it gives up a volume: the next host can read
-/// the data in these caches, but its flushes do not reach them. A failed flush is only a warning, so that the volume
-/// can still move.
+/// Flushes the write caches of the group's disks before this host releases a volume. The next host can read the cached
+/// data, but its flushes do not reach these caches. A failure is only a warning, so that the domain can still migrate.
 pub fn empty_caches(world: &World, group: &Group) {
     let devices = group.devices.iter().flatten().map(|index| &world.pvs[*index].device);
     for device in devices.filter(|device| has_write_cache(device)) {
@@ -46,7 +45,7 @@ pub fn empty_caches(world: &World, group: &Group) {
     }
 }
 
-/// Returns the sink's major and minor number. Makes the sink if it does not exist. It stays until the next boot.
+/// Returns the major and minor number of the flush sink. Creates the sink if needed; it stays until the next boot.
 ///
 /// # Errors
 /// The file or its loop device cannot be made.
@@ -72,7 +71,7 @@ pub fn sink() -> io::Result<(u32, u32)> {
     loop_over(blocks, path)?.ok_or_else(|| io::Error::other(format!("{FILE}: no loop device has it")))
 }
 
-/// Returns the major and minor number of the loop device that has this file.
+/// Returns the major and minor number of the loop device whose backing file is `path`.
 fn loop_over(blocks: &Path, path: &Path) -> io::Result<Option<(u32, u32)>> {
     for entry in fs::read_dir(blocks)? {
         let sysfs: PathBuf = entry?.path();

@@ -17,7 +17,7 @@ use super::snapshot::{COW, REAL};
 use super::{Mapper, dm_uuid, own_uuid};
 use crate::stop::{Context, Result};
 
-/// For how many seconds writes wait in a full pool. 0: until it has room.
+/// The kernel parameter for how many seconds writes wait in a full thin pool. 0 means no timeout.
 const FULL_POOL: &str = "/sys/module/dm_thin_pool/parameters/no_space_timeout";
 
 pub fn is_one(table: &[Target]) -> bool {
@@ -43,8 +43,8 @@ pub fn set_queueing(mapper: &dyn Mapper, vg: &Vg, lv: &Lv, queues: bool) -> io::
     Ok(())
 }
 
-/// Whether a gate keeps its table `live` when the volume has `length` sectors. A gate that passes errors on keeps its
-/// old length, because a new table would make it queue requests again.
+/// Whether a gate can keep its table `live` when the volume has `length` sectors. A gate that passes errors on keeps
+/// its old length, because a new table would make it queue requests again.
 ///
 /// # Errors
 /// The kernel does not answer.
@@ -64,7 +64,7 @@ pub fn keep_writes_in_full_pools() -> io::Result<()> {
     std::fs::write(FULL_POOL, "0").map_err(|error| io::Error::new(error.kind(), format!("{FULL_POOL}: {error}")))
 }
 
-/// The uuids of the layers that are below all volumes of a family and can be gates.
+/// The uuids of the lowest layers of a family, which can be gates: a pool's data and metadata, or an origin's `-real`.
 fn below(vg: &Vg, root: &Lv) -> Vec<String> {
     if root.is_pool() {
         return vg.parts(root).into_iter().map(|part| own_uuid(vg, part)).collect();
@@ -72,13 +72,13 @@ fn below(vg: &Vg, root: &Lv) -> Vec<String> {
     vec![dm_uuid(vg, root) + REAL]
 }
 
-/// The table of a layer. It is empty unless the layer has a device behind it.
+/// The table of the device `uuid`. Empty unless it also has a `-path` device, as every gate has.
 fn table_before_path(mapper: &dyn Mapper, uuid: &str) -> io::Result<Vec<Target>> {
     let has_both = mapper.status(&format!("{uuid}{BEHIND}"))?.is_some() && mapper.status(uuid)?.is_some();
     if has_both { mapper.table(uuid) } else { Ok(Vec::new()) }
 }
 
-/// Whether requests wait in a gate below the family.
+/// Whether a gate below the family's pool or origin is queueing requests because its disk has failed.
 ///
 /// # Errors
 /// The kernel does not answer.
@@ -92,7 +92,7 @@ pub fn waits_below(mapper: &dyn Mapper, vg: &Vg, root: &Lv) -> io::Result<bool> 
     Ok(false)
 }
 
-/// Whether a gate below the family passes its errors on, and no longer queues requests.
+/// Whether a gate below the family's pool or origin passes I/O errors on, and no longer queues requests.
 ///
 /// # Errors
 /// The kernel does not answer.
@@ -100,7 +100,7 @@ pub fn passes_errors_below(mapper: &dyn Mapper, vg: &Vg, root: &Lv) -> io::Resul
     below(vg, root).iter().try_fold(false, |any, uuid| Ok(any || passes_errors(&table_before_path(mapper, uuid)?)))
 }
 
-/// Cleans up after the kernel has refused gates below the family: removes the devices that were made to go behind them.
+/// Removes the `-path` devices that are left when the kernel has refused to create the lower gates of a family.
 ///
 /// # Errors
 /// The kernel refuses.

@@ -1,5 +1,5 @@
-//! A file that says that the devices of a family are being changed. If a command is killed, the next one that locks
-//! the group on this host finds the file, and makes the devices agree with the metadata.
+//! An intent file records that the devices of a family are being changed. If a command is killed, the next command that
+//! locks the group on this host finds the file, and makes the devices match the metadata.
 //!
 //! The file is in the folder of the lock files, which is in memory and so does not outlive the devices. Each line is a
 //! word and a uuid.
@@ -13,14 +13,14 @@ use lvm2_format::{Lv, Vg};
 use crate::conf::Conf;
 use crate::stop::{Context, Result};
 
-/// What is known about a device.
+/// What a line of the intent file says about a device.
 #[derive(Debug, Clone, Copy)]
 pub enum Fact {
     /// The device belongs to the family, or did before the metadata changed.
     Member,
     /// A vg-tool command has suspended the device. Devices that other programs have suspended are left alone.
     Paused,
-    /// The device has got a new table.
+    /// A new table was loaded into the device.
     Reloaded,
 }
 
@@ -45,7 +45,7 @@ fn prefix(vg: &Vg) -> String {
 }
 
 impl Intent {
-    /// Begins or continues a change of the family of `root`.
+    /// Creates or reopens the intent file for the family of `root`, and records the uuids `members` in it.
     ///
     /// # Errors
     /// The file cannot be read or written.
@@ -60,7 +60,7 @@ impl Intent {
         Ok(intent)
     }
 
-    /// The roots of the group's families whose change has not ended.
+    /// The root volumes of the families that still have an intent file, which means an unfinished change.
     ///
     /// # Errors
     /// The folder cannot be read.
@@ -98,6 +98,8 @@ impl Intent {
         self.text.lines().filter_map(|line| line.strip_prefix(fact.word())).map(str::to_owned).collect()
     }
 
+    /// Removes the intent file, because the change is finished.
+    ///
     /// # Errors
     /// The file cannot be removed.
     pub fn end(self) -> Result<()> {

@@ -1,10 +1,10 @@
 //! The kernel's device-mapper, and udev, which also makes the names of devices in /dev.
 //!
 //! udev has a list of the names that it made for each device, and removes them together with the device, whichever
-//! program removed it. A name that is not on this list would stay when LVM2 deactivates the volume, and would then lead
-//! to the next volume that gets the same number. So udev makes the names of these volumes too. Before a command unlocks
-//! the group, it waits until udev has handled all changes. Otherwise udev could remove names that the next command has
-//! just made.
+//! program removed it. A name that is not on this list would stay when LVM2 deactivates the volume, and would then
+//! point to the next volume that gets the same number. So udev is told to create the names of vg-tool's volumes too.
+//! Before a command unlocks the group, it waits until udev has handled all changes. Otherwise udev could remove names
+//! that the next command has just made.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -19,7 +19,7 @@ use super::Mapper;
 /// The longest wait for udev. udev itself allows three minutes for an event, but a volume can be used long before that.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What udev does about the names of devices.
+/// Whether udev creates the names in /dev, and whether commands wait for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Udev {
     /// Nothing: udev does not run, or leaves these devices alone (`DM_DISABLE_UDEV`).
@@ -31,7 +31,7 @@ pub enum Udev {
 }
 
 impl Udev {
-    /// What udev does on this host. `wait` says whether the command wants to wait for it.
+    /// Finds out whether udev handles the devices on this host. `wait` says whether the command waits for udev.
     #[must_use]
     pub fn here(wait: bool) -> Self {
         let absent = std::env::var_os("DM_DISABLE_UDEV").is_some() || !Cookie::is_answered();
@@ -43,7 +43,7 @@ impl Udev {
     }
 }
 
-/// Device-mapper as the commands use it.
+/// The [`Mapper`] that uses the kernel's device-mapper, and synchronises with udev.
 #[derive(Debug)]
 pub struct Kernel {
     control: Control,
@@ -51,12 +51,12 @@ pub struct Kernel {
     pending: RefCell<Option<Cookie>>,
     /// Whether this command has removed a device whose names udev may not have removed yet.
     removed: Cell<bool>,
-    /// Set from the first suspension of a device until the group is unlocked.
+    /// Blocks signals from the first suspend of a device until the group is unlocked.
     undisturbed: RefCell<Option<Undisturbed>>,
 }
 
-/// Blocks signals while it exists. A fatal signal would leave a device suspended, and an interrupted suspend of a gate
-/// would leave the gate unable to queue requests.
+/// A guard that blocks signals until it is dropped. A fatal signal would leave a device suspended, and an interrupted
+/// suspend of a gate would leave the gate unable to queue requests.
 #[derive(Debug)]
 pub struct Undisturbed(SigSet);
 
@@ -68,12 +68,14 @@ impl Undisturbed {
 
 impl Drop for Undisturbed {
     fn drop(&mut self) {
-        // This fails only for a mask that is not valid.
+        // Restoring the signal mask fails only if the mask is invalid.
         let _ = self.0.thread_set_mask();
     }
 }
 
 impl Kernel {
+    /// Opens device-mapper's control device.
+    ///
     /// # Errors
     /// As [`Control::open`].
     pub fn open(udev: Udev) -> io::Result<Self> {
@@ -90,7 +92,7 @@ impl Kernel {
     fn event<T>(&self, is_public: bool, act: impl FnOnce(Event) -> io::Result<(T, bool)>) -> io::Result<T> {
         let mut pending = self.pending.borrow_mut();
         if self.udev == Udev::Awaited {
-            // If the kernel has no room for another semaphore, which counts the events, the command does not wait.
+            // The cookie is a semaphore that counts udev's events. If none can be created, the command does not wait.
             *pending = pending.take().or_else(|| Cookie::new().ok()).filter(|cookie| cookie.expect().is_ok());
         }
         let event = match self.udev {
@@ -100,13 +102,13 @@ impl Kernel {
         };
         let result = act(pending.as_ref().map_or(event, |cookie| event.counted(cookie)));
         if let (Some(cookie), false) = (&*pending, matches!(result, Ok((_, true)))) {
-            // This fails only if the semaphore is gone, and then nobody waits for it.
+            // No event was sent, so undo the count. That fails only if the semaphore is gone, and then nobody waits.
             let _ = cookie.retract();
         }
         result.map(|(value, _)| value)
     }
 
-    /// Lets signals through again, and waits until udev has handled what this command made and removed.
+    /// Unblocks signals, and waits until udev has handled the devices that this command has created and removed.
     ///
     /// # Errors
     /// `TimedOut`: udev has not handled everything in time.
@@ -149,7 +151,7 @@ impl Mapper for Kernel {
         let mut undisturbed = self.undisturbed.borrow_mut();
         if undisturbed.is_none() {
             *undisturbed = Some(Undisturbed::begin()?);
-            // This program's own file may be on the suspended device. If locking memory fails, only that case hangs.
+            // Lock memory: a page fault would hang if this program's file is on the suspended device. Best effort.
             let _ = nines_sys::proc::lock_memory();
         }
         // Type `mirror` queues writes when a leg has failed. A suspend with a flush would fail these writes.

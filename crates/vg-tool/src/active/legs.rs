@@ -1,5 +1,5 @@
-//! Chooses the legs for the next table of a mirrored volume, and writes what has to be durable before that table is
-//! loaded: first the record, then the metadata on the disks.
+//! Chooses the legs for the next table of a mirrored volume. Before that table is loaded, writes the cluster's record
+//! of in-sync legs, and then the RAID metadata or the mirror log on the disks.
 
 use lvm2_format::mirrored::{Kind, Mirrored};
 use lvm2_format::{Lv, Vg};
@@ -15,7 +15,7 @@ use crate::stop::Result;
 
 impl Activation<'_> {
     /// Prepares the legs of a `raid1` volume. `replica::host_raid::plan` explains the steps. `places` is the number of
-    /// legs that the running table has places for. Also returns the kind of table to load.
+    /// leg slots in the running table. Also returns the kind of table to load.
     pub(super) fn prepare_raid(
         &self,
         vg: &Vg,
@@ -77,7 +77,7 @@ impl Activation<'_> {
         Ok((plan, Kind::Raid1))
     }
 
-    /// Prepares the legs of a volume of type `mirror`. Also returns the `log`, if the table can use it.
+    /// Prepares the legs of a volume of type `mirror`. Also returns `log` if the new table can use that mirror log.
     pub(super) fn prepare_mirror<'l>(
         &self,
         vg: &Vg,

@@ -1,12 +1,12 @@
-//! The devices of a mirrored volume. In a clustered group each part has a gate, and the table with the legs is always in
-//! the device `-real`. So it can change, or go away, while the volume's own device stays open.
+//! The devices of a mirrored volume. In a clustered group each part has a gate, and the table with the legs is always
+//! in the device `-real`. So that table can be replaced or removed while the volume's own device stays open.
 //!
 //! ```text
 //! VG-web   linear ──> VG-web-real   raid or mirror ──> VG-web_rimage_0   gate ──> VG-web_rimage_0-path   extents
 //! ```
 //!
-//! A volume that was linear keeps its gate until it is deactivated, because the kernel gives a `multipath` device no other
-//! kind of table. That gate queues nothing, and `VG-web-path` behind it takes the part of the volume's own device.
+//! A volume that was linear keeps its gate until it is deactivated, because the kernel gives a `multipath` device no
+//! other kind of table. That gate queues nothing, and `VG-web-path` behind it has the role of the volume's own device.
 
 use std::io;
 
@@ -33,7 +33,7 @@ pub fn legs_uuid(vg: &Vg, lv: &Lv) -> String {
     dm_uuid(vg, lv) + if vg.is_clustered() { LEGS } else { "" }
 }
 
-/// What the kernel says of a mirrored volume. `None`: it is not active here.
+/// The kernel's status of a mirrored volume and its legs. `None`: the volume is not active on this host.
 ///
 /// # Errors
 /// The kernel does not answer.
@@ -45,7 +45,7 @@ pub fn top(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> Result<Option<Top>> {
     Ok(Top::read(&mapper.table(&uuid).at(&lv.name)?, &mapper.state(&uuid).at(&lv.name)?))
 }
 
-/// Whether a linear volume still has a table with legs.
+/// Whether a volume is linear in the metadata, but still has a `raid` table in the kernel.
 pub(super) fn was_mirrored(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<bool> {
     let legs = legs_uuid(vg, lv);
     if !vg.is_clustered() || lv.kind() != "striped" || mapper.status(&legs)?.is_none() {
@@ -61,7 +61,7 @@ pub fn numbers(info: &Info) -> String {
 }
 
 impl<'a> Stack<'a> {
-    /// Adds layers that keep the devices of the parts, and returns the table over them.
+    /// Adds a layer for each part of a mirrored volume, so that its devices are not removed. Returns [`Table::Mirror`].
     pub(super) fn mirror(&mut self, mirrored: &Mirrored<'a>) -> Table {
         for part in mirrored.parts() {
             self.layers.extend([self.inner(part, BEHIND, Table::Part), self.own(part, Table::Part)]);
@@ -96,11 +96,11 @@ impl State {
 }
 
 impl Activation<'_> {
-    /// Gives the device of `layer` a table with all legs that can be used now. Does nothing if it has that table.
+    /// Loads a table with all legs that are usable now into the device of `layer`, unless it has that table already.
     pub(super) fn mirror(&self, work: &mut Work<'_>, vg: &Vg, layer: &Layer<'_>) -> Result<()> {
         let Some(mirrored) = Mirrored::of(vg, layer.lv) else { return Ok(()) };
-        // A leg that has failed gets new devices, so it has to leave the table before it can come back. In a clustered
-        // group vg-keeper decides when to try that.
+        // A failed leg needs new devices, so one load removes it from the table and a second load adds it again. In a
+        // clustered group, vg-keeper decides when to try the second load.
         if self.load_legs(work, vg, layer, &mirrored)? && !vg.is_clustered() {
             self.load_legs(work, vg, layer, &mirrored)?;
         }
@@ -120,13 +120,13 @@ impl Activation<'_> {
         if running.as_ref().map_or(Ok(false), |top| self.is_up_to_date(vg, lv, mirrored, top))? {
             return Ok(false);
         }
-        // Wait for late writes first, because the kernel reads the bitmaps and the log only once. I/O continues
-        // meanwhile.
+        // Wait for writes of a failed host that are still queued in an AoE target, because the kernel reads the bitmaps
+        // and the log only once. The volume's I/O continues meanwhile.
         let is_new = |part: &&Lv| self.state_of(vg, part, running.as_ref()).is_ok_and(|state| state == State::InReach);
         self.wait_for_late_writes(vg, mirrored.parts().filter(is_new))?;
         let places = running.as_ref().map(|top| top.places);
         if running.is_none() && vg.is_clustered() && working_uuid(self.mapper, vg, lv).at(&lv.name)?.is_some() {
-            // The volume was linear until now. Its guest need not wait while the parts get their devices.
+            // The volume was linear until now. Create the parts' devices before the suspend, to keep the pause short.
             let (stack, parts) = (Stack::new(vg, self.mapper), mirrored.parts().filter(is_new));
             let layers: Vec<_> = parts.flat_map(|part| stack.part(part)).collect();
             work.build(vg, &layers, |layer| self.own(layer))?;
@@ -174,7 +174,7 @@ impl Activation<'_> {
         Ok(has_failed)
     }
 
-    /// The uuid of the device in which a mirrored volume's requests can wait.
+    /// The uuid of the device to suspend so that the requests of a mirrored volume wait.
     pub(super) fn front(&self, vg: &Vg, lv: &Lv) -> Result<String> {
         Ok(working_uuid(self.mapper, vg, lv).at(&lv.name)?.unwrap_or_else(|| dm_uuid(vg, lv)))
     }
@@ -194,7 +194,7 @@ impl Activation<'_> {
         })
     }
 
-    /// Whether a volume that was linear has its table with legs, and still maps its first leg alone.
+    /// Whether a volume that is being converted from linear still maps its first leg directly, past the new mirror.
     pub(super) fn bypasses_legs(&self, vg: &Vg, lv: &Lv) -> Result<bool> {
         let legs = self.mapper.status(&legs_uuid(vg, lv)).at(&lv.name)?.filter(|info| info.live_table);
         let working = working_uuid(self.mapper, vg, lv).at(&lv.name)?.filter(|_| vg.is_clustered());
@@ -203,7 +203,7 @@ impl Activation<'_> {
         Ok(!table.iter().any(|target| target.params.split(' ').any(|word| word == numbers(&legs))))
     }
 
-    /// Makes sure that no table writes to the legs' superblocks, bitmaps and logs before the next one reads them.
+    /// Suspends the old table, so that it does not write superblocks, bitmaps or logs while the new table reads them.
     fn stand_still(&self, work: &mut Work<'_>, vg: &Vg, layer: &Layer<'_>, running: Option<&Top>) -> Result<()> {
         // A volume that was linear until now still writes to its first leg alone. The resync would miss these writes.
         if running.is_none() && vg.is_clustered() {
@@ -211,8 +211,8 @@ impl Activation<'_> {
         }
         let Some(info) = self.mapper.status(&layer.uuid).at(&layer.name)? else { return Ok(()) };
         if let Some(top) = running {
-            // Linux 6.1 writes the bitmap of the old table once more, after the new one has begun to run. That would
-            // erase the bits of the first writes, so these wait in the volume's own device.
+            // Linux 6.1 writes the bitmap of the old table once more after the new table has started. That would erase
+            // the bits of the first new writes, so suspend the volume's own device to delay these writes.
             if top.is_raid && !info.suspended {
                 work.pause(&self.front(vg, layer.lv)?, false)?;
             }
@@ -228,7 +228,7 @@ impl Activation<'_> {
         replica::late_writes::wait_for(found.map(|at| self.world.pvs[at].device.path.clone())).map_err(Stop::failed)
     }
 
-    /// Whether the running table has the volume's length and just the legs that can be used.
+    /// Whether the running table has the volume's length and exactly the usable legs.
     fn is_up_to_date(&self, vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, top: &Top) -> Result<bool> {
         let (uuid, record) = (legs_uuid(vg, lv), Record::read(vg, lv, mirrored)?);
         let is_suspended = self.mapper.status(&uuid).at(&lv.name)?.is_some_and(|info| info.suspended);
@@ -280,7 +280,7 @@ impl Activation<'_> {
     }
 }
 
-/// The table with the legs `order`. Type `mirror` copies from the first of them.
+/// Builds the table for the legs whose indexes are in `order`. Type `mirror` resyncs from the first of these legs.
 fn table(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, order: &[usize], rebuilt: &[usize], log: Option<&Lv>) -> Table {
     let Mirrored { kind, region_size, max_rate, legs, .. } = mirrored;
     let images: Vec<_> = order.iter().map(|index| format!("{} 0", dm_uuid(vg, legs[*index].image))).collect();
@@ -306,7 +306,7 @@ fn table(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, order: &[usize], rebuilt: &[
     Table::line(vg.sectors(lv), kind, params)
 }
 
-/// Says why a mirrored volume cannot be shared.
+/// The error for a shared activation of a mirrored volume, which can be active on one host only.
 pub fn not_shared(vg: &Vg, lv: &Lv) -> Stop {
     Stop::failed(format_args!(
         "Logical volume {}/{} is mirrored by its host, so it is active on one host only. Its domain can migrate.",

@@ -4,11 +4,11 @@
 //! ```text
 //! family     on, off, gate, refresh: which volumes of a family are to be active
 //! stack      the layers that these volumes need; `table`, `snapshot`, `thin` and `mirror` have those of each kind
-//! legs       which legs a mirrored volume gets, and what is written before
+//! legs       chooses the legs of a mirrored volume, and writes their record and metadata
 //! moving     the device of a volume whose extents move to another disk
 //! park       the device of a mirrored volume while its domain moves
 //! settle     makes the kernel's devices agree with the layers
-//! intent     lets the next command go on if this one is killed
+//! intent     lets the next command finish the work of a killed command
 //! kernel     device-mapper and udev
 //! ```
 
@@ -62,7 +62,7 @@ pub trait Mapper {
     fn status(&self, uuid: &str) -> io::Result<Option<Info>>;
     fn create(&self, name: &str, uuid: &str) -> io::Result<()>;
     fn load(&self, uuid: &str, targets: &[Target], read_only: bool) -> io::Result<()>;
-    /// Drops a table that is loaded and not live yet.
+    /// Drops the inactive table: a table that is loaded, but not live yet.
     fn clear(&self, uuid: &str) -> io::Result<()>;
     fn suspend(&self, uuid: &str, freeze: bool) -> io::Result<()>;
     fn resume(&self, uuid: &str, is_public: bool) -> io::Result<Info>;
@@ -73,7 +73,7 @@ pub trait Mapper {
     fn state(&self, uuid: &str) -> io::Result<Vec<Target>>;
     fn message(&self, uuid: &str, text: &str) -> io::Result<String>;
 
-    /// The disks that a device was made on, see [`mapped`].
+    /// The disks that a device's table mapped when it was loaded, see [`mapped`].
     fn disks(&self, uuid: &str) -> mapped::Disks;
     fn note_disks(&self, uuid: &str, disks: &mapped::Disks) -> io::Result<()>;
 
@@ -100,7 +100,7 @@ pub fn own_uuid(vg: &Vg, lv: &Lv) -> String {
     dm_uuid(vg, lv) + suffix
 }
 
-/// The device that has the volume's name, if the volume is active on this host.
+/// The volume's top device, `VG-LV`, if the volume is active on this host.
 ///
 /// # Errors
 /// The kernel does not answer.
@@ -128,7 +128,7 @@ pub fn working_uuid(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<Option<
     Ok(None)
 }
 
-/// How full an active snapshot, pool or thin volume is. An origin has the usage of the snapshot that is merged into it.
+/// How full an active snapshot, pool or thin volume is. During a merge, the origin reports the snapshot's usage.
 ///
 /// # Errors
 /// The kernel does not answer.
@@ -165,7 +165,7 @@ pub fn has_devices(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<bool> {
     Ok(false)
 }
 
-/// The volumes that have device-mapper devices, from one call that lists them all.
+/// The device-mapper devices of this host, read with a single list call.
 #[derive(Debug)]
 pub struct Devices {
     /// `None` if device-mapper cannot be used.
@@ -190,7 +190,7 @@ impl Devices {
         self.by_uuid.is_some()
     }
 
-    /// Whether a device with this uuid can exist.
+    /// Whether a device with this uuid may exist: it is listed, or the kernel lists no uuids.
     #[must_use]
     pub fn may_have(&self, uuid: &str) -> bool {
         self.by_uuid.as_ref().is_some_and(|devices| !self.complete || devices.contains_key(uuid))
@@ -204,7 +204,7 @@ pub struct Activation<'a> {
     pub nodes: &'a Nodes,
     pub world: &'a World,
     pub group: &'a Group,
-    /// `None` if the group is not clustered, or the volume is to keep its lock.
+    /// The cluster connection for volume locks. `None`: the group is not clustered, or the lock must not change.
     pub cluster: Option<&'a mut Cluster>,
     /// The admin's reason to activate a mirrored volume without an in-sync leg.
     pub accept_stale: Option<&'a str>,

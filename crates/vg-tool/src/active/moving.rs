@@ -12,16 +12,16 @@ use super::stack::{Layer, Stack, Table, possible};
 use super::{Activation, Mapper, dm_uuid, flush, targets};
 use crate::stop::{Context, Result, Stop};
 
-/// Writes are counted in at most this many areas. Each costs the kernel about 100 bytes for each processor.
+/// Writes are counted in at most this many areas of a device. Each area costs the kernel about 100 bytes per CPU.
 const AREAS: u64 = 8192;
-/// The smallest area, in sectors.
+/// The minimum size of a counted area, in sectors.
 const SMALLEST: u64 = 64;
 
 impl Activation<'_> {
     /// The uuid of the device that maps the extents of `lv`. `None`: the volume has no device here.
     ///
     /// # Errors
-    /// Its devices are being changed, or do not have the table of its metadata, as when its disk is away.
+    /// The volume's devices are being changed, or their table differs from the metadata, as when a disk is missing.
     pub fn extents_device(&self, lv: &Lv) -> Result<Option<String>> {
         let vg = &*self.group.vg;
         let (own, name) = (dm_uuid(vg, lv), format!("{}/{}", vg.name, lv.name));
@@ -46,11 +46,11 @@ impl Activation<'_> {
         Ok(self.mapper.table(uuid).at(&lv.name)?.into_iter().map(trimmed).eq(wanted))
     }
 
-    /// Suspends the device `uuid` of `lv`. Only [`Activation::refresh`] resumes it, and never with a table of other
-    /// extents than the metadata has by then.
+    /// Suspends the device `uuid` of `lv`. Only [`Activation::refresh`] resumes the device, and always with the extents
+    /// that the metadata has at that time.
     ///
     /// # Errors
-    /// The kernel refuses, or vg-keeper has just taken the table away.
+    /// The kernel refuses, or vg-keeper has just replaced the table because the disk is missing.
     pub fn hold(&self, lv: &Lv, uuid: &str) -> Result<()> {
         let vg = &*self.group.vg;
         mapped::hold(uuid).at(&lv.name)?;
@@ -60,8 +60,8 @@ impl Activation<'_> {
         self.mapper.suspend(uuid, false).at(format_args!("{}/{}: cannot suspend it", vg.name, lv.name))
     }
 
-    /// Resumes the devices of a family that [`Activation::hold`] has suspended. If a disk has gone meanwhile, the device
-    /// fails its requests, so that the gate or the mirror above deals with them, and keeps its mark until the disk is back.
+    /// Resumes the family's devices that [`Activation::hold`] has suspended. If a disk is missing by now, the device
+    /// gets an error table for the gate or mirror above to handle, and stays marked as held until the disk is back.
     pub(super) fn end_holds(&self, root: &Lv) -> Result<()> {
         let vg = &*self.group.vg;
         for (uuid, lv) in held(vg).into_iter().filter(|(_, lv)| vg.root(lv).id == root.id) {
@@ -85,7 +85,7 @@ impl Activation<'_> {
     }
 }
 
-/// The devices of a group that [`Activation::hold`] has marked: their uuids and their volumes.
+/// The uuid and the volume of each device in the group that [`Activation::hold`] has marked as held.
 #[must_use]
 pub fn held(vg: &Vg) -> Vec<(String, &Lv)> {
     let with_volume = |uuid: String| vg.lvs.iter().find(|lv| uuid.starts_with(&dm_uuid(vg, lv))).map(|lv| (uuid, lv));
@@ -96,7 +96,7 @@ pub fn held(vg: &Vg) -> Vec<(String, &Lv)> {
 pub struct Writes<'a> {
     mapper: &'a dyn Mapper,
     pub uuid: String,
-    /// The name under which the kernel lists this range.
+    /// The `program_id` under which device-mapper's statistics list the counted range.
     program: String,
     region: String,
     seen: Vec<Area>,
@@ -105,18 +105,18 @@ pub struct Writes<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Area {
     sectors: Range<u64>,
-    /// The number of writes, and of their sectors.
+    /// The number of writes to the area, and the number of sectors written.
     written: (u64, u64),
 }
 
 impl<'a> Writes<'a> {
-    /// Begins to count. No other process may use `program` at the same time.
+    /// Starts counting the writes to `sectors` of the device. No other process may use the id `program` meanwhile.
     ///
     /// # Errors
     /// The kernel refuses.
     pub fn count(mapper: &'a dyn Mapper, uuid: String, program: String, sectors: &Range<u64>) -> Result<Self> {
         let mut writes = Self { mapper, uuid, program, region: String::new(), seen: Vec::new() };
-        // A command that was killed has left its counters behind.
+        // Delete the counters that a killed command may have left.
         writes.delete()?;
         let length = sectors.end - sectors.start;
         let step = length.div_ceil(AREAS).next_power_of_two().max(SMALLEST);
@@ -126,7 +126,7 @@ impl<'a> Writes<'a> {
         Ok(writes)
     }
 
-    /// Whether the device is still the one on which the counting began.
+    /// Whether the counters still exist. They are lost if the device was removed and created again.
     #[must_use]
     pub fn is_unbroken(&self) -> bool {
         self.regions().is_ok_and(|regions| regions == [self.region.clone()])
@@ -169,7 +169,7 @@ impl<'a> Writes<'a> {
 
 impl Drop for Writes<'_> {
     fn drop(&mut self) {
-        // The counters have gone with the device if this fails.
+        // If the deletion fails, the counters were already removed together with the device.
         let _ = self.delete();
     }
 }

@@ -1,7 +1,7 @@
 //! The names of a device: `/dev/mapper/VG-LV` and `/dev/VG/LV`.
 //!
-//! This program makes and removes them even if udev does so too, perhaps at the same moment. So a volume has its names
-//! as soon as it has its device.
+//! vg-tool creates and removes these names itself, even if udev does the same at the same moment. So the names exist as
+//! soon as the device does.
 
 use std::ffi::OsString;
 use std::fs;
@@ -35,7 +35,7 @@ impl Nodes {
         self.dev_dir.join("mapper").join(name)
     }
 
-    /// Makes both names. Names that are right already stay.
+    /// Creates `/dev/mapper/VG-LV` and `/dev/VG/LV`, unless they already point to this device.
     ///
     /// # Errors
     /// Something else has the name, or /dev cannot be written.
@@ -49,7 +49,7 @@ impl Nodes {
         link(&format!("../mapper/{}", dm_name(vg, lv)), &path)
     }
 
-    /// Makes the name in /dev/mapper, the only one that a hidden device has.
+    /// Creates the name in /dev/mapper. A hidden device has no other name.
     ///
     /// # Errors
     /// As [`Nodes::add`].
@@ -68,7 +68,7 @@ impl Nodes {
         Ok(mknod(&mapper, SFlag::S_IFBLK, Mode::from_bits_truncate(0o660), wanted)?)
     }
 
-    /// Removes both names.
+    /// Removes `/dev/VG/LV` and `/dev/mapper/VG-LV`.
     ///
     /// # Errors
     /// /dev cannot be written.
@@ -83,11 +83,13 @@ impl Nodes {
     /// /dev cannot be written.
     pub fn remove_path(&self, vg: &str, lv: &str) -> io::Result<()> {
         remove(&self.path(vg, lv))?;
-        // This fails if other volumes of the group have names there.
+        // Removing the folder fails, as intended, while other volumes of the group have names in it.
         let _ = fs::remove_dir(self.dev_dir.join(vg));
         Ok(())
     }
 
+    /// Removes the name in /dev/mapper.
+    ///
     /// # Errors
     /// /dev cannot be written.
     pub fn remove_mapper(&self, name: &str) -> io::Result<()> {
@@ -95,7 +97,7 @@ impl Nodes {
     }
 }
 
-/// Makes a symbolic link, and replaces in one step whatever has its name.
+/// Creates a symbolic link at `path`, and atomically replaces any file that is there.
 fn link(target: &str, path: &Path) -> io::Result<()> {
     let mut name = OsString::from(".#");
     name.push(path.file_name().unwrap_or_default());

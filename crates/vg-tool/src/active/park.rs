@@ -15,6 +15,8 @@ use crate::lock::LvMode;
 use crate::stop::{Context, Result, Stop};
 
 impl Activation<'_> {
+    /// Parks a mirrored volume: keeps only a suspended device for it, and releases its cluster lock.
+    ///
     /// # Errors
     /// The volume is not mirrored, has snapshots, or is not in a clustered group. Or the kernel refuses.
     pub fn park(&mut self, lv: &Lv) -> Result<()> {
@@ -38,8 +40,8 @@ impl Activation<'_> {
         let mut work = self.begin(vg, lv)?;
         let front = self.front(vg, lv)?;
         let layers = [real, own, stack.inner(lv, BEHIND, Table::Part)];
-        // An existing device of the volume keeps its table. So it is never resumed on the table that fails all
-        // requests.
+        // If the volume's own device exists, do not reload it: a reload would resume the device, and the parked table
+        // below would fail its requests.
         let is_there = self.mapper.status(&layers[1].uuid).at(&name)?.is_some_and(|info| info.live_table);
         work.pause(&front, false)?;
         work.build(vg, &layers[..if is_there { 1 } else { 2 }], |layer| self.own(layer))?;

@@ -1,5 +1,5 @@
-//! Makes the kernel's devices agree with a list of layers, whatever state they are in. So the same steps activate a
-//! volume, change it while it is in use, and finish the work of a command that was killed.
+//! Makes the kernel's devices match a list of layers, whatever state the devices are in. So the same steps activate a
+//! volume, change it while it is in use, and finish the work of a killed command.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -16,7 +16,7 @@ use super::thin::TPOOL;
 use super::{Mapper, Nodes, gate};
 use crate::stop::{Context, Result, Stop};
 
-/// How long other programs, such as vg-keeper and udev, may keep a hidden device open.
+/// How long a removal retries while another program, such as vg-keeper or udev, has a hidden device open.
 const OPEN: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(50);
 
@@ -27,24 +27,24 @@ pub struct Work<'a> {
     pub intent: Intent,
 }
 
-/// The parts of a layer's device that come from the volume's own extents.
+/// What a layer's device needs from its volume: the mapping of the extents, their disks, and the read-only flag.
 pub struct Own {
     /// The table for [`Table::Extents`].
     pub extents: Vec<Target>,
-    /// The disks in that table.
+    /// The disks that `extents` maps.
     pub disks: Disks,
     pub read_only: bool,
 }
 
 impl Work<'_> {
-    /// Creates the devices that are missing, and reloads those that have another table.
+    /// Creates the missing devices of `layers`, and reloads the devices whose table differs.
     ///
     /// # Errors
     /// The kernel refuses a step.
     pub fn build(&mut self, vg: &Vg, layers: &[Layer<'_>], own: impl Fn(&Layer<'_>) -> Result<Own>) -> Result<()> {
         // Build all tables first, so that a missing disk is noticed before any device has changed.
         let owns = layers.iter().map(own).collect::<Result<Vec<_>>>()?;
-        // Extents may be about to move to another layer, such as the one behind a new gate.
+        // Check against the disks of all layers: extents may move to another layer, such as behind a new gate.
         let disks: Disks = owns.iter().flat_map(|own| own.disks.clone()).collect();
         layers.iter().try_for_each(|layer| self.check_disks(vg, layer, &disks))?;
         let mut numbers = HashMap::new();
@@ -149,8 +149,8 @@ impl Work<'_> {
         self.mapper.resume(&layer.uuid, layer.is_public).at(&refused)
     }
 
-    /// Suspends a device until [`Work::build`] gets to its layer. With `freeze`, a file system on it is brought to
-    /// a clean state first. Does nothing to a gate, or to a device that has no table yet.
+    /// Suspends a device until [`Work::build`] reaches its layer. With `freeze`, a file system on the device is frozen
+    /// first. Does nothing to a gate, or to a device that has no table yet.
     ///
     /// # Errors
     /// The kernel refuses.
@@ -191,7 +191,7 @@ impl Work<'_> {
     /// The device is in use.
     pub fn remove(&self, uuid: &str) -> Result<()> {
         let Some(info) = self.mapper.status(uuid).at(uuid)? else { return Ok(()) };
-        // Remove the names first. If they outlived the device, they would lead to the next device with its number.
+        // Remove the names first. If they outlived the device, they would point to the next device with its number.
         self.remove_names(&info).at(&info.name)?;
         let until = Instant::now() + if is_own(&info) { Duration::ZERO } else { OPEN };
         loop {
@@ -233,7 +233,7 @@ fn is_own(info: &Info) -> bool {
     info.uuid.len() == 4 + 2 * 32
 }
 
-/// The volumes of a family that have an active device under their own name.
+/// The volumes of a family that are active on this host, without hidden parts such as legs.
 ///
 /// # Errors
 /// The kernel does not answer.

@@ -1,6 +1,6 @@
 //! Finds out what was on a disk, from signatures at its beginning and its end.
 
-/// Bytes that mark a disk as a certain file system or array, and where they are, in bytes from the start of the disk.
+/// The magic bytes of a file system or RAID array, and their offset in bytes from the start of the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Signature {
     pub name: &'static str,
@@ -12,7 +12,7 @@ const fn signature(name: &'static str, offset: u64, magic: &'static [u8]) -> Sig
     Signature { name, offset, magic }
 }
 
-/// The signatures of file systems, arrays and partition tables that are looked for. Their names are those of libblkid.
+/// The known signatures of file systems, RAID arrays and partition tables, with libblkid's names.
 const KNOWN: &[Signature] = &[
     signature("ext4", 1080, b"\x53\xef"),
     signature("xfs", 0, b"XFSB"),
@@ -36,7 +36,7 @@ const KNOWN: &[Signature] = &[
     signature("dos", 510, b"\x55\xaa"),
 ];
 
-/// How many bytes at the beginning of a disk contain all these signatures.
+/// The number of bytes at the start of a disk that must be read to find all signatures in `KNOWN`.
 pub const REACH: u64 = 0x1_0048;
 
 /// The superblocks of md that may be at the end of a disk of `size` bytes.
@@ -46,7 +46,7 @@ pub fn at_end(size: u64) -> Vec<Signature> {
     places.map(|(offset, magic)| signature("linux_raid_member", offset, magic)).collect()
 }
 
-/// The signatures in the beginning of a disk.
+/// The known signatures that are present in `start`, the first bytes of a disk.
 #[must_use]
 pub fn find(start: &[u8]) -> Vec<Signature> {
     let is_there = |signature: &&Signature| {

@@ -36,8 +36,8 @@ impl<'a> Stack<'a> {
         // A mirror's legs must be writeable even in a read-only volume, because the kernel resyncs them.
         let real = Layer { read_only: is_mirrored.then_some(false), ..self.inner(lv, REAL, table) };
         let below = real.uuid.clone();
-        // Only the snapshot with the new gate gets gates below. Other snapshots may become invalid when their disks
-        // fail, so that the origin need not wait for them.
+        // Only the snapshot that gets a new gate also gets gates in its lower layers. Other snapshots may become
+        // invalid when their disks fail, so that the origin need not wait for them.
         let gated = self.new_gate.map(|gated| gated.id);
         let is_gated = |it: &Snapshot<'_>| gated == Some(it.store.id) || it.is_merging && gated == Some(lv.id);
         self.push_below(real, snapshots.iter().any(is_gated))?;
@@ -82,8 +82,8 @@ impl<'a> Stack<'a> {
 }
 
 impl Activation<'_> {
-    /// Marks the invalid snapshots of a volume as invalid on their disks. The kernel cannot do that while the disk has
-    /// failed, and would treat the snapshot as valid at its next activation.
+    /// Writes the invalid flag into the on-disk header of each invalid snapshot of `origin`. The kernel cannot do that
+    /// while the disk has failed, and would treat the snapshot as valid at its next activation.
     pub(super) fn note_invalid(&self, origin: &Lv) {
         let vg = &*self.group.vg;
         for Snapshot { store, .. } in vg.snapshots_of(origin) {
@@ -101,7 +101,7 @@ impl Activation<'_> {
     }
 }
 
-/// Whether the snapshot is transient, and its origin has been inactive since it was made.
+/// Whether the snapshot is transient, and its origin was deactivated at some time after the snapshot was created.
 ///
 /// # Errors
 /// The kernel does not answer.
@@ -113,7 +113,7 @@ pub fn has_expired(mapper: &dyn Mapper, vg: &Vg, snapshot: Snapshot<'_>) -> io::
     {
         return Ok(false);
     }
-    // Only a new snapshot has no device while its origin has one.
+    // The snapshot has expired unless it is new. Only a new snapshot has no device while its origin has one.
     Ok(working_uuid(mapper, vg, origin)?.is_none() || working_uuid(mapper, vg, store)?.is_some())
 }
 

@@ -17,7 +17,7 @@ use super::thin::TPOOL;
 use super::{Mapper, dm_uuid, own_uuid};
 use crate::stop::{Context, Result, Stop};
 
-/// The types of segments that this program can map.
+/// The segment types that vg-tool can activate.
 const KINDS: &[&str] = &["striped", "snapshot", "thin-pool", "thin", "raid1", "mirror"];
 
 /// One device-mapper device of a volume.
@@ -29,13 +29,13 @@ pub struct Layer<'a> {
     pub table: Table,
     /// Whether the device has the name `/dev/VG/LV`.
     pub is_public: bool,
-    /// `None`: read-only if the volume is.
+    /// Whether the device is read-only. `None`: the same as the volume.
     pub read_only: Option<bool>,
-    /// The uuids of devices that must not get requests while this one gets its table. They come later in the list.
+    /// The uuids of devices to suspend while this layer gets a new table. Their layers come later in the list.
     pub pauses: Vec<String>,
-    /// Whether the target notices a change of the devices below only when it is loaded again.
+    /// Whether this layer must be reloaded after a device below it, because its target reads their sizes only then.
     pub follows: bool,
-    /// Whether the table is loaded even if it looks like the one that the device has.
+    /// Whether to load the table even if it equals the device's live table.
     pub is_forced: bool,
 }
 
@@ -43,13 +43,13 @@ pub struct Layer<'a> {
 pub enum Table {
     /// The volume's own extents.
     Extents,
-    /// One target. A word that is the uuid of an earlier layer stands for that layer's device.
+    /// A single target. Any parameter that is the uuid of an earlier layer is replaced by that layer's device number.
     Line(Target),
-    /// A gate of this many sectors, in front of the layer before.
+    /// A gate of this many sectors, on top of the previous layer in the list.
     Gate(u64),
     /// The legs of a mirrored volume. [`Activation::mirror`](super::Activation::mirror) chooses them and makes the device.
     Mirror,
-    /// A part of a mirrored volume. Its device may be absent, and keeps the table that it has.
+    /// A part of a mirrored volume. Its device is not created or reloaded, only protected from removal.
     Part,
 }
 
@@ -59,7 +59,7 @@ impl Table {
     }
 }
 
-/// Collects layers. Each comes after those that it needs.
+/// Collects the layers of a family from the bottom up: each layer comes after the layers that it is built on.
 pub struct Stack<'a> {
     pub vg: &'a Vg,
     pub mapper: &'a dyn Mapper,
@@ -77,7 +77,7 @@ impl<'a> Stack<'a> {
     /// Adds the layers of a volume, and of all volumes that are active with it. Returns the uuid of its own device.
     ///
     /// # Errors
-    /// The metadata makes no sense, or the kernel does not answer.
+    /// The metadata is damaged, or the kernel does not answer.
     pub fn volume(&mut self, lv: &'a Lv) -> Result<String> {
         let uuid = own_uuid(self.vg, lv);
         if self.has(&uuid) {
@@ -157,13 +157,13 @@ impl<'a> Stack<'a> {
         Ok(())
     }
 
-    /// Whether a mirrored volume that is in use becomes linear. It needs a gate then, in place of those of its legs.
+    /// Whether an open mirrored volume is becoming linear. It then needs its own gate instead of the gates of its legs.
     fn loses_legs(&self, own: &Layer<'_>) -> Result<bool> {
         Ok(was_mirrored(self.mapper, self.vg, own.lv).at(&own.name)?
             && self.mapper.status(&own.uuid).at(&own.name)?.is_some_and(|info| info.open_count > 0))
     }
 
-    /// Adds a layer below a pool or a snapshot. A layer with extents gets a gate if `is_gated`, or if it had one.
+    /// Adds a layer below a pool or snapshot. A layer with extents gets a gate if `is_gated`, or keeps its gate.
     pub fn push_below(&mut self, layer: Layer<'a>, is_gated: bool) -> Result<()> {
         let behind = Layer { name: layer.name.clone() + BEHIND, uuid: layer.uuid.clone() + BEHIND, ..layer.clone() };
         if layer.table == Table::Extents && (is_gated || self.mapper.status(&behind.uuid).at(&layer.name)?.is_some()) {
@@ -178,7 +178,7 @@ impl<'a> Stack<'a> {
         self.layers.iter().any(|layer| layer.uuid == uuid)
     }
 
-    /// The volume that a key of `lv` names.
+    /// The volume whose name is the value of the metadata key `key` of `lv`.
     pub fn named_by(&self, lv: &Lv, key: &str) -> Result<&'a Lv> {
         self.vg.named_by(lv, key).ok_or_else(|| self.damaged(lv, &format!("has no valid {key}")))
     }
@@ -192,7 +192,7 @@ impl<'a> Stack<'a> {
     }
 }
 
-/// The uuids of all devices that a family can have. They can be removed from the last to the first.
+/// The uuids of all devices that a family can have, from the bottom up. Remove the devices in reverse order.
 pub fn possible(vg: &Vg, root: &Lv) -> Vec<String> {
     let mut uuids = Vec::new();
     add_possible(vg, root, &mut Vec::new(), &mut uuids);

@@ -10,11 +10,11 @@ use super::flush::has_write_cache;
 use crate::groups::{Group, World};
 use crate::stop::{Context, Result, Stop};
 
-/// The device-mapper table of a linear or striped volume. In a clustered group, `sink` returns the device that takes
-/// the flushes of an area on a disk without a write cache.
+/// The device-mapper table of a linear or striped volume. In a clustered group, `sink` returns the device that receives
+/// the flush requests for disks without a write cache.
 ///
 /// # Errors
-/// A physical volume that it uses is missing, or the volume is neither linear nor striped.
+/// A physical volume of the volume is missing, or the volume is neither linear nor striped.
 pub fn targets(
     world: &World,
     group: &Group,
@@ -77,7 +77,7 @@ pub(super) fn lines(
 ) -> Vec<Target> {
     let target = |start, length, kind: &str, params| Target { start, length, kind: kind.into(), params };
     let plain = |start, length, (device, first): &(String, u64)| match sink {
-        // Reads, writes and flushes, each with its device, start and milliseconds of delay.
+        // The target `delay` takes a device, a start sector and a delay in ms for each of reads, writes and flushes.
         Some((major, minor)) => {
             target(start, length, "delay", format!("{device} {first} 0 {device} {first} 0 {major}:{minor} 0 0"))
         }
@@ -86,8 +86,8 @@ pub(super) fn lines(
     if let [place] = places {
         return vec![plain(sectors.start, sectors.end - sectors.start, place)];
     }
-    // The target `striped` cannot send flushes to the sink. But one line with a sink makes the whole device take
-    // flushes, so the first chunk of each stripe gets a line of its own.
+    // The target `striped` cannot send flushes to the sink. But a single table line with a sink enables flushes for the
+    // whole device, so the first chunk of each stripe gets its own `delay` line.
     let skipped = if sink.is_some() { chunk } else { 0 };
     let first_row = (0..).zip(places).filter(|_| skipped > 0);
     let mut lines: Vec<_> =

@@ -236,7 +236,7 @@ fn a_device_whose_table_is_refused_does_not_stay() {
     assert_eq!(fake.steps(), ["create fx1-a", "remove"]);
 }
 
-/// The steps for a new read-only volume, cut to their first words.
+/// Activates and deactivates a new read-only volume. Returns the first word of each device-mapper call.
 fn first_activation(zero: bool) -> Vec<String> {
     let volume = "u_under.dot+plus".into();
     let first = FirstActivation { volume, mode: LvMode::Exclusive, wipe: zero, zero, yes: false };
@@ -314,7 +314,6 @@ fn an_active_volume_gets_a_new_table_and_so_does_its_gate() {
     .unwrap();
 }
 
-/// The group with a snapshot `s` of the volume `a`.
 fn with_snapshot(vg: &Vg) -> Vg {
     let [id, tie] = [1, 2].map(|byte| lvm2_format::Id::from_random([byte; 32]));
     let (name, creation) = ("s".into(), (1, "h".into()));
@@ -345,7 +344,7 @@ fn the_device_behind_a_gate_is_paused_while_a_snapshot_begins_and_the_gate_is_no
 fn a_pool_starts_only_if_it_is_new_or_passes_the_check_that_lvm_conf_names() {
     let starts = |program: &str, metadata: u8| {
         let fake = Fake::default();
-        // The fake has no state of a pool, so this fails in any case.
+        // The fake reports no pool status, so the reload always fails. The test checks how far it gets.
         let text = format!("global/thin_check_executable = {program:?}");
         let stop = configured(&text, group(), &fake, |activation, vg| {
             std::fs::write(activation.conf.locking_dir().join("dm-7"), [metadata; 64]).unwrap();

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! VG-thin   thin ────> VG-pool-tpool   thin-pool ──> VG-pool_tmeta, VG-pool_tdata
-//! VG-pool   linear ──> VG-pool-tpool   only says that the pool was activated by its name
+//! VG-pool   linear ──> VG-pool-tpool   only shows that the pool itself was activated
 //! ```
 
 use lvm2_format::family::Message;
@@ -31,7 +31,7 @@ impl<'a> Stack<'a> {
             (pool.number("zero_new_blocks") != Some(1), " skip_block_zeroing"),
             (pool.text("discards") == Some("ignore"), " ignore_discard"),
             (pool.text("discards") == Some("nopassdown"), " no_discard_passdown"),
-            // A pool with gates must not fail writes when it is full, because a gate does not hold that error.
+            // A pool with gates must not fail writes when it is full, because a gate does not queue on ENOSPC.
             (pool.flags.has("ERROR_WHEN_FULL") && !self.has(&(data.clone() + BEHIND)), " error_if_no_space"),
         ];
         let features: Vec<&str> = features.into_iter().filter(|(is_on, _)| *is_on).map(|(_, word)| word).collect();
@@ -49,7 +49,7 @@ impl<'a> Stack<'a> {
 }
 
 impl Work<'_> {
-    /// Brings a running pool to the transaction of the group's metadata.
+    /// Sends the pending create and delete messages to a running pool, so that its transaction id matches the metadata.
     pub(super) fn deliver(&mut self, vg: &Vg, pool: &Lv) -> Result<()> {
         let (uuid, name) = (dm_uuid(vg, pool) + TPOOL, format!("{}/{}", vg.name, pool.name));
         let (wanted, messages) = (pool.number("transaction_id").unwrap_or_default(), pool.messages());
@@ -78,7 +78,7 @@ impl Work<'_> {
         self.mapper.message(&uuid, &format!("set_transaction_id {transaction} {wanted}")).map(drop).at(&name)
     }
 
-    /// The message that creates a thin volume. For a snapshot, this pauses the origin.
+    /// The pool message that creates a thin volume. For a thin snapshot, also suspends the origin.
     fn creation(&mut self, vg: &Vg, name: &str) -> Result<String> {
         let damaged = || Stop::failed(format_args!("{}/{name} is not a thin volume with a device_id.", vg.name));
         let id = |lv: &Lv| lv.number("device_id").ok_or_else(damaged);

@@ -16,11 +16,11 @@ use super::thin::TPOOL;
 use crate::say::error;
 use crate::stop::{Context, Result, Stop};
 
-/// How long the check may take. The group is locked meanwhile.
+/// The timeout for `thin_check`. The group stays locked while it runs.
 const PATIENCE: Duration = Duration::from_secs(30 * 60);
 
 impl Activation<'_> {
-    /// If `layers` start a pool, makes the devices below it and checks its metadata.
+    /// If `layers` start a thin pool, creates the pool's lower devices and runs `thin_check` on its metadata.
     pub(super) fn check_pool(&self, work: &mut Work<'_>, vg: &Vg, layers: &[Layer<'_>]) -> Result<()> {
         let Some(program) = self.conf.text("global", "thin_check_executable") else { return Ok(()) };
         let Some(at) = layers.iter().position(|layer| layer.uuid.ends_with(TPOOL)) else { return Ok(()) };

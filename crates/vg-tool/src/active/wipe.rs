@@ -12,12 +12,12 @@ use crate::groups::World;
 use crate::say::{Say, ask};
 use crate::stop::{Context, Result, Stop};
 
-/// Which signatures make a command ask before it erases them.
+/// Which signatures to look for before a device is overwritten.
 #[derive(Debug, Clone, Copy)]
 pub enum Search {
-    /// For a new volume. Its extents were free, and a removed volume leaves much that looks like a signature.
+    /// Only the common signatures, for a new volume. Free extents often have old data that looks like a signature.
     Common,
-    /// For a disk, which may have somebody's data.
+    /// Also the signatures that wipefs knows, for a whole disk, which may have data that is still needed.
     All,
 }
 
@@ -31,8 +31,8 @@ pub fn clear_start(path: &Path) -> Result<()> {
     disk.write(0, &vec![0; length]).and_then(|()| disk.sync()).at(path.display())
 }
 
-/// Zeroes the first 4 KiB of a volume that `vg` is about to get, directly on its disk. The kernel would read old data
-/// there as the state of a snapshot or a pool.
+/// Zeroes the first 4 KiB of a new volume, directly on its disk. Otherwise the kernel would read the old data there as
+/// the state of a snapshot or a pool.
 ///
 /// # Errors
 /// The disk is missing, or cannot be written.
@@ -52,7 +52,7 @@ pub fn clear_on_disk(world: &World, vg: &Vg, lv: &Lv) -> Result<()> {
     Ok(())
 }
 
-/// Marks a snapshot as invalid in the header of its store: see `disk_header` in Linux, `drivers/md/dm-snap-persistent.c`.
+/// Marks a snapshot as invalid in its COW header (`disk_header` in Linux, `drivers/md/dm-snap-persistent.c`).
 ///
 /// # Errors
 /// The disk is missing, or cannot be written.
@@ -92,7 +92,6 @@ fn first_segment<'a>(vg: &Vg, lv: &'a Lv) -> Result<&'a Segment> {
     lv.segments.first().ok_or_else(|| Stop::failed(format_args!("{}/{}: has no extents", vg.name, lv.name)))
 }
 
-/// The disk and the sector where a linear segment begins.
 fn place<'a>(world: &'a World, vg: &Vg, lv: &Lv, segment: &Segment) -> Result<(&'a Device, u64)> {
     let place = segment.linear_area().and_then(|area| {
         let at = vg.pvs.iter().position(|pv| pv.key == area.on)?;
@@ -102,7 +101,7 @@ fn place<'a>(world: &'a World, vg: &Vg, lv: &Lv, segment: &Segment) -> Result<(&
     place.ok_or_else(|| Stop::failed(format_args!("{}/{}: its disk is missing, or it is not linear", vg.name, lv.name)))
 }
 
-/// Erases the signatures of earlier contents, each after a question unless `yes`.
+/// Erases the signatures of earlier contents. Asks the user about each signature, unless `yes` is set.
 ///
 /// # Errors
 /// The answer was no, or the device cannot be written.

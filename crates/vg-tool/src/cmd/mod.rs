@@ -55,7 +55,7 @@ pub struct Command {
     pub examples: &'static [(&'static str, &'static str)],
     /// The command's options, in one or more lists. Some lists belong to several commands.
     pub options: &'static [&'static [Opt]],
-    /// Returns the exit code.
+    /// Runs the command, and returns its exit code.
     pub run: fn(&Session) -> Result<u8>,
 }
 
@@ -114,7 +114,7 @@ pub fn no_such_syntax(command: &str) -> Stop {
     ))
 }
 
-/// The error for a wrong command line, with LVM2's hint at the help.
+/// The error for a wrong command line, followed by LVM2's advice to run `--help`.
 #[must_use]
 pub fn wrong_usage(command: &str, what: impl Display) -> Stop {
     Stop::usage(what).then(format_args!("Run `{command} --help' for more information."))

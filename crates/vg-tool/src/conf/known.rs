@@ -2,7 +2,7 @@
 
 use lvm2_format::text::{Content, Section};
 
-/// The first word of this setting's line in `settings.txt`.
+/// How vg-tool treats a setting, such as `obeyed`: the first word of the setting's line in `settings.txt`.
 fn verdict(name: &str) -> Option<&'static str> {
     let fits = |word: &str| word.strip_suffix('*').map_or(word == name, |start| name.starts_with(start));
     include_str!("settings.txt").lines().filter(|line| !line.starts_with('#')).find_map(|line| {

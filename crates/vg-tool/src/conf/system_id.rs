@@ -10,7 +10,7 @@ use super::Conf;
 const APPLICATION: &str = "f64406832c2140e8ac5422d1089aae03";
 
 impl Conf {
-    /// This host's system id, as `global/system_id_source` says to make it.
+    /// This host's system id, from the source that `global/system_id_source` names.
     #[must_use]
     pub fn system_id(&self) -> Option<String> {
         let file = |path: &Path| first_line(&std::fs::read_to_string(path).ok()?);
@@ -24,7 +24,7 @@ impl Conf {
         }
     }
 
-    /// Whether a volume group with this system id is this host's.
+    /// Whether this host may use a volume group with this system id. Every host may use a group without a system id.
     #[must_use]
     pub fn owns(&self, system_id: Option<&str>) -> bool {
         let Some(id) = system_id.filter(|id| !id.is_empty()) else { return true };
@@ -33,7 +33,6 @@ impl Conf {
     }
 }
 
-/// The first line that is neither empty nor a comment.
 fn first_line(text: &str) -> Option<String> {
     text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#')).map(str::to_owned)
 }

@@ -1,4 +1,4 @@
-//! The tags that lvm.conf gives to a host. `hosttags` makes its name a tag. A tag without `host_list` is for all hosts.
+//! The tags that lvm.conf gives to a host. `hosttags` adds the host name. A tag without `host_list` is for all hosts.
 //!
 //! ```text
 //! tags { hosttags = 1  web { }  db { host_list = [ "node1", "node2" ] } }

@@ -15,7 +15,7 @@ use crate::opts::{Options, bad_value};
 use crate::session::Session;
 use crate::stop::Result;
 
-/// LVM2's limit for type `mirror`.
+/// The maximum number of legs. It is LVM2's limit for type `mirror`.
 pub const MOST_LEGS: usize = 8;
 
 /// Reads `--type`, `--mirrors` and the options of the log. `None`: the volume is not to be mirrored.

@@ -23,7 +23,7 @@ use crate::size::in_words;
 use crate::stop::{Result, Stop};
 use crate::{ranges, size, switch, values};
 
-/// The size of a snapshot's chunks in sectors, unless the command line has another.
+/// The default chunk size of a snapshot, in sectors.
 const CHUNK: u64 = 8;
 
 /// Creates the volume. Returns its name, and whether its start was cleared.
@@ -57,7 +57,7 @@ pub fn create(session: &Session, request: &Request) -> Result<(String, bool)> {
     })
 }
 
-/// A volume with a new id, created now and here.
+/// Describes a new volume, with a new id, and with the current time and this host as its creation data.
 ///
 /// # Errors
 /// The kernel gives no random numbers.
@@ -141,7 +141,7 @@ fn snapshot(
     let vg = create_snapshot(Vg::clone(&old), &origin.name, new, chunk, Host::new_id()?, within)?;
     mappable(&vg, find_origin(&vg, &origin.name)?)?;
     resizing::check_free(&session.conf, &old, origin)?;
-    // Without device-mapper, an origin that is active would go on without its snapshot.
+    // Require device-mapper: otherwise an active origin would keep its old table, and bypass the new snapshot.
     session.need_mapper()?;
     opened.lock_alone(origin)?;
     Ok(vg)

@@ -15,7 +15,7 @@ use crate::{size, values};
 pub enum Kind {
     Linear,
     Mirrored(Mirroring),
-    /// A snapshot of the volume of this name. Without a size it is a thin one.
+    /// A snapshot of the volume with this name. If no size is given, it is a thin snapshot.
     Snapshot(String),
     Pool,
     /// A thin volume in the pool of this name.
@@ -33,7 +33,7 @@ impl Kind {
 #[derive(Debug, Clone, Copy)]
 pub enum Size {
     Length(Length),
-    /// Room for this percentage of a snapshot's origin.
+    /// A size that can hold this percentage of the snapshot's origin (`%ORIGIN`).
     OfOrigin(u64),
 }
 
@@ -42,7 +42,7 @@ pub enum Size {
 pub struct Request {
     pub vg: String,
     pub kind: Kind,
-    /// The part of the group to allocate, as [`ranges::named`](crate::ranges::named) reads it.
+    /// The `DEVICE[:EXTENTS]` arguments to allocate from, see [`ranges::named`](crate::ranges::named).
     pub devices: Vec<String>,
     pub name: Option<String>,
     pub size: Option<Size>,
@@ -164,14 +164,13 @@ impl Request {
             kind,
         };
         if !stays_off {
-            // Without device-mapper the command would fail after it has written the group.
+            // Check for device-mapper now. Otherwise the command would fail after it has written the metadata.
             session.need_mapper().map_err(|stop| stop.then("Use -an to make the volume without its device."))?;
         }
         Ok(request)
     }
 }
 
-/// Reads `NAME` or `VG/NAME`.
 fn in_group(session: &Session, text: &str) -> Result<(Option<String>, String)> {
     Ok(match Named::parse(&session.conf, text)? {
         Named { vg, lv: Some(lv) } => (Some(vg), lv),
@@ -184,7 +183,6 @@ fn is_device(session: &Session, text: &str, vg: &str) -> bool {
     !Named::parse(&session.conf, text).is_ok_and(|named| named.vg == vg)
 }
 
-/// Reads `--size` or `--extents`.
 fn length(options: &Options) -> Result<Option<Size>> {
     let text = match (options.value("size"), options.value("extents")) {
         (Some(text), None) => return Ok(Some(Size::Length(Length::Bytes(bytes("size", text)?)))),
@@ -235,8 +233,8 @@ fn is_writeable(session: &Session) -> Result<bool> {
     }
 }
 
-/// The group, from the first argument, `-n vg/name` or `$LVM_VG_NAME`, and the other arguments. For a snapshot,
-/// the first argument is a volume.
+/// Returns the group, from the first argument, `-n vg/name` or `$LVM_VG_NAME`, and the remaining arguments, which are
+/// devices. For a snapshot, the first argument names the origin volume.
 fn group_and_devices(session: &Session, is_snapshot: bool) -> Result<(Named, Vec<String>)> {
     let options = &session.options;
     let from_name = options.value("name").filter(|name| name.contains('/'));

@@ -32,7 +32,7 @@ fn names(entry: Entry<'_>, device: &Device, id: Option<Id>) -> bool {
         Some("mpath_uuid" | "crypt_uuid" | "lvmlv_uuid") => &["dm/uuid"],
         Some("md_uuid") => &["md/uuid"],
         Some("loop_file") => &["loop/backing_file"],
-        // AoE disks have the type `devname`. Another disk may get that name, so the label decides.
+        // AoE disks have the id type `devname`. Another disk may get the same name, so compare the PV id instead.
         _ => {
             return match entry.pv_id {
                 Some(listed) => id.is_some_and(|id| id.compact() == listed),
@@ -40,7 +40,7 @@ fn names(entry: Entry<'_>, device: &Device, id: Option<Id>) -> bool {
             };
         }
     };
-    // A partition has the id of its disk.
+    // The file lists a partition under the hardware id of its whole disk.
     let partition = line(&device.sysfs.join("partition"));
     let disk = if partition.is_some() { device.sysfs.join("..") } else { device.sysfs.clone() };
     // LVM2 replaces blanks with underscores. The number of underscores depends on its version.
@@ -55,7 +55,7 @@ mod tests {
 
     use super::*;
 
-    /// As LVM2 2.03.16 writes it.
+    /// A devices file as LVM2 2.03.16 writes it.
     const FILE: &str = "# LVM uses devices listed in this file.\nVERSION=1.1.3\n\
         IDTYPE=sys_wwid IDNAME=t10.ATA_____disk___7 DEVNAME=/dev/sdb2 PVID=. PART=2\n\
         IDTYPE=devname IDNAME=/dev/etherd/e0.1 DEVNAME=/dev/etherd/e0.1 PVID=Ez4dgGViE7PVC2RMuIGW8F70jE6rposy\n";

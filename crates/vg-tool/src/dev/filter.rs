@@ -10,22 +10,22 @@ use super::devices_file::DevicesFile;
 use crate::conf::Conf;
 use crate::stop::{Context, Result, Stop};
 
-/// A list of patterns, each with whether it accepts.
+/// A list of patterns. The flag is true for a pattern that accepts, and false for one that rejects.
 #[derive(Debug, Default)]
 struct Patterns(Vec<(bool, Regex)>);
 
-/// The lists that lvm.conf has. A device must pass each of them.
+/// The device filters from lvm.conf and the command line. A device must pass all of them.
 #[derive(Debug, Default)]
 pub struct Filter {
     lists: Vec<Patterns>,
     /// The devices from `--devices`. If there are any, only these pass, whatever the lists say.
     only: Vec<String>,
-    /// `None` if no devices file is in force.
+    /// LVM2's devices file. `None` if it is not used.
     file: Option<DevicesFile>,
 }
 
 impl Filter {
-    /// Reads the lists.
+    /// Reads the filter lists and the devices file. `only` has the devices from `--devices`.
     ///
     /// # Errors
     /// A pattern is not valid, or the devices file cannot be read.
@@ -49,7 +49,7 @@ impl Filter {
     /// Checks that a device still passes the filter with a new label. Only LVM2 can update the devices file.
     ///
     /// # Errors
-    /// The file knows the device only by its present label.
+    /// The devices file identifies the device only by the PV id in its present label.
     pub fn check_stays_listed(&self, device: &Device, id: Id) -> Result<()> {
         if self.lists(device, Some(id)) {
             return Ok(());

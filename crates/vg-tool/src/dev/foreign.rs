@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::{Device, Disk, number};
 use crate::stop::{Context, Result, Stop};
 
-/// How long wipefs may read a disk.
+/// The timeout for one run of wipefs.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Checks that a disk without a label has nothing that LVM2 refuses to overwrite even with `-ff`.
@@ -33,7 +33,7 @@ pub fn check(device: &Device) -> Result<()> {
 /// Whether a disk's first sector has a DOS partition table with an entry. A disk with GPT has such an entry too.
 fn has_partitions(sector: &[u8]) -> bool {
     let Some([entries @ .., 0x55, 0xaa]) = sector.get(446..512) else { return false };
-    // An entry begins with its boot flag, and ends with its length. Boot code in this place has other first bytes.
+    // An entry begins with a boot flag, 0 or 0x80, and ends with its length. Other first bytes mean boot code.
     entries.chunks(16).all(|entry| matches!(entry[0], 0 | 0x80))
         && entries.chunks(16).any(|entry| entry[12..] != [0; 4])
 }
@@ -65,7 +65,7 @@ pub fn with_others(path: &Path, mut marks: Vec<Mark>) -> Result<Vec<Mark>> {
     };
     for line in String::from_utf8_lossy(&output).lines() {
         let mark = parse(line).ok_or_else(|| failed(format!("it prints '{line}'")))?;
-        // LVM2 does not ask about the header of a snapshot's store either.
+        // Skip signatures that are in `marks` already. Also skip a snapshot's COW header, as LVM2 does.
         let is_known = |known: &Mark| known.offset < mark.end() && mark.offset < known.end();
         if mark.name != "DM_snapshot_cow" && !marks.iter().any(is_known) {
             marks.push(mark);
@@ -80,7 +80,6 @@ impl Mark {
     }
 }
 
-/// Reads a line such as `0x1fe,2,dos`.
 fn parse(line: &str) -> Option<Mark> {
     let mut fields = line.splitn(3, ',');
     let offset = u64::from_str_radix(fields.next()?.strip_prefix("0x")?, 16).ok()?;

@@ -55,10 +55,9 @@ pub fn candidates(conf: &Conf, filter: &Filter) -> Vec<Device> {
     found
 }
 
-/// The folders of `devices/scan`. LVM2 sees only devices that have a name in one of them.
+/// The folders of `devices/scan`, each with its device names. LVM2 sees only devices that have a name in these folders.
 struct Scanned(Vec<(PathBuf, OnceCell<Names>)>);
 
-/// Names of devices, by the devices' numbers.
 type Names = HashMap<(u32, u32), Vec<String>>;
 
 impl Scanned {
@@ -96,14 +95,14 @@ fn is_node(device: &Device) -> bool {
     numbers(&device.path) == Some((device.major, device.minor))
 }
 
-/// The numbers of the block device at `path`, if there is one.
+/// The major and minor number of the block device at `path`, if there is one.
 fn numbers(path: &Path) -> Option<(u32, u32)> {
     let rdev = fs::metadata(path).ok().filter(|metadata| metadata.file_type().is_block_device())?.rdev();
     Some((nix::sys::stat::major(rdev).try_into().ok()?, nix::sys::stat::minor(rdev).try_into().ok()?))
 }
 
-/// Whether LVM2 looks at this kind of device: no RAM disk, no CD, nothing suspended, and a logical volume only if
-/// `devices/scan_lvs` says so.
+/// Whether LVM2 scans this kind of device. It skips RAM disks, CDs and suspended devices, and skips logical volumes
+/// unless `devices/scan_lvs` is set.
 fn usable(device: &Device, scan_lvs: bool) -> bool {
     let kernel_name = device.sysfs.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let digits = kernel_name.trim_end_matches(|c: char| c.is_ascii_digit());
@@ -122,7 +121,7 @@ fn usable(device: &Device, scan_lvs: bool) -> bool {
     true
 }
 
-/// The nodes of devices below a folder, and the links to them.
+/// The paths of all block device nodes and of the symbolic links to them below a folder, by device number.
 fn aliases(dev_dir: &Path) -> Names {
     let mut found = Names::new();
     let mut dirs = vec![(dev_dir.to_path_buf(), 0)];
@@ -146,10 +145,10 @@ fn aliases(dev_dir: &Path) -> Names {
     found
 }
 
-/// The device that a user names. This can be any of its names. It must be one of the candidates.
+/// Finds the device that `path` names among `candidates`. `path` can be any of the device's names.
 ///
 /// # Errors
-/// There is no such device, or it is not for physical volumes.
+/// There is no such device, or it may not be a physical volume.
 pub fn find<'a>(candidates: &'a [Device], path: &str) -> Result<&'a Device> {
     let device = named(candidates, path)?;
     device.part_of.map_or(Ok(device), |whole| Err(cannot_use(path, whole)))

@@ -2,12 +2,12 @@
 //! `super_1_load`).
 //!
 //! ```text
-//! 0.90   in the last 64 KiB block but one, or the last when the disk ends in a part of a block; byte order of the host
+//! 0.90   at the start of the last complete 64 KiB block, in the byte order of the host
 //! 1.0    8 to 12 KiB before the end
 //! 1.1    at the start
-//! 1.2    4 KiB behind the start
+//! 1.2    4 KiB after the start
 //! ```
-//! With 0.90 and 1.0, a member begins like the array. So it has the label of the physical volume that is on the array.
+//! With 0.90 and 1.0, a member begins with the array's data. So it shows the label of a physical volume on the array.
 
 use std::io;
 
@@ -33,8 +33,8 @@ pub fn is_at_start(start: &[u8]) -> bool {
 
 /// Whether a disk is a member of an array, version 0.90 or 1.0.
 ///
-/// `pv` is the size in bytes of the physical volume whose label is on the disk. If that volume fits on the disk, a
-/// superblock inside it is a leftover and is ignored. The disk is read only at places that would not be ignored.
+/// `pv` is the size in bytes of the physical volume whose label is on the disk. If that physical volume fits on the
+/// disk, a superblock inside its range is a leftover, and is not even read.
 ///
 /// # Errors
 /// The disk cannot be read.
@@ -57,7 +57,7 @@ pub fn is_at_end(disk: &Disk, pv: Option<u64>) -> io::Result<bool> {
 /// # Errors
 /// The disk cannot be read.
 pub fn has_whole(disk: &Disk, behind: u64) -> io::Result<bool> {
-    // Superblocks from version 1.0 on contain the sector that they are in.
+    // A superblock of version 1.x records its own sector number. Check that number as well as the magic.
     let says = |superblock: &[u8], place: u64| {
         superblock.starts_with(MAGIC) && superblock.get(144..152) == Some((place / 512).to_le_bytes().as_slice())
     };

@@ -35,7 +35,7 @@ impl fmt::Display for Whole {
 pub enum Checks {
     Off,
     Start,
-    /// At the start and at the end. At the end, a leftover inside the disk's own physical volume does not count.
+    /// Check the start and the end of the disk, but ignore a superblock at the end inside the physical volume.
     Auto,
     Full,
 }
@@ -52,12 +52,11 @@ impl Checks {
     }
 }
 
-/// The disk that a partition is on.
 fn whole_disk(sysfs: &Path) -> Option<&Path> {
     sysfs.join("partition").exists().then(|| sysfs.parent()).flatten()
 }
 
-/// What a device is a part of, if that is known without reading the device.
+/// The kind of device that `device` is a component of, according to sysfs, multipath or udev. Does not read the disk.
 #[must_use]
 pub fn known(conf: &Conf, wwids: &[String], device: &Device) -> Option<Whole> {
     let disk = whole_disk(&device.sysfs).unwrap_or(&device.sysfs);
@@ -88,7 +87,7 @@ pub fn wwids(conf: &Conf) -> Vec<String> {
         Some("") => return Vec::new(),
         path => PathBuf::from(path.unwrap_or("/etc/multipath/wwids")),
     };
-    // Without multipath there is no such file.
+    // The wwids file does not exist on a host without multipath.
     let text = fs::read_to_string(path).unwrap_or_default();
     let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
     lines.map(|line| line.trim_matches('/').to_owned()).filter(|wwid| wwid.len() > 1).collect()
@@ -135,11 +134,11 @@ pub fn is_inside_member(device: &Device) -> bool {
     Disk::open(&path, false, false).and_then(|disk| md::has_whole(&disk, behind)).unwrap_or(false)
 }
 
-/// Checks that a disk may become a physical volume or stop being one. As in LVM2, an md superblock at its end counts
-/// here even when `md_component_checks` leaves it out.
+/// Checks that a disk is not an md member, before it gets or loses its label. As in LVM2, an md superblock at the end
+/// of the disk counts here, whatever `md_component_checks` says.
 ///
 /// # Errors
-/// It is a member of an md array, or cannot be read.
+/// The disk is a member of an md array, or cannot be read.
 pub fn check_whole(conf: &Conf, device: &Device) -> Result<()> {
     let name = device.name();
     let is_member = Checks::of(conf) != Checks::Off

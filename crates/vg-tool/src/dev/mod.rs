@@ -50,17 +50,15 @@ impl Device {
     }
 }
 
-/// The text of a file with one line, such as those in /sys.
 fn line(path: &Path) -> Option<String> {
     fs::read_to_string(path).ok().map(|text| text.trim().to_owned())
 }
 
-/// The number in a file with one line, if there is one.
 fn number(path: &Path) -> Option<u64> {
     line(path)?.parse().ok()
 }
 
-/// The names in a folder, or none if it cannot be read.
+/// The file names in a folder. Empty if the folder cannot be read.
 fn names(dir: &Path) -> Vec<String> {
     let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect()

@@ -9,7 +9,7 @@ use crate::conf::Conf;
 use crate::groups::World;
 use crate::stop::{Result, Stop};
 
-/// Checks that the devices `new` fit each other, the disks of the group and its extents.
+/// Checks that the devices `new` have the same sector size as the group's disks, and that an extent is not smaller.
 ///
 /// # Errors
 /// A device has another sector size, or sectors that are larger than an extent.

@@ -1,4 +1,4 @@
-//! A logical volume as text. Mirrors get only the lines that every volume has.
+//! Prints a logical volume for lvdisplay. A mirror gets only the lines that every volume has.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -75,7 +75,7 @@ pub fn full(page: &mut Page, row: &Row<'_>) {
     page.gap();
 }
 
-/// The volumes that this one is built on, and its snapshots.
+/// Prints the snapshots of a volume, and the volumes that it is built on.
 fn relatives(page: &mut Page, row: &Row<'_>, vg: &Vg, lv: &Lv) {
     let state = |store| match (Row { lv: Some(store), ..*row }).usage() {
         Some(Usage::Snapshot { .. }) => "active",

@@ -14,7 +14,7 @@ use crate::report::{Report, make};
 use crate::session::Session;
 use crate::stop::{Result, Stop};
 
-/// The options of all display commands, beside those of the reports.
+/// The options that pvdisplay, vgdisplay and lvdisplay have in addition to the report options.
 pub const OPTIONS: &[Opt] = &[
     opt("colon", Some('c'), None, "print one line for each, with colons between the values"),
     opt("columns", Some('C'), None, "print a table, as pvs, vgs or lvs"),
@@ -64,7 +64,7 @@ pub fn show(session: &Session, write: impl FnOnce(&Report<'_>, &mut Page) -> Res
     }
 }
 
-/// The lines that a command prints.
+/// The output of a display or scan command, collected before it is printed.
 #[derive(Debug, Default)]
 pub struct Page {
     text: String,
@@ -75,18 +75,16 @@ impl Page {
         self.text.push_str(&format!("  {line}\n"));
     }
 
-    /// Adds a line with the name and the value of a property.
     fn property(&mut self, name: &str, value: impl Display) {
         self.line(format_args!("{name:21} {value}"));
     }
 
-    /// Adds the line between two paragraphs. As with LVM2, it has a space.
+    /// Adds the separator line between two paragraphs. As in LVM2, that line has an extra space.
     fn gap(&mut self) {
         self.line(" ");
     }
 }
 
-/// The first and the last of `count` extents: `4 to 7`.
 fn range(start: u32, count: u32) -> String {
     format!("{start} to {}", start.saturating_add(count).saturating_sub(1))
 }

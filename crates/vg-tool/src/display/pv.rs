@@ -1,9 +1,9 @@
-//! A physical volume as text.
+//! Prints a physical volume for pvdisplay.
 
 use super::Page;
 use crate::report::Row;
 
-/// Bits of the status in a line with colons.
+/// The status bits of a physical volume in the output of `--colon`.
 const EXPORTED: u32 = 0x2;
 const ALLOCATABLE: u32 = 0x8;
 const MISSING: u32 = 0x80_0000;
@@ -13,7 +13,7 @@ fn size(row: &Row<'_>) -> u64 {
     row.pv_record().map(|pv| pv.dev_size).filter(|size| *size > 0).unwrap_or_else(|| row.number("dev_size"))
 }
 
-/// The number of extents: all, the free ones and the used ones.
+/// The numbers of all, free and used extents.
 fn extents(row: &Row<'_>) -> (u64, u64, u64) {
     let (all, used) = (row.number("pv_pe_count"), row.number("pv_pe_alloc_count"));
     (all, all.saturating_sub(used), used)
@@ -66,7 +66,7 @@ pub fn full(page: &mut Page, row: &Row<'_>) {
     page.gap();
 }
 
-/// The paragraph of `vgdisplay --verbose`.
+/// Prints the short description of a physical volume for `vgdisplay --verbose`.
 pub fn brief(page: &mut Page, row: &Row<'_>) {
     let (all, free, _) = extents(row);
     page.property("PV Name", row.text("pv_name") + "     ");

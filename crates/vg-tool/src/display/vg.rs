@@ -1,23 +1,21 @@
-//! A volume group as text.
+//! Prints a volume group for vgdisplay.
 
 use super::{Page, lv, pv};
 use crate::report::Row;
 
-/// The bits of the status in a line with colons.
+/// The status bits of a group in the output of `--colon`.
 const STATUS: [(&str, u32); 5] =
     [("EXPORTED", 0x2), ("RESIZEABLE", 0x4), ("READ", 0x100), ("WRITE", 0x200), ("CLUSTERED", 0x400)];
 
-/// The number of volumes that are in use on this host.
 fn open(row: &Row<'_>) -> usize {
     row.lvs().filter(|lv| lv.info().flatten().is_some_and(|info| info.open_count > 0)).count()
 }
 
-/// The number of physical volumes that are not missing.
 fn present(row: &Row<'_>) -> u64 {
     row.number("pv_count").saturating_sub(row.number("vg_missing_pv_count"))
 }
 
-/// What volumes use: the number of extents, and their size as text.
+/// The allocated space of the group: the number of extents, and their size as text.
 fn used(row: &Row<'_>) -> (u64, String) {
     let extents = row.number("vg_extent_count").saturating_sub(row.number("vg_free_count"));
     (extents, row.shown.long(row.number("vg_size").saturating_sub(row.number("vg_free"))))
@@ -55,7 +53,7 @@ pub fn full(page: &mut Page, row: &Row<'_>) {
     page.gap();
 }
 
-/// The group's volumes and physical volumes.
+/// Prints the group's volumes and physical volumes, for `vgdisplay --verbose`.
 pub fn parts(page: &mut Page, row: &Row<'_>) {
     row.lvs().for_each(|row| lv::full(page, &row));
     page.line("--- Physical volumes ---");

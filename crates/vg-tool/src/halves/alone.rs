@@ -16,8 +16,8 @@ use crate::opened::Opened;
 use crate::session::Session;
 use crate::stop::{Context, Result};
 
-/// Calls `on`, which activates `lv` in this mode. If that creates the device of a mirror copy, the device is read-only
-/// unless it is for the domain. The kernel keeps the read-only flag when the table changes.
+/// Activates `lv` by calling `on`. If `lv` is a copy in a guest's mirror, its new device is made read-only, unless it
+/// is activated for its domain. The kernel keeps the read-only flag when the table changes.
 ///
 /// # Errors
 /// `on` has failed, or the cluster has no majority.
@@ -39,7 +39,7 @@ pub fn activate(
     }
     let half = if was_active { None } else { Half::of(cluster, vg, origin)? };
     let Some(half) = half else { return on(opened) };
-    // The domain is migrating here. A `xen-domctl receive` from before an upgrade does not set `VG_TOOL_FOR_DOMAIN`.
+    // Stay writeable if the domain is migrating here. An older `xen-domctl receive` does not set `VG_TOOL_FOR_DOMAIN`.
     if mode == LvMode::Shared && half.host(cluster)?.is_some() && !cluster.other_holders(vg, lv)?.is_empty() {
         return on(opened);
     }
@@ -75,7 +75,7 @@ fn set_read_only(session: &Session, vg: &Vg, lv: &Lv, is_read_only: bool) -> Res
 pub struct Alone(Half);
 
 impl Alone {
-    /// Checks that a snapshot may be merged into `origin`. `None`: nothing has to be recorded for that.
+    /// Checks that a snapshot may be merged into `origin`. `None`: the merge needs no change of a mirror's record.
     ///
     /// # Errors
     /// The origin is a mirror copy, and its domain runs or another copy has newer data.
@@ -127,7 +127,7 @@ impl Alone {
         }
     }
 
-    /// Records that this is the only in-sync copy, and that the guest has to overwrite the others.
+    /// Records that this copy is the only one in sync, and that the guest must fully resync the other copies.
     ///
     /// # Errors
     /// The record was not written, so the copy must not change.
@@ -138,8 +138,8 @@ impl Alone {
         }
         for other in half.others() {
             session.say.result(format_args!("{} is old now, and gets a full resync from {}.", other.volume, half.name));
-            // Also make the stale copy an md spare, which md never trusts: a host with an earlier version knows only
-            // that the copy is stale. Skip a copy with snapshots, because a direct write would change them too.
+            // Also mark the stale copy as an md spare, whose data md never uses: an older version on another host would
+            // not force a full resync. Skip a copy with snapshots, because a direct write would change them too.
             if let Some(lv) = volume_of(&vg, other).filter(|lv| half.copy.current && vg.snapshots_of(lv).is_empty())
                 && let Some(extents) = Extents::of(&opened.world, &vg, lv)
             {

@@ -17,7 +17,7 @@ use crate::groups::World;
 pub struct Extents<'a>(Vec<(&'a Path, Range<u64>)>);
 
 impl<'a> Extents<'a> {
-    /// `None`: the volume is not linear, or one of its disks is missing.
+    /// Locates the volume's extents on the disks. `None`: the volume is not linear, or one of its disks is missing.
     pub fn of(world: &'a World, vg: &Vg, lv: &Lv) -> Option<Self> {
         let devices = world.devices_of(vg);
         let segments = lv.segments.iter().map(|segment| {
@@ -52,7 +52,7 @@ impl<'a> Extents<'a> {
         self.pieces(0, common) == other.pieces(0, common)
     }
 
-    /// Writes durably.
+    /// Writes `patch` to the volume's disks, and flushes their write caches.
     pub fn write(&self, patch: &Patch) -> io::Result<()> {
         let mut rest = &patch.bytes[..];
         for (disk, piece) in self.pieces(patch.place, rest.len() as u64) {

@@ -1,6 +1,6 @@
 //! md's superblocks of versions 0.90 and 1.0 are at the end of a volume. When the volume grows, they must move to the
-//! new end, or the guest's next boot finds two plain file systems. So they are written there before the volume gets its
-//! new extents. A guest that uses the volume would keep writing its superblock to the old place.
+//! new end, or the guest's next boot finds two plain file systems. So the superblock is written to the new end before
+//! the volume grows. The volume must not be in use: the guest would keep updating the old superblock.
 
 use lvm2_format::{Lv, Vg};
 use md_format::{Medium, Superblock};
@@ -14,7 +14,7 @@ use crate::lock::Cluster;
 use crate::session::Session;
 use crate::stop::{Context, Result, Stop};
 
-/// Prepares the new extents of a volume that is about to grow from `old` to `new`.
+/// Copies an md superblock at the end of `lv` to the new end, before the volume grows to its size in `new`.
 pub fn prepare(
     session: &Session,
     cluster: &mut Cluster,
@@ -47,9 +47,9 @@ pub fn prepare(
     Ok(())
 }
 
-/// Whether an array may be running on the volume, on any host.
+/// Whether a guest's md array may be using the volume, on any host.
 fn is_in_use(session: &Session, cluster: &mut Cluster, vg: &Vg, lv: &Lv) -> Result<bool> {
-    // A guest that reboots closes its disks for a moment, but they keep their gates.
+    // A rebooting guest closes its disks for a moment, but their gates stay. So a gate counts as use too.
     let has_gate = session.mapper().map_or(Ok(false), |mapper| gate::is_there(mapper, vg, lv)).at(&lv.name)?;
     let is_open = session.is_active(vg, lv)?.is_some_and(|device| device.open_count > 0);
     Ok(has_gate || is_open || !cluster.other_holders(vg, lv)?.is_empty())
@@ -64,7 +64,7 @@ fn is_dropped(cluster: &mut Cluster, world: &World, (vg, lv): (&Vg, &Lv), extent
     Ok(partners.any(|partner| partner.shares_array(&own) && partner.has_dropped(&own)))
 }
 
-/// Refuses to grow a thin or striped copy with a superblock at its end: its new extents cannot be written in advance.
+/// Refuses to grow a thin or striped copy with an md superblock at its end: new extents cannot be written in advance.
 fn check_not_at_end(session: &Session, (vg, lv): (&Vg, &Lv), half: &Half, size: u64) -> Result<()> {
     if session.is_active(vg, lv)?.is_none() {
         return Err(half.refusal("and is not linear").then("Extend it on a host where it is active."));

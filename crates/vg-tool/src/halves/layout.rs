@@ -18,7 +18,7 @@ use crate::lock::Cluster;
 use crate::session::Session;
 use crate::stop::{Context, Result, Stop};
 
-/// Updates the records and superblocks for the group `new`, which is about to be written. Test mode only checks.
+/// Updates the mirror records and md superblocks before the metadata `new` is written. In test mode, only checks.
 ///
 /// # Errors
 /// A guest would lose its mirror or its newest data, or the cluster has no majority.
@@ -37,7 +37,7 @@ pub fn prepare(session: &Session, cluster: Option<&mut Cluster>, world: &World, 
         };
         match after.extents().cmp(&lv.extents()) {
             Ordering::Equal => {}
-            // The extents of these volumes have no guest's disk.
+            // A snapshot's COW store, a hidden part and a thin pool are not disks of a guest, so need no check.
             _ if old.snapshot(lv).is_some() || old.whole(lv).is_some() || lv.is_pool() => {}
             Ordering::Greater => grow::prepare(session, cluster, world, (old, lv), (new, after))?,
             Ordering::Less => check_shrinking(cluster, world, (old, lv), (new, after))?,
@@ -56,7 +56,7 @@ pub fn prepare(session: &Session, cluster: Option<&mut Cluster>, world: &World, 
     Ok(())
 }
 
-/// Whether the copy is a volume of this group, or belongs to another group.
+/// Whether the copy still exists when `vg` is written: it is a volume of `vg`, or belongs to another group.
 fn stays(vg: &Vg, copy: &Copy) -> bool {
     !copy.id.starts_with(vg.id.compact()) || volume_of(vg, copy).is_some()
 }
@@ -81,7 +81,7 @@ fn check_removal(cluster: &mut Cluster, half: &Half, new: &Vg) -> Result<()> {
     }
 }
 
-/// A copy may shrink only back to its md superblock, after LVM2 or an earlier vg-tool extended it without moving that.
+/// Refuses to shrink a copy, except back to its md superblock after LVM2 or an older vg-tool has extended the copy.
 fn check_shrinking(cluster: &mut Cluster, world: &World, (vg, lv): (&Vg, &Lv), new: (&Vg, &Lv)) -> Result<()> {
     let Some(half) = Half::of(cluster, vg, lv)? else { return Ok(()) };
     if let (Some(before), Some(after)) = (Extents::of(world, vg, lv), Extents::of(world, new.0, new.1))
@@ -96,8 +96,8 @@ fn check_shrinking(cluster: &mut Cluster, world: &World, (vg, lv): (&Vg, &Lv), n
     )))
 }
 
-/// Checks that the metadata `earlier` gives no copy and no leg other extents than it has `now`. Those extents would
-/// have old data, while the copy still counted as in sync.
+/// Checks that restoring the metadata `earlier` does not move a guest's mirror copy or a leg to other extents. Those
+/// extents would have old data, while the copy still counted as in sync.
 ///
 /// # Errors
 /// A copy or a leg would move, or the cluster has no majority.

@@ -1,12 +1,12 @@
 //! Volumes that are copies in a guest's mirror (see the crate `replica`). md does not notice a change of a single copy,
-//! and the guest would read a mixture of both. So such a change is recorded first, or refused.
+//! and the guest would read a mixture of both copies. So such a change is recorded first, or refused.
 //!
 //! ```text
 //! alone      read-only activation, and who may write to one copy: --accept-stale, and a merge
 //! layout     copies that are removed, shrink or move
 //! rebuild    a copy that gets new extents, or is overwritten
 //! grow       the superblock at the end of a volume that grows
-//! extents    an inactive volume, straight on its disks
+//! extents    reads and writes an inactive volume directly on its disks
 //! ```
 
 mod alone;
@@ -37,10 +37,9 @@ fn failed(error: &ClientError) -> Stop {
     Stop::failed(format_args!("The records of the guests' mirrors: {}", error.with_causes()))
 }
 
-/// A volume that the record of a domain lists as a copy.
+/// A volume that is one copy in a guest's mirror, according to the cluster's record of the domain.
 #[derive(Debug)]
 struct Half {
-    /// The volume's name as VG/LV.
     name: String,
     domain: String,
     copy: Copy,
@@ -65,7 +64,7 @@ impl Half {
         self.record.copies.iter().filter(|other| other.array == self.copy.array && other.id != self.copy.id)
     }
 
-    /// The host that has the domain.
+    /// The host that holds the domain's lock, and so runs the domain.
     fn host(&self, cluster: &mut Cluster) -> Result<Option<String>> {
         let lock = domain_lock::resource(&self.domain);
         Ok(cluster.granted()?.into_iter().find(|(name, _)| *name == lock).map(|(_, holder)| holder.node))

@@ -1,4 +1,4 @@
-//! Prepares the rebuild of a half. The guest resyncs it when `xen-domctl heal` has attached it as a spare.
+//! Prepares the rebuild of a half of a guest's mirror. The guest resyncs it when `xen-domctl heal` adds it as a spare.
 
 use lvm2_edit::{Places, repair_copy};
 use lvm2_format::{Lv, Vg};
@@ -39,7 +39,7 @@ impl Half {
 /// Refuses a volume that is a half of a guest's mirror.
 ///
 /// # Errors
-/// It is one, or the cluster has no majority.
+/// The volume is such a half, or the cluster has no majority.
 pub fn check_none(opened: &mut Opened, lv: &Lv) -> Result<()> {
     let vg = opened.vg();
     let half = opened.cluster.as_mut().map(|cluster| Half::of(cluster, &vg, lv)).transpose()?.flatten();
@@ -49,7 +49,7 @@ pub fn check_none(opened: &mut Opened, lv: &Lv) -> Result<()> {
 /// Records that the half needs a full resync.
 ///
 /// # Errors
-/// The volume is no half, or the only one in sync.
+/// The volume is not a half of a guest's mirror, or is the only half in sync.
 pub fn rebuild(opened: &mut Opened, lv: &Lv) -> Result<()> {
     let half = half(opened, lv)?;
     half.check_source(opened.group())?;
@@ -57,11 +57,11 @@ pub fn rebuild(opened: &mut Opened, lv: &Lv) -> Result<()> {
     opened.cluster.as_mut().map_or(Ok(()), |cluster| half.change(cluster, change))
 }
 
-/// Returns the group in which a half on a missing disk has new extents, and records that they have no data. `None`: its
-/// disks are there.
+/// Allocates new extents for a half whose disk is missing, and records that they have no data. Returns the new
+/// metadata, or `None` if no disk of the half is missing.
 ///
 /// # Errors
-/// The volume is no half, is active, or is the only one in sync. Or there is no room.
+/// The volume is not a half of a guest's mirror, is active, or is the only half in sync. Or there is no free space.
 pub fn repair(session: &Session, opened: &mut Opened, lv: &Lv, places: Places<'_>) -> Result<Option<Vg>> {
     let old = opened.vg();
     let is_lost = partial::check_volume(opened.group(), &old, lv).is_err();
@@ -81,7 +81,7 @@ pub fn repair(session: &Session, opened: &mut Opened, lv: &Lv, places: Places<'_
     let alloc = values::alloc(&session.options, &session.conf)?;
     let vg = repair_copy(&old, &lv.name, &present.collect::<Vec<_>>(), places, &alloc)?;
     let (Some(new), false) = (vg.lv(&lv.name), session.is_test) else { return Ok(Some(vg)) };
-    // The extents may have held this very half before a move. md would take its superblock for that of a stale half.
+    // Erase old md superblocks: this half may have used these extents before a pvmove, and md would trust the old data.
     clear_on_disk(&opened.world, &vg, new)?;
     let extents = Extents::of(&opened.world, &vg, new).ok_or("has lost a disk").at(&half.name)?;
     Superblock::erase_with(&extents, |patch| extents.write(patch)).at(&half.name)?;

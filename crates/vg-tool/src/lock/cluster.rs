@@ -46,19 +46,21 @@ impl From<LvMode> for Mode {
     }
 }
 
-/// A connection to cluster-join. The locks of the command end with it.
+/// A connection to cluster-join. Closing it releases the command's locks, but not the volume locks of the host.
 #[derive(Debug)]
 pub struct Cluster {
     pub client: Client,
-    /// The records of the domains' copies, once this command has read them.
+    /// A cache of the records of the guests' mirror copies. `None` until this command has read them.
     pub records: Option<Vec<Entry>>,
     /// This host's name in the cluster.
     pub node: String,
 }
 
 impl Cluster {
+    /// Connects to this host's cluster-join.
+    ///
     /// # Errors
-    /// cluster-join is not running, or has no majority and is not about to have one. The message says which and why.
+    /// cluster-join is not running, or has no quorum and no leader election is in progress. The message says why.
     pub fn join() -> Result<Self> {
         let mut client = Client::connect(None).map_err(|error| Stop::failed(error.with_causes()))?;
         let status = client.status().map_err(|error| Stop::failed(error.with_causes()))?;
@@ -76,7 +78,7 @@ impl Cluster {
         poll(&mut fds, PollTimeout::ZERO).map_or(true, |events| events == 0)
     }
 
-    /// Takes a lock for this command. Waits while the commands of other hosts have it.
+    /// Takes a cluster lock for this command. Waits while a command on another host holds it.
     ///
     /// # Errors
     /// Another command has had the lock for a minute, or the cluster refuses.
@@ -93,7 +95,7 @@ impl Cluster {
         })
     }
 
-    /// Takes a lock for this command if it is free, and returns whether it was.
+    /// Takes a cluster lock for this command without waiting. Returns whether it got the lock.
     ///
     /// # Errors
     /// The cluster refuses.
@@ -113,7 +115,7 @@ impl Cluster {
     /// Another host has the volume active.
     pub fn lock_lv(&mut self, vg: &Vg, lv: &Lv, mode: LvMode) -> Result<()> {
         let resource = lv_resource(vg, lv);
-        // At a second activation, this host has the lock already, perhaps in another mode.
+        // Try a conversion first: if the volume is already active, this host holds the lock, perhaps in another mode.
         let outcome = match self.client.convert_sticky(&resource, mode.into(), Some(0)) {
             Err(error) if error.refusal().is_some_and(|failure| failure.kind == ErrorKind::NotHeld) => {
                 self.client.lock_sticky(&resource, mode.into(), Some(0), &format!("{}/{}", vg.name, lv.name))
@@ -159,7 +161,7 @@ impl Cluster {
         Ok(holders.map(|(_, holder)| holder.node).filter(|node| *node != self.node).collect())
     }
 
-    /// Every lock that is held in the cluster: its name, once with each holder.
+    /// All locks that are held in the cluster, as pairs of the resource name and one holder.
     ///
     /// # Errors
     /// cluster-join does not answer.
@@ -202,7 +204,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The ids of the volumes that a guest mirrors with this one, as the cluster has recorded them.
+    /// The ids of the other copies in the guest's mirror that `lv` belongs to, from the cluster's records.
     ///
     /// # Errors
     /// The cluster has no majority.
@@ -217,7 +219,7 @@ impl Cluster {
         Ok(others)
     }
 
-    /// Gives the lock of a logical volume back. It is no error if this host does not have it.
+    /// Releases the lock of a logical volume. It is not an error if this host does not hold the lock.
     ///
     /// # Errors
     /// The cluster refuses.
@@ -251,8 +253,8 @@ pub fn lv_resource(vg: &Vg, lv: &Lv) -> String {
     vg.id_of(vg.root(lv))
 }
 
-/// Whether this host belongs to a majority that has no leader yet, as for a moment after the leader's host has failed.
-/// The next leader then answers a request for a lock.
+/// Whether this host belongs to a majority that is still electing a leader, as after the leader's host has failed. A
+/// lock request can then wait, because the next leader will answer it.
 fn is_electing(status: &Status) -> bool {
     let member = status.members.iter().any(|node| node.name == status.node && node.state == MemberState::Member);
     member && status.votes >= status.votes_needed

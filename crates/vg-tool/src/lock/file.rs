@@ -1,6 +1,6 @@
 //! Locks for the commands of one host, as LVM2 takes them with flock(2). There is one file for each volume group, and
-//! one for everything that is in no group. The last user removes the file. So whoever gets a lock checks that the file
-//! is still in its place.
+//! one for everything that is in no group. The last lock holder removes the file. So a command that gets a lock checks
+//! that the file still exists.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -18,7 +18,7 @@ pub enum Kind {
     Exclusive,
 }
 
-/// A lock that is held. It is given back when this value is dropped.
+/// A file lock that this command holds. Dropping the value releases the lock.
 #[derive(Debug)]
 pub struct FileLock {
     path: PathBuf,
@@ -36,8 +36,8 @@ impl FileLock {
             fs::create_dir_all(dir).at(dir.display())?;
         }
         let path = dir.join(name);
-        // Every command first locks a second file. A writer keeps that lock while it waits, so later readers cannot
-        // starve it.
+        // Every command first locks the file `NAME:aux`. A writer keeps that lock while it waits, so later readers
+        // cannot starve the writer.
         let aside = Self::flock(&dir.join(format!("{name}:aux")), FlockArg::LockExclusive, wait)?;
         if kind == Kind::Shared {
             drop(aside);
@@ -113,7 +113,7 @@ mod tests {
         let holder = FileLock::take(dir.path(), "V_vg", Kind::Exclusive, true).unwrap();
         let path = dir.path().to_path_buf();
         let waiter = std::thread::spawn(move || FileLock::take(&path, "V_vg", Kind::Exclusive, true).unwrap());
-        // The waiter holds the second file as soon as it begins to wait.
+        // Wait until the other thread is blocked: it holds the `:aux` file from then on.
         while FileLock::flock(&dir.path().join("V_vg:aux"), FlockArg::LockExclusive, false).is_ok() {
             std::thread::yield_now();
         }

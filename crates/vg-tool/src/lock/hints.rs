@@ -8,15 +8,15 @@ use nix::fcntl::{Flock, FlockArg};
 
 const RUN_DIR: &str = "/run/lvm";
 
-/// While this value exists, LVM2 writes no new list of devices.
+/// The lock on LVM2's hints file. While it is held, LVM2 does not write a new list of devices.
 #[derive(Debug)]
 pub struct Hints {
     _lock: Option<Flock<File>>,
 }
 
 impl Hints {
-    /// Empties the list, and blocks LVM2's updates until the result is dropped. If LVM2 has never run here, there is no
-    /// list.
+    /// Empties LVM2's hints file, and keeps it locked until the result is dropped. Does nothing if LVM2 has never run
+    /// on this host.
     #[must_use]
     pub fn forget() -> Self {
         Self { _lock: Self::clear(Path::new(RUN_DIR)) }
@@ -26,7 +26,7 @@ impl Hints {
         if !dir.exists() {
             return None;
         }
-        // Programs that see this file do not use the list. So the lock below is free soon.
+        // LVM2 commands do not use the hints while the file `nohints` exists. So the lock below is free soon.
         let _ = File::create(dir.join("nohints"));
         let file = File::options().read(true).write(true).create(true).truncate(false).open(dir.join("hints"));
         let lock = file.ok().and_then(|file| Flock::lock(file, FlockArg::LockExclusive).ok());

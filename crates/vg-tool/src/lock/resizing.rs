@@ -26,6 +26,6 @@ pub fn take(conf: &Conf, vg: &Vg, lv: &Lv) -> Result<FileLock> {
 /// # Errors
 /// As [`take`].
 pub fn check_free(conf: &Conf, vg: &Vg, lv: &Lv) -> Result<()> {
-    // There is hardly ever a file, and making one for each volume would slow vgchange down.
+    // The lock file rarely exists. Test for it first, because creating one for each volume would slow vgchange down.
     if conf.locking_dir().join(file_name(vg, lv)).exists() { take(conf, vg, lv).map(drop) } else { Ok(()) }
 }

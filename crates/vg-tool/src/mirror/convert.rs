@@ -23,8 +23,8 @@ use crate::session::Session;
 use crate::stop::{Context, Result, Stop};
 use crate::{forward, halves, partial, ranges, target};
 
-/// Carries out `--mirrors`. Its value `text` is the number of legs beside the first one, or with a sign, how many more.
-/// `devices` get the new legs, or have the legs that go.
+/// Carries out `--mirrors`. `text` is the number of legs in addition to the first, or with a sign, the number to add or
+/// remove. `devices` are the disks for the new legs, or the disks of the legs to remove.
 ///
 /// # Errors
 /// The volume is of another kind, there is no room, or a leg that would stay is stale.
@@ -84,7 +84,7 @@ fn count(vg: &Vg, lv: &Lv) -> usize {
     Mirrored::of(vg, lv).map_or(1, |mirrored| mirrored.legs.len())
 }
 
-/// Takes the volume's lock. A host that shares the volume with others keeps it as it is.
+/// Takes the volume's exclusive lock. If the volume is active here, only checks that the lock is not shared.
 fn lock(session: &Session, opened: &mut Opened, lv: &Lv) -> Result<()> {
     let vg = opened.vg();
     if let Some(cluster) = &mut opened.cluster {
@@ -102,7 +102,7 @@ fn add(session: &Session, opened: Opened, lv: &Lv, count: usize, devices: &[Stri
         halves::check_none(opened, lv)?;
         partial::check_volume(opened.group(), &old, lv)?;
         lock(session, opened, lv)?;
-        // The kernel takes no further leg during a resync.
+        // Check that all legs are in sync, because the kernel does not accept a new leg during a resync.
         if Mirrored::of(&old, lv).is_some() {
             choose(session, opened, lv, Leaving { count: 0, devices: &[], name: None })?;
         }
@@ -116,7 +116,7 @@ fn add(session: &Session, opened: Opened, lv: &Lv, count: usize, devices: &[Stri
         warn_of_one_host(session, &vg, &lv.name, &hosts);
         let is_active = session.has_devices(&old, lv)?;
         if is_active && !session.is_test {
-            // Otherwise the kernel loads them on demand, while the volume is suspended.
+            // Load the modules now. Otherwise the kernel would load them on demand, while the volume is suspended.
             let _ = Command::new("modprobe").args(["-aq", "dm-raid", "raid1", "dm-delay", "loop"]).output();
         }
         Ok((Change::Write(vg), is_active))
@@ -127,17 +127,17 @@ fn add(session: &Session, opened: Opened, lv: &Lv, count: usize, devices: &[Stri
     Ok(())
 }
 
-/// The legs that a volume is to lose.
+/// The legs to remove from a volume.
 #[derive(Clone, Copy)]
 struct Leaving<'a> {
     count: usize,
-    /// They are on these devices. Empty: anywhere.
+    /// The legs must be on these devices. Empty: on any device.
     devices: &'a [String],
-    /// The one leg becomes a volume of this name.
+    /// For `--splitmirrors`: the name of the volume that the removed leg becomes.
     name: Option<&'a str>,
 }
 
-/// Takes the legs out in one change, and frees their extents in a second one, when no device maps them any more.
+/// Removes the legs in one metadata change, and frees their extents in a second change, when no device maps them.
 fn take(session: &Session, opened: Opened, lv: &Lv, leaving: Leaving<'_>) -> Result<()> {
     let group = opened.vg().name.clone();
     let parts = change_opened(session, opened, |opened| {
@@ -148,7 +148,7 @@ fn take(session: &Session, opened: Opened, lv: &Lv, leaving: Leaving<'_>) -> Res
             vg = rename_volume(vg, &parts[0], name)?;
             name.clone_into(&mut parts[0]);
         }
-        // If this command is killed, the kernel may go on writing to the parts. No other host may have them then.
+        // Lock the removed parts against other hosts: if this command is killed, the kernel may keep writing to them.
         if let Some(cluster) = opened.cluster.as_mut().filter(|_| !session.is_test) {
             let mut taken = parts.iter().filter_map(|part| vg.lv(part));
             taken.try_for_each(|part| cluster.lock_lv(&vg, part, LvMode::Exclusive))?;
@@ -172,13 +172,13 @@ fn take(session: &Session, opened: Opened, lv: &Lv, leaving: Leaving<'_>) -> Res
     removed.map_err(|stop| stop.then(format_args!("To free its former legs: vg-tool lvremove {group}/{}", freed[0])))
 }
 
-/// The ids of the legs that go: stale ones first, then the last ones. Only a leg in sync is split off.
+/// The ids of the legs to remove: stale legs first, then the last legs. Only an in-sync leg may be split off.
 fn choose(session: &Session, opened: &Opened, lv: &Lv, leaving: Leaving<'_>) -> Result<Vec<Id>> {
     let vg = opened.vg();
     let name = format!("{}/{}", vg.name, lv.name);
     let mirrored = Mirrored::of(&vg, lv).ok_or_else(|| Stop::failed(format_args!("{name} is not mirrored.")))?;
     let mapper = session.need_mapper()?;
-    // After a crash, legs differ until the kernel has resynced them.
+    // The volume must be active: after a crash, its legs differ until the kernel has resynced them.
     let top = top(mapper, &vg, lv)?.filter(|top| !top.is_parked).ok_or_else(|| {
         Stop::failed(format_args!("{name} must be active to perform this operation."))
             .then(format_args!("Start its domain, or run this first: vg-tool lvchange -aey {name}"))

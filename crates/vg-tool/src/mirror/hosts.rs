@@ -26,7 +26,7 @@ pub fn nodes_by_mac() -> BTreeMap<String, String> {
 #[must_use]
 pub fn host_of(disk: &Found, nodes: &BTreeMap<String, String>) -> String {
     let Ok(folder) = fs::canonicalize(&disk.device.sysfs) else { return String::new() };
-    // A partition has no file `mac`, but its disk has.
+    // A partition has no file `mac` in sysfs, so also look in the folder of its disk.
     let mac = folder.ancestors().take(2).find_map(|folder| fs::read_to_string(folder.join("mac")).ok());
     mac.map(|mac| nodes.get(mac.trim()).map_or(mac.trim(), String::as_str).to_owned()).unwrap_or_default()
 }
@@ -46,7 +46,7 @@ pub fn home_of(opened: &Opened, hosts: &[String], vg: &Vg, lv: &Lv) -> String {
     host.or(opened.cluster.as_ref().map(|cluster| &cluster.node)).cloned().unwrap_or_default()
 }
 
-/// Warns if the loss of one host would take all legs of the volume `name`.
+/// Warns if all legs of the volume `name` are on the disks of one host.
 pub fn warn_of_one_host(session: &Session, vg: &Vg, name: &str, hosts: &[String]) {
     let Some(mirrored) = vg.lv(name).and_then(|lv| Mirrored::of(vg, lv)).filter(|_| vg.is_clustered()) else { return };
     let mut used = mirrored.legs.iter().flat_map(|leg| disks(vg, leg.image)).map(|pv| &hosts[pv]);

@@ -1,4 +1,4 @@
-//! `lvconvert --mirrors 0` in a local group: the way on when a mirror's other disks are dead.
+//! `lvconvert --mirrors 0` in a local group: keeps the last leg of a mirror whose other disks have failed.
 
 use lvm2_edit::{mark_missing, remove_volumes, take_legs};
 use lvm2_format::Lv;
@@ -13,8 +13,8 @@ use crate::session::Session;
 use crate::stop::{Result, Stop};
 use crate::{inactive, partial};
 
-/// Makes an inactive `raid1` of a local group linear, when the disks of all its legs but one are missing. The group can be
-/// changed again only without these disks.
+/// Converts an inactive `raid1` volume of a local group to linear, when only one leg still has its disks. This frees
+/// the missing disks, which must be removed before the group can be changed again.
 pub fn keep_last_leg(session: &Session, opened: Opened, lv: &Lv) -> Result<()> {
     let old = opened.vg();
     let name = format!("{}/{}", old.name, lv.name);

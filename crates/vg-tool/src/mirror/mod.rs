@@ -1,10 +1,10 @@
 //! Mirrored volumes, apart from their devices (see `active/mirror.rs`).
 //!
 //! ```text
-//! convert    more legs, fewer legs, and a leg that is split off
-//! last_leg   a mirror of a local group goes on with one leg
+//! convert    adds, removes and splits off legs
+//! last_leg   converts a degraded mirror of a local group to linear
 //! repair     new extents for a copy whose disk is lost
-//! resync     a scrub, a full resync of one copy, and the limit of the speed
+//! resync     a scrub, a full resync of one copy, and the resync rate limit
 //! record     the cluster's record of which legs are in sync
 //! hosts      which host has each disk
 //! ```
@@ -24,7 +24,7 @@ use crate::stop::{Result, Stop};
 pub use hosts::{home_of, host_of, hosts, nodes_by_mac, warn_of_one_host};
 pub use repair::repair;
 
-/// The volume `name` of a clustered group. Only there does a record say which legs are in sync.
+/// Finds the volume `name`. Fails unless the group is clustered, because only then are the in-sync legs recorded.
 fn clustered<'a>(vg: &'a Vg, name: &str) -> Result<&'a Lv> {
     let absent = || Stop::failed(format_args!("Failed to find logical volume \"{}/{name}\"", vg.name));
     let lv = vg.lv(name).ok_or_else(absent)?;

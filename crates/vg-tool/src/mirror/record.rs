@@ -11,10 +11,9 @@ use nines_proto::records::mirrors::{Leg, Mirror, Stored, Unusable};
 use crate::stop::{Result, Stop};
 
 pub struct Record<'a> {
-    /// The volume's name, for messages.
     name: String,
     mirrored: &'a Mirrored<'a>,
-    /// `None`: the group is not clustered.
+    /// The cluster connection, and the record as it was read. `None`: the group is not clustered.
     cluster: Option<(Client, Stored)>,
     mirror: Mirror,
 }
@@ -46,7 +45,7 @@ impl<'a> Record<'a> {
         Ok(Self { name, mirrored, cluster, mirror })
     }
 
-    /// Whether the group is clustered, and the cluster has no record, or one with other legs.
+    /// Whether the record of a clustered volume is missing, or lists other legs than the metadata.
     pub fn is_outdated(&self) -> bool {
         let volumes = |mirror: &Mirror| mirror.legs.iter().map(|leg| leg.copy.id.clone()).collect::<Vec<_>>();
         self.cluster.as_ref().is_some_and(|(_, stored)| volumes(&stored.mirror) != volumes(&self.mirror))
@@ -64,7 +63,7 @@ impl<'a> Record<'a> {
     /// reason to use them although none is known to be in sync.
     ///
     /// # Errors
-    /// Acknowledged writes could be lost.
+    /// No usable leg is known to be in sync, so acknowledged writes could be lost.
     pub fn choose(&mut self, usable: &[bool], stale: Option<&str>) -> Result<Vec<usize>> {
         let name = &self.name;
         let mut order: Vec<_> = (0..usable.len()).filter(|leg| usable[*leg]).collect();
@@ -147,7 +146,7 @@ impl<'a> Record<'a> {
     }
 }
 
-/// Makes the records fit the group `new`, which is about to be written.
+/// Updates the records of in-sync legs before the metadata `new` is written.
 ///
 /// # Errors
 /// The change would hide that a leg is stale, or the cluster has no majority.
@@ -222,7 +221,7 @@ pub fn rebuild(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, images: &[String]) -> 
     record.put()
 }
 
-/// Records the legs of a volume that is linear or has other legs until now. A new leg is stale.
+/// Adds new legs to the record as stale. If the volume was linear, its first leg is recorded as in sync.
 fn grow(old: &Vg, new: &Vg, lv: &Lv, mirrored: &Mirrored<'_>) -> Result<()> {
     let mut record = Record::read(new, lv, mirrored)?;
     let is_new = |leg: &Leg| old.lvs.iter().all(|known| old.id_of(known) != leg.copy.id);
@@ -242,7 +241,7 @@ fn grow(old: &Vg, new: &Vg, lv: &Lv, mirrored: &Mirrored<'_>) -> Result<()> {
     record.put()
 }
 
-/// Takes the legs out of the record that are plain volumes in `new`. So no leg counts as in sync that may miss a write.
+/// Removes from the record the legs that `new` has split off. They miss later writes, so must not count as in sync.
 fn shrink(old: &Vg, new: &Vg, lv: &Lv, mirrored: &Mirrored<'_>) -> Result<()> {
     let mut record = Record::read(old, lv, mirrored)?;
     let is_plain = |id: &String| new.lvs.iter().any(|part| new.id_of(part) == *id && new.whole(part).is_none());
@@ -258,7 +257,7 @@ pub fn forget(old: &Vg, new: &Vg) {
     mirrored.filter(is_gone).for_each(|lv| delete(old, lv));
 }
 
-/// Deletes the record of a volume that has no legs. If that fails, vg-keeper finds the record and has the volume refreshed.
+/// Deletes the record of a volume that is no longer mirrored. If that fails, vg-keeper retries with a refresh.
 pub fn delete(vg: &Vg, lv: &Lv) {
     if let Ok(mut client) = Client::connect(None)
         && let Ok(mut stored) = Stored::get(&mut client, &vg.id_of(lv))

@@ -16,7 +16,7 @@ use crate::{forward, halves, ranges, values};
 /// Moves the parts on missing disks to `devices`, or to any disk of the group.
 ///
 /// # Errors
-/// The volume is no mirror and no half of one, no in-sync copy is left, or there is no room.
+/// The volume is neither mirrored nor a half of a guest's mirror, no in-sync copy is left, or there is no free space.
 pub fn repair(session: &Session, group: &str, volume: &str, devices: &[String]) -> Result<()> {
     let mut opened = Opened::lock_and_read(session, group, Purpose::Repair)?;
     let (old, name) = (opened.vg(), format!("{group}/{volume}"));
@@ -43,7 +43,7 @@ pub fn repair(session: &Session, group: &str, volume: &str, devices: &[String]) 
     Ok(())
 }
 
-/// The group in which the lost parts have new extents. `None`: no part is lost.
+/// Returns the metadata in which the mirror's parts on missing disks have new extents. `None`: no part is missing.
 fn legs(
     session: &Session,
     opened: &mut Opened,

@@ -20,7 +20,7 @@ pub const OPTIONS: &[Opt] = &[
     opt("maxrecoveryrate", None, Some("SIZE"), "limit resyncs of a raid1 volume to so many KiB a second; 0: no limit"),
 ];
 
-/// Carries out the one of [`OPTIONS`] that the command has.
+/// Carries out `--syncaction`, `--maxrecoveryrate` or `--rebuild`, whichever the command line has.
 ///
 /// # Errors
 /// The volume is of another kind, or its state does not allow that.
@@ -72,7 +72,7 @@ fn limit(session: &Session, group: &str, volume: &str, text: &str) -> Result<()>
     Ok(())
 }
 
-/// Only changes the record. The vg-keeper of the volume's host does the rest, now or at the next activation.
+/// Records that a copy needs a full resync. vg-keeper on the volume's host starts it, now or at the next activation.
 fn rebuild(session: &Session, group: &str, volume: &str) -> Result<()> {
     session.refuse_test()?;
     let mut opened = Opened::lock_and_read(session, group, Purpose::Change)?;

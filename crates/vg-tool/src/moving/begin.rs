@@ -1,4 +1,4 @@
-//! Records moves in a group's metadata, and calls them off.
+//! Records pvmove operations in a group's metadata, and aborts them.
 
 use lvm2_edit::{Leaving, Move, Places, Run, advance_move, begin_move, call_off_move, extents_on};
 use lvm2_format::mirrored::Mirrored;
@@ -14,11 +14,11 @@ use crate::session::Session;
 use crate::stop::{Result, Stop};
 use crate::{apart, partial, ranges};
 
-/// What is to move.
+/// The arguments of a pvmove: which extents move, and to which devices.
 #[derive(Debug, Clone, Copy)]
 pub struct Request<'a> {
     pub group: &'a str,
-    /// `DEVICE[:EXTENTS]...`
+    /// The source, as `DEVICE[:EXTENTS]...`.
     pub from: &'a str,
     /// Only this volume and its parts move. `None`: all volumes.
     pub volume: Option<&'a str>,
@@ -27,7 +27,7 @@ pub struct Request<'a> {
 }
 
 impl Request<'_> {
-    /// The volumes that have extents in `from`, and are meant.
+    /// The volumes that have extents in `from`, limited to the named volume and its parts if the request names one.
     pub fn volumes<'v>(&self, vg: &'v Vg, from: &[Run]) -> Vec<&'v Lv> {
         let is_meant = |lv: &&Lv| {
             self.volume.is_none_or(|name| lv.name == name || vg.whole(lv).is_some_and(|whole| whole.name == name))
@@ -36,7 +36,8 @@ impl Request<'_> {
     }
 }
 
-/// Records the moves that are not recorded yet. Returns the group, and the reserves of all moves of the request.
+/// Records the request's moves in the metadata, unless they are there already. Returns the group, and the id of each
+/// move's reserve: the hidden volume that holds the destination extents.
 ///
 /// # Errors
 /// There is nothing to move, or no room for all of it. Then nothing moves.
@@ -54,7 +55,7 @@ pub fn begin(session: &Session, request: Request<'_>) -> Result<(Vg, Vec<Id>)> {
             super::check_none(&old)?;
         }
         let (within, mut hosts) = (ranges::named(opened, request.to)?, hosts(opened));
-        // The host of a missing disk is not known, and the empty name would be this host's.
+        // The host of a missing disk is unknown. Use the PV id instead, because an empty name means this host.
         opened.group().missing().into_iter().for_each(|pv| hosts[pv] = old.pvs[pv].id.to_string());
         let (new, mut vg) = (new_volume(session, "", 0)?, Vg::clone(&old));
         for lv in &volumes {
@@ -79,14 +80,14 @@ pub fn begin(session: &Session, request: Request<'_>) -> Result<(Vg, Vec<Id>)> {
     })
 }
 
-/// Whether recorded moves take all extents of the volume out of `from`.
+/// Whether the recorded moves already cover all extents that the volume has in `from`.
 fn is_leaving(vg: &Vg, lv: &Lv, from: &[Run]) -> bool {
     let own: Vec<_> = Move::all(vg).filter(|going| going.volume.is_some_and(|it| it.id == lv.id)).collect();
     let moves = |extent: u32| own.iter().any(|going| going.left.contains(&extent));
     extents_on(vg, lv, from).into_iter().flatten().all(moves)
 }
 
-/// The volumes that belong on one host with `lv`, itself among them, and those with other copies of its data.
+/// Returns the volumes that must stay on one host with `lv` (including `lv`), and the other copies of its data.
 fn relatives<'v>(opened: &mut Opened, vg: &'v Vg, lv: &'v Lv) -> Result<(Vec<&'v Lv>, Vec<&'v Lv>)> {
     if let Some(mirrored) = vg.whole(lv).and_then(|whole| Mirrored::of(vg, whole))
         && let Some(own) = mirrored.legs.iter().find(|leg| leg.parts().any(|part| part.id == lv.id))
@@ -98,7 +99,7 @@ fn relatives<'v>(opened: &mut Opened, vg: &'v Vg, lv: &'v Lv) -> Result<(Vec<&'v
     Ok((vec![lv], vg.lvs.iter().filter(|other| halves.contains(&vg.id_of(other))).collect()))
 }
 
-/// Calls off the moves of a group that take data from the device `from`, or all. Returns the group, and their reserves.
+/// Aborts the group's moves from the device `from`, or all of them. Returns the group, and the moves' reserve volumes.
 ///
 /// # Errors
 /// The group cannot be changed.

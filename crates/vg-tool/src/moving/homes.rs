@@ -1,5 +1,5 @@
-//! The cluster's records say which host has each copy. Maintenances and failovers rely on that, so a volume that moves
-//! loses its host there. vg-keeper records the new one when the whole volume is on one host, and active.
+//! The cluster's records say which host has each copy. Maintenance and failover rely on that, so a move clears the
+//! volume's host in the records. vg-keeper records the new host when the whole volume is on one host, and active.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use nines_proto::records::copies::Entry;
 use nines_proto::records::keys;
 use nines_proto::records::mirrors::Stored;
 
-/// Removes the host of the volume `id` from all records, and gives it the AoE addresses `added` as well.
+/// Clears the host of the volume `id` in all records, and adds the AoE addresses `added` to its exports.
 ///
 /// # Errors
 /// The cluster has no majority.

@@ -1,11 +1,12 @@
 //! Moves the data of volumes to other disks while they are in use: pvmove, and lvconvert --replace.
 //!
-//! A move is recorded in the group's metadata first (`lvm2_edit::Move`). The host that has the volume active then copies
-//! it piece by piece, and each piece ends with a change of the metadata. Until then the former extents have all writes.
-//! So a move needs no recovery: after a kill, a crash or a migration, any command does the same piece again.
+//! A move is recorded in the group's metadata first (`lvm2_edit::Move`). The host that has the volume active then
+//! copies it piece by piece, and each piece ends with a change of the metadata. Until that change, all writes go to the
+//! old extents. So a move needs no recovery: after a kill, a crash or a migration, the next command copies the same
+//! piece again.
 //!
 //! ```text
-//! begin    chooses the destinations, and records the moves or calls them off
+//! begin    chooses the destinations, and records or aborts the moves
 //! piece    moves the next piece of one volume
 //! spans    copies between two disks
 //! homes    the cluster's records of where each copy is
@@ -35,23 +36,23 @@ use piece::{Mover, Step};
 
 /// The time between two lines of progress, as for LVM2.
 pub const INTERVAL: Duration = Duration::from_secs(15);
-/// The longest time between two looks at a move that another process carries out.
+/// The longest poll interval while another process carries out a move.
 const LOOK: Duration = Duration::from_secs(2);
 
-/// The right to write to the extents of a reserve, and to free them.
+/// The locks on a move's reserve volume. Only their holder may write to the destination extents, or free them.
 struct Turn {
     cluster: Option<Cluster>,
     _file: FileLock,
 }
 
 impl Turn {
-    /// `None`: another process has it.
+    /// Takes the locks without waiting. `None`: another process holds them.
     fn take(session: &Session, vg: &Vg, reserve: &Lv) -> Result<Option<Self>> {
         let resource = lv_resource(vg, reserve);
         let file = FileLock::take(&session.conf.locking_dir(), &format!("M_{resource}"), Kind::Exclusive, false);
         let Ok(file) = file else { return Ok(None) };
         let mut cluster = vg.is_clustered().then(Cluster::join).transpose()?;
-        // With the lock of an active volume, the reserve is safe from earlier versions too.
+        // Use the same lock as an activation, so that older vg-tool versions also leave the reserve volume alone.
         let is_free = cluster.as_mut().map_or(Ok(true), |cluster| cluster.try_lock(&resource, Mode::Ex, "pvmove"))?;
         Ok(is_free.then_some(Self { cluster, _file: file }))
     }
@@ -60,7 +61,7 @@ impl Turn {
 /// Begins a move, and waits for its end unless the command has `--background`.
 ///
 /// # Errors
-/// The move cannot begin, has failed, or was called off.
+/// The move cannot begin, has failed, or was aborted.
 pub fn run(session: &Session, request: Request<'_>, interval: Duration) -> Result<()> {
     let (vg, reserves) = begin::begin(session, request)?;
     if session.is_test || session.options.has("background") {
@@ -79,11 +80,11 @@ pub fn run(session: &Session, request: Request<'_>, interval: Duration) -> Resul
     Ok(())
 }
 
-/// Carries out the `wanted` moves of a group, as far as this host can. Calls `tell` with the group after each piece.
-/// Returns whether one of them is left to another process.
+/// Carries out those of the `wanted` moves that this host can. Calls `tell` with the new metadata after each piece.
+/// Returns whether a move remains that another process has to carry out.
 ///
 /// # Errors
-/// A move has failed, and can go on later. The other moves were tried nevertheless.
+/// A move has failed, and can be resumed later. The other moves were still tried.
 pub fn work(session: &Session, vg: &Vg, wanted: &dyn Fn(&Move<'_>) -> bool, tell: &mut dyn FnMut(&Vg)) -> Result<bool> {
     let (mut is_left, mut failure) = (false, None::<Stop>);
     for going in Move::all(vg).filter(wanted) {
@@ -106,8 +107,8 @@ pub fn work(session: &Session, vg: &Vg, wanted: &dyn Fn(&Move<'_>) -> bool, tell
     failure.map_or(Ok(is_left), Err)
 }
 
-/// Waits for the end of the moves with these reserves, and carries out those that this host can. Prints their progress
-/// as that of `what`, after each `interval`.
+/// Waits until the moves with these reserve volumes have ended, and carries out those that this host can. Prints the
+/// progress under the name `what` after each `interval`.
 ///
 /// # Errors
 /// As [`work`].
@@ -142,7 +143,7 @@ pub fn follow(session: &Session, vg: &Vg, reserves: &[Id], what: &str, interval:
     Ok(())
 }
 
-/// Waits at most [`LOOK`]. Only in a cluster is there news of a change.
+/// Waits until the group changes, at most for [`LOOK`]. For a local group, which has no notifications, just sleeps.
 fn wait_for_change(vg: &Vg) {
     let (key, until) = (keys::group(vg.id.compact()), Instant::now() + LOOK);
     let watch = |mut client: Client| client.get(&key, true).and_then(|(at, _)| client.watch(&key, at, Some(LOOK)));

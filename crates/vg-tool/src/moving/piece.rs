@@ -1,8 +1,8 @@
 //! Moves the next piece of a volume.
 //!
-//! A piece of an inactive volume is copied under the group's lock, which keeps every host from activating it. A piece of
-//! an active volume is copied without that lock, and then again where it was written meanwhile. Its device is suspended
-//! only for the last of these writes and for the change of the metadata.
+//! A piece of an inactive volume is copied under the group's lock, which keeps every host from activating it. A piece
+//! of an active volume is copied without that lock, and then the areas written meanwhile are copied again. The device
+//! is suspended only for the last such round and for the metadata change.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -23,15 +23,15 @@ use crate::{backup, partial};
 
 /// The longest piece of an active volume, in sectors: 1 GiB.
 const LONGEST: u64 = 1 << 21;
-/// How long data is copied under the group's lock, for which a failover may be waiting.
+/// The time limit for copying while the group is locked. A failover may be waiting for that lock.
 const LOCKED: Duration = Duration::from_secs(1);
-/// How long data is copied while the guest's requests wait.
+/// The time limit for copying while the volume is suspended, and the guest's requests wait.
 const SUSPENDED: Duration = Duration::from_millis(150);
 /// How often the written parts of a piece are copied again before the group is locked.
 const ROUNDS: usize = 4;
 
 pub enum Step {
-    /// The group is this now. The move may have come no further, if the volume was started or stopped meanwhile.
+    /// The move continues with this metadata. It may not have advanced, if the volume was started or stopped.
     Moved(Rc<Vg>),
     Ended,
     /// Another host has the volume active.
@@ -43,17 +43,16 @@ pub struct Mover<'a> {
     session: &'a Session,
     group: &'a str,
     reserve: Id,
-    /// The connection with the lock of the reserve.
+    /// The cluster connection that holds the lock of the move's reserve volume.
     lock: Option<&'a Cluster>,
     /// The length of the next piece, in extents. It is short if the guest writes faster than its writes are copied.
     length: u32,
 }
 
-/// What must not change while a piece of an active volume is copied.
+/// The state that must stay the same while a piece of an active volume is copied. Otherwise the copy is repeated.
 #[derive(PartialEq, Eq)]
 struct Setting {
     volume: Id,
-    /// The first extent of the piece.
     start: u32,
     /// The uuid of the device with the volume's extents, if it has one.
     device: Option<String>,
@@ -66,6 +65,8 @@ impl<'a> Mover<'a> {
         Self { session, group: &vg.name, reserve, lock, length: u32::MAX }
     }
 
+    /// Copies the next piece of the volume, and commits its new place in the metadata.
+    ///
     /// # Errors
     /// A disk is missing or fails, or the group cannot be changed. The piece has moved completely or not at all.
     pub fn piece(&mut self) -> Result<Step> {
@@ -95,7 +96,7 @@ impl<'a> Mover<'a> {
         self.switch(&setting, spans, writes)
     }
 
-    /// Gives the active volume the extents that were copied, or a first part of them.
+    /// Switches the active volume to the copied extents, or to the first of them if time runs out.
     fn switch(&mut self, before: &Setting, mut spans: Spans<'_>, mut writes: Writes<'_>) -> Result<Step> {
         let mut opened = self.open()?;
         let vg = opened.vg();
@@ -108,7 +109,7 @@ impl<'a> Mover<'a> {
         }
         spans.copy(&writes.since()?, LOCKED)?;
         self.prepare(&mut opened, &going)?;
-        // Block signals: after an exit, the guest would wait for the next command.
+        // Block signals: if this command exited now, the volume would stay suspended until the next command.
         let _undisturbed = Undisturbed::begin().at(&lv.name)?;
         self.hold_and_write(opened, &going, lv, spans, writes)
     }
@@ -125,13 +126,13 @@ impl<'a> Mover<'a> {
         if let Err(stop) = held.and_then(|()| spans.copy(&writes.since()?, SUSPENDED)) {
             return opened.finish_devices(self.session).and(Err(stop));
         }
-        // After the last piece, no later command would delete the counters of this one.
+        // Delete the write counters before the commit: after the last piece, no later command would delete them.
         drop(writes);
         self.length = spans.extents().saturating_mul(2);
         self.write(opened, going, spans.extents())
     }
 
-    /// Locks the group. A local group with a missing disk is opened too, so that a move to that disk can be called off.
+    /// Locks the group. Accepts a local group with a missing disk too, so that a move to that disk can be aborted.
     fn open(&self) -> Result<Opened> {
         Opened::lock_and_read(self.session, self.group, Purpose::Repair)
     }
@@ -140,7 +141,7 @@ impl<'a> Mover<'a> {
         Move::all(vg).find(|going| going.reserve.id == self.reserve)
     }
 
-    /// `None`: another host may write to the volume.
+    /// Reads the state that must not change during the copy. `None`: another host may write to the volume.
     fn setting(&self, opened: &mut Opened, going: &Move<'_>, lv: &Lv) -> Result<Option<Setting>> {
         let (vg, mut generation) = (opened.vg(), None);
         if let Some(cluster) = &mut opened.cluster {
@@ -170,7 +171,7 @@ impl<'a> Mover<'a> {
         self.write(opened, going, count)
     }
 
-    /// The slow steps before a change of the metadata.
+    /// Does the slow checks and record updates before the metadata changes, while the volume is not suspended yet.
     fn prepare(&self, opened: &mut Opened, going: &Move<'_>) -> Result<()> {
         let vg = opened.vg();
         partial::check_change(&opened.world, opened.group(), &opened.with_missing(Vg::clone(&vg)))?;
@@ -181,8 +182,8 @@ impl<'a> Mover<'a> {
         homes::spread(&mut cluster.client, &vg.id_of(lv), &exports).at(format_args!("{}/{}", self.group, lv.name))
     }
 
-    /// Writes the group with `count` more extents moved, and resumes the volume. It is not archived: the former extents
-    /// are stale from now on, and a long move would push all other files out of the archive.
+    /// Writes the metadata with `count` more extents moved, and resumes the volume. The old metadata is not archived:
+    /// its extents are stale from now on, and a long move would push all other files out of the archive.
     fn write(&self, mut opened: Opened, going: &Move<'_>, count: u32) -> Result<Step> {
         let session = self.session;
         let old = opened.vg();
@@ -191,7 +192,7 @@ impl<'a> Mover<'a> {
             Ok(precommitted) => precommitted,
             Err(stop) => return opened.finish_devices(session).and(Err(stop)),
         };
-        // No cluster keeps a local group from using the source alone, so that disk must be the first to know.
+        // Commit to the source disk first: a local group has no cluster record that would reject its old metadata.
         going.next(&old, count)[0].iter().for_each(|run| precommitted.writer.begin_with(old.pvs[run.pv].id));
         let outcome = precommitted.commit(session, opened.cluster.as_ref()).map(|written| {
             opened.replace(vg);
@@ -200,7 +201,7 @@ impl<'a> Mover<'a> {
         match outcome {
             Ok((_, Ok(()))) => opened.finish_devices(session)?,
             Ok((true, Err(stop))) => return opened.finish_devices(session).and(Err(stop)),
-            // It is open which metadata will count. The next reading of the group decides that.
+            // It is unknown whether the old or the new metadata is valid now. Open the group again to decide that.
             Ok((false, Err(stop))) | Err(stop) => {
                 drop(opened);
                 return Err(self.open().err().into_iter().fold(stop, |stop: Stop, also| stop.then(also.message)));

@@ -23,7 +23,7 @@ const THREADS: usize = 2;
 /// The longest request, in sectors.
 const BLOCK: u64 = 2048;
 
-/// A physical volume, and a sector on it.
+/// The id of a physical volume, and a sector number on it.
 type Place = (Id, u64);
 
 /// A piece of a volume: where each of its extents is, and where it goes.
@@ -38,7 +38,7 @@ pub struct Spans<'a> {
 }
 
 impl<'a> Spans<'a> {
-    /// Opens the disks of the next extents of a move, at most `count`. Nothing is written after `lock` is lost.
+    /// Opens the disks for at most `count` next extents of a move. Nothing is written after `lock` is lost.
     ///
     /// # Errors
     /// A disk cannot be opened, or may still get the writes of a host that has failed.
@@ -59,7 +59,7 @@ impl<'a> Spans<'a> {
         Ok(Self { group: vg.name.clone(), extent_size: vg.extent_size, start, extents, disks, lock })
     }
 
-    /// Whether the move still has these extents, on the same disks.
+    /// Whether this piece still has the next extents of the move `going`, and none of its disks was replaced.
     pub fn are_those_of(&self, opened: &Opened, going: &Move<'_>) -> bool {
         let is_there = |identity: &Identity| opened.world.pvs.iter().any(|found| found.identity == *identity);
         self.extents == places(&opened.vg(), going, self.extents())
@@ -75,8 +75,8 @@ impl<'a> Spans<'a> {
         self.start..self.start + u64::from(self.extents()) * self.extent_size
     }
 
-    /// Copies these sectors of the volume durably, in their order. When the `time` is over, the piece is cut off before
-    /// the next extent that needs copying. It always keeps its first extent.
+    /// Copies these sector ranges of the volume in order, and flushes the destination. After `time`, the piece is
+    /// shortened to end before the next extent that needs copying. The piece always keeps its first extent.
     ///
     /// # Errors
     /// A disk fails, or the lock is lost.
@@ -115,7 +115,6 @@ impl<'a> Spans<'a> {
     }
 }
 
-/// The length of a request of at most [`BLOCK`] sectors.
 fn bytes(sectors: u64) -> usize {
     usize::try_from(sectors * 512).unwrap_or(usize::MAX)
 }
@@ -137,7 +136,7 @@ struct Block {
 }
 
 struct Queue {
-    /// The next block is the last.
+    /// The blocks still to copy, in reverse order: the next block is at the end.
     blocks: Vec<Block>,
     /// The extent of the block that was taken last.
     extent: usize,
@@ -162,7 +161,7 @@ impl Queue {
         Self { blocks, extent: 0 }
     }
 
-    /// An extent is never left half copied.
+    /// Takes the next block. If `is_late`, only finishes the current extent, so that no extent is left half copied.
     fn take(&mut self, is_late: bool) -> Option<Block> {
         let block = self.blocks.pop_if(|block| !is_late || block.extent == self.extent)?;
         self.extent = block.extent;

@@ -12,7 +12,7 @@ use crate::stop::Result;
 use crate::{backup, claims, partial};
 
 impl Opened {
-    /// Makes sure that the metadata of a clustered group is the newest and stays so, and gives it to returned disks.
+    /// Refuses stale metadata, finishes an interrupted commit, and writes the metadata to disks that have returned.
     pub(super) fn catch_up(&mut self, session: &Session, newest: Newest) -> Result<()> {
         let (vg, standing) = (self.vg(), newest.standing(&self.vg()));
         if standing == Standing::TooOld {
@@ -27,7 +27,7 @@ impl Opened {
             if standing == Standing::InDoubt || self.vg().seqno != vg.seqno {
                 return Err(stop);
             }
-            // A disk that cannot be written must not keep domains from starting.
+            // Only warn, so that a disk that cannot be written does not prevent domains from starting.
             session.say.warning(stop.message);
         }
         let absent = vg.pvs.iter().zip(&self.group().devices).filter(|(_, device)| device.is_none());
@@ -39,8 +39,8 @@ impl Opened {
         newest.commit(&vg, behind, space(&self.world, &vg, &present))
     }
 
-    /// Writes the same group with a higher sequence number. Disks that are back lose their mark as missing, because the
-    /// cluster's records say which copies on them are stale.
+    /// Writes the same metadata with a higher sequence number. Clears the MISSING flag of disks that have returned,
+    /// because the cluster's records already say which copies on them are stale.
     fn write_again(&mut self, session: &Session) -> Result<()> {
         session.check_may_change()?;
         check(session, self.group(), Purpose::Change)?;
@@ -56,13 +56,13 @@ impl Opened {
     }
 }
 
-/// The physical volumes whose own disks this host finds.
+/// The physical volumes whose disks are present on this host, and were not replaced.
 fn in_reach(group: &Group) -> impl Iterator<Item = &Pv> {
     let pvs = group.vg.pvs.iter().zip(&group.devices);
     pvs.filter(|(pv, device)| device.is_some() && !group.replaced.contains(&pv.id)).map(|(pv, _)| pv)
 }
 
-/// Whether a change of a clustered group was interrupted, or a disk has come back that has missed one.
+/// Whether the metadata must be written again: a change was interrupted, or a disk that missed a change is back.
 pub fn needs_writing(group: &Group, newest: &Newest) -> bool {
     let is_back = |pv: &Pv| pv.flags.has("MISSING") || pv.status.has("MISSING") || newest.is_behind(&pv.id.to_string());
     match newest.standing(&group.vg) {

@@ -25,16 +25,16 @@ use catching_up::needs_writing;
 pub enum Purpose {
     /// The command writes new metadata. Only a clustered group may lack disks.
     Change,
-    /// As `Change`, and any group may lack disks. The new metadata of a local group must mark them, or not name them.
+    /// As `Change`, but a local group may lack disks too. Its new metadata must mark them as missing, or drop them.
     Repair,
-    /// As `Change`, although the cluster knows of newer metadata than the disks in reach have.
+    /// As `Change`, even if the cluster has recorded newer metadata than the reachable disks have.
     AcceptStale,
     /// As `Change`, and it takes the cluster's lock also for a group that is not clustered yet. Other hosts see a
     /// clustered group as soon as the first disk has the new metadata, and must wait for the other disks.
     MakeClustered,
     /// The command activates and deactivates volumes. The metadata does not change.
     Activate,
-    /// The command only deactivates volumes, for which old metadata is good enough.
+    /// The command only deactivates volumes. Stale metadata is good enough for that.
     Deactivate,
 }
 
@@ -55,7 +55,7 @@ pub struct Opened {
     is_archived: bool,
     /// See [`Session::is_test`].
     is_test: bool,
-    /// Volumes whose locks in the cluster this host has for a change, although they may be inactive.
+    /// The volumes that this command has locked for a change. At its end, it unlocks those that are inactive.
     deactivated: Vec<Lv>,
     // Field order matters on drop: udev must finish all names in /dev before another command gets this host's lock.
     _names: WaitForUdev,
@@ -97,7 +97,7 @@ impl Opened {
             let group = &world.groups[at];
             let needs_cluster = group.vg.is_clustered() || purpose == Purpose::MakeClustered;
             if needs_cluster && cluster.is_none() {
-                // The cluster's lock can take long. Let this host's other commands use the file lock meanwhile.
+                // Waiting for the cluster lock can take long, so release the file lock for other local commands.
                 drop(file);
                 let mut joined = Cluster::join().map_err(|stop| {
                     Stop::failed(format_args!("Cannot access clustered VG {name}: {}", stop.message))
@@ -150,8 +150,8 @@ impl Opened {
         self.precommit(session, vg)?.commit(session, self.cluster.as_ref())
     }
 
-    /// The steps of [`Opened::write`] that no reader sees. Replaced disks are left out, unless [`Opened::adopt`] has named
-    /// them.
+    /// Writes `vg` as precommitted, which readers do not see yet. Replaced disks are skipped, unless they were passed
+    /// to [`Opened::adopt`].
     ///
     /// # Errors
     /// As [`Opened::write`].
@@ -203,7 +203,7 @@ impl Opened {
         Ok(())
     }
 
-    /// Remembers the metadata that was just written, and returns the metadata before it.
+    /// Replaces the cached metadata with `vg`, which was just written. Returns the previous metadata.
     pub fn replace(&mut self, vg: Vg) -> Rc<Vg> {
         let devices = self.world.devices_of(&vg);
         let group = &mut self.world.groups[self.at];
@@ -211,8 +211,8 @@ impl Opened {
         std::mem::replace(&mut group.vg, Rc::new(vg))
     }
 
-    /// Prepares `vg` for being written without the disks that this host does not find, or that were replaced. A
-    /// clustered group needs no marks: see [`crate::newest`].
+    /// Marks the missing and the replaced disks as MISSING in `vg`, so that it can be written without them. A clustered
+    /// group needs no such flags: see [`crate::newest`].
     #[must_use]
     pub fn with_missing(&self, vg: Vg) -> Vg {
         if vg.is_clustered() {
@@ -277,8 +277,8 @@ impl Opened {
         results.into_iter().collect()
     }
 
-    /// Takes the cluster's lock of a volume's family for this host alone. If the family has no device when the command
-    /// ends, the lock is given back.
+    /// Takes the exclusive cluster lock of a volume's family. If the family has no device when the command ends, the
+    /// lock is released.
     ///
     /// # Errors
     /// The family is active on another host.
@@ -323,7 +323,7 @@ impl Opened {
         Activation { cluster: None, ..self.activation(session)? }.off(lv)
     }
 
-    /// Makes the device of a volume again, with the names that it has now.
+    /// Recreates the device of a volume after [`Opened::deactivate_briefly`], under its current name.
     ///
     /// # Errors
     /// The kernel refuses.
@@ -358,7 +358,6 @@ impl Opened {
     }
 }
 
-/// Checks that this host may use the group for this purpose now.
 fn check(session: &Session, group: &Group, purpose: Purpose) -> Result<()> {
     let vg = &group.vg;
     let cannot = format!("Cannot process volume group {}", vg.name);
@@ -381,7 +380,7 @@ fn check(session: &Session, group: &Group, purpose: Purpose) -> Result<()> {
     check_known(vg, "change").map_err(|stop| stop.then(cannot))
 }
 
-/// Checks that the metadata can be written without a loss. `verb` says what the command wants to do with the group.
+/// Checks that rewriting the metadata would lose nothing. `verb` names the refused action in the error message.
 ///
 /// # Errors
 /// The metadata has something that this version does not know.

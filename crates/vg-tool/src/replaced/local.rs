@@ -1,6 +1,6 @@
-//! Resyncs replaced disks in a group that is not clustered, and so has no record of its legs. If a mirrored volume
-//! looks new, the kernel copies its first leg over the others. So this puts a leg with data first, and makes the volume
-//! look new.
+//! Resyncs replaced disks in a local group, which has no record of its in-sync legs. The kernel copies the first leg
+//! over the others if a mirror has no RAID metadata or log yet. So this module makes a leg with data the first leg, and
+//! erases the RAID metadata and the log.
 
 use lvm2_edit::disks;
 use lvm2_format::mirrored::{Leg, Mirrored};
@@ -13,7 +13,7 @@ use crate::inactive;
 use crate::session::Session;
 use crate::stop::Result;
 
-/// `blank` has the indexes of the replaced disks in [`Vg::pvs`].
+/// Makes the mirrors on replaced disks resync at their next activation. `blank` has the disks' indexes in [`Vg::pvs`].
 ///
 /// # Errors
 /// A mirrored volume on a replaced disk is active, or a disk cannot be written.
@@ -21,7 +21,7 @@ pub fn resync(session: &Session, world: &World, vg: &mut Vg, blank: &[usize]) ->
     let old = vg.clone();
     let is_lost = |leg: &Leg<'_>| leg.parts().flat_map(|part| disks(&old, part)).any(|pv| blank.contains(&pv));
     for (lv, mirrored) in old.lvs.iter().filter_map(|lv| Some((lv, Mirrored::of(&old, lv)?))) {
-        // Among `raid1` legs, the newest superblock wins, even on a replaced disk: it may have lost only its label.
+        // Use the `raid1` leg with the newest superblock, even on a replaced disk: it may have lost only its label.
         let mut legs = Vec::new();
         for leg in &mirrored.legs {
             let start = leg.meta.map(|meta| read_start_on_disk(world, &old, meta, Meta::SUPERBLOCK)).transpose()?;

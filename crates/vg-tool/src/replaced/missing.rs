@@ -13,11 +13,11 @@ use crate::session::Session;
 use crate::stop::{Context, Result, Stop};
 use crate::{dev, ranges, size};
 
-/// Labels the device at `path` as the missing disk, which is the one with `id` if there are several. Returns the group
-/// that is to be written to it.
+/// Labels the device at `path` with the id of the missing disk. `id` chooses among several missing disks. Returns the
+/// metadata that the caller must write.
 ///
 /// # Errors
-/// No disk is missing, the device is too small or in use, or a person does not give up the volumes without another copy.
+/// No disk is missing, the device is too small or in use, or the user refuses to lose volumes that have no other copy.
 pub fn replace_missing(
     session: &Session,
     opened: &mut Opened,
@@ -72,7 +72,7 @@ pub fn replace_missing(
     Ok(mark_missing(Vg::clone(&vg), pv.id, false))
 }
 
-/// The index of the missing disk that is meant.
+/// The index of the missing disk to replace: the disk with `id`, or else the only missing disk.
 fn choose(opened: &Opened, id: Option<&String>) -> Result<usize> {
     let (vg, named) = (opened.vg(), id.map(|id| ranges::disk(opened, id)).transpose()?);
     let is_meant = |index: &usize| opened.group().devices[*index].is_none() && named.is_none_or(|it| it == *index);

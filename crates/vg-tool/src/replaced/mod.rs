@@ -1,7 +1,7 @@
 //! Handles replaced disks. A disk that was given the id of another disk has none of that disk's data. It counts as
-//! missing until a person has the group's metadata written to it. Before that write, the copies on it are marked as stale, and it
-//! gets a stamp (see `lvm2_format::identity`). A clustered group also keeps the stamp in a tag, in case the former disk
-//! comes back.
+//! missing until an admin's command writes the group's metadata to it. Before that write, the copies on it are marked
+//! as stale, and it gets a stamp (see `lvm2_format::identity`). A clustered group also keeps the stamp in a tag, in
+//! case the former disk comes back.
 
 mod local;
 mod missing;
@@ -21,7 +21,7 @@ pub use missing::replace_missing;
 /// The prefix of the tag that records the stamp of a physical volume's disk.
 const TAG: &str = "vg-tool.stamp.";
 
-/// Whether `found` has the id of `pv`, and is not the disk that the group's volumes were written to.
+/// Whether `found` is a replacement disk: it has the id of `pv`, but is not the disk that holds the volumes' data.
 #[must_use]
 pub fn is_replaced(pv: &Pv, found: &Found) -> bool {
     match found.identity.life {
@@ -46,7 +46,7 @@ fn recorded(pv: &Pv) -> Option<Stamp> {
 /// # Errors
 /// A mirror has its only in-sync copy on a replaced disk, or the cluster has no majority.
 pub fn adopt(session: &Session, world: &World, vg: &mut Vg, left_out: &[Id]) -> Result<Vec<usize>> {
-    // A file that is restored may be older than the last stamp.
+    // Take the stamps from the current metadata: a restored backup file may have older stamps.
     let now = world.groups.iter().find(|group| group.vg.id == vg.id).map_or(&vg.pvs, |group| &group.vg.pvs);
     let pvs: Vec<_> = vg.pvs.iter().map(|pv| now.iter().find(|now| now.id == pv.id).unwrap_or(pv).clone()).collect();
     let (used, devices) = (vg.used(), world.devices_of(vg));

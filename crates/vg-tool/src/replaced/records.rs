@@ -1,6 +1,6 @@
 //! Records in the cluster that the copies on replaced disks are stale: legs of mirrored volumes, and halves of guests'
-//! mirrors. Only here does a host change these records without holding their lock. It only marks copies as stale, and
-//! uses compare-and-set.
+//! mirrors. This is the only place where a host changes these records without holding their lock. So it only marks
+//! copies as stale, and uses compare-and-set.
 
 use lvm2_edit::disks;
 use lvm2_format::family::MAX_DEPTH;
@@ -17,7 +17,7 @@ use crate::stop::{Context, Result, Stop};
 
 const AGAIN: &str = "the record of its copies is not changed; run this command again";
 
-/// `blank` has the indexes of the replaced disks in [`Vg::pvs`]. With `is_test`, no record changes.
+/// Marks the copies on the disks `blank` (indexes in [`Vg::pvs`]) as stale. With `is_test`, only checks.
 ///
 /// # Errors
 /// Some data would have no in-sync copy left; then no record has changed. Or the cluster refuses a record.
@@ -63,7 +63,7 @@ pub fn mark_old(session: &Session, vg: &Vg, blank: &[usize], is_test: bool) -> R
     Ok(())
 }
 
-/// Whether the volume needs one of the disks `blank`. A mirrored volume does not, because it has other legs.
+/// Whether the volume has data on one of the disks `blank`. The legs of a mirrored volume do not count.
 pub fn lies_on(vg: &Vg, lv: &Lv, blank: &[usize], depth: usize) -> bool {
     let origin = vg.snapshot(lv).map(|snapshot| snapshot.origin);
     let mut below = vg.parts(lv).into_iter().chain(vg.named_by(lv, "thin_pool")).chain(origin);

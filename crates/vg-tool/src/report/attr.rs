@@ -56,7 +56,7 @@ pub fn vg(row: &Row<'_>) -> String {
     .collect()
 }
 
-/// The ten characters of a logical volume.
+/// The ten attribute characters of a logical volume, such as `-wi-a-----`.
 pub fn lv(row: &Row<'_>) -> String {
     let (Some(view), Some(lv)) = (row.view, row.lv) else { return String::new() };
     let role = view.roles.role(lv);
@@ -144,7 +144,7 @@ fn kind_letter(role: Role, lv: &Lv) -> char {
     }
 }
 
-/// A letter for the kind of volume. The parts of a mirror or an array have the letter of the whole.
+/// The attribute letter for the target type. The parts of a mirror or RAID volume get the letter of that volume.
 fn family(row: &Row<'_>, lv: &Lv) -> char {
     let Some(view) = row.view else { return '-' };
     let of = |kind: &str| match kind {

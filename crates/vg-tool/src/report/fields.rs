@@ -1,4 +1,4 @@
-//! All columns, with LVM2's names, headings, widths and meanings. `pv_host` and the `copy_` columns are our own.
+//! All report columns, with LVM2's names, headings, widths and meanings. `pv_host` and the `copy_` columns are our own.
 
 use lvm2_format::{Mapping, Segment};
 use nines_proto::records::copies::Copy;
@@ -6,7 +6,7 @@ use nines_proto::records::copies::Copy;
 use super::legs::of_raid;
 use super::{Cell, Row, attr, moves, usage};
 
-/// What a field is about, and so which reports may have it.
+/// The kind of object that a column describes. It decides which reports may have the column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
     Pv,
@@ -50,7 +50,6 @@ fn empty() -> Cell {
     Cell::text("")
 }
 
-/// `word` if `holds` is true, otherwise nothing.
 fn word(holds: bool, word: &str) -> Cell {
     Cell::text(if holds { word } else { "" })
 }
@@ -71,7 +70,6 @@ fn optional(text: Option<&String>) -> Cell {
     Cell::text(text.map(String::as_str).unwrap_or_default())
 }
 
-/// The tags, sorted alphabetically.
 fn tags(tags: &[String]) -> Cell {
     let mut tags = tags.to_vec();
     tags.sort();
@@ -154,12 +152,11 @@ fn bootloader(row: &Row<'_>) -> lvm2_format::Region {
     row.found().and_then(|found| found.label.extension.as_ref()?.bootloader.first().copied()).unwrap_or_default()
 }
 
-/// The volume that a key of the first segment names.
+/// The cell with the name of the volume that the metadata key `key` of the first segment refers to.
 fn named_by(row: &Row<'_>, key: &str) -> Cell {
     row.lv.and_then(|lv| lv.text(key)).map_or_else(empty, |name| Cell::text(named(row, name)))
 }
 
-/// The name of a volume, in brackets when it is hidden.
 fn named(row: &Row<'_>, name: &str) -> String {
     let hidden = row.view.is_some_and(|view| view.group.vg.lv(name).is_some_and(|lv| !view.roles.is_visible(lv)));
     if hidden { format!("[{name}]") } else { name.to_owned() }

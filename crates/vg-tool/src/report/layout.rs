@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use super::{Field, Row};
 use crate::stop::{Result, Stop};
 
-/// How a report looks.
+/// The output format of a report: a table or JSON.
 #[derive(Debug, Clone)]
 pub enum Form {
     Basic {

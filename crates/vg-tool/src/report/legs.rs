@@ -14,7 +14,7 @@ impl Row<'_> {
         matches!(lv.kind(), "raid1" | "mirror").then(|| top(self.mapper?, self.vg()?, lv).ok()?)?
     }
 
-    /// What the kernel says of a leg.
+    /// The state of the row's leg according to the kernel.
     #[must_use]
     pub fn leg_health(&self) -> Option<Health> {
         let (vg, lv) = (self.vg()?, self.lv?);
@@ -22,7 +22,7 @@ impl Row<'_> {
         self.top(vg.whole(lv)?)?.parts.get(&numbers(&info)).copied()
     }
 
-    /// Whether a mirrored volume runs without one of its legs.
+    /// Whether a mirrored volume is active and degraded.
     #[must_use]
     pub fn lacks_leg(&self) -> bool {
         let Some((lv, top)) = self.lv.and_then(|lv| Some((lv, self.top(lv)?))) else { return false };
@@ -31,7 +31,7 @@ impl Row<'_> {
     }
 }
 
-/// A column that only an active `raid1` volume has.
+/// The cell of a column that is empty unless the row is an active `raid1` volume.
 pub fn of_raid(row: &Row<'_>, cell: fn(Top) -> Cell) -> Cell {
     row.lv.and_then(|lv| row.top(lv)).filter(|top| top.is_raid).map_or_else(|| Cell::text(""), cell)
 }

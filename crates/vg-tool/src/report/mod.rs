@@ -23,7 +23,7 @@ use crate::stop::{Result, Stop};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cell {
     pub text: String,
-    /// Numbers and sizes are sorted by this, everything else by its text.
+    /// The sort key of a number or a size. Cells without it are sorted by their text.
     pub number: Option<i128>,
 }
 
@@ -107,7 +107,7 @@ pub fn sort(rows: &mut [Row<'_>], keys: &[(&'static Field, bool)]) {
     rows.sort_by(|a, b| {
         for (field, reversed) in keys {
             let (a, b) = ((field.cell)(a), (field.cell)(b));
-            // The names of hidden volumes are in brackets.
+            // Ignore the brackets around the names of hidden volumes.
             let plain = |cell: &Cell| cell.text.trim_start_matches('[').trim_end_matches(']').to_owned();
             let order = match (a.number, b.number) {
                 (Some(a), Some(b)) => a.cmp(&b),

@@ -6,12 +6,12 @@ use nines_sys::dm::Fill;
 use super::usage::percent;
 use super::{Cell, Row};
 
-/// The disk that the data leaves.
+/// The source disk of a pvmove.
 pub fn source(row: &Row<'_>) -> Cell {
     let name = || {
         let (lv, group) = (row.lv?, row.view?.group);
         let index = if lv.status.has("PVMOVE") {
-            // A move of LVM2: its volume is a mirror, and the first leg is the source.
+            // LVM2 has started this move: its hidden volume is a mirror, whose first leg is the source.
             let source = lv.segments.first()?.areas().into_iter().next()?;
             group.vg.pvs.iter().position(|pv| pv.key == source.on)?
         } else {
@@ -22,7 +22,7 @@ pub fn source(row: &Row<'_>) -> Cell {
     Cell::text(name().unwrap_or_default())
 }
 
-/// The share that has moved. `None`: the row is not that of a move.
+/// The percentage of a pvmove that is done. `None`: the row is not the hidden volume of a pvmove.
 pub fn moved(row: &Row<'_>) -> Option<Cell> {
     let going = Move::of(row.vg()?, row.lv?).filter(|going| going.total > 0)?;
     let total = u64::from(going.total);

@@ -16,7 +16,7 @@ use crate::scan::Found;
 /// How long a report waits for this host's cluster-join.
 const ANSWER: Duration = Duration::from_secs(1);
 
-/// Each part is read when a report first needs it.
+/// A cache of the cluster's records for one report. Each field is read when the report first needs it.
 #[derive(Debug, Default)]
 pub struct Records {
     /// Each copy and the name of its domain, by the id of the volume.
@@ -25,13 +25,13 @@ pub struct Records {
 }
 
 impl Records {
-    /// `None`: the volume is no copy, or cluster-join does not answer.
+    /// The domain and the record of a mirror copy. `None`: the volume is not a copy, or cluster-join does not answer.
     pub fn of(&self, vg: &Vg, lv: &Lv) -> Option<&(String, Copy)> {
         let all = vg.is_clustered().then(|| self.copies.get_or_init(|| read().unwrap_or_default()))?;
         all.get(&vg.id_of(lv))
     }
 
-    /// See [`host_of`].
+    /// The name of the host that has the disk, see [`host_of`].
     pub fn host(&self, disk: &Found) -> String {
         host_of(disk, self.nodes.get_or_init(nodes_by_mac))
     }

@@ -11,7 +11,7 @@ use crate::groups::{Group, World};
 use crate::scan::Found;
 use crate::size::Shown;
 
-/// A group with what is computed once for all of its rows.
+/// A group, with the values that are computed once for all its report rows.
 #[derive(Debug)]
 pub struct View<'a> {
     pub group: &'a Group,
@@ -63,7 +63,7 @@ pub struct PvRow<'a> {
     pub found: Option<&'a Found>,
     /// The index of the physical volume in its group.
     pub index: Option<usize>,
-    /// Another device with the same id was chosen.
+    /// Whether this device is unused, because another device with the same PV id was chosen.
     pub duplicate: bool,
 }
 
@@ -145,7 +145,7 @@ impl<'a> Row<'a> {
         super::FIELDS.iter().find(|field| field.name == column).map(|field| (field.cell)(self))
     }
 
-    /// The text of a column.
+    /// The text of the column with this name. Empty if there is no such column.
     #[must_use]
     pub fn text(&self, column: &str) -> String {
         self.cell(column).map(|cell| cell.text).unwrap_or_default()
@@ -163,7 +163,7 @@ impl<'a> Row<'a> {
         self.shown.long(self.number(column))
     }
 
-    /// Sectors as the report shows them.
+    /// The cell for a size in sectors, formatted in the report's units.
     #[must_use]
     pub fn size(&self, sectors: u64) -> super::Cell {
         super::Cell { text: self.shown.show(sectors), number: Some(sectors.into()) }

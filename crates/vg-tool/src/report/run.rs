@@ -1,4 +1,4 @@
-//! What pvs, vgs and lvs have in common: from the options to the printed rows.
+//! The steps that pvs, vgs and lvs share: read the options, scan the disks, sort and print the rows.
 
 use super::layout::{Form, print};
 use super::records::Records;
@@ -29,12 +29,11 @@ pub const OPTIONS: &[Opt] = &[
     opt("unquoted", None, None, "accepted, and without effect"),
 ];
 
-/// A report, before its rows are known.
+/// The columns, the format and the scanned disks of a report. The rows are selected later.
 pub struct Report<'a> {
     pub session: &'a Session,
     kind: &'static str,
     pub columns: Vec<&'static Field>,
-    /// The kinds of columns that the report can have.
     allowed: &'static [Scope],
     pub world: &'a World,
     devices: &'a Devices,

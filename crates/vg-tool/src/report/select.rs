@@ -9,7 +9,7 @@ use crate::say::error;
 use crate::stop::Result;
 use crate::target::{self, Selection};
 
-/// Physical volumes: first those of groups, then the free ones.
+/// Selects the rows of physical volumes: first those in groups, then the free ones.
 ///
 /// # Errors
 /// `print` fails.
@@ -56,7 +56,7 @@ pub fn pvs(report: &Report<'_>, print: impl FnOnce(Vec<Row<'_>>) -> Result<()>) 
     Ok(!failed)
 }
 
-/// Groups.
+/// Selects the rows of volume groups.
 ///
 /// # Errors
 /// An argument is not the name of a group, or `print` fails.
@@ -68,7 +68,7 @@ pub fn vgs(report: &Report<'_>, print: impl FnOnce(Vec<Row<'_>>) -> Result<()>) 
     Ok(!failed)
 }
 
-/// Volumes.
+/// Selects the rows of logical volumes.
 ///
 /// # Errors
 /// An argument is not the name of a group or a volume, or `print` fails.

@@ -9,14 +9,14 @@ use nines_proto::records::keys;
 use crate::lock::lv_resource;
 use crate::stop::{Result, Stop};
 
-/// How long the other hosts may take.
+/// The timeout for the other hosts to load the new table.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// The requests to other hosts for one volume.
+/// The pending requests to other hosts to load the new table of one volume.
 #[derive(Debug, Default)]
 pub struct Asked {
     volume: String,
-    /// Each host, and its key.
+    /// The name of each host, and the cluster key that holds the request to it.
     keys: Vec<(String, String)>,
 }
 
@@ -39,7 +39,7 @@ impl Asked {
     /// Waits until all hosts have the new table.
     ///
     /// # Errors
-    /// A host has not done it in time.
+    /// A host has not loaded the table in time.
     pub fn wait(&self) -> Result<()> {
         let (volume, until) = (&self.volume, Instant::now() + LIMIT);
         for (host, key) in &self.keys {

@@ -72,7 +72,7 @@ impl FileSystem {
             .map_err(|stop| stop.then("Filesystem check failed."))
     }
 
-    /// Makes the file system end within `sectors`. Call this before the volume shrinks.
+    /// Shrinks the file system to `sectors`. Call this before the volume shrinks.
     ///
     /// # Errors
     /// The file system is XFS or mounted, or its files need more space.
@@ -89,7 +89,7 @@ impl FileSystem {
         self.resize(sectors)
     }
 
-    /// Makes the file system fill `sectors`. Call this when the volume has grown.
+    /// Grows the file system to `sectors`. Call this after the volume has grown.
     ///
     /// # Errors
     /// resize2fs or `xfs_growfs` fails.
@@ -110,7 +110,7 @@ impl FileSystem {
     }
 }
 
-/// Runs a program, whose output is the command's. Exit statuses up to `worst` are a success.
+/// Runs a program with this command's stdout and stderr. Exit statuses up to `worst` count as success.
 fn run(command: &mut Command, worst: i32) -> Result<()> {
     let program = command.get_program().to_string_lossy().into_owned();
     let status = command.stdin(Stdio::null()).status().at(&program)?;

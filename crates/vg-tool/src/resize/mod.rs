@@ -1,4 +1,4 @@
-//! What lvextend, lvreduce and lvresize do. They differ only in the direction that they allow.
+//! The shared code of lvextend, lvreduce and lvresize. They differ only in whether a volume may grow or shrink.
 
 mod elsewhere;
 mod filesystem;
@@ -36,9 +36,9 @@ pub enum Direction {
     Either,
 }
 
-/// A change of a volume's size that is possible now.
+/// A resize that has passed all checks, and is not written yet.
 struct Plan {
-    /// The group after the change.
+    /// The group's metadata after the change.
     vg: Vg,
     /// The volume before the change.
     lv: Lv,
@@ -59,7 +59,7 @@ impl Plan {
     }
 }
 
-/// Runs one of the three commands, and returns its exit code.
+/// Runs lvextend, lvreduce or lvresize, and returns the exit code.
 ///
 /// # Errors
 /// The command line is wrong, or the volume or its file system cannot be resized.
@@ -76,7 +76,7 @@ fn resize(session: &Session, request: &Request, direction: Direction) -> Result<
     };
     if session.options.has("resizefs") {
         let (_resizing, plan) = change_group(session, &request.vg, |opened| {
-            // No domain may start on the volume until the end, on this host or on another.
+            // Lock the volume, so that no host starts a domain on it until the file system is resized.
             let vg = opened.vg();
             let lv = find(&vg, request)?;
             if vg.snapshot(lv).is_some() || vg.whole(lv).unwrap_or(lv).is_pool() {
@@ -136,7 +136,7 @@ fn carry_out(session: &Session, request: &Request, make: impl FnOnce(&mut Opened
             warn_of_new_disks(session, opened, &plan);
         }
         let size = |extents: u64| format!("{} ({extents} extents)", in_words(extents * plan.vg.extent_size));
-        // LVM2 names the data of a pool here.
+        // For a thin pool, the message names the pool's data volume, as in LVM2.
         let changed = plan.lv.text("pool").unwrap_or(&plan.lv.name);
         let sizes =
             format!("{}/{changed} changed from {} to {}", request.vg, size(plan.lv.extents()), size(plan.extents));
@@ -190,7 +190,7 @@ fn new_length(session: &Session, opened: &Opened, request: &Request, direction: 
     }
 }
 
-/// Cuts a new length down to what the volume can use, and with `--or-less` to what is free.
+/// Limits a new length to what the volume can use, and with `--or-less` to the free space.
 fn limit(session: &Session, opened: &mut Opened, request: &Request, mut extents: u64) -> Result<u64> {
     let vg = opened.vg();
     let lv = find(&vg, request)?;
@@ -214,7 +214,7 @@ fn plan(session: &Session, opened: &mut Opened, request: &Request, extents: u64)
     let lv = find(&old, request)?;
     partial::check_volume(opened.group(), &old, lv)?;
     mappable(&old, old.whole(lv).filter(|whole| whole.is_pool()).unwrap_or(lv))?;
-    // A table that is too short does no harm. So the metadata of a longer volume need not wait for other hosts.
+    // A volume may grow while it is active on other hosts: their old, shorter table does no harm until they reload.
     let cluster = opened.cluster.as_mut().filter(|_| extents > lv.extents() && !session.options.has("resizefs"));
     let others = cluster.map(|cluster| cluster.other_holders(&old, lv)).transpose()?.unwrap_or_default();
     let device = if others.is_empty() {
@@ -253,7 +253,7 @@ fn confirm(session: &Session, plan: &Plan) -> Result<()> {
     Err(Stop::failed(format_args!("Logical volume {name} NOT reduced.")))
 }
 
-/// Warns if a volume of a clustered group grows onto another disk. It is lost with either of them then.
+/// Warns if a volume of a clustered group grows onto another disk, because a failure of either disk then loses it.
 fn warn_of_new_disks(session: &Session, opened: &Opened, plan: &Plan) {
     let old = opened.vg();
     for (index, pv) in old.pvs.iter().enumerate().filter(|_| old.is_clustered()) {

@@ -42,7 +42,7 @@ pub struct Request {
     pub vg: String,
     pub lv: String,
     pub size: NewSize,
-    /// The part of the group to allocate, as [`ranges::named`](crate::ranges::named) reads it.
+    /// The `DEVICE[:EXTENTS]` arguments to allocate from, see [`ranges::named`](crate::ranges::named).
     pub devices: Vec<String>,
     pub alloc: Alloc,
 }
@@ -61,7 +61,7 @@ impl Request {
             }
             (Some(text), None, _) => Some(("size", text)),
             (None, Some(text), _) => Some(("extents", text)),
-            // `lvextend +1G vg/lv`, which old guides have. The name of a volume would have a slash.
+            // Accept `lvextend +1G vg/lv`, as old guides show it. A volume argument would have a slash.
             (None, None, [text, rest @ ..]) if text.starts_with('+') && !text.contains('/') => {
                 args = rest;
                 Some(("size", text.as_str()))
@@ -91,7 +91,6 @@ impl Request {
     }
 }
 
-/// Reads the value of `--size` or `--extents`.
 fn new_size(command: &str, option: &str, text: &str, direction: Direction) -> Result<NewSize> {
     let (sign, number) = match text.split_at_checked(1) {
         Some(("+", number)) => (Sign::Plus, number),

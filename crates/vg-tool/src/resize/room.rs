@@ -1,5 +1,5 @@
-//! The extents that a volume may grow onto. A half of a guest's mirror keeps away from the other halves: otherwise the
-//! loss of one disk or host would take both.
+//! The extents that a volume may grow onto. A half of a guest's mirror avoids the disks and hosts of the other halves.
+//! Otherwise the loss of one disk or host would destroy both halves.
 
 use lvm2_edit::{Policy, Refusal, Run, disks};
 use lvm2_format::{Lv, Vg};
@@ -18,6 +18,8 @@ pub struct Room {
 }
 
 impl Room {
+    /// Finds the extents that `lv` may grow onto.
+    ///
     /// # Errors
     /// The command line names a device that the volume cannot use, or the cluster has no majority.
     pub fn of(opened: &mut Opened, lv: &Lv, request: &Request) -> Result<Self> {
@@ -34,7 +36,7 @@ impl Room {
         Ok(Self { avoided: avoided.collect(), within })
     }
 
-    /// The error for a resize that was refused, which says why free extents did not count.
+    /// Converts a refused resize to an error. Adds an explanation if the disks of the other halves were excluded.
     #[must_use]
     pub fn explain(&self, refusal: Refusal) -> Stop {
         if self.avoided.is_empty() || !matches!(refusal, Refusal::TooFewFree { .. }) {
@@ -56,8 +58,8 @@ fn is_apart(hosts: &[String], own: &[usize], theirs: &[usize], pv: usize) -> boo
     own.contains(&pv) || (!theirs.contains(&pv) && (!on_host_of(theirs) || on_host_of(own)))
 }
 
-/// The volumes that a guest mirrors with this one. The cluster knows them from the guest's first start on. Before that,
-/// only their names tell: `NAME_mirror0`, `NAME_mirror1`.
+/// The other halves of the guest's mirror that `lv` belongs to. The cluster records them at the guest's first start.
+/// Before that, they are recognised only by their names: `NAME_mirror0`, `NAME_mirror1`.
 fn other_halves<'v>(opened: &mut Opened, vg: &'v Vg, lv: &Lv) -> Result<Vec<&'v Lv>> {
     fn guest(name: &str) -> Option<&str> {
         name.rsplit_once("_mirror").filter(|(_, number)| number.parse::<u8>().is_ok()).map(|(guest, _)| guest)

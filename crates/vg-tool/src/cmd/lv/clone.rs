@@ -1,5 +1,5 @@
-//! clone: copies a volume to a new one. The copy has another name until its last byte is on the disk, and the groups
-//! are not locked while the data moves.
+//! clone: copies a volume to a new volume. The new volume has a temporary name until all data is on the disk. The
+//! volume groups are not locked during the copy.
 
 use std::time::Instant;
 
@@ -41,7 +41,6 @@ const TAG: &str = "unfinished-clone";
 
 const CLONE_A_SNAPSHOT: &str = "Make a snapshot with lvcreate -s, and clone that.";
 
-/// The names of a group and of a volume in it.
 type Name = (String, String);
 
 fn run(session: &Session) -> Result<u8> {
@@ -57,7 +56,7 @@ fn run(session: &Session) -> Result<u8> {
     check_new_volume("clone", &to.0, &(to.1.clone() + UNFINISHED))?;
     let stays_active = values::activation(&session.options)?.is_some();
     lvm2_format::name::check(&from.0).and(lvm2_format::name::check(&from.1)).map_err(Stop::usage)?;
-    // Only one clone of a volume runs at a time, because each would see the other as a user of the volume.
+    // Allow only one clone of a source volume at a time: a second clone would find the volume in use.
     let turn = format!("C_{}", lvm2_format::name::dm_name(&from.0, &from.1));
     let _turn = FileLock::take(&session.conf.locking_dir(), &turn, Kind::Exclusive, true)?;
     let (source, was_active) = open_source(session, &from)?;
@@ -113,7 +112,7 @@ fn clone(session: &Session, source: &Side, to: &Name, devices: &[String], stays_
     let copied = Side::open(&session.nodes.path(group, &unfinished), true).and_then(|target| {
         let before = source.changes();
         let data = copy(source, &target, zeros, &Progress::new(session.say, &format!("{group}/{}", to.1), size))?;
-        // Nothing keeps a domain from starting on the source meanwhile, because a domain matters more than this copy.
+        // A domain may start on the source during the copy, because domains have priority. So check for writes.
         if source.changes() == before {
             return Ok(data);
         }

@@ -1,4 +1,4 @@
-//! lvchange: activates and deactivates volumes, changes their tags, and has mirrors resynced.
+//! lvchange: activates and deactivates volumes, changes their tags, and starts scrubs and resyncs of mirrors.
 
 use lvm2_edit::Retag;
 use lvm2_format::roles::Roles;
@@ -108,7 +108,7 @@ fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<Lv
     Ok(each_visible(&opened.vg(), selection, |lv| {
         if let Some(wanted) = wanted {
             let switch = |opened: &mut Opened| switch(session, opened, lv, wanted);
-            // `--accept-stale` gives up a mirror's other copies, so it applies only to a volume that is named.
+            // `--accept-stale` discards a mirror's other copies, so it applies only to explicitly named volumes.
             match session.options.value("accept-stale").filter(|_| wanted.is_some() && selection.lvs.is_some()) {
                 Some(reason) => Alone::for_writing(session, &mut opened, (lv, reason), switch)?,
                 None => switch(&mut opened)?,

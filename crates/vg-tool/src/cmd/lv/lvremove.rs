@@ -33,7 +33,7 @@ fn run(session: &Session) -> Result<u8> {
     Ok(exit_code(each(selections, |selection| remove(session, &selection))))
 }
 
-/// Removes the selected volumes of one group in one change, and skips those that cannot go. Returns whether all went.
+/// Removes the selected volumes of one group in one change, and skips those that fail. Returns false if any did.
 fn remove(session: &Session, selection: &Selection) -> Result<bool> {
     let (removed, complete) = change_group(session, &selection.vg, |opened| {
         let vg = opened.vg();

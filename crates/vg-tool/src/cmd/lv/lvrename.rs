@@ -44,9 +44,9 @@ fn run(session: &Session) -> Result<u8> {
     Ok(OK)
 }
 
-/// The names of the group, of the volume now, and of the volume afterwards.
+/// Reads the group's name, the old volume name and the new volume name from the command line.
 fn names(session: &Session) -> Result<(String, String, String)> {
-    // A name without a slash does not name a group.
+    // An argument without a slash is only a volume name, not a group name.
     let split = |text: &str| -> Result<(Option<String>, String)> {
         if !text.contains('/') {
             return Ok((None, text.to_owned()));

@@ -74,7 +74,7 @@ fn run(session: &Session) -> Result<u8> {
     Ok(exit_code(complete))
 }
 
-/// `None`: the device is as `allocatable` says already. LVM2 then changes nothing else either.
+/// Applies `--allocatable` and the tags. `None`: the flag already has that value; as in LVM2, nothing changes then.
 fn edit(opened: &Opened, path: &str, allocatable: Option<bool>, retag: &Retag) -> Result<Option<Vg>> {
     let (index, _) = opened.present(path)?;
     let mut vg = retag.pv(Vg::clone(&opened.vg()), index);
@@ -89,7 +89,7 @@ fn edit(opened: &Opened, path: &str, allocatable: Option<bool>, retag: &Retag) -
     Ok(Some(vg))
 }
 
-/// Changes the headers of the device's metadata areas.
+/// Carries out `--metadataignore`: sets or clears the ignore flag in the device's metadata area headers.
 fn ignore(session: &Session, opened: &mut Opened, mut vg: Vg, path: &str, on: bool) -> Result<Vg> {
     let (_, own) = opened.present(path)?;
     let others = opened.group().devices.iter().flatten().filter(|at| **at != own).map(|at| &opened.world.pvs[*at]);
@@ -100,7 +100,7 @@ fn ignore(session: &Session, opened: &mut Opened, mut vg: Vg, path: &str, on: bo
     }
     set_ignored(session, &opened.world.pvs[own], on)?;
     opened.read_again(session)?;
-    // A higher number of copies would put the area back into use.
+    // Lower the group's number of metadata copies. Otherwise the next write would use the ignored area again.
     if on {
         vg.metadata_copies = vg.metadata_copies.min(copies);
     }

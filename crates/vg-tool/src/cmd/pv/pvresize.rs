@@ -1,4 +1,4 @@
-//! pvresize: gives physical volumes the size of their devices, or a smaller one.
+//! pvresize: sets the size of physical volumes to the size of their devices, or to a smaller size.
 
 use lvm2_edit::{Disk, check_resizeable, resize_pv};
 use lvm2_format::Vg;
@@ -53,7 +53,7 @@ fn resize(session: &Session, path: &str, wanted: Option<u64>) -> Result<()> {
         Owner::Group(group) => group,
         owner => return Err(Stop::failed(owner.claim(path))),
     };
-    // The label and the metadata cannot change at once. In between, the extents must end where both allow.
+    // The extents must fit even after a crash. So write the label first when growing, and last when shrinking.
     let mut has_shrunk = false;
     change_group(session, &group, |opened| {
         check_resizeable(&opened.vg())?;

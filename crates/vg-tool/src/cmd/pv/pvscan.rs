@@ -26,7 +26,7 @@ pub const COMMAND: Command = Command {
     run,
 };
 
-/// LVM2 leaves room for a group's name of at least this length.
+/// The minimum width of the group name column, as in LVM2.
 const GROUP_WIDTH: usize = 13;
 /// How much wider the first column is with `--uuid`.
 const UUID_WIDTH: usize = 50;

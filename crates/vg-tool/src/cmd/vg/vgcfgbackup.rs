@@ -82,7 +82,7 @@ fn back_up(session: &Session, name: &str, file: Option<&Path>) -> Result<()> {
 }
 
 fn write(session: &Session, vg: &Vg, file: &Path) -> Result<()> {
-    // The new file takes the place of the old one, which must not happen to a device or to a link such as /dev/stdout.
+    // The file is replaced by a rename, which must not happen to a device or to a link such as /dev/stdout.
     if fs::symlink_metadata(file).is_ok_and(|metadata| !metadata.is_file()) {
         return Err(Stop::failed(format_args!("{}: not a regular file", file.display())));
     }

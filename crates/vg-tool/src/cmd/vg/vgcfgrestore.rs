@@ -66,7 +66,6 @@ fn read_group(path: &Path, name: &str) -> Result<Vg> {
     Ok(vg)
 }
 
-/// Describes the group's archive files, oldest first, and then its backup.
 fn list(session: &Session, name: &str) -> u8 {
     let dir = session.conf.archive_dir();
     let mut files: Vec<PathBuf> = archive::files(&dir, name).into_iter().map(|(_, path)| path).collect();

@@ -56,7 +56,7 @@ fn run(session: &Session) -> Result<u8> {
         None if !is_change => return Err(no_such_syntax("vgchange")),
         _ => {}
     }
-    // Otherwise a forgotten name would give the host's own groups to the cluster too.
+    // Require a name. Otherwise the command would apply to all groups, and make this host's local groups clustered.
     if clustered.is_some() && options.args.is_empty() {
         return Err(wrong_usage("vgchange", "--clustered needs the name of a volume group."));
     }
@@ -71,7 +71,7 @@ fn run(session: &Session) -> Result<u8> {
     })))
 }
 
-/// Opening a group updates the disks that have come back, and finishes the devices of a command that was killed.
+/// Continues the group's pvmoves. Opening the group also updates returned disks, and finishes a killed command's work.
 fn poll(session: &Session, name: &str) -> Result<()> {
     session.refuse_test()?;
     let vg = Opened::lock_and_read(session, name, Purpose::Activate)?.vg();
@@ -102,7 +102,7 @@ fn change(session: &Session, name: &str, retag: &Retag, clustered: Option<bool>)
     Ok(())
 }
 
-/// Activates or deactivates the volumes of one group; returns whether all of them are as wanted.
+/// Activates or deactivates all volumes of one group. Returns whether that succeeded for every volume.
 fn switch_group(session: &Session, name: &str, wanted: Option<LvMode>) -> Result<bool> {
     let purpose = if wanted.is_some() { Purpose::Activate } else { Purpose::Deactivate };
     let mut opened = Opened::lock_and_read(session, name, purpose)?;
@@ -125,7 +125,7 @@ fn switch_group(session: &Session, name: &str, wanted: Option<LvMode>) -> Result
             }
         }
     }
-    // A volume can be activated or deactivated together with a later one.
+    // Count only now: switching one volume can also switch an earlier one, such as its origin.
     for lv in visible() {
         active += usize::from(session.is_active(&vg, lv)?.is_some());
     }

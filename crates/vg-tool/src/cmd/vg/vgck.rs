@@ -30,7 +30,7 @@ fn run(session: &Session) -> Result<u8> {
         return update(session);
     }
     let names = target::groups_or_all(session)?;
-    // Reading a text includes the check for contradictions in it.
+    // No separate check of the metadata is needed: the scan checks each text for contradictions.
     let world = session.look()?;
     session.warn(&world, |group| names.contains(&group.vg.name));
     Ok(exit_code(each(&names, |name| check(session, &world, name).map(|()| true))))

@@ -41,7 +41,7 @@ pub const COMMAND: Command = Command {
     run,
 };
 
-/// The default size of an extent, in bytes.
+/// The default extent size, in bytes.
 const EXTENT: u64 = 4 << 20;
 
 fn run(session: &Session) -> Result<u8> {
@@ -65,7 +65,6 @@ fn run(session: &Session) -> Result<u8> {
     Ok(OK)
 }
 
-/// The group as the options describe it, without physical volumes.
 fn empty_group(session: &Session, name: &str) -> Result<Vg> {
     let options = &session.options;
     let name = target::new_group(session, name).map_err(|stop| wrong_usage("vgcreate", stop.message))?;

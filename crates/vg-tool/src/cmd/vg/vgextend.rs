@@ -65,7 +65,7 @@ fn extend(session: &Session, opened: &mut Opened, paths: &[String], layout: &Lay
     check_resizeable(&vg)?;
     for path in paths {
         let device = dev::find(&opened.world.devices, path)?;
-        // With `-ff` the device would get a new label, and the group would lose it.
+        // Refuse a member of this group: with `-ff` it would get a new label, and the group would lose it.
         if opened.member(device).is_some() {
             return Err(already_in(&device.name(), &vg.name));
         }
@@ -82,7 +82,7 @@ fn restore(session: &Session, opened: &mut Opened, paths: &[String]) -> Result<V
         let index = dev::find(&opened.world.devices, path).ok().and_then(|device| opened.member(device));
         match index.map(|index| &old.pvs[index]) {
             None => session.say.warning(format_args!("PV {path} not found in VG {}", old.name)),
-            // The disks of a clustered group have no marks. Only a replaced one still needs this command.
+            // A clustered group sets no MISSING flags, so accept any of its disks. Only a replaced disk needs this.
             Some(pv) if old.is_clustered() || pv.flags.has("MISSING") || pv.status.has("MISSING") => {
                 restored.push(pv.id);
             }

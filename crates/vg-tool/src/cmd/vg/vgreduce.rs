@@ -45,7 +45,7 @@ fn run(session: &Session) -> Result<u8> {
     if options.has("removemissing") { remove_missing(session, &name) } else { remove(session, &name, paths) }
 }
 
-/// Removes the devices `paths`, or all if there are none, in one change. Those that cannot be removed stay.
+/// Removes the devices `paths` in one change, or all devices if `paths` is empty. Skips those that cannot be removed.
 fn remove(session: &Session, name: &str, paths: &[String]) -> Result<u8> {
     let (removed, complete) = change_group(session, name, |opened| {
         let old = opened.vg();
@@ -85,7 +85,7 @@ fn remove_missing(session: &Session, name: &str) -> Result<u8> {
             .missing()
             .into_iter()
             .partition(|index| group.devices[*index].is_some() && !group.replaced.contains(&old.pvs[*index].id));
-        // A disk that is back keeps its volumes.
+        // A disk that was missing and is present again is not removed, and keeps its volumes.
         for index in back {
             let device = group.device_name(&opened.world, index);
             let advice = format!("PV {device} is back. To use it again: vgextend --restoremissing {name} {device}");
@@ -110,7 +110,7 @@ fn remove_missing(session: &Session, name: &str) -> Result<u8> {
                 return Err(Stop::failed(format_args!("Logical volume {name} has a leg left, and is not removed."))
                     .then(format_args!("Replace its missing parts first: lvconvert --repair {name}")));
             }
-            // A pool is lost with either of its parts.
+            // If a pool loses its data or metadata, or a mirror all its legs, remove the whole volume.
             if whole.is_pool() || mirrored.is_some() {
                 name.clone_from(&whole.name);
             }

@@ -32,7 +32,7 @@ fn run(session: &Session) -> Result<u8> {
 
 fn remove(session: &Session, name: &str) -> Result<()> {
     let removed = change_group(session, name, |opened| {
-        // A disk that is away would bring the group back.
+        // Require all disks: a missing disk would keep the metadata, and bring the group back when it returns.
         partial::check_whole(opened.group())?;
         let vg = opened.vg();
         let roles = Roles::of(&vg);

@@ -42,7 +42,7 @@ fn run(session: &Session) -> Result<u8> {
     if dir.exists() {
         return Err(Stop::failed(format_args!("{}: already exists in filesystem", dir.display())));
     }
-    // Lock the new name too: other commands see it as soon as one disk has it, and must wait for the other disks.
+    // Lock the new name too: other commands see it after the first disk is written, and must wait for the rest.
     let new_lock = format!("V_{new}");
     let _file = session.file_lock(&new_lock, Kind::Exclusive)?;
     let opened = Opened::lock_and_choose(session, &old, Purpose::Change, |world| {
