@@ -44,6 +44,7 @@ pub struct Layout {
     alignment: u64,
     /// The sector that gets the label.
     sector: u64,
+    /// Whether to clear the first sectors.
     clear: bool,
     /// The boot loader area and the extent area, in bytes, of the lost physical volume that the new one replaces.
     former: Option<(Option<Region>, Region)>,

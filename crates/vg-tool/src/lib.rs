@@ -39,7 +39,7 @@
 //! restore        vgcfgrestore: writes earlier metadata to the disks
 //! switch         lvchange and vgchange: activate and deactivate, nothing else
 //! report         pvs, vgs, lvs
-//! display        pvdisplay, vgdisplay, lvdisplay
+//! display        the same reports as text: pvdisplay, vgdisplay, lvdisplay
 //! ```
 #![forbid(unsafe_code)]
 

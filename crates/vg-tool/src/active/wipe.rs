@@ -92,6 +92,7 @@ fn first_segment<'a>(vg: &Vg, lv: &'a Lv) -> Result<&'a Segment> {
     lv.segments.first().ok_or_else(|| Stop::failed(format_args!("{}/{}: has no extents", vg.name, lv.name)))
 }
 
+/// The disk and the sector where a linear segment begins.
 fn place<'a>(world: &'a World, vg: &Vg, lv: &Lv, segment: &Segment) -> Result<(&'a Device, u64)> {
     let place = segment.linear_area().and_then(|area| {
         let at = vg.pvs.iter().position(|pv| pv.key == area.on)?;

@@ -7,6 +7,7 @@ use crate::report::Row;
 const STATUS: [(&str, u32); 5] =
     [("EXPORTED", 0x2), ("RESIZEABLE", 0x4), ("READ", 0x100), ("WRITE", 0x200), ("CLUSTERED", 0x400)];
 
+/// The number of volumes that are in use on this host.
 fn open(row: &Row<'_>) -> usize {
     row.lvs().filter(|lv| lv.info().flatten().is_some_and(|info| info.open_count > 0)).count()
 }

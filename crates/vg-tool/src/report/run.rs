@@ -34,6 +34,7 @@ pub struct Report<'a> {
     pub session: &'a Session,
     kind: &'static str,
     pub columns: Vec<&'static Field>,
+    /// The kinds of columns that the report can have.
     allowed: &'static [Scope],
     pub world: &'a World,
     devices: &'a Devices,
