@@ -144,7 +144,6 @@ impl World {
         outcome: Outcome,
     ) {
         self.hang_up_soon(id, connection);
-        let again = Happening::GiveUpMoving { host: id, boot: self.host(id).boot, resource: resource.to_owned() };
         match (state, outcome) {
             (ClientState::Offering(to), Outcome::Ok(Value::Offered { offer })) => {
                 if let Some(domain) = self.host(id).domains.get_mut(resource) {
@@ -170,8 +169,8 @@ impl World {
                     self.host(id).domains.remove(resource);
                 }
             }
-            (ClientState::Retracting(_), Outcome::Error(_)) => self.after(SECOND, again),
-            (ClientState::Offering(_) | ClientState::Accepting, Outcome::Error(_)) => {}
+            // `look_after_domain` retries when the client hangs up. A second retry here would double the clients.
+            (ClientState::Offering(_) | ClientState::Accepting | ClientState::Retracting(_), Outcome::Error(_)) => {}
             (state, outcome) => {
                 let what = || format!("n{id} client {connection} was told {outcome:?} while {state:?}");
                 self.check.record(crate::check::must("l5_answers_fit", false, what));
