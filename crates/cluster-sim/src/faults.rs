@@ -107,6 +107,26 @@ impl World {
         }
     }
 
+    /// Switches off one more host for good. When only one is left, the dead hosts return, and are cut off from it.
+    pub(crate) fn next_death(&mut self) {
+        if self.healing {
+            return;
+        }
+        let living: Vec<_> = self.ids().filter(|id| !self.kept_off.contains(id)).collect();
+        if let [last] = living[..] {
+            for dead in self.kept_off.clone() {
+                self.cut_path(dead, last);
+                self.switch_on(dead);
+            }
+            return self.counts.increment("returns of all dead hosts");
+        }
+        let id = self.random.pick(&living);
+        self.kept_off.insert(id);
+        self.power_fault(id);
+        let after = self.random.between(4 * SECOND, 10 * SECOND);
+        self.after(after, Happening::Death);
+    }
+
     fn power_fault(&mut self, id: u64) {
         if !self.host(id).on {
             return;

@@ -21,6 +21,7 @@ impl World {
         self.healing = true;
         self.cut.clear();
         self.severed.clear();
+        self.kept_off.clear();
         self.trace.note(self.time, || "faults end".into());
         for id in self.ids() {
             if !self.host(id).on {

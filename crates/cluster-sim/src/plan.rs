@@ -145,6 +145,8 @@ pub struct Plan {
     pub slow_resets: bool,
     /// Hosts stay off for longer than `boot_delay`, so that they lose their votes.
     pub shrinks: bool,
+    /// Hosts die one after the other until one is left. Then the others return, and must not form a second cluster.
+    pub deaths_in_turn: bool,
     /// The hosts run enrolled domains. No other clients use locks or keys.
     pub kept: bool,
 }
@@ -209,6 +211,10 @@ impl Plan {
         plan.slow_clients = Random::new(seed ^ 0x57a_4d5).one_in(3);
         if plan.conf.nodes.len() > 2 && plan.faults.power && Random::new(seed ^ 0x5_4214).one_in(4) {
             plan = plan.shrinking();
+            plan.deaths_in_turn = !plan.reconfigures && Random::new(seed ^ 0xdea7_4500).one_in(2);
+            if plan.deaths_in_turn {
+                plan.length_ms = 10_000 * plan.conf.nodes.len() as u64;
+            }
         }
         plan
     }
@@ -278,6 +284,7 @@ impl Plan {
             slow_clients: false,
             slow_resets: false,
             shrinks: false,
+            deaths_in_turn: false,
             kept: false,
         }
     }

@@ -12,7 +12,7 @@ use nines_proto::ctl::Mode;
 use cluster_conf::job::End;
 
 use crate::check::Check;
-use crate::clock::{Clock, MS};
+use crate::clock::{Clock, MS, SECOND};
 use crate::count::Counts;
 use crate::disk::Disk;
 use crate::host::Host;
@@ -156,6 +156,8 @@ pub(crate) enum Happening {
         boot: u64,
         what: kept::What,
     },
+    /// Another host dies, or all dead hosts return. See [`Plan::deaths_in_turn`].
+    Death,
     /// Clients do something, and perhaps a fault happens. This event repeats itself.
     Pulse,
 }
@@ -211,7 +213,7 @@ pub struct World {
     pub(crate) arrivals: BTreeMap<(u64, u64), Arrivals>,
     /// The numbers of the messages that have arrived. A later copy with the same number is ignored.
     pub(crate) arrived: BTreeSet<u64>,
-    /// Hosts that stay off until a script switches them on.
+    /// Hosts that stay off until `switch_on` is called for them.
     pub(crate) kept_off: BTreeSet<u64>,
     pub(crate) conf: Conf,
     /// The volumes of enrolled domains.
@@ -236,6 +238,9 @@ impl World {
     pub fn new(plan: Plan, traced: bool) -> Self {
         let mut world = Self::scripted(plan, traced);
         world.after(100 * MS, Happening::Pulse);
+        if world.plan.deaths_in_turn {
+            world.after(3 * SECOND, Happening::Death);
+        }
         world
     }
 
@@ -379,6 +384,7 @@ impl World {
             Happening::Prepare { host } => self.prepare(host),
             Happening::Cleaned { host, boot } => self.cleaned(host, boot),
             Happening::Kept { host, boot, what } => self.kept_happens(host, boot, what),
+            Happening::Death => self.next_death(),
             Happening::Pulse => self.pulse(),
         }
     }
@@ -392,6 +398,6 @@ impl World {
         }
         self.counts.add("configurations changed", self.check.membership.changes());
         self.counts.increment("histories");
-        self.counts.add("simulated seconds", self.time / crate::clock::SECOND);
+        self.counts.add("simulated seconds", self.time / SECOND);
     }
 }
