@@ -49,5 +49,7 @@ on node1 'dd if=/dev/zero of=/dev/vg/m bs=4M count=4 oflag=direct status=none'
 row "a writer's longest wait during pvmove, against its limit" "$(gaps 'vg-tool pvmove -q /dev/etherd/e0.1' | tail -n 1)" 1000 1
 gaps "$adds_leg" >"$tmp/rebuilding"
 row 'the same during lvconvert -m 1 and its resync' "$(tail -n 1 "$tmp/rebuilding")" 1000 1
+await node1 30 'grep -x 200000 /proc/sys/dev/raid/speed_limit_max'
+on node1 'grep "resyncs are limited" /run/vg-keeper.log'
 usual=$(gaps 'until [ $(wc -l </run/writer.log) -ge 500 ]; do sleep 1; done' | p99)
 row 'fsync during that resync, p99, against three times the usual' "$(p99 <"$tmp/rebuilding")" $((3 * usual)) 1

@@ -29,6 +29,7 @@ use crate::pause::Pauses;
 use crate::refusing::restore;
 use crate::revive::{close_exchanged, close_idle, exports, revive, targets};
 use crate::silence::is_cut_off;
+use crate::throttle::Throttle;
 use crate::{Args, deny, disks, elsewhere, groups, orders};
 
 /// Time between two rounds when nothing happens.
@@ -69,6 +70,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         mirrors: Mirrors::default(),
         refreshes: Refreshes::default(),
     };
+    let mut throttle = Throttle::new();
     loop {
         // Any event after this line ends the wait below, also an event during the round.
         daemon.control.await_event().context(CONTROL)?;
@@ -81,6 +83,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         {
             log(format_args!("volumes on a disk that is down or exchanged: {error}"));
         }
+        throttle.adjust(&daemon.control);
         let until = Instant::now() + pause;
         if is_over(&signals, Some(&daemon.control), until)? {
             return Ok(());

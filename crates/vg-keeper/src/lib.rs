@@ -20,6 +20,7 @@
 //! refusing    keeps the table of a volume until its disks are back
 //! labels      knows these disks from others, and reports those     (threads)
 //! pause       pauses a domain whose guest must not go on yet
+//! throttle    slows resyncs down while guests write
 //! daemon      the loop around them
 //! ```
 #![forbid(unsafe_code)]
@@ -42,6 +43,7 @@ mod pause;
 mod refusing;
 mod revive;
 pub mod silence;
+mod throttle;
 
 use std::path::PathBuf;
 
