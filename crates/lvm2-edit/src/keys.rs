@@ -36,7 +36,11 @@ pub(crate) fn replace(lv: &mut Lv, old: &str, new: &Node<'static>) {
     edit(lv, |keys| keys.iter_mut().filter(|node| node.key == old).for_each(|node| node.clone_from(new)));
 }
 
-pub(crate) fn find<'a>(vg: &'a Vg, name: &str) -> Result<&'a Lv, Refusal> {
+/// Finds the volume `name`.
+///
+/// # Errors
+/// The group has no such volume.
+pub fn find<'a>(vg: &'a Vg, name: &str) -> Result<&'a Lv, Refusal> {
     vg.lv(name).ok_or_else(|| Refusal::NoSuchVolume { vg: vg.name.clone(), lv: name.to_owned() })
 }
 

@@ -173,15 +173,14 @@ pub fn set_max_rate(old: &Vg, name: &str, rate: u64) -> Result<Vg, Refusal> {
 mod tests {
     use super::*;
     use crate::mirror::tests::{RAID1, create, group, layout};
-    use crate::{Alloc, create_volume, remove_volumes};
+    use crate::{create_volume, remove_volumes};
 
     fn ids(first: u8) -> impl Iterator<Item = Id> {
         (first..).map(|number| Id::from_random([number; 32]))
     }
 
     fn new(extents: u64) -> NewVolume {
-        let (id, creation) = (Id::from_random([19; 32]), (1, "h".into()));
-        NewVolume { name: "m".into(), id, creation, extents, alloc: Alloc::default(), tags: Vec::new() }
+        crate::samples::new_volume("m", 19, extents)
     }
 
     fn add(vg: &Vg, hosts: &[String], count: usize, first_id: u8) -> Result<Vg, Refusal> {

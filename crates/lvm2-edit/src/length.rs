@@ -47,7 +47,7 @@ mod tests {
     #[test]
     fn percents_count_extents_of_the_group_or_free_ones() {
         // 15 extents of 4 MiB, 9 of them free.
-        let vg = Vg::parse(include_bytes!("../../../tests/golden/lvm/01-single.vgcfgbackup")).unwrap();
+        let vg = crate::samples::group();
         let all = allocatable(&vg);
         for (length, wanted) in [
             (Length::Bytes((4 << 20) + 1), 2),

@@ -35,6 +35,8 @@ mod property;
 mod refusal;
 mod rename;
 mod resize;
+#[cfg(test)]
+mod samples;
 mod snapshot;
 mod space;
 mod tags;
@@ -42,6 +44,7 @@ mod thin;
 mod volume;
 
 pub use earlier::{changed_volumes, check_fit};
+pub use keys::find;
 pub use legs::{add_legs, renumber_legs, set_max_rate, take_legs};
 pub use length::Length;
 pub use member::{Disk, add_pv, check_resizeable, mark_missing, remove_pv, resize_pv, volumes_on};

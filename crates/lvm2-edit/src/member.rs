@@ -127,13 +127,9 @@ mod tests {
     use lvm2_format::Region;
 
     use super::*;
+    use crate::samples::group;
 
     const MIB: u64 = 1 << 20;
-
-    /// One physical volume of 15 extents of 4 MiB, with volumes on it.
-    fn group() -> Vg {
-        Vg::parse(include_bytes!("../../../tests/golden/lvm/01-single.vgcfgbackup")).unwrap()
-    }
 
     fn label(number: u8) -> Label {
         let metadata = vec![Region { offset: 4096, size: MIB - 4096 }, Region { offset: 31 * MIB, size: MIB }];

@@ -256,10 +256,9 @@ pub fn repair_copy(old: &Vg, name: &str, others: &[&Lv], places: Places<'_>, all
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use lvm2_format::Pv;
-
     use super::*;
     use crate::allocatable;
+    use crate::samples::{empty_group, new_volume};
 
     const TWO: Mirroring = Mirroring { kind: Kind::Raid1, legs: 2, has_log: false };
     pub const RAID1: (Mirroring, Policy) = (TWO, Policy::Normal);
@@ -267,17 +266,13 @@ pub(crate) mod tests {
 
     /// A group with an empty disk of 15 extents on each of these hosts.
     pub fn group(hosts: &str) -> (Vg, Vec<String>) {
-        let vg = Vg::parse(include_bytes!("../../../tests/golden/lvm/01-single.vgcfgbackup")).unwrap();
-        let pv = |at: u8| Pv { key: format!("pv{at}"), id: Id::from_random([at; 32]), ..vg.pvs[0].clone() };
-        let pvs = (0..).map(pv).take(hosts.len()).collect();
-        (Vg { pvs, lvs: Vec::new(), ..vg }, hosts.chars().map(String::from).collect())
+        (empty_group(hosts.len()), hosts.chars().map(String::from).collect())
     }
 
     pub fn create(vg: &Vg, hosts: &[String], (how, policy): (Mirroring, Policy), extents: u64) -> Result<Vg, Refusal> {
-        let mut ids = (20..).map(|number| Id::from_random([number; 32]));
-        let (id, creation) = (ids.next().unwrap(), (1, "h".into()));
+        let ids = (21..).map(|number| Id::from_random([number; 32]));
         let alloc = Alloc { policy: Some(policy), tags: Vec::new() };
-        let new = NewVolume { name: "m".into(), id, creation, extents, alloc, tags: Vec::new() };
+        let new = NewVolume { alloc, ..new_volume("m", 20, extents) };
         create_mirror(vg.clone(), new, how, Places { within: &allocatable(vg), hosts }, ids)
     }
 

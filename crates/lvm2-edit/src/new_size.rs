@@ -80,7 +80,7 @@ mod tests {
     #[test]
     fn a_size_is_rounded_in_favour_of_the_data() {
         // 15 extents of 4 MiB, 9 of them free. The volume has 3.
-        let vg = Vg::parse(include_bytes!("../../../tests/golden/lvm/01-single.vgcfgbackup")).unwrap();
+        let vg = crate::samples::group();
         let extents = |sign, amount| NewSize { sign, amount }.in_extents(&vg, vg.lv("a").unwrap(), None).ok();
         for (sign, length, wanted) in [
             (Sign::Plus, Length::Bytes(5 << 20), Some(5)),

@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn a_property_switched_on_and_off_leaves_the_group_as_it_was() {
-        let vg = Vg::parse(include_bytes!("../../../tests/golden/lvm/01-single.vgcfgbackup")).unwrap();
+        let vg = crate::samples::group();
         for (property, word, with_word) in [
             (VolumeProperty::Writeable, "WRITE", true),
             (VolumeProperty::ActivationSkip, "ACTIVATION_SKIP", true),

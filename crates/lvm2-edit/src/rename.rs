@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn a_name_must_be_free_and_fit_device_mapper() {
-        let vg = Vg::parse(include_bytes!("../../../tests/golden/lvm/01-single.vgcfgbackup")).unwrap();
+        let vg = crate::samples::group();
         let renamed = rename_volume(vg.clone(), "a", "new").unwrap();
         assert_eq!(rename_volume(renamed, "new", "a").as_ref(), Ok(&vg));
         assert!(matches!(rename_volume(vg.clone(), "a", "b-dash"), Err(Refusal::VolumeExists { .. })));

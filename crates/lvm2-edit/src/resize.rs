@@ -129,7 +129,7 @@ mod tests {
 
     /// Resizes the volume `a`, which has the extents 0, 1 and 3 of 15. Returns the start and length of each segment.
     fn resized(extents: u64, within: &[(u32, u32)], contiguous: bool) -> Result<Vec<(u32, u32)>, String> {
-        let mut vg = Vg::parse(include_bytes!("../../../tests/golden/lvm/01-single.vgcfgbackup")).unwrap();
+        let mut vg = crate::samples::group();
         vg.lvs.retain(|lv| lv.name == "a");
         let within: Vec<Run> = within.iter().map(|&(start, count)| Run { pv: 0, start, count }).collect();
         let alloc = Alloc { policy: contiguous.then_some(crate::Policy::Contiguous), tags: Vec::new() };

@@ -101,10 +101,7 @@ pub(crate) fn linear(vg: &Vg, run: Run, start: u32, count: u32) -> Segment {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn group() -> Vg {
-        Vg::parse(include_bytes!("../../../tests/golden/lvm/01-single.vgcfgbackup")).unwrap()
-    }
+    use crate::samples::group;
 
     fn run(start: u32, count: u32) -> Run {
         Run { pv: 0, start, count }

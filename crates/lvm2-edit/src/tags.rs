@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn a_tag_is_there_once_however_often_it_is_added() {
-        let vg = Vg::parse(include_bytes!("../../../tests/golden/lvm/01-single.vgcfgbackup")).unwrap();
+        let vg = crate::samples::group();
         let words = |text: &str| text.split_whitespace().map(str::to_owned).collect();
         let retag = |add, remove| Retag { add: words(add), remove: words(remove) };
         let tagged = retag("new vgtag new", "absent").group(vg.clone());

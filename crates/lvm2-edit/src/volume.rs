@@ -119,22 +119,10 @@ pub fn remove_volumes(mut vg: Vg, names: &[String]) -> Result<Vg, Refusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// A group of 15 extents. Extents 6 to 14 are free.
-    fn group() -> Vg {
-        Vg::parse(include_bytes!("../../../tests/golden/lvm/01-single.vgcfgbackup")).unwrap()
-    }
+    use crate::samples::{group, new_volume};
 
     fn new(name: &str, extents: u64) -> NewVolume {
-        let id = Id::from_random([7; 32]);
-        NewVolume {
-            name: name.into(),
-            id,
-            creation: (1, "h".into()),
-            extents,
-            alloc: Alloc::default(),
-            tags: Vec::new(),
-        }
+        new_volume(name, 7, extents)
     }
 
     fn create(vg: Vg, new: NewVolume) -> Result<Vg, Refusal> {

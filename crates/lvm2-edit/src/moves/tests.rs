@@ -1,11 +1,9 @@
-use lvm2_format::Pv;
-
 use super::*;
+use crate::samples::{empty_group, new_volume};
 use crate::{allocatable, create_volume, resize_volume};
 
 fn new(name: &str, number: u8, extents: u64, policy: Option<Policy>) -> NewVolume {
-    let (id, alloc) = (Id::from_random([number; 32]), Alloc { policy, tags: Vec::new() });
-    NewVolume { name: name.into(), id, creation: (1, "h".into()), extents, alloc, tags: Vec::new() }
+    NewVolume { alloc: Alloc { policy, tags: Vec::new() }, ..new_volume(name, number, extents) }
 }
 
 fn whole(pv: usize) -> [Run; 1] {
@@ -13,11 +11,8 @@ fn whole(pv: usize) -> [Run; 1] {
 }
 
 /// `count` disks of 15 extents. The volume `a` has 6 extents on the first, and its copy `b` has 6 on the second.
-fn group(count: u8) -> Vg {
-    let vg = Vg::parse(include_bytes!("../../../../tests/golden/lvm/01-single.vgcfgbackup")).unwrap();
-    let pv = |at: u8| Pv { key: format!("pv{at}"), id: Id::from_random([at; 32]), ..vg.pvs[0].clone() };
-    let vg = Vg { pvs: (0..count).map(pv).collect(), lvs: Vec::new(), ..vg };
-    let vg = create_volume(vg, new("a", 10, 6, None), &whole(0)).unwrap();
+fn group(count: usize) -> Vg {
+    let vg = create_volume(empty_group(count), new("a", 10, 6, None), &whole(0)).unwrap();
     create_volume(vg, new("b", 11, 6, None), &whole(1)).unwrap()
 }
 
