@@ -10,7 +10,8 @@ use std::io::{self, Write};
 use crate::cmd::wrong_usage;
 use crate::each::exit_code;
 use crate::opts::{Opt, opt};
-use crate::report::{Report, make};
+use crate::report::select::Print;
+use crate::report::{Report, Row, make};
 use crate::session::Session;
 use crate::stop::{Result, Stop};
 
@@ -50,14 +51,22 @@ pub fn not_with_colon(session: &Session, option: &str, message: &str) -> Result<
     Ok(())
 }
 
-/// Reads all disks, lets `write` fill a page, and prints it. `write` returns whether it found everything that the
-/// command line names. Returns the exit code.
+/// Reads all disks, lets `write` fill a page with the rows that `select` finds, and prints it. `select` returns whether
+/// it found everything that the command line names. Returns the exit code.
 ///
 /// # Errors
-/// The disks cannot be read, `write` fails, or stdout cannot be written.
-pub fn show(session: &Session, write: impl FnOnce(&Report<'_>, &mut Page) -> Result<bool>) -> Result<u8> {
+/// The disks cannot be read, `select` fails, or stdout cannot be written.
+pub fn show(
+    session: &Session,
+    select: fn(&Report<'_>, Print<'_>) -> Result<bool>,
+    mut write: impl FnMut(&mut Page, Vec<Row<'_>>),
+) -> Result<u8> {
     let mut page = Page::default();
-    let complete = make(session, "", &[], &[], |report| write(report, &mut page))?;
+    let print: Print<'_> = &mut |rows| {
+        write(&mut page, rows);
+        Ok(())
+    };
+    let complete = make(session, "", &[], &[], |report| select(report, print))?;
     match io::stdout().lock().write_all(page.text.as_bytes()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(Stop::failed(format_args!("stdout: {error}"))),
         _ => Ok(exit_code(complete)),

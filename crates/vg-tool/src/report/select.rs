@@ -9,11 +9,14 @@ use crate::say::error;
 use crate::stop::Result;
 use crate::target::{self, Selection};
 
+/// Takes the selected rows.
+pub type Print<'p> = &'p mut dyn FnMut(Vec<Row<'_>>) -> Result<()>;
+
 /// Selects the rows of physical volumes: first those in groups, then the free ones.
 ///
 /// # Errors
 /// `print` fails.
-pub fn pvs(report: &Report<'_>, print: impl FnOnce(Vec<Row<'_>>) -> Result<()>) -> Result<bool> {
+pub fn pvs(report: &Report<'_>, print: Print<'_>) -> Result<bool> {
     let options = &report.session.options;
     let world = report.world;
     let mut failed = false;
@@ -60,7 +63,7 @@ pub fn pvs(report: &Report<'_>, print: impl FnOnce(Vec<Row<'_>>) -> Result<()>) 
 ///
 /// # Errors
 /// An argument is not the name of a group, or `print` fails.
-pub fn vgs(report: &Report<'_>, print: impl FnOnce(Vec<Row<'_>>) -> Result<()>) -> Result<bool> {
+pub fn vgs(report: &Report<'_>, print: Print<'_>) -> Result<bool> {
     let mut failed = false;
     let named = target::groups(report.session)?;
     let views: Vec<View<'_>> = groups(report, &named, &mut failed).into_iter().map(View::new).collect();
@@ -72,7 +75,7 @@ pub fn vgs(report: &Report<'_>, print: impl FnOnce(Vec<Row<'_>>) -> Result<()>) 
 ///
 /// # Errors
 /// An argument is not the name of a group or a volume, or `print` fails.
-pub fn lvs(report: &Report<'_>, print: impl FnOnce(Vec<Row<'_>>) -> Result<()>) -> Result<bool> {
+pub fn lvs(report: &Report<'_>, print: Print<'_>) -> Result<bool> {
     let (session, options) = (report.session, &report.session.options);
     let all = options.has("all");
     let mut failed = false;

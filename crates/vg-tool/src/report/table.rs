@@ -31,7 +31,7 @@ const SEGMENT_COLUMNS: &[&str] = &["lv_name", "vg_name", "lv_attr", "stripes", "
 /// As [`make`].
 pub fn pvs(session: &Session) -> Result<u8> {
     make(session, "pv", PV_COLUMNS, &[Scope::Pv, Scope::Vg], |report| {
-        select::pvs(report, |rows| report.finish(rows, "pv_name")).map(exit_code)
+        select::pvs(report, &mut |rows| report.finish(rows, "pv_name")).map(exit_code)
     })
 }
 
@@ -41,7 +41,7 @@ pub fn pvs(session: &Session) -> Result<u8> {
 /// As [`make`].
 pub fn vgs(session: &Session) -> Result<u8> {
     make(session, "vg", VG_COLUMNS, &[Scope::Vg], |report| {
-        select::vgs(report, |rows| report.finish(rows, "vg_name")).map(exit_code)
+        select::vgs(report, &mut |rows| report.finish(rows, "vg_name")).map(exit_code)
     })
 }
 
@@ -53,7 +53,7 @@ pub fn lvs(session: &Session) -> Result<u8> {
     let options = &session.options;
     let defaults = if options.has("segments") { SEGMENT_COLUMNS } else { LV_COLUMNS };
     make(session, "lv", defaults, &[Scope::Lv, Scope::Segment, Scope::Vg], |report| {
-        let complete = select::lvs(report, |rows| {
+        let complete = select::lvs(report, &mut |rows| {
             // Skip the warning if `-o` is given: scripts choose their columns, and should not wait for the cluster.
             if !options.has("options") {
                 rows.iter().for_each(|row| warn_if_old(session, row));

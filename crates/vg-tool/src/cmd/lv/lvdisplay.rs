@@ -26,19 +26,16 @@ fn run(session: &Session) -> Result<u8> {
         return table::lvs(session);
     }
     not_with_colon(session, "maps", "Options -c and -m are incompatible.")?;
-    show(session, |report, page| {
-        select::lvs(report, |rows| {
-            for row in &rows {
-                if options.has("colon") {
-                    lv::colons(page, row);
-                } else {
-                    lv::full(page, row);
-                }
-                if options.has("maps") {
-                    lv::map(page, row);
-                }
+    show(session, select::lvs, |page, rows| {
+        for row in &rows {
+            if options.has("colon") {
+                lv::colons(page, row);
+            } else {
+                lv::full(page, row);
             }
-            Ok(())
-        })
+            if options.has("maps") {
+                lv::map(page, row);
+            }
+        }
     })
 }

@@ -20,12 +20,7 @@ pub const COMMAND: Command = Command {
 
 fn run(session: &Session) -> Result<u8> {
     no_more(&session.options.args)?;
-    show(session, |report, page| {
-        select::lvs(report, |rows| {
-            rows.iter().for_each(|row| line(page, row));
-            Ok(())
-        })
-    })
+    show(session, select::lvs, |page, rows| rows.iter().for_each(|row| line(page, row)))
 }
 
 fn line(page: &mut Page, row: &Row<'_>) {

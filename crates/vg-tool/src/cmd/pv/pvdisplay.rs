@@ -30,25 +30,22 @@ fn run(session: &Session) -> Result<u8> {
     }
     not_with_colon(session, "maps", "Option -c not allowed with option -m")?;
     not_with_colon(session, "short", "Option -c is not allowed with option -s")?;
-    show(session, |report, page| {
-        select::pvs(report, |rows| {
-            for row in &rows {
-                if options.has("short") {
-                    let (name, free) = (row.text("pv_name"), row.long("pv_free"));
-                    page.line(format_args!("Device \"{name}\" has a capacity of {free}"));
-                    continue;
-                }
-                pv::remark(page, row);
-                if options.has("colon") {
-                    pv::colons(page, row);
-                } else {
-                    pv::full(page, row);
-                }
-                if options.has("maps") {
-                    pv::map(page, row);
-                }
+    show(session, select::pvs, |page, rows| {
+        for row in &rows {
+            if options.has("short") {
+                let (name, free) = (row.text("pv_name"), row.long("pv_free"));
+                page.line(format_args!("Device \"{name}\" has a capacity of {free}"));
+                continue;
             }
-            Ok(())
-        })
+            pv::remark(page, row);
+            if options.has("colon") {
+                pv::colons(page, row);
+            } else {
+                pv::full(page, row);
+            }
+            if options.has("maps") {
+                pv::map(page, row);
+            }
+        }
     })
 }

@@ -41,15 +41,10 @@ fn run(session: &Session) -> Result<u8> {
         (false, true) => session.say.warning("only considering physical volumes in no volume group"),
         (false, false) => {}
     }
-    show(session, |report, page| {
-        select::pvs(report, |mut rows| {
-            rows.retain(
-                |row| if exported { row.vg().is_some_and(Vg::is_exported) } else { !free || row.vg().is_none() },
-            );
-            list(page, options, &rows);
-            total(page, &rows);
-            Ok(())
-        })
+    show(session, select::pvs, |page, mut rows| {
+        rows.retain(|row| if exported { row.vg().is_some_and(Vg::is_exported) } else { !free || row.vg().is_none() });
+        list(page, options, &rows);
+        total(page, &rows);
     })
 }
 

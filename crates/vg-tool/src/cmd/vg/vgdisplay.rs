@@ -34,21 +34,18 @@ fn run(session: &Session) -> Result<u8> {
         return Err(wrong_usage("vgdisplay", "Option -A is not allowed with volume group names"));
     }
     let is_wanted = |row: &&Row<'_>| !only_active || row.lvs().any(|lv| lv.info().flatten().is_some());
-    show(session, |report, page| {
-        select::vgs(report, |rows| {
-            for row in rows.iter().filter(is_wanted) {
-                if options.has("colon") {
-                    vg::colons(page, row);
-                } else if options.has("short") {
-                    vg::short(page, row);
-                } else {
-                    vg::full(page, row);
-                    if options.has("verbose") {
-                        vg::parts(page, row);
-                    }
+    show(session, select::vgs, |page, rows| {
+        for row in rows.iter().filter(is_wanted) {
+            if options.has("colon") {
+                vg::colons(page, row);
+            } else if options.has("short") {
+                vg::short(page, row);
+            } else {
+                vg::full(page, row);
+                if options.has("verbose") {
+                    vg::parts(page, row);
                 }
             }
-            Ok(())
-        })
+        }
     })
 }

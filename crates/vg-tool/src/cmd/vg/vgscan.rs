@@ -18,13 +18,10 @@ pub const COMMAND: Command = Command {
 
 fn run(session: &Session) -> Result<u8> {
     no_more(&session.options.args)?;
-    show(session, |report, page| {
-        select::vgs(report, |rows| {
-            for vg in rows.iter().filter_map(Row::vg) {
-                let exported = if vg.is_exported() { "exported " } else { "" };
-                page.line(format_args!("Found {exported}volume group \"{}\" using metadata type lvm2", vg.name));
-            }
-            Ok(())
-        })
+    show(session, select::vgs, |page, rows| {
+        for vg in rows.iter().filter_map(Row::vg) {
+            let exported = if vg.is_exported() { "exported " } else { "" };
+            page.line(format_args!("Found {exported}volume group \"{}\" using metadata type lvm2", vg.name));
+        }
     })
 }
