@@ -29,9 +29,7 @@ pub fn merge(session: &Session, group: &str, name: &str) -> Result<()> {
     let mapper = session.need_mapper()?;
     let (vg, store) = change_group(session, group, |opened| {
         let vg = opened.vg();
-        let lv = vg
-            .lv(name)
-            .ok_or_else(|| Stop::failed(format_args!("Failed to find logical volume \"{group}/{name}\"")))?;
+        let lv = lvm2_edit::find(&vg, name)?;
         mappable(&vg, lv)?;
         let origin = vg.snapshot(lv).map(|snapshot| snapshot.origin).or(vg.named_by(lv, "origin"));
         if let (Some(cluster), Some(origin)) = (&mut opened.cluster, origin) {

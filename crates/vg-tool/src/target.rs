@@ -6,8 +6,8 @@ use lvm2_format::{Lv, Vg};
 
 use crate::cmd::wrong_usage;
 use crate::conf::Conf;
+use crate::each::each;
 use crate::groups::World;
-use crate::say::error;
 use crate::session::Session;
 use crate::stop::{Result, Stop};
 
@@ -110,12 +110,7 @@ impl Selection {
 
     /// Prints an error for each selected volume that the group lacks. Returns whether the group has all of them.
     pub fn check_names(&self, vg: &Vg) -> bool {
-        let mut all_found = true;
-        for name in self.lvs.iter().flatten().filter(|name| vg.lv(name).is_none()) {
-            error(format_args!("Failed to find logical volume \"{}/{name}\"", vg.name));
-            all_found = false;
-        }
-        all_found
+        each(self.lvs.iter().flatten(), |name| lvm2_edit::find(vg, name).map(|_| true).map_err(Stop::from))
     }
 }
 

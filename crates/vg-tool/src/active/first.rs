@@ -1,7 +1,7 @@
 //! The first activation of a new volume, which erases the old data in its extents.
 
-use lvm2_edit::VolumeProperty;
-use lvm2_format::{Lv, Vg};
+use lvm2_edit::{VolumeProperty, find};
+use lvm2_format::Vg;
 
 use super::{Activation, Search, clear_start, wipe_signatures};
 use crate::conf::Conf;
@@ -30,7 +30,7 @@ impl FirstActivation {
     /// # Errors
     /// lvm.conf does not let this host activate the volume.
     pub fn check(&self, conf: &Conf, vg: &Vg) -> Result<()> {
-        if !(self.zero || self.wipe) || limits::may_activate(conf, vg, self.find(vg)?) {
+        if !(self.zero || self.wipe) || limits::may_activate(conf, vg, find(vg, &self.volume)?) {
             return Ok(());
         }
         let name = format!("{}/{}", vg.name, self.volume);
@@ -48,7 +48,7 @@ impl FirstActivation {
 
     fn steps(&self, activation: &mut Activation<'_>, say: Say) -> Result<()> {
         let vg = &activation.group.vg;
-        let lv = self.find(vg)?;
+        let lv = find(vg, &self.volume)?;
         if self.wipe || self.zero {
             let path = activation.nodes.path(&vg.name, &lv.name);
             // A read-only volume stays writeable until its old data is erased.
@@ -75,13 +75,8 @@ impl FirstActivation {
     /// The volume is in use, or the kernel refuses.
     pub fn undo(&self, activation: &mut Activation<'_>) -> Result<()> {
         let vg = &activation.group.vg;
-        let lv = self.find(vg)?;
+        let lv = find(vg, &self.volume)?;
         // The origin of a snapshot stays active. The snapshot's devices are removed together with the snapshot.
         if vg.snapshot(lv).is_some() { Ok(()) } else { activation.off(lv) }
-    }
-
-    fn find<'a>(&self, vg: &'a Vg) -> Result<&'a Lv> {
-        let missing = || Stop::failed(format_args!("Failed to find logical volume \"{}/{}\"", vg.name, self.volume));
-        vg.lv(&self.volume).ok_or_else(missing)
     }
 }

@@ -26,8 +26,7 @@ pub use repair::repair;
 
 /// Finds the volume `name`. Fails unless the group is clustered, because only then are the in-sync legs recorded.
 fn clustered<'a>(vg: &'a Vg, name: &str) -> Result<&'a Lv> {
-    let absent = || Stop::failed(format_args!("Failed to find logical volume \"{}/{name}\"", vg.name));
-    let lv = vg.lv(name).ok_or_else(absent)?;
+    let lv = lvm2_edit::find(vg, name)?;
     if vg.is_clustered() {
         return Ok(lv);
     }

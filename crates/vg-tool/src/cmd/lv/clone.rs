@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use lvm2_edit::{NewVolume, Retag, VolumeProperty, create_volume, remove_volumes, rename_volume, set_volume};
+use lvm2_edit::{NewVolume, Refusal, Retag, VolumeProperty, create_volume, remove_volumes, rename_volume, set_volume};
 use lvm2_format::{Id, Vg};
 
 use crate::active::FirstActivation;
@@ -68,8 +68,8 @@ fn run(session: &Session) -> Result<u8> {
     cloned.map(|()| OK)
 }
 
-fn absent((vg, lv): &Name) -> Stop {
-    Stop::failed(format_args!("Failed to find logical volume \"{vg}/{lv}\""))
+fn absent(vg: &str, lv: &str) -> Refusal {
+    Refusal::NoSuchVolume { vg: vg.to_owned(), lv: lv.to_owned() }
 }
 
 /// Opens the volume to be copied. Also returns whether it was active before.
@@ -77,7 +77,7 @@ fn open_source(session: &Session, name: &Name) -> Result<(Side, bool)> {
     let mut opened = Opened::lock_and_read(session, &name.0, Purpose::Activate)?;
     let vg = opened.vg();
     let is_volume = |lv: &&lvm2_format::Lv| !lv.is_pool() && lvm2_format::roles::Roles::of(&vg).is_visible(lv);
-    let lv = vg.lv(&name.1).filter(is_volume).ok_or_else(|| absent(name))?;
+    let lv = vg.lv(&name.1).filter(is_volume).ok_or_else(|| absent(&name.0, &name.1))?;
     let device = session.is_active(&vg, lv)?;
     if device.as_ref().is_some_and(|device| device.open_count > 0 && !device.read_only) {
         return Err(Stop::failed(format_args!("Logical volume {}/{} in use.", name.0, name.1))
@@ -97,7 +97,7 @@ fn open_source(session: &Session, name: &Name) -> Result<(Side, bool)> {
 fn deactivate(session: &Session, name: &Name) -> Result<()> {
     let mut opened = Opened::lock_and_read(session, &name.0, Purpose::Activate)?;
     let vg = opened.vg();
-    opened.activation(session)?.off(vg.lv(&name.1).ok_or_else(|| absent(name))?)
+    opened.activation(session)?.off(lvm2_edit::find(&vg, &name.1)?)
 }
 
 fn clone(session: &Session, source: &Side, to: &Name, devices: &[String], stays_active: bool) -> Result<()> {
@@ -124,8 +124,7 @@ fn clone(session: &Session, source: &Side, to: &Name, devices: &[String], stays_
     })?;
     change_group(session, group, |opened| {
         let old = opened.vg();
-        let lv =
-            old.lv(&unfinished).filter(|lv| lv.id == id).ok_or_else(|| absent(&(group.clone(), unfinished.clone())))?;
+        let lv = old.lv(&unfinished).filter(|lv| lv.id == id).ok_or_else(|| absent(group, &unfinished))?;
         let vg = Retag { add: Vec::new(), remove: vec![TAG.into()] }.volume(Vg::clone(&old), &unfinished)?;
         let vg =
             rename_volume(set_volume(vg, &unfinished, VolumeProperty::ActivationSkip, false)?, &unfinished, &to.1)?;
@@ -150,7 +149,7 @@ fn begin(
 ) -> Result<(Change, (Id, Zeros))> {
     let (old, volume) = (opened.vg(), to.1.clone() + UNFINISHED);
     if old.lv(&to.1).is_some() {
-        return Err(lvm2_edit::Refusal::VolumeExists { vg: to.0.clone(), lv: to.1.clone() }.into());
+        return Err(Refusal::VolumeExists { vg: to.0.clone(), lv: to.1.clone() }.into());
     }
     let new = create::new_volume(session, &volume, size.div_ceil(old.extent_size * 512))?;
     let (id, new) = (new.id, NewVolume { tags: vec![TAG.into()], ..new });
