@@ -146,7 +146,7 @@ impl Group {
         let used = self.vg.used();
         let marked = |index: usize| {
             let pv = &self.vg.pvs[index];
-            pv.flags.has("MISSING") || pv.status.has("MISSING") || self.replaced.contains(&pv.id)
+            pv.is_marked_missing() || self.replaced.contains(&pv.id)
         };
         (0..self.devices.len())
             .filter(|index| {

@@ -79,7 +79,7 @@ fn check_disks(session: &Session, world: &World, vg: &Vg) -> Result<()> {
         if device.is_none() {
             session.say.warning(format_args!("Couldn't find device with uuid {}.", pv.id));
         }
-        missing += usize::from(device.is_none() || pv.flags.has("MISSING") || pv.status.has("MISSING"));
+        missing += usize::from(device.is_none() || pv.is_marked_missing());
     }
     if missing > 0 {
         return Err(Stop::failed(format_args!(

@@ -200,6 +200,14 @@ impl Vg {
     }
 }
 
+impl Pv {
+    /// Whether the metadata has the word `MISSING` for the disk, in either list of flags.
+    #[must_use]
+    pub fn is_marked_missing(&self) -> bool {
+        self.flags.has("MISSING") || self.status.has("MISSING")
+    }
+}
+
 impl Lv {
     /// The length of the volume in extents.
     #[must_use]

@@ -218,7 +218,7 @@ fn own_key(sheet: &mut Sheet, segment: &Segment, node: &Node<'_>) {
     // LVM2 puts lists of areas into a table, after an empty line.
     let per_line = match node.key.as_ref() {
         "mirrors" => Some(2),
-        "raids" if segment.kind() == "raid0_meta" || segment.kind().starts_with("raid") => Some(2),
+        "raids" if segment.kind().starts_with("raid") => Some(2),
         "raid0_lvs" => Some(1),
         _ => None,
     };

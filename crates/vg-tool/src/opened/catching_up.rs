@@ -64,7 +64,7 @@ fn in_reach(group: &Group) -> impl Iterator<Item = &Pv> {
 
 /// Whether the metadata must be written again: a change was interrupted, or a disk that missed a change is back.
 pub fn needs_writing(group: &Group, newest: &Newest) -> bool {
-    let is_back = |pv: &Pv| pv.flags.has("MISSING") || pv.status.has("MISSING") || newest.is_behind(&pv.id.to_string());
+    let is_back = |pv: &Pv| pv.is_marked_missing() || newest.is_behind(&pv.id.to_string());
     match newest.standing(&group.vg) {
         Standing::TooOld => false,
         Standing::InDoubt => true,

@@ -83,9 +83,7 @@ fn restore(session: &Session, opened: &mut Opened, paths: &[String]) -> Result<V
         match index.map(|index| &old.pvs[index]) {
             None => session.say.warning(format_args!("PV {path} not found in VG {}", old.name)),
             // A clustered group sets no MISSING flags, so accept any of its disks. Only a replaced disk needs this.
-            Some(pv) if old.is_clustered() || pv.flags.has("MISSING") || pv.status.has("MISSING") => {
-                restored.push(pv.id);
-            }
+            Some(pv) if old.is_clustered() || pv.is_marked_missing() => restored.push(pv.id),
             Some(_) => session.say.warning(format_args!("PV {path} was not missing in VG {}", old.name)),
         }
     }
