@@ -22,7 +22,7 @@ use tempfile::NamedTempFile;
 use wire::{cable, ip, spawn};
 
 use nines_testkit::conform::subject::mask_argument;
-use nines_testkit::initiator::{Initiator, message};
+use nines_testkit::initiator::Initiator;
 use nines_testkit::random::xorshift64;
 
 const OURS: Address = Address { shelf: Shelf(7), slot: Slot(3) };
@@ -453,7 +453,7 @@ fn a_flood_of_frames_does_not_delay_requests() {
     let Some((target, mut initiator)) = connected(1500, "") else { return };
     // The flood has a multicast source address, so the target receives its frames and ignores them.
     let header = Header { source: Mac([3, 0, 0, 0, 0, 9]), ..to_target(&mut initiator) };
-    let noise = message(&header, &[0; 12]);
+    let noise = header.with_argument(&[0; 12]);
     let quiet = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {

@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
-use nines_proto::aoe::{Address, Command, ETHERTYPE, Flags, Header, VERSION};
+use nines_proto::aoe::{Address, Command, ETHERTYPE, Header};
 use nines_proto::mac::Mac;
 use nines_sys::packet::link::Link;
 use nines_sys::packet::{Instruction, PacketSocket};
@@ -50,16 +50,7 @@ impl Initiator {
 
     /// Returns the header of a new request to the broadcast address.
     pub fn request(&mut self, address: Address, command: Command) -> Header {
-        Header {
-            destination: Mac::BROADCAST,
-            source: self.mac,
-            version: VERSION,
-            flags: Flags::default(),
-            error: 0,
-            address,
-            command,
-            tag: self.next_tag(),
-        }
+        Header::request(Mac::BROADCAST, self.mac, address, command, self.next_tag())
     }
 
     /// Waits for the next answer to any request.
@@ -84,7 +75,7 @@ impl Initiator {
     /// # Errors
     /// The interface fails or its queue is full.
     pub fn send(&self, header: &Header, argument: &[u8]) -> io::Result<()> {
-        self.socket.send(&message(header, argument))
+        self.socket.send(&header.with_argument(argument))
     }
 
     /// Sends a message and waits for its answer. The message is not repeated.
@@ -92,7 +83,7 @@ impl Initiator {
     /// # Errors
     /// The interface fails.
     pub fn ask(&mut self, header: &Header, argument: &[u8], wait: Duration) -> io::Result<Option<Vec<u8>>> {
-        self.ask_raw(&message(header, argument), header.tag, wait)
+        self.ask_raw(&header.with_argument(argument), header.tag, wait)
     }
 
     /// Like [`ask`](Self::ask), but repeats the message every second, because frames can be lost.
@@ -122,15 +113,4 @@ impl Initiator {
         }
         Ok(None)
     }
-}
-
-/// Encodes a frame without padding.
-///
-/// # Panics
-/// Never, because the buffer is long enough.
-#[must_use]
-pub fn message(header: &Header, argument: &[u8]) -> Vec<u8> {
-    let mut frame = vec![0; Header::LENGTH + argument.len()];
-    header.encode(&mut frame).expect("room for a header").copy_from_slice(argument);
-    frame
 }

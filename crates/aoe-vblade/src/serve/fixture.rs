@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command as Process;
 
-use nines_proto::aoe::ata::{Registers, op};
-use nines_proto::aoe::{Address, Command, Flags, Header, Shelf, Slot, VERSION};
+use nines_proto::aoe::ata::op;
+use nines_proto::aoe::{Address, Command, Header, Shelf, Slot};
 use nines_proto::mac::Mac;
-use nines_testkit::initiator;
+use nines_testkit::conform::subject::Subject;
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::SigSet;
 use nix::unistd::geteuid;
@@ -54,23 +54,13 @@ pub fn line(slot: u8, folder: &Path) -> ExportOptions {
 
 /// A message for this slot. 0xff stands for all slots.
 pub fn message(slot: u8, source: Mac, command: Command, argument: &[u8]) -> Vec<u8> {
-    let header = Header {
-        destination: Mac([2, 0, 0, 0, 0, 9]),
-        source,
-        version: VERSION,
-        flags: Flags(0),
-        error: 0,
-        address: Address { shelf: Shelf(7), slot: Slot(slot) },
-        command,
-        tag: 1,
-    };
-    initiator::message(&header, argument)
+    let address = Address { shelf: Shelf(7), slot: Slot(slot) };
+    Header::request(Mac([2, 0, 0, 0, 0, 9]), source, address, command, 1).with_argument(argument)
 }
 
 /// The argument of an ATA message without data.
 pub fn registers(code: u8, sector: u64, count: u8) -> Vec<u8> {
-    let (flags, lba) = (0x40 | u8::from(code == op::WRITE_EXT), Registers::lba_bytes(sector));
-    Registers { flags, feature_error: 0, count, command_status: code, lba }.with_data(&[])
+    Subject::registers(code, sector, count).with_data(&[])
 }
 
 pub fn read(source: Mac, sector: u64, count: u8) -> Vec<u8> {

@@ -5,8 +5,7 @@ use nines_proto::aoe::mask::{self, EditError, Mask, Verb};
 use nines_proto::aoe::reserve::{self, Reserve};
 use nines_proto::aoe::trim::{Range, Ranges};
 use nines_proto::aoe::{MIN_FRAME, Shelf, Slot};
-use nines_testkit::conform::subject::{config_argument, mask_argument};
-use nines_testkit::initiator::message;
+use nines_testkit::conform::subject::{Subject, config_argument, mask_argument};
 
 use super::*;
 
@@ -43,16 +42,8 @@ fn target() -> Target {
 }
 
 fn header(source: Mac, address: Address, command: Command) -> Header {
-    Header {
-        destination: if address.is_wild() { Mac::BROADCAST } else { TARGET },
-        source,
-        version: VERSION,
-        flags: Flags::default(),
-        error: 0,
-        address,
-        command,
-        tag: 0xdead_beef,
-    }
+    let destination = if address.is_wild() { Mac::BROADCAST } else { TARGET };
+    Header::request(destination, source, address, command, 0xdead_beef)
 }
 
 /// The answer to a frame when the disk always succeeds. Checks what all answers have in common.
@@ -89,14 +80,8 @@ fn code(answer: &[u8]) -> u8 {
 }
 
 fn ata_from(source: Mac, address: Address, code: u8, sector: u64, count: u8, data: &[u8]) -> Vec<u8> {
-    let registers = Registers {
-        flags: flag::EXTENDED,
-        feature_error: 0,
-        count,
-        command_status: code,
-        lba: Registers::lba_bytes(sector),
-    };
-    message(&header(source, address, Command::Ata), &registers.with_data(data))
+    let registers = Registers { flags: flag::EXTENDED, ..Subject::registers(code, sector, count) };
+    header(source, address, Command::Ata).with_argument(&registers.with_data(data))
 }
 
 fn ata(code: u8, sector: u64, count: u8, data: &[u8]) -> Vec<u8> {
@@ -115,7 +100,7 @@ const DONE: (u8, u8) = (0x40, 0);
 const ABORTED: (u8, u8) = (0x41, error::ABORTED);
 
 fn config_from(source: Mac, address: Address, action: ConfigAction, string: &[u8]) -> Vec<u8> {
-    message(&header(source, address, Command::Config), &config_argument(action, string))
+    header(source, address, Command::Config).with_argument(&config_argument(action, string))
 }
 
 fn config(action: ConfigAction, string: &[u8]) -> Vec<u8> {
@@ -127,7 +112,7 @@ fn string(answer: &[u8]) -> &[u8] {
 }
 
 fn mask_from(source: Mac, action: mask::Action, directives: &[(Verb, Mac)]) -> Vec<u8> {
-    message(&header(source, OURS, Command::Mask), &mask_argument(action, directives))
+    header(source, OURS, Command::Mask).with_argument(&mask_argument(action, directives))
 }
 
 /// The error and the addresses of an answer about the mask list.
@@ -140,7 +125,7 @@ fn masked(answer: &[u8]) -> (u8, u8, Vec<Mac>) {
 fn reserve_from(source: Mac, action: reserve::Action, macs: &[Mac]) -> Vec<u8> {
     let mut argument = vec![0; Reserve::LENGTH + macs.len() * Reserve::ENTRY];
     Reserve::encode(action, macs, &mut argument).unwrap();
-    message(&header(source, OURS, Command::Reserve), &argument)
+    header(source, OURS, Command::Reserve).with_argument(&argument)
 }
 
 fn reserved(answer: &[u8]) -> Vec<Mac> {
@@ -181,7 +166,7 @@ fn short_answers_are_padded_with_zeroes() {
         config(ConfigAction::Read, &[]),
         mask_from(HOST, mask::Action::Read, &[]),
         reserve_from(HOST, reserve::Action::Read, &[]),
-        message(&header(HOST, OURS, Command::Other(0xf0)), &[]),
+        header(HOST, OURS, Command::Other(0xf0)).with_argument(&[]),
     ];
     for frame in requests {
         let answer = ask(&mut target(), &frame).unwrap();
@@ -254,7 +239,7 @@ fn flush_and_power_mode_are_answered_ready() {
 #[test]
 fn another_version_is_refused_and_not_echoed() {
     for version in [0, 2, 15] {
-        let frame = message(&Header { version, ..header(HOST, OURS, Command::Config) }, &[0; 8]);
+        let frame = Header { version, ..header(HOST, OURS, Command::Config) }.with_argument(&[0; 8]);
         assert_eq!(code(&ask(&mut target(), &frame).unwrap()), Code::UnsupportedVersion as u8);
     }
 }
@@ -262,11 +247,11 @@ fn another_version_is_refused_and_not_echoed() {
 #[test]
 fn answers_are_ignored_and_reserved_bits_are_not_echoed() {
     let asked = header(HOST, OURS, Command::Config);
-    let frame = message(&Header { flags: Flags::RESPONSE, ..asked }, &[0; 8]);
+    let frame = Header { flags: Flags::RESPONSE, ..asked }.with_argument(&[0; 8]);
     assert_eq!(ask(&mut target(), &frame), Err(Ignored::NotOurs));
-    let frame = message(&Header { flags: Flags(0x03), error: 9, ..asked }, &[0; 8]);
+    let frame = Header { flags: Flags(0x03), error: 9, ..asked }.with_argument(&[0; 8]);
     assert_eq!(code(&ask(&mut target(), &frame).unwrap()), 0);
-    let frame = message(&Header { flags: Flags::ERROR, error: 9, ..asked }, &[0; 8]);
+    let frame = Header { flags: Flags::ERROR, error: 9, ..asked }.with_argument(&[0; 8]);
     assert_eq!(code(&ask(&mut target(), &frame).unwrap()), Code::BadArgument as u8);
 }
 
@@ -281,7 +266,7 @@ fn a_group_address_is_no_sender() {
 #[test]
 fn unknown_commands_are_unrecognized() {
     for command in [4, 0x77, 0xf0, 0xff] {
-        let frame = message(&header(HOST, OURS, Command::Other(command)), &[]);
+        let frame = header(HOST, OURS, Command::Other(command)).with_argument(&[]);
         assert_eq!(code(&ask(&mut target(), &frame).unwrap()), Code::UnrecognizedCommand as u8);
     }
 }
@@ -365,7 +350,7 @@ fn hosts_that_are_not_on_the_mask_list_get_no_answer() {
         ata_from(OTHER, OURS, op::IDENTIFY, 0, 1, &[]),
         mask_from(OTHER, mask::Action::Read, &[]),
         reserve_from(OTHER, reserve::Action::Read, &[]),
-        message(&header(OTHER, OURS, Command::Other(9)), &[]),
+        header(OTHER, OURS, Command::Other(9)).with_argument(&[]),
     ] {
         assert_eq!(ask(&mut target, &frame), Err(Ignored::Masked));
     }
@@ -506,7 +491,7 @@ fn trim(ranges: &[Range]) -> Vec<u8> {
 
 fn feature(command_status: u8, feature_error: u8, lba: [u8; 6], count: u8, data: &[u8]) -> Vec<u8> {
     let registers = Registers { flags: flag::EXTENDED, feature_error, count, command_status, lba };
-    message(&header(HOST, OURS, Command::Ata), &registers.with_data(data))
+    header(HOST, OURS, Command::Ata).with_argument(&registers.with_data(data))
 }
 
 fn to(destination: Mac, mut frame: Vec<u8>) -> Vec<u8> {
@@ -583,7 +568,7 @@ fn a_denied_host_gets_no_answer_even_if_the_mask_lists_it() {
         config_from(HOST, EVERYBODY, ConfigAction::Read, &[]),
         mask_from(HOST, mask::Action::Edit, &[(Verb::Add, HOST)]),
         reserve_from(HOST, reserve::Action::ForceSet, &[HOST]),
-        message(&Header { version: 2, ..header(HOST, OURS, Command::Other(9)) }, &[]),
+        Header { version: 2, ..header(HOST, OURS, Command::Other(9)) }.with_argument(&[]),
     ] {
         assert_eq!(ask(&mut target, &frame), Err(Ignored::Denied));
     }

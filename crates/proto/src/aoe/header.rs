@@ -168,6 +168,12 @@ impl Header {
     /// The length of a header in bytes. The command's argument follows the header.
     pub const LENGTH: usize = size_of::<raw::Header>();
 
+    /// Builds the header of a request from `source` to `destination`.
+    #[must_use]
+    pub fn request(destination: Mac, source: Mac, address: Address, command: Command, tag: u32) -> Self {
+        Self { destination, source, version: VERSION, flags: Flags::default(), error: 0, address, command, tag }
+    }
+
     /// Splits a frame into header and argument. The caller must check version and flags.
     ///
     /// # Errors
@@ -198,8 +204,9 @@ impl Header {
         put(&self.raw(), out, "header")
     }
 
-    /// Returns the header and the argument after it.
-    pub(super) fn with_argument(&self, argument: &[u8]) -> Vec<u8> {
+    /// Encodes a frame without padding: the header and the argument after it.
+    #[must_use]
+    pub fn with_argument(&self, argument: &[u8]) -> Vec<u8> {
         [self.raw().as_bytes(), argument].concat()
     }
 

@@ -1,6 +1,6 @@
 //! An AoE request that a host or another target sends to targets, and the frame that carries it.
 
-use super::{Address, Command, Flags, Header, MIN_FRAME, VERSION};
+use super::{Address, Command, Header, MIN_FRAME};
 use crate::mac::Mac;
 
 /// A message that a target answers.
@@ -22,16 +22,7 @@ impl Question<'_> {
     /// Builds the request's frame, with `source` as the sender. A short frame is padded to Ethernet's minimum.
     #[must_use]
     pub fn frame(&self, source: Mac) -> Vec<u8> {
-        let header = Header {
-            destination: self.to,
-            source,
-            version: VERSION,
-            flags: Flags::default(),
-            error: 0,
-            address: self.address,
-            command: self.command,
-            tag: self.tag,
-        };
+        let header = Header::request(self.to, source, self.address, self.command, self.tag);
         let mut frame = header.with_argument(self.argument);
         frame.resize(frame.len().max(MIN_FRAME), 0);
         frame
@@ -41,7 +32,7 @@ impl Question<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::aoe::{Shelf, Slot};
+    use crate::aoe::{Flags, Shelf, Slot};
 
     #[test]
     fn a_short_question_is_padded_and_a_long_one_is_whole() {

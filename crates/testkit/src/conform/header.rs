@@ -8,7 +8,6 @@ use nines_proto::mac::Mac;
 
 use super::Check;
 use super::subject::{Subject, config_argument};
-use crate::initiator::message;
 use crate::random::xorshift64;
 
 pub const CHECKS: &[Check] = &[
@@ -154,7 +153,7 @@ fn clean(what: &str, frame: &[u8], used: usize) -> anyhow::Result<()> {
 fn cut(subject: &mut Subject) -> anyhow::Result<String> {
     subject.mark()?;
     for command in [Command::Ata, Command::Config, Command::Mask, Command::Reserve, Command::Other(9)] {
-        let frame = message(&subject.header(command), &[0; 16]);
+        let frame = subject.header(command).with_argument(&[0; 16]);
         for length in 14..frame.len() {
             subject.send_raw(&frame[..length])?;
         }

@@ -13,7 +13,7 @@ use nines_proto::aoe::reserve::{self, Reserve};
 use nines_proto::aoe::{Address, Command, Header, SECTOR};
 use nines_proto::mac::Mac;
 
-use crate::initiator::{Initiator, message};
+use crate::initiator::Initiator;
 
 /// The longest time to wait for an answer.
 pub const PATIENCE: Duration = Duration::from_secs(3);
@@ -238,7 +238,7 @@ impl Subject {
     /// # Errors
     /// The interface fails.
     pub fn send(&mut self, header: &Header, argument: &[u8]) -> anyhow::Result<()> {
-        self.send_raw(&message(header, argument))
+        self.send_raw(&header.with_argument(argument))
     }
 
     /// Sends any bytes as a frame.
