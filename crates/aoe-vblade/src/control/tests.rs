@@ -4,6 +4,15 @@ use nines_proto::aoe::control::{MAX_REQUEST, Request};
 
 use super::*;
 
+/// A control socket in a new folder, and a client of it.
+fn connected() -> (tempfile::TempDir, PathBuf, Control, UnixStream) {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("target.sock");
+    let control = Control::open(&path).unwrap();
+    let client = UnixStream::connect(&path).unwrap();
+    (folder, path, control, client)
+}
+
 fn received(control: &mut Control) -> Vec<Received> {
     loop {
         let received = control.receive();
@@ -15,11 +24,8 @@ fn received(control: &mut Control) -> Vec<Received> {
 
 #[test]
 fn requests_are_lines_and_each_is_answered() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("target.sock");
-    let mut control = Control::open(&path).unwrap();
+    let (_folder, path, mut control, mut client) = connected();
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-    let mut client = UnixStream::connect(&path).unwrap();
     let text = "{\"request\":\"exports\"}\n{\"request\":\"deny\",\"mac\":\"02:00:00:00:00:01\"}\nnonsense\n";
     client.write_all(text.as_bytes()).unwrap();
     let heard = received(&mut control);
@@ -39,10 +45,7 @@ fn requests_are_lines_and_each_is_answered() {
 
 #[test]
 fn a_client_that_has_closed_its_half_still_gets_its_answers() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("target.sock");
-    let mut control = Control::open(&path).unwrap();
-    let mut client = UnixStream::connect(&path).unwrap();
+    let (_folder, _, mut control, mut client) = connected();
     client.write_all(b"{\"request\":\"exports\"}\n{\"request\":\"exports\"}\n").unwrap();
     client.shutdown(std::net::Shutdown::Write).unwrap();
     let heard = received(&mut control);
@@ -80,10 +83,7 @@ fn a_socket_that_was_left_behind_is_replaced_and_a_file_is_not() {
 
 #[test]
 fn endless_lines_and_too_many_clients_take_bounded_memory() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("target.sock");
-    let mut control = Control::open(&path).unwrap();
-    let mut client = UnixStream::connect(&path).unwrap();
+    let (_folder, path, mut control, mut client) = connected();
     client.write_all(&[b'x'; MAX_REQUEST]).unwrap();
     let heard = received(&mut control);
     assert!(heard[0].1.is_err());
@@ -100,10 +100,7 @@ fn endless_lines_and_too_many_clients_take_bounded_memory() {
 
 #[test]
 fn a_client_that_sends_without_end_is_read_from_for_a_moment_only() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("target.sock");
-    let mut control = Control::open(&path).unwrap();
-    let mut client = UnixStream::connect(&path).unwrap();
+    let (_folder, _, mut control, mut client) = connected();
     client.write_all("x\n".repeat(40_000).as_bytes()).unwrap();
     let first = received(&mut control).len();
     assert!(first < 20_000, "{first} requests at a time");
