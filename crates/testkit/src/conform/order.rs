@@ -28,14 +28,14 @@ struct Sent {
 }
 
 /// Sends a write, or a read if `fill` is `None`, and does not wait for the answer.
-fn send(subject: &mut Subject, sector: u64, count: u8, fill: Option<u8>) -> anyhow::Result<u32> {
+fn send(subject: &mut Subject, sector: u64, count: u8, fill: Option<u8>) -> anyhow::Result<Sent> {
     let header = subject.header(Command::Ata);
     let (code, data) = match fill {
         Some(fill) => (op::WRITE_EXT, vec![fill; usize::from(count) * SECTOR]),
         None => (op::READ_EXT, Vec::new()),
     };
     subject.send(&header, &Subject::registers(code, sector, count).with_data(&data))?;
-    Ok(header.tag)
+    Ok(Sent { tag: header.tag, sector, count, finds: None })
 }
 
 /// Waits for all answers and checks the data of reads.
@@ -63,8 +63,8 @@ fn collect(subject: &mut Subject, mut burst: Vec<Sent>) -> anyhow::Result<()> {
 fn duplicates(subject: &mut Subject) -> anyhow::Result<String> {
     let mut burst = Vec::new();
     for copy in 0..5 {
-        let tag = send(subject, 40, 1, if copy % 2 == 0 { Some(1) } else { None })?;
-        burst.push(Sent { tag, sector: 40, count: 1, finds: (copy % 2 == 1).then(|| vec![1]) });
+        let sent = send(subject, 40, 1, if copy % 2 == 0 { Some(1) } else { None })?;
+        burst.push(Sent { finds: (copy % 2 == 1).then(|| vec![1]), ..sent });
     }
     collect(subject, burst)?;
     // Send the same frame twice, because a switch may duplicate frames.
@@ -87,8 +87,7 @@ fn queued(subject: &mut Subject) -> anyhow::Result<String> {
         let mut burst = Vec::new();
         for at in 0..buffers {
             let sector = 64 + u64::from(at % 64) * 32;
-            let tag = send(subject, sector, most, fill)?;
-            burst.push(Sent { tag, sector, count: most, finds: None });
+            burst.push(send(subject, sector, most, fill)?);
         }
         collect(subject, burst)?;
     }
@@ -114,10 +113,8 @@ fn overlapping(subject: &mut Subject) -> anyhow::Result<String> {
             if let Some(fill) = fill {
                 model[first..first + count].fill(fill);
             }
-            let (sector, count) = (base + first as u64, u8::try_from(count)?);
-            let tag = send(subject, sector, count, fill)?;
-            let finds = fill.is_none().then(|| model[first..first + usize::from(count)].to_vec());
-            burst.push(Sent { tag, sector, count, finds });
+            let sent = send(subject, base + first as u64, u8::try_from(count)?, fill)?;
+            burst.push(Sent { finds: fill.is_none().then(|| model[first..first + count].to_vec()), ..sent });
         }
         collect(subject, burst)?;
     }
@@ -134,16 +131,10 @@ fn late(subject: &mut Subject) -> anyhow::Result<String> {
         // Do not wait for the answer to the first copy, like an initiator that believes the copy was lost.
         send(subject, 3000, subject.max_sectors, Some(older))?;
         let again = send(subject, 3000, subject.max_sectors, Some(older))?;
-        collect(subject, vec![Sent { tag: again, sector: 3000, count: subject.max_sectors, finds: None }])?;
+        collect(subject, vec![again])?;
         let write = send(subject, 3000, 1, Some(newer))?;
         let read = send(subject, 3000, 1, None)?;
-        collect(
-            subject,
-            vec![
-                Sent { tag: write, sector: 3000, count: 1, finds: None },
-                Sent { tag: read, sector: 3000, count: 1, finds: Some(vec![newer]) },
-            ],
-        )?;
+        collect(subject, vec![write, Sent { finds: Some(vec![newer]), ..read }])?;
         ensure!(subject.read(3000, 1)? == [newer; SECTOR], "the older write landed last");
     }
     Ok(format!("{rounds} rounds"))
