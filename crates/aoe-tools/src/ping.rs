@@ -49,9 +49,6 @@ enum Identify {
     Fields,
 }
 
-/// There was no answer in time.
-struct Silence;
-
 /// Runs the program. `program` is the name that it was called by.
 ///
 /// # Errors
@@ -108,20 +105,17 @@ pub fn run(program: &str, arguments: &[OsString]) -> anyhow::Result<Exit> {
         address,
         deadline: wanted.timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
     };
-    let outcome = conversation.run(&wanted)?;
-    match outcome {
-        Ok(exit) => Ok(exit),
-        Err(Silence) => {
-            nines_cli::stdout().flush()?;
-            let seconds = wanted.timeout.unwrap_or_default().as_secs();
-            log(format_args!("{address}: no answer on {} within {seconds} s", netif.to_string_lossy()));
-            if program == ORIGINAL {
-                // `aoeping` of aoetools dies of SIGALRM at its timeout, which a shell reports as status 142.
-                raise(Signal::SIGALRM).map_err(|error| anyhow::Error::msg(error.desc()))?;
-            }
-            Ok(Exit::No)
-        }
+    if let Some(exit) = conversation.run(&wanted)? {
+        return Ok(exit);
     }
+    nines_cli::stdout().flush()?;
+    let seconds = wanted.timeout.unwrap_or_default().as_secs();
+    log(format_args!("{address}: no answer on {} within {seconds} s", netif.to_string_lossy()));
+    if program == ORIGINAL {
+        // `aoeping` of aoetools dies of SIGALRM at its timeout, which a shell reports as status 142.
+        raise(Signal::SIGALRM).map_err(|error| anyhow::Error::msg(error.desc()))?;
+    }
+    Ok(Exit::No)
 }
 
 fn usage(program: &str) -> io::Result<()> {
@@ -143,7 +137,8 @@ struct Conversation {
 }
 
 impl Conversation {
-    fn run(&self, wanted: &Wanted) -> anyhow::Result<Result<Exit, Silence>> {
+    /// Asks the target and prints its answers. `None`: there was no answer in time.
+    fn run(&self, wanted: &Wanted) -> anyhow::Result<Option<Exit>> {
         let mut out = nines_cli::stdout();
         let address = self.address;
         if wanted.verbose {
@@ -153,17 +148,16 @@ impl Conversation {
         let query = config::query(config::Action::Read, b"")?;
         let mut question =
             Question { to: Mac::BROADCAST, address, command: Command::Config, tag: wanted.tag, argument: &query };
-        let Some(found) = self.ask(&question, true, is_config, "send config query")? else { return Ok(Err(Silence)) };
+        let Some(found) = self.ask(&question, true, is_config, "send config query")? else { return Ok(None) };
         let mac = found.header.source;
         if wanted.verbose {
             writeln!(out, "config query response:")?;
             dump(&mut out, &found.frame)?;
-            let bytes: String = mac.0.iter().map(|byte| format!("{byte:02x}")).collect();
-            writeln!(out, "\nfound {address} with mac {bytes}")?;
+            writeln!(out, "\nfound {address} with mac {}", mac.plain())?;
             out.flush()?;
         }
         if wanted.identify.is_none() && wanted.smart.is_none() {
-            return Ok(Ok(Exit::Ok));
+            return Ok(Some(Exit::Ok));
         }
         let request = Registers::IDENTIFY.with_data(&[]);
         question = Question {
@@ -175,11 +169,11 @@ impl Conversation {
         };
         let Some(answer) = self.ask(&question, true, |answer| is_disk(answer, SECTOR), "send ATA identify device")?
         else {
-            return Ok(Err(Silence));
+            return Ok(None);
         };
-        let Some((_, sector)) = disk_answer(&answer) else {
+        let Some(sector) = disk_answer(&answer) else {
             log(format_args!("{address}: IDENTIFY DEVICE failed"));
-            return Ok(Ok(Exit::No));
+            return Ok(Some(Exit::No));
         };
         match wanted.identify {
             Some(Identify::Hex) => {
@@ -189,10 +183,10 @@ impl Conversation {
             Some(Identify::Fields) => fields(&mut out, sector)?,
             None => {}
         }
-        let Some(smart) = &wanted.smart else { return Ok(Ok(Exit::Ok)) };
+        let Some(smart) = &wanted.smart else { return Ok(Some(Exit::Ok)) };
         if !Smart::is_announced(sector) {
             writeln!(io::stderr(), "Error: {address} does not support SMART")?;
-            return Ok(Ok(Exit::No));
+            return Ok(Some(Exit::No));
         }
         let mut data = [0; SECTOR];
         if smart.sends_data() {
@@ -203,24 +197,19 @@ impl Conversation {
         let due = if smart.brings_data() { SECTOR } else { 0 };
         let whole = |answer: &Answer| is_disk(answer, due);
         let Some(answer) = self.ask(&question, smart.may_be_repeated(), whole, "send SMART command")? else {
-            return Ok(Err(Silence));
+            return Ok(None);
         };
-        self.show_smart(&mut out, smart, &answer)
+        self.show_smart(&mut out, smart, &answer).map(Some)
     }
 
-    fn show_smart(
-        &self,
-        out: &mut impl Write,
-        smart: &Smart,
-        answer: &Answer,
-    ) -> anyhow::Result<Result<Exit, Silence>> {
+    fn show_smart(&self, out: &mut impl Write, smart: &Smart, answer: &Answer) -> anyhow::Result<Exit> {
         let Ok((registers, data)) = Registers::parse(answer.argument()) else {
             log(format_args!("{}: the answer is not one of a disk", self.address));
-            return Ok(Ok(Exit::No));
+            return Ok(Exit::No);
         };
         if registers.command_status & status::ERROR != 0 {
             writeln!(io::stderr(), "SMART command aborted on target.")?;
-            return Ok(Ok(Exit::No));
+            return Ok(Exit::No);
         }
         writeln!(out, "ATA registers:")?;
         let [low, mid, high, ..] = registers.lba;
@@ -238,7 +227,7 @@ impl Conversation {
             writeln!(out, "SMART data:")?;
             dump(out, data.get(..SECTOR).unwrap_or(data))?;
         }
-        Ok(Ok(Exit::Ok))
+        Ok(Exit::Ok)
     }
 
     /// Sends the request until this target answers it, or the time is over. If `again` is false, sends it only once.
@@ -269,11 +258,11 @@ fn is_disk(answer: &Answer, due: usize) -> bool {
         .is_ok_and(|(registers, data)| data.len() >= due || registers.command_status & status::ERROR != 0)
 }
 
-/// The registers and the sector of an answer without an error.
-fn disk_answer(answer: &Answer) -> Option<(Registers, &[u8; SECTOR])> {
+/// The sector of an answer without an error.
+fn disk_answer(answer: &Answer) -> Option<&[u8; SECTOR]> {
     let (registers, data) = Registers::parse(answer.argument()).ok()?;
     let fine = registers.command_status & (status::ERROR | status::FAULT) == 0;
-    Some((registers, data.first_chunk::<SECTOR>()?)).filter(|_| fine)
+    data.first_chunk::<SECTOR>().filter(|_| fine)
 }
 
 /// Reads one sector from stdin. If the input is shorter, the rest of the sector stays zero.

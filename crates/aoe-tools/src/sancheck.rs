@@ -87,10 +87,11 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     let survey = survey::everybody(&ports, quiet)?;
     skipped.extend(survey.mute.iter().map(|(at, why)| (ports[*at].name.clone(), why.clone())));
     let carried = carried(&ports, &survey)?;
+    let devices = devices(&ports, &survey, &carried);
     if json {
-        show_json(&mut out, &locals, &ports, &survey, &carried)?;
+        show_json(&mut out, &locals, &devices)?;
     } else {
-        show(&mut out, &locals, &ports, &survey, &carried)?;
+        show(&mut out, &locals, &devices)?;
         if verbose {
             show_paths(&mut out, &ports, &carried)?;
         }
@@ -221,7 +222,7 @@ fn devices(ports: &[Port], survey: &Survey, carried: &BTreeMap<Path, u8>) -> Vec
         for (path, _) in &paths {
             let (name, passed) = (&ports[path.port].name, carried.get(path).copied().unwrap_or(0));
             if passed < sectors_per_frame(ports[path.port].link.mtu) {
-                let (mac, bytes) = (plain(path.mac), usize::from(passed) * SECTOR);
+                let (mac, bytes) = (path.mac.plain(), usize::from(passed) * SECTOR);
                 warnings.push(format!("The path {name}->{mac} is only capable of {bytes} byte payloads"));
             }
         }
@@ -236,24 +237,13 @@ fn devices(ports: &[Port], survey: &Survey, carried: &BTreeMap<Path, u8>) -> Vec
     devices
 }
 
-fn plain(mac: Mac) -> String {
-    mac.0.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-fn show(
-    out: &mut impl Write,
-    locals: &[Local],
-    ports: &[Port],
-    survey: &Survey,
-    carried: &BTreeMap<Path, u8>,
-) -> io::Result<()> {
+fn show(out: &mut impl Write, locals: &[Local], devices: &[Device]) -> io::Result<()> {
     writeln!(out, "done.\n{LINE}\nINTERFACE SUMMARY\n{LINE}\nName\tStatus\tMTU\tPCI ID")?;
     for Local { name, up, mtu, pci } in locals {
         writeln!(out, "{name}\t{}\t{mtu}\t{pci}", if *up { "UP" } else { "DN" })?;
     }
     writeln!(out, "{LINE}\nDEVICE SUMMARY\n{LINE}\nDevice\tMacs\tPayload\tLocal Interfaces")?;
-    for device in devices(ports, survey, carried) {
-        let Device { name, macs, payload, netifs, warnings } = device;
+    for Device { name, macs, payload, netifs, warnings } in devices {
         writeln!(out, "{name}\t{:>4}\t{payload}\t{}", macs.len(), netifs.join(","))?;
         for warning in warnings {
             writeln!(out, "   {warning}")?;
@@ -266,28 +256,21 @@ fn show_paths(out: &mut impl Write, ports: &[Port], carried: &BTreeMap<Path, u8>
     for (at, port) in ports.iter().enumerate() {
         writeln!(out, "{}:", port.name)?;
         for (path, sectors) in carried.iter().filter(|(path, _)| path.port == at).rev() {
-            writeln!(out, "{} {} {sectors}", path.address, plain(path.mac))?;
+            writeln!(out, "{} {} {sectors}", path.address, path.mac.plain())?;
         }
         writeln!(out)?;
     }
     Ok(())
 }
 
-fn show_json(
-    out: &mut impl Write,
-    locals: &[Local],
-    ports: &[Port],
-    survey: &Survey,
-    carried: &BTreeMap<Path, u8>,
-) -> io::Result<()> {
+fn show_json(out: &mut impl Write, locals: &[Local], devices: &[Device]) -> io::Result<()> {
     for Local { name, up, mtu, pci } in locals {
         let (name, pci) = (json::quoted(name), json::quoted(pci));
         writeln!(out, "{{\"interface\":{name},\"up\":{up},\"mtu\":{mtu},\"pci\":{pci}}}")?;
     }
-    for device in devices(ports, survey, carried) {
-        let (macs, netifs) = (json::strings(&device.macs), json::strings(&device.netifs));
-        let (name, warnings) = (json::quoted(&device.name), json::strings(&device.warnings));
-        let payload = device.payload;
+    for Device { name, macs, payload, netifs, warnings } in devices {
+        let (macs, netifs) = (json::strings(macs), json::strings(netifs));
+        let (name, warnings) = (json::quoted(name), json::strings(warnings));
         writeln!(
             out,
             "{{\"device\":{name},\"macs\":{macs},\"payload\":{payload},\"interfaces\":{netifs},\"warnings\":{warnings}}}"

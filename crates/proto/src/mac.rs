@@ -10,6 +10,12 @@ pub struct Mac(pub [u8; 6]);
 impl Mac {
     /// ff:ff:ff:ff:ff:ff, which means all hosts on the network segment.
     pub const BROADCAST: Self = Self([0xff; 6]);
+
+    /// The address without colons, such as `00163e00000a`, as aoetools prints it.
+    #[must_use]
+    pub fn plain(self) -> String {
+        self.to_string().replace(':', "")
+    }
 }
 
 /// The text is not twelve hexadecimal digits in pairs, with or without colons.
