@@ -1,13 +1,8 @@
 //! The SMART commands of aoe-ping (ATA8-ACS §7.52), with one sector of data at most.
 
 use nines_proto::aoe::SECTOR;
-use nines_proto::aoe::ata::{Registers, flag};
+use nines_proto::aoe::ata::{Registers, flag, op, smart};
 
-/// The operation code of all SMART commands.
-const OP: u8 = 0xb0;
-/// Every SMART command needs these values in its LBA registers.
-const MID: u8 = 0x4f;
-const HIGH: u8 = 0xc2;
 /// Word 82 bit 0 of IDENTIFY: the disk has SMART commands.
 const ANNOUNCED: u8 = 1;
 
@@ -20,13 +15,13 @@ enum Data {
 }
 
 const COMMANDS: [(&str, u8, Data); 7] = [
-    ("read_data", 0xd0, Data::In),
+    ("read_data", smart::READ_DATA, Data::In),
     ("offline_immediate", 0xd4, Data::None),
     ("read_log", 0xd5, Data::In),
     ("write_log", 0xd6, Data::Out),
-    ("enable", 0xd8, Data::None),
-    ("disable", 0xd9, Data::None),
-    ("return_status", 0xda, Data::None),
+    ("enable", smart::ENABLE, Data::None),
+    ("disable", smart::DISABLE, Data::None),
+    ("return_status", smart::RETURN_STATUS, Data::None),
 ];
 
 /// A command with its parameter.
@@ -69,8 +64,8 @@ impl Smart {
             flags: if self.sends_data() { flag::WRITE } else { 0 },
             feature_error: self.feature,
             count: u8::from(self.data != Data::None),
-            command_status: OP,
-            lba: [self.low, MID, HIGH, 0, 0, 0],
+            command_status: op::SMART,
+            lba: [self.low, smart::KEY[0], smart::KEY[1], 0, 0, 0],
         }
     }
 
