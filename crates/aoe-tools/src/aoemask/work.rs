@@ -38,7 +38,7 @@ pub struct Target {
 pub struct Server {
     pub mac: Mac,
     pub state: State,
-    firmware: Option<u16>,
+    firmware: u16,
     /// The tag of the last request to read the mask list. An answer with another tag is stale.
     tag: u32,
     asked: Instant,
@@ -153,8 +153,7 @@ impl<'a> Editor<'a> {
                 if self.targets[target].servers.len() < MAX_SERVERS
                     && (self.first_tag..=self.last_tag).contains(&tag) =>
             {
-                let (state, firmware) = (State::Pending(String::new()), Some(firmware));
-                let asked = Instant::now();
+                let (state, asked) = (State::Pending(String::new()), Instant::now());
                 self.targets[target].servers.push(Server { mac, state, firmware, tag: 0, asked, edits: 0 });
                 self.ask_list(target, self.targets[target].servers.len() - 1)
             }
@@ -176,12 +175,12 @@ impl<'a> Editor<'a> {
     fn next_step(&mut self, target: usize, at: usize, list: Vec<Mac>) -> io::Result<()> {
         let Target { port, address, servers } = &mut self.targets[target];
         let server = &mut servers[at];
-        let (Some(firmware), State::Pending(_)) = (server.firmware, &server.state) else { return Ok(()) };
+        let State::Pending(_) = server.state else { return Ok(()) };
         if self.verbose {
             let shown: Vec<String> = list.iter().map(Mac::to_string).collect();
             log(format_args!("{address} at {} of {}: serves {}", server.mac, self.ports[*port].name, shown.join(" ")));
         }
-        match self.goal.step(&list, firmware) {
+        match self.goal.step(&list, server.firmware) {
             Step::Done => server.state = State::Done(list),
             Step::Refuse(why) => server.state = State::Failed(why),
             Step::Edit(_) if server.edits >= MAX_EDITS => {
