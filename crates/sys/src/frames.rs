@@ -8,8 +8,7 @@ use std::ptr::NonNull;
 
 use nix::sys::mman::{MapFlags, ProtFlags, mmap_anonymous, munmap};
 
-/// An alignment that is enough for direct I/O with any device.
-const PAGE: usize = 4096;
+use crate::PAGE;
 
 /// A fixed number of frames with the same size. The memory never grows, so it never moves.
 ///

@@ -25,3 +25,6 @@ pub mod tcp;
 pub mod term;
 #[cfg(feature = "watchdog")]
 pub mod watchdog;
+
+/// An alignment that is enough for direct I/O with any device.
+pub const PAGE: usize = 4096;

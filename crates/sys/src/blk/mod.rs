@@ -3,6 +3,7 @@
 mod disk;
 mod killable;
 
+pub use crate::PAGE;
 pub use disk::Disk;
 
 use std::fs::{self, File};
@@ -87,9 +88,6 @@ pub struct Aligned {
     start: usize,
     length: usize,
 }
-
-/// An alignment that is enough for direct I/O with any device.
-pub const PAGE: usize = 4096;
 
 impl Aligned {
     /// Allocates `length` bytes. The byte at offset `before` is page aligned.
