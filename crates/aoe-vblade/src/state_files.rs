@@ -118,7 +118,7 @@ impl StateFolder {
     /// Saves the hosts that are denied every export.
     ///
     /// # Errors
-    /// The file cannot be written; the old one is still there.
+    /// As [`replace`]: the file then has either the old or the new content.
     pub fn save_denied(&self, list: &DeniedEverywhere) -> anyhow::Result<()> {
         write(&self.folder.join(EVERY_EXPORT), list)
     }
@@ -126,7 +126,7 @@ impl StateFolder {
     /// Saves a target's state.
     ///
     /// # Errors
-    /// The file cannot be written; the old one is still there.
+    /// As [`replace`]: the file then has either the old or the new content.
     pub fn save(&self, target: &mut Target, given: &[Mac]) -> anyhow::Result<()> {
         let file = self.file(target.address());
         write(&file, &SavedTarget::of(target, given))?;

@@ -10,7 +10,8 @@ use std::path::Path;
 /// or the whole new content. `mode` gives the permissions of the new file, before the umask is applied.
 ///
 /// # Errors
-/// The file cannot be written. Then the old one is still there.
+/// The file cannot be written. Then the old one is still there, unless only the last step failed, the fsync of the
+/// directory: then the new file is in place, but a crash may bring back the old one.
 pub fn replace(path: &Path, mode: u32, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     // The temporary file's name begins with a dot, so that programs which read the whole directory skip it. It contains

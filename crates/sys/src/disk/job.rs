@@ -25,7 +25,7 @@ pub enum Job<'p> {
     Write { parts: &'p [Part], offset: u64, durable: bool },
     /// Flush all completed writes to stable storage. With `data`, timestamps may be left out, as in fdatasync(2).
     Sync { data: bool },
-    /// Discard these bytes. Afterwards reads return zeroes or the old data.
+    /// Discard these bytes by punching a hole. If that succeeds, reads return zeroes afterwards.
     Discard { offset: u64, length: u64 },
 }
 
