@@ -63,14 +63,8 @@ impl Engine {
         Ok(node.clone())
     }
 
-    pub(super) fn ask_fence(
-        &mut self,
-        now: Now,
-        caller: &Caller,
-        id: u64,
-        name: &str,
-        why: String,
-    ) -> Result<Reply, Refused> {
+    /// Checks an administrator's request to fence a node, and returns the operation for the log.
+    pub(super) fn check_fence(&self, caller: &Caller, name: &str, why: String) -> Result<Op, Refused> {
         let node = self.named_node(caller, name)?;
         if why.len() > MAX_WHY || why.chars().any(char::is_control) {
             let message = format!("{name}: the reason is longer than {MAX_WHY} bytes or has control characters");
@@ -83,9 +77,7 @@ impl Engine {
             );
             return Err((ErrorKind::Invalid, message));
         }
-        self.can_decide(now, name)?;
-        let op = Op::Fence { node: node.id, name: node.name, who: self.view.who(caller), why };
-        Ok(self.calls.submit_call(now, caller.connection, id, op))
+        Ok(Op::Fence { node: node.id, name: node.name, who: self.view.who(caller), why })
     }
 
     /// Handles an administrator's statement that a node is off. `said` has the operation, the node's run, and whether

@@ -74,15 +74,10 @@ impl Engine {
                 return self.calls.watch_keys(&self.view, connection, id, prefix, after);
             }
             Request::Log { after, wait } => return self.calls.read_log(&self.view, connection, id, after, wait),
-            Request::Fence { node, why } => return self.ask_fence(now, caller, id, &node, why),
+            Request::Fence { node, why } => (self.check_fence(caller, &node, why)?, Some(0)),
             Request::FenceAck { node, operation, incarnation, newest } => {
-                return self.acknowledge_fence(
-                    now,
-                    caller,
-                    id,
-                    &node,
-                    (OperationId(operation), Incarnation(incarnation), newest),
-                );
+                let said = (OperationId(operation), Incarnation(incarnation), newest);
+                return self.acknowledge_fence(now, caller, id, &node, said);
             }
             Request::FenceTest { node, really } => return self.test_fence(now, caller, id, &node, really),
             Request::Unfence { node } => return self.ask_unfence(now, caller, id, &node),
