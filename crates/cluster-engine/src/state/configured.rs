@@ -366,11 +366,16 @@ mod tests {
         state.apply(join, &mut Vec::new());
     }
 
+    /// Applies the next call of `node`. Returns its number and its effects.
+    fn submit(state: &mut State, node: u64, time: u64, call: Op) -> (u64, Vec<Effect>) {
+        let (node, mut effects) = (NodeId(node), Vec::new());
+        let seq = state.members[&node].next_seq;
+        state.apply(Command::Call { node, incarnation: Incarnation(1), seq, time, call }, &mut effects);
+        (seq, effects)
+    }
+
     fn call(state: &mut State, node: u64, call: Op) -> Result<Value, Refusal> {
-        let mut effects = Vec::new();
-        let seq = state.members[&NodeId(node)].next_seq;
-        state
-            .apply(Command::Call { node: NodeId(node), incarnation: Incarnation(1), seq, time: 2, call }, &mut effects);
+        let (seq, effects) = submit(state, node, 2, call);
         let own = effects.into_iter().find_map(|effect| match effect {
             Effect::Decided(decided) if decided.call.node == NodeId(node) && decided.call.seq == seq => {
                 Some(decided.result)
@@ -388,14 +393,11 @@ mod tests {
     }
 
     fn lock(resource: &str, connection: Option<u64>) -> Op {
-        Op::Lock {
-            resource: resource.into(),
-            connection,
-            session: None,
-            mode: Mode::Ex,
-            now_or_never: true,
-            note: String::new(),
-        }
+        request(resource.into(), connection, true)
+    }
+
+    fn request(resource: String, connection: Option<u64>, now_or_never: bool) -> Op {
+        Op::Lock { resource, connection, session: None, mode: Mode::Ex, now_or_never, note: String::new() }
     }
 
     #[test]
@@ -480,19 +482,7 @@ mod tests {
     fn a_removed_node_waits_for_nothing_any_more() {
         let mut state = formed();
         call(&mut state, 1, lock("r", Some(5))).unwrap();
-        let wait = Op::Lock {
-            resource: "r".into(),
-            connection: Some(6),
-            session: None,
-            mode: Mode::Ex,
-            now_or_never: false,
-            note: String::new(),
-        };
-        let seq = state.members[&NodeId(3)].next_seq;
-        state.apply(
-            Command::Call { node: NodeId(3), incarnation: Incarnation(1), seq, time: 2, call: wait },
-            &mut Vec::new(),
-        );
+        submit(&mut state, 3, 2, request("r".into(), Some(6), false));
         call(&mut state, 1, Op::Configure { conf: Box::new(conf(2, &[1, 2])) }).unwrap();
         let call = Op::Unlock { resource: "r".into(), connection: Some(5), session: None, value: None };
         self::call(&mut state, 1, call).unwrap();
@@ -503,15 +493,9 @@ mod tests {
     fn the_fencing_of_a_removed_node_ends_and_whoever_waits_for_it_is_told() {
         let mut state = formed();
         let (name, who, why) = ("n3".to_owned(), "uid 0 on n1".to_owned(), "a test".to_owned());
-        let seq = state.members[&NodeId(1)].next_seq;
-        let call = Op::Fence { node: NodeId(3), name, who, why };
-        state
-            .apply(Command::Call { node: NodeId(1), incarnation: Incarnation(1), seq, time: 2, call }, &mut Vec::new());
+        let (seq, _) = submit(&mut state, 1, 2, Op::Fence { node: NodeId(3), name, who, why });
         assert!(state.fencing.pending(NodeId(3)).is_some());
-        let mut effects = Vec::new();
-        let (node, next) = (NodeId(1), state.members[&NodeId(1)].next_seq);
-        let call = Op::Configure { conf: Box::new(conf(2, &[1, 2])) };
-        state.apply(Command::Call { node, incarnation: Incarnation(1), seq: next, time: 3, call }, &mut effects);
+        let (_, effects) = submit(&mut state, 1, 3, Op::Configure { conf: Box::new(conf(2, &[1, 2])) });
         assert_eq!(state.fencing.all_pending().count(), 0);
         let told = effects.iter().any(
             |effect| matches!(effect, Effect::Decided(decided) if decided.call.seq == seq && decided.result.is_err()),
@@ -555,11 +539,7 @@ mod tests {
         joined(&mut state, 3);
         assert!(state.members[&NodeId(3)].has_left(), "its joining was proposed before it left");
         // A call that was sent before the node left has no effect any more.
-        let seq = state.members[&NodeId(3)].next_seq;
-        state.apply(
-            Command::Call { node: NodeId(3), incarnation: Incarnation(1), seq, time: 3, call: lock("late", None) },
-            &mut Vec::new(),
-        );
+        submit(&mut state, 3, 3, lock("late", None));
         assert_eq!(state.locks.list().count(), 0);
         let kinds: Vec<String> = state.audit.after(0).map(|record| record.kind.clone()).collect();
         assert_eq!(kinds.last().map(String::as_str), Some("left"));

@@ -85,6 +85,12 @@ impl World {
         self.state.fencing.pending(NodeId(node)).map(|operation| operation.number)
     }
 
+    /// The third node is lost, and the fencing of this incarnation begins.
+    fn lose_third(&mut self, incarnation: u64) -> OperationId {
+        self.lost(3);
+        self.asked(3, incarnation).unwrap()
+    }
+
     fn done(&mut self, operation: OperationId, incarnation: u64, end: Ended, time: u64) {
         self.apply(Command::FenceDone { operation, incarnation: Incarnation(incarnation), end, time });
     }
@@ -112,6 +118,16 @@ impl World {
 
 fn agent() -> Ended {
     Ended::Agent { method: "power".into(), by: "n1".into(), what: "off".into() }
+}
+
+/// An administrator's request to fence `node`.
+fn ask(node: u64) -> Op {
+    Op::Fence { node: NodeId(node), name: format!("n{node}"), who: "uid 0 on n1".into(), why: "odd".into() }
+}
+
+/// The success of the third node's unfence devices for its boot `b3`, when `after` was the last fencing.
+fn unfence(after: OperationId) -> Op {
+    Op::Unfence { node: NodeId(3), name: "n3".into(), who: "a".into(), devices: Some("b3".into()), after: Some(after) }
 }
 
 fn answered(effects: &[Effect]) -> Option<bool> {
@@ -149,8 +165,7 @@ fn a_lost_node_that_holds_nothing_is_only_lost() {
 #[test]
 fn failures_are_counted_once_and_told_now_and_then() {
     let mut world = World::new();
-    world.lost(3);
-    let operation = world.asked(3, 1).unwrap();
+    let operation = world.lose_third(1);
     for attempt in [0, 0, 1, 5, 2, 3, 4, 5, 6, 7, 8, 9, 10] {
         world.done(operation, 1, Ended::Failed { attempt, what: "no answer".into() }, TIME);
     }
@@ -164,8 +179,7 @@ fn failures_are_counted_once_and_told_now_and_then() {
 #[test]
 fn results_for_other_operations_and_incarnations_change_nothing() {
     let mut world = World::new();
-    world.lost(3);
-    let operation = world.asked(3, 1).unwrap();
+    let operation = world.lose_third(1);
     let before = world.state.clone();
     world.done(OperationId(operation.0 + 1), 1, agent(), TIME);
     world.done(operation, 2, agent(), TIME);
@@ -184,8 +198,7 @@ fn results_for_other_operations_and_incarnations_change_nothing() {
 #[test]
 fn another_boot_is_the_end_of_the_one_to_be_fenced() {
     let mut world = World::new();
-    world.lost(3);
-    world.asked(3, 1).unwrap();
+    world.lose_third(1);
     assert!(world.joined(3, 2, "b"));
     assert_eq!((world.last_end(), world.holder()), (Some(FenceEnd::Returned), 1));
     assert!(world.effects.iter().any(|effect| matches!(effect, Effect::Fence(News::Fenced { node: NodeId(3), .. }))));
@@ -194,8 +207,7 @@ fn another_boot_is_the_end_of_the_one_to_be_fenced() {
 #[test]
 fn a_fenced_boot_never_joins_again_and_its_calls_are_ignored() {
     let mut world = World::new();
-    world.lost(3);
-    let operation = world.asked(3, 1).unwrap();
+    let operation = world.lose_third(1);
     world.done(operation, 1, agent(), TIME);
     assert!(!world.joined(3, 1, "a") && !world.joined(3, 2, "a"));
     let before = world.state.clone();
@@ -221,8 +233,7 @@ fn a_lost_node_is_given_nothing_until_it_is_back() {
 fn an_acknowledgement_names_its_operation_and_incarnation() {
     let mut world = World::new();
     assert_eq!(answered(&world.ack(OperationId(1), 1)), Some(false));
-    world.lost(3);
-    let operation = world.asked(3, 1).unwrap();
+    let operation = world.lose_third(1);
     assert_eq!(answered(&world.ack(OperationId(operation.0 + 1), 1)), Some(false));
     assert_eq!(answered(&world.ack(operation, 2)), Some(false));
     assert_eq!(world.holder(), 3);
@@ -236,16 +247,14 @@ fn an_acknowledgement_names_its_operation_and_incarnation() {
 #[test]
 fn only_an_armed_node_is_reset_by_its_watchdog() {
     let mut world = World::new();
-    world.lost(3);
-    let operation = world.asked(3, 1).unwrap();
+    let operation = world.lose_third(1);
     world.done(operation, 1, Ended::Watchdog { bound_ms: 9000 }, TIME);
     assert_eq!(world.holder(), 3);
     assert!(world.joined(3, 1, "a"));
     assert_eq!(answered(&world.call(3, Op::Armed { name: "n3".into(), armed: true })), Some(true));
     world.done(operation, 1, Ended::Watchdog { bound_ms: 9000 }, TIME);
     assert!(world.state.members[&NodeId(3)].is_present(), "a member with a lease is not dead");
-    world.lost(3);
-    let operation = world.asked(3, 1).unwrap();
+    let operation = world.lose_third(1);
     world.done(operation, 1, Ended::Watchdog { bound_ms: 9000 }, TIME);
     assert_eq!((world.holder(), world.last_end()), (1, Some(FenceEnd::Watchdog)));
     assert!(!world.state.members[&NodeId(3)].armed);
@@ -293,8 +302,7 @@ fn a_node_fenced_by_agents_twice_in_ten_minutes_waits_for_a_person() {
     assert!(world.audit().contains(&"held".to_owned()) && world.audit().contains(&"released".to_owned()));
     // A held node may join if no member is left on which an administrator could let it in.
     world.lock(3, None);
-    world.lost(3);
-    let operation = world.asked(3, 4).unwrap();
+    let operation = world.lose_third(4);
     world.done(operation, 4, agent(), TIME + 701);
     assert!(!world.joined(3, 5, "e"));
     world.lost(2);
@@ -304,8 +312,8 @@ fn a_node_fenced_by_agents_twice_in_ten_minutes_waits_for_a_person() {
 #[test]
 fn who_leaves_is_not_fenced_any_more() {
     let mut world = World::new();
-    let (name, who, why) = ("n3".to_owned(), "uid 0 on n1".to_owned(), "odd".to_owned());
-    world.call(1, Op::Fence { node: NodeId(3), name, who: who.clone(), why });
+    world.call(1, ask(3));
+    let who = "uid 0 on n1".to_owned();
     assert_eq!(answered(&world.call(3, Op::Leave(Leave { force: true, conf: None, who }))), Some(false));
     assert!(world.state.fencing.pending(NodeId(3)).is_none());
 }
@@ -318,8 +326,7 @@ fn a_clock_that_was_wrong_for_a_while_keeps_nobody_out() {
         if world.joined(3, incarnation, boot) && incarnation > 1 {
             world.lock(3, None);
         }
-        world.lost(3);
-        let operation = world.asked(3, incarnation).unwrap();
+        let operation = world.lose_third(incarnation);
         world.done(operation, incarnation, agent(), time);
     }
     assert!(world.state.members[&NodeId(3)].held.is_none());
@@ -343,12 +350,6 @@ fn a_node_that_never_came_is_fenced_as_incarnation_zero() {
 #[test]
 fn a_person_may_have_a_member_fenced_and_is_told_how_it_ended() {
     let mut world = World::new();
-    let ask = |node: u64| Op::Fence {
-        node: NodeId(node),
-        name: format!("n{node}"),
-        who: "uid 0 on n1".into(),
-        why: "odd".into(),
-    };
     assert_eq!(answered(&world.call(1, ask(1))), Some(false), "nobody fences himself");
     assert_eq!(answered(&world.call(1, ask(3))), None);
     let call = crate::lock::CallId { node: NodeId(1), seq: world.seq[1] };
@@ -431,16 +432,8 @@ fn a_pair_s_survivor_may_bring_a_fencing_of_its_own() {
 #[test]
 fn what_unfence_devices_said_before_a_fencing_counts_for_nothing_after_it() {
     let mut world = World::new();
-    let unfence = |after| Op::Unfence {
-        node: NodeId(3),
-        name: "n3".into(),
-        who: "a".into(),
-        devices: Some("b3".into()),
-        after: Some(after),
-    };
     let after = world.state.fencing.last();
-    world.lost(3);
-    let operation = world.asked(3, 1).unwrap();
+    let operation = world.lose_third(1);
     let end = Ended::Agent { method: "port".into(), by: "n1".into(), what: String::new() };
     world.done(operation, 1, end, TIME);
     // The unfence agents were started before the fencing, and their result arrives after it.
@@ -462,13 +455,10 @@ fn what_unfence_devices_said_before_a_fencing_counts_for_nothing_after_it() {
 #[test]
 fn a_fencing_takes_back_what_unfence_devices_gave_however_it_ends() {
     let mut world = World::new();
-    let after = Some(world.state.fencing.last());
+    let after = world.state.fencing.last();
     world.lost(3);
     // The unfence agents were started while the node was a member, and finish after it was lost.
-    world.call(
-        2,
-        Op::Unfence { node: NodeId(3), name: "n3".into(), who: "a".into(), devices: Some("b3".into()), after },
-    );
+    world.call(2, unfence(after));
     assert!(world.state.members[&NodeId(3)].unfenced.is_some());
     world.asked(3, 1).unwrap();
     // The agents may have closed a port before the host rebooted.

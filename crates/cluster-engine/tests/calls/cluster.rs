@@ -193,6 +193,12 @@ impl Cluster {
         self.answers.remove(&(node, connection, id))
     }
 
+    /// Asks, and returns the answer if it comes before any time has passed.
+    pub fn at_once(&mut self, node: u64, connection: u64, id: u64, request: Request) -> Option<Result<Value, Failure>> {
+        self.ask(node, connection, id, request);
+        self.answer(node, connection, id)
+    }
+
     /// Asks and waits for the answer.
     pub fn call(&mut self, node: u64, request: Request) -> Result<Value, Failure> {
         self.ask(node, 1, u64::MAX, request);

@@ -142,8 +142,7 @@ fn a_watch_that_is_too_far_behind_is_told_so() {
     for _ in 0..70 {
         cluster.call(1, put("k", &"v".repeat(16 << 10))).unwrap();
     }
-    cluster.ask(1, 5, 1, watch(1));
-    assert_eq!(cluster.answer(1, 5, 1).unwrap().unwrap_err().kind, ErrorKind::Gone);
+    assert_eq!(cluster.at_once(1, 5, 1, watch(1)).unwrap().unwrap_err().kind, ErrorKind::Gone);
 }
 
 #[test]
@@ -153,12 +152,10 @@ fn calls_that_wait_can_be_cancelled_and_end_with_their_connection() {
     cluster.ask(1, 5, 2, Request::Cancel { call: 1 });
     assert_eq!(cluster.answer(1, 5, 1).unwrap().unwrap_err().kind, ErrorKind::Cancelled);
     assert_eq!(cluster.answer(1, 5, 2), Some(Ok(Value::Done {})));
-    cluster.ask(1, 5, 3, Request::Cancel { call: 1 });
-    assert_eq!(cluster.answer(1, 5, 3).unwrap().unwrap_err().kind, ErrorKind::Unknown);
+    assert_eq!(cluster.at_once(1, 5, 3, Request::Cancel { call: 1 }).unwrap().unwrap_err().kind, ErrorKind::Unknown);
     // A connection cannot cancel the calls of another connection.
     cluster.ask(1, 5, 4, watch(0));
-    cluster.ask(1, 6, 1, Request::Cancel { call: 4 });
-    assert_eq!(cluster.answer(1, 6, 1).unwrap().unwrap_err().kind, ErrorKind::Unknown);
+    assert_eq!(cluster.at_once(1, 6, 1, Request::Cancel { call: 4 }).unwrap().unwrap_err().kind, ErrorKind::Unknown);
     cluster.close(1, 5);
     cluster.call(1, put("k", "1")).unwrap();
     assert_eq!(cluster.answer(1, 5, 4), None);
@@ -176,8 +173,7 @@ fn too_many_watches_are_refused() {
             cluster.ask(1, connection, id, watch(0));
         }
     }
-    cluster.ask(1, 9, 1, watch(0));
-    assert_eq!(cluster.answer(1, 9, 1).unwrap().unwrap_err().kind, ErrorKind::Busy);
+    assert_eq!(cluster.at_once(1, 9, 1, watch(0)).unwrap().unwrap_err().kind, ErrorKind::Busy);
 }
 
 #[test]
@@ -207,8 +203,7 @@ fn the_audit_log_is_told_from_a_number_on_and_waits_for_more() {
     let Ok(Value::Log(records)) = cluster.call(1, log(0, false)) else { panic!() };
     assert_eq!(records.len() as u64, last);
     assert_eq!(cluster.call(1, log(last, false)), Ok(Value::Log(vec![])));
-    cluster.ask(1, 5, 1, log(last, true));
-    assert_eq!(cluster.answer(1, 5, 1), None);
+    assert_eq!(cluster.at_once(1, 5, 1, log(last, true)), None);
     cluster.ask(1, 5, 2, Request::Cancel { call: 1 });
     assert_eq!(cluster.answer(1, 5, 1).unwrap().unwrap_err().kind, ErrorKind::Cancelled);
 }

@@ -32,8 +32,7 @@ fn generation(answer: Option<Result<Value, nines_proto::ctl::Failure>>) -> u64 {
 #[test]
 fn a_waiting_lock_call_that_is_cancelled_lets_the_next_one_pass() {
     let mut cluster = Cluster::new(3);
-    cluster.ask(1, 5, 1, lock(Mode::Pr, None, None));
-    generation(cluster.answer(1, 5, 1));
+    generation(cluster.at_once(1, 5, 1, lock(Mode::Pr, None, None)));
     cluster.ask(2, 5, 1, lock(Mode::Ex, None, None));
     cluster.ask(3, 5, 1, lock(Mode::Pr, None, None));
     cluster.settle();
@@ -44,8 +43,7 @@ fn a_waiting_lock_call_that_is_cancelled_lets_the_next_one_pass() {
     cluster.settle();
     generation(cluster.answer(3, 5, 1));
     // A call that was granted cannot be cancelled any more.
-    cluster.ask(3, 5, 2, Request::Cancel { call: 1 });
-    assert_eq!(cluster.answer(3, 5, 2).unwrap().unwrap_err().kind, ErrorKind::Unknown);
+    assert_eq!(cluster.at_once(3, 5, 2, Request::Cancel { call: 1 }).unwrap().unwrap_err().kind, ErrorKind::Unknown);
 }
 
 /// A conversion from PR to CW gives up a right and cannot be undone. So it is withdrawn before its caller is told.
@@ -123,8 +121,8 @@ fn a_value_block_travels_with_the_lock_and_is_in_doubt_after_a_death() {
     cluster.settle();
     assert_eq!(told(&mut cluster, 2, 7), Some((digits.to_lowercase(), false)));
     for value in ["", "00", &"0".repeat(63), &"g".repeat(64)] {
-        cluster.ask(2, 7, 3, unlock(Some(value.into()), None));
-        assert_eq!(cluster.answer(2, 7, 3).unwrap().unwrap_err().kind, ErrorKind::Invalid, "`{value}'");
+        let answer = cluster.at_once(2, 7, 3, unlock(Some(value.into()), None));
+        assert_eq!(answer.unwrap().unwrap_err().kind, ErrorKind::Invalid, "`{value}'");
     }
 }
 
@@ -151,10 +149,8 @@ fn log_snapshot_and_state_do_not_grow_with_the_number_of_locks_there_were() {
     let mut cluster = Cluster::new(3);
     let mut sizes = Vec::new();
     for round in 0..3000 {
-        cluster.ask(2, 5, 2 * round, lock(Mode::Ex, None, None));
-        generation(cluster.answer(2, 5, 2 * round));
-        cluster.ask(2, 5, 2 * round + 1, unlock(None, None));
-        assert_eq!(cluster.answer(2, 5, 2 * round + 1), Some(Ok(Value::Done {})));
+        generation(cluster.at_once(2, 5, 2 * round, lock(Mode::Ex, None, None)));
+        assert_eq!(cluster.at_once(2, 5, 2 * round + 1, unlock(None, None)), Some(Ok(Value::Done {})));
         if round % 500 == 499 {
             // The sizes are compared roughly, because a generation gets one more digit now and then.
             sizes.push(cluster.engine(2).state().encode().unwrap().len() / 16);
@@ -173,8 +169,7 @@ fn who_waits_goes_on_waiting_when_its_host_missed_how_it_was_dropped() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.leader();
     let (node, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-    cluster.ask(other, 5, 1, lock(Mode::Ex, None, None));
-    generation(cluster.answer(other, 5, 1));
+    generation(cluster.at_once(other, 5, 1, lock(Mode::Ex, None, None)));
     cluster.ask(node, 5, 1, lock(Mode::Ex, None, None));
     cluster.settle();
     cluster.cut(node);
@@ -196,8 +191,7 @@ fn who_waits_goes_on_waiting_when_its_host_missed_how_it_was_dropped() {
 #[test]
 fn programs_that_wait_leave_room_for_those_that_give_back() {
     let mut cluster = Cluster::new(1);
-    cluster.ask(1, 1, 1, lock(Mode::Ex, None, None));
-    generation(cluster.answer(1, 1, 1));
+    generation(cluster.at_once(1, 1, 1, lock(Mode::Ex, None, None)));
     for connection in 2..500 {
         cluster.ask(1, connection, 1, lock(Mode::Ex, None, None));
     }
@@ -205,7 +199,6 @@ fn programs_that_wait_leave_room_for_those_that_give_back() {
         |cluster: &mut Cluster, connection| cluster.answer(1, connection, 1).map(|answer| answer.unwrap_err().kind);
     assert_eq!(refused(&mut cluster, 449), None);
     assert_eq!(refused(&mut cluster, 450), Some(ErrorKind::Busy));
-    cluster.ask(1, 1, 2, unlock(None, None));
-    assert_eq!(cluster.answer(1, 1, 2), Some(Ok(Value::Done {})));
+    assert_eq!(cluster.at_once(1, 1, 2, unlock(None, None)), Some(Ok(Value::Done {})));
     generation(cluster.answer(1, 2, 1));
 }

@@ -7,9 +7,7 @@ use nines_proto::ctl::{Mode, Request, Value};
 use crate::world::{self, Host, World, fenced};
 
 fn cluster(ids: &[u64]) -> World {
-    let mut world = World::new(&fenced(1, ids, ""), ids);
-    world.voters(ids);
-    world
+    World::with_voters(&fenced(1, ids, ""), ids)
 }
 
 fn lock(world: &mut World, id: u64) -> Result<Value, nines_proto::ctl::Failure> {
@@ -72,8 +70,7 @@ fn a_leader_that_cannot_fence_has_another_one_try() {
 #[test]
 fn of_four_one_may_leave_and_another_one_fail() {
     let mut world = cluster(&[1, 2, 3, 4]);
-    world.call(4, Request::Leave { remove: false, force: false }).unwrap();
-    world.until("it ends", |world| !world.runs(4));
+    world.leave(4);
     world.voters(&[1, 2, 3]);
     world.crash(3);
     world.wait(3);

@@ -12,13 +12,11 @@ fn leave(remove: bool, force: bool) -> Request {
 fn add(world: &mut World, version: u32, ids: &[u64], id: u64) {
     world.update(1, plain(version, ids)).unwrap();
     world.install(id, &plain(version, ids));
-    world.start(id);
 }
 
 #[test]
 fn who_is_added_is_waited_for_and_not_fenced() {
-    let mut world = World::new(&fenced(1, &[1, 2], ""), &[1, 2]);
-    world.quorate(&[1, 2]);
+    let mut world = World::with_quorum(&fenced(1, &[1, 2], ""), &[1, 2]);
     world.wait(10);
     world.update(1, fenced(2, &[1, 2, 3], "")).unwrap();
     world.wait(30);
@@ -30,11 +28,9 @@ fn who_is_added_is_waited_for_and_not_fenced() {
 
 #[test]
 fn a_node_whose_file_is_newer_than_the_cluster_s_gets_its_vote() {
-    let mut world = World::new(&plain(1, &[1, 2]), &[1, 2]);
-    world.quorate(&[1, 2]);
+    let mut world = World::with_quorum(&plain(1, &[1, 2]), &[1, 2]);
     world.update(1, plain(2, &[1, 2, 3])).unwrap();
     world.install(3, &plain(9, &[1, 2, 3]));
-    world.start(3);
     world.voters(&[1, 2, 3]);
     assert_eq!(world.hosts[&3].file, plain(9, &[1, 2, 3]));
 }
@@ -53,8 +49,7 @@ fn a_leader_that_is_not_let_in_says_why() {
 
 #[test]
 fn one_node_grows_to_three_and_to_nine_of_which_seven_vote() {
-    let mut world = World::new(&plain(1, &[1]), &[1]);
-    world.quorate(&[1]);
+    let mut world = World::with_quorum(&plain(1, &[1]), &[1]);
     world.call(1, lock("r", true)).unwrap();
     for count in 2..=9 {
         let ids: Vec<u64> = (1..=count).collect();
@@ -89,8 +84,7 @@ fn one_node_grows_to_three_and_to_nine_of_which_seven_vote() {
 #[test]
 fn nine_nodes_shrink_to_one_with_whoever_leads_among_those_removed() {
     let ids: Vec<u64> = (1..=9).collect();
-    let mut world = World::new(&plain(1, &ids), &ids);
-    world.quorate(&ids);
+    let mut world = World::with_quorum(&plain(1, &ids), &ids);
     let leader = world.leader().unwrap();
     let less: Vec<u64> = ids.iter().copied().filter(|id| *id != leader).take(3).collect();
     world.update(leader, plain(2, &less)).unwrap();
@@ -109,8 +103,7 @@ fn nine_nodes_shrink_to_one_with_whoever_leads_among_those_removed() {
 
 #[test]
 fn a_node_is_replaced_while_it_is_down_and_stays_out_when_it_comes_back() {
-    let mut world = World::new(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
-    world.voters(&[1, 2, 3]);
+    let mut world = World::with_voters(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
     world.quorate(&[1, 2, 3]);
     world.wait(1);
     world.crash(3);
@@ -119,7 +112,6 @@ fn a_node_is_replaced_while_it_is_down_and_stays_out_when_it_comes_back() {
     let stored: Vec<(bool, &str)> = nodes.iter().map(|node| (node.stored, node.why.as_str())).collect();
     assert_eq!(stored, [(true, ""), (true, ""), (false, "not a member yet")]);
     world.install(4, &plain(2, &[1, 2, 4]));
-    world.start(4);
     world.voters(&[1, 2, 4]);
     // The removed node does not know that it was removed. The others refuse its greeting and say why.
     world.start(3);
@@ -148,7 +140,6 @@ fn a_node_is_replaced_while_it_is_down_and_stays_out_when_it_comes_back() {
     // With an empty state directory it is a new node.
     world.end(3);
     world.install(3, &plain(3, &[1, 2, 3, 4]));
-    world.start(3);
     world.voters(&[1, 2, 3, 4]);
 }
 
@@ -253,8 +244,7 @@ fn what_cannot_be_a_successor_is_refused() {
 fn who_may_only_look_is_not_told_how_fence_devices_are_opened() {
     let devices = "<fencedevices><fencedevice name=\"p\" agent=\"fence_x\" passwd=\"s3cret\"/></fencedevices>";
     let file = text(1, &[1], devices, |_| ">".into());
-    let mut world = World::new(&file, &[1]);
-    world.quorate(&[1]);
+    let mut world = World::with_quorum(&file, &[1]);
     let mut shown = |may_steer| match world.call_as(1, may_steer, Request::Conf { version: Some(1) }) {
         Ok(Value::Conf(conf)) => conf.text.unwrap(),
         other => panic!("{other:?}"),
@@ -320,8 +310,7 @@ fn who_leaves_for_good_is_in_nobodys_file_any_more() {
 #[test]
 fn a_witness_votes_leads_only_alone_and_holds_nothing() {
     let witness = |id| if id == 3 { "witness=\"1\">".into() } else { ">".into() };
-    let mut world = World::new(&text(1, &[1, 2, 3], "", witness), &[1, 2, 3]);
-    world.quorate(&[1, 2, 3]);
+    let mut world = World::with_quorum(&text(1, &[1, 2, 3], "", witness), &[1, 2, 3]);
     for round in 0..4 {
         world.wait(2);
         world.until("a leader that is no witness", |world| world.leader().is_some_and(|leader| leader != 3));
@@ -342,8 +331,7 @@ fn a_witness_votes_leads_only_alone_and_holds_nothing() {
 #[test]
 fn a_witness_with_the_newer_log_leads_where_the_only_host_has_the_longer_one() {
     let witness = |id| if id == 3 { "witness=\"1\">".into() } else { ">".into() };
-    let mut world = World::new(&text(1, &[1, 2, 3], "", witness), &[1, 2, 3]);
-    world.quorate(&[1, 2, 3]);
+    let mut world = World::with_quorum(&text(1, &[1, 2, 3], "", witness), &[1, 2, 3]);
     world.wait(2);
     let old = world.leader().unwrap();
     let new = 3 - old;
@@ -366,8 +354,7 @@ fn a_witness_with_the_newer_log_leads_where_the_only_host_has_the_longer_one() {
 
 #[test]
 fn the_only_voter_hands_its_vote_to_a_node_that_has_joined() {
-    let mut world = World::new(&plain(1, &[1]), &[1]);
-    world.quorate(&[1]);
+    let mut world = World::with_quorum(&plain(1, &[1]), &[1]);
     let handed = |version| text(version, &[1, 2], "", |id| if id == 1 { "votes=\"0\">".into() } else { ">".into() });
     // With that file and an empty log, node 2 would form a cluster of its own where it cannot reach node 1.
     let refusal = world.update(1, handed(2)).unwrap_err();
@@ -385,8 +372,7 @@ fn the_only_voter_hands_its_vote_to_a_node_that_has_joined() {
 fn the_only_voter_makes_its_heir_before_it_gives_up_its_vote() {
     let only =
         |version, voter| text(version, &[1, 2], "", |id| if id == voter { ">".into() } else { "votes=\"0\">".into() });
-    let mut world = World::new(&only(1, 1), &[1, 2]);
-    world.quorate(&[1, 2]);
+    let mut world = World::with_quorum(&only(1, 1), &[1, 2]);
     world.voters(&[1]);
     world.update(1, only(2, 2)).unwrap();
     world.voters(&[2]);
@@ -403,7 +389,6 @@ fn a_witness_that_asks_first_in_a_new_cluster_hurts_nobody() {
         world.wait(3);
         for id in [1, 2, 3].into_iter().filter(|id| *id != first) {
             world.install(id, &file);
-            world.start(id);
         }
         world.quorate(&[1, 2, 3]);
         world.until("a leader that is no witness", |world| world.leader().is_some_and(|leader| leader != first));
@@ -412,8 +397,7 @@ fn a_witness_that_asks_first_in_a_new_cluster_hurts_nobody() {
 
 /// Node 3 is removed while node 2 is lost, so its vote is still needed.
 fn removed_but_needed() -> World {
-    let mut world = World::new(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
-    world.voters(&[1, 2, 3]);
+    let mut world = World::with_voters(&plain(1, &[1, 2, 3]), &[1, 2, 3]);
     world.crash(2);
     world.until("2 is lost", |world| world.state_of(1, 2) == Some(MemberState::Lost));
     world.update(1, plain(2, &[1, 2])).unwrap();
@@ -453,8 +437,7 @@ fn a_removed_node_whose_vote_is_needed_answers_that_it_was_removed() {
 #[test]
 fn a_node_that_is_replaced_is_not_taken_for_a_double_by_one_that_was_away() {
     let all = [1, 2, 3, 4];
-    let mut world = World::new(&plain(1, &all), &all);
-    world.voters(&all);
+    let mut world = World::with_voters(&plain(1, &all), &all);
     world.crash(4);
     world.until("4 is lost", |world| world.state_of(1, 4) == Some(MemberState::Lost));
     world.update(1, plain(2, &[1, 2, 4])).unwrap();
@@ -483,9 +466,8 @@ fn a_voter_that_never_came_gives_its_vote_to_one_that_did() {
 fn who_has_an_empty_log_does_not_send_a_removed_node_away() {
     let mut world = removed_but_needed();
     // Node 2 starts with an empty log and reaches only the removed node 3, whose vote is still needed.
-    world.install(2, &plain(2, &[1, 2]));
     world.cut(1, 2);
-    world.start(2);
+    world.install(2, &plain(2, &[1, 2]));
     world.wait(10);
     assert!(world.runs(3));
     world.mend();

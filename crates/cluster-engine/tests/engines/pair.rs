@@ -12,6 +12,10 @@ fn pair_file(has_methods: bool) -> String {
     if has_methods { fenced(1, &[1, 2], cman) } else { text(1, &[1, 2], &format!("{cman}{DEVICES}"), |_| ">".into()) }
 }
 
+fn second_file() -> String {
+    pair_file(true).replace("config_version=\"1\"", "config_version=\"2\"")
+}
+
 fn pair(has_methods: bool) -> World {
     World::formed(&pair_file(has_methods), &[1, 2])
 }
@@ -196,8 +200,7 @@ fn who_crashes_after_the_decision_and_before_its_effect_carries_it_out_at_its_ne
 fn one_of_two_leaves_and_the_other_goes_on_at_once() {
     for leaver in [1, 2] {
         let mut world = pair(true);
-        world.call(leaver, Request::Leave { remove: false, force: false }).unwrap();
-        world.until("it ends", |world| !world.runs(leaver));
+        world.leave(leaver);
         let other = 3 - leaver;
         world.voters(&[other]);
         lock(&mut world, other, "r").unwrap();
@@ -211,21 +214,15 @@ fn one_of_two_leaves_and_the_other_goes_on_at_once() {
 #[test]
 fn who_left_goes_on_by_a_persons_word_when_the_other_one_has_failed() {
     let mut world = pair(true);
-    world.call(1, Request::Leave { remove: false, force: false }).unwrap();
-    world.until("it ends", |world| !world.runs(1));
+    world.leave(1);
     world.voters(&[2]);
     lock(&mut world, 2, "held").unwrap();
     world.crash(2);
     world.start(1);
     world.wait(10);
     assert!(world.jobs.is_empty() && !world.status(1).quorate);
-    assert!(
-        world
-            .status(1)
-            .notes
-            .iter()
-            .any(|note| { note.command.as_deref() == Some("cluster-fence --ack n2 --i-am-the-newest") })
-    );
+    let notes = world.status(1).notes;
+    assert!(notes.iter().any(|note| note.command.as_deref() == Some("cluster-fence --ack n2 --i-am-the-newest")));
     assert!(acknowledge(&mut world, 1, false).unwrap_err().message.contains("--i-am-the-newest"));
     acknowledge(&mut world, 1, true).unwrap();
     world.quorate(&[1]);
@@ -294,14 +291,12 @@ fn who_went_on_alone_and_lost_its_log_since_is_taken_back() {
     crash_and_fence(&mut world, 2);
     world.start(2);
     world.voters(&[1, 2]);
-    world.call(1, Request::Leave { remove: false, force: false }).unwrap();
-    world.until("1 has ended", |world| !world.runs(1));
+    world.leave(1);
     world.quorate(&[2]);
     for number in 0..100 {
         lock(&mut world, 2, &format!("r{number}")).unwrap();
     }
     world.install(1, &pair_file(true));
-    world.start(1);
     world.voters(&[1, 2]);
 }
 
@@ -322,8 +317,7 @@ fn a_shorter_token_has_nobody_fenced() {
         let long = pair_file(true).replace("<cman", "<totem token=\"30000\"/><cman");
         let mut world = World::formed(&long, &[1, 2]);
         (0..5 * offset).for_each(|_| world.pass());
-        let short = pair_file(true).replace("config_version=\"1\"", "config_version=\"2\"");
-        world.update(1, short).unwrap();
+        world.update(1, second_file()).unwrap();
         world.wait(3);
         assert!(world.jobs.is_empty(), "{offset}: {:?}", world.jobs);
     }
@@ -347,8 +341,7 @@ fn an_idle_node_of_a_pair_is_started_again() {
 /// A pair whose new configuration has a third node, which is not there yet.
 fn growing() -> World {
     let mut world = pair(true);
-    let three = pair_file(true)
-        .replace("config_version=\"1\"", "config_version=\"2\"")
+    let three = second_file()
         .replace("<cman two_node=\"1\" expected_votes=\"1\"/>", "")
         .replace("</clusternodes>", "<clusternode name=\"n3\" nodeid=\"3\"/></clusternodes>");
     world.update(1, three).unwrap();
@@ -375,7 +368,6 @@ fn a_pair_that_grows_is_one_while_the_third_node_is_not_let_in() {
     let mut world = growing();
     let file = world.hosts[&1].file.clone();
     world.install(3, &file);
-    world.start(3);
     world.leaves_over(3, "domain web");
     let learns =
         |world: &mut World| world.status(1).members.iter().any(|node| node.id == 3 && node.role == Role::Learner);
@@ -387,8 +379,7 @@ fn a_pair_that_grows_is_one_while_the_third_node_is_not_let_in() {
 #[test]
 fn who_leaves_a_pair_that_grows_is_not_fenced() {
     let mut world = growing();
-    world.call(2, Request::Leave { remove: false, force: false }).unwrap();
-    world.until("it ends", |world| !world.runs(2));
+    world.leave(2);
     world.voters(&[1]);
     world.wait(10);
     assert!(world.jobs.is_empty(), "{:?}", world.jobs);
@@ -396,11 +387,9 @@ fn who_leaves_a_pair_that_grows_is_not_fenced() {
 
 #[test]
 fn three_become_a_pair_of_which_one_has_left() {
-    let mut world = World::new(&fenced(1, &[1, 2, 3], ""), &[1, 2, 3]);
-    world.voters(&[1, 2, 3]);
-    world.call(2, Request::Leave { remove: false, force: false }).unwrap();
-    world.until("it ends", |world| !world.runs(2));
-    world.update(1, pair_file(true).replace("config_version=\"1\"", "config_version=\"2\"")).unwrap();
+    let mut world = World::with_voters(&fenced(1, &[1, 2, 3], ""), &[1, 2, 3]);
+    world.leave(2);
+    world.update(1, second_file()).unwrap();
     world.until("the third ends", |world| !world.runs(3));
     world.voters(&[1]);
     lock(&mut world, 1, "r").unwrap();
@@ -408,17 +397,13 @@ fn three_become_a_pair_of_which_one_has_left() {
 
 #[test]
 fn who_is_left_in_the_middle_of_a_change_to_two_goes_on_by_a_persons_word() {
-    let mut world = World::new(&fenced(1, &[1, 2, 3], ""), &[1, 2, 3]);
-    world.voters(&[1, 2, 3]);
+    let mut world = World::with_voters(&fenced(1, &[1, 2, 3], ""), &[1, 2, 3]);
     world.wait(1);
     let dies = if world.leader() == Some(2) { 1 } else { 2 };
     let stays = 3 - dies;
     world.crash(dies);
     // The other voters have not heard of this update yet.
-    world.ask(
-        stays,
-        Request::ConfUpdate { text: pair_file(true).replace("config_version=\"1\"", "config_version=\"2\"") },
-    );
+    world.ask(stays, Request::ConfUpdate { text: second_file() });
     world.wait(20);
     assert!(!world.status(stays).quorate && world.jobs.is_empty());
     assert_eq!(acknowledge(&mut world, stays, false).unwrap_err().kind, ErrorKind::Invalid);

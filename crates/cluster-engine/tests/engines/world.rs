@@ -87,24 +87,37 @@ impl World {
         let mut world = Self { now: 1000, next_link: 1, next_call: 1, ..Self::default() };
         for id in ids {
             world.install(*id, file);
-            world.start(*id);
         }
+        world
+    }
+
+    /// Hosts with this file that have just become quorate.
+    pub fn with_quorum(file: &str, ids: &[u64]) -> Self {
+        let mut world = Self::new(file, ids);
+        world.quorate(ids);
         world
     }
 
     /// Hosts with this file that have been quorate for a second.
     pub fn formed(file: &str, ids: &[u64]) -> Self {
-        let mut world = Self::new(file, ids);
-        world.quorate(ids);
+        let mut world = Self::with_quorum(file, ids);
         world.wait(1);
         world
     }
 
-    /// A host with this file and an empty state directory.
+    /// Hosts with this file that all know each other as voters.
+    pub fn with_voters(file: &str, ids: &[u64]) -> Self {
+        let mut world = Self::new(file, ids);
+        world.voters(ids);
+        world
+    }
+
+    /// Starts a host with this file and an empty state directory.
     pub fn install(&mut self, id: u64, file: &str) {
         let stores = self.hosts.get(&id).map_or(0, |host| host.stores) + 1;
         let host = Host { log: header(), file: file.into(), boot: 1, stores, ..Host::default() };
         self.hosts.insert(id, host);
+        self.start(id);
     }
 
     fn time(&self) -> Now {
@@ -391,6 +404,12 @@ impl World {
             Value::Updated { nodes, .. } => nodes,
             value => panic!("{value:?}"),
         })
+    }
+
+    /// The node leaves, but stays in the configuration. Waits until its daemon has ended.
+    pub fn leave(&mut self, id: u64) {
+        self.call(id, Request::Leave { remove: false, force: false }).unwrap();
+        self.until("it ends", |world| !world.runs(id));
     }
 
     pub fn status(&mut self, id: u64) -> Status {

@@ -31,11 +31,17 @@ fn watchdog_and_method(conf: &mut Conf) {
     conf.nodes.iter_mut().for_each(|node| node.methods.push(method()));
 }
 
+/// Three nodes, of which a follower holds a sticky lock. Also returns the leader, the other follower and the holder.
+fn with_holder(change: impl Fn(&mut Conf)) -> (Cluster, u64, u64, u64) {
+    let mut cluster = Cluster::new(3, change);
+    let (leader, other, holder) = cluster.roles();
+    cluster.call(holder, 1, lock(true)).unwrap();
+    (cluster, leader, other, holder)
+}
+
 #[test]
 fn the_leader_runs_the_agents_again_until_they_succeed_and_only_then_is_the_lock_free() {
-    let mut cluster = Cluster::new(3, usual);
-    let (leader, other, victim) = cluster.roles();
-    cluster.call(victim, 1, lock(true)).unwrap();
+    let (mut cluster, leader, other, victim) = with_holder(usual);
     cluster.ask(other, 2, lock(false));
     cluster.isolate(victim);
     cluster.until(3000, |cluster| !cluster.hosts[&leader].jobs.is_empty());
@@ -57,9 +63,7 @@ fn the_leader_runs_the_agents_again_until_they_succeed_and_only_then_is_the_lock
 
 #[test]
 fn a_new_leader_runs_pending_jobs_and_a_result_of_the_former_one_counts_as_well() {
-    let mut cluster = Cluster::new(3, usual);
-    let (leader, other, victim) = cluster.roles();
-    cluster.call(victim, 1, lock(true)).unwrap();
+    let (mut cluster, leader, other, victim) = with_holder(usual);
     cluster.isolate(victim);
     cluster.until(3000, |cluster| !cluster.hosts[&leader].jobs.is_empty());
     cluster.isolate(leader);
@@ -74,9 +78,7 @@ fn a_new_leader_runs_pending_jobs_and_a_result_of_the_former_one_counts_as_well(
 
 #[test]
 fn a_boot_that_was_fenced_ends_when_it_hears_of_it() {
-    let mut cluster = Cluster::new(3, usual);
-    let (leader, other, victim) = cluster.roles();
-    cluster.call(victim, 1, lock(true)).unwrap();
+    let (mut cluster, leader, other, victim) = with_holder(usual);
     cluster.isolate(victim);
     cluster.until(3000, |cluster| !cluster.hosts[&leader].jobs.is_empty());
     // The agent reports success although the host still runs.
@@ -91,9 +93,7 @@ fn a_boot_that_was_fenced_ends_when_it_hears_of_it() {
 
 #[test]
 fn a_node_that_comes_back_between_two_attempts_is_a_member_again() {
-    let mut cluster = Cluster::new(3, usual);
-    let (leader, _, victim) = cluster.roles();
-    cluster.call(victim, 1, lock(true)).unwrap();
+    let (mut cluster, leader, _, victim) = with_holder(usual);
     cluster.isolate(victim);
     cluster.until(3000, |cluster| !cluster.hosts[&leader].jobs.is_empty());
     cluster.mend();
@@ -127,9 +127,8 @@ fn a_node_that_never_came_is_fenced_after_the_join_delay_unless_the_start_is_cle
 
 #[test]
 fn an_acknowledgement_is_refused_while_any_member_hears_the_node() {
-    let mut cluster = Cluster::new(3, |conf| conf.nodes.iter_mut().for_each(|node| node.methods.clear()));
-    let (leader, other, victim) = cluster.roles();
-    cluster.call(victim, 1, lock(true)).unwrap();
+    let (mut cluster, leader, other, victim) =
+        with_holder(|conf| conf.nodes.iter_mut().for_each(|node| node.methods.clear()));
     cluster.isolate(victim);
     cluster.until(3000, |cluster| cluster.engine(leader).state().fencing.pending(NodeId(victim)).is_some());
     let ack = |cluster: &Cluster| {
@@ -200,9 +199,7 @@ fn what_an_armed_node_held_is_free_after_its_reset_and_within_the_bound() {
 
 #[test]
 fn when_a_switch_is_back_nobody_is_fenced_for_being_the_last_to_be_heard() {
-    let mut cluster = Cluster::new(3, usual);
-    let (_, _, victim) = cluster.roles();
-    cluster.call(victim, 1, lock(true)).unwrap();
+    let (mut cluster, _, _, victim) = with_holder(usual);
     (1..=3).for_each(|node| cluster.isolate(node));
     cluster.pass(40_000);
     cluster.mend();
@@ -215,9 +212,7 @@ fn when_a_switch_is_back_nobody_is_fenced_for_being_the_last_to_be_heard() {
 
 #[test]
 fn a_daemon_that_was_told_to_end_has_the_time_to_be_started_again() {
-    let mut cluster = Cluster::new(3, usual);
-    let (_, _, node) = cluster.roles();
-    cluster.call(node, 1, lock(true)).unwrap();
+    let (mut cluster, _, _, node) = with_holder(usual);
     cluster.step(node, Event::Stop);
     cluster.pass(200);
     assert!(!cluster.engine(node).is_ending(), "the others know");
@@ -231,9 +226,7 @@ fn a_daemon_that_was_told_to_end_has_the_time_to_be_started_again() {
 fn a_host_that_went_down_is_not_shot_while_it_boots_unless_somebody_waits_for_its_lock() {
     let any_job = |cluster: &Cluster| cluster.hosts.values().any(|host| !host.jobs.is_empty());
     for waits in [true, false] {
-        let mut cluster = Cluster::new(3, |conf| conf.fence_daemon.boot_delay = Duration::from_secs(60));
-        let (_, other, node) = cluster.roles();
-        cluster.call(node, 1, lock(true)).unwrap();
+        let (mut cluster, _, other, node) = with_holder(|conf| conf.fence_daemon.boot_delay = Duration::from_secs(60));
         cluster.shut_down(node);
         // Wait longer than a restart of the daemon may take.
         cluster.pass(40_000);
@@ -253,9 +246,7 @@ fn a_host_that_went_down_is_not_shot_while_it_boots_unless_somebody_waits_for_it
 
 #[test]
 fn the_watchdog_of_a_host_that_went_down_frees_its_locks_and_no_agent_is_asked() {
-    let mut cluster = Cluster::new(3, watchdog_and_method);
-    let (_, other, node) = cluster.roles();
-    cluster.call(node, 1, lock(true)).unwrap();
+    let (mut cluster, _, other, node) = with_holder(watchdog_and_method);
     cluster.pass(1000);
     cluster.shut_down(node);
     let bound = Bound::of(&cluster.conf).unwrap();
@@ -302,9 +293,7 @@ fn who_is_left_of_a_pair_waits_as_long_as_its_own_watchdog_allows() {
 
 #[test]
 fn who_leaves_is_not_reset_afterwards() {
-    let mut cluster = Cluster::new(3, watchdog);
-    let (_, _, node) = cluster.roles();
-    cluster.call(node, 1, lock(true)).unwrap();
+    let (mut cluster, _, _, node) = with_holder(watchdog);
     let force = Request::Leave { remove: false, force: true };
     cluster.call(node, 2, force).unwrap();
     assert_eq!(cluster.hosts[&node].orders.last().unwrap().1, Watchdog::Disarm);
@@ -316,9 +305,7 @@ fn who_leaves_is_not_reset_afterwards() {
 
 #[test]
 fn a_host_that_holds_something_is_guarded_as_soon_as_there_is_a_watchdog() {
-    let mut cluster = Cluster::new(3, usual);
-    let (_, _, node) = cluster.roles();
-    cluster.call(node, 1, lock(true)).unwrap();
+    let (mut cluster, _, _, node) = with_holder(usual);
     let text = cluster.engine(node).state().configured.current().unwrap().text.clone();
     let text = text
         .replace("config_version=\"1\"", "config_version=\"2\"")
@@ -330,9 +317,7 @@ fn a_host_that_holds_something_is_guarded_as_soon_as_there_is_a_watchdog() {
 
 #[test]
 fn an_answer_that_was_long_under_way_prolongs_nothing() {
-    let mut cluster = Cluster::new(3, watchdog);
-    let (_, _, node) = cluster.roles();
-    cluster.call(node, 1, lock(true)).unwrap();
+    let (mut cluster, _, _, node) = with_holder(watchdog);
     cluster.slow.insert(node, 400);
     cluster.pass(5000);
     // The lease counts from when the ping was sent, and the answer took 400 ms to arrive.
@@ -342,9 +327,7 @@ fn an_answer_that_was_long_under_way_prolongs_nothing() {
 
 #[test]
 fn a_lease_that_is_back_in_time_takes_back_the_announced_reset() {
-    let mut cluster = Cluster::new(3, watchdog);
-    let (leader, other, node) = cluster.roles();
-    cluster.call(node, 1, lock(true)).unwrap();
+    let (mut cluster, leader, other, node) = with_holder(watchdog);
     for one in [leader, other, node] {
         cluster.isolate(one);
     }
@@ -381,9 +364,7 @@ fn a_node_is_switched_off_for_a_test_by_a_majority_and_on_record_first() {
 
 #[test]
 fn the_lead_moves_before_a_host_is_fenced_that_another_member_hears() {
-    let mut cluster = Cluster::new(3, |_| {});
-    let (leader, other, victim) = cluster.roles();
-    cluster.call(victim, 1, lock(true)).unwrap();
+    let (mut cluster, leader, other, victim) = with_holder(usual);
     cluster.cut(leader, victim);
     let took = cluster.until(3000, |cluster| cluster.engine(other).leads());
     assert!((900..1500).contains(&took), "{took} ms");
