@@ -28,8 +28,7 @@ fn outlet_metadata() -> String {
 }
 
 fn outlets() -> Lab {
-    let lab = Lab::new();
-    lab.agent("fence_a", OUTLET);
+    let lab = Lab::with_agent(OUTLET);
     lab.describe(&outlet_metadata());
     for outlet in ["1", "2"] {
         fs::write(lab.path(outlet), "on\n").unwrap();

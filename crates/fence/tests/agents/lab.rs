@@ -20,6 +20,13 @@ impl Lab {
         Self { directory, agents }
     }
 
+    /// A lab in which `script` is the agent `fence_a`.
+    pub fn with_agent(script: &str) -> Self {
+        let lab = Self::new();
+        lab.agent("fence_a", script);
+        lab
+    }
+
     pub fn path(&self, file: &str) -> PathBuf {
         self.directory.path().join(file)
     }

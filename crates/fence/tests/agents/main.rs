@@ -20,8 +20,8 @@ fn alive(pid: &str) -> bool {
 
 #[test]
 fn an_agent_gets_its_options_on_stdin_and_nothing_else() {
-    let lab = Lab::new();
-    lab.agent("fence_a", "[ $# = 0 ] || exit 9\nenv | sed 's/=.*//' | sort | tr '\\n' ' ' >$here/env\ncat >$here/in");
+    let lab =
+        Lab::with_agent("[ $# = 0 ] || exit 9\nenv | sed 's/=.*//' | sort | tr '\\n' ' ' >$here/env\ncat >$here/in");
     let device = device("fence_a", &[("ipaddr", "10.0.0.1"), ("passwd", "a=b c"), ("port", "3")]);
     let (name, what) = done(lab.fence(&[method("power", &[device])]));
     assert_eq!((name.as_str(), what.as_str()), ("power", "a (fence_a)"));
@@ -32,8 +32,7 @@ fn an_agent_gets_its_options_on_stdin_and_nothing_else() {
 
 #[test]
 fn only_exit_status_0_is_a_success() {
-    let lab = Lab::new();
-    lab.agent("fence_a", "eval \"$(grep ^code)\"\necho 'Unable to connect' >&2\nexit \"$code\"");
+    let lab = Lab::with_agent("eval \"$(grep ^code)\"\necho 'Unable to connect' >&2\nexit \"$code\"");
     for code in (1..=11).chain([126, 127, 255]) {
         let device = device("fence_a", &[("code", &code.to_string())]);
         let what = failed(lab.fence(&[method("1", &[device])]));
@@ -44,8 +43,7 @@ fn only_exit_status_0_is_a_success() {
 
 #[test]
 fn an_agent_that_is_killed_missing_or_not_a_program_has_failed() {
-    let lab = Lab::new();
-    lab.agent("fence_a", "kill -9 $$");
+    let lab = Lab::with_agent("kill -9 $$");
     fs::write(lab.path("fence_b"), "not executable").unwrap();
     lab.agent("fence_c", "");
     let mut broken = Command::new("sed");
@@ -88,8 +86,7 @@ trap '' TERM HUP; echo 'still connecting'; sleep 604; sleep 605";
 
 #[test]
 fn a_child_that_an_agent_leaves_behind_is_killed_without_a_delay() {
-    let lab = Lab::new();
-    lab.agent("fence_a", "sleep 600 & echo $! >$here/pids");
+    let lab = Lab::with_agent("sleep 600 & echo $! >$here/pids");
     let started = Instant::now();
     done(lab.fence(&[method("1", &[device("fence_a", &[])])]));
     assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
@@ -103,9 +100,7 @@ fn a_child_that_an_agent_leaves_behind_is_killed_without_a_delay() {
 
 #[test]
 fn endless_output_is_read_and_cut_off() {
-    let lab = Lab::new();
-    lab.agent(
-        "fence_a",
+    let lab = Lab::with_agent(
         "head -c 8000000 /dev/zero | tr '\\0' x; echo; printf 'the \\033[1m\\377reason\\n\\n' >&2; exit 1",
     );
     let what = failed(lab.fence(&[method("1", &[device("fence_a", &[])])]));
@@ -123,8 +118,7 @@ fn endless_output_is_read_and_cut_off() {
 
 #[test]
 fn an_agent_need_not_read_its_options() {
-    let lab = Lab::new();
-    lab.agent("fence_a", "exec <&-; exit 0");
+    let lab = Lab::with_agent("exec <&-; exit 0");
     let big = "x".repeat(1 << 20);
     let (_, what) = done(lab.fence(&[method("1", &[device("fence_a", &[("big", &big)])])]));
     assert_eq!(what, "a (fence_a)");
@@ -135,8 +129,7 @@ fn an_agent_need_not_read_its_options() {
 
 #[test]
 fn a_value_with_a_line_end_is_refused() {
-    let lab = Lab::new();
-    lab.agent("fence_a", "exit 0");
+    let lab = Lab::with_agent("exit 0");
     let what = failed(lab.fence(&[method("1", &[device("fence_a", &[("port", "1\naction=on")])])]));
     assert_eq!(what, "method 1: device a: fence_a: option `port' has characters that its input cannot hold");
 }
@@ -164,8 +157,7 @@ fn methods_are_tried_in_order_and_all_devices_of_one_must_succeed() {
 
 #[test]
 fn two_supplies_are_off_together_and_the_result_does_not_wait_until_they_are_on() {
-    let lab = Lab::new();
-    lab.agent("fence_a", &format!("{RECORD}\ncase $asked in *action=on*) echo 'stuck' >&2; exit 1 ;; esac"));
+    let lab = Lab::with_agent(&format!("{RECORD}\ncase $asked in *action=on*) echo 'stuck' >&2; exit 1 ;; esac"));
     lab.describe(REBOOTS);
     let devices = [device("fence_a", &[("port", "1")]), device("fence_a", &[("port", "2"), ("action", "reboot")])];
     let methods = vec![method("both", &devices)];
@@ -184,8 +176,7 @@ fn two_supplies_are_off_together_and_the_result_does_not_wait_until_they_are_on(
 
 #[test]
 fn fencing_does_not_restore_access_to_storage() {
-    let lab = Lab::new();
-    lab.agent("fence_a", RECORD);
+    let lab = Lab::with_agent(RECORD);
     lab.describe(&REBOOTS.replace("default='reboot'", "default='off'"));
     let devices = [device("fence_a", &[("port", "1")]), device("fence_a", &[("port", "2")])];
     done(lab.fence(&[method("fabric", &devices)]));
@@ -207,8 +198,8 @@ fn fence_manual_means_a_person() {
 
 #[test]
 fn a_test_reads_the_state_of_every_device() {
-    let lab = Lab::new();
-    lab.agent("fence_a", &format!("{RECORD}\ncase $asked in *port=1*) exit 0 ;; *port=2*) exit 2 ;; esac; exit 1"));
+    let lab =
+        Lab::with_agent(&format!("{RECORD}\ncase $asked in *port=1*) exit 0 ;; *port=2*) exit 2 ;; esac; exit 1"));
     lab.describe(&REBOOTS.replace("<actions>", "<actions><action name='status'/>"));
     let one = device("fence_a", &[("port", "1")]);
     let two = device("fence_a", &[("port", "2"), ("action", "off")]);
@@ -226,8 +217,7 @@ fn a_test_reads_the_state_of_every_device() {
 
 #[test]
 fn a_real_test_leaves_everything_on() {
-    let lab = Lab::new();
-    lab.agent("fence_a", RECORD);
+    let lab = Lab::with_agent(RECORD);
     lab.describe(&REBOOTS.replace("default='reboot'", "default='off'"));
     done(lab.run(Action::Test(vec![method("fabric", &[device("fence_a", &[])])], true)));
     let last = |log: &str| log.lines().last().unwrap_or_default().to_owned();
@@ -253,8 +243,7 @@ fn a_real_test_leaves_everything_on() {
 fn a_supply_that_a_failed_method_switched_off_comes_on_again() {
     // Once with the action in the file, and once with the agent's default action.
     for action in [&[("action", "reboot")][..], &[]] {
-        let lab = Lab::new();
-        lab.agent("fence_a", &format!("{RECORD}\ncase $asked in *port=2*) exit 1 ;; esac"));
+        let lab = Lab::with_agent(&format!("{RECORD}\ncase $asked in *port=2*) exit 1 ;; esac"));
         lab.describe(REBOOTS);
         let supply = |port| device("fence_a", &[&[("port", port)], action].concat());
         let methods = [method("pdu", &[supply("1"), supply("2")]), method("bmc", &[supply("3")])];
@@ -266,8 +255,7 @@ fn a_supply_that_a_failed_method_switched_off_comes_on_again() {
 
 #[test]
 fn the_method_that_succeeds_decides_whether_its_devices_stay_off() {
-    let lab = Lab::new();
-    lab.agent("fence_a", &format!("{RECORD}\ncase $asked in *port=2*) exit 1 ;; esac"));
+    let lab = Lab::with_agent(&format!("{RECORD}\ncase $asked in *port=2*) exit 1 ;; esac"));
     lab.describe(REBOOTS);
     let supply = |port, action| device("fence_a", &[("port", port), ("action", action)]);
     let both = method("both", &[supply("1", "reboot"), supply("2", "reboot")]);
@@ -277,8 +265,7 @@ fn the_method_that_succeeds_decides_whether_its_devices_stay_off() {
 
 #[test]
 fn unfencing_switches_every_device_on() {
-    let lab = Lab::new();
-    lab.agent("fence_a", &format!("{RECORD}\ncase $asked in *port=2*) exit 1 ;; esac"));
+    let lab = Lab::with_agent(&format!("{RECORD}\ncase $asked in *port=2*) exit 1 ;; esac"));
     let one = device("fence_a", &[("port", "1"), ("action", "on")]);
     let two = device("fence_a", &[("port", "2")]);
     let (name, what) = done(lab.run(Action::Unfence(vec![one.clone()])));
