@@ -19,7 +19,7 @@ use std::fmt;
 use roxmltree::{Document, Node};
 
 use crate::reader::fence_devices;
-use crate::{Bound, Conf, ConfError};
+use crate::{Bound, ClusterNode, Conf, ConfError};
 
 /// How serious a finding is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -185,6 +185,10 @@ fn child<'a, 'input>(node: Node<'a, 'input>, name: &str) -> Option<Node<'a, 'inp
 fn clusternodes<'a, 'input>(root: Node<'a, 'input>) -> impl Iterator<Item = Node<'a, 'input>> {
     let list = child(root, "clusternodes");
     list.into_iter().flat_map(|list| list.children().filter(|node| node.has_tag_name("clusternode")))
+}
+
+fn node_of<'c>(conf: &'c Conf, element: Node<'_, '_>) -> Option<&'c ClusterNode> {
+    conf.nodes.iter().find(|node| element.attribute("name") == Some(node.name.as_str()))
 }
 
 fn methods<'a, 'input>(clusternode: Node<'a, 'input>) -> impl Iterator<Item = Node<'a, 'input>> {

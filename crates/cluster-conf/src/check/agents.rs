@@ -2,7 +2,7 @@
 
 use roxmltree::Node;
 
-use super::{Findings, Severity, child, clusternodes, methods};
+use super::{Findings, Severity, child, clusternodes, methods, node_of};
 use crate::fence::is_a_person;
 use crate::{Conf, Device, Method};
 
@@ -22,7 +22,7 @@ pub trait Agents {
 
 pub fn check<'a>(root: Node<'a, '_>, conf: &Conf, agents: &dyn Agents, findings: &mut Findings<'a, '_>) {
     for element in clusternodes(root) {
-        let Some(node) = conf.nodes.iter().find(|node| element.attribute("name") == Some(&node.name)) else { continue };
+        let Some(node) = node_of(conf, element) else { continue };
         for named in std::iter::once(element).chain(child(element, "altname")) {
             if let Some(what) = named.attribute("name").and_then(|name| agents.name(name)) {
                 findings.add_at_attribute(Severity::Warning, named, "name", what);

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use roxmltree::Node;
 
-use super::{Findings, Severity, child, clusternodes, devices, methods};
+use super::{Findings, Severity, child, clusternodes, devices, methods, node_of};
+use crate::Conf;
 use crate::bound::grace_of_pair;
 use crate::fence::{ADDRESS, PLUG, is_a_person, leaves_running};
 use crate::secret::{HIDDEN, is_secret_of};
-use crate::{ClusterNode, Conf};
 
 /// More agent options that select the machine to switch, like [`PLUG`]. Only a few agents have them.
 const RARE_PLUG: [&str; 5] = ["uuid", "module_name", "modulename", "systemid", "systems_uri"];
@@ -49,10 +49,6 @@ pub fn leave_running<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
             findings.error(method, format!("method `{label}' of {name}: {why}"));
         }
     }
-}
-
-fn node_of<'c>(conf: &'c Conf, element: Node<'_, '_>) -> Option<&'c ClusterNode> {
-    conf.nodes.iter().find(|node| element.attribute("name") == Some(node.name.as_str()))
 }
 
 /// Reports devices that would fence another node, and devices that fail together with their own node.

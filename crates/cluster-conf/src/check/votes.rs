@@ -2,7 +2,7 @@
 
 use roxmltree::Node;
 
-use super::{Findings, child, clusternodes};
+use super::{Findings, child, clusternodes, node_of};
 use crate::Conf;
 
 pub fn check<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_>) {
@@ -16,17 +16,13 @@ pub fn check<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_
         findings.warning(list, what);
     }
     for element in clusternodes(root) {
-        let node = conf.nodes.iter().find(|node| element.attribute("name") == Some(node.name.as_str()));
-        if let Some(node) = node.filter(|node| node.witness) {
-            if node.votes == 0 {
-                findings.error(element, format!("{} is a witness without a vote: it would do nothing", node.name));
-            }
-            if !node.methods.is_empty() {
-                findings.warning(
-                    element,
-                    format!("{} is a witness: it is never fenced, so it needs no methods", node.name),
-                );
-            }
+        let Some(node) = node_of(conf, element).filter(|node| node.witness) else { continue };
+        if node.votes == 0 {
+            findings.error(element, format!("{} is a witness without a vote: it would do nothing", node.name));
+        }
+        if !node.methods.is_empty() {
+            let what = format!("{} is a witness: it is never fenced, so it needs no methods", node.name);
+            findings.warning(element, what);
         }
     }
     if conf.nodes.iter().all(|node| node.witness) {
@@ -35,8 +31,7 @@ pub fn check<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_
     if conf.nodes.len() < 2 {
         return;
     }
-    let second = |node: &&crate::ClusterNode| node.altname.is_some();
-    if !conf.nodes.iter().any(|node| second(&node)) {
+    if conf.nodes.iter().all(|node| node.altname.is_none()) {
         let what = "one network only: when its switch restarts, all nodes lose each other; give each node an <altname>";
         findings.warning(list, what);
     } else {
