@@ -3,8 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    match nines_cli::parse::<cluster_dlm::Args>() {
-        Ok(args) => nines_cli::run("cluster-dlm", || cluster_dlm::main(&args)),
-        Err(code) => code,
-    }
+    nines_cli::run_parsed("cluster-dlm", |args: cluster_dlm::Args| cluster_dlm::main(&args))
 }
