@@ -80,6 +80,7 @@ fn expected(failures: f64, outage: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use nines_testkit::random::splitmix64;
 
     #[test]
     fn percentages_are_never_better_than_the_truth() {
@@ -94,13 +95,8 @@ mod tests {
     fn the_formula_agrees_with_chance() {
         let (failures, outage) = (40.0, 3600.0);
         let mut seed = 7u64;
-        let mut random = || {
-            // Numbers between 0 and 1 from xorshift64*.
-            seed ^= seed >> 12;
-            seed ^= seed << 25;
-            seed ^= seed >> 27;
-            ((seed.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 11) as f64 + 0.5) / (1u64 << 53) as f64
-        };
+        // Numbers between 0 and 1.
+        let mut random = || ((splitmix64(&mut seed) >> 11) as f64 + 0.5) / (1u64 << 53) as f64;
         let (mut ran, mut away) = (0.0, 0.0);
         while ran < 100_000.0 * YEAR {
             ran += -random().ln() * YEAR / failures;
