@@ -23,6 +23,7 @@ fn note(node: &str, WrongDisk { address, expected, found, path, volumes }: &Wron
     let wanted = expected.as_ref().map_or_else(|| "another PV".into(), |expected| format!("PV {expected}"));
     let first = volumes.first().map_or("a volume", String::as_str);
     let more = if volumes.len() > 1 { " and others" } else { "" };
+    let wrong = format!("wrong disk at {address} for {first}{more} on {node}: expected {wanted}, found {found}");
     let (what, command) = match (path, expected) {
         (Some(path), Some(expected)) => (
             format!(
@@ -32,17 +33,11 @@ fn note(node: &str, WrongDisk { address, expected, found, path, volumes }: &Wron
             format!("on {node}: {FIND}"),
         ),
         (_, Some(_)) => (
-            format!(
-                "wrong disk at {address} for {first}{more} on {node}: expected {wanted}, found {found}; export the right \
-                 disk there again, or stop the domain if that is gone for good"
-            ),
+            format!("{wrong}; export the right disk there again, or stop the domain if that is gone for good"),
             format!("on the host that exports {address}: {FIND}"),
         ),
         (_, None) => (
-            format!(
-                "wrong disk at {address} for {first}{more} on {node}: expected {wanted}, found {found}; export the right \
-                 disk there again, or have it looked up by its label"
-            ),
+            format!("{wrong}; export the right disk there again, or have it looked up by its label"),
             format!("on {node}: vg-tool lvchange --refresh {first}"),
         ),
     };
