@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 
-use nines_proto::ctl::MemberState;
 use nines_proto::records::Wanted;
 
 use crate::place::Board;
@@ -24,8 +23,8 @@ impl Situation {
     pub fn balance(&self) -> Vec<Proposal> {
         let mut board = Board::new(self);
         // No domain can move away from a host that is lost.
-        let is_member = |node: &str| self.nodes.get(node).is_some_and(|node| node.state == MemberState::Member);
-        let settled = |name: &str| self.held.get(name).is_some_and(|holder| !holder.moving && is_member(&holder.node));
+        let settled =
+            |name: &str| self.held.get(name).is_some_and(|holder| !holder.moving && self.is_member(&holder.node));
         let running = self.domains.iter().filter(|(name, of)| of.value.state == Wanted::Up && settled(name));
         let mut running: Vec<_> = running.map(|(name, keyed)| (name.as_str(), &keyed.value)).collect();
         // Large domains first, because small domains fit more easily into the memory that is left.

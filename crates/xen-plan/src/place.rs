@@ -105,8 +105,7 @@ impl<'a> Board<'a> {
                 board.apart.entry(other).or_default().push(name);
             }
             let Some(holder) = situation.held.get(name) else { continue };
-            let report = situation.nodes.get(&holder.node).and_then(|node| node.report.as_ref());
-            if report.is_some_and(|report| report.value.strangers.contains(name)) {
+            if situation.report(&holder.node).is_some_and(|report| report.strangers.contains(name)) {
                 // The domain ran here before it was enrolled, so the reported room already excludes its memory.
                 board.places.insert(name, &holder.node);
             } else {
@@ -147,7 +146,7 @@ impl<'a> Board<'a> {
             return Some(Hindrance::Away(host.state));
         }
         let Some(report) = &host.report else { return Some(Hindrance::NoKeeper) };
-        if host.maintenance.as_ref().is_some_and(|maintenance| maintenance.value.on) {
+        if host.is_in_maintenance() {
             return Some(Hindrance::Maintenance);
         }
         if self.silent.get(node) == Some(&report.revision) {

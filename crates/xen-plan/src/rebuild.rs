@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use nines_proto::ctl::{MemberState, age};
+use nines_proto::ctl::age;
 use nines_proto::records::copies::{Copy, REBUILDING};
 use nines_proto::records::groups::group_of;
 use nines_proto::records::{Enrolment, NEVER, REBUILD_AFTER};
@@ -148,10 +148,6 @@ impl Situation {
             rebuilds.push(plan(lack, outlook));
         }
         rebuilds
-    }
-
-    fn is_member(&self, host: &str) -> bool {
-        self.nodes.get(host).is_some_and(|node| node.state == MemberState::Member)
     }
 
     /// Whether the copy's host is known, and does not answer.

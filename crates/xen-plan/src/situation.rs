@@ -188,6 +188,21 @@ impl Situation {
         self.unreadable.iter().any(|why| why.split(':').next() == Some(key))
     }
 
+    /// Whether `node` has joined the cluster and answers.
+    #[must_use]
+    pub fn is_member(&self, node: &str) -> bool {
+        self.nodes.get(node).is_some_and(|node| node.state == MemberState::Member)
+    }
+
+    #[must_use]
+    pub fn is_in_maintenance(&self, node: &str) -> bool {
+        self.nodes.get(node).is_some_and(Node::is_in_maintenance)
+    }
+
+    pub(crate) fn report(&self, node: &str) -> Option<&Report> {
+        Some(&self.nodes.get(node)?.report.as_ref()?.value)
+    }
+
     /// Whether `node` has the lock of `domain`.
     #[must_use]
     pub fn is_on(&self, domain: &str, node: &str) -> bool {
@@ -241,8 +256,8 @@ impl Situation {
     /// A bridge that the domain needs, and that has no link on `node`.
     #[must_use]
     pub fn unplugged<'a>(&self, enrolment: &'a Enrolment, node: &str) -> Option<&'a str> {
-        let report = self.nodes.get(node)?.report.as_ref()?;
-        enrolment.bridges().find(|bridge| report.value.unplugged.contains(*bridge))
+        let report = self.report(node)?;
+        enrolment.bridges().find(|bridge| report.unplugged.contains(*bridge))
     }
 
     /// The enrolment of a domain that is to run. `None`: the domain is not to run, or not enrolled.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use nines_proto::ctl::MemberState;
 use nines_proto::records::copies::Copy;
 use nines_proto::records::groups::{Space, group_of};
 
@@ -54,9 +53,7 @@ impl Situation {
 
     /// The best move away from the fullest host for which a move helps, and the id of the copy to move.
     fn next_transfer(&self, group: &str) -> Option<(Transfer, String)> {
-        let works = |host: &str| {
-            self.nodes.get(host).is_some_and(|node| node.state == MemberState::Member && !node.is_in_maintenance())
-        };
+        let works = |host: &str| self.is_member(host) && !self.is_in_maintenance(host);
         let mut hosts: Vec<_> = self.groups.get(group)?.hosts.iter().filter(|(host, _)| works(host)).collect();
         hosts.sort_by(|(_, a), (_, b)| fullness(**a, 0.0).total_cmp(&fullness(**b, 0.0)));
         let mut movable: BTreeMap<&str, Vec<(&String, &Copy)>> = BTreeMap::new();

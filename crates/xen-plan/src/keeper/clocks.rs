@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use nines_proto::ctl::MemberState;
 use nines_proto::records::Report;
 use nines_proto::records::outages::CLOCKS;
 
@@ -44,13 +43,12 @@ impl Clocks {
 
     pub fn look(&mut self, view: View<'_>) {
         let (situation, time) = (view.situation, view.here.time);
-        let time_of = |name: &String| situation.nodes.get(name)?.report.as_ref()?.value.time;
+        let time_of = |name: &String| situation.report(name)?.time;
         let last = self.looked.replace((view.now, time)).map(|(then, time)| (view.now.saturating_sub(then), time));
         if last.is_some_and(|(passed, then)| then.saturating_add(passed.as_secs()).abs_diff(time) > CLOCKS / 2) {
             (self.was_set, self.ahead) = (time_of(&situation.node), BTreeMap::new());
         }
         let is_watching = last.is_some_and(|(passed, _)| passed <= WATCHING);
-        let is_member = |name: &String| situation.nodes.get(name).is_some_and(|node| node.state == MemberState::Member);
         let times: BTreeMap<_, _> = situation.nodes.keys().map(|name| (name.clone(), time_of(name))).collect();
         for (name, theirs) in times.iter().filter(|(name, _)| is_watching && **name != situation.node) {
             let Some(theirs) = theirs.filter(|_| self.times.get(name) != Some(theirs)) else { continue };
@@ -62,7 +60,7 @@ impl Clocks {
                 self.ahead.insert(name.clone(), ahead);
             }
         }
-        self.ahead.retain(|name, _| is_member(name));
+        self.ahead.retain(|name, _| situation.is_member(name));
         self.times = times;
     }
 }

@@ -106,7 +106,7 @@ impl Counting {
         let (situation, time) = (view.situation, view.here.time);
         let lost = |node: &String, in_boot: Option<&String>| {
             // If the host is back in another boot, only domains of the former boot were lost.
-            let is_away = situation.nodes.get(node).is_none_or(|node| node.state != MemberState::Member);
+            let is_away = !situation.is_member(node);
             let (_, since) = self.lost.get(node).filter(|(boot, _)| is_away || Some(boot) == in_boot)?;
             Some(Seen::Down(*since, Why::Host))
         };

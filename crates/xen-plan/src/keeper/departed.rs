@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use nines_proto::ctl::MemberState;
-use nines_proto::records::{self, Enrolment, Wanted};
+use nines_proto::records::left_with;
 
-use super::{Change, Decision, View};
+use super::{Decision, View, give_up};
 
 #[derive(Debug, Clone, Default)]
 pub struct Departed {
@@ -28,14 +28,7 @@ impl Departed {
         let former = std::mem::replace(&mut self.holders, held);
         self.doubtful.extend(former.into_iter().filter(|(_, node)| has_left(node)));
         self.doubtful.retain(|domain, _| situation.wanted(domain).is_some() && !situation.held.contains_key(domain));
-        let mark = |(domain, node): (&String, &String)| {
-            let enrolled = situation.domains.get(domain)?;
-            let now = Enrolment { state: Wanted::GivenUp, why: records::left_with(node), ..enrolled.value.clone() };
-            let now = Box::new(now);
-            let change = Change::Enrolment { domain: domain.clone(), now };
-            Some(Decision::Write { change, revision: enrolled.revision })
-        };
-        self.doubtful.iter().filter_map(mark).collect()
+        self.doubtful.iter().filter_map(|(domain, node)| give_up(situation, domain, left_with(node))).collect()
     }
 
     /// Domains that must not be started, and the hosts where they may run.

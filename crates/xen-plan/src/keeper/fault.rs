@@ -27,8 +27,7 @@ impl Fault {
         match self.known.replace(running.clone()) {
             // At the first look, take over the fault that an earlier keeper of this host has reported.
             None => {
-                let own = situation.nodes.get(&situation.node).and_then(|own| own.report.as_ref());
-                self.why = own.map(|report| report.value.no_starts.clone()).unwrap_or_default();
+                self.why = situation.report(&situation.node).map(|own| own.no_starts.clone()).unwrap_or_default();
             }
             Some(known) if !self.why.is_empty() => {
                 if !running.is_subset(&known) {

@@ -19,7 +19,6 @@ mod starts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use nines_proto::ctl::MemberState;
 use nines_proto::records::outages::{Ledger, Stall};
 use nines_proto::records::processor::{GuestCpu, HostCpu};
 use nines_proto::records::{Enrolment, Maintenance, Need, Plan, Report, Wanted, keys};
@@ -252,8 +251,7 @@ impl View<'_> {
     }
 
     fn is_in_maintenance(&self) -> bool {
-        let own = self.situation.nodes.get(&self.situation.node);
-        own.and_then(|own| own.maintenance.as_ref()).is_some_and(|maintenance| maintenance.value.on)
+        self.situation.is_in_maintenance(&self.situation.node)
     }
 }
 
@@ -290,8 +288,7 @@ impl Keeper {
     /// Decides what to do now. Without a majority there is nothing to do, because no lock could be taken.
     pub fn look(&mut self, now: Duration, situation: &Situation, here: &Here) -> Vec<Decision> {
         self.counting.note_lost(situation);
-        let own = situation.nodes.get(&situation.node);
-        if !situation.quorate || own.is_none_or(|own| own.state != MemberState::Member) {
+        if !situation.quorate || !situation.is_member(&situation.node) {
             // Restart the cable timers, because a link may come up unnoticed while there is no quorum.
             self.cables = Cables::default();
             return Vec::new();
@@ -381,6 +378,13 @@ impl Keeper {
 /// The pause after failed try `number`, counted from 0. Each pause is twice as long as the one before.
 fn longer(first: Duration, number: u32) -> Duration {
     (first * 2u32.pow(number.min(10))).min(LONGEST)
+}
+
+/// Marks a domain as given up for the reason `why`. `None`: the domain is not to run anyway.
+fn give_up(situation: &Situation, domain: &str, why: String) -> Option<Decision> {
+    let enrolled = situation.domains.get(domain).filter(|enrolled| enrolled.value.state == Wanted::Up)?;
+    let now = Box::new(Enrolment { state: Wanted::GivenUp, why, ..enrolled.value.clone() });
+    Some(Decision::Write { change: Change::Enrolment { domain: domain.to_owned(), now }, revision: enrolled.revision })
 }
 
 /// Deletes one stale key: that of a node which has left cluster.conf, or of a domain which is not enrolled. Only the

@@ -66,11 +66,7 @@ impl Moves {
             return None;
         }
         // A domain does not go back if a person has moved it meanwhile, or if its former host is in maintenance again.
-        let is_over = |node: &str| {
-            let maintenance = situation.nodes.get(node).and_then(|node| node.maintenance.as_ref());
-            maintenance.is_none_or(|maintenance| !maintenance.value.on)
-        };
-        self.returning.retain(|domain, node| view.is_here(domain) && is_over(node));
+        self.returning.retain(|domain, node| view.is_here(domain) && !situation.is_in_maintenance(node));
         self.tries.retain(|domain, _| view.is_here(domain) || view.work.is_on(domain));
         self.waiting.retain(|domain, _| view.is_here(domain));
         let noted = |domain: &str, node: &str| {

@@ -4,8 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use nines_proto::ctl::MemberState;
-
 use super::departed::Departed;
 use super::order::Order;
 use super::{Change, Decision, View};
@@ -68,9 +66,8 @@ impl Planning {
     /// Finds the hosts that have begun none of their planned starts for [`PATIENCE`], although the starts are due.
     fn stalled(&mut self, view: View<'_>, order: &Order) -> BTreeSet<String> {
         let situation = view.situation;
-        let is_member = |node: &str| situation.nodes.get(node).is_some_and(|node| node.state == MemberState::Member);
-        self.joined.retain(|node, _| is_member(node));
-        for node in situation.nodes.keys().filter(|node| is_member(node)) {
+        self.joined.retain(|node, _| situation.is_member(node));
+        for node in situation.nodes.keys().filter(|node| situation.is_member(node)) {
             self.joined.entry(node.clone()).or_insert(view.now);
         }
         let mut due: BTreeMap<&str, Vec<String>> = BTreeMap::new();

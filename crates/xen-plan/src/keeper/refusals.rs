@@ -5,10 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use nines_proto::ctl::MemberState;
-use nines_proto::records::{Refusal, Wanted};
+use nines_proto::records::Refusal;
 
-use super::{Change, Decision, Outcome, View, longer};
+use super::{Decision, Outcome, View, give_up, longer};
 
 /// The delay before the first retry. Each further delay is twice as long.
 const PAUSE: Duration = Duration::from_secs(10);
@@ -73,8 +72,7 @@ impl Refusals {
     pub fn look(&mut self, view: View<'_>) {
         let (situation, now) = (view.situation, view.now);
         self.now = now;
-        let members = situation.nodes.iter().filter(|(_, node)| node.state == MemberState::Member);
-        let members: BTreeSet<_> = members.map(|(name, _)| name.clone()).collect();
+        let members: BTreeSet<_> = situation.nodes.keys().filter(|name| situation.is_member(name)).cloned().collect();
         // A domain that is still being started does not count as up. Otherwise a start that fails would look like a
         // domain that ends and leaves its memory to others.
         let up = situation.held.keys().filter(|domain| !situation.plan.value.starts.contains_key(*domain));
@@ -106,9 +104,8 @@ impl Refusals {
 
     /// Takes over the refusals that an earlier keeper of this host has published.
     fn adopt(&mut self, view: View<'_>) {
-        let own = view.situation.nodes.get(&view.situation.node);
-        let Some(report) = own.and_then(|own| own.report.as_ref()) else { return };
-        for (domain, refusal) in &report.value.refused {
+        let Some(report) = view.situation.report(&view.situation.node) else { return };
+        for (domain, refusal) in &report.refused {
             self.tried.insert(domain.clone(), Tried { why: refusal.why.clone(), times: 1, again: view.now + PAUSE });
             if refusal.failures > 0 {
                 self.failures.insert(domain.clone(), vec![view.now; refusal.failures.min(FAILURES)]);
@@ -131,13 +128,8 @@ impl Refusals {
         let hopeless = self.failures.iter().filter(|(domain, _)| waits(domain));
         let hopeless = hopeless.filter(|(domain, failures)| failures.len().saturating_add(others(domain)) >= FAILURES);
         let given_up = hopeless.filter_map(|(domain, _)| {
-            let enrolled = situation.domains.get(domain).filter(|enrolled| enrolled.value.state == Wanted::Up)?;
-            let mut now = Box::new(enrolled.value.clone());
-            now.state = Wanted::GivenUp;
             let why = self.causes.get(domain).map_or("", String::as_str);
-            now.why = format!("{FAILURES} starts in ten minutes have failed: {why}");
-            let change = Change::Enrolment { domain: domain.clone(), now };
-            Some(Decision::Write { change, revision: enrolled.revision })
+            give_up(situation, domain, format!("{FAILURES} starts in ten minutes have failed: {why}"))
         });
         given_up.collect()
     }

@@ -5,9 +5,8 @@ mod level;
 
 use std::collections::BTreeMap;
 
-use nines_proto::ctl::MemberState;
+use nines_proto::records::Tied;
 use nines_proto::records::processor::{GuestCpu, HostCpu, Mismatch};
-use nines_proto::records::{Report, Tied};
 
 use crate::situation::Situation;
 pub use level::Level;
@@ -19,10 +18,6 @@ const TIED: usize = 4 << 10;
 const CPU: usize = 250;
 
 impl Situation {
-    fn report(&self, node: &str) -> Option<&Report> {
-        Some(&self.nodes.get(node)?.report.as_ref()?.value)
-    }
-
     /// The hosts whose keepers have reported their processors.
     fn cpus(&self) -> impl Iterator<Item = (&String, &HostCpu)> {
         self.nodes.keys().filter_map(|node| Some((node, self.report(node)?.cpu.as_ref()?)))
@@ -33,7 +28,7 @@ impl Situation {
     #[must_use]
     pub fn mismatch(&self, domain: &str, node: &str) -> Option<Mismatch> {
         let from = &self.held.get(domain)?.node;
-        if from == node || self.nodes.get(from)?.state != MemberState::Member {
+        if from == node || !self.is_member(from) {
             return None;
         }
         let tied = self.report(from)?.tied.iter().find(|tied| tied.domains.iter().any(|name| name == domain))?;
