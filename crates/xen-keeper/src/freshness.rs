@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use nines_proto::ctl::MemberState;
 use xen_plan::{Holder, Situation};
 
 /// After each step of a failover, the periodic listing is postponed by this time. Listings for other reasons are not.
@@ -61,8 +60,8 @@ fn own_locks(situation: &Situation) -> impl Iterator<Item = (&String, &Holder)> 
 
 fn down(situation: &Situation) -> Vec<(String, bool)> {
     let is_up = |domain: &str| {
-        let host = situation.held.get(domain).and_then(|holder| situation.nodes.get(&holder.node));
-        host.is_some_and(|host| host.state == MemberState::Member) && !situation.plan.value.starts.contains_key(domain)
+        situation.held.get(domain).is_some_and(|holder| situation.is_member(&holder.node))
+            && !situation.plan.value.starts.contains_key(domain)
     };
     let down = situation.domains.keys().filter(|domain| situation.wanted(domain).is_some() && !is_up(domain));
     down.map(|domain| (domain.clone(), situation.held.contains_key(domain))).collect()

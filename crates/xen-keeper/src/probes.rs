@@ -8,9 +8,10 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread;
 use std::time::Duration;
 
-use nines_proto::records::outages::{LISTED, Stall, Why};
+use nines_proto::records::outages::{Stall, Why};
 
 use crate::news::{News, tell};
+use crate::stalls;
 
 /// Time between two connection attempts, and the timeout of each.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -29,19 +30,9 @@ impl Answers {
     /// Records a probe that began at `time`, in seconds since 1970. Returns whether the keeper must be woken. A single
     /// failure does not count, because it may be a lost packet.
     fn note(&mut self, time: u64, is_up: bool) -> bool {
-        // After the clock was set back, drop the stalls that now lie in the future, or they would be counted twice.
-        self.stalls.retain(|stall| stall.until.unwrap_or(stall.from) <= time);
         let has_returned = !std::mem::replace(&mut self.is_up, is_up) && is_up;
         let failed = std::mem::replace(&mut self.failed, (!is_up).then_some(time));
-        match (self.stalls.last_mut().filter(|stall| stall.until.is_none()), failed) {
-            (Some(open), _) if is_up => open.until = Some(time),
-            (None, Some(from)) if !is_up => {
-                self.stalls.push(Stall { from: from.min(time), until: None, why: Why::Unknown });
-            }
-            _ => return has_returned,
-        }
-        self.stalls.drain(..self.stalls.len().saturating_sub(LISTED));
-        true
+        stalls::update(&mut self.stalls, time, failed.filter(|_| !is_up), Why::Unknown) || has_returned
     }
 }
 

@@ -99,18 +99,23 @@ impl Guests {
         self.stalls.retain(|domain, _| disks.iter().any(|disk| disk.domain == *domain));
         let mut has_changed = false;
         for (domain, stalls) in &mut self.stalls {
-            // After the clock was set back, drop the stalls that now lie in the future, or they would be counted twice.
-            stalls.retain(|stall| stall.until.unwrap_or(stall.from) <= time);
-            match (stalls.last_mut().filter(|stall| stall.until.is_none()), waiting.get(domain)) {
-                (Some(open), None) => open.until = Some(time),
-                (None, Some(since)) => stalls.push(Stall { from: time.min(*since), until: None, why: Why::Storage }),
-                _ => continue,
-            }
-            stalls.drain(..stalls.len().saturating_sub(LISTED));
-            has_changed = true;
+            has_changed |= update(stalls, time, waiting.get(domain).copied(), Why::Storage);
         }
         has_changed
     }
+}
+
+/// Opens or closes the last of `stalls`, and returns whether it did. `since` is `None` if the guest works at `time`.
+pub fn update(stalls: &mut Vec<Stall>, time: u64, since: Option<u64>, why: Why) -> bool {
+    // After the clock was set back, drop the stalls that now lie in the future, or they would be counted twice.
+    stalls.retain(|stall| stall.until.unwrap_or(stall.from) <= time);
+    match (stalls.last_mut().filter(|stall| stall.until.is_none()), since) {
+        (Some(open), None) => open.until = Some(time),
+        (None, Some(since)) => stalls.push(Stall { from: time.min(since), until: None, why }),
+        _ => return false,
+    }
+    stalls.drain(..stalls.len().saturating_sub(LISTED));
+    true
 }
 
 /// The disks that Linux's xen-blkback serves. It has a folder `vbd-ID-DISK` for each one.
