@@ -1,6 +1,5 @@
 //! A domain that runs on this host, and that a command is about to change.
 
-use anyhow::anyhow;
 use nines_cli::{No, log};
 use xen_host::domain::Domain;
 use xen_host::identity::Identity;
@@ -58,7 +57,7 @@ impl Context {
             _ => return Err(No(format!("{name}: {}", self.seen(&run, &name))).into()),
         };
         self.require_ours(&mut cluster, &identity)?;
-        let domain = run.read(&name)?.ok_or_else(|| anyhow!("{}: is missing", run.config(&name).display()))?;
+        let domain = run.require(&name)?;
         Ok(Running { run, name, guard, cluster, identity, row, domain })
     }
 

@@ -164,6 +164,11 @@ impl RunDir {
         }
     }
 
+    /// As [`Self::read`], for a domain that must have a note.
+    pub fn require(&self, domain: &str) -> anyhow::Result<Domain> {
+        self.read(domain)?.ok_or_else(|| anyhow!("{}: is missing", self.config(domain).display()))
+    }
+
     /// Removes the domain's note, and the marks that are valid only while the domain runs.
     pub fn forget(&self, domain: &str) -> anyhow::Result<()> {
         self.unmark(domain, Mark::Paused)?;

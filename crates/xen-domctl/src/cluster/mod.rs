@@ -36,25 +36,6 @@ pub enum Ownership {
     Unknown(String),
 }
 
-/// Reads what this host knows of the cluster's domains. This needs no majority.
-///
-/// # Errors
-/// cluster-join does not answer.
-pub fn situation(client: &mut Client) -> Result<Situation, ClientError> {
-    let (status, entries, locks) = records::snapshot(client)?;
-    Ok(Situation::read(&status, &entries, &locks))
-}
-
-/// The ways in which the enrolled domain `name` would stay down after the loss of a host.
-///
-/// # Errors
-/// cluster-join does not answer.
-pub fn exposures(client: &mut Client, name: &str) -> Result<Vec<Exposure>, ClientError> {
-    let mut situation = situation(client)?;
-    situation.learn_fencing(&client.fences()?, cluster_conf::fence::is_a_person);
-    Ok(situation.exposures().into_iter().filter(|exposure| exposure.domain == name).collect())
-}
-
 /// A connection to cluster-join, for questions about domains.
 #[derive(Debug)]
 pub struct Cluster {
@@ -70,6 +51,25 @@ impl Cluster {
     pub fn connect(socket: Option<PathBuf>) -> Result<Self, ClientError> {
         let client = Client::connect(socket.as_deref())?;
         Ok(Self { socket, broken: false, client })
+    }
+
+    /// Reads what this host knows of the cluster's domains. This needs no majority.
+    ///
+    /// # Errors
+    /// cluster-join does not answer.
+    pub fn situation(&mut self) -> Result<Situation, ClientError> {
+        let (status, entries, locks) = records::snapshot(&mut self.client)?;
+        Ok(Situation::read(&status, &entries, &locks))
+    }
+
+    /// The ways in which the enrolled domain `name` would stay down after the loss of a host.
+    ///
+    /// # Errors
+    /// cluster-join does not answer.
+    pub fn exposures(&mut self, name: &str) -> Result<Vec<Exposure>, ClientError> {
+        let mut situation = self.situation()?;
+        situation.learn_fencing(&self.client.fences()?, cluster_conf::fence::is_a_person);
+        Ok(situation.exposures().into_iter().filter(|exposure| exposure.domain == name).collect())
     }
 
     /// Takes the domain's lock for this host. Does nothing if this host has it already.

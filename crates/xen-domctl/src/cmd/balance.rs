@@ -9,7 +9,7 @@ use nines_proto::records::{Keyed, Maintenance, Moved, keys};
 use serde_json::json;
 use xen_plan::{Proposal, Transfer};
 
-use crate::cluster::{Cluster, situation};
+use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::volume::disks::Disks;
 
@@ -20,7 +20,7 @@ const LOOK: Duration = Duration::from_secs(1);
 
 pub fn balance(context: &Context, data: bool, dry_run: bool, json: bool) -> anyhow::Result<Exit> {
     let mut cluster = context.cluster()?;
-    let mut situation = situation(&mut cluster.client)?;
+    let mut situation = cluster.situation()?;
     let mut transfers = Vec::new();
     if data {
         Disks::read(&context.vg_tool, &situation.node)?.update(&mut situation);
@@ -111,7 +111,7 @@ fn move_domain(cluster: &mut Cluster, Proposal { domain, from, to, .. }: &Propos
 fn order(cluster: &mut Cluster, domain: &str, to: &str, from: Option<&String>) -> anyhow::Result<()> {
     loop {
         cluster.catch_up()?;
-        let host = situation(&mut cluster.client)?.nodes.remove(to);
+        let host = cluster.situation()?.nodes.remove(to);
         let Keyed::<Maintenance> { revision, mut value } = host.and_then(|host| host.maintenance).unwrap_or_default();
         if value.on {
             return Err(No(format!("{domain}: {to} is in maintenance now")).into());

@@ -15,12 +15,11 @@ use xen_host::xl::{BlockDevice, utf8};
 
 use crate::cluster::late_writes::wait_for_late_writes;
 use crate::cmd::create::use_own_names;
-use crate::cmd::stop::CLOSE;
 use crate::context::Context;
 use crate::mirror;
 use crate::running::Running;
 use crate::unfinished::{self, Work, conclude};
-use crate::volume::{Active, Surveyed, uses};
+use crate::volume::{Active, CLOSE, Surveyed, uses};
 
 /// Attaches a disk to a running domain. `words` are the parts of its specification, as xl and xm take them.
 pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Result<Exit> {

@@ -8,11 +8,10 @@ use nines_proto::records::Enrolment;
 use serde_json::json;
 use xen_host::file;
 
-use crate::cluster::situation;
 use crate::context::Context;
 
 pub fn cpuid(context: &Context, json: bool) -> anyhow::Result<Exit> {
-    let situation = situation(&mut context.cluster()?.client)?;
+    let situation = context.cluster()?.situation()?;
     let level = situation.level();
     let line = level.hide.hiding_line();
     // Every domain without a `cpuid` line is listed. It may be able to migrate now, because it has booted on the host

@@ -20,10 +20,9 @@ use xen_host::{NOT_BUILT, monitor};
 
 use crate::cluster::late_writes::{wait_for_denials, wait_for_late_writes};
 use crate::cluster::{Cluster, Held, registry};
-use crate::cmd::stop::CLOSE;
 use crate::context::Context;
 use crate::names::look_up;
-use crate::volume::{Active, Surveyed, uses};
+use crate::volume::{Active, CLOSE, Surveyed, uses};
 use crate::{enrolled, mirror, unfinished, whereabouts, xendomains};
 
 /// Time between two checks whether volumes are open.

@@ -7,12 +7,11 @@ use nines_proto::ctl::utc;
 use nines_proto::records::outages::CableMove;
 use xen_plan::Board;
 
-use crate::cluster::{exposures, situation};
 use crate::context::Context;
 
 pub fn explain(context: &Context, name: &str) -> anyhow::Result<Exit> {
     let mut cluster = context.cluster()?;
-    let situation = situation(&mut cluster.client)?;
+    let situation = cluster.situation()?;
     let Some(enrolled) = situation.domains.get(name) else {
         return Err(No(format!("{name}: is not enrolled: see xen-domctl enroll")).into());
     };
@@ -41,7 +40,7 @@ pub fn explain(context: &Context, name: &str) -> anyhow::Result<Exit> {
     for rebuild in situation.rebuilds(now(), None).iter().filter(|rebuild| rebuild.domain == name) {
         writeln!(out, "{name}: {} lacks a copy; {}", clean(&rebuild.volume), clean(&rebuild.outlook.to_string()))?;
     }
-    for exposure in exposures(&mut cluster.client, name)? {
+    for exposure in cluster.exposures(name)? {
         writeln!(out, "{name}: is not protected: {}", clean(&exposure.to_string()))?;
     }
     Ok(Exit::Ok)

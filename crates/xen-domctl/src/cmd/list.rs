@@ -11,7 +11,7 @@ use xen_host::notes::RunDir;
 use xen_host::row::{Row, away};
 use xen_plan::{Board, Situation};
 
-use crate::cluster::{Held, situation};
+use crate::cluster::Held;
 use crate::cmd::tend;
 use crate::context::Context;
 
@@ -108,7 +108,7 @@ pub fn cluster(context: &Context, json: bool) -> anyhow::Result<Exit> {
         rows.into_iter().find(|row| !row.is_half_moved())
     };
     let mut entries = merge(held, &status.node, rows.is_some().then_some(&find), reboots);
-    let situation = situation(&mut cluster.client)?;
+    let situation = cluster.situation()?;
     for entry in entries.iter_mut().filter(|entry| entry.id.is_some()) {
         let is_enrolled = situation.domains.contains_key(&entry.name);
         let is_left_offered = entry.offered_to.is_some() && !run.is_guarded(&entry.name);

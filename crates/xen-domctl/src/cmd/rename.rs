@@ -13,7 +13,7 @@ use xen_host::identity::Identity;
 use xen_host::monitor;
 use xen_host::notes::{Mark, RunDir};
 
-use crate::cluster::{Cluster, situation};
+use crate::cluster::Cluster;
 use crate::cmd::pause;
 use crate::context::Context;
 use crate::running::Running;
@@ -47,7 +47,7 @@ pub fn rename(context: &Context, typed: &str, to: &str) -> anyhow::Result<Exit> 
 fn hindrance(context: &Context, running: &mut Running, to: &str) -> anyhow::Result<Option<String>> {
     let Running { name, cluster, row, .. } = running;
     cluster.catch_up()?;
-    let situation = situation(&mut cluster.client)?;
+    let situation = cluster.situation()?;
     Ok(Some(if let Some(holder) = situation.held.get(to) {
         format!("a domain {to} is on {}", holder.node)
     } else if situation.domains.contains_key(to) || situation.saved.contains_key(to) {
@@ -144,7 +144,7 @@ fn move_enrolment(cluster: &mut Cluster, name: &str, to: &str, was_up: bool) -> 
     }
     let names_it = |enrolment: &Enrolment| enrolment.apart.iter().any(|apart| apart == name);
     loop {
-        let mut domains = situation(&mut cluster.client)?.domains.into_iter();
+        let mut domains = cluster.situation()?.domains.into_iter();
         let Some((other, Keyed { revision, mut value })) = domains.find(|(_, other)| names_it(&other.value)) else {
             return Ok(());
         };

@@ -19,7 +19,7 @@ use nines_sys::dm::Control;
 use replica::host_raid::Top;
 use xen_plan::Situation;
 
-use crate::cluster::{Cluster, situation};
+use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::mirror::all_gates;
 use crate::progress;
@@ -35,7 +35,7 @@ pub fn scrub(context: &Context, domain: Option<&str>) -> anyhow::Result<Exit> {
     if let Some(name) = domain {
         return scrub_one(context, name);
     }
-    let situation = situation(&mut context.cluster()?.client)?;
+    let situation = context.cluster()?.situation()?;
     let is_due = |name: &&String| {
         let is_recent = situation.scrubs.get(*name).is_some_and(|last| now().abs_diff(last.time) < SCRUB_EVERY);
         situation.is_on(name, &situation.node) && !situation.copies[*name].is_empty() && !is_recent
@@ -55,7 +55,7 @@ pub fn scrub(context: &Context, domain: Option<&str>) -> anyhow::Result<Exit> {
 fn scrub_one(context: &Context, name: &str) -> anyhow::Result<Exit> {
     let mut cluster = context.cluster()?;
     let generation = cluster.require_ours(name)?.generation;
-    let situation = situation(&mut cluster.client)?;
+    let situation = cluster.situation()?;
     let copies = situation.copies.get(name).filter(|copies| !copies.is_empty());
     let copies = copies.ok_or_else(|| No(format!("{name}: has no mirror")))?;
     if let Some(stale) = copies.iter().find(|copy| !copy.current) {

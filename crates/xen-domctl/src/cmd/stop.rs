@@ -13,13 +13,12 @@ use xen_host::notes::RunDir;
 use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::mirror::abandon;
+use crate::volume::CLOSE;
 use crate::{enrolled, unfinished, whereabouts};
 
 /// How long xl's monitor process may take to remove a domain that has shut down. After that, `shutdown` removes the
 /// domain itself, because the process may have died.
 pub const TEAR_DOWN: Duration = Duration::from_secs(20);
-/// How long the back end of an ended domain may keep its volumes open.
-pub const CLOSE: Duration = Duration::from_secs(15);
 
 /// Shuts a domain down. With `again`, an enrolled domain is not marked as stopped; [`destroy`] does the same.
 pub fn shutdown(context: &Context, name: &str, limit: Duration, again: bool) -> anyhow::Result<Exit> {

@@ -5,7 +5,7 @@ use nines_proto::ctl::MemberState;
 use nines_proto::records::{Enrolment, Keyed, keys};
 use xen_plan::{Exposure, Node, Situation};
 
-use crate::cluster::{self, Cluster};
+use crate::cluster::Cluster;
 use crate::context::Context;
 
 /// A message names at most this many domains.
@@ -52,7 +52,7 @@ pub fn check_growth(cluster: &mut Cluster, name: &str, size: u64) -> anyhow::Res
     if !cluster.enrolment(name, true)?.is_some_and(grows) {
         return Ok(());
     }
-    let now = cluster::situation(&mut cluster.client)?;
+    let now = cluster.situation()?;
     let mut next = now.clone();
     next.domains.entry(name.to_owned()).and_modify(|enrolled| enrolled.value.memory = size);
     displaced(&now, next).map_or(Ok(()), |victims| {
@@ -64,7 +64,7 @@ pub fn check_growth(cluster: &mut Cluster, name: &str, size: u64) -> anyhow::Res
 /// and another command could allocate the same memory meanwhile.
 pub fn note_growth(cluster: &mut Cluster, more: u64) -> anyhow::Result<()> {
     loop {
-        let mut situation = cluster::situation(&mut cluster.client)?;
+        let mut situation = cluster.situation()?;
         let own = situation.nodes.remove(&situation.node).and_then(|own| own.report);
         let Some(Keyed { revision, mut value }) = own.filter(|_| more > 0) else { return Ok(()) };
         value.room = value.room.saturating_sub(more);
@@ -77,7 +77,7 @@ pub fn note_growth(cluster: &mut Cluster, more: u64) -> anyhow::Result<()> {
 
 /// Warns if a domain that a person has started again leaves too little memory for other domains.
 pub fn warn_if_crowded(context: &Context, name: &str) -> anyhow::Result<()> {
-    let situation = cluster::situation(&mut context.cluster()?.client)?;
+    let situation = context.cluster()?.situation()?;
     let enrolled = situation.domains.get(name).filter(|enrolled| !enrolled.value.best_effort);
     if let Some(victims) = enrolled.and_then(|enrolled| crowd(&situation, name, &enrolled.value)) {
         log(format_args!("{name}: leaves too little memory: {victims}"));

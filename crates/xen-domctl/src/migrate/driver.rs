@@ -16,7 +16,7 @@ use xen_host::xl::Xl;
 use super::link;
 use super::waits::named;
 use crate::cluster::{Cluster, Ownership};
-use crate::volume::{Active, VgTool};
+use crate::volume::{Active, CLOSE, VgTool};
 
 /// How many events may be queued for the main thread. Most events are pieces of the domain's memory.
 const QUEUE: usize = 8;
@@ -57,8 +57,8 @@ impl Moving {
     }
 
     /// Deactivates the volumes that no other domain of this host uses.
-    pub fn deactivate(&self, limit: Duration) -> anyhow::Result<()> {
-        self.vg_tool.deactivate(&self.run, &self.name, &self.volumes, limit)
+    pub fn deactivate(&self) -> anyhow::Result<()> {
+        self.vg_tool.deactivate(&self.run, &self.name, &self.volumes, CLOSE)
     }
 
     pub fn identity(&self) -> anyhow::Result<Identity> {

@@ -6,7 +6,6 @@ pub mod shared;
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::Context as _;
 use md_format::Superblock;
@@ -25,11 +24,8 @@ use xen_host::notes::RunDir;
 
 use crate::cluster::Cluster;
 use crate::context::Context;
-use crate::volume::{Active, Removed, Surveyed, VgTool, uses};
+use crate::volume::{Active, CLOSE, Removed, Surveyed, VgTool, uses};
 pub use shared::{admit, admit_one};
-
-/// How long the back end of an ended domain may keep a volume open.
-pub const CLOSE: Duration = Duration::from_secs(15);
 
 impl Cluster {
     /// The record of the domain's copies, which may still be empty. `None`: no copies are recorded, and this host

@@ -23,6 +23,8 @@ use paths::Listed;
 
 /// How long vg-tool may take. It waits up to a minute for a group's lock.
 const LIMIT: Duration = Duration::from_secs(120);
+/// How long the back end of an ended domain may keep its volumes open.
+pub const CLOSE: Duration = Duration::from_secs(15);
 /// Time between two tries while another host, or the back end of an ended domain, still uses a volume.
 const RETRY: Duration = Duration::from_millis(250);
 

@@ -23,8 +23,8 @@ use xen_host::notes::{self, RunDir};
 use xen_plan::Situation;
 
 use super::enroll::rules::{Rules, typed};
+use crate::cluster::Cluster;
 use crate::cluster::registry::AOE;
-use crate::cluster::{self, Cluster};
 use crate::context::Context;
 use crate::enrolled::room::check_place;
 use crate::names::look_up;
@@ -58,7 +58,7 @@ pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<E
 
     let mut cluster = context.cluster()?;
     cluster.catch_up()?;
-    let situation = cluster::situation(&mut cluster.client)?;
+    let situation = cluster.situation()?;
     rules.check(name, &situation)?;
     rivals::refuse(context, &mut cluster, &situation, &domain, &surveyed)?;
     check_lock(context, &situation, &domain)?;
@@ -93,7 +93,7 @@ pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<E
     }
     warn_of_devices(&domain);
     // The domain is enrolled now. The checks below only print advice, so their errors are not fatal.
-    for exposure in cluster::exposures(&mut cluster.client, name).unwrap_or_default() {
+    for exposure in cluster.exposures(name).unwrap_or_default() {
         log(format_args!("{name}: is not protected: {}", clean(&exposure.to_string())));
     }
     if let Err(error) = advice::advise(&mut cluster, &domain, &surveyed) {
@@ -172,7 +172,7 @@ fn ask_others(
     write(cluster, name, Some(&draft), former.map_or(0, |former| former.revision))?;
     let until = Instant::now() + CHECK;
     loop {
-        let now = cluster::situation(&mut cluster.client)?;
+        let now = cluster.situation()?;
         let unchanged = now.domains.get(name).filter(|enrolled| enrolled.value == draft);
         let revision = unchanged.ok_or_else(|| overtaken(name))?.revision;
         if now.is_checked() || Instant::now() >= until {

@@ -6,7 +6,7 @@ pub mod resync;
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::Context as _;
 use nines_cli::{Exit, No, log};
 use nines_proto::records::copies::{Copy, Entry, Record, owner};
 use nines_proto::records::{Use, keys, vacated};
@@ -22,8 +22,8 @@ use super::heal::resync::Newest;
 use crate::cluster::Cluster;
 use crate::cluster::late_writes::wait_for_late_writes;
 use crate::context::Context;
-use crate::mirror::{CLOSE, all_gates, superblock};
-use crate::volume::Active;
+use crate::mirror::{all_gates, superblock};
+use crate::volume::{Active, CLOSE};
 
 /// Attaches the stale copies of the domain named `typed`. `overwrite` names a copy that may be overwritten although it
 /// has writes that no other copy has. With `only_one` a single copy is attached, because vg-keeper limits how many are
@@ -50,7 +50,7 @@ fn attach_stale(
     };
     let rows = context.xl.find(&Identity::of(run, name)?)?;
     let [row] = &rows[..] else { return Err(No(format!("{name}: does not run")).into()) };
-    let mut domain = run.read(name)?.ok_or_else(|| anyhow!("{}: is missing", run.config(name).display()))?;
+    let mut domain = run.require(name)?;
     // A disk may be back before the aoe driver notices. Errors are ignored: hosts without AoE lack this program.
     let _ = output(&mut Command::new("aoe-discover"), 0, CLOSE);
     let gates = Gate::all(&Control::open()?)?;

@@ -1,6 +1,5 @@
 //! `xen-domctl heal --rebuild`: gives the lost copies of a running domain new extents on hosts that `xen_plan` chooses.
 
-use anyhow::anyhow;
 use nines_cli::{Exit, No, clean, log, now};
 use nines_proto::records::copies::Copy;
 use xen_host::identity::Identity;
@@ -8,7 +7,6 @@ use xen_host::notes::RunDir;
 use xen_plan::{Outlook, Rebuild};
 
 use super::{attach_stale, detach};
-use crate::cluster::situation;
 use crate::context::Context;
 use crate::volume::disks::Disks;
 
@@ -19,7 +17,7 @@ pub fn rebuild(context: &Context, typed: &str, is_ordered: bool) -> anyhow::Resu
     let mut cluster = context.cluster()?;
     cluster.catch_up()?;
     cluster.require_ours(&name)?;
-    let mut situation = situation(&mut cluster.client)?;
+    let mut situation = cluster.situation()?;
     let disks = Disks::read(&context.vg_tool, &situation.node)?;
     // The keys may still list a disk that has failed since the group's last change.
     disks.update(&mut situation);
@@ -67,6 +65,6 @@ fn take_away(context: &Context, run: &RunDir, name: &str, half: &Copy) -> anyhow
     }
     let rows = context.xl.find(&Identity::of(run, name)?)?;
     let [row] = &rows[..] else { return Err(No("its domain does not run".into()).into()) };
-    let mut domain = run.read(name)?.ok_or_else(|| anyhow!("{}: is missing", run.config(name).display()))?;
+    let mut domain = run.require(name)?;
     detach(context, run, (row.id, &mut domain), half)
 }

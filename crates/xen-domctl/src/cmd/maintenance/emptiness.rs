@@ -9,7 +9,7 @@ use serde::Serialize;
 use xen_host::notes::RunDir;
 use xen_plan::{Board, Situation};
 
-use crate::cluster::{Cluster, situation};
+use crate::cluster::Cluster;
 use crate::migrate::source::underway::{Migration, migrations};
 
 /// Whether a host may be switched off, and why not. The fields are those of `--json`.
@@ -93,7 +93,7 @@ impl Emptiness<'_> {
 fn look<'a>(cluster: &mut Cluster, node: &'a str) -> anyhow::Result<(Emptiness<'a>, Situation)> {
     // An accepted offer becomes a lock. Reading offers before locks cannot miss a domain that arrives in between.
     let offers = cluster.domains()?;
-    let situation = situation(&mut cluster.client)?;
+    let situation = cluster.situation()?;
     let maintenance = situation.nodes.get(node).and_then(|host| host.maintenance.clone()).unwrap_or_default().value;
     let mut domains = Vec::new();
     if maintenance.on {

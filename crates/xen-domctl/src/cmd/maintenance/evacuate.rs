@@ -6,13 +6,12 @@ use std::io::Write;
 use nines_cli::{No, clean, log};
 use nines_proto::ctl::MemberState;
 
-use crate::cluster::situation;
 use crate::context::Context;
 use crate::volume::disks::Disks;
 
 /// Moves the data with pvmove. If interrupted, the running move continues, and the command can be repeated.
 pub fn evacuate(context: &Context, node: &str, dry_run: bool) -> anyhow::Result<()> {
-    let situation = situation(&mut context.cluster()?.client)?;
+    let situation = context.cluster()?.situation()?;
     let host = situation.nodes.get(node).ok_or_else(|| No(format!("{node}: not one of the cluster's nodes")))?;
     if host.state != MemberState::Member {
         return Err(No(format!("{node}: is away, so its data cannot be read; see xen-domctl heal --rebuild")).into());
@@ -21,8 +20,7 @@ pub fn evacuate(context: &Context, node: &str, dry_run: bool) -> anyhow::Result<
         return Err(No(format!("{node}: xen-keeper has not run there, so nobody knows which disks it has")).into());
     }
     let (vg_tool, disks) = (&context.vg_tool, Disks::read(&context.vg_tool, &situation.node)?);
-    let stays =
-        |other: &str| other != node && !situation.nodes.get(other).is_some_and(xen_plan::Node::is_in_maintenance);
+    let stays = |other: &str| other != node && !situation.is_in_maintenance(other);
     let (own, mut moves, mut out) = (disks.of_host(node).collect::<Vec<_>>(), Vec::new(), nines_cli::stdout());
     for disk in own.iter().filter(|disk| !disk.volumes.is_empty()) {
         writeln!(out, "{}: {}", disk.path, Vec::from_iter(disk.volumes.iter().map(String::as_str)).join(" "))?;

@@ -10,7 +10,7 @@ use nines_proto::records::{Keyed, Maintenance, keys};
 use xen_plan::Situation;
 
 use super::maintenance::emptiness::{last_copy, show};
-use crate::cluster::{Cluster, about, situation};
+use crate::cluster::{Cluster, about};
 use crate::context::Context;
 use crate::enrolled::room::displaced;
 
@@ -59,7 +59,7 @@ pub fn maintenance(context: &Context, order: &Order) -> anyhow::Result<Exit> {
         cluster.catch_up()?;
     }
     loop {
-        let situation = situation(&mut cluster.client)?;
+        let situation = cluster.situation()?;
         let Some(host) = situation.nodes.get(node) else {
             return Err(No(format!("{node}: not one of the cluster's nodes")).into());
         };
@@ -120,7 +120,7 @@ impl Cluster {
     /// Renames the domain in the maintenance keys, so that it still returns to its host after the maintenance.
     pub fn rename_moves(&mut self, name: &str, to: &str) -> anyhow::Result<()> {
         loop {
-            let nodes = situation(&mut self.client)?.nodes.into_iter();
+            let nodes = self.situation()?.nodes.into_iter();
             let mut all = nodes.filter_map(|(node, host)| Some((node, host.maintenance?)));
             let Some((node, Keyed { revision, mut value })) = all.find(|(_, of)| of.value.moves.contains_key(name))
             else {

@@ -29,8 +29,6 @@ use crate::whereabouts;
 
 /// How long the source may take to deactivate the volumes, after this host has reported success.
 const RELEASE: Duration = Duration::from_secs(60);
-/// How long the back end of a destroyed copy may keep its volumes open.
-const CLOSE: Duration = Duration::from_secs(15);
 /// How long xl may take to destroy its copy and exit, once its input is closed.
 const XL_ENDS: Duration = Duration::from_secs(60);
 /// How long xl's output may stay open after its exit.
@@ -190,11 +188,9 @@ impl DestinationDriver {
             Action::Unlock => driver.ask(|cluster, domain| Event::Unlocked(told(cluster.release(&domain.name)))),
             Action::Destroy => driver.later(|domain| Event::Destroyed(domain.destroy()))?,
             Action::Inspect => driver.later(|domain| Event::Inspected(told(inspect(domain))))?,
-            Action::VolumesExclusive => {
-                driver.later(|domain| Event::VolumesExclusive(domain.keep(RELEASE)))?;
-            }
+            Action::VolumesExclusive => driver.later(|domain| Event::VolumesExclusive(domain.keep(RELEASE)))?,
             Action::VolumesOff => driver.later(|domain| {
-                let done = domain.deactivate(CLOSE).and_then(|()| domain.run.forget(&domain.name));
+                let done = domain.deactivate().and_then(|()| domain.run.forget(&domain.name));
                 Event::VolumesOff(told(done))
             })?,
             Action::Later(delay) => driver.wake_after(delay),

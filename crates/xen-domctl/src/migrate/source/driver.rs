@@ -28,12 +28,10 @@ use crate::migrate::driver::{Driver, Moving, accept, told};
 use crate::migrate::handshake;
 use crate::migrate::message::{DATA, Outcome, PIECE, Start, ToDestination, ToSource};
 use crate::migrate::waits::{lengthen, named, readable};
-use crate::volume::Active;
+use crate::volume::{Active, CLOSE};
 
 /// How long the destination may take to deactivate the volumes after a failed migration.
 const RELEASE: Duration = Duration::from_secs(60);
-/// How long the back end of the domain that has left may keep its volumes open.
-const CLOSE: Duration = Duration::from_secs(15);
 /// How long the last writes of the suspended domain may take.
 const WRITTEN: Duration = Duration::from_secs(20);
 /// Time between two updates of the progress on a terminal.
@@ -171,10 +169,8 @@ impl SourceDriver {
         let driver = &mut self.driver;
         match action {
             Action::Share => driver.later(|domain| Event::Shared(told(domain.share(CLOSE))))?,
-            Action::VolumesOff => driver.later(|domain| Event::VolumesOff(told(domain.deactivate(CLOSE))))?,
-            Action::VolumesBack => {
-                driver.later(|domain| Event::VolumesBack(domain.keep(RELEASE)))?;
-            }
+            Action::VolumesOff => driver.later(|domain| Event::VolumesOff(told(domain.deactivate())))?,
+            Action::VolumesBack => driver.later(|domain| Event::VolumesBack(domain.keep(RELEASE)))?,
             Action::Drain => {
                 let (disks, Some(watch)) = (self.disks.clone(), self.watch.take()) else {
                     bail!("it is drained twice")
