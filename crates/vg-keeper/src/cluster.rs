@@ -73,11 +73,11 @@ impl Cluster {
     }
 }
 
-/// Reads what the cluster knows. Also returns whether there is a majority, and an error message for each record that
-/// cannot be understood. Without a majority, everything is as this host last saw it.
+/// Reads the cluster's state. Also returns whether there is quorum, and an error message for each record that cannot be
+/// parsed. Without quorum, the state is this host's local copy, which may be out of date.
 ///
-/// [`Client::snapshot`] is not enough here, because it never asks the majority: a record may have changed since this
-/// host last saw it. So the status is read first. It says whether the majority can be asked.
+/// [`Client::snapshot`] is not enough here, because it reads only the local copy. So this function reads the status
+/// first, and then does a quorum read of the keys if the status says that there is quorum.
 fn read(client: &mut Client) -> Result<(Known, bool, Vec<String>), ClientError> {
     let status = client.status()?;
     let (_, entries) = client.keys(keys::XEN, !status.quorate)?;

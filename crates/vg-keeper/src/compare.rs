@@ -13,10 +13,10 @@ use nines_sys::blk::Disk;
 use crate::decide::Domain;
 use crate::keeper::Gates;
 
-/// How long to wait for md when the copies differ.
+/// How long to wait before the next try if the copies differ, so that md's resync can advance.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Identifies a comparison. It changes with each start of the domain.
+/// The key of a comparison. Each start of the domain gives a new key, and so a new comparison.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Subject {
     id: String,

@@ -32,9 +32,9 @@ use crate::silence::is_cut_off;
 use crate::throttle::Throttle;
 use crate::{Args, deny, disks, elsewhere, groups, orders};
 
-/// Time between two rounds when nothing happens.
+/// Time between two rounds (passes of the main loop) when nothing happens.
 const ROUND: Duration = Duration::from_secs(1);
-/// Time between two rounds while a guest waits at a gate.
+/// Time between two rounds while a gate queues the failed I/O of a guest.
 const HURRY: Duration = Duration::from_millis(250);
 /// How long the aoe driver may take to find a disk again, before a guest continues without that disk.
 const FOUND: Duration = Duration::from_secs(3);
@@ -72,11 +72,11 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     };
     let mut throttle = Throttle::new();
     loop {
-        // Any event after this line ends the wait below, also an event during the round.
+        // Arm the poll before the round, so that a device-mapper event during the round also ends the wait below.
         daemon.control.await_event().context(CONTROL)?;
         let pause = daemon.round()?;
-        // Closing disks takes a while for each volume, so it waits until no more steps are due for guests. It fails if
-        // a volume is being deactivated; the next round tries again.
+        // Closing a disk takes time for each of its volumes, so do it only when no step is due for a guest. It fails
+        // while a volume is being deactivated; the next round retries.
         if !pause.is_zero()
             && let Err(error) = close_idle(&daemon.control, &mut daemon.labels)
                 .and_then(|()| close_exchanged(&daemon.control, &mut daemon.labels))
@@ -110,7 +110,7 @@ fn is_over(signals: &SignalFd, control: Option<&Control>, until: Instant) -> any
 struct Watched {
     id: String,
     path: (u32, u32),
-    /// Reads the copy's md superblock. `None`: the volume is a part of another volume, so no guest writes one there.
+    /// Reads the copy's md superblock. `None`: the volume is part of another volume, and has no guest's superblock.
     reader: Option<Reader>,
     /// The AoE targets of the copy's disks, see [`targets`].
     disks: Vec<Option<String>>,
@@ -145,15 +145,15 @@ impl Daemon {
             self.keeper.forget_news();
         }
         let (gates, parked) = (self.look()?, parked(&self.control)?);
-        // Do this before asking the cluster, which may take seconds.
+        // Block volumes that have lost a leg before asking the cluster, because its answer may take seconds.
         hold(&self.control, &mut self.keeper, &gates);
         if parked.is_empty() && (gates.is_empty() || self.can_rest(&gates)) {
             return Ok(ROUND);
         }
         let news = self.cluster.read();
         self.keeper.learn(self.started.elapsed(), news);
-        // Activate the parked volumes of this host's domains. xen-domctl does that after a migration, unless it is
-        // killed.
+        // Activate the parked volumes (placeholders that queue I/O) of this host's domains. xen-domctl normally does
+        // that after a migration, but it may have been killed.
         for (_, path) in
             parked.iter().filter(|(id, _)| self.keeper.view.quorate && self.keeper.view.known.is_needed(id))
         {
@@ -176,7 +176,7 @@ impl Daemon {
         hold(&self.control, &mut self.keeper, &gates);
         let steps = self.steps(&gates);
         let done = self.perform_all(&steps, &gates);
-        // A new record may allow failing a copy, and guests wait for that. So do it before asking the cluster again.
+        // Once a copy is recorded as stale it may be failed. Its guest waits for that, so do not wait for a new round.
         let is_new = |step: &Step| matches!(step, Step::Fail { .. }) && !steps.contains(step);
         let following: Vec<_> = self.steps(&gates).into_iter().filter(is_new).collect();
         self.perform_all(&following, &gates);
@@ -200,24 +200,24 @@ impl Daemon {
         self.keeper.steps(self.started.elapsed(), now(), gates, self.pauses.domains())
     }
 
-    /// Returns whether a step has changed something.
+    /// Performs the steps, and logs their errors. Returns whether any step has changed something.
     fn perform_all(&mut self, steps: &[Step], gates: &Gates) -> bool {
         let mut done = false;
         for step in steps {
             match self.perform(step, gates) {
                 Ok(performed) => done |= performed,
-                // The next round decides again.
+                // A failed step is not retried here: the next round decides again what to do.
                 Err(error) => log(format_args!("{error:#}")),
             }
         }
         done
     }
 
-    /// Records the result of `xen-domctl heal` for a domain.
+    /// Notes the result of a finished `xen-domctl heal`, and logs its error unless that was logged last time.
     fn healed(&mut self, thread: JoinHandle<io::Result<Output>>) {
         let ailment = match thread.join() {
             Ok(Ok(output)) if output.status.success() => None,
-            // vg-tool repeats its warnings about a missing disk at each call.
+            // Drop vg-tool's warnings about a missing disk, because it repeats them at each call.
             Ok(Ok(output)) => {
                 let text = String::from_utf8_lossy(&output.stderr);
                 Some(text.lines().filter(|line| !line.contains("WARNING: ")).collect::<Vec<_>>().join("\n"))
@@ -235,8 +235,8 @@ impl Daemon {
         let gates = Gate::all(&self.control)?;
         self.copies.retain(|id, copy| gates.iter().any(|gate| gate.id == *id && gate.path == copy.path));
         if gates.iter().any(|gate| !self.copies.contains_key(&gate.id)) {
-            // A copy is new on this host. The superblocks of the other copies may have been read before it was
-            // attached, and could contradict its own. So all are read again.
+            // A new copy was attached. The cached superblocks of the other copies may be older than that, and could
+            // contradict the new copy's superblock. So drop the cache and read all of them again.
             self.copies.clear();
         }
         let is_cut_off = gates.iter().any(|gate| gate.failed) && is_cut_off(&self.keeper.view.known, &disks::states());
@@ -298,7 +298,7 @@ impl Daemon {
                 let patience = if !view.quorate || ids.iter().any(is_away) { HURRY } else { FOUND };
                 let gates: Vec<_> = ids.iter().map(|id| &gates[id].gate).collect();
                 let revived = revive(&self.control, &mut self.labels, &gates, patience);
-                // The time is taken after the attempt, so that the whole pause lies between two attempts.
+                // Read the clock after the attempt, so that the retry interval counts from the attempt's end.
                 self.keeper.revived(self.started.elapsed(), ids);
                 revived.context("disks behind gates")?;
             }

@@ -25,9 +25,9 @@ pub struct Seen {
     pub superblock: Option<Superblock>,
     /// The copy is readable, but has no superblock.
     pub is_blank: bool,
-    /// The guest need not wait for the disk any more, see [`crate::Rounds::was_tried`].
+    /// The disk has had its chance to come back, so the guest may run degraded. See [`crate::Rounds::was_tried`].
     pub tried: bool,
-    /// See [`Gate::needless`].
+    /// The gate is below a pool or snapshot, and no gate above it queues I/O any more. See [`Gate::needless`].
     pub is_needless: bool,
     /// For how many seconds the disk has been failing.
     pub failing: u64,
@@ -43,7 +43,7 @@ pub struct Seen {
 #[derive(Debug, Clone)]
 pub struct Domain {
     pub entry: Entry,
-    /// The generation of the domain's lock, which this host has.
+    /// The generation (grant number) of this host's lock on the domain.
     pub generation: u64,
 }
 
@@ -52,12 +52,12 @@ pub struct CopyFacts<'a> {
     /// This host's gates, by the id of the volume.
     pub gates: &'a BTreeMap<String, Seen>,
     pub domains: &'a [Domain],
-    /// Domains whose record may have changed since it was read. The cluster's record may then list fewer in-sync copies
-    /// than this one, but never additional ones.
+    /// Domains whose cached record may be out of date. The cluster's record may list fewer in-sync copies than the
+    /// cached record, but never additional ones.
     pub unsure: &'a [Domain],
     /// Whether the cluster has quorum. Without quorum nothing can be recorded.
     pub quorate: bool,
-    /// The domains that vg-keeper has paused, and for each whether the pause is confirmed.
+    /// The domains that vg-keeper has paused, each with whether xl has confirmed the pause.
     pub paused: &'a BTreeMap<String, bool>,
     /// Hosts in maintenance that run no domain any more. Their disks are about to be switched off.
     pub vacated: &'a BTreeSet<String>,
@@ -71,7 +71,7 @@ pub enum Step {
     Record { domain: String, record: Record, why: String },
     /// Let the guest see the errors of a copy that is recorded as stale, or of an unmirrored volume after its timeout.
     Fail { id: String },
-    /// Try to get the disks of these volumes back. Their guests have seen no error yet.
+    /// Try to reconnect the failed disks of these volumes. Their guests have seen no error yet.
     Revive { ids: Vec<String> },
     /// Attach the domain's stale copies to the guest again, so that it resyncs them.
     Heal { domain: String },
@@ -94,8 +94,8 @@ pub fn decide(facts: &CopyFacts<'_>) -> Vec<Step> {
             Some((_, copy)) if !copy.current => steps.push(Step::Fail { id: id.clone() }),
             Some((domain, copy)) if *quorate && seen.tried && has_working_partner(gates, domain, copy) => {}
             None if seen.is_needless || has_timed_out(domains, seen) => steps.push(Step::Fail { id: id.clone() }),
-            // Try to get the disk back, because the network may work again. Nothing else can be done if this is the
-            // last in-sync copy, or if its loss cannot be recorded now.
+            // Try to reconnect the disk, because the network may work again. There is no other choice if this is the
+            // last in-sync copy, or if the copy's loss cannot be recorded now.
             _ => ids.push(id.clone()),
         }
     }
@@ -129,7 +129,7 @@ pub fn decide(facts: &CopyFacts<'_>) -> Vec<Step> {
     steps
 }
 
-/// The domain's next record and the reason for it, if the present one is not true any more.
+/// Returns the domain's updated record and the reason for the change. `None`: the present record is still correct.
 fn change(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, String)> {
     let CopyFacts { gates, now, vacated, .. } = facts;
     let record = &domain.entry.record;
@@ -161,7 +161,7 @@ fn change(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, String)> {
             if has_working_partner(gates, domain, copy)
                 && let Ok(record) = record.without(&copy.id, *now, why)
             {
-                // md rewrites the erased superblock from memory, and the copy would then look in sync.
+                // md rewrites an erased superblock from memory, which hides the damage. So force a full resync.
                 let record = if why == BLANK { record.with_spoiled(&copy.id, *now, why) } else { record };
                 return Some((record, format!("goes on without {volume}: {why}")));
             }
@@ -178,7 +178,7 @@ fn change(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, String)> {
         if let Some(seen) = &seen.home {
             home.clone_from(seen);
         }
-        // A host does not see the addresses of its own disks.
+        // A host sees no AoE addresses for its local disks. In that case keep the recorded addresses.
         if !seen.exports.is_empty() {
             exports.clone_from(&seen.exports);
         }

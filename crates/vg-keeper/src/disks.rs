@@ -1,7 +1,7 @@
-//! Looks after the AoE disks that domains use or may need. aoe-warm(8) keeps each one open and reads it, so the driver
-//! notices at once when it falls silent. aoe-flush(8) fails it when [`Silent::is_dead`] says so.
+//! Monitors the AoE disks that domains use or may need. aoe-warm(8) keeps each disk open and reads it, so the driver
+//! notices at once when a disk stops answering. aoe-flush(8) fails the disk when [`Silent::is_dead`] says so.
 //!
-//! This has a thread of its own, because the main loop may wait seconds for xl or for the cluster's majority.
+//! The monitor has its own thread, because the main loop may block for seconds on xl or on a quorum read.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ use crate::known::Known;
 use crate::revive::{holders, is_shielded};
 use crate::silence::Silent;
 
-/// Time between two looks at the requests of the disks. The kernel reports nothing when a request is late.
+/// Polling interval for the disks' I/O counters. The kernel sends no event when a request is late.
 const LOOK: Duration = Duration::from_millis(250);
 /// Time between two searches for new disks.
 const SEARCH: Duration = Duration::from_secs(3);
@@ -68,8 +68,8 @@ impl Disks {
         }
     }
 
-    /// Starts aoe-warm for the disks behind gates, and for the disks of the cluster's hosts. A host without domains
-    /// needs the latter too, because it may have to start domains in a failover.
+    /// Starts aoe-warm for the disks behind gates, and for all disks that the cluster's hosts export. Even a host
+    /// without domains needs those disks open, because it may have to start domains in a failover.
     fn search(&mut self) {
         self.disks.retain(|_, disk| matches!(disk.warm.try_wait(), Ok(None)));
         // Trigger a discovery. By itself the driver looks for a lost disk only once a minute.
@@ -87,7 +87,7 @@ impl Disks {
         let has_gate = |name: &str| users(name).iter().any(|uuid| uuid.ends_with(BEHIND));
         for name in new.into_iter().filter(|name| known.macs.contains_key(&mac(name)) || has_gate(name)) {
             let mut command = Command::new("aoe-warm");
-            // systemd complains if a child of the daemon says that it is ready.
+            // Remove `NOTIFY_SOCKET`, because systemd complains if a child of the daemon reports that it is ready.
             command.args(["--interval", READS, &name]).stdin(Stdio::null()).env_remove("NOTIFY_SOCKET");
             match unblock_signals(die_with_parent(&mut command, Signal::SIGTERM)).spawn() {
                 Ok(warm) => drop(self.disks.insert(name, Disk { warm, busy: None })),
@@ -102,7 +102,7 @@ impl Disks {
         if silent.is_empty() {
             return;
         }
-        // The main loop logs it if cluster-join does not answer.
+        // Ignore the error: the main loop already logs when cluster-join does not answer.
         let Ok(known) = self.hosts() else { return };
         let dead: Vec<_> =
             silent.iter().filter(|(_, disk)| disk.is_dead(&known)).map(|(name, _)| name.as_str()).collect();
@@ -172,7 +172,7 @@ fn users(name: &str) -> Vec<String> {
     holders(&paths::device(name)).unwrap_or_default()
 }
 
-/// Whether failing the disk would give errors to a user without a gate.
+/// Whether something uses the disk without a gate, and so would get I/O errors if the disk were failed.
 fn is_exposed(name: &str) -> bool {
     let users = users(name);
     if users.is_empty() {

@@ -34,7 +34,7 @@ pub fn keep_following(
 ) -> io::Result<()> {
     let run = move || {
         loop {
-            // The main loop logs it if cluster-join does not answer.
+            // Ignore the error: the main loop already logs when cluster-join does not answer.
             let _ = follow();
             thread::sleep(pause);
         }
@@ -42,7 +42,7 @@ pub fn keep_following(
     thread::Builder::new().name(name.into()).spawn(run).map(drop)
 }
 
-/// Serves the requests for this host until something fails. `trouble` is the last logged error.
+/// Reloads each volume that a cluster key reports as extended, until an error occurs. `trouble` is the last one logged.
 fn follow(socket: Option<&Path>, trouble: &mut String) -> Result<(), ClientError> {
     let mut client = Client::connect(socket)?;
     let node = client.status()?.node;
@@ -53,7 +53,7 @@ fn follow(socket: Option<&Path>, trouble: &mut String) -> Result<(), ClientError
         for entry in entries {
             let is_lock = |lock: &LockState| entry.key.strip_prefix(&prefix) == Some(&lock.resource);
             let mut holders = client.locks()?.into_iter().filter(is_lock).flat_map(|lock| lock.granted);
-            // A volume that is not active here gets its table when it is activated.
+            // Only a volume that is active here needs a reload. Any other gets the new size when it is activated.
             if holders.any(|holder| holder.node == node)
                 && let Err(why) = refresh(&format!("/dev/{}", entry.value))
             {
@@ -93,7 +93,7 @@ pub fn vg_tool(args: &[&str]) -> Result<(), String> {
     if output.status.success() {
         return Ok(());
     }
-    // vg-tool repeats its warnings about a missing disk at each call.
+    // Drop vg-tool's warnings about a missing disk, because it repeats them at each call.
     let text = String::from_utf8_lossy(&output.stderr);
     Err(text.lines().filter(|line| !line.contains("WARNING: ")).map(str::trim).collect::<Vec<_>>().join(" "))
 }

@@ -1,5 +1,5 @@
-//! Has vg-tool go on with what is unfinished in clustered groups: it moves the data of the volumes that are active here or
-//! nowhere, and gives the newest metadata to disks that have come back.
+//! Runs vg-tool to finish pending work in clustered volume groups. vg-tool continues the `pvmove` of volumes that are
+//! active on this host or on none, and writes the newest metadata to disks that have come back.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,11 +15,11 @@ use replica::mapped;
 
 use crate::elsewhere::{keep_following, vg_tool};
 
-/// Time between two looks while anything is unfinished.
+/// Polling interval while any group has pending work.
 const LOOK: Duration = Duration::from_secs(1);
 /// Time between two runs of vg-tool while another host moves data, or a move fails.
 const MOVING: Duration = Duration::from_secs(5);
-/// Time between two runs of vg-tool that look for a disk. Each activation looks for it too.
+/// Time between two runs of vg-tool that look for a disk with old metadata. Each activation also looks for that disk.
 const BEHIND: Duration = Duration::from_secs(20);
 
 /// The runs of vg-tool for one group.
@@ -49,7 +49,7 @@ fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>) -> Result<()
         for entry in entries {
             let Ok(group) = serde_json::from_str::<Group>(&entry.value) else { continue };
             let pause = match () {
-                // A guest waits for a command that may have been killed.
+                // A vg-tool has suspended a volume and may have been killed. A guest waits, so poll often.
                 () if mapped::held().iter().any(|uuid| uuid.contains(&entry.key[GROUPS.len()..])) => LOOK,
                 () if group.moves > 0 => MOVING,
                 () if !group.behind.is_empty() => BEHIND,
@@ -66,7 +66,7 @@ fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>) -> Result<()
 }
 
 impl Runs {
-    /// Starts vg-tool for the group `name`, unless it runs, or has ended less than `pause` ago.
+    /// Starts vg-tool for the group `name`, unless the last run is still going on or has ended less than `pause` ago.
     fn keep(&mut self, name: String, pause: Duration) {
         if let Some(thread) = self.thread.take_if(|thread| thread.is_finished()) {
             let trouble = thread.join().ok().and_then(Result::err).unwrap_or_default();

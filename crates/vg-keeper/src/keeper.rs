@@ -14,18 +14,18 @@ use crate::legs::Table;
 const READ: Duration = Duration::from_secs(30);
 /// How often keys and locks are read while a copy is stale, because the copy's host may return.
 const READ_SOON: Duration = Duration::from_secs(2);
-/// Time between two attempts to get back a disk.
+/// Time between two attempts to reconnect a failed disk.
 const AGAIN: Duration = Duration::from_secs(3);
-/// Time between two attempts to heal a domain. It is twice as long after each failure, up to 64 seconds.
+/// Time between two runs of `xen-domctl heal` for a domain. It doubles after each failure, up to 64 seconds.
 const HEAL: Duration = Duration::from_secs(2);
 /// After quorum returns, silent disks get this much time to come back before a guest continues without them.
 const SETTLE: Duration = Duration::from_secs(10);
-/// If the disks of all other hosts fail together, they get this much time to come back: 30 seconds with the aoe
-/// driver's own timeout. Dropping them would leave every mirror of this host with one disk.
+/// Extra time for the disks of all other hosts to come back if they fail together. With the aoe driver's own timeout,
+/// that makes 30 seconds. Dropping these disks would leave every mirror of this host with one disk.
 const CUT_OFF: Duration = Duration::from_secs(21);
 /// Failures of a disk within this time count as one outage. A bad sector fails a gate again each time the gate opens.
 const RELAPSE: Duration = Duration::from_secs(10);
-/// If a disk fails again within this time after an attempt to get it back, the guest goes on without it at once.
+/// If a disk fails again within this time after an attempt to reconnect it, the guest runs degraded at once.
 const STEADY: Duration = Duration::from_secs(60);
 
 /// The gates of this host, by the id of the volume.
@@ -34,11 +34,11 @@ pub type Gates = BTreeMap<String, Seen>;
 #[derive(Debug, Default)]
 pub struct Rounds {
     pub view: View,
-    /// Before this time no guest goes on without a silent disk. The network has only just come back, and the disk may
-    /// come back as well.
+    /// The end of the grace period after a network outage. Until then no guest runs degraded because of a silent disk,
+    /// since the disk may come back too.
     settled: Duration,
-    /// As `settled`, for the disk of a lost host. The delay is short if quorum was lost only briefly, as in an
-    /// election.
+    /// The end of the same grace period for the disks of a lost host. This period is short if quorum was lost only
+    /// briefly, as in an election.
     settled_for_lost: Duration,
     /// When quorum was lost. `None`: the cluster has quorum.
     alone: Option<Duration>,
@@ -46,23 +46,23 @@ pub struct Rounds {
     is_cut_off: bool,
     /// When the cluster was last asked. `None`: it has to be asked in the next round.
     read: Option<Duration>,
-    /// When vg-keeper last tried to get back a disk (by the id of its volume) or to heal a domain (by its name).
+    /// When vg-keeper last tried to reconnect a disk (by the id of its volume) or to heal a domain (by its name).
     tried: BTreeMap<String, Duration>,
     /// When each failing disk was first and last seen to have failed, by the id of its volume.
     failing: BTreeMap<String, (Duration, Duration)>,
-    /// The domain that is being healed.
+    /// The domain for which `xen-domctl heal` is running.
     healing: Option<String>,
     /// For each domain whose healing failed: the error, and the number of failures since a host last returned.
     ailments: BTreeMap<String, (String, u32)>,
-    /// The legs whose gates stay closed, see [`Rounds::hold`].
+    /// The legs whose I/O stays blocked until the loss of another leg is recorded, see [`Rounds::hold`].
     held: BTreeSet<String>,
 }
 
 impl Rounds {
-    /// Whether the guest may stop waiting for the disk behind this gate, see [`Seen::tried`]. `home` is the disk's
-    /// host. If that host is fenced, the answer is yes at once, because it has no disks until it has booted. Otherwise
-    /// the network must have worked for a while, and the host is lost or vg-keeper has lately tried to get the disk
-    /// back.
+    /// Whether the guest may stop waiting for the disk behind this gate, and run degraded (see [`Seen::tried`]). `home`
+    /// is the disk's host. If that host is fenced, this is true at once, because the host serves no disks until it has
+    /// booted. Otherwise two things are needed: the grace period after a network outage is over, and either the host is
+    /// lost or vg-keeper has recently tried to reconnect the disk.
     pub fn was_tried(&mut self, now: Duration, gate: &Gate, home: Option<&str>) -> bool {
         if !gate.failed && self.tried.get(&gate.id).is_some_and(|tried| now >= *tried + STEADY) {
             self.tried.remove(&gate.id);
@@ -91,10 +91,10 @@ impl Rounds {
         self.is_cut_off = is_cut_off;
     }
 
-    /// Notes which gates must stay closed, see [`Table::waiting`]. Returns those that are still open. `tables` are the
-    /// mirrored volumes of this host, with their ids.
+    /// Notes which gates must block I/O until the loss of a leg is recorded (see [`Table::waiting`]), and returns those
+    /// that are still open. `tables` are the mirrored volumes of this host, with their ids.
     pub fn hold<'a>(&mut self, tables: impl Iterator<Item = (&'a str, &'a Table)>, gates: &Gates) -> Vec<String> {
-        // If the cluster has lost a volume's record, it lists no leg as in sync, so there is no loss to record.
+        // Skip a volume that has no record in the cluster: no leg is listed as in sync, so there is no loss to record.
         let is_known = self.read.is_some() && self.view.quorate;
         let is_lost = |id: &str| is_known && self.view.known.mirrors.iter().all(|stored| stored.id != id);
         let tables = tables.filter(|(id, _)| !is_lost(id));
@@ -168,8 +168,8 @@ impl Rounds {
             }
             Step::Record { .. } | Step::Fail { .. } | Step::Pause { .. } | Step::Resume { .. } => true,
         });
-        // vg-keeper heals only the first domain in this list, and a guest can make that take long. So the domain that
-        // has waited longest comes first.
+        // Only the first `Heal` step of this list runs, and a guest can make it take long. For fairness, the domain
+        // that has waited longest comes first.
         steps.sort_by_key(|step| if let Step::Heal { domain } = step { Some(self.tried.get(domain)) } else { None });
         steps
     }
@@ -181,12 +181,12 @@ impl Rounds {
         copies.any(|copy| !copy.current && (gates.contains_key(&copy.id) || !self.view.known.is_away(&copy.home)))
     }
 
-    /// Notes that vg-keeper has just tried to get back these disks.
+    /// Notes that vg-keeper has just tried to reconnect the disks of these volumes.
     pub fn revived(&mut self, now: Duration, ids: &[String]) {
         self.tried.extend(ids.iter().map(|id| (id.clone(), now)));
     }
 
-    /// Notes that the domain is being healed. Returns false if another domain is: only one is healed at a time.
+    /// Notes that `xen-domctl heal` starts for the domain. Returns false if one is running already: only one may run.
     pub fn heals(&mut self, now: Duration, domain: &str) -> bool {
         if self.healing.is_some() {
             return false;
@@ -196,7 +196,7 @@ impl Rounds {
         true
     }
 
-    /// Notes the end of the healing. `ailment` is the error if it failed. Returns whether that error is new.
+    /// Notes that `xen-domctl heal` has ended, with the error `ailment` if it failed. Returns whether the error is new.
     pub fn healed(&mut self, ailment: Option<&str>) -> bool {
         self.read = None;
         let Some(domain) = self.healing.take() else { return false };

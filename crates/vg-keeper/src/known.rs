@@ -1,4 +1,4 @@
-//! What the cluster knows of this host's domains and their copies, and how much of that is certain.
+//! vg-keeper's cache of the cluster state: this host's domains, their copies, and which records may be out of date.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,14 +11,14 @@ use nines_proto::records::{hosts_by_mac, vacated};
 
 use crate::decide::Domain;
 
-/// The part of the cluster's knowledge that vg-keeper needs.
+/// The part of the cluster state that vg-keeper needs.
 #[derive(Debug, Default)]
 pub struct Known {
     /// This host's domains.
     pub domains: Vec<Domain>,
-    /// The domains of this host whose lock is offered to another host.
+    /// The domains of this host that are migrating away: their lock is offered to another host.
     pub leaving: BTreeSet<String>,
-    /// The volumes that hosts mirror, wherever they are active.
+    /// The records of all host-mirrored volumes, no matter on which host they are active.
     pub mirrors: Vec<Stored>,
     /// Hosts in maintenance that run no domain any more.
     pub vacated: BTreeSet<String>,
@@ -72,7 +72,7 @@ impl Known {
         self.domains.iter().any(|domain| domain.entry.record.has(id) && !self.leaving.contains(&domain.entry.domain))
     }
 
-    /// The records of the mirrored volumes that have this part.
+    /// The records of the host-mirrored volumes that contain the sub-volume `id` (a leg, its metadata, or the log).
     pub fn mirrors_with<'a>(&'a self, id: &'a str) -> impl Iterator<Item = &'a Stored> {
         self.mirrors.iter().filter(move |stored| stored.mirror.parts().any(|part| part == id))
     }
@@ -98,7 +98,7 @@ impl Known {
     }
 }
 
-/// The domains that the host `node` has, and the generations of their locks.
+/// The domains whose locks the host `node` holds, with the generation of each lock.
 fn own<'a>(locks: &'a [LockState], node: &str) -> BTreeMap<&'a str, u64> {
     let held = locks.iter().filter_map(domain_lock::held).filter(|(_, holder)| holder.node == node);
     held.map(|(domain, holder)| (domain, holder.generation)).collect()
@@ -109,8 +109,8 @@ fn own<'a>(locks: &'a [LockState], node: &str) -> BTreeMap<&'a str, u64> {
 pub struct View {
     /// The state that was last read with quorum.
     pub known: Known,
-    /// Domains whose record may have changed since it was read. The cluster's record may then list fewer in-sync copies
-    /// than this one, but never additional ones.
+    /// Domains whose cached record may be out of date. The cluster's record may list fewer in-sync copies than the
+    /// cached record, but never additional ones.
     pub unsure: Vec<Domain>,
     pub quorate: bool,
 }
@@ -144,7 +144,7 @@ impl View {
         }
     }
 
-    /// Notes that the cluster may have accepted this record: its answer was lost.
+    /// Notes that a write of this record has failed. The cluster may still have applied it, if the answer was lost.
     pub fn doubt(&mut self, domain: &str, record: &Record) {
         let position = self.known.domains.iter().position(|known| known.entry.domain == domain);
         let Some(mut known) = position.map(|position| self.known.domains.remove(position)) else { return };

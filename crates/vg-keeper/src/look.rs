@@ -11,7 +11,7 @@ use nines_sys::blk::Disk;
 
 /// Time between two reads of a copy.
 const PAUSE: Duration = Duration::from_secs(1);
-/// A superblock that was read longer ago does not count.
+/// A cached superblock expires after this time.
 const FRESH: Duration = Duration::from_secs(3);
 /// A copy is blank after this many reads in a row find no superblock. One read can collide with md's write of it.
 const BLANK: u32 = 3;

@@ -12,9 +12,9 @@ use nines_sys::proc::unblock_signals;
 
 use crate::elsewhere::keep_following;
 
-/// Time between two tries while cluster-join does not answer, and between two looks at orders that nobody has fetched.
+/// Retry delay while cluster-join does not answer, and polling interval while any command's key is left in the cluster.
 const AGAIN: Duration = Duration::from_secs(3);
-/// An answer has at most this many characters of each output, because the size of a key is limited.
+/// At most this many characters of stdout and of stderr are sent back, because the size of a key is limited.
 const TOLD: usize = 1000;
 /// vg-tool's status for a command that has failed.
 const FAILED: u8 = 5;
@@ -60,7 +60,7 @@ fn run(args: &[String]) -> Answer {
     if !args.first().is_some_and(|command| command == "lvconvert" || command == "lvchange") {
         return failed("vg-keeper runs only lvconvert and lvchange.".into());
     }
-    // The cause of a failure is in the last lines.
+    // Keep the end of a long output, because the cause of a failure is in the last lines.
     let end = |bytes: &[u8]| {
         let letters: Vec<_> = String::from_utf8_lossy(bytes).chars().collect();
         letters[letters.len().saturating_sub(TOLD)..].iter().collect()

@@ -12,14 +12,14 @@ use xen_host::xl::Xl;
 
 /// This folder has an empty file for each paused domain, because vg-keeper may exit before the domain is resumed.
 const PAUSED: &str = "/run/vg-keeper/paused";
-/// How long xl may take. It waits for other calls of xl.
+/// Timeout for xl. It is long, because xl waits for other xl processes.
 const LIMIT: Duration = Duration::from_secs(20);
 const OUTPUT: usize = 64 << 10;
 
 #[derive(Debug)]
 pub struct Pauses {
     folder: PathBuf,
-    /// The paused domains, and for each whether the pause is confirmed.
+    /// The paused domains, each with whether xl has confirmed the pause.
     domains: BTreeMap<String, bool>,
 }
 
@@ -80,7 +80,7 @@ fn xl(domain: &str, paused: bool) -> io::Result<()> {
     set(run, &RunDir::from_env().path_of(domain, Mark::Paused), domain, paused)
 }
 
-/// As [`xl`]. `run` returns xl's output if xl succeeds. The file `wish` exists if an admin has paused the domain.
+/// The logic of [`xl`]. `run` returns xl's output if xl succeeds. The file `wish` exists if an admin paused the domain.
 fn set(run: impl Fn(&[&str]) -> io::Result<Option<String>>, wish: &Path, domain: &str, paused: bool) -> io::Result<()> {
     let state = || {
         let listed = run(&["list"])?.ok_or_else(|| io::Error::other("xl list has failed"))?;

@@ -18,7 +18,7 @@ use crate::revive::{disks, is_down};
 
 /// The folder with the real tables of the volumes that refuse all requests. Each file is named after the device's uuid.
 const TABLES: &str = "/run/vg-keeper";
-/// How long a round waits for a label. A later round gets the answer of a slower disk.
+/// How long a round of the main loop waits for a label read. A later round collects the result of a slower disk.
 const LABEL: Duration = Duration::from_millis(100);
 
 /// A table, with the device numbers and the sysfs folder of each disk. A disk may come back with other numbers.
@@ -29,7 +29,7 @@ pub struct Mapping {
 }
 
 impl Mapping {
-    /// What a device maps now.
+    /// Reads the active table of the device `uuid`, and the disks in it.
     ///
     /// # Errors
     /// The device is gone.
@@ -97,7 +97,7 @@ pub fn refuses(control: &Control, uuid: &str) -> bool {
 /// Device-mapper refuses a step.
 pub fn refuse(control: &Control, uuid: &str) -> io::Result<()> {
     let _lock = mapped::lock()?;
-    // The table may be about to get other extents. A later round closes the disk.
+    // vg-tool is changing the device's extents, so its table must not be saved now. A later round closes the disk.
     if mapped::held().iter().any(|held| held == uuid) {
         return Ok(());
     }
@@ -124,7 +124,7 @@ pub fn restore(control: &Control, labels: &mut Labels) -> io::Result<Vec<(WrongD
         let Some(uuid) = path.file_name().and_then(|name| name.to_str()).filter(|name| name.starts_with("LVM-")) else {
             continue;
         };
-        // The volume may have been deactivated and activated again meanwhile. Then it has its own table already.
+        // The volume may have been deactivated and activated meanwhile. Then it has its real table already.
         if refuses(control, uuid) {
             let Some(mapping) = Mapping::parse(&fs::read_to_string(&path)?) else { continue };
             let verdicts = mapping.verdicts(labels, uuid, LABEL);

@@ -1,9 +1,9 @@
-//! Gets back a disk behind a gate that the aoe driver has given up.
+//! Reconnects a disk behind a gate after the aoe driver has marked it as down.
 //!
-//! The driver uses such a disk again only after everybody has closed it (its state is `down,closewait` until then). So
-//! each volume on the disk gets a table that refuses all requests, and its own table back when the driver has found the
-//! disk. Guests on volumes with gates notice nothing, because their requests wait in the gates. Volumes without gates
-//! refuse all requests anyway while their disk is away. No request goes to a disk again before its label has been read.
+//! The driver uses such a disk again only after all users have closed it (its state is `down,closewait` until then). So
+//! each volume on the disk gets an `error` table, and its real table again when the driver has found the disk. Guests
+//! on volumes with gates notice nothing, because their requests wait in the gates. Volumes without gates fail all
+//! requests anyway while their disk is down. No request goes to a disk again before its label has been checked.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -19,11 +19,11 @@ use crate::labels::{Labels, Verdict};
 use crate::refusing::{Mapping, refuse, refuses, restore};
 
 const LOOK: Duration = Duration::from_millis(50);
-/// How long aoe-discover may take to send its question.
+/// Timeout for aoe-discover to send its broadcast.
 const ASKED: Duration = Duration::from_secs(5);
 
-/// Tries to get back the disks behind these gates. Then sends the waiting requests to the disks that are back. The
-/// driver has the time `patience` to find them.
+/// Tries to reconnect the disks behind these gates, and then lets the queued requests through to the disks that are
+/// back. `patience` is how long the driver may take to find the disks.
 ///
 /// # Errors
 /// Device-mapper refuses a step.
@@ -67,13 +67,13 @@ fn uuid_of(device: &Path) -> Option<String> {
 
 /// A volume's device, and the hidden devices of its group below it. A volume with a snapshot has such layers.
 fn layers(control: &Control, uuid: &str) -> Vec<String> {
-    // `LVM-` and the id of the group.
+    // The first 36 characters of a uuid are `LVM-` and the id of the volume group.
     let is_layer = |other: &String| other.get(..36) == uuid.get(..36);
     let below = disks(control, uuid).unwrap_or_default().into_iter().filter_map(|device| uuid_of(&device));
     [uuid.to_owned()].into_iter().chain(below.filter(is_layer).flat_map(|layer| layers(control, &layer))).collect()
 }
 
-/// As [`disks`], but only the disks with the data of a volume and its layers.
+/// Like [`disks`], but returns only the disks that hold data of the volume or of its hidden layers.
 fn data_disks(control: &Control, uuid: &str) -> io::Result<Vec<PathBuf>> {
     let (layers, mut found) = (layers(control, uuid), Vec::new());
     for layer in &layers {
@@ -89,7 +89,7 @@ fn data_disks(control: &Control, uuid: &str) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// For each disk of the volume `id` the Ethernet address of its AoE target, or none if the disk is in this host.
+/// For each disk of the volume `id`, the Ethernet address of its AoE target, or `None` for a local disk.
 ///
 /// # Errors
 /// The volume is gone.
@@ -108,13 +108,13 @@ pub fn exports(control: &Control, id: &str) -> io::Result<BTreeSet<String>> {
     Ok(data_disks(control, &format!("LVM-{id}{BEHIND}"))?.iter().filter_map(address).collect())
 }
 
-/// Whether the device with this number gets only the flushes of a table, and has none of its data. vg-tool adds such a
-/// device of this host to volumes on AoE disks.
+/// Whether the device `number` is the table's flush sink: a local device that gets only the flushes and holds no data.
+/// vg-tool adds a flush sink to volumes on AoE disks.
 fn is_sink(table: &[Target], number: &str) -> bool {
     table.iter().any(|target| target.kind == "delay" && target.params.split(' ').nth(6) == Some(number))
 }
 
-/// The folder of the disk itself, if this is the folder of a partition.
+/// For the sysfs folder of a partition, returns the folder of its disk. A disk's folder is returned unchanged.
 fn whole(disk: &Path) -> &Path {
     disk.parent().filter(|_| disk.join("partition").exists()).unwrap_or(disk)
 }
@@ -131,7 +131,7 @@ pub fn holders(disk: &Path) -> io::Result<Vec<String>> {
     Ok(uuids)
 }
 
-/// As [`holders`], each with the folder of the disk or partition that it is built on.
+/// Like [`holders`], but each uuid comes with the sysfs folder of the disk or partition that the device uses.
 fn uses(disk: &Path) -> io::Result<Vec<(String, PathBuf)>> {
     let parts = fs::read_dir(disk)?.flatten().map(|entry| entry.path()).filter(|part| part.join("partition").exists());
     let mut uses = Vec::new();
@@ -143,7 +143,6 @@ fn uses(disk: &Path) -> io::Result<Vec<(String, PathBuf)>> {
     Ok(uses)
 }
 
-/// The folders of the AoE disks.
 fn aoe_disks() -> io::Result<impl Iterator<Item = PathBuf>> {
     let all = fs::read_dir("/sys/block")?.flatten();
     Ok(all.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"etherd!")).map(|entry| entry.path()))
@@ -168,7 +167,7 @@ pub fn close_idle(control: &Control, labels: &mut Labels) -> io::Result<()> {
     Ok(())
 }
 
-/// Closes the disks that were swapped while they were open. A target that remembers its disks prevents such a swap.
+/// Closes the disks that were swapped while they were open. aoe-vblade with `--state` prevents such a swap by itself.
 ///
 /// # Errors
 /// Device-mapper refuses a step.
@@ -185,8 +184,8 @@ pub fn close_exchanged(control: &Control, labels: &mut Labels) -> io::Result<()>
     Ok(())
 }
 
-/// Whether no user sees the errors of this device. That is true for a volume behind a gate, and for a volume that is
-/// unused or used only by shielded devices.
+/// Whether I/O errors of this device reach no user. That is true for a volume behind a gate, for an unused volume, and
+/// for a volume that only such devices use.
 pub fn is_shielded(control: &Control, uuid: &str) -> bool {
     let is_closed = || {
         let Ok(Some(info)) = control.status(By::Uuid(uuid)) else { return false };

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::known::Known;
 
-/// How long the disk of a lost host may be silent. aoe-flush then asks the target for 0.7 seconds more.
+/// How long the disk of a lost host may be silent before aoe-flush runs. aoe-flush probes it for another 0.7 seconds.
 const LOST: Duration = Duration::from_millis(1500);
 
 /// An AoE disk that does not answer its requests.

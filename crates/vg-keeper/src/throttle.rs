@@ -12,28 +12,28 @@ use nines_cli::log;
 use nines_sys::dm::Control;
 use replica::host_raid::{LEGS, Top};
 
-/// md's limit in KiB a second, for each array without its own. A volume's own limit is part of its table, and loading a
-/// new table would stop the guest's I/O for a moment.
+/// The sysctl with md's resync limit in KiB a second, for all arrays that have no limit of their own. A per-volume
+/// limit is not used, because it is part of the table, and a table reload would stall the guest's I/O for a moment.
 const LIMIT: &str = "/proc/sys/dev/raid/speed_limit_max";
-/// Has the lowered and the former limit, so that the next vg-keeper can restore the limit after a crash.
+/// The file with the lowered and the former limit, so that the next vg-keeper can restore the limit after a crash.
 const LOWERED: &str = "/run/vg-keeper/speed-limit";
 /// How often the speeds are measured.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// Fewer writes a second are the background noise of idle guests.
+/// Guests count as busy from this many writes a second. Even idle guests write a little.
 const BUSY: u128 = 10;
-/// A throttled resync gets this fraction of its full speed.
+/// A throttled resync runs at its full speed divided by this number.
 const SHARE: u64 = 10;
 
 /// The counters of one raid1 volume.
 #[derive(Debug, Clone, Copy)]
 struct Counters {
-    /// The writes of the volume's user. Those of a resync go to the legs directly, and are not counted.
+    /// The number of writes to the volume. Resync writes go directly to the legs, so they are not counted.
     writes: u64,
     /// The sector that a resync or a scrub has reached. `None`: none runs, or the volume has its own limit.
     position: Option<u64>,
 }
 
-/// By the id of the volume.
+/// The counters of all raid1 volumes at one moment, by the id of the volume.
 type Sample = BTreeMap<String, Counters>;
 
 #[derive(Debug)]

@@ -108,7 +108,7 @@ impl World {
         steps.into_iter().filter_map(|step| self.perform(now, step)).collect()
     }
 
-    /// Returns the decision, unless it has changed nothing for the guest or the in-sync copies.
+    /// Performs a step, and returns its line for the case file. `None`: the guest and in-sync copies are unaffected.
     fn perform(&mut self, now: Duration, step: Step) -> Option<String> {
         let current = |record: &Record| {
             record.copies.iter().filter(|copy| copy.current).map(|copy| &*copy.id).collect::<Vec<_>>().join(" ")

@@ -1,5 +1,5 @@
-//! Pauses guests that run without an in-sync copy when no gate can stop them. That happens when a guest has dropped the
-//! copy by itself, or has booted without it.
+//! Pauses a guest that writes without one of its in-sync copies, in cases where no gate can block the writes: the guest
+//! has dropped the copy by itself, or has booted without it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,8 +64,8 @@ pub fn could_boot_alone(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &
         && !is_old_and_alone(gates, domain, copy)
 }
 
-/// Detects split brain: this in-sync copy and another have dropped each other. Two arrays on the same volumes can do
-/// so.
+/// Detects split brain: this in-sync copy and another have each marked the other as failed. That can happen if two md
+/// arrays run on the same volumes.
 fn has_parted(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
     let Some(own) = superblock(gates, copy).filter(|_| copy.current) else { return false };
     let mut partners = domain.entry.record.partners(copy).filter_map(|partner| superblock(gates, partner));

@@ -7,12 +7,12 @@ use super::{CopyFacts, DROPPED, Domain, is_open, is_whole, superblock};
 
 /// The guests of one host resync at most this many copies at a time. More would slow down all guests on the same disks.
 const AT_ONCE: usize = 2;
-/// A guest that heals by itself begins to resync an attached copy within this many seconds.
+/// A guest that re-adds disks automatically starts the resync within this many seconds after a copy is attached.
 const BEGINS: u64 = 60;
-/// A resync without progress for this many seconds loses its slot.
+/// A resync without progress for this many seconds no longer counts towards [`AT_ONCE`].
 const STUCK: u64 = 3600;
-/// A copy must look in sync for this many seconds. Each superblock is read once a second, so a single check can compare
-/// a new superblock with one from before the resync began.
+/// A copy must look in sync for this many seconds before that is recorded. Each superblock is read only once a second,
+/// so a single check could compare a new superblock with one from before the resync began.
 const STEADY: u64 = 2;
 
 /// The domains that occupy a resync slot now. A guest keeps its slot only while it makes progress, and only a new
@@ -77,8 +77,8 @@ pub fn follow(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy) -> Copy {
         next.furthest = next.fill;
     }
     let is_late = now.abs_diff(*next.attached.get_or_insert(now)) >= BEGINS;
-    // Note whether the guest adds a newly attached disk by itself. A disk that the guest has dropped was never
-    // detached, so it is no evidence for that.
+    // Record whether the guest re-adds a newly attached disk automatically. Skip a copy that the guest has dropped by
+    // itself: that disk was never detached, so it shows nothing about the guest's reaction to a new disk.
     if copy.why != DROPPED && copy.fill.is_none() && (is_late || next.fill.is_some()) {
         next.taken_back = Some(!is_late);
     }

@@ -1,8 +1,8 @@
-//! Makes this host's AoE targets ignore a fenced host until it has joined again. Its last writes may still wait in a
-//! target or in the network, and a host that was wrongly confirmed as off would keep writing. The key of
-//! [`nines_proto::records::denials`] tells other hosts when the targets ignore the host.
+//! Makes this host's AoE targets ignore a fenced host until it rejoins. The fenced host's last writes may still be
+//! queued in a target or in the network, and a host that was wrongly confirmed as off would keep writing. A cluster key
+//! (see [`nines_proto::records::denials`]) tells the other hosts when the denial is in force.
 //!
-//! This applies only to exports with volumes of domains, because a host may need other exports to boot.
+//! Only exports with volumes of domains are denied, because the fenced host may need other exports to boot.
 
 mod targets;
 
@@ -23,7 +23,7 @@ use nines_proto::records::keys;
 use crate::known::Known;
 use targets::{Targets, Wanted};
 
-/// Time between two checks while the members stay the same. A target forgets its denials when it starts again.
+/// Time between two checks of the targets if no member changes. A target that restarts may have lost its denials.
 const CHECK: Duration = Duration::from_secs(15);
 /// Time between two tries while a target or cluster-join does not answer, or there is no majority.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ pub fn watch(socket: Option<PathBuf>) -> io::Result<()> {
     let mut denier = Denier { socket, targets: Targets::read(), trouble: String::new() };
     let run = move || {
         loop {
-            // The main loop logs it if cluster-join does not answer.
+            // Ignore the error: the main loop already logs when cluster-join does not answer.
             let _ = denier.follow();
             thread::sleep(AGAIN);
         }
@@ -52,7 +52,7 @@ struct Denier {
 }
 
 impl Denier {
-    /// Follows the audit log, which has each fencing and each join. Returns only with an error.
+    /// Follows the cluster's audit log, and updates the targets after a fencing or join. Returns only with an error.
     fn follow(&mut self) -> Result<(), ClientError> {
         let mut client = Client::connect(self.socket.as_deref())?;
         let (mut record, mut done, mut next) = (0, None, Instant::now());
@@ -76,7 +76,7 @@ impl Denier {
     /// Updates the targets and the key. Returns the denied hosts, or `None` if a target has not answered.
     fn check(&mut self) -> Result<Option<BTreeMap<String, u64>>, ClientError> {
         let mut client = Client::connect(self.socket.as_deref())?;
-        // This asks the majority, so the status below is at least as new.
+        // This is a quorum read, so the status that is read next is up to date too.
         let (_, entries) = client.keys(keys::DENIALS, false)?;
         let status = client.status()?;
         let (key, due) = (keys::denials(&status.node), denials::due(&status));

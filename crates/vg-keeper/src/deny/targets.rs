@@ -17,7 +17,7 @@ use nines_sys::file::replace;
 /// reboot, because a target with `--state` remembers the denials too.
 const FOLDER: &str = "/var/lib/vg-keeper";
 const FILE: &str = "denied";
-/// How long a target may take to finish the writes of a denied host. After that the other exports get their turn.
+/// Timeout for a target to finish the pending writes of a denied host. After it, the next export is handled.
 const LIMIT: Duration = Duration::from_secs(3);
 
 /// The hosts that the targets have to deny, and the exports where they do that.
@@ -26,7 +26,7 @@ pub struct Wanted {
     /// The host's name for each Ethernet address.
     pub hosts: BTreeMap<String, String>,
     pub exports: BTreeSet<String>,
-    /// The targets have not confirmed these denials yet. A target lists a host as denied before its writes have ended.
+    /// The denials must be sent even if a target lists them already: it lists a host before the host's writes end.
     pub is_new: bool,
 }
 
@@ -88,7 +88,7 @@ impl Targets {
             self.save();
         }
         for mac in hosts.keys().filter(|mac| wanted.is_new || !denied.contains(mac)) {
-            // If a target cannot save the denial, the denial is in force, but the target has not waited for writes.
+            // If the target cannot save the denial, it enforces it but does not wait for pending writes. `Settle` does.
             if target.ask(&Request::Deny { export: Some(name.clone()), mac: mac.to_string() })? != Answer::Done {
                 target.ask(&Request::Settle { export: Some(name.clone()) })?;
             }

@@ -21,16 +21,16 @@ const AOE: &str = "etherd!";
 #[derive(Debug, Default)]
 pub struct Labels {
     readings: Readings,
-    /// Since when a disk has differed from the identity noted for a device, by the device's uuid and the disk's name.
+    /// When a disk's label was first seen to differ from the expected one, by the device's uuid and the disk's name.
     doubts: BTreeMap<(String, String), Instant>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// The device was made on this disk.
+    /// The disk is the same one that the device was created on.
     Same,
     Other(WrongDisk),
-    /// The disk fails or is silent.
+    /// The label cannot be read, because the disk returns errors or does not answer.
     Unread,
 }
 
@@ -42,11 +42,11 @@ pub struct Place<'a> {
     pub table: &'a [Target],
     /// The disk's folder in sysfs.
     pub disk: &'a Path,
-    /// The disk's numbers in the table.
+    /// The disk's `major:minor`, as the table has it.
     pub number: &'a str,
 }
 
-/// The name of an AoE disk in sysfs, its address, and its path. Other disks cannot change while they are open.
+/// The sysfs name, address and path of an AoE disk. `None` for other disks, which cannot be swapped while open.
 fn names(disk: &Path) -> Option<(&str, &str, String)> {
     let name = disk.file_name()?.to_str()?;
     let address = name.strip_prefix(AOE)?;
@@ -54,12 +54,13 @@ fn names(disk: &Path) -> Option<(&str, &str, String)> {
 }
 
 impl Labels {
-    /// Checks that a disk that was away or has failed is still the same disk. It has the time `patience` to answer.
+    /// Checks by its label that a disk is still the same after an outage. `patience` is the timeout for the read.
     pub fn recognise(&mut self, place: Place<'_>, patience: Duration) -> Verdict {
         let Some((name, address, path)) = names(place.disk) else { return Verdict::Same };
         let noted = mapped::read(place.uuid).remove(name);
         let Some(reading) = self.readings.get(&path, noted.is_none(), patience) else { return Verdict::Unread };
-        // Without a note, the metadata gives the id. Expect no stamp: a replacement disk may be newer than the device.
+        // If no identity was saved, take the PV id from the metadata. Reject a disk that is stamped as having reused
+        // this id, because it may have replaced the disk on which the device was created.
         let listed = || Some(Identity { id: listed(reading.group.as_ref()?.as_ref()?, place)?, life: Life::First });
         if noted.or_else(listed).is_some_and(|expected| expected.is(reading.identity)) {
             return Verdict::Same;
@@ -68,8 +69,8 @@ impl Labels {
         Verdict::Other(WrongDisk { address: address.into(), expected, found, ..WrongDisk::default() })
     }
 
-    /// Whether another disk has appeared at the address of `disk` while the device `uuid` had it open. If the device's
-    /// note (see `replica::mapped`) lacks the disk, this adds it.
+    /// Whether another disk has appeared at the address of `disk` while the device `uuid` had it open. Also saves the
+    /// disk's identity in the device's file (see `replica::mapped`), if that file does not list the disk yet.
     pub fn has_changed(&mut self, uuid: &str, disk: &Path) -> bool {
         let Some((name, _, path)) = names(disk) else { return false };
         let Some(reading) = self.readings.get(&path, false, Duration::ZERO) else { return false };
@@ -78,7 +79,7 @@ impl Labels {
             self.doubts.remove(&doubt);
             return false;
         }
-        // The label may have been read before the disk joined its group and the device was made.
+        // Wait for a newer read: this one may date from before the disk joined its group and the device was created.
         if reading.began <= *self.doubts.entry(doubt.clone()).or_insert_with(Instant::now) {
             return false;
         }
@@ -87,19 +88,19 @@ impl Labels {
             return true;
         }
         noted.extend(reading.identity.map(|identity| (name.to_owned(), identity)));
-        // If the note cannot be written, the group's metadata identifies the disk.
+        // Ignore a write error: without the file, the group's metadata identifies the disk.
         let _ = mapped::write(uuid, &noted);
         false
     }
 
-    /// Forgets what was read of a disk and its partitions, because the driver has given it up.
+    /// Drops the cached labels of a disk and its partitions. Called when the aoe driver has marked the disk as down.
     pub fn forget(&mut self, disk: &Path) {
         let Some((.., whole)) = names(disk) else { return };
         self.readings
             .forget(|path| path.strip_prefix(&whole).is_some_and(|rest| rest.is_empty() || rest.starts_with('p')));
     }
 
-    /// Removes the notes of devices that are gone. Only vg-tool removes a note together with its device.
+    /// Deletes the identity files of devices that are gone. Tools other than vg-tool leave these files behind.
     pub fn tidy(&mut self, exists: impl Fn(&str) -> bool) {
         self.doubts.retain(|(uuid, _), _| exists(uuid));
         for note in std::fs::read_dir(mapped::FOLDER).into_iter().flatten().flatten() {
@@ -110,13 +111,13 @@ impl Labels {
     }
 }
 
-/// The physical volume that the metadata `vg` has in this place of a volume's table.
+/// The id of the physical volume that belongs at this place of a volume's table, according to the metadata `vg`.
 fn listed(vg: &Vg, Place { uuid, table, number, .. }: Place<'_>) -> Option<Id> {
     let ids = uuid.strip_prefix("LVM-")?.strip_prefix(vg.id.compact())?;
     let lv = vg.lvs.iter().find(|lv| ids.starts_with(lv.id.compact()))?;
     lv.segments.iter().find_map(|segment| {
         let Mapping::Striped { areas, .. } = &segment.mapping else { return None };
-        // A striped segment may begin with a line for each stripe, which names its disk first and then the flush sink.
+        // A striped segment may start with one table line per stripe, which names the disk and then the flush device.
         let lines = table.iter().skip_while(|target| target.start < u64::from(segment.start) * vg.extent_size);
         let numbers = lines.flat_map(|target| {
             let count = if target.kind == "striped" { areas.len() } else { 1 };

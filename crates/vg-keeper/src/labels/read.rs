@@ -1,4 +1,4 @@
-//! Reads the labels of AoE disks, each in a thread of its own: a silent disk answers only when the driver gives it up.
+//! Reads each AoE disk's label in its own thread, because a read of a silent disk blocks until the driver fails it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -37,7 +37,7 @@ struct Reads {
 }
 
 impl Readings {
-    /// Reads a disk's label, and waits until `patience` after the start of the read. For a slower disk it returns the
+    /// Reads a disk's label, with the timeout `patience` from the start of the read. After a timeout it returns the
     /// previous result, so that a busy host makes progress too. `None`: the previous read failed, or there was none.
     pub fn get(&mut self, path: &str, with_group: bool, patience: Duration) -> Option<&Reading> {
         let reads = self.0.entry(path.to_owned()).or_default();

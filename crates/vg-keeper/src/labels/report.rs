@@ -1,4 +1,4 @@
-//! Reports wrong disks to the cluster: disks found in place of a volume's own, and disks that local targets refuse.
+//! Reports wrong disks to the cluster: disks found at the address of another disk, and disks that local targets refuse.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
@@ -12,13 +12,13 @@ use nines_proto::ctl::{Client, ClientError};
 use nines_proto::records::WrongDisk;
 use nines_proto::records::keys::WRONG_DISKS;
 
-/// Time between two questions to the targets, and how long they may take to answer.
+/// Polling interval for the local AoE targets, and also the timeout for their answer.
 const PAUSE: Duration = Duration::from_secs(3);
-/// The value of a key has room for this many disks, each with this many volumes.
+/// A report lists at most `MOST` disks and `VOLUMES` volumes per disk, because the size of a key is limited.
 const MOST: usize = 16;
 const VOLUMES: usize = 3;
 
-/// A channel to the thread that writes the key.
+/// A channel to the thread that publishes this host's wrong disks in a cluster key.
 #[derive(Debug)]
 pub struct Report {
     news: Sender<Vec<WrongDisk>>,
@@ -42,7 +42,7 @@ impl Report {
                 }
                 let all: Vec<_> = refused().chain(found.iter().cloned()).take(MOST).collect();
                 if written.as_ref() != Some(&all) {
-                    // The main loop logs it if cluster-join does not answer.
+                    // Ignore the error: the main loop already logs when cluster-join does not answer.
                     written = write(socket.as_deref(), &all).ok().map(|()| all);
                 }
             }
@@ -51,7 +51,7 @@ impl Report {
         Ok(Self { news, told: Vec::new() })
     }
 
-    /// Takes all wrong disks that volumes have found, each with the name of its volume.
+    /// Logs and publishes changes. `found` lists all wrong disks, each with the name of an affected volume.
     pub fn tell(&mut self, mut found: Vec<(WrongDisk, String)>) {
         found.sort_by(|(a, first), (b, second)| {
             (&a.address, &a.expected, first).cmp(&(&b.address, &b.expected, second))

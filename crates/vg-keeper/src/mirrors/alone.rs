@@ -12,8 +12,8 @@ use replica::host_raid::LEGS;
 use crate::Gates;
 use crate::cluster::Cluster;
 
-/// Returns the name of the remaining leg, and the thread that swaps the table. The thread waits for requests in the
-/// gates, which only the caller can end. `None`: the volume blocks no writes, or has no usable leg.
+/// Switches the volume to one in-sync leg. Returns that leg's name, and the thread that swaps the table. The swap waits
+/// for I/O in the gates, which only the caller can end. `None`: the volume blocks no writes, or has no usable leg.
 pub fn go_on(
     control: &Control,
     cluster: &mut Cluster,
@@ -22,7 +22,7 @@ pub fn go_on(
 ) -> anyhow::Result<Option<(String, JoinHandle<()>)>> {
     let uuid = format!("LVM-{}{LEGS}", stored.id);
     let legs = By::Uuid(&uuid);
-    // vg-tool suspends the device before it reads the record.
+    // Leave a suspended device alone: vg-tool suspends it before reading the record, so it may be at work now.
     let running = || -> anyhow::Result<Option<u64>> {
         let is_running = control.status(legs)?.is_some_and(|info| !info.suspended && !info.inactive_table);
         Ok(control.table(legs, false)?.first().filter(|it| is_running && it.kind == "mirror").map(|it| it.length))

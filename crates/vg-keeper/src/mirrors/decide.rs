@@ -12,10 +12,10 @@ use crate::known::Known;
 
 const FAILED: &str = "its disk failed";
 
-/// What the kernel says of a mirrored volume.
+/// The state of a mirrored volume, as device-mapper reports it.
 #[derive(Debug, Clone, Default)]
 pub struct Table {
-    /// The parts in the table, by id.
+    /// The health of each sub-volume in the table, by id.
     pub parts: BTreeMap<String, Health>,
     /// The volume has the type `raid1`.
     pub is_raid: bool,
@@ -34,8 +34,8 @@ impl Table {
         self.parts.keys().filter(|id| !self.has_dropped(id))
     }
 
-    /// The legs whose gates must be closed, so that the volume stands still until the loss of another leg is recorded.
-    /// This needs no record and no cluster: a gate is failed only after the loss is recorded.
+    /// The legs whose gates must block I/O, because the kernel has dropped another leg and that is not recorded yet.
+    /// The gates alone show this, without the cluster: a dropped leg's gate is failed only after the loss is recorded.
     pub fn waiting(&self, gates: &Gates) -> impl Iterator<Item = &String> {
         let is_unrecorded = |id: &String| self.has_dropped(id) && gates.get(id).is_some_and(|seen| seen.gate.holds);
         let must_wait = self.parts.keys().any(is_unrecorded);
@@ -56,12 +56,12 @@ pub struct LegFacts<'a> {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Write the record, for this reason.
+    /// Write this record of the volume to the cluster, and log the reason.
     Record(Mirror, String),
     /// Write this record, which has one more in-sync leg, if the step is still due a moment later. When a resync is
     /// interrupted, the kernel briefly reports all legs as in sync.
     Confirm(Mirror, String),
-    /// Let the kernel see the errors of these parts.
+    /// Fail the gates of these sub-volumes, so that the kernel sees their I/O errors.
     Fail(Vec<String>),
     /// Have vg-tool load a table without the parts that were failed. Type `mirror` holds all writes until then.
     Reload,
@@ -73,7 +73,7 @@ pub enum Step {
 #[must_use]
 pub fn decide(facts: &LegFacts<'_>, quorate: bool) -> Option<Step> {
     let LegFacts { mirror, gates, table, known, .. } = facts;
-    // Without a majority the record may be out of date.
+    // Without quorum, do nothing: the cached record may be out of date.
     if !quorate {
         return None;
     }
@@ -112,7 +112,7 @@ impl LegFacts<'_> {
             || self.table.has_dropped(id)
     }
 
-    /// Why the volume has to go on without this leg.
+    /// The reason why the volume must run without this leg. `None`: the leg can stay.
     fn loss(&self, leg: &Leg) -> Option<&'static str> {
         if leg.parts().any(|id| self.is_broken(id)) {
             return Some(FAILED);
@@ -142,7 +142,7 @@ impl LegFacts<'_> {
         next
     }
 
-    /// Records a leg that the kernel has dropped. It misses writes, whether the other legs work now or not.
+    /// Records a leg that the kernel has dropped as stale. The leg misses writes even if the other legs are down now.
     fn follow_drop(&self) -> Option<Step> {
         let Self { mirror, table, gates, .. } = self;
         let index = mirror.legs.iter().position(|leg| leg.copy.current && table.has_dropped(&leg.copy.id))?;
@@ -160,7 +160,7 @@ impl LegFacts<'_> {
     fn drop_leg(&self) -> Option<Step> {
         let current = || self.mirror.legs.iter().enumerate().filter(|(_, leg)| leg.copy.current);
         current().find_map(|(index, leg)| {
-            // The kernel may resync a leg that the record lists as in sync, because of the leg's superblock.
+            // The kernel decides by a leg's superblock, so it may resync a leg that the record lists as in sync.
             let has_source = || current().any(|(_, other)| self.health(&other.copy.id) == Some(Health::Whole));
             let is_behind = matches!(self.health(&leg.copy.id), Some(Health::Resyncing(_))) && has_source();
             let why = self.loss(leg).or(is_behind.then_some("the kernel fills it"))?;
@@ -183,7 +183,7 @@ impl LegFacts<'_> {
             if let Some(seen) = self.gates.get(&copy.id) {
                 copy.size = seen.gate.size;
                 copy.home = seen.home.clone().unwrap_or_else(|| copy.home.clone());
-                // A host does not see the addresses of its own disks.
+                // A host sees no AoE addresses for its local disks. In that case keep the recorded addresses.
                 if !seen.exports.is_empty() {
                     copy.exports.clone_from(&seen.exports);
                 }

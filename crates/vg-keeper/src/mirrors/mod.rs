@@ -24,7 +24,7 @@ pub use refresh::Refreshes;
 const STEADY: Duration = Duration::from_millis(900);
 /// How long a volume may be suspended before vg-keeper assumes that vg-tool was killed.
 const SUSPENDED: Duration = Duration::from_secs(3);
-/// How long writes wait for vg-tool after a part was failed.
+/// How long writes may wait for vg-tool after a leg or log was failed. Then vg-keeper reloads the table itself.
 const HELD: Duration = Duration::from_secs(10);
 /// At most this many volumes of one host are resynced at a time.
 const AT_ONCE: usize = 2;
@@ -52,7 +52,7 @@ fn devices(control: &Control) -> Vec<Device> {
     let status = |id: &str| control.status(By::Uuid(&format!("LVM-{id}"))).ok().flatten();
     let device = |legs: &str| {
         let id = legs.strip_suffix(LEGS)?;
-        // A volume that was linear is suspended behind its former gate.
+        // While a linear volume is converted to a mirror, the suspended device is the one behind its old gate.
         let is_behind_suspended = status(&format!("{id}{BEHIND}")).is_some_and(|info| info.suspended);
         let (info, is_suspended) = (status(id)?, status(legs)?.suspended || is_behind_suspended);
         let top = Top::of(control, id)?;
@@ -92,8 +92,8 @@ pub fn parked(control: &Control) -> io::Result<Vec<(String, String)>> {
     Ok(parked)
 }
 
-/// The paths of the active volumes that have a record of legs, and no table with legs. vg-tool is converting them, or was
-/// killed while it did. Then they may be suspended.
+/// The paths of the active volumes that are recorded as mirrors, but have no mirror table yet. vg-tool is converting
+/// them, or was killed during the conversion, so they may be suspended.
 fn unconverted(control: &Control, view: &View) -> Vec<String> {
     let mirrors = &view.known.mirrors;
     let listed = if view.quorate && !mirrors.is_empty() { control.list().unwrap_or_default() } else { Vec::new() };
@@ -121,13 +121,13 @@ fn steps(control: &Control, known: &Known, quorate: bool, gates: &Gates) -> Vec<
 }
 
 impl Mirrors {
-    /// Whether nothing is due, as far as is known without asking the cluster.
+    /// Whether no step is due for any mirrored volume, according to the cached cluster state.
     pub fn can_rest(control: &Control, view: &View, gates: &Gates, refreshes: &Refreshes) -> bool {
         let is_due = |(_, path, step): &(usize, String, Step)| *step != Step::Heal || refreshes.is_due(path);
         !steps(control, &view.known, view.quorate, gates).iter().any(is_due) && unconverted(control, view).is_empty()
     }
 
-    /// Does what is due. Returns whether more may follow at once.
+    /// Performs the steps that are due for the mirrored volumes. Returns whether more steps may be due at once.
     pub fn keep(
         &mut self,
         (control, cluster, refreshes): (&Control, &mut Cluster, &mut Refreshes),
@@ -153,8 +153,8 @@ impl Mirrors {
                     }
                     Err(error) => {
                         log(format_args!("{path}: its record is not changed: {error}"));
-                        // The cluster may have accepted the record. Until it is read again, no leg is known to be
-                        // stale.
+                        // The cluster may still have applied the write. So drop the cached legs: none is known to be
+                        // stale until the record is read again.
                         stored.mirror.legs.clear();
                     }
                 },

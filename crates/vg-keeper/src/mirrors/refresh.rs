@@ -10,7 +10,7 @@ use crate::elsewhere::refresh;
 
 /// Time between two runs of vg-tool for a volume with blocked I/O.
 const HURRY: Duration = Duration::from_secs(1);
-/// Time between two runs that look for a disk. It grows with each run, up to a minute, and is short again after a pause.
+/// Retry delay while a disk is missing. It grows with each run, up to a minute, and is reset after two idle minutes.
 const PAUSE: Duration = Duration::from_secs(2);
 const LONGEST: Duration = Duration::from_secs(60);
 
@@ -29,7 +29,7 @@ struct Runs {
 }
 
 impl Refreshes {
-    /// Notes the runs that have ended, and returns whether there are any.
+    /// Joins the threads whose vg-tool has ended, and logs new errors. Returns whether any has ended.
     pub fn collect(&mut self) -> bool {
         let mut any = false;
         for (path, runs) in &mut self.0 {

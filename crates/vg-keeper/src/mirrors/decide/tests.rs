@@ -57,7 +57,7 @@ impl Case {
         }
     }
 
-    /// What vg-tool does at a reload.
+    /// Removes a leg and its gates, as vg-tool does when it reloads the table.
     fn remove(&mut self, id: &str) {
         self.gates.retain(|part, _| !part.starts_with(id));
         self.table.parts.remove(id);
