@@ -8,8 +8,8 @@ use crate::disk::Disk;
 use crate::world::World;
 
 impl World {
-    /// Copies the state directory of a running host, and then starts its daemon again. The new run makes the copy out
-    /// of date.
+    /// Backs up the state directory of a running host, and then restarts its daemon. The restart begins a new run,
+    /// which makes the backup out of date.
     pub(crate) fn back_up(&mut self, id: u64) {
         let host = self.host(id);
         let whole = !host.disk.damaged && !host.disk.identity.catching_up && host.disk.knows_of_a_commit();

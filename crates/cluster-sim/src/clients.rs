@@ -75,7 +75,7 @@ impl World {
         let sticky = self.random.one_in(3);
         let wait_ms = self.random.pick(&[None, Some(0), Some(500), Some(5000)]);
         let host = self.host(id);
-        // A sticky lock belongs to the host. So the host does not ask for one that it already has or is asking for.
+        // A sticky lock belongs to the whole host. So skip the request if the host already has or awaits this lock.
         if sticky
             && (host.domains.contains_key(&resource)
                 || host.clients.values().any(|client| client.sticky && client.resource == resource))
@@ -108,7 +108,7 @@ impl World {
         self.call(id, connection, Request::Lock { resource, mode, wait_ms: None, sticky, session, note });
     }
 
-    /// A new value for the lock's value block, or none by chance. Only some modes allow the holder to write one.
+    /// Returns a new value for the lock's value block, or at random `None`. Only modes PW and EX may write a value.
     fn value(&mut self, from: Mode) -> Option<String> {
         let writes = self.plan.programs && from >= Mode::Pw && self.extra_random.one_in(2);
         writes.then(|| format!("{:064x}", self.number()))
@@ -170,8 +170,8 @@ impl World {
         }
         let Some(client) = self.host(id).clients.get(&connection).cloned() else { return };
         self.trace.note(self.time, || format!("n{id} client {connection} is told {:?}", answer.outcome));
-        // Only the answer to call 1 matters here. Call 2 withdraws call 1. If that has worked, the answer to call 1
-        // says so.
+        // Call 1 is the request, and call 2 cancels it. Ignore the answer to call 2, because the answer to call 1 shows
+        // whether the request was cancelled.
         if answer.id != 1 {
             return;
         }

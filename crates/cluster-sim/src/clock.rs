@@ -14,7 +14,7 @@ const EPOCH: u64 = 1_700_000_000;
 pub struct Clock {
     /// How much too fast the host's clocks run, in parts per million.
     pub drift_ppm: i64,
-    /// By how many seconds its wall clock is wrong.
+    /// By how many seconds the host's wall clock is wrong.
     pub wall: i64,
 }
 
@@ -31,7 +31,7 @@ impl Clock {
         Now { ms, unix: (EPOCH + time / SECOND).saturating_add_signed(self.wall) }
     }
 
-    /// The true time at which a daemon that started at `started` first reads `ms`.
+    /// The true time at which the clock of a daemon that started at `started` reaches `ms`.
     #[must_use]
     pub fn when(&self, started: u64, ms: u64) -> u64 {
         let rate = 1_000_000_i128 + i128::from(self.drift_ppm);

@@ -16,7 +16,7 @@ use crate::kept::Kept;
 use crate::net::QUIET;
 use crate::world::{Happening, World};
 
-/// Within this time, most clients notice that their daemon has ended, and end too. clvm-lock takes as long.
+/// Most clients notice within this time that their daemon has ended, and then exit. The real clvm-lock takes as long.
 const ORPHAN_TIME: u64 = 2 * SECOND;
 /// Clients that are stopped, or wait for a disk, can need up to this time to notice that their daemon has ended.
 const SLOW_ORPHAN_TIME: u64 = 15 * SECOND;
@@ -32,8 +32,8 @@ impl World {
         if !host.on || host.boot != boot || host.daemon.is_some() {
             return;
         }
-        // The daemon waits a moment for the clients of its previous run. If they need longer, it starts and keeps their
-        // locks held.
+        // The daemon waits briefly for the clients of its previous run to exit. If they need longer, it starts anyway,
+        // and their locks stay held.
         let left = host.orphans_until.saturating_sub(time);
         if (1..=ORPHAN_WAIT).contains(&left) {
             return self.after(left, Happening::Start { host: id, boot });
@@ -53,9 +53,9 @@ impl World {
         });
         self.check.record(verdict);
         let host = self.host(id);
-        // The directory may be an old copy. Until the node has dropped the copy's log, each start counts from the run
-        // in which the copy was made. Otherwise many unnoticed starts could raise the incarnation above the number that
-        // the other nodes know, and they could not detect the old log.
+        // The directory may be a restored backup. Until the node has dropped the backup's log, each start gets the
+        // incarnation that follows the backup's. Otherwise many unnoticed starts could raise the incarnation above the
+        // number that the other nodes know, and they could not detect the old log.
         host.disk.identity.incarnation = host.disk.copy_of_run.unwrap_or(host.disk.identity.incarnation).next();
         let (identity, name) = (host.disk.identity.clone(), format!("boot{boot}"));
         let clock = host.clock;
@@ -113,7 +113,7 @@ impl World {
         self.step(id, Event::Tick);
     }
 
-    /// The daemon does not accept its state directory. The administrator empties it, and the daemon starts again.
+    /// Handles a state directory that the daemon rejects: an administrator empties it, and the daemon restarts.
     fn refused(&mut self, id: u64, conf: &Conf, error: &anyhow::Error) {
         self.trace.note(self.time, || format!("n{id} refuses its directory: {error:#}"));
         let number = self.number();
@@ -230,7 +230,7 @@ impl World {
         self.keepers_start(id);
     }
 
-    /// Everything that was left of an earlier boot is gone from the host.
+    /// Removes the host's leftovers of an earlier boot, such as domains, and tells the daemon.
     pub(crate) fn cleaned(&mut self, id: u64, boot: u64) {
         let host = self.host(id);
         if host.boot != boot || !host.on {
@@ -285,8 +285,7 @@ impl World {
         self.trace.note(self.time, || format!("n{id}'s daemon goes on"));
         self.feed_watchdog(id);
 
-        // A daemon that goes on after a pause first looks at its clock, then reads all events that wait, and acts only
-        // then.
+        // After a pause, the daemon first reads its clock, then all queued events, and only then acts on them.
         let (time, clock) = (self.time, self.host(id).clock);
         let Some(daemon) = self.host(id).daemon.as_mut() else { return };
         let now = clock.read(daemon.started, time);
@@ -389,8 +388,8 @@ impl World {
         let term = self.hosts[at].disk.term;
         let Some(daemon) = self.hosts[at].daemon.as_mut() else { return };
         let mut probe = daemon.engine.probe();
-        // The only voter of a cluster becomes leader before its new term is on disk. Other nodes hear of it only after
-        // that, so until then it does not count as the leader.
+        // A cluster's only voter becomes leader before its new term is on disk. Other nodes learn of the term only
+        // after the write, so the checks do not count the node as leader until then.
         probe.leads &= term >= probe.term;
         let (applied, led) = (daemon.applied, daemon.led && daemon.term == probe.term);
         (daemon.applied, daemon.term, daemon.led) = (probe.applied, probe.term, probe.leads);
@@ -465,8 +464,8 @@ impl World {
                     self.check.fencing.note_run(NodeId(id), identity.incarnation, boot);
                     let known = self.host(id).disk.identity.forced.epoch;
                     let forced = &identity.forced;
-                    // Without a `peer` this is not a new decision: a node that lost its log has only learned its
-                    // earlier decision from the others.
+                    // If `peer` is not set, the node has not just decided to continue alone. It has lost its log, and
+                    // has learned its earlier decision from the other nodes.
                     if forced.node == NodeId(id) && forced.peer != NodeId::NONE && forced.epoch > known {
                         self.check_going_alone(id, forced);
                     }

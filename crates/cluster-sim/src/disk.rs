@@ -25,7 +25,7 @@ pub struct Disk {
     pub number: u64,
     /// A bit of the log or the snapshot has changed, or the directory is an old copy.
     pub damaged: bool,
-    /// For an old copy, the run in which it was made. `None` once the node has dropped the copy's log.
+    /// For a restored backup, the run in which the backup was made. `None` once the node has dropped the backup's log.
     pub copy_of_run: Option<Incarnation>,
     /// The index of the last entry in the directory's previous log.
     pub former: u64,
@@ -64,14 +64,14 @@ impl Disk {
             }
             Write::StartOver { log } => {
                 (self.snapshot, self.last, self.log) = (None, 0, log);
-                // The promises of the old log no longer count, because the node has no vote until it has caught up.
+                // The node may forget its term and vote, because it does not vote until it has caught up.
                 (self.term, self.vote, self.number) = (0, 0, 0);
                 (self.damaged, self.copy_of_run) = (false, None);
             }
         }
     }
 
-    /// Leaves the disk as a crash in the middle of this write may leave it.
+    /// Simulates a torn write: leaves the disk as a crash in the middle of this write could leave it.
     pub fn tear(&mut self, write: &Write, random: &mut Random) {
         match write {
             Write::Append(bytes) => {
@@ -96,7 +96,7 @@ impl Disk {
         }
     }
 
-    /// Whether a node that starts with this directory knows of a committed entry. It tells the other nodes so.
+    /// Whether the directory shows that some entry was committed. A starting node reports this to the other nodes.
     #[must_use]
     pub fn knows_of_a_commit(&self) -> bool {
         self.snapshot.is_some() || recover(&self.log).is_ok_and(|log| log.hard_state.commit > 0)

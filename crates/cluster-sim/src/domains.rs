@@ -1,5 +1,5 @@
-//! Domains that run under sticky locks. A domain does not need the daemon, nor the client that started it. It ends only
-//! when it is stopped, has moved to another host, or its host is off.
+//! Simulated domains, which run under sticky locks. A domain keeps running without the daemon and without the client
+//! that started it. It ends only when it is stopped, has moved to another host, or its host is off.
 
 use nines_proto::ctl::{ErrorKind, Mode, Outcome, Request, Value};
 

@@ -138,7 +138,7 @@ impl World {
         // good disks.
         //
         // Two kinds of hosts do not count for this majority. A host with an empty log cannot tell whether it has lost
-        // its log, so it gets no vote when it starts again. Hosts that know of no committed entry cannot tell that
+        // its log, so it has no vote after a restart. A host that knows of no committed entry cannot detect that
         // another node has forgotten its vote.
         let front = self.check.consensus.front();
         let holds = |disk: &Disk| disk.last >= front && disk.knows_of_a_commit();

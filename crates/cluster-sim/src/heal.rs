@@ -146,8 +146,7 @@ impl World {
         !waiting && ended && free && self.all_agree()
     }
 
-    /// Ends the clients that have withdrawn their request, when the cluster's state has no more locks or requests of
-    /// them.
+    /// Ends each client that has cancelled its request, once the cluster's state has no lock or request of that client.
     fn end_cancelled_clients(&mut self) {
         let Some((_, engine)) = self.newest() else { return };
         let owners: Vec<_> = engine

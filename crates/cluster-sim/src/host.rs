@@ -32,7 +32,7 @@ pub struct Host {
     pub session_calls: BTreeMap<u64, SessionCall>,
     /// The programs that run under locks of named sessions.
     pub session_locks: BTreeMap<Key, SessionLock>,
-    /// The highest revision that a watch of its programs has reported.
+    /// The highest key revision that a watch has reported to any program on this host.
     pub watched_revision: u64,
     /// The domains, by the resource of their sticky lock.
     pub domains: BTreeMap<String, Domain>,
@@ -42,14 +42,14 @@ pub struct Host {
     pub next_connection: u64,
     /// Clients that have not noticed yet that their daemon has ended, by their number from `Storage::add_writer`.
     pub orphans: Vec<u64>,
-    /// When the last of these clients notices it.
+    /// The time at which the last client in `orphans` notices that its daemon has ended.
     pub orphans_until: u64,
     pub watchdog: Option<Watchdog>,
     /// The storage switch lets this host write to the disks.
     pub port_open: bool,
-    /// The port has been open at some time in this boot.
+    /// The host's port at the storage switch has been open at some time in this boot.
     pub had_access: bool,
-    /// Leftovers of an earlier boot, such as domains. Only a member may have them.
+    /// Leftovers of an earlier boot, such as domains. They keep the host from joining, unless an admin allows it.
     pub leftovers: Vec<String>,
     /// The text of the host's cluster.conf.
     pub file: String,
@@ -66,11 +66,11 @@ pub struct Host {
 /// The armed watchdog of a host. All times are true time.
 #[derive(Debug, Clone, Copy)]
 pub struct Watchdog {
-    /// The run of the daemon that armed it.
+    /// The run of the daemon that armed the watchdog.
     pub run: u64,
-    /// Until when the daemon may feed it.
+    /// Until when the daemon may feed the watchdog.
     pub until: u64,
-    /// When it resets the host, unless it is fed before.
+    /// When the watchdog resets the host, unless it is fed before.
     pub fires: u64,
 }
 
@@ -80,11 +80,11 @@ pub struct Daemon {
     pub engine: Engine,
     /// A number that no other run of any host has.
     pub run: u64,
-    /// The true time at which it started.
+    /// The true time at which this run started.
     pub started: u64,
     /// When the daemon last read its events, by its own clock.
     pub read_at: Now,
-    /// When its timer is set to fire, 0 for never.
+    /// When the daemon's timer fires next. 0: the timer is not set.
     pub timer: u64,
     /// The daemon is stopped for a while. Its events wait in `inbox`.
     pub stopped: bool,
@@ -98,9 +98,9 @@ pub struct Daemon {
     pub applied: u64,
     pub term: u64,
     pub led: bool,
-    /// The nodes with which it keeps sessions.
+    /// The nodes with which the daemon keeps sessions.
     pub wired: Vec<u64>,
-    /// Its engine wants the daemon to end.
+    /// The engine has asked the daemon to exit.
     pub stop_requested: bool,
 }
 
@@ -138,8 +138,8 @@ pub enum ClientState {
 pub struct Domain {
     pub mode: Mode,
     pub generation: u64,
-    /// Its number from `Storage::add_writer`. `None` while the domain is paused for a migration.
+    /// The domain's number from `Storage::add_writer`. `None` while the domain is paused for a migration.
     pub number: Option<u64>,
-    /// The number of the offer of its lock to another host. `None` until the number is known.
+    /// The number of the offer that hands the domain's lock to another host. `None` until the number is known.
     pub offer: Option<u64>,
 }

@@ -128,7 +128,7 @@ fn main() -> ExitCode {
 fn run(args: &Args) -> anyhow::Result<Exit> {
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        // The process may end right after this hook, so the seed is printed here.
+        // The process may end right after this panic hook, so the hook prints the seed.
         log(format_args!("seed {0}: panic: replay it with the same options and --seed {0} --trace", SEED.get()));
         usual(panic);
     }));
@@ -215,11 +215,11 @@ fn plan(args: &Args, seed: u64) -> Plan {
     Plan { reconfigures: plan.reconfigures && !args.fixed_configuration, ..plan }
 }
 
-/// How a history has ended.
+/// The result of one history.
 struct History {
     counts: Counts,
     violation: Option<Violation>,
-    /// The first line describes its plan.
+    /// The lines of the trace. The first line describes the history's plan.
     trace: Vec<String>,
 }
 
@@ -252,8 +252,7 @@ fn replay(args: &Args, seed: u64, all: bool) -> anyhow::Result<Exit> {
     if !all {
         trace.drain(1..trace.len().saturating_sub(SHOWN).max(1));
     }
-    // This fails if the reader of the trace has ended, as after `| head`. The broken promise is reported on stderr all
-    // the same.
+    // Ignore a write error, as after `| head`. The violation is still reported on stderr.
     let _ = writeln!(out, "{}", trace.join("\n"));
     log(format_args!("seed {seed}: {}: {}", violation.invariant, violation.what));
     log(format_args!("seed {seed}: replay it with the same options and --seed {seed} --trace"));

@@ -13,10 +13,10 @@ use crate::clock::{MS, SECOND};
 use crate::host::Daemon;
 use crate::world::{Happening, World};
 
-/// The longest silence on a session that works: half a token time.
+/// The longest time without a message on a working session: half of the token timeout.
 pub(crate) const QUIET: u64 = 500 * MS;
 
-/// A silence that only a lost or late message explains: [`QUIET`], and more than the usual delay.
+/// A longer silence than this means that a message was lost or late. It is [`QUIET`] plus a margin for normal delay.
 const GAP: u64 = QUIET + 50 * MS;
 
 /// When the messages of one node arrived at another.
@@ -40,7 +40,7 @@ impl World {
         0..if self.plan.two_links { 2 } else { 1 }
     }
 
-    /// The ways from one node to another: one over each network.
+    /// The directed paths from one node to another, one for each network.
     pub(crate) fn ways(&self, from: u64, to: u64) -> impl Iterator<Item = Way> + use<> {
         self.rings().map(move |ring| Way { from, to, ring })
     }
@@ -169,8 +169,8 @@ impl World {
         }
     }
 
-    /// A daemon has waited for its disk since `since`. Its host still runs, so its last pings are sent again, until it
-    /// has waited for too long.
+    /// Repeats the last pings of a daemon that has been blocked on its disk since `since`, to show that its host still
+    /// runs. The pings stop when the daemon has been blocked for too long.
     pub(crate) fn still_here(&mut self, id: u64, run: u64, since: u64) {
         if Duration::from_micros(self.time - since) >= longest_stall(&self.conf) {
             return;
@@ -213,7 +213,7 @@ impl World {
         self.trace.note(self.time, || format!("network {ring} carries nothing for {whom}, one way {one_way}"));
     }
 
-    /// Whether no message gets through on this way.
+    /// Whether this directed path drops all messages.
     pub(crate) fn is_cut(&self, way: Way) -> bool {
         let Way { from, to, .. } = way;
         self.cut.contains(&way) || self.severed.contains(&(from.min(to), from.max(to)))
@@ -256,7 +256,7 @@ impl World {
         }
     }
 
-    /// Whether lost or late messages made `from` silent at `to` for a while during the last `span`.
+    /// Whether `to` heard nothing from `from` for a while during the last `span`, because messages were lost or late.
     fn had_gap(&self, from: u64, to: u64, span: u64) -> bool {
         let Arrivals { last, gap_ended } = self.arrivals.get(&(from, to)).copied().unwrap_or_default();
         let is_lossy = self.faults.drop || self.faults.reorder;

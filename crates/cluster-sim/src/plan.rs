@@ -105,13 +105,13 @@ impl Faults {
     }
 }
 
-/// What is decided about a history before it begins.
+/// The parameters of a history, which are chosen before it begins.
 #[derive(Debug, Clone)]
 pub struct Plan {
     pub seed: u64,
     pub conf: Conf,
     pub faults: Faults,
-    /// How long there are faults, in milliseconds.
+    /// How long the phase with faults lasts, in milliseconds.
     pub length_ms: u64,
     /// Administrators change the configuration, and make nodes leave.
     pub reconfigures: bool,
@@ -127,8 +127,8 @@ pub struct Plan {
     pub session_locks: bool,
     /// Hosts reach their disks through a switch. Fence agents open and close its ports.
     pub storage_switch: bool,
-    /// Fence devices can report success although they have done nothing. This is left out for pairs in which a node
-    /// goes on alone when the other one is fenced: there, all promises depend on the device.
+    /// Fence devices can report success although they have done nothing. This is off for a pair whose node continues
+    /// alone after fencing its peer, because all invariants of such a pair depend on the device.
     pub false_successes: bool,
     /// The bits that change (see [`Faults::bit_rot`]) can also be in the file `identity`, which says to which node the
     /// log belongs. Otherwise they are always in the log or the snapshot.
@@ -140,8 +140,8 @@ pub struct Plan {
     pub old_copies: bool,
     /// Clients may need a long time to notice that their daemon has ended, because they are stopped or wait for a disk.
     pub slow_clients: bool,
-    /// A reset by the watchdog can take a whole second, and not only half a second. The bound of cluster.conf allows
-    /// for a second.
+    /// A watchdog reset can take up to one second instead of half a second. The time bound that the cluster computes
+    /// from cluster.conf allows for one second.
     pub slow_resets: bool,
     /// Hosts stay off for longer than `boot_delay`, so that they lose their votes.
     pub shrinks: bool,
@@ -164,8 +164,8 @@ impl Plan {
                 (plan.reconfigures, plan.faults.bit_rot) = (true, false);
             }
         } else if random.one_in(2) {
-            // A node that loses its log gets it back from a majority of the others. In these histories that majority
-            // changes, so no bits change on the disks.
+            // No bit rot with configuration changes: a node that loses its log gets it back from a majority of the
+            // other nodes, and these changes alter that majority.
             (plan.reconfigures, plan.faults.bit_rot) = (true, false);
         }
         plan.conf.text = conffile::text(&plan.conf);
@@ -199,13 +199,13 @@ impl Plan {
         if plan.conf.nodes.len() > 2 && unable.one_in(4) {
             plan.unable_to_fence = unable.between(1, plan.conf.nodes.len() as u64);
         }
-        // These choices have their own random numbers too, for the same reason as the witness.
+        // These choices have their own random numbers too, so that they do not change the other histories.
         plan.old_copies = plan.conf.nodes.len() > 1
             && plan.faults.power
             && !plan.reconfigures
             && Random::new(seed ^ 0xbac_0b5).one_in(2);
         if plan.old_copies {
-            // It takes some time until all nodes know of a later run than the one in which the copy was made.
+            // Run longer: a backup is restored only when all nodes know of a later run than the backup's.
             plan.length_ms += 8_000;
         }
         plan.slow_clients = Random::new(seed ^ 0x57a_4d5).one_in(3);
@@ -219,7 +219,7 @@ impl Plan {
         plan
     }
 
-    /// The same plan, in which the majority shrinks. What a pair does not survive is left out.
+    /// Changes the plan so that dead hosts lose their votes. Faults that a pair cannot survive are switched off.
     #[must_use]
     pub fn shrinking(mut self) -> Self {
         (self.shrinks, self.length_ms) = (true, self.length_ms + 15_000);

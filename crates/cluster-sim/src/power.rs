@@ -13,7 +13,7 @@ use crate::clock::{MS, SECOND};
 use crate::host::Watchdog;
 use crate::world::{Happening, World};
 
-/// How late a process may stop feeding its watchdog. The bound that follows from cluster.conf allows for this.
+/// By how much a daemon may be late when it stops feeding its watchdog. The cluster's time bound allows for this.
 const DECIDE: u64 = SECOND;
 
 /// If a majority has heard a node for this time, the node must not be fenced.
@@ -66,7 +66,7 @@ impl World {
         }
     }
 
-    /// The daemon feeds the watchdog for as long as it may. The last time can be a little too late.
+    /// Simulates a daemon that feeds the watchdog until its lease ends. The last feeding can be a little too late.
     pub(crate) fn feed_watchdog(&mut self, id: u64) {
         let Some(timeout) = self.timeout() else { return };
         let late = if self.faults.pause && self.random.one_in(4) { self.random.between(0, DECIDE) } else { 0 };
@@ -81,7 +81,7 @@ impl World {
         self.schedule_reset(id);
     }
 
-    /// From now on the daemon does not feed the watchdog. So this calculates when the watchdog resets the host.
+    /// Simulates a daemon that stops feeding the watchdog now, and schedules the reset of the host.
     pub(crate) fn stop_feeding_watchdog(&mut self, id: u64) {
         let Some(timeout) = self.timeout() else { return };
         let (time, early) = (self.time, self.random.between(0, timeout / 4));
@@ -203,7 +203,7 @@ impl World {
     /// Runs the agents on host `id` that tell the storage switch to open the port of `target`.
     fn open_port(&mut self, id: u64, run: u64, number: u64, target: u64) {
         let mut took = self.extra_random.between(50 * MS, 500 * MS);
-        // Only agents that a host runs for itself can be slow. A person who unfences another node waits for the answer.
+        // Only a host's own unfencing can be slow. An admin who unfences another node waits for the answer.
         if target == id && self.faults.slow_agents && self.extra_random.one_in(3) {
             took += self.extra_random.between(0, 8 * SECOND);
         }
@@ -235,7 +235,7 @@ impl World {
         self.check.record(verdict);
     }
 
-    /// A node of a pair has decided to go on alone. Checks that it may.
+    /// Called when a node of a pair has decided to continue without its peer. Checks that this was safe.
     pub(crate) fn check_going_alone(&mut self, id: u64, forced: &Forced) {
         self.counts.increment("forced recoveries");
         let hosts = &self.hosts;

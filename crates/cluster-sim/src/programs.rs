@@ -1,5 +1,5 @@
-//! Programs on the hosts that store values in keys, and watch the keys of other programs. They are controlled by their
-//! own random numbers. So the rest of a history is the same with and without them.
+//! Simulated programs that store values in keys, and watch the keys of other programs. They use a separate random
+//! number generator, so the rest of a history is the same with and without them.
 
 use cluster_engine::engine::{Caller, Event};
 use nines_proto::ctl::{Answer, Call, ErrorKind, KeyOwner, Outcome, Request, Value};

@@ -52,7 +52,7 @@ impl World {
         self.call(id, connection, Request::Lock { resource, mode, wait_ms: None, sticky, session, note });
     }
 
-    /// A person on host `id` says that `node` is gone for good, and that the log of that host is the newest.
+    /// Simulates an admin on host `id` who declares that `node` is gone for good, and that `id` has the newest log.
     pub fn give_up(&mut self, id: u64, node: u64) {
         let known =
             self.engines().find(|(own, _)| *own == id).and_then(|(_, it)| it.state().members.get(&NodeId(node)));

@@ -1,6 +1,6 @@
-//! Programs that take locks for named sessions, as `clvm-lock take` does. Such a lock stays when the connection closes
-//! over which it was taken, and when the daemon ends. These programs are controlled by their own random numbers. So the
-//! rest of a history is the same with and without them.
+//! Simulated programs that take locks for named sessions, as `clvm-lock take` does. Such a lock survives the end of its
+//! connection, and the end of the daemon. These programs use a separate random number generator, so the rest of a
+//! history is the same with and without them.
 
 use cluster_engine::engine::{Caller, Event};
 use nines_proto::ctl::{Answer, Call, ErrorKind, Mode, Outcome, Request, Value};
@@ -77,7 +77,7 @@ impl World {
 
     fn call_for_session(&mut self, id: u64, key: Key, state: SessionCallState, request: Request) {
         let host = self.host(id);
-        // The daemon may have ended in the same moment. Then there is nobody to call.
+        // The daemon may have ended in the same moment. Then the call is skipped.
         if host.daemon.is_none() {
             return;
         }

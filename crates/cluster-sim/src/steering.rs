@@ -1,6 +1,6 @@
-//! Administrators who change the configuration while there are faults: they add and remove nodes, change votes, and
-//! make nodes leave. They are controlled by their own random numbers. So the rest of a history is the same with and
-//! without them.
+//! Simulated administrators who change the configuration while there are faults: they add and remove nodes, change
+//! votes, and make nodes leave. They use a separate random number generator, so the rest of a history is the same with
+//! and without them.
 
 use cluster_conf::{ClusterNode, Conf, NodeId};
 use cluster_engine::Incarnation;
@@ -150,7 +150,7 @@ impl World {
         self.after(after, Happening::Start { host: id, boot });
     }
 
-    /// The engine wants `text` to be the host's cluster.conf. Writing the file can fail, because the disk is full.
+    /// Starts to write `text` to the host's cluster.conf, as the engine has asked. The write may fail with a full disk.
     pub(crate) fn configure(&mut self, id: u64, version: u32, text: String) {
         let verdict = self.check.membership.m6_only_committed(id, version, &text);
         self.check.record(verdict);
@@ -259,7 +259,7 @@ impl World {
         (host.disk, host.version) = (Disk::new(identity), 0);
     }
 
-    /// After the last fault, finishes the changes of the configuration, as an administrator does who reads the status.
+    /// After the last fault, finishes pending configuration changes, as an admin would after reading the status.
     pub(crate) fn repair_configuration(&mut self) {
         if !self.plan.reconfigures {
             return;

@@ -1,4 +1,4 @@
-//! The trace of a history: a line for each event, for people. It is kept only if somebody wants to read it.
+//! The trace of a history: one human-readable line for each event. It is recorded only if tracing is switched on.
 
 /// The lines of one history.
 #[derive(Debug, Default)]

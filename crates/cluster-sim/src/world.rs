@@ -201,9 +201,9 @@ pub struct World {
     pub(crate) hosts: Vec<Host>,
     /// The open sessions, each with its number.
     pub(crate) links: BTreeMap<Way, u64>,
-    /// The ways on which a node is about to open a session.
+    /// The directed paths on which a node is about to open a session.
     pub(crate) dialling: BTreeSet<Way>,
-    /// The ways on which no message gets through.
+    /// The directed paths that drop all messages.
     pub(crate) cut: BTreeSet<Way>,
     /// Pairs of nodes that do not reach each other, the lower id first.
     pub(crate) severed: BTreeSet<(u64, u64)>,
@@ -224,7 +224,7 @@ pub struct World {
     /// maintenance ended.
     pub(crate) maintained: Option<(u64, u64)>,
     pub(crate) last_maintained: Option<(u64, u64)>,
-    /// The last host for which it was checked whether it reaches a majority.
+    /// The host whose quorum was checked last. The hosts are checked in turn.
     pub(crate) last_checked: u64,
     /// The faults are over, and clients make no new requests.
     pub(crate) healing: bool,

@@ -52,7 +52,7 @@ fn a_node_is_fenced_safely_if_the_proof_that_it_lives_is_lost() {
     assert!(world.trace.lines().iter().any(|line| line.contains("node n2 is to be fenced (operation 1)")));
 }
 
-/// Both hosts of a pair lose power while one is catching up, and that one has an entry which its leader had not written.
+/// Both hosts of a pair lose power while one is catching up. That host has an entry that the leader had not written.
 #[test]
 fn a_node_without_a_vote_elects_its_peer_although_its_own_log_is_longer() {
     let mut world = World::new(Plan::from_seed(56347), true);

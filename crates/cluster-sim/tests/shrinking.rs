@@ -8,7 +8,7 @@ fn formed(plan: Plan) -> World {
     world
 }
 
-/// Each order of three hosts, with a few seeds.
+/// All permutations of three hosts, each with a few seeds.
 fn orders() -> impl Iterator<Item = (u64, [u64; 3])> {
     let orders = [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]];
     (0..3).flat_map(move |seed| orders.map(|order| (seed, order)))

@@ -1,5 +1,5 @@
-//! Checks the log: all nodes have the same one, a term has one leader, and nothing is lost that a client was told is
-//! done.
+//! Checks the consensus log: all nodes have the same log, each term has one leader, and no change is lost after it was
+//! acknowledged to a client.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,7 +14,7 @@ use crate::disk::Disk;
 /// differ once stay different.
 const COMPARED: u64 = 4;
 
-/// What is known of the log, from the nodes that were checked.
+/// Facts about the log, collected from all nodes that were checked so far.
 #[derive(Debug, Default)]
 pub struct Consensus {
     leaders: BTreeMap<u64, u64>,

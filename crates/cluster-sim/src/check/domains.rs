@@ -1,4 +1,4 @@
-//! Checks enrolled domains: each runs only once, and starts with all data that its guest was told is durable.
+//! Checks enrolled domains: each runs on at most one host, and starts with every acknowledged write of its guest.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use super::{Verdict, must};
 /// Facts about the domains. They come from the simulation, and do not depend on what the cluster believes.
 #[derive(Debug, Default)]
 pub struct Domains {
-    /// The last record that each domain's guest was told is durable.
+    /// For each domain, the number of the last write (called a record here) that was acknowledged to its guest.
     acknowledged: BTreeMap<String, u64>,
     /// Domains that should move because a host was in maintenance, each with that host.
     listed: BTreeSet<(String, u64)>,
@@ -46,11 +46,11 @@ impl Domains {
         must("d1_runs_once", elsewhere.is_empty(), || format!("{domain} starts on n{here} and runs on {elsewhere:?}"))
     }
 
-    /// D2: a domain starts only from copies that have all acknowledged records. `have` are the last records of the
-    /// copies.
+    /// D2: a domain starts only from copies that have all acknowledged writes. `have` has the number of the last write
+    /// on each copy.
     ///
     /// # Errors
-    /// A copy lacks records.
+    /// A copy lacks acknowledged writes.
     pub fn d2_starts_with_everything(&self, domain: &str, have: &[u64]) -> Verdict {
         let last = self.acknowledged(domain);
         must("d2_starts_with_everything", !have.is_empty() && have.iter().all(|has| *has >= last), || {
@@ -58,10 +58,10 @@ impl Domains {
         })
     }
 
-    /// D3: a copy that the cluster's log lists as current has every record that the guest was told is durable.
+    /// D3: a copy that the cluster's log lists as current has every write that was acknowledged to the guest.
     ///
     /// # Errors
-    /// Such a copy lacks this record.
+    /// A current copy lacks the write with the number `record`, or no copy is current.
     pub fn d3_recorded_copies_have_everything(
         &mut self,
         domain: &str,
@@ -95,7 +95,7 @@ impl Domains {
         must("d3_never_loses_the_last", left > 0, || format!("{domain} has lost all its copies"))
     }
 
-    /// D5: keepers leave a domain stopped only for one of the reasons in this list.
+    /// D5: keepers leave a domain stopped only after a power-off, repeated failed starts or exits, or a forced leave.
     ///
     /// # Errors
     /// The enrolment names another reason.
@@ -107,8 +107,8 @@ impl Domains {
         })
     }
 
-    /// D4: keepers move a domain only away from a host that is `emptied`, because it is in maintenance or its cable
-    /// has been out for ten seconds, and back to a host after its maintenance.
+    /// D4: keepers move a domain for only two reasons. Either its host is being `emptied` (it is in maintenance, or its
+    /// cable has been out for ten seconds), or the domain returns to a host whose maintenance is over.
     ///
     /// # Errors
     /// Neither is the reason for this move.

@@ -15,7 +15,7 @@ use super::{Verdict, Violation, must};
 use crate::clock::{MS, SECOND};
 use crate::count::Counts;
 
-/// The real runs of the nodes, and what the cluster has decided about them.
+/// The true history of the nodes' runs, and the cluster's fencing decisions about them.
 #[derive(Debug, Default)]
 pub struct Fencing {
     /// The boot in which each incarnation of each node ran.
@@ -24,7 +24,7 @@ pub struct Fencing {
     seen: BTreeMap<OperationId, bool>,
     /// Boots that the state has shown as fenced.
     fenced: BTreeSet<(NodeId, String)>,
-    /// Which node of a pair has gone on alone, by the number of that decision.
+    /// Which node of a pair has continued without its peer, by the epoch of that decision.
     alone: BTreeMap<u64, u64>,
     let_in: BTreeMap<NodeId, LetIn>,
     /// Boots for which a fence device reported success although it had done nothing.
@@ -33,7 +33,7 @@ pub struct Fencing {
     proofs: BTreeMap<u64, u64>,
 }
 
-/// The last boot of a node that was let in, and whether a person has allowed the next one in with leftovers.
+/// The boot in which a node last joined, and whether an admin lets the next boot join despite leftover domains.
 #[derive(Debug, Default)]
 struct LetIn {
     boot: String,
@@ -47,7 +47,7 @@ impl Fencing {
         self.boots.entry((node, incarnation)).or_insert(boot);
     }
 
-    /// Whether that run of a node was in this boot of its host. Also true if the run is unknown.
+    /// Whether the run `incarnation` of the node was in this `boot` of its host. Also true if the run is unknown.
     #[must_use]
     pub fn ran_in_boot(&self, node: NodeId, incarnation: Incarnation, boot: u64) -> bool {
         self.boots.get(&(node, incarnation)).is_none_or(|ran| *ran == boot)
@@ -56,9 +56,9 @@ impl Fencing {
     /// F1, F2, F3, F6: when a fencing is confirmed, the fenced run is really over, no matter who confirmed it. `alive`
     /// tells whether a node is on in that boot.
     ///
-    /// There is one exception: a device may report success although it has done nothing. The cluster has to believe the
-    /// exit status 0 of an agent. So the nodes to which this happened are returned, and their writes are no longer
-    /// checked. All other promises still hold for them: above all, such a boot never becomes a member again.
+    /// There is one exception: a fence device may report success although it has done nothing, and the cluster has to
+    /// believe the agent's exit status 0. This function returns the nodes to which that happened, and their writes are
+    /// no longer checked. All other invariants still hold for them: above all, such a boot never rejoins.
     ///
     /// # Errors
     /// The run is not over.
@@ -108,11 +108,11 @@ impl Fencing {
         self.false_successes.insert((node, boot));
     }
 
-    /// F4: only a node with a majority runs agents. `ago` says how many microseconds ago it had its majority: a leader
-    /// needs some time to notice that it has lost it.
+    /// F4: only a node with quorum runs fence agents. `ago` is the time in microseconds since the node last had quorum.
+    /// A short time is allowed, because a leader does not notice the loss of quorum at once.
     ///
     /// # Errors
-    /// It lost its majority too long ago.
+    /// The node lost quorum too long ago.
     pub fn f4_by_a_majority(id: u64, ago: u64) -> Verdict {
         must("f4_by_a_majority", ago <= 4 * SECOND, || {
             format!("node {id} runs agents, and has had no majority for {} ms", ago / MS)
@@ -130,10 +130,10 @@ impl Fencing {
         })
     }
 
-    /// F9: no client on a host is granted a lock in a boot in which the host never had access to storage.
+    /// F9: a client is granted a lock only if its host has had access to the storage at some time in this boot.
     ///
     /// # Errors
-    /// A client was granted one.
+    /// A client got a lock although its host never had access.
     pub fn f9_access_before_grants(held: &Held, had_access: bool) -> Verdict {
         must("f9_access_before_grants", had_access, || format!("{held:?}, whose host was never given its access"))
     }
@@ -158,7 +158,7 @@ impl Fencing {
     /// M4, L2: a fenced node has no locks and no keys.
     ///
     /// # Errors
-    /// It still has some.
+    /// A fenced node still has a lock or a key.
     pub fn m4_fenced_has_nothing(state: &State) -> Verdict {
         for (node, member) in state.members.iter().filter(|(_, member)| member.is_fenced()) {
             must("m4_fenced_has_nothing", !state.holds_anything(*node), || {
@@ -186,10 +186,10 @@ impl Fencing {
         Ok(())
     }
 
-    /// F8: if the cluster has watchdogs, each node with a lock or a key is armed, according to the log.
+    /// F8: if the cluster has watchdogs, the log lists the watchdog of each node with a lock or a key as armed.
     ///
     /// # Errors
-    /// Such a node is not armed.
+    /// A node has a lock or a key, and its watchdog is not listed as armed.
     pub fn f8_holders_are_armed(state: &State, locks: &[Lock]) -> Verdict {
         let armed = |node: NodeId| state.members.get(&node).is_some_and(|member| member.armed);
         for (resource, granted, _) in locks {
@@ -234,11 +234,11 @@ impl Fencing {
         must("f10_leaving_node_is_not_reset", !armed, || format!("node {id} has left and its watchdog runs"))
     }
 
-    /// F8: a node closes its watchdog only when the log no longer says that it is armed. From then on no other node
-    /// relies on it.
+    /// F8: a node stops its watchdog only when the log no longer lists it as armed. Until then, other nodes may rely on
+    /// the watchdog to reset the host.
     ///
     /// # Errors
-    /// The log still says that it is armed.
+    /// The log still lists the watchdog as armed.
     pub fn f8_closed_by_the_log(node: NodeId, state: &State) -> Verdict {
         let armed = state.members.get(&node).is_some_and(|member| member.armed);
         must("f8_closed_by_the_log", !armed, || format!("node {node} closes its watchdog, and the log has it as armed"))
@@ -258,11 +258,11 @@ impl Fencing {
         })
     }
 
-    /// F9: a host with leftovers of an earlier boot is not let in, unless a person has allowed it. `clean` tells
-    /// whether the host really has none.
+    /// F9: a host with leftovers of an earlier boot, such as domains, may join only if an admin has allowed it. `clean`
+    /// tells whether the host really has no leftovers.
     ///
     /// # Errors
-    /// Such a host was let in.
+    /// A host with leftovers has joined without permission.
     pub fn f9_clean_when_let_in(&mut self, state: &State, clean: &dyn Fn(NodeId, &str) -> bool) -> Verdict {
         for (node, member) in &state.members {
             let known = self.let_in.entry(*node).or_default();

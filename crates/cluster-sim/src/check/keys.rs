@@ -10,7 +10,7 @@ use nines_proto::ctl::{KeyEntry, KeyEvent};
 use super::replay::Step;
 use super::{Verdict, must};
 
-/// All changes of keys, and what clients know of them.
+/// All changes of keys in the log, and what clients were told about them.
 #[derive(Debug, Default)]
 pub struct Keys {
     /// All changes after revision `from`.
@@ -20,12 +20,12 @@ pub struct Keys {
     owners: BTreeMap<String, Owner>,
     /// The highest revision that some client has heard of.
     heard: u64,
-    /// Values that some client was told will never be in force.
+    /// Values whose write was refused to a client. They must never appear in a key.
     refused: BTreeSet<String>,
 }
 
 impl Keys {
-    /// Some entries of the log could not be replayed. Their changes are taken from `state`.
+    /// Catches up after log entries that could not be replayed, by taking their key changes from `state`.
     pub fn skip_entries(&mut self, state: &State) {
         self.take(state);
     }
@@ -119,8 +119,8 @@ impl Keys {
         Ok(())
     }
 
-    /// C4: a client was told that it has set or deleted a key. `since` is the highest revision that any client had
-    /// heard of before the call.
+    /// C4: checks the answer to a client's successful put or delete of a key. `since` is the highest revision that any
+    /// client had seen before the call.
     ///
     /// # Errors
     /// The log has no such change, or the change is older than the call.
@@ -135,27 +135,27 @@ impl Keys {
         })
     }
 
-    /// C4: a client was told that its value is not in force and never will be.
+    /// C4: notes that a client's write of `value` was refused, and checks that no key ever had this value.
     ///
     /// # Errors
-    /// The value is in force.
+    /// A key had a refused value.
     pub fn c4_refused(&mut self, value: &str) -> Verdict {
         self.refused.insert(value.to_owned());
         self.c4_refused_stay_out()
     }
 
-    /// C4: a value that was refused is never in force.
+    /// C4: a value whose write was refused never appears in a key.
     ///
     /// # Errors
-    /// Such a value was in force.
+    /// A key had a refused value.
     pub fn c4_refused_stay_out(&self) -> Verdict {
         let found =
             self.changes.iter().find(|change| change.value.as_ref().is_some_and(|it| self.refused.contains(it)));
         must("c4_refused", found.is_none(), || format!("{found:?} was refused"))
     }
 
-    /// C4: a client was told what `key` was at `revision`. `since` is the highest revision that any client had heard of
-    /// when this one asked. It is `None` if this client accepts an old state.
+    /// C4: checks that a read of `key` returned the value that the key had at `revision`. `since` is the highest
+    /// revision that any client had seen when the read began, or `None` if the reader accepts stale data.
     ///
     /// # Errors
     /// The key was different at that revision, or the revision is older than `since`.
@@ -172,8 +172,8 @@ impl Keys {
         Ok(())
     }
 
-    /// C4: a client was told all keys that begin with `prefix`, as they were at `revision`. `since` is as in
-    /// [`Keys::c4_read`].
+    /// C4: checks that a listing returned all keys that begin with `prefix`, as they were at `revision`. `since` is as
+    /// in [`Keys::c4_read`].
     ///
     /// # Errors
     /// The errors of [`Keys::c4_read`], for one of the keys.

@@ -7,7 +7,7 @@ use nines_proto::records::mirrors::Mirror;
 
 use super::{Verdict, must};
 
-/// Facts about the volume. They do not depend on what the hosts believe.
+/// The true state of the host-mirrored volume. It does not depend on what the hosts believe.
 #[derive(Debug, Default)]
 pub struct Legs {
     /// The newest write to each region that the guest knows of. A write that was under way in a crash may be lost, but
@@ -24,10 +24,10 @@ impl Legs {
         self.record.1
     }
 
-    /// D2: the guest reads no data older than it has written or read before. It skips `busy`, which it is writing.
+    /// D2: the guest never reads older data than it wrote or read before. It skips the region `busy`, which it writes.
     ///
     /// # Errors
-    /// The leg that it reads from has older data.
+    /// The leg that the guest reads from has older data.
     pub fn d2_reads_what_it_knows(&mut self, leg: &[u64], busy: usize) -> Verdict {
         self.known.resize(leg.len(), 0);
         must("d2_reads_what_it_knows", self.is_on(leg), || {

@@ -10,7 +10,7 @@ use nines_proto::ctl::Mode;
 use super::replay::Lock;
 use super::{Verdict, must};
 
-/// A lock, with what its holder was told about it.
+/// A lock as its holder sees it: with the mode and the generation that the grant reported.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Held {
     pub node: u64,
@@ -19,7 +19,7 @@ pub struct Held {
     pub generation: u64,
 }
 
-/// All holders that can write.
+/// The simulated shared storage. It tracks all lock holders that can write to it.
 #[derive(Debug, Default)]
 pub struct Storage {
     writers: BTreeMap<u64, Held>,
@@ -35,7 +35,7 @@ pub struct Storage {
 }
 
 impl Storage {
-    /// Notes that a holder was told that it may write. Returns the number by which the other functions know the holder.
+    /// Notes that a client was granted a lock, and so may write. Returns the number that identifies this holder.
     ///
     /// # Errors
     /// Another holder with a conflicting lock can write at this moment, or the grant is not in the log.
@@ -45,7 +45,7 @@ impl Storage {
         self.resume_writer(held)
     }
 
-    /// Notes that a holder that had stopped writing goes on.
+    /// Notes that a holder writes again after a pause, such as a domain after a failed migration.
     ///
     /// # Errors
     /// Another holder with a conflicting lock can write at this moment.
@@ -109,7 +109,7 @@ impl Storage {
         here.try_for_each(|(number, held)| self.l1_no_two_writers(Some(*number), held))
     }
 
-    /// Notes that a device reported this node as off although it runs. The cluster had to believe that.
+    /// Notes that a fence device reported this node as off although it runs. The cluster cannot detect that.
     pub fn mark_falsely_off(&mut self, node: u64) {
         self.falsely_off.insert(node);
     }
@@ -174,7 +174,7 @@ impl Storage {
     /// L1, in the log: the granted locks of a resource do not conflict.
     ///
     /// # Errors
-    /// Two of them conflict.
+    /// Two granted locks of one resource conflict.
     pub fn l1_granted_go_together(locks: &[Lock]) -> Verdict {
         for (resource, granted, _) in locks {
             for (at, one) in granted.iter().enumerate() {

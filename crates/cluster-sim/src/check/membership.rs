@@ -8,11 +8,11 @@ use cluster_engine::state::State;
 
 use super::{Verdict, must};
 
-/// What the newest state said about the nodes.
+/// The facts about the nodes that were collected from the newest cluster state.
 #[derive(Debug, Default)]
 pub struct Membership {
     incarnations: BTreeMap<NodeId, (Incarnation, String)>,
-    /// The version of the last configuration whose removed nodes were also removed from `incarnations`.
+    /// The version of the newest configuration whose removed nodes have been deleted from `incarnations`.
     forgotten: u32,
     /// The text of every committed configuration, by version, and the nodes of the newest one.
     texts: BTreeMap<u32, String>,
@@ -23,10 +23,10 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// M1: while a node runs, its state never becomes older.
+    /// M1: while a node runs, the index of its last applied entry never decreases.
     ///
     /// # Errors
-    /// Its state became older.
+    /// The index has decreased.
     pub fn m1_views_only_grow(node: u64, before: u64, now: u64) -> Verdict {
         must("m1_views_only_grow", now >= before, || format!("node {node} went from entry {before} back to {now}"))
     }
@@ -92,8 +92,8 @@ impl Membership {
         })
     }
 
-    /// M7: a removed log never belongs to a member again. A node may be fenced before it has ever joined. Its entry
-    /// then has no name of a log, and is not checked.
+    /// M7: after a node was removed, no member ever uses that node's old log again. A node that was fenced before it
+    /// first joined has no log name in its entry, and is not checked.
     ///
     /// # Errors
     /// A member has a removed log.
@@ -115,7 +115,7 @@ impl Membership {
         self.stores.get(&NodeId(node)).is_some_and(|known| known == store)
     }
 
-    /// How many configurations came after the first.
+    /// The number of configuration changes so far.
     #[must_use]
     pub fn changes(&self) -> u64 {
         (self.texts.len() as u64).saturating_sub(1)

@@ -1,6 +1,6 @@
-//! The promises that must hold in every simulated history, with one function for each. Its name begins with a letter
-//! for the subject and a number, such as `f8`: M stands for membership, C for consensus, F for fencing, L for locks,
-//! and D for enrolled domains.
+//! The invariants ("promises") that must hold in every simulated history. Each has a function whose name begins with a
+//! letter for the subject and a number, such as `f8`. M stands for membership, C for consensus, F for fencing, L for
+//! locks, and D for enrolled domains.
 
 pub mod consensus;
 pub mod domains;
@@ -24,15 +24,15 @@ pub use membership::Membership;
 pub use replay::{Replay, Truth};
 pub use values::Values;
 
-/// A promise that was broken.
+/// A violation of an invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// The name of the function that found it.
+    /// The name of the check function that found the violation.
     pub invariant: &'static str,
     pub what: String,
 }
 
-/// `Ok` if the promise holds.
+/// The result of a check: `Ok` if the invariant holds.
 pub type Verdict = Result<(), Violation>;
 
 /// Returns an error with the text `what` if `holds` is false.

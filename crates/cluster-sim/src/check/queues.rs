@@ -1,5 +1,5 @@
-//! Checks the order in which waiting requests get a lock: conversions come before new requests, and otherwise the first
-//! to ask is the first to get it.
+//! Checks the order in which waiting requests get a lock: conversions come before new requests, and each of the two
+//! queues is served first in, first out.
 
 use cluster_engine::lock::{Holder, Owner};
 use cluster_engine::state::Op;
@@ -75,10 +75,10 @@ pub fn l5_in_turn(step: &Step<'_>) -> Verdict {
     Ok(())
 }
 
-/// L5: the first request in the queue waits only if a holder is in its way.
+/// L5: the first request in the queue waits only if it conflicts with a granted lock.
 ///
 /// # Errors
-/// The request could be served.
+/// The request waits although it could be granted.
 pub fn l5_no_needless_wait(step: &Step<'_>) -> Verdict {
     for (resource, _, _) in step.after {
         let now = Queues::of(step.after, resource);
@@ -90,11 +90,11 @@ pub fn l5_no_needless_wait(step: &Step<'_>) -> Verdict {
     Ok(())
 }
 
-/// L6: two holders that convert never wait for each other. The later one never holds a mode that the earlier one waits
-/// for.
+/// L6: two lock conversions never deadlock. The holder that is later in the queue never has a mode that conflicts with
+/// the mode that an earlier holder waits for.
 ///
 /// # Errors
-/// They wait for each other, for ever.
+/// Two conversions wait for each other.
 pub fn l6_no_deadlock(step: &Step<'_>) -> Verdict {
     for (resource, _, _) in step.after {
         let now = Queues::of(step.after, resource);

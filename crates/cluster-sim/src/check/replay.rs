@@ -14,7 +14,7 @@ use crate::count::Counts;
 /// A resource, its holders, and the requests that wait, the next one first.
 pub type Lock = (String, Vec<Holder>, Vec<Holder>);
 
-/// The state after an entry, and its locks as a list.
+/// The cluster state after the last replayed entry, and its locks as a list.
 #[derive(Debug, Default)]
 pub struct Replay {
     pub state: State,
@@ -22,7 +22,7 @@ pub struct Replay {
     at: u64,
 }
 
-/// A command and what it did.
+/// A replayed command of the log, with its effects and the state after it.
 #[derive(Debug)]
 pub struct Step<'a> {
     pub command: &'a Command,
@@ -35,9 +35,9 @@ pub struct Step<'a> {
 
 /// Facts about the hosts. They come from the simulation, and do not depend on what the cluster believes.
 pub struct Truth<'a> {
-    /// Whether a node is on in that boot, so that it can write to the storage.
+    /// Whether the node's host still runs in the given boot, and so can write to the storage.
     pub alive: &'a dyn Fn(NodeId, u64) -> bool,
-    /// Whether a node has no leftovers in that boot.
+    /// Whether the node's host, in the given boot, has no leftovers (such as domains) of an earlier boot.
     pub clean: &'a dyn Fn(NodeId, &str) -> bool,
     /// Whether the configuration has a watchdog.
     pub watchdogs: bool,
@@ -50,7 +50,7 @@ impl std::fmt::Debug for Truth<'_> {
 }
 
 impl Step<'_> {
-    /// The call in the command, if it is one, with its node and its number.
+    /// If the command is a client's call: the calling node, the call's sequence number, and the operation.
     pub fn call(&self) -> Option<(NodeId, u64, &Op)> {
         match self.command {
             Command::Call { node, seq, call, .. } => Some((*node, *seq, call)),

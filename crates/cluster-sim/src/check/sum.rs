@@ -36,7 +36,7 @@ impl ser::Error for Never {
     }
 }
 
-/// This number stands for a value that is absent.
+/// The number that is added to the checksum for an absent value.
 const NONE: u64 = 0x5851_f42d_4c95_7f2d;
 
 impl Sum {
@@ -181,7 +181,7 @@ impl Serializer for &mut Sum {
     }
 }
 
-/// Sequences: first the length if it is known, then the values, then a mark for the end.
+/// Adds sequences to the checksum: first the length if it is known, then the values, then an end mark.
 macro_rules! values {
     ($($trait:ident $method:ident;)*) => {
         $(impl ser::$trait for &mut Sum {
@@ -223,7 +223,7 @@ impl ser::SerializeMap for &mut Sum {
     }
 }
 
-/// Structures: the fields in the order of their declaration. A field that is left out counts as absent.
+/// Adds structs to the checksum, field by field in declaration order. A skipped field counts as an absent value.
 macro_rules! fields {
     ($($trait:ident)*) => {
         $(impl ser::$trait for &mut Sum {

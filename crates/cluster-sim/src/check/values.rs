@@ -16,15 +16,15 @@ pub struct Values {
     blocks: BTreeMap<String, Block>,
     /// For each value, the resource for which it was written, and its place in the order of all writes.
     written: BTreeMap<String, (String, u64)>,
-    /// For each generation, the place (as in `written`) of the value that the block had at that grant. 0 if it had
-    /// none.
+    /// For each lock generation, the position (as in `written`) of the value that the block had when the lock was
+    /// granted. 0 if the block had no value.
     granted: BTreeMap<u64, u64>,
     /// Some entries of the log could not be replayed, so blocks cannot be checked any more.
     incomplete: bool,
 }
 
 impl Values {
-    /// Some entries of the log could not be replayed. Nobody knows which values they wrote.
+    /// Stops the checks, because some log entries could not be replayed and the values that they wrote are unknown.
     pub fn skip_entries(&mut self) {
         (self.incomplete, self.blocks) = (true, BTreeMap::new());
     }
@@ -61,8 +61,8 @@ impl Values {
                 _ => {}
             }
         }
-        // When a writer disappears without giving its lock back, the block becomes invalid. These two commands are
-        // different: the holder of a withdrawn lock was never told of it, and an accepted lock only changes its owner.
+        // A value block becomes invalid when a writer disappears without unlocking. Two commands are exceptions: after
+        // `Withdraw` the holder never knew of its grant, and with `Accept` the lock only changes its owner.
         let kept = matches!(step.call(), Some((_, _, Op::Withdraw { .. } | Op::Accept { .. })));
         for (resource, held, _) in step.before.iter().filter(|_| !kept) {
             let now = holders(step.after, resource);

@@ -26,7 +26,7 @@ pub fn write(key: String, value: Option<String>, revision: u64) -> Request {
 }
 
 impl World {
-    /// Makes a call. `next` says what the program does with the answer.
+    /// Sends a request to the host's cluster-join. `next` says what the calling program does with the answer.
     pub(super) fn ask_cluster(&mut self, id: u64, next: Next, request: Request) {
         let host = self.host(id);
         if host.daemon.is_none() {
@@ -110,7 +110,7 @@ impl World {
         }
     }
 
-    /// The daemon has ended, and all connections to it with it. So no call gets its answer.
+    /// Ends all pending calls without an answer, because the host's daemon has ended and closed their connections.
     pub(crate) fn keepers_lose_daemon(&mut self, id: u64) {
         self.host(id).kept.last_read = None;
         for next in std::mem::take(&mut self.host(id).kept.calls).into_values() {

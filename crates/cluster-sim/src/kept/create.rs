@@ -12,7 +12,7 @@ use super::{Next, What, raid};
 use crate::clock::{MS, SECOND};
 use crate::world::World;
 
-/// The step that a start of a domain has reached. In most of them it waits for an answer of cluster-join.
+/// The stage that a simulated `xen-domctl create` has reached. Most stages wait for an answer from cluster-join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Create {
     Lock,
@@ -31,7 +31,7 @@ pub enum Create {
     Undone(xen_plan::Outcome),
 }
 
-/// The step that cleaning up after an ended domain has reached.
+/// The stage that the cleanup after an ended domain has reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Release {
     Enrolment(Wanted, String),
@@ -59,7 +59,7 @@ impl World {
         self.host(id).kept.guards.insert(domain.to_owned())
     }
 
-    /// A command has ended. Reports that to the run of xen-keeper that started it.
+    /// Ends the command for a domain. Reports the outcome to xen-keeper, if its present run has started the command.
     pub(super) fn command_ends(&mut self, id: u64, domain: &str, outcome: xen_plan::Outcome) {
         self.trace.note(self.time, || format!("n{id}: the command for {domain} has ended: {outcome:?}"));
         let now = self.uptime();

@@ -11,7 +11,7 @@ use crate::world::World;
 pub struct Guest {
     /// A guest gets a new number each time it boots or arrives at a host.
     pub number: u64,
-    /// The last record that the guest was told is durable.
+    /// The number of the last write that was acknowledged to the guest.
     pub last: u64,
     /// vg-keeper has paused the guest.
     pub paused: bool,
@@ -63,8 +63,8 @@ impl World {
         self.kept_after(id, after, What::Write { domain: domain.to_owned(), number });
     }
 
-    /// The guest writes its next record. The write is done when each disk has the record, or when its failure is noted
-    /// on another disk.
+    /// The guest writes its next numbered record. The write is acknowledged when each disk either has the record, or is
+    /// marked as failed in the superblock of another disk.
     pub(super) fn guest_writes(&mut self, id: u64, domain: &str, number: u64) {
         let guest = self.host(id).kept.guests.get(domain).filter(|guest| guest.number == number).cloned();
         let Some(guest) = guest else { return };

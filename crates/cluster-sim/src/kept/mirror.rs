@@ -18,7 +18,7 @@ pub struct Volume {
     pub domain: &'static str,
     /// The host that has this volume on its own disks.
     pub home: u64,
-    /// The last record in this volume.
+    /// The number of the guest's last write that has reached this volume.
     pub has: u64,
     pub superblock: Superblock,
 }
@@ -59,7 +59,7 @@ impl Gate {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Written {
     Done,
-    /// The gate holds the request, or the disk has not answered yet.
+    /// The gate queues the request, or the disk has not answered yet.
     Waits,
     /// The guest gets an error.
     Error,

@@ -47,7 +47,7 @@ pub struct Kept {
     ended: BTreeMap<String, Cause>,
     /// The host has left the cluster, but its domains still run.
     has_left: bool,
-    /// Since when the host's public cable is out.
+    /// Since when the host's cable to the public network has been unplugged.
     unplugged: Option<u64>,
     /// Domains that a command works on. Other commands refuse them.
     guards: BTreeSet<String>,
@@ -56,9 +56,9 @@ pub struct Kept {
     /// The answer to a call that cluster-join answers at once.
     answer: Option<Outcome>,
     xen_keeper: xen_plan::Keeper,
-    /// What xen-keeper has read at its last look.
+    /// The cluster state that xen-keeper read in its last round.
     last_read: Option<(Status, Situation)>,
-    /// The commands that this run of xen-keeper has ordered, by domain.
+    /// The domains for which the present run of xen-keeper has started a command.
     orders: BTreeSet<String>,
     vg_keeper: ::vg_keeper::Rounds,
     /// Domains that vg-keeper has paused.
@@ -89,7 +89,7 @@ pub enum Next {
 /// An event of an enrolled domain, of a keeper or of a command on a host.
 #[derive(Debug, PartialEq, Eq)]
 pub enum What {
-    /// xen-keeper looks at the cluster and at its host.
+    /// xen-keeper begins a round: it reads the state of the cluster and of its host.
     Look,
     /// vg-keeper begins a round.
     Round,

@@ -160,7 +160,7 @@ impl World {
         self.command_ends(id, domain, xen_plan::Outcome::Refused("the migration has failed".into()));
     }
 
-    /// The domain runs on the destination, so the source removes its own copy of the guest.
+    /// Removes the suspended guest from the source, because the domain now runs on the destination.
     fn has_left(&mut self, id: u64, domain: &str) {
         if self.host(id).kept.guests.get(domain).is_some_and(|guest| guest.suspended) {
             self.host(id).kept.guests.remove(domain);

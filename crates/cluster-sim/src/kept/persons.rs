@@ -19,7 +19,7 @@ use crate::world::{Happening, World};
 const RECENT: u64 = 30 * SECOND;
 /// After the last fault, how long it may take until every domain runs with all its copies.
 const PATIENCE: u64 = 400 * SECOND;
-/// How long a situation must last before it counts as reached.
+/// How long a condition must stay true before `await_all` accepts it.
 const CALM: u64 = 10 * SECOND;
 
 /// The revision and the value of a key in the newest state. The revision is 0 if there is no such key.
@@ -273,7 +273,7 @@ impl World {
     fn at_rest(&self) -> Result<(), String> {
         let keys = &self.check.replay.state.keys;
         let is_listed = |host: &u64| !value::<Maintenance>(keys, &keys::maintenance(&name(*host))).1.moves.is_empty();
-        // No domain goes back to a host where starts have failed, until an administrator has mended it.
+        // No domain returns to a host where starts have failed, until an administrator has shown that the host works.
         let starts = |host: &u64| value::<Report>(keys, &keys::host(&name(*host))).1.no_starts.is_empty();
         if let Some(host) = self.ids().filter(is_listed).find(starts) {
             return Err(format!("domains have yet to go back to n{host}"));

@@ -19,10 +19,10 @@ use crate::world::World;
 
 /// The pause before the next round, if this one has changed nothing.
 const ROUND: u64 = SECOND;
-/// How long a superblock that was read can be used.
+/// A cached superblock expires after this time.
 const FRESH: u64 = 3 * SECOND;
 
-/// What a round waits for, with the steps that come after that.
+/// What a round of vg-keeper is waiting for, and the steps that remain after the wait.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Round {
     Keys(Box<Status>),

@@ -54,7 +54,7 @@ impl World {
                     self.host(id).kept.orders.insert(domain.clone());
                     self.release(id, domain, state, why);
                 }
-                // These hosts have no room for another copy. The crate `xen-plan` has its own histories of rebuilds.
+                // Rebuilds cannot occur, because these hosts have no room for another copy. `xen-plan` tests them.
                 Decision::Rebuild { domain } => unreachable!("{domain} is rebuilt without a group"),
                 Decision::Move { domain, to } => {
                     let (from, to) = (id, super::id(&to));

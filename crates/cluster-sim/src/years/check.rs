@@ -1,10 +1,10 @@
-//! The promises about copies over the years. They compare the records with what the disks really have.
+//! The invariants about copies in histories of years. They compare the cluster's records with the disks' real content.
 
 use super::Years;
 use crate::check::{Verdict, must};
 
 impl Years {
-    /// Y1: a copy that a guest may use has every acknowledged write. `reached` says which copies are in reach.
+    /// Y1: a copy that a guest may use has every acknowledged write. `reached` says which copies are reachable.
     pub(super) fn y1_current_copies_have_every_write(&self, name: &str, reached: &[bool]) -> Verdict {
         let guest = &self.guests[name];
         let mut used = (0..reached.len()).filter(|at| reached[*at] && guest.record.copies[*at].current);
@@ -24,7 +24,7 @@ impl Years {
         must("y2_copies_are_apart_and_fit", full.is_none(), || format!("too much is on {full:?}"))
     }
 
-    /// Y3: a copy that has every write is given up only while another one has them too.
+    /// Y3: a copy that has every write is discarded only if another copy also has every write.
     pub(super) fn y3_no_newest_data_is_given_up(&self, name: &str, at: usize) -> Verdict {
         let guest = &self.guests[name];
         let is_whole = |other: usize| guest.has[other] == Some(guest.written);
@@ -32,7 +32,7 @@ impl Years {
         must("y3_no_newest_data_is_given_up", !is_last, || format!("{name}: {guest:?}"))
     }
 
-    /// Y4: after a quiet day, a domain with a copy in sync lacks one only if no other host has room for it.
+    /// Y4: after a day without events, a mirror with an in-sync copy is degraded only if no host has room to rebuild.
     pub(super) fn y4_copies_are_restored(&self) -> Verdict {
         for (name, guest) in &self.guests {
             let copies = &guest.record.copies;

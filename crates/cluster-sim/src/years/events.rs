@@ -51,7 +51,7 @@ impl Years {
     fn lose(&mut self, name: &str, returns: Option<u64>) {
         self.note(if returns.is_some() { "hosts crashed" } else { "hosts dead for good" }, name);
         self.hosts.entry(name.into()).and_modify(|host| host.returns = returns);
-        // A host that holds nothing is not fenced.
+        // The cluster does not fence a host that holds no locks.
         let has_domain = self.situation.held.values().any(|holder| holder.node == name);
         let state = if has_domain { MemberState::Fenced } else { MemberState::Lost };
         self.situation.nodes.entry(name.into()).and_modify(|node| (node.state, node.since) = (state, Some(self.now)));
@@ -67,7 +67,7 @@ impl Years {
         }
     }
 
-    /// As `vg-tool vgextend --replacemissing`, which refuses if the dead disk had the last copy in sync of a mirror.
+    /// Simulates `vg-tool vgextend --replacemissing`, which refuses if the dead disk had a mirror's last in-sync copy.
     fn replace_disk(&mut self) {
         let Some(name) = self.hosts.keys().find(|host| self.is_member(host) && !self.reaches(host)).cloned() else {
             return;
@@ -108,7 +108,7 @@ impl Years {
         self.hosts.remove(name);
     }
 
-    /// As `xen-domctl balance --data`.
+    /// Simulates `xen-domctl balance --data`, and checks that a second run would move nothing.
     fn balance(&mut self) -> Verdict {
         self.publish();
         for one in self.situation.spread() {

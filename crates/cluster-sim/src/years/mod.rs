@@ -1,7 +1,7 @@
 //! Simulates three years of a cluster's storage. Hosts and disks die for good, and are replaced, added and evacuated.
 //!
-//! The planner and the records are the real ones. Time passes in minutes and days, so the consensus is taken for granted
-//! here. The other histories test it, also with hosts that stay off.
+//! The planner and the records are the real ones. Time passes in minutes and days, so the consensus is not simulated,
+//! and is assumed to work. The other kinds of histories test it, also with hosts that stay off.
 
 mod check;
 mod events;
@@ -21,17 +21,17 @@ use crate::random::Random;
 const GROUP: &str = "gggggggggggggggggggggggggggggggg";
 const MINUTE: u64 = 60;
 const DAY: u64 = 86_400;
-/// The time between two looks while anything is under way.
+/// The simulation's time step while a resync or rebuild is pending.
 const STEP: u64 = 10 * MINUTE;
 /// After this time without an event, all rebuilds have ended.
 const SETTLED: u64 = DAY;
 
 #[derive(Debug, Clone)]
 struct Host {
-    /// The size of its disk in bytes.
+    /// The size of the host's disk in bytes.
     disk: u64,
     disk_works: bool,
-    /// When it returns. `None`: it runs, or is gone for good.
+    /// When the crashed host comes back. `None`: the host runs, or is gone for good.
     returns: Option<u64>,
 }
 
@@ -43,7 +43,7 @@ struct Guest {
     has: Vec<Option<u64>>,
 }
 
-/// One history.
+/// One simulated history of three years.
 #[derive(Debug)]
 pub struct Years {
     random: Random,
@@ -143,7 +143,7 @@ impl Years {
         }
     }
 
-    /// Does what the keepers do at one moment. Returns when more may follow without an event.
+    /// Runs one round of the keepers. Returns the next time at which they have work even without a new event.
     fn look(&mut self) -> Result<Option<u64>, Violation> {
         let due = self.hosts.iter().filter(|(_, host)| host.returns.is_some_and(|time| time <= self.now));
         for host in due.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
@@ -183,7 +183,7 @@ impl Years {
         guest.written += 1;
         for (at, is_reached) in reached.into_iter().enumerate() {
             let copy = &guest.record.copies[at];
-            // Each GiB takes five minutes.
+            // A resync takes five minutes for each GiB.
             let is_resynced = copy.fill.is_some_and(|fill| now >= fill.began + (copy.size >> 30) * 5 * MINUTE);
             if !is_reached {
                 if let Ok(record) = guest.record.without(&copy.id, now, "its disk failed") {
@@ -203,8 +203,8 @@ impl Years {
         Ok(guest.record.copies.iter().any(|copy| copy.fill.is_some() || !copy.current && now <= copy.since + STEP))
     }
 
-    /// As `xen-domctl heal --rebuild`, which needs a missing disk and room. Its other checks are left out, so that a wrong
-    /// plan shows.
+    /// Simulates `xen-domctl heal --rebuild`, which needs a missing disk and free space. The command's other checks are
+    /// left out, so that they cannot hide a wrong plan.
     fn rebuild(&mut self, name: &str, lost: &str, to: &str) -> Verdict {
         let copies = &self.guests[name].record.copies;
         let at = copies.iter().position(|copy| copy.id == lost && !self.reaches(&copy.home));

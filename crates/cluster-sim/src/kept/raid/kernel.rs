@@ -5,7 +5,7 @@
 use md_format::Meta;
 use replica::host_raid::Health;
 
-/// The regions of the volume. A `u16` has a bit for each.
+/// The number of regions in the volume. A `u16` bitmap has one bit for each region.
 pub const REGIONS: usize = 16;
 /// The number of the last write to each region.
 pub type Data = [u64; REGIONS];
@@ -49,7 +49,7 @@ pub struct Array {
     pub is_suspended: bool,
     events: u64,
     events_cleared: u64,
-    /// The write-intent bitmap. `needed` has the regions of it that some leg lacks.
+    /// The write-intent bitmap. `needed` is the subset of its regions that some leg still lacks.
     bitmap: u16,
     needed: u16,
     /// The state of a leg has changed, and the superblocks do not show it yet. No write is acknowledged until they do.
@@ -57,7 +57,7 @@ pub struct Array {
 }
 
 impl Array {
-    /// Starts a table with `legs`, of which the `rebuilt` ones get all data. `None`: no leg is in sync.
+    /// Starts a table with `legs`. The legs in `rebuilt` get a full resync. `None`: no leg is in sync.
     pub fn start(disks: &[Disk; 2], legs: &[usize], rebuilt: &[usize]) -> Option<Self> {
         let known = legs.iter().filter(|leg| !rebuilt.contains(leg)).map(|leg| disks[*leg].superblock);
         let freshest = known.rev().max_by_key(|meta| meta.events)?;
@@ -78,7 +78,7 @@ impl Array {
         Some(Self { legs, write: None, is_suspended: false, events, events_cleared, bitmap, needed, is_unsaved })
     }
 
-    /// Drops a table with these legs that has never run.
+    /// Drops a table that was loaded but never resumed. As in the kernel, this zeroes the bitmaps of its legs.
     pub fn discard(disks: &mut [Disk; 2], legs: impl IntoIterator<Item = usize>) {
         legs.into_iter().for_each(|leg| disks[leg].bitmap = 0);
     }

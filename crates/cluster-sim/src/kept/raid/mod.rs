@@ -28,7 +28,7 @@ const LEGS: [&str; 2] = ["web-0", "web-1"];
 #[derive(Debug, Default)]
 pub struct Raid {
     array: Option<Array>,
-    /// The legs of a table that is loaded and has not run.
+    /// The legs of a table that is loaded, but has not been resumed yet.
     loaded: Option<Vec<usize>>,
     /// The number of the run of vg-tool that works on the volume.
     vg_tool: Option<u64>,

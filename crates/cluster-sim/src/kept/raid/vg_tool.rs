@@ -19,15 +19,15 @@ use crate::world::World;
 /// What a run of vg-tool waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Stage {
-    /// The cluster's record of the mirror, which shows whether the present table can stay.
+    /// Waits for the cluster's record of the mirror, which shows whether the present table can stay.
     Check,
     Suspension,
     Record,
-    /// The cluster's answer to the plan's first record.
+    /// Waits until the cluster has stored `Plan::loading`, the record that is written before the table is loaded.
     Loading(Box<Plan>),
     /// The table is loaded. The record has this revision.
     Loaded(Box<Plan>, u64),
-    /// The cluster's answer to the plan's second record.
+    /// Waits until the cluster has stored `Plan::running`, the record that is written after the table has started.
     Running,
 }
 
