@@ -2,7 +2,8 @@
 
 def rows($field): [.[] | .report[0][]?[] | select(has($field))];
 
-# Each volume, with the size of its device. For a snapshot the report has only its room for changes.
+# All volumes, each with the size of its device. A snapshot gets its origin's size, because the report has only the size
+# of its copy-on-write space.
 def volumes:
     rows("lv_size") | . as $all
     | map(if .lv_attr | test("^[sS]") then "\(.lv_full_name | split("/")[0])/\(.origin)" as $origin

@@ -1,7 +1,8 @@
 # Sourced after steps.sh by the domu programs: the name, the volumes and the file of a domain.
 # shellcheck shell=sh disable=SC2154,SC2016 # variables are shared with the programs; jq has its own
 
-# check_name NAME: it is also a host's name and the beginning of volumes' names, so the rules are stricter than Xen's.
+# check_name NAME: checks a domain's name. The rules are stricter than Xen's, because the name is also the guest's host
+# name and the prefix of its volume names.
 check_name() {
     case $1 in
         '' | [!A-Za-z]* | *[!A-Za-z0-9_.-]* | Domain-0 | *--incoming | *--migratedaway)
@@ -11,19 +12,19 @@ check_name() {
     [ ${#1} -le 63 ] || die "\`$1' is longer than 63 characters"
 }
 
-# file_of NAME: prints the file that xen-domctl would find.
+# file_of NAME: prints the path of the domain file that xen-domctl would use for NAME, if there is one.
 file_of() {
     for path in "/etc/xen/auto/$1" "/etc/xen/auto/$1.cfg" "/etc/xen/$1" "/etc/xen/$1.cfg"; do
         [ ! -f "$path" ] || { echo "$path" && return; }
     done
 }
 
-# survey: asks the cluster and reads the disks, for `ask'.
+# survey: collects the cluster's domains, copies, disks and volumes in $work/survey, which `ask' queries.
 survey() {
     needs jq jq
     {
         xen-domctl copies "$name" --json
-        # Without a hypervisor it complains, and answers all the same.
+        # Without a hypervisor, xen-domctl prints a warning but still answers. So show its stderr only if it fails.
         xen-domctl list --cluster --json 2>"$work/said" || die "$(cat "$work/said")"
         set -- --reportformat json --units b --nosuffix -o
         vg-tool pvs "$@" pv_name,pv_attr,pv_free,pv_host,vg_name,vg_clustered
@@ -38,8 +39,8 @@ ask() {
     jq -L "$lib" -rs --arg name "$name" "$@" "include \"domains\"; $filter" "$work/survey"
 }
 
-# prepare_domain: checks that $name is free, and chooses $vg if it is empty. $places gets a line for each host with its
-# disks of that group, the host with the most free space first, unless $disks names them.
+# prepare_domain: checks that $name is unused, and chooses $vg if it is empty. Sets $places to one line per host, with
+# the host's disks in $vg; the host with the most free space comes first. If $disks is set, each of its disks is a line.
 prepare_domain() {
     path=$(file_of "$name")
     [ -z "$path" ] || refuse "$name: there is a domain of that name: $path"
@@ -71,7 +72,7 @@ needs_hosts() {
         refuse "$vg: a mirror needs the disks of $1 hosts, and there are those of $hosts: see vg-tool pvs, or name them with --disks"
 }
 
-# create_volume LV BYTES PLACE: PLACE is the number of a line of $places, from 0 and going round, or raid1.
+# create_volume LV BYTES PLACE: PLACE is raid1, or the index of a line of $places (from 0, modulo the number of lines).
 create_volume() {
     case " $taken " in *" $vg/$1 "*) refuse "$vg/$1: there is a volume of that name: see vg-tool lvs -o +lv_tags" ;; esac
     created="$created $vg/$1"
@@ -96,14 +97,14 @@ new_array() {
     array_step=$step
 }
 
-# random_mac: prints five bytes of a new Ethernet address. It is a locally administered one, as in the white paper.
+# random_mac: prints the first five bytes of a random Ethernet address. The prefix aa marks it as locally administered.
 random_mac() { printf aa && od -An -N4 -tx1 /dev/urandom | tr ' ' :; }
 
-# install_domain FILE: frees the new volumes for all hosts, and makes FILE the domain's file, $domain_file.
+# install_domain FILE: deactivates the new volumes so that any host can use them, and installs FILE as $domain_file.
 install_domain() {
     # shellcheck disable=SC2086 # a list of volumes
     vg-tool lvchange -q -an $created
-    # The record of a deleted domain would call the new copies old.
+    # Forget the record of a deleted domain with the same name, because it would mark the new copies as stale.
     xen-domctl copies --forget "$name" 2>"$work/said" || [ $? = 1 ] || die "$(cat "$work/said")"
     domain_file=/etc/xen/$name.cfg
     mkdir -p /etc/xen
@@ -113,12 +114,13 @@ install_domain() {
     on_failure remove_link "$domain_file" "$domain_file.$$"
     ln "$domain_file.$$" "$domain_file"
     sync /etc/xen
-    # From now on vg-tool guards the halves. Without vg-keeper nothing is recorded, and a start would not do that either.
+    # Record the copies, so that vg-tool protects them from changes to one half. Without vg-keeper nothing is recorded.
+    # That is no error, because a start of the domain would then record nothing either.
     on_failure forget_copies "$name"
     xen-domctl copies --record "$domain_file" 2>"$work/said" || [ $? = 1 ] || say "$(cat "$work/said")"
 }
 
-# keep_domain: the last step.
+# keep_domain: the last step. Cancels the rollback, and removes the tag that marks the new volumes as unfinished.
 keep_domain() {
     keep_all
     # shellcheck disable=SC2086 # a list of volumes

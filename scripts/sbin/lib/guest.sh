@@ -1,7 +1,7 @@
 # Sourced by domu-new: the settings of a new Debian system, which is mounted on $root.
 # shellcheck shell=sh disable=SC2154 # variables are domu-new's
 
-# put PATH: standard input becomes this file of the guest. A link in the guest would lead to a file of this host.
+# put PATH: writes standard input to the guest's file PATH. Never follows a symlink, which could lead to a host's file.
 put() {
     folder=${1%/*}
     while [ -n "$folder" ]; do
@@ -22,7 +22,7 @@ set_names() {
     echo "$name" | put /etc/hostname
     echo "$name" | put /etc/mailname
     printf '127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n%s %s\n' "${address:-127.0.1.1}" "$name" | put /etc/hosts
-    # A clone must not be taken for its template.
+    # Give a clone its own machine id and ssh host keys, so that it is not mistaken for its template.
     ! has /etc/machine-id || tr -d - </proc/sys/kernel/random/uuid | put /etc/machine-id
     ! has /var/lib/dbus/machine-id || put /var/lib/dbus/machine-id <"$root/etc/machine-id"
     if has /etc/ssh/sshd_config; then
@@ -42,7 +42,7 @@ set_network() {
     } | put /etc/network/interfaces
 }
 
-# without PATH PATTERN: keeps the lines of the guest's file that do not match, in $work/lines.
+# without PATH PATTERN: writes the lines of the guest's file PATH that do not match PATTERN to $work/lines.
 without() {
     : >"$work/lines"
     ! has "$1" || grep -Ev "$2" "$root$1" >"$work/lines" || [ $? = 1 ]
@@ -60,8 +60,8 @@ set_mirror() {
     printf 'POLICY action=re-add\nARRAY /dev/md0 UUID=%s\n' "$array_uuid" | cat "$work/lines" - | put /etc/mdadm/mdadm.conf
 }
 
-# systemd finds the console by itself. But if a slow boot takes more than 90 seconds until udev reports it, systemd
-# gives up, and the guest has no login.
+# systemd finds the console by itself, but by default waits only 90 seconds for udev to report it. After a slower boot
+# the guest would have no login prompt, so the timeout is switched off.
 set_console() {
     ! has /lib/systemd/systemd ||
         printf '[Unit]\nJobRunningTimeoutSec=infinity\n' | put /etc/systemd/system/dev-hvc0.device.d/wait.conf
@@ -70,7 +70,7 @@ set_console() {
     echo 'co:2345:respawn:/sbin/getty 38400 hvc0' | cat "$work/lines" - | put /etc/inittab
 }
 
-# The kernel is a file of the host, and so are its modules.
+# Copies the kernel's modules from the host into the guest, because the guest boots a kernel that is stored on the host.
 add_modules() {
     modules=/lib/modules/${kernel##*/vmlinuz-}
     [ -d "$modules" ] && ! in_guest test -d "$modules" || return 0

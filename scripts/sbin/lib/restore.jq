@@ -1,4 +1,4 @@
-# What domu-restore makes of a backup's table of contents, see domu-backup(8).
+# The filters with which domu-restore reads a backup's table of contents, see domu-backup(8).
 
 def is_count: type == "number" and . == floor and . >= 0 and . < 1e15;
 
@@ -10,7 +10,8 @@ def is_sound:
 # The new name of the volume VG/LV, without a group.
 def renamed($old; $new): split("/")[1] | if startswith($old) then $new + .[$old | length:] else "\($new)_\(.)" end;
 
-# Sets `volumes', with a word BYTES:PLACE:COPY:COPY... for each one, and `summary'. Without a name, volumes keep theirs.
+# Prints shell assignments for `summary' and `volumes', which has a word BYTES:PLACE:COPY:COPY... for each volume. If
+# $name is empty, the volumes keep their old names.
 def variables($name):
     if is_sound then . else error("not sound") end | .name as $old
     | [.volumes[] | [.bytes, if .raid1 then "raid1" else .host end, (.copies[] | if $name == "" then . else renamed($old; $name) end)]

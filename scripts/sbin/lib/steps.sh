@@ -1,12 +1,12 @@
-# Sourced after words.sh by programs that work in steps, and take them back if they cannot finish.
+# Sourced after words.sh by scripts that work in steps, and roll the steps back if they cannot finish.
 #
-# Before a step, the program notes how it is taken back. The notes are files in $work, so that a second process can
-# carry them out if the program is killed with SIGKILL.
+# Before each step, the script registers a command that undoes it. These commands are files in $work, so that a second
+# process can run them if the script is killed with SIGKILL.
 # shellcheck shell=sh disable=SC2154 # lib is the program's, the others are words.sh's
 # shellcheck source=undo.sh
 . "$lib/undo.sh"
 
-# begin_steps: makes the folder $work, and starts the second process.
+# begin_steps: creates the folder $work, and starts the process that rolls back if the script is killed.
 begin_steps() {
     work=$(mktemp -d) step=0 job=
     trap end_steps EXIT
@@ -14,7 +14,7 @@ begin_steps() {
     trap 'failure=130; exit 1' INT
     trap 'failure=141; exit 1' PIPE
     trap 'failure=143; exit 1' TERM
-    # The lock is free when the program has ended, and so has the command that it was waiting for.
+    # The rollback process waits for this lock, which is released when the script and its running command have ended.
     exec 9>"$work/alive"
     flock 9
     # shellcheck disable=SC2016 # for that shell
@@ -26,25 +26,27 @@ end_steps() {
     status=$?
     trap '' HUP INT PIPE TERM
     set +e
-    # Only this shell can wait for its child.
+    # End the background job here, not in the rollback process, because only its parent can wait for it.
     [ -z "$job" ] || end_group "$job"
     undo_all || exit 2
     [ "$status" = 0 ] || exit "$failure"
 }
 
-# at_end COMMAND...: it runs however the program ends, the last one first. `undo_step $step' runs it sooner.
+# at_end COMMAND...: registers a command that runs when the script ends, for any reason. The commands run in reverse
+# order. `undo_step $step' runs this one earlier.
 at_end() {
     quote "$@"
     step=$((step + 1))
     printf '%s\n' "$quoted" >"$work/undo.$step"
 }
 
-# on_failure COMMAND...: the same, unless the program gets as far as keep_all.
+# on_failure COMMAND...: like at_end, but the command is skipped if the script has called keep_all.
 on_failure() { at_end unless_kept "$@"; }
 keep_all() { : >"$work/kept"; }
 
-# long COMMAND...: runs a program that takes long. The shell would see a signal only when the program has ended, and the
-# program's children would go on. So it gets a process group of its own, which is ended first.
+# long COMMAND...: runs a slow command so that it can be interrupted. With a foreground command, the shell would handle
+# a signal only after the command has ended, and the command's children would keep running. So the command gets its own
+# process group, which the rollback kills first.
 long() {
     { setsid "$@" <&8 8<&- 9>&- & } 8<&0
     job=$! ended=0
@@ -56,7 +58,7 @@ long() {
     return "$ended"
 }
 
-# copy LABEL BYTES FROM TO: see the program of that name. Sets $sum.
+# copy LABEL BYTES FROM TO: runs lib/copy. Sets $sum to the checksum of the data.
 copy() {
     long "$lib/copy" "$program: $1" "$2" "$3" "$4" "$work/sum" || return
     # shellcheck disable=SC2034 # for the caller

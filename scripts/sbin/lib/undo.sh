@@ -1,10 +1,10 @@
-# Sourced by steps.sh: what takes a step back. The step may not have happened, or may have been taken back already.
+# Sourced by steps.sh: the functions that undo steps. Each must also work if its step never ran, or is undone already.
 # shellcheck shell=sh disable=SC2154 # work is steps.sh's
 
 # undo_step NUMBER
 undo_step() {
     [ -s "$work/undo.$1" ] || return 0
-    # The terminal may be gone, and a command must not fail because of its output.
+    # Capture the output: the terminal may be gone, and a write error must not make the undo command fail.
     # shellcheck disable=SC1090 # written by at_end
     said=$(. "$work/undo.$1" 2>&1 </dev/null) || {
         say "left undone: $(tr -d "'" <"$work/undo.$1" | sed 's/^ \(unless_kept \)*//'): $said"
@@ -26,7 +26,7 @@ undo_all() {
 
 unless_kept() { [ -e "$work/kept" ] || "$@"; }
 
-# end_group PID: ends that process and its group, and waits until they have given up their files.
+# end_group PID: kills the process and its process group, and waits until they have exited and so closed their files.
 end_group() {
     kill -TERM "$1" "-$1" 2>/dev/null || :
     tries=0
@@ -36,7 +36,7 @@ end_group() {
     done
 }
 
-# unmount DIRECTORY: with all that is mounted below it.
+# unmount DIRECTORY: unmounts the directory and everything that is mounted below it.
 unmount() {
     listed=$(findmnt -rno TARGET) || return
     printf '%s\n' "$listed" | sort -r | while read -r mounted; do
@@ -47,7 +47,7 @@ unmount() {
 # remove_mount DIRECTORY
 remove_mount() { unmount "$1" && { [ ! -d "$1" ] || rmdir "$1"; }; }
 
-# stop_array DEVICE. mdadm leaves its link in /dev/md behind where no udev runs.
+# stop_array DEVICE: stops the md array. Also removes its link in /dev/md, which mdadm leaves behind without udev.
 stop_array() {
     [ ! -b "$1" ] || [ ! -e "/sys/block/$(basename "$(readlink -f "$1")")" ] || mdadm --quiet --stop "$1" || return
     [ ! -L "$1" ] || rm -f "$1"
@@ -69,7 +69,7 @@ blank_disk() {
     dd if=/dev/zero of="$disk" bs=1M count=1 conv=fsync status=none && wipefs -q -a -f "$disk" && blockdev --rereadpt "$disk"
 }
 
-# remove_tagged TAG: the volumes that were created with this tag, and so no others of the same name.
+# remove_tagged TAG: removes the volumes with this tag. The tag protects other volumes that have the same name.
 remove_tagged() {
     listed=$(vg-tool lvs --noheadings -o lv_full_name,lv_tags) || return
     # shellcheck disable=SC2046 # names of volumes
@@ -77,11 +77,11 @@ remove_tagged() {
     [ $# = 0 ] || vg-tool lvremove -q -f "$@"
 }
 
-# unenroll DOMAIN. Exit status 1 means that it is not enrolled.
+# unenroll DOMAIN: ignores exit status 1 of xen-domctl, which means that the domain is not enrolled.
 unenroll() { xen-domctl unenroll "$1" || [ $? = 1 ]; }
 
-# remove_link LINK FILE: only if it is a link to that file, and not what somebody else has put there.
+# remove_link LINK FILE: removes LINK only if it is a hard link to FILE, and not a file that somebody else put there.
 remove_link() { [ "$(stat -c %i "$1" 2>/dev/null)" != "$(stat -c %i "$2")" ] || rm "$1"; }
 
-# forget_copies DOMAIN. Exit status 1 means that it has no record.
+# forget_copies DOMAIN: ignores exit status 1 of xen-domctl, which means that the domain has no record.
 forget_copies() { xen-domctl copies --forget "$1" || [ $? = 1 ]; }

@@ -1,21 +1,21 @@
-# Sourced by the programs that are scripts: their command lines and their messages.
+# Sourced by the shell scripts: option parsing and messages.
 # shellcheck shell=sh
 export LC_ALL=C
 program=${0##*/}
 
 say() { printf '%s: %s\n' "$program" "$*" >&2; }
-# die MESSAGE: an error. refuse MESSAGE: the answer is no.
+# die MESSAGE: exits with status 2, for an error. refuse MESSAGE: exits with status 1, for a refused request.
 die() { say "$@" && exit 2; }
 refuse() {
     say "$@"
     failure=1
     exit 1
 }
-# Other programs have other exit codes.
+# If a command fails, exit with $failure instead of that command's status, which may mean something else.
 failure=2
 trap '[ $? = 0 ] || exit "$failure"' EXIT
 
-# quote WORD...: sets $quoted to these words, as the shell reads them back.
+# quote WORD...: sets $quoted to the words, quoted so that `eval' reads them back unchanged.
 quote() {
     quoted=
     for rest in "$@"; do
@@ -28,7 +28,8 @@ quote() {
 }
 
 letters() { echo "$1" | fold -w 1 | sort; }
-# no_such_option WORD: suggests the options that begin with the same two letters, or have the same ones in another order.
+# no_such_option WORD: exits with an error. Suggests options with the same first two letters, or with the same letters
+# in another order.
 no_such_option() {
     near=
     for known in $with_value $without help; do
@@ -39,8 +40,9 @@ no_such_option() {
     die "$1: no such option: see $program --help"
 }
 
-# read_options WITH-VALUE WITHOUT ARGUMENT...: the first two are lists of long options. --no-enroll sets $no_enroll, and
-# so on. The other arguments are left in $operands, for `eval set'. --help prints the comment at the program's top.
+# read_options WITH-VALUE WITHOUT ARGUMENT...: parses the arguments. WITH-VALUE and WITHOUT list the long options that
+# take a value and those that take none. Each option sets a variable: --no-enroll sets $no_enroll. The other arguments
+# are left in $operands, for `eval set'. --help prints the comment at the top of the script.
 read_options() {
     with_value=" $1 " without=" $2 " operands=
     shift 2
@@ -91,7 +93,7 @@ megabytes() {
     esac
 }
 
-# text FILE: prints it as UTF-8 with plain line ends, however an editor has saved it.
+# text FILE: prints the file as UTF-8 with Unix line ends, even if it was saved as UTF-16 or Latin-1, or with CRLF.
 text() {
     case $(od -An -N4 -tx1 "$1") in
         ' ff fe'* | ' fe ff'*) iconv -f utf-16 -t utf-8 "$1" ;;
@@ -107,10 +109,11 @@ text() {
     esac | sed "1s/^$(printf '\357\273\277')//; s/\r\$//" | tr '\r' '\n'
 }
 
-# exports FILE: prints shelf, slot and interfaces of each line of a table of aoe-vblade, which ends with these and a file.
+# exports FILE: prints the shelf, slot and interfaces of each export in aoe-vblade's table. Each line of the table ends
+# with these three fields and a file name.
 exports() { text "$1" | sed 's/"[^"]*"/word/g; s/\(^\|[[:space:]]\)#.*//' | awk 'NF >= 4 { print $(NF - 3), $(NF - 2), $(NF - 1) }'; }
 
-# quietly COMMAND...: shows what it prints only if it fails.
+# quietly COMMAND...: runs the command, and shows its output only if it fails.
 quietly() { said=$("$@" 2>&1) || die "$1: $said"; }
 
 # needs PROGRAM PACKAGE
