@@ -16,18 +16,21 @@ use crate::world::{Happening, World};
 const PATIENCE: u64 = 60 * SECOND;
 
 impl World {
-    pub(crate) fn heal(&mut self) {
-        self.faults = Faults::NONE;
-        self.healing = true;
-        self.cut.clear();
-        self.severed.clear();
-        self.kept_off.clear();
+    /// Switches all faults off, mends the networks, and boots the hosts that are off.
+    pub(crate) fn end_faults(&mut self) {
+        (self.faults, self.healing) = (Faults::none(), true);
+        self.mend_networks();
         self.trace.note(self.time, || "faults end".into());
         for id in self.ids() {
             if !self.host(id).on {
                 self.after(MS, Happening::Boot { host: id });
             }
         }
+    }
+
+    pub(crate) fn heal(&mut self) {
+        self.kept_off.clear();
+        self.end_faults();
         let until = self.time + PATIENCE;
         let (mut settled, mut rounds) = (false, 0);
         while self.time < until && self.check.violation.is_none() {

@@ -43,47 +43,23 @@ pub struct Faults {
 }
 
 impl Faults {
-    pub const NONE: Self = Self {
-        crash: false,
-        power: false,
-        torn_writes: false,
-        bit_rot: false,
-        pause: false,
-        slow_disk: false,
-        partition: false,
-        drop: false,
-        duplicate: false,
-        reorder: false,
-        broken_sessions: false,
-        clock_drift: false,
-        slow_agents: false,
-        dead_devices: false,
-        lost_answers: false,
-        clock_jumps: false,
-    };
-    pub const ALL: Self = Self {
-        crash: true,
-        power: true,
-        torn_writes: true,
-        bit_rot: true,
-        pause: true,
-        slow_disk: true,
-        partition: true,
-        drop: true,
-        duplicate: true,
-        reorder: true,
-        broken_sessions: true,
-        clock_drift: true,
-        slow_agents: true,
-        dead_devices: true,
-        lost_answers: true,
-        clock_jumps: true,
-    };
+    #[must_use]
+    pub fn none() -> Self {
+        Self::chosen_by(|| false)
+    }
+
+    #[must_use]
+    pub fn all() -> Self {
+        Self::chosen_by(|| true)
+    }
 
     /// Chooses kinds of faults at random. Each is on with a probability of one half.
     #[must_use]
     pub fn some(random: &mut Random) -> Self {
-        let mut class = || random.one_in(2);
+        Self::chosen_by(|| random.one_in(2))
+    }
+
+    fn chosen_by(mut class: impl FnMut() -> bool) -> Self {
         Self {
             crash: class(),
             power: class(),
@@ -268,7 +244,7 @@ impl Plan {
         Self {
             seed,
             conf,
-            faults: Faults::NONE,
+            faults: Faults::none(),
             length_ms: 10_000,
             reconfigures: false,
             programs: false,
@@ -292,7 +268,7 @@ impl Plan {
     /// The plan of a history without faults. Each node has a fence device that can cut its power.
     #[must_use]
     pub fn powered(seed: u64, nodes: u64) -> Self {
-        let mut plan = Self::with(seed, nodes, Faults::NONE);
+        let mut plan = Self::with(seed, nodes, Faults::none());
         plan.conf.nodes.iter_mut().for_each(|node| node.methods = vec![Self::power()]);
         plan.conf.text = conffile::text(&plan.conf);
         plan

@@ -15,32 +15,32 @@ fn run(seeds: std::ops::Range<u64>, nodes: u64, faults: Faults) {
 
 #[test]
 fn three_nodes_with_every_fault_keep_their_locks_apart() {
-    run(0..10, 3, Faults::ALL);
+    run(0..10, 3, Faults::all());
 }
 
 #[test]
 fn two_nodes_with_every_fault_keep_their_locks_apart() {
-    run(1000..1008, 2, Faults::ALL);
+    run(1000..1008, 2, Faults::all());
 }
 
 #[test]
 fn five_nodes_with_every_fault_keep_their_locks_apart() {
-    run(2000..2002, 5, Faults::ALL);
+    run(2000..2002, 5, Faults::all());
 }
 
 #[test]
 fn one_node_that_crashes_keeps_its_promises() {
-    run(3000..3006, 1, Faults::ALL);
+    run(3000..3006, 1, Faults::all());
 }
 
 #[test]
 fn a_network_that_only_reorders_loses_nothing() {
-    run(4000..4005, 3, Faults { duplicate: true, reorder: true, broken_sessions: true, ..Faults::NONE });
+    run(4000..4005, 3, Faults { duplicate: true, reorder: true, broken_sessions: true, ..Faults::none() });
 }
 
 #[test]
 fn nodes_that_crash_on_a_good_network_keep_their_promises() {
-    run(5000..5006, 3, Faults { partition: false, drop: false, ..Faults::ALL });
+    run(5000..5006, 3, Faults { partition: false, drop: false, ..Faults::all() });
 }
 
 /// A path breaks, and in the same second the third node's pings are lost too. To the leader, the node looks dead.

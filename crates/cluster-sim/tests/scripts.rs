@@ -76,7 +76,7 @@ fn a_node_of_a_pair_that_has_the_older_log_does_nothing_alone() {
 #[test]
 fn one_of_two_networks_that_fails_changes_nothing() {
     for (seed, ring) in (0..20).flat_map(|seed| [(seed, 0), (seed, 1)]) {
-        let plan = Plan { two_links: true, ..Plan::with(seed, 3, Faults::NONE) };
+        let plan = Plan { two_links: true, ..Plan::with(seed, 3, Faults::none()) };
         let mut world = World::scripted(plan, true);
         world.run_for(3000);
         let elections = world.counts.get("elections");

@@ -11,8 +11,7 @@ use super::calls::{lock, write};
 use super::xen_keeper::{BRIDGE, MEMORY};
 use super::{DOMAINS, Next, What, name, raid};
 use crate::check::must;
-use crate::clock::{MS, SECOND};
-use crate::plan::Faults;
+use crate::clock::SECOND;
 use crate::world::{Happening, World};
 
 /// After the end of a maintenance, how long a keeper may still move domains because of it.
@@ -198,13 +197,8 @@ impl World {
 
     /// Ends the faults. After that, every domain must run on one host, with all its copies.
     pub(crate) fn keepers_come_to_rest(&mut self) {
-        (self.faults, self.healing, self.maintained) = (Faults::NONE, true, None);
-        self.cut.clear();
-        self.severed.clear();
-        self.trace.note(self.time, || "faults end".into());
-        for id in self.ids().filter(|id| !self.hosts.iter().any(|host| host.id == *id && host.on)).collect::<Vec<_>>() {
-            self.after(MS, Happening::Boot { host: id });
-        }
+        self.maintained = None;
+        self.end_faults();
         self.await_all(PATIENCE, "every domain runs, with all its copies", Self::at_rest);
         if self.random.one_in(4) {
             self.ids().for_each(|host| self.mend(host));
