@@ -22,15 +22,19 @@ impl World {
             }
             return;
         }
+        self.send_call(id, connection, 1, request);
+    }
+
+    /// Gives the host's daemon a request of root. `call` is its number on this connection.
+    pub(crate) fn send_call(&mut self, id: u64, connection: u64, call: u64, request: Request) {
         let caller = Caller { connection, may_steer: true, who: "uid 0".into() };
-        self.step(id, Event::Call { caller, call: Call { id: 1, request } });
+        self.step(id, Event::Call { caller, call: Call { id: call, request } });
     }
 
     /// Opens a new connection to the host's daemon, and returns its number.
     pub(crate) fn connect(&mut self, id: u64, client: Client) -> u64 {
         let host = self.host(id);
-        let connection = host.next_connection;
-        host.next_connection += 1;
+        let connection = host.new_connection();
         host.clients.insert(connection, client);
         connection
     }
@@ -95,8 +99,7 @@ impl World {
     fn cancel(&mut self, id: u64, connection: u64) {
         self.counts.increment("cancelled requests");
         self.trace.note(self.time, || format!("n{id} client {connection} cancels"));
-        let caller = Caller { connection, may_steer: true, who: "uid 0".into() };
-        self.step(id, Event::Call { caller, call: Call { id: 2, request: Request::Cancel { call: 1 } } });
+        self.send_call(id, connection, 2, Request::Cancel { call: 1 });
     }
 
     /// Lets a client that has withdrawn its request ask again.

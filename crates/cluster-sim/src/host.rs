@@ -63,6 +63,14 @@ pub struct Host {
     pub majority_at: u64,
 }
 
+impl Host {
+    /// Returns the number of a new connection to the daemon.
+    pub fn new_connection(&mut self) -> u64 {
+        self.next_connection += 1;
+        self.next_connection - 1
+    }
+}
+
 /// The armed watchdog of a host. All times are true time.
 #[derive(Debug, Clone, Copy)]
 pub struct Watchdog {

@@ -1,8 +1,8 @@
 //! Simulated programs that store values in keys, and watch the keys of other programs. They use a separate random
 //! number generator, so the rest of a history is the same with and without them.
 
-use cluster_engine::engine::{Caller, Event};
-use nines_proto::ctl::{Answer, Call, ErrorKind, KeyOwner, Outcome, Request, Value};
+use cluster_engine::engine::Event;
+use nines_proto::ctl::{Answer, ErrorKind, KeyOwner, Outcome, Request, Value};
 
 use crate::check::must;
 use crate::world::World;
@@ -40,8 +40,7 @@ impl World {
         }
         if self.host(id).programs.len() < PROGRAMS && self.extra_random.one_in(2) {
             let host = self.host(id);
-            let connection = host.next_connection;
-            host.next_connection += 1;
+            let connection = host.new_connection();
             host.programs.insert(connection, Program::default());
         }
         let count = self.host(id).programs.len();
@@ -110,8 +109,7 @@ impl World {
 
     fn program_calls(&mut self, id: u64, connection: u64, call: u64, request: Request) {
         self.trace.note(self.time, || format!("n{id} program {connection} asks: {request:?}"));
-        let caller = Caller { connection, may_steer: true, who: "uid 0".into() };
-        self.step(id, Event::Call { caller, call: Call { id: call, request } });
+        self.send_call(id, connection, call, request);
     }
 
     pub(crate) fn program_ends(&mut self, id: u64, connection: u64) {

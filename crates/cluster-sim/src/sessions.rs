@@ -2,8 +2,8 @@
 //! connection, and the end of the daemon. These programs use a separate random number generator, so the rest of a
 //! history is the same with and without them.
 
-use cluster_engine::engine::{Caller, Event};
-use nines_proto::ctl::{Answer, Call, ErrorKind, Mode, Outcome, Request, Value};
+use cluster_engine::engine::Event;
+use nines_proto::ctl::{Answer, ErrorKind, Mode, Outcome, Request, Value};
 
 use crate::check::{Held, must};
 use crate::clients::both;
@@ -81,12 +81,10 @@ impl World {
         if host.daemon.is_none() {
             return;
         }
-        let connection = host.next_connection;
-        host.next_connection += 1;
+        let connection = host.new_connection();
         host.session_calls.insert(connection, SessionCall { key, state });
         self.trace.note(self.time, || format!("n{id} session call {connection} asks: {request:?}"));
-        let caller = Caller { connection, may_steer: true, who: "uid 0".into() };
-        self.step(id, Event::Call { caller, call: Call { id: 1, request } });
+        self.send_call(id, connection, 1, request);
     }
 
     fn take(&mut self, id: u64, key: Key, mode: Mode) {

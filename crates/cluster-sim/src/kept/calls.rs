@@ -1,7 +1,7 @@
 //! How keepers and commands on a host talk to its cluster-join.
 
-use cluster_engine::engine::{Caller, Event};
-use nines_proto::ctl::{Answer, Call, KeyEntry, KeyOwner, LockState, Outcome, Request, Status, Value};
+use cluster_engine::engine::Event;
+use nines_proto::ctl::{Answer, KeyEntry, KeyOwner, LockState, Outcome, Request, Status, Value};
 use nines_proto::records::keys;
 
 use super::{Next, What};
@@ -32,27 +32,20 @@ impl World {
         if host.daemon.is_none() {
             return self.kept_after(id, MS, What::GoOn(next, None));
         }
-        let connection = host.next_connection;
-        host.next_connection += 1;
+        let connection = host.new_connection();
         host.kept.calls.insert(connection, next);
         self.trace.note(self.time, || format!("n{id} keeper {connection} asks: {request:?}"));
         self.kept_after(id, PATIENCE, What::TooLate { connection });
-        self.keeper_calls(id, connection, request);
-    }
-
-    fn keeper_calls(&mut self, id: u64, connection: u64, request: Request) {
-        let caller = Caller { connection, may_steer: true, who: "uid 0".into() };
-        self.step(id, Event::Call { caller, call: Call { id: 1, request } });
+        self.send_call(id, connection, 1, request);
     }
 
     /// Makes a call that cluster-join answers without other nodes. `None`: cluster-join does not run, or is stopped.
     pub(super) fn read(&mut self, id: u64, request: Request) -> Option<Value> {
         let host = self.host(id);
         host.daemon.as_ref().filter(|daemon| !daemon.stopped)?;
-        let connection = host.next_connection;
-        host.next_connection += 1;
+        let connection = host.new_connection();
         host.kept.calls.insert(connection, Next::Read);
-        self.keeper_calls(id, connection, request);
+        self.send_call(id, connection, 1, request);
         self.host(id).kept.calls.remove(&connection);
         match self.host(id).kept.answer.take() {
             Some(Outcome::Ok(value)) => Some(value),
