@@ -59,6 +59,13 @@ impl World {
         self.host(id).kept.guards.insert(domain.to_owned())
     }
 
+    /// Tells xen-keeper that its command was refused, because another command works on the domain.
+    pub(super) fn refuse_as_busy(&mut self, id: u64, domain: &str) {
+        self.host(id).kept.orders.remove(domain);
+        let now = self.uptime();
+        self.host(id).kept.xen_keeper.ended(now, domain, refused("another command is at work"));
+    }
+
     /// Ends the command for a domain. Reports the outcome to xen-keeper, if its present run has started the command.
     pub(super) fn command_ends(&mut self, id: u64, domain: &str, outcome: xen_plan::Outcome) {
         self.trace.note(self.time, || format!("n{id}: the command for {domain} has ended: {outcome:?}"));
@@ -72,9 +79,7 @@ impl World {
 
     pub(super) fn create(&mut self, id: u64, domain: String) {
         if !self.guard(id, &domain) {
-            self.host(id).kept.orders.remove(&domain);
-            let now = self.uptime();
-            return self.host(id).kept.xen_keeper.ended(now, &domain, refused("another command is at work"));
+            return self.refuse_as_busy(id, &domain);
         }
         if self.host(id).kept.guests.contains_key(&domain) {
             return self.command_ends(id, &domain, refused("it runs here already"));
@@ -191,9 +196,7 @@ impl World {
 
     pub(super) fn release(&mut self, id: u64, domain: String, state: Wanted, why: String) {
         if !self.guard(id, &domain) {
-            self.host(id).kept.orders.remove(&domain);
-            let now = self.uptime();
-            return self.host(id).kept.xen_keeper.ended(now, &domain, refused("another command is at work"));
+            return self.refuse_as_busy(id, &domain);
         }
         if self.host(id).kept.guests.contains_key(&domain) {
             return self.command_ends(id, &domain, refused("it runs"));
@@ -208,9 +211,8 @@ impl World {
 
     pub(super) fn release_goes_on(&mut self, id: u64, domain: String, stage: Release, outcome: Option<Outcome>) {
         match (stage, outcome) {
-            (Release::Enrolment(state, why), outcome) if enrolment(outcome.as_ref()).is_some() => {
-                let Some((revision, mut now)) = enrolment(outcome.as_ref()) else { return };
-                (now.state, now.why) = (state, why);
+            (Release::Enrolment(state, why), outcome) if let Some((revision, known)) = enrolment(outcome.as_ref()) => {
+                let now = Enrolment { state, why, ..known };
                 let request = write(keys::domain(&domain), serde_json::to_string(&now).ok(), revision);
                 self.ask_cluster(id, Next::Release(domain, Release::Marked), request);
             }

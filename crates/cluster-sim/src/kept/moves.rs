@@ -23,22 +23,10 @@ pub enum Move {
     /// The guest's memory is being copied. The fields are the destination and the number of the offer.
     Copy(u64, u64),
     /// On the destination: the suspended guest has arrived from the host `from`, with these copies.
-    Arrival {
-        from: u64,
-        offer: u64,
-        copies: Vec<String>,
-    },
-    Acceptance {
-        from: u64,
-        offer: u64,
-        copies: Vec<String>,
-    },
+    Arrival(Sent),
+    Acceptance(Sent),
     /// On the destination: the answer does not tell which host has the lock, so the destination asks again.
-    Again {
-        from: u64,
-        offer: u64,
-        copies: Vec<String>,
-    },
+    Again(Sent),
     /// On the destination: the lock's new generation has to be written to the record of the copies.
     Adoption(u64),
     /// On the source: the destination has reported that the domain runs there now.
@@ -48,13 +36,18 @@ pub enum Move {
     Retraction(u64),
 }
 
+/// A guest that the host `from` has sent to the destination.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Sent {
+    from: u64,
+    offer: u64,
+    copies: Vec<String>,
+}
+
 impl World {
     pub(super) fn move_domain(&mut self, id: u64, domain: String, to: u64) {
         if !self.guard(id, &domain) {
-            self.host(id).kept.orders.remove(&domain);
-            let now = self.uptime();
-            let outcome = xen_plan::Outcome::Refused("another command is at work".into());
-            return self.host(id).kept.xen_keeper.ended(now, &domain, outcome);
+            return self.refuse_as_busy(id, &domain);
         }
         let request = Request::Offer { resource: lock(&domain), to: name(to) };
         self.ask_cluster(id, Next::Move(domain, Move::Offer(to)), request);
@@ -69,12 +62,12 @@ impl World {
             }
             (Move::Offer(_), _) => self.stays(id, &domain),
             (Move::Copy(to, offer), _) => self.send_guest(id, domain, to, offer),
-            (Move::Arrival { .. }, _) if !self.guard(id, &domain) => {}
-            (Move::Arrival { from, offer, copies } | Move::Again { from, offer, copies }, _) => {
-                let request = Request::Accept { resource: lock(&domain), offer };
-                self.ask_cluster(id, Next::Move(domain, Move::Acceptance { from, offer, copies }), request);
+            (Move::Arrival(_), _) if !self.guard(id, &domain) => {}
+            (Move::Arrival(sent) | Move::Again(sent), _) => {
+                let request = Request::Accept { resource: lock(&domain), offer: sent.offer };
+                self.ask_cluster(id, Next::Move(domain, Move::Acceptance(sent)), request);
             }
-            (Move::Acceptance { from, offer, copies }, outcome) => {
+            (Move::Acceptance(sent), outcome) => {
                 // The answer may be lost although the cluster has given this host the lock.
                 let is_over = matches!(&outcome, Some(Outcome::Error(failure))
                     if matches!(failure.kind, ErrorKind::NotHeld | ErrorKind::Invalid));
@@ -84,17 +77,17 @@ impl World {
                     if is_over {
                         self.host(id).kept.guards.remove(&domain);
                     } else {
-                        self.kept_after(id, SECOND, later(Move::Again { from, offer, copies }));
+                        self.kept_after(id, SECOND, later(Move::Again(sent)));
                     }
                     return;
                 };
                 self.host(id).kept.guards.remove(&domain);
                 self.counts.increment("domains moved");
-                for copy in &copies {
+                for copy in &sent.copies {
                     self.host(id).kept.gates.insert(copy.clone(), Gate::new());
                 }
-                self.guest_starts(id, &domain, &copies);
-                self.kept_after(from, 10 * MS, later(Move::Report));
+                self.guest_starts(id, &domain, &sent.copies);
+                self.kept_after(sent.from, 10 * MS, later(Move::Report));
                 let request = Request::Get { key: keys::copies(&domain), stale: false };
                 self.ask_cluster(id, Next::Move(domain, Move::Adoption(generation)), request);
             }
@@ -145,7 +138,7 @@ impl World {
         }
         self.trace.note(self.time, || format!("n{id} sends {domain} to n{to}"));
         let copies = if is_mirrored { Vec::new() } else { copies };
-        let arrival = Next::Move(domain.clone(), Move::Arrival { from: id, offer, copies });
+        let arrival = Next::Move(domain.clone(), Move::Arrival(Sent { from: id, offer, copies }));
         self.kept_after(to, 20 * MS, What::GoOn(arrival, None));
         self.kept_after(id, PATIENCE, What::GoOn(Next::Move(domain, Move::Late(offer)), None));
     }
