@@ -14,7 +14,7 @@ use crate::clock::{MS, SECOND};
 use crate::host::{ClientState, Daemon, Host};
 use crate::kept::Kept;
 use crate::net::QUIET;
-use crate::world::{Happening, World};
+use crate::world::{Happening, World, at};
 
 /// Most clients notice within this time that their daemon has ended, and then exit. The real clvm-lock takes as long.
 const ORPHAN_TIME: u64 = 2 * SECOND;
@@ -247,12 +247,8 @@ impl World {
         let Some(daemon) = self.host(id).daemon.take() else { return };
         self.host(id).leaving = false;
         self.stop_feeding_watchdog(id);
-        if let Some(write) = &daemon.writing {
-            let mut random = self.random.clone();
-            if self.faults.torn_writes {
-                self.host(id).disk.tear(write, &mut random);
-            }
-            self.random = random;
+        if let Some(write) = daemon.writing.filter(|_| self.faults.torn_writes) {
+            self.hosts[at(id)].disk.tear(&write, &mut self.random);
         }
         self.disconnect_all(id, notice);
     }
@@ -384,7 +380,7 @@ impl World {
 
     /// Checks a node after each of its steps.
     fn observe(&mut self, id: u64) {
-        let at = usize::try_from(id - 1).unwrap_or_default();
+        let at = at(id);
         let term = self.hosts[at].disk.term;
         let Some(daemon) = self.hosts[at].daemon.as_mut() else { return };
         let mut probe = daemon.engine.probe();

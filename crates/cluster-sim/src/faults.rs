@@ -3,7 +3,7 @@
 use crate::clock::{MS, SECOND};
 use crate::disk::Disk;
 use crate::host::Host;
-use crate::world::{Happening, World};
+use crate::world::{Happening, World, at};
 
 impl World {
     /// Lets clients act on every host, and perhaps causes a fault.
@@ -133,7 +133,6 @@ impl World {
         }
         self.counts.increment("power cuts");
         self.power_off(id);
-        let mut random = self.random.clone();
         // Only one disk at a time may be damaged, and only while more than half of all hosts have every entry on other,
         // good disks.
         //
@@ -146,17 +145,14 @@ impl World {
             |host: &&Host| host.id != id && !host.disk.damaged && !host.disk.identity.catching_up && holds(&host.disk);
         let may_be_lost = self.hosts.iter().filter(whole).count() > self.hosts.len() / 2
             && self.hosts.iter().all(|host| !host.disk.damaged);
-        if self.faults.bit_rot && random.one_in(3) && may_be_lost {
+        if self.faults.bit_rot && self.random.one_in(3) && may_be_lost {
             if self.plan.damaged_identities && self.extra_random.one_in(2) {
-                let mut extra = self.extra_random.clone();
-                self.host(id).disk.flip_identity_bit(&mut extra);
-                self.extra_random = extra;
+                self.hosts[at(id)].disk.flip_identity_bit(&mut self.extra_random);
                 self.counts.increment("damaged identities");
-            } else if self.host(id).disk.flip_bit(&mut random) {
+            } else if self.hosts[at(id)].disk.flip_bit(&mut self.random) {
                 self.counts.increment("damaged bits");
             }
         }
-        self.random = random;
         let longest = match () {
             () if self.plan.kept => 30 * SECOND,
             () if self.plan.shrinks => 15 * SECOND,

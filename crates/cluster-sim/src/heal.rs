@@ -10,7 +10,7 @@ use crate::check::must;
 use crate::clock::{MS, SECOND};
 use crate::host::{Client, ClientState, Host};
 use crate::plan::Faults;
-use crate::world::{Happening, World};
+use crate::world::{Happening, World, at};
 
 /// After the last fault, how long it may take until every request has its answer.
 const PATIENCE: u64 = 60 * SECOND;
@@ -198,9 +198,9 @@ impl World {
     }
 
     fn compare_states(&mut self) {
-        let at: Vec<(u64, u64)> = self.engines().map(|(id, engine)| (id, engine.probe().applied)).collect();
-        for (id, applied) in at {
-            let Some(daemon) = &self.hosts[usize::try_from(id - 1).unwrap_or_default()].daemon else { continue };
+        let fronts: Vec<(u64, u64)> = self.engines().map(|(id, engine)| (id, engine.probe().applied)).collect();
+        for (id, applied) in fronts {
+            let Some(daemon) = &self.hosts[at(id)].daemon else { continue };
             let verdict = self.check.consensus.c6_same_state(id, applied, daemon.engine.state(), true);
             self.check.record(verdict);
         }

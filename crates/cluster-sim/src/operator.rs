@@ -24,12 +24,8 @@ impl World {
             self.type_command(id, Request::Unfence { node: format!("n{node}") });
         }
         for (operation, node, name, incarnation) in pending {
-            let over = !self.host(node).on
-                || !self.check.fencing.ran_in_boot(
-                    NodeId(node),
-                    Incarnation(incarnation),
-                    self.hosts[usize::try_from(node - 1).unwrap_or_default()].boot,
-                );
+            let (is_on, boot) = (self.host(node).on, self.host(node).boot);
+            let over = !is_on || !self.check.fencing.ran_in_boot(NodeId(node), Incarnation(incarnation), boot);
             if over {
                 self.counts.increment("acknowledgements");
                 self.type_command(id, Request::FenceAck { node: name, operation, incarnation, newest: false });

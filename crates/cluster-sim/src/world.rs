@@ -233,6 +233,11 @@ pub struct World {
     pub counts: Counts,
 }
 
+/// The index of a host in `World::hosts`.
+pub(crate) fn at(id: u64) -> usize {
+    usize::try_from(id - 1).unwrap_or_default()
+}
+
 impl World {
     #[must_use]
     pub fn new(plan: Plan, traced: bool) -> Self {
@@ -323,7 +328,7 @@ impl World {
     }
 
     pub(crate) fn host(&mut self, id: u64) -> &mut Host {
-        &mut self.hosts[usize::try_from(id - 1).unwrap_or_default()]
+        &mut self.hosts[at(id)]
     }
 
     pub(crate) fn ids(&self) -> std::ops::RangeInclusive<u64> {

@@ -21,7 +21,7 @@ pub struct Fencing {
     /// The boot in which each incarnation of each node ran.
     boots: BTreeMap<(NodeId, Incarnation), u64>,
     /// The operations that have been checked, by number.
-    seen: BTreeMap<OperationId, bool>,
+    seen: BTreeSet<OperationId>,
     /// Boots that the state has shown as fenced.
     fenced: BTreeSet<(NodeId, String)>,
     /// Which node of a pair has continued without its peer, by the epoch of that decision.
@@ -70,7 +70,7 @@ impl Fencing {
     ) -> Result<Vec<NodeId>, Violation> {
         let mut believed = Vec::new();
         for operation in state.fencing.history().rev() {
-            if self.seen.insert(operation.number, true).is_some() {
+            if !self.seen.insert(operation.number) {
                 break;
             }
             let Some(end) = &operation.end else { continue };

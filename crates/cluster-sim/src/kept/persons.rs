@@ -12,7 +12,7 @@ use super::xen_keeper::{BRIDGE, MEMORY};
 use super::{DOMAINS, Next, What, name, raid};
 use crate::check::must;
 use crate::clock::SECOND;
-use crate::world::{Happening, World};
+use crate::world::{Happening, World, at};
 
 /// After the end of a maintenance, how long a keeper may still move domains because of it.
 const RECENT: u64 = 30 * SECOND;
@@ -26,10 +26,6 @@ fn value<T: serde::de::DeserializeOwned + Default>(keys: &Keys, key: &str) -> (u
     let entry = keys.list(key).find(|(name, _)| *name == key).map(|(_, entry)| entry);
     entry
         .map_or_else(Default::default, |entry| (entry.revision, serde_json::from_str(&entry.value).unwrap_or_default()))
-}
-
-fn at(host: u64) -> usize {
-    usize::try_from(host - 1).unwrap_or_default()
 }
 
 impl World {
