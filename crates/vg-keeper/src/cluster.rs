@@ -9,19 +9,19 @@ use nines_proto::records::keys;
 use nines_proto::records::mirrors::{Mirror, Stored};
 
 use crate::known::{Known, View};
+use crate::trouble::Trouble;
 
 #[derive(Debug)]
 pub struct Cluster {
     socket: Option<PathBuf>,
     client: Option<Client>,
-    /// The last logged error, so that it is not logged again.
-    trouble: String,
+    trouble: Trouble,
 }
 
 impl Cluster {
     #[must_use]
     pub fn new(socket: Option<PathBuf>) -> Self {
-        Self { socket, client: None, trouble: String::new() }
+        Self { socket, client: None, trouble: Trouble::default() }
     }
 
     /// Reads the cluster's present state, and whether it has quorum. `None`: cluster-join does not answer.
@@ -30,10 +30,7 @@ impl Cluster {
             Ok((known, quorate, broken)) => (Some((known, quorate)), broken.join("; ")),
             Err(error) => (None, error.to_string()),
         };
-        if !trouble.is_empty() && trouble != self.trouble {
-            log(format_args!("{trouble}"));
-        }
-        self.trouble = trouble;
+        self.trouble.report("", &trouble);
         news
     }
 

@@ -22,6 +22,7 @@ use replica::gate::BEHIND;
 use crate::known::Known;
 use crate::revive::{holders, is_shielded};
 use crate::silence::Silent;
+use crate::trouble::Trouble;
 
 /// Polling interval for the disks' I/O counters. The kernel sends no event when a request is late.
 const LOOK: Duration = Duration::from_millis(250);
@@ -38,7 +39,7 @@ const OUTPUT: usize = 4 << 10;
 /// # Errors
 /// The system allows no more threads.
 pub fn watch(socket: Option<PathBuf>) -> io::Result<()> {
-    let mut disks = Disks { socket, disks: BTreeMap::new(), trouble: String::new() };
+    let mut disks = Disks { socket, disks: BTreeMap::new(), trouble: Trouble::default() };
     thread::Builder::new().name("disks".into()).spawn(move || disks.run()).map(drop)
 }
 
@@ -46,8 +47,7 @@ struct Disks {
     socket: Option<PathBuf>,
     /// The watched disks, by name, such as `e0.1`.
     disks: BTreeMap<String, Disk>,
-    /// The last logged error, so that it is not logged again.
-    trouble: String,
+    trouble: Trouble,
 }
 
 struct Disk {
@@ -76,7 +76,7 @@ impl Disks {
         if !self.disks.keys().all(|name| sysfs::is_up(name))
             && let Err(error) = control::write(&paths::etherd().join("discover"), b"\n")
         {
-            self.report(format!("{error:#}"));
+            self.trouble.report("", &format!("{error:#}"));
         }
         let all = sysfs::devices(&paths::sysfs()).unwrap_or_default().into_iter().map(|device| device.name);
         let new: Vec<_> = all.filter(|name| !self.disks.contains_key(name) && sysfs::is_up(name)).collect();
@@ -91,7 +91,9 @@ impl Disks {
             command.args(["--interval", READS, &name]).stdin(Stdio::null()).env_remove("NOTIFY_SOCKET");
             match unblock_signals(die_with_parent(&mut command, Signal::SIGTERM)).spawn() {
                 Ok(warm) => drop(self.disks.insert(name, Disk { warm, busy: None })),
-                Err(error) => self.report(format!("aoe-warm: {error}: a lost host may stop guests for 15 seconds")),
+                Err(error) => {
+                    self.trouble.report("", &format!("aoe-warm: {error}: a lost host may stop guests for 15 seconds"))
+                }
             }
         }
     }
@@ -111,10 +113,10 @@ impl Disks {
         }
         match flush(&dead) {
             Ok(()) => {
-                self.trouble.clear();
+                self.trouble = Trouble::default();
                 log(format_args!("{}: given up, because its host is lost", dead.join(" ")));
             }
-            Err(error) => self.report(format!("{}: not given up yet: {error}", dead.join(" "))),
+            Err(error) => self.trouble.report("", &format!("{}: not given up yet: {error}", dead.join(" "))),
         }
     }
 
@@ -123,13 +125,6 @@ impl Disks {
         let status = client.status()?;
         let (_, reports) = client.keys(&keys::host(""), true)?;
         Ok(Known::read(&status, &reports, &[]).0)
-    }
-
-    fn report(&mut self, trouble: String) {
-        if trouble != self.trouble {
-            log(format_args!("{trouble}"));
-            self.trouble = trouble;
-        }
     }
 }
 

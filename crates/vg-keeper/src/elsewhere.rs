@@ -6,10 +6,12 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use nines_cli::{clean, log};
+use nines_cli::clean;
 use nines_proto::ctl::{Client, ClientError, LockState};
 use nines_proto::records::keys;
 use nines_sys::proc::unblock_signals;
+
+use crate::trouble::Trouble;
 
 /// Time between two tries while cluster-join does not answer, there is no majority, or vg-tool fails.
 const AGAIN: Duration = Duration::from_secs(3);
@@ -19,7 +21,7 @@ const AGAIN: Duration = Duration::from_secs(3);
 /// # Errors
 /// The system allows no more threads.
 pub fn watch(socket: Option<PathBuf>) -> io::Result<()> {
-    let mut trouble = String::new();
+    let mut trouble = Trouble::default();
     keep_following("elsewhere", AGAIN, move || follow(socket.as_deref(), &mut trouble))
 }
 
@@ -43,7 +45,7 @@ pub fn keep_following(
 }
 
 /// Reloads each volume that a cluster key reports as extended, until an error occurs. `trouble` is the last one logged.
-fn follow(socket: Option<&Path>, trouble: &mut String) -> Result<(), ClientError> {
+fn follow(socket: Option<&Path>, trouble: &mut Trouble) -> Result<(), ClientError> {
     let mut client = Client::connect(socket)?;
     let node = client.status()?.node;
     let prefix = keys::grown(&node);
@@ -62,12 +64,8 @@ fn follow(socket: Option<&Path>, trouble: &mut String) -> Result<(), ClientError
             }
             client.replace(&entry.key, None, entry.revision)?;
         }
-        let failures = failures.join("; ");
-        if !failures.is_empty() && failures != *trouble {
-            log(format_args!("{failures}"));
-        }
-        *trouble = failures;
-        if !trouble.is_empty() {
+        trouble.report("", &failures.join("; "));
+        if !failures.is_empty() {
             return Ok(());
         }
         client.watch(&prefix, revision, None)?;

@@ -7,13 +7,14 @@ use std::path::{Path, PathBuf};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use nines_cli::{clean, log};
+use nines_cli::clean;
 use nines_proto::ctl::{Client, ClientError};
 use nines_proto::records::groups::Group;
 use nines_proto::records::keys::GROUPS;
 use replica::mapped;
 
 use crate::elsewhere::{keep_following, vg_tool};
+use crate::trouble::Trouble;
 
 /// Polling interval while any group has pending work.
 const LOOK: Duration = Duration::from_secs(1);
@@ -27,8 +28,7 @@ const BEHIND: Duration = Duration::from_secs(20);
 struct Runs {
     thread: Option<JoinHandle<Result<(), String>>>,
     ended: Option<Instant>,
-    /// The last logged error, so that it is not logged again.
-    trouble: String,
+    trouble: Trouble,
 }
 
 /// Starts the thread. It ends with the process.
@@ -70,10 +70,8 @@ impl Runs {
     fn keep(&mut self, name: String, pause: Duration) {
         if let Some(thread) = self.thread.take_if(|thread| thread.is_finished()) {
             let trouble = thread.join().ok().and_then(Result::err).unwrap_or_default();
-            if !trouble.is_empty() && trouble != self.trouble {
-                log(format_args!("{}: {trouble}", clean(&name)));
-            }
-            (self.trouble, self.ended) = (trouble, Some(Instant::now()));
+            self.trouble.report(&format!("{}: ", clean(&name)), &trouble);
+            self.ended = Some(Instant::now());
         }
         if self.thread.is_none() && self.ended.is_none_or(|ended| ended.elapsed() >= pause) {
             self.thread = Some(thread::spawn(move || vg_tool(&["vgchange", "--poll", "y", "--", &name])));

@@ -21,6 +21,7 @@
 //! labels      knows these disks from others, and reports those     (threads)
 //! pause       pauses a domain whose guest must not go on yet
 //! throttle    slows resyncs down while guests write
+//! trouble     logs an error that keeps coming back only once
 //! daemon      the loop around them
 //! ```
 #![forbid(unsafe_code)]
@@ -44,6 +45,7 @@ mod refusing;
 mod revive;
 pub mod silence;
 mod throttle;
+mod trouble;
 
 use std::path::PathBuf;
 

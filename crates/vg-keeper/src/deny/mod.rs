@@ -7,11 +7,10 @@
 mod targets;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use std::{io, thread};
 
-use nines_cli::log;
 use nines_proto::aoe::client::sockets;
 use nines_proto::aoe::control::FOLDER;
 use nines_proto::ctl::{Client, ClientError};
@@ -20,7 +19,9 @@ use nines_proto::records::copies::Entry;
 use nines_proto::records::denials::{self, Denials};
 use nines_proto::records::keys;
 
+use crate::elsewhere::keep_following;
 use crate::known::Known;
+use crate::trouble::Trouble;
 use targets::{Targets, Wanted};
 
 /// Time between two checks of the targets if no member changes. A target that restarts may have lost its denials.
@@ -33,22 +34,14 @@ const AGAIN: Duration = Duration::from_secs(1);
 /// # Errors
 /// The system allows no more threads.
 pub fn watch(socket: Option<PathBuf>) -> io::Result<()> {
-    let mut denier = Denier { socket, targets: Targets::read(), trouble: String::new() };
-    let run = move || {
-        loop {
-            // Ignore the error: the main loop already logs when cluster-join does not answer.
-            let _ = denier.follow();
-            thread::sleep(AGAIN);
-        }
-    };
-    thread::Builder::new().name("deny".into()).spawn(run).map(drop)
+    let mut denier = Denier { socket, targets: Targets::read(), trouble: Trouble::default() };
+    keep_following("deny", AGAIN, move || denier.follow())
 }
 
 struct Denier {
     socket: Option<PathBuf>,
     targets: Targets,
-    /// The last logged error, so that it is not logged again.
-    trouble: String,
+    trouble: Trouble,
 }
 
 impl Denier {
@@ -103,13 +96,10 @@ impl Denier {
             // If a disk hangs, publish the exports that are done, so that domains can start on this host's other disks.
             (next.hosts, next.only) = (due.clone(), (!trouble.is_empty()).then_some(done));
         }
-        if !trouble.is_empty() && trouble != self.trouble {
-            log(format_args!("{trouble}"));
-        }
-        self.trouble = trouble;
+        self.trouble.report("", &trouble);
         if former.as_ref() != Some(&next) {
             client.replace(&key, serde_json::to_string(&next).ok(), entry.map_or(0, |entry| entry.revision))?;
         }
-        Ok(self.trouble.is_empty().then_some(due))
+        Ok(trouble.is_empty().then_some(due))
     }
 }

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use nines_cli::log;
-
 use crate::elsewhere::refresh;
+use crate::trouble::Trouble;
 
 /// Time between two runs of vg-tool for a volume with blocked I/O.
 const HURRY: Duration = Duration::from_secs(1);
@@ -24,8 +23,7 @@ struct Runs {
     /// When the last run was seen to have ended.
     ended: Instant,
     count: u32,
-    /// The last logged error, so that it is not logged again.
-    trouble: String,
+    trouble: Trouble,
 }
 
 impl Refreshes {
@@ -34,11 +32,8 @@ impl Refreshes {
         let mut any = false;
         for (path, runs) in &mut self.0 {
             let Some(thread) = runs.thread.take_if(|thread| thread.is_finished()) else { continue };
-            let trouble = thread.join().unwrap_or_default();
-            if !trouble.is_empty() && trouble != runs.trouble {
-                log(format_args!("{path}: {trouble}"));
-            }
-            (runs.trouble, runs.ended, any) = (trouble, Instant::now(), true);
+            runs.trouble.report(&format!("{path}: "), &thread.join().unwrap_or_default());
+            (runs.ended, any) = (Instant::now(), true);
         }
         self.0.retain(|_, runs| runs.thread.is_some() || runs.ended.elapsed() < LONGEST * 2);
         any
@@ -67,7 +62,7 @@ impl Refreshes {
     fn start(&mut self, path: &str) {
         let own = path.to_owned();
         let thread = thread::spawn(move || refresh(&own).err().unwrap_or_default());
-        let new = || Runs { thread: None, ended: Instant::now(), count: 0, trouble: String::new() };
+        let new = || Runs { thread: None, ended: Instant::now(), count: 0, trouble: Trouble::default() };
         let runs = self.0.entry(path.to_owned()).or_insert_with(new);
         (runs.thread, runs.count) = (Some(thread), runs.count.saturating_add(1));
     }
