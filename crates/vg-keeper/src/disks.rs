@@ -92,7 +92,7 @@ impl Disks {
             match unblock_signals(die_with_parent(&mut command, Signal::SIGTERM)).spawn() {
                 Ok(warm) => drop(self.disks.insert(name, Disk { warm, busy: None })),
                 Err(error) => {
-                    self.trouble.report("", &format!("aoe-warm: {error}: a lost host may stop guests for 15 seconds"))
+                    self.trouble.report("", &format!("aoe-warm: {error}: a lost host may stop guests for 15 seconds"));
                 }
             }
         }
