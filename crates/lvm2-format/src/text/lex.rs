@@ -74,15 +74,10 @@ impl<'a> Lexer<'a> {
     /// The next token of a value, which can be a list; `None` at the end of the text.
     pub(super) fn value(&mut self) -> Result<Option<Token<'a>>, TextError> {
         let Some(byte) = self.peek() else { return Ok(None) };
-        let single = match byte {
-            b'[' => Some(Token::Open),
-            b']' => Some(Token::Close),
-            b',' => Some(Token::Comma),
-            _ => None,
-        };
-        if let Some(token) = single {
-            self.at += 1;
-            return Ok(Some(token));
+        for (sign, token) in [(b'[', Token::Open), (b']', Token::Close), (b',', Token::Comma)] {
+            if self.take(sign) {
+                return Ok(Some(token));
+            }
         }
         Ok(Some(match byte {
             b'"' => Token::Text(self.double_quoted()?),
@@ -130,33 +125,24 @@ impl<'a> Lexer<'a> {
         let inner = &self.rest()[1..];
         let bytes = inner.as_bytes();
         let mut end = 0;
-        let mut escaped = false;
         loop {
             match bytes.get(end) {
                 None => return Err(self.error("a string without its end")),
                 Some(b'"') => break,
-                Some(b'\\') => {
-                    escaped = true;
-                    end += 2;
-                }
+                Some(b'\\') => end += 2,
                 Some(_) => end += 1,
             }
         }
         let raw = &inner[..end];
         self.at += end + 2;
-        if !escaped {
+        if !raw.contains('\\') {
             return Ok(Cow::Borrowed(raw));
         }
         let mut text = String::with_capacity(raw.len());
         let mut chars = raw.chars().peekable();
         while let Some(c) = chars.next() {
-            match (c, chars.peek()) {
-                ('\\', Some(next @ ('"' | '\\'))) => {
-                    text.push(*next);
-                    chars.next();
-                }
-                _ => text.push(c),
-            }
+            let escaped = chars.next_if(|next| c == '\\' && matches!(next, '"' | '\\'));
+            text.push(escaped.unwrap_or(c));
         }
         Ok(Cow::Owned(text))
     }

@@ -54,14 +54,9 @@ impl Sheet {
         let start = self.out.len();
         self.push(text);
         if self.style == Style::File {
-            let mut column = self.depth.min(MAX_INDENT) * TAB + (self.out.len() - start);
-            loop {
-                self.out.push('\t');
-                column = (column / TAB + 1) * TAB;
-                if column >= COMMENT_COLUMN {
-                    break;
-                }
-            }
+            let column = self.depth.min(MAX_INDENT) * TAB + (self.out.len() - start);
+            let tabs = (COMMENT_COLUMN / TAB).saturating_sub(column / TAB).max(1);
+            self.out.extend(std::iter::repeat_n('\t', tabs));
             self.push(format_args!("# {comment}"));
         }
         self.out.push('\n');
@@ -123,16 +118,8 @@ pub(crate) fn shown(value: &Value<'_>) -> String {
 /// Puts a string in double quotes. Quotes and backslashes are escaped, which are the only escapes in LVM2.
 #[must_use]
 pub fn quoted(text: &str) -> String {
-    let mut out = String::with_capacity(text.len() + 2);
-    out.push('"');
-    for c in text.chars() {
-        if matches!(c, '"' | '\\') {
-            out.push('\\');
-        }
-        out.push(c);
-    }
-    out.push('"');
-    out
+    let escaped = text.replace('\\', r"\\").replace('"', r#"\""#);
+    format!("\"{escaped}\"")
 }
 
 fn size_in_words(sectors: u64) -> String {

@@ -70,10 +70,8 @@ fn node<'a>(lexer: &mut Lexer<'a>, depth: usize) -> Result<Node<'a>, TextError> 
 
 fn value<'a>(lexer: &mut Lexer<'a>) -> Result<Value<'a>, TextError> {
     let token = lexer.value()?;
-    match token {
-        Some(Token::Open) => {}
-        Some(token) => return scalar(token).ok_or_else(|| lexer.error("a value is missing")),
-        None => return Err(lexer.error("a value is missing")),
+    if token != Some(Token::Open) {
+        return token.and_then(scalar).ok_or_else(|| lexer.error("a value is missing"));
     }
     let mut list = Vec::new();
     let mut after_comma = true;

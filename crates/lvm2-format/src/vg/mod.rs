@@ -14,7 +14,7 @@ pub use read::ReadError;
 pub use write::{Origin, to_disk, to_file};
 
 use crate::Id;
-use crate::text::Section;
+use crate::text::{Section, Value};
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Vg {
@@ -112,6 +112,14 @@ pub struct Area {
     /// The key of a [`Pv`] or the name of an [`Lv`].
     pub on: String,
     pub extent: u32,
+}
+
+impl Area {
+    /// Reads a name and an extent from a list of areas.
+    fn of(pair: &[Value<'_>]) -> Option<Self> {
+        let [on, extent] = pair else { return None };
+        Some(Self { on: on.as_text()?.to_owned(), extent: u32::try_from(extent.as_int()?).ok()? })
+    }
 }
 
 impl Vg {
@@ -241,15 +249,10 @@ impl Segment {
     pub fn areas(&self) -> Vec<Area> {
         match &self.mapping {
             Mapping::Striped { areas, .. } => areas.clone(),
-            Mapping::Other(keys) => keys.value("mirrors").map_or_else(Vec::new, |list| {
-                list.as_list()
-                    .chunks_exact(2)
-                    .filter_map(|pair| {
-                        let extent = u32::try_from(pair[1].as_int()?).ok()?;
-                        Some(Area { on: pair[0].as_text()?.to_owned(), extent })
-                    })
-                    .collect()
-            }),
+            Mapping::Other(keys) => {
+                let cells = keys.value("mirrors").map(Value::as_list).unwrap_or_default();
+                cells.chunks(2).filter_map(Area::of).collect()
+            }
         }
     }
 

@@ -247,10 +247,7 @@ fn pv((key, section): (&str, &Section<'_>), unknown: &mut Vec<String>) -> Result
 
 fn lv((name, section): (&str, &Section<'_>), unknown: &mut Vec<String>) -> Result<Lv, ReadError> {
     let mut reader = Reader::new(name.to_owned(), section);
-    let creation = match (reader.number("creation_time")?, reader.text("creation_host")?) {
-        (Some(time), host) => Some((time, host.unwrap_or_default())),
-        (None, _) => None,
-    };
+    let (time, host) = (reader.number("creation_time")?, reader.text("creation_host")?);
     let count: u32 = reader.needed("segment_count")?;
     let mut lv = Lv {
         name: name.to_owned(),
@@ -258,7 +255,7 @@ fn lv((name, section): (&str, &Section<'_>), unknown: &mut Vec<String>) -> Resul
         status: reader.status(LV_STATUS)?,
         flags: reader.flags(LV_FLAGS, unknown)?,
         tags: reader.words("tags")?,
-        creation,
+        creation: time.map(|time| (time, host.unwrap_or_default())),
         lock_args: reader.text("lock_args")?,
         allocation_policy: reader.text("allocation_policy")?,
         profile: reader.text("profile")?,
@@ -293,17 +290,13 @@ fn segment(place: String, section: &Section<'_>, unknown: &mut Vec<String>) -> R
     } else {
         let own = section.0.iter().filter(|node| !reader.seen.contains(&node.key.as_ref()));
         let own: Vec<Node<'static>> = own.cloned().map(Node::into_owned).collect();
-        let keys = carried(&kind);
-        let known = |key: &str| {
-            keys.is_some_and(|keys| keys.contains(&key)) || (kind == "thin-pool" && key.starts_with("message"))
-        };
-        match keys {
-            None => unknown.push(format!("type {kind} of {}", reader.place)),
-            Some(_) => {
-                for node in own.iter().filter(|node| !known(&node.key)) {
-                    unknown.push(format!("{} of {}", node.key, reader.place));
-                }
+        if let Some(keys) = carried(&kind) {
+            let known = |key: &str| keys.contains(&key) || (kind == "thin-pool" && key.starts_with("message"));
+            for node in own.iter().filter(|node| !known(&node.key)) {
+                unknown.push(format!("{} of {}", node.key, reader.place));
             }
+        } else {
+            unknown.push(format!("type {kind} of {}", reader.place));
         }
         return Ok(Segment { start, count, reshape_count, kind, tags, mapping: Mapping::Other(Section(own)) });
     };
@@ -321,19 +314,11 @@ fn carried(kind: &str) -> Option<&'static [&'static str]> {
 fn striped(reader: &mut Reader<'_, '_>) -> Result<Mapping, ReadError> {
     let count: u32 = reader.needed("stripe_count")?;
     let stripe_size = reader.number("stripe_size")?;
-    let wrong = reader.wrong("stripes", "a list of names and extents, as many as stripe_count");
     let cells = reader.value("stripes").map(Value::as_list).unwrap_or_default();
-    let mut areas = Vec::new();
-    for pair in cells.chunks(2) {
-        let [on, extent] = pair else { return Err(wrong) };
-        let extent = extent.as_int().and_then(|extent| u32::try_from(extent).ok());
-        match (on.as_text(), extent) {
-            (Some(on), Some(extent)) => areas.push(Area { on: on.to_owned(), extent }),
-            _ => return Err(wrong),
+    match cells.chunks(2).map(Area::of).collect::<Option<Vec<_>>>() {
+        Some(areas) if count > 0 && u32::try_from(areas.len()) == Ok(count) => {
+            Ok(Mapping::Striped { stripe_size, areas })
         }
+        _ => Err(reader.wrong("stripes", "a list of names and extents, as many as stripe_count")),
     }
-    if count == 0 || u32::try_from(areas.len()) != Ok(count) {
-        return Err(wrong);
-    }
-    Ok(Mapping::Striped { stripe_size, areas })
 }
