@@ -69,10 +69,7 @@ pub(crate) fn resize_linear(
     within: &[Run],
     alloc: &Alloc,
 ) -> Result<Vg, Refusal> {
-    let Some(at) = vg.lvs.iter().position(|lv| lv.name == name) else {
-        return Err(Refusal::NoSuchVolume { vg: vg.name, lv: name.to_owned() });
-    };
-    let mut lv = vg.lvs[at].clone();
+    let mut lv = find(&vg, name)?.clone();
     if !lv.segments.iter().all(|segment| run_of(&vg, segment).is_some()) {
         return Err(Refusal::NotLinear { vg: vg.name, lv: lv.name });
     }
@@ -99,7 +96,7 @@ pub(crate) fn resize_linear(
             last.count = length - last.start;
         }
     }
-    vg.lvs[at] = lv;
+    *find_mut(&mut vg, name)? = lv;
     Ok(vg)
 }
 
