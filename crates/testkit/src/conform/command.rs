@@ -3,7 +3,7 @@
 use anyhow::{Context, bail, ensure};
 use nines_proto::aoe::SECTOR;
 use nines_proto::aoe::ata::{DATA, Registers, TRIM, flag, op, smart};
-use nines_proto::aoe::identify::Identified;
+use nines_proto::aoe::identify::{Identified, Trim};
 use nines_proto::aoe::trim::{Range, Ranges};
 
 use super::Check;
@@ -139,7 +139,6 @@ fn ranges(list: &[Range]) -> [u8; SECTOR] {
 
 /// Writes 64 sectors and discards 20 of them in two ranges.
 fn trim(subject: &mut Subject) -> anyhow::Result<String> {
-    use nines_proto::aoe::identify::Trim;
     let announced = Identified::parse(&subject.identify).trim;
     for sector in 0..64 {
         subject.write(1000 + sector, &[0x5a; SECTOR])?;
@@ -166,7 +165,6 @@ fn trim(subject: &mut Subject) -> anyhow::Result<String> {
 }
 
 fn trim_checked(subject: &mut Subject) -> anyhow::Result<String> {
-    use nines_proto::aoe::identify::Trim;
     let there = Identified::parse(&subject.identify).trim != Trim::None;
     subject.write(1000, &[0x5a; SECTOR])?;
     let good = Range { first: 1000, sectors: 1 };

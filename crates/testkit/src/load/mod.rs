@@ -464,12 +464,8 @@ impl Load {
 
     fn retransmit(&mut self, now: Instant) -> anyhow::Result<()> {
         for place in 0..self.places.len() {
-            let late = self.places[place].as_ref().is_some_and(|place| now >= place.due);
-            let Some(Place { tag, part, first_sent, timeout, sending, .. }) =
-                (if late { self.places[place].take() } else { None })
-            else {
-                continue;
-            };
+            let late = self.places[place].take_if(|place| now >= place.due);
+            let Some(Place { tag, part, first_sent, timeout, sending, .. }) = late else { continue };
             ensure!(
                 now - first_sent < MAX_SILENCE,
                 "{}: silent for {} seconds",
