@@ -76,13 +76,8 @@ fn queue(number: u64, name: &str) -> Option<String> {
 /// Whether sectors can be discarded. A file is tested with a discard past its end, which destroys no data.
 fn punches(file: &File, device: Option<u64>, bytes: u64) -> bool {
     let Some(number) = device else {
-        let (Ok(end), flags) = (
-            i64::try_from(bytes.next_multiple_of(4096)),
-            FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE,
-        ) else {
-            return false;
-        };
-        return fallocate(file, flags, end, 4096).is_ok();
+        let flags = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+        return i64::try_from(bytes.next_multiple_of(4096)).is_ok_and(|end| fallocate(file, flags, end, 4096).is_ok());
     };
     let some = |name| queue(number, name).is_some_and(|text| text != "0");
     some("discard_max_bytes") && some("write_zeroes_max_bytes")

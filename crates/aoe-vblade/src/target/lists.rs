@@ -23,10 +23,6 @@ impl Target {
                     return refuse(header, Code::BadArgument, answer);
                 };
                 for directive in directives {
-                    if !self.network_edits {
-                        stopped = Some(EditError::Unspecified);
-                        break;
-                    }
                     if let Err(error) = self.edit_mask(directive) {
                         stopped = Some(error);
                         break;
@@ -80,6 +76,7 @@ impl Target {
     fn edit_mask(&mut self, directive: Directive) -> Result<(), EditError> {
         let listed = self.mask.iter().position(|mac| *mac == directive.mac);
         match (directive.verb, listed) {
+            _ if !self.network_edits => Err(EditError::Unspecified),
             (Verb::None, _) | (Verb::Add, Some(_)) | (Verb::Delete, None) => Ok(()),
             (Verb::Add, None) if self.mask.len() >= most_masked(self.mtu) => Err(EditError::Full),
             (Verb::Add, None) => {

@@ -35,6 +35,7 @@ impl Target {
         let Ok(query) = Config::parse(argument) else {
             return refuse(header, Code::BadArgument, answer);
         };
+        let fits = Header::LENGTH + Config::LENGTH + query.string.len() <= self.longest();
         let refusal = match query.action {
             Action::Read => None,
             Action::Test if query.string != self.config => return Step::Ignore(Ignored::TestFailed),
@@ -44,9 +45,7 @@ impl Target {
             Action::Test | Action::TestPrefix => None,
             // Setting the same string again is allowed: a host repeats its request when it has not received the answer.
             Action::Set if !self.config.is_empty() && query.string != self.config => Some(Code::ConfigPresent),
-            Action::Set | Action::ForceSet if self.config_length(query.string.len()) > self.longest() => {
-                Some(Code::BadArgument)
-            }
+            Action::Set | Action::ForceSet if !fits => Some(Code::BadArgument),
             Action::Set | Action::ForceSet => {
                 if self.config != query.string {
                     self.config.clear();
@@ -59,10 +58,6 @@ impl Target {
         };
         let header = refusal.map_or(header, |code| header.refused(code));
         Step::Answer(self.answer_config(&header, query.action, answer))
-    }
-
-    fn config_length(&self, string: usize) -> usize {
-        Header::LENGTH + Config::LENGTH + string
     }
 
     fn answer_config(&self, header: &Header, action: config::Action, answer: &mut [u8]) -> usize {
