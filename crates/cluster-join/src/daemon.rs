@@ -28,7 +28,7 @@ use crate::count::Counters;
 use crate::disk::Disk;
 use crate::ending;
 use crate::files::Files;
-use crate::net::{Arrival, Net, Place, Times, Wakeup};
+use crate::net::{Net, Place, Times, Wakeup};
 use crate::watchdog::Guard;
 
 /// How long a stopping daemon keeps running to hand the leadership over to another node.
@@ -62,7 +62,8 @@ pub struct Daemon {
     /// A write that failed because the disk is full, and the time at which it is tried again.
     pub unwritten: Option<(Write, u64)>,
     pub net: Net,
-    pub arrivals: Receiver<Arrival>,
+    /// The events from other nodes.
+    pub arrivals: Receiver<Event>,
     pub wakeup: Wakeup,
     pub control: Control,
     pub counters: Arc<Counters>,
@@ -139,14 +140,7 @@ impl Daemon {
             if found.net {
                 self.wakeup.clear();
             }
-            for arrival in self.arrivals.try_iter() {
-                let event = match arrival {
-                    Arrival::Up { link, ring, hello } => Event::PeerUp { link, ring, hello: *hello },
-                    Arrival::Down { link, node } => Event::PeerDown { link, node },
-                    Arrival::Message { link, node, bytes } => Event::Message { link, node, bytes },
-                    Arrival::Refused(hello) => Event::Refused(hello),
-                    Arrival::Dropped { version, applied } => Event::Dropped { version, applied },
-                };
+            for event in self.arrivals.try_iter() {
                 self.engine.step(now, event);
             }
             if found.helped {

@@ -20,6 +20,7 @@ mod sessions;
 pub(crate) mod wake;
 mod window;
 
+use cluster_engine::engine::Event;
 use cluster_engine::ms;
 use cluster_engine::peer::RINGS;
 use cluster_engine::peer::{self, Hello};
@@ -46,34 +47,6 @@ use outgoing::Outlet;
 pub use place::{Addresses, Choices, Place, Places, doubled, first};
 use sessions::{Sent, Sessions};
 pub use wake::{Waker, Wakeup, pair as wake_pair};
-
-/// An event from another node.
-#[derive(Debug)]
-pub enum Arrival {
-    /// A session with a node has opened, on the network `ring`. Its number is `link`.
-    Up {
-        link: u64,
-        ring: usize,
-        hello: Box<Hello>,
-    },
-    Down {
-        link: u64,
-        node: NodeId,
-    },
-    Message {
-        link: u64,
-        node: NodeId,
-        bytes: Vec<u8>,
-    },
-    /// A node that has the cluster's key was refused because of its greeting.
-    Refused(Box<Hello>),
-    /// Another node has removed this node from its configuration, as
-    /// [`Event::Dropped`](cluster_engine::engine::Event::Dropped) explains.
-    Dropped {
-        version: u32,
-        applied: u64,
-    },
-}
 
 /// The capacity of the main loop's event queue. When it is full, the network threads block.
 const ARRIVALS: usize = 256;
@@ -116,7 +89,7 @@ struct Shared {
     places: Mutex<Vec<Place>>,
     hello: Mutex<Hello>,
     sessions: Mutex<Sessions>,
-    arrivals: SyncSender<Arrival>,
+    arrivals: SyncSender<Event>,
     waker: Waker,
     next_link: AtomicU64,
     handshakes: Mutex<Handshakes>,
@@ -161,7 +134,7 @@ impl Net {
     ///
     /// # Errors
     /// An address cannot be listened on.
-    pub fn start(places: Places, setup: Setup) -> anyhow::Result<(Self, Receiver<Arrival>, Wakeup)> {
+    pub fn start(places: Places, setup: Setup) -> anyhow::Result<(Self, Receiver<Event>, Wakeup)> {
         let (arrivals, inbox) = sync_channel(ARRIVALS);
         let (waker, wakeup) = wake::pair().context("socketpair")?;
         let shared = Arc::new(Shared {
@@ -347,7 +320,7 @@ impl Shared {
     /// Tells the main loop about the greeting of a node that was refused.
     fn refused(&self, theirs: Hello) {
         // The send fails only if the main loop has ended.
-        let _ = self.arrivals.send(Arrival::Refused(Box::new(theirs)));
+        let _ = self.arrivals.send(Event::Refused(Box::new(theirs)));
         self.waker.wake();
     }
 

@@ -10,6 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use cluster_engine::engine::Event;
 use cluster_engine::peer::{Hello, PURPOSE};
 use nines_proto::session::{self, Key, Refusal};
 use socket2::{Domain, Socket, Type};
@@ -18,7 +19,7 @@ use super::absence::Why;
 use super::queue::{Waiting, queue};
 use super::reader::read_all;
 use super::sessions::{At, Session};
-use super::{Arrival, Place, SEGMENT, Shared, locked};
+use super::{Place, SEGMENT, Shared, locked};
 
 /// The longest pause between two attempts to connect.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -192,7 +193,7 @@ impl Outgoing {
                 "{address}: no session: do both nodes have the same key, and does cluster-join listen there?"
             )),
         })?;
-        self.opened(session, &ours, began).map_err(|error| Failed { why: Why::Refused(format!("{error:#}")), error })
+        self.opened(session, &ours, began).map_err(Failed::from)
     }
 
     fn opened(&self, session: session::Session, ours: &Hello, began: u64) -> anyhow::Result<Opened> {
@@ -201,7 +202,7 @@ impl Outgoing {
         if ours.is_dropped_by(&theirs) {
             // The send fails only if the main loop has ended.
             let _ =
-                self.shared.arrivals.send(Arrival::Dropped { version: theirs.config_version, applied: theirs.applied });
+                self.shared.arrivals.send(Event::Dropped { version: theirs.config_version, applied: theirs.applied });
         }
         if let Some(conflict) = ours.conflict(&theirs) {
             self.shared.refused(theirs);

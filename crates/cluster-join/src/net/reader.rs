@@ -3,11 +3,12 @@
 use std::io;
 use std::net::IpAddr;
 
+use cluster_engine::engine::Event;
 use cluster_engine::peer::{Hello, MAX_MESSAGE};
 use nines_proto::session::{Receiver, Refusal};
 
 use super::sessions::At;
-use super::{Arrival, HEADER, Shared, locked};
+use super::{HEADER, Shared, locked};
 use crate::count::Cause;
 
 /// Reads a session until it ends. Reports its opening, each message, and its end to the main loop.
@@ -18,14 +19,14 @@ pub fn read_all(mut receiver: Receiver, at: At, link: u64, hello: Hello, from: I
         shared.waker.wake();
         sent
     };
-    if !arrived(Arrival::Up { link, ring: at.ring, hello: Box::new(hello) }) {
+    if !arrived(Event::PeerUp { link, ring: at.ring, hello }) {
         return;
     }
     let end = loop {
         match receiver.receive(HEADER + MAX_MESSAGE) {
             Ok(Some(frame)) => {
                 let Some(bytes) = unpack(frame, at, link, shared) else { continue };
-                if !arrived(Arrival::Message { link, node, bytes }) {
+                if !arrived(Event::Message { link, node, bytes }) {
                     return;
                 }
             }
@@ -43,7 +44,7 @@ pub fn read_all(mut receiver: Receiver, at: At, link: u64, hello: Hello, from: I
     if locked(&shared.sessions).ended(at, link) && !at.ours {
         shared.notices.say(&format!("{} from {from}", shared.name(node)), &end);
     }
-    arrived(Arrival::Down { link, node });
+    arrived(Event::PeerDown { link, node });
 }
 
 /// Returns the message in a frame. `None`: the frame is malformed, or the message came before over another session.
