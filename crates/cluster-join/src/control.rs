@@ -246,13 +246,13 @@ impl Control {
                     let caller = Caller { connection: id, may_steer: connection.may_steer, who };
                     heard.push(Heard::Call { caller, call });
                 }
-                Err(error) => connection.complain(&format!("not a call: {error}")),
+                Err(error) => connection.fail(0, &format!("not a call: {error}")),
             }
         }
         // A call with a configuration can be longer than `MAX_CALL`. Read-only clients never need to send one.
         let most = if connection.may_steer { MAX_LINE } else { MAX_CALL };
         if connection.input.len() > most {
-            connection.complain(&format!("the line is longer than {most} bytes"));
+            connection.fail(0, &format!("the line is longer than {most} bytes"));
             connection.input = Vec::new();
             connection.ending = true;
             self.counters.add(Cause::HungUp);
@@ -374,10 +374,6 @@ fn gives_back(request: &Request) -> bool {
 }
 
 impl Connection {
-    fn complain(&mut self, message: &str) {
-        self.fail(0, message);
-    }
-
     fn fail(&mut self, id: u64, message: &str) {
         let failure = Failure { kind: ctl::ErrorKind::Invalid, message: message.into(), holders: Vec::new() };
         if let Ok(mut line) = serde_json::to_vec(&Answer { id, outcome: Outcome::Error(failure) }) {

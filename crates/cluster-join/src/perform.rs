@@ -27,13 +27,8 @@ impl Daemon {
                     None => Err(anyhow::anyhow!("cluster.conf has no <watchdog>")),
                 };
                 let now = self.now();
-                match result {
-                    Ok(guard) => {
-                        self.watchdog = Some(guard);
-                        self.engine.step(now, Event::Armed(Ok(())));
-                    }
-                    Err(error) => self.engine.step(now, Event::Armed(Err(format!("{error:#}")))),
-                }
+                let armed = result.map(|guard| self.watchdog = Some(guard));
+                self.engine.step(now, Event::Armed(armed.map_err(|error| format!("{error:#}"))));
                 return true;
             }
             Watchdog::Feed { until_ms } => {
