@@ -209,12 +209,8 @@ fn window<M: Model>(ops: &[Op<M::Event>], at: usize) -> (Vec<usize>, Option<M::S
     let start = count.checked_sub(1).map_or(0, |last| starts[last]);
     // An operation that began before the period is shown only if its answer came within the period.
     let mut shown: Vec<&Op<M::Event>> = ops.iter().filter(|op| op.called <= end && op.called >= start).collect();
-    if count == 0 {
-        shown = ops.iter().filter(|op| op.called <= end).collect();
-    } else {
-        let across = ops.iter().filter(|op| op.called < start && op.returned.is_some_and(|returned| returned >= start));
-        shown.extend(across);
-    }
+    let across = ops.iter().filter(|op| op.called < start && op.returned.is_some_and(|returned| returned >= start));
+    shown.extend(across);
     shown.sort_unstable_by_key(|op| (op.called, op.id));
     let mut window: Vec<usize> = shown.into_iter().map(|op| op.id).collect();
     window.dedup();

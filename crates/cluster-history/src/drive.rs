@@ -62,7 +62,7 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
     ends.add(Signal::SIGINT);
     // Block the signals before the first thread starts, because threads inherit the signal mask.
     ends.thread_block().context("block signals")?;
-    let shared = Shared { enough: AtomicBool::new(false), operations: AtomicU64::new(0), limit: options.operations };
+    let shared = Shared { enough: AtomicBool::new(false), operations: AtomicU64::new(0) };
     let shared = &shared;
     std::thread::scope(|scope| {
         let mut clients = Vec::new();
@@ -114,7 +114,6 @@ fn wait_until_enough(ends: &SigSet, shared: &Shared) -> anyhow::Result<()> {
 struct Shared {
     enough: AtomicBool,
     operations: AtomicU64,
-    limit: Option<u64>,
 }
 
 struct Driver<'a> {
@@ -170,7 +169,7 @@ impl Driver<'_> {
         let request = request(asked.clone(), wait_ms)?;
         self.recorder.ask(asked)?;
         let done = self.shared.operations.fetch_add(1, Ordering::Relaxed);
-        if self.shared.limit.is_some_and(|limit| done + 1 >= limit) {
+        if self.options.operations.is_some_and(|limit| done + 1 >= limit) {
             self.shared.enough.store(true, Ordering::Relaxed);
         }
         let answered = match client.call(request, Some(TIMEOUT + Duration::from_millis(wait_ms))) {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use nines_proto::ctl::{ErrorKind, Mode};
 
-use crate::record::{Answered, Asked, History};
+use crate::record::{Answered, Asked, History, Operation};
 use crate::search::{Model, Op};
 
 /// The number of a client's session. No other session in the history has it.
@@ -147,17 +147,11 @@ struct Limbo {
 #[must_use]
 pub fn by_resource(history: &History) -> BTreeMap<String, Vec<Op<LockEvent>>> {
     let mut resources: BTreeMap<String, (Vec<Op<LockEvent>>, Vec<Limbo>)> = BTreeMap::new();
-    let mut rest = history.operations.as_slice();
-    let mut owner: Owner = 0;
-    while let Some(first) = rest.first() {
-        let same = |operation: &&crate::record::Operation| {
-            operation.client == first.client && operation.session == first.session
-        };
-        let count = rest.iter().take_while(same).count();
-        let begin = history.operations.len() - rest.len();
-        add_session(history, begin..begin + count, owner, &mut resources);
-        rest = &rest[count..];
-        owner += 1;
+    let sessions = history.operations.chunk_by(|a, b| (a.client, a.session) == (b.client, b.session));
+    let mut begin = 0;
+    for (owner, operations) in (0..).zip(sessions) {
+        add_session(operations, begin, owner, &mut resources);
+        begin += operations.len();
     }
     resources
         .into_iter()
@@ -206,14 +200,13 @@ fn mark_eager(ops: &mut [Op<LockEvent>]) {
     }
 }
 
-/// Adds the operations of one session.
+/// Adds the operations of one session. `begin` is the index of the first one in the history.
 fn add_session(
-    history: &History,
-    range: std::ops::Range<usize>,
+    operations: &[Operation],
+    begin: usize,
     owner: Owner,
     resources: &mut BTreeMap<String, (Vec<Op<LockEvent>>, Vec<Limbo>)>,
 ) {
-    let operations = &history.operations[range.clone()];
     let mut held: BTreeMap<&str, Mode> = BTreeMap::new();
     // The calls of a connection take effect in order. So a call is certainly over when a later call of the same
     // connection has succeeded.
@@ -224,7 +217,7 @@ fn add_session(
     };
     let mut end = None;
     for (place, operation) in operations.iter().enumerate() {
-        let id = range.start + place;
+        let id = begin + place;
         let returned = operation.answered.as_ref().map(|(at, _)| *at);
         end = Some((id, returned.unwrap_or(operation.called)));
         let resource = match &operation.asked {
