@@ -22,13 +22,8 @@ pub fn unified(old_name: &str, old: &str, new_name: &str, new: &str) -> String {
     let steps = steps(&old, &new);
     let mut out = format!("--- {old_name}\n+++ {new_name}\n");
     let changes: Vec<usize> = (0..steps.len()).filter(|at| steps[*at] != Step::Both).collect();
-    let mut next = 0;
-    while let Some(first) = changes.get(next) {
-        let mut last = *first;
-        while let Some(change) = changes.get(next).filter(|change| **change <= last + 2 * CONTEXT + 1) {
-            last = *change;
-            next += 1;
-        }
+    for near in changes.chunk_by(|a, b| *b <= a + 2 * CONTEXT + 1) {
+        let (first, last) = (near[0], near[near.len() - 1]);
         let (from, until) = (first.saturating_sub(CONTEXT), (last + CONTEXT + 1).min(steps.len()));
         hunk(&mut out, &steps, from, until, &old, &new);
     }

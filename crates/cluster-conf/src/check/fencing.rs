@@ -1,14 +1,13 @@
 //! Finds fence devices that cannot work, or that would fence another node.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use roxmltree::Node;
 
 use super::{Findings, Severity, child, clusternodes, devices, methods, node_of};
 use crate::Conf;
 use crate::bound::grace_of_pair;
-use crate::fence::{ADDRESS, PLUG, is_a_person, leaves_running};
+use crate::fence::{ADDRESS, PLUG, Watchdog, is_a_person, leaves_running};
 use crate::secret::{HIDDEN, is_secret_of};
 
 /// More agent options that select the machine to switch, like [`PLUG`]. Only a few agents have them.
@@ -59,10 +58,7 @@ fn wrong_nodes<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
     let mut users: BTreeMap<Outlet<'_>, &str> = BTreeMap::new();
     for element in clusternodes(root) {
         let Some(node) = element.attribute("name") else { continue };
-        let own: Vec<&str> = [Some(node), child(element, "altname").and_then(|alt| alt.attribute("name"))]
-            .into_iter()
-            .flatten()
-            .collect();
+        let own = [Some(node), child(element, "altname").and_then(|alt| alt.attribute("name"))];
         for device in methods(element).flat_map(devices) {
             let (agent, name) = (findings.agent_of(device), device.attribute("name").unwrap_or_default());
             if let Some(other) = findings.option(device, &["nodename"]).filter(|other| *other != node) {
@@ -73,7 +69,7 @@ fn wrong_nodes<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
                 continue;
             }
             let address = findings.option(device, &addresses);
-            if let Some(address) = address.filter(|address| own.contains(address)) {
+            if let Some(address) = address.filter(|address| own.contains(&Some(*address))) {
                 let what = format!(
                     "fence device `{name}' of {node} is at {address}, which is {node} itself: it does not answer when {node} is lost"
                 );
@@ -87,27 +83,19 @@ fn wrong_nodes<'a>(root: Node<'a, '_>, findings: &mut Findings<'a, '_>) {
             // Devices with the same address are the same device, whatever their names. A device without an address is
             // identified by its name.
             let outlet = (agent, address.unwrap_or(name), plug, within);
-            match users.get(&outlet) {
-                Some(other) if *other != node => {
-                    let what = match plug {
-                        Some(plug) => {
-                            format!(
-                                "plug `{plug}' of fence device `{name}' belongs to {other} already: fencing {node} would fence {other}"
-                            )
-                        }
-                        None => format!(
-                            "fence device `{name}' is used for {other} too and has no plug: unless {agent} finds the \
-                             plug by the node's name, fencing {node} fences {other}"
-                        ),
-                    };
-                    let severity =
-                        if plug.is_some() || address.is_some() { Severity::Error } else { Severity::Warning };
-                    findings.add_at_attribute(severity, device, "name", what);
-                }
-                Some(_) => {}
-                None => {
-                    users.insert(outlet, node);
-                }
+            let other = *users.entry(outlet).or_insert(node);
+            if other != node {
+                let what = match plug {
+                    Some(plug) => format!(
+                        "plug `{plug}' of fence device `{name}' belongs to {other} already: fencing {node} would fence {other}"
+                    ),
+                    None => format!(
+                        "fence device `{name}' is used for {other} too and has no plug: unless {agent} finds the \
+                         plug by the node's name, fencing {node} fences {other}"
+                    ),
+                };
+                let severity = if plug.is_some() || address.is_some() { Severity::Error } else { Severity::Warning };
+                findings.add_at_attribute(severity, device, "name", what);
             }
         }
     }
@@ -175,16 +163,14 @@ fn missing_methods<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<
                 findings.warning(device, what);
             }
         }
-        let masked =
-            node.methods.iter().flat_map(|method| &method.devices).any(|device| device.agent == "fence_aoemask");
-        if masked && node.unfence.is_empty() {
+        let agents = || node.methods.iter().flat_map(|method| &method.devices).map(|device| device.agent.as_str());
+        if agents().any(|agent| agent == "fence_aoemask") && node.unfence.is_empty() {
             let what = format!(
                 "fence_aoemask takes {name}'s access to its targets away and nothing restores it: add an <unfence> with \
                  the same device and action=\"on\""
             );
             findings.warning(at, what);
         }
-        let agents = || node.methods.iter().flat_map(|method| &method.devices).map(|device| device.agent.as_str());
         let manual = agents().next().is_some() && agents().all(is_a_person);
         if manual && !watchdog {
             let what = format!(
@@ -212,7 +198,7 @@ fn two_node<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_>
         findings.add_at_attribute(Severity::Warning, at, "two_node", what);
     }
     if let Some(watchdog) = &conf.watchdog {
-        pair_with_watchdog(root, conf, watchdog.quorum_grace, findings);
+        pair_with_watchdog(root, conf, watchdog, findings);
     }
     let delays: Vec<(Node<'a, '_>, &str)> = clusternodes(root)
         .filter_map(|element| {
@@ -239,7 +225,7 @@ fn two_node<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_>
 
 /// Checks whether a node of a pair has time to fence its lost peer. Without the peer, the node has no quorum and so no
 /// lease. Its own watchdog then resets it, unless it fences the peer first.
-fn pair_with_watchdog<'a>(root: Node<'a, '_>, conf: &Conf, grace: Duration, findings: &mut Findings<'a, '_>) {
+fn pair_with_watchdog<'a>(root: Node<'a, '_>, conf: &Conf, watchdog: &Watchdog, findings: &mut Findings<'a, '_>) {
     let at = child(root, "watchdog").unwrap_or(root);
     if conf.nodes.iter().any(|node| node.methods.is_empty()) {
         let what = "two_node=\"1\" with a <watchdog> and a node without a fence method: when that node is lost, the \
@@ -247,13 +233,12 @@ fn pair_with_watchdog<'a>(root: Node<'a, '_>, conf: &Conf, grace: Duration, find
         findings.add_at_attribute(Severity::Warning, at, "device", what);
     }
     // The peer's daemon may only be restarting. So this node waits for one watchdog timeout before it fences the peer.
-    let timeout = conf.watchdog.as_ref().map_or(Duration::ZERO, |watchdog| watchdog.timeout);
-    let needed = grace_of_pair(conf.fence_daemon.post_fail_delay.max(timeout));
-    if grace < needed {
+    let needed = grace_of_pair(conf.fence_daemon.post_fail_delay.max(watchdog.timeout));
+    if watchdog.quorum_grace < needed {
         let what = format!(
             "two_node=\"1\" with a <watchdog>: when one node is lost, the other has {} s to fence it before it resets \
              itself: set quorum_grace to {} or more",
-            (grace + conf.token).as_secs(),
+            (watchdog.quorum_grace + conf.token).as_secs(),
             needed.as_secs()
         );
         findings.add_at_attribute(Severity::Warning, at, "quorum_grace", what);

@@ -14,10 +14,8 @@ pub fn check<'a>(root: Node<'a, '_>, conf: &Conf, findings: &mut Findings<'a, '_
     if let Some(bound) = bound {
         watchdog(root, conf, &bound, findings);
     }
-    for element in clusternodes(root) {
-        for device in methods(element).flat_map(devices) {
-            agent(device, bound.as_ref(), findings);
-        }
+    for device in clusternodes(root).flat_map(methods).flat_map(devices) {
+        agent(device, bound.as_ref(), findings);
     }
 }
 
