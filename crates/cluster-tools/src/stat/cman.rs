@@ -147,20 +147,14 @@ pub fn services(status: &Status, locks: &[LockState], fences: &Fences, spaces: &
         state,
         members: members.clone(),
     };
-    let failed = !fences.pending.is_empty();
-    let fencing = match (status.quorate, failed) {
+    let state_of = |while_fencing: &'static str| match (status.quorate, fences.pending.is_empty()) {
         (false, _) => "FAIL_STOP_WAIT",
-        (true, true) => "FAIL_START_WAIT",
-        (true, false) => "none",
+        (true, false) => while_fencing,
+        (true, true) => "none",
     };
-    let mut list = vec![service(1, "fence", 0, "default", fencing)];
+    let mut list = vec![service(1, "fence", 0, "default", state_of("FAIL_START_WAIT"))];
     if locks.iter().any(|lock| dlm::space_of(&lock.resource).is_none()) {
-        let state = match (status.quorate, failed) {
-            (false, _) => "FAIL_STOP_WAIT",
-            (true, true) => "FAIL_ALL_STOPPED",
-            (true, false) => "none",
-        };
-        list.push(service(2, "dlm", 1, "clvmd", state));
+        list.push(service(2, "dlm", 1, "clvmd", state_of("FAIL_ALL_STOPPED")));
     }
     for (name, space) in spaces {
         let nodes: Vec<u64> = space.0.keys().map(|node| u64::from(*node)).collect();

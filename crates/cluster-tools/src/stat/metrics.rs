@@ -16,7 +16,7 @@ use super::survey::Survey;
 /// All metrics. Without a survey the only metric is `up`, which says that cluster-join does not answer.
 pub fn text(survey: Option<&Survey>) -> String {
     let mut out = Metrics::default();
-    out.family("up", "gauge", "Whether cluster-join answers on this host.");
+    out.family("up", "Whether cluster-join answers on this host.");
     out.add("up", &[], u8::from(survey.is_some()));
     if let Some(survey) = survey {
         of_cluster(&mut out, survey);
@@ -37,18 +37,18 @@ fn of_cluster(out: &mut Metrics, survey: &Survey) {
         ("notes", "Things to look at: see cluster-stat.", survey.notes.len() as u64),
         ("dangers", "Things that put data in danger: see cluster-stat.", status.danger.len() as u64),
     ] {
-        out.family(name, "gauge", help);
+        out.family(name, help);
         out.add(name, &[], value);
     }
-    out.family("node_member", "gauge", "Whether the node is a member.");
+    out.family("node_member", "Whether the node is a member.");
     for member in &status.members {
         out.add("node_member", &[("node", &member.name)], u8::from(member.state == MemberState::Member));
     }
-    out.family("node_maintenance", "gauge", "Whether the node is in maintenance.");
+    out.family("node_maintenance", "Whether the node is in maintenance.");
     for (name, node) in &survey.situation.nodes {
         out.add("node_maintenance", &[("node", name)], u8::from(node.is_in_maintenance()));
     }
-    out.family("link_up", "gauge", "Whether this host hears a node at this address.");
+    out.family("link_up", "Whether this host hears a node at this address.");
     for (member, link) in status.members.iter().flat_map(|member| member.links.iter().map(move |link| (member, link))) {
         out.add("link_up", &[("node", &member.name), ("address", &link.address)], u8::from(link.up));
     }
@@ -56,38 +56,38 @@ fn of_cluster(out: &mut Metrics, survey: &Survey) {
 
 fn of_domains(out: &mut Metrics, survey: &Survey) {
     let situation = &survey.situation;
-    out.family("domain_host", "gauge", "1 for the host that has the domain.");
+    out.family("domain_host", "1 for the host that has the domain.");
     for (domain, holder) in &situation.held {
         out.add("domain_host", &[("domain", domain), ("node", &holder.node)], 1);
     }
-    out.family("domain_wanted", "gauge", "Whether the enrolled domain is to run.");
+    out.family("domain_wanted", "Whether the enrolled domain is to run.");
     for (domain, enrolled) in &situation.domains {
         out.add("domain_wanted", &[("domain", domain)], u8::from(enrolled.value.state == Wanted::Up));
     }
-    out.family("domain_up", "gauge", "Whether a member has the enrolled domain, and keeps it running.");
+    out.family("domain_up", "Whether a member has the enrolled domain, and keeps it running.");
     for domain in situation.domains.keys() {
         out.add("domain_up", &[("domain", domain)], u8::from(situation.standing(domain).0 == "up"));
     }
-    out.family("homeless_domains", "gauge", "How many enrolled domains would find no host if this node were lost.");
+    out.family("homeless_domains", "How many enrolled domains would find no host if this node were lost.");
     let exposures = situation.clone().exposures();
     let after = |node| exposures.iter().filter(move |exposure| exposure.lost.as_ref() == Some(node));
     for node in situation.nodes.keys() {
         out.add("homeless_domains", &[("node", node)], after(node).filter(|it| it.gap == Gap::Host).count());
     }
-    out.family("unprotected_domains", "gauge", "How many enrolled domains would stay down if this node were lost.");
+    out.family("unprotected_domains", "How many enrolled domains would stay down if this node were lost.");
     for node in situation.nodes.keys() {
         let domains: BTreeSet<_> = after(node).map(|exposure| &exposure.domain).collect();
         out.add("unprotected_domains", &[("node", node)], domains.len());
     }
-    out.family("domain_one_copy_seconds", "gauge", "How long a mirror of the domain has had only one copy in sync.");
+    out.family("domain_one_copy_seconds", "How long a mirror of the domain has had only one copy in sync.");
     for (domain, ledger) in &situation.ledgers {
         out.add("domain_one_copy_seconds", &[("domain", domain)], ledger.value.on_one_copy(0, survey.now));
     }
-    out.family("domain_counted_seconds", "gauge", "Time since the enrolled domain's first run.");
+    out.family("domain_counted_seconds", "Time since the enrolled domain's first run.");
     for (domain, ledger) in &situation.ledgers {
         out.add("domain_counted_seconds", &[("domain", domain)], ledger.value.share(0, survey.now).seconds);
     }
-    out.family("domain_away_seconds", "gauge", "How much of it the domain did not run, by reason.");
+    out.family("domain_away_seconds", "How much of it the domain did not run, by reason.");
     for (domain, ledger) in &situation.ledgers {
         let away = ledger.value.share(0, survey.now).away;
         // Each reason has a line, even without an outage. Prometheus counts only how much a number has grown. If the
@@ -98,7 +98,7 @@ fn of_domains(out: &mut Metrics, survey: &Survey) {
         }
     }
     let mut of_copies = |name: &str, help: &str, value: &dyn Fn(&Copy) -> Option<f64>| {
-        out.family(name, "gauge", help);
+        out.family(name, help);
         for (domain, copies) in &survey.copies {
             for (copy, value) in copies.iter().filter_map(|copy| Some((copy, value(copy)?))) {
                 out.add(name, &[("domain", domain), ("volume", &copy.volume)], value);
@@ -116,7 +116,7 @@ fn of_domains(out: &mut Metrics, survey: &Survey) {
 
 fn of_groups(out: &mut Metrics, survey: &Survey) {
     let mut of_each = |name: &str, help: &str, value: &dyn Fn(&Group) -> f64| {
-        out.family(name, "gauge", help);
+        out.family(name, help);
         survey.situation.groups.values().for_each(|group| out.add(name, &[("group", &group.name)], value(group)));
     };
     of_each("group_size_bytes", "The size of the clustered volume group.", &|group| group.size as f64);
@@ -131,9 +131,9 @@ fn of_groups(out: &mut Metrics, survey: &Survey) {
 struct Metrics(String);
 
 impl Metrics {
-    fn family(&mut self, name: &str, kind: &str, help: &str) {
+    fn family(&mut self, name: &str, help: &str) {
         // Writing to a string does not fail.
-        let _ = writeln!(self.0, "# HELP fivenines_{name} {help}\n# TYPE fivenines_{name} {kind}");
+        let _ = writeln!(self.0, "# HELP fivenines_{name} {help}\n# TYPE fivenines_{name} gauge");
     }
 
     fn add(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {

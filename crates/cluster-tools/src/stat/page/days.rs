@@ -4,9 +4,9 @@ use nines_cli::age;
 use nines_proto::ctl::utc;
 use nines_proto::records::outages::{Ledger, Why};
 
+use super::DAY;
 use super::markup::Markup;
 
-const DAY: u64 = 86_400;
 /// How many days the strip has, including today.
 pub const DAYS: u64 = 30;
 /// A day with more seconds of downtime than this gets the colour of long outages.
