@@ -106,23 +106,18 @@ impl Shown {
         let bytes = u128::from(sectors) * 512;
         let lower = self.unit.to_ascii_lowercase();
         let base: u128 = if self.unit.is_ascii_uppercase() { 1000 } else { 1024 };
-        if bytes == 0 && matches!(lower, 'r' | 'h') {
-            return if self.suffix { "0 ".into() } else { "0".into() };
-        }
-        match lower {
-            'b' => format!("{bytes}{}", if self.suffix { "B" } else { "" }),
-            's' => format!("{}{}", bytes / 512, if self.suffix { "S" } else { "" }),
-            'r' | 'h' => self.readable(bytes, base, lower == 'r'),
+        let (number, suffix) = match lower {
+            'b' => (bytes.to_string(), 'B'),
+            's' => (sectors.to_string(), 'S'),
+            'r' | 'h' if bytes == 0 => ("0".to_owned(), ' '),
+            'r' | 'h' => Self::readable(bytes, base, lower == 'r'),
             unit => {
                 let power = UNITS.iter().position(|known| *known == unit).unwrap_or_default() + 1;
                 let divisor = base.pow(u32::try_from(power).unwrap_or_default());
-                format!(
-                    "{}{}",
-                    hundredths(bytes, divisor).0,
-                    if self.suffix { self.unit.to_string() } else { String::new() }
-                )
+                (hundredths(bytes, divisor).0, self.unit)
             }
-        }
+        };
+        if self.suffix { format!("{number}{suffix}") } else { number }
     }
 
     /// Formats a size in sectors with its unit written out: `4.00 MiB`.
@@ -142,7 +137,7 @@ impl Shown {
         }
     }
 
-    fn readable(self, bytes: u128, base: u128, marked: bool) -> String {
+    fn readable(bytes: u128, base: u128, marked: bool) -> (String, char) {
         let mut power = 1;
         while power < UNITS.len() && bytes >= base.pow(u32::try_from(power + 1).unwrap_or_default()) {
             power += 1;
@@ -152,8 +147,7 @@ impl Shown {
         // LVM2 marks a number that was rounded up with `<`.
         let mark = if marked && exact == std::cmp::Ordering::Less { "<" } else { "" };
         let unit = UNITS[power - 1];
-        let unit = if base == 1000 { unit.to_ascii_uppercase() } else { unit };
-        format!("{mark}{text}{}", if self.suffix { unit.to_string() } else { String::new() })
+        (format!("{mark}{text}"), if base == 1000 { unit.to_ascii_uppercase() } else { unit })
     }
 }
 

@@ -235,10 +235,7 @@ fn chunk_size(row: &Row<'_>) -> Cell {
         };
         vg.lvs.iter().flat_map(|lv| &lv.segments).find(stores)
     });
-    row.size(match tied {
-        Some(segment) => own_number(&Row { segment: Some(segment), ..*row }, "chunk_size"),
-        None => own_number(row, "chunk_size"),
-    })
+    row.size(own_number(&Row { segment: tied.or(row.segment), ..*row }, "chunk_size"))
 }
 
 fn lv_path(row: &Row<'_>) -> Cell {

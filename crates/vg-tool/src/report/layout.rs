@@ -77,15 +77,11 @@ fn basic(cells: &[Vec<String>], columns: &[&Field], headings: bool, separator: O
 fn json(cells: &[Vec<String>], columns: &[&Field], kind: &str) -> String {
     let mut out = format!("  {{\n      \"report\": [\n          {{\n              \"{kind}\": [\n");
     for (index, row) in cells.iter().enumerate() {
+        // Every value is a string, as LVM2 prints them; serde_json escapes it.
+        let value = |cell: &str| serde_json::Value::from(cell);
+        let pairs = row.iter().zip(columns).map(|(cell, column)| format!("\"{}\":{}", column.name, value(cell)));
         out.push_str("                  {");
-        for (index, (cell, column)) in row.iter().zip(columns).enumerate() {
-            if index > 0 {
-                out.push_str(", ");
-            }
-            // Every value is a string, as LVM2 prints them; serde_json escapes it.
-            let value = serde_json::Value::from(cell.as_str());
-            out.push_str(&format!("\"{}\":{value}", column.name));
-        }
+        out.push_str(&pairs.collect::<Vec<_>>().join(", "));
         out.push_str(if index + 1 < cells.len() { "},\n" } else { "}\n" });
     }
     out.push_str("              ]\n          }\n      ]\n  }\n");

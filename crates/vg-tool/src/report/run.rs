@@ -37,33 +37,12 @@ pub struct Report<'a> {
     /// The kinds of columns that the report can have.
     allowed: &'static [Scope],
     pub world: &'a World,
-    devices: &'a Devices,
-    records: &'a Records,
-    dev_dir: &'a str,
-    shown: Shown,
+    /// An empty row, which refers to no group, volume or disk yet.
+    pub row: Row<'a>,
     form: Form,
-    switched_off: bool,
 }
 
 impl<'a> Report<'a> {
-    /// An empty row, which refers to no group, volume or disk yet.
-    #[must_use]
-    pub fn row(&self) -> Row<'a> {
-        Row {
-            world: self.world,
-            shown: self.shown,
-            devices: self.devices,
-            records: self.records,
-            mapper: self.session.mapper(),
-            switched_off: self.switched_off,
-            dev_dir: self.dev_dir,
-            view: None,
-            pv: None,
-            lv: None,
-            segment: None,
-        }
-    }
-
     /// Sorts the rows by `--sort`, or by `keys`, and prints them.
     ///
     /// # Errors
@@ -110,9 +89,21 @@ pub fn make<T>(
     let mapper: Option<&dyn Mapper> = session.mapper();
     let devices = Devices::list(mapper).at("device-mapper")?;
     let dev_dir = session.conf.dev_dir().to_string_lossy().into_owned();
-    let (world, devices, dev_dir) = (&world, &devices, &*dev_dir);
-    let records = &Records::default();
-    report(&Report { session, kind, columns, allowed, world, devices, records, dev_dir, shown, form, switched_off })
+    let records = Records::default();
+    let row = Row {
+        world: &world,
+        shown,
+        devices: &devices,
+        records: &records,
+        mapper,
+        switched_off,
+        dev_dir: &dev_dir,
+        view: None,
+        pv: None,
+        lv: None,
+        segment: None,
+    };
+    report(&Report { session, kind, columns, allowed, world: &world, row, form })
 }
 
 /// Whether the report may show a group. If not, and the user named the group, that is an error.

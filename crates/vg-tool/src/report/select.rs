@@ -31,18 +31,18 @@ pub fn pvs(report: &Report<'_>, print: Print<'_>) -> Result<bool> {
             }
         }
     }
-    let mut rows: Vec<Row<'_>> = views.iter().flat_map(|view| Row { view: Some(view), ..report.row() }.pvs()).collect();
+    let mut rows: Vec<Row<'_>> = views.iter().flat_map(|view| Row { view: Some(view), ..report.row }.pvs()).collect();
     for (at, found) in world.pvs.iter().enumerate() {
         let outdated = world.groups.iter().any(|group| group.outdated.contains(&at));
         if world.group_of(at).is_none() && !outdated {
             let pv = PvRow { found: Some(found), index: None, duplicate: false };
-            rows.push(Row { pv: Some(pv), ..report.row() });
+            rows.push(Row { pv: Some(pv), ..report.row });
         }
     }
     if options.has("all") {
         for found in &world.duplicates {
             let pv = PvRow { found: Some(found), index: None, duplicate: true };
-            rows.push(Row { pv: Some(pv), ..report.row() });
+            rows.push(Row { pv: Some(pv), ..report.row });
         }
     }
     if !options.args.is_empty() {
@@ -67,7 +67,7 @@ pub fn vgs(report: &Report<'_>, print: Print<'_>) -> Result<bool> {
     let mut failed = false;
     let named = target::groups(report.session)?;
     let views: Vec<View<'_>> = groups(report, &named, &mut failed).into_iter().map(View::new).collect();
-    print(views.iter().map(|view| Row { view: Some(view), ..report.row() }).collect())?;
+    print(views.iter().map(|view| Row { view: Some(view), ..report.row }).collect())?;
     Ok(!failed)
 }
 
@@ -103,7 +103,7 @@ pub fn lvs(report: &Report<'_>, print: Print<'_>) -> Result<bool> {
             if !is_wanted || view.roles.role(lv) == Role::Tie {
                 continue;
             }
-            rows.push(Row { view: Some(view), lv: Some(lv), ..report.row() });
+            rows.push(Row { view: Some(view), lv: Some(lv), ..report.row });
         }
     }
     print(rows)?;
