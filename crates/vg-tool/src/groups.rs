@@ -241,10 +241,10 @@ fn group(vg: &Rc<Vg>, pvs: &[Found], by_id: &HashMap<Id, usize>, duplicates: &[F
         vg: Rc::clone(vg),
     };
     claims::give_up_lost(&mut group, pvs);
-    let mut newest_on = None;
+    let mut newest_on: Option<String> = None;
     for (index, pv) in pvs.iter().enumerate() {
         for text in pv.areas.iter().filter_map(|area| area.text.as_ref()).filter(|text| text.id == vg.id) {
-            let device = pv.device.name();
+            let (device, other) = (pv.device.name(), newest_on.as_deref().unwrap_or("another device"));
             if !group.devices.contains(&Some(index)) {
                 group.outdated.push(index);
                 group.warnings.push(format!(
@@ -254,20 +254,14 @@ fn group(vg: &Rc<Vg>, pvs: &[Found], by_id: &HashMap<Id, usize>, duplicates: &[F
             } else if text.seqno < vg.seqno {
                 group.unsettled = true;
                 group.warnings.push(format!(
-                    "WARNING: ignoring metadata seqno {} on {device} for seqno {} on {} for VG {name}.",
-                    text.seqno,
-                    vg.seqno,
-                    newest_on.clone().unwrap_or_else(|| "another device".into())
+                    "WARNING: ignoring metadata seqno {} on {device} for seqno {} on {other} for VG {name}.",
+                    text.seqno, vg.seqno
                 ));
             } else if !Rc::ptr_eq(text, vg) && text.as_ref() != vg.as_ref() {
                 // Two hosts changed the group at the same time without a common lock. The next write
                 // would destroy one of the changes.
                 group.unsettled = true;
-                let cause = format!(
-                    "VG {name} seqno {} on {device} differs from the one on {}",
-                    vg.seqno,
-                    newest_on.clone().unwrap_or_else(|| "another device".into())
-                );
+                let cause = format!("VG {name} seqno {} on {device} differs from the one on {other}", vg.seqno);
                 group.warnings.push(format!("WARNING: {cause}."));
                 group.unsafe_to_change = Some(cause);
             } else {

@@ -105,34 +105,21 @@ impl Texts {
 
     fn area(&mut self, disk: &Disk, start: &[u8], region: Region) -> Area {
         let first = usize::try_from(region.offset).ok().and_then(|at| start.get(at.checked_add(SECTOR)?));
-        let mut area = Area { header: None, text: None, problem: None, was_written: first.is_some_and(|it| *it != 0) };
-        match self.read_area(disk, start, region) {
-            Ok((header, text)) => {
-                area.header = Some(header);
-                match text {
-                    Ok(text) => area.text = text,
-                    Err(problem) => area.problem = Some(problem),
-                }
-            }
-            Err(problem) => area.problem = Some(problem),
-        }
-        area
+        let header = Self::header(disk, start, region);
+        let (text, problem) = match header.clone().and_then(|header| self.text(disk, &header)) {
+            Ok(text) => (text, None),
+            Err(problem) => (None, Some(problem)),
+        };
+        Area { header: header.ok(), text, problem, was_written: first.is_some_and(|it| *it != 0) }
     }
 
-    #[allow(clippy::type_complexity)]
-    fn read_area(
-        &mut self,
-        disk: &Disk,
-        start: &[u8],
-        region: Region,
-    ) -> Result<(Header, Result<Option<Rc<Vg>>, Problem>), Problem> {
+    fn header(disk: &Disk, start: &[u8], region: Region) -> Result<Header, Problem> {
         let at = usize::try_from(region.offset).ok();
         let bytes = match at.and_then(|at| start.get(at..at.checked_add(SECTOR)?)) {
             Some(bytes) => bytes.to_vec(),
             None => disk.read(region.offset, SECTOR as u64)?,
         };
-        let header = Header::parse(region.offset, &bytes)?;
-        Ok((header, self.text(disk, &header)))
+        Ok(Header::parse(region.offset, &bytes)?)
     }
 
     fn text(&mut self, disk: &Disk, header: &Header) -> Result<Option<Rc<Vg>>, Problem> {
@@ -144,16 +131,12 @@ impl Texts {
             bytes.extend(disk.read(range.start, range.end - range.start)?);
         }
         let body = slot.check(&bytes)?;
-        let vg = match self.read.get(&(crc, size)) {
-            Some(vg) => Rc::clone(vg),
-            None => {
-                let vg = Rc::new(
-                    Vg::parse(body).map_err(|error| Problem { cause: error.to_string(), group: Vg::name_in(body) })?,
-                );
-                self.read.insert((crc, size), Rc::clone(&vg));
-                vg
-            }
-        };
+        if let Some(vg) = self.read.get(&(crc, size)) {
+            return Ok(Some(Rc::clone(vg)));
+        }
+        let unreadable = |cause| Problem { cause, group: Vg::name_in(body) };
+        let vg = Rc::new(Vg::parse(body).map_err(|error| unreadable(error.to_string()))?);
+        self.read.insert((crc, size), Rc::clone(&vg));
         Ok(Some(vg))
     }
 }
