@@ -104,10 +104,8 @@ impl Layout {
     /// The label of a device of `size` bytes.
     fn label(&self, id: Id, size: u64, name: &str) -> Result<Label> {
         let mut metadata = Vec::new();
-        let mut start = self.alignment.max(PAGE.next_multiple_of(self.alignment));
-        if self.copies > 0 {
-            start = (PAGE + self.area).next_multiple_of(self.alignment);
-        }
+        let first_area = if self.copies > 0 { self.area } else { 0 };
+        let mut start = (PAGE + first_area).next_multiple_of(self.alignment);
         let mut first_end = start;
         if let Some((bootloader, extents)) = self.former {
             (start, first_end) = (extents.offset, bootloader.map_or(extents.offset, |area| area.offset));
@@ -153,17 +151,13 @@ impl Layout {
         let label = self.label(id, disk.size(), &name)?;
         if !session.is_test {
             wipe_signatures(&device.path, &name, Search::All, session.options.has("yes"), session.say)?;
-            self.write(&disk, &label, &name)?;
+            if self.clear {
+                disk.write(0, &vec![0; usize::try_from(LABEL_SECTORS).at(&name)?]).at(&name)?;
+            }
+            write(&disk, &label, label.metadata.iter(), &name)?;
         }
         session.say.result(format_args!("Physical volume \"{name}\" successfully created."));
         Ok(label)
-    }
-
-    fn write(&self, disk: &Disk, label: &Label, name: &str) -> Result<()> {
-        if self.clear {
-            disk.write(0, &vec![0; usize::try_from(LABEL_SECTORS).at(name)?]).at(name)?;
-        }
-        write(disk, label, label.metadata.iter(), name)
     }
 }
 

@@ -143,19 +143,12 @@ fn dispatch(called: &str, args: &[String]) -> Result<u8> {
         return Ok(NO_COMMAND);
     };
     let word = Path::new(word).file_name().and_then(|name| name.to_str()).unwrap_or(word);
+    let find = |name: &str| cmd::find(name).ok_or_else(|| no_such_command(name));
     match (word, rest.first()) {
         ("help" | "--help" | "-h", None) => help::overview(),
-        ("help", Some(name)) => match cmd::find(name) {
-            Some(command) => help::command(command),
-            None => return Err(no_such_command(name)),
-        },
+        ("help", Some(name)) => help::command(find(name)?),
         ("version" | "--version", _) => help::version(),
-        _ => {
-            return match cmd::find(word) {
-                Some(command) => run(command, rest),
-                None => Err(no_such_command(word)),
-            };
-        }
+        _ => return run(find(word)?, rest),
     }
     Ok(OK)
 }

@@ -128,7 +128,17 @@ impl Session {
         Ok(self.options.yes_no("driverloaded")?.unwrap_or(true) && self.conf.flag("global", "activation", true))
     }
 
-    fn kernel(&self) -> std::result::Result<&Kernel, String> {
+    /// Device-mapper, or `None` where it cannot be used.
+    #[must_use]
+    pub fn mapper(&self) -> Option<&dyn Mapper> {
+        self.need_mapper().ok()
+    }
+
+    /// Device-mapper, for a command that needs it.
+    ///
+    /// # Errors
+    /// Device-mapper cannot be used. The message says why.
+    pub fn need_mapper(&self) -> Result<&dyn Mapper> {
         let opened = self.driver.get_or_init(|| match self.activation_allowed() {
             Ok(true) => Kernel::open(Udev::here(!self.options.has("noudevsync"))).map_err(|error| {
                 match error.raw_os_error().map(Errno::from_raw) {
@@ -142,23 +152,7 @@ impl Session {
             Ok(false) => Err("device-mapper is switched off by --driverloaded or global/activation".into()),
             Err(stop) => Err(stop.message),
         });
-        opened.as_ref().map_err(Clone::clone)
-    }
-
-    /// Device-mapper, or `None` where it cannot be used.
-    #[must_use]
-    pub fn mapper(&self) -> Option<&dyn Mapper> {
-        self.kernel().ok().map(|kernel| kernel as &dyn Mapper)
-    }
-
-    /// Device-mapper, for a command that needs it.
-    ///
-    /// # Errors
-    /// Device-mapper cannot be used. The message says why.
-    pub fn need_mapper(&self) -> Result<&dyn Mapper> {
-        self.kernel()
-            .map(|kernel| kernel as &dyn Mapper)
-            .map_err(|cause| Stop::failed(format_args!("Cannot activate or deactivate: {cause}")))
+        opened.as_ref().map(|kernel| kernel as &dyn Mapper).at("Cannot activate or deactivate")
     }
 
     #[must_use]
@@ -186,12 +180,8 @@ impl Session {
 
     /// Prints the warnings about disks, and those about the groups that are `concerned`.
     pub fn warn(&self, world: &World, concerned: impl Fn(&Group) -> bool) {
-        for line in &world.warnings {
-            error(line);
-        }
-        for line in world.groups.iter().filter(|group| concerned(group)).flat_map(|group| &group.warnings) {
-            error(line);
-        }
+        let of_groups = world.groups.iter().filter(|group| concerned(group)).flat_map(|group| &group.warnings);
+        world.warnings.iter().chain(of_groups).for_each(error);
     }
 
     /// Reads all disks for a report.

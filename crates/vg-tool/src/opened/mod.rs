@@ -304,10 +304,8 @@ impl Opened {
             return Ok(());
         }
         if session.has_devices(&vg, lv)? {
-            let mut activation = self.activation(session)?;
             // Without `cluster`, the volume keeps its lock in the cluster.
-            activation.cluster = None;
-            activation.off(lv)?;
+            Activation { cluster: None, ..self.activation(session)? }.off(lv)?;
         }
         // Another program may have removed the device and left its names in /dev.
         session.nodes.remove(&vg.name, &lv.name).at(format_args!("{}/{}", vg.name, lv.name))

@@ -54,15 +54,11 @@ fn run(session: &Session) -> Result<u8> {
         no_more(to)?;
         return abort(session, &group, Some(from)).map(|()| OK);
     }
-    let volume = match options.value("name").map(|text| target::below_dev(&session.conf, text)) {
-        Some(text) => Some(match text.split_once('/') {
-            Some((vg, _)) if vg != group => {
-                return Err(Stop::usage("Named LV and old PV must be in the same VG"));
-            }
-            Some((_, lv)) => lv,
-            None => text,
-        }),
-        None => None,
+    let name = options.value("name").map(|text| target::below_dev(&session.conf, text));
+    let volume = match name.and_then(|text| text.split_once('/')) {
+        Some((vg, _)) if vg != group => return Err(Stop::usage("Named LV and old PV must be in the same VG")),
+        Some((_, lv)) => Some(lv),
+        None => name,
     };
     move_data(session, Request { group: &group, from, volume, to }, interval).map(|()| OK)
 }
