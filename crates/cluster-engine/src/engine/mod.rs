@@ -80,7 +80,7 @@ pub struct Caller {
 }
 
 /// An input to the engine.
-#[allow(clippy::large_enum_variant)] // the large one is a greeting, which is rare, and events are not stored
+#[allow(clippy::large_enum_variant)] // the large one is a greeting, which is rare, and few events wait at a time
 #[derive(Debug)]
 pub enum Event {
     /// Time has passed.
