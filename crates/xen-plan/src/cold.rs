@@ -27,8 +27,8 @@ impl Situation {
         self.nodes.values().filter(|node| node.state == MemberState::Member && node.met && node.report.is_some())
     }
 
-    /// The host that must boot before the domain starts, because it has a copy of the domain's data. If any member has
-    /// reached that host since its own boot, this is no cold start, and the domain does not wait.
+    /// The host that must boot before the domain starts, because it has a copy of the domain's data. If a member has
+    /// reached that host since the member booted, this is no cold start, and the domain does not wait.
     pub(crate) fn awaited(&self, domain: &str) -> Option<&str> {
         let waits = |member: &Node, name: &str| {
             let boot = member.reported_boot();

@@ -1,9 +1,9 @@
-//! Programs that outlive the run of the daemon that gave them their locks.
+//! Programs that still use their locks after the daemon was restarted. A run is the time between two such restarts.
 //!
-//! When a new run of a node joins, the log frees everything that connections of the former run held. So while a program
+//! When the new run joins, the cluster frees everything that connections of the former run held. So while a program
 //! still uses one of these locks, this daemon acts as the former run: the host stays a member, votes, and keeps its
-//! lease and its locks. New calls of clients wait, because the log numbers calls per run. When the last of these
-//! programs has ended, this run joins as itself.
+//! lease and its locks. New calls of clients wait, because each run counts its calls from the start. When the last of
+//! these programs has ended, this run joins as itself.
 //!
 //! The other nodes need not know about this: they only see that the former run was silent for a moment.
 

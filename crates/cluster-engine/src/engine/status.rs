@@ -116,7 +116,7 @@ impl Engine {
     }
 
     pub(super) fn fences(&self, now: Now) -> Fences {
-        // While nothing can be decided, a pair fences outside the log.
+        // Without a majority, one node of a pair fences the other one although no log entry orders that.
         let outside = self.blocked(now).and_then(|_| self.pair.pending(now, &self.view, &self.fencer));
         self.fencer.fences(now, &self.view, &self.leases, outside)
     }

@@ -54,8 +54,8 @@ pub fn cancel(cluster: &mut Cluster, name: &str, command: &str) -> anyhow::Resul
     }
 }
 
-/// Cleans up, for a keeper, after a domain has ended by itself: writes `state` unless it is `Up`, and destroys what xl
-/// still lists. Refused if the domain runs.
+/// xen-keeper has this done when a domain has ended by itself. Destroys what xl still lists of the domain. Unless the
+/// argument `state` is `Up`, it becomes the wanted state in the domain's enrolment. Refused if the domain runs.
 pub fn release_ended(
     context: &Context,
     cluster: &mut Cluster,

@@ -33,9 +33,9 @@ impl View {
         (self.conf.two_node || grows || self.could_be_pair([me, peer])).then_some(peer)
     }
 
-    /// Whether these nodes act as a pair when they are the last two voters of a larger cluster. Each must be able to
-    /// cut the other's power before its own watchdog resets it, and must have no unfence devices. Their fence delays
-    /// must not let them fence each other. Neither may be a witness, which must never be the only survivor.
+    /// Whether these nodes act as a pair when they are the last two voters of a larger cluster. Both need a power fence
+    /// device, no unfence device, and a watchdog that leaves time for a fencing. Their fence delays must keep them from
+    /// fencing each other at the same moment. Neither may be a witness, which must never be the only survivor.
     pub(crate) fn could_be_pair(&self, nodes: [NodeId; 2]) -> bool {
         let is_fit = |node: &ClusterNode| {
             let mut devices = node.methods.iter().flat_map(|method| &method.devices);
