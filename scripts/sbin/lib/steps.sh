@@ -8,18 +8,25 @@
 
 # begin_steps: creates the folder $work, and starts the process that rolls back if the script is killed.
 begin_steps() {
-    work=$(mktemp -d) step=0 job=
+    work=$(mktemp -d) step=0 job='' is_starting='' is_signalled=''
     trap end_steps EXIT
-    trap 'failure=129; exit 1' HUP
-    trap 'failure=130; exit 1' INT
-    trap 'failure=141; exit 1' PIPE
-    trap 'failure=143; exit 1' TERM
+    trap 'signalled 129' HUP
+    trap 'signalled 130' INT
+    trap 'signalled 141' PIPE
+    trap 'signalled 143' TERM
     # The rollback process waits for this lock, which is released when the script and its running command have ended.
     exec 9>"$work/alive"
     flock 9
     # shellcheck disable=SC2016 # for that shell
     { setsid sh -c 'trap "" HUP INT PIPE TERM; flock 8; work=$2; . "$1/words.sh"; . "$1/undo.sh"; undo_all' \
         "$program" "$lib" "$work" 9>&- >/dev/null & } 8<"$work/alive"
+}
+
+# signalled STATUS: ends the script. While `long' starts a command, that waits until the command is known and can be
+# ended too.
+signalled() {
+    failure=$1 is_signalled=1
+    [ -n "$is_starting" ] || exit 1
 }
 
 end_steps() {
@@ -48,8 +55,10 @@ keep_all() { : >"$work/kept"; }
 # a signal only after the command has ended, and the command's children would keep running. So the command gets its own
 # process group, which the rollback kills first.
 long() {
+    is_starting=1
     { setsid "$@" <&8 8<&- 9>&- & } 8<&0
-    job=$! ended=0
+    job=$! ended=0 is_starting=''
+    [ -z "$is_signalled" ] || exit 1
     at_end end_group "$job"
     wait "$job" || ended=$?
     [ "$ended" = 0 ] || end_group "$job"
