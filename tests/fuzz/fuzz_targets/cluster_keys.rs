@@ -20,7 +20,7 @@ fuzz_target!(|text: &str| {
         let _ = dlm::read(&entries);
     }
     if let Ok((status, entries, locks)) = serde_json::from_str::<(Status, Vec<KeyEntry>, Vec<LockState>)>(text) {
-        let situation = Situation::read(&status, &entries, &locks);
+        let mut situation = Situation::read(&status, &entries, &locks);
         let _ = (situation.rebuilds(1, None), situation.spread(), situation.exposures());
     }
     let _ = serde_json::from_str::<Order>(text);
