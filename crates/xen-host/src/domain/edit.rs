@@ -1,6 +1,6 @@
 //! Reads and changes the settings of a resolved domain.
 
-use super::{Domain, SHARED, list, shared};
+use super::{Domain, SHARED, shared};
 use crate::disk::Disk;
 use crate::file::Value;
 
@@ -74,7 +74,7 @@ impl Domain {
     }
 
     pub fn set_vifs(&mut self, vifs: &[String]) {
-        self.set("vif", list(vifs.iter().map(String::as_str)));
+        self.set("vif", Value::list(vifs.iter().map(String::as_str)));
     }
 
     /// Replaces a disk's path by `path`, which is the same on every host.
@@ -101,7 +101,7 @@ impl Domain {
     }
 
     fn list_disks(&mut self) {
-        self.set("disk", list(self.disks.iter().map(|disk| disk.specification.as_str())));
+        self.set("disk", Value::list(self.disks.iter().map(|disk| disk.specification.as_str())));
         match shared(&self.disks) {
             Some(shared) => self.set(SHARED, shared),
             None => self.settings.retain(|(key, _)| key != SHARED),

@@ -14,7 +14,7 @@ use nines_proto::records::Access;
 
 use crate::disk::Disk;
 use crate::domain::keys::known_to_xl;
-use crate::file::{Assignment, At, Item, SyntaxError, Value};
+use crate::file::{Assignment, At, SyntaxError, Value};
 use boot::{ARGUMENTS, Boot};
 
 /// The keys that come first in the configuration for xl, in this order. Their values are computed, not copied.
@@ -99,7 +99,7 @@ impl Domain {
         }
         let disks = disks_of(file)?;
         if !disks.is_empty() {
-            set("disk", list(disks.iter().map(|disk| disk.specification.as_str())));
+            set("disk", Value::list(disks.iter().map(|disk| disk.specification.as_str())));
         }
         if let Some(shared) = shared(&disks) {
             set(SHARED, shared);
@@ -173,11 +173,6 @@ fn check_uuid(uuid: &str) -> Result<(), String> {
     known.then_some(()).ok_or_else(|| format!("`{uuid}' is not a UUID: leave it out, and the domain gets one to keep"))
 }
 
-fn list<'a>(texts: impl Iterator<Item = &'a str>) -> Value {
-    let at = At { line: 1, column: 1 };
-    Value::List(texts.map(|text| Item { value: Value::Text(text.into()), at }).collect())
-}
-
 fn text(assignment: &Assignment) -> Result<&str, SyntaxError> {
     match &assignment.value {
         Value::Text(text) => Ok(text),
@@ -228,7 +223,7 @@ pub fn disks_of(file: &[Assignment]) -> Result<Vec<Disk>, SyntaxError> {
 fn shared(disks: &[Disk]) -> Option<Value> {
     let shared = disks.iter().filter(|disk| disk.access == Access::WriteShared);
     let vdevs: BTreeSet<_> = shared.map(|disk| disk.vdev.as_str()).collect();
-    (!vdevs.is_empty()).then(|| list(vdevs.into_iter()))
+    (!vdevs.is_empty()).then(|| Value::list(vdevs.into_iter()))
 }
 
 fn timeouts(assignment: &Assignment, disks: &[Disk]) -> Result<BTreeMap<String, u64>, SyntaxError> {

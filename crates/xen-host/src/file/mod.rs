@@ -10,6 +10,7 @@ mod lexer;
 mod tests;
 
 use std::fmt;
+use std::ops::Range;
 
 use lexer::{Lexer, Token};
 
@@ -45,6 +46,14 @@ pub enum Value {
     Text(String),
     Number(i64),
     List(Vec<Item>),
+}
+
+impl Value {
+    /// A list of these strings.
+    pub fn list<'a>(texts: impl Iterator<Item = &'a str>) -> Self {
+        let at = At { line: 1, column: 1 };
+        Self::List(texts.map(|text| Item { value: Self::Text(text.into()), at }).collect())
+    }
 }
 
 /// An item of a list.
@@ -131,6 +140,50 @@ pub fn edit_strings(text: &str, mut edit: impl FnMut(&str, &str) -> Option<Strin
             _ => {}
         }
     }
+}
+
+/// Gives `key` this value in the text of a valid domain file, or takes the key out. All other text stays as it is.
+#[must_use]
+pub fn assign(text: &str, key: &str, value: Option<&Value>) -> String {
+    let mut new = value.map(|value| format!("{key} = {value}"));
+    let (mut edited, mut copied) = (String::new(), 0);
+    for span in assignments_of(text, key) {
+        edited += &text[copied..span.start];
+        copied = span.end;
+        match new.take() {
+            Some(new) => edited += &new,
+            // Leave no empty line behind.
+            None if edited.is_empty() || edited.ends_with('\n') => {
+                copied += ["\n", "\r\n"].iter().find(|end| text[copied..].starts_with(*end)).map_or(0, |end| end.len());
+            }
+            None => {}
+        }
+    }
+    edited += &text[copied..];
+    let gap = if edited.is_empty() || edited.ends_with('\n') { "" } else { "\n" };
+    new.map_or(edited.clone(), |new| format!("{edited}{gap}{new}\n"))
+}
+
+/// The byte ranges of all assignments to `key`, each from the key to the end of its value.
+fn assignments_of(text: &str, key: &str) -> Vec<Range<usize>> {
+    let (mut lexer, mut spans) = (Lexer::new(text), Vec::new());
+    let (mut is_inside, mut depth) = (false, 0_usize);
+    while let Some((token, span)) = lexer.next_spanned().filter(|(token, _)| *token != Token::End) {
+        match token {
+            Token::Word(word) if word == key => {
+                spans.push(span.clone());
+                is_inside = true;
+            }
+            Token::Newline | Token::Semicolon if depth == 0 => is_inside = false,
+            Token::Open => depth += 1,
+            Token::Close => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        if let Some(last) = spans.last_mut().filter(|_| is_inside) {
+            last.end = span.end;
+        }
+    }
+    spans
 }
 
 fn value(lexer: &mut Lexer, token: Token, at: At, depth: usize) -> Result<Value, SyntaxError> {

@@ -134,3 +134,18 @@ proptest! {
         let _ = parse(words.concat().as_bytes());
     }
 }
+
+#[test]
+fn one_key_is_assigned_or_taken_out_and_all_other_text_stays() {
+    let one = Value::Number(1);
+    for (text, value, wanted) in [
+        ("# a = 0\nb = 'a' # é\n", Some(&one), "# a = 0\nb = 'a' # é\na = 1\n"),
+        ("b = 2", Some(&one), "b = 2\na = 1\n"),
+        ("b = 2; a=[ 'x',\n 'y' ] # why\r\na += [ 'z' ]\r\nc = 3", Some(&one), "b = 2; a = 1 # why\r\nc = 3"),
+        ("a = 5\naa = 2\na = 6; b = 3\n", None, "aa = 2\n; b = 3\n"),
+    ] {
+        assert_eq!(assign(text, "a", value), wanted);
+        let read = parse(wanted.as_bytes()).unwrap().into_iter().find(|assignment| assignment.key == "a");
+        assert_eq!(read.map(|assignment| assignment.value).as_ref(), value);
+    }
+}
