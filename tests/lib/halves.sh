@@ -33,7 +33,7 @@ says() { grep -q -- "$1" "$tmp/err" || fail "not said: $1: $(cat "$tmp/err")"; }
 notes() { on node1 "echo $2 >/run/guests/$1/note && sync -f /run/guests/$1/note"; }
 # is_whole GUEST: waits until the record calls both halves current, and md uses both.
 is_whole() {
-    await node1 60 "[ \$(xen-domctl copies $1 | grep -c ' current ') = 2 ] && [ \$(cat /sys/block/\$(basename \$(readlink -f /dev/md/$1))/md/degraded) = 0 ]"
+    await node1 60 "[ \$(xen-domctl copies $1 | grep -c '_mirror[01]  *current ') = 2 ] && [ \$(cat /sys/block/\$(basename \$(readlink -f /dev/md/$1))/md/degraded) = 0 ]"
 }
 # has_noted GUEST TEXT: shuts the guest down. Each half alone has a sound file system with that text.
 has_noted() {

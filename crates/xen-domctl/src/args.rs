@@ -9,8 +9,9 @@ use crate::cmd::backup::restored::Changes;
 use crate::cmd::create::Losses;
 use crate::cmd::enroll::rules::Rules;
 use crate::cmd::maintenance::Order;
+use crate::cmd::remove::Removal;
 use crate::cmd::sizes::mebibytes;
-use crate::cmd::{passthrough, receive};
+use crate::cmd::{grow, passthrough, receive, set};
 use crate::migrate;
 
 /// Create, list, move and stop Xen domains in the cluster.
@@ -20,6 +21,9 @@ pub struct Args {
     /// Control socket of cluster-join [default: $CLUSTER_SOCKET or /run/cluster/cluster-join.sock]
     #[arg(long, value_name = "PATH", global = true)]
     pub(crate) socket: Option<PathBuf>,
+    /// Do not send the command to the host that has its domain
+    #[arg(long, global = true)]
+    pub(crate) here: bool,
     #[command(subcommand)]
     pub(crate) command: Command,
 }
@@ -52,6 +56,33 @@ pub(crate) enum Command {
         #[arg(long)]
         json: bool,
     },
+    /// Show a domain's settings, and how the running domain differs from them
+    Show {
+        domain: String,
+        /// Print the domain's file instead
+        #[arg(long, conflicts_with = "json")]
+        file: bool,
+        /// Print one JSON object
+        #[arg(long)]
+        json: bool,
+    },
+    /// Change an enrolled domain for good, and at once where Xen can
+    Set(Box<set::edit::Changes>),
+    /// Make a disk of a domain larger, also while it runs
+    #[command(allow_missing_positional = true)]
+    Grow {
+        domain: String,
+        /// The guest's name for the disk, if it has several: xvdb
+        vdev: Option<String>,
+        /// The new size, or with a plus how much to add: 20g, +5g
+        #[arg(value_parser = grow::size)]
+        size: grow::Size,
+        /// Print one JSON object that says whether anything has changed
+        #[arg(long)]
+        json: bool,
+    },
+    /// Make the cluster forget a domain, and with --volumes erase its data
+    Remove(Removal),
     /// List the copies of the domains' data, and which ones are current
     Copies {
         domain: Option<String>,

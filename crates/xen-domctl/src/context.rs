@@ -20,6 +20,8 @@ pub struct Context {
     pub signals: SignalFd,
     /// Whether this start or migration was ordered by xen-keeper and not by a person.
     pub kept: bool,
+    /// Whether a change of a running domain is made in its enrolled file too.
+    pub is_lasting: bool,
 }
 
 impl Context {

@@ -83,12 +83,12 @@ impl Running {
     }
 
     /// If the domain is enrolled, warns that a change is lost when the keepers restart the domain.
-    pub fn warn_if_enrolled(&mut self) {
-        if self.cluster.enrolment(&self.name, true).is_ok_and(|enrolled| enrolled.is_some()) {
+    pub fn warn_if_enrolled(&mut self, context: &Context) {
+        if !context.is_lasting && self.cluster.enrolment(&self.name, true).is_ok_and(|enrolled| enrolled.is_some()) {
             let name = &self.name;
             log(format_args!(
-                "{name}: after a crash or the loss of this host, it starts without this change; to keep the change, put \
-                 it into the domain file and enroll that again"
+                "{name}: after a crash or the loss of this host, it starts without this change; xen-domctl set makes \
+                 changes that last"
             ));
         }
     }

@@ -20,6 +20,9 @@ pub const NEVER: u64 = u32::MAX as u64;
 pub struct Enrolment {
     /// The text of the domain file.
     pub file: String,
+    /// `xen-domctl set` has changed the text, so the hosts' own files may be out of date.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub edited: bool,
     /// The guest's memory according to the domain file, in MiB.
     pub memory: u64,
     #[serde(default)]

@@ -51,7 +51,7 @@ pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Resul
         conclude(context, &running.run, &name, &running.guard, failed)?;
     }
     running.run.unmark(&name, Mark::Work)?;
-    running.warn_if_enrolled();
+    running.warn_if_enrolled(context);
     Ok(Exit::Ok)
 }
 
@@ -103,7 +103,7 @@ pub fn detach(context: &Context, typed: &str, vdev: &str, force: bool) -> anyhow
         let error = detached.err().unwrap_or_else(|| anyhow!("xl still lists it"));
         return Err(error.context(format!("{name}: still has {vdev}; unmount it in the guest, and try again")));
     }
-    running.warn_if_enrolled();
+    running.warn_if_enrolled(context);
     Ok(Exit::Ok)
 }
 
@@ -157,7 +157,7 @@ pub fn change_cd(context: &Context, typed: &str, vdev: &str, medium: Option<&Pat
     running.domain.remove_disk(&former.specification);
     running.domain.push_disk(disk);
     running.write_note()?;
-    running.warn_if_enrolled();
+    running.warn_if_enrolled(context);
     Ok(Exit::Ok)
 }
 

@@ -36,6 +36,12 @@ pub struct Options {
     pub key: Option<PathBuf>,
 }
 
+impl Default for Options {
+    fn default() -> Self {
+        Self { port: crate::migrate::PORT, conf: None, key: None }
+    }
+}
+
 /// Migrates the domain to the host `node`. `typed` is the domain's name or id as the user gave it.
 pub fn migrate(context: &Context, typed: &str, node: &str, options: &Options) -> anyhow::Result<Exit> {
     let started = Instant::now();

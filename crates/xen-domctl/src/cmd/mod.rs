@@ -2,7 +2,7 @@
 //! and processors, and `stop` has `shutdown`, `destroy` and `release`.
 //!
 //! A change of a running domain is also made in the domain's note, because a migration and a save use the note. As with
-//! xl, the change lasts until the domain is started from its file again.
+//! xl, the change lasts until the domain is started from its file again. `set` changes the enrolled file too.
 
 pub mod backup;
 pub mod balance;
@@ -14,6 +14,7 @@ pub mod cpuid;
 pub mod create;
 pub mod enroll;
 pub mod explain;
+pub mod grow;
 pub mod heal;
 pub mod list;
 pub mod maintenance;
@@ -23,10 +24,13 @@ pub mod passthrough;
 pub mod pause;
 pub mod reboot;
 pub mod receive;
+pub mod remove;
 pub mod rename;
 pub mod restore;
 pub mod save;
 pub mod scrub;
+pub mod set;
+pub mod show;
 pub mod sizes;
 pub mod stop;
 pub mod tend;
@@ -35,7 +39,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use clap::Parser;
-use nines_cli::Exit;
+use nines_cli::{Exit, log};
 use nines_proto::records::Wanted;
 use nines_sys::proc::hangup::ignores_hangups;
 use nix::sys::signal::Signal;
@@ -46,6 +50,7 @@ use xen_host::xl::Xl;
 use crate::args::{Args, Command, Session};
 use crate::context::Context;
 use crate::migrate::source::transport;
+use crate::remote::client::{Host, own_words};
 use crate::volume::VgTool;
 use crate::{enrolled, image, names};
 
@@ -57,6 +62,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
     let stoppable: &[Signal] = match args.command {
         // Any signal may kill these commands: they change at most one key, or order work that others finish.
         Command::List { .. }
+        | Command::Show { .. }
         | Command::Copies { .. }
         | Command::Console { .. }
         | Command::Consoles { .. }
@@ -68,14 +74,18 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         | Command::Scrub { .. }
         | Command::Maintenance(_)
         | Command::Balance { .. } => &[],
-        // Under nohup(1), a command has to outlive its terminal. SIGHUP is left out, because a signalfd would report it
-        // although it is ignored.
-        _ if ignores_hangups() => &[Signal::SIGTERM, Signal::SIGINT],
-        _ => &[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP],
+        _ => ending_signals(),
     };
     let signals = nines_sys::proc::signal_fd(stoppable)?;
     let kept = matches!(args.command, Command::Create { kept: true, .. } | Command::Migrate { kept: true, .. });
-    let context = Context { socket: args.socket, xl: Xl::from_env(), vg_tool: VgTool::from_env(), signals, kept };
+    let is_lasting = matches!(args.command, Command::Set(_));
+    let (xl, vg_tool) = (Xl::from_env(), VgTool::from_env());
+    let context = Context { socket: args.socket, xl, vg_tool, signals, kept, is_lasting };
+    if !args.here
+        && let Some(exit) = on_its_host(&context, &args.command)?
+    {
+        return Ok(exit);
+    }
     match args.command {
         Command::Create { file, kept: true, .. } => create::create_for_keeper(&context, &file),
         Command::Create { file, console, losses, .. } => {
@@ -85,6 +95,10 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         }
         Command::List { cluster: false, domains, json } => list::local(&context, &domains, json),
         Command::List { cluster: true, json, .. } => list::cluster(&context, json),
+        Command::Show { domain, file, json } => show::show(&context, &domain, file, json),
+        Command::Set(changes) => set::set(&context, &changes),
+        Command::Grow { domain, vdev, size, json } => grow::grow(&context, &domain, vdev.as_deref(), size, json),
+        Command::Remove(removal) => remove::remove(&context, &removal),
         Command::Copies { domain: Some(domain), forget: true, .. } => copies::forget::forget(&context, &domain),
         Command::Copies { domain: Some(domain), record: true, .. } => copies::record::record(&context, &domain),
         Command::Copies { domain, json, .. } => copies::show::show(&context, domain.as_deref(), json),
@@ -149,6 +163,45 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
             Ok(Exit::Ok)
         }
     }
+}
+
+/// The signals that ask a command to end. Under nohup(1) a command has to outlive its terminal. Then SIGHUP is left out,
+/// because a signalfd would report it although it is ignored.
+fn ending_signals() -> &'static [Signal] {
+    if ignores_hangups() {
+        &[Signal::SIGTERM, Signal::SIGINT]
+    } else {
+        &[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]
+    }
+}
+
+/// Runs the command on another host if that has its domain. `None`: the command is to run on this host.
+fn on_its_host(context: &Context, command: &Command) -> anyhow::Result<Option<Exit>> {
+    let Some(host) = command.domain_for_its_host().and_then(|domain| Host::of(context, domain)) else {
+        return Ok(None);
+    };
+    let options = match command {
+        // The domain is at its destination already, which is what the local refusal says.
+        Command::Migrate { node, .. } if names::node(&[&host.member.name], node) == host.member.name => {
+            return Ok(None);
+        }
+        Command::Migrate { port, session: Session { conf, key }, .. } => {
+            migrate::Options { port: *port, conf: conf.clone(), key: key.clone() }
+        }
+        _ => migrate::Options::default(),
+    };
+    let session = match host.connect(&options) {
+        Err(error) if matches!(command, Command::Show { .. }) => {
+            log(format_args!("the running domain is not compared with its file: {error:#}"));
+            return Ok(None);
+        }
+        session => session?,
+    };
+    if let Command::Set(changes) = command {
+        set::hand_over(context, changes)?;
+    }
+    let signals = nines_sys::proc::signal_fd(ending_signals())?;
+    host.run(session, own_words(), matches!(command, Command::Console { .. }), &signals).map(Some)
 }
 
 /// Migrates a domain. `typed` is the destination's name as the user gave it.

@@ -4,6 +4,7 @@ use anyhow::Context as _;
 use nines_cli::{Exit, No};
 
 use crate::context::Context;
+use crate::enrolled::differences::parts;
 
 /// Attaches a network card. `words` are the parts of xl's specification, such as `bridge=xenbr0`.
 pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Result<Exit> {
@@ -17,8 +18,19 @@ pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Resul
     vifs.push(parts.join(","));
     running.domain.set_vifs(&vifs);
     running.write_note()?;
-    running.warn_if_enrolled();
+    running.warn_if_enrolled(context);
     Ok(Exit::Ok)
+}
+
+/// Detaches the network card that is at this place in the domain's note.
+pub fn detach_noted(context: &Context, name: &str, place: usize) -> anyhow::Result<Exit> {
+    let card = {
+        let running = context.running(name)?;
+        let mac = running.domain.vifs().get(place).and_then(|vif| parts(vif).find(|part| part.starts_with("mac=")));
+        let by_place = context.xl.devices(running.row.id)?.nics.get(place).map(|nic| nic.devid.to_string());
+        mac.map(|mac| mac["mac=".len()..].to_owned()).or(by_place).unwrap_or_default()
+    };
+    detach(context, name, &card)
 }
 
 /// Detaches a network card. `card` is xl's number for the card, or its Ethernet address.
@@ -41,6 +53,6 @@ pub fn detach(context: &Context, typed: &str, card: &str) -> anyhow::Result<Exit
         running.domain.set_vifs(&vifs);
         running.write_note()?;
     }
-    running.warn_if_enrolled();
+    running.warn_if_enrolled(context);
     Ok(Exit::Ok)
 }

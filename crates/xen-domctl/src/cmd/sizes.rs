@@ -103,7 +103,7 @@ fn set(
     if let Err(error) = note_growth(&mut running.cluster, more) {
         log(format_args!("{}: the other hosts learn of its memory later: {error:#}", running.name));
     }
-    running.warn_if_enrolled();
+    running.warn_if_enrolled(context);
     Ok((running.name, running.row.id))
 }
 

@@ -1,6 +1,7 @@
 //! Domains that the cluster keeps running. `xen-keeper` starts them where they can run, and obeys the commands of
 //! people: a domain that a person has stopped stays stopped, and one that a person has started is kept running.
 
+pub mod differences;
 pub mod room;
 pub mod starts;
 pub mod stops;

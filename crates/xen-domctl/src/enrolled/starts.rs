@@ -19,6 +19,7 @@ pub fn file(context: &Context, typed: &Path) -> anyhow::Result<Option<(PathBuf, 
     let text = enrolled.value.file.into_bytes();
     if let Ok(path) = look_up(typed)
         && !context.kept
+        && !enrolled.value.edited
     {
         compare(name, &path, &text);
     }

@@ -24,7 +24,7 @@ pub const DATA: u8 = b'D';
 pub const PIECE: usize = 4 * CHUNK - 1;
 
 /// The source's greeting.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     pub version: u32,
     /// The source's name in cluster.conf.
@@ -47,6 +47,9 @@ pub struct Welcome {
     /// vg-keeper runs on the destination.
     #[serde(default)]
     pub keeps_copies: bool,
+    /// The host also accepts sessions for commands, see [`crate::remote`].
+    #[serde(default)]
+    pub runs_commands: bool,
 }
 
 /// Everything that the destination has to know before the memory comes.
@@ -192,17 +195,17 @@ impl ToSource {
     }
 }
 
-fn tagged(tag: u8, value: &impl Serialize) -> Vec<u8> {
+pub fn tagged(tag: u8, value: &impl Serialize) -> Vec<u8> {
     let mut message = vec![tag];
     serde_json::to_writer(&mut message, value).expect("plain structures have a JSON form, and a Vec takes it");
     message
 }
 
-fn untagged<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
+pub fn untagged<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
     serde_json::from_slice(json).map_err(|error| format!("a message that cannot be read: {error}"))
 }
 
-fn unknown(message: &[u8]) -> String {
+pub fn unknown(message: &[u8]) -> String {
     match message.first() {
         Some(tag) => format!("a message of unknown kind `{}' and {} bytes", tag.escape_ascii(), message.len()),
         None => "an empty message".into(),

@@ -103,6 +103,15 @@ impl Disks {
         disks.filter(|disk| wanted(&disk.pv_host)).map(|disk| disk.pv_name.as_str()).collect()
     }
 
+    /// The disks that can take more data of this volume on the hosts that have it now, and their free bytes.
+    pub fn room_beside(&self, volume: &str) -> (Vec<&str>, u64) {
+        let has_it = |host: &str| self.of_host(host).any(|disk| disk.volumes.contains(volume));
+        let disks = self.free(volume.split('/').next().unwrap_or_default(), has_it);
+        let rows = self.rows.iter().filter(|row| disks.contains(&row.pv_name.as_str()));
+        let free = rows.filter_map(|row| row.pv_free.parse::<u64>().ok()).sum();
+        (disks, free)
+    }
+
     /// The disks of `host` that can take data of this volume.
     pub fn free_on(&self, volume: &str, host: &str) -> Vec<&str> {
         self.free(volume.split('/').next().unwrap_or_default(), |other| other == host)

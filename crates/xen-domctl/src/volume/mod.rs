@@ -186,6 +186,18 @@ impl VgTool {
         self.program.run(&[&["lvconvert", "--yes"], how, &["--", volume], disks].concat(), LIMIT, None).map(drop)
     }
 
+    /// Runs `command` with `options` for these volumes.
+    pub fn change(&self, command: &str, options: &[&str], volumes: &[String]) -> anyhow::Result<()> {
+        let volumes: Vec<_> = volumes.iter().map(String::as_str).collect();
+        self.program.run(&[&[command], options, &["--"], &volumes].concat(), LIMIT, None).map(drop)
+    }
+
+    /// Extends a volume to at least `size` bytes, on these disks or else on any.
+    pub fn extend(&self, volume: &str, size: u64, disks: &[&str]) -> anyhow::Result<()> {
+        let size = format!("{size}b");
+        self.program.run(&[&["lvextend", "--size", &size, "--", volume], disks].concat(), LIMIT, None).map(drop)
+    }
+
     /// Runs a command that may take hours. It prints its progress itself.
     pub fn run_shown(&self, arguments: &[&str]) -> anyhow::Result<()> {
         let what = || format!("vg-tool {}", arguments.join(" "));

@@ -37,16 +37,53 @@ const LOOK: Duration = Duration::from_millis(100);
 /// Settings that give the guest a device of its host.
 const DEVICES: [&str; 6] = ["pci", "usbdev", "dtdev", "iomem", "ioports", "irqs"];
 
+/// Where the text of a domain file comes from.
+#[derive(Debug, Clone, Copy)]
+pub enum Source<'a> {
+    /// A path on the command line, or the enrolment itself.
+    Named,
+    /// A file in /etc/xen that has the domain's name.
+    Found,
+    /// `xen-domctl set` has made it from the enrolled text `from`.
+    Set { from: &'a str },
+}
+
 pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<Exit> {
-    let (path, bytes) = match look_up(file) {
+    let ((path, bytes), source) = match look_up(file) {
         Ok(path) => {
             let bytes = notes::read_bounded(&path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
-            (path, bytes)
+            ((path, bytes), if file.is_file() { Source::Named } else { Source::Found })
         }
         // The file is often on one host only. Use the enrolled text, so that options can be changed on any host.
-        Err(error) => crate::enrolled::file(context, file)?.ok_or(error)?,
+        Err(error) => (crate::enrolled::file(context, file)?.ok_or(error)?, Source::Named),
     };
     let domain = notes::parse(&bytes, &path, Path::exists)?;
+    enroll_text(context, &path, &nines_cli::decode(&bytes), rules, source)?;
+    // The domain is enrolled now. The checks below only print advice, so their errors are not fatal.
+    let (name, mut cluster) = (&domain.name, context.cluster()?);
+    warn_if_unprotected(&mut cluster, name);
+    let advice = survey(context, &domain).and_then(|(surveyed, _)| advice::advise(&mut cluster, &domain, &surveyed));
+    if let Err(error) = advice {
+        log(format_args!("{name}: is enrolled, but nothing can be said about its mirrors: {error:#}"));
+    }
+    Ok(Exit::Ok)
+}
+
+pub fn warn_if_unprotected(cluster: &mut Cluster, name: &str) {
+    for exposure in cluster.exposures(name).unwrap_or_default() {
+        log(format_args!("{name}: is not protected: {}", clean(&exposure.to_string())));
+    }
+}
+
+/// Checks a domain file and enrolls it. `path` is for messages. Returns whether the enrolment has changed.
+pub fn enroll_text(
+    context: &Context,
+    path: &Path,
+    text: &str,
+    rules: &Rules,
+    source: Source<'_>,
+) -> anyhow::Result<bool> {
+    let domain = notes::parse(text.as_bytes(), path, Path::exists)?;
     for warning in &domain.warnings {
         log(format_args!("{}:{warning}", path.display()));
     }
@@ -54,7 +91,6 @@ pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<E
     check_endings(&domain)?;
     let (surveyed, removed) = survey(context, &domain)?;
     check_disks(&domain, &surveyed, &removed)?;
-    let text = nines_cli::decode(&bytes);
 
     let mut cluster = context.cluster()?;
     cluster.catch_up()?;
@@ -64,7 +100,8 @@ pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<E
     check_lock(context, &situation, &domain)?;
     let former = situation.domains.get(name);
     let mut enrolment = Enrolment {
-        file: text,
+        file: text.into(),
+        edited: check_source(name, former.map(|former| &former.value), (path, text), source)?,
         // If the file does not set these numbers, xl's defaults apply.
         memory: domain.number("memory").unwrap_or(32),
         vcpus: domain.number("vcpus").unwrap_or(1),
@@ -74,7 +111,8 @@ pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<E
         ..rules.applied_to(former.map(|former| &former.value))
     };
     // A domain that a person has stopped stays stopped.
-    if situation.held.contains_key(name) || enrolment.why == BEING_ENROLLED {
+    let is_set = matches!(source, Source::Set { .. });
+    if situation.held.contains_key(name) && !is_set || enrolment.why == BEING_ENROLLED {
         (enrolment.state, enrolment.why) = (Wanted::Up, String::new());
     }
     check_copies(&domain, &surveyed, &enrolment)?;
@@ -85,21 +123,37 @@ pub fn enroll(context: &Context, file: &Path, rules: &Rules) -> anyhow::Result<E
     if length > MAX_ENROLMENT {
         return Err(No(format!("{name}: is too long to be enrolled: {length} of {MAX_ENROLMENT} bytes")).into());
     }
+    if is_set && former.is_some_and(|former| former.value == enrolment) {
+        return Ok(false);
+    }
     let revision = former.map_or(0, |former| former.revision);
     let revision = ask_others(&mut cluster, &situation, name, &enrolment)?.unwrap_or(revision);
     write(&mut cluster, name, Some(&enrolment), revision)?;
-    if let Some(all) = typed(&enrolment).filter(|all| typed(&rules.applied_to(None)).as_ref() != Some(all)) {
+    if let Some(all) = typed(&enrolment).filter(|all| !is_set && typed(&rules.applied_to(None)).as_ref() != Some(all)) {
         log(format_args!("{name}: is enrolled with {}; --reset takes an option back", clean(&all)));
     }
     warn_of_devices(&domain);
-    // The domain is enrolled now. The checks below only print advice, so their errors are not fatal.
-    for exposure in cluster.exposures(name).unwrap_or_default() {
-        log(format_args!("{name}: is not protected: {}", clean(&exposure.to_string())));
+    Ok(former.is_none_or(|former| former.value != enrolment))
+}
+
+/// Whether the new enrolment counts as changed by `set`. Refuses a text that would undo another command's change unseen.
+fn check_source(
+    name: &str,
+    former: Option<&Enrolment>,
+    (path, text): (&Path, &str),
+    source: Source<'_>,
+) -> Result<bool, No> {
+    match (source, former) {
+        (Source::Set { from }, Some(former)) if former.file == from => Ok(former.edited || text != from),
+        (Source::Set { .. }, _) => Err(overtaken(name)),
+        (_, Some(former)) if former.file == text => Ok(former.edited),
+        (Source::Found, Some(former)) if former.edited => Err(No(format!(
+            "{name}: was changed with xen-domctl set, and {path} differs; `xen-domctl show --file {name} >{path}' updates \
+             that file, and `xen-domctl enroll {path}' takes it as it is",
+            path = path.display()
+        ))),
+        _ => Ok(false),
     }
-    if let Err(error) = advice::advise(&mut cluster, &domain, &surveyed) {
-        log(format_args!("{name}: is enrolled, but nothing can be said about its mirrors: {error:#}"));
-    }
-    Ok(Exit::Ok)
 }
 
 /// The domain's volumes. One half of the guest's mirror may be missing while a disk is replaced.

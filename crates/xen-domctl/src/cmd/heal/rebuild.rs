@@ -58,8 +58,8 @@ pub fn rebuild(context: &Context, typed: &str, is_ordered: bool) -> anyhow::Resu
     }
 }
 
-/// Detaches a half whose disk is lost.
-fn take_away(context: &Context, run: &RunDir, name: &str, half: &Copy) -> anyhow::Result<()> {
+/// Detaches a stale half from the guest, and deactivates it. The caller has the domain's guard.
+pub fn take_away(context: &Context, run: &RunDir, name: &str, half: &Copy) -> anyhow::Result<()> {
     if half.current {
         return Err(No("the guest has not noticed yet that its disk is away".into()).into());
     }

@@ -1,4 +1,4 @@
-//! `xen-domctl receive`: the daemon that receives domains from other hosts. Each migration has a thread.
+//! `xen-domctl receive`: the daemon that receives domains and commands from other hosts. Each connection has a thread.
 
 pub mod late;
 pub mod sweep;
@@ -25,11 +25,14 @@ use crate::context::Context;
 use crate::migrate::destination::driver::Admitted;
 use crate::migrate::link;
 use crate::migrate::message::{Hello, Lock, Outcome, PURPOSE, ToSource, VERSION, Welcome};
-use crate::{args, migrate, xendomains};
+use crate::remote::server::Server;
+use crate::{args, migrate, remote, xendomains};
 
 /// At most this many migrations run at a time. Each builds a domain, and all share one network.
 const MAX_MIGRATIONS: usize = 4;
-/// At most this many connections are open at a time, including those that are not authenticated yet.
+/// At most this many commands of other hosts run at a time. A console may stay open for days.
+const MAX_COMMANDS: usize = 64;
+/// At most this many other connections are open at a time, including those that are not authenticated yet.
 const MAX_CONNECTIONS: usize = 16;
 /// Delay after a failed accept(2).
 const REST: Duration = Duration::from_millis(200);
@@ -73,9 +76,10 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
     }
     Ready::new(options.ready_fd).announce().context("ready-fd")?;
 
-    let (connections, migrations) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let [connections, migrations, commands] = [const { AtomicUsize::new(0) }; 3];
     // Every migration watches the read end of this pipe. Closing the write end tells them that the daemon is ending.
     let (stopped, stop) = io::pipe()?;
+    let server = Server { socket: context.socket.as_deref(), files: &options.session, stopped: stopped.as_fd() };
     thread::scope(|scope| {
         if let Err(error) = swept {
             log(format_args!("what an earlier daemon left here stays until the cluster answers: {error:#}"));
@@ -99,11 +103,19 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
                 log(format_args!("{peer}: refused: {MAX_CONNECTIONS} connections already"));
                 continue;
             };
-            let (keys, migrations, stopped) = (keys(), &migrations, &stopped);
+            let (keys, migrations, commands, server, stopped) = (keys(), &migrations, &commands, &server, &stopped);
             let handler = move || {
-                let _slot = slot;
-                let welcomed = keys.and_then(|keys| welcome(context, stream, peer, &keys, migrations, stopped));
-                if let Err(error) = welcomed {
+                let served = keys.and_then(|keys| greet(context, stream, peer, &keys)).and_then(|greeted| {
+                    if greeted.hello.version != remote::VERSION {
+                        return migrate_here(context, greeted, peer, migrations, stopped);
+                    }
+                    // Open consoles must not keep domains from arriving.
+                    drop(slot);
+                    let (slot, Greeted { session, hello, .. }) = (Slot::take(commands, MAX_COMMANDS), greeted);
+                    let served = server.serve(session, &hello, slot.is_some());
+                    served.with_context(|| format!("{}: a command from {peer}", hello.domain))
+                });
+                if let Err(error) = served {
                     log(format_args!("{error:#}"));
                 }
             };
@@ -141,25 +153,37 @@ impl Drop for Slot<'_> {
     }
 }
 
-/// Serves a connection: authenticates it, exchanges the greetings, and runs the migration unless it is refused.
-fn welcome(
-    context: &Context,
-    stream: TcpStream,
-    peer: SocketAddr,
-    keys: &Keyring,
-    migrations: &AtomicUsize,
-    stopped: &io::PipeReader,
-) -> anyhow::Result<()> {
+struct Greeted {
+    session: Session,
+    hello: Hello,
+    /// This host's name.
+    node: String,
+}
+
+/// Authenticates a connection, and exchanges the greetings.
+fn greet(context: &Context, stream: TcpStream, peer: SocketAddr, keys: &Keyring) -> anyhow::Result<Greeted> {
     stream.set_nonblocking(false)?;
     link::prepare(&stream)?;
     // This greeting is sent before the source's greeting has been read, so it cannot refuse anything. It only says
     // which host this is. A refusal is the first message after it.
     let node = context.cluster()?.client.status()?.node;
-    let welcome = Welcome { version: VERSION, node: node.clone(), keeps_copies: KeeperLock::is_running() };
+    let welcome =
+        Welcome { version: VERSION, node: node.clone(), keeps_copies: KeeperLock::is_running(), runs_commands: true };
     let session = Session::accept_any(stream, keys.keys(), PURPOSE, &link::encode_hello(&welcome))
         .with_context(|| peer.to_string())?;
     let hello: Hello = link::decode_hello(&session.hello).with_context(|| format!("{peer}: its greeting"))?;
     domain::check_name(&hello.domain).map_err(|cause| anyhow!("{peer}: {cause}"))?;
+    Ok(Greeted { session, hello, node })
+}
+
+/// Runs a migration to this host, unless it is refused.
+fn migrate_here(
+    context: &Context,
+    Greeted { mut session, hello, node }: Greeted,
+    peer: SocketAddr,
+    migrations: &AtomicUsize,
+    stopped: &io::PipeReader,
+) -> anyhow::Result<()> {
     link::established(session.sender.stream())?;
     let slot = Slot::take(migrations, MAX_MIGRATIONS);
     let admitted = match &slot {
@@ -167,7 +191,6 @@ fn welcome(
         None => Err(No(format!("{node}: is receiving {MAX_MIGRATIONS} domains already: try again later")).into()),
     };
     let name = hello.domain.clone();
-    let mut session = session;
     match admitted {
         Ok((run, guard, cluster)) => {
             session.sender.send(&ToSource::Admitted.encode()).with_context(|| peer.to_string())?;

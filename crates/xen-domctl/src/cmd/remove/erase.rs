@@ -1,0 +1,179 @@
+//! Overwrites a removed domain's volumes with zeroes, so that the next guest on their extents cannot read its data.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use anyhow::{Context as _, ensure};
+use nines_cli::{No, log};
+use nines_proto::records::copies::Entry;
+use nines_proto::records::{Access, Use};
+use nines_sys::blk::{Aligned, Disk};
+use serde::Deserialize;
+
+use crate::cluster::Cluster;
+use crate::context::Context;
+use crate::definition::{Definition, copies};
+use crate::progress;
+use crate::volume::{Active, CLOSE};
+
+/// The length of one write.
+const BLOCK: usize = 4 << 20;
+
+#[derive(Debug, Default, Deserialize)]
+struct Row {
+    lv_full_name: String,
+    lv_attr: String,
+    lv_tags: String,
+    vg_uuid: String,
+    lv_uuid: String,
+    /// For a snapshot, its origin's name without the group.
+    origin: String,
+}
+
+impl Row {
+    /// The id under which the cluster knows the volume.
+    fn id(&self) -> String {
+        format!("{}{}", self.vg_uuid, self.lv_uuid).replace('-', "")
+    }
+
+    /// Why zeroes would not reach all of the volume's data. `None`: they would.
+    fn obstacle(&self, all: &[Self]) -> Option<&'static str> {
+        let name = self.lv_full_name.rsplit('/').next();
+        let is_its_snapshot = |other: &Self| other.vg_uuid == self.vg_uuid && Some(other.origin.as_str()) == name;
+        match self.lv_attr.as_bytes() {
+            _ if all.iter().any(is_its_snapshot) => Some("has snapshots"),
+            [b's' | b'S', ..] => Some("is a snapshot"),
+            [b'V', .., zeroes, _, _] if *zeroes != b'z' => Some("is in a thin pool that does not zero new blocks"),
+            [.., b'p', _] => Some("is on a missing disk"),
+            _ => None,
+        }
+    }
+
+    /// Zeroes would only fill a thin volume's pool. The pool itself zeroes a block before it gives it out again.
+    fn is_thin(&self) -> bool {
+        self.lv_attr.starts_with('V')
+    }
+
+    /// Whether a domain other than `name` is enrolled with this volume, or has had it at its last start. Says so, if yes.
+    fn is_of_another(&self, cluster: &mut Cluster, name: &str) -> anyhow::Result<bool> {
+        let (volume, id) = (&self.lv_full_name, self.id());
+        let enrolled = cluster.situation()?.domains.into_iter().filter(|(_, it)| it.value.volumes.contains(volume));
+        let started = cluster.records()?.into_iter().filter(|(_, it)| it.value.volumes.iter().any(|it| it.id == id));
+        let mirrors = Entry::all(&mut cluster.client)?.into_iter().filter(|entry| entry.record.copy(&id).is_some());
+        let users = enrolled.map(|(user, _)| user).chain(started.map(|(user, _)| user));
+        let other = users.chain(mirrors.map(|entry| entry.domain)).find(|user| user != name);
+        Ok(other.inspect(|other| log(format_args!("{name}: {volume} stays, because {other} has it too"))).is_some())
+    }
+}
+
+fn rows(context: &Context) -> anyhow::Result<Vec<Row>> {
+    context.vg_tool.report("lvs", "lv_full_name,lv_attr,lv_tags,vg_uuid,lv_uuid,origin")
+}
+
+fn tag(name: &str) -> String {
+    format!("xen-domctl.remove.{name}")
+}
+
+/// The volumes that only this domain writes to: those of its enrolled file, or else those of its last start and its
+/// mirrors. A host's own file does not count, because it may be out of date and name volumes that are to stay.
+///
+/// # Errors
+/// [`No`]: one of them cannot be erased.
+pub fn own_volumes(context: &Context, cluster: &mut Cluster, name: &str) -> anyhow::Result<Vec<String>> {
+    let access = |used: Use| (used.id, used.access);
+    let used: BTreeMap<_, _> = match Definition::find(cluster, name)?.filter(|it| it.enrolment.is_some()) {
+        Some(Definition { domain, .. }) => context.vg_tool.uses(&domain)?.into_iter().map(access).collect(),
+        None => {
+            let halves = copies(cluster, name)?.into_iter().map(|half| (half.id, Access::Write));
+            halves.chain(cluster.registered(name)?.value.volumes.into_iter().map(access)).collect()
+        }
+    };
+    let (rows, mut own) = (rows(context)?, Vec::new());
+    for (row, access) in rows.iter().filter_map(|row| Some((row, used.get(&row.id())?))) {
+        let volume = &row.lv_full_name;
+        if *access != Access::Write {
+            log(format_args!("{name}: {volume} stays, because it is read-only or shared"));
+        } else if !row.is_of_another(cluster, name)? {
+            if let Some(why) = row.obstacle(&rows) {
+                let hint = "remove the domain without --volumes, and its volumes with vg-tool lvremove";
+                return Err(No(format!("{name}: {volume} {why}, so its data cannot be erased; {hint}")).into());
+            }
+            own.push(volume.clone());
+        }
+    }
+    Ok(own)
+}
+
+pub fn mark(context: &Context, name: &str, volumes: &[String]) -> anyhow::Result<()> {
+    if volumes.is_empty() { Ok(()) } else { context.vg_tool.change("lvchange", &["--addtag", &tag(name)], volumes) }
+}
+
+/// Erases and removes the volumes that [`mark`] has tagged, and returns their names.
+pub fn erase_marked(context: &Context, cluster: &mut Cluster, name: &str) -> anyhow::Result<Vec<String>> {
+    let (rows, mut erased) = (rows(context)?, Vec::new());
+    for row in rows.iter().filter(|row| row.lv_tags.split(',').any(|own| own == tag(name))) {
+        let volume = &row.lv_full_name;
+        if !row.is_of_another(cluster, name)? {
+            erase(context, row, &rows)
+                .with_context(|| format!("{name}: {volume} is left; the same command goes on with it"))?;
+            erased.push(volume.clone());
+        }
+    }
+    Ok(erased)
+}
+
+fn erase(context: &Context, row: &Row, all: &[Row]) -> anyhow::Result<()> {
+    let volume = &row.lv_full_name;
+    ensure!(!context.is_interrupted(), "interrupted");
+    // Xen's back end does not open a disk exclusively, so the open below would not notice a guest.
+    ensure!(row.lv_attr.as_bytes().get(5) != Some(&b'o'), "it is in use on this host");
+    if let Some(why) = row.obstacle(all) {
+        anyhow::bail!("it {why}");
+    }
+    if !row.is_thin() {
+        let used = Use::alone(volume.parse().map_err(anyhow::Error::msg)?);
+        context.vg_tool.set(&used, Active::Exclusive, None)?;
+        let zeroed = zero(context, volume);
+        context.vg_tool.set_all(&[used], Active::No, CLOSE).and(zeroed)?;
+    }
+    context.vg_tool.change("lvremove", &["--yes"], std::slice::from_ref(volume))
+}
+
+fn zero(context: &Context, volume: &str) -> anyhow::Result<()> {
+    let disk = Disk::open(&Path::new("/dev").join(volume), true, true)?;
+    let (zeroes, done) = (Aligned::new(0, BLOCK), AtomicU64::new(0));
+    log(format_args!("{volume}: overwriting {} MiB", disk.size() >> 20));
+    progress::during(
+        volume,
+        disk.size() >> 20,
+        || Some(done.load(Relaxed)),
+        || {
+            for offset in (0..disk.size()).step_by(BLOCK) {
+                ensure!(!context.is_interrupted(), "interrupted");
+                let length = usize::try_from(disk.size() - offset).map_or(BLOCK, |left| left.min(BLOCK));
+                disk.write_aligned(offset, &zeroes[..length])?;
+                done.store(offset, Relaxed);
+            }
+            Ok(disk.sync()?)
+        },
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_volumes_whose_data_zeroes_can_reach_are_erased() {
+        let row = |attr: &str| Row { lv_attr: attr.into(), lv_full_name: "vg/own".into(), ..Row::default() };
+        for attr in ["-wi-------", "rwi-a-r---", "Vwi-a-tz--"] {
+            assert_eq!(row(attr).obstacle(&[Row::default()]), None, "{attr}");
+            let snapshot = Row { origin: "own".into(), ..Row::default() };
+            assert_eq!(row(attr).obstacle(&[snapshot]), Some("has snapshots"));
+        }
+        for attr in ["swi-a-s---", "Vwi-a-t---", "-wi-----p-", "rwi-a-r-p-"] {
+            assert!(row(attr).obstacle(&[]).is_some(), "{attr}");
+        }
+    }
+}

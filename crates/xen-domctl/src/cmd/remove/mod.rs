@@ -1,0 +1,128 @@
+//! `xen-domctl remove`: makes the cluster forget a domain, and can erase its volumes.
+//!
+//! The volumes get a tag before the records that name them are deleted. So a repeated command finds them, on any host.
+
+mod erase;
+
+use std::fs;
+use std::io::Write;
+
+use anyhow::{Context as _, bail};
+use nines_cli::{Exit, No, log};
+use nines_proto::records::copies::Copy;
+use nines_proto::records::{Access, Wanted, keys};
+use serde_json::json;
+use xen_host::domain::check_name;
+use xen_host::notes::RunDir;
+
+use super::{migrate, stop};
+use crate::cluster::Cluster;
+use crate::context::Context;
+use crate::definition::{Definition, copies};
+use crate::remote::client::Host;
+
+#[derive(Debug, clap::Args)]
+pub struct Removal {
+    domain: String,
+    /// Also overwrite and remove the volumes that only this domain writes to, and delete its file on this host
+    #[arg(long)]
+    volumes: bool,
+    /// Destroy the domain first if it runs or is saved
+    #[arg(short, long)]
+    force: bool,
+    /// Print one JSON object that says whether anything has changed
+    #[arg(long)]
+    json: bool,
+}
+
+pub fn remove(context: &Context, removal: &Removal) -> anyhow::Result<Exit> {
+    let name = &removal.domain;
+    check_name(name).map_err(anyhow::Error::msg)?;
+    let mut cluster = context.cluster()?;
+    cluster.catch_up()?;
+    // Everything that can refuse is checked before the domain is destroyed.
+    let doomed = if removal.volumes {
+        erase::own_volumes(context, &mut cluster, name)?
+    } else {
+        refuse_stale(context, &mut cluster, name).map(|()| Vec::new())?
+    };
+    let mut changed = end(context, &mut cluster, removal)?;
+    let _guard = RunDir::open()?.guard(name)?;
+    // A keeper may have begun to start the domain until it was marked as stopped.
+    changed |= cluster.want(name, Wanted::Stopped, "xen-domctl remove")?;
+    cluster.catch_up()?;
+    if let Some(holder) = cluster.holder(name)? {
+        return Err(No(format!("{name}: has just been started on {}: try again", holder.node)).into());
+    }
+    anyhow::ensure!(!context.is_interrupted(), "{name}: interrupted; it is stopped, and not removed");
+    erase::mark(context, name, &doomed)?;
+    // A repeated command takes the volumes from the enrolment as long as that exists, so it outlives the other lists.
+    for key in [keys::registry, keys::copies, keys::scrub, keys::domain, keys::outages].map(|key| key(name)) {
+        while let (_, Some(entry)) = cluster.client.get(&key, false)? {
+            changed |= cluster.replace(key.clone(), None, entry.revision)?;
+        }
+    }
+    let mut erased = Vec::new();
+    if removal.volumes {
+        erased = erase::erase_marked(context, &mut cluster, name)?;
+        changed |= !erased.is_empty();
+        changed |= delete_files(context, &mut cluster, name)?;
+    }
+    if removal.json {
+        writeln!(nines_cli::stdout(), "{}", json!({ "name": name, "changed": changed, "volumes": erased }))?;
+    } else if !changed {
+        log(format_args!("{name}: there is nothing to remove"));
+    }
+    Ok(Exit::Ok)
+}
+
+fn refuse_stale(context: &Context, cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
+    for Copy { volume, id, .. } in copies(cluster, name)?.into_iter().filter(|half| !half.current) {
+        if context.vg_tool.id_of(&volume.parse().map_err(anyhow::Error::msg)?)? == Some(id) {
+            let why = "and without the cluster's record nothing would say so";
+            return Err(No(format!("{name}: {volume} is stale, {why}: lvremove it first, or use --volumes")).into());
+        }
+    }
+    Ok(())
+}
+
+/// Deletes this host's files of the domain, unless they name volumes that still exist. Returns whether it deleted any.
+fn delete_files(context: &Context, cluster: &mut Cluster, name: &str) -> anyhow::Result<bool> {
+    let mut has_deleted = false;
+    while let Some(Definition { path, domain, enrolment: None, .. }) = Definition::find(cluster, name)? {
+        if let Some(used) = context.vg_tool.uses(&domain)?.iter().find(|used| used.access == Access::Write) {
+            log(format_args!("{name}: {} stays, and so does its volume {}", path.display(), used.volume));
+            break;
+        }
+        fs::remove_file(&path).with_context(|| path.display().to_string())?;
+        has_deleted = true;
+    }
+    Ok(has_deleted)
+}
+
+/// Destroys the domain if it runs or is saved, and the command line allows that. Returns whether it did.
+fn end(
+    context: &Context,
+    cluster: &mut Cluster,
+    Removal { domain: name, force, .. }: &Removal,
+) -> anyhow::Result<bool> {
+    let state = match (cluster.holder(name)?, cluster.saved(name)?) {
+        (None, None) => return Ok(false),
+        (_, Some(_)) => "is saved".into(),
+        (Some(holder), None) => format!("is on {}", holder.node),
+    };
+    if !force {
+        return Err(No(format!("{name}: {state}: shut it down first, or use --force")).into());
+    }
+    let exit = match Host::of(context, name) {
+        Some(host) => {
+            let session = host.connect(&migrate::Options::default())?;
+            host.run(session, vec!["destroy".into(), name.clone()], false, &context.signals)?
+        }
+        None => stop::destroy(context, name, false)?,
+    };
+    if !matches!(exit, Exit::Ok | Exit::Code(0)) {
+        bail!("{name}: is not removed");
+    }
+    Ok(true)
+}

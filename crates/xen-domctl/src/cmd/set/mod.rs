@@ -1,0 +1,137 @@
+//! `xen-domctl set`: changes an enrolled domain for good, and the running domain too where Xen can.
+//!
+//! At every moment the enrolled file has all devices that the guest may use, because a failover starts from that file.
+//! So additions are enrolled before the guest gets them, and removals after the guest has given them up.
+
+pub mod edit;
+
+use std::io::Write;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use nines_cli::{Exit, No, clean, log};
+use nines_proto::records::Access;
+use serde_json::json;
+use xen_host::domain::Domain;
+use xen_host::notes::RunDir;
+
+use super::enroll::{Source, enroll_text, warn_if_unprotected};
+use super::{block, network, sizes};
+use crate::cluster::Cluster;
+use crate::cluster::registry::new_uuid;
+use crate::context::Context;
+use crate::definition::{Definition, copies, running_here};
+use crate::enrolled::differences::{has_parts, parts};
+use crate::volume::uses;
+use edit::{Changes, without_disks};
+
+pub fn set(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
+    let (name, mut cluster) = (&changes.domain, context.cluster()?);
+    cluster.catch_up()?;
+    let before = enrolled(&mut cluster, name)?;
+    let random = new_uuid()?;
+    let mut cards = 0..;
+    let added = changes.with_additions(&before.text, || new_mac(&random, cards.next().unwrap_or(0)));
+    let added = added.map_err(|error| No(format!("{name}: not changed: {error}")))?;
+    let whole = changes.with_removals(&added)?;
+    let situation = cluster.situation()?;
+    let host = situation.held.get(name).map(|holder| &holder.node);
+    if let Some(host) = host.filter(|host| whole != added && **host != situation.node && situation.is_member(host)) {
+        return Err(
+            No(format!("{name}: not changed: only {host} can take a device away from the running guest")).into()
+        );
+    }
+    let enroll =
+        |from: &str, text: &str| enroll_text(context, &before.path, text, &changes.rules, Source::Set { from });
+    let mut changed = enroll(&before.text, &added)?;
+    if let Some(running) = running_here(&mut cluster, name)? {
+        let wanted = enrolled(&mut cluster, name)?.as_started(context, &copies(&mut cluster, name)?)?;
+        let applied = apply(context, changes, &wanted, &running);
+        if applied.is_err() {
+            // A new disk that could not be attached might keep the domain from starting after a failover.
+            let now = running_here(&mut cluster, name)?.unwrap_or(running);
+            let is_new = |vdev: &String| now.disks.iter().chain(&before.domain.disks).all(|disk| disk.vdev != *vdev);
+            let failed: Vec<_> = changes.add_disk.iter().map(|(_, disk)| disk.vdev.clone()).filter(is_new).collect();
+            enroll(&added, &without_disks(&added, &failed)?)?;
+        }
+        changed |= applied.with_context(|| format!("{name}: the change is not complete"))?;
+    }
+    if whole != added {
+        changed |= enroll(&added, &whole)?;
+    }
+    warn_if_unprotected(&mut cluster, name);
+    let pending = enrolled(&mut cluster, name)?.differences(context, &mut cluster)?;
+    match (&pending, cluster.holder(name)?) {
+        (Some(pending), _) if !pending.is_empty() => {
+            pending.iter().for_each(|difference| log(format_args!("{name}: {}", clean(&difference.to_string()))));
+            log(format_args!(
+                "{name}: its next start applies that: xen-domctl shutdown {name} && xen-domctl create {name}"
+            ));
+        }
+        (None, Some(holder)) => log(format_args!("{name}: only its next start is changed; it is on {}", holder.node)),
+        _ => {}
+    }
+    if changes.json {
+        writeln!(nines_cli::stdout(), "{}", json!({ "name": name, "changed": changed, "differences": pending }))?;
+    }
+    Ok(Exit::Ok)
+}
+
+/// Deactivates the volumes of the new disks on this host, where `lvcreate` leaves them active. Otherwise the domain's
+/// host could not have them.
+pub fn hand_over(context: &Context, changes: &Changes) -> anyhow::Result<()> {
+    if changes.add_disk.is_empty() {
+        return Ok(());
+    }
+    let disks = changes.add_disk.iter().map(|(_, disk)| disk.clone()).filter(|disk| disk.access == Access::Write);
+    let new = Domain { disks: disks.collect(), ..enrolled(&mut context.cluster()?, &changes.domain)?.domain };
+    let active: Vec<_> = context.vg_tool.survey(&new)?.into_iter().filter(|disk| disk.on.active).collect();
+    context.vg_tool.deactivate(&RunDir::open()?, &new.name, &uses(&new, &active), Duration::ZERO)
+}
+
+fn enrolled(cluster: &mut Cluster, name: &str) -> anyhow::Result<Definition> {
+    let definition = Definition::find(cluster, name)?.filter(|definition| definition.enrolment.is_some());
+    definition.ok_or_else(|| No(format!("{name}: is not enrolled: edit its file, or see xen-domctl enroll")).into())
+}
+
+/// A locally administered Ethernet address, with four random bytes from the start of `uuid`.
+fn new_mac(uuid: &str, card: u8) -> String {
+    let bytes: Vec<_> = (0..4).filter_map(|at| uuid.get(2 * at..2 * at + 2)).collect();
+    format!("aa:{}:{card:02x}", bytes.join(":"))
+}
+
+/// Gives the running domain what the command line names, as far as it lacks that. Returns whether it lacked anything.
+fn apply(context: &Context, changes: &Changes, wanted: &Domain, running: &Domain) -> anyhow::Result<bool> {
+    let (name, mut changed) = (&wanted.name, false);
+    let mut count = |done: anyhow::Result<Exit>| done.map(|_| changed = true);
+    let has_disk = |vdev: &str| running.disks.iter().any(|disk| disk.vdev == vdev);
+    for vdev in changes.remove_disk.iter().filter(|vdev| has_disk(vdev)) {
+        count(block::detach(context, name, vdev, false))?;
+    }
+    // The last card goes first, so that the places of the others in the note stay the same.
+    for (at, _) in running.vifs().iter().enumerate().rev().filter(|(_, vif)| changes.removes(vif)) {
+        count(network::detach_noted(context, name, at))?;
+    }
+    if let Some(size) = within_limit(changes, wanted, running, ("memory", "maxmem")) {
+        count(sizes::mem_set(context, name, size))?;
+    }
+    if let Some(vcpus) = within_limit(changes, wanted, running, ("vcpus", "maxvcpus")) {
+        count(sizes::vcpu_set(context, name, vcpus, false))?;
+    }
+    for (typed, _) in changes.add_disk.iter().filter(|(_, disk)| !has_disk(&disk.vdev)) {
+        count(block::attach(context, name, std::slice::from_ref(typed)))?;
+    }
+    let is_named = |vif: &String| changes.add_vif.iter().any(|new| has_parts(vif, new)) && !changes.removes(vif);
+    for vif in wanted.vifs().iter().filter(|vif| is_named(vif)) {
+        if !running.vifs().iter().any(|card| has_parts(card, vif)) {
+            count(network::attach(context, name, &parts(vif).collect::<Vec<_>>()))?;
+        }
+    }
+    Ok(changed)
+}
+
+/// The new memory or number of processors, if it differs and the domain was built with room for it.
+fn within_limit(changes: &Changes, wanted: &Domain, running: &Domain, (key, limit): (&str, &str)) -> Option<u32> {
+    let (new, now) = (wanted.number(key)?, running.number(key)?);
+    (changes.sets(key) && new != now && new <= running.number(limit).unwrap_or(now)).then_some(new)?.try_into().ok()
+}

@@ -1,0 +1,77 @@
+//! The domain file that a name stands for, whether the domain runs or not.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use nines_cli::{No, decode};
+use nines_proto::records::copies::{Copy, Entry};
+use nines_proto::records::{Enrolment, keys};
+use xen_host::domain::{Domain, check_name};
+use xen_host::notes::{self, RunDir};
+
+use crate::cluster::Cluster;
+use crate::cmd::create::use_own_names;
+use crate::context::Context;
+use crate::enrolled::differences::{Difference, differences};
+use crate::names::file_of;
+
+/// The file from which a domain starts the next time.
+pub struct Definition {
+    /// The file's path, or the cluster's key.
+    pub path: PathBuf,
+    pub text: String,
+    pub domain: Domain,
+    pub enrolment: Option<Enrolment>,
+}
+
+impl Definition {
+    /// Takes the enrolled file, or else this host's file in /etc/xen. This needs no quorum.
+    pub fn find(cluster: &mut Cluster, name: &str) -> anyhow::Result<Option<Self>> {
+        check_name(name).map_err(anyhow::Error::msg)?;
+        let enrolment = cluster.enrolment(name, true)?.map(|enrolled| enrolled.value);
+        let (path, text) = match (&enrolment, file_of(name)) {
+            (Some(enrolment), _) => (keys::domain(name).into(), enrolment.file.clone()),
+            (None, Some(path)) => {
+                let bytes = notes::read_bounded(&path).with_context(|| path.display().to_string())?;
+                (path, decode(&bytes))
+            }
+            (None, None) => return Ok(None),
+        };
+        let domain = notes::parse(text.as_bytes(), &path, Path::exists)?;
+        Ok((domain.name == name).then_some(Self { path, text, domain, enrolment }))
+    }
+
+    /// The refusal for a name without a definition.
+    pub fn unknown(name: &str) -> No {
+        No(format!("{name}: is not enrolled, and has no file in /etc/xen; see xen-domctl list --cluster"))
+    }
+
+    /// The domain with its volumes under the names that its note has.
+    pub fn as_started(&self, context: &Context, copies: &[Copy]) -> anyhow::Result<Domain> {
+        let mut domain = self.domain.clone();
+        use_own_names(&mut domain, &context.vg_tool.survey_degraded(&self.domain, copies)?.0);
+        Ok(domain)
+    }
+
+    /// How the running domain differs from this file. `None`: it does not run on this host.
+    pub fn differences(&self, context: &Context, cluster: &mut Cluster) -> anyhow::Result<Option<Vec<Difference>>> {
+        let name = &self.domain.name;
+        let Some(running) = running_here(cluster, name)? else { return Ok(None) };
+        let copies = copies(cluster, name)?;
+        let stale: Vec<_> = copies.iter().filter(|copy| !copy.current).map(|copy| copy.disk.clone()).collect();
+        Ok(Some(differences(&self.as_started(context, &copies)?, &running, &stale)))
+    }
+}
+
+/// The note of a domain whose lock this host has.
+pub fn running_here(cluster: &mut Cluster, name: &str) -> anyhow::Result<Option<Domain>> {
+    let node = cluster.client.status()?.node;
+    if cluster.holder(name)?.is_some_and(|holder| holder.node == node) { RunDir::open()?.read(name) } else { Ok(None) }
+}
+
+/// The halves of the guest's own mirrors, as this host has last seen them.
+pub fn copies(cluster: &mut Cluster, name: &str) -> anyhow::Result<Vec<Copy>> {
+    let (_, entry) = cluster.client.get(&keys::copies(name), true)?;
+    let entry = entry.map(|entry| Entry::read(&entry)).transpose().map_err(anyhow::Error::msg)?;
+    Ok(entry.map(|entry| entry.record.copies).unwrap_or_default())
+}
