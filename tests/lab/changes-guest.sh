@@ -6,7 +6,7 @@
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/failures.sh"
 . "$top/tests/lib/guests.sh"
-hosts_up 2 --disk 64M --disk 704M
+hosts_up 2 --disk 64M --disk 768M
 cleanup clues
 give_scripts node1 node2
 a_kept_cluster 'xen-domctl receive' xen-keeper
@@ -54,5 +54,12 @@ printf '\035' >&7
 has_left() { ! running "$console"; }
 wait_for 30 has_left
 equal 'the domain' "$(on node1 'xl domid web')" "$id"
-on node2 'xen-domctl shutdown web && xen-domctl remove --volumes web'
+
+echo 'it moves with a snapshot, and is rolled back'
+on node2 'xen-domctl snapshot web before && xen-domctl migrate web node2'
+example_of xen-domctl.8 rollback | cut -f 2 | sed s/before-upgrade/before/ | on node1 'sh -ex'
+answers() { "$LAB" net ping -c 1 -W 1 192.168.100.101; }
+wait_for 120 answers
+wait_for 120 are_current vg/web_mirror0 vg/web_mirror1
+on node2 'xen-domctl remove --force --volumes web'
 equal 'volumes' "$(on node1 'vg-tool lvs --noheadings -o lv_name' | xargs)" 'data virgin'

@@ -1,5 +1,5 @@
 #!/bin/sh
-# xen-domctl set, grow and remove with real volumes of both kinds of mirror, typed on the host that does not have the guest.
+# xen-domctl set, grow, snapshot and remove with real volumes of both kinds of mirror, typed on the host that does not have the guest.
 # The examples of xen-domctl(8) run, and its playbook runs twice. md runs in the host.
 # shellcheck disable=SC2016 # commands for the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
@@ -7,7 +7,7 @@
 . "$top/tests/lib/guests.sh"
 . "$top/tests/lib/halves.sh"
 requires ansible-playbook
-hosts_up 2 --no-xen --disk 64M --disk 256M
+hosts_up 2 --no-xen --disk 64M --disk 384M
 cleanup clues
 a_group
 give_guests node1 node2
@@ -64,6 +64,40 @@ on node2 'xen-domctl grow web xvda1 56'
 equal 'the halves' "$(sizes vg/web_mirror0 vg/web_mirror1)" '56 56'
 on node1 'xen-domctl create web'
 is_whole web
+
+echo 'a snapshot has both disks'
+notes web before
+data_sum() { on node1 'dd if=/dev/vg/web_data bs=1M count=24 iflag=direct status=none | cksum'; }
+sum=$(data_sum)
+example xen-domctl.8 snapshot | on node2 'sh -ex'
+equal 'a second one' "$(on node2 'xen-domctl snapshot --json web before-upgrade' | jq .changed)" false
+equal 'the list' "$(on node2 'xen-domctl snapshots --json web' | jq -r '"\(.label) \(.time > 0)"')" 'before-upgrade true'
+equal 'what ties the guest to its host' "$(on node1 'dmsetup ls' | grep -E 'snap|backup|cow')" ''
+notes web after
+on node1 'dd if=/dev/zero of=/dev/vg/web_data bs=1M count=24 oflag=direct status=none'
+on node2 'xen-domctl grow web xvda1 64 && xen-domctl snapshot web second'
+fails 1 on node2 'xen-domctl rollback web before-upgrade'
+says 'shut it down first'
+
+echo 'a damaged snapshot overwrites nothing, and after an interrupted rollback the guest does not start'
+on node2 'xen-domctl shutdown web && vg-tool lvchange -aey vg/web_snap_second &&
+    echo damage | dd of=/dev/vg/web_snap_second bs=1M seek=70 conv=fsync status=none && vg-tool lvchange -an vg/web_snap_second'
+fails 1 on node2 'xen-domctl rollback web second'
+says 'is not whole'
+equal 'copies in sync' "$(on node2 'xen-domctl copies web' | grep -c ' current ')" 4
+on node2 'xen-domctl snapshot --remove web second'
+fails 2 on node2 'mkfifo /run/told; xen-domctl rollback web before-upgrade 2>/run/told &
+    { grep -qm 1 "domu-restore: vg/.* MiB" && kill $!; cat; } </run/told; wait $!'
+cat "$tmp/out"
+equal 'what the interrupted rollback leaves active' "$(on node2 'dmsetup ls' | grep web)" ''
+fails 1 on node1 'xen-domctl create web'
+says 'is unfinished: repeat that command'
+fails 1 on node1 'domu-backup web /var/torn'
+says 'is unfinished: repeat that command'
+example xen-domctl.8 rollback | sed 1d | on node1 'sh -ex'
+is_whole web
+equal 'after the rollback' "$(on node1 'cat /run/guests/web/note') $(data_sum)" "before $sum"
+are_equal web
 
 echo "a host's file does not undo set unseen"
 fails 1 on node1 'xen-domctl enroll web'

@@ -70,7 +70,8 @@ done
 
 echo 'migrate fetches it; shutdown and destroy end it'
 at b xen-domctl migrate web 10.77.0.2
-wait_for 30 test ! -e "$tmp/a/run/web.cfg"
+is_exclusive() { [ "$(volumes b)" = 'spare EX' ] && flock -n "$tmp/b/run/web.lock" true; }
+wait_for 30 is_exclusive
 web_runs b
 at a xen-domctl shutdown web
 equal 'after shutdown' "$(state b)$(volumes b)" ''

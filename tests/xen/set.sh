@@ -64,9 +64,15 @@ echo 'the rest waits for the next start, and a failover has it all'
 sets memory=256 vcpus=2
 equal 'what differs' "$(shown '.differences | map(.key)')" '["memory","vcpus"]'
 on 2 xen-domctl set web --prefer "$net.2"
+: >"$tmp/h2/xl/hold-create"
 power_cut 1
-wait_for 60 runs web 2
-equal 'after a failover' "$(cat "$tmp/h2/xl/size-web") $(devices 2 disk) $(devices 2 nic) $(shown .differences)" "256 xvda xvdb $mac []"
+wait_for 60 test -e "$tmp/h2/xl/at-create"
+start set.log on 2 xen-domctl set web memory=200
+has_changed() { [ "$(shown .memory)" = 200 ]; }
+wait_for 20 has_changed
+rm "$tmp/h2/xl/hold-create"
+wait "$pid" || fail "set has not waited for the start: $(cat "$tmp/set.log")"
+equal 'after a failover' "$(cat "$tmp/h2/xl/size-web") $(devices 2 disk) $(devices 2 nic) $(shown .differences)" "200 xvda xvdb $mac []"
 sets --remove-disk xvdb
 equal 'disks' "$(devices 2 disk) $(ls "$tmp/vg"/template.* 2>/dev/null)" 'xvda '
 

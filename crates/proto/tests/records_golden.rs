@@ -95,11 +95,12 @@ fn an_event_that_was_told_keeps_the_names_of_its_fields() {
 
 #[test]
 fn the_records_of_rebuilds_and_scrubs_keep_the_names_of_their_fields() {
-    let kinds: [(&str, Again); 4] = [
+    let kinds: [(&str, Again); 5] = [
         (keys::GROUPS, again::<Group>),
         (&keys::orders("node1"), again::<Order>),
         (&keys::scrub("web"), again::<Scrub>),
         (keys::HOST, again::<Report>),
+        (keys::DOMAIN, again::<Enrolment>),
     ];
     let lines: Vec<_> = include_str!("../../../tests/golden/records/rebuilds.txt").lines().collect();
     assert_eq!(lines.len(), kinds.len());

@@ -11,7 +11,7 @@ use crate::cmd::enroll::rules::Rules;
 use crate::cmd::maintenance::Order;
 use crate::cmd::remove::Removal;
 use crate::cmd::sizes::mebibytes;
-use crate::cmd::{grow, passthrough, receive, set};
+use crate::cmd::{grow, passthrough, receive, set, snapshot};
 use crate::migrate;
 
 /// Create, list, move and stop Xen domains in the cluster.
@@ -77,6 +77,33 @@ pub(crate) enum Command {
         /// The new size, or with a plus how much to add: 20g, +5g
         #[arg(value_parser = grow::size)]
         size: grow::Size,
+        /// Print one JSON object that says whether anything has changed
+        #[arg(long)]
+        json: bool,
+    },
+    /// Copy all disks of a domain, as they are at one instant, to a new volume
+    Snapshot {
+        domain: String,
+        #[arg(value_parser = snapshot::label)]
+        label: String,
+        /// Erase the snapshot instead
+        #[arg(long)]
+        remove: bool,
+        /// Print one JSON object that says whether anything has changed
+        #[arg(long)]
+        json: bool,
+    },
+    /// List the snapshots of a domain
+    Snapshots {
+        domain: String,
+        /// Print one JSON object a line
+        #[arg(long)]
+        json: bool,
+    },
+    /// Give a stopped domain the data of a snapshot again; all later writes are lost
+    Rollback {
+        domain: String,
+        label: String,
         /// Print one JSON object that says whether anything has changed
         #[arg(long)]
         json: bool,
@@ -288,6 +315,9 @@ pub(crate) enum Command {
     /// For domu-backup: print what to read, as JSON
     #[command(hide = true)]
     BackupPlan { domain: String, file: Option<PathBuf> },
+    /// For domu-restore: print which volumes to overwrite
+    #[command(hide = true)]
+    RestorePlan { domain: String, volumes: Vec<String> },
     /// For domu-restore: change the domain file on standard input
     #[command(hide = true)]
     RestoredFile(Changes),

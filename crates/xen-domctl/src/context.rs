@@ -20,7 +20,7 @@ pub struct Context {
     pub signals: SignalFd,
     /// Whether this start or migration was ordered by xen-keeper and not by a person.
     pub kept: bool,
-    /// Whether a change of a running domain is made in its enrolled file too.
+    /// Whether the command's changes outlast the running domain, as those of `set` and `grow` do.
     pub is_lasting: bool,
 }
 

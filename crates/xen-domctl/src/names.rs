@@ -16,7 +16,7 @@ use crate::unfinished;
 
 /// Where a domain file is looked up by its name. xm's users keep their domain files there.
 const DIRECTORIES: [&str; 2] = ["/etc/xen/auto", "/etc/xen"];
-/// How long a migration for a keeper waits while another `xen-domctl` is at work on the same domain.
+/// How long a command may wait while another `xen-domctl` is at work on the same domain.
 const BUSY: Duration = Duration::from_secs(60);
 
 impl Context {
@@ -32,13 +32,13 @@ impl Context {
 
     /// As [`Self::guard`], but finishes only an interrupted rename to this name.
     ///
-    /// A migration that xen-keeper has ordered waits for any other process that is at work on the domain.
+    /// `set`, `grow` and a keeper's migration wait for any other process that is at work on the domain, such as a start.
     pub fn guard_as_it_is(&self, typed: &str) -> anyhow::Result<(RunDir, String, Guard)> {
         let run = RunDir::open()?;
         unfinished::take_over_rename_to(self, &run, typed)?;
         let name = called(&run, &self.xl, typed)?;
         unfinished::take_over_rename_to(self, &run, &name)?;
-        let until = Instant::now() + if self.kept { BUSY } else { Duration::ZERO };
+        let until = Instant::now() + if self.kept || self.is_lasting { BUSY } else { Duration::ZERO };
         loop {
             match run.guard(&name) {
                 Err(error) if error.downcast_ref::<No>().is_some() && Instant::now() < until => {

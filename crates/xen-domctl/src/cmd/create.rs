@@ -188,6 +188,12 @@ impl Started<'_> {
         let mut missing = denials.transpose()?.unwrap_or_default();
         let recorded = copies.as_ref().map_or(&[][..], |entry| &entry.record.copies);
         let (surveyed, removed) = context.vg_tool.survey_degraded(domain, recorded)?;
+        if let Some(Surveyed { on, .. }) = surveyed.iter().find(|disk| disk.on.is_half_restored) {
+            let (name, volume) = (&domain.name, &on.volume);
+            return Err(
+                No(format!("{name}: a rollback or restore of {volume} is unfinished: repeat that command")).into()
+            );
+        }
         use_own_names(domain, &surveyed);
         let volumes = uses(domain, &surveyed);
         self.clear_former(context, &domain.name, run, &volumes)?;

@@ -32,6 +32,8 @@ use crate::volume::disks::Disks;
 const GROWING: &str = "it is being extended";
 /// How long a stale half may show no resync. An idle guest notices its loss only at its next write.
 const BEGINS: Duration = Duration::from_secs(180);
+/// How long a resync may stay at the same percentage.
+const STUCK: Duration = Duration::from_secs(3600);
 const LOOK: Duration = Duration::from_millis(250);
 
 /// A size in bytes.
@@ -181,6 +183,7 @@ fn grow_half(
     };
     let others = copies(cluster, name)?.into_iter().filter(|other| other.array == half.array && other.id != half.id);
     let partner = others.into_iter().find(works).ok_or_else(|| refusal("no other half works"))?;
+    anyhow::ensure!(!context.is_interrupted(), "{name}: interrupted");
     // vg-keeper never takes a half that needs a full resync for in sync, although the guest still writes to it.
     cluster.change_copies(name, |record| {
         if record.copy(&partner.id).is_some_and(|partner| partner.current) {
@@ -223,7 +226,7 @@ fn wait_until_whole(context: &Context, cluster: &mut Cluster, name: &str, volume
             return Ok(half);
         };
         let progress = stale.progress();
-        if progress.is_some() || stale.resync {
+        if progress != told {
             idle_since = Instant::now();
         }
         if let Some(progress) = progress.as_ref().filter(|_| progress != told) {
@@ -231,7 +234,8 @@ fn wait_until_whole(context: &Context, cluster: &mut Cluster, name: &str, volume
         }
         told = progress;
         let is_ours = stale.why == GROWING;
-        if context.is_interrupted() || !is_ours && stale.fill.is_none() || idle_since.elapsed() >= BEGINS {
+        let limit = if stale.fill.is_some() { STUCK } else { BEGINS };
+        if context.is_interrupted() || !is_ours && stale.fill.is_none() || idle_since.elapsed() >= limit {
             let why = if is_ours && stale.taken_back == Some(false) { NO_POLICY } else { "see xen-domctl copies" };
             return Err(No(format!("{name}: {} is not in sync; {why}", stale.volume)).into());
         }

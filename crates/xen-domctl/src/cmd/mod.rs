@@ -32,6 +32,7 @@ pub mod scrub;
 pub mod set;
 pub mod show;
 pub mod sizes;
+pub mod snapshot;
 pub mod stop;
 pub mod tend;
 
@@ -63,6 +64,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         // Any signal may kill these commands: they change at most one key, or order work that others finish.
         Command::List { .. }
         | Command::Show { .. }
+        | Command::Snapshots { .. }
         | Command::Copies { .. }
         | Command::Console { .. }
         | Command::Consoles { .. }
@@ -70,6 +72,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         | Command::Cpuid { .. }
         | Command::BootFiles
         | Command::BackupPlan { .. }
+        | Command::RestorePlan { .. }
         | Command::RestoredFile(_)
         | Command::Scrub { .. }
         | Command::Maintenance(_)
@@ -78,7 +81,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
     };
     let signals = nines_sys::proc::signal_fd(stoppable)?;
     let kept = matches!(args.command, Command::Create { kept: true, .. } | Command::Migrate { kept: true, .. });
-    let is_lasting = matches!(args.command, Command::Set(_));
+    let is_lasting = matches!(args.command, Command::Set(_) | Command::Grow { .. });
     let (xl, vg_tool) = (Xl::from_env(), VgTool::from_env());
     let context = Context { socket: args.socket, xl, vg_tool, signals, kept, is_lasting };
     if !args.here
@@ -98,6 +101,11 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         Command::Show { domain, file, json } => show::show(&context, &domain, file, json),
         Command::Set(changes) => set::set(&context, &changes),
         Command::Grow { domain, vdev, size, json } => grow::grow(&context, &domain, vdev.as_deref(), size, json),
+        Command::Snapshot { domain, label, remove, json } => {
+            snapshot::snapshot(&context, &domain, &label, remove, json)
+        }
+        Command::Snapshots { domain, json } => snapshot::list(&context, &domain, json),
+        Command::Rollback { domain, label, json } => snapshot::rollback(&context, &domain, &label, json),
         Command::Remove(removal) => remove::remove(&context, &removal),
         Command::Copies { domain: Some(domain), forget: true, .. } => copies::forget::forget(&context, &domain),
         Command::Copies { domain: Some(domain), record: true, .. } => copies::record::record(&context, &domain),
@@ -155,6 +163,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         }
         Command::Tend { domain } => tend::tend(&context, &domain),
         Command::BackupPlan { domain, file } => backup::print_plan(&context, &domain, file.as_deref()),
+        Command::RestorePlan { domain, volumes } => backup::in_place::print_targets(&context, &domain, &volumes),
         Command::RestoredFile(changes) => backup::restored::print_file(&changes),
         Command::Help { command } => help(&context.xl, command.as_deref()),
         Command::Passed(words) => Err(passthrough::pass(&context.xl, &words)),

@@ -23,6 +23,7 @@ impl Command {
             | Self::Migrate { domain, kept: false, .. }
             | Self::Console { domain }
             | Self::Show { domain, file: false, .. }
+            | Self::Snapshot { domain, remove: false, .. }
             | Self::Grow { domain, .. } => Some(domain),
             Self::Set(changes) => Some(&changes.domain),
             _ => None,

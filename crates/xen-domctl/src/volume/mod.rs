@@ -25,6 +25,8 @@ use paths::Listed;
 const LIMIT: Duration = Duration::from_secs(120);
 /// How long the back end of an ended domain may keep its volumes open.
 pub const CLOSE: Duration = Duration::from_secs(15);
+/// The tag of a volume while `domu-restore --in-place` overwrites it.
+pub const UNFINISHED: &str = "domu-restore.unfinished";
 /// Time between two tries while another host, or the back end of an ended domain, still uses a volume.
 const RETRY: Duration = Duration::from_millis(250);
 
@@ -303,13 +305,13 @@ pub fn uses(domain: &Domain, surveyed: &[Surveyed]) -> Vec<Use> {
 }
 
 const COLUMNS: &str =
-    "vg_name,lv_name,vg_attr,lv_attr,vg_uuid,lv_uuid,lv_path,lv_dm_path,lv_kernel_major,lv_kernel_minor";
+    "vg_name,lv_name,vg_attr,lv_attr,vg_uuid,lv_uuid,lv_path,lv_dm_path,lv_kernel_major,lv_kernel_minor,lv_tags";
 
 /// Parses the output of `vg-tool lvs`. Rows without a path are parts of other volumes, and are skipped.
 fn parse_lvs(text: &str) -> anyhow::Result<Vec<Listed>> {
     let row = |line: &str| {
         let cells: Vec<_> = line.trim().split('|').collect();
-        let [vg, lv, group, volume, vg_id, lv_id, path, mapper, major, minor] = cells[..] else { return None };
+        let [vg, lv, group, volume, vg_id, lv_id, path, mapper, major, minor, tags] = cells[..] else { return None };
         if path.is_empty() {
             return Some(None);
         }
@@ -327,6 +329,7 @@ fn parse_lvs(text: &str) -> anyhow::Result<Vec<Listed>> {
             lacks_disk: volume.starts_with('-') && volume.as_bytes().get(8) == Some(&b'p'),
             mirrored: volume.starts_with(['m', 'M', 'r', 'R']),
             merges: volume.starts_with('O'),
+            is_half_restored: tags.split(',').any(|tag| tag == UNFINISHED),
             names: [path.to_owned(), mapper.to_owned()],
             device: major.parse().ok().zip(minor.parse().ok()),
         }))
@@ -340,9 +343,9 @@ fn parse_lvs(text: &str) -> anyhow::Result<Vec<Listed>> {
 mod tests {
     use super::*;
 
-    const TABLE: &str = "  vg|a|wz--nc|-wi-ao----|gg-1|ll-1|/dev/vg/a|/dev/mapper/vg-a|253|4
-  home|b|wz--n-|-wi-----p-|gg-2|ll-2|/dev/home/b|/dev/mapper/home-b|-1|-1
-  home|pool|wz--n-|twi-aotz--|gg-2|ll-3||/dev/mapper/home-pool|253|7
+    const TABLE: &str = "  vg|a|wz--nc|-wi-ao----|gg-1|ll-1|/dev/vg/a|/dev/mapper/vg-a|253|4|
+  home|b|wz--n-|-wi-----p-|gg-2|ll-2|/dev/home/b|/dev/mapper/home-b|-1|-1|a,b
+  home|pool|wz--n-|twi-aotz--|gg-2|ll-3||/dev/mapper/home-pool|253|7|
 
 ";
 
@@ -354,7 +357,7 @@ mod tests {
         assert_eq!(told, [(true, true, true, Some((253, 4)), "gg1ll1"), (false, false, false, None, "gg2ll2")]);
         assert_eq!((rows[0].lacks_disk, rows[1].lacks_disk), (false, true));
         assert_eq!(rows[0].volume.to_string(), "vg/a");
-        for text in ["vg a", "vg|a|wz--nc", "vg|a|wz--n|-wi-a-----|g|l|/dev/vg/a|m|1|2"] {
+        for text in ["vg a", "vg|a|wz--nc", "vg|a|wz--n|-wi-a-----|g|l|/dev/vg/a|m|1|2|"] {
             assert!(parse_lvs(text).is_err(), "{text}");
         }
     }

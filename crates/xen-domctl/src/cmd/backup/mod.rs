@@ -1,5 +1,6 @@
 //! Makes the decisions for the scripts domu-backup(8) and domu-restore(8), which copy the data.
 
+pub mod in_place;
 mod plan;
 pub mod restored;
 #[cfg(test)]
@@ -31,6 +32,11 @@ struct Pv {
 
 /// `xen-domctl backup-plan`: prints a [`plan::Plan`]. `given` is the domain file that the user has named.
 pub fn print_plan(context: &Context, name: &str, given: Option<&Path>) -> anyhow::Result<Exit> {
+    writeln!(nines_cli::stdout(), "{}", serde_json::to_string(&plan(context, name, given)?)?)?;
+    Ok(Exit::Ok)
+}
+
+pub fn plan(context: &Context, name: &str, given: Option<&Path>) -> anyhow::Result<plan::Plan> {
     let (run, mut cluster) = (RunDir::open()?, context.cluster()?);
     // A possibly stale read lets local volumes be backed up without quorum. domu-backup checks the copies later.
     let (_, entry) = cluster.client.get(&keys::copies(name), true)?;
@@ -47,9 +53,7 @@ pub fn print_plan(context: &Context, name: &str, given: Option<&Path>) -> anyhow
         volumes: context.vg_tool.report("lvs", LV_COLUMNS)?,
         hosts: pvs.into_iter().map(|pv| (pv.pv_name, pv.pv_host)).collect(),
     };
-    let plan = survey.plan(now()).map_err(|why| No(format!("{name}: {why}")))?;
-    writeln!(nines_cli::stdout(), "{}", serde_json::to_string(&plan)?)?;
-    Ok(Exit::Ok)
+    Ok(survey.plan(now()).map_err(|why| No(format!("{name}: {why}")))?)
 }
 
 /// xl's state of the domain, or `None` if it is stopped. Refuses a domain that is on another host or is migrating.

@@ -11,6 +11,7 @@ use xen_host::domain::disks_of;
 use xen_host::file::{self, Value};
 
 use super::name_in;
+use crate::volume::UNFINISHED;
 
 pub const LV_COLUMNS: &str = "lv_full_name,lv_uuid,lv_attr,lv_size,lv_tags,origin,segtype,devices";
 
@@ -76,11 +77,15 @@ pub struct Survey<'a> {
     pub hosts: BTreeMap<String, String>,
 }
 
-/// The instructions for domu-backup. Each field becomes a shell variable in that script.
+/// The instructions for domu-backup and `domu-restore --in-place`. Each field becomes a shell variable there.
 #[derive(Debug, Serialize)]
 pub struct Plan {
     /// xl's state if the domain runs here, or else empty.
     pub state: String,
+    /// The volumes that `domu-restore --in-place` has overwritten only in part.
+    pub unfinished: Vec<Volume>,
+    #[serde(skip)]
+    pub parts: Vec<Part>,
     /// The volumes to read, as VG/LV:BYTES.
     pub sources: Vec<String>,
     /// The sources that are copies of a mirror, as ID:SINCE. Each must still be in sync when its snapshot is made.
@@ -95,6 +100,16 @@ pub struct Plan {
     pub leftovers: Vec<Volume>,
     /// The backup's table of contents, see domu-backup(8).
     pub contents: String,
+}
+
+/// One volume, or the halves of one mirror.
+#[derive(Debug)]
+pub struct Part {
+    /// The first one is in sync and can be read.
+    pub copies: Vec<Volume>,
+    pub bytes: u64,
+    /// The cluster has a record of the halves.
+    pub is_mirror: bool,
 }
 
 /// A volume that only this domain writes to.
@@ -136,9 +151,18 @@ impl Survey<'_> {
         let volumes: Vec<_> = parts.iter().map(describe).collect();
         // All volumes of a stopped domain are activated, which keeps other hosts from starting it.
         let held = if is_running { sources.clone() } else { own.iter().collect() };
+        let part = |part: &Vec<&Own<'_>>| Part {
+            copies: names(part.iter().map(|own| own.lv)),
+            bytes: self.bytes(part[0].lv),
+            is_mirror: part[0].copy.is_some(),
+        };
         let tag = format!("domu-backup.{}", self.name);
         Ok(Plan {
             state: self.state.clone().unwrap_or_default(),
+            unfinished: names(
+                own.iter().map(|own| own.lv).filter(|lv| lv.tags.split(',').any(|tag| tag == UNFINISHED)),
+            ),
+            parts: parts.iter().map(part).collect(),
             sources: sources.iter().map(|own| format!("{}:{}", own.lv.name, self.bytes(own.lv))).collect(),
             copies: sources
                 .iter()

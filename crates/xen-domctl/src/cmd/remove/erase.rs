@@ -12,6 +12,7 @@ use nines_sys::blk::{Aligned, Disk};
 use serde::Deserialize;
 
 use crate::cluster::Cluster;
+use crate::cmd::snapshot;
 use crate::context::Context;
 use crate::definition::{Definition, copies};
 use crate::progress;
@@ -37,6 +38,10 @@ impl Row {
         format!("{}{}", self.vg_uuid, self.lv_uuid).replace('-', "")
     }
 
+    fn has_tag(&self, tag: &str) -> bool {
+        self.lv_tags.split(',').any(|own| own == tag)
+    }
+
     /// Why zeroes would not reach all of the volume's data. `None`: they would.
     fn obstacle(&self, all: &[Self]) -> Option<&'static str> {
         let name = self.lv_full_name.rsplit('/').next();
@@ -55,16 +60,22 @@ impl Row {
         self.lv_attr.starts_with('V')
     }
 
-    /// Whether a domain other than `name` is enrolled with this volume, or has had it at its last start. Says so, if yes.
+    /// Whether another domain has this volume too. Says so, if yes.
     fn is_of_another(&self, cluster: &mut Cluster, name: &str) -> anyhow::Result<bool> {
-        let (volume, id) = (&self.lv_full_name, self.id());
-        let enrolled = cluster.situation()?.domains.into_iter().filter(|(_, it)| it.value.volumes.contains(volume));
-        let started = cluster.records()?.into_iter().filter(|(_, it)| it.value.volumes.iter().any(|it| it.id == id));
-        let mirrors = Entry::all(&mut cluster.client)?.into_iter().filter(|entry| entry.record.copy(&id).is_some());
-        let users = enrolled.map(|(user, _)| user).chain(started.map(|(user, _)| user));
-        let other = users.chain(mirrors.map(|entry| entry.domain)).find(|user| user != name);
+        let volume = &self.lv_full_name;
+        let other = other_user(cluster, name, volume, &self.id())?;
         Ok(other.inspect(|other| log(format_args!("{name}: {volume} stays, because {other} has it too"))).is_some())
     }
+}
+
+/// A domain other than `name` that is enrolled with this volume, or has had it at its last start.
+pub fn other_user(cluster: &mut Cluster, name: &str, volume: &str, id: &str) -> anyhow::Result<Option<String>> {
+    let enrolled = cluster.situation()?.domains.into_iter();
+    let enrolled = enrolled.filter(|(_, it)| it.value.volumes.iter().any(|own| own == volume));
+    let started = cluster.records()?.into_iter().filter(|(_, it)| it.value.volumes.iter().any(|it| it.id == id));
+    let mirrors = Entry::all(&mut cluster.client)?.into_iter().filter(|entry| entry.record.copy(id).is_some());
+    let users = enrolled.map(|(user, _)| user).chain(started.map(|(user, _)| user));
+    Ok(users.chain(mirrors.map(|entry| entry.domain)).find(|user| user != name))
 }
 
 fn rows(context: &Context) -> anyhow::Result<Vec<Row>> {
@@ -75,7 +86,7 @@ fn tag(name: &str) -> String {
     format!("xen-domctl.remove.{name}")
 }
 
-/// The volumes that only this domain writes to: those of its enrolled file, or else those of its last start and its
+/// The domain's snapshots, and the volumes that only it writes to: those of its enrolled file, or else those of its last start and its
 /// mirrors. A host's own file does not count, because it may be out of date and name volumes that are to stay.
 ///
 /// # Errors
@@ -90,7 +101,8 @@ pub fn own_volumes(context: &Context, cluster: &mut Cluster, name: &str) -> anyh
         }
     };
     let (rows, mut own) = (rows(context)?, Vec::new());
-    for (row, access) in rows.iter().filter_map(|row| Some((row, used.get(&row.id())?))) {
+    let access = |row: &Row| used.get(&row.id()).or(row.has_tag(&snapshot::tag(name)).then_some(&Access::Write));
+    for (row, access) in rows.iter().filter_map(|row| Some((row, access(row)?))) {
         let volume = &row.lv_full_name;
         if *access != Access::Write {
             log(format_args!("{name}: {volume} stays, because it is read-only or shared"));
@@ -112,7 +124,7 @@ pub fn mark(context: &Context, name: &str, volumes: &[String]) -> anyhow::Result
 /// Erases and removes the volumes that [`mark`] has tagged, and returns their names.
 pub fn erase_marked(context: &Context, cluster: &mut Cluster, name: &str) -> anyhow::Result<Vec<String>> {
     let (rows, mut erased) = (rows(context)?, Vec::new());
-    for row in rows.iter().filter(|row| row.lv_tags.split(',').any(|own| own == tag(name))) {
+    for row in rows.iter().filter(|row| row.has_tag(&tag(name))) {
         let volume = &row.lv_full_name;
         if !row.is_of_another(cluster, name)? {
             erase(context, row, &rows)
@@ -121,6 +133,12 @@ pub fn erase_marked(context: &Context, cluster: &mut Cluster, name: &str) -> any
         }
     }
     Ok(erased)
+}
+
+/// Erases and removes one volume.
+pub fn erase_volume(context: &Context, volume: &str) -> anyhow::Result<()> {
+    let rows = rows(context)?;
+    rows.iter().filter(|row| row.lv_full_name == volume).try_for_each(|row| erase(context, row, &rows))
 }
 
 fn erase(context: &Context, row: &Row, all: &[Row]) -> anyhow::Result<()> {

@@ -2,7 +2,7 @@
 //!
 //! The volumes get a tag before the records that name them are deleted. So a repeated command finds them, on any host.
 
-mod erase;
+pub mod erase;
 
 use std::fs;
 use std::io::Write;

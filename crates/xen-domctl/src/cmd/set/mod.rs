@@ -44,6 +44,9 @@ pub fn set(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
     let enroll =
         |from: &str, text: &str| enroll_text(context, &before.path, text, &changes.rules, Source::Set { from });
     let mut changed = enroll(&before.text, &added)?;
+    // A start that is under way may have read the former file. Its note counts when it has ended.
+    cluster.catch_up()?;
+    drop(context.guard(name)?);
     if let Some(running) = running_here(&mut cluster, name)? {
         let wanted = enrolled(&mut cluster, name)?.as_started(context, &copies(&mut cluster, name)?)?;
         let applied = apply(context, changes, &wanted, &running);

@@ -1,0 +1,180 @@
+//! `xen-domctl snapshot`, `snapshots` and `rollback`.
+//!
+//! A snapshot is a backup of domu-backup(8) in a volume of its own. That costs the room of all the guest's disks. In
+//! return nothing connects it with those disks, so the guest is not slowed down, and moves and fails over as before.
+
+use std::fs::OpenOptions;
+use std::io::Write;
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use nines_cli::{Exit, No, aligned, log, now};
+use nines_proto::ctl::utc;
+use nines_proto::records::{Use, Volume};
+use nines_sys::poll::poll_until;
+use nines_sys::proc::{open_process, unblock_signals};
+use nix::poll::{PollFd, PollFlags};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use xen_host::domain::check_name;
+
+use super::backup;
+use super::remove::erase::erase_volume;
+use crate::context::Context;
+use crate::volume::{Active, CLOSE};
+
+/// A snapshot gets this tag when it is complete, with the time at which it was begun.
+const TAKEN: &str = "xen-domctl.taken.";
+
+/// The tag of all snapshots of the domain `name`.
+pub fn tag(name: &str) -> String {
+    format!("xen-domctl.snapshot.{name}")
+}
+
+/// # Errors
+/// `text` could not be part of a volume's name.
+pub fn label(text: &str) -> Result<String, &'static str> {
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
+    (is_plain && (1..=32).contains(&text.len()))
+        .then(|| text.into())
+        .ok_or("a label has 1 to 32 letters, digits and _ . -")
+}
+
+#[derive(Debug, Serialize)]
+struct Snapshot {
+    label: String,
+    /// `None`: it is being taken, or that was interrupted.
+    time: Option<u64>,
+    size: u64,
+    volume: Volume,
+}
+
+/// The domain's snapshots, the oldest one first.
+fn all(context: &Context, name: &str) -> anyhow::Result<Vec<Snapshot>> {
+    #[derive(Deserialize)]
+    struct Row {
+        lv_full_name: Volume,
+        lv_size: String,
+        lv_tags: String,
+    }
+    check_name(name).map_err(anyhow::Error::msg)?;
+    let snapshot = |Row { lv_full_name: volume, lv_size, lv_tags }| {
+        lv_tags.split(',').find(|own| *own == tag(name))?;
+        let label = volume.lv.strip_prefix(&format!("{name}_snap_")).unwrap_or(&volume.lv).to_owned();
+        let time = lv_tags.split(',').find_map(|tag| tag.strip_prefix(TAKEN)?.parse().ok());
+        Some(Snapshot { label, time, size: lv_size.parse().ok()?, volume })
+    };
+    let rows: Vec<Row> = context.vg_tool.report("lvs", "lv_full_name,lv_size,lv_tags")?;
+    let mut all: Vec<_> = rows.into_iter().filter_map(snapshot).collect();
+    all.sort_by_key(|snapshot| snapshot.time.unwrap_or(u64::MAX));
+    Ok(all)
+}
+
+fn find(context: &Context, name: &str, label: &str) -> anyhow::Result<Option<Snapshot>> {
+    Ok(all(context, name)?.into_iter().find(|snapshot| snapshot.label == label))
+}
+
+pub fn list(context: &Context, name: &str, json: bool) -> anyhow::Result<Exit> {
+    let (mut out, mut rows) =
+        (nines_cli::stdout(), vec![["Label", "Taken", "MiB", "Volume"].map(String::from).to_vec()]);
+    for snapshot in all(context, name)? {
+        if json {
+            writeln!(out, "{}", serde_json::to_string(&snapshot)?)?;
+        }
+        let Snapshot { label, time, size, volume } = snapshot;
+        rows.push(vec![label, time.map_or("unfinished".into(), utc), (size >> 20).to_string(), volume.to_string()]);
+    }
+    if !json {
+        write!(out, "{}", aligned(&rows, &[0, 1, 3]))?;
+    }
+    Ok(Exit::Ok)
+}
+
+/// Takes the snapshot unless the domain has it. With `remove`, erases it if the domain has it.
+pub fn snapshot(context: &Context, name: &str, label: &str, remove: bool, json: bool) -> anyhow::Result<Exit> {
+    let former = find(context, name, label)?;
+    let changed = if remove { former.is_some() } else { former.as_ref().is_none_or(|former| former.time.is_none()) };
+    if let Some(former) = former.filter(|_| changed) {
+        erase_volume(context, &former.volume.to_string()).with_context(|| format!("{name}: {}", former.volume))?;
+    }
+    if changed && !remove {
+        take(context, name, label)?;
+    } else if !changed && !json {
+        log(format_args!("{name}: has {} snapshot {label}; nothing is changed", if remove { "no" } else { "a" }));
+    }
+    report(name, changed, json)
+}
+
+fn take(context: &Context, name: &str, label: &str) -> anyhow::Result<()> {
+    let parts = backup::plan(context, name, None)?.parts;
+    let group = parts.first().map(|part| part.copies[0].vg.clone()).unwrap_or_default();
+    // The table of contents has less than a million bytes, and the backup's other lines are short.
+    let bytes = parts.iter().map(|part| part.bytes).sum::<u64>() + (1 << 20);
+    let (volume, time) = (Volume { vg: group, lv: format!("{name}_snap_{label}") }, now());
+    let options = ["--yes", "--name", &volume.lv, "--size", &format!("{bytes}b"), "--addtag", &tag(name)];
+    context.vg_tool.change("lvcreate", &options, std::slice::from_ref(&volume.vg))?;
+    let written = with_device(context, &volume, |path| {
+        let device = OpenOptions::new().write(true).open(&path).with_context(|| path.display().to_string())?;
+        run(context, Command::new("domu-backup").args([name, "-"]).stdout(device.try_clone()?))?;
+        Ok(device.sync_all()?)
+    });
+    written
+        .with_context(|| format!("{name}: the snapshot {label} is unfinished; repeat the command, or add --remove"))?;
+    context.vg_tool.change("lvchange", &["--addtag", &format!("{TAKEN}{time}")], &[volume.to_string()])
+}
+
+pub fn rollback(context: &Context, name: &str, label: &str, json: bool) -> anyhow::Result<Exit> {
+    let snapshot = find(context, name, label)?.filter(|snapshot| snapshot.time.is_some());
+    let snapshot =
+        snapshot.ok_or_else(|| No(format!("{name}: has no snapshot {label}: see xen-domctl snapshots {name}")))?;
+    let mut cluster = context.cluster()?;
+    cluster.catch_up()?;
+    if let Some(holder) = cluster.holder(name)? {
+        return Err(No(format!("{name}: is on {}: shut it down first", holder.node)).into());
+    }
+    with_device(context, &snapshot.volume, |path| {
+        run(context, Command::new("domu-restore").arg("--in-place").arg(path).arg(name).stdout(std::io::stderr()))
+    })?;
+    report(name, true, json)
+}
+
+fn report(name: &str, changed: bool, json: bool) -> anyhow::Result<Exit> {
+    if json {
+        writeln!(nines_cli::stdout(), "{}", json!({ "name": name, "changed": changed }))?;
+    }
+    Ok(Exit::Ok)
+}
+
+/// Runs `work` with the path of the volume, which is active on this host meanwhile.
+fn with_device(
+    context: &Context,
+    volume: &Volume,
+    work: impl FnOnce(PathBuf) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let used = Use::alone(volume.clone());
+    context.vg_tool.set(&used, Active::Exclusive, None)?;
+    let done = work(Path::new("/dev").join(volume.to_string()));
+    done.and(context.vg_tool.set_all(&[used], Active::No, CLOSE))
+}
+
+/// Runs one of the domu scripts, for as long as it takes. It gets an interrupt, and undoes its own steps.
+fn run(context: &Context, command: &mut Command) -> anyhow::Result<()> {
+    let script = command.get_program().to_string_lossy().into_owned();
+    command.envs(context.socket.iter().map(|socket| ("CLUSTER_SOCKET", socket)));
+    let mut child = unblock_signals(command).spawn().context(script.clone())?;
+    let process = open_process(child.id())?;
+    poll_until(&mut [process.as_fd(), context.signals.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN)), None)?;
+    if context.is_interrupted() {
+        kill(Pid::from_raw(child.id().cast_signed()), Signal::SIGTERM)?;
+    }
+    let status = child.wait()?;
+    if status.code() == Some(1) {
+        return Err(No(format!("{script} has refused")).into());
+    }
+    ensure!(status.success(), "{script}: {status}");
+    Ok(())
+}
