@@ -5,6 +5,7 @@
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
 hosts_up 2 --no-xen --disk 64M --disk 1040M
+cleanup '[ "$status" = 0 ] || for host in node1 node2; do on $host "dmesg | tail -n 12; tail /run/target.log /run/vg-keeper.log"; done'
 give_programs node1 node2
 a_cluster node1 node2
 on node1 'modprobe -a aoe dm-raid raid1 dm-delay dm-multipath dm-round-robin loop && aoe-interfaces eth1'
