@@ -36,21 +36,27 @@ row 'a rebuild of 1 GiB, against dd' "$(took "$adds_leg")" "$dd" 0.8
 await node1 30 'vg-tool lvconvert -y -m 0 vg/m /dev/etherd/e0.1'
 row 'pvmove of 1 GiB, against dd' "$(took 'vg-tool pvmove -q /dev/vdc')" "$dd" 0.8
 
-# gaps COMMAND: the times between two durable writes while it runs, in rising order.
+# gaps COMMAND: the times between two durable writes while it runs, in rising order. The long ones are also logged.
 gaps() {
     on node1 ': >/run/writer.log'
     daemon node1 writer 'records write --interval-ms 0 /dev/vg/m'
     await node1 30 'grep -q "^record " /run/writer.log'
     on node1 "$1" >&2
     stop node1 writer
-    on node1 'cat /run/writer.log' | awk 'NF == 3 { if (last) print $3 - last; last = $3 }' | sort -n
+    gaps_in /run/writer.log
+}
+gaps_in() {
+    on node1 "cat $1" | awk 'NF == 3 && last && $3 - last > 400 { print $3 - last " ms, " last - first " ms after the start" >"/dev/stderr" }
+        NF == 3 { if (last) print $3 - last; else first = $3; last = $3 } END { print last - first " ms in all" >"/dev/stderr" }' | sort -n
 }
 p99() { awk '{ gap[NR] = $1 } END { print gap[int(NR * 0.99)] }'; }
 on node1 'dd if=/dev/zero of=/dev/vg/m bs=4M count=4 oflag=direct status=none'
 row "a writer's longest wait during pvmove, against its limit" "$(gaps 'vg-tool pvmove -q /dev/etherd/e0.1' | tail -n 1)" 1000 1
-gaps "$adds_leg" >"$tmp/rebuilding"
-row 'the same during lvconvert -m 1 and its resync' "$(tail -n 1 "$tmp/rebuilding")" 1000 1
+# The throttled resync would take a quarter of an hour. After a minute and a half it is let loose, as vg-keeper(8) describes.
+loosen='{ sleep 90; cp /run/writer.log /run/throttled.log; echo 200000 >/proc/sys/dev/raid/speed_limit_min; } &'
+row 'the same during lvconvert -m 1 and its resync' "$(gaps "$loosen $adds_leg" | tail -n 1)" 1000 1
+on node1 'dmesg | tail -n 20' >&2
 await node1 30 'grep -x 200000 /proc/sys/dev/raid/speed_limit_max'
 on node1 'grep "resyncs are limited" /run/vg-keeper.log'
 usual=$(gaps 'until [ $(wc -l </run/writer.log) -ge 500 ]; do sleep 1; done' | p99)
-row 'fsync during that resync, p99, against three times the usual' "$(p99 <"$tmp/rebuilding")" $((3 * usual)) 1
+row 'fsync during that resync, p99, against three times the usual' "$(gaps_in /run/throttled.log | p99)" $((3 * usual)) 1

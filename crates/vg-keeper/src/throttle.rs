@@ -21,8 +21,8 @@ const LOWERED: &str = "/run/vg-keeper/speed-limit";
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Guests count as busy from this many writes a second. Even idle guests write a little.
 const BUSY: u128 = 10;
-/// A throttled resync runs at its full speed divided by this number.
-const SHARE: u64 = 10;
+/// A throttled resync gets this fraction of its full speed. With a tenth, more than one write in a hundred meets a burst.
+const SHARE: u64 = 20;
 
 /// The counters of one raid1 volume.
 #[derive(Debug, Clone, Copy)]
