@@ -18,7 +18,7 @@ const LIMIT: &str = "/proc/sys/dev/raid/speed_limit_max";
 /// The file with the lowered and the former limit, so that the next vg-keeper can restore the limit after a crash.
 const LOWERED: &str = "/run/vg-keeper/speed-limit";
 /// How often the speeds are measured.
-const INTERVAL: Duration = Duration::from_secs(5);
+const INTERVAL: Duration = Duration::from_secs(2);
 /// Guests count as busy from this many writes a second. Even idle guests write a little.
 const BUSY: u128 = 10;
 /// A throttled resync gets this fraction of its full speed. With a tenth, more than one write in a hundred meets a burst.
@@ -156,7 +156,7 @@ mod tests {
             // The resync has begun again, and the counters too.
             ([(0, Some(0)), (900, None)], Some(0)),
         ] {
-            assert_eq!(disturbing_speed(&before, &sample(&now), INTERVAL), wanted, "{now:?}");
+            assert_eq!(disturbing_speed(&before, &sample(&now), Duration::from_secs(5)), wanted, "{now:?}");
         }
     }
 
