@@ -67,12 +67,18 @@ everybody
 goes_on
 if find "$tmp" -path '*/state*/reset' | grep -q .; then fail 'a node was about to reset itself'; fi
 
-# Four against five: the five go on, the four do not, and come back.
-cut 6 7 8 9
-for number in 6 7 8 9; do wait_for 10 inquorate "$number"; done
-lock 2 -w 60 majority -- true || fail "five of nine do not go on: $(stat 2)"
-fails 1 lock 8 -n minority -- true
-mend 6 7 8 9
+# Four against five: the five go on, the four do not, and come back. Only seven nodes vote, and which ones depends on who
+# was first. So the five are chosen among the voters.
+five=$(stat 2 | awk '$1 ~ /^[1-9]$/ && $4 ~ /^(voter|leader)$/ { print $1 }' | head -n 5 | xargs)
+four=$(echo "$all" | tr -d "$five" | sed 's/./& /g' | xargs)
+equal 'the two sides' "${#five} ${#four}" '9 7'
+# shellcheck disable=SC2086
+cut $four
+for number in $four; do wait_for 10 inquorate "$number"; done
+lock "${five%% *}" -w 60 majority -- true || fail "five of nine do not go on: $(stat "${five%% *}")"
+fails 1 lock "${four%% *}" -n minority -- true
+# shellcheck disable=SC2086
+mend $four
 everybody
 
 # A cable that is down and up around the token time.
