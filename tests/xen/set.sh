@@ -56,6 +56,9 @@ file=$(on 2 xen-domctl show --file web)
 fails 1 on 2 xen-domctl set web memory=8g --add-vif bridge=lo,model=rtl8139
 says 'has no place\|would have no place'
 fails 2 on 2 xen-domctl set web --add-disk phy:vg/none,xvdc,w
+fails 1 on 2 xen-domctl set web memroy=512
+says 'not changed: .* does not know .memroy'
+fails 2 on 2 xen-domctl set web memory=
 fails 1 on 2 xen-domctl set web on_crash=restart
 equal 'the file' "$(on 2 xen-domctl show --file web)" "$file"
 echo "$file" | grep -qx '# the shop' || fail 'a comment is lost'

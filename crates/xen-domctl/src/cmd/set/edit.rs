@@ -42,6 +42,8 @@ fn setting(text: &str) -> Result<(String, Option<Value>), String> {
         _ if !key.starts_with(|c: char| c.is_ascii_lowercase()) || !key.bytes().all(is_in_key) => {
             return Err(format!("`{key}' is not a key of a domain file"));
         }
+        // An empty shell variable must not give the guest xl's default of 32 MiB at its next failover.
+        "memory" if value.is_empty() => return Err("memory needs a size, such as memory=2g".into()),
         _ if value.is_empty() => return Ok((key.into(), None)),
         "memory" | "maxmem" => Value::Number(mebibytes(value)?.into()),
         "vcpus" | "maxvcpus" => {
@@ -152,7 +154,7 @@ pub fn without_disks(text: &str, vdevs: &[String]) -> anyhow::Result<String> {
     let mut disks = items(text, "disk")?;
     disks.retain(|disk| !Disk::parse(disk).is_ok_and(|disk| vdevs.contains(&disk.vdev)));
     let mut text = with_items(text.to_owned(), "disk", &disks)?;
-    // These lists begin each item with the name of a disk, and must not name one that the domain lacks.
+    // Items of these keys, such as `xvdb=60`, refer to disks. Those of a removed disk would make the file invalid.
     for key in ["disk_timeouts", "shared_disks"] {
         let mut named = items(&text, key)?;
         named.retain(|item| vdevs.iter().all(|vdev| item.split('=').next().map(str::trim) != Some(vdev)));
@@ -234,6 +236,7 @@ disk = [ 'phy:vg/a,xvda,w', 'phy:vg/b,xvdb,w' ]\ndisk_timeouts = [ 'xvdb=60' ]\n
     fn a_change_that_makes_no_sense_is_refused_with_its_cause() {
         for (line, wanted) in [
             ("memory", "KEY=VALUE"),
+            ("memory=", "needs a size"),
             ("Memory=1", "not a key"),
             ("a;b=1", "not a key"),
             ("name=db", "rename"),

@@ -6,6 +6,7 @@
 pub mod edit;
 
 use std::io::Write;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -13,7 +14,8 @@ use nines_cli::{Exit, No, clean, log};
 use nines_proto::records::Access;
 use serde_json::json;
 use xen_host::domain::Domain;
-use xen_host::notes::RunDir;
+use xen_host::file::SyntaxError;
+use xen_host::notes::{self, RunDir};
 
 use super::enroll::{Source, enroll_text, warn_if_unprotected};
 use super::{block, network, sizes};
@@ -33,6 +35,15 @@ pub fn set(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
     let mut cards = 0..;
     let added = changes.with_additions(&before.text, || new_mac(&random, cards.next().unwrap_or(0)));
     let added = added.map_err(|error| No(format!("{name}: not changed: {error}")))?;
+    // A key that xl does not know is far more likely a typo than a key of a later Xen.
+    let is_new = |warning: &SyntaxError| before.domain.warnings.iter().all(|old| old.cause != warning.cause);
+    let warnings = notes::parse(added.as_bytes(), &before.path, Path::exists)?.warnings;
+    if let Some(SyntaxError { cause, .. }) =
+        warnings.into_iter().filter(is_new).find(|it| it.cause.contains("does not know"))
+    {
+        let cause = cause.split(';').next().unwrap_or_default();
+        return Err(No(format!("{name}: not changed: {cause}; see xen-domain.cfg(5)")).into());
+    }
     let whole = changes.with_removals(&added)?;
     let situation = cluster.situation()?;
     let host = situation.held.get(name).map(|holder| &holder.node);
