@@ -51,7 +51,17 @@ again_keeps
 wait_for 20 has_event 'cluster warning>ok '
 
 echo 'a failover hides the dead host, and one host tells of it'
+# Host 3 goes down while its cluster-stat waits to see whether a change lasts.
+end "$(cat "$tmp/h3/keeper.pid")"
+told | jq -c '.mark = 1' >"$tmp/3.told"
+keeper 3
+notifies() { notifier=$(pgrep -P "$(cat "$tmp/h3/keeper.pid")" -x cluster-stat); }
+has_ended() { ! running "$notifier"; }
+wait_for 20 notifies
 power_cut 3
+wait_for 20 has_ended
+rm "$tmp/3.told"
+equal 'events from the host that went down' "$(events | grep no-daemon || :)" ''
 wait_for 20 has_event "cluster .*>warning away $net.3"
 checks 1 "WARNING - .*$net.3"
 on 1 cluster-stat >/dev/null

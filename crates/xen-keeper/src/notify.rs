@@ -9,7 +9,8 @@ use std::thread;
 use std::time::Duration;
 
 use nines_cli::log;
-use nines_sys::proc::unblock_signals;
+use nines_sys::proc::{die_with_parent, unblock_signals};
+use nix::sys::signal::Signal;
 
 /// Minimum time between two runs of `cluster-stat`, because the main loop often runs in bursts.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -29,6 +30,8 @@ impl Notifier {
                 let mut command = Command::new("cluster-stat");
                 command.arg("--notify").env_remove(nines_cli::LOG).stdin(Stdio::null());
                 command.envs(socket.iter().map(|path| ("CLUSTER_SOCKET", path)));
+                // If it outlived the keeper, it would report an orderly stop of cluster-join as a failure.
+                die_with_parent(&mut command, Signal::SIGTERM);
                 let said = match unblock_signals(&mut command).output() {
                     Ok(output) => String::from_utf8_lossy(&output.stderr).into_owned(),
                     Err(error) => format!("cluster-stat: {error}"),
