@@ -21,10 +21,12 @@ use nines_sys::child::Running;
 use nines_sys::file::replace;
 use serde::Serialize;
 
-use super::Verdict;
+use super::{Finding, Verdict};
 
 /// How long a change must last to be reported. This hides the intermediate steps of an election or a failover.
 const SETTLING: Duration = Duration::from_secs(5);
+/// Findings that keep changing are reported after this many times [`SETTLING`].
+const MOST_WAITS: usize = 6;
 /// The timeout for one alert program.
 const LIMIT: Duration = Duration::from_secs(30);
 /// After this many seconds, the programs that have not succeeded are run again.
@@ -58,11 +60,20 @@ pub fn notify(socket: Option<&Path>) -> anyhow::Result<Exit> {
         let shared = verdict.told.as_ref().and_then(|told| next(verdict, Scope::Cluster, &told.value, &programs));
         (shared, next(verdict, Scope::Host, &own(), &programs))
     };
-    if programs.is_empty() || due(&Verdict::take(socket)?) == (None, None) {
+    if programs.is_empty() {
         return Ok(Exit::Ok);
     }
-    thread::sleep(SETTLING);
-    let verdict = Verdict::take(socket)?;
+    let mut verdict = Verdict::take(socket)?;
+    for _ in 0..MOST_WAITS {
+        if due(&verdict) == (None, None) {
+            return Ok(Exit::Ok);
+        }
+        thread::sleep(SETTLING);
+        let former = std::mem::replace(&mut verdict, Verdict::take(socket)?);
+        if mark(former.findings.iter()) == mark(verdict.findings.iter()) {
+            break;
+        }
+    }
     let (shared, local) = due(&verdict);
     let mut is_told = true;
     if let Some((told, former)) = shared.zip(verdict.told.as_ref()) {
@@ -98,11 +109,16 @@ fn programs(folder: &Path) -> std::io::Result<BTreeSet<String>> {
     Ok(names.filter(|name| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))).collect())
 }
 
+/// A checksum of the findings' causes. Their texts do not count, because they contain times and percentages.
+fn mark<'a>(findings: impl Iterator<Item = &'a Finding>) -> u32 {
+    let causes: BTreeSet<_> = findings.map(|finding| format!("{}\n", finding.cause)).collect();
+    crc32fast::hash(causes.into_iter().collect::<String>().as_bytes())
+}
+
 /// Returns the record for the next notification, if the findings have changed or a retry is due.
 fn next(verdict: &Verdict, scope: Scope, former: &Told, programs: &BTreeSet<String>) -> Option<Told> {
     let findings = || verdict.findings.iter().filter(|finding| finding.is_local == (scope == Scope::Host));
-    let causes: BTreeSet<_> = findings().map(|finding| format!("{}\n", finding.cause)).collect();
-    let mark = crc32fast::hash(causes.into_iter().collect::<String>().as_bytes());
+    let mark = mark(findings());
     let level = findings().map(|finding| finding.level).max().unwrap_or_default();
     if mark != former.mark {
         return Some(Told {
