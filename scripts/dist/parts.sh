@@ -22,7 +22,7 @@ describe() {
         vg)
             about="volume groups in LVM2's format, shared by the hosts of a cluster" needs='fivenines-cluster dmsetup'
             programs='vg-extender vg-keeper vg-tool'
-            scripts='' libraries='' pages='' names=''
+            scripts='' libraries='' pages='vg-tool-reports.7' names=''
             units='vg-extender.service vg-keeper.service'
             ;;
         xen)

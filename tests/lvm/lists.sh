@@ -16,10 +16,10 @@ equal "without a verdict in settings.txt" "$(grep -vx -f "$tmp/ours" "$tmp/their
 equal "with two verdicts" "$(sort "$tmp/ours" | uniq -d | xargs)" ''
 
 # The source reads what is called obeyed or refused, and the man page names it.
-cat "$top"/crates/vg-tool/src/*.rs "$top"/crates/vg-tool/src/*/*.rs >"$tmp/source"
+cat "$top"/crates/vg-tool/src/*.rs "$top"/crates/vg-tool/src/*/*.rs "$top"/crates/vg-tool/src/*/*/*.rs >"$tmp/source"
 for name in $(names 'obeyed|refused' | grep -v '\*$'); do
     grep -q "\"${name#*/}\"" "$tmp/source" || fail "nothing reads $name"
-    grep -qw "${name#*/}" "$top/man/vg-tool.8" || fail "vg-tool(8) does not name $name"
+    grep -qw "${name#*/}" "$top"/man/vg-tool* || fail "the manual does not name $name"
 done
 
 # Every default written out, and the files that Debian installs, forbid nothing.

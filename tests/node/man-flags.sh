@@ -28,6 +28,8 @@ for page in "$top"/man/*.8; do
     [ "$program" != xend ] || { path=$tmp/xend && ln -s "$BIN/xen-domctl" "$path"; }
     [ -x "$path" ] || { echo "$page is about no program of ours"; bad=1; continue; }
     mandoc -T man "$page" >/dev/null
+    # The manual of vg-tool has two pages.
+    [ "$program" != vg-tool ] || { cat "$page" "$top/man/vg-tool-reports.7" >"$tmp/both" && page=$tmp/both; }
     grep -oE '^\.(Fl|It Fl|Op Fl|Op Oo Fl)? ?.*' "$page" | grep -oE 'Fl -[a-z][a-z0-9-]*' | sed 's/Fl -/--/' | sort -u >"$tmp/page"
     flags_of "$path" >"$tmp/help"
     comm -23 "$tmp/help" "$tmp/page" >"$tmp/missing"
