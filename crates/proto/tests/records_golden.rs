@@ -7,7 +7,7 @@ use nines_proto::records::groups::Group;
 use nines_proto::records::mirrors::Mirror;
 use nines_proto::records::outages::Ledger;
 use nines_proto::records::{
-    Enrolment, Maintenance, Order, Plan, Registration, Report, Saved, Scrub, Told, WrongDisk, copies, dlm, keys,
+    Backup, Enrolment, Maintenance, Order, Plan, Registration, Report, Saved, Scrub, Told, WrongDisk, copies, dlm, keys,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -91,6 +91,15 @@ fn an_event_that_was_told_keeps_the_names_of_its_fields() {
     let text = r#"{"mark":7,"level":"critical","before":"ok","time":60,"pending":["mail"],"later":1}"#;
     assert_eq!(again::<Told>(text).unwrap(), text);
     assert!((0..text.len()).all(|end| again::<Told>(&text[..end]).is_none()));
+}
+
+#[test]
+fn the_record_of_a_backup_keeps_the_names_of_its_fields() {
+    let text = include_str!("../../../tests/golden/records/backup.json").trim_end();
+    let Backup { time, nightly, expected, .. } = serde_json::from_str(text).unwrap();
+    assert_eq!([time, nightly, expected], [9, 8, 7].map(Some));
+    assert_eq!(again::<Backup>(text).unwrap(), text);
+    assert!((0..text.len()).all(|end| again::<Backup>(&text[..end]).is_none()));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use nines_proto::ctl::{AuditRecord, Client, Fences, Note, NoteKind, Status};
 use nines_proto::records::copies;
 use nines_proto::records::copies::Copy;
 use nines_proto::records::copies::State;
-use nines_proto::records::{self, Keyed, Told, Wanted, keys};
+use nines_proto::records::{self, Backup, Keyed, Told, Wanted, keys};
 use xen_plan::Situation;
 
 use super::check::{self, Finding};
@@ -32,6 +32,7 @@ pub struct Survey {
     pub absent: BTreeMap<String, BTreeMap<String, u32>>,
     /// Notes about AoE addresses that have the wrong disk.
     pub wrong_disks: Vec<Note>,
+    pub backups: BTreeMap<String, Backup>,
     pub told: Keyed<Told>,
     /// The last records of the audit log, the newest first.
     pub log: Vec<AuditRecord>,
@@ -73,17 +74,23 @@ impl Survey {
         let copies = records.into_iter().filter(|entry| !entry.record.copies.is_empty());
         let copies = copies.map(|entry| (entry.domain, entry.record.copies)).collect();
         let wrong_disks = wrong_disks::notes(&status, &entries);
+        let backups = Backup::all(&entries);
         let told = entries.iter().find(|entry| entry.key == keys::TOLD).map_or_else(Keyed::default, |entry| Keyed {
             revision: entry.revision,
             value: serde_json::from_str(&entry.value).unwrap_or_default(),
         });
-        Ok(Self { now, status, situation, copies, absent, wrong_disks, told, ..Self::default() })
+        Ok(Self { now, status, situation, copies, absent, wrong_disks, backups, told, ..Self::default() })
     }
 
     /// All domains, enrolled or not.
     pub fn domains(&self) -> BTreeSet<&str> {
         let Situation { domains, held, .. } = &self.situation;
         domains.keys().chain(held.keys()).map(String::as_str).collect()
+    }
+
+    /// The backup records of all existing domains.
+    pub fn backups(&self) -> impl Iterator<Item = (&str, &Backup)> {
+        self.domains().into_iter().filter_map(|domain| Some((domain, self.backups.get(domain)?)))
     }
 
     /// How many mirror copies of the domain are in sync, and how many there should be.

@@ -2,6 +2,7 @@
 
 /// All keys about domains and their disks, except those of the [`REGISTRY`].
 pub const XEN: &str = "xen/";
+pub const BACKUPS: &str = "xen/backups/";
 pub const COPIES: &str = "xen/copies/";
 pub const DENIALS: &str = "xen/denials/";
 pub const DOMAIN: &str = "xen/domain/";
@@ -24,6 +25,11 @@ pub const ORDERS: &str = "lvm/orders/";
 pub const DLM: &str = "dlm/";
 pub const DLM_FILES: &str = "dlm/files/";
 pub const DLM_SPACES: &str = "dlm/spaces/";
+
+#[must_use]
+pub fn backup(domain: &str) -> String {
+    format!("{BACKUPS}{domain}")
+}
 
 #[must_use]
 pub fn copies(domain: &str) -> String {

@@ -6,6 +6,7 @@
 //!
 //! The cluster, not a host, owns the keys below `xen/`, because a lost host that owns a key must be fenced.
 
+mod backup;
 pub mod copies;
 pub mod denials;
 pub mod dlm;
@@ -29,6 +30,7 @@ mod wrong_disks;
 use serde::de::DeserializeOwned;
 
 use crate::ctl::{Client, ClientError, KeyEntry, LockState, Status};
+pub use backup::Backup;
 pub use enrolment::{BEING_ENROLLED, Enrolment, MAX_ENROLMENT, NEVER, Need, REBUILD_AFTER, Wanted, left_with};
 pub use maintenance::{Maintenance, Moved, vacated};
 pub use order::{Answer, Order};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use nines_cli::age;
 use nines_proto::ctl::{MemberState, Note, NoteKind};
-use nines_proto::records::SCRUB_EVERY;
+use nines_proto::records::{Backup, SCRUB_EVERY};
 use xen_plan::{Exposure, Gap, Node, Situation};
 
 use super::Finding;
@@ -12,10 +12,12 @@ use crate::stat::survey::Survey;
 
 /// A scrub is overdue after this many seconds. The timer runs daily, and a scrub can be interrupted.
 const OVERDUE: u64 = SCRUB_EVERY + SCRUB_EVERY / 2;
+/// A nightly backup is overdue after this many seconds. That leaves a day for a long backup, and for further tries.
+const BACKUP_OVERDUE: u64 = 2 * 86_400;
 
 pub fn of_protection(survey: &Survey) -> Vec<Finding> {
     let situation = &survey.situation;
-    [of_failovers(situation), of_scrubs(situation, survey.now), of_reports(situation)].concat()
+    [of_failovers(situation), of_scrubs(situation, survey.now), of_backups(survey), of_reports(situation)].concat()
 }
 
 /// One finding for each host and each reason why domains would not survive its loss.
@@ -77,6 +79,16 @@ fn of_scrubs(situation: &Situation, now: u64) -> Vec<Finding> {
         }
     }
     findings
+}
+
+fn of_backups(survey: &Survey) -> Vec<Finding> {
+    let finding = |(domain, backup): (&str, &Backup)| {
+        let since = backup.time.unwrap_or(backup.expected?);
+        let what = format!("{domain} was not backed up for {}", age(survey.now, since));
+        let note = Note::new(NoteKind::Domain, what).with("domu-backup --all");
+        (survey.now.saturating_sub(since) > BACKUP_OVERDUE).then(|| Finding::warning("backup-overdue", note))
+    };
+    survey.backups().filter_map(finding).collect()
 }
 
 fn of_reports(situation: &Situation) -> Vec<Finding> {

@@ -46,6 +46,7 @@ fn with_web(status: Status, more: &[(String, serde_json::Value)]) -> Survey {
     };
     let entries: Vec<_> = reports.chain([web]).chain(more.iter().cloned()).map(entry).collect();
     survey.situation = Situation::read(&survey.status, &entries, &[]);
+    survey.backups = nines_proto::records::Backup::all(&entries);
     let node = survey.status.members.last().unwrap().name.clone();
     survey.situation.held.insert("web".into(), Holder { node, since: 0, moving: false });
     survey
@@ -107,6 +108,22 @@ fn what_would_go_wrong_next_is_told_with_its_cause() {
     }
     let recent = scrub(json!({"time": NOW - 44 * 86_400, "different": 8192}));
     assert_eq!(causes(&with_web(status([Member; 2], true), &[mirror, recent])), [""; 0]);
+}
+
+#[test]
+fn a_backup_is_overdue_after_two_days_if_one_is_expected() {
+    let (old, recent) = (NOW - 49 * 3600, NOW - 47 * 3600);
+    for (domain, record, is_overdue) in [
+        ("web", json!({"time": old, "expected": 1}), true),
+        ("web", json!({"expected": old}), true),
+        ("web", json!({"time": recent, "expected": 1}), false),
+        ("web", json!({"expected": recent}), false),
+        ("web", json!({"time": old}), false),
+        ("removed", json!({"expected": old}), false),
+    ] {
+        let survey = with_web(status([Member; 2], true), &[(keys::backup(domain), record.clone())]);
+        assert_eq!(causes(&survey), Vec::from_iter(is_overdue.then_some("warning backup-overdue")), "{record}");
+    }
 }
 
 #[test]
