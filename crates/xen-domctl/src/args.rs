@@ -5,13 +5,12 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 
-use crate::cmd::backup::restored::Changes;
 use crate::cmd::create::Losses;
 use crate::cmd::enroll::rules::Rules;
 use crate::cmd::maintenance::Order;
 use crate::cmd::remove::Removal;
 use crate::cmd::sizes::mebibytes;
-use crate::cmd::{grow, passthrough, receive, set, snapshot};
+use crate::cmd::{backup, grow, passthrough, receive, set, snapshot};
 use crate::migrate;
 
 /// Create, list, move and stop Xen domains in the cluster.
@@ -312,15 +311,8 @@ pub(crate) enum Command {
     /// For xen-keeper: clean up after a killed command, or handle a domain that has lost its xl monitor process
     #[command(hide = true)]
     Tend { domain: String },
-    /// For domu-backup: print what to read, as JSON
-    #[command(hide = true)]
-    BackupPlan { domain: String, file: Option<PathBuf> },
-    /// For domu-restore: print which volumes to overwrite
-    #[command(hide = true)]
-    RestorePlan { domain: String, volumes: Vec<String> },
-    /// For domu-restore: change the domain file on standard input
-    #[command(hide = true)]
-    RestoredFile(Changes),
+    #[command(flatten)]
+    Backup(backup::Verb),
     /// Print this help, or that of a command
     Help { command: Option<String> },
     /// The command that xl runs to reach `migrate`

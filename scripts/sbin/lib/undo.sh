@@ -26,14 +26,21 @@ undo_all() {
 
 unless_kept() { [ -e "$work/kept" ] || "$@"; }
 
-# end_group PID: kills the process and its process group, and waits until they have exited and so closed their files.
+# end_group PID [SIGNAL]: kills the process and its process group, and waits until they have exited and so closed their files.
 end_group() {
-    kill -TERM "$1" "-$1" 2>/dev/null || :
+    kill "-${2:-TERM}" "$1" "-$1" 2>/dev/null || :
     tries=0
     while kill -0 "-$1" 2>/dev/null && [ $((tries += 1)) -le 300 ]; do
         [ "$tries" != 50 ] || kill -KILL "-$1"
         sleep 0.1
     done
+}
+
+# end_process PID: asks the process to end, and gives it a minute to clean up.
+end_process() {
+    kill "$1" 2>/dev/null || :
+    tries=0
+    while kill -0 "$1" 2>/dev/null && [ $((tries += 1)) -le 600 ]; do sleep 0.1; done
 }
 
 # unmount DIRECTORY: unmounts the directory and everything that is mounted below it.

@@ -22,7 +22,7 @@ use crate::cluster::late_writes::{wait_for_denials, wait_for_late_writes};
 use crate::cluster::{Cluster, Held, registry};
 use crate::context::Context;
 use crate::names::look_up;
-use crate::volume::{Active, CLOSE, Surveyed, uses};
+use crate::volume::{Active, CLOSE, Surveyed, UNFINISHED, uses};
 use crate::{enrolled, mirror, unfinished, whereabouts, xendomains};
 
 /// Time between two checks whether volumes are open.
@@ -56,6 +56,7 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
         domain.suit_emulation();
     }
     xendomains::warn();
+    super::backup::lock::call_off_for_start(context, &domain.name);
     let run = RunDir::open()?;
     unfinished::take_over_rename_to(context, &run, &domain.name)?;
     let guard = run.guard(&domain.name)?;
@@ -188,7 +189,8 @@ impl Started<'_> {
         let mut missing = denials.transpose()?.unwrap_or_default();
         let recorded = copies.as_ref().map_or(&[][..], |entry| &entry.record.copies);
         let (surveyed, removed) = context.vg_tool.survey_degraded(domain, recorded)?;
-        if let Some(Surveyed { on, .. }) = surveyed.iter().find(|disk| disk.on.is_half_restored) {
+        if let Some(Surveyed { on, .. }) = surveyed.iter().find(|disk| disk.on.tags.iter().any(|tag| tag == UNFINISHED))
+        {
             let (name, volume) = (&domain.name, &on.volume);
             return Err(
                 No(format!("{name}: a rollback or restore of {volume} is unfinished: repeat that command")).into()

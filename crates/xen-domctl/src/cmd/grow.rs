@@ -19,6 +19,7 @@ use serde::Deserialize;
 use serde_json::json;
 use xen_host::domain::Domain;
 
+use super::backup::lock::clear_away;
 use super::heal::rebuild::take_away;
 use super::sizes::mebibytes;
 use crate::cluster::Cluster;
@@ -81,6 +82,9 @@ pub fn grow(context: &Context, name: &str, vdev: Option<&str>, size: Size, json:
     };
     let is_mirror = halves.iter().any(|half| volumes.contains(&half.volume));
     let small: Vec<_> = volumes.iter().zip(sizes).filter(|(_, size)| *size < wanted).collect();
+    if !small.is_empty() {
+        clear_away(context, "grow", name)?;
+    }
     let disks = Disks::read(&context.vg_tool, &cluster.client.status()?.node)?;
     // A half stays on its host. Both are checked first, so that the mirror is not degraded in vain.
     let place = |(volume, size): &(&String, u64)| match disks.room_beside(volume) {

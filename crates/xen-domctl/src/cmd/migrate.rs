@@ -17,6 +17,7 @@ use xen_host::processor;
 
 use crate::blkfront::{TRIES, Watch, tell_retry};
 use crate::cluster::conf;
+use crate::cmd::backup::lock::remove_leftovers;
 use crate::cmd::heal::detach_failed;
 use crate::context::Context;
 use crate::migrate::link;
@@ -89,6 +90,9 @@ fn try_once(context: &Context, run: &RunDir, name: &str, node: &str, options: &O
     let record = entry.map(|entry| entry.record).unwrap_or_default();
     detach_failed(context, run, (id, name), &record).with_context(|| format!("{name}: cannot be moved"))?;
     let (mut start, volumes, needs) = describe(context, run, name, &record)?;
+    if !volumes.is_empty() {
+        remove_leftovers(context, name).with_context(|| format!("{name}: cannot be moved"))?;
+    }
     let watch = Watch::begin(id).with_context(|| format!("{name}: cannot be moved"))?;
     start.queues = watch.queues();
     check_gates(&gates(&volumes)).map_err(|why| No(format!("{name}: cannot be moved now: {why}")))?;
@@ -163,7 +167,7 @@ fn report(
 }
 
 /// Finds the destination among the members, and checks that it can take a domain.
-fn destination<'a>(members: &'a [Member], own: &str, node: &str) -> Result<&'a Member, No> {
+pub fn destination<'a>(members: &'a [Member], own: &str, node: &str) -> Result<&'a Member, No> {
     let member = members.iter().find(|member| member.name == node);
     let member = member.ok_or_else(|| {
         let names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();

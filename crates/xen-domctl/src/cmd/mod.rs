@@ -71,9 +71,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         | Command::Explain { .. }
         | Command::Cpuid { .. }
         | Command::BootFiles
-        | Command::BackupPlan { .. }
-        | Command::RestorePlan { .. }
-        | Command::RestoredFile(_)
+        | Command::Backup(_)
         | Command::Scrub { .. }
         | Command::Maintenance(_)
         | Command::Balance { .. } => &[],
@@ -81,7 +79,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
     };
     let signals = nines_sys::proc::signal_fd(stoppable)?;
     let kept = matches!(args.command, Command::Create { kept: true, .. } | Command::Migrate { kept: true, .. });
-    let is_lasting = matches!(args.command, Command::Set(_) | Command::Grow { .. });
+    let is_lasting = matches!(args.command, Command::Set(_) | Command::Grow { .. } | Command::Backup(_));
     let (xl, vg_tool) = (Xl::from_env(), VgTool::from_env());
     let context = Context { socket: args.socket, xl, vg_tool, signals, kept, is_lasting };
     if !args.here
@@ -89,6 +87,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
     {
         return Ok(exit);
     }
+    backup::lock::make_way(&context, &args.command);
     match args.command {
         Command::Create { file, kept: true, .. } => create::create_for_keeper(&context, &file),
         Command::Create { file, console, losses, .. } => {
@@ -162,9 +161,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
             stop::release_ended(&context, &domain, state, &why)
         }
         Command::Tend { domain } => tend::tend(&context, &domain),
-        Command::BackupPlan { domain, file } => backup::print_plan(&context, &domain, file.as_deref()),
-        Command::RestorePlan { domain, volumes } => backup::in_place::print_targets(&context, &domain, &volumes),
-        Command::RestoredFile(changes) => backup::restored::print_file(&changes),
+        Command::Backup(verb) => backup::run(&context, verb),
         Command::Help { command } => help(&context.xl, command.as_deref()),
         Command::Passed(words) => Err(passthrough::pass(&context.xl, &words)),
         Command::MigratePipe { socket } => {
@@ -215,9 +212,13 @@ fn on_its_host(context: &Context, command: &Command) -> anyhow::Result<Option<Ex
 
 /// Migrates a domain. `typed` is the destination's name as the user gave it.
 fn move_to(context: &Context, domain: &str, typed: &str, options: &migrate::Options) -> anyhow::Result<Exit> {
-    let members = context.cluster()?.client.status()?.members;
-    let nodes: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
-    migrate::migrate(context, domain, names::node(&nodes, typed), options)
+    let status = context.cluster()?.client.status()?;
+    let nodes: Vec<_> = status.members.iter().map(|member| member.name.as_str()).collect();
+    let node = names::node(&nodes, typed);
+    if migrate::destination(&status.members, &status.node, node).is_ok() {
+        backup::lock::call_off(context, "migrate", domain);
+    }
+    migrate::migrate(context, domain, node, options)
 }
 
 fn help(xl: &Xl, command: Option<&str>) -> anyhow::Result<Exit> {

@@ -23,6 +23,7 @@ use serde_json::json;
 use xen_host::domain::check_name;
 
 use super::backup;
+use super::backup::lock::{NIGHTLY, call_off_if};
 use super::remove::erase::erase_volume;
 use crate::context::Context;
 use crate::volume::{Active, CLOSE};
@@ -110,6 +111,7 @@ pub fn snapshot(context: &Context, name: &str, label: &str, remove: bool, json: 
 }
 
 fn take(context: &Context, name: &str, label: &str) -> anyhow::Result<()> {
+    call_off_if(context, "snapshot", |domain, holder| domain == name && holder.note == NIGHTLY);
     let parts = backup::plan(context, name, None)?.parts;
     let group = parts.first().map(|part| part.copies[0].vg.clone()).unwrap_or_default();
     // The table of contents has less than a million bytes, and the backup's other lines are short.

@@ -153,6 +153,12 @@ impl VgTool {
         Ok(self.list()?.into_iter().find(|row| row.volume == *volume).map(|row| row.id))
     }
 
+    /// The volumes that have this tag, as VG/LV.
+    pub fn tagged(&self, tag: &str) -> anyhow::Result<Vec<String>> {
+        let rows = self.list()?.into_iter().filter(|row| row.tags.iter().any(|own| own == tag));
+        Ok(rows.map(|row| row.volume.to_string()).collect())
+    }
+
     fn list(&self) -> anyhow::Result<Vec<Listed>> {
         let arguments = ["lvs", "--noheadings", "--separator", "|", "-o", COLUMNS];
         let output = self.program.run(&arguments, LIMIT, None)?;
@@ -329,7 +335,7 @@ fn parse_lvs(text: &str) -> anyhow::Result<Vec<Listed>> {
             lacks_disk: volume.starts_with('-') && volume.as_bytes().get(8) == Some(&b'p'),
             mirrored: volume.starts_with(['m', 'M', 'r', 'R']),
             merges: volume.starts_with('O'),
-            is_half_restored: tags.split(',').any(|tag| tag == UNFINISHED),
+            tags: tags.split_terminator(',').map(String::from).collect(),
             names: [path.to_owned(), mapper.to_owned()],
             device: major.parse().ok().zip(minor.parse().ok()),
         }))

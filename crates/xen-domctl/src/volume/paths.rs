@@ -34,8 +34,7 @@ pub struct Listed {
     pub mirrored: bool,
     /// A snapshot is being merged into the volume, or will be at the next activation.
     pub merges: bool,
-    /// `domu-restore --in-place` has begun to overwrite the volume, and has not finished.
-    pub is_half_restored: bool,
+    pub tags: Vec<String>,
     /// The volume's two paths below /dev.
     pub names: [String; 2],
     /// The volume's major and minor number while it is active here.
@@ -161,7 +160,7 @@ mod tests {
             lacks_disk: false,
             mirrored: false,
             merges: false,
-            is_half_restored: false,
+            tags: Vec::new(),
             names: [format!("/dev/{vg}/{lv}"), format!("/dev/mapper/{mapper}")],
             device: None,
         };

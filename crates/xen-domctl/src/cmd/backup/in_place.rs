@@ -22,6 +22,7 @@ pub fn print_targets(context: &Context, name: &str, saved: &[String]) -> anyhow:
     if is_kept || cluster.holder(name)?.is_some() {
         return Err(refusal("is not stopped: shut it down first").into());
     }
+    super::lock::clear_away(context, "rollback", name)?;
     let (parts, mut words) = (super::plan(context, name, None)?.parts, Vec::new());
     for entry in saved {
         let (bytes, part) =

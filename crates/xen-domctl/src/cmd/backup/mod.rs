@@ -1,19 +1,22 @@
 //! Makes the decisions for the scripts domu-backup(8) and domu-restore(8), which copy the data.
 
-pub mod in_place;
+mod in_place;
+pub mod lock;
+mod nightly;
 mod plan;
-pub mod restored;
+mod restored;
 #[cfg(test)]
 mod tests;
 
 use std::io::Write;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use nines_cli::{Exit, No, decode, now};
 use nines_proto::records::copies::Entry;
 use nines_proto::records::{Volume, keys};
+use nix::unistd::Pid;
 use serde::Deserialize;
 use xen_host::identity::Identity;
 use xen_host::monitor;
@@ -28,14 +31,61 @@ use plan::{LV_COLUMNS, Survey};
 struct Pv {
     pv_name: String,
     pv_host: String,
+    vg_name: String,
 }
 
-/// `xen-domctl backup-plan`: prints a [`plan::Plan`]. `given` is the domain file that the user has named.
-pub fn print_plan(context: &Context, name: &str, given: Option<&Path>) -> anyhow::Result<Exit> {
-    writeln!(nines_cli::stdout(), "{}", serde_json::to_string(&plan(context, name, given)?)?)?;
-    Ok(Exit::Ok)
+// The commands that only the two scripts use.
+#[derive(Debug, clap::Subcommand)]
+pub enum Verb {
+    /// Print what to read, as JSON
+    #[command(hide = true)]
+    BackupPlan { domain: String, file: Option<PathBuf> },
+    /// Hold the lock of a backup until standard input ends
+    #[command(hide = true)]
+    BackupLock { domain: String, script: i32, night: Option<u64> },
+    /// Print the domains that this host has to back up
+    #[command(hide = true)]
+    BackupDue { night: u64, skipped: Vec<String> },
+    /// Record a complete backup
+    #[command(hide = true)]
+    BackupDone {
+        domain: String,
+        time: u64,
+        #[arg(long)]
+        nightly: bool,
+    },
+    /// Print the commands that restore all domains
+    #[command(hide = true)]
+    RestoreScript,
+    /// Print which volumes to overwrite
+    #[command(hide = true)]
+    RestorePlan { domain: String, volumes: Vec<String> },
+    /// Change the domain file on standard input
+    #[command(hide = true)]
+    RestoredFile(restored::Changes),
 }
 
+pub fn run(context: &Context, verb: Verb) -> anyhow::Result<Exit> {
+    match verb {
+        Verb::BackupPlan { domain, file } => {
+            writeln!(nines_cli::stdout(), "{}", serde_json::to_string(&plan(context, &domain, file.as_deref())?)?)?;
+            Ok(Exit::Ok)
+        }
+        Verb::BackupLock { domain, script, night } => lock::hold(context, &domain, Pid::from_raw(script), night),
+        Verb::BackupDue { night, skipped } => nightly::print_due(context, night, &skipped),
+        Verb::BackupDone { domain, time, nightly } => nightly::record(context, &domain, time, nightly),
+        Verb::RestoreScript => nightly::print_script(context),
+        Verb::RestorePlan { domain, volumes } => in_place::print_targets(context, &domain, &volumes),
+        Verb::RestoredFile(changes) => restored::print_file(&changes),
+    }
+}
+
+/// The tag of the snapshots that a backup of the domain `name` reads.
+fn tag(name: &str) -> String {
+    format!("domu-backup.{name}")
+}
+
+/// `given` is the domain file that the user has named.
 pub fn plan(context: &Context, name: &str, given: Option<&Path>) -> anyhow::Result<plan::Plan> {
     let (run, mut cluster) = (RunDir::open()?, context.cluster()?);
     // A possibly stale read lets local volumes be backed up without quorum. domu-backup checks the copies later.
@@ -43,7 +93,8 @@ pub fn plan(context: &Context, name: &str, given: Option<&Path>) -> anyhow::Resu
     let entry = entry.as_ref().map(Entry::read).transpose().map_err(anyhow::Error::msg)?;
     let state = state_here(context, &run, &mut cluster, name)?;
     let note = if state.is_some() { run.read(name)? } else { None };
-    let pvs: Vec<Pv> = context.vg_tool.report("pvs", "pv_name,pv_host")?;
+    let pvs: Vec<Pv> = context.vg_tool.report("pvs", "pv_name,pv_host,vg_name")?;
+    let own_disks = pvs.iter().filter(|pv| pv.pv_host.is_empty() && pv.pv_name.starts_with('/'));
     let survey = Survey {
         name,
         state,
@@ -51,6 +102,7 @@ pub fn plan(context: &Context, name: &str, given: Option<&Path>) -> anyhow::Resu
         attached: note.map(|domain| domain.disks).unwrap_or_default(),
         copies: entry.map(|entry| entry.record.copies).unwrap_or_default(),
         volumes: context.vg_tool.report("lvs", LV_COLUMNS)?,
+        own_disks: own_disks.map(|pv| format!("{}:{}", pv.vg_name, pv.pv_name)).collect(),
         hosts: pvs.into_iter().map(|pv| (pv.pv_name, pv.pv_host)).collect(),
     };
     Ok(survey.plan(now()).map_err(|why| No(format!("{name}: {why}")))?)

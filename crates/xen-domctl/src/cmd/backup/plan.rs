@@ -75,6 +75,8 @@ pub struct Survey<'a> {
     pub volumes: Vec<Lv>,
     /// The host of each physical volume. The name is empty for this host.
     pub hosts: BTreeMap<String, String>,
+    /// See [`Plan::own_disks`].
+    pub own_disks: Vec<String>,
 }
 
 /// The instructions for domu-backup and `domu-restore --in-place`. Each field becomes a shell variable there.
@@ -98,6 +100,9 @@ pub struct Plan {
     pub left_out: Vec<String>,
     /// Snapshots of an earlier backup.
     pub leftovers: Vec<Volume>,
+    /// This host's physical volumes, as VG:PATH.
+    pub own_disks: Vec<String>,
+    pub time: u64,
     /// The backup's table of contents, see domu-backup(8).
     pub contents: String,
 }
@@ -156,7 +161,7 @@ impl Survey<'_> {
             bytes: self.bytes(part[0].lv),
             is_mirror: part[0].copy.is_some(),
         };
-        let tag = format!("domu-backup.{}", self.name);
+        let tag = super::tag(self.name);
         Ok(Plan {
             state: self.state.clone().unwrap_or_default(),
             unfinished: names(
@@ -173,6 +178,8 @@ impl Survey<'_> {
             open: names(own.iter().map(|own| own.lv).filter(|lv| lv.is_open())),
             left_out: disks.into_iter().filter(|disk| !is_own(disk)).map(|disk| disk.specification).collect(),
             leftovers: names(self.volumes.iter().filter(|lv| lv.tags.split(',').any(|own| own == tag))),
+            own_disks: self.own_disks.clone(),
+            time: now,
             contents: json!({ "name": self.name, "time": now, "file": file, "volumes": volumes }).to_string(),
         })
     }

@@ -24,7 +24,8 @@ fn survey(file: &str, copies: &[Copy]) -> Survey<'static> {
     let plain = |name| lv(name, "-wi-------", "512");
     let volumes = vec![plain("far"), plain("near"), lv("data", "owi-ao----", "4096"), lv("cow", "swi-a-s---", "1024")];
     let hosts = [("/dev/far".into(), "n2".into())].into();
-    Survey { name: "web", state: None, file: file.into(), attached: vec![], copies: copies.into(), volumes, hosts }
+    let (file, copies) = (file.into(), copies.into());
+    Survey { name: "web", state: None, file, attached: vec![], copies, volumes, hosts, own_disks: vec![] }
 }
 
 fn running(survey: Survey<'static>) -> Survey<'static> {

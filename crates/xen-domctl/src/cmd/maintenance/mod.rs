@@ -83,6 +83,8 @@ pub fn maintenance(context: &Context, order: &Order) -> anyhow::Result<Exit> {
         let value = (now.on || !now.moves.is_empty()).then(|| serde_json::to_string(&now)).transpose()?;
         if cluster.replace(keys::maintenance(node), value, former.revision)? {
             if begins {
+                // The backups of other hosts may read this host's disks, or have their snapshots there.
+                super::backup::lock::call_off_if(context, "maintenance", |_, _| true);
                 warn_of_homeless(&situation, node, now);
             }
             return Ok(Exit::Ok);

@@ -15,6 +15,7 @@ use serde_json::json;
 use xen_host::domain::check_name;
 use xen_host::notes::RunDir;
 
+use super::backup::lock::clear_away;
 use super::{migrate, stop};
 use crate::cluster::Cluster;
 use crate::context::Context;
@@ -40,6 +41,9 @@ pub fn remove(context: &Context, removal: &Removal) -> anyhow::Result<Exit> {
     check_name(name).map_err(anyhow::Error::msg)?;
     let mut cluster = context.cluster()?;
     cluster.catch_up()?;
+    if removal.force || cluster.holder(name)?.is_none() {
+        clear_away(context, "remove", name)?;
+    }
     // Everything that can refuse is checked before the domain is destroyed.
     let doomed = if removal.volumes {
         erase::own_volumes(context, &mut cluster, name)?
@@ -57,7 +61,9 @@ pub fn remove(context: &Context, removal: &Removal) -> anyhow::Result<Exit> {
     anyhow::ensure!(!context.is_interrupted(), "{name}: interrupted; it is stopped, and not removed");
     erase::mark(context, name, &doomed)?;
     // A repeated command takes the volumes from the enrolment as long as that exists, so it outlives the other lists.
-    for key in [keys::registry, keys::copies, keys::scrub, keys::domain, keys::outages].map(|key| key(name)) {
+    for key in
+        [keys::registry, keys::copies, keys::scrub, keys::backup, keys::domain, keys::outages].map(|key| key(name))
+    {
         while let (_, Some(entry)) = cluster.client.get(&key, false)? {
             changed |= cluster.replace(key.clone(), None, entry.revision)?;
         }

@@ -17,6 +17,7 @@ use xen_host::domain::Domain;
 use xen_host::file::SyntaxError;
 use xen_host::notes::{self, RunDir};
 
+use super::backup::lock::{call_off, call_off_if};
 use super::enroll::{Source, enroll_text, warn_if_unprotected};
 use super::{block, network, sizes};
 use crate::cluster::Cluster;
@@ -57,6 +58,10 @@ pub fn set(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
     let mut changed = enroll(&before.text, &added)?;
     // A start that is under way may have read the former file. Its note counts when it has ended.
     cluster.catch_up()?;
+    // The backup of a stopped domain has the guard too.
+    if cluster.holder(name)?.is_none() {
+        call_off_if(context, "set", |domain, holder| domain == name && holder.node == situation.node);
+    }
     drop(context.guard(name)?);
     if let Some(running) = running_here(&mut cluster, name)? {
         let wanted = enrolled(&mut cluster, name)?.as_started(context, &copies(&mut cluster, name)?)?;
@@ -120,6 +125,7 @@ fn apply(context: &Context, changes: &Changes, wanted: &Domain, running: &Domain
     let mut count = |done: anyhow::Result<Exit>| done.map(|_| changed = true);
     let has_disk = |vdev: &str| running.disks.iter().any(|disk| disk.vdev == vdev);
     for vdev in changes.remove_disk.iter().filter(|vdev| has_disk(vdev)) {
+        call_off(context, "set", name);
         count(block::detach(context, name, vdev, false))?;
     }
     // The last card goes first, so that the places of the others in the note stay the same.
