@@ -311,6 +311,12 @@ pub(crate) enum Command {
     /// For xen-keeper: clean up after a killed command, or handle a domain that has lost its xl monitor process
     #[command(hide = true)]
     Tend { domain: String },
+    /// For domu-new: check a disk image, and print its format and its size
+    #[command(hide = true)]
+    ImageFormat { image: PathBuf },
+    /// For domu-new: print how the system on a disk boots
+    #[command(hide = true)]
+    ImageBoot { disk: PathBuf },
     #[command(flatten)]
     Backup(backup::Verb),
     /// Print this help, or that of a command

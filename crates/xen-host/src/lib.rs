@@ -4,6 +4,7 @@
 //! file        the syntax of domain files
 //! domain      what a domain file means, and the configuration that xl gets
 //! disk        one entry of `disk = [ ... ]`
+//! image       the format of a disk image, and how its system boots
 //! needs       what each boot of a domain needs of its host
 //! boot_files  the packages that those files belong to
 //! notes       this host's note of each domain that it runs, and the lock on it
@@ -21,6 +22,7 @@ pub mod disk;
 pub mod domain;
 pub mod file;
 pub mod identity;
+pub mod image;
 pub mod memory;
 pub mod monitor;
 pub mod needs;

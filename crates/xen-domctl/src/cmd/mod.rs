@@ -16,6 +16,7 @@ pub mod enroll;
 pub mod explain;
 pub mod grow;
 pub mod heal;
+pub mod import;
 pub mod list;
 pub mod maintenance;
 pub mod migrate;
@@ -71,6 +72,8 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         | Command::Explain { .. }
         | Command::Cpuid { .. }
         | Command::BootFiles
+        | Command::ImageFormat { .. }
+        | Command::ImageBoot { .. }
         | Command::Backup(_)
         | Command::Scrub { .. }
         | Command::Maintenance(_)
@@ -150,6 +153,8 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         Command::Explain { domain } => explain::explain(&context, &domain),
         Command::Balance { data, dry_run, json } => balance::balance(&context, data, dry_run, json),
         Command::Cpuid { json } => cpuid::cpuid(&context, json),
+        Command::ImageFormat { image } => import::print_format(&image),
+        Command::ImageBoot { disk } => import::print_boot(&disk),
         Command::BootFiles => boot_files::show(&context),
         Command::Maintenance(order) => maintenance::maintenance(&context, &order),
         Command::PutAway { domain, state, why } => {
