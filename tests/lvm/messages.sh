@@ -58,7 +58,7 @@ same vgcreate w "$a"
 same pvcreate "$a"
 same pvcreate /dev/nosuch
 same pvremove "$a"
-same lvs --reportformat json_std
+same lvs --reportformat xml
 same lvs --units x
 
 fails 3 vg-tool lvremove

@@ -3,17 +3,7 @@
 # Slow.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lvm.sh"
-lvm2_of_debian_12
-
-same() {
-    lvm2 "$@" >"$tmp/theirs" 2>/dev/null || theirs=$?
-    ours "$@" >"$tmp/mine" 2>/dev/null || mine=$?
-    # LVM2 lets this line slip into its reports.
-    grep -v 'Retrying metadata scan' "$tmp/theirs" >"$tmp/wanted" || :
-    diff -u "$tmp/wanted" "$tmp/mine" || fail "$name: $*"
-    equal "$name: exit status of $*" "${mine:-0}" "${theirs:-0}"
-    theirs='' mine=''
-}
+. "$top/tests/lib/lvm-reports.sh"
 
 for name in 01-single 02-orphans 03-four-pv-mixed-mda 04-bad-mda1-header 04-bad-mda1-text 04-bad-label-crc \
     07-missing-pv 08-exported 08-foreign-systemid 08-dlm 09-duplicate-pv 12-unknown-compat-flag-and-key \
@@ -21,6 +11,7 @@ for name in 01-single 02-orphans 03-four-pv-mixed-mda 04-bad-mda1-header 04-bad-
     fixture "$name"
     same lvs -a -o +devices
     same lvs
+    every_field
     same lvs --segments
     same lvs -o lv_name,lv_size,lv_path,lv_uuid,lv_active,seg_count,lv_host,lv_time,lv_tags --noheadings
     same lvs --reportformat json -a -o \
@@ -39,6 +30,7 @@ for name in 01-single 02-orphans 03-four-pv-mixed-mda 04-bad-mda1-header 04-bad-
     same vgs nosuch
     same pvs /dev/null
 done
+all_were_same
 
 # LVM2 does not show clustered groups any more; what 2.02 showed of them was the c.
 fixture 08-clustered

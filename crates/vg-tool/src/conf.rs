@@ -3,14 +3,19 @@
 
 use std::path::{Path, PathBuf};
 
-use lvm2_format::Vg;
 use lvm2_format::text::{Content, Section, Value, parse};
 
 use crate::stop::{Context, Result, Stop};
 
 mod known;
+mod profile;
 mod system_id;
 mod tags;
+mod tree;
+
+pub use known::is_known;
+pub use profile::{is_for_commands, is_for_metadata};
+pub use tree::Tree;
 
 const SYSTEM_DIR: &str = "/etc/lvm";
 /// The largest file that is read, in bytes.
@@ -19,7 +24,7 @@ const MAX_CONF: u64 = 4 << 20;
 /// The effective settings, from the command line and the configuration files.
 #[derive(Debug, Clone, Default)]
 pub struct Conf {
-    /// The settings from the command line. The last `--config` comes first.
+    /// The settings from the command line. The last `--config` comes first, and the command profile last.
     overrides: Vec<Section<'static>>,
     /// The settings from the files: `lvm_TAG.conf` for each of this host's tags, then `lvmlocal.conf`, then `lvm.conf`.
     files: Vec<Section<'static>>,
@@ -67,21 +72,6 @@ impl Conf {
         let file = self.system_dir.join(name);
         let Some(text) = read(&file)? else { return Ok(()) };
         self.add(parse(&text).at(file.display())?.into_owned(), host).at(file.display())
-    }
-
-    /// These settings combined with the group's profile. The profile overrides the files.
-    ///
-    /// # Errors
-    /// The group has a profile that cannot be read.
-    pub fn for_group(&self, vg: &Vg) -> Result<Self> {
-        let mut conf = self.clone();
-        let Some(name) = &vg.profile else { return Ok(conf) };
-        lvm2_format::name::check(name).at(format_args!("profile of VG {}", vg.name))?;
-        let dir = self.path("config", "profile_dir", &self.system_dir.join("profile").to_string_lossy());
-        let file = dir.join(format!("{name}.profile"));
-        let text = read(&file)?.ok_or_else(|| format!("the profile of VG {} is missing", vg.name)).at(file.display())?;
-        conf.files.insert(0, parse(&text).at(file.display())?.into_owned());
-        Ok(conf)
     }
 
     /// The name of a configured setting that LVM2 does not know, if there is any.
@@ -144,6 +134,12 @@ impl Conf {
     #[must_use]
     pub fn word(&self, section: &str, key: &str) -> Option<&str> {
         self.value(section, key).and_then(Value::as_text)
+    }
+
+    /// As [`Conf::word`], for a setting that has its default in `defaults.conf`.
+    #[must_use]
+    pub fn word_or_default(&self, section: &str, key: &str) -> &str {
+        self.word(section, key).or_else(|| in_layer(&tree::DEFAULTS, section, key)?.as_text()).unwrap_or_default()
     }
 
     /// Reads a boolean setting. Its value is a number, or one of LVM2's words for yes and no.
@@ -220,9 +216,8 @@ pub fn read(file: &Path) -> Result<Option<String>> {
 
 /// The value of a setting in one file, written as `a/b` or inside a section. If it is there twice, the last one counts.
 fn in_layer<'l>(layer: &'l Section<'static>, section: &str, key: &str) -> Option<&'l Value<'static>> {
-    let path = format!("{section}/{key}");
     layer.0.iter().rev().find_map(|node| match &node.content {
-        Content::Value(value) => (node.key == path).then_some(value),
+        Content::Value(value) => (node.key.split_once('/') == Some((section, key))).then_some(value),
         Content::Section(inner) => inner.0.iter().rev().find_map(|inner| match &inner.content {
             Content::Value(value) => (node.key == section && inner.key == key).then_some(value),
             Content::Section(_) => None,

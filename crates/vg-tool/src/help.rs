@@ -10,7 +10,13 @@ fn print(text: &str) {
     let _ = std::io::stdout().lock().write_all(text.as_bytes());
 }
 
+/// Scripts choose their options by the first line, so it has the version of LVM2 whose behaviour vg-tool follows.
 pub fn version() {
+    print("  LVM version:     2.03.16(2) (2022-05-18)\n  Library version: 1.02.185 (2022-05-18)\n  Configuration:   ");
+    own_version();
+}
+
+pub fn own_version() {
     print(&format!("vg-tool {}, metadata as LVM2 2.03 writes it\n", env!("CARGO_PKG_VERSION")));
 }
 
@@ -44,7 +50,7 @@ pub fn command(command: &Command) {
         }
     }
     text.push_str("\nOptions:\n");
-    for opt in command.options.iter().copied().flatten().chain(COMMON) {
+    for opt in command.options.iter().copied().flatten().chain(crate::picked::options(command.name)).chain(COMMON) {
         text.push_str(&line(opt));
     }
     print(&text);

@@ -6,6 +6,7 @@
 //! cmd            the commands, one file each
 //! opts, values   the command line
 //! target         the groups and volumes that the command line names
+//! picked         turns @tag and --select into such names
 //! ranges         the extents that the command line names
 //! conf, limits   lvm.conf, and which volumes it lets this host activate
 //! session        one run of a command
@@ -75,6 +76,7 @@ mod opened;
 mod opts;
 mod owner;
 mod partial;
+mod picked;
 mod progress;
 mod ranges;
 mod removal;
@@ -147,6 +149,7 @@ fn dispatch(called: &str, args: &[String]) -> Result<u8> {
     match (word, rest.first()) {
         ("help" | "--help" | "-h", None) => help::overview(),
         ("help", Some(name)) => help::command(find(name)?),
+        ("--version", _) if called != "lvm" => help::own_version(),
         ("version" | "--version", _) => help::version(),
         _ => return run(find(word)?, rest),
     }
@@ -160,9 +163,12 @@ fn no_such_command(name: &str) -> Stop {
 }
 
 fn run(command: &'static cmd::Command, args: &[String]) -> Result<u8> {
-    let options = opts::parse(command.name, command.options, args)?;
+    let options = opts::parse(command.name, &[command.options, &[picked::options(command.name)]].concat(), args)?;
     if options.has("help") {
         help::command(command);
+        return Ok(OK);
+    }
+    if report::help(&options) {
         return Ok(OK);
     }
     if options.has("version") {
@@ -171,5 +177,5 @@ fn run(command: &'static cmd::Command, args: &[String]) -> Result<u8> {
     }
     let line = std::iter::once(command.name).chain(args.iter().map(String::as_str)).collect::<Vec<_>>().join(" ");
     let session = Session::new(command.name, options, line)?;
-    (command.run)(&session)
+    picked::run(command, session)
 }

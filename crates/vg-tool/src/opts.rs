@@ -17,6 +17,8 @@ pub struct Opt {
 /// The options of every command.
 pub const COMMON: &[Opt] = &[
     opt("config", None, Some("TEXT"), "settings that override lvm.conf, for example 'devices/filter=[\"r|.*|\"]'"),
+    opt("commandprofile", None, Some("NAME"), "settings for the output, from /etc/lvm/profile/NAME.profile"),
+    opt("profile", None, Some("NAME"), "the same, unless the command takes a metadata profile"),
     opt("devices", None, Some("PATH"), "use only these devices (may be repeated)"),
     opt("driverloaded", None, Some("y|n"), "n: do not use device-mapper, as if the kernel had none"),
     opt("nolocking", None, None, "take no file locks; for reports only"),
@@ -59,6 +61,15 @@ impl Options {
 
     pub fn values<'a>(&'a self, long: &'a str) -> impl Iterator<Item = &'a str> {
         self.given.iter().filter(move |(name, _)| *name == long).map(|(_, value)| value.as_str())
+    }
+
+    /// All options with their values, in the order of the command line.
+    pub fn given(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        self.given.iter().map(|(name, value)| (*name, value.as_str()))
+    }
+
+    pub fn remove(&mut self, long: &str) {
+        self.given.retain(|(name, _)| *name != long);
     }
 
     /// The options as words of a command line, except those that are `left_out`.

@@ -28,6 +28,7 @@ pub struct Session {
     pub nodes: Nodes,
     /// Test mode: the command checks and prints as usual, and changes no disk, device, key or backup.
     pub is_test: bool,
+    pub picked: Option<crate::picked::Picked>,
     driver: Rc<Driver>,
 }
 
@@ -64,7 +65,7 @@ impl Session {
     /// lvm.conf or `--config` cannot be read.
     pub fn new(command: &'static str, options: Options, line: String) -> Result<Self> {
         let overrides: Vec<&str> = options.values("config").collect();
-        let conf = Conf::load(&overrides)?;
+        let conf = Conf::load(&overrides)?.with_command_profile(command, &options)?;
         let only = options.values("devices").flat_map(|list| list.split(',')).map(str::to_owned).collect();
         let filter = Filter::new(&conf, only)?;
         let say = Say { verbose: options.count("verbose"), quiet: options.has("quiet") };
@@ -73,7 +74,18 @@ impl Session {
         if is_test {
             error("TEST MODE: Metadata will NOT be updated and volumes will not be (de)activated.");
         }
-        Ok(Self { command, options, filter, say, host: Host::new(line), nodes, is_test, conf, driver: Rc::default() })
+        Ok(Self {
+            command,
+            options,
+            filter,
+            say,
+            host: Host::new(line),
+            nodes,
+            is_test,
+            conf,
+            picked: None,
+            driver: Rc::default(),
+        })
     }
 
     /// Fails in test mode. For a command that cannot continue without a real change, or whose caller relies on one.

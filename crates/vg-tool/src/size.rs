@@ -1,5 +1,7 @@
 //! Reads sizes (`-L 10g`, `-l 50%FREE`) and formats them (`<9.77g`).
 
+use std::fmt::Write;
+
 use lvm2_edit::{Length, Run};
 use lvm2_format::Vg;
 
@@ -28,11 +30,7 @@ pub fn parse_default(text: &str, default: char) -> Option<u64> {
         (at, unit) if unit.is_ascii_alphabetic() => (&text[..at], unit.to_ascii_lowercase()),
         _ => (text, default),
     };
-    let unit: u128 = match unit {
-        'b' => 1,
-        's' => 512,
-        unit => 1 << (10 * (1 + UNITS.iter().position(|known| *known == unit)?)),
-    };
+    let unit = u128::from(bytes_in(unit)?);
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits = |text: &str| text.len() <= 18 && text.bytes().all(|byte| byte.is_ascii_digit());
     if (whole.is_empty() && fraction.is_empty()) || !digits(whole) || !digits(fraction) {
@@ -43,6 +41,17 @@ pub fn parse_default(text: &str, default: char) -> Option<u64> {
         bytes += fraction.parse::<u128>().ok()? * unit / 10u128.pow(u32::try_from(fraction.len()).ok()?);
     }
     u64::try_from(bytes).ok()
+}
+
+/// The number of bytes in a unit. A capital letter means a power of 1000.
+#[must_use]
+pub fn bytes_in(unit: char) -> Option<u64> {
+    let base: u64 = if unit.is_ascii_uppercase() { 1000 } else { 1024 };
+    match unit.to_ascii_lowercase() {
+        'b' => Some(1),
+        's' => Some(512),
+        unit => UNITS.into_iter().zip(1..).find(|(known, _)| *known == unit).map(|(_, power)| base.pow(power)),
+    }
 }
 
 /// Reads `--extents`.
@@ -82,9 +91,12 @@ pub fn in_extents(say: Say, length: Length, vg: &Vg, within: &[Run]) -> u64 {
 /// How a report shows sizes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shown {
-    /// The letter from `--units`: `r`, `h`, `b`, `s`, or `k` to `e`. Upper case means powers of 1000.
-    pub unit: char,
-    pub suffix: bool,
+    /// The letter from `--units`: `r`, `h`, `b`, `s`, or `k` to `e`. Upper case means powers of 1000. `U` stands for a
+    /// multiple, such as `4m`.
+    unit: char,
+    /// The number of bytes in the unit. `None`: each size gets the unit that suits it.
+    bytes: Option<u64>,
+    suffix: bool,
 }
 
 impl Shown {
@@ -93,31 +105,41 @@ impl Shown {
     /// # Errors
     /// The text is not a unit.
     pub fn parse(unit: &str, suffix: bool) -> Result<Self> {
-        let mut letters = unit.chars();
-        match (letters.next(), letters.next()) {
-            (Some(unit), None) if "rhbskmgtpe".contains(unit.to_ascii_lowercase()) => Ok(Self { unit, suffix }),
-            _ => Err(Stop::usage("Invalid units specification")),
-        }
+        let read = || {
+            let (at, letter) = unit.char_indices().next_back()?;
+            let (unit, bytes) = match (&unit[..at], letter) {
+                ("", 'r' | 'R' | 'h' | 'H') => (letter, None),
+                ("", 'b' | 's') => (letter.to_ascii_uppercase(), bytes_in(letter)),
+                ("", _) => (letter, Some(bytes_in(letter)?)),
+                (count, 'A'..='Z') => ('U', Some(bytes_in(letter)?.checked_mul(count.parse().ok()?)?)),
+                _ => ('U', Some(parse_default(unit, letter)?)),
+            };
+            // A unit that differs from size to size is always printed.
+            (bytes != Some(0)).then_some(Self { unit, bytes, suffix: suffix || bytes.is_none() })
+        };
+        read().ok_or_else(|| Stop::usage("Invalid units specification"))
     }
 
-    /// Formats a size in sectors for a report.
-    #[must_use]
-    pub fn show(self, sectors: u64) -> String {
+    /// Appends a size in sectors to a report.
+    pub fn write(self, out: &mut String, sectors: u64) {
         let bytes = u128::from(sectors) * 512;
-        let lower = self.unit.to_ascii_lowercase();
-        let base: u128 = if self.unit.is_ascii_uppercase() { 1000 } else { 1024 };
-        let (number, suffix) = match lower {
-            'b' => (bytes.to_string(), 'B'),
-            's' => (sectors.to_string(), 'S'),
-            'r' | 'h' if bytes == 0 => ("0".to_owned(), ' '),
-            'r' | 'h' => Self::readable(bytes, base, lower == 'r'),
-            unit => {
-                let power = UNITS.iter().position(|known| *known == unit).unwrap_or_default() + 1;
-                let divisor = base.pow(u32::try_from(power).unwrap_or_default());
-                (hundredths(bytes, divisor).0, self.unit)
-            }
-        };
-        if self.suffix { format!("{number}{suffix}") } else { number }
+        let (unit, divisor) = self.bytes.map_or_else(|| self.suitable(bytes), |size| (self.unit, size.into()));
+        if bytes == 0 || matches!(unit, 'B' | 'S') {
+            _ = write!(out, "{}", bytes / divisor);
+        } else {
+            let (down, twice_rest) = (bytes * 100 / divisor, bytes * 100 % divisor * 2);
+            // As in printf(3), a tie goes to the even number. LVM2 marks a number that was rounded up with `<`.
+            let hundredths = down + u128::from(twice_rest + down % 2 > divisor);
+            let mark = if matches!(self.unit, 'r' | 'R') && hundredths > down { "<" } else { "" };
+            _ = write!(out, "{mark}{}.{:02}", hundredths / 100, hundredths % 100);
+        }
+        out.extend(self.suffix.then_some(unit));
+    }
+
+    fn show(self, sectors: u64) -> String {
+        let mut text = String::new();
+        self.write(&mut text, sectors);
+        text
     }
 
     /// Formats a size in sectors with its unit written out: `4.00 MiB`.
@@ -130,6 +152,7 @@ impl Shown {
             _ if !self.suffix => number.to_owned(),
             ' ' => "0   ".to_owned(),
             'B' => format!("{number} B "),
+            'U' => format!("{number} Un"),
             'S' => format!("{number} Se"),
             'K' => format!("{number} kB"),
             letter if letter.is_ascii_uppercase() => format!("{number} {letter}B"),
@@ -137,30 +160,22 @@ impl Shown {
         }
     }
 
-    fn readable(bytes: u128, base: u128, marked: bool) -> (String, char) {
-        let mut power = 1;
-        while power < UNITS.len() && bytes >= base.pow(u32::try_from(power + 1).unwrap_or_default()) {
-            power += 1;
+    /// The largest unit that fits into a size, and its number of bytes.
+    fn suitable(self, bytes: u128) -> (char, u128) {
+        let base: u128 = if self.unit.is_ascii_uppercase() { 1000 } else { 1024 };
+        let (mut at, mut divisor) = (0, base);
+        while at + 1 < UNITS.len() && bytes >= divisor * base {
+            (at, divisor) = (at + 1, divisor * base);
         }
-        let divisor = base.pow(u32::try_from(power).unwrap_or_default());
-        let (text, exact) = hundredths(bytes, divisor);
-        // LVM2 marks a number that was rounded up with `<`.
-        let mark = if marked && exact == std::cmp::Ordering::Less { "<" } else { "" };
-        let unit = UNITS[power - 1];
-        (format!("{mark}{text}"), if base == 1000 { unit.to_ascii_uppercase() } else { unit })
+        let unit = if base == 1000 { UNITS[at].to_ascii_uppercase() } else { UNITS[at] };
+        (if bytes == 0 { ' ' } else { unit }, divisor)
     }
-}
-
-/// Formats `bytes / divisor`, rounded to two decimals. Also returns how the exact value compares with the rounded one.
-fn hundredths(bytes: u128, divisor: u128) -> (String, std::cmp::Ordering) {
-    let scaled = (bytes * 100 + divisor / 2) / divisor;
-    (format!("{}.{:02}", scaled / 100, scaled % 100), (bytes * 100).cmp(&(scaled * divisor)))
 }
 
 /// A size as messages show it: `4.00 MiB`.
 #[must_use]
 pub fn in_words(sectors: u64) -> String {
-    Shown { unit: 'r', suffix: true }.long(sectors)
+    Shown { unit: 'r', bytes: None, suffix: true }.long(sectors)
 }
 
 #[cfg(test)]

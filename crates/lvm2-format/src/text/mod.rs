@@ -4,8 +4,7 @@ mod lex;
 mod print;
 mod tree;
 
-pub(crate) use print::shown;
-pub use print::{Sheet, Style, quoted, timestamp};
+pub use print::{Sheet, Style, quoted, shown, timestamp};
 pub use tree::{Content, Node, Section, Value, parse};
 
 /// How deep sections may be nested. LVM2's own metadata needs five levels.

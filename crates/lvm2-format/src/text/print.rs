@@ -106,7 +106,9 @@ impl Sheet {
     }
 }
 
-pub(crate) fn shown(value: &Value<'_>) -> String {
+/// A value as a text has it.
+#[must_use]
+pub fn shown(value: &Value<'_>) -> String {
     match value {
         Value::Int(number) => number.to_string(),
         Value::Float(text) => text.to_string(),

@@ -185,11 +185,6 @@ impl Devices {
         Ok(Self { by_uuid: Some(named.collect()), complete })
     }
 
-    #[must_use]
-    pub fn is_known(&self) -> bool {
-        self.by_uuid.is_some()
-    }
-
     /// Whether a device with this uuid may exist: it is listed, or the kernel lists no uuids.
     #[must_use]
     pub fn may_have(&self, uuid: &str) -> bool {

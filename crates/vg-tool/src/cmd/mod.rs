@@ -1,6 +1,7 @@
 //! The commands, one file each, with its options and its code. A command never uses another command's file. Shared code
 //! is in files beside this folder.
 
+mod lvmconfig;
 mod pv {
     pub mod pvchange;
     pub mod pvcreate;
@@ -12,6 +13,7 @@ mod pv {
     pub mod pvscan;
 }
 mod vg {
+    pub mod fullreport;
     pub mod vgcfgbackup;
     pub mod vgcfgrestore;
     pub mod vgchange;
@@ -75,6 +77,8 @@ pub const COMMANDS: &[Command] = &[
     lv::lvs::COMMAND,
     lv::lvdisplay::COMMAND,
     lv::lvscan::COMMAND,
+    vg::fullreport::COMMAND,
+    lvmconfig::COMMAND,
     lv::lvchange::COMMAND,
     vg::vgchange::COMMAND,
     lv::lvextend::COMMAND,
@@ -97,6 +101,7 @@ pub const COMMANDS: &[Command] = &[
 
 #[must_use]
 pub fn find(name: &str) -> Option<&'static Command> {
+    let name = if matches!(name, "config" | "dumpconfig") { "lvmconfig" } else { name };
     COMMANDS.iter().find(|command| command.name == name)
 }
 

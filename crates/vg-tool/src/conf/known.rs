@@ -4,11 +4,19 @@ use lvm2_format::text::{Content, Section};
 
 /// How vg-tool treats a setting, such as `obeyed`: the first word of the setting's line in `settings.txt`.
 fn verdict(name: &str) -> Option<&'static str> {
-    let fits = |word: &str| word.strip_suffix('*').map_or(word == name, |start| name.starts_with(start));
     include_str!("settings.txt").lines().filter(|line| !line.starts_with('#')).find_map(|line| {
         let mut words = line.split_whitespace();
-        words.next().filter(|_| words.any(fits))
+        words.next().filter(|_| words.any(|word| fits(word, name)))
     })
+}
+
+/// Whether a name fits a pattern, which may end with `*`.
+pub fn fits(pattern: &str, name: &str) -> bool {
+    pattern.strip_suffix('*').map_or(pattern == name, |start| name.starts_with(start))
+}
+
+pub fn is_known(name: &str) -> bool {
+    verdict(name).is_some()
 }
 
 /// Whether `settings.txt` lists the setting as one that vg-tool reads.

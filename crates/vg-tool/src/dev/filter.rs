@@ -58,10 +58,13 @@ impl Filter {
             .then("Use LVM2's pvcreate, which changes that file too."))
     }
 
-    /// Whether every device passes the filter. Then the other names of a device need not be looked up.
+    /// Whether a device with this name passes, whatever other names it has.
     #[must_use]
-    pub fn is_open(&self) -> bool {
-        self.lists.is_empty() && self.only.is_empty()
+    pub fn surely_accepts(&self, name: &str) -> bool {
+        if !self.only.is_empty() {
+            return self.accepts(&[name]);
+        }
+        self.lists.iter().all(|list| list.verdict(name) == Some(true))
     }
 
     /// Whether a device with these names passes.
@@ -75,12 +78,16 @@ impl Filter {
 }
 
 impl Patterns {
+    fn verdict(&self, name: &str) -> Option<bool> {
+        self.0.iter().find(|(_, regex)| regex.is_match(name)).map(|(accepts, _)| *accepts)
+    }
+
     fn accepts(&self, names: &[&str]) -> bool {
         let mut rejected = false;
         for name in names {
-            match self.0.iter().find(|(_, regex)| regex.is_match(name)) {
-                Some((true, _)) => return true,
-                Some((false, _)) => rejected = true,
+            match self.verdict(name) {
+                Some(true) => return true,
+                Some(false) => rejected = true,
                 None => {}
             }
         }
@@ -127,7 +134,7 @@ mod tests {
     #[test]
     fn what_nothing_matches_is_accepted() {
         assert!(filter(r#"devices { filter = "r|/dev/cdrom|" }"#).accepts(&["/dev/sda"]));
-        assert!(filter("").is_open());
+        assert!(filter("").surely_accepts("/dev/sda"));
     }
 
     #[test]

@@ -1,58 +1,92 @@
-//! Finds the block devices in /sys.
+//! Finds the block devices. /proc/partitions lists them, and /sys is read only for those that may be used.
 
 use std::cell::OnceCell;
 use std::collections::HashMap;
 use std::fs;
+use std::io::Read;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use super::member::{self, cannot_use};
-use super::{Device, Filter, line, names, number};
+use super::member::{self, Whole, cannot_use};
+use super::{Device, Filter, line, number};
 use crate::conf::Conf;
 use crate::stop::{Result, Stop};
 
 /// The default of `devices/pv_min_size`, in KiB. Smaller devices are never looked at.
-const MIN_SIZE: i64 = 2048;
+const MIN_SIZE: u64 = 2048;
+const PARTITIONS: &str = "/proc/partitions";
 /// How deep below /dev links to devices are looked for.
 const ALIAS_DEPTH: usize = 4;
 
 /// Every device that may hold a physical volume and passes the filter, ordered by name.
 #[must_use]
 pub fn candidates(conf: &Conf, filter: &Filter) -> Vec<Device> {
-    let block = Path::new("/sys/block");
-    let dev_dir = conf.dev_dir();
-    let min = u64::try_from(conf.number("devices", "pv_min_size").unwrap_or(MIN_SIZE)).unwrap_or_default() * 2;
+    let (dev_dir, min_size) = (conf.dev_dir(), min_size(conf));
     let scan_lvs = conf.flag("devices", "scan_lvs", false);
-    let aliases = if filter.is_open() { HashMap::new() } else { aliases(&dev_dir) };
-    let scanned = Scanned::of(conf);
-    let wwids = member::wwids(conf);
-    let mut found = Vec::new();
-    for name in names(block) {
-        let dir = block.join(&name);
-        // The folder of a disk has a folder for each partition. The name of that folder begins with the disk's name.
-        let parts: Vec<PathBuf> = names(&dir)
-            .into_iter()
-            .filter(|part| part.starts_with(&name))
-            .map(|part| dir.join(part))
-            .filter(|part| part.join("partition").exists())
-            .collect();
-        // A disk with partitions cannot be a physical volume, but its partitions can.
-        let dirs = if parts.is_empty() { vec![dir] } else { parts };
-        for dir in dirs {
-            let Some(mut device) = device(&dir, &dev_dir) else { continue };
-            let name = device.name();
-            let others = aliases.get(&(device.major, device.minor));
-            let all: Vec<&str> =
-                std::iter::once(name.as_str()).chain(others.into_iter().flatten().map(String::as_str)).collect();
-            let is_wanted = filter.accepts(&all) && scanned.as_ref().is_none_or(|scanned| scanned.has(&device));
-            if is_wanted && device.size >= min && usable(&device, scan_lvs) && is_node(&device) {
-                device.part_of = member::known(conf, &wwids, &device);
-                found.push(device);
-            }
+    let (scanned, wwids, links) = (Scanned::of(conf), member::wwids(conf), OnceCell::new());
+    let usable = listed(&dev_dir).into_iter().filter_map(|device| usable(device, &dev_dir, scan_lvs));
+    let wanted = usable.filter_map(|mut device| {
+        let (name, own) = (device.name(), (device.major, device.minor));
+        let has_node = numbers(&device.path) == Some(own);
+        if !has_node || !filter.surely_accepts(&name) {
+            let mut names: Vec<&str> =
+                links.get_or_init(|| aliases(&dev_dir)).get(&own)?.iter().map(String::as_str).collect();
+            names.sort_by_key(|other| (*other != name, other.len(), *other));
+            filter.accepts(&names).then_some(())?;
+            // As in LVM2, a device goes by a name that the filter accepts.
+            device.path = names.iter().find(|name| filter.accepts(&[name])).unwrap_or(&names[0]).into();
         }
-    }
+        scanned.as_ref().is_none_or(|scanned| scanned.has(&device)).then_some(())?;
+        device.size = number(&device.sysfs.join("size"))?;
+        device.part_of =
+            if device.size / 2 < min_size { Some(Whole::TooSmall) } else { member::known(conf, &wwids, &device) };
+        Some(device)
+    });
+    let mut found: Vec<Device> = wanted.collect();
     found.sort_by(|a, b| a.path.cmp(&b.path));
     found
+}
+
+fn min_size(conf: &Conf) -> u64 {
+    conf.number("devices", "pv_min_size").map_or(MIN_SIZE, |size| {
+        u64::try_from(size).unwrap_or_else(|_| {
+            crate::say::error(format_args!("WARNING: Ignoring the negative devices/pv_min_size {size}KB."));
+            0
+        })
+    })
+}
+
+/// The partitions, and the disks that have none, under the kernel's names. Their size is not filled in.
+fn listed(dev_dir: &Path) -> Vec<Device> {
+    let (mut devices, mut disk) = (Vec::<Device>::new(), None::<(&str, PathBuf)>);
+    // The kernel numbers the disks anew for each read. Large reads keep it from skipping one when another goes away.
+    let mut text = String::with_capacity(64 << 10);
+    if let Err(cause) = fs::File::open(PARTITIONS).and_then(|mut file| file.read_to_string(&mut text)) {
+        crate::say::error(format_args!("WARNING: {PARTITIONS}: {cause}"));
+    }
+    for line in text.lines() {
+        let [major, minor, _, name] = line.split_whitespace().collect::<Vec<_>>()[..] else { continue };
+        let (Ok(major), Ok(minor)) = (major.parse(), minor.parse()) else { continue };
+        // sysfs writes a slash in a name as an exclamation mark: etherd!e0.1.
+        let folder = name.replace('/', "!");
+        // A partition follows its disk, and has a folder in that disk's folder.
+        let sysfs = match &disk {
+            Some((disk, dir)) if name.starts_with(disk) && dir.join(&folder).exists() => {
+                devices.pop_if(|last| last.sysfs == *dir);
+                dir.join(folder)
+            }
+            _ => disk.insert((name, Path::new("/sys/block").join(folder))).1.clone(),
+        };
+        devices.push(Device {
+            path: dev_dir.join(name.replace('!', "/")),
+            major,
+            minor,
+            size: 0,
+            sysfs,
+            part_of: None,
+        });
+    }
+    devices
 }
 
 /// The folders of `devices/scan`, each with its device names. LVM2 sees only devices that have a name in these folders.
@@ -72,53 +106,28 @@ impl Scanned {
     }
 }
 
-fn device(sysfs: &Path, dev_dir: &Path) -> Option<Device> {
-    let numbers = line(&sysfs.join("dev"))?;
-    let (major, minor) = numbers.split_once(':')?;
-    let kernel_name = sysfs.file_name()?.to_str()?;
-    // sysfs writes a slash in a name as an exclamation mark: etherd!e0.1.
-    let path = match line(&sysfs.join("dm/name")) {
-        Some(name) => dev_dir.join("mapper").join(name),
-        None => dev_dir.join(kernel_name.replace('!', "/")),
-    };
-    Some(Device {
-        path,
-        major: major.parse().ok()?,
-        minor: minor.parse().ok()?,
-        size: number(&sysfs.join("size"))?,
-        sysfs: sysfs.to_path_buf(),
-        part_of: None,
-    })
-}
-
-fn is_node(device: &Device) -> bool {
-    numbers(&device.path) == Some((device.major, device.minor))
-}
-
 /// The major and minor number of the block device at `path`, if there is one.
 fn numbers(path: &Path) -> Option<(u32, u32)> {
     let rdev = fs::metadata(path).ok().filter(|metadata| metadata.file_type().is_block_device())?.rdev();
     Some((nix::sys::stat::major(rdev).try_into().ok()?, nix::sys::stat::minor(rdev).try_into().ok()?))
 }
 
-/// Whether LVM2 scans this kind of device. It skips RAM disks, CDs and suspended devices, and skips logical volumes
-/// unless `devices/scan_lvs` is set.
-fn usable(device: &Device, scan_lvs: bool) -> bool {
-    let kernel_name = device.sysfs.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let digits = kernel_name.trim_end_matches(|c: char| c.is_ascii_digit());
-    if matches!(digits, "ram" | "sr" | "fd" | "zram") {
-        return false;
+/// The device under its usual name, if LVM2 scans its kind. It skips RAM disks, CDs and suspended devices, and skips
+/// logical volumes unless `devices/scan_lvs` is set.
+fn usable(mut device: Device, dev_dir: &Path, scan_lvs: bool) -> Option<Device> {
+    match device.sysfs.file_name()?.to_str()?.trim_end_matches(|c: char| c.is_ascii_digit()) {
+        "ram" | "sr" | "fd" | "zram" => return None,
+        "dm-" => {}
+        _ => return Some(device),
     }
-    if let Some(uuid) = line(&device.sysfs.join("dm/uuid")) {
-        let inner = uuid.strip_prefix("LVM-");
-        // A uuid with a suffix after the two ids names an internal layer, which is never used as a disk.
-        if inner.is_some_and(|inner| !scan_lvs || inner.len() > 64)
-            || number(&device.sysfs.join("dm/suspended")) == Some(1)
-        {
-            return false;
-        }
+    // A uuid with a suffix after the two ids names an internal layer, which is never used as a disk.
+    if line(&device.sysfs.join("dm/uuid"))?.strip_prefix("LVM-").is_some_and(|ids| !scan_lvs || ids.len() > 64)
+        || number(&device.sysfs.join("dm/suspended")) == Some(1)
+    {
+        return None;
     }
-    true
+    device.path = dev_dir.join("mapper").join(line(&device.sysfs.join("dm/name"))?);
+    Some(device)
 }
 
 /// The paths of all block device nodes and of the symbolic links to them below a folder, by device number.

@@ -17,6 +17,8 @@ pub enum Whole {
     FirmwareRaid,
     /// The disk is not in LVM2's devices file, so it is left to other programs.
     Unlisted,
+    /// The disk is smaller than `devices/pv_min_size`.
+    TooSmall,
 }
 
 impl fmt::Display for Whole {
@@ -26,6 +28,7 @@ impl fmt::Display for Whole {
             Self::Multipath => "device is a multipath component",
             Self::FirmwareRaid => "device is a fwraid component",
             Self::Unlisted => "device is not in devices file",
+            Self::TooSmall => "device is too small (pv_min_size)",
         })
     }
 }
@@ -129,8 +132,8 @@ pub fn is_inside_member(device: &Device) -> bool {
     let behind = (number("start") + number("size")).saturating_mul(512);
     let name = sysfs.file_name().and_then(|name| name.to_str()).unwrap_or_default().replace('!', "/");
     // The disk and its partitions are in the same folder of /dev.
-    let Some(dir) = device.path.parent() else { return false };
-    let path = dir.join(Path::new(&name).file_name().unwrap_or_default());
+    let Ok(node) = device.path.canonicalize() else { return false };
+    let path = node.with_file_name(Path::new(&name).file_name().unwrap_or_default());
     Disk::open(&path, false, false).and_then(|disk| md::has_whole(&disk, behind)).unwrap_or(false)
 }
 
@@ -155,7 +158,7 @@ pub fn cannot_use(name: &str, whole: Whole) -> Stop {
             "Use the array. If it is gone for good, erase what is left of it: mdadm --zero-superblock {name}"
         )),
         Whole::Multipath => stop.then("Use the multipath device. If there is none, see multipath -w in multipath(8)."),
-        Whole::FirmwareRaid => stop,
+        Whole::FirmwareRaid | Whole::TooSmall => stop,
         Whole::Unlisted => stop.then(format_args!("Add it with LVM2: lvmdevices --adddev {name}")),
     }
 }

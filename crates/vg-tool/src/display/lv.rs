@@ -1,12 +1,9 @@
 //! Prints a logical volume for lvdisplay. A mirror gets only the lines that every volume has.
 
 use std::fmt::Display;
-use std::path::Path;
 
-use lvm2_format::family::Snapshot;
 use lvm2_format::{Area, Lv, Mapping, Vg};
-use nines_sys::blk;
-use nines_sys::dm::{Info, Usage};
+use nines_sys::dm::Usage;
 
 use super::{Page, range};
 use crate::report::Row;
@@ -19,12 +16,6 @@ fn property(page: &mut Page, name: &str, value: impl Display) {
 /// The read-ahead in sectors that the metadata asks for. `None`: the host chooses it.
 fn read_ahead(lv: &Lv) -> Option<i64> {
     lv.read_ahead.map(|sectors| sectors.max(0))
-}
-
-/// The read-ahead in sectors that the kernel uses for a device.
-fn kernel_read_ahead(info: &Info) -> Option<i64> {
-    let sysfs = Path::new("/sys/dev/block").join(format!("{}:{}", info.major, info.minor));
-    blk::queue(&sysfs, "read_ahead_kb")?.parse::<i64>().ok()?.checked_mul(2)
 }
 
 pub fn full(page: &mut Page, row: &Row<'_>) {
@@ -45,9 +36,9 @@ pub fn full(page: &mut Page, row: &Row<'_>) {
     };
     property(page, "LV Write Access", access);
     property(page, "LV Creation host, time", format_args!("{}, {}", row.text("lv_host"), row.text("lv_time")));
-    relatives(page, row, &view.group.vg, lv);
+    relatives(page, row, lv);
     match &info {
-        None if row.switched_off => {}
+        None if row.report.switched_off => {}
         None => property(page, "LV Status", "NOT available"),
         Some(info) => {
             let available = if view.is_partial(lv) { "available (partial)" } else { "available" };
@@ -59,8 +50,7 @@ pub fn full(page: &mut Page, row: &Row<'_>) {
     property(page, "Segments", lv.segments.len());
     property(page, "Allocation", row.text("lv_allocation_policy"));
     property(page, "Read ahead sectors", read_ahead(lv).map_or_else(|| "auto".into(), |sectors| sectors.to_string()));
-    if let Some(sectors) = info.as_ref().and_then(kernel_read_ahead).filter(|sectors| Some(*sectors) != read_ahead(lv))
-    {
+    if let Some(sectors) = row.kernel_read_ahead().filter(|sectors| i64::try_from(*sectors).ok() != read_ahead(lv)) {
         property(page, "- currently set to", sectors);
     }
     if lv.status.has("FIXED_MINOR") {
@@ -76,19 +66,21 @@ pub fn full(page: &mut Page, row: &Row<'_>) {
 }
 
 /// Prints the snapshots of a volume, and the volumes that it is built on.
-fn relatives(page: &mut Page, row: &Row<'_>, vg: &Vg, lv: &Lv) {
-    let state = |store| match (Row { lv: Some(store), ..*row }).usage() {
+fn relatives(page: &mut Page, row: &Row<'_>, lv: &Lv) {
+    let state = |store| match row.with_lv(store).usage() {
         Some(Usage::Snapshot { .. }) => "active",
         _ => "INACTIVE",
     };
-    let snapshots = vg.snapshots_of(lv);
+    let ties = row.users().iter().filter(|user| user.key == "origin");
+    let snapshots: Vec<_> =
+        ties.filter_map(|tie| row.with_lv(tie.lv).named_by(&["cow_store", "merging_store"])).collect();
     if !snapshots.is_empty() {
         property(page, "LV snapshot status", "source of");
     }
     for snapshot in snapshots {
-        property(page, "", format_args!("{} [{}]", snapshot.store.name, state(snapshot.store)));
+        property(page, "", format_args!("{} [{}]", snapshot.name, state(snapshot)));
     }
-    if let Some(Snapshot { store, origin, .. }) = vg.snapshot(lv).filter(|snapshot| snapshot.store.id == lv.id) {
+    if let Some((store, origin)) = row.lv.zip(row.tie().and(row.origin())) {
         property(page, "LV snapshot status", format_args!("{} destination for {}", state(store), origin.name));
     }
     let keys: &[_] = match lv.kind() {
@@ -106,9 +98,8 @@ fn sizes(page: &mut Page, row: &Row<'_>, vg: &Vg, lv: &Lv) {
         "" => {}
         share => property(page, name, format_args!("{share}%")),
     };
-    let snapshot = vg.snapshot(lv).filter(|snapshot| snapshot.store.id == lv.id);
-    let shown = snapshot.map_or(lv, |snapshot| snapshot.origin);
-    property(page, "LV Size", row.shown.long(vg.sectors(shown)));
+    let shown = row.tie().and(row.origin()).unwrap_or(lv);
+    property(page, "LV Size", row.report.style.shown.long(vg.sectors(shown)));
     if lv.is_pool() {
         percent(page, "Allocated pool data", "data_percent");
         percent(page, "Allocated metadata", "metadata_percent");
@@ -116,20 +107,20 @@ fn sizes(page: &mut Page, row: &Row<'_>, vg: &Vg, lv: &Lv) {
         percent(page, "Mapped size", "data_percent");
     }
     property(page, "Current LE", shown.extents());
-    if let Some(snapshot) = snapshot {
+    if row.tie().is_some() {
         property(page, "COW-table size", row.long("lv_size"));
         property(page, "COW-table LE", lv.extents());
         if row.usage() != Some(Usage::Invalid) {
             percent(page, "Allocated to snapshot", "data_percent");
         }
-        property(page, "Snapshot chunk size", row.shown.long(snapshot.chunk));
+        property(page, "Snapshot chunk size", row.long("chunk_size"));
     }
 }
 
 pub fn colons(page: &mut Page, row: &Row<'_>) {
     let (Some(vg), Some(lv)) = (row.vg(), row.lv) else { return };
     let info = row.info().flatten();
-    let path = format!("{}/{}/{}", row.dev_dir, vg.name, lv.name);
+    let path = format!("{}/{}/{}", row.report.dev_dir, vg.name, lv.name);
     let access = if lv.is_writeable() { 3 } else { 1 };
     let state = format!("{}:-1:{}", u8::from(info.is_some()), info.map_or(0, |info| info.open_count));
     let size = format!("{}:{}", row.number("lv_size"), lv.extents());
@@ -165,7 +156,7 @@ pub fn map(page: &mut Page, row: &Row<'_>) {
 fn place(page: &mut Page, row: &Row<'_>, indent: &str, area: &Area, count: u32) {
     let Some(group) = row.view.map(|view| view.group) else { return };
     let (kind, name) = match group.vg.pvs.iter().position(|pv| pv.key == area.on) {
-        Some(index) => ("Physical", group.device_name(row.world, index)),
+        Some(index) => ("Physical", group.device_name(row.report.world, index)),
         None => ("Logical", area.on.clone()),
     };
     page.line(format_args!("{indent}{kind} volume\t{name}"));

@@ -4,16 +4,15 @@ pub mod lv;
 pub mod pv;
 pub mod vg;
 
-use std::fmt::Display;
-use std::io::{self, Write};
+use std::fmt::{Display, Write};
 
 use crate::cmd::wrong_usage;
 use crate::each::exit_code;
 use crate::opts::{Opt, opt};
-use crate::report::select::Print;
-use crate::report::{Report, Row, make};
+use crate::report::select::Arguments;
+use crate::report::{Condition, Row, Scope, make, print};
 use crate::session::Session;
-use crate::stop::{Result, Stop};
+use crate::stop::Result;
 
 /// The options that pvdisplay, vgdisplay and lvdisplay have in addition to the report options.
 pub const OPTIONS: &[Opt] = &[
@@ -24,7 +23,8 @@ pub const OPTIONS: &[Opt] = &[
 /// The options of all scan commands.
 pub const SCAN_OPTIONS: &[Opt] = &[opt("ignorelockingfailure", None, None, "accepted, and without effect")];
 
-const ONLY_FOR_TABLES: [&str; 5] = ["options", "sort", "noheadings", "separator", "aligned"];
+const ONLY_FOR_TABLES: [&str; 9] =
+    ["binary", "nameprefixes", "rows", "unbuffered", "options", "sort", "noheadings", "separator", "aligned"];
 const NOT_FOR_TABLES: [&str; 4] = ["colon", "maps", "short", "activevolumegroups"];
 
 /// Whether the command line asks for a table.
@@ -51,26 +51,24 @@ pub fn not_with_colon(session: &Session, option: &str, message: &str) -> Result<
     Ok(())
 }
 
-/// Reads all disks, lets `write` fill a page with the rows that `select` finds, and prints it. `select` returns whether
-/// it found everything that the command line names. Returns the exit code.
+/// Reads all disks, lets `write` fill a page with the objects that the command line asks for, and prints it. Returns
+/// the exit code.
 ///
 /// # Errors
-/// The disks cannot be read, `select` fails, or stdout cannot be written.
-pub fn show(
-    session: &Session,
-    select: fn(&Report<'_>, Print<'_>) -> Result<bool>,
-    mut write: impl FnMut(&mut Page, Vec<Row<'_>>),
-) -> Result<u8> {
-    let mut page = Page::default();
-    let print: Print<'_> = &mut |rows| {
-        write(&mut page, rows);
-        Ok(())
-    };
-    let complete = make(session, "", &[], &[], |report| select(report, print))?;
-    match io::stdout().lock().write_all(page.text.as_bytes()) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(Stop::failed(format_args!("stdout: {error}"))),
-        _ => Ok(exit_code(complete)),
-    }
+/// The command line is wrong, the disks cannot be read, or stdout cannot be written.
+pub fn show(session: &Session, base: Scope, write: impl FnOnce(&mut Page, Vec<Row<'_>>)) -> Result<u8> {
+    let options = &session.options;
+    let arguments = Arguments::parse(session, base, &options.args)?;
+    let condition = Condition::parse(base, options.value("select").unwrap_or_default())?;
+    make(session, |report| {
+        arguments.warn(report);
+        let (mut found, mut page) = (arguments.find(report, options.has("all")), Page::default());
+        // A disk without a label has nothing to describe.
+        found.rows.retain(|row| row.view.is_some() || row.found().is_some());
+        condition.retain(base, &mut found.rows);
+        write(&mut page, found.rows);
+        print(&page.text).map(|()| exit_code(found.is_complete))
+    })
 }
 
 /// The output of a display or scan command, collected before it is printed.
@@ -81,7 +79,7 @@ pub struct Page {
 
 impl Page {
     pub fn line(&mut self, line: impl Display) {
-        self.text.push_str(&format!("  {line}\n"));
+        _ = writeln!(self.text, "  {line}");
     }
 
     fn property(&mut self, name: &str, value: impl Display) {

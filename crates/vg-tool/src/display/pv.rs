@@ -44,12 +44,12 @@ pub fn full(page: &mut Page, row: &Row<'_>) {
     page.line(if row.vg().is_some() { "--- Physical volume ---" } else { "--- NEW Physical volume ---" });
     page.property("PV Name", row.text("pv_name"));
     page.property("VG Name", row.text("vg_name") + if is_exported(row) { " (exported)" } else { "" });
-    let mut size_text = row.shown.long(size(row));
+    let mut size_text = row.report.style.shown.long(size(row));
     if row.vg().is_some() {
         let rest = size(row).saturating_sub(row.number("pv_size"));
         // LVM2 counts the space before the first extent only if there is also unused space behind the last one.
         let unusable = if rest > row.number("pe_start") { rest } else { 0 };
-        size_text.push_str(&format!(" / not usable {}", row.shown.long(unusable)));
+        size_text.push_str(&format!(" / not usable {}", row.report.style.shown.long(unusable)));
     }
     page.property("PV Size", size_text);
     let allocatable = match (is_allocatable(row), free) {
@@ -80,7 +80,7 @@ pub fn colons(page: &mut Page, row: &Row<'_>) {
     let (all, free, used) = extents(row);
     let bit = |is_set: bool, bit: u32| if is_set { bit } else { 0 };
     let allocatable = bit(is_allocatable(row), ALLOCATABLE);
-    let status = allocatable | bit(is_exported(row), EXPORTED) | bit(!row.text("pv_missing").is_empty(), MISSING);
+    let status = allocatable | bit(is_exported(row), EXPORTED) | bit(row.number("pv_missing") == 1, MISSING);
     let [name, group, id] = ["pv_name", "vg_name", "pv_uuid"].map(|column| row.text(column));
     let (size, extent) = (size(row), row.number("vg_extent_size") / 2);
     page.line(format_args!("{name}:{group}:{size}:-1:{status}:{allocatable}:-1:{extent}:{all}:{free}:{used}:{id}"));
@@ -88,30 +88,16 @@ pub fn colons(page: &mut Page, row: &Row<'_>) {
 
 /// Lists which volume uses which extents.
 pub fn map(page: &mut Page, row: &Row<'_>) {
-    let (Some(vg), Some(pv)) = (row.vg(), row.pv_record()) else { return page.gap() };
-    let mut parts = Vec::new();
-    for lv in &vg.lvs {
-        for segment in &lv.segments {
-            let here = segment.areas().into_iter().filter(|area| area.on == pv.key);
-            parts.extend(here.map(|area| (area.extent, lv, segment)));
-        }
-    }
-    parts.sort_by_key(|(start, _, _)| *start);
-    let free = |page: &mut Page, start: u32, end: u32| {
-        if start < end {
-            page.line(format_args!("Physical extent {start} to {}:", end - 1));
+    let Some(vg) = row.vg() else { return page.gap() };
+    page.line("--- Physical Segments ---");
+    for run in row.runs().filter_map(|row| row.run) {
+        page.line(format_args!("Physical extent {}:", super::range(run.start, run.count)));
+        if let Some((lv, segment)) = run.owner {
+            page.line(format_args!("  Logical volume\t{}/{}/{}", row.report.dev_dir, vg.name, lv.name));
+            page.line(format_args!("  Logical extents\t{}", super::range(segment.start, segment.count)));
+        } else {
             page.line("  FREE");
         }
-    };
-    page.line("--- Physical Segments ---");
-    let mut next = 0;
-    for (start, lv, segment) in parts {
-        free(page, next, start);
-        next = start.saturating_add(segment.area_length());
-        page.line(format_args!("Physical extent {start} to {}:", next.saturating_sub(1)));
-        page.line(format_args!("  Logical volume\t{}/{}/{}", row.dev_dir, vg.name, lv.name));
-        page.line(format_args!("  Logical extents\t{}", super::range(segment.start, segment.count)));
     }
-    free(page, next, pv.pe_count);
     page.gap();
 }

@@ -9,7 +9,7 @@ const STATUS: [(&str, u32); 5] =
 
 /// The number of volumes that are in use on this host.
 fn open(row: &Row<'_>) -> usize {
-    row.lvs().filter(|lv| lv.info().flatten().is_some_and(|info| info.open_count > 0)).count()
+    row.lvs(false).filter(|lv| lv.info().flatten().is_some_and(|info| info.open_count > 0)).count()
 }
 
 fn present(row: &Row<'_>) -> u64 {
@@ -19,7 +19,7 @@ fn present(row: &Row<'_>) -> u64 {
 /// The allocated space of the group: the number of extents, and their size as text.
 fn used(row: &Row<'_>) -> (u64, String) {
     let extents = row.number("vg_extent_count").saturating_sub(row.number("vg_free_count"));
-    (extents, row.shown.long(row.number("vg_size").saturating_sub(row.number("vg_free"))))
+    (extents, row.report.style.shown.long(row.number("vg_size").saturating_sub(row.number("vg_free"))))
 }
 
 pub fn full(page: &mut Page, row: &Row<'_>) {
@@ -56,7 +56,7 @@ pub fn full(page: &mut Page, row: &Row<'_>) {
 
 /// Prints the group's volumes and physical volumes, for `vgdisplay --verbose`.
 pub fn parts(page: &mut Page, row: &Row<'_>) {
-    row.lvs().for_each(|row| lv::full(page, &row));
+    row.lvs(false).for_each(|row| lv::full(page, &row));
     page.line("--- Physical volumes ---");
     row.pvs().for_each(|row| pv::brief(page, &row));
 }

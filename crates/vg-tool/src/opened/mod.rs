@@ -17,7 +17,7 @@ use crate::newest::Newest;
 use crate::session::{Session, WaitForUdev};
 use crate::stop::{Context, Result, Stop};
 use crate::write::{Precommitted, Written, precommit};
-use crate::{archive, claims, halves, limits, partial, target};
+use crate::{archive, claims, halves, limits, partial, picked, target};
 use catching_up::needs_writing;
 
 /// What a command does with the group.
@@ -68,7 +68,7 @@ impl Opened {
     /// # Errors
     /// The group does not exist, belongs to another host, or cannot be used for this purpose now.
     pub fn lock_and_read(session: &Session, name: &str, purpose: Purpose) -> Result<Self> {
-        Self::lock_and_choose(session, name, purpose, |world| world.index_of(name))
+        Self::lock_and_choose(session, name, purpose, |world| picked::index_of(session, world, name))
     }
 
     /// As [`Opened::lock_and_read`]. `choose` returns the index of the group, among those that have this name.
@@ -115,6 +115,7 @@ impl Opened {
                 continue;
             }
             warn();
+            picked::confirm(session, &world, at)?;
             // The group may have stopped being clustered while this command waited.
             let cluster = cluster.take().filter(|_| needs_cluster);
             let mut opened = Self {

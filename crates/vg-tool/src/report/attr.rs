@@ -5,7 +5,7 @@ use lvm2_format::roles::Role;
 use nines_sys::dm::Usage;
 
 use super::Row;
-use crate::active::{TPOOL, dm_uuid};
+use super::row::Disk;
 
 fn policy(name: Option<&str>, default: char, locked: bool) -> char {
     let letter = match name {
@@ -20,17 +20,16 @@ fn policy(name: Option<&str>, default: char, locked: bool) -> char {
 
 /// The attributes of a physical volume, such as `a--`: allocatable (a), used (u) or duplicate (d); exported; missing.
 pub fn pv(row: &Row<'_>) -> String {
-    let Some(pv) = row.pv else { return String::new() };
     let record = row.pv_record();
     let exported = record.is_some_and(|record| record.status.has("EXPORTED"));
     let first = match record {
-        _ if pv.duplicate => 'd',
+        _ if matches!(row.disk, Some(Disk::Duplicate(_))) => 'd',
         Some(record) if record.status.has("ALLOCATABLE") => 'a',
         Some(_) => 'u',
-        None if pv.found.is_some_and(|found| found.label.is_used()) => 'u',
+        None if row.found().is_some_and(|found| found.label.is_used()) => 'u',
         None => '-',
     };
-    let missing = row.view.zip(pv.index).is_some_and(|(view, index)| view.missing.contains(&index));
+    let missing = row.view.zip(row.pv_index()).is_some_and(|(view, index)| view.missing.contains(&index));
     [first, if exported { 'x' } else { '-' }, if missing { 'm' } else { '-' }].iter().collect()
 }
 
@@ -60,9 +59,7 @@ pub fn vg(row: &Row<'_>) -> String {
 pub fn lv(row: &Row<'_>) -> String {
     let (Some(view), Some(lv)) = (row.view, row.lv) else { return String::new() };
     let role = view.roles.role(lv);
-    let group = family(row, lv);
-    let partial = view.is_partial(lv);
-    let (vg, info, usage) = (&*view.group.vg, row.info(), row.usage());
+    let info = row.info();
     let permission = match &info {
         _ if role == Role::Pvmove => '-',
         Some(Some(info)) if lv.is_writeable() && info.read_only && !lv.is_pool() => 'R',
@@ -73,7 +70,7 @@ pub fn lv(row: &Row<'_>) -> String {
         None => ('X', 'X'),
         Some(None) => ('-', '-'),
         Some(Some(info)) => {
-            let state = match usage {
+            let state = match row.usage() {
                 Some(Usage::Invalid) if info.suspended => 'S',
                 Some(Usage::Invalid) => 'I',
                 Some(Usage::MergeFailed) if info.suspended => 'M',
@@ -83,83 +80,81 @@ pub fn lv(row: &Row<'_>) -> String {
                 _ if info.inactive_table => 'i',
                 _ => 'd',
             };
-            // A pool counts as open when the device with its `thin-pool` target is open.
-            let target =
-                row.mapper.filter(|_| lv.is_pool()).and_then(|it| it.status(&(dm_uuid(vg, lv) + TPOOL)).ok()?);
-            (state, if target.as_ref().unwrap_or(info).open_count > 0 { 'o' } else { '-' })
+            (state, if row.is_open(info) { 'o' } else { '-' })
         }
     };
-    let zeroes = vg.named_by(lv, "thin_pool").unwrap_or(lv).number("zero_new_blocks") == Some(1);
-    let health = match () {
-        () if partial => 'p',
-        () if group == 'r' && row.switched_off => 'X',
-        () if row.lacks_leg() => 'r',
-        () => match usage {
-            Some(Usage::Failed) => 'F',
-            Some(Usage::Pool { is_read_only: true, .. }) => 'M',
-            Some(Usage::Pool { data, .. }) if data.used == data.total => 'D',
-            _ => '-',
-        },
-    };
-    let is_merging =
-        role == Role::Merging || (role == Role::Origin && vg.snapshots_of(lv).iter().any(|it| it.is_merging));
-    let is_whole = role == Role::Image && row.leg_health() == Some(replica::host_raid::Health::Whole);
-    let letter = if is_whole { 'i' } else { kind_letter(role, lv) };
+    let zeroes = row.thin_pool().is_some_and(|pool| pool.number("zero_new_blocks") == Some(1));
     [
-        if is_merging { letter.to_ascii_uppercase() } else { letter },
+        kind_letter(row, role, lv),
         permission,
         policy(lv.allocation_policy.as_deref(), 'i', lv.status.has("LOCKED")),
         if lv.status.has("FIXED_MINOR") { 'm' } else { '-' },
         active,
         open,
-        group,
+        target_letter(row, lv),
         if zeroes { 'z' } else { '-' },
-        health,
+        health(row).map_or('-', |(letter, _)| letter),
         if lv.flags.has("ACTIVATION_SKIP") { 'k' } else { '-' },
     ]
     .iter()
     .collect()
 }
 
-fn kind_letter(role: Role, lv: &Lv) -> char {
-    let unsynced = lv.status.has("NOTSYNCED");
-    match role {
-        Role::Pvmove => 'p',
-        Role::Image => 'I',
-        Role::MirrorLog => 'l',
-        Role::RaidMeta | Role::PoolMeta | Role::Spare => 'e',
-        Role::PoolData => 'T',
-        Role::Origin => 'o',
-        Role::Snapshot | Role::Merging => 's',
-        Role::Plain | Role::Tie | Role::Component => match lv.kind() {
-            "mirror" if unsynced => 'M',
-            "mirror" => 'm',
-            "thin-pool" => 't',
-            "thin" => 'V',
-            "error" | "zero" => 'v',
-            kind if kind.starts_with("raid") && unsynced => 'R',
-            kind if kind.starts_with("raid") => 'r',
-            _ => '-',
+/// What is wrong with a volume, as a letter of `lv_attr` and as `lv_health_status`.
+pub fn health(row: &Row<'_>) -> Option<(char, &'static str)> {
+    let lv = row.lv?;
+    Some(match () {
+        () if row.view?.is_partial(lv) => ('p', "partial"),
+        () if row.report.switched_off && target_letter(row, lv) == 'r' => ('X', "unknown"),
+        () if row.lacks_leg() => ('r', "refresh needed"),
+        () if row.raid().is_some_and(|top| top.mismatches > 0) => ('m', "mismatches exist"),
+        () if lv.status.has("WRITEMOSTLY") => ('w', "writemostly"),
+        () => match row.usage()? {
+            Usage::Failed => ('F', "failed"),
+            Usage::Pool { is_read_only: true, .. } => ('M', "metadata_read_only"),
+            Usage::Pool { data, .. } if data.used == data.total => ('D', "out_of_data"),
+            _ => return None,
         },
+    })
+}
+
+fn kind_letter(row: &Row<'_>, role: Role, lv: &Lv) -> char {
+    let as_part = row.part().map_or('-', |(_, part)| part.letter);
+    let unsynced = lv.status.has("NOTSYNCED");
+    match (role, lv.kind()) {
+        (Role::Pvmove, _) => 'p',
+        (Role::Merging, _) => 'S',
+        (_, "thin") if lv.text("merge").is_some() => 'S',
+        (Role::Origin, _) | (_, "thin") if row.is_merging() => 'O',
+        (Role::Origin, _) => 'o',
+        (Role::Snapshot, _) => 's',
+        (Role::Spare, _) => 'e',
+        _ if matches!(as_part, 'e' | 'C') => as_part,
+        (_, "cache" | "cache-pool" | "writecache") => 'C',
+        (_, "integrity") => 'g',
+        (_, "mirror") if unsynced => 'M',
+        (_, "mirror") => 'm',
+        (_, "thin-pool") => 't',
+        (_, "thin") => 'V',
+        (_, "vdo-pool") => 'd',
+        (_, "error" | "zero" | "vdo") => 'v',
+        (_, kind) if kind.starts_with("raid") && unsynced => 'R',
+        (_, kind) if kind.starts_with("raid") => 'r',
+        _ if row.is_synced_leg() => 'i',
+        _ => as_part,
     }
 }
 
-/// The attribute letter for the target type. The parts of a mirror or RAID volume get the letter of that volume.
-fn family(row: &Row<'_>, lv: &Lv) -> char {
-    let Some(view) = row.view else { return '-' };
-    let of = |kind: &str| match kind {
-        "mirror" => 'm',
-        "thin-pool" | "thin" => 't',
-        kind if kind.starts_with("raid") => 'r',
-        _ => '-',
-    };
-    match view.roles.role(lv) {
-        Role::Origin | Role::Snapshot | Role::Merging if lv.kind() != "thin" => 's',
-        Role::Image | Role::MirrorLog | Role::RaidMeta => {
-            let uses = |segment: &lvm2_format::Segment| super::row::parts(segment).contains(&lv.name);
-            let user = view.group.vg.lvs.iter().flat_map(|lv| &lv.segments).find(|segment| uses(segment));
-            user.map_or('-', |segment| of(segment.kind()))
-        }
-        _ => of(lv.kind()),
+/// The attribute letter for the target type. The parts of a mirror or a cache get the letter of that volume.
+fn target_letter(row: &Row<'_>, lv: &Lv) -> char {
+    match (lv.kind(), row.part().map_or('-', |(_, part)| part.target)) {
+        ("thin-pool" | "thin", _) => 't',
+        ("cache" | "cache-pool" | "writecache", _) | (_, 'C') => 'C',
+        (kind, as_part) if kind.starts_with("raid") || as_part == 'r' => 'r',
+        ("mirror", _) | (_, 'm') => 'm',
+        _ if row.users().iter().any(|user| user.lv.kind() == "snapshot") => 's',
+        ("error" | "zero" | "vdo", _) => 'v',
+        ("striped" | "integrity" | "vdo-pool", _) => '-',
+        _ => 'u',
     }
 }

@@ -1,25 +1,29 @@
 //! Reports the sync state of the legs of a mirrored volume.
 
 use lvm2_format::Lv;
+use lvm2_format::roles::Role;
 use nines_sys::dm::Fill;
 use replica::host_raid::{Health, Top};
 
-use super::usage::percent;
-use super::{Cell, Row};
-use crate::active::{dm_uuid, numbers, top};
+use super::Row;
+use crate::active::{numbers, top};
 
-impl Row<'_> {
-    fn top(&self, lv: &Lv) -> Option<Top> {
-        // Ask the kernel only about mirrored volumes, so that a report of many volumes stays fast.
-        matches!(lv.kind(), "raid1" | "mirror").then(|| top(self.mapper?, self.vg()?, lv).ok()?)?
+impl<'a> Row<'a> {
+    fn top(&self, lv: &'a Lv) -> Option<Top> {
+        // Ask the kernel only about active mirrored volumes, so that a report of many volumes stays fast.
+        matches!(lv.kind(), "raid1" | "mirror").then(|| self.with_lv(lv).info()?)??;
+        top(self.report.mapper?, self.vg()?, lv).ok()?
     }
 
-    /// The state of the row's leg according to the kernel.
-    #[must_use]
-    pub fn leg_health(&self) -> Option<Health> {
-        let (vg, lv) = (self.vg()?, self.lv?);
-        let info = self.mapper?.status(&dm_uuid(vg, lv)).ok()??;
-        self.top(vg.whole(lv)?)?.parts.get(&numbers(&info)).copied()
+    /// Whether the row is a leg that is in sync, according to the kernel.
+    pub fn is_synced_leg(&self) -> bool {
+        let health = || self.top(self.part()?.0)?.parts.get(&numbers(&self.info()??)).copied();
+        self.role() == Some(Role::Image) && health() == Some(Health::Whole)
+    }
+
+    /// The state of an active `raid1` volume.
+    pub fn raid(&self) -> Option<Top> {
+        self.top(self.lv?).filter(|top| top.is_raid)
     }
 
     /// Whether a mirrored volume is active and degraded.
@@ -31,14 +35,7 @@ impl Row<'_> {
     }
 }
 
-/// The cell of a column that is empty unless the row is an active `raid1` volume.
-pub fn of_raid(row: &Row<'_>, cell: fn(Top) -> Cell) -> Cell {
-    row.lv.and_then(|lv| row.top(lv)).filter(|top| top.is_raid).map_or_else(|| Cell::text(""), cell)
-}
-
-pub fn synced(row: &Row<'_>) -> Cell {
-    match row.lv.and_then(|lv| row.top(lv)) {
-        Some(Top { synced: (used, total @ 1..), .. }) => percent(Fill { used, total }),
-        _ => Cell::text(""),
-    }
+pub fn synced(row: &Row<'_>) -> Option<Fill> {
+    let (used, total) = row.top(row.lv?)?.synced;
+    (total > 0).then_some(Fill { used, total })
 }

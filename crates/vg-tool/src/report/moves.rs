@@ -3,28 +3,24 @@
 use lvm2_edit::Move;
 use nines_sys::dm::Fill;
 
-use super::usage::percent;
-use super::{Cell, Row};
+use super::Row;
+use super::row::Disk;
 
-/// The source disk of a pvmove.
-pub fn source(row: &Row<'_>) -> Cell {
-    let name = || {
-        let (lv, group) = (row.lv?, row.view?.group);
-        let index = if lv.status.has("PVMOVE") {
-            // LVM2 has started this move: its hidden volume is a mirror, whose first leg is the source.
-            let source = lv.segments.first()?.areas().into_iter().next()?;
-            group.vg.pvs.iter().position(|pv| pv.key == source.on)?
-        } else {
-            Move::of(&group.vg, lv)?.next(&group.vg, 1)[0].first()?.pv
-        };
-        Some(group.device_name(row.world, index))
+/// The row of the disk that a pvmove empties.
+pub fn source<'a>(row: &Row<'a>) -> Option<Row<'a>> {
+    let (lv, vg) = (row.lv?, row.vg()?);
+    let index = if lv.status.has("PVMOVE") {
+        // LVM2 has started this move: its hidden volume is a mirror, whose first leg is the source.
+        row.view?.pv(&lv.segments.first()?.areas().first()?.on)?
+    } else {
+        Move::of(vg, lv)?.next(vg, 1)[0].first()?.pv
     };
-    Cell::text(name().unwrap_or_default())
+    Some(row.with_disk(Disk::Member(index)))
 }
 
-/// The percentage of a pvmove that is done. `None`: the row is not the hidden volume of a pvmove.
-pub fn moved(row: &Row<'_>) -> Option<Cell> {
+/// How much of a pvmove is done. `None`: the row is not the hidden volume of a pvmove.
+pub fn moved(row: &Row<'_>) -> Option<Fill> {
     let going = Move::of(row.vg()?, row.lv?).filter(|going| going.total > 0)?;
     let total = u64::from(going.total);
-    Some(percent(Fill { used: total - going.left.len() as u64, total }))
+    Some(Fill { used: total - going.left.len() as u64, total })
 }

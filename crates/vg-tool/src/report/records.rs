@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use lvm2_format::{Lv, Vg};
-use nines_proto::ctl::{Client, Request, Value};
+use nines_proto::ctl::{Client, Mode, Request, Value};
 use nines_proto::records::copies::{Copy, Entry};
 use nines_proto::records::keys;
 use nines_proto::records::mirrors::Stored;
@@ -22,13 +22,22 @@ pub struct Records {
     /// Each copy and the name of its domain, by the id of the volume.
     copies: OnceCell<HashMap<String, (String, Copy)>>,
     nodes: OnceCell<BTreeMap<String, String>>,
+    locks: OnceCell<Option<Locks>>,
 }
+
+/// The holders of each lock: whether the holder is this host, and its mode.
+type Locks = HashMap<String, Vec<(bool, Mode)>>;
 
 impl Records {
     /// The domain and the record of a mirror copy. `None`: the volume is not a copy, or cluster-join does not answer.
     pub fn of(&self, vg: &Vg, lv: &Lv) -> Option<&(String, Copy)> {
         let all = vg.is_clustered().then(|| self.copies.get_or_init(|| read().unwrap_or_default()))?;
         all.get(&vg.id_of(lv))
+    }
+
+    /// The holders of a lock, see [`Locks`]. `None`: cluster-join does not answer, or has no quorum.
+    pub fn holders(&self, resource: &str) -> Option<&[(bool, Mode)]> {
+        Some(self.locks.get_or_init(locks).as_ref()?.get(resource).map_or(&[], Vec::as_slice))
     }
 
     /// The name of the host that has the disk, see [`host_of`].
@@ -55,4 +64,12 @@ fn read() -> Option<HashMap<String, (String, Copy)>> {
     let legs = mirrors.iter().filter_map(|entry| Stored::read(entry)?.ok()).flat_map(|stored| stored.mirror.legs);
     all.extend(legs.map(|leg| (leg.copy.id.clone(), (String::new(), leg.copy))));
     Some(all)
+}
+
+fn locks() -> Option<Locks> {
+    let mut client = Client::connect(None).ok()?;
+    let Value::Locks(locks) = client.call(Request::Locks, Some(ANSWER)).ok()? else { return None };
+    let here = client.status().ok().filter(|status| status.quorate)?.node;
+    let locks = locks.into_iter();
+    Some(locks.map(|it| (it.resource, it.granted.iter().map(|it| (it.node == here, it.mode)).collect())).collect())
 }

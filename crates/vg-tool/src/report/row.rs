@@ -1,133 +1,126 @@
-//! A row of a report, and what is needed to fill its columns.
+//! A row of a report: the group, volume, disk and segment that its cells describe.
 
-use lvm2_format::roles::Roles;
-use lvm2_format::{Lv, Segment};
+use lvm2_format::roles::Role;
+use lvm2_format::{Lv, Pv, Segment, Vg};
 use nines_proto::records::copies::Copy;
 use nines_sys::dm::Info;
 
-use super::records::Records;
-use crate::active::{Devices, Mapper, device, own_uuid};
-use crate::groups::{Group, World};
+use super::view::{Run, User};
+use super::{Report, Scope, View, fields};
+use crate::active::{device, own_uuid};
+use crate::dev::Device;
 use crate::scan::Found;
-use crate::size::Shown;
 
-/// A group, with the values that are computed once for all its report rows.
-#[derive(Debug)]
-pub struct View<'a> {
-    pub group: &'a Group,
-    pub roles: Roles<'a>,
-    /// The number of extents in use on each physical volume.
-    pub used: Vec<u64>,
-    /// Indexes of physical volumes that count as missing.
-    pub missing: Vec<usize>,
-}
-
-impl<'a> View<'a> {
-    #[must_use]
-    pub fn new(group: &'a Group) -> Self {
-        let mut used = vec![0; group.vg.pvs.len()];
-        for (pv, _, count) in group.vg.used() {
-            used[pv] += u64::from(count);
-        }
-        Self { roles: Roles::of(&group.vg), used, missing: group.missing(), group }
-    }
-
-    /// Whether any part of a volume is on a missing physical volume.
-    #[must_use]
-    pub fn is_partial(&self, lv: &Lv) -> bool {
-        !self.missing.is_empty() && self.partial(lv, 8)
-    }
-
-    fn partial(&self, lv: &Lv, depth: usize) -> bool {
-        let vg = &self.group.vg;
-        let below = |name: &str| {
-            if let Some(index) = vg.pvs.iter().position(|pv| pv.key == name) {
-                return self.missing.contains(&index);
-            }
-            depth > 0 && vg.lv(name).is_some_and(|lv| self.partial(lv, depth - 1))
-        };
-        lv.segments.iter().any(|segment| parts(segment).iter().any(|name| below(name)))
-    }
-}
-
-/// Everything a segment is made of: physical volumes by key, logical volumes by name.
-#[must_use]
-pub fn parts(segment: &Segment) -> Vec<String> {
-    let pool = segment.keys().and_then(|keys| keys.value("thin_pool")?.as_text());
-    segment.areas().into_iter().map(|area| area.on).chain(segment.parts().chain(pool).map(str::to_owned)).collect()
-}
-
-/// A physical volume in a report.
+/// A disk in a report.
 #[derive(Debug, Clone, Copy)]
-pub struct PvRow<'a> {
-    pub found: Option<&'a Found>,
-    /// The index of the physical volume in its group.
-    pub index: Option<usize>,
-    /// Whether this device is unused, because another device with the same PV id was chosen.
-    pub duplicate: bool,
+pub enum Disk<'a> {
+    /// The physical volume with this index in the row's group. It may be missing.
+    Member(usize),
+    /// A physical volume in no group.
+    Orphan(&'a Found),
+    /// An unused device: another device with the same PV id was chosen.
+    Duplicate(&'a Found),
+    Unlabelled(&'a Device),
 }
 
 #[derive(Clone, Copy)]
 pub struct Row<'a> {
-    pub world: &'a World,
-    pub shown: Shown,
-    pub devices: &'a Devices,
-    pub records: &'a Records,
-    pub mapper: Option<&'a dyn Mapper>,
-    /// Why device-mapper is unavailable: true if it was switched off, false if the kernel lacks it.
-    pub switched_off: bool,
-    pub dev_dir: &'a str,
+    pub report: &'a Report<'a>,
     pub view: Option<&'a View<'a>>,
-    pub pv: Option<PvRow<'a>>,
+    pub disk: Option<Disk<'a>>,
+    pub run: Option<&'a Run<'a>>,
     pub lv: Option<&'a Lv>,
     pub segment: Option<&'a Segment>,
+    /// Whether the row matches `--select`.
+    pub is_selected: bool,
 }
 
 impl<'a> Row<'a> {
-    #[must_use]
-    pub fn vg(&self) -> Option<&'a lvm2_format::Vg> {
+    pub fn vg(&self) -> Option<&'a Vg> {
         self.view.map(|view| &*view.group.vg)
     }
 
+    /// The index of the row's physical volume in its group.
+    pub fn pv_index(&self) -> Option<usize> {
+        if let Disk::Member(index) = self.disk? { Some(index) } else { None }
+    }
+
     /// What was found on the disk of this physical volume.
-    #[must_use]
     pub fn found(&self) -> Option<&'a Found> {
-        self.pv?.found
+        match self.disk? {
+            Disk::Member(index) => Some(&self.report.world.pvs[self.view?.group.devices[index]?]),
+            Disk::Orphan(found) | Disk::Duplicate(found) => Some(found),
+            Disk::Unlabelled(_) => None,
+        }
+    }
+
+    pub fn device(&self) -> Option<&'a Device> {
+        if let Disk::Unlabelled(device) = self.disk? { Some(device) } else { Some(&self.found()?.device) }
+    }
+
+    pub fn device_name(&self) -> &'a str {
+        self.device().and_then(|device| device.path.to_str()).unwrap_or(self.report.style.unknown_device)
     }
 
     /// The group's record of the physical volume.
-    #[must_use]
-    pub fn pv_record(&self) -> Option<&'a lvm2_format::Pv> {
-        self.vg()?.pvs.get(self.pv?.index?)
+    pub fn pv_record(&self) -> Option<&'a Pv> {
+        self.vg()?.pvs.get(self.pv_index()?)
+    }
+
+    pub fn role(&self) -> Option<Role> {
+        Some(self.view?.roles.role(self.lv?))
+    }
+
+    pub fn is_visible(&self) -> bool {
+        self.view.zip(self.lv).is_some_and(|(view, lv)| view.roles.is_visible(lv))
+    }
+
+    /// The volumes whose metadata names the row's volume.
+    pub fn users(&self) -> &'a [User<'a>] {
+        self.view.zip(self.lv).map_or(&[], |(view, lv)| view.users(lv))
+    }
+
+    /// The volume that the row's volume names with the first of these keys that it has.
+    pub fn named_by(&self, keys: &[&str]) -> Option<&'a Lv> {
+        self.view?.lv(keys.iter().find_map(|key| self.lv?.text(key))?)
     }
 
     /// What the kernel says about the volume's device. `None` if that is not known, and `Some(None)` if there is no
     /// device.
-    #[must_use]
     pub fn info(&self) -> Option<Option<Info>> {
-        let (vg, lv) = (self.vg()?, self.lv?);
-        if !self.devices.is_known() {
-            return None;
-        }
-        if !lv.is_pool() && !self.devices.may_have(&own_uuid(vg, lv)) {
+        let (vg, lv, mapper) = (self.vg()?, self.lv?, self.report.mapper?);
+        if !lv.is_pool() && !self.report.devices.may_have(&own_uuid(vg, lv)) {
             return Some(None);
         }
-        self.mapper.and_then(|mapper| device(mapper, vg, lv).ok())
+        device(mapper, vg, lv).ok()
     }
 
     /// The domain whose guest mirrors the volume, and the cluster's record of this copy.
-    #[must_use]
     pub fn copy(&self) -> Option<&'a (String, Copy)> {
-        self.records.of(self.vg()?, self.lv?)
+        self.report.records.of(self.vg()?, self.lv?)
+    }
+
+    pub fn with_lv(self, lv: &'a Lv) -> Self {
+        Self { lv: Some(lv), ..self }
+    }
+
+    pub fn with_disk(self, disk: Disk<'a>) -> Self {
+        Self { disk: Some(disk), ..self }
     }
 
     /// A row for each physical volume of the row's group.
     pub fn pvs(self) -> impl Iterator<Item = Self> {
-        let devices = self.view.into_iter().flat_map(|view| view.group.devices.iter().enumerate());
-        devices.map(move |(index, device)| {
-            let found = device.map(|device| &self.world.pvs[device]);
-            Self { pv: Some(PvRow { found, index: Some(index), duplicate: false }), ..self }
-        })
+        (0..self.vg().map_or(0, |vg| vg.pvs.len())).map(move |index| self.with_disk(Disk::Member(index)))
+    }
+
+    /// A row for each run of extents of the row's disk. A disk without extents has one row.
+    pub fn runs(self) -> impl Iterator<Item = Self> {
+        let runs = self.view.zip(self.pv_index()).map_or(&[][..], |(view, index)| view.runs(index));
+        let rows = runs.iter().map(move |run| {
+            let (lv, segment) = run.owner.unzip();
+            Self { run: Some(run), lv, segment, ..self }
+        });
+        rows.chain(runs.is_empty().then_some(self))
     }
 
     /// A row for each segment of the row's volume.
@@ -135,37 +128,45 @@ impl<'a> Row<'a> {
         self.lv.into_iter().flat_map(|lv| &lv.segments).map(move |segment| Self { segment: Some(segment), ..self })
     }
 
-    /// A row for each volume of the row's group that is not hidden.
-    pub fn lvs(self) -> impl Iterator<Item = Self> {
-        let visible = |view: &'a View<'a>| view.group.vg.lvs.iter().filter(|lv| view.roles.is_visible(lv));
-        self.view.into_iter().flat_map(visible).map(move |lv| Self { lv: Some(lv), ..self })
+    /// A row for each volume of the row's group. As in LVM2, thin pools come first.
+    pub fn lvs(self, hidden_too: bool) -> impl Iterator<Item = Self> {
+        let all = self.vg().map_or(&[][..], |vg| &vg.lvs).iter();
+        let rows = all.clone().filter(|lv| lv.is_pool()).chain(all.filter(|lv| !lv.is_pool()));
+        let is_listed = move |row: &Self| if hidden_too { row.role() != Some(Role::Tie) } else { row.is_visible() };
+        rows.map(move |lv| self.with_lv(lv)).filter(is_listed)
     }
 
-    fn cell(&self, column: &str) -> Option<super::Cell> {
-        super::FIELDS.iter().find(|field| field.name == column).map(|field| (field.cell)(self))
+    /// Appends to `rows` a row for each object of the kind `scope` in this one.
+    pub fn divide(self, scope: Scope, hidden_too: bool, rows: &mut Vec<Self>) {
+        match scope {
+            Scope::Lv | Scope::Segment if self.lv.is_none() => {
+                self.lvs(hidden_too).for_each(|row| row.divide(scope, hidden_too, rows));
+            }
+            Scope::Label | Scope::Pv | Scope::Run if self.disk.is_none() => {
+                self.pvs().for_each(|row| row.divide(scope, hidden_too, rows));
+            }
+            Scope::Segment => rows.extend(self.segments()),
+            Scope::Run => rows.extend(self.runs()),
+            _ => rows.push(self),
+        }
     }
 
-    /// The text of the column with this name. Empty if there is no such column.
-    #[must_use]
-    pub fn text(&self, column: &str) -> String {
-        self.cell(column).map(|cell| cell.text).unwrap_or_default()
+    /// The text of the field with this name. Empty if there is no such field.
+    pub fn text(&self, name: &str) -> String {
+        let mut text = String::new();
+        if let Some(field) = fields::named(name) {
+            self.report.style.write(&mut text, field, &field.cell(self));
+        }
+        text
     }
 
-    /// The number in a column, or 0 if it has none. A size is in sectors.
-    #[must_use]
-    pub fn number(&self, column: &str) -> u64 {
-        self.cell(column).and_then(|cell| u64::try_from(cell.number?).ok()).unwrap_or_default()
+    /// The number in a field, or 0 if it has none. A size is in sectors.
+    pub fn number(&self, name: &str) -> u64 {
+        fields::named(name).and_then(|field| field.cell(self).as_number()).unwrap_or_default()
     }
 
-    /// The size in a column, with its unit written out: `4.00 MiB`.
-    #[must_use]
-    pub fn long(&self, column: &str) -> String {
-        self.shown.long(self.number(column))
-    }
-
-    /// The cell for a size in sectors, formatted in the report's units.
-    #[must_use]
-    pub fn size(&self, sectors: u64) -> super::Cell {
-        super::Cell { text: self.shown.show(sectors), number: Some(sectors.into()) }
+    /// The size in a field, with its unit written out: `4.00 MiB`.
+    pub fn long(&self, name: &str) -> String {
+        self.report.style.shown.long(self.number(name))
     }
 }

@@ -1,145 +1,95 @@
-//! The steps that pvs, vgs and lvs share: read the options, scan the disks, sort and print the rows.
+//! The options of all reports, and what all rows of one report share.
 
-use super::layout::{Form, print};
+use std::cell::OnceCell;
+
+use super::cell::Style;
 use super::records::Records;
-use super::{Field, Row, Scope, columns, sort, sort_keys};
+use super::{Row, SELECT, View};
 use crate::active::{Devices, Mapper};
-use crate::groups::{Group, World};
-use crate::opts::{Opt, bad_value, opt};
-use crate::say::error;
+use crate::groups::World;
+use crate::opts::{Opt, opt};
 use crate::session::Session;
-use crate::size::Shown;
 use crate::stop::{Context, Result};
 
 pub const OPTIONS: &[Opt] = &[
-    opt("all", Some('a'), None, "also list hidden volumes and duplicate devices"),
-    opt("options", Some('o'), Some("[+]FIELDS"), "the columns, separated by commas; + adds to the default ones"),
+    opt("all", Some('a'), None, "also list hidden volumes, duplicate devices and disks without a label"),
+    opt("options", Some('o'), Some("[+-#]FIELDS"), "the columns; + adds, - removes, # hides if empty; see -o help"),
     opt("sort", Some('O'), Some("FIELDS"), "sort by these columns; with - in descending order"),
+    SELECT[0],
+    opt("segments", None, None, "lvs, pvs: print a row for each segment"),
     opt("noheadings", None, None, "leave out the line with the column names"),
     opt("separator", None, Some("TEXT"), "print this between columns, and do not align them"),
     opt("aligned", None, None, "align columns also with --separator"),
+    opt("unbuffered", None, None, "do not sort the rows, or align them with each other"),
+    opt("rows", None, None, "print a line for each field"),
+    opt("nameprefixes", None, None, "print values as LVM2_FIELD='value', for a shell"),
+    opt("unquoted", None, None, "with --nameprefixes: leave out the quotes"),
+    opt("binary", None, None, "print flags as 0 and 1"),
     opt("nosuffix", None, None, "print sizes without their unit"),
-    opt("units", None, Some("UNIT"), "r, h, b, s, k, m, g, t, p or e; capital letters for units of 1000"),
-    opt("reportformat", None, Some("basic|json"), "print a table or JSON"),
-    opt("segments", None, None, "lvs: print a row for each segment"),
+    opt("units", None, Some("[N]UNIT"), "r, h, b, s, k, m, g, t, p or e; capital letters for units of 1000"),
+    opt("reportformat", None, Some("FORMAT"), "basic: a table; json: all values as strings; json_std: with types"),
+    opt("configreport", None, Some("TABLE"), "the next -o, -O and -S are for this table: vg, pv, lv, pvseg or seg"),
     opt("foreign", None, None, "also list groups of other hosts"),
     opt("shared", None, None, "also list groups under lvmlockd"),
     opt("readonly", None, None, "accepted, and without effect"),
     opt("ignorelockingfailure", None, None, "accepted, and without effect"),
-    opt("unquoted", None, None, "accepted, and without effect"),
+    opt("ignoreskippedcluster", None, None, "accepted, and without effect"),
 ];
 
-/// The columns, the format and the scanned disks of a report. The rows are selected later.
+/// The disks, the kernel and the cluster, as one report sees them.
 pub struct Report<'a> {
     pub session: &'a Session,
-    kind: &'static str,
-    pub columns: Vec<&'static Field>,
-    /// The kinds of columns that the report can have.
-    allowed: &'static [Scope],
     pub world: &'a World,
-    /// An empty row, which refers to no group, volume or disk yet.
-    pub row: Row<'a>,
-    form: Form,
+    /// A view of each of [`World::groups`], made at its first use.
+    views: &'a [OnceCell<View<'a>>],
+    pub style: Style<'a>,
+    pub devices: Devices,
+    pub records: Records,
+    pub mapper: Option<&'a dyn Mapper>,
+    /// Why device-mapper is unavailable: true if it was switched off, false if the kernel lacks it.
+    pub switched_off: bool,
+    pub dev_dir: String,
 }
 
 impl<'a> Report<'a> {
-    /// Sorts the rows by `--sort`, or by `keys`, and prints them.
+    /// Calls `work` with a report on `world`.
     ///
     /// # Errors
-    /// `--sort` names no column, or stdout is closed.
-    pub fn finish(&self, mut rows: Vec<Row<'a>>, keys: &str) -> Result<()> {
-        let keys = sort_keys(self.kind, self.session.options.value("sort").unwrap_or(keys), self.allowed)?;
-        sort(&mut rows, &keys);
-        print(&rows, &self.columns, &self.form)
+    /// An option has a wrong value, the kernel does not answer, or `work` fails.
+    pub fn on<T>(
+        session: &Session,
+        world: &World,
+        work: impl for<'r> FnOnce(&'r Report<'r>) -> Result<T>,
+    ) -> Result<T> {
+        let views: Vec<_> = world.groups.iter().map(|_| OnceCell::new()).collect();
+        work(&Report {
+            session,
+            world,
+            views: &views,
+            style: Style::of(session)?,
+            devices: Devices::list(session.mapper()).at("device-mapper")?,
+            records: Records::default(),
+            mapper: session.mapper(),
+            switched_off: !session.activation_allowed()?,
+            dev_dir: session.conf.dev_dir().to_string_lossy().into_owned(),
+        })
+    }
+
+    /// The row of the group with this index in [`World::groups`], or a row without a group.
+    pub fn row(&'a self, group: Option<usize>) -> Row<'a> {
+        let view = group.map(|at| self.views[at].get_or_init(|| View::new(&self.world.groups[at])));
+        Row { report: self, view, disk: None, run: None, lv: None, segment: None, is_selected: true }
     }
 }
 
-/// Reads the options and all disks, and calls `report` with them. `defaults` are the columns unless `-o` chooses others.
+/// Reads all disks, and calls `work` with a report on them. It is the last step of a command.
 ///
 /// # Errors
-/// An option has a wrong value, the disks cannot be read, or `report` fails.
-pub fn make<T>(
-    session: &Session,
-    kind: &'static str,
-    defaults: &[&str],
-    allowed: &'static [Scope],
-    report: impl FnOnce(&Report<'_>) -> Result<T>,
-) -> Result<T> {
-    let options = &session.options;
-    let columns = columns(kind, defaults, options.values("options"), allowed)?;
-    let shown = Shown::parse(
-        options.value("units").or(session.conf.text("global", "units")).unwrap_or("r"),
-        !options.has("nosuffix"),
-    )
-    .map_err(|stop| stop.then(format_args!("Run `{} --help' for more information.", session.command)))?;
-    let form = match options.value("reportformat").or(session.conf.text("report", "output_format")) {
-        None | Some("basic") => Form::Basic {
-            headings: !options.has("noheadings"),
-            separator: options.value("separator").map(str::to_owned),
-            aligned: options.has("aligned"),
-        },
-        Some("json") => Form::Json(kind),
-        Some(other) => return Err(bad_value("reportformat", other)),
-    };
-    let switched_off = !session.activation_allowed()?;
-    if switched_off {
+/// As [`Report::on`], or the disks cannot be read.
+pub fn make<T>(session: &Session, work: impl for<'r> FnOnce(&'r Report<'r>) -> Result<T>) -> Result<T> {
+    if !session.activation_allowed()? {
         session.say.warning("Activation disabled. No device-mapper interaction will be attempted.");
     }
-    let world = session.look()?;
-    let mapper: Option<&dyn Mapper> = session.mapper();
-    let devices = Devices::list(mapper).at("device-mapper")?;
-    let dev_dir = session.conf.dev_dir().to_string_lossy().into_owned();
-    let records = Records::default();
-    let row = Row {
-        world: &world,
-        shown,
-        devices: &devices,
-        records: &records,
-        mapper,
-        switched_off,
-        dev_dir: &dev_dir,
-        view: None,
-        pv: None,
-        lv: None,
-        segment: None,
-    };
-    report(&Report { session, kind, columns, allowed, world: &world, row, form })
-}
-
-/// Whether the report may show a group. If not, and the user named the group, that is an error.
-fn is_shown(report: &Report<'_>, group: &Group, named: bool, failed: &mut bool) -> bool {
-    let (session, vg) = (report.session, &group.vg);
-    let foreign = !session.conf.owns(vg.system_id.as_deref());
-    let Err(stop) = session.check_access(vg) else { return true };
-    if session.options.has(if foreign { "foreign" } else { "shared" }) {
-        return true;
-    }
-    // Warn also on a host without a system id: it may have lost its id, and the group may be its own.
-    if named || (foreign && session.conf.system_id().is_none()) {
-        error(&stop.message);
-    }
-    *failed |= named;
-    false
-}
-
-/// The groups `named`, or all if none is named. Prints their warnings, and sets `failed` if one cannot be shown.
-pub fn groups<'a>(report: &Report<'a>, named: &[String], failed: &mut bool) -> Vec<&'a Group> {
-    let world = report.world;
-    let concerned = |group: &Group| named.is_empty() || named.contains(&group.vg.name);
-    report.session.warn(world, concerned);
-    if named.is_empty() {
-        return world.groups.iter().filter(|group| is_shown(report, group, false, failed)).collect();
-    }
-    let mut chosen: Vec<&Group> = Vec::new();
-    for name in named {
-        match world.group(name) {
-            Ok(group) if is_shown(report, group, true, failed) => chosen.push(group),
-            Ok(_) => {}
-            Err(stop) => {
-                error(&stop.message);
-                *failed = true;
-            }
-        }
-    }
-    chosen
+    // The end of the process frees a large group much faster than dropping it would.
+    Report::on(session, &std::mem::ManuallyDrop::new(session.look()?), work)
 }

@@ -3,14 +3,14 @@
 use crate::cmd::Command;
 use crate::display::{self, lv, not_with_colon, show, wants_table};
 use crate::opts::opt;
-use crate::report::{self, select, table};
+use crate::report::{self, Scope, table};
 use crate::session::Session;
 use crate::stop::Result;
 
 pub const COMMAND: Command = Command {
     name: "lvdisplay",
     about: "describe logical volumes",
-    usage: "[-a] [-m|-c|-C] [VG|VG/LV...]",
+    usage: "[-a] [-m|-c|-C] [VG|VG/LV|@TAG...]",
     examples: &[("lvdisplay -m pool/web-00", "one volume, and where its extents are")],
     options: &[
         &[opt("maps", Some('m'), None, "also list where the extents of each volume are")],
@@ -23,10 +23,10 @@ pub const COMMAND: Command = Command {
 fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
     if wants_table(session)? {
-        return table::lvs(session);
+        return table::run(session, Scope::Lv);
     }
     not_with_colon(session, "maps", "Options -c and -m are incompatible.")?;
-    show(session, select::lvs, |page, rows| {
+    show(session, Scope::Lv, |page, rows| {
         for row in &rows {
             if options.has("colon") {
                 lv::colons(page, row);

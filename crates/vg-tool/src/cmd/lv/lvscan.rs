@@ -5,7 +5,7 @@ use lvm2_format::roles::Role;
 use crate::cmd::{Command, no_more};
 use crate::display::{Page, SCAN_OPTIONS, show};
 use crate::opts::opt;
-use crate::report::{Row, select};
+use crate::report::{Row, Scope};
 use crate::session::Session;
 use crate::stop::Result;
 
@@ -20,7 +20,7 @@ pub const COMMAND: Command = Command {
 
 fn run(session: &Session) -> Result<u8> {
     no_more(&session.options.args)?;
-    show(session, select::lvs, |page, rows| rows.iter().for_each(|row| line(page, row)))
+    show(session, Scope::Lv, |page, rows| rows.iter().for_each(|row| line(page, row)))
 }
 
 fn line(page: &mut Page, row: &Row<'_>) {
@@ -32,7 +32,7 @@ fn line(page: &mut Page, row: &Row<'_>) {
         Role::Snapshot | Role::Merging => "Snapshot",
         _ => "",
     };
-    let path = format!("{}/{}/{}", row.dev_dir, view.group.vg.name, lv.name);
+    let path = format!("{}/{}/{}", row.report.dev_dir, view.group.vg.name, lv.name);
     let (size, policy) = (row.long("lv_size"), row.text("lv_allocation_policy"));
     page.line(format_args!("{state:8} {role:8} '{path}' [{size}] {policy}"));
 }

@@ -3,14 +3,14 @@
 use crate::cmd::Command;
 use crate::display::{self, not_with_colon, pv, show, wants_table};
 use crate::opts::opt;
-use crate::report::{self, select, table};
+use crate::report::{self, Scope, table};
 use crate::session::Session;
 use crate::stop::Result;
 
 pub const COMMAND: Command = Command {
     name: "pvdisplay",
     about: "describe physical volumes",
-    usage: "[-m|-s|-c|-C] [DEVICE...]",
+    usage: "[-m|-s|-c|-C] [DEVICE|@TAG...]",
     examples: &[("pvdisplay -m /dev/etherd/e0.1", "one disk, and which volumes use its extents")],
     options: &[
         &[
@@ -26,11 +26,11 @@ pub const COMMAND: Command = Command {
 fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
     if wants_table(session)? {
-        return table::pvs(session);
+        return table::run(session, Scope::Pv);
     }
     not_with_colon(session, "maps", "Option -c not allowed with option -m")?;
     not_with_colon(session, "short", "Option -c is not allowed with option -s")?;
-    show(session, select::pvs, |page, rows| {
+    show(session, Scope::Pv, |page, rows| {
         for row in &rows {
             if options.has("short") {
                 let (name, free) = (row.text("pv_name"), row.long("pv_free"));

@@ -1,17 +1,17 @@
 //! pvs: lists physical volumes.
 
 use crate::cmd::Command;
-use crate::report::{OPTIONS, table};
+use crate::report::{OPTIONS, Scope, table};
 
 pub const COMMAND: Command = Command {
     name: "pvs",
     about: "list physical volumes",
-    usage: "[-o FIELDS] [DEVICE...]",
+    usage: "[-o FIELDS] [-S CONDITION] [DEVICE|@TAG...]",
     examples: &[
         ("pvs", "every physical volume, its group, its size and what is free"),
         ("pvs -o +pv_uuid,pv_used --units m", "more columns, sizes in MiB"),
         ("pvs --noheadings --separator : -o pv_name,vg_name", "for a script"),
     ],
     options: &[OPTIONS],
-    run: table::pvs,
+    run: |session| table::run(session, Scope::Pv),
 };

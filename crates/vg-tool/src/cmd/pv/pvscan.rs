@@ -5,7 +5,7 @@ use lvm2_format::Vg;
 use crate::cmd::{Command, no_more, wrong_usage};
 use crate::display::{Page, SCAN_OPTIONS, show};
 use crate::opts::{Options, opt};
-use crate::report::{Row, select};
+use crate::report::{Row, Scope};
 use crate::session::Session;
 use crate::stop::Result;
 
@@ -41,7 +41,7 @@ fn run(session: &Session) -> Result<u8> {
         (false, true) => session.say.warning("only considering physical volumes in no volume group"),
         (false, false) => {}
     }
-    show(session, select::pvs, |page, mut rows| {
+    show(session, Scope::Pv, |page, mut rows| {
         rows.retain(|row| if exported { row.vg().is_some_and(Vg::is_exported) } else { !free || row.vg().is_none() });
         list(page, options, &rows);
         total(page, &rows);
@@ -75,7 +75,7 @@ fn total(page: &mut Page, rows: &[Row<'_>]) {
     let Some(first) = rows.first() else { return page.line("No matching physical volumes found") };
     let sum = |is_counted: fn(&&Row<'_>) -> bool| {
         let sizes = rows.iter().filter(is_counted).map(|row| row.number("pv_size"));
-        format!("{} [{}]", sizes.clone().count(), first.shown.long(sizes.fold(0, u64::saturating_add)))
+        format!("{} [{}]", sizes.clone().count(), first.report.style.shown.long(sizes.fold(0, u64::saturating_add)))
     };
     let (all, used, free) = (sum(|_| true), sum(|row| row.vg().is_some()), sum(|row| row.vg().is_none()));
     page.line(format_args!("Total: {all} / in use: {used} / in no VG: {free}"));

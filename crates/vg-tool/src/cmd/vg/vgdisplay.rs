@@ -3,14 +3,14 @@
 use crate::cmd::{Command, wrong_usage};
 use crate::display::{self, not_with_colon, show, vg, wants_table};
 use crate::opts::opt;
-use crate::report::{self, Row, select, table};
+use crate::report::{self, Row, Scope, table};
 use crate::session::Session;
 use crate::stop::Result;
 
 pub const COMMAND: Command = Command {
     name: "vgdisplay",
     about: "describe volume groups",
-    usage: "[-v|-s|-c|-C] [-A|VG...]",
+    usage: "[-v|-s|-c|-C] [-A|VG|@TAG...]",
     examples: &[("vgdisplay pool", "one group"), ("vgdisplay -v pool", "also its volumes and its disks")],
     options: &[
         &[
@@ -26,15 +26,15 @@ pub const COMMAND: Command = Command {
 fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
     if wants_table(session)? {
-        return table::vgs(session);
+        return table::run(session, Scope::Vg);
     }
     not_with_colon(session, "short", "Option -c is not allowed with option -s")?;
     let only_active = options.has("activevolumegroups");
     if only_active && !options.args.is_empty() {
         return Err(wrong_usage("vgdisplay", "Option -A is not allowed with volume group names"));
     }
-    let is_wanted = |row: &&Row<'_>| !only_active || row.lvs().any(|lv| lv.info().flatten().is_some());
-    show(session, select::vgs, |page, rows| {
+    let is_wanted = |row: &&Row<'_>| !only_active || row.lvs(false).any(|lv| lv.info().flatten().is_some());
+    show(session, Scope::Vg, |page, rows| {
         for row in rows.iter().filter(is_wanted) {
             if options.has("colon") {
                 vg::colons(page, row);

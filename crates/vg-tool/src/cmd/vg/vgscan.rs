@@ -3,7 +3,7 @@
 use crate::cmd::{Command, no_more};
 use crate::display::{SCAN_OPTIONS, show};
 use crate::opts::opt;
-use crate::report::{Row, select};
+use crate::report::{Row, Scope};
 use crate::session::Session;
 use crate::stop::Result;
 
@@ -18,7 +18,7 @@ pub const COMMAND: Command = Command {
 
 fn run(session: &Session) -> Result<u8> {
     no_more(&session.options.args)?;
-    show(session, select::vgs, |page, rows| {
+    show(session, Scope::Vg, |page, rows| {
         for vg in rows.iter().filter_map(Row::vg) {
             let exported = if vg.is_exported() { "exported " } else { "" };
             page.line(format_args!("Found {exported}volume group \"{}\" using metadata type lvm2", vg.name));
