@@ -27,8 +27,8 @@ survey() {
         # Without a hypervisor, xen-domctl prints a warning but still answers. So show its stderr only if it fails.
         xen-domctl list --cluster --json 2>"$work/said" || die "$(cat "$work/said")"
         set -- --reportformat json --units b --nosuffix -o
-        vg-tool pvs "$@" pv_name,pv_attr,pv_free,pv_host,vg_name,vg_clustered
-        vg-tool lvs "$@" lv_full_name,lv_uuid,lv_attr,lv_size,origin
+        VG_TOOL_PLAIN=1 vg-tool pvs "$@" pv_name,pv_attr,pv_free,pv_host,vg_name,vg_clustered
+        VG_TOOL_PLAIN=1 vg-tool lvs "$@" lv_full_name,lv_uuid,lv_attr,lv_size,origin
     } >"$work/survey"
 }
 

@@ -78,7 +78,7 @@ blank_disk() {
 
 # remove_tagged TAG: removes the volumes with this tag. The tag protects other volumes that have the same name.
 remove_tagged() {
-    listed=$(vg-tool lvs --noheadings -o lv_full_name,lv_tags) || return
+    listed=$(VG_TOOL_PLAIN=1 vg-tool lvs --noheadings -o lv_full_name,lv_tags) || return
     # shellcheck disable=SC2046 # names of volumes
     set -- $(echo "$listed" | awk -v tag="$1" 'index("," $2 ",", "," tag ",") { print $1 }')
     [ $# = 0 ] || vg-tool lvremove -q -f "$@"
