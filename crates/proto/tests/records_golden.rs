@@ -119,3 +119,13 @@ fn the_records_of_rebuilds_and_scrubs_keep_the_names_of_their_fields() {
         assert!((0..value.len()).all(|end| again(&value[..end]).is_none()));
     }
 }
+
+#[test]
+fn the_fields_for_hangs_are_stable() {
+    let lines = include_str!("../../../tests/golden/records/hangs.txt").lines();
+    let values: Vec<_> = lines.map(|line| line.split_once(' ').unwrap().1).collect();
+    assert_eq!([again::<Report>(values[0]).unwrap(), again::<Enrolment>(values[1]).unwrap()], values[..]);
+    let later: Report = serde_json::from_str(&values[0].replace("dying", "melting")).unwrap();
+    assert!(later.unknown.is_empty() && later.hung.len() == 5);
+    assert_eq!(serde_json::from_str::<Enrolment>(values[1]).unwrap().probe_restart, Some(60));
+}

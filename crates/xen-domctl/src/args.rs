@@ -311,6 +311,15 @@ pub(crate) enum Command {
     /// For xen-keeper: clean up after a killed command, or handle a domain that has lost its xl monitor process
     #[command(hide = true)]
     Tend { domain: String },
+    /// For xen-keeper: destroy a domain that stays suspended, and keep its lock
+    #[command(hide = true)]
+    EndHung {
+        domain: String,
+        id: u32,
+        /// The domain runs, but does not answer its probe
+        #[arg(long)]
+        silent: bool,
+    },
     /// For domu-new: check a disk image, and print its format and its size
     #[command(hide = true)]
     ImageFormat { image: PathBuf },

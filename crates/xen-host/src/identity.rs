@@ -59,12 +59,18 @@ impl Identity {
         self.uuid.is_some()
     }
 
+    /// Whether an earlier run of the domain has left a zombie, see [`Row::is_zombie`].
+    #[must_use]
+    pub fn has_zombie(&self, rows: &[Row]) -> bool {
+        rows.iter().any(|row| row.is_zombie() && Some(&row.uuid) == self.uuid.as_ref())
+    }
+
     /// Finds the domain's rows in xl's table by UUID. If none matches, finds them by name, but skips rows with the UUID
-    /// of another domain of this host.
+    /// of another domain of this host. Zombies are left out.
     #[must_use]
     pub fn among(&self, rows: &[Row]) -> Vec<Row> {
         // Domain 0 is the host itself.
-        let guests = || rows.iter().filter(|row| row.id != 0).cloned();
+        let guests = || rows.iter().filter(|row| row.id != 0 && !row.is_zombie()).cloned();
         let own: Vec<_> = guests().filter(|row| Some(&row.uuid) == self.uuid.as_ref()).collect();
         if self.uuid_only || !own.is_empty() {
             return own;

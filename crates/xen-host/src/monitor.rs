@@ -28,6 +28,19 @@ pub fn of(domain: &str) -> anyhow::Result<Option<u32>> {
     find().context("/proc")
 }
 
+/// Whether an xl is saving or migrating the domain with this name and id. A person may have started it directly, or it
+/// may have outlived its `xen-domctl`. Either way it does not hold the domain's guard.
+#[must_use]
+pub fn is_being_copied(domain: &str, id: u32) -> bool {
+    let processes = fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.path());
+    // The name is checked first, because reading the arguments of a process can block while it waits for a disk.
+    let xls = processes.filter(|process| fs::read(process.join("comm")).is_ok_and(|name| name == b"xl\n"));
+    xls.filter_map(|xl| fs::read_to_string(xl.join("cmdline")).ok()).any(|arguments| {
+        let from_verb = arguments.split('\0').skip_while(|word| !["save", "migrate", "remus"].contains(word));
+        from_verb.skip(1).any(|word| word == domain || word.parse() == Ok(id))
+    })
+}
+
 /// The log file of xl's monitor process for `domain`, if there is such a process.
 pub fn log_of(domain: &str) -> anyhow::Result<Option<PathBuf>> {
     Ok(of(domain)?.and_then(|pid| fs::read_link(format!("/proc/{pid}/fd/1")).ok()))

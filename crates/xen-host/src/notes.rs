@@ -48,11 +48,11 @@ pub fn noted_at(domain: &str) -> Option<SystemTime> {
     fs::metadata(RunDir::open().ok()?.config(domain)).ok()?.modified().ok()
 }
 
-/// The domains on which a command was interrupted: they have a `Work` mark, but no process holds their guard.
+/// The domains on which a command was interrupted: they have its mark, but no process holds their guard.
 #[must_use]
 pub fn interrupted() -> Vec<String> {
     let Ok(run) = RunDir::open() else { return Vec::new() };
-    let mut names = run.with_mark(Mark::Work).unwrap_or_default();
+    let mut names = [Mark::Work, Mark::Moving].map(|mark| run.with_mark(mark).unwrap_or_default()).concat();
     names.retain(|name| !run.is_guarded(name));
     names
 }
@@ -173,6 +173,7 @@ impl RunDir {
     pub fn forget(&self, domain: &str) -> anyhow::Result<()> {
         self.unmark(domain, Mark::Paused)?;
         self.unmark(domain, Mark::FormerName)?;
+        self.unmark(domain, Mark::Hung)?;
         remove(&self.config(domain))
     }
 
@@ -219,6 +220,8 @@ pub enum Mark {
     FormerName,
     /// The progress of a migration.
     Moving,
+    /// The domain was destroyed because it hung. In xl's log that looks like a person's `xl destroy`.
+    Hung,
 }
 
 impl Mark {
@@ -228,6 +231,7 @@ impl Mark {
             Self::Work => ".work",
             Self::FormerName => ".was",
             Self::Moving => ".moving",
+            Self::Hung => ".hung",
         }
     }
 }

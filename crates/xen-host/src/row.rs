@@ -31,6 +31,18 @@ impl Row {
         self.state.contains('p')
     }
 
+    #[must_use]
+    pub fn is_suspended(&self) -> bool {
+        self.state.as_bytes().get(3..5) == Some(b"ss")
+    }
+
+    /// Whether this is only the rest of a destroyed domain. It never runs again, but Xen lists it while a driver of the
+    /// host maps one of its pages, which can last until the host reboots.
+    #[must_use]
+    pub fn is_zombie(&self) -> bool {
+        self.name == "(null)" && self.state.ends_with('d')
+    }
+
     /// Whether the domain has shut down for good. A suspended domain has not: it is being migrated or saved.
     #[must_use]
     pub fn has_ended(&self) -> bool {

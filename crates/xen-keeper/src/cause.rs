@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use xen_host::monitor::{is_log, log_folder};
-use xen_host::notes::noted_at;
+use xen_host::notes::{Mark, RunDir, noted_at};
 use xen_plan::Cause;
 
 /// How much of the log's end is read, in bytes.
@@ -15,6 +15,9 @@ const END: u64 = 16 << 10;
 /// Why `domain` has ended on this host.
 #[must_use]
 pub fn of(domain: &str) -> Cause {
+    if RunDir::from_env().marked(domain, Mark::Hung).is_some() {
+        return Cause::Crashed;
+    }
     noted_at(domain).map_or(Cause::Unknown, |started| in_folder(&log_folder(), domain, started))
 }
 

@@ -9,6 +9,7 @@ use std::thread;
 
 use nines_cli::{each_line, log};
 use nines_proto::records::Wanted;
+use nines_proto::records::outages::Hang;
 use nines_sys::group::Group;
 use xen_host::NOT_BUILT;
 use xen_plan::{Decision, Outcome};
@@ -42,6 +43,7 @@ impl Domctl {
 
     /// Begins to carry out a decision about a domain.
     pub fn begin(&self, decision: &Decision, news: Sender<News>) {
+        let number;
         let (domain, arguments) = match decision {
             Decision::Write { .. } => return,
             Decision::Start { domain } => (domain, vec!["create", "--kept", domain]),
@@ -52,6 +54,11 @@ impl Domctl {
                     Wanted::GivenUp => &["--state", "given-up"],
                 };
                 (domain, [&["put-away", domain, "--why", why][..], state].concat())
+            }
+            Decision::End { domain, hang, id } => {
+                number = id.to_string();
+                let silent = if *hang == Hang::Silent { &["--silent"][..] } else { &[] };
+                (domain, [&["end-hung", domain, &number][..], silent].concat())
             }
             Decision::Move { domain, to } => (domain, vec!["migrate", "--kept", domain, to]),
             Decision::Rebuild { domain } => (domain, vec!["heal", "--kept", "--rebuild", domain]),

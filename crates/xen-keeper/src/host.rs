@@ -1,58 +1,25 @@
 //! What this host knows of its domains and of itself.
 
-use std::process::Stdio;
+use std::collections::BTreeSet;
+use std::sync::mpsc::Sender;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
 use nines_proto::records::Need;
-use nines_sys::child;
-use serde::Deserialize;
-use xen_host::{memory, needs};
-use xen_plan::{Cause, Found, Here, Situation};
+use nines_proto::records::outages::Hang;
+use xen_host::notes::RunDir;
+use xen_host::{memory, monitor, needs};
+use xen_plan::{Found, Here, Situation, Symptom};
 
 use crate::booting::Booting;
 use crate::commands::Domctl;
-use crate::probes::Probes;
+use crate::listing::{self, Listed, found};
+use crate::news::News;
+use crate::probes::{Answers, Probes};
 use crate::processors::Processors;
 use crate::smart::Smart;
 use crate::stalls::Stalls;
-use crate::suspended::Suspended;
 use crate::{cause, network};
-
-/// How long `xen-domctl list` may take. xl may need a minute, and the command also waits for a rebooting domain.
-const LIMIT: Duration = Duration::from_secs(180);
-const OUTPUT: usize = 16 << 20;
-
-/// A line of `xen-domctl list --cluster --json`.
-#[derive(Debug, Deserialize)]
-struct Listed {
-    name: String,
-    /// Whether the domain runs. Set only for this host's domains, and only if xl answers.
-    running: Option<bool>,
-    id: Option<u32>,
-    memory: Option<u64>,
-    state: Option<String>,
-    /// The host that the domain is moving to.
-    offered_to: Option<String>,
-    /// The domain has shut down, and xl keeps it in its table.
-    #[serde(default)]
-    ended: bool,
-    /// `xen-domctl tend` has something to do for the domain.
-    #[serde(default)]
-    untended: bool,
-}
-
-impl Listed {
-    /// Whether xl lists the domain, and it has not shut down.
-    fn runs(&self) -> bool {
-        self.state.as_ref().is_some_and(|state| state.ends_with("---"))
-    }
-
-    /// Whether xl has finished building the domain. Until then xl lists it as paused.
-    fn is_built(&self) -> bool {
-        self.state.as_ref().is_some_and(|state| state.ends_with("----"))
-    }
-}
 
 /// This host. Its domains and its free memory are cached between looks, because listing them runs other programs.
 #[derive(Debug)]
@@ -60,9 +27,14 @@ pub struct Host {
     /// The domains whose locks this host had at the last listing.
     domains: Vec<Listed>,
     free: Option<u64>,
-    /// A problem to report: why no domain can start here, or which domain stays suspended.
+    /// Why no domain can start here.
     trouble: Option<String>,
-    suspended: Suspended,
+    /// Set while xl does not answer.
+    awaits_xl: Option<JoinHandle<()>>,
+    /// The ids of the domains whose guests have answered their probe at least once.
+    answered: BTreeSet<u32>,
+    /// Whether a guest has stopped answering its probe.
+    has_silent: bool,
     booting: Booting,
     processors: Processors,
     stalls: Stalls,
@@ -74,12 +46,14 @@ pub struct Host {
 impl Host {
     /// `last_alive` is the last heartbeat timestamp on this host's disk, see [`Here::last_alive`].
     pub fn new(stalls: Stalls, probes: Probes, last_alive: Option<u64>) -> Self {
-        let (suspended, booting, processors) = Default::default();
+        let (booting, processors) = Default::default();
         Self {
             domains: Vec::new(),
             free: None,
             trouble: None,
-            suspended,
+            awaits_xl: None,
+            answered: BTreeSet::new(),
+            has_silent: false,
             booting,
             processors,
             stalls,
@@ -93,17 +67,24 @@ impl Host {
     ///
     /// # Errors
     /// `xen-domctl` cannot list the domains.
-    pub fn list(&mut self, domctl: &Domctl, situation: &Situation, now: Duration) -> anyhow::Result<()> {
-        let has_any = situation.held.values().any(|holder| holder.node == situation.node);
-        self.domains = if has_any { list_cluster(domctl)? } else { Vec::new() };
-        self.domains.retain(|listed| situation.is_on(&listed.name, &situation.node));
-        self.booting.keep(&self.domains.iter().filter_map(|listed| listed.id).collect());
+    pub fn list(&mut self, domctl: &Domctl, situation: &Situation, news: &Sender<News>) -> anyhow::Result<()> {
+        if self.awaits_xl.as_ref().is_some_and(|thread| !thread.is_finished()) {
+            return Ok(());
+        }
+        let Some(domains) = listing::list(domctl, situation)? else {
+            (self.domains, self.free) = (Vec::new(), None);
+            self.trouble = Some("no domain can start here: xl list does not answer; does xenstored run?".into());
+            self.awaits_xl = Some(listing::await_xl(news.clone()));
+            return Ok(());
+        };
+        (self.domains, self.awaits_xl) = (domains, None);
+        let ids = self.domains.iter().filter_map(|listed| listed.id).collect();
+        self.booting.keep(&ids);
+        self.answered.retain(|id| ids.contains(id));
         self.processors
             .look(self.domains.iter().filter_map(|listed| Some((&*listed.name, listed.id?, listed.is_built()))));
-        let still = self.domains.iter().filter(|listed| is_suspended(listed)).map(|listed| listed.name.clone());
-        let suspended = self.suspended.look(now, still.collect());
         (self.free, self.trouble) = match memory::free() {
-            Ok(free) => (Some(free), suspended),
+            Ok(free) => (Some(free), None),
             Err(error) => (None, Some(format!("no domain can start here: {error:#}"))),
         };
         Ok(())
@@ -117,6 +98,11 @@ impl Host {
     /// The domains that did not run at the last listing. They must be polled: no event reports that they run again.
     pub fn unsettled(&self) -> impl Iterator<Item = &str> {
         self.domains.iter().filter(|listed| !listed.runs()).map(|listed| listed.name.as_str())
+    }
+
+    /// Whether a guest has stopped answering its probe. It must be polled: no event reports that it is paused.
+    pub fn has_silent(&self) -> bool {
+        self.has_silent
     }
 
     /// The domains that needed `xen-domctl tend` at the last listing.
@@ -139,19 +125,34 @@ impl Host {
             failing_disks: self.smart.failing(),
             ..Here::default()
         };
+        if self.awaits_xl.is_some() {
+            return self.look_without_xl(situation, here);
+        }
         let running = self.domains.iter().filter(|listed| listed.id.is_some() && !listed.ended);
         let probe = |listed: &Listed| Some((listed.name.clone(), situation.wanted(&listed.name)?.probe?));
         let probes = self.probes.look(running.filter_map(probe).collect());
+        self.has_silent = false;
         for listed in &self.domains {
+            let mut symptom = listed.symptom();
             if let Some(id) = listed.id {
                 let answers = probes.get(&listed.name);
                 if self.booting.is(now, id, answers.map(|answers| answers.is_up)) {
                     here.booting.insert(listed.name.clone());
                 }
+                self.answered.extend(answers.is_some_and(|answers| answers.is_up).then_some(id));
+                if answers.is_some_and(Answers::is_down) {
+                    // If the guest has never answered, the probe's address may be wrong, or fsck may be running.
+                    let restartable = self.answered.get(&id).copied();
+                    self.has_silent |= restartable.is_some();
+                    symptom = symptom.or(listed.is_built().then_some(Symptom { hang: Hang::Silent, restartable }));
+                }
                 let mut stalls = self.stalls.of(id);
                 stalls.extend(answers.into_iter().flat_map(|answers| &answers.stalls));
                 stalls.sort_by_key(|stall| stall.from);
                 here.stalls.insert(listed.name.clone(), stalls);
+            }
+            if let Some(symptom) = symptom.filter(|symptom| !is_worked_on(listed, *symptom)) {
+                here.symptoms.insert(listed.name.clone(), symptom);
             }
             if let Some(found) = found(listed, cause::of) {
                 here.domains.insert(listed.name.clone(), found);
@@ -159,41 +160,28 @@ impl Host {
         }
         here
     }
-}
 
-fn list_cluster(domctl: &Domctl) -> anyhow::Result<Vec<Listed>> {
-    let what = "xen-domctl list --cluster";
-    let mut command = domctl.command(&["list", "--cluster", "--json"]);
-    // stderr is discarded, because `xen-domctl` would repeat the same warnings at each look.
-    let output = child::output(command.stderr(Stdio::null()), OUTPUT, LIMIT).context(what)?;
-    let Some((_, output)) = output.filter(|(status, _)| status.success()) else {
-        return Err(anyhow!("{what}: has failed"));
-    };
-    let read = |line| serde_json::from_str(line).with_context(|| format!("{what}: {line}"));
-    let text = String::from_utf8_lossy(&output);
-    text.lines().map(read).collect()
-}
-
-/// Whether the domain is suspended, and not because it is being moved.
-fn is_suspended(listed: &Listed) -> bool {
-    let state = listed.state.as_deref().unwrap_or_default();
-    listed.offered_to.is_none() && state.as_bytes().get(3..5) == Some(b"ss")
-}
-
-fn found(listed: &Listed, cause: impl Fn(&str) -> Cause) -> Option<Found> {
-    if !listed.running? {
-        return Some(Found::Ended(cause(&listed.name)));
+    /// Guests run on without xenstored, but then only their probes show it.
+    fn look_without_xl(&mut self, situation: &Situation, mut here: Here) -> Here {
+        let own = || situation.held.keys().filter(|domain| situation.is_on(domain, &situation.node));
+        let probe = |domain: &String| Some((domain.clone(), situation.wanted(domain)?.probe?));
+        let probes = self.probes.look(own().filter_map(probe).collect());
+        for domain in own() {
+            if probes.get(domain).is_some_and(|answers| answers.is_up) {
+                here.domains.insert(domain.clone(), Found::Running { memory: 0 });
+            } else {
+                here.symptoms.insert(domain.clone(), Symptom { hang: Hang::Unseen, restartable: None });
+            }
+        }
+        Here { xl_fails: true, ..here }
     }
-    if !listed.ended || listed.untended {
-        return Some(Found::Running { memory: listed.memory.unwrap_or(0) });
-    }
-    // The fifth letter of xl's state is the reason for the end.
-    Some(Found::Ended(match listed.state.as_ref().and_then(|state| state.as_bytes().get(4)) {
-        Some(b'-') => Cause::PoweredOff,
-        Some(b'r') => Cause::Rebooted,
-        Some(b'c' | b'w') => Cause::Crashed,
-        _ => Cause::Unknown,
-    }))
+}
+
+/// Whether a command or an xl is at work on the domain, which explains why its guest stands still.
+fn is_worked_on(listed: &Listed, symptom: Symptom) -> bool {
+    matches!(symptom.hang, Hang::Suspended | Hang::Silent)
+        && (RunDir::from_env().is_guarded(&listed.name)
+            || symptom.restartable.is_some_and(|id| monitor::is_being_copied(&listed.name, id)))
 }
 
 /// The things that enrolled domains need and this host does not have. Each thing is listed once.
@@ -207,40 +195,4 @@ fn lacks(situation: &Situation) -> Vec<Need> {
         if needs::is_here(need) { here.push(need) } else { lacks.push(need.clone()) }
     }
     lacks
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_domain_that_has_ended_is_told_from_one_that_runs_or_moves() {
-        let see = |text: &str| found(&serde_json::from_str(text).unwrap(), |_| Cause::Unknown);
-        let state = |letters: &str, ended: bool| {
-            see(&format!(r#"{{"name":"g","running":true,"memory":64,"state":"{letters}","ended":{ended}}}"#))
-        };
-        let running = Some(Found::Running { memory: 64 });
-        // The third domain has crashed, but counts as running: xl is about to remove it or to start it again.
-        for (letters, ended, found) in [
-            ("-b----", false, running),
-            ("---ss-", false, running),
-            ("---sc-", false, running),
-            ("---s--", true, Some(Found::Ended(Cause::PoweredOff))),
-            ("---sr-", true, Some(Found::Ended(Cause::Rebooted))),
-            ("---sw-", true, Some(Found::Ended(Cause::Crashed))),
-        ] {
-            assert_eq!(state(letters, ended), found, "{letters}");
-        }
-        assert_eq!(see(r#"{"name":"g","host":"n1","running":false}"#), Some(Found::Ended(Cause::Unknown)));
-        assert_eq!(see(r#"{"name":"g","host":"n2"}"#), None);
-    }
-
-    #[test]
-    fn a_domain_that_stands_still_is_told_from_one_that_moves() {
-        let see = |text: &str| is_suspended(&serde_json::from_str(text).unwrap());
-        assert!(see(r#"{"name":"g","running":true,"state":"---ss-"}"#));
-        assert!(!see(r#"{"name":"g","running":true,"state":"---ss-","offered_to":"n2"}"#));
-        assert!(!see(r#"{"name":"g","running":true,"state":"-b----"}"#));
-        assert!(!see(r#"{"name":"g","host":"n2"}"#));
-    }
 }

@@ -7,6 +7,7 @@ mod cause;
 mod commands;
 mod freshness;
 mod host;
+mod listing;
 mod network;
 mod news;
 mod notify;
@@ -18,7 +19,6 @@ mod restarts;
 mod serve;
 mod smart;
 mod stalls;
-mod suspended;
 mod tending;
 
 use std::path::PathBuf;
@@ -29,7 +29,7 @@ use clap::Parser;
 /// Keep the cluster's domains running
 ///
 /// Domains are enrolled with `xen-domctl enroll`. When their host is fenced, the keepers start them on other hosts.
-/// A domain that crashes is started again. Every host runs one keeper, in the foreground, from inittab:
+/// A domain that crashes or hangs is started again. Every host runs one keeper, in the foreground, from inittab:
 ///
 ///   xk:2:respawn:/usr/sbin/xen-keeper
 #[derive(Debug, Parser)]

@@ -1,5 +1,5 @@
 //! Finds the periods in which a guest accepts no connections on the port of `xen-domctl enroll --probe`. They count as
-//! outages, but never cause a restart.
+//! outages.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream};
@@ -27,6 +27,11 @@ pub struct Answers {
 }
 
 impl Answers {
+    /// Whether the last two connection attempts have failed.
+    pub fn is_down(&self) -> bool {
+        self.stalls.last().is_some_and(|stall| stall.until.is_none())
+    }
+
     /// Records a probe that began at `time`, in seconds since 1970. Returns whether the keeper must be woken. A single
     /// failure does not count, because it may be a lost packet.
     fn note(&mut self, time: u64, is_up: bool) -> bool {

@@ -115,7 +115,7 @@ impl Serving {
         let begun = uptime()?;
         if self.must_list(begun, &now) {
             drop(client);
-            self.host.list(&self.domctl, &now, begun)?;
+            self.host.list(&self.domctl, &now, &self.sender)?;
             self.freshness.renew(begun, &now);
             // The cluster's locks are read again after the listing. So a domain that ends meanwhile is noticed at the
             // next look, and a domain that has just arrived is not taken for one that has ended.
@@ -143,7 +143,7 @@ impl Serving {
             |command| self.domctl.begin(command, self.sender.clone()),
         )?;
         self.packages.look(&now);
-        Ok(self.host.trouble().map(str::to_owned).or(now.unreadable.into_iter().next()))
+        Ok(self.host.trouble().map(str::to_owned).or_else(|| hang(&now)).or(now.unreadable.into_iter().next()))
     }
 
     /// Whether the last listing of this host cannot be used again.
@@ -155,7 +155,10 @@ impl Serving {
         if unsettled.iter().any(|domain| situation.domains.contains_key(*domain)) {
             self.freshness.expire();
         }
-        let is_calm = unsettled.is_empty() && self.host.trouble().is_none() && self.hears_ends.load(Ordering::Relaxed);
+        let is_calm = unsettled.is_empty()
+            && !self.host.has_silent()
+            && self.host.trouble().is_none()
+            && self.hears_ends.load(Ordering::Relaxed);
         let lasts = match (is_calm, self.keeper.measures_room()) {
             (false, _) => Duration::ZERO,
             (true, true) => MEASURING,
@@ -203,6 +206,12 @@ impl Serving {
             (limit, latest) = (PAUSE, latest.min(Instant::now() + SWARM));
         }
     }
+}
+
+/// A message for the log, if a domain hangs on this host.
+fn hang(situation: &Situation) -> Option<String> {
+    let mut own = situation.held.keys().filter(|domain| situation.is_on(domain, &situation.node));
+    own.find_map(|domain| situation.hang(domain).map(|(how, command)| format!("{domain} hangs {how}; {command}")))
 }
 
 /// Carries out the decisions. After a failed write, further keys are not written. All commands are started anyway,

@@ -7,6 +7,7 @@
 
 mod balance;
 mod cold;
+mod hung;
 mod keeper;
 mod place;
 mod plan;
@@ -18,7 +19,7 @@ mod spread;
 
 pub use balance::Proposal;
 pub use cold::COLD_START;
-pub use keeper::{Cause, Change, Decision, Found, Here, Keeper, Outcome};
+pub use keeper::{Cause, Change, Decision, Found, Here, Keeper, Outcome, Symptom};
 pub use place::{Board, Hindrance};
 pub use protection::{Exposure, Gap};
 pub use rebuild::{Outlook, Rebuild};

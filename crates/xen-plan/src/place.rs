@@ -153,6 +153,9 @@ impl<'a> Board<'a> {
             return Some(Hindrance::Silent);
         }
         let report = &report.value;
+        if report.xl_fails {
+            return Some(Hindrance::NoStarts("xl does not answer".into()));
+        }
         if !report.no_starts.is_empty() {
             return Some(Hindrance::NoStarts(report.no_starts.clone()));
         }

@@ -285,7 +285,10 @@ impl Situation {
             (Some(holder), Wanted::Up) if is_lost(&holder.node) => {
                 ("lost", format!("with {}; it starts elsewhere once that host is fenced", holder.node))
             }
-            (Some(holder), Wanted::Up) => ("up", format!("on {}", holder.node)),
+            (Some(holder), Wanted::Up) => match self.hang(name) {
+                Some((how, _)) => ("hangs", how),
+                None => ("up", format!("on {}", holder.node)),
+            },
             (Some(holder), state) => {
                 let word = if state == Wanted::Stopped { "stopped" } else { "given-up" };
                 let has = format!("{} still has it, but it is not kept running", holder.node);

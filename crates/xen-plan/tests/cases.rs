@@ -12,7 +12,7 @@ use std::time::Duration;
 use nines_proto::records::outages::{Ledger, Stall, Why};
 use nines_proto::records::{self, Enrolment, Maintenance, Need, Saved, Wanted, keys};
 use serde_json::json;
-use xen_plan::{Board, Cause, Found};
+use xen_plan::{Board, Cause, Found, Symptom};
 
 use world::{EPOCH, World};
 
@@ -25,7 +25,7 @@ fn size(text: &str) -> u64 {
 }
 
 /// `domain NAME SIZE [on HOST] [class N] [delay S] [prefer HOST] [apart DOMAIN] [bridge NAME] [best-effort]
-/// [copies N] [rebuild-after S]`
+/// [copies N] [rebuild-after S] [probe-restart S]`
 fn enrolment(words: &[&str]) -> (Enrolment, Option<String>) {
     let mut enrolment = Enrolment { memory: size(words[0]), delay: 120, class: 5, ..Enrolment::default() };
     let (mut host, mut rest) = (None, words[1..].iter());
@@ -40,6 +40,7 @@ fn enrolment(words: &[&str]) -> (Enrolment, Option<String>) {
             "bridge" => enrolment.needs.push(Need { kind: "bridge".into(), what: "bridge".into(), name: value() }),
             "copies" => enrolment.copies = value().parse().ok(),
             "rebuild-after" => enrolment.rebuild_after = Some(value().parse().unwrap_or(records::NEVER)),
+            "probe-restart" => enrolment.probe_restart = value().parse().ok(),
             "best-effort" => enrolment.best_effort = true,
             other => panic!("{other}"),
         }
@@ -183,7 +184,29 @@ fn command(world: &mut World, line: &str) {
             world.put(&format!("xen/copies/{name}"), Some(record.to_string()), None);
         }
         ["pass", seconds] => world.pass(seconds.parse().unwrap()),
-        _ => storage(world, &words),
+        _ => hangs(world, &words),
+    }
+}
+
+/// Runs the commands about domains that hang.
+fn hangs(world: &mut World, words: &[&str]) {
+    match *words {
+        // `hang NAME KIND [ID]`. With an id, a restart could help.
+        ["hang", name, kind, ref id @ ..] => {
+            let (hang, restartable) = (serde_json::from_value(json!(kind)).unwrap(), id.concat().parse().ok());
+            world.hang(name, Some(Symptom { hang, restartable }));
+        }
+        ["recover", name] => world.hang(name, None),
+        ["xl", how, "on", host] => world.hosts.get_mut(host).unwrap().xl_fails = how == "fails",
+        ["crash-loop", name] => {
+            for seconds in [5, 15, 65] {
+                world.end(name, Cause::Crashed);
+                world.pass(seconds);
+            }
+            assert_eq!(std::mem::take(&mut world.actions).len(), 3);
+            world.end(name, Cause::Crashed);
+        }
+        _ => storage(world, words),
     }
 }
 

@@ -3,9 +3,10 @@
 
 mod world;
 
+use nines_proto::records::outages::Hang;
 use nines_proto::records::{Enrolment, Maintenance, Wanted, keys};
 use proptest::prelude::*;
-use xen_plan::Cause;
+use xen_plan::{Cause, Symptom};
 
 use world::World;
 
@@ -21,6 +22,7 @@ enum Event {
     /// The host leaves, and init starts cluster-join again at once.
     Return(&'static str),
     End(&'static str, Cause),
+    Suspend(&'static str),
     Stop(&'static str),
     /// A person starts the domain.
     Start(&'static str, &'static str),
@@ -51,6 +53,7 @@ fn event() -> impl Strategy<Value = Event> {
         1 => host().prop_map(Event::Leave),
         1 => host().prop_map(Event::Return),
         3 => (domain(), cause).prop_map(|(domain, cause)| Event::End(domain, cause)),
+        2 => domain().prop_map(Event::Suspend),
         1 => domain().prop_map(Event::Stop),
         2 => (domain(), host()).prop_map(|(domain, host)| Event::Start(domain, host)),
         1 => domain().prop_map(Event::Unenroll),
@@ -93,6 +96,7 @@ fn happen(world: &mut World, event: &Event) {
             }
         }
         Event::End(domain, cause) => world.end(domain, cause),
+        Event::Suspend(domain) => world.hang(domain, Some(Symptom { hang: Hang::Suspended, restartable: Some(1) })),
         Event::Stop(domain) => world.stop(domain),
         Event::Start(domain, host) => {
             if world.hosts[host].keeper.is_some() {

@@ -56,6 +56,7 @@ impl World {
                 }
                 // Rebuilds cannot occur, because these hosts have no room for another copy. `xen-plan` tests them.
                 Decision::Rebuild { domain } => unreachable!("{domain} is rebuilt without a group"),
+                Decision::End { domain, .. } => unreachable!("{domain} is ended without a symptom"),
                 Decision::Move { domain, to } => {
                     let (from, to) = (id, super::id(&to));
                     let cut_off = self.host(id).kept.unplugged.is_some_and(|since| self.time >= since + 10 * SECOND);

@@ -126,6 +126,7 @@ impl Survey {
             let note = Note::new(NoteKind::Domain, format!("{domain} does not run: {}", situation.standing(domain).1));
             notes.push(Finding::critical(format!("down {domain}"), Note { command, ..note }));
         }
+        notes.extend(check::of_hangs(self));
         let rebuilds = situation.rebuilds(self.now, None);
         for rebuild in rebuilds.iter().filter(|rebuild| rebuild.lost.is_none()) {
             let what =

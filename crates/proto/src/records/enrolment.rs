@@ -50,6 +50,9 @@ pub struct Enrolment {
     /// The address of a health check: a TCP port that accepts connections while the guest works.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<SocketAddr>,
+    /// The guest is restarted when its probe has failed for this many seconds. `None`: it is not restarted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probe_restart: Option<u32>,
     /// How many copies each of the domain's volumes should have. `None`: keep the present number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copies: Option<u8>,

@@ -45,6 +45,25 @@ impl Why {
     }
 }
 
+/// The way in which a domain hangs: its host has its lock, but its guest does not work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Hang {
+    /// A save or a migration has failed, and has left the guest suspended.
+    Suspended,
+    /// The guest does not answer its probe.
+    Silent,
+    /// The guest has shut down, and xl does not finish its reboot or its removal.
+    ShutDown,
+    /// The domain has ended, but Xen cannot remove it, and its disks stay open.
+    Dying,
+    /// xl does not answer, so nothing shows that the guest runs.
+    Unseen,
+    /// A later version knows this kind of hang.
+    #[serde(other)]
+    Other,
+}
+
 /// An outage that has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outage {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::outages::Hang;
 use super::processor::{GuestCpu, HostCpu};
 use super::{Need, keys, value_of};
 use crate::ctl::{KeyEntry, MemberState, Status};
@@ -58,6 +59,15 @@ pub struct Report {
     /// The domains on this host whose rebuild is due but could not start. Other rebuilds do not wait for them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub not_rebuilt: BTreeSet<String>,
+    /// The domains that hang on this host.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub hung: BTreeMap<String, Hang>,
+    /// xl does not answer on this host, in most cases because xenstored is dead.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub xl_fails: bool,
+    /// The domains that this host has recently left to other hosts, because they kept crashing here.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub crash_loops: BTreeSet<String>,
     #[serde(flatten)]
     pub unknown: Map<String, Value>,
 }

@@ -21,6 +21,7 @@ use xen_host::{NOT_BUILT, monitor};
 use crate::cluster::late_writes::{wait_for_denials, wait_for_late_writes};
 use crate::cluster::{Cluster, Held, registry};
 use crate::context::Context;
+use crate::migrate::source::drain::await_bare_disks;
 use crate::names::look_up;
 use crate::volume::{Active, CLOSE, Surveyed, UNFINISHED, uses};
 use crate::{enrolled, mirror, unfinished, whereabouts, xendomains};
@@ -73,7 +74,10 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
     let uuid = domain.uuid().map_or_else(|| cluster.uuid_of(&domain.name), Ok)?;
     domain.set_uuid(&uuid);
     if run.config(&domain.name).exists() && !identity.has_uuid() {
-        refuse_open(context, &domain)?;
+        refuse_open(context, &domain, "was the domain renamed? See xl list, and end it with xl destroy")?;
+    } else if identity.has_zombie(&table) {
+        refuse_open(context, &domain, "Xen cannot remove the domain's last run; see fivenines-trouble(7)")?;
+        await_bare_disks(&domain, CLOSE)?;
     }
     let identity = identity.with(Some(uuid));
     refuse_running(&table, &identity)?;
@@ -87,7 +91,9 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
         cluster.take(&domain.name)?;
     }
     let mut started = Started { guard: &guard, active: Vec::new(), halfway: false };
-    let Err(error) = started.start(context, &mut cluster, &mut domain, &run, losses) else { return Ok(domain.name) };
+    let Err(error) = started.start(context, &mut cluster, &mut domain, &run, losses) else {
+        return Ok(domain.name);
+    };
     match started.undo(context, &mut cluster, &identity, &run) {
         Ok(()) => Err(error),
         Err(undo) => Err(anyhow!("{error:#}; what was done could not be undone: {undo:#}")),
@@ -141,8 +147,8 @@ pub fn refuse_running(table: &[Row], identity: &Identity) -> anyhow::Result<()> 
 }
 
 /// Refuses a domain whose volumes are open on this host. For a domain that was started without a UUID and renamed
-/// since, open volumes are the only sign that it still runs.
-fn refuse_open(context: &Context, domain: &Domain) -> anyhow::Result<()> {
+/// since, open volumes are the only sign that it still runs. For a zombie they mean that writes may be under way.
+fn refuse_open(context: &Context, domain: &Domain, why: &str) -> anyhow::Result<()> {
     let until = Instant::now() + CLOSE;
     loop {
         let surveyed = context.vg_tool.survey(domain)?;
@@ -150,11 +156,7 @@ fn refuse_open(context: &Context, domain: &Domain) -> anyhow::Result<()> {
         let Some(open) = surveyed.iter().find(written) else { return Ok(()) };
         if Instant::now() >= until {
             let (name, volume) = (&domain.name, &open.on.volume);
-            return Err(No(format!(
-                "{name}: its volume {volume} is open on this host: was the domain renamed? See xl list, and end it with \
-                 xl destroy"
-            ))
-            .into());
+            return Err(No(format!("{name}: its volume {volume} is open on this host: {why}")).into());
         }
         std::thread::sleep(LOOK);
     }
@@ -220,6 +222,7 @@ impl Started<'_> {
         cluster.claim(&domain.name, &record, noted)?;
         mirror::admit(cluster, domain, &surveyed, copies.as_mut())?;
         run.unmark(&domain.name, Mark::Paused)?;
+        run.unmark(&domain.name, Mark::Hung)?;
         run.write(&domain.name, &domain.to_xl())?;
         if copies.is_some() {
             mirror::remove_closed_gates(&context.vg_tool, &volumes)?;

@@ -62,10 +62,16 @@ struct Entry {
     /// `xen-domctl tend` has work to do for the domain.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     untended: bool,
+    /// The id of a copy that has one of xl's names for a migration, if xl lists no other copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    half_moved: Option<u32>,
+    /// The domain does not run, and Xen cannot remove the rest of an earlier run.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    zombie: bool,
     /// The file that the domain was saved to, as HOST:PATH.
     #[serde(skip_serializing_if = "Option::is_none")]
     saved: Option<String>,
-    /// For enrolled domains: `up`, `lost`, `starts`, `waits`, `stopped` or `given-up`.
+    /// For enrolled domains: `up`, `hangs`, `lost`, `starts`, `waits`, `stopped` or `given-up`.
     #[serde(skip_serializing_if = "Option::is_none")]
     kept: Option<&'static str>,
     /// Why an enrolled or saved domain is not up.
@@ -115,6 +121,12 @@ pub fn cluster(context: &Context, json: bool) -> anyhow::Result<Exit> {
         entry.untended = find(&entry.name).is_some_and(|row| {
             tend::due(&run, &entry.name, &row, is_enrolled).is_some() || is_left_offered && tend::has_stayed(&row)
         });
+    }
+    for entry in entries.iter_mut().filter(|entry| entry.running.is_some() && entry.id.is_none()) {
+        let (identity, rows) =
+            (Identity::of(&run, &entry.name).unwrap_or_default(), rows.as_deref().unwrap_or_default());
+        entry.half_moved = identity.among(rows).first().map(|row| row.id);
+        entry.zombie = identity.has_zombie(rows);
     }
     add_enrolled(&mut entries, &situation);
     add_saved(&mut entries, &situation);
@@ -191,7 +203,7 @@ fn add_enrolled(entries: &mut Vec<Entry>, situation: &Situation) {
         let (kept, why) = situation.standing(name);
         if let Some(entry) = entries.iter_mut().find(|entry| entry.name == *name) {
             entry.kept = Some(kept);
-            entry.why = (kept == "lost").then_some(why);
+            entry.why = matches!(kept, "lost" | "hangs").then_some(why);
         } else {
             let place = situation.ledgers.get(name).and_then(|ledger| ledger.value.place.as_ref());
             let last_host = place.map(|place| place.host.clone());

@@ -166,6 +166,7 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
             stop::release_ended(&context, &domain, state, &why)
         }
         Command::Tend { domain } => tend::tend(&context, &domain),
+        Command::EndHung { domain, id, silent } => enrolled::hangs::end_hung(&context, &domain, id, silent),
         Command::Backup(verb) => backup::run(&context, verb),
         Command::Help { command } => help(&context.xl, command.as_deref()),
         Command::Passed(words) => Err(passthrough::pass(&context.xl, &words)),

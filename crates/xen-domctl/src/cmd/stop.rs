@@ -12,6 +12,7 @@ use xen_host::notes::RunDir;
 
 use crate::cluster::Cluster;
 use crate::context::Context;
+use crate::migrate::source::drain::await_bare_disks;
 use crate::mirror::abandon;
 use crate::volume::CLOSE;
 use crate::{enrolled, unfinished, whereabouts};
@@ -131,7 +132,9 @@ fn stop(
 
 /// Deactivates the volumes of a domain that is not on this host any more, and removes its note.
 pub fn free_volumes(context: &Context, run: &RunDir, name: &str) -> anyhow::Result<()> {
-    let volumes = run.read(name)?.map(|domain| context.vg_tool.uses(&domain)).transpose()?.unwrap_or_default();
+    let domain = run.read(name)?;
+    domain.iter().try_for_each(|domain| await_bare_disks(domain, CLOSE))?;
+    let volumes = domain.map(|domain| context.vg_tool.uses(&domain)).transpose()?.unwrap_or_default();
     context.vg_tool.deactivate(run, name, &volumes, CLOSE)?;
     run.forget(name)
 }

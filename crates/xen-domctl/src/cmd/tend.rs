@@ -4,17 +4,16 @@
 use std::fs;
 use std::path::Path;
 
-use anyhow::bail;
 use nines_cli::{Exit, log};
 use xen_host::domain::Domain;
 use xen_host::monitor;
 use xen_host::notes::{Mark, RunDir};
 use xen_host::row::Row;
 
-use crate::cluster::Ownership;
 use crate::cmd::reboot;
 use crate::context::Context;
 use crate::image;
+use crate::migrate::source::killed;
 use crate::running::Running;
 
 /// Where xl puts the memory of guests that have crashed.
@@ -65,13 +64,13 @@ pub fn tend(context: &Context, typed: &str) -> anyhow::Result<Exit> {
     if run.marked(&name, Mark::Work).is_some() {
         return crate::unfinished::take_over(context, &run, &name, &guard).map(|()| Exit::Ok);
     }
+    if run.marked(&name, Mark::Moving).is_some() {
+        return killed::clear_up(context, &run, &name).map(|()| Exit::Ok);
+    }
     let mut running = context.listed_with(run, name, guard)?;
     // A killed migration leaves its lock offer open. The destination would then never count as empty for a maintenance.
-    if let Some((_, offer)) = running.cluster.require_ours(&running.name)?.offered_to
-        && has_stayed(&running.row)
-        && let Ownership::Unknown(why) = running.cluster.retract(&running.name, offer)
-    {
-        bail!("{}: the offer of its lock stays: {why}", running.name);
+    if running.cluster.require_ours(&running.name)?.offered_to.is_some() && has_stayed(&running.row) {
+        killed::withdraw_offer(&mut running.cluster, &running.name)?;
     }
     see_to(context, &mut running)?;
     Ok(Exit::Ok)

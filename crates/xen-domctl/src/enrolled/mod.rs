@@ -2,6 +2,7 @@
 //! people: a domain that a person has stopped stays stopped, and one that a person has started is kept running.
 
 pub mod differences;
+pub mod hangs;
 pub mod room;
 pub mod starts;
 pub mod stops;

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use nines_proto::ctl::MemberState;
-use nines_proto::records::outages::{CLOCKS, Ledger, Open, Place, Stall, Why};
+use nines_proto::records::outages::{CLOCKS, Hang, Ledger, Open, Place, Stall, Why};
 use nines_proto::records::{self, Enrolment, Wanted, keys};
 
+use super::hangs::Hangs;
 use super::{Cause, Change, Decision, Found, View};
 use crate::place::Board;
 use crate::situation::Situation;
@@ -58,7 +59,7 @@ impl Counting {
         }
     }
 
-    pub fn look(&mut self, view: View<'_>) -> Vec<Decision> {
+    pub fn look(&mut self, view: View<'_>, hangs: &Hangs) -> Vec<Decision> {
         let situation = view.situation;
         self.holders.retain(|domain, _| situation.domains.contains_key(domain));
         self.tried.retain(|domain, _| situation.domains.contains_key(domain));
@@ -74,7 +75,7 @@ impl Counting {
             let revision = ledger.map_or(0, |ledger| ledger.revision);
             let ledger = ledger.map(|ledger| &ledger.value);
             self.waits |= ledger.is_some_and(|ledger| ledger.open.is_some()) && view.is_here(domain);
-            let seen = self.see(view, domain, is_first, lacks_room);
+            let seen = hung(view, hangs, domain).or_else(|| self.see(view, domain, is_first, lacks_room));
             if let Some(now) = seen.and_then(|seen| next(view, domain, ledger, seen)) {
                 let tried = self.tried.get(domain);
                 if decisions.len() == MOST
@@ -138,6 +139,18 @@ impl Counting {
                 Enrolment { state: Wanted::GivenUp, .. } => Seen::Down(time, Why::Unknown),
             }),
         }
+    }
+}
+
+/// The outage of a domain that hangs on this host.
+fn hung(view: View<'_>, hangs: &Hangs, domain: &str) -> Option<Seen> {
+    let (hang, age) = hangs.of(domain, view.now)?;
+    let from = view.here.time.saturating_sub(age.as_secs());
+    match hang {
+        Hang::Suspended => Some(Seen::Down(from, Why::Crash)),
+        Hang::ShutDown | Hang::Unseen | Hang::Other => Some(Seen::Down(from, Why::Unknown)),
+        // A failed probe is counted as a stall, and a zombie as a domain that has ended.
+        Hang::Silent | Hang::Dying => None,
     }
 }
 

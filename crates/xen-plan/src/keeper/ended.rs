@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use nines_proto::records::Wanted;
 
-use super::refusals::Refusals;
 use super::{Cause, Decision, Found, Outcome, REST, View, longer};
 
 /// The pauses before the first, the second and the third restart.
@@ -43,7 +42,27 @@ impl Ended {
         &self.restarts
     }
 
-    pub fn look(&mut self, view: View<'_>, refusals: &Refusals) -> Vec<Decision> {
+    /// Whether the lock or the volumes of an ended domain could not be released.
+    pub fn is_stuck(&self, domain: &str) -> bool {
+        self.stuck.contains_key(domain)
+    }
+
+    /// The domains that have crashed and have no restart left on this host.
+    pub fn exhausted<'a>(&'a self, view: View<'a>) -> impl Iterator<Item = &'a String> {
+        let has_crashed = move |domain: &&String| {
+            matches!(view.here.domains.get(*domain), Some(Found::Ended(Cause::Crashed | Cause::Unknown)))
+                && view.is_here(domain)
+                && !view.work.is_on(domain)
+        };
+        self.restarts
+            .iter()
+            .filter(|(_, times)| times.len() >= PAUSES.len())
+            .map(|(domain, _)| domain)
+            .filter(has_crashed)
+    }
+
+    /// `is_refused` says whether this host must not start a domain now.
+    pub fn look(&mut self, view: View<'_>, is_refused: impl Fn(&str) -> bool) -> Vec<Decision> {
         let (situation, now) = (view.situation, view.now);
         let ended = |domain: &str| match view.here.domains.get(domain) {
             Some(Found::Ended(cause)) if view.is_here(domain) && situation.stays_saved(domain).is_none() => {
@@ -72,7 +91,7 @@ impl Ended {
             }
             let decision = match enrolled.value.state {
                 Wanted::Up => {
-                    let may_start = !refusals.has(domain) && !view.is_in_maintenance();
+                    let may_start = !is_refused(domain) && !view.is_in_maintenance();
                     self.decide(domain, cause, age, may_start)
                 }
                 Wanted::Stopped | Wanted::GivenUp => {

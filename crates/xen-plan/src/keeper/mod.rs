@@ -4,9 +4,11 @@
 mod cables;
 mod clocks;
 mod counting;
+mod crash_loops;
 mod departed;
 mod ended;
 mod fault;
+mod hangs;
 mod moves;
 mod order;
 mod planning;
@@ -19,16 +21,19 @@ mod starts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use nines_proto::records::outages::{Ledger, Stall};
+use nines_proto::records::outages::{Hang, Ledger, Stall};
 use nines_proto::records::processor::{GuestCpu, HostCpu};
 use nines_proto::records::{Enrolment, Maintenance, Need, Plan, Report, Wanted, keys};
 
 use crate::situation::Situation;
 use cables::Cables;
 use counting::Counting;
+use crash_loops::CrashLoops;
 use departed::Departed;
 use ended::Ended;
 use fault::Fault;
+use hangs::Hangs;
+pub use hangs::Symptom;
 use moves::Moves;
 use order::Order;
 use planning::Planning;
@@ -68,6 +73,10 @@ pub struct Here {
     pub booting: BTreeSet<String>,
     /// The latest periods in which each running guest was stalled, the newest last.
     pub stalls: BTreeMap<String, Vec<Stall>>,
+    /// The domains that may hang.
+    pub symptoms: BTreeMap<String, Symptom>,
+    /// xl does not list this host's domains.
+    pub xl_fails: bool,
     /// When the previous keeper of this host last worked, in seconds since 1970.
     pub last_alive: Option<u64>,
     /// The disks that SMART reports as failing.
@@ -108,6 +117,8 @@ pub enum Decision {
     Start { domain: String },
     /// Release an ended domain: write its new `state`, unless that is `Up`, and give back its lock and its volumes.
     Release { domain: String, state: Wanted, why: String },
+    /// Destroy a hung domain, if it still has this id in xl's table. It keeps its lock, and counts as crashed.
+    End { domain: String, hang: Hang, id: u32 },
     /// Move a running domain to another host.
     Move { domain: String, to: String },
     /// Begin the rebuilds that are due for a running domain.
@@ -121,6 +132,7 @@ impl Decision {
             Self::Write { .. } => None,
             Self::Start { domain }
             | Self::Release { domain, .. }
+            | Self::End { domain, .. }
             | Self::Move { domain, .. }
             | Self::Rebuild { domain } => Some(domain),
         }
@@ -197,6 +209,10 @@ struct Work {
 }
 
 impl Work {
+    fn begin(&mut self, decisions: &[Decision]) {
+        self.commands.extend(decisions.iter().filter_map(|command| Some((command.domain()?.clone(), command.clone()))));
+    }
+
     fn is_on(&self, domain: &str) -> bool {
         self.commands.contains_key(domain)
     }
@@ -207,6 +223,10 @@ impl Work {
 
     fn is_starting(&self, domain: &str) -> bool {
         matches!(self.commands.get(domain), Some(Decision::Start { .. }))
+    }
+
+    fn is_ending(&self, domain: &str) -> bool {
+        matches!(self.commands.get(domain), Some(Decision::End { .. }))
     }
 
     fn starts(&self) -> usize {
@@ -265,6 +285,8 @@ pub struct Keeper {
     fault: Fault,
     departed: Departed,
     ended: Ended,
+    hangs: Hangs,
+    crash_loops: CrashLoops,
     reporting: Reporting,
     moves: Moves,
     cables: Cables,
@@ -289,8 +311,8 @@ impl Keeper {
     pub fn look(&mut self, now: Duration, situation: &Situation, here: &Here) -> Vec<Decision> {
         self.counting.note_lost(situation);
         if !situation.quorate || !situation.is_member(&situation.node) {
-            // Restart the cable timers, because a link may come up unnoticed while there is no quorum.
-            self.cables = Cables::default();
+            // Restart the timers, because a link or a guest may come back unnoticed while there is no quorum.
+            (self.cables, self.hangs) = Default::default();
             return Vec::new();
         }
         self.work.resting.retain(|_, until| *until > now);
@@ -299,17 +321,22 @@ impl Keeper {
         for domain in situation.held.keys().filter(|domain| is_offered(domain)) {
             self.work.offered.entry(domain.clone()).or_insert(now);
         }
+        // These commands are recorded at once, so that no migration of a hung domain begins below.
+        let mut decisions = self.hangs.look(View { now, situation, here, work: &self.work }, &self.ended);
+        self.work.begin(&decisions);
         let view = View { now, situation, here, work: &self.work };
+        self.crash_loops.look(view, self.ended.exhausted(view));
         self.order.look(view);
         self.refusals.look(view);
         if self.fault.look(view, self.refusals.failed()) {
             self.refusals.forget_failures();
         }
-        let mut decisions = self.departed.look(view);
+        decisions.extend(self.departed.look(view));
         decisions.extend(self.refusals.give_up(view));
-        decisions.extend(self.reporting.look(view, &self.refusals, &self.fault, &self.rebuilds));
+        let troubles = self.troubles(now);
+        decisions.extend(self.reporting.look(view, troubles));
         decisions.extend(self.planning.look(view, &self.order, &self.departed));
-        decisions.extend(self.ended.look(view, &self.refusals));
+        decisions.extend(self.ended.look(view, |domain| self.refusals.has(domain) || self.crash_loops.refuses(domain)));
         decisions.extend(saved::look(view));
         decisions.extend(starts::look(view, &self.order, &self.refusals, &self.departed));
         let for_maintenance = self.moves.look(view);
@@ -321,11 +348,22 @@ impl Keeper {
         }
         decisions.extend(forget_stray(situation));
         // Outages are recorded last, because no other action depends on them.
-        decisions.extend(self.counting.look(view));
-        for command in &decisions {
-            self.work.commands.extend(command.domain().map(|domain| (domain.clone(), command.clone())));
-        }
+        decisions.extend(self.counting.look(view, &self.hangs));
+        self.work.begin(&decisions);
         decisions
+    }
+
+    /// The part of this host's report that says what goes wrong here.
+    fn troubles(&self, now: Duration) -> Report {
+        Report {
+            refused: self.refusals.published().into_iter().chain(self.crash_loops.refusals()).collect(),
+            no_starts: self.fault.why().to_owned(),
+            not_rebuilt: self.rebuilds.failed(),
+            hung: self.hangs.published(now),
+            xl_fails: self.hangs.xl_fails(now),
+            crash_loops: self.crash_loops.published(),
+            ..Report::default()
+        }
     }
 
     /// Whether a timer is running, so that the keeper must look again soon. Otherwise it can wait for the next event.
@@ -336,6 +374,7 @@ impl Keeper {
             || self.planning.counts_time()
             || self.refusals.counts_time()
             || self.ended.counts_time()
+            || self.hangs.counts_time()
             || self.reporting.counts_time()
             || self.cables.counts_time()
             || self.counting.counts_time()
@@ -370,7 +409,7 @@ impl Keeper {
             }
             Decision::Move { to, .. } => self.moves.ended(domain, to, outcome),
             Decision::Rebuild { .. } => self.rebuilds.ended(now, domain, &outcome),
-            Decision::Release { .. } | Decision::Write { .. } => {}
+            Decision::End { .. } | Decision::Release { .. } | Decision::Write { .. } => {}
         }
     }
 }

@@ -7,9 +7,6 @@ use std::time::Duration;
 use nines_proto::records::{Need, Report};
 
 use super::clocks::Clocks;
-use super::fault::Fault;
-use super::rebuilds::Rebuilds;
-use super::refusals::Refusals;
 use super::{Change, Decision, View};
 
 /// A change of a host's room (its memory for enrolled domains) is published only if it is at least this many MiB.
@@ -42,13 +39,8 @@ impl Reporting {
         self.differs.is_some()
     }
 
-    pub fn look(
-        &mut self,
-        view: View<'_>,
-        refusals: &Refusals,
-        fault: &Fault,
-        rebuilds: &Rebuilds,
-    ) -> Option<Decision> {
+    /// `troubles` has the fields that other parts of the keeper supply.
+    pub fn look(&mut self, view: View<'_>, troubles: Report) -> Option<Decision> {
         let situation = view.situation;
         self.clocks.look(view);
         let former = situation.nodes.get(&situation.node)?.report.as_ref();
@@ -73,8 +65,6 @@ impl Reporting {
             room,
             strangers,
             macs: view.here.macs.clone(),
-            refused: refusals.published(),
-            no_starts: fault.why().to_owned(),
             lacks: lacks(&view.here.lacks),
             checked: view.here.checked,
             unplugged: view.here.unplugged.iter().filter(is_needed).cloned().collect(),
@@ -84,8 +74,8 @@ impl Reporting {
             time: former.and_then(|former| former.time),
             clocks: self.clocks.ahead(),
             failing_disks: view.here.failing_disks.clone(),
-            not_rebuilt: rebuilds.failed(),
             unknown: former.map(|former| former.unknown.clone()).unwrap_or_default(),
+            ..troubles
         };
         // The plan lists this host as silent, so it gets no domains until its keeper reports again.
         let missed = situation.plan.value.silent.get(&situation.node) == Some(&revision);

@@ -12,7 +12,7 @@ use nines_proto::records::outages::Stall;
 use nines_proto::records::processor::{GuestCpu, HostCpu};
 use nines_proto::records::{Enrolment, Wanted, domain_lock, keys};
 use nines_testkit::locks::{held, holder, member};
-use xen_plan::{Cause, Change, Decision, Found, Here, Keeper, Outcome, Situation};
+use xen_plan::{Cause, Change, Decision, Found, Here, Keeper, Outcome, Situation, Symptom};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The time at which the world begins, in seconds since 1970.
@@ -46,6 +46,8 @@ pub struct Host {
     pub refuses: BTreeSet<String>,
     /// Domains whose volumes stay open here after their end.
     pub busy: BTreeSet<String>,
+    pub symptoms: BTreeMap<String, Symptom>,
+    pub xl_fails: bool,
     /// Bridges that have no link.
     pub unplugged: BTreeSet<String>,
     pub cpu: Option<HostCpu>,
@@ -99,6 +101,8 @@ impl World {
             is_deaf: false,
             refuses: BTreeSet::new(),
             busy: BTreeSet::new(),
+            symptoms: BTreeMap::new(),
+            xl_fails: false,
             unplugged: BTreeSet::new(),
             cpu: None,
             unmet: BTreeSet::new(),
@@ -146,6 +150,15 @@ impl World {
             && matches!(self.hosts[&host].found.get(name), Some(Found::Running { .. }))
         {
             self.find(name, &host, Found::Ended(cause));
+        }
+    }
+
+    /// The domain shows this symptom from now on, or none.
+    pub fn hang(&mut self, name: &str, symptom: Option<Symptom>) {
+        for (node, host) in &mut self.hosts {
+            host.symptoms.remove(name);
+            let is_here = self.locks.get(name).is_some_and(|(holder, _)| holder == node);
+            host.symptoms.extend(symptom.filter(|_| is_here).map(|symptom| (name.to_owned(), symptom)));
         }
     }
 
@@ -278,6 +291,8 @@ impl World {
             cpu: host.cpu.clone(),
             guest_cpus: host.found.keys().filter_map(cpu).collect(),
             stalls: self.stalls.clone(),
+            symptoms: host.symptoms.clone(),
+            xl_fails: host.xl_fails,
             last_alive: host.last_alive,
             time: EPOCH + host.jumped + (self.now + host.clock).as_secs(),
             ..Here::default()
@@ -367,6 +382,7 @@ impl World {
                 Wanted::GivenUp => format!("{name} gives up {domain}"),
             }),
             Decision::Move { domain, to } => self.actions.push(format!("{name} moves {domain} to {to}")),
+            Decision::End { domain, .. } => self.actions.push(format!("{name} ends {domain}")),
             Decision::Rebuild { .. } => {}
         }
         let end = self.now + takes;
@@ -395,6 +411,13 @@ impl World {
                     (domain, Outcome::Refused("it runs".into()))
                 }
             }
+            Decision::End { domain, .. } if mine(self, domain) => {
+                self.hang(domain, None);
+                self.end(domain, Cause::Crashed);
+                self.locks.insert(domain.clone(), (name.to_owned(), false));
+                (domain, Outcome::Done)
+            }
+            Decision::End { domain, .. } => (domain, Outcome::Refused("it is not here".into())),
             Decision::Rebuild { domain } => (domain, self.rebuild(name, domain)),
             Decision::Move { domain, to } => {
                 let there = self.hosts[to].state == MemberState::Member && !self.hosts[to].is_deaf;

@@ -89,6 +89,26 @@ fn of_running_domains(survey: &Survey) -> Vec<Finding> {
     findings
 }
 
+pub fn of_hangs(survey: &Survey) -> Vec<Finding> {
+    let situation = &survey.situation;
+    let mut findings = Vec::new();
+    for (host, node) in situation.nodes.iter().filter(|(host, _)| situation.is_member(host)) {
+        if node.report.as_ref().is_some_and(|report| report.value.xl_fails) {
+            let what =
+                format!("xl does not answer on {host}, so no domain can start or move there; is xenstored dead?");
+            let note = Note::new(NoteKind::Domain, what).about(host).with(format!("ssh {host} reboot"));
+            findings.push(Finding::critical(format!("no-xl {host}"), note));
+        }
+    }
+    for domain in situation.held.keys() {
+        if let Some((how, command)) = situation.hang(domain) {
+            let note = Note::new(NoteKind::Domain, format!("{domain} hangs {how}")).with(command);
+            findings.push(Finding::critical(format!("down {domain}"), note));
+        }
+    }
+    findings
+}
+
 fn of_groups(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
     for group in survey.situation.groups.values() {

@@ -14,7 +14,7 @@ use nix::errno::Errno;
 use serde::Serialize;
 
 use super::survey::Survey;
-pub use findings::{Finding, all};
+pub use findings::{Finding, all, of_hangs};
 pub use notify::notify;
 pub use protection::of_protection;
 

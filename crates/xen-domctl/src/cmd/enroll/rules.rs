@@ -29,6 +29,9 @@ pub struct Rules {
     /// Record an outage of the domain while this TCP port accepts no connections
     #[arg(long, value_name = "ADDRESS:PORT")]
     probe: Option<SocketAddr>,
+    /// Restart the guest when it has stopped answering its probe for this many seconds, 10 or more
+    #[arg(long, value_name = "SECS", value_parser = clap::value_parser!(u32).range(10..))]
+    probe_restart: Option<u32>,
     /// Reserve no memory for a failover of this domain
     #[arg(long)]
     best_effort: bool,
@@ -50,6 +53,7 @@ enum Rule {
     Class,
     Delay,
     Probe,
+    ProbeRestart,
     BestEffort,
     Copies,
     RebuildAfter,
@@ -72,6 +76,7 @@ impl Rules {
             class: self.class.unwrap_or(base(Rule::Class).class),
             delay: self.delay.unwrap_or(base(Rule::Delay).delay),
             probe: self.probe.or(base(Rule::Probe).probe),
+            probe_restart: self.probe_restart.or(base(Rule::ProbeRestart).probe_restart),
             best_effort: self.best_effort || base(Rule::BestEffort).best_effort,
             copies: self.copies.or(base(Rule::Copies).copies),
             rebuild_after: self.rebuild_after.or(base(Rule::RebuildAfter).rebuild_after),
@@ -87,6 +92,10 @@ impl Rules {
                 node => format!("{node}: not one of the cluster's nodes"),
             }));
         }
+        let former = situation.domains.get(name).map(|former| &former.value);
+        if self.probe_restart.is_some() && self.applied_to(former).probe.is_none() {
+            return Err(No(format!("{name}: --probe-restart needs --probe ADDRESS:PORT")));
+        }
         for other in self.apart.iter().flatten().filter(|other| !situation.domains.contains_key(*other)) {
             log(format_args!("{name}: is kept apart from `{other}' only when that is enrolled too"));
         }
@@ -96,7 +105,8 @@ impl Rules {
 
 /// The command-line options that produce this enrolment. `None`: it has only defaults.
 pub fn typed(enrolment: &Enrolment) -> Option<String> {
-    let Enrolment { prefer, apart, class, delay, probe, best_effort, copies, rebuild_after, .. } = enrolment;
+    let Enrolment { prefer, apart, class, delay, probe, probe_restart, best_effort, copies, rebuild_after, .. } =
+        enrolment;
     let after = |seconds: u64| if seconds >= NEVER { "never".into() } else { seconds.to_string() };
     let options = [
         (!prefer.is_empty()).then(|| format!("--prefer {}", prefer.join(","))),
@@ -104,6 +114,7 @@ pub fn typed(enrolment: &Enrolment) -> Option<String> {
         (*class != CLASS).then(|| format!("--class {class}")),
         (*delay != DELAY).then(|| format!("--delay {delay}")),
         probe.map(|probe| format!("--probe {probe}")),
+        probe_restart.map(|seconds| format!("--probe-restart {seconds}")),
         best_effort.then(|| "--best-effort".to_owned()),
         copies.map(|copies| format!("--copies {copies}")),
         rebuild_after.map(|seconds| format!("--rebuild-after {}", after(seconds))),
@@ -129,9 +140,12 @@ mod tests {
 
     #[test]
     fn each_option_stays_until_it_is_changed_or_reset() {
-        let all = ["prefer a,b", "apart db", "class 1", "delay 7", "probe 192.0.2.1:80", "best-effort"];
-        let all: Vec<_> =
-            all.iter().chain(&["copies 3", "rebuild-after never"]).map(|one| format!("--{one}")).collect();
+        let all = ["prefer a,b", "apart db", "class 1", "delay 7", "probe 192.0.2.1:80", "probe-restart 30"];
+        let all: Vec<_> = all
+            .iter()
+            .chain(&["best-effort", "copies 3", "rebuild-after never"])
+            .map(|one| format!("--{one}"))
+            .collect();
         let first = after(None, &all.join(" "));
         assert_eq!(typed(&first), Some(all.join(" ")));
         assert_eq!(after(Some(&first), ""), first);

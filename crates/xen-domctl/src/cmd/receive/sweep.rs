@@ -60,6 +60,11 @@ fn tidy(context: &Context, run: &RunDir, cluster: &mut Cluster, name: &str) -> a
         Err(error) if error.downcast_ref::<No>().is_some() => return Ok(()),
         Err(error) => return Err(error),
     };
+    tidy_guarded(context, run, cluster, name)
+}
+
+/// Makes the domain's copies and volumes on this host agree with its lock. The caller holds the domain's guard.
+pub fn tidy_guarded(context: &Context, run: &RunDir, cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
     let ours = match cluster.require_ours(name) {
         Ok(_) => true,
         Err(error) if error.downcast_ref::<No>().is_some() => false,
@@ -77,7 +82,7 @@ fn tidy(context: &Context, run: &RunDir, cluster: &mut Cluster, name: &str) -> a
     let runs = own.is_some();
     let volumes = || context.vg_tool.uses(&domain);
     match (ours, runs) {
-        // The domain arrived just before the daemon ended, and its volumes are still shared.
+        // The volumes may still be shared from the migration.
         (true, true) => context.vg_tool.set_all(&volumes()?, Active::Exclusive, RELEASE),
         (true, false) => {
             log(format_args!("{name}: its lock is this host's; {}", context.seen(run, name)));
@@ -89,7 +94,7 @@ fn tidy(context: &Context, run: &RunDir, cluster: &mut Cluster, name: &str) -> a
             Ok(())
         }
         (false, false) => {
-            log(format_args!("{name}: removing what a broken migration to this host has left"));
+            log(format_args!("{name}: removing what a broken migration has left"));
             context.xl.clear_away(identity)?;
             context.vg_tool.deactivate(run, name, &volumes()?, RELEASE)?;
             run.forget(name)

@@ -12,10 +12,13 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use nines_proto::records::Use;
+use nines_cli::No;
+use nines_proto::records::{Access, Use};
 use nix::sys::stat::{major, minor};
 use replica::gate::Gate;
+use xen_host::domain::Domain;
 
+use crate::cluster::registry::AOE;
 use crate::migrate::waits::named;
 use crate::mirror::gates;
 
@@ -32,6 +35,15 @@ pub fn drain(disks: &[PathBuf], volumes: &[Use], limit: Duration) -> Result<(), 
     let counters: Vec<(&PathBuf, PathBuf)> = disks.iter().filter_map(|disk| Some((disk, counter(disk)?))).collect();
     settle(&counters, limit, || check_gates(&gates(volumes)))?;
     flush(disks, limit)
+}
+
+/// Waits until no request of an ended domain is under way to the AoE disks that it uses without a volume. A zombie can
+/// have such requests, and they must not land after the writes of the domain's next run.
+pub fn await_bare_disks(domain: &Domain, limit: Duration) -> Result<(), No> {
+    let own = domain.disks.iter().filter(|disk| disk.access == Access::Write).filter_map(|disk| disk.path());
+    let bare: Vec<_> = own.filter(|path| path.starts_with(AOE)).map(Path::to_path_buf).collect();
+    let counters: Vec<_> = bare.iter().filter_map(|disk| Some((disk, counter(disk)?))).collect();
+    if counters.is_empty() { Ok(()) } else { settle(&counters, limit, || Ok(())).map_err(No) }
 }
 
 /// Flushes all disks in parallel. A flush cannot be interrupted, so its thread is abandoned after `limit`.

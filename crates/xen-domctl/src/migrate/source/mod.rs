@@ -7,6 +7,7 @@
 
 pub mod drain;
 pub mod driver;
+pub mod killed;
 pub mod transport;
 pub mod underway;
 

@@ -1,0 +1,38 @@
+//! `xen-domctl end-hung`: destroys a hung domain for xen-keeper, which then restarts it. The keeper's view may be a few
+//! seconds old, so everything that forbids this is checked again under the domain's guard.
+
+use nines_cli::{Exit, No, log};
+use xen_host::identity::Identity;
+use xen_host::monitor;
+use xen_host::notes::Mark;
+
+use crate::context::Context;
+use crate::migrate::source::drain::check_gates;
+use crate::migrate::source::killed::withdraw_offer;
+use crate::mirror::gates;
+
+/// `id` is the domain's id in xl's table. The domain must be suspended, unless its probe `is_silent`.
+pub fn end_hung(context: &Context, typed: &str, id: u32, is_silent: bool) -> anyhow::Result<Exit> {
+    let (run, name, _guard) = context.guard(typed)?;
+    let refuse = |why: &str| Err(No(format!("{name}: is not restarted: {why}")).into());
+    // This comes before the listing, because an xl that ends may resume the guest.
+    if monitor::is_being_copied(&name, id) {
+        return refuse("xl is saving or migrating it");
+    }
+    let identity = Identity::of(&run, &name)?.by_uuid();
+    let why = match &context.xl.find(&identity)?[..] {
+        [row] if row.id == id && (row.is_suspended() || row.is_half_moved()) => "stays suspended",
+        [row] if row.id == id && is_silent && !row.is_paused() && !row.has_ended() => "does not answer its probe",
+        _ => return refuse(&context.seen(&run, &name)),
+    };
+    if let Err(why) = check_gates(&gates(&context.vg_tool.uses(&run.require(&name)?)?)) {
+        return refuse(&why);
+    }
+    let mut cluster = context.cluster()?;
+    withdraw_offer(&mut cluster, &name)?;
+    cluster.require_ours(&name)?;
+    log(format_args!("{name}: {why}; destroying it, so that it starts again"));
+    run.mark(&name, Mark::Hung, "")?;
+    context.xl.destroy(&identity)?;
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,36 @@
+//! Cleans up on the source after `xen-domctl migrate` was killed. As in a migration, the lock decides who has the domain.
+
+use anyhow::bail;
+use nines_cli::No;
+use xen_host::identity::Identity;
+use xen_host::monitor;
+use xen_host::notes::{Mark, RunDir};
+
+use crate::cluster::{Cluster, Ownership};
+use crate::cmd::receive::sweep;
+use crate::context::Context;
+
+/// Removes this host's copy and volumes if the destination has taken over. A copy that stays suspended under this
+/// host's lock is left to the keeper, which treats it as hung. The caller holds the domain's guard.
+pub fn clear_up(context: &Context, run: &RunDir, name: &str) -> anyhow::Result<()> {
+    let mut cluster = context.cluster()?;
+    withdraw_offer(&mut cluster, name)?;
+    if context.xl.find(&Identity::of(run, name)?)?.iter().any(|row| monitor::is_being_copied(name, row.id)) {
+        return Err(No(format!("{name}: the xl of a killed migration has not ended yet")).into());
+    }
+    sweep::tidy_guarded(context, run, &mut cluster, name)?;
+    run.unmark(name, Mark::Moving)
+}
+
+/// Withdraws this host's offer of the domain's lock, if it is open. Afterwards this host's lock table is up to date,
+/// and no other host can take the domain over. The caller holds the domain's guard.
+pub fn withdraw_offer(cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
+    cluster.catch_up()?;
+    let node = cluster.client.status()?.node;
+    if let Some((_, offer)) = cluster.holder(name)?.filter(|holder| holder.node == node).and_then(|it| it.offered_to)
+        && let Ownership::Unknown(why) = cluster.retract(name, offer)
+    {
+        bail!("{name}: the offer of its lock stays: {why}");
+    }
+    Ok(())
+}

@@ -1,0 +1,28 @@
+//! What people are told about a domain that hangs.
+
+use nines_proto::records::outages::Hang;
+
+use crate::situation::Situation;
+
+impl Situation {
+    /// If the domain hangs: where and how, and the command that helps.
+    #[must_use]
+    pub fn hang(&self, domain: &str) -> Option<(String, String)> {
+        let host = Some(&self.held.get(domain)?.node).filter(|host| self.is_member(host))?;
+        let restart = match self.wanted(domain) {
+            Some(_) => format!("ssh {host} xen-domctl destroy --again {domain}"),
+            None => format!("xen-domctl destroy {domain} && xen-domctl create {domain}"),
+        };
+        let (how, command) = match self.report(host)?.hung.get(domain)? {
+            Hang::Suspended => ("a failed save or migration has left it suspended", restart),
+            Hang::Silent => ("it does not answer its probe", restart),
+            Hang::ShutDown => ("it has shut down, and xl neither removes nor restarts it", restart),
+            Hang::Dying => {
+                ("it has ended, but Xen cannot remove it, and its disks stay open", format!("ssh {host} reboot"))
+            }
+            Hang::Unseen => ("xl does not answer, so it may be down", format!("ssh {host} xl list")),
+            Hang::Other => ("a later version of xen-keeper knows why", format!("ssh {host} cluster-stat")),
+        };
+        Some((format!("on {host}: {how}"), command))
+    }
+}

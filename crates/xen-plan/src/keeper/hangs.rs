@@ -1,0 +1,108 @@
+//! Decides when a domain of this host counts as hung, and ends it if a restart helps. From then on it is treated as a
+//! domain that has crashed, with the same limit on restarts.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use nines_proto::records::outages::{Hang, Why};
+
+use super::ended::Ended;
+use super::{Decision, View};
+
+/// How long a symptom must last before it counts as a hang.
+const LASTING: Duration = Duration::from_secs(10);
+/// Replaces [`LASTING`] for the symptoms that every reboot has.
+const REBOOT: Duration = Duration::from_secs(60);
+/// At most this many hangs are published, because the size of a key is limited.
+const PUBLISHED: usize = 24;
+
+/// A sign that a domain may hang.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Symptom {
+    pub hang: Hang,
+    /// xl's id of the domain, if a restart could help.
+    pub restartable: Option<u32>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Case {
+    symptom: Symptom,
+    since: Duration,
+    /// When the wait for a restart began. It begins again after each try.
+    waits_since: Duration,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Hangs {
+    cases: BTreeMap<String, Case>,
+    xl_fails_since: Option<Duration>,
+}
+
+impl Hangs {
+    pub fn counts_time(&self) -> bool {
+        !self.cases.is_empty() || self.xl_fails_since.is_some()
+    }
+
+    pub fn look(&mut self, view: View<'_>, ended: &Ended) -> Vec<Decision> {
+        let now = view.now;
+        self.xl_fails_since = view.here.xl_fails.then(|| self.xl_fails_since.unwrap_or(now));
+        let symptom = |domain: &str| view.here.symptoms.get(domain).filter(|it| counts(view, ended, domain, it.hang));
+        self.cases.retain(|domain, case| view.work.is_ending(domain) || symptom(domain) == Some(&case.symptom));
+        let mut decisions = Vec::new();
+        for domain in view.here.symptoms.keys() {
+            let Some(&symptom) = symptom(domain) else { continue };
+            let case = self.cases.entry(domain.clone()).or_insert(Case { symptom, since: now, waits_since: now });
+            if let Some(id) = symptom.restartable
+                && restart_after(view, domain, symptom.hang).is_some_and(|wait| now >= case.waits_since + wait)
+                && view.work.is_free(domain, now)
+            {
+                case.waits_since = now;
+                decisions.push(Decision::End { domain: domain.clone(), hang: symptom.hang, id });
+            }
+        }
+        decisions
+    }
+
+    /// How the domain hangs, and for how long.
+    pub fn of(&self, domain: &str, now: Duration) -> Option<(Hang, Duration)> {
+        let case = self.cases.get(domain)?;
+        let (hang, age) = (case.symptom.hang, now.saturating_sub(case.since));
+        (age >= if matches!(hang, Hang::Silent | Hang::ShutDown) { REBOOT } else { LASTING }).then_some((hang, age))
+    }
+
+    pub fn published(&self, now: Duration) -> BTreeMap<String, Hang> {
+        let hung = self.cases.keys().filter_map(|domain| Some((domain.clone(), self.of(domain, now)?.0)));
+        hung.take(PUBLISHED).collect()
+    }
+
+    pub fn xl_fails(&self, now: Duration) -> bool {
+        self.xl_fails_since.is_some_and(|since| now >= since + LASTING)
+    }
+}
+
+/// Whether a symptom has no other explanation.
+fn counts(view: View<'_>, ended: &Ended, domain: &str, hang: Hang) -> bool {
+    let is_explained = match hang {
+        Hang::Silent => {
+            let mut stalls = view.here.stalls.get(domain).into_iter().flatten();
+            let mut bridges = view.situation.wanted(domain).into_iter().flat_map(|enrolment| enrolment.bridges());
+            stalls.any(|stall| stall.why == Why::Storage && stall.until.is_none())
+                || bridges.any(|bridge| view.here.unplugged.contains(bridge))
+                || view.here.booting.contains(domain)
+        }
+        // A zombie does no harm unless it keeps the domain's disks open.
+        Hang::Dying => !ended.is_stuck(domain),
+        Hang::Suspended | Hang::ShutDown | Hang::Unseen | Hang::Other => false,
+    };
+    !is_explained && view.is_here(domain) && view.situation.stays_saved(domain).is_none()
+}
+
+/// How long a symptom must last before the domain is restarted. `None`: a person decides.
+fn restart_after(view: View<'_>, domain: &str, hang: Hang) -> Option<Duration> {
+    let enrolment = view.situation.wanted(domain)?;
+    match hang {
+        Hang::Suspended => Some(LASTING),
+        Hang::Silent => enrolment.probe_restart.map(|seconds| Duration::from_secs(seconds.into())),
+        Hang::ShutDown | Hang::Dying | Hang::Unseen | Hang::Other => None,
+    }
+}
