@@ -3,6 +3,7 @@
 
 mod args;
 pub mod blkfront;
+mod cards;
 mod cluster;
 mod cmd;
 mod context;

@@ -70,20 +70,32 @@ pub fn of(domain: &Domain) -> Vec<Need> {
     if domain.is_hvm() {
         needs.push(need("xen", "firmware", "hvmloader"));
     }
-    let default = default_bridge(&fs::read(XL_CONF).unwrap_or_default());
     for vif in domain.vifs() {
-        let value = |key: &str| vif.split(',').find_map(|part| part.trim().strip_prefix(key)?.strip_prefix('='));
-        if let Some(script) = value("script") {
-            let path = Path::new(SCRIPTS).join(script.trim());
-            needs.push(need("file", "vif script", &path.to_string_lossy()));
+        if let Some(script) = vif_value(&vif, "script") {
+            needs.push(need("file", "vif script", &Path::new(SCRIPTS).join(script).to_string_lossy()));
         }
-        // A vif with its own script and no bridge may be routed, so it does not need the default bridge.
-        let bridge = value("bridge").or_else(|| value("script").is_none().then_some(default.as_deref()).flatten());
-        needs.extend(bridge.map(|bridge| need("bridge", "bridge", bridge.trim())));
+        needs.extend(bridge_of(&vif).map(|bridge| need("bridge", "bridge", &bridge)));
     }
     needs.retain(is_here);
     needs.dedup();
     needs
+}
+
+/// The value of `key` in the specification of a network card.
+#[must_use]
+pub fn vif_value<'a>(vif: &'a str, key: &str) -> Option<&'a str> {
+    vif.split(',').find_map(|part| part.trim().strip_prefix(key)?.strip_prefix('=')).map(str::trim)
+}
+
+/// The bridge that a network card is connected to on this host.
+#[must_use]
+pub fn bridge_of(vif: &str) -> Option<String> {
+    match (vif_value(vif, "bridge"), vif_value(vif, "script")) {
+        (Some(bridge), _) => Some(bridge.into()),
+        // A vif with its own script and no bridge may be routed.
+        (None, Some(_)) => None,
+        (None, None) => default_bridge(&fs::read(XL_CONF).unwrap_or_default()),
+    }
 }
 
 /// The bridge from xl.conf(5), which xl uses if the domain file gives a vif neither a bridge nor a script.

@@ -24,7 +24,7 @@ use crate::context::Context;
 use crate::migrate::source::drain::await_bare_disks;
 use crate::names::look_up;
 use crate::volume::{Active, CLOSE, Surveyed, UNFINISHED, uses};
-use crate::{enrolled, mirror, unfinished, whereabouts, xendomains};
+use crate::{cards, enrolled, mirror, unfinished, whereabouts, xendomains};
 
 /// Time between two checks whether volumes are open.
 const LOOK: Duration = Duration::from_millis(250);
@@ -73,6 +73,7 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
     let mut cluster = context.cluster()?;
     let uuid = domain.uuid().map_or_else(|| cluster.uuid_of(&domain.name), Ok)?;
     domain.set_uuid(&uuid);
+    cards::fix_addresses(&mut domain, &uuid);
     if run.config(&domain.name).exists() && !identity.has_uuid() {
         refuse_open(context, &domain, "was the domain renamed? See xl list, and end it with xl destroy")?;
     } else if identity.has_zombie(&table) {
@@ -92,6 +93,7 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
     }
     let mut started = Started { guard: &guard, active: Vec::new(), halfway: false };
     let Err(error) = started.start(context, &mut cluster, &mut domain, &run, losses) else {
+        cards::announce(&domain);
         return Ok(domain.name);
     };
     match started.undo(context, &mut cluster, &identity, &run) {

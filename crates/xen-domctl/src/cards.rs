@@ -1,0 +1,95 @@
+//! Lets the network find a guest after a start on another host. Its cards keep their Ethernet addresses, so the ARP
+//! caches of its neighbours stay right, and the switches are told the new port.
+
+use std::time::Duration;
+
+use nines_cli::log;
+use nines_sys::packet::link::Link;
+use nines_sys::packet::{Instruction, PacketSocket};
+use xen_host::domain::Domain;
+use xen_host::needs::{bridge_of, vif_value};
+use xen_host::program::Program;
+
+const RARP: u16 = 0x8035;
+const LIMIT: Duration = Duration::from_secs(10);
+
+/// Gives each card without `mac=` an address that is the same at every start. xl would choose a random one. Cards are
+/// numbered for each bridge, so that adding or removing a card changes no address in other networks.
+pub fn fix_addresses(domain: &mut Domain, uuid: &str) {
+    let (mut vifs, mut bridges) = (domain.vifs(), Vec::new());
+    for vif in vifs.iter_mut().filter(|vif| vif_value(vif, "mac").is_none()) {
+        let bridge = vif_value(vif, "bridge").unwrap_or_default().to_owned();
+        let number = bridges.iter().filter(|other| **other == bridge).count() % 256;
+        let hash = crc32fast::hash(format!("{uuid} {bridge}").as_bytes());
+        let middle = hash.to_be_bytes().map(|byte| format!("{byte:02x}")).join(":");
+        *vif = format!("mac=aa:{middle}:{number:02x},{vif}").trim_end_matches([',', ' ']).to_owned();
+        bridges.push(bridge);
+    }
+    if !bridges.is_empty() {
+        domain.set_vifs(&vifs);
+    }
+}
+
+/// Broadcasts a frame from the address of each card. Until the guest itself sends one, switches would otherwise deliver
+/// its traffic to its former host. A card with `vlan=` is left out, because the frame would be in the wrong VLAN.
+pub fn announce(domain: &Domain) {
+    for vif in domain.vifs().iter().filter(|vif| vif_value(vif, "vlan").is_none()) {
+        let (Some(mac), Some(bridge)) = (vif_value(vif, "mac"), bridge_of(vif)) else { continue };
+        let (Some(frame), Ok(link)) = (announcement(mac), Link::named(&bridge)) else { continue };
+        let sent = PacketSocket::open(RARP, &[Instruction::Refuse])
+            .and_then(|socket| socket.bind(link.index).and_then(|()| socket.send(&frame)));
+        if let Err(error) = sent.map_err(anyhow::Error::from).and_then(|()| forget_port(&bridge, mac)) {
+            log(format_args!("{}: {mac} is not announced on {bridge}: {error:#}", domain.name));
+        }
+    }
+}
+
+/// A reverse ARP request (RFC 903), which needs no IP address. QEMU announces its guests with the same kind of frame.
+fn announcement(mac: &str) -> Option<Vec<u8>> {
+    let bytes: Vec<u8> = mac.split(':').map(|byte| u8::from_str_radix(byte, 16).ok()).collect::<Option<_>>()?;
+    let mac: [u8; 6] = bytes.try_into().ok()?;
+    // Ethernet, IPv4, the lengths of their addresses, and the operation.
+    let header = [0, 1, 8, 0, 6, 4, 0, 3];
+    let (no_ip, padding) = ([0; 4], [0; 18]);
+    Some([&[0xff; 6][..], &mac, &RARP.to_be_bytes(), &header, &mac, &no_ip, &mac, &no_ip, &padding].concat())
+}
+
+/// A Linux bridge learns nothing from its own host's frames. If it has seen the guest behind its uplink, it would drop
+/// the guest's traffic from there. Without that entry it sends the traffic to all ports.
+fn forget_port(bridge: &str, mac: &str) -> anyhow::Result<()> {
+    let program = Program::from_env("IPROUTE_BRIDGE", "bridge");
+    // This fails if the bridge has no such entry.
+    let Ok(entry) = program.ask(&["-json", "fdb", "get", mac, "br", bridge], LIMIT) else { return Ok(()) };
+    let entry: serde_json::Value = serde_json::from_str(&entry)?;
+    // An entry that an administrator has added has the state `static` or `permanent`.
+    match (entry[0]["ifname"].as_str(), entry[0]["state"].as_str()) {
+        (Some(port), Some("" | "stale")) => program.ask(&["fdb", "del", mac, "dev", port, "master"], LIMIT).map(drop),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Another result would change the addresses of existing guests.
+    #[test]
+    fn an_address_depends_only_on_the_uuid_the_bridge_and_the_place_on_that_bridge() {
+        let fixed = |vifs: &str| {
+            let file = xen_host::file::parse(format!("name = 'web'; kernel = '/k'; vif = [{vifs}]").as_bytes());
+            let mut domain = Domain::resolved(&file.unwrap()).unwrap();
+            fix_addresses(&mut domain, "8f07fe28-753f-2729-d76d-bdbd892f949a");
+            domain.vifs()
+        };
+        let all = fixed("'', 'bridge=b, mac=02:00:00:00:00:01', 'bridge=b', 'bridge=b'");
+        assert_eq!(all[..2], ["mac=aa:3a:46:59:e5:00", "bridge=b, mac=02:00:00:00:00:01"]);
+        assert_eq!(all[2..], ["mac=aa:a1:e4:bf:57:00,bridge=b", "mac=aa:a1:e4:bf:57:01,bridge=b"]);
+        assert_eq!(fixed("'bridge=b'"), all[2..3]);
+    }
+
+    #[test]
+    fn only_an_ethernet_address_is_announced() {
+        assert_eq!(announcement("AA:00:00:00:00:01").unwrap().len(), 60);
+        assert_eq!(["", "aa:00", "aa:00:00:00:00:1ff", "-h"].map(announcement), [None, None, None, None]);
+    }
+}
