@@ -137,7 +137,11 @@ fn choose(mut targets: Vec<Target>, vdev: Option<&str>) -> Result<Target, String
     let at = match vdev {
         _ if targets.is_empty() => return Err("has no volume that it alone writes to".into()),
         Some(vdev) => targets.iter().position(|target| target.vdev == vdev),
-        None => targets.iter().all(|target| target.volumes == targets[0].volumes).then_some(0),
+        None => {
+            // Nobody wants to grow the seed for cloud-init that domu-new(8) has made.
+            targets.retain(|target| !target.volumes.iter().all(|volume| volume.ends_with("_seed")));
+            targets.first().filter(|first| targets.iter().all(|target| target.volumes == first.volumes)).map(|_| 0)
+        }
     };
     at.map(|at| targets.remove(at)).ok_or_else(|| format!("name one of its disks before the size: {all}"))
 }
@@ -276,6 +280,7 @@ mod tests {
         for vdev in [None, Some("xvdc")] {
             assert_eq!(chosen(&disks, vdev).unwrap_err(), "name one of its disks before the size: xvda1, xvda2, xvdb");
         }
+        assert_eq!(chosen(&[("xvdd", "web_seed"), ("xvda", "web")], None).unwrap(), "web");
         assert!(chosen(&[], None).is_err());
     }
 }
