@@ -8,6 +8,8 @@ use std::io::Write;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use nines_cli::{Exit, No, aligned, log, now};
@@ -30,6 +32,8 @@ use crate::volume::{Active, CLOSE};
 
 /// A snapshot gets this tag when it is complete, with the time at which it was begun.
 const TAKEN: &str = "xen-domctl.taken.";
+/// How long the first resync of a snapshot's volume may stay at the same percentage.
+const STUCK: Duration = Duration::from_secs(120);
 
 /// The tag of all snapshots of the domain `name`.
 pub fn tag(name: &str) -> String {
@@ -117,16 +121,54 @@ fn take(context: &Context, name: &str, label: &str) -> anyhow::Result<()> {
     // The table of contents has less than a million bytes, and the backup's other lines are short.
     let bytes = parts.iter().map(|part| part.bytes).sum::<u64>() + (1 << 20);
     let (volume, time) = (Volume { vg: group, lv: format!("{name}_snap_{label}") }, now());
-    let options = ["--yes", "--name", &volume.lv, "--size", &format!("{bytes}b"), "--addtag", &tag(name)];
-    context.vg_tool.change("lvcreate", &options, std::slice::from_ref(&volume.vg))?;
+    create_volume(context, name, &volume, bytes)?;
     let written = with_device(context, &volume, |path| {
         let device = OpenOptions::new().write(true).open(&path).with_context(|| path.display().to_string())?;
         run(context, Command::new("domu-backup").args([name, "-"]).stdout(device.try_clone()?))?;
-        Ok(device.sync_all()?)
+        device.sync_all()?;
+        await_legs(context, &volume)
     });
     written
         .with_context(|| format!("{name}: the snapshot {label} is unfinished; repeat the command, or add --remove"))?;
     context.vg_tool.change("lvchange", &["--addtag", &format!("{TAKEN}{time}")], &[volume.to_string()])
+}
+
+/// Mirrors the volume if possible, so that a rollback works after the loss of a host.
+fn create_volume(context: &Context, name: &str, volume: &Volume, bytes: u64) -> anyhow::Result<()> {
+    let options = ["--yes", "--name", &volume.lv, "--size", &format!("{bytes}b"), "--addtag", &tag(name)];
+    let create = |kind: &[&str]| {
+        context.vg_tool.change("lvcreate", &[&options, kind].concat(), std::slice::from_ref(&volume.vg))
+    };
+    if let Err(error) = create(&["--type", "raid1", "--mirrors", "1"]) {
+        create(&[])?;
+        log(format_args!("{name}: {volume} is not mirrored, and is lost with its disk: {error:#}"));
+    }
+    Ok(())
+}
+
+/// Waits for the first resync, which goes on only while the volume is active.
+fn await_legs(context: &Context, volume: &Volume) -> anyhow::Result<()> {
+    #[derive(Deserialize, PartialEq)]
+    struct Row {
+        vg_name: String,
+        lv_name: String,
+        copy_percent: String,
+        copy_state: String,
+    }
+    let (mut former, mut changed, leg) = (Vec::new(), Instant::now(), format!("[{}_rimage_", volume.lv));
+    while changed.elapsed() < STUCK && !context.is_interrupted() {
+        let mut rows: Vec<Row> = context.vg_tool.report("lvs --all", "vg_name,lv_name,copy_percent,copy_state")?;
+        rows.retain(|row| row.vg_name == volume.vg && (row.lv_name == volume.lv || row.lv_name.starts_with(&leg)));
+        if rows.iter().all(|row| row.lv_name == volume.lv || row.copy_state == "current") {
+            return Ok(());
+        }
+        if rows != former {
+            (former, changed) = (rows, Instant::now());
+        }
+        sleep(Duration::from_secs(1));
+    }
+    log(format_args!("{volume}: is complete, but only one of its legs is in sync"));
+    Ok(())
 }
 
 pub fn rollback(context: &Context, name: &str, label: &str, json: bool) -> anyhow::Result<Exit> {
