@@ -29,7 +29,8 @@ describe() {
             about='Xen domains that move live, and start again when their host is lost' needs='fivenines-vg mdadm debootstrap'
             programs='xen-domctl xen-keeper'
             scripts='domu-backup domu-new domu-restore node-drain node-layout rolling-upgrade'
-            libraries='await-mirror backups.sh boot-guard copy domains.jq domains.sh guest-setup guest.sh restore.jq steps.sh undo.sh'
+            libraries='await-mirror backups.sh boot-guard copy domains.jq domains.sh extract guest-setup guest.sh nightly.sh
+                restic.sh restore.jq steps.sh undo.sh'
             pages='fivenines-keys.5 fivenines-trouble.7 xen-domain.cfg.5 xend.8' names='xm:xen-domctl xend:xen-domctl'
             units='node-drain.service xen-keeper.service xen-receive.service xen-scrub.service xen-scrub.timer'
             ;;

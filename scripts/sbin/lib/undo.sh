@@ -27,8 +27,9 @@ undo_all() {
 unless_kept() { [ -e "$work/kept" ] || "$@"; }
 
 # end_group PID [SIGNAL]: kills the process and its process group, and waits until they have exited and so closed their files.
+# SIGNAL goes only to the process, which may need its children to clean up.
 end_group() {
-    kill "-${2:-TERM}" "$1" "-$1" 2>/dev/null || :
+    if [ $# = 2 ]; then kill "-$2" "$1"; else kill -TERM "$1" "-$1"; fi 2>/dev/null || :
     tries=0
     while kill -0 "-$1" 2>/dev/null && [ $((tries += 1)) -le 300 ]; do
         [ "$tries" != 50 ] || kill -KILL "-$1"

@@ -30,8 +30,8 @@ const LOOK: Duration = Duration::from_millis(500);
 /// How long a command waits for a backup to clean up, in milliseconds.
 const CLEAN_UP_MS: u64 = 60_000;
 
-/// `xen-domctl backup-lock`: prints `locked`, and keeps the lock until standard input ends. `script` is the parent
-/// process, which gets SIGTERM when the backup is called off. If `night` is given and the domain needs no backup from
+/// `xen-domctl backup-lock`: prints `locked`, and keeps the lock until standard input is readable. `script` is the
+/// parent, which gets SIGTERM when the backup is called off. If `night` is given and the domain needs no backup from
 /// this host for that night any more, prints `needless` instead.
 pub fn hold(context: &Context, name: &str, script: Pid, night: Option<u64>) -> anyhow::Result<Exit> {
     let (mut cluster, mut out) = (context.cluster()?, nines_cli::stdout());
@@ -74,7 +74,7 @@ fn take(cluster: &mut Cluster, name: &str, is_nightly: bool) -> anyhow::Result<(
     Err(No(format!("{name}: another backup of it is being made")).into())
 }
 
-/// Waits for the end of standard input, which the script and its clean-up keep open.
+/// Waits until the script or its rollback writes a line, or both have ended.
 fn has_ended(deadline: Option<Instant>) -> io::Result<bool> {
     poll_until(&mut [PollFd::new(io::stdin().as_fd(), PollFlags::POLLIN)], deadline)
 }
