@@ -17,7 +17,7 @@ pub struct Disk<'a> {
 /// Adds a disk to the group, with as many extents as fit between its metadata areas.
 ///
 /// # Errors
-/// The group has the disk already, or its maximum of physical volumes, or the disk is too small or too large.
+/// The group has the disk already, or its maximum of physical volumes, or the disk is too large.
 pub fn add_pv(mut vg: Vg, disk: Disk<'_>) -> Result<Vg, Refusal> {
     let label = disk.label;
     if vg.pvs.iter().any(|pv| pv.id == label.id) {
@@ -46,14 +46,18 @@ pub fn add_pv(mut vg: Vg, disk: Disk<'_>) -> Result<Vg, Refusal> {
     Ok(vg)
 }
 
-/// Returns the disk's usable size in sectors, and how many extents fit on it from the sector `start` on.
+/// Returns the physical volume's size in sectors, and how many extents fit on it from the sector `start` on.
 fn room(vg: &Vg, start: u64, Disk { device, size, label }: Disk<'_>) -> Result<(u64, u32), Refusal> {
     // The label may reserve the end of the disk for something else, or the disk may have grown since it was labelled.
-    let dev_size = if label.device_size == 0 { size } else { size.min(label.device_size) } / 512;
+    let dev_size = if label.device_size == 0 { size } else { label.device_size } / 512;
     // A second metadata area lies after the extents.
-    let end =
-        label.metadata.iter().map(|area| area.offset / 512).filter(|area| *area >= start).fold(dev_size, u64::min);
-    let extents = u32::try_from(end.saturating_sub(start) / vg.extent_size).ok().filter(|count| *count > 0);
+    let end = label
+        .metadata
+        .iter()
+        .map(|area| area.offset / 512)
+        .filter(|area| *area >= start)
+        .fold(dev_size.min(size / 512), u64::min);
+    let extents = u32::try_from(end.saturating_sub(start) / vg.extent_size).ok();
     Ok((dev_size, extents.ok_or_else(|| Refusal::BadPvSize(device.to_owned()))?))
 }
 

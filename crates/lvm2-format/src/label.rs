@@ -181,7 +181,10 @@ impl Label {
             self.extension.get_or_insert(Extension { version: EXTENSION_VERSION, flags: 0, bootloader: Vec::new() });
         let before = extension.flags;
         extension.flags = if used { before | EXTENSION_USED } else { before & !EXTENSION_USED };
-        extension.flags != before
+        // Readers trust the flag only from this version on.
+        let is_old = extension.version < EXTENSION_VERSION;
+        extension.version = extension.version.max(EXTENSION_VERSION);
+        is_old || extension.flags != before
     }
 }
 

@@ -80,6 +80,13 @@ impl Header {
         Self { start, size, slots: [Slot::default(); 2] }
     }
 
+    /// This header without texts, for an area that is ignored or in use.
+    #[must_use]
+    pub fn emptied(self, is_ignored: bool) -> Self {
+        let flags = if is_ignored { IGNORED } else { 0 };
+        Self { slots: [Slot { flags, ..Slot::default() }, Slot::default()], ..self }
+    }
+
     /// Reads the header found at byte `start` of the device.
     ///
     /// # Errors

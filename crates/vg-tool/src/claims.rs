@@ -4,6 +4,7 @@
 use lvm2_format::Vg;
 use lvm2_format::label::EXTENSION_VERSION;
 
+use crate::dev::Device;
 use crate::groups::{Group, World};
 use crate::scan::Found;
 use crate::stop::{Result, Stop};
@@ -63,17 +64,22 @@ pub fn check_unshared(world: &World, group: &Group) -> Result<()> {
 pub fn warn_of_sizes(group: &mut Group, pvs: &[Found]) {
     let before = group.warnings.len();
     for (pv, found) in group.vg.pvs.iter().zip(&group.devices).filter_map(|(pv, at)| Some((pv, &pvs[(*at)?]))) {
-        let (name, sectors) = (found.device.name(), found.size / 512);
-        if sectors < pv.dev_size {
-            group.warnings.push(format!(
-                "WARNING: Device {name} has size of {sectors} sectors which is smaller than corresponding PV size of {} \
-                 sectors. Was device resized?",
-                pv.dev_size
-            ));
-        }
+        group.warnings.extend(shrunk(&found.device, pv.dev_size));
     }
     if group.warnings.len() > before {
         let name = &group.vg.name;
         group.warnings.push(format!("WARNING: One or more devices used as PVs in VG {name} have changed sizes."));
     }
+}
+
+/// The warning for a device that is smaller than its physical volume of `sectors`.
+pub fn shrunk(device: &Device, sectors: u64) -> Option<String> {
+    (device.size < sectors).then(|| {
+        format!(
+            "WARNING: Device {} has size of {} sectors which is smaller than corresponding PV size of {sectors} \
+             sectors. Was device resized?",
+            device.name(),
+            device.size
+        )
+    })
 }

@@ -15,6 +15,7 @@
 //! groups         assembles volume groups from the metadata on the disks
 //! claims         disks that have shrunk, or have left the group that lists them
 //! owner, label   whether a disk is free, and labelling it as a physical volume
+//! layout         where a new physical volume has its metadata areas and its extents
 //! change         one change of a group, in one transaction:
 //!   opened         lock and read the group (lock)
 //!   newest         refuse metadata that is older than the cluster's record
@@ -65,6 +66,7 @@ mod help;
 mod host;
 mod inactive;
 mod label;
+mod layout;
 mod limits;
 mod lock;
 mod merge;

@@ -17,7 +17,15 @@ const UNITS: [char; 6] = ['k', 'm', 'g', 't', 'p', 'e'];
 /// # Errors
 /// The text is not a size, or the size does not fit 64 bits.
 pub fn parse(option: &str, text: &str) -> Result<u64> {
-    parse_default(text, 'm').ok_or_else(|| {
+    parse_in(option, text, 'm')
+}
+
+/// As [`parse`], for an option whose default unit is `unit`.
+///
+/// # Errors
+/// As [`parse`].
+pub fn parse_in(option: &str, text: &str, unit: char) -> Result<u64> {
+    parse_default(text, unit).ok_or_else(|| {
         let stop = bad_value(option, text);
         Stop { message: format!("Can't parse size argument.\n{}", stop.message), ..stop }
     })

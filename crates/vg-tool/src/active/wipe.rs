@@ -17,7 +17,8 @@ use crate::stop::{Context, Result, Stop};
 pub enum Search {
     /// Only the common signatures, for a new volume. Free extents often have old data that looks like a signature.
     Common,
-    /// Also the signatures that wipefs knows, for a whole disk, which may have data that is still needed.
+    /// Also the signatures that wipefs knows, for a whole disk, which may have data that is still needed. LVM2's label
+    /// is left out, because the caller has checked whose it is.
     All,
 }
 
@@ -120,7 +121,7 @@ pub fn wipe_signatures(path: &Path, what: &str, search: Search, yes: bool, say: 
         there.iter().map(|it| Mark { name: it.name.into(), offset: it.offset, length: it.magic.len() }).collect();
     let marks = match search {
         Search::Common => common,
-        Search::All => foreign::with_others(path, common)?,
+        Search::All => foreign::with_others(path, common)?.into_iter().filter(|it| it.name != "LVM2_member").collect(),
     };
     for found in marks {
         let text = format!("{} signature detected on {name} at offset {}", found.name, found.offset);

@@ -5,7 +5,7 @@ use lvm2_format::family::MAX_DEPTH;
 use lvm2_format::{Lv, Vg};
 
 use super::records::{lies_on, mark_old};
-use crate::label::Layout;
+use crate::layout::Layout;
 use crate::opened::Opened;
 use crate::owner::check_free;
 use crate::say::ask;

@@ -8,7 +8,7 @@ use crate::cmd::Command;
 use crate::each::{each, exit_code};
 use crate::groups::World;
 use crate::host::Host;
-use crate::label::{Layout, OPTIONS};
+use crate::layout::{Layout, OPTIONS};
 use crate::opts::{bad_value, opt};
 use crate::owner::check_free;
 use crate::session::Session;
@@ -26,6 +26,8 @@ pub const COMMAND: Command = Command {
     options: &[
         OPTIONS,
         &[
+            opt("setphysicalvolumesize", None, Some("SIZE"), "use only this much of the device"),
+            opt("bootloaderareasize", None, Some("SIZE"), "keep this much space for a boot loader"),
             opt("uuid", Some('u'), Some("UUID"), "the id of the physical volume, to replace a lost one"),
             opt(
                 "restorefile",
@@ -44,6 +46,14 @@ fn run(session: &Session) -> Result<u8> {
     if options.args.is_empty() {
         return Err(Stop::usage("Please enter a physical volume path."));
     }
+    if options.has("bootloaderareasize") && options.has("restorefile") {
+        return Err(Stop::usage(
+            "Command does not accept option combination: --bootloaderareasize  with --restorefile",
+        ));
+    }
+    if let Some((_, path)) = options.args.iter().enumerate().find(|(at, path)| options.args[..*at].contains(path)) {
+        return Err(Stop::failed(format_args!("Duplicate device name found on input: {path}.")));
+    }
     let mut layout = Layout::parse(session)?;
     let id = match options.value("uuid") {
         None if options.has("restorefile") => return Err(Stop::usage("--uuid is required with --restorefile")),
@@ -59,10 +69,14 @@ fn run(session: &Session) -> Result<u8> {
         let absent = || Stop::failed(format_args!("Can't find uuid {id} in backup file {file}"));
         layout = layout.like(&vg, vg.pvs.iter().find(|pv| pv.id == id).ok_or_else(absent)?);
     }
+    if let Some(warning) = layout.contradiction().filter(|_| options.has("dataalignment")) {
+        session.say.warning(warning);
+    }
     let _lock = session.lock_global()?;
     let world = World::scan(&session.conf, &session.filter);
     session.warn(&world, |_| false);
-    if let Some(found) = id.and_then(|id| world.pvs.iter().find(|found| found.label.id == id)) {
+    let own = dev::find(&world.devices, &options.args[0]).ok();
+    if let Some(found) = world.pvs.iter().find(|found| Some(found.label.id) == id && Some(&found.device) != own) {
         return Err(Stop::failed(format_args!(
             "uuid {} already in use on \"{}\"",
             found.label.id,

@@ -1,13 +1,11 @@
 //! pvremove: removes the label of devices.
 
-use lvm2_format::SECTOR;
-
 use crate::cmd::{Command, no_such_syntax};
 use crate::dev::member::check_whole;
 use crate::dev::{self, Disk};
 use crate::each::{each, exit_code};
 use crate::groups::World;
-use crate::label::LABEL_SECTORS;
+use crate::label::erase;
 use crate::opts::opt;
 use crate::owner::{Owner, check_single};
 use crate::session::Session;
@@ -48,7 +46,7 @@ fn remove(session: &Session, world: &World, path: &str) -> Result<()> {
     let owner = Owner::of(world, device);
     match owner {
         Owner::BadLabel if !forced => return Err(Stop::failed(format_args!("No PV found on device {name}."))),
-        Owner::Nobody if world.pv_on(device).is_none() => {
+        Owner::Nobody if world.pv_on(device).is_none() && !session.options.has("force") => {
             return Err(Stop::failed(format_args!("No PV found on device {name}.")));
         }
         Owner::Nobody => {}
@@ -66,13 +64,9 @@ fn remove(session: &Session, world: &World, path: &str) -> Result<()> {
         }
     }
     let disk = Disk::open(&device.path, true, true).at(&name)?;
-    let start = disk.read(0, LABEL_SECTORS).at(&name)?;
-    for (sector, bytes) in (0..).zip(start.chunks_exact(SECTOR)) {
-        if bytes.starts_with(b"LABELONE") && !session.is_test {
-            disk.write(sector * SECTOR as u64, &[0; SECTOR]).at(&name)?;
-        }
+    if !session.is_test {
+        erase(&disk, &name)?;
     }
-    disk.sync().at(&name)?;
     session.say.result(format_args!("Labels on physical volume \"{name}\" successfully wiped."));
     Ok(())
 }
