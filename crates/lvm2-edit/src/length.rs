@@ -21,6 +21,12 @@ pub enum Length {
 }
 
 impl Length {
+    /// Whether the length is a percentage, and so only an upper limit.
+    #[must_use]
+    pub fn is_share(self) -> bool {
+        !matches!(self, Self::Bytes(_) | Self::Extents(_))
+    }
+
     /// Returns the length in extents of a volume that may use only the extents in `within`.
     #[must_use]
     pub fn in_extents(self, vg: &Vg, within: &[Run]) -> u64 {

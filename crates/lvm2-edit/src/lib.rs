@@ -5,6 +5,7 @@
 //! ```text
 //! space      find and allocate free extents
 //! policy     which of the free extents a volume may get
+//! shape      stripes, and segments without extents
 //! length     how many extents a volume gets: bytes, extents or percent
 //! volume     create and remove logical volumes
 //! snapshot   create snapshots, and merge them
@@ -37,6 +38,7 @@ mod rename;
 mod resize;
 #[cfg(test)]
 mod samples;
+mod shape;
 mod snapshot;
 mod space;
 mod tags;
@@ -56,6 +58,7 @@ pub use property::{GroupProperty, VolumeProperty, set_clustered, set_group, set_
 pub use refusal::Refusal;
 pub use rename::{rename_group, rename_volume};
 pub use resize::{longest_useful, resize_volume};
+pub use shape::Shape;
 pub use snapshot::{create_snapshot, longest_store, merge_snapshot};
 pub use space::{Run, allocatable, free};
 pub use tags::Retag;

@@ -271,7 +271,7 @@ pub(crate) mod tests {
 
     pub fn create(vg: &Vg, hosts: &[String], (how, policy): (Mirroring, Policy), extents: u64) -> Result<Vg, Refusal> {
         let ids = (21..).map(|number| Id::from_random([number; 32]));
-        let alloc = Alloc { policy: Some(policy), tags: Vec::new() };
+        let alloc = Alloc { policy: Some(policy), ..Alloc::default() };
         let new = NewVolume { alloc, ..new_volume("m", 20, extents) };
         create_mirror(vg.clone(), new, how, Places { within: &allocatable(vg), hosts }, ids)
     }
@@ -343,7 +343,7 @@ pub(crate) mod tests {
             let halves = [4, 5].map(|pv| Run { pv, start: 0, count: 8 });
             let places = Places { within: &halves, hosts: &hosts };
             assert!(repair_mirror(&vg, "m", &[1], places, &inherit).is_err());
-            let normal = Alloc { policy: Some(Policy::Normal), tags: Vec::new() };
+            let normal = Alloc { policy: Some(Policy::Normal), ..Alloc::default() };
             assert_eq!(layout(&repair_mirror(&vg, "m", &[1], places, &normal).unwrap().0), "0 0 4 45");
         }
     }

@@ -4,6 +4,7 @@
 use lvm2_format::{Lv, Segment, Vg};
 
 use crate::refusal::Refusal;
+use crate::shape::Shape;
 use crate::space::{Run, free, last_run, take, total};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,6 +58,8 @@ pub struct Alloc {
     pub policy: Option<Policy>,
     /// The tags that say where a disk is, without `@`. `*` stands for every tag.
     pub tags: Vec<String>,
+    /// `None`: a new volume is linear, and a volume grows in the shape of its last segment.
+    pub shape: Option<Shape>,
 }
 
 impl Alloc {

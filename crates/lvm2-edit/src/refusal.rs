@@ -34,7 +34,7 @@ pub enum Refusal {
     TooFewFree { needed: u64, free: u64 },
     #[error("Unable to reduce {vg}/{lv} below 1 extent.")]
     NothingLeft { vg: String, lv: String },
-    #[error("Logical volume {vg}/{lv} is not linear, so vg-tool does not resize it; LVM2 does.")]
+    #[error("Logical volume {vg}/{lv} is neither linear nor striped, so vg-tool does not resize it; LVM2 does.")]
     NotLinear { vg: String, lv: String },
     #[error("Logical volume {vg}/{lv} {why}.")]
     Unfit { vg: String, lv: String, why: &'static str },

@@ -5,8 +5,9 @@ use lvm2_format::{Lv, Vg};
 use crate::keys::{find, find_mut};
 use crate::policy::Alloc;
 use crate::refusal::Refusal;
+use crate::shape::Shape;
 use crate::snapshot::longest_store;
-use crate::space::{Run, free, last_run, linear, run_of, total};
+use crate::space::{Run, free, last_run, linear, total};
 use crate::thin::{LONGEST_METADATA, spare};
 
 /// Gives the volume `name` the length `extents`. It grows onto free extents in `within`, in this order: those right
@@ -70,20 +71,24 @@ pub(crate) fn resize_linear(
     alloc: &Alloc,
 ) -> Result<Vg, Refusal> {
     let mut lv = find(&vg, name)?.clone();
-    if !lv.segments.iter().all(|segment| run_of(&vg, segment).is_some()) {
+    if !lv.segments.iter().all(|segment| Shape::of(&vg, segment).is_some()) {
         return Err(Refusal::NotLinear { vg: vg.name, lv: lv.name });
     }
     if extents == 0 {
         return Err(Refusal::NothingLeft { vg: vg.name, lv: lv.name });
     }
+    let shape = alloc.shape.unwrap_or_else(|| Shape::at_end(&vg, &lv));
+    let extents = shape.round(&vg, &lv, extents);
     let runs = free(&vg, within);
     let needed = extents.saturating_sub(lv.extents());
-    if needed > total(&runs) {
+    if needed > total(&runs) && !matches!(shape, Shape::Virtual(_)) {
         return Err(Refusal::TooFewFree { needed, free: total(&runs) });
     }
     let length = u32::try_from(extents).map_err(|_| Refusal::TooLong(extents))?;
     if lv.segments.is_empty() {
         lv.segments = alloc.place(&vg, name, length, within)?;
+    } else if needed > 0 && shape != Shape::Linear {
+        alloc.append(&vg, &mut lv, shape, u32::try_from(needed).unwrap_or(length), within)?;
     } else if needed > 0 {
         let room = alloc.room(&vg, &lv, within);
         if needed > total(&room) {
@@ -129,7 +134,7 @@ mod tests {
         let mut vg = crate::samples::group();
         vg.lvs.retain(|lv| lv.name == "a");
         let within: Vec<Run> = within.iter().map(|&(start, count)| Run { pv: 0, start, count }).collect();
-        let alloc = Alloc { policy: contiguous.then_some(crate::Policy::Contiguous), tags: Vec::new() };
+        let alloc = Alloc { policy: contiguous.then_some(crate::Policy::Contiguous), ..Alloc::default() };
         let vg = resize_volume(vg, "a", extents, &within, &alloc).map_err(|refusal| refusal.to_string())?;
         vg.check().unwrap();
         Ok(vg.lvs[0].segments.iter().map(|segment| (segment.areas()[0].extent, segment.count)).collect())

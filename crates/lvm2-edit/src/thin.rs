@@ -9,6 +9,7 @@ use lvm2_format::{Id, Lv, Vg};
 
 use crate::keys::{self, create_hidden, find, find_mut, number, text};
 use crate::mirror::disks;
+use crate::policy::Alloc;
 use crate::refusal::Refusal;
 use crate::space::Run;
 use crate::volume::{NewVolume, check_room, remove_volumes, unused_name};
@@ -52,6 +53,11 @@ pub fn create_pool(vg: Vg, new: NewVolume, pool: NewPool, within: &[Run]) -> Res
     let (data_name, metadata_name) = (format!("{}_tdata", new.name), format!("{}_tmeta", new.name));
     let part = |name: &str, id, extents| NewVolume { id, extents, ..new.part(name.to_owned()) };
     let mut vg = create_hidden(vg, part(&data_name, pool.ids[0], new.extents), within)?;
+    // Only the data is striped.
+    let part = |name: &str, id, extents| NewVolume {
+        alloc: Alloc { shape: None, ..new.alloc.clone() },
+        ..part(name, id, extents)
+    };
     let taken = if pool.is_apart { disks(&vg, find(&vg, &data_name)?) } else { Vec::new() };
     let others: Vec<Run> = within.iter().filter(|run| !taken.contains(&run.pv)).copied().collect();
     vg = create_hidden(vg, part(&metadata_name, pool.ids[1], metadata), &others)?;

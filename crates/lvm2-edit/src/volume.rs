@@ -9,6 +9,7 @@ use lvm2_format::{Id, Lv, Segment, Vg};
 use crate::keys::{self, find, number};
 use crate::policy::Alloc;
 use crate::refusal::Refusal;
+use crate::shape::Shape;
 use crate::space::{Run, allocatable, free, total};
 use crate::thin::{begin_transaction, spare};
 
@@ -50,26 +51,32 @@ impl NewVolume {
     }
 }
 
-/// The first unused name among lvol0, lvol1 and so on.
+/// The name for a volume that the user has not named: lvol0, or else the number after the highest one in use.
 #[must_use]
 pub fn unused_name(vg: &Vg) -> String {
-    let is_free = |name: &String| vg.lv(name).is_none() && vg.lv(&format!("{name}_pmspare")).is_none();
-    (0u32..).map(|number| format!("lvol{number}")).find(is_free).unwrap_or_default()
+    let number =
+        |lv: &Lv| lv.name.strip_prefix("lvol")?.split(|c: char| !c.is_ascii_digit()).next()?.parse::<u64>().ok();
+    format!("lvol{}", vg.lvs.iter().filter_map(number).max().map_or(0, |last| last.saturating_add(1)))
 }
 
-/// Creates a linear volume on free extents of the runs of `within`.
+/// Creates a volume on free extents of the runs of `within`.
 ///
 /// # Errors
 /// The name is taken, the group has its maximum of volumes, or too few extents are free.
 pub fn create_volume(mut vg: Vg, new: NewVolume, within: &[Run]) -> Result<Vg, Refusal> {
     check_room(&vg, &new.name)?;
     let free_in_group = total(&free(&vg, &allocatable(&vg)));
-    if new.extents == 0 || new.extents > free_in_group {
+    let shape = new.alloc.shape.unwrap_or(Shape::Linear);
+    if new.extents == 0 || (new.extents > free_in_group && !matches!(shape, Shape::Virtual(_))) {
         return Err(Refusal::GroupFull { vg: vg.name, free: free_in_group, needed: new.extents.max(1) });
     }
     let count = u32::try_from(new.extents).map_err(|_| Refusal::TooLong(new.extents))?;
-    let segments = new.alloc.place(&vg, &new.name, count, within)?;
-    vg.insert_lv(new.into_lv(segments));
+    let (alloc, mut lv) = (new.alloc.clone(), new.into_lv(Vec::new()));
+    match shape {
+        Shape::Linear => lv.segments = alloc.place(&vg, &lv.name, count, within)?,
+        shape => alloc.append(&vg, &mut lv, shape, count, within)?,
+    }
+    vg.insert_lv(lv);
     Ok(vg)
 }
 
@@ -133,7 +140,7 @@ mod tests {
     #[test]
     fn a_refusal_says_what_is_missing_in_lvm2s_words() {
         let part = [Run { pv: 0, start: 6, count: 2 }, Run { pv: 0, start: 9, count: 3 }];
-        let alloc = Alloc { policy: Some(crate::Policy::Contiguous), tags: Vec::new() };
+        let alloc = Alloc { policy: Some(crate::Policy::Contiguous), ..Alloc::default() };
         let long = NewVolume { alloc, ..new("n", 4) };
         let full = Vg { max_lv: 1, ..group() };
         for (result, wanted) in [

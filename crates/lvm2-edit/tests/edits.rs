@@ -46,7 +46,7 @@ fn with_disk(vg: Vg, extents: u64, id: Id) -> Vg {
 
 fn new_volume(number: u8, extents: u64, contiguous: bool) -> NewVolume {
     let name = format!("volume{number}");
-    let alloc = Alloc { policy: contiguous.then_some(Policy::Contiguous), tags: Vec::new() };
+    let alloc = Alloc { policy: contiguous.then_some(Policy::Contiguous), ..Alloc::default() };
     NewVolume { name, id: id(number), creation: (1, "host".into()), extents, alloc, tags: Vec::new() }
 }
 

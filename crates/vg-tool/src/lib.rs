@@ -8,6 +8,7 @@
 //! target         the groups and volumes that the command line names
 //! picked         turns @tag and --select into such names
 //! ranges         the extents that the command line names
+//! stripes        the shape that the command line gives to new extents
 //! conf, limits   lvm.conf, and which volumes it lets this host activate
 //! session        one run of a command
 //! each           runs a command on several objects, and computes its exit code
@@ -92,6 +93,7 @@ mod scan;
 mod session;
 mod size;
 mod stop;
+mod stripes;
 mod switch;
 mod target;
 mod values;

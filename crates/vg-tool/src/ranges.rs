@@ -1,4 +1,4 @@
-//! Arguments of the form `DEVICE[:EXTENTS]...`: the part of a group that a command may allocate.
+//! Arguments of the form `DEVICE[:EXTENTS]...` or `@TAG`: the part of a group that a command may allocate.
 
 use std::path::Path;
 
@@ -59,6 +59,14 @@ pub fn disk(opened: &Opened, name: &str) -> Result<usize> {
 fn among(opened: &Opened, all: &[Run], devices: &[String]) -> Result<Vec<Run>> {
     let mut named: Vec<Run> = Vec::new();
     for text in devices {
+        if let Some(tag) = text.strip_prefix('@') {
+            let vg = opened.vg();
+            let is_new =
+                |run: &&Run| vg.pvs[run.pv].tags.iter().any(|it| it == tag) && named.iter().all(|it| it.pv != run.pv);
+            let tagged: Vec<Run> = all.iter().filter(is_new).copied().collect();
+            named.extend(tagged);
+            continue;
+        }
         let (path, ranges) = split(text);
         let pv = disk(opened, path)?;
         let Some(whole) = all.iter().find(|run| run.pv == pv) else {
@@ -81,6 +89,9 @@ fn among(opened: &Opened, all: &[Run], devices: &[String]) -> Result<Vec<Run>> {
             }
             named.push(run);
         }
+    }
+    if named.is_empty() {
+        return Err(Stop::failed("No specified PVs have space available."));
     }
     Ok(named)
 }

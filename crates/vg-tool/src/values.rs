@@ -37,6 +37,7 @@ pub fn alloc(options: &Options, conf: &Conf) -> Result<Alloc> {
     Ok(Alloc {
         policy: if options.yes_no("contiguous")? == Some(true) { Some(Policy::Contiguous) } else { policy },
         tags: tags.into_iter().filter_map(|tag| tag.strip_prefix('@')).map(str::to_owned).collect(),
+        shape: None,
     })
 }
 

@@ -3,7 +3,7 @@ use crate::samples::{empty_group, new_volume};
 use crate::{allocatable, create_volume, resize_volume};
 
 fn new(name: &str, number: u8, extents: u64, policy: Option<Policy>) -> NewVolume {
-    NewVolume { alloc: Alloc { policy, tags: Vec::new() }, ..new_volume(name, number, extents) }
+    NewVolume { alloc: Alloc { policy, ..Alloc::default() }, ..new_volume(name, number, extents) }
 }
 
 fn whole(pv: usize) -> [Run; 1] {

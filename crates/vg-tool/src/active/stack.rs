@@ -18,7 +18,7 @@ use super::{Mapper, dm_uuid, own_uuid};
 use crate::stop::{Context, Result, Stop};
 
 /// The segment types that vg-tool can activate.
-const KINDS: &[&str] = &["striped", "snapshot", "thin-pool", "thin", "raid1", "mirror"];
+const KINDS: &[&str] = &["striped", "snapshot", "thin-pool", "thin", "raid1", "mirror", "zero", "error"];
 
 /// One device-mapper device of a volume.
 #[derive(Debug, Clone)]

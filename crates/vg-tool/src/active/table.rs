@@ -3,6 +3,7 @@
 use std::io;
 use std::ops::Range;
 
+use lvm2_edit::Shape;
 use lvm2_format::{Lv, Mapping};
 use nines_sys::dm::Target;
 
@@ -26,6 +27,11 @@ pub fn targets(
     let missing = group.missing();
     let mut targets = Vec::new();
     for segment in &lv.segments {
+        if let Some(Shape::Virtual(kind)) = Shape::without_extents(&segment.kind) {
+            let (start, length) = (u64::from(segment.start) * size, u64::from(segment.count) * size);
+            targets.push(Target { start, length, kind: kind.into(), params: String::new() });
+            continue;
+        }
         let Mapping::Striped { stripe_size, areas } = &segment.mapping else {
             return Err(Stop::failed(format_args!("{}/{}: cannot map type {}", vg.name, lv.name, segment.kind)));
         };
@@ -38,7 +44,7 @@ pub fn targets(
             };
             let Some(device) = group.devices[index].filter(|_| !missing.contains(&index)) else {
                 return Err(Stop::failed(format_args!(
-                    "Refusing activation of partial LV {}/{}.  Use '--activationmode partial' to override.",
+                    "Refusing activation of partial LV {}/{}.  Bring its missing PV back first.",
                     vg.name, lv.name
                 )));
             };

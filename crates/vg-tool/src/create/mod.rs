@@ -7,7 +7,7 @@ pub use mirrored::MOST_LEGS;
 pub use request::{Kind, Request};
 
 use lvm2_edit::{
-    NewPool, NewVolume, Policy, Run, VolumeProperty, create_pool, create_snapshot, create_thin, create_volume,
+    NewPool, NewVolume, Policy, Run, Shape, VolumeProperty, create_pool, create_snapshot, create_thin, create_volume,
     longest_store, set_volume, unused_name,
 };
 use lvm2_format::{Lv, Vg};
@@ -77,9 +77,9 @@ fn edit(session: &Session, opened: &mut Opened, request: &Request, name: &str) -
     };
     let new = NewVolume { tags: request.tags.clone(), ..new_volume(session, name, extents)? };
     match &request.kind {
-        Kind::Linear => Ok(create_volume(vg, new, &within)?),
+        Kind::Linear => Ok(create_volume(vg, shaped(session, &old, request, new, &within)?, &within)?),
         Kind::Mirrored(how) => mirrored::create(session, opened, request, new, *how, &within),
-        Kind::Pool => pool(session, vg, request, new, &within),
+        Kind::Pool => pool(session, vg, request, shaped(session, &old, request, new, &within)?, &within),
         Kind::Thin(pool) => thin(session, opened, new, pool, None),
         Kind::Snapshot(origin) => {
             let origin = find_origin(&old, origin)?;
@@ -92,6 +92,25 @@ fn edit(session: &Session, opened: &mut Opened, request: &Request, name: &str) -
             }
         }
     }
+}
+
+/// Gives a new volume its shape, and a length of whole stripes.
+fn shaped(session: &Session, vg: &Vg, request: &Request, mut new: NewVolume, within: &[Run]) -> Result<NewVolume> {
+    let shape = request.stripes.after(session, vg, Shape::Linear)?;
+    let (given, width) = (new.extents, u64::from(shape.width()));
+    new.alloc.shape = Some(shape);
+    new.extents = given.checked_next_multiple_of(width).unwrap_or(given);
+    if width > 1 && matches!(request.size, Some(Size::Length(length)) if length.is_share()) {
+        new.extents = new.extents.min(new.alloc.striped_room(vg, None, shape, within)).max(width);
+    }
+    let size = |extents: u64| format!("{} ({extents} extents)", in_words(extents.saturating_mul(vg.extent_size)));
+    let (say, rounded) = (session.say, new.extents);
+    if rounded > given {
+        say.result(format_args!("Rounding size {} up to stripe boundary size {}.", size(given), size(rounded)));
+    } else if rounded < given {
+        say.result(format_args!("Rounding size ({given} extents) down to stripe boundary size ({rounded} extents)"));
+    }
+    Ok(new)
 }
 
 fn pool(session: &Session, vg: Vg, request: &Request, new: NewVolume, within: &[Run]) -> Result<Vg> {

@@ -8,6 +8,7 @@ use crate::lock::LvMode;
 use crate::opts::{Options, bad_value};
 use crate::session::Session;
 use crate::stop::{Result, Stop};
+use crate::stripes::Stripes;
 use crate::target::{Named, check_new_volume, default_group};
 use crate::{size, values};
 
@@ -51,6 +52,7 @@ pub struct Request {
     /// The size of a pool's metadata, in sectors.
     pub metadata: Option<u64>,
     pub has_spare: bool,
+    pub stripes: Stripes,
     pub tags: Vec<String>,
     pub properties: [(VolumeProperty, bool); 2],
     pub is_skipped: Option<bool>,
@@ -81,11 +83,14 @@ impl Request {
         let name = name.map(str::to_owned);
         let thin_size = options.value("virtualsize").map(|text| bytes("virtualsize", text)).transpose()?;
         if given.is_some_and(|kind| {
-            !matches!(kind, "linear" | "striped" | "snapshot" | "thin" | "thin-pool" | "raid1" | "mirror")
+            !matches!(
+                kind,
+                "linear" | "striped" | "snapshot" | "thin" | "thin-pool" | "raid1" | "mirror" | "zero" | "error"
+            )
         }) {
             return Err(Stop::usage(
-                "vg-tool makes linear, mirrored and thin volumes, thin pools and snapshots; for other types use LVM2's \
-                 lvcreate.",
+                "vg-tool makes linear, striped, mirrored and thin volumes, thin pools and snapshots; for other types use \
+                 LVM2's lvcreate.",
             ));
         }
         let is_thin = options.has("thin") || pool.is_some() || matches!(given, Some("thin" | "thin-pool"));
@@ -133,7 +138,16 @@ impl Request {
         if !has_mapper {
             session.say.warning("Activation disabled. No device-mapper interaction will be attempted.");
         }
-        let is_linear = kind.has_old_data();
+        let stripes = Stripes::parse(session)?;
+        match kind {
+            Kind::Linear => {}
+            Kind::Pool | Kind::Thin(_) if !stripes.is_virtual() => {}
+            _ if stripes.is_special() => {
+                return Err(wrong_usage("lvcreate", "Mirrors and snapshots cannot be striped."));
+            }
+            _ => {}
+        }
+        let is_linear = kind.has_old_data() && !stripes.is_virtual();
         let zero = options.yes_no("zero")?;
         let wipe = options.yes_no("wipesignatures")?;
         let is_skipped = options.yes_no("setactivationskip")?;
@@ -158,6 +172,7 @@ impl Request {
                 (VolumeProperty::AutoActivation, options.yes_no("setautoactivation")? != Some(false)),
             ],
             is_skipped,
+            stripes,
             zero: is_linear && activate.is_some() && zero.unwrap_or(true),
             wipe: is_linear && activate.is_some() && wipe.unwrap_or(wipes_with_zeros && zero != Some(false)),
             activate,
@@ -203,7 +218,7 @@ fn length(options: &Options) -> Result<Option<Size>> {
 }
 
 fn bytes(option: &str, text: &str) -> Result<u64> {
-    match size::parse(option, text)? {
+    match size::parse(option, text.strip_prefix('+').unwrap_or(text))? {
         0 => Err(wrong_usage("lvcreate", format_args!("--{option} may not be zero."))),
         bytes => Ok(bytes),
     }

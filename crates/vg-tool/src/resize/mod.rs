@@ -4,12 +4,13 @@ mod elsewhere;
 mod filesystem;
 mod request;
 mod room;
+mod shape;
 
 pub use request::{GROW_OPTIONS, OPTIONS};
 
 use std::cmp::Ordering;
 
-use lvm2_edit::{Amount, Length, Places, Sign, longest_useful, resize_mirror, resize_volume, volumes_on};
+use lvm2_edit::{Alloc, Amount, Length, Places, Shape, Sign, longest_useful, resize_mirror, resize_volume, volumes_on};
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Info;
@@ -43,6 +44,7 @@ struct Plan {
     /// The volume before the change.
     lv: Lv,
     extents: u64,
+    shape: Option<Shape>,
     /// The volume's device, if it is active here.
     device: Option<Info>,
     /// The other hosts that have the volume active.
@@ -72,9 +74,10 @@ fn resize(session: &Session, request: &Request, direction: Direction) -> Result<
     let first_plan = |opened: &mut Opened| {
         let extents = new_length(session, opened, request, direction)?;
         let extents = limit(session, opened, request, extents)?;
-        plan(session, opened, request, extents)
+        let (extents, shape) = shape::fit(session, opened, request, extents)?;
+        plan(session, opened, request, extents, shape)
     };
-    if session.options.has("resizefs") {
+    if request.has_file_system {
         let (_resizing, plan) = change_group(session, &request.vg, |opened| {
             // Lock the volume, so that no host starts a domain on it until the file system is resized.
             let vg = opened.vg();
@@ -108,7 +111,7 @@ fn with_file_system(session: &Session, request: &Request, first: &Plan) -> Resul
     };
     let file_system = FileSystem::on(&session.nodes.path(&request.vg, &request.lv), device)?;
     if session.is_test {
-        return carry_out(session, request, |opened| plan(session, opened, request, first.extents));
+        return carry_out(session, request, |opened| plan(session, opened, request, first.extents, first.shape));
     }
     if !session.options.has("nofsck") {
         file_system.check()?;
@@ -121,7 +124,7 @@ fn with_file_system(session: &Session, request: &Request, first: &Plan) -> Resul
         if (lv.id, &lv.segments) != (first.lv.id, &first.lv.segments) {
             return Err(Stop::failed(format_args!("Another command has changed {name} meanwhile. Try again.")));
         }
-        plan(session, opened, request, first.extents)
+        plan(session, opened, request, first.extents, first.shape)
     })?;
     if first.shrinks() { Ok(()) } else { file_system.grow(first.sectors()) }
 }
@@ -177,9 +180,7 @@ fn new_length(session: &Session, opened: &Opened, request: &Request, direction: 
     let not = |than: &str| format!("New size given ({new} extents) not {than} than existing size ({old} extents)");
     match (new.cmp(&old), direction) {
         (Ordering::Equal | Ordering::Less, Direction::Grow) if session.options.has("or-less") => Ok(old),
-        (Ordering::Equal, _) => {
-            Err(Stop::failed(format_args!("New size ({new} extents) matches existing size ({old} extents).")))
-        }
+        (Ordering::Equal, _) => Err(same_size(old)),
         (Ordering::Less, Direction::Grow) => Err(Stop::failed(not("larger"))),
         (Ordering::Greater, Direction::Shrink) => Err(Stop::failed(not("less"))),
         (Ordering::Less, _) if named.is_some() => {
@@ -188,6 +189,10 @@ fn new_length(session: &Session, opened: &Opened, request: &Request, direction: 
         }
         _ => Ok(new),
     }
+}
+
+fn same_size(extents: u64) -> Stop {
+    Stop::failed(format_args!("New size ({extents} extents) matches existing size ({extents} extents)."))
 }
 
 /// Limits a new length to what the volume can use, and with `--or-less` to the free space.
@@ -209,20 +214,20 @@ fn limit(session: &Session, opened: &mut Opened, request: &Request, mut extents:
     Ok(extents)
 }
 
-fn plan(session: &Session, opened: &mut Opened, request: &Request, extents: u64) -> Result<Plan> {
+fn plan(session: &Session, opened: &mut Opened, request: &Request, extents: u64, shape: Option<Shape>) -> Result<Plan> {
     let old = opened.vg();
     let lv = find(&old, request)?;
     partial::check_volume(opened.group(), &old, lv)?;
     mappable(&old, old.whole(lv).filter(|whole| whole.is_pool()).unwrap_or(lv))?;
     // A volume may grow while it is active on other hosts: their old, shorter table does no harm until they reload.
-    let cluster = opened.cluster.as_mut().filter(|_| extents > lv.extents() && !session.options.has("resizefs"));
+    let cluster = opened.cluster.as_mut().filter(|_| extents > lv.extents() && !request.has_file_system);
     let others = cluster.map(|cluster| cluster.other_holders(&old, lv)).transpose()?.unwrap_or_default();
     let device = if others.is_empty() {
         inactive::or_changeable(session, opened, &[lv])?.pop().map(|(_, device)| device)
     } else {
         None
     };
-    if extents < lv.extents() || session.options.has("resizefs") {
+    if extents < lv.extents() || request.has_file_system {
         inactive::check_no_gate(session, &old, lv)?;
     }
     let room = Room::of(opened, lv, request)?;
@@ -231,10 +236,12 @@ fn plan(session: &Session, opened: &mut Opened, request: &Request, extents: u64)
             let places = Places { within: &room.within, hosts: &hosts(opened) };
             resize_mirror(&old, &lv.name, extents, places, &request.alloc)
         }
-        None => resize_volume(Vg::clone(&old), &lv.name, extents, &room.within, &request.alloc),
+        None => {
+            resize_volume(Vg::clone(&old), &lv.name, extents, &room.within, &Alloc { shape, ..request.alloc.clone() })
+        }
     };
     let vg = vg.map_err(|refusal| room.explain(refusal))?;
-    Ok(Plan { vg, lv: lv.clone(), extents, device, hosts: others })
+    Ok(Plan { vg, lv: lv.clone(), extents, shape, device, hosts: others })
 }
 
 /// Asks before an active volume shrinks, unless `--yes` or `--force` was given.

@@ -7,6 +7,7 @@ use crate::cmd::{no_more, no_such_syntax, wrong_usage};
 use crate::opts::{Opt, bad_value, opt};
 use crate::session::Session;
 use crate::stop::{Result, Stop};
+use crate::stripes::Stripes;
 use crate::target::Named;
 use crate::{size, values};
 
@@ -20,6 +21,7 @@ pub const OPTIONS: &[Opt] = &[
     ),
     opt("extents", Some('l'), Some("[+|-]N"), "the same in extents, or in percent: 50%VG, 100%FREE, 100%PVS, 20%LV"),
     opt("resizefs", Some('r'), None, "also resize the ext2, ext3, ext4 or XFS file system on the active volume"),
+    opt("fs", None, Some("ignore|resize"), "resize: the same as --resizefs"),
     opt("nofsck", Some('n'), None, "with --resizefs: do not check the file system first"),
     opt("force", Some('f'), None, "do not ask before an active volume shrinks"),
     opt("noudevsync", None, None, "do not wait until udev has handled the change"),
@@ -34,6 +36,7 @@ pub const GROW_OPTIONS: &[Opt] = &[
         "contiguous: only right after the volume; cling: only its disk; normal, anywhere",
     ),
     opt("poolmetadatasize", None, Some("[+]SIZE"), "the new size of a thin pool's metadata, or the difference"),
+    opt("type", None, Some("TYPE"), "of the new extents: linear, striped, zero or error; default as the last ones"),
     opt("or-less", None, None, "if too few extents are free, take those that are; it is no error if none is"),
 ];
 
@@ -45,6 +48,8 @@ pub struct Request {
     /// The `DEVICE[:EXTENTS]` arguments to allocate from, see [`ranges::named`](crate::ranges::named).
     pub devices: Vec<String>,
     pub alloc: Alloc,
+    pub stripes: Stripes,
+    pub has_file_system: bool,
 }
 
 impl Request {
@@ -84,8 +89,27 @@ impl Request {
             return Err(wrong_usage(command, "Please specify a logical volume path."));
         };
         let alloc = values::alloc(options, &session.conf)?;
+        let stripes = Stripes::parse(session)?;
+        if let Some(kind) =
+            options.value("type").filter(|kind| !matches!(*kind, "linear" | "striped" | "zero" | "error"))
+        {
+            return Err(bad_value("type", kind));
+        }
+        let has_file_system = match options.value("fs") {
+            None | Some("ignore") => options.has("resizefs"),
+            Some("resize" | "resize_fsadm") => true,
+            Some(other) => return Err(bad_value("fs", other)),
+        };
         let one = |(lv, size): (String, Option<NewSize>)| {
-            Some(Self { vg: vg.clone(), lv, size: size?, devices: devices.to_vec(), alloc: alloc.clone() })
+            Some(Self {
+                vg: vg.clone(),
+                lv,
+                size: size?,
+                devices: devices.to_vec(),
+                alloc: alloc.clone(),
+                stripes,
+                has_file_system,
+            })
         };
         Ok([(format!("{lv}_tmeta"), metadata), (lv, size)].into_iter().filter_map(one).collect())
     }

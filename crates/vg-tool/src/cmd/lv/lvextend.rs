@@ -2,6 +2,7 @@
 
 use crate::cmd::Command;
 use crate::resize::{Direction, GROW_OPTIONS, OPTIONS, run};
+use crate::stripes;
 
 pub const COMMAND: Command = Command {
     name: "lvextend",
@@ -11,6 +12,6 @@ pub const COMMAND: Command = Command {
         ("lvextend -L +1g pool/web-00 /dev/etherd/e0.1", "1 GiB more, on this disk"),
         ("lvextend -r -l +100%FREE local/home", "all free space, also for its file system"),
     ],
-    options: &[OPTIONS, GROW_OPTIONS],
+    options: &[OPTIONS, GROW_OPTIONS, stripes::OPTIONS],
     run: |session| run(session, Direction::Grow),
 };
