@@ -76,9 +76,18 @@ killed lvchange --addtag t w/old
 killed lvextend -l +2 w/old
 killed lvreduce -l 1 w/old
 killed lvrename w old other
+killed lvcreate -an -i 2 -l 2 -n striped w
+killed vgchange -s 1m w
+killed vgchange --vgmetadatacopies 1 w
+killed vgchange --vgmetadatacopies all w
+state() { $1 lvs --noheadings -o lv_name,lv_attr 2>/dev/null; }
+killed lvchange -pr w/other
 
 # Groups and physical volumes come and go whole.
 state() { $1 vgs --noheadings --separator ' ' -o vg_name,vg_attr,pv_count,lv_count 2>/dev/null; }
+settle() { vg-tool vgimport -a && vg-tool vgchange --addtag next w; }
+killed vgexport w
+killed vgimport w
 # As with LVM2, a disk is marked as used before its group is there, and until after it is gone. Then it takes -ff.
 settle() {
     if vg-tool vgs w; then vg-tool lvcreate -an -l 1 -n next w; else vg-tool pvcreate -ff -y "$a" "$b"; fi

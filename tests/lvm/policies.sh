@@ -70,7 +70,7 @@ untouched ours 5 lvremove v/lvol0_pmspare
 grep -q 'disables automatic recovery' "$tmp/err" || fail "$(cat "$tmp/err")"
 only "$a" "$c" "$d"
 denied 'activation_mode = "complete"' lvchange -ay --config 'activation/activation_mode="complete"' v/m
-denied 'device-mapper is switched off' lvchange -ay v/m
+ours lvchange -ay v/m 2>/dev/null
 only "$@"
 ours lvremove -q -y v
 

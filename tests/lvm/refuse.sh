@@ -15,7 +15,8 @@ refuses() {
 }
 
 fixture 07-missing-pv
-refuses 'Cannot change VG fx7 while PVs are missing.' fx7
+fails 5 vg-tool lvcreate -an -l 1 -n new fx7
+grep -q 'Cannot change VG fx7 while PVs are missing.' "$tmp/err" || fail "$(cat "$tmp/err")"
 fixture 08-exported
 refuses 'Volume group fx8 is exported' fx8
 fixture 08-foreign-systemid

@@ -42,7 +42,7 @@ refused lvreduce -l +1 v/x
 ours lvextend -q +8M /dev/v/x
 equal "lvextend +8M" "$(lvm2 lvs --noheadings -o lv_size v/x | xargs)" 24.00m
 lvm2 lvcreate -qq -an -Zn -l 2 -i 2 -n striped v 2>/dev/null
-denied 'v/striped is not linear' lvextend -l +2 v/striped
+both lvextend -l +2 v/striped
 
 # While another command resizes the file system, no domain can start on the volume.
 lock="$tmp/lock/R_$(ours lvs --noheadings -o vg_uuid,lv_uuid v/x | tr -d ' -')"
@@ -52,7 +52,7 @@ for words in 'lvchange -aey' 'lvchange --gate' 'lvchange -an' 'lvextend -r -l +1
     grep -q 'resizes the file system on v/x' "$tmp/err" || fail "$words: $(cat "$tmp/err")"
 done
 # The file that a killed command leaves does not count.
-denied 'device-mapper is switched off' lvchange -aey v/x
+ours lvchange -aey v/x
 
 # Other names.
 both lvrename v x y

@@ -18,11 +18,14 @@
 //! rename     give groups and volumes other names
 //! member     add, resize and remove physical volumes
 //! property   switch properties of groups and volumes on and off
+//! dimensions the size of extents, and the limits of a group
+//! regroup    move disks and their volumes to another group
 //! tags       add and remove tags
 //! earlier    what going back to earlier metadata would change
 //! ```
 #![forbid(unsafe_code)]
 
+mod dimensions;
 mod earlier;
 mod keys;
 mod legs;
@@ -34,6 +37,7 @@ mod new_size;
 mod policy;
 mod property;
 mod refusal;
+mod regroup;
 mod rename;
 mod resize;
 #[cfg(test)]
@@ -45,6 +49,7 @@ mod tags;
 mod thin;
 mod volume;
 
+pub use dimensions::{set_extent_size, set_limits};
 pub use earlier::{changed_volumes, check_fit};
 pub use keys::find;
 pub use legs::{add_legs, renumber_legs, set_max_rate, take_legs};
@@ -56,11 +61,14 @@ pub use new_size::{Amount, NewSize, Sign};
 pub use policy::{Alloc, Policy};
 pub use property::{GroupProperty, VolumeProperty, set_clustered, set_group, set_volume};
 pub use refusal::Refusal;
+pub use regroup::{inseparable, move_disks};
 pub use rename::{rename_group, rename_volume};
 pub use resize::{longest_useful, resize_volume};
 pub use shape::Shape;
 pub use snapshot::{create_snapshot, longest_store, merge_snapshot};
 pub use space::{Run, allocatable, free};
 pub use tags::Retag;
-pub use thin::{NewPool, create_pool, create_thin, forget_messages, merge_thin};
+pub use thin::{
+    NewPool, create_pool, create_thin, forget_messages, merge_thin, renew_metadata, set_discards, set_zeroing,
+};
 pub use volume::{NewVolume, create_volume, remove_volumes, unused_name};

@@ -122,7 +122,7 @@ pub fn volumes_on(vg: &Vg, ids: &[Id]) -> Vec<String> {
     vg.lvs.iter().filter(uses).map(|lv| lv.name.clone()).collect()
 }
 
-fn unused_key(vg: &Vg) -> String {
+pub(crate) fn unused_key(vg: &Vg) -> String {
     (vg.pvs.len()..).map(|number| format!("pv{number}")).find(|key| vg.pv(key).is_none()).unwrap_or_default()
 }
 

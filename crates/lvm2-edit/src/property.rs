@@ -1,7 +1,7 @@
 //! On/off properties of groups and volumes. LVM2 stores them as lists of flags. Some flags, such as `NOAUTOACTIVATE`,
 //! mean that a property is off.
 
-use lvm2_format::vg::{LV_FLAGS, LV_STATUS, VG_FLAGS, VG_STATUS};
+use lvm2_format::vg::{LV_FLAGS, LV_STATUS, PV_STATUS, VG_FLAGS, VG_STATUS};
 use lvm2_format::{Lv, Vg};
 
 use crate::keys::find_mut;
@@ -14,6 +14,10 @@ pub enum GroupProperty {
     Clustered,
     /// Hosts activate the group's volumes when they start.
     AutoActivation,
+    /// Disks may be added and removed.
+    Resizeable,
+    /// The disks are on their way to another host, and nobody may use the group.
+    Exported,
 }
 
 /// A property of a volume.
@@ -45,6 +49,11 @@ impl VolumeProperty {
 pub fn set_group(mut vg: Vg, property: GroupProperty, on: bool) -> Vg {
     match property {
         GroupProperty::Clustered => vg.status.set(VG_STATUS, "CLUSTERED", on),
+        GroupProperty::Resizeable => vg.status.set(VG_STATUS, "RESIZEABLE", on),
+        GroupProperty::Exported => {
+            vg.status.set(VG_STATUS, "EXPORTED", on);
+            vg.pvs.iter_mut().for_each(|pv| pv.status.set(PV_STATUS, "EXPORTED", on));
+        }
         GroupProperty::AutoActivation => vg.flags.set(VG_FLAGS, "NOAUTOACTIVATE", !on),
     }
     vg

@@ -63,6 +63,18 @@ pub enum Refusal {
     PvInUse(String),
     #[error("Can't remove final physical volume \"{device}\" from volume group \"{vg}\"")]
     LastPv { vg: String, device: String },
+    #[error("MaxLogicalVolume is less than the current number {count} of LVs for {vg}")]
+    LowVolumeLimit { vg: String, count: usize },
+    #[error("MaxPhysicalVolumes is less than the current number {count} of PVs for \"{vg}\"")]
+    LowPvLimit { vg: String, count: usize },
+    #[error("New size {sectors} for {what} not an exact number of new extents.")]
+    Inexact { sectors: u64, what: String },
+    #[error("Duplicate logical volume name \"{lv}\" in \"{to}\" and \"{from}\"")]
+    SameName { lv: String, from: String, to: String },
+    #[error("Can't split Logical Volume {0} between two Volume Groups")]
+    Torn(String),
+    #[error("Cannot move disks from VG {from} to VG {to}: {why}.")]
+    Unlike { from: String, to: String, why: &'static str },
 }
 
 impl Refusal {

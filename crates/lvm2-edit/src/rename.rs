@@ -2,7 +2,7 @@
 
 use lvm2_format::name::{MAX_NAME, dm_name};
 use lvm2_format::text::{Content, Node, Value};
-use lvm2_format::{Lv, Vg};
+use lvm2_format::{Lv, Segment, Vg};
 
 use crate::keys::{self, find, find_mut};
 use crate::refusal::Refusal;
@@ -22,7 +22,20 @@ const NAMING: &[&str] = &[
     "mirrors",
     "raids",
     "raid0_lvs",
+    "cache_pool",
+    "data",
+    "writecache",
+    "meta_dev",
+    "vdo_pool",
 ];
+
+/// The names of the volumes that `lv` refers to.
+pub(crate) fn names_in(lv: &Lv) -> impl Iterator<Item = &str> {
+    let keys = lv.segments.iter().filter_map(Segment::keys);
+    keys.flat_map(|keys| NAMING.iter().filter_map(|key| keys.value(key)))
+        .flat_map(Value::as_list)
+        .filter_map(Value::as_text)
+}
 
 /// Renames a volume, and the hidden parts whose names begin with its name.
 ///

@@ -38,7 +38,12 @@ pub fn free(vg: &Vg, within: &[Run]) -> Vec<Run> {
     let mut free = Vec::new();
     for part in within {
         let mut next = part.start;
-        let on_pv = used.iter().filter(|(pv, _, _)| *pv == part.pv).map(|(_, start, count)| (*start, *count));
+        let first =
+            used.partition_point(|(pv, start, count)| (*pv, start.saturating_add(*count)) <= (part.pv, part.start));
+        let on_pv = used[first..]
+            .iter()
+            .take_while(|(pv, start, _)| *pv == part.pv && *start < part.end())
+            .map(|(_, start, count)| (*start, *count));
         // An empty run at the end of the part, so that the free extents before it are found too.
         for (start, count) in on_pv.chain([(part.end(), 0)]) {
             let end = start.min(part.end());

@@ -12,7 +12,7 @@ use crate::mirror::disks;
 use crate::policy::Alloc;
 use crate::refusal::Refusal;
 use crate::space::Run;
-use crate::volume::{NewVolume, check_room, remove_volumes, unused_name};
+use crate::volume::{NewVolume, check_room, create_volume, remove_volumes, unused_name};
 
 /// The largest size of a pool's metadata that the kernel uses, in sectors.
 pub const LONGEST_METADATA: u64 = 255 * ((1 << 14) - 64) * 8;
@@ -34,7 +34,7 @@ pub struct NewPool {
     pub discards: &'static str,
     /// The ids of the hidden volumes for data and metadata.
     pub ids: [Id; 2],
-    /// The id of the spare metadata, which LVM2 needs for a repair. `None`: the group gets none.
+    /// The id of the spare metadata, which reserves the space for a repair. `None`: the group gets none.
     pub spare: Option<Id>,
 }
 
@@ -75,6 +75,39 @@ pub fn create_pool(vg: Vg, new: NewVolume, pool: NewPool, within: &[Run]) -> Res
     keys.extend(pool.zeroes.then(|| number("zero_new_blocks", 1)));
     let segment = keys::segment("thin-pool", new.extents, keys)?;
     vg.insert_lv(new.into_lv(vec![segment]));
+    Ok(vg)
+}
+
+/// Sets what a pool does with discards.
+pub fn set_discards(pool: &mut Lv, word: &str) {
+    set_key(pool, "discards", Some(&text("discards", word)));
+}
+
+/// Sets whether a pool fills a chunk with zeros before a volume gets it.
+pub fn set_zeroing(pool: &mut Lv, on: bool) {
+    set_key(pool, "zero_new_blocks", on.then_some(&number("zero_new_blocks", 1)));
+}
+
+fn set_key(pool: &mut Lv, key: &str, new: Option<&Node<'static>>) {
+    keys::edit(pool, |keys| {
+        let at = keys.iter().position(|node| node.key == key || node.key.starts_with("message")).unwrap_or(keys.len());
+        keys.retain(|node| node.key != key);
+        keys.splice(at..at, new.cloned());
+    });
+}
+
+/// Gives a pool's volume `metadata` new extents, for a repair. Its present extents become the visible volume `kept`,
+/// which must be as long. The spare gives up its extents if no others are free.
+///
+/// # Errors
+/// Too few extents are free, even without the spare.
+pub fn renew_metadata(vg: Vg, metadata: &str, kept: NewVolume, within: &[Run]) -> Result<Vg, Refusal> {
+    let (name, old) = (kept.name.clone(), find(&vg, metadata)?.segments.clone());
+    let spare: Vec<_> = spare(&vg).map(|lv| lv.name.clone()).into_iter().collect();
+    let mut vg = create_volume(vg.clone(), kept.clone(), within)
+        .or_else(|_| create_volume(remove_volumes(vg, &spare)?, kept, within))?;
+    let new = std::mem::replace(&mut find_mut(&mut vg, &name)?.segments, old);
+    find_mut(&mut vg, metadata)?.segments = new;
     Ok(vg)
 }
 

@@ -10,8 +10,12 @@ use nines_sys::file::replace;
 
 use crate::conf::Conf;
 use crate::host::Host;
+use crate::opts::{Opt, opt};
 use crate::say::Say;
 use crate::stop::{Context, Result};
+
+/// The option of the commands that change a group.
+pub const AUTOBACKUP: &[Opt] = &[opt("autobackup", Some('A'), Some("y|n"), "n: write no backup and no archive file")];
 
 /// Writes the backup of a changed group. A failure is only a warning, because the change is already committed.
 pub fn backup(conf: &Conf, host: &Host, vg: &Vg, say: Say) {

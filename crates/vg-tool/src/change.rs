@@ -16,7 +16,7 @@
 //! If a step fails, the metadata stays as it was, or is written again as it was. Volumes that were
 //! deactivated for a removal stay inactive, and a volume that has grown keeps its new extents.
 
-use lvm2_edit::remove_volumes;
+use lvm2_edit::{find, remove_volumes};
 use lvm2_format::{Lv, Vg};
 
 use crate::active::FirstActivation;
@@ -28,6 +28,7 @@ use crate::lock::{Cluster, Kind};
 use crate::mirror::record;
 use crate::newest::Newest;
 use crate::opened::{Opened, Purpose};
+use crate::properties::volume::set_read_ahead;
 use crate::session::Session;
 use crate::stop::{Result, Stop};
 use crate::write::{left, precommit, release, rewrite};
@@ -46,6 +47,8 @@ pub enum Change {
     /// Write this metadata, and recreate the devices of these volumes, for example under new names. The volumes are
     /// active here and not in use.
     Reactivate(Vg, Vec<Lv>),
+    /// Write this metadata, which describes the same volumes in extents of another size. No device changes.
+    Recount(Vg),
     /// Write the metadata again, also to damaged metadata areas, and erase it on outdated disks.
     Rewrite,
     /// The group is removed. Its disks stay physical volumes.
@@ -98,6 +101,9 @@ fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
         Change::WriteAndActivate(vg, first) => create(session, opened, vg, &first),
         Change::RemoveGroup => remove(session, opened),
         Change::Reactivate(vg, active) => reactivate(session, opened, vg, &active),
+        Change::Recount(vg) => {
+            rewrite(session, &opened.world, Some(&opened.vg()), vg, (&[], &[]), opened.cluster.as_ref())
+        }
         Change::Rewrite => {
             let (old, group) = (opened.vg(), opened.group());
             partial::check_change(&opened.world, group, &old)?;
@@ -149,6 +155,7 @@ fn commit(session: &Session, opened: &mut Opened, mut vg: Vg) -> Result<()> {
 fn create(session: &Session, opened: &mut Opened, vg: Vg, first: &FirstActivation) -> Result<()> {
     first.check(&session.conf, &vg)?;
     let made = commit(session, opened, vg).and_then(|()| first.run(&mut opened.activation(session)?, session.say));
+    let made = made.and_then(|()| set_read_ahead(session, &opened.vg(), find(&opened.vg(), &first.volume)?));
     let Err(stop) = made else { return Ok(()) };
     if opened.vg().lv(&first.volume).is_none() {
         return Err(stop);

@@ -8,6 +8,8 @@
 //!
 //! If a disk of a clustered group fails a write, the other disks still get the change.
 
+use std::io;
+
 use lvm2_format::mda::{Header, Slot};
 use lvm2_format::vg::to_disk;
 use lvm2_format::{Id, Label, Vg, crc};
@@ -35,6 +37,8 @@ pub struct Writer {
     targets: Vec<Target>,
     /// The metadata areas that are marked as ignored.
     spares: Vec<Target>,
+    /// The areas that are to be ignored after the commit, because the group has enough others.
+    surplus: Vec<Target>,
     labels: Vec<(usize, Label)>,
     /// The PV id of each entry of `disks`.
     ids: Vec<Id>,
@@ -106,6 +110,7 @@ impl Writer {
         let size = text.len() as u64;
         let sum = crc(&text);
         self.use_spares(vg.metadata_copies, size);
+        self.set_surplus_aside(vg.metadata_copies);
         if self.targets.is_empty() {
             return Err(Stop::failed(format_args!("VG {} has no metadata area that can be written", vg.name)));
         }
@@ -175,6 +180,10 @@ impl Writer {
         }
         // One written area is enough: it has the highest sequence number, and the next change writes the other areas.
         messages.for_each(|message| say.warning(format_args!("Failed to commit VG {group}: {message}")));
+        for target in self.surplus.iter().filter(|_| self.failed.is_empty()) {
+            let written = self.write_header(target.disk, &target.old.emptied(true)).and_then(|()| self.sync());
+            written.unwrap_or_else(|stop| say.warning(stop.message));
+        }
         Ok(self.failed.iter().map(|(id, _)| *id).collect())
     }
 
@@ -204,13 +213,22 @@ impl Writer {
 
     /// Starts to use ignored metadata areas until the group has `copies` of its metadata, and at least one. The commit
     /// clears their flag.
-    fn use_spares(&mut self, copies: u32, size: u64) {
+    pub fn use_spares(&mut self, copies: u32, size: u64) {
         self.spares.retain(|spare| spare.old.max_text() >= size);
         while self.targets.len() < usize::try_from(copies.max(1)).unwrap_or(usize::MAX) {
             // Prefer a disk without a copy, because two copies on one disk are lost together.
             let has_copy = |at: &usize| self.targets.iter().any(|target| target.disk == self.spares[*at].disk);
             let Some(at) = (0..self.spares.len()).min_by_key(has_copy) else { return };
             self.targets.push(self.spares.remove(at));
+        }
+    }
+
+    /// Stops using metadata areas until a local group has only `copies`. 0 means no limit.
+    fn set_surplus_aside(&mut self, copies: u32) {
+        while !self.is_clustered && copies > 0 && self.targets.len() > copies as usize {
+            let copies_on = |disk| self.targets.iter().filter(|target| target.disk == disk).count();
+            let Some(at) = (0..self.targets.len()).max_by_key(|at| copies_on(self.targets[*at].disk)) else { return };
+            self.surplus.push(self.targets.remove(at));
         }
     }
 
@@ -244,16 +262,7 @@ impl Writer {
     }
 
     fn write_text(&self, target: &Target, text: &[u8]) -> Result<()> {
-        let disk = &self.disks[target.disk].1;
-        let [first, wrapped] = target.old.ranges(target.new.offset, target.new.size).at(&target.name)?;
-        let cut = usize::try_from(first.end - first.start).at(&target.name)?;
-        let (head, tail) = text.split_at(cut);
-        if tail.is_empty() {
-            return disk.write(first.start, &padded(head)).at(&target.name);
-        }
-        // Only the tail needs padding: the head ends at the end of the area, which is on a sector boundary.
-        disk.write(first.start, head).at(&target.name)?;
-        disk.write(wrapped.start, &padded(tail)).at(&target.name)
+        write_text(&self.disks[target.disk].1, &target.old, target.new.offset, text).at(&target.name)
     }
 
     fn write_header(&self, disk: usize, header: &Header) -> Result<()> {
@@ -273,6 +282,21 @@ impl Writer {
                 self.write_header(target.disk, &Header { slots: [target.old.slots[0], Slot::default()], ..target.old });
         }
     }
+}
+
+/// Writes a text at `offset` into the ring buffer of an area.
+///
+/// # Errors
+/// The text is not inside the ring, or the disk fails.
+pub fn write_text(disk: &Disk, header: &Header, offset: u64, text: &[u8]) -> io::Result<()> {
+    let [first, wrapped] = header.ranges(offset, text.len() as u64).map_err(io::Error::other)?;
+    let (head, tail) = text.split_at(usize::try_from(first.end - first.start).map_err(io::Error::other)?);
+    if tail.is_empty() {
+        return disk.write(first.start, &padded(head));
+    }
+    // Only the tail needs padding: the head ends at the end of the area, which is on a sector boundary.
+    disk.write(first.start, head)?;
+    disk.write(wrapped.start, &padded(tail))
 }
 
 fn padded(text: &[u8]) -> Vec<u8> {

@@ -46,6 +46,8 @@ pub struct Group {
     pub unsafe_to_change: Option<String>,
     /// Whether the group's metadata differs from disk to disk. That is normal while a command writes it.
     pub unsettled: bool,
+    /// Whether another host owns the group by its system id.
+    pub is_foreign: bool,
 }
 
 impl World {
@@ -81,6 +83,7 @@ impl World {
         if conf.flag("metadata", "check_pv_device_sizes", true) {
             world.groups.iter_mut().for_each(|group| claims::warn_of_sizes(group, &world.pvs));
         }
+        world.groups.iter_mut().for_each(|group| group.is_foreign = !conf.owns(group.vg.system_id.as_deref()));
         world.devices = devices;
         world.unreadable = unreadable;
         world.warnings.splice(0..0, warnings);
@@ -100,7 +103,10 @@ impl World {
     /// # Errors
     /// As [`World::group`].
     pub fn index_of(&self, name: &str) -> Result<usize> {
-        let mut groups = (0..self.groups.len()).filter(|index| self.groups[*index].vg.name == name);
+        let named = (0..self.groups.len()).filter(|index| self.groups[*index].vg.name == name);
+        // Each host on a shared network may have its own group of this name.
+        let has_own = named.clone().any(|index| !self.groups[index].is_foreign);
+        let mut groups = named.filter(|index| !(has_own && self.groups[*index].is_foreign));
         let cannot = format!("Cannot process volume group {name}");
         match (groups.next(), groups.next()) {
             (Some(index), None) => Ok(index),
@@ -178,7 +184,16 @@ fn assemble(found: Vec<Found>) -> World {
     for pv in &pvs {
         for (number, area) in pv.areas.iter().enumerate() {
             if let Some(problem) = &area.problem {
-                let (name, number) = (pv.device.name(), number + 1);
+                let (name, offset) = (pv.device.name(), pv.label.metadata[number].offset);
+                match area.header {
+                    None => warnings.push(format!("WARNING: bad metadata header on {name} at {offset}.")),
+                    Some(header) if problem.is_checksum => {
+                        let offset = offset.saturating_add(header.slots[0].offset);
+                        warnings.push(format!("WARNING: Checksum error on {name} at offset {offset}."));
+                    }
+                    Some(_) => {}
+                }
+                let number = number + 1;
                 warnings.push(format!("WARNING: bad metadata on {name} in mda{number}: {}", problem.cause));
                 warnings.push(format!("WARNING: repair VG metadata on {name} with vgck --updatemetadata."));
             }
@@ -238,6 +253,7 @@ fn group(vg: &Rc<Vg>, pvs: &[Found], by_id: &HashMap<Id, usize>, duplicates: &[F
         warnings: Vec::new(),
         unsafe_to_change: None,
         unsettled: false,
+        is_foreign: false,
         vg: Rc::clone(vg),
     };
     claims::give_up_lost(&mut group, pvs);

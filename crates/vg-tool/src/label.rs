@@ -39,8 +39,11 @@ impl Layout {
         let is_agreed = session.options.has("yes") || session.options.has("force");
         let [real, given] = [disk.size(), label.device_size].map(|bytes| size::in_words(bytes / 512));
         let question = format!("WARNING: {name}: device size {real} does not match requested size {given}. Proceed?");
-        if label.device_size != disk.size() && !is_agreed && !ask(question) {
-            return Err(Stop::failed(""));
+        if label.device_size != disk.size() {
+            if !is_agreed && !ask(question) {
+                return Err(Stop::failed(""));
+            }
+            session.say.warning(format_args!("Faking size of PV {name}. Don't write outside real device."));
         }
         if !session.is_test {
             wipe_signatures(&device.path, &name, Search::All, is_agreed, session.say)?;

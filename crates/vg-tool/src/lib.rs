@@ -38,6 +38,9 @@
 //! mirror         lvconvert and lvchange: the legs of mirrored volumes, and their records
 //! forward        runs a command on the host that has the volume active
 //! moving         pvmove: moves the data of volumes to other disks
+//! properties     what vgchange and lvchange set, also in new groups and volumes
+//! regroup        vgsplit, vgmerge, vgimportclone, and new ids
+//! online         pvscan --cache: activates a group when its last disk appears
 //! resize         lvextend, lvreduce and lvresize
 //! restore        vgcfgrestore: writes earlier metadata to the disks
 //! switch         lvchange and vgchange: activate and deactivate, nothing else
@@ -75,13 +78,16 @@ mod mirror;
 mod moving;
 mod needed;
 mod newest;
+mod online;
 mod opened;
 mod opts;
 mod owner;
 mod partial;
 mod picked;
 mod progress;
+mod properties;
 mod ranges;
+mod regroup;
 mod removal;
 mod replaced;
 mod report;

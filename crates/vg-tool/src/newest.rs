@@ -78,6 +78,15 @@ impl Newest {
         self.put().map_err(|error| failed(&vg.name, &error))
     }
 
+    /// Records that disks may get the next `count` sequence numbers. Returns the last of them.
+    ///
+    /// # Errors
+    /// The cluster has no majority.
+    pub fn reserve(mut self, vg: &Vg, count: u32) -> Result<u32> {
+        self.record.begun = self.record.begun.max(vg.seqno).checked_add(count).ok_or("seqno overflow").at(&vg.name)?;
+        self.put().map(|()| self.record.begun).map_err(|error| failed(&vg.name, &error))
+    }
+
     /// Records that `vg` is on the disks, except on those with the ids `behind`. `hosts` is the result of [`space`].
     ///
     /// # Errors

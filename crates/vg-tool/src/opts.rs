@@ -21,6 +21,9 @@ pub const COMMON: &[Opt] = &[
     opt("profile", None, Some("NAME"), "the same, unless the command takes a metadata profile"),
     opt("devices", None, Some("PATH"), "use only these devices (may be repeated)"),
     opt("driverloaded", None, Some("y|n"), "n: do not use device-mapper, as if the kernel had none"),
+    opt("noudevsync", None, None, "do not wait until udev has handled a change"),
+    opt("nohints", None, None, "accepted; every command reads all disks"),
+    opt("debug", Some('d'), None, "accepted; there is no debug log"),
     opt("nolocking", None, None, "take no file locks; for reports only"),
     opt("quiet", Some('q'), None, "do not print results"),
     opt("test", Some('t'), None, "change nothing, and print what the command would have printed"),
@@ -155,8 +158,13 @@ pub fn parse(command: &str, known: &[&[Opt]], line: &[String]) -> Result<Options
     Ok(options)
 }
 
+/// Other spellings that LVM2 accepts.
+const OLD_NAMES: [(&str, &str); 3] =
+    [("available", "activate"), ("resizable", "resizeable"), ("allocation", "allocatable")];
+
 fn find_long<'a>(known: &[&'a Opt], name: &str) -> std::result::Result<&'a Opt, String> {
-    if let Some(opt) = known.iter().find(|opt| opt.long == name) {
+    let current = OLD_NAMES.iter().find(|(old, _)| *old == name).map_or(name, |(_, current)| current);
+    if let Some(opt) = known.iter().find(|opt| opt.long == current) {
         return Ok(opt);
     }
     let close: Vec<&Opt> = known.iter().filter(|opt| opt.long.starts_with(name)).copied().collect();

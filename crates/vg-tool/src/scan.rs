@@ -41,13 +41,15 @@ pub struct Area {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     pub cause: String,
+    /// Whether the text was read, and has another checksum than its header says.
+    pub is_checksum: bool,
     /// The name of the group in the text, if that can still be read.
     pub group: Option<String>,
 }
 
 impl<E: std::error::Error> From<E> for Problem {
     fn from(error: E) -> Self {
-        Self { cause: error.to_string(), group: None }
+        Self { cause: error.to_string(), is_checksum: false, group: None }
     }
 }
 
@@ -130,11 +132,11 @@ impl Texts {
         for range in ranges {
             bytes.extend(disk.read(range.start, range.end - range.start)?);
         }
-        let body = slot.check(&bytes)?;
+        let body = slot.check(&bytes).map_err(|error| Problem { is_checksum: true, ..error.into() })?;
         if let Some(vg) = self.read.get(&(crc, size)) {
             return Ok(Some(Rc::clone(vg)));
         }
-        let unreadable = |cause| Problem { cause, group: Vg::name_in(body) };
+        let unreadable = |cause| Problem { cause, is_checksum: false, group: Vg::name_in(body) };
         let vg = Rc::new(Vg::parse(body).map_err(|error| unreadable(error.to_string()))?);
         self.read.insert((crc, size), Rc::clone(&vg));
         Ok(Some(vg))

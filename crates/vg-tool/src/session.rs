@@ -64,7 +64,8 @@ impl Session {
     /// # Errors
     /// lvm.conf or `--config` cannot be read.
     pub fn new(command: &'static str, options: Options, line: String) -> Result<Self> {
-        let overrides: Vec<&str> = options.values("config").collect();
+        let settings = crate::values::settings(&options)?;
+        let overrides: Vec<&str> = options.values("config").chain(settings).collect();
         let conf = Conf::load(&overrides)?.with_command_profile(command, &options)?;
         let only = options.values("devices").flat_map(|list| list.split(',')).map(str::to_owned).collect();
         let filter = Filter::new(&conf, only)?;

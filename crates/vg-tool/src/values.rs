@@ -13,6 +13,21 @@ pub const TAG_OPTIONS: &[Opt] = &[
     opt("deltag", None, Some("TAG"), "remove a tag; may be repeated"),
 ];
 
+/// The settings of lvm.conf that `--autobackup` and `--activationmode` stand for.
+///
+/// # Errors
+/// LVM2 does not know a value.
+pub fn settings(options: &Options) -> Result<impl Iterator<Item = &str>> {
+    let backup = options.yes_no("autobackup")?.filter(|on| !on).map(|_| "backup { backup = 0 archive = 0 }");
+    let mode = match options.value("activationmode").or(options.has("partial").then_some("partial")) {
+        None => None,
+        Some("complete") => Some("activation/activation_mode = \"complete\""),
+        Some("degraded" | "partial") => Some("activation/activation_mode = \"degraded\""),
+        Some(other) => return Err(bad_value("activationmode", other)),
+    };
+    Ok(backup.into_iter().chain(mode))
+}
+
 /// Reads `--activate`, y if it is absent. `None` means inactive.
 ///
 /// # Errors

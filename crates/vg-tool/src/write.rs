@@ -88,6 +88,10 @@ pub fn precommit(
     let disks = replaced::adopt(session, world, vg, left_out)?;
     let mut writer = open(world, &disks)?;
     writer.set_used(true);
+    // As with LVM2, `--vgmetadatacopies all` is carried out once, and not stored.
+    if vg.metadata_copies == u32::MAX {
+        writer.use_spares(std::mem::take(&mut vg.metadata_copies), 0);
+    }
     still_locked(lock, &vg.name)?;
     let mut newest = vg.is_clustered().then(|| Newest::read(vg)).transpose()?;
     newest.as_ref().map_or(Ok(()), |newest| newest.renumber(vg))?;

@@ -51,7 +51,7 @@ impl Activation<'_> {
         self.cluster.as_deref_mut().map_or(Ok(()), |cluster| cluster.unlock_lv(vg, lv))
     }
 
-    pub(super) fn is_parked(&self, lv: &Lv) -> Result<bool> {
+    pub fn is_parked(&self, lv: &Lv) -> Result<bool> {
         Ok(top(self.mapper, &self.group.vg, lv)?.is_some_and(|top| top.is_parked))
     }
 

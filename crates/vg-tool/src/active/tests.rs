@@ -135,6 +135,7 @@ fn group() -> (World, Group) {
         warnings: Vec::new(),
         unsafe_to_change: None,
         unsettled: false,
+        is_foreign: false,
     };
     (world, group)
 }

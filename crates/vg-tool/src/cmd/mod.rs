@@ -20,12 +20,18 @@ mod vg {
     pub mod vgck;
     pub mod vgcreate;
     pub mod vgdisplay;
+    pub mod vgexport;
     pub mod vgextend;
+    pub mod vgimport;
+    pub mod vgimportclone;
+    pub mod vgmerge;
+    pub mod vgmknodes;
     pub mod vgreduce;
     pub mod vgremove;
     pub mod vgrename;
     pub mod vgs;
     pub mod vgscan;
+    pub mod vgsplit;
 }
 mod lv {
     pub mod clone;
@@ -90,6 +96,11 @@ pub const COMMANDS: &[Command] = &[
     pv::pvchange::COMMAND,
     lv::lvrename::COMMAND,
     vg::vgrename::COMMAND,
+    vg::vgsplit::COMMAND,
+    vg::vgmerge::COMMAND,
+    vg::vgexport::COMMAND,
+    vg::vgimport::COMMAND,
+    vg::vgimportclone::COMMAND,
     lv::lvremove::COMMAND,
     vg::vgreduce::COMMAND,
     vg::vgremove::COMMAND,
@@ -97,6 +108,7 @@ pub const COMMANDS: &[Command] = &[
     vg::vgcfgbackup::COMMAND,
     vg::vgcfgrestore::COMMAND,
     vg::vgck::COMMAND,
+    vg::vgmknodes::COMMAND,
 ];
 
 #[must_use]

@@ -8,7 +8,7 @@ pub use request::{Kind, Request};
 
 use lvm2_edit::{
     NewPool, NewVolume, Policy, Run, Shape, VolumeProperty, create_pool, create_snapshot, create_thin, create_volume,
-    longest_store, set_volume, unused_name,
+    free, longest_store, set_volume, unused_name,
 };
 use lvm2_format::{Lv, Vg};
 
@@ -18,6 +18,7 @@ use crate::change::{Change, change_group};
 use crate::host::Host;
 use crate::lock::resizing;
 use crate::opened::Opened;
+use crate::properties::volume::DISCARDS;
 use crate::session::Session;
 use crate::size::in_words;
 use crate::stop::{Result, Stop};
@@ -37,10 +38,8 @@ pub fn create(session: &Session, request: &Request) -> Result<(String, bool)> {
         let mut vg = edit(session, opened, request, &name)?;
         let is_snapshot = matches!(request.kind, Kind::Snapshot(_));
         let is_thin_snapshot = is_snapshot && request.size.is_none();
-        let is_skipped = request.is_skipped.unwrap_or(is_thin_snapshot);
-        for (property, on) in request.properties.into_iter().chain([(VolumeProperty::ActivationSkip, is_skipped)]) {
-            vg = set_volume(vg, &name, property, on)?;
-        }
+        vg = set_volume(vg, &name, VolumeProperty::ActivationSkip, is_thin_snapshot)?;
+        vg.lvs.iter_mut().filter(|lv| lv.name == name).for_each(|lv| request.properties.apply(lv));
         let has_device = match &request.kind {
             // A copy-on-write snapshot is active exactly when its origin is.
             Kind::Snapshot(origin) if !is_thin_snapshot => {
@@ -77,7 +76,14 @@ fn edit(session: &Session, opened: &mut Opened, request: &Request, name: &str) -
     };
     let new = NewVolume { tags: request.tags.clone(), ..new_volume(session, name, extents)? };
     match &request.kind {
-        Kind::Linear => Ok(create_volume(vg, shaped(session, &old, request, new, &within)?, &within)?),
+        Kind::Linear => {
+            let (new, mut runs) = (shaped(session, &old, request, new, &within)?, free(&old, &within));
+            // As with LVM2, a volume that needs several runs gets the longest ones.
+            if runs.iter().all(|run| u64::from(run.count) < new.extents) {
+                runs.sort_by_key(|run| std::cmp::Reverse(run.count));
+            }
+            Ok(create_volume(vg, new, &runs)?)
+        }
         Kind::Mirrored(how) => mirrored::create(session, opened, request, new, *how, &within),
         Kind::Pool => pool(session, vg, request, shaped(session, &old, request, new, &within)?, &within),
         Kind::Thin(pool) => thin(session, opened, new, pool, None),
@@ -114,9 +120,10 @@ fn shaped(session: &Session, vg: &Vg, request: &Request, mut new: NewVolume, wit
 }
 
 fn pool(session: &Session, vg: Vg, request: &Request, new: NewVolume, within: &[Run]) -> Result<Vg> {
-    let (conf, name) = (session.conf.for_group(&vg)?, new.name.clone());
+    let profile = request.properties.profile.clone().flatten().or_else(|| vg.profile.clone());
+    let (conf, name) = (session.conf.for_group(&Vg { profile, ..vg.clone() })?, new.name.clone());
     let given = conf.text("allocation", "thin_pool_discards").unwrap_or("passdown");
-    let discards = ["passdown", "nopassdown", "ignore"].into_iter().find(|word| given.eq_ignore_ascii_case(word));
+    let discards = DISCARDS.into_iter().find(|word| given.eq_ignore_ascii_case(word));
     let pool = NewPool {
         chunk: request.chunk,
         metadata: request.metadata,

@@ -1,11 +1,12 @@
 //! The command line of lvcreate.
 
-use lvm2_edit::{Length, Mirroring, VolumeProperty};
+use lvm2_edit::{Length, Mirroring};
 
 use super::mirrored::mirroring;
 use crate::cmd::{no_such_syntax, wrong_usage};
 use crate::lock::LvMode;
 use crate::opts::{Options, bad_value};
+use crate::properties::volume::Properties;
 use crate::session::Session;
 use crate::stop::{Result, Stop};
 use crate::stripes::Stripes;
@@ -54,8 +55,7 @@ pub struct Request {
     pub has_spare: bool,
     pub stripes: Stripes,
     pub tags: Vec<String>,
-    pub properties: [(VolumeProperty, bool); 2],
-    pub is_skipped: Option<bool>,
+    pub properties: Properties,
     /// `None`: the volume stays inactive.
     pub activate: Option<LvMode>,
     pub zero: bool,
@@ -111,11 +111,9 @@ impl Request {
                 if size.is_none() {
                     return Ok(vec![Self { devices: Vec::new(), ..thin }]);
                 }
-                let properties = [(VolumeProperty::Writeable, true), thin.properties[1]];
-                Ok(vec![
-                    Self { properties, tags: Vec::new(), is_skipped: None, ..one(Kind::Pool, Some(pool), size)? },
-                    thin,
-                ])
+                let mut properties = thin.properties.clone();
+                (properties.is_writeable, properties.is_skipped) = (None, None);
+                Ok(vec![Self { properties, tags: Vec::new(), ..one(Kind::Pool, Some(pool), size)? }, thin])
             }
             _ => Err(no_such_syntax("lvcreate")),
         }
@@ -150,8 +148,9 @@ impl Request {
         let is_linear = kind.has_old_data() && !stripes.is_virtual();
         let zero = options.yes_no("zero")?;
         let wipe = options.yes_no("wipesignatures")?;
-        let is_skipped = options.yes_no("setactivationskip")?;
-        let stays_off = activate.is_none() || (is_skipped == Some(true) && !options.has("ignoreactivationskip"));
+        let properties = Properties::parse(session)?;
+        let stays_off =
+            activate.is_none() || (properties.is_skipped == Some(true) && !options.has("ignoreactivationskip"));
         if is_linear && stays_off && (zero == Some(true) || wipe == Some(true)) {
             return Err(Stop::failed("Cannot zero or wipe inactive logical volume with option -Zy or -Wy."));
         }
@@ -167,11 +166,7 @@ impl Request {
             metadata: metadata.map(|bytes| bytes.div_ceil(512)),
             has_spare: options.yes_no("poolmetadataspare")? != Some(false),
             tags: values::tags(options)?,
-            properties: [
-                (VolumeProperty::Writeable, is_writeable(session)?),
-                (VolumeProperty::AutoActivation, options.yes_no("setautoactivation")? != Some(false)),
-            ],
-            is_skipped,
+            properties,
             stripes,
             zero: is_linear && activate.is_some() && zero.unwrap_or(true),
             wipe: is_linear && activate.is_some() && wipe.unwrap_or(wipes_with_zeros && zero != Some(false)),
@@ -238,14 +233,6 @@ fn chunk(kind: &Kind, text: &str) -> Result<u64> {
         _ => return Ok(bytes / 512),
     };
     Err(wrong_usage("lvcreate", rule))
-}
-
-fn is_writeable(session: &Session) -> Result<bool> {
-    match session.options.value("permission") {
-        None | Some("rw") => Ok(true),
-        Some("r") => Ok(false),
-        Some(other) => Err(bad_value("permission", other)),
-    }
 }
 
 /// Returns the group, from the first argument, `-n vg/name` or `$LVM_VG_NAME`, and the remaining arguments, which are

@@ -23,10 +23,21 @@ use nines_proto::records::copies::{Copy, Entry, Record};
 use nines_proto::records::domain_lock;
 
 use crate::lock::Cluster;
+use crate::opened::Opened;
 use crate::stop::{Result, Stop};
 pub use alone::{Alone, activate};
+pub use extents::Extents;
 pub use layout::{check_places, prepare};
 pub use rebuild::{check_none, rebuild, repair};
+
+/// Whether the cluster has recorded the volume as a copy in a guest's mirror.
+///
+/// # Errors
+/// The cluster has no majority.
+pub fn is_half(opened: &mut Opened, lv: &Lv) -> Result<bool> {
+    let vg = opened.vg();
+    opened.cluster.as_mut().map_or(Ok(false), |cluster| Ok(Half::of(cluster, &vg, lv)?.is_some()))
+}
 
 /// The volume of `vg` that holds this copy, if any.
 fn volume_of<'a>(vg: &'a Vg, copy: &Copy) -> Option<&'a Lv> {

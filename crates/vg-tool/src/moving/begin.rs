@@ -45,7 +45,8 @@ pub fn begin(session: &Session, request: Request<'_>) -> Result<(Vg, Vec<Id>)> {
     change_group(session, request.group, |opened| {
         let (old, from) = (opened.vg(), ranges::source(opened, request.from)?);
         if let Some(name) = request.volume.filter(|name| old.lv(name).is_none()) {
-            return Err(Stop::failed(format_args!("Failed to find LV with name {name}")));
+            return Err(Stop::failed(format_args!("Failed to find LV with name {name}"))
+                .then(format_args!("Logical volume {name} not found.")));
         }
         let volumes = request.volumes(&old, &from);
         if volumes.is_empty() {

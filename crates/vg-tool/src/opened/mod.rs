@@ -27,6 +27,8 @@ pub enum Purpose {
     Change,
     /// As `Change`, but a local group may lack disks too. Its new metadata must mark them as missing, or drop them.
     Repair,
+    /// As `Repair`, for a group that is exported.
+    Import,
     /// As `Change`, even if the cluster has recorded newer metadata than the reachable disks have.
     AcceptStale,
     /// As `Change`, and it takes the cluster's lock also for a group that is not clustered yet. Other hosts see a
@@ -106,7 +108,11 @@ impl Opened {
                 cluster = Some(joined);
                 continue;
             }
-            check(session, group, Purpose::Activate).inspect_err(|_| warn())?;
+            check(session, group, if purpose.writes() { Purpose::Activate } else { purpose })
+                .inspect_err(|_| warn())?;
+            if group.vg.is_exported() && purpose != Purpose::Import {
+                return Err(Stop::failed(format_args!("Volume group {name} is exported")));
+            }
             let is_recorded = group.vg.is_clustered() && purpose != Purpose::AcceptStale;
             let newest = is_recorded.then(|| Newest::read(&group.vg)).transpose()?;
             let must_write = newest.as_ref().is_some_and(|newest| needs_writing(group, newest));
@@ -128,6 +134,10 @@ impl Opened {
                 _lock: file,
                 world,
             };
+            // Only a deactivation gets here with disks that contradict each other. No table may be built from them.
+            if opened.group().unsafe_to_change.is_some() {
+                return Ok(opened);
+            }
             match newest.map_or(Ok(()), |newest| opened.catch_up(session, newest)) {
                 Err(_) if purpose == Purpose::Deactivate => return Ok(opened),
                 caught_up => caught_up?,
@@ -157,6 +167,13 @@ impl Opened {
     /// # Errors
     /// As [`Opened::write`].
     pub fn precommit(&self, session: &Session, vg: &mut Vg) -> Result<Precommitted> {
+        // A disk that has returned without volumes has no stale data, also if this change gives it a volume.
+        let group = self.group();
+        for (index, back) in group.vg.pvs.iter().enumerate().filter(|(_, pv)| pv.is_marked_missing()) {
+            if !group.missing().contains(&index) {
+                *vg = mark_missing(vg.clone(), back.id, false);
+            }
+        }
         precommit(Writer::open, session, &self.world, vg, &self.group().replaced, self.cluster.as_ref())
     }
 
@@ -199,7 +216,8 @@ impl Opened {
     /// The group is not there any more.
     pub fn read_again(&mut self, session: &Session) -> Result<()> {
         let world = World::scan(&session.conf, &session.filter);
-        self.at = world.index_of(&self.vg().name)?;
+        let vg = self.vg();
+        self.at = world.groups.iter().position(|group| group.vg.id == vg.id).ok_or("has disappeared").at(&vg.name)?;
         self.world = world;
         Ok(())
     }
@@ -361,10 +379,7 @@ fn check(session: &Session, group: &Group, purpose: Purpose) -> Result<()> {
     let vg = &group.vg;
     let cannot = format!("Cannot process volume group {}", vg.name);
     session.check_access(vg)?;
-    if vg.is_exported() {
-        return Err(Stop::failed(format_args!("Volume group {} is exported", vg.name)));
-    }
-    if let Some(cause) = &group.unsafe_to_change {
+    if let Some(cause) = group.unsafe_to_change.as_ref().filter(|_| purpose != Purpose::Deactivate) {
         return Err(Stop::failed(cause).then(cannot));
     }
     if !purpose.writes() {
@@ -373,7 +388,7 @@ fn check(session: &Session, group: &Group, purpose: Purpose) -> Result<()> {
     if !vg.is_writeable() {
         return Err(Stop::failed(format_args!("Volume group {} is read-only", vg.name)));
     }
-    if purpose != Purpose::Repair && !vg.is_clustered() {
+    if !matches!(purpose, Purpose::Repair | Purpose::Import) && !vg.is_clustered() {
         partial::check_whole(group)?;
     }
     check_known(vg, "change").map_err(|stop| stop.then(cannot))

@@ -24,7 +24,6 @@ pub const OPTIONS: &[Opt] = &[
     opt("fs", None, Some("ignore|resize"), "resize: the same as --resizefs"),
     opt("nofsck", Some('n'), None, "with --resizefs: do not check the file system first"),
     opt("force", Some('f'), None, "do not ask before an active volume shrinks"),
-    opt("noudevsync", None, None, "do not wait until udev has handled the change"),
 ];
 
 /// The options of the commands that can make a volume longer.

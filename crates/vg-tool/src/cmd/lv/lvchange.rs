@@ -1,11 +1,14 @@
-//! lvchange: activates and deactivates volumes, changes their tags, and starts scrubs and resyncs of mirrors.
+//! lvchange: activates and deactivates volumes, changes their properties, and scrubs and resyncs mirrors.
+
+use std::collections::HashMap;
 
 use lvm2_edit::Retag;
 use lvm2_format::roles::Roles;
 use lvm2_format::{Lv, Vg};
 
 use crate::active::{TRANSIENT, has_expired, mappable};
-use crate::change::{Change, change_group};
+use crate::backup::AUTOBACKUP;
+use crate::change::{Change, change_opened};
 use crate::cmd::{Command, no_such_syntax, wrong_usage};
 use crate::each::{each, exit_code};
 use crate::halves::Alone;
@@ -13,6 +16,8 @@ use crate::lock::{LvMode, resizing};
 use crate::mirror::{record, resync};
 use crate::opened::{Opened, Purpose};
 use crate::opts::{Opt, opt};
+use crate::properties::PROFILE_OPTIONS;
+use crate::properties::volume::{self, Properties};
 use crate::session::Session;
 use crate::stop::{Context, OK, Result, Stop};
 use crate::switch::{OPTIONS, switch};
@@ -21,8 +26,8 @@ use crate::values::{self, TAG_OPTIONS};
 
 pub const COMMAND: Command = Command {
     name: "lvchange",
-    about: "activate or deactivate logical volumes, change their tags, or scrub and resync mirrors",
-    usage: "-a y|n|ey|sy|--gate|--park|--refresh|--addtag TAG|--deltag TAG VG|VG/LV..., or --syncaction|--rebuild|--maxrecoveryrate VALUE VG/LV...",
+    about: "activate or deactivate logical volumes, change their properties, or scrub and resync mirrors",
+    usage: "-a y|n|ey|sy|--gate|--park|--refresh|PROPERTY... VG|VG/LV..., or --syncaction|--rebuild|--maxrecoveryrate VALUE VG/LV...",
     examples: &[
         ("lvchange -aey pool/web-00", "make /dev/pool/web-00, for this host alone"),
         ("lvchange -asy pool/web-00", "share it with other hosts, while a domain moves"),
@@ -31,13 +36,13 @@ pub const COMMAND: Command = Command {
         ("lvchange --addtag web pool/web-00", "give it a tag"),
         ("lvchange --maxrecoveryrate 20m pool/web-00", "its resyncs leave the disks more time for guests"),
     ],
-    options: &[OPTIONS, DEVICE_OPTIONS, TAG_OPTIONS, resync::OPTIONS],
+    options: &[OPTIONS, DEVICE_OPTIONS, volume::OPTIONS, PROFILE_OPTIONS, TAG_OPTIONS, resync::OPTIONS, AUTOBACKUP],
     run,
 };
 
 const DEVICE_OPTIONS: &[Opt] = &[
     opt("gate", None, None, "put a gate in front of active volumes: failed requests wait there for vg-keeper"),
-    opt("refresh", None, None, "make the devices of active volumes agree with the metadata"),
+    opt("zero", Some('Z'), Some("y|n"), "y: a thin pool clears each chunk before a volume gets it"),
     opt("park", None, None, "deactivate a mirrored volume, but keep a device in which requests wait; for a move"),
     opt(
         "accept-stale",
@@ -50,9 +55,12 @@ const DEVICE_OPTIONS: &[Opt] = &[
 fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
     let retag = values::retag(options)?;
-    let is_switch = ["activate", "gate", "park", "refresh"].into_iter().any(|option| options.has(option));
+    let properties = Properties::parse(session)?;
+    let is_change = !retag.is_empty() || !properties.is_empty();
+    let is_switch =
+        ["activate", "gate", "park", "refresh", "monitor", "poll"].into_iter().any(|option| options.has(option));
     let resyncs = resync::OPTIONS.iter().filter(|option| options.has(option.long)).count();
-    if options.args.is_empty() || resyncs + usize::from(!retag.is_empty() || is_switch) != 1 {
+    if options.args.is_empty() || resyncs + usize::from(is_change || is_switch) != 1 {
         return Err(no_such_syntax("lvchange"));
     }
     if resyncs == 1 {
@@ -63,22 +71,24 @@ fn run(session: &Session) -> Result<u8> {
     }
     let wanted = options.has("activate").then(|| values::activation(options)).transpose()?;
     let selections = Selection::parse(&session.conf, &options.args)?;
-    if is_switch && !retag.is_empty() {
+    if is_switch && is_change {
         session.say.warning("Combining activation change with other commands is not advised.");
     }
     Ok(exit_code(each(selections, |selection| {
         // Tags come first, because they can decide whether this host may activate a volume.
-        let tagged = retag.is_empty() || change_tags(session, &selection, &retag)?;
+        let changed = !is_change || change(session, &selection, &retag, &properties)?;
         let switched = !is_switch || switch_all(session, &selection, wanted)?;
-        Ok(tagged && switched)
+        Ok(changed && switched)
     })))
 }
 
-/// Changes the tags of the selected volumes of one group in one transaction. Returns whether all succeeded.
-fn change_tags(session: &Session, selection: &Selection, retag: &Retag) -> Result<bool> {
-    let (changed, complete) = change_group(session, &selection.vg, |opened| {
+/// Changes the selected volumes of one group in one transaction. Returns whether all succeeded.
+fn change(session: &Session, selection: &Selection, retag: &Retag, properties: &Properties) -> Result<bool> {
+    let purpose = if properties.is_empty() { Purpose::Repair } else { Purpose::Change };
+    let opened = Opened::lock_and_read(session, &selection.vg, purpose)?;
+    let (changed, complete) = change_opened(session, opened, |opened| {
         let old = opened.vg();
-        let mut changed = Vec::new();
+        let (mut changed, mut new) = (Vec::new(), HashMap::new());
         let complete = each_visible(&old, selection, |lv| {
             if let Some(snapshot) = old.snapshot(lv).filter(|_| retag.remove.iter().any(|tag| tag == TRANSIENT))
                 && has_expired(session.need_mapper()?, &old, snapshot).at(&lv.name)?
@@ -88,10 +98,13 @@ fn change_tags(session: &Session, selection: &Selection, retag: &Retag) -> Resul
                     old.name, lv.name
                 )));
             }
+            new.insert(lv.id, properties.change(session, opened, lv)?);
             changed.push(lv.name.clone());
             Ok(())
         });
-        let vg = changed.iter().try_fold(Vg::clone(&old), |vg, name| retag.volume(vg, name))?;
+        let mut vg = opened.with_missing(Vg::clone(&old));
+        vg.lvs = vg.lvs.into_iter().map(|lv| new.remove(&lv.id).unwrap_or(lv)).collect();
+        let vg = changed.iter().try_fold(vg, |vg, name| retag.volume(vg, name))?;
         Ok((if changed.is_empty() { Change::Nothing } else { Change::Write(vg) }, (changed, complete)))
     })?;
     for name in changed {

@@ -1,8 +1,10 @@
 //! lvcreate: creates a linear, striped or mirrored volume, a snapshot, a thin pool or a thin volume.
 
+use crate::backup::AUTOBACKUP;
 use crate::cmd::Command;
 use crate::create::{Request, create};
 use crate::opts::{Opt, opt};
+use crate::properties::{PROFILE_OPTIONS, volume};
 use crate::session::Session;
 use crate::stop::{OK, Result};
 use crate::stripes;
@@ -21,7 +23,7 @@ pub const COMMAND: Command = Command {
         ("lvcreate -T -V 10g -n web-01 pool/thin", "a thin volume, which gets space from the pool as it is written"),
         ("lvcreate -s -n copy pool/web-01", "a thin snapshot of a thin volume"),
     ],
-    options: &[OPTIONS, stripes::OPTIONS],
+    options: &[OPTIONS, stripes::OPTIONS, volume::OPTIONS, PROFILE_OPTIONS, AUTOBACKUP],
     run,
 };
 
@@ -32,12 +34,7 @@ const OPTIONS: &[Opt] = &[
     opt("activate", Some('a'), Some("y|n|ey|sy"), "y, ey: for this host alone; sy: shared; n: not activated"),
     opt("zero", Some('Z'), Some("y|n"), "y: clear the first 4 KiB; default y if the volume is activated"),
     opt("wipesignatures", Some('W'), Some("y|n"), "y: erase signatures of old file systems; default as --zero"),
-    opt("permission", Some('p'), Some("r|rw"), "r: read-only; default rw"),
-    opt("contiguous", Some('C'), Some("y|n"), "y: use only neighbouring extents"),
-    opt("alloc", None, Some("POLICY"), "contiguous: as -C y; cling: on one disk; anywhere: parts may share disks"),
     opt("addtag", None, Some("TAG"), "give the volume a tag; may be repeated"),
-    opt("setactivationskip", Some('k'), Some("y|n"), "y: activate it only with -K"),
-    opt("setautoactivation", None, Some("y|n"), "n: do not activate it when a host starts"),
     opt("ignoreactivationskip", Some('K'), None, "activate a new thin snapshot"),
     opt("snapshot", Some('s'), None, "create a snapshot of VG/ORIGIN; without a size, a thin one"),
     opt("chunksize", Some('c'), Some("SIZE"), "in KiB; default 4 for a snapshot, and 64 or more for a pool"),
@@ -45,11 +42,13 @@ const OPTIONS: &[Opt] = &[
     opt("thinpool", None, Some("POOL"), "as -T, with the pool's name"),
     opt("virtualsize", Some('V'), Some("SIZE"), "size of a thin volume"),
     opt("poolmetadatasize", None, Some("SIZE"), "size of a pool's metadata; default 64 bytes for each chunk"),
-    opt("poolmetadataspare", None, Some("y|n"), "n: keep no space for a repair of the pool by LVM2"),
+    opt("poolmetadataspare", None, Some("y|n"), "n: keep no space for a repair of the pool"),
     opt("type", None, Some("TYPE"), "linear, striped, raid1, mirror, snapshot, thin-pool, thin, zero or error"),
     opt("mirrors", Some('m'), Some("N"), "keep N more copies, each on another host; the type is raid1 unless given"),
     opt("mirrorlog", None, Some("disk|core"), "type mirror: with core, each activation copies everything again"),
     opt("corelog", None, None, "the same as --mirrorlog core"),
+    opt("monitor", None, Some("y|n"), "accepted; vg-extender and vg-keeper watch all volumes"),
+    opt("ignoremonitoring", None, None, "accepted, and without effect"),
 ];
 
 fn run(session: &Session) -> Result<u8> {

@@ -1,5 +1,6 @@
 //! lvextend: makes a volume larger.
 
+use crate::backup::AUTOBACKUP;
 use crate::cmd::Command;
 use crate::resize::{Direction, GROW_OPTIONS, OPTIONS, run};
 use crate::stripes;
@@ -12,6 +13,6 @@ pub const COMMAND: Command = Command {
         ("lvextend -L +1g pool/web-00 /dev/etherd/e0.1", "1 GiB more, on this disk"),
         ("lvextend -r -l +100%FREE local/home", "all free space, also for its file system"),
     ],
-    options: &[OPTIONS, GROW_OPTIONS, stripes::OPTIONS],
+    options: &[OPTIONS, GROW_OPTIONS, stripes::OPTIONS, AUTOBACKUP],
     run: |session| run(session, Direction::Grow),
 };

@@ -1,5 +1,6 @@
 //! lvreduce: makes a volume smaller.
 
+use crate::backup::AUTOBACKUP;
 use crate::cmd::Command;
 use crate::resize::{Direction, OPTIONS, run};
 
@@ -11,6 +12,6 @@ pub const COMMAND: Command = Command {
         ("lvreduce -r -L -2g local/home", "first the file system, then the volume"),
         ("lvreduce -L 4g pool/scratch", "the data after the first 4 GiB is lost"),
     ],
-    options: &[OPTIONS],
+    options: &[OPTIONS, AUTOBACKUP],
     run: |session| run(session, Direction::Shrink),
 };

@@ -3,9 +3,11 @@
 use lvm2_edit::remove_volumes;
 use lvm2_format::Vg;
 
-use crate::change::{Change, change_group};
+use crate::backup::AUTOBACKUP;
+use crate::change::{Change, change_opened};
 use crate::cmd::{Command, no_such_syntax};
 use crate::each::{each, exit_code};
+use crate::opened::{Opened, Purpose};
 use crate::opts::opt;
 use crate::removal::deactivate;
 use crate::session::Session;
@@ -20,7 +22,7 @@ pub const COMMAND: Command = Command {
         ("lvremove pool/web-00", "one volume; asks if it is active"),
         ("lvremove -y pool", "all volumes of a group"),
     ],
-    options: &[&[opt("force", Some('f'), None, "do not ask")]],
+    options: &[&[opt("force", Some('f'), None, "do not ask")], AUTOBACKUP],
     run,
 };
 
@@ -35,7 +37,8 @@ fn run(session: &Session) -> Result<u8> {
 
 /// Removes the selected volumes of one group in one change, and skips those that fail. Returns false if any did.
 fn remove(session: &Session, selection: &Selection) -> Result<bool> {
-    let (removed, complete) = change_group(session, &selection.vg, |opened| {
+    let opened = Opened::lock_and_read(session, &selection.vg, Purpose::Repair)?;
+    let (removed, complete) = change_opened(session, opened, |opened| {
         let vg = opened.vg();
         let mut removed: Vec<String> = Vec::new();
         let mut complete = each(selection.volumes(&vg), |lv| {
@@ -49,7 +52,7 @@ fn remove(session: &Session, selection: &Selection) -> Result<bool> {
         complete &= selection.check_names(&vg);
         let change = match removed.as_slice() {
             [] => Change::Nothing,
-            names => Change::Write(remove_volumes(Vg::clone(&vg), names)?),
+            names => Change::Write(opened.with_missing(remove_volumes(Vg::clone(&vg), names)?)),
         };
         Ok((change, (removed, complete)))
     })?;

@@ -5,6 +5,7 @@ use lvm2_format::Vg;
 use lvm2_format::name::{BadName, check_new_lv};
 
 use crate::active::mappable;
+use crate::backup::AUTOBACKUP;
 use crate::change::{Change, change_group};
 use crate::cmd::{Command, no_such_syntax, wrong_usage};
 use crate::inactive;
@@ -17,7 +18,7 @@ pub const COMMAND: Command = Command {
     about: "give a logical volume another name",
     usage: "VG LV NAME, or VG/LV NAME",
     examples: &[("lvrename pool web-00 web-01", "pool/web-00 becomes pool/web-01")],
-    options: &[],
+    options: &[AUTOBACKUP],
     run,
 };
 

@@ -1,15 +1,19 @@
-//! pvchange: changes whether physical volumes get new extents or metadata, and their tags.
+//! pvchange: changes whether physical volumes get new extents or metadata, their tags and their ids.
 
 use lvm2_edit::Retag;
-use lvm2_format::Vg;
 use lvm2_format::vg::PV_STATUS;
+use lvm2_format::{Label, Vg};
 
+use crate::backup::AUTOBACKUP;
 use crate::change::{Change, change_group};
 use crate::cmd::{Command, no_such_syntax};
 use crate::each::{each, exit_code};
-use crate::label::set_ignored;
+use crate::host::Host;
+use crate::label::{set_ignored, write_changed};
 use crate::opened::Opened;
 use crate::opts::opt;
+use crate::owner::{Owner, check_single};
+use crate::regroup::renew_disk_id;
 use crate::replaced::is_stamp;
 use crate::say::error;
 use crate::session::Session;
@@ -19,8 +23,8 @@ use crate::{target, values};
 
 pub const COMMAND: Command = Command {
     name: "pvchange",
-    about: "keep new volumes or the metadata off physical volumes, or change their tags",
-    usage: "-x y|n|--metadataignore y|n|--addtag TAG|--deltag TAG DEVICE...|-a",
+    about: "keep new volumes or the metadata off physical volumes, or change their tags or ids",
+    usage: "-x y|n|--metadataignore y|n|--addtag TAG|--deltag TAG|-u DEVICE...|-a",
     examples: &[
         ("pvchange -x n /dev/etherd/e0.1", "before pvmove empties it"),
         ("pvchange --metadataignore y /dev/etherd/e0.1", "its metadata area is full, and other disks have larger ones"),
@@ -30,8 +34,11 @@ pub const COMMAND: Command = Command {
             opt("all", Some('a'), None, "change all devices that belong to a group"),
             opt("allocatable", Some('x'), Some("y|n"), "n: no volume gets new extents on the device"),
             opt("metadataignore", None, Some("y|n"), "y: the device gets no copy of the group's metadata"),
+            opt("uuid", Some('u'), None, "give the device a new id; no volume of its group may be active"),
+            opt("force", Some('f'), None, "accepted; nothing is asked"),
         ],
         TAG_OPTIONS,
+        AUTOBACKUP,
     ],
     run,
 };
@@ -40,7 +47,8 @@ fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
     let (allocatable, ignored) = (options.yes_no("allocatable")?, options.yes_no("metadataignore")?);
     let retag = values::retag(options)?;
-    if options.args.is_empty() != options.has("all") || allocatable.is_none() && ignored.is_none() && retag.is_empty() {
+    let needs_group = allocatable.is_some() || !retag.is_empty();
+    if options.args.is_empty() != options.has("all") || !(needs_group || ignored.is_some() || options.has("uuid")) {
         return Err(no_such_syntax("pvchange"));
     }
     if let Some(tag) = retag.add.iter().chain(&retag.remove).find(|tag| is_stamp(tag)) {
@@ -54,13 +62,20 @@ fn run(session: &Session) -> Result<u8> {
         let members = (0..world.pvs.len()).filter(|pv| world.group_of(*pv).is_some());
         paths.extend(members.map(|pv| world.pvs[pv].device.name()));
     }
+    let _global = (options.has("uuid") || ignored.is_some()).then(|| session.lock_global()).transpose()?;
+    let change_member = |opened: &mut Opened, path: &str| {
+        let Some(vg) = edit(opened, path, allocatable, &retag)? else { return Ok((Change::Nothing, false)) };
+        let vg = ignored.into_iter().try_fold(vg, |vg, ignored| ignore(session, opened, vg, path, ignored))?;
+        if options.has("uuid") {
+            return renew_disk_id(session, opened, vg, path).map(|()| (Change::Nothing, true));
+        }
+        Ok((Change::Write(vg), true))
+    };
     let complete = each(&paths, |path| {
-        let group = target::group_of(session, path)?;
-        let is_changed = change_group(session, &group, |opened| {
-            let Some(vg) = edit(opened, path, allocatable, &retag)? else { return Ok((Change::Nothing, false)) };
-            let vg = ignored.into_iter().try_fold(vg, |vg, ignored| ignore(session, opened, vg, path, ignored))?;
-            Ok((Change::Write(vg), true))
-        })?;
+        let is_changed = match target::group_of(session, path) {
+            Err(_) if !needs_group => change_free(session, path, ignored).map(|()| true)?,
+            group => change_group(session, &group?, |opened| change_member(opened, path))?,
+        };
         if is_changed {
             session.say.result(format_args!("Physical volume \"{path}\" changed"));
             done += 1;
@@ -72,6 +87,23 @@ fn run(session: &Session) -> Result<u8> {
     let count = |count: usize| format!("{count} physical volume{}", if count == 1 { "" } else { "s" });
     session.say.result(format_args!("{} changed / {} not changed", count(done), count(paths.len() - done)));
     Ok(exit_code(complete))
+}
+
+/// Changes a physical volume that belongs to no group.
+fn change_free(session: &Session, path: &str, ignored: Option<bool>) -> Result<()> {
+    let world = session.look()?;
+    let found = &world.pvs[target::pv(&world, path)?];
+    check_single(&world, &found.device)?;
+    let owner = Owner::of(&world, &found.device);
+    if owner != Owner::Nobody {
+        return Err(Stop::failed(owner.claim(path)));
+    }
+    if session.options.has("uuid") {
+        let label = Label { id: Host::new_id()?, ..found.label.clone() };
+        session.filter.check_stays_listed(&found.device, label.id)?;
+        write_changed(session, found, &label)?;
+    }
+    ignored.map_or(Ok(()), |on| set_ignored(session, found, on))
 }
 
 /// Applies `--allocatable` and the tags. `None`: the flag already has that value; as in LVM2, nothing changes then.
@@ -98,11 +130,12 @@ fn ignore(session: &Session, opened: &mut Opened, mut vg: Vg, path: &str, on: bo
     if on && copies == 0 {
         return Err(Stop::failed(format_args!("Cannot disable all metadata areas in volume group {}.", vg.name)));
     }
+    let own_copies = if on { 0 } else { u32::try_from(opened.world.pvs[own].areas.len()).unwrap_or(0) };
     set_ignored(session, &opened.world.pvs[own], on)?;
     opened.read_again(session)?;
-    // Lower the group's number of metadata copies. Otherwise the next write would use the ignored area again.
-    if on {
-        vg.metadata_copies = vg.metadata_copies.min(copies);
+    // Change the group's number of metadata copies too. Otherwise the next write would undo this.
+    if vg.metadata_copies > 0 {
+        vg.metadata_copies = copies.saturating_add(own_copies);
     }
     Ok(vg)
 }

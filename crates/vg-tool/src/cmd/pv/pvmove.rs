@@ -5,6 +5,7 @@ use std::time::Duration;
 use lvm2_edit::Move;
 use lvm2_format::{Id, Vg};
 
+use crate::backup::AUTOBACKUP;
 use crate::cmd::{Command, no_more, no_such_syntax};
 use crate::each::{each, exit_code};
 use crate::moving::{Request, call_off, follow, run as move_data};
@@ -23,13 +24,16 @@ pub const COMMAND: Command = Command {
         ("pvmove -n web-00_mirror1 /dev/etherd/e1.1 /dev/etherd/e2.1", "one half of a guest's mirror"),
         ("pvmove", "go on with all moves, and show their progress"),
     ],
-    options: &[&[
-        opt("name", Some('n'), Some("LV"), "move only this volume, or the parts of it"),
-        opt("background", Some('b'), None, "only record the move; vg-keeper or a second pvmove carries it out"),
-        opt("interval", Some('i'), Some("SECONDS"), "time between two lines of progress; default 15"),
-        opt("alloc", None, Some("POLICY"), "as for lvcreate; anywhere: also beside another copy"),
-        opt("abort", None, None, "call moves off; the extents that have moved stay where they are"),
-    ]],
+    options: &[
+        &[
+            opt("name", Some('n'), Some("LV"), "move only this volume, or the parts of it"),
+            opt("background", Some('b'), None, "only record the move; vg-keeper or a second pvmove carries it out"),
+            opt("interval", Some('i'), Some("SECONDS"), "time between two lines of progress; default 15"),
+            opt("alloc", None, Some("POLICY"), "as for lvcreate; anywhere: also beside another copy"),
+            opt("abort", None, None, "call moves off; the extents that have moved stay where they are"),
+        ],
+        AUTOBACKUP,
+    ],
     run,
 };
 

@@ -3,6 +3,7 @@
 use lvm2_edit::{Disk, check_resizeable, resize_pv};
 use lvm2_format::Vg;
 
+use crate::backup::AUTOBACKUP;
 use crate::change::{Change, change_group, change_opened};
 use crate::cmd::{Command, no_such_syntax};
 use crate::each::{each, exit_code};
@@ -21,7 +22,7 @@ pub const COMMAND: Command = Command {
     about: "use all of a device that has grown, or give up its end",
     usage: "[--setphysicalvolumesize SIZE] DEVICE...",
     examples: &[("pvresize /dev/etherd/e1.1", "after aoe-revalidate on each host")],
-    options: &[&[opt("setphysicalvolumesize", None, Some("SIZE"), "use only this much of the device")]],
+    options: &[&[opt("setphysicalvolumesize", None, Some("SIZE"), "use only this much of the device")], AUTOBACKUP],
     run,
 };
 

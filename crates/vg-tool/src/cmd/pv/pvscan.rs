@@ -4,6 +4,8 @@ use lvm2_format::Vg;
 
 use crate::cmd::{Command, no_more, wrong_usage};
 use crate::display::{Page, SCAN_OPTIONS, show};
+use crate::each::exit_code;
+use crate::online;
 use crate::opts::{Options, opt};
 use crate::report::{Row, Scope};
 use crate::session::Session;
@@ -12,7 +14,7 @@ use crate::stop::Result;
 pub const COMMAND: Command = Command {
     name: "pvscan",
     about: "name the physical volumes on all disks",
-    usage: "[-e|-n] [-s] [-u]",
+    usage: "[-e|-n] [-s] [-u], or --cache [-aay] [DEVICE...]",
     examples: &[("pvscan", "every physical volume, and the sum of their sizes"), ("pvscan -n", "those in no group")],
     options: &[
         &[
@@ -20,6 +22,8 @@ pub const COMMAND: Command = Command {
             opt("novolumegroup", Some('n'), None, "only physical volumes in no group"),
             opt("short", Some('s'), None, "print only the names"),
             opt("uuid", Some('u'), None, "also print the ids"),
+            opt("cache", None, None, "note that the devices have appeared"),
+            opt("activate", Some('a'), Some("ay"), "with --cache: activate local groups that are complete now"),
         ],
         SCAN_OPTIONS,
     ],
@@ -33,6 +37,12 @@ const UUID_WIDTH: usize = 50;
 
 fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
+    if options.has("cache") {
+        return online::note(session).map(exit_code);
+    }
+    if options.has("activate") {
+        return Err(wrong_usage("pvscan", "--activate needs --cache."));
+    }
     no_more(&options.args)?;
     let (exported, free) = (options.has("exported"), options.has("novolumegroup"));
     match (exported, free) {

@@ -2,26 +2,27 @@
 
 use lvm2_edit::{Retag, set_clustered};
 use lvm2_format::Vg;
-use lvm2_format::roles::Roles;
 
-use crate::active::mappable;
+use crate::backup::AUTOBACKUP;
 use crate::change::{Change, change_opened};
 use crate::cmd::{Command, no_such_syntax, wrong_usage};
 use crate::each::{each, exit_code};
-use crate::lock::LvMode;
 use crate::opened::{Opened, Purpose};
 use crate::opts::opt;
-use crate::say::error;
+use crate::properties::PROFILE_OPTIONS;
+use crate::properties::group::{self, Properties};
+use crate::regroup::renew_group_id;
+use crate::say::ask;
 use crate::session::Session;
 use crate::stop::{Result, Stop};
-use crate::switch::{OPTIONS, switch};
+use crate::switch::{OPTIONS, refresh, switch_group};
 use crate::values::{self, TAG_OPTIONS};
 use crate::{inactive, moving, partial, target};
 
 pub const COMMAND: Command = Command {
     name: "vgchange",
     about: "activate or deactivate all volumes of groups, or change groups",
-    usage: "-a y|n|ey|sy|--addtag TAG|--deltag TAG|--poll y [VG...], or -c y|n VG...",
+    usage: "-a y|n|ey|sy|--refresh|--poll y|PROPERTY... [VG...], or -c y|n|--systemid ID VG...",
     examples: &[
         ("vgchange -ay local", "activate every volume of a group"),
         ("vgchange -an", "deactivate every volume on this host"),
@@ -32,9 +33,16 @@ pub const COMMAND: Command = Command {
         OPTIONS,
         &[
             opt("clustered", Some('c'), Some("y|n"), "y: lock the group in the cluster; n: do not"),
-            opt("poll", None, Some("y"), "go on with the moves of pvmove that this host can carry out; for vg-keeper"),
+            opt("resizeable", Some('x'), Some("y|n"), "n: no device can be added or removed"),
+            opt("uuid", Some('u'), None, "give the group a new id; no volume may be active"),
+            opt("logicalvolume", Some('l'), Some("N"), "maximum number of volumes; 0 is no limit"),
+            opt("metadatacopies", None, Some("N|all"), "the same as --vgmetadatacopies"),
         ],
+        group::OPTIONS,
+        group::MORE_OPTIONS,
+        PROFILE_OPTIONS,
         TAG_OPTIONS,
+        AUTOBACKUP,
     ],
     run,
 };
@@ -42,32 +50,37 @@ pub const COMMAND: Command = Command {
 fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
     let (retag, clustered) = (values::retag(options)?, options.yes_no("clustered")?);
-    let is_change = clustered.is_some() || !retag.is_empty();
-    if options.has("poll") {
-        if is_change || options.has("activate") || options.yes_no("poll")? != Some(true) {
-            return Err(no_such_syntax("vgchange"));
-        }
-        return Ok(exit_code(each(target::groups_or_all(session)?, |name| poll(session, &name).map(|()| true))));
-    }
-    match options.value("activate") {
+    let (properties, wanted) = (Properties::parse(session)?, values::activation(options)?);
+    let is_change = clustered.is_some() || !retag.is_empty() || !properties.is_empty() || options.has("uuid");
+    let (polls, monitors) = (options.yes_no("poll")?, options.yes_no("monitor")?);
+    let is_early = options.has("sysinit") || options.has("ignorelockingfailure");
+    let is_allowed = match options.value("activate") {
         Some(how) if is_change => {
             return Err(Stop::usage(format_args!("Command does not accept option: --activate {how}.")));
         }
-        None if !is_change => return Err(no_such_syntax("vgchange")),
-        _ => {}
-    }
-    // Require a name. Otherwise the command would apply to all groups, and make this host's local groups clustered.
-    if clustered.is_some() && options.args.is_empty() {
-        return Err(wrong_usage("vgchange", "--clustered needs the name of a volume group."));
-    }
-    let wanted = values::activation(options)?;
-    let groups = target::groups_or_all(session)?;
-    Ok(exit_code(each(groups, |name| {
-        if is_change {
-            change(session, &name, &retag, clustered).map(|()| true)
-        } else {
-            switch_group(session, &name, wanted)
+        Some(_) => !options.has("refresh") && (wanted.is_some() || ![polls, monitors].contains(&Some(true))),
+        None if is_change => {
+            !options.has("refresh") && polls.is_none() && (!is_early || (properties.is_empty() && !options.has("uuid")))
         }
+        None => options.has("refresh") || polls.or(monitors).is_some(),
+    };
+    if !is_allowed || (options.has("sysinit") && polls == Some(true)) || (clustered.is_some() && options.has("uuid")) {
+        return Err(no_such_syntax("vgchange"));
+    }
+    // Require a name. Otherwise the command would apply to all groups, and take this host's local groups from it.
+    if let Some(option) = ["clustered", "systemid"].into_iter().find(|it| options.has(it) && options.args.is_empty()) {
+        return Err(wrong_usage("vgchange", format_args!("--{option} needs the name of a volume group.")));
+    }
+    let _global = options.has("uuid").then(|| session.lock_global()).transpose()?;
+    Ok(exit_code(each(target::groups_or_all(session)?, |name| match () {
+        () if is_change => change(session, &name, &retag, &properties, clustered).map(|()| true),
+        () if options.has("activate") => switch_group(session, &name, wanted),
+        () if options.has("refresh") => {
+            let mut opened = Opened::lock_and_read(session, &name, Purpose::Activate)?;
+            Ok(each(&opened.vg().lvs, |lv| refresh(session, &mut opened, lv).map(|()| true)))
+        }
+        () if polls == Some(true) => poll(session, &name).map(|()| true),
+        () => session.look()?.group(&name).map(|_| true),
     })))
 }
 
@@ -78,61 +91,74 @@ fn poll(session: &Session, name: &str) -> Result<()> {
     moving::work(session, &vg, &|_| true, &mut |_| ()).map(drop)
 }
 
-fn change(session: &Session, name: &str, retag: &Retag, clustered: Option<bool>) -> Result<()> {
-    let purpose = if clustered == Some(true) { Purpose::MakeClustered } else { Purpose::Change };
+fn change(
+    session: &Session,
+    name: &str,
+    retag: &Retag,
+    properties: &Properties,
+    clustered: Option<bool>,
+) -> Result<()> {
+    let has_new_id = session.options.has("uuid");
+    let purpose = match clustered {
+        Some(true) => Purpose::MakeClustered,
+        None if properties.is_empty() && !has_new_id => Purpose::Repair,
+        _ => Purpose::Change,
+    };
     change_opened(session, Opened::lock_and_read(session, name, purpose)?, |opened| {
         let old = opened.vg();
-        let vg = retag.group(Vg::clone(&old));
-        let Some(on) = clustered else { return Ok((Change::Write(vg), ())) };
-        if on == old.is_clustered() {
-            let not = if on { "" } else { "not " };
-            return Err(Stop::failed(format_args!("Volume group \"{name}\" is already {not}clustered.")));
-        }
-        partial::check_whole(opened.group())?;
-        moving::check_none(&old)?;
-        // The volumes must be inactive. Otherwise they would lack a lock in a group that becomes clustered, or keep
-        // their lock for ever in a group that becomes local.
-        inactive::everywhere(session, opened.cluster.as_mut(), &old, &old.lvs.iter().collect::<Vec<_>>())?;
-        Ok((Change::Write(set_clustered(vg, on, session.conf.system_id())), ()))
+        properties.check_new(&old)?;
+        let vg = opened.with_missing(retag.group(Vg::clone(&old)));
+        let vg = properties.apply(clustered.into_iter().try_fold(vg, |vg, on| recluster(session, opened, vg, on))?)?;
+        properties.system_id.iter().try_for_each(|id| confirm_owner(session, &old, id))?;
+        let change = if has_new_id {
+            renew_group_id(session, opened, vg).map(|()| Change::Nothing)?
+        } else if vg.extent_size == old.extent_size {
+            Change::Write(vg)
+        } else {
+            partial::check_whole(opened.group())?;
+            moving::check_none(&old)?;
+            Change::Recount(vg)
+        };
+        Ok((change, ()))
     })?;
-    if clustered == Some(false) && session.conf.system_id().is_none() {
+    if clustered == Some(false) && session.conf.system_id().is_none() && properties.system_id.is_none() {
         session.say.warning(format_args!("Every host that sees the disks of VG {name} can now use it without a lock."));
     }
     session.say.result(format_args!("Volume group \"{name}\" successfully changed"));
     Ok(())
 }
 
-/// Activates or deactivates all volumes of one group. Returns whether that succeeded for every volume.
-fn switch_group(session: &Session, name: &str, wanted: Option<LvMode>) -> Result<bool> {
-    let purpose = if wanted.is_some() { Purpose::Activate } else { Purpose::Deactivate };
-    let mut opened = Opened::lock_and_read(session, name, purpose)?;
-    if wanted.is_some() && !session.is_test {
-        session.need_mapper()?;
+fn recluster(session: &Session, opened: &mut Opened, vg: Vg, on: bool) -> Result<Vg> {
+    if on == vg.is_clustered() {
+        let not = if on { "" } else { "not " };
+        return Err(Stop::failed(format_args!("Volume group \"{}\" is already {not}clustered.", vg.name)));
     }
-    let vg = opened.vg();
-    let roles = Roles::of(&vg);
-    let visible = || vg.lvs.iter().filter(|lv| roles.is_visible(lv));
-    let (mut complete, mut open, mut active) = (true, 0, 0);
-    for lv in visible() {
-        let device = session.is_active(&vg, lv)?;
-        // In a clustered group this host may hold the lock of an inactive volume. Deactivating the volume releases it.
-        let has_lock = opened.cluster.is_some() && mappable(&vg, lv).is_ok();
-        if wanted.is_some() || device.is_some() || has_lock {
-            open += usize::from(device.is_some_and(|device| device.open_count > 0));
-            if let Err(stop) = switch(session, &mut opened, lv, wanted) {
-                error(&stop.message);
-                complete = false;
-            }
-        }
+    if session.options.has("physicalextentsize") {
+        return Err(Stop::failed("Change --clustered and --physicalextentsize with two commands."));
     }
-    // Count only now: switching one volume can also switch an earlier one, such as its origin.
-    for lv in visible() {
-        active += usize::from(session.is_active(&vg, lv)?.is_some());
+    partial::check_whole(opened.group())?;
+    moving::check_none(&vg)?;
+    // The volumes must be inactive. Otherwise they would lack a lock in a group that becomes clustered, or keep
+    // their lock for ever in a group that becomes local.
+    inactive::everywhere(session, opened.cluster.as_mut(), &vg, &vg.lvs.iter().collect::<Vec<_>>())?;
+    Ok(set_clustered(vg, on, session.conf.system_id()))
+}
+
+/// Asks before the group gets a system id other than this host's.
+fn confirm_owner(session: &Session, vg: &Vg, id: &str) -> Result<()> {
+    let name = &vg.name;
+    let question = if session.conf.system_id().as_deref() == Some(id) {
+        return Ok(());
+    } else if id.is_empty() {
+        session.say.warning("Removing the system ID allows unsafe access from other hosts.");
+        format!("Remove system ID {} from volume group {name}?", vg.system_id.as_deref().unwrap_or_default())
+    } else {
+        inactive::everywhere(session, None, vg, &vg.lvs.iter().collect::<Vec<_>>())?;
+        session.say.warning(format_args!("Volume group {name} might become inaccessible from this machine."));
+        format!("Set foreign system ID {id} on volume group {name}?")
+    };
+    if session.options.has("yes") || ask(question) {
+        return Ok(());
     }
-    if wanted.is_none() && open > 0 {
-        error(format_args!("Can't deactivate volume group \"{}\" with {open} open logical volume(s)", vg.name));
-        return Ok(false);
-    }
-    session.say.result(format_args!("{active} logical volume(s) in volume group \"{}\" now active", vg.name));
-    Ok(complete)
+    Err(Stop::failed(format_args!("Volume group {name} system ID not changed.")))
 }

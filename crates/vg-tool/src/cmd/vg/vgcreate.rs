@@ -4,15 +4,18 @@ use lvm2_edit::{GroupProperty, set_group};
 use lvm2_format::Vg;
 use lvm2_format::vg::{Flags, VG_STATUS};
 
+use crate::backup::AUTOBACKUP;
 use crate::change::create_group;
 use crate::cmd::{Command, no_such_syntax, wrong_usage};
 use crate::host::Host;
 use crate::label::add_all;
 use crate::layout::{Layout, OPTIONS};
-use crate::opts::{bad_value, opt};
+use crate::opts::opt;
+use crate::properties::PROFILE_OPTIONS;
+use crate::properties::group::{self, Properties};
 use crate::session::Session;
 use crate::stop::{OK, Result, Stop};
-use crate::{lock, size, target, values};
+use crate::{lock, target, values};
 
 pub const COMMAND: Command = Command {
     name: "vgcreate",
@@ -31,13 +34,14 @@ pub const COMMAND: Command = Command {
                 Some("y|n"),
                 "y: lock the group in the cluster; default y if there is a cluster.conf",
             ),
-            opt("physicalextentsize", Some('s'), Some("SIZE"), "size of an extent; default 4m"),
-            opt("maxlogicalvolumes", Some('l'), Some("N"), "maximum number of volumes; default 0, no limit"),
-            opt("maxphysicalvolumes", Some('p'), Some("N"), "maximum number of devices; default 0, no limit"),
             opt("addtag", None, Some("TAG"), "give the group a tag; may be repeated"),
-            opt("setautoactivation", None, Some("y|n"), "n: do not activate its volumes when a host starts"),
         ],
+        group::NEW_OPTIONS,
+        group::OPTIONS,
+        group::MORE_OPTIONS,
+        PROFILE_OPTIONS,
         OPTIONS,
+        AUTOBACKUP,
     ],
     run,
 };
@@ -53,6 +57,7 @@ fn run(session: &Session) -> Result<u8> {
     let empty = empty_group(session, name)?;
     let layout = Layout::parse(session)?;
     let (name, is_clustered) = (empty.name.clone(), empty.is_clustered());
+    let owner = empty.system_id.as_ref().map(|id| format!(" with system ID {id}")).unwrap_or_default();
     create_group(session, &name, is_clustered, |world| {
         let dir = session.conf.dev_dir().join(&name);
         if dir.exists() && !dir.is_dir() {
@@ -62,24 +67,13 @@ fn run(session: &Session) -> Result<u8> {
         add_all(session, world, empty, devices, &layout)
     })?;
     let kind = if is_clustered { "Clustered volume group" } else { "Volume group" };
-    session.say.result(format_args!("{kind} \"{name}\" successfully created"));
+    session.say.result(format_args!("{kind} \"{name}\" successfully created{owner}"));
     Ok(OK)
 }
 
 fn empty_group(session: &Session, name: &str) -> Result<Vg> {
     let options = &session.options;
     let name = target::new_group(session, name).map_err(|stop| wrong_usage("vgcreate", stop.message))?;
-    let bytes = options.value("physicalextentsize").map(|text| size::parse("physicalextentsize", text)).transpose()?;
-    let extent_size = bytes.unwrap_or(EXTENT) / 512;
-    let is_allowed = extent_size.is_power_of_two() || (extent_size > 0 && extent_size % 256 == 0);
-    if !is_allowed || extent_size > u64::from(u32::MAX) {
-        return Err(Stop::usage("Physical extent size must be a multiple of 128.00 KiB when it is not a power of 2."));
-    }
-    let number = |option: &str| match options.value(option) {
-        None => Ok(0),
-        Some(text) => text.parse().map_err(|_| bad_value(option, text)),
-    };
-    let (max_lv, max_pv) = (number("maxlogicalvolumes")?, number("maxphysicalvolumes")?);
     let is_clustered = options.yes_no("clustered")?.unwrap_or_else(lock::configured);
     let vg = Vg {
         name,
@@ -91,9 +85,9 @@ fn empty_group(session: &Session, name: &str) -> Result<Vg> {
         system_id: if is_clustered { None } else { session.id_for_new_group() },
         lock_type: None,
         lock_args: None,
-        extent_size,
-        max_lv,
-        max_pv,
+        extent_size: EXTENT / 512,
+        max_lv: 0,
+        max_pv: 0,
         allocation_policy: None,
         profile: None,
         metadata_copies: 0,
@@ -102,6 +96,5 @@ fn empty_group(session: &Session, name: &str) -> Result<Vg> {
         historical: None,
         unknown: Vec::new(),
     };
-    let vg = set_group(vg, GroupProperty::Clustered, is_clustered);
-    Ok(set_group(vg, GroupProperty::AutoActivation, options.yes_no("setautoactivation")?.unwrap_or(true)))
+    Properties::parse(session)?.apply(set_group(vg, GroupProperty::Clustered, is_clustered))
 }

@@ -3,6 +3,7 @@
 use lvm2_edit::{check_resizeable, mark_missing};
 use lvm2_format::Vg;
 
+use crate::backup::AUTOBACKUP;
 use crate::change::{Change, change_opened};
 use crate::cmd::{Command, no_such_syntax};
 use crate::dev;
@@ -30,6 +31,7 @@ pub const COMMAND: Command = Command {
             opt("partial", Some('P'), None, "add the devices to a local group although others are missing"),
         ],
         OPTIONS,
+        AUTOBACKUP,
     ],
     run,
 };

@@ -6,6 +6,7 @@ use lvm2_edit::{Refusal, check_resizeable, remove_pv, remove_volumes, volumes_on
 use lvm2_format::mirrored::{Leg, Mirrored};
 use lvm2_format::{Id, Vg};
 
+use crate::backup::AUTOBACKUP;
 use crate::change::{Change, change_group, change_opened};
 use crate::cmd::{Command, no_more, no_such_syntax};
 use crate::each::{each, exit_code};
@@ -24,11 +25,14 @@ pub const COMMAND: Command = Command {
         ("vgreduce pool /dev/etherd/e2.1", "a disk that no volume uses"),
         ("vgreduce --removemissing pool", "the disks that are gone for good"),
     ],
-    options: &[&[
-        opt("all", Some('a'), None, "remove every device that no volume uses"),
-        opt("removemissing", None, None, "remove the devices that this host does not find"),
-        opt("force", Some('f'), None, "with --removemissing: also remove the volumes that use them"),
-    ]],
+    options: &[
+        &[
+            opt("all", Some('a'), None, "remove every device that no volume uses"),
+            opt("removemissing", None, None, "remove the devices that this host does not find"),
+            opt("force", Some('f'), None, "with --removemissing: also remove the volumes that use them"),
+        ],
+        AUTOBACKUP,
+    ],
     run,
 };
 

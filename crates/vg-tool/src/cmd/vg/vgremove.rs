@@ -2,9 +2,10 @@
 
 use lvm2_format::roles::Roles;
 
-use crate::change::{Change, change_group};
+use crate::change::{Change, change_opened};
 use crate::cmd::{Command, no_such_syntax};
 use crate::each::{each, exit_code};
+use crate::opened::{Opened, Purpose};
 use crate::opts::opt;
 use crate::removal::deactivate;
 use crate::say::ask;
@@ -17,7 +18,7 @@ pub const COMMAND: Command = Command {
     about: "remove volume groups; their devices stay physical volumes",
     usage: "[-f] VG...",
     examples: &[("vgremove -y old", "the group and its volumes, without a question")],
-    options: &[&[opt("force", Some('f'), None, "do not ask")]],
+    options: &[&[opt("force", Some('f'), None, "do not ask; given twice: also a local group with missing devices")]],
     run,
 };
 
@@ -31,9 +32,11 @@ fn run(session: &Session) -> Result<u8> {
 }
 
 fn remove(session: &Session, name: &str) -> Result<()> {
-    let removed = change_group(session, name, |opened| {
-        // Require all disks: a missing disk would keep the metadata, and bring the group back when it returns.
-        partial::check_whole(opened.group())?;
+    let removed = change_opened(session, Opened::lock_and_read(session, name, Purpose::Repair)?, |opened| {
+        // A missing disk keeps the metadata, and brings the group back when it returns.
+        if opened.vg().is_clustered() || session.options.count("force") < 2 {
+            partial::check_whole(opened.group())?;
+        }
         let vg = opened.vg();
         let roles = Roles::of(&vg);
         let visible: Vec<String> = vg.lvs.iter().filter(|lv| roles.is_visible(lv)).map(|lv| lv.name.clone()).collect();

@@ -4,6 +4,7 @@ use lvm2_edit::rename_group;
 use lvm2_format::{Id, Vg};
 use nines_proto::ctl::Mode;
 
+use crate::backup::AUTOBACKUP;
 use crate::change::{Change, change_opened};
 use crate::cmd::{Command, no_such_syntax};
 use crate::groups::World;
@@ -21,7 +22,7 @@ pub const COMMAND: Command = Command {
         ("vgrename vg pool", "its volumes are in /dev/pool from now on"),
         ("vgrename Zvlifi-Ep3t-e0Ng-U42h-o0ye-KHu1-nl7Ns4 old", "one of two groups that have the same name"),
     ],
-    options: &[],
+    options: &[AUTOBACKUP],
     run,
 };
 

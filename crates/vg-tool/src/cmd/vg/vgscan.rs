@@ -5,19 +5,29 @@ use crate::display::{SCAN_OPTIONS, show};
 use crate::opts::opt;
 use crate::report::{Row, Scope};
 use crate::session::Session;
-use crate::stop::Result;
+use crate::stop::{FAILED, Result};
+use crate::switch::make_nodes;
 
 pub const COMMAND: Command = Command {
     name: "vgscan",
     about: "name the volume groups on all disks",
     usage: "[OPTION...]",
     examples: &[("vgscan", "after aoe-discover: which groups this host sees")],
-    options: &[&[opt("cache", None, None, "accepted; every command reads all disks")], SCAN_OPTIONS],
+    options: &[
+        &[
+            opt("cache", None, None, "accepted; every command reads all disks"),
+            opt("mknodes", None, None, "also run vgmknodes"),
+        ],
+        SCAN_OPTIONS,
+    ],
     run,
 };
 
 fn run(session: &Session) -> Result<u8> {
     no_more(&session.options.args)?;
+    if session.options.has("mknodes") && !make_nodes(session)? {
+        return Ok(FAILED);
+    }
     show(session, Scope::Vg, |page, rows| {
         for vg in rows.iter().filter_map(Row::vg) {
             let exported = if vg.is_exported() { "exported " } else { "" };
