@@ -23,6 +23,7 @@ pub mod mda;
 pub mod mirrored;
 pub mod name;
 pub mod roles;
+pub mod salvage;
 pub mod selection;
 pub mod text;
 pub mod vg;

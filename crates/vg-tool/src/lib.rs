@@ -40,6 +40,7 @@
 //! moving         pvmove: moves the data of volumes to other disks
 //! properties     what vgchange and lvchange set, also in new groups and volumes
 //! regroup        vgsplit, vgmerge, vgimportclone, and new ids
+//! inspect        pvck: reads and repairs a damaged disk
 //! online         pvscan --cache: activates a group when its last disk appears
 //! resize         lvextend, lvreduce and lvresize
 //! restore        vgcfgrestore: writes earlier metadata to the disks
@@ -69,6 +70,7 @@ mod halves;
 mod help;
 mod host;
 mod inactive;
+mod inspect;
 mod label;
 mod layout;
 mod limits;

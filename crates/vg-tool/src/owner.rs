@@ -63,7 +63,7 @@ impl Owner {
             ),
             Self::BadLabel => format!(
                 "PV {name} may be used by a VG: its label cannot be read.\n\
-                 To get it back see --repair in pvck(8)."
+                 To get it back see pvck in vg-tool(8)."
             ),
         }
     }

@@ -4,6 +4,7 @@
 mod lvmconfig;
 mod pv {
     pub mod pvchange;
+    pub mod pvck;
     pub mod pvcreate;
     pub mod pvdisplay;
     pub mod pvmove;
@@ -108,6 +109,7 @@ pub const COMMANDS: &[Command] = &[
     vg::vgcfgbackup::COMMAND,
     vg::vgcfgrestore::COMMAND,
     vg::vgck::COMMAND,
+    pv::pvck::COMMAND,
     vg::vgmknodes::COMMAND,
 ];
 
