@@ -41,6 +41,7 @@
 //! properties     what vgchange and lvchange set, also in new groups and volumes
 //! regroup        vgsplit, vgmerge, vgimportclone, and new ids
 //! inspect        pvck: reads and repairs a damaged disk
+//! thin_repair    lvconvert --repair of a thin pool
 //! online         pvscan --cache: activates a group when its last disk appears
 //! resize         lvextend, lvreduce and lvresize
 //! restore        vgcfgrestore: writes earlier metadata to the disks
@@ -104,6 +105,7 @@ mod stop;
 mod stripes;
 mod switch;
 mod target;
+mod thin_repair;
 mod values;
 mod write;
 

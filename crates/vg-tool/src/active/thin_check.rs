@@ -49,6 +49,7 @@ impl Activation<'_> {
             }
             Err(cause) => cause.to_string(),
         };
-        Err(Stop::failed(format_args!("Check of pool {name} failed ({program}: {cause}). Manual repair required!")))
+        Err(Stop::failed(format_args!("Check of pool {name} failed ({program}: {cause}). Manual repair required!"))
+            .then(format_args!("See lvconvert --repair {name}.")))
     }
 }

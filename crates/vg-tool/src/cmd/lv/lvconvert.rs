@@ -1,4 +1,6 @@
-//! lvconvert: merges snapshots into their origins, and adds, moves and removes the copies of mirrored data.
+//! lvconvert: merges snapshots into their origins, repairs pools, and adds, moves and removes the copies of mirrored data.
+
+use lvm2_format::Lv;
 
 use crate::cmd::{Command, no_such_syntax, wrong_usage};
 use crate::each::{each, exit_code};
@@ -9,6 +11,7 @@ use crate::opts::{bad_value, opt};
 use crate::session::Session;
 use crate::stop::{OK, Result};
 use crate::target::Named;
+use crate::thin_repair;
 
 pub const COMMAND: Command = Command {
     name: "lvconvert",
@@ -27,7 +30,7 @@ pub const COMMAND: Command = Command {
         opt("type", None, Some("raid1|linear"), "the type that --mirrors leads to"),
         opt("splitmirrors", None, Some("1"), "make one leg a volume of its own"),
         opt("name", Some('n'), Some("NAME"), "the name of that volume"),
-        opt("repair", None, None, "move the legs or the half on missing disks to other disks, for a resync"),
+        opt("repair", None, None, "move legs or a half off missing disks, or rebuild a thin pool's metadata"),
         opt("replace", None, Some("DEVICE"), "move the leg on this disk, which still works, as pvmove -n does"),
         opt("alloc", None, Some("POLICY"), "for the new leg: as for lvcreate; default: the policy of the volume"),
     ]],
@@ -66,6 +69,9 @@ fn run(session: &Session) -> Result<u8> {
             convert::split(session, (&group, &lv), new, devices)
         }
         (_, Some((count, _))) => Err(bad_value("splitmirrors", count)),
+        _ if options.has("repair") && session.look()?.group(&group)?.vg.lv(&lv).is_some_and(Lv::is_pool) => {
+            thin_repair::repair(session, &group, &lv, devices)
+        }
         _ if options.has("repair") => repair(session, &group, &lv, devices),
         _ => {
             let request = |from| Request { group: &group, from, volume: Some(&lv), to: devices };
