@@ -116,7 +116,7 @@ pub fn remove_volumes(mut vg: Vg, names: &[String]) -> Result<Vg, Refusal> {
             keys::edit(lv, |keys| keys.retain(|node| node.key != "origin"));
         }
     }
-    if removed.iter().any(Lv::is_pool) && !vg.lvs.iter().any(Lv::is_pool) {
+    if removed.iter().any(Lv::is_pool) && !vg.lvs.iter().any(|lv| lv.is_pool() || lv.kind() == "cache-pool") {
         let spare = spare(&vg).map(|lv| lv.id);
         vg.lvs.retain(|lv| Some(lv.id) != spare);
     }

@@ -52,9 +52,12 @@ impl Segment {
 
     /// The names of the hidden volumes that the segment consists of.
     pub fn parts(&self) -> impl Iterator<Item = &str> {
-        let values = ["mirror_log", "mirrors", "raids", "raid0_lvs", "metadata", "pool"]
-            .into_iter()
-            .filter_map(|key| self.keys()?.value(key));
+        let keys: &[&str] = match self.keys().map(|_| self.kind()) {
+            None => &[],
+            Some("cache" | "writecache" | "integrity") => &["origin", "cache_pool", "writecache", "meta_dev"],
+            Some(_) => &["mirror_log", "mirrors", "raids", "raid0_lvs", "metadata", "pool", "data"],
+        };
+        let values = keys.iter().filter_map(|key| self.keys()?.value(key));
         values.flat_map(Value::as_list).filter_map(Value::as_text)
     }
 }

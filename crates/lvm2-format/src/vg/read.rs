@@ -295,7 +295,7 @@ fn segment(place: String, section: &Section<'_>, unknown: &mut Vec<String>) -> R
             for node in own.iter().filter(|node| !known(&node.key)) {
                 unknown.push(format!("{} of {}", node.key, reader.place));
             }
-        } else {
+        } else if !is_layered(&kind) {
             unknown.push(format!("type {kind} of {}", reader.place));
         }
         return Ok(Segment { start, count, reshape_count, kind, tags, mapping: Mapping::Other(Section(own)) });
@@ -304,7 +304,22 @@ fn segment(place: String, section: &Section<'_>, unknown: &mut Vec<String>) -> R
     Ok(Segment { start, count, reshape_count, kind, tags, mapping })
 }
 
+/// The type of a segment without its flags. `None`: a flag is unknown, and could change what the keys mean.
+fn without_flags(kind: &str) -> Option<&str> {
+    let is_known = |flag: &str| {
+        flag.contains("RESHAPE") || matches!(flag, "METADATA_FORMAT" | "CROP_METADATA" | "CACHE_USES_CACHEVOL")
+    };
+    let mut words = kind.split('+');
+    words.next().filter(|_| words.all(is_known))
+}
+
+/// Whether the type lies only on other volumes. Its many keys are written back unread: none of them names a disk.
+fn is_layered(kind: &str) -> bool {
+    matches!(without_flags(kind), Some("cache" | "cache-pool" | "writecache" | "integrity" | "vdo" | "vdo-pool"))
+}
+
 fn carried(kind: &str) -> Option<&'static [&'static str]> {
+    let kind = without_flags(kind)?;
     if RAID_KINDS.contains(&kind) || kind.starts_with("raid5") || kind.starts_with("raid6") {
         return Some(RAID);
     }
