@@ -25,6 +25,8 @@ for round in install upgrade; do
 done
 there 'aoe-stat --help && aoeping -h; test /usr/sbin/vblade -ef /usr/sbin/aoe-vblade && xm help && domu-new --help' >/dev/null 2>&1
 equal "apt's complaints" "$(there 'apt-config dump 2>&1' | grep -c 'boot-guard apt\|^[NWE]: ')" 1
+equal "LVM2's names" "$(there 'realpath /usr/sbin/lvs /usr/lib/fivenines/lvm/lvs /usr/lib/fivenines/lvm/lvm' | xargs)" \
+    '/usr/sbin/lvm /usr/sbin/vg-tool /usr/sbin/vg-tool'
 equal "Debian's aoe-stat" "$(there 'cksum </sbin/aoe-stat.distrib')" "$(cksum </sbin/aoe-stat)"
 equal 'units that are enabled' "$(there 'cd /etc/systemd/system; ls fivenines.target.wants multi-user.target.wants/fivenines*' | grep '[.][a-z]*$' | sed 's|.*/||' | xargs)" \
     'fivenines.target aoe-boot.service aoe-vblade.service cluster-join.service node-drain.service vg-extender.service vg-keeper.service xen-keeper.service xen-receive.service xen-scrub.timer'
