@@ -139,8 +139,7 @@ impl Files {
             [self.snapshot.map_or_else(|| at(SECOND_SNAPSHOT), |index| at(&snapshot_name(index))), at(NEXT_SNAPSHOT)];
         let length = |path: &PathBuf| fs::metadata(path).map_or(0, |metadata| metadata.len());
         self.slot = reserve::slot(&self.directory, logs.iter().chain(&snapshots).map(length).sum());
-        // An existing snapshot is never rewritten, so it needs no reserved space. The space is reserved for the spare
-        // file that will replace it.
+        // Skip the present snapshot: it never grows, because the next snapshot goes into another file.
         let large = logs.into_iter().chain(snapshots.into_iter().skip(usize::from(self.snapshot.is_some())));
         let large = large.map(|path| (path, self.slot));
         let small = [NEXT_IDENTITY, NEXT_RESET].map(|name| (at(name), BLOCK));

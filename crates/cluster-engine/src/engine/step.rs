@@ -173,8 +173,8 @@ impl Engine {
             {
                 return None;
             }
-            // A node that is catching up gets no ticks, so the raft library would never forget the last leader. But the
-            // only other voter asks for votes, so there is no leader.
+            // The only other voter asks for votes, so there is no leader. The raft library has to be told that: it
+            // forgets a leader only by its timer, which stands still while this node catches up.
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote if self.view.identity.catching_up => {
                 let raft = &mut self.view.raw.raft;
                 raft.leader_id = raft::INVALID_ID;

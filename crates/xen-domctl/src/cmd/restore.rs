@@ -170,7 +170,8 @@ fn prepare_disks(
     context.vg_tool.gate(&gated.collect::<Vec<_>>())
 }
 
-/// Resumes the guest if the key `xen/saved/NAME` is gone. Otherwise removes the domain again, and it stays saved.
+/// Completes or undoes a restore. Deleting the key `xen/saved/NAME` commits a restore: after that, the guest is resumed.
+/// Before that, the paused domain is destroyed, and its file can be restored again.
 pub fn finish_restore(context: &Context, run: &RunDir, identity: &Identity, resume: bool) -> anyhow::Result<()> {
     let (name, mut cluster) = (&identity.name, context.cluster()?);
     // Ask xl only if the UUID is known from a note. By name alone, another domain could be mistaken for this one.
