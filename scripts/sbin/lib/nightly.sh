@@ -63,7 +63,7 @@ prune() {
 back_up_one() {
     DOMU_BACKUP_NIGHT=$night setsid clvm-lock --shared "$repository_lock" -- "$0" --restic \
         ${snapshot_size:+--snapshot-size "$snapshot_size"} "$name" 7>&- 9>&- &
-    at_end end_process $!
+    at_end end_process $! TERM 60
     ended=0
     wait $! || ended=$?
     : >"$work/undo.$step"

@@ -29,13 +29,16 @@ start_restic() {
     shift 2
     setsid restic "$@" <"$restic_input" >"$restic_output" 4>&- 7>&- 9>&- &
     restic_job=$!
-    at_end end_group "$restic_job" INT
+    at_end end_process "$restic_job" INT 5
     restic_step=$step
 }
 
+# Returns restic's exit status.
 await_restic() {
-    wait "$restic_job" || die 'restic has failed'
+    ended=0
+    wait "$restic_job" || ended=$?
     : >"$work/undo.$restic_step"
+    return "$ended"
 }
 
 # open_restic FILE TAGS: what is written to descriptor 5 becomes FILE in the repository, but only after close_restic.
@@ -45,7 +48,7 @@ open_restic() {
     # restic takes the end of its input for the end of a good backup. So a second writer keeps the pipe open, even if this
     # script is killed. The rollback ends restic first.
     setsid sleep 2000000000 >"$work/stream" 4>&- 7>&- 9>&- &
-    at_end end_group $!
+    at_end end_process $! KILL 0
     writer_step=$step writer=$!
     start_restic "$work/stream" /dev/null backup --quiet --force --stdin --stdin-filename "$1" --host "$cluster" --tag "$2"
     exec 5>"$work/stream"
@@ -58,7 +61,7 @@ close_restic() {
     kill -KILL "$writer"
     wait "$writer" 2>/dev/null || :
     : >"$work/undo.$writer_step"
-    await_restic
+    await_restic || die 'restic has not stored the backup'
 }
 
 # list_backups [NAME]: prints a line of JSON for each backup of a domain, the oldest one first.
@@ -87,4 +90,11 @@ read_restic() {
     mkfifo "$work/stream"
     start_restic /dev/null "$work/stream" dump --quiet "$@" "$snapshot" "/$stored"
     exec <"$work/stream"
+}
+
+# Ends the restic of read_restic, if there is one. Its status does not matter, because a backup has checksums.
+end_reading() {
+    [ -n "$restic" ] || return 0
+    exec </dev/null
+    await_restic || :
 }

@@ -26,10 +26,9 @@ undo_all() {
 
 unless_kept() { [ -e "$work/kept" ] || "$@"; }
 
-# end_group PID [SIGNAL]: kills the process and its process group, and waits until they have exited and so closed their files.
-# SIGNAL goes only to the process, which may need its children to clean up.
+# end_group PID: kills the process and its process group, and waits until they have exited and so closed their files.
 end_group() {
-    if [ $# = 2 ]; then kill "-$2" "$1"; else kill -TERM "$1" "-$1"; fi 2>/dev/null || :
+    kill -TERM "$1" "-$1" 2>/dev/null || :
     tries=0
     while kill -0 "-$1" 2>/dev/null && [ $((tries += 1)) -le 300 ]; do
         [ "$tries" != 50 ] || kill -KILL "-$1"
@@ -37,11 +36,13 @@ end_group() {
     done
 }
 
-# end_process PID: asks the process to end, and gives it a minute to clean up.
+# end_process PID SIGNAL SECONDS: gives the leader of a process group that long to clean up, and then kills the group. A
+# zombie counts as ended, because its parent may be waiting for this function.
 end_process() {
-    kill "$1" 2>/dev/null || :
+    kill "-$2" "$1" 2>/dev/null || return 0
     tries=0
-    while kill -0 "$1" 2>/dev/null && [ $((tries += 1)) -le 600 ]; do sleep 0.1; done
+    while grep -qs '^State:.[^Z]' "/proc/$1/status" && [ $((tries += 1)) -le $(($3 * 10)) ]; do sleep 0.1; done
+    kill -KILL "-$1" 2>/dev/null || :
 }
 
 # unmount DIRECTORY: unmounts the directory and everything that is mounted below it.
