@@ -32,7 +32,7 @@ describe() {
             libraries='await-mirror backups.sh boot-guard copy domains.jq domains.sh extract guest-setup guest.sh nightly.sh
                 restic.sh restore.jq steps.sh undo.sh'
             pages='fivenines-keys.5 fivenines-trouble.7 xen-domain.cfg.5 xend.8' names='xm:xen-domctl xend:xen-domctl'
-            units='node-drain.service xen-keeper.service xen-receive.service xen-scrub.service xen-scrub.timer'
+            units='domu-backup.service domu-backup.timer node-drain.service xen-keeper.service xen-receive.service xen-scrub.service xen-scrub.timer'
             ;;
         *) echo "$1: no such part: there are aoe, cluster, vg and xen" >&2 && exit 2 ;;
     esac

@@ -29,9 +29,9 @@ equal "LVM2's names" "$(there 'realpath /usr/sbin/lvs /usr/lib/fivenines/lvm/lvs
     '/usr/sbin/lvm /usr/sbin/vg-tool /usr/sbin/vg-tool'
 equal "Debian's aoe-stat" "$(there 'cksum </sbin/aoe-stat.distrib')" "$(cksum </sbin/aoe-stat)"
 equal 'units that are enabled' "$(there 'cd /etc/systemd/system; ls fivenines.target.wants multi-user.target.wants/fivenines*' | grep '[.][a-z]*$' | sed 's|.*/||' | xargs)" \
-    'fivenines.target aoe-boot.service aoe-vblade.service cluster-join.service node-drain.service vg-extender.service vg-keeper.service xen-keeper.service xen-receive.service xen-scrub.timer'
+    'fivenines.target aoe-boot.service aoe-vblade.service cluster-join.service domu-backup.timer node-drain.service vg-extender.service vg-keeper.service xen-keeper.service xen-receive.service xen-scrub.timer'
 if command -v systemd-analyze >/dev/null; then
-    equal "systemd's complaints" "$(there 'systemd-analyze verify --man=no /lib/systemd/system/fivenines.target 2>&1' | grep -E 'aoe-[bv]|cluster-|vg-|xen-[krs]|node-')" ''
+    equal "systemd's complaints" "$(there 'systemd-analyze verify --man=no /lib/systemd/system/fivenines.target 2>&1' | grep -E 'aoe-[bv]|cluster-|domu-|vg-|xen-[krs]|node-')" ''
     # The upgrade to Debian 13 brings this unit, and enables it.
     there 'printf "[Service]\nExecStart=/bin/true\n" >/run/unit; install -D -m 644 /run/unit /run/systemd/system/xendomains.service'
     starts='systemd-analyze condition --unit xendomains.service'

@@ -44,7 +44,7 @@ equal 'the backup' "$(cksum <backup)" "$sum"
 echo 'from XFS'
 printf '%s\n' none '0 0' 'd--755 0 0' 'file ---644 0 0 root/etc/fstab' '$' >prototype
 mkfs.xfs -q -d file,name=xfs,size=300m -p prototype
-backup_of xfs | cp --sparse=always /dev/stdin other
+backup_of xfs | dd of=other bs=1M iflag=fullblock conv=sparse status=none
 domu-restore --extract /file other | cmp - root/etc/fstab
 
 echo 'what cannot work'
@@ -61,7 +61,7 @@ says 'no file system'
 
 echo 'from restic'
 restic init >/dev/null
-restic backup --quiet --stdin --stdin-filename web-00.backup --tag domu-backup <backup
+restic backup --quiet --stdin --stdin-filename web-00.backup --tag domu-backup <"$tmp/backup"
 example domu-restore.8 extract >listed
 grep -q ' a?b$' listed || fail "the folder: $(cat listed)"
 cmp fstab root/etc/fstab
