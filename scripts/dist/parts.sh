@@ -3,6 +3,7 @@
 
 # describe PART: sets what it consists of. $names are other names, as NAME:PROGRAM.
 describe() {
+    recommends=
     case $1 in
         aoe)
             about='export and use disks with ATA over Ethernet' needs='kmod'
@@ -27,10 +28,11 @@ describe() {
             ;;
         xen)
             about='Xen domains that move live, and start again when their host is lost' needs='fivenines-vg mdadm debootstrap'
+            recommends='genisoimage, grub-common, grub-xen-host, qemu-utils, seabios'
             programs='xen-domctl xen-keeper'
             scripts='domu-backup domu-new domu-restore node-drain node-layout rolling-upgrade'
-            libraries='await-mirror backups.sh boot-guard copy domains.jq domains.sh extract guest-setup guest.sh nightly.sh
-                restic.sh restore.jq steps.sh undo.sh'
+            libraries='await-mirror backups.sh boot-guard boot.sh copy debian.sh domains.jq domains.sh extract guest-setup
+                guest.sh image.sh nightly.sh restic.sh restore.jq steps.sh undo.sh'
             pages='fivenines-keys.5 fivenines-trouble.7 xen-domain.cfg.5 xend.8' names='xm:xen-domctl xend:xen-domctl'
             units='domu-backup.service domu-backup.timer node-drain.service xen-keeper.service xen-receive.service xen-scrub.service xen-scrub.timer'
             ;;

@@ -3,33 +3,18 @@
 # which has no device-mapper: a loop device stands in for the volume.
 . "$(dirname -- "$0")/../lib/base.sh"
 private_mounts
-requires debootstrap losetup mkfs.ext4 perl
+requires debootstrap grub-fstest losetup mkfs.ext4 perl
 extra=$("$top/tests/lab/image/extra" debian)
 . "$top/tests/lib/xen-hosts.sh"
+. "$top/tests/lib/loop-volumes.sh"
 tar -C "$tmp" -xf "$extra/mirror.tar"
 : >"$tmp/initrd"
-# What domu-new writes to /etc and /dev stays in this test. Without a keyring debootstrap takes the unsigned mirror.
-for folder in /etc/xen /dev/debootstrap; do
-    [ -d $folder ] || { mkdir $folder && cleanup "rmdir $folder"; }
-    mount -t tmpfs none $folder
-    cleanup "umount $folder"
-done
+# Without a keyring debootstrap takes the unsigned mirror.
 mount -t tmpfs none /usr/share/keyrings
-truncate -s 400M "$tmp/volume"
-volume=$(losetup -f --show "$tmp/volume") || skip 'needs a free loop device'
-cleanup "losetup -d $volume"
-ln -s "$volume" /dev/debootstrap/fresh
-mkdir "$tmp/bin" "$tmp/root"
-cat >"$tmp/bin/vg-tool" <<'END'
-#!/bin/sh
-[ "$1" != pvs ] ||
-    echo '{"report": [{"pv": [{"pv_name": "a", "pv_attr": "a--", "pv_free": "0", "vg_name": "debootstrap", "vg_clustered": "y"}]}]}'
-END
-chmod +x "$tmp/bin/vg-tool"
+a_loop_volume fresh 400M
+mkdir "$tmp/root"
 
-# The dpkg of the new system needs its own database.
-PATH=$tmp/bin:$PATH at a env -u DPKG_ADMINDIR "$top/scripts/sbin/domu-new" fresh --raid1 --disks a,b --ip 192.0.2.10 \
-    --kernel "$tmp/vmlinuz" --ramdisk "$tmp/initrd" \
+domu_new fresh --raid1 --ip 192.0.2.10 --kernel "$tmp/vmlinuz" --ramdisk "$tmp/initrd" \
     --suite "$("$top/tests/lab/image/release" suite)" --mirror "file://$tmp/mirror" --variant minbase --include sysvinit-core,iproute2 --no-enroll >"$tmp/out"
 mount -o ro "$volume" "$tmp/root"
 cleanup "umount $tmp/root"
@@ -41,3 +26,21 @@ equal 'its consoles' "$(grep '^[^#].*getty' "$tmp/root/etc/inittab")" 'co:2345:r
 password=$(sed -n 's/^fresh: the password of root is //p' "$tmp/out")
 hash=$(grep ^root: "$tmp/root/etc/shadow" | cut -d: -f2)
 equal 'the password' "$(perl -e 'print crypt $ARGV[0], $ARGV[1]' -- "$password" "$hash")" "$hash"
+
+echo "with its own kernel, from this machine's mirror"
+umount /usr/share/keyrings
+a_loop_volume own 900M
+echo 'ssh-ed25519 AAAAC3 me' >"$tmp/key.pub"
+domu_new own --own-kernel --ssh-key "$tmp/key.pub" --ip 192.0.2.11 --extra 'a;b' --suite "$("$top/tests/lab/image/release" suite)" \
+    --mirror "$("$top/tests/lab/image/release" sources | sed '/^#/d' | grep -om 1 '[a-z]*://[^ ]*')" \
+    --variant minbase --include sysvinit-core --no-enroll >"$tmp/out"
+mount -o ro "$volume" "$tmp/root"
+cleanup "umount $tmp/root"
+grub-script-check "$tmp/root/boot/grub/grub.cfg"
+grep -q "linux /vmlinuz root=UUID=$(blkid -p -o value -s UUID "$volume") .* 'a;b'" "$tmp/root/boot/grub/grub.cfg" || fail 'its menu'
+grub-fstest "$volume" cmp /vmlinuz "$tmp"/root/boot/vmlinuz-*-cloud-amd64
+mount -t tmpfs none "$tmp/root/var/tmp"
+cleanup "umount $tmp/root/var/tmp"
+chroot "$tmp/root" env TMPDIR=/var/tmp lsinitramfs /initrd.img | grep xen-blkfront || fail 'its ramdisk would find no disk'
+equal 'its keys' "$(xargs <"$tmp/root/root/.ssh/authorized_keys")" 'ssh-ed25519 AAAAC3 me'
+grep -q feed-xen-watchdog "$tmp/root/etc/inittab" || fail 'it has no watchdog'

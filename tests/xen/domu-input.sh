@@ -28,6 +28,11 @@ refused 2 '1 to 32 bits' domu-new web --ip 192.0.2.1/33
 refused 2 'take plain text' domu-new web --extra 'a" ; disk = "b'
 refused 2 'leave out --fs' domu-new web --from vg/virgin --suite sid
 refused 2 "$tmp/vmlinuz: no such kernel" domu-new web --kernel "$tmp/vmlinuz"
+refused 2 '--image does not go with --run' domu-new web --image a --run true
+refused 2 '--iso does not go with --ssh-key' domu-new web --iso a --ssh-key b
+refused 2 '--cloud-init needs --image' domu-new web --cloud-init a
+refused 2 'not a list of public keys' domu-new web --ssh-key "$0"
+refused 2 'not the image of a CD' domu-new web --iso "$0"
 refused 2 'not the name of a domain' domu-backup ../web -
 refused 2 "$tmp/none: no such file" domu-restore --check "$tmp/none"
 

@@ -78,3 +78,30 @@ add_modules() {
     # shellcheck disable=SC2016 # for that shell
     long sh -c 'tar -C "$1" -cf - . | chroot "$2" sh -c '\''mkdir -p "$0" && tar -C "$0" -xf -'\'' "$1"' sh "$modules" "$root"
 }
+
+# The menu for the host's GRUB. Debian's kernel packages keep these links up to date, so the guest needs no GRUB itself.
+set_menu() {
+    # GRUB quotes as the shell does.
+    set -f
+    # shellcheck disable=SC2086 # a list of arguments
+    quote $extra
+    set +f
+    {
+        printf 'set timeout=1\nset fallback=1\n'
+        for age in '' .old; do
+            printf 'menuentry vmlinuz%s {\n    linux /vmlinuz%s %s\n    initrd /initrd.img%s\n}\n' \
+                "$age" "$age" "root=UUID=$uuid ro console=hvc0 net.ifnames=0$quoted" "$age"
+        done
+    } | put /boot/grub/grub.cfg
+}
+
+# debootstrap leaves out the archive from which most new kernels come. With --mirror the guest may not reach Debian's.
+add_security_updates() {
+    case $mirror:$suite in ?*:* | :sid | :unstable) return ;; esac
+    echo "deb http://security.debian.org/debian-security ${suite:-stable}-security main" | put /etc/apt/sources.list.d/security.list
+}
+
+add_keys() {
+    has /etc/ssh/sshd_config || say 'the guest lacks openssh-server, so --ssh-key has no effect yet'
+    printf '%s\n' "$keys" | in_guest sh -c 'umask 077; mkdir -p /root/.ssh && { echo; cat; } >>/root/.ssh/authorized_keys'
+}

@@ -1,0 +1,58 @@
+# Sourced by domu-new: how the guest boots, and its domain file. $boot is pvh, bios or uefi, or empty for a kernel of the host.
+# shellcheck shell=sh disable=SC2154,SC2034 # variables are domu-new's
+
+grub=/usr/lib/grub-xen/grub-i386-xen_pvh.bin
+
+find_kernel() {
+    [ -n "$kernel" ] || kernel=$(printf '%s\n' /boot/vmlinuz-*-xenU | sort -V | tail -n 1)
+    [ "$kernel" != '/boot/vmlinuz-*-xenU' ] || kernel=/boot/vmlinuz-$(uname -r)
+    [ -n "$ramdisk" ] || ramdisk=${kernel%/*}/initrd.img-${kernel##*/vmlinuz-}
+    case $kernel in /*) [ -f "$kernel" ] ;; *) false ;; esac || die "$kernel: no such kernel: give its full path with --kernel"
+    case $ramdisk in /*) [ -f "$ramdisk" ] ;; *) false ;; esac || die "$ramdisk: no such file: give its full path with --ramdisk"
+}
+
+# needs_file PATH PACKAGE
+needs_file() { [ -f "$1" ] || die "$1 is missing: apt-get install $2, on every host"; }
+
+check_boot() {
+    case $boot in
+        '') ;;
+        pvh) needs_file "$grub" grub-xen-host ;;
+        bios) needs_file /usr/share/seabios/bios-256k.bin 'qemu-system-xen seabios' ;;
+        uefi) [ -n "$firmware" ] || die "UEFI needs --firmware, because Debian's OVMF does not run on Xen: see domu-new(8)" ;;
+        *) die "--boot $boot: neither pvh, bios nor uefi" ;;
+    esac
+    case $firmware in '') ;; /*) [ -f "$firmware" ] ;; *) false ;; esac || die "--firmware $firmware: no such file: give its full path"
+}
+
+print_machine() {
+    case $boot in
+        '') printf 'kernel = "%s"\nramdisk = "%s"\n' "$kernel" "$ramdisk" ;;
+        pvh) printf 'type = "pvh"\nkernel = "%s"\n' "$grub" ;;
+        *) printf 'type = "hvm"\nserial = "pty"\nvga = "stdvga"\nvnc = 1\nvnclisten = "127.0.0.1"\n' ;;
+    esac
+    [ "$boot" != uefi ] || printf 'bios = "ovmf"\nbios_path_override = "%s"\n' "$firmware"
+    # The CD boots only while the disk cannot. With a tablet, the guest's pointer follows that of the VNC viewer.
+    [ -z "$iso" ] || printf 'boot = "cd"\nusbdevice = [ "tablet" ]\n'
+}
+
+print_domain() {
+    # xl's default card for a guest without Xen's drivers has only 100 Mbit/s.
+    case $boot in bios | uefi) model=', model=e1000' ;; *) model= ;; esac
+    drive="\"vdev=xvdc,access=r,devtype=cdrom,target=$medium\""
+    cat <<END
+name = "$name"
+$(print_machine)
+memory = $memory
+vcpus = 1
+vif = [ 'mac=$mac, bridge=$bridge$model' ]
+disk = [ $domain_disks${iso:+, $drive} ]
+END
+    if [ -z "$boot" ]; then
+        # Find the root by UUID, because the host's ramdisk does not know the guest's array and gives it an arbitrary name.
+        if [ -n "$raid1" ]; then root_device=/dev/xvda1; else root_device=UUID=$uuid; fi
+        printf 'root = "%s ro"\nextra = "%s"\n' "$root_device" "net.ifnames=0${extra:+ $extra}"
+    fi
+    # If the hosts' processors differ, limit the guest to the CPU features that all hosts have.
+    xen-domctl cpuid
+}
