@@ -90,9 +90,6 @@ fn try_once(context: &Context, run: &RunDir, name: &str, node: &str, options: &O
     let record = entry.map(|entry| entry.record).unwrap_or_default();
     detach_failed(context, run, (id, name), &record).with_context(|| format!("{name}: cannot be moved"))?;
     let (mut start, volumes, needs) = describe(context, run, name, &record)?;
-    if !volumes.is_empty() {
-        remove_leftovers(context, name).with_context(|| format!("{name}: cannot be moved"))?;
-    }
     let watch = Watch::begin(id).with_context(|| format!("{name}: cannot be moved"))?;
     start.queues = watch.queues();
     check_gates(&gates(&volumes)).map_err(|why| No(format!("{name}: cannot be moved now: {why}")))?;
@@ -194,7 +191,11 @@ fn describe(
     let domain = run.read(name)?;
     let domain = domain
         .ok_or_else(|| anyhow!("{}: is missing; was {name} started by xen-domctl?", run.config(name).display()))?;
-    let surveyed = context.vg_tool.survey(&domain)?;
+    let mut surveyed = context.vg_tool.survey(&domain)?;
+    if !surveyed.is_empty() && remove_leftovers(context, name).with_context(|| format!("{name}: cannot be moved"))? {
+        // The attributes of a volume with a snapshot do not show that it is mirrored.
+        surveyed = context.vg_tool.survey(&domain)?;
+    }
     if let Some(local) = surveyed.iter().find(|surveyed| !surveyed.on.clustered) {
         return Err(No(format!("{name}: its volume {} is in a group that is not clustered", local.on.volume)).into());
     }

@@ -143,11 +143,15 @@ pub fn call_off_for_start(context: &Context, domain: &str) {
 /// Calls off the domain's backup on any host, and removes the snapshots of a backup whose host has lost its power.
 pub fn clear_away(context: &Context, verb: &str, domain: &str) -> anyhow::Result<()> {
     call_off_if(context, verb, |name, _| name == domain);
-    remove_leftovers(context, domain)
+    remove_leftovers(context, domain).map(drop)
 }
 
 /// A domain fails over with the snapshots of an interrupted backup, but it can neither move nor grow with them.
-pub fn remove_leftovers(context: &Context, domain: &str) -> anyhow::Result<()> {
+/// Returns whether there were any.
+pub fn remove_leftovers(context: &Context, domain: &str) -> anyhow::Result<bool> {
     let leftovers = context.vg_tool.tagged(&super::tag(domain))?;
-    if leftovers.is_empty() { Ok(()) } else { context.vg_tool.change("lvremove", &["--force"], &leftovers) }
+    if !leftovers.is_empty() {
+        context.vg_tool.change("lvremove", &["--force"], &leftovers)?;
+    }
+    Ok(!leftovers.is_empty())
 }
