@@ -35,7 +35,7 @@ pub fn prepare(session: &Session, cluster: Option<&mut Cluster>, world: &World, 
             }
             continue;
         };
-        match after.extents().cmp(&lv.extents()) {
+        match new.sectors(after).cmp(&old.sectors(lv)) {
             Ordering::Equal => {}
             // A snapshot's COW store, a hidden part and a thin pool are not disks of a guest, so need no check.
             _ if old.snapshot(lv).is_some() || old.whole(lv).is_some() || lv.is_pool() => {}
