@@ -62,7 +62,6 @@ fn run(session: &Session) -> Result<u8> {
         let members = (0..world.pvs.len()).filter(|pv| world.group_of(*pv).is_some());
         paths.extend(members.map(|pv| world.pvs[pv].device.name()));
     }
-    let _global = (options.has("uuid") || ignored.is_some()).then(|| session.lock_global()).transpose()?;
     let change_member = |opened: &mut Opened, path: &str| {
         let Some(vg) = edit(opened, path, allocatable, &retag)? else { return Ok((Change::Nothing, false)) };
         let vg = ignored.into_iter().try_fold(vg, |vg, ignored| ignore(session, opened, vg, path, ignored))?;
@@ -74,7 +73,10 @@ fn run(session: &Session) -> Result<u8> {
     let complete = each(&paths, |path| {
         let is_changed = match target::group_of(session, path) {
             Err(_) if !needs_group => change_free(session, path, ignored).map(|()| true)?,
-            group => change_group(session, &group?, |opened| change_member(opened, path))?,
+            group => {
+                let _global = options.has("uuid").then(|| session.lock_global()).transpose()?;
+                change_group(session, &group?, |opened| change_member(opened, path))?
+            }
         };
         if is_changed {
             session.say.result(format_args!("Physical volume \"{path}\" changed"));
@@ -91,6 +93,7 @@ fn run(session: &Session) -> Result<u8> {
 
 /// Changes a physical volume that belongs to no group.
 fn change_free(session: &Session, path: &str, ignored: Option<bool>) -> Result<()> {
+    let _global = session.lock_global()?;
     let world = session.look()?;
     let found = &world.pvs[target::pv(&world, path)?];
     check_single(&world, &found.device)?;
