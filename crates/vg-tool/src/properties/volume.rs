@@ -8,7 +8,7 @@ use crate::opened::Opened;
 use crate::opts::{Opt, bad_value, opt};
 use crate::session::Session;
 use crate::stop::{Context, Result, Stop};
-use crate::{halves, inactive, limits, size, values};
+use crate::{halves, inactive, limits, moving, size, values};
 
 pub const OPTIONS: &[Opt] = &[
     opt("permission", Some('p'), Some("r|rw"), "r: read-only; default rw"),
@@ -116,6 +116,7 @@ impl Properties {
             inactive::everywhere(session, opened.cluster.as_mut(), &vg, &[lv])?;
         } else if self.is_writeable.is_some() && !inactive::or_changeable(session, opened, &[lv])?.is_empty() {
             inactive::check_no_gate(session, &vg, lv)?;
+            moving::check_none(&vg)?;
             reload(session, &vg, &new)?;
         }
         set_read_ahead(session, &vg, &new)?;
