@@ -170,6 +170,7 @@ mod tests {
         let disk = |size| Disk { device: "/dev/b", size, label: &label_b };
         let one = Vg { lvs: Vec::new(), ..group() };
         let (used, last) = (group().pvs[0].id, one.pvs[0].id);
+        let endless = Label { device_size: 0, metadata: Vec::new(), ..label(1) };
         let two = add_pv(group(), disk(32 * MIB)).unwrap();
         for (result, wanted) in [
             (add_pv(two, disk(32 * MIB)), Refusal::PvExists { vg: "fx1".into(), device: "/dev/b".into() }),
@@ -177,7 +178,7 @@ mod tests {
                 add_pv(Vg { max_pv: 1, ..group() }, disk(32 * MIB)),
                 Refusal::TooManyPvs { vg: "fx1".into(), device: "/dev/b".into(), max: 1 },
             ),
-            (add_pv(group(), disk(MIB)), Refusal::BadPvSize("/dev/b".into())),
+            (add_pv(group(), Disk { label: &endless, ..disk(1 << 60) }), Refusal::BadPvSize("/dev/b".into())),
             (remove_pv(group(), used), Refusal::PvInUse(group().pvs[0].device.clone())),
             (remove_pv(one, last), Refusal::LastPv { vg: "fx1".into(), device: group().pvs[0].device.clone() }),
             (remove_pv(group(), label(9).id), Refusal::NoSuchPv(label(9).id.to_string())),

@@ -1,8 +1,8 @@
 //! After any series of changes the group can still be read, and a change that is undone leaves the group as it was.
 
 use lvm2_edit::{
-    Alloc, Disk, NewVolume, Policy, Run, VolumeProperty, add_pv, allocatable, create_volume, free, remove_pv,
-    remove_volumes, resize_volume, set_volume,
+    Alloc, Disk, NewVolume, Policy, Run, Shape, VolumeProperty, add_pv, allocatable, changed_volumes, create_volume,
+    free, move_disks, remove_pv, remove_volumes, resize_volume, set_volume,
 };
 use lvm2_format::{Id, Label, Region, Vg};
 use proptest::prelude::*;
@@ -13,6 +13,8 @@ const EXTENT: u64 = 4 << 20;
 #[derive(Debug, Clone, Copy)]
 enum Step {
     Create { extents: u64, contiguous: bool, part: Option<(Index, u32, u32)> },
+    Stripe { count: u32, rows: u64 },
+    SplitAndMerge(Index),
     Remove(Index),
     Resize(Index, u64),
     AddPv { extents: u64 },
@@ -25,6 +27,8 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         4 => (1u64..12, any::<bool>(), part)
             .prop_map(|(extents, contiguous, part)| Step::Create { extents, contiguous, part }),
+        2 => (2u32..4, 1u64..6).prop_map(|(count, rows)| Step::Stripe { count, rows }),
+        1 => any::<Index>().prop_map(Step::SplitAndMerge),
         2 => any::<Index>().prop_map(Step::Remove),
         3 => (any::<Index>(), 1u64..20).prop_map(|(lv, extents)| Step::Resize(lv, extents)),
         1 => (1u64..20).prop_map(|extents| Step::AddPv { extents }),
@@ -72,10 +76,30 @@ fn apply(vg: &Vg, number: u8, step: Step) -> Vg {
             }
             created.ok()
         }
+        Step::Stripe { count, rows } => {
+            let (shape, mut new) =
+                (Shape::Striped { count, size: 128 }, new_volume(number, rows * u64::from(count), false));
+            new.alloc.shape = Some(shape);
+            let fits = new.extents <= new.alloc.striped_room(vg, None, shape, &allocatable(vg));
+            let created = create_volume(vg.clone(), new, &allocatable(vg)).ok();
+            assert_eq!(created.is_some(), fits);
+            created
+        }
+        Step::SplitAndMerge(pv) => {
+            let (empty, ids) = (Vg { pvs: Vec::new(), lvs: Default::default(), ..vg.clone() }, [pv.get(&vg.pvs).id]);
+            move_disks(vg.clone(), empty, &ids).ok().map(|(rest, part)| {
+                rest.check().and(part.check()).unwrap();
+                let (_, merged) = move_disks(part, rest, &ids).unwrap();
+                assert!(changed_volumes(vg, &merged).is_empty());
+                merged
+            })
+        }
         Step::Remove(lv) => any_lv(lv).map(|name| remove_volumes(vg.clone(), &[name]).unwrap()),
         Step::Resize(lv, extents) => any_lv(lv).and_then(|name| {
             let resize =
                 |vg: &Vg, extents| resize_volume(vg.clone(), &name, extents, &allocatable(vg), &Alloc::default());
+            let lv = vg.lv(&name).unwrap();
+            let extents = Shape::at_end(vg, lv).round(vg, lv, extents);
             let resized = resize(vg, extents).ok()?;
             assert_eq!(resized.lv(&name).unwrap().extents(), extents);
             // The extents that the volume has both before and after the resize are in the same places.

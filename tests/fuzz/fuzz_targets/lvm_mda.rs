@@ -7,6 +7,8 @@ use lvm2_format::crc;
 use lvm2_format::mda::Header;
 
 fuzz_target!(|bytes: &[u8]| {
+    // The texts that pvck salvages from a ring do not overlap, so they need no more memory than the ring.
+    assert!(lvm2_format::salvage::texts(bytes).map(|found| found.text.len() - 1).sum::<usize>() <= bytes.len());
     let Some((size, bytes)) = bytes.split_first_chunk::<4>() else { return };
     let size = u64::from(u32::from_le_bytes(*size));
     let mut sector = [0; 512];
