@@ -22,7 +22,10 @@ impl Id {
     #[must_use]
     pub fn from_bytes(bytes: [u8; 32]) -> Option<Self> {
         // LVM2 accepts identifiers with `!` and `#`, but never makes any.
-        bytes.iter().all(|byte| ALPHABET.contains(byte) || b"!#".contains(byte)).then_some(Self(bytes))
+        bytes
+            .iter()
+            .fold(true, |all, byte| all & (byte.is_ascii_alphanumeric() | (*byte == b'!') | (*byte == b'#')))
+            .then_some(Self(bytes))
     }
 
     /// The form without dashes, as bytes.
@@ -47,8 +50,12 @@ impl FromStr for Id {
     type Err = BadId;
 
     fn from_str(text: &str) -> Result<Self, BadId> {
-        let bytes: Vec<u8> = text.bytes().filter(|byte| *byte != b'-').collect();
-        bytes.try_into().ok().and_then(Self::from_bytes).ok_or_else(|| BadId(text.chars().take(64).collect()))
+        let (mut bytes, mut length) = ([0; 32], 0);
+        for byte in text.bytes().filter(|byte| *byte != b'-') {
+            bytes[length % 32] = byte;
+            length += 1;
+        }
+        (length == 32).then_some(bytes).and_then(Self::from_bytes).ok_or_else(|| BadId(text.chars().take(64).collect()))
     }
 }
 

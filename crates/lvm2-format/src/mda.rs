@@ -11,6 +11,7 @@
 //! Slot 0 is the committed text, slot 1 a text that was written and not yet committed. Offsets
 //! count from the header; a text that reaches the area's end goes on behind the header.
 
+use std::ffi::CStr;
 use std::ops::Range;
 
 use crate::bytes::{put_u32, put_u64, u32_at, u64_at};
@@ -226,7 +227,7 @@ impl Slot {
         if computed != self.crc {
             return Err(MdaError::TextChecksum { stored: self.crc, computed });
         }
-        Ok(text.split(|byte| *byte == 0).next().unwrap_or_default())
+        Ok(CStr::from_bytes_until_nul(text).map_or(text, CStr::to_bytes))
     }
 }
 

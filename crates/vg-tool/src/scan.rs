@@ -1,12 +1,16 @@
 //! Reads the label, the metadata areas and the committed texts of each device. Devices are not compared with each other
 //! here.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
+use std::io;
+use std::ops::Range;
 use std::rc::Rc;
 
 use lvm2_format::label::{Label, LabelError};
 use lvm2_format::mda::Header;
 use lvm2_format::{Identity, Region, SECTOR, Vg};
+use nines_sys::blk::{Aligned, PAGE};
 
 use crate::dev::member::{Checks, is_inside_member};
 use crate::dev::{Device, Disk, md};
@@ -58,6 +62,8 @@ impl<E: std::error::Error> From<E> for Problem {
 pub struct Texts {
     checks: Checks,
     read: HashMap<(u32, u64), Rc<Vg>>,
+    /// Every text is read into this memory. Fresh memory would cost as much as parsing the text.
+    buffer: Aligned,
 }
 
 /// What a scan finds on a device.
@@ -72,7 +78,7 @@ pub enum Content {
 impl Texts {
     #[must_use]
     pub fn new(checks: Checks) -> Self {
-        Self { checks, read: HashMap::new() }
+        Self { checks, read: HashMap::new(), buffer: Aligned::new(0, 0) }
     }
 
     /// Reads the label and the metadata areas of a device.
@@ -80,7 +86,7 @@ impl Texts {
     /// # Errors
     /// The device cannot be opened or read, or its label is damaged.
     pub fn scan(&mut self, device: &Device) -> Result<Content, String> {
-        let said = |error: std::io::Error| format!("WARNING: {}: {error}", device.name());
+        let said = |error: io::Error| format!("WARNING: {}: {error}", device.name());
         let disk = Disk::open(&device.path, false, false).map_err(said)?;
         let start = disk.read(0, START).map_err(said)?;
         if self.checks != Checks::Off && md::is_at_start(&start) {
@@ -128,10 +134,7 @@ impl Texts {
         let Some(slot) = header.committed() else { return Ok(None) };
         let (crc, size) = (slot.crc, slot.size);
         let ranges = header.ranges(slot.offset, size)?;
-        let mut bytes = Vec::new();
-        for range in ranges {
-            bytes.extend(disk.read(range.start, range.end - range.start)?);
-        }
+        let bytes = read_text(disk, ranges, &mut self.buffer)?;
         let body = slot.check(&bytes).map_err(|error| Problem { is_checksum: true, ..error.into() })?;
         if let Some(vg) = self.read.get(&(crc, size)) {
             return Ok(Some(Rc::clone(vg)));
@@ -141,4 +144,22 @@ impl Texts {
         self.read.insert((crc, size), Rc::clone(&vg));
         Ok(Some(vg))
     }
+}
+
+/// Reads a text. It has a second piece if it wraps around the end of its area.
+fn read_text<'b>(disk: &Disk, pieces: [Range<u64>; 2], buffer: &'b mut Aligned) -> io::Result<Cow<'b, [u8]>> {
+    let [first, wrapped] = pieces;
+    let start = first.start / PAGE as u64 * PAGE as u64;
+    if !wrapped.is_empty() || first.end.saturating_add(PAGE as u64) > disk.size() {
+        let mut bytes = disk.read(first.start, first.end - first.start)?;
+        bytes.extend(disk.read(wrapped.start, wrapped.end - wrapped.start)?);
+        return Ok(bytes.into());
+    }
+    let index = |offset: u64| usize::try_from(offset - start).map_err(io::Error::other);
+    let length = index(first.end)?.next_multiple_of(PAGE);
+    if buffer.len() < length {
+        *buffer = Aligned::new(0, length);
+    }
+    disk.read_aligned(start, &mut buffer[..length])?;
+    Ok(Cow::Borrowed(&buffer[index(first.start)?..index(first.end)?]))
 }

@@ -2,8 +2,9 @@
 
 mod lex;
 mod print;
-mod tree;
+pub(crate) mod tree;
 
+pub(crate) use lex::Lexer;
 pub use print::{Sheet, Style, quoted, shown, timestamp};
 pub use tree::{Content, Node, Section, Value, parse};
 

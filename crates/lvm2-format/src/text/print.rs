@@ -17,12 +17,65 @@ pub enum Style {
 const COMMENT_COLUMN: usize = 40;
 const TAB: usize = 8;
 /// The largest indentation, in tabs. LVM2 indents deeper lines no further.
-const MAX_INDENT: usize = 5;
+const MAX_INDENT: usize = TABS.len();
+const TABS: &str = "\t\t\t\t\t";
+
+/// A value that writes itself. In a large group, this takes a fraction of the time of `format!`.
+pub(crate) trait Piece {
+    fn write(&self, out: &mut String);
+}
+
+impl Piece for u64 {
+    fn write(&self, out: &mut String) {
+        let (mut digits, mut at, mut rest) = ([0; 20], 20, *self);
+        while rest > 0 || at == 20 {
+            at -= 1;
+            (digits[at], rest) = (b'0' + (rest % 10) as u8, rest / 10);
+        }
+        out.extend(digits[at..].iter().map(|digit| char::from(*digit)));
+    }
+}
+
+/// A string in double quotes. Quotes and backslashes are escaped, which are the only escapes in LVM2.
+impl Piece for str {
+    fn write(&self, out: &mut String) {
+        if self.bytes().any(|byte| matches!(byte, b'"' | b'\\')) {
+            out.extend(["\"", &self.replace('\\', r"\\").replace('"', r#"\""#), "\""]);
+        } else {
+            out.push('"');
+            out.push_str(self);
+            out.push('"');
+        }
+    }
+}
+
+impl<T: AsRef<str>> Piece for [T] {
+    fn write(&self, out: &mut String) {
+        out.push('[');
+        for (index, word) in self.iter().enumerate() {
+            out.push_str(if index > 0 { ", " } else { "" });
+            word.as_ref().write(out);
+        }
+        out.push(']');
+    }
+}
+
+impl Piece for Value<'_> {
+    fn write(&self, out: &mut String) {
+        match self {
+            Value::Int(number @ 0..) => number.unsigned_abs().write(out),
+            Value::Text(text) => text.write(out),
+            other => out.push_str(&shown(other)),
+        }
+    }
+}
 
 /// A text that is being written.
 #[derive(Debug)]
 pub struct Sheet {
     out: String,
+    /// Where the last pair begins, after its indentation.
+    start: usize,
     depth: usize,
     style: Style,
 }
@@ -30,7 +83,7 @@ pub struct Sheet {
 impl Sheet {
     #[must_use]
     pub fn new(style: Style) -> Self {
-        Self { out: String::new(), depth: 0, style }
+        Self { out: String::new(), start: 0, depth: 0, style }
     }
 
     #[must_use]
@@ -48,55 +101,72 @@ impl Sheet {
         self.out.push('\n');
     }
 
-    /// Writes a line. With [`Style::File`], `comment` is added at its end.
-    pub fn noted(&mut self, text: impl Display, comment: impl Display) {
+    #[inline(always)]
+    fn plain(&mut self, text: &str, end: &str) {
         self.indent();
-        let start = self.out.len();
-        self.push(text);
-        if self.style == Style::File {
-            let column = self.depth.min(MAX_INDENT) * TAB + (self.out.len() - start);
-            let tabs = (COMMENT_COLUMN / TAB).saturating_sub(column / TAB).max(1);
-            self.out.extend(std::iter::repeat_n('\t', tabs));
-            self.push(format_args!("# {comment}"));
-        }
-        self.out.push('\n');
+        self.start = self.out.len();
+        self.out.push_str(text);
+        self.out.push_str(end);
     }
 
-    /// Writes a line. With [`Style::File`], a comment shows `sectors` as a size such as `4 Megabytes`.
-    pub fn sized(&mut self, text: impl Display, sectors: u64) {
-        match self.style {
-            Style::Disk => self.line(text),
-            Style::File => self.noted(text, size_in_words(sectors)),
+    /// Writes `key = value`.
+    pub(crate) fn pair(&mut self, key: &str, value: &(impl Piece + ?Sized)) -> &mut Self {
+        self.plain(key, " = ");
+        value.write(&mut self.out);
+        self.out.push('\n');
+        self
+    }
+
+    pub(crate) fn number(&mut self, key: &str, number: impl Into<u64>) -> &mut Self {
+        self.pair(key, &number.into())
+    }
+
+    /// With [`Style::File`], adds a comment to the pair that was just written.
+    pub(crate) fn note<T: AsRef<str>>(&mut self, comment: impl FnOnce() -> T) {
+        if self.style == Style::File {
+            self.out.pop();
+            let column = self.depth.min(MAX_INDENT) * TAB + (self.out.len() - self.start);
+            let tabs = (COMMENT_COLUMN / TAB).saturating_sub(column / TAB).max(1);
+            self.out.extend([&TABS[..tabs], "# ", comment().as_ref(), "\n"]);
         }
+    }
+
+    /// As [`Sheet::note`], with a size such as `4 Megabytes`.
+    pub(crate) fn note_size(&mut self, sectors: u64) {
+        self.note(|| size_in_words(sectors));
     }
 
     pub fn open(&mut self, name: &str) {
-        self.line(format_args!("{name} {{"));
+        self.plain(name, " {\n");
         self.depth += 1;
     }
 
     pub fn close(&mut self) {
         self.depth = self.depth.saturating_sub(1);
-        self.line("}");
+        self.plain("}", "\n");
     }
 
     /// Writes a list over several lines, with `per_line` members on each.
     pub fn table(&mut self, name: &str, cells: &[Value<'_>], per_line: usize) {
-        self.line(format_args!("{name} = ["));
+        self.plain(name, " = [\n");
         self.depth += 1;
         let rows = cells.chunks(per_line.max(1));
         let last = rows.len();
         for (index, row) in rows.enumerate() {
-            let row = row.iter().map(shown).collect::<Vec<_>>().join(", ");
-            self.line(format_args!("{row}{}", if index + 1 < last { "," } else { "" }));
+            self.indent();
+            for (column, cell) in row.iter().enumerate() {
+                self.out.push_str(if column > 0 { ", " } else { "" });
+                cell.write(&mut self.out);
+            }
+            self.out.push_str(if index + 1 < last { ",\n" } else { "\n" });
         }
         self.depth -= 1;
-        self.line("]");
+        self.plain("]", "\n");
     }
 
     fn indent(&mut self) {
         if self.style == Style::File {
-            self.out.extend(std::iter::repeat_n('\t', self.depth.min(MAX_INDENT)));
+            self.out.push_str(&TABS[..self.depth.min(MAX_INDENT)]);
         }
     }
 
@@ -117,11 +187,12 @@ pub fn shown(value: &Value<'_>) -> String {
     }
 }
 
-/// Puts a string in double quotes. Quotes and backslashes are escaped, which are the only escapes in LVM2.
+/// Puts a string in double quotes.
 #[must_use]
 pub fn quoted(text: &str) -> String {
-    let escaped = text.replace('\\', r"\\").replace('"', r#"\""#);
-    format!("\"{escaped}\"")
+    let mut out = String::new();
+    text.write(&mut out);
+    out
 }
 
 fn size_in_words(sectors: u64) -> String {
@@ -132,6 +203,11 @@ fn size_in_words(sectors: u64) -> String {
     while size > 1024.0 && unit + 1 < UNITS.len() {
         size /= 1024.0;
         unit += 1;
+    }
+    // Most sizes are whole numbers, which are much faster to write.
+    let shift = 1 + 10 * unit;
+    if sectors % (1 << shift) == 0 {
+        return format!("{} {}", sectors >> shift, UNITS[unit]);
     }
     format!("{} {}", six_digits(size), UNITS[unit])
 }
@@ -163,7 +239,14 @@ pub fn timestamp(seconds: u64, iso: bool) -> String {
     let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
     let year = year_of_era + era * 400 + u64::from(month <= 2);
     if iso {
-        return format!("{year}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} +0000");
+        // A backup has such a time for each volume.
+        let mut text = String::with_capacity(25);
+        for (number, then) in [(year, '-'), (month, '-'), (day, ' '), (hour, ':'), (minute, ':'), (second, ' ')] {
+            text.extend((number < 10).then_some('0'));
+            number.write(&mut text);
+            text.push(then);
+        }
+        return text + "+0000";
     }
     let name = |names: &[&'static str], index: u64| usize::try_from(index).ok().and_then(|at| names.get(at).copied());
     format!(

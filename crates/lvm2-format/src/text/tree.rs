@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::lex::{Lexer, Token, clip};
+use super::lex::{Lexer, clip};
 use super::{MAX_DEPTH, TextError};
 
 /// A value, which is written after `KEY =`.
@@ -41,16 +41,17 @@ pub fn parse(text: &str) -> Result<Section<'_>, TextError> {
     let mut lexer = Lexer::new(text);
     let mut nodes = Vec::new();
     while lexer.peek().is_some() {
-        nodes.push(node(&mut lexer, 0)?);
+        let key = lexer.key()?;
+        nodes.push(node(&mut lexer, key, 0)?);
     }
     Ok(Section(nodes))
 }
 
-fn node<'a>(lexer: &mut Lexer<'a>, depth: usize) -> Result<Node<'a>, TextError> {
+/// Reads what follows a key.
+pub(crate) fn node<'a>(lexer: &mut Lexer<'a>, key: Cow<'a, str>, depth: usize) -> Result<Node<'a>, TextError> {
     if depth > MAX_DEPTH {
         return Err(lexer.error(format!("sections more than {MAX_DEPTH} deep")));
     }
-    let key = lexer.key()?;
     if lexer.take(b'=') {
         let value = value(lexer)?;
         return Ok(Node { key, content: Content::Value(value) });
@@ -58,43 +59,38 @@ fn node<'a>(lexer: &mut Lexer<'a>, depth: usize) -> Result<Node<'a>, TextError> 
     if !lexer.take(b'{') {
         return Err(lexer.error(format!("`{}' is followed by neither `{{' nor `='", clip(&key))));
     }
+    Ok(Node { content: Content::Section(section(lexer, &key, depth)?), key })
+}
+
+/// Reads what follows the opening brace of a section.
+pub(crate) fn section<'a>(lexer: &mut Lexer<'a>, name: &str, depth: usize) -> Result<Section<'a>, TextError> {
     let mut nodes = Vec::new();
     while !lexer.take(b'}') {
         if lexer.peek().is_none() {
-            return Err(lexer.error(format!("section `{}' without its end", clip(&key))));
+            return Err(lexer.error(format!("section `{}' without its end", clip(name))));
         }
-        nodes.push(node(lexer, depth + 1)?);
+        let key = lexer.key()?;
+        nodes.push(node(lexer, key, depth + 1)?);
     }
-    Ok(Node { key, content: Content::Section(Section(nodes)) })
+    Ok(Section(nodes))
 }
 
-fn value<'a>(lexer: &mut Lexer<'a>) -> Result<Value<'a>, TextError> {
-    let token = lexer.value()?;
-    if token != Some(Token::Open) {
-        return token.and_then(scalar).ok_or_else(|| lexer.error("a value is missing"));
-    }
-    let mut list = Vec::new();
-    let mut after_comma = true;
-    loop {
-        match lexer.value()? {
-            Some(Token::Close) => return Ok(Value::List(list)),
-            Some(Token::Comma) if !after_comma => after_comma = true,
-            Some(token) => {
-                list.push(scalar(token).ok_or_else(|| lexer.error("a list inside a list, or a comma too many"))?);
-                after_comma = false;
-            }
+#[inline]
+pub(crate) fn value<'a>(lexer: &mut Lexer<'a>) -> Result<Value<'a>, TextError> {
+    if lexer.take(b'[') { list(lexer) } else { lexer.scalar() }
+}
+
+fn list<'a>(lexer: &mut Lexer<'a>) -> Result<Value<'a>, TextError> {
+    let mut list = Vec::with_capacity(if lexer.peek() == Some(b']') { 0 } else { 4 });
+    while !lexer.take(b']') {
+        match lexer.peek() {
             None => return Err(lexer.error("a list without its end")),
+            Some(b'[' | b',') => return Err(lexer.error("a list inside a list, or a comma too many")),
+            Some(_) => list.push(lexer.scalar()?),
         }
+        lexer.take(b',');
     }
-}
-
-fn scalar(token: Token<'_>) -> Option<Value<'_>> {
-    match token {
-        Token::Int(number) => Some(Value::Int(number)),
-        Token::Float(text) => Some(Value::Float(Cow::Borrowed(text))),
-        Token::Text(text) => Some(Value::Text(text)),
-        Token::Open | Token::Close | Token::Comma => None,
-    }
+    Ok(Value::List(list))
 }
 
 impl<'a> Section<'a> {

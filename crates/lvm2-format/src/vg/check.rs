@@ -35,14 +35,10 @@ pub(super) fn check(vg: &Vg) -> Result<(), Invalid> {
     if vg.extent_size == 0 || vg.extent_size > u64::from(u32::MAX) {
         return Err(Invalid::ExtentSize(vg.extent_size));
     }
-    let mut counts = HashMap::new();
-    let mut ids = HashSet::new();
+    let mut keys = HashSet::new();
     for pv in &vg.pvs {
-        if counts.insert(pv.key.as_str(), pv.pe_count).is_some() {
+        if !keys.insert(&pv.key) {
             return Err(Invalid::Twice(pv.key.clone()));
-        }
-        if !ids.insert(pv.id) {
-            return Err(Invalid::SameId(pv.id));
         }
         let end = u64::from(pv.pe_count).checked_mul(vg.extent_size).and_then(|data| data.checked_add(pv.pe_start));
         // In bytes, the end must fit into a signed 64-bit number, as every offset on a device does.
@@ -51,15 +47,16 @@ pub(super) fn check(vg: &Vg) -> Result<(), Invalid> {
         }
     }
     // A logical volume may be called `pv0` although a physical volume has this key.
-    let mut lengths = HashMap::new();
+    let mut lengths = HashMap::with_capacity(vg.lvs.len());
     for lv in &vg.lvs {
         name::check(&lv.name)?;
         if lengths.insert(lv.name.as_str(), u32::try_from(lv.extents()).unwrap_or(u32::MAX)).is_some() {
             return Err(Invalid::Twice(lv.name.clone()));
         }
-        if !ids.insert(lv.id) {
-            return Err(Invalid::SameId(lv.id));
-        }
+    }
+    let mut ids = HashSet::with_capacity(vg.pvs.len() + vg.lvs.len());
+    if let Some(id) = vg.pvs.iter().map(|pv| &pv.id).chain(vg.lvs.iter().map(|lv| &lv.id)).find(|id| !ids.insert(*id)) {
+        return Err(Invalid::SameId(*id));
     }
     for lv in &vg.lvs {
         let mut next = 0u32;
@@ -74,9 +71,9 @@ pub(super) fn check(vg: &Vg) -> Result<(), Invalid> {
                 return Err(Invalid::Stripes(lv.name.clone()));
             }
             let count = segment.area_length();
-            for area in segment.areas() {
+            for area in segment.borrowed_areas().iter() {
                 let end = area.extent.checked_add(count);
-                let has = counts.get(area.on.as_str()).or_else(|| lengths.get(area.on.as_str()));
+                let has = vg.pv(&area.on).map(|pv| &pv.pe_count).or_else(|| lengths.get(area.on.as_str()));
                 let Some(&has) = has else {
                     return Err(Invalid::Dangling { lv: lv.name.clone(), on: area.on.clone() });
                 };

@@ -4,14 +4,18 @@
 //! is not empty, the group must not be written.
 
 mod check;
+mod entries;
 mod flags;
 mod read;
 mod write;
 
 pub use check::Invalid;
+pub use entries::has_invalid_time;
 pub use flags::{Flags, LV_FLAGS, LV_STATUS, PV_FLAGS, PV_STATUS, VG_FLAGS, VG_STATUS};
 pub use read::ReadError;
 pub use write::{Origin, to_disk, to_file};
+
+use std::borrow::Cow;
 
 use crate::Id;
 use crate::text::{Section, Value};
@@ -174,7 +178,15 @@ impl Vg {
 
     #[must_use]
     pub fn pv(&self, key: &str) -> Option<&Pv> {
-        self.pvs.iter().find(|pv| pv.key == key)
+        self.pv_index(key).map(|index| &self.pvs[index])
+    }
+
+    /// The index in [`Vg::pvs`] of the physical volume with this key. Usually `pv7` has the index 7.
+    #[must_use]
+    pub fn pv_index(&self, key: &str) -> Option<usize> {
+        let usual = key.strip_prefix("pv").and_then(|number| number.parse().ok());
+        let is_right = |index: &usize| self.pvs.get(*index).is_some_and(|pv| pv.key == key);
+        usual.filter(is_right).or_else(|| (0..self.pvs.len()).find(is_right))
     }
 
     /// The number of extents in the group, free or not.
@@ -186,14 +198,12 @@ impl Vg {
     /// The used extents, sorted. Each run is the index of a physical volume, a first extent and a number of extents.
     #[must_use]
     pub fn used(&self) -> Vec<(usize, u32, u32)> {
-        let keys: std::collections::HashMap<&str, usize> =
-            self.pvs.iter().enumerate().map(|(index, pv)| (pv.key.as_str(), index)).collect();
-        let mut used = Vec::new();
+        let mut used = Vec::with_capacity(self.lvs.len());
         for segment in self.lvs.iter().flat_map(|lv| &lv.segments) {
             let length = segment.area_length();
-            for area in segment.areas() {
-                if let Some(index) = keys.get(area.on.as_str()) {
-                    used.push((*index, area.extent, length));
+            for area in segment.borrowed_areas().iter() {
+                if let Some(index) = self.pv_index(&area.on) {
+                    used.push((index, area.extent, length));
                 }
             }
         }
@@ -239,16 +249,24 @@ impl Lv {
 impl Segment {
     /// The type without the flags that can follow after a `+`.
     #[must_use]
+    #[inline]
     pub fn kind(&self) -> &str {
-        self.kind.split('+').next().unwrap_or_default()
+        match self.mapping {
+            Mapping::Striped { .. } => &self.kind,
+            Mapping::Other(_) => self.kind.split('+').next().unwrap_or_default(),
+        }
     }
 
     /// Where the segment's data is: the names of physical volumes or of other logical volumes, each with its first
     /// extent there. Empty for types such as RAID, whose text names no extents.
     #[must_use]
     pub fn areas(&self) -> Vec<Area> {
+        self.borrowed_areas().into_owned()
+    }
+
+    fn borrowed_areas(&self) -> Cow<'_, [Area]> {
         match &self.mapping {
-            Mapping::Striped { areas, .. } => areas.clone(),
+            Mapping::Striped { areas, .. } => areas.into(),
             Mapping::Other(keys) => {
                 let cells = keys.value("mirrors").map(Value::as_list).unwrap_or_default();
                 cells.chunks(2).filter_map(Area::of).collect()

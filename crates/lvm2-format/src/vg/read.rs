@@ -1,10 +1,11 @@
 //! Reads a volume group from a text.
 
 use std::borrow::Cow;
+use std::fmt::Display;
 
-use super::{Area, Flags, LV_FLAGS, LV_STATUS, Lv, Mapping, PV_FLAGS, PV_STATUS, Pv, Segment, VG_FLAGS, VG_STATUS, Vg};
-use crate::Id;
-use crate::text::{Content, Node, Section, TextError, Value, parse as parse_text};
+use super::entries::Entries;
+use super::{Area, LV_FLAGS, LV_STATUS, Lv, Mapping, PV_FLAGS, PV_STATUS, Pv, Segment, VG_FLAGS, VG_STATUS, Vg};
+use crate::text::{Content, Lexer, Node, Section, TextError, Value, parse as parse_text, tree};
 
 /// Why a text is not a volume group.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -54,254 +55,195 @@ const RAID_KINDS: &[&str] = &["raid1", "raid4", "raid10", "raid10_near", "raid10
 pub(super) fn parse(bytes: &[u8]) -> Result<Vg, ReadError> {
     // The description is a command line, which need not be UTF-8. It is not kept, so a lossy conversion is harmless.
     // Invalid UTF-8 elsewhere is detected below.
-    let text = String::from_utf8_lossy(bytes);
-    let root = parse_text(&text)?;
-    let (name, section) = outermost(&root).ok_or(ReadError::NotAGroup)?;
-    let mut vg = group(name, section)?;
+    let text = str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed);
+    // A text with a syntax error, or of another kind, is better described as such than by the first key that it lacks.
+    let mut vg = outermost(&text)
+        .or_else(|error| Err(if has_header(&parse_text(&text)?) { error } else { ReadError::NotAGroup }))?;
     if matches!(text, Cow::Owned(_)) && vg.to_text().contains(char::REPLACEMENT_CHARACTER) {
-        vg.unknown.push(format!("bytes of {name} that are not UTF-8"));
+        vg.unknown.push(format!("bytes of {} that are not UTF-8", vg.name));
     }
     vg.check()?;
     Ok(vg)
 }
 
-/// Finds the top-level section that describes the volume group, and returns its name and its content.
-fn outermost<'s, 't>(root: &'s Section<'t>) -> Option<(&'s str, &'s Section<'t>)> {
-    let is_group = root.value("contents").and_then(Value::as_text) == Some("Text Format Volume Group")
-        && root.value("version").and_then(Value::as_int) == Some(1);
-    sections(Some(root)).next().filter(|_| is_group)
+/// Reads the first top-level section, which describes the volume group.
+fn outermost(text: &str) -> Result<Vg, ReadError> {
+    let (mut lexer, mut header, mut vg) = (Lexer::new(text), Section::default(), None);
+    while lexer.peek().is_some() {
+        let key = lexer.key()?;
+        if vg.is_none() && lexer.take(b'{') {
+            vg = Some(group(&mut lexer, &key)?);
+        } else {
+            header.0.push(tree::node(&mut lexer, key, 0)?);
+        }
+    }
+    vg.filter(|_| has_header(&header)).ok_or(ReadError::NotAGroup)
+}
+
+fn has_header(root: &Section<'_>) -> bool {
+    root.value("contents").and_then(Value::as_text) == Some("Text Format Volume Group")
+        && root.value("version").and_then(Value::as_int) == Some(1)
 }
 
 pub(super) fn name(bytes: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(bytes);
-    let root = parse_text(&text).ok()?;
-    outermost(&root).map(|(name, _)| name.to_owned())
+    let root = parse_text(&text).ok().filter(has_header)?;
+    root.0.iter().find(|node| matches!(node.content, Content::Section(_))).map(|node| node.key.to_string())
 }
 
-/// Reads a section and remembers which keys were read. The remaining keys are unknown to this library.
-struct Reader<'s, 't> {
-    place: String,
-    section: &'s Section<'t>,
-    seen: Vec<&'static str>,
-}
-
-impl<'s, 't> Reader<'s, 't> {
-    fn new(place: String, section: &'s Section<'t>) -> Self {
-        Self { place, section, seen: Vec::new() }
-    }
-
-    fn wrong(&self, key: &str, wanted: &'static str) -> ReadError {
-        ReadError::Type { place: self.place.clone(), key: key.to_owned(), wanted }
-    }
-
-    fn value(&mut self, key: &'static str) -> Option<&'s Value<'t>> {
-        self.seen.push(key);
-        self.section.value(key)
-    }
-
-    fn text(&mut self, key: &'static str) -> Result<Option<String>, ReadError> {
-        let value = self.value(key);
-        value.map(|value| value.as_text().map(str::to_owned).ok_or_else(|| self.wrong(key, "a string"))).transpose()
-    }
-
-    fn number<N: TryFrom<i64>>(&mut self, key: &'static str) -> Result<Option<N>, ReadError> {
-        let value = self.value(key);
-        value
-            .map(|value| {
-                value
-                    .as_int()
-                    .and_then(|number| N::try_from(number).ok())
-                    .ok_or_else(|| self.wrong(key, "a number in its range"))
-            })
-            .transpose()
-    }
-
-    fn needed<N: TryFrom<i64>>(&mut self, key: &'static str) -> Result<N, ReadError> {
-        self.number(key)?.ok_or_else(|| ReadError::Missing { place: self.place.clone(), key })
-    }
-
-    fn id(&mut self) -> Result<Id, ReadError> {
-        let text = self.text("id")?.ok_or_else(|| ReadError::Missing { place: self.place.clone(), key: "id" })?;
-        text.parse().map_err(|_| self.wrong("id", "an identifier"))
-    }
-
-    fn words(&mut self, key: &'static str) -> Result<Vec<String>, ReadError> {
-        let Some(value) = self.value(key) else { return Ok(Vec::new()) };
-        value
-            .as_list()
-            .iter()
-            .map(|word| word.as_text().map(str::to_owned).ok_or_else(|| self.wrong(key, "a list of strings")))
-            .collect()
-    }
-
-    fn status(&mut self, known: &[&'static str]) -> Result<Flags, ReadError> {
-        let mut flags = Flags::default();
-        for word in self.words("status")? {
-            if !flags.read(known, &word) {
-                return Err(ReadError::Status(word));
+fn group(lexer: &mut Lexer<'_>, name: &str) -> Result<Vg, ReadError> {
+    #[rustfmt::skip]
+    let mut entries = Entries::new(&name, &[
+        "id", "seqno", "format", "status", "flags", "tags", "system_id", "lock_type", "lock_args", "extent_size",
+        "max_lv", "max_pv", "allocation_policy", "profile", "metadata_copies",
+    ]);
+    let (mut pvs, mut lvs, mut historical, mut unknown) = (None, None, None, Vec::new());
+    entries.read(lexer, |lexer, key| {
+        match key {
+            "physical_volumes" if pvs.is_none() => pvs = Some(each(lexer, |lexer, key| pv(lexer, key, &mut unknown))?),
+            "logical_volumes" if lvs.is_none() => lvs = Some(each(lexer, |lexer, key| lv(lexer, key, &mut unknown))?),
+            "historical_logical_volumes" if historical.is_none() => {
+                historical = Some(tree::section(lexer, key, 1)?.into_owned())
             }
+            _ => return Ok(false),
         }
-        Ok(flags)
-    }
-
-    fn flags(&mut self, known: &[&'static str], unknown: &mut Vec<String>) -> Result<Flags, ReadError> {
-        let mut flags = Flags::default();
-        for word in self.words("flags")? {
-            if !flags.read(known, &word) {
-                unknown.push(format!("flag {word} of {}", self.place));
-            }
-        }
-        Ok(flags)
-    }
-
-    fn section(&mut self, key: &'static str) -> Option<&'s Section<'t>> {
-        self.seen.push(key);
-        self.section.section(key)
-    }
-
-    /// Adds to `unknown` the duplicate keys, and the keys that were not read and that `also` does not accept.
-    fn finish(self, also: impl Fn(&str) -> bool, unknown: &mut Vec<String>) {
-        let mut met: Vec<&str> = Vec::new();
-        for node in &self.section.0 {
-            let key = node.key.as_ref();
-            if !self.seen.contains(&key) && !also(key) {
-                unknown.push(format!("{key} of {}", self.place));
-            } else if self.seen.contains(&key) {
-                if met.contains(&key) {
-                    unknown.push(format!("a second {key} of {}", self.place));
-                } else {
-                    met.push(key);
-                }
-            }
-        }
-    }
-}
-
-fn group(name: &str, section: &Section<'_>) -> Result<Vg, ReadError> {
-    let mut unknown = Vec::new();
-    let mut reader = Reader::new(name.to_owned(), section);
-    if let Some(format) = reader.text("format")?
-        && format != "lvm2"
-    {
-        unknown.push(format!("format {format} of {name}"));
-    }
+        Ok(true)
+    })?;
+    let [id, seqno, format, status, flags, tags, system_id, lock_type, lock_args, rest @ ..] = &entries.known;
+    let [extent_size, max_lv, max_pv, policy, profile, copies] = rest;
+    unknown.extend(format.text()?.filter(|it| it != "lvm2").map(|format| format!("format {format} of {name}")));
     let mut vg = Vg {
         name: name.to_owned(),
-        id: reader.id()?,
-        seqno: reader.needed("seqno")?,
-        status: reader.status(VG_STATUS)?,
-        flags: reader.flags(VG_FLAGS, &mut unknown)?,
-        tags: reader.words("tags")?,
-        system_id: reader.text("system_id")?,
-        lock_type: reader.text("lock_type")?,
-        lock_args: reader.text("lock_args")?,
-        extent_size: reader.needed("extent_size")?,
-        max_lv: reader.number("max_lv")?.unwrap_or_default(),
-        max_pv: reader.number("max_pv")?.unwrap_or_default(),
-        allocation_policy: reader.text("allocation_policy")?,
-        profile: reader.text("profile")?,
-        metadata_copies: reader.number("metadata_copies")?.unwrap_or_default(),
-        pvs: Vec::new(),
-        lvs: Vec::new(),
-        historical: reader.section("historical_logical_volumes").map(|section| section.clone().into_owned()),
-        unknown: Vec::new(),
+        id: id.id()?,
+        seqno: seqno.needed()?,
+        status: status.flags(VG_STATUS, &mut unknown)?,
+        flags: flags.flags(VG_FLAGS, &mut unknown)?,
+        tags: tags.tags()?,
+        system_id: system_id.text()?,
+        lock_type: lock_type.text()?,
+        lock_args: lock_args.text()?,
+        extent_size: extent_size.needed()?,
+        max_lv: max_lv.number()?.unwrap_or_default(),
+        max_pv: max_pv.number()?.unwrap_or_default(),
+        allocation_policy: policy.text()?,
+        profile: profile.text()?,
+        metadata_copies: copies.number()?.unwrap_or_default(),
+        pvs: pvs.unwrap_or_default(),
+        lvs: lvs.unwrap_or_default(),
+        historical,
+        unknown,
     };
-    for node in sections(reader.section("physical_volumes")) {
-        vg.pvs.push(pv(node, &mut unknown)?);
-    }
-    for node in sections(reader.section("logical_volumes")) {
-        vg.lvs.push(lv(node, &mut unknown)?);
-    }
-    reader.finish(|_| false, &mut unknown);
-    vg.unknown = unknown;
+    entries.finish(&mut vg.unknown);
     Ok(vg)
 }
 
-fn sections<'s, 't>(section: Option<&'s Section<'t>>) -> impl Iterator<Item = (&'s str, &'s Section<'t>)> {
-    section.into_iter().flat_map(|section| &section.0).filter_map(|node| match &node.content {
-        Content::Section(section) => Some((node.key.as_ref(), section)),
-        Content::Value(_) => None,
+/// Reads each section in a section.
+fn each<T>(
+    lexer: &mut Lexer<'_>,
+    mut read: impl FnMut(&mut Lexer<'_>, &str) -> Result<T, ReadError>,
+) -> Result<Vec<T>, ReadError> {
+    let mut all = Vec::new();
+    Entries::new(&"", &[]).read(lexer, |lexer, key| read(lexer, key).map(|one| all.push(one)).map(|()| true))?;
+    Ok(all)
+}
+
+fn pv(lexer: &mut Lexer<'_>, key: &str, unknown: &mut Vec<String>) -> Result<Pv, ReadError> {
+    #[rustfmt::skip]
+    let mut entries = Entries::new(&key, &[
+        "id", "device", "device_id_type", "device_id", "status", "flags", "tags", "dev_size", "pe_start", "pe_count",
+        "ba_start", "ba_size",
+    ]);
+    entries.read(lexer, |_, _| Ok(false))?;
+    entries.finish(unknown);
+    let [id, device, id_type, device_id, status, flags, tags, size, start, count, ba_start, ba_size] = &entries.known;
+    Ok(Pv {
+        key: key.to_owned(),
+        id: id.id()?,
+        device: device.text()?.unwrap_or_default(),
+        device_id_type: id_type.text()?,
+        device_id: device_id.text()?,
+        status: status.flags(PV_STATUS, unknown)?,
+        flags: flags.flags(PV_FLAGS, unknown)?,
+        tags: tags.tags()?,
+        dev_size: size.number()?.unwrap_or_default(),
+        pe_start: start.needed()?,
+        pe_count: count.needed()?,
+        bootloader: ba_start.number()?.zip(ba_size.number()?),
     })
 }
 
-fn pv((key, section): (&str, &Section<'_>), unknown: &mut Vec<String>) -> Result<Pv, ReadError> {
-    let mut reader = Reader::new(key.to_owned(), section);
-    let bootloader = reader.number("ba_start")?.zip(reader.number("ba_size")?);
-    let pv = Pv {
-        key: key.to_owned(),
-        id: reader.id()?,
-        device: reader.text("device")?.unwrap_or_default(),
-        device_id_type: reader.text("device_id_type")?,
-        device_id: reader.text("device_id")?,
-        status: reader.status(PV_STATUS)?,
-        flags: reader.flags(PV_FLAGS, unknown)?,
-        tags: reader.words("tags")?,
-        dev_size: reader.number("dev_size")?.unwrap_or_default(),
-        pe_start: reader.needed("pe_start")?,
-        pe_count: reader.needed("pe_count")?,
-        bootloader,
-    };
-    reader.finish(|_| false, unknown);
-    Ok(pv)
-}
-
-fn lv((name, section): (&str, &Section<'_>), unknown: &mut Vec<String>) -> Result<Lv, ReadError> {
-    let mut reader = Reader::new(name.to_owned(), section);
-    let (time, host) = (reader.number("creation_time")?, reader.text("creation_host")?);
-    let count: u32 = reader.needed("segment_count")?;
-    let mut lv = Lv {
+fn lv(lexer: &mut Lexer<'_>, name: &str, unknown: &mut Vec<String>) -> Result<Lv, ReadError> {
+    #[rustfmt::skip]
+    let mut entries = Entries::new(&name, &[
+        "id", "status", "flags", "tags", "creation_time", "creation_host", "lock_args", "allocation_policy", "profile",
+        "read_ahead", "major", "minor", "segment_count",
+    ]);
+    let mut segments = Vec::with_capacity(1);
+    entries.read(lexer, |lexer, key| {
+        if key.starts_with("segment") {
+            segments.push(segment(lexer, &format_args!("{name}/{key}"), unknown)?);
+        }
+        Ok(key.starts_with("segment"))
+    })?;
+    entries.finish(unknown);
+    let [id, status, flags, tags, time, host, lock_args, policy, profile, ahead, major, minor, count] = &entries.known;
+    if segments.len() != count.needed::<usize>()? {
+        return Err(count.wrong("the number of its segments"));
+    }
+    segments.sort_by_key(|segment| segment.start);
+    Ok(Lv {
         name: name.to_owned(),
-        id: reader.id()?,
-        status: reader.status(LV_STATUS)?,
-        flags: reader.flags(LV_FLAGS, unknown)?,
-        tags: reader.words("tags")?,
-        creation: time.map(|time| (time, host.unwrap_or_default())),
-        lock_args: reader.text("lock_args")?,
-        allocation_policy: reader.text("allocation_policy")?,
-        profile: reader.text("profile")?,
-        read_ahead: reader.number("read_ahead")?,
-        major: reader.number("major")?,
-        minor: reader.number("minor")?,
-        segments: Vec::new(),
-    };
-    let found = sections(Some(section)).filter(|(key, _)| key.starts_with("segment"));
-    for (key, section) in found {
-        lv.segments.push(segment(format!("{name}/{key}"), section, unknown)?);
-    }
-    lv.segments.sort_by_key(|segment| segment.start);
-    if u32::try_from(lv.segments.len()) != Ok(count) {
-        return Err(reader.wrong("segment_count", "the number of its segments"));
-    }
-    reader.finish(|key| key.starts_with("segment"), unknown);
-    Ok(lv)
+        id: id.id()?,
+        status: status.flags(LV_STATUS, unknown)?,
+        flags: flags.flags(LV_FLAGS, unknown)?,
+        tags: tags.tags()?,
+        creation: time.number()?.zip(Some(host.text()?.unwrap_or_default())),
+        lock_args: lock_args.text()?,
+        allocation_policy: policy.text()?,
+        profile: profile.text()?,
+        read_ahead: ahead.number()?,
+        major: major.number()?,
+        minor: minor.number()?,
+        segments,
+    })
 }
 
-fn segment(place: String, section: &Section<'_>, unknown: &mut Vec<String>) -> Result<Segment, ReadError> {
-    let mut reader = Reader::new(place, section);
-    let start = reader.needed("start_extent")?;
-    let count = reader.needed("extent_count")?;
-    let reshape_count = reader.number("reshape_count")?;
-    let tags = reader.words("tags")?;
-    let Some(kind) = reader.text("type")? else {
-        return Err(ReadError::Missing { place: reader.place, key: "type" });
-    };
+/// The keys of a striped segment. Every other type has the first five too.
+const SEGMENT: [&str; 8] =
+    ["start_extent", "extent_count", "reshape_count", "type", "tags", "stripe_count", "stripe_size", "stripes"];
+
+fn segment(lexer: &mut Lexer<'_>, place: &dyn Display, unknown: &mut Vec<String>) -> Result<Segment, ReadError> {
+    let (mut again, mut entries) = (lexer.clone(), Entries::new(place, &SEGMENT));
+    entries.read(lexer, |_, _| Ok(false))?;
+    let [start, count, reshape_count, kind, tags, stripe_count, stripe_size, stripes] = &entries.known;
+    let kind = kind.text()?.ok_or_else(|| kind.missing())?;
     let mapping = if kind == "striped" {
-        striped(&mut reader)?
+        entries.finish(unknown);
+        let pairs = stripes.list().chunks(2);
+        let mut areas = Vec::with_capacity(pairs.len());
+        areas.extend(pairs.clone().map_while(Area::of));
+        if areas.len() != stripe_count.needed::<usize>()? || areas.len() != pairs.len() || areas.is_empty() {
+            return Err(stripes.wrong("a list of names and extents, as many as stripe_count"));
+        }
+        Mapping::Striped { stripe_size: stripe_size.number()?, areas }
     } else {
-        let own = section.0.iter().filter(|node| !reader.seen.contains(&node.key.as_ref()));
-        let own: Vec<Node<'static>> = own.cloned().map(Node::into_owned).collect();
+        // Read it again as a tree, which keeps the order of the keys.
+        let own =
+            tree::section(&mut again, "segment", 3)?.0.into_iter().filter(|node| !SEGMENT[..5].contains(&&*node.key));
+        let mut own: Vec<Node<'static>> = own.map(Node::into_owned).collect();
+        own.shrink_to_fit();
         if let Some(keys) = carried(&kind) {
             let known = |key: &str| keys.contains(&key) || (kind == "thin-pool" && key.starts_with("message"));
             for node in own.iter().filter(|node| !known(&node.key)) {
-                unknown.push(format!("{} of {}", node.key, reader.place));
+                unknown.push(format!("{} of {place}", node.key));
             }
         } else if !is_layered(&kind) {
-            unknown.push(format!("type {kind} of {}", reader.place));
+            unknown.push(format!("type {kind} of {place}"));
         }
-        return Ok(Segment { start, count, reshape_count, kind, tags, mapping: Mapping::Other(Section(own)) });
+        Mapping::Other(Section(own))
     };
-    reader.finish(|_| false, unknown);
-    Ok(Segment { start, count, reshape_count, kind, tags, mapping })
+    let (start, count, reshape_count) = (start.needed()?, count.needed()?, reshape_count.number()?);
+    Ok(Segment { start, count, reshape_count, kind, tags: tags.tags()?, mapping })
 }
 
 /// The type of a segment without its flags. `None`: a flag is unknown, and could change what the keys mean.
@@ -324,16 +266,4 @@ fn carried(kind: &str) -> Option<&'static [&'static str]> {
         return Some(RAID);
     }
     CARRIED.iter().find(|(name, _)| *name == kind).map(|(_, keys)| *keys)
-}
-
-fn striped(reader: &mut Reader<'_, '_>) -> Result<Mapping, ReadError> {
-    let count: u32 = reader.needed("stripe_count")?;
-    let stripe_size = reader.number("stripe_size")?;
-    let cells = reader.value("stripes").map(Value::as_list).unwrap_or_default();
-    match cells.chunks(2).map(Area::of).collect::<Option<Vec<_>>>() {
-        Some(areas) if count > 0 && u32::try_from(areas.len()) == Ok(count) => {
-            Ok(Mapping::Striped { stripe_size, areas })
-        }
-        _ => Err(reader.wrong("stripes", "a list of names and extents, as many as stripe_count")),
-    }
 }

@@ -1,6 +1,6 @@
 //! Writes a volume group as a text, line for line as LVM2 does.
 
-use super::{Flags, Lv, Mapping, Pv, Segment, Vg};
+use super::{Lv, Mapping, Pv, Segment, Vg};
 use crate::text::{Content, Node, Section, Sheet, Style, Value, quoted, timestamp};
 
 /// The writer of a metadata text and the reason for it. They go into the header lines of the text.
@@ -25,7 +25,9 @@ pub fn to_disk(vg: &Vg, origin: &Origin<'_>) -> Vec<u8> {
     header(&mut sheet, origin);
     let mut text = sheet.finish().into_bytes();
     // Every reader would stop at a NUL inside the text.
-    text.retain(|byte| *byte != 0);
+    if text.contains(&0) {
+        text.retain(|byte| *byte != 0);
+    }
     text.push(0);
     text
 }
@@ -66,7 +68,7 @@ fn header(sheet: &mut Sheet, origin: &Origin<'_>) {
 
 fn text(sheet: &mut Sheet, key: &str, value: Option<&String>) {
     if let Some(value) = value {
-        sheet.line(format_args!("{key} = {}", quoted(value)));
+        sheet.pair(key, value.as_str());
     }
 }
 
@@ -76,35 +78,29 @@ fn number(sheet: &mut Sheet, key: &str, value: Option<i64>) {
     }
 }
 
-fn flags(sheet: &mut Sheet, key: &str, flags: &Flags) {
-    let words = flags.words().iter().map(|word| quoted(word)).collect::<Vec<_>>().join(", ");
-    sheet.line(format_args!("{key} = [{words}]"));
-}
-
 fn tags(sheet: &mut Sheet, tags: &[String]) {
     if !tags.is_empty() {
-        let words = tags.iter().map(|tag| quoted(tag)).collect::<Vec<_>>().join(", ");
-        sheet.line(format_args!("tags = [{words}]"));
+        sheet.pair("tags", tags);
     }
 }
 
 fn group(sheet: &mut Sheet, vg: &Vg) {
     sheet.open(&vg.name);
     sheet.line(format_args!("id = \"{}\"", vg.id));
-    sheet.line(format_args!("seqno = {}", vg.seqno));
-    sheet.noted(r#"format = "lvm2""#, "informational");
-    flags(sheet, "status", &vg.status);
-    flags(sheet, "flags", &vg.flags);
+    sheet.number("seqno", vg.seqno);
+    sheet.pair("format", "lvm2").note(|| "informational");
+    sheet.pair("status", vg.status.words());
+    sheet.pair("flags", vg.flags.words());
     tags(sheet, &vg.tags);
     text(sheet, "system_id", vg.system_id.as_ref());
     text(sheet, "lock_type", vg.lock_type.as_ref());
     text(sheet, "lock_args", vg.lock_args.as_ref());
-    sheet.sized(format_args!("extent_size = {}", vg.extent_size), vg.extent_size);
-    sheet.line(format_args!("max_lv = {}", vg.max_lv));
-    sheet.line(format_args!("max_pv = {}", vg.max_pv));
+    sheet.number("extent_size", vg.extent_size).note_size(vg.extent_size);
+    sheet.number("max_lv", vg.max_lv);
+    sheet.number("max_pv", vg.max_pv);
     text(sheet, "allocation_policy", vg.allocation_policy.as_ref());
     text(sheet, "profile", vg.profile.as_ref());
-    sheet.line(format_args!("metadata_copies = {}", vg.metadata_copies));
+    sheet.number("metadata_copies", vg.metadata_copies);
     sheet.blank();
     sheet.open("physical_volumes");
     for item in &vg.pvs {
@@ -132,19 +128,19 @@ fn group(sheet: &mut Sheet, vg: &Vg) {
 fn pv(sheet: &mut Sheet, vg: &Vg, pv: &Pv) {
     sheet.open(&pv.key);
     sheet.line(format_args!("id = \"{}\"", pv.id));
-    sheet.noted(format_args!("device = {}", quoted(&pv.device)), "Hint only");
+    sheet.pair("device", &*pv.device).note(|| "Hint only");
     sheet.blank();
     text(sheet, "device_id_type", pv.device_id_type.as_ref());
     text(sheet, "device_id", pv.device_id.as_ref());
-    flags(sheet, "status", &pv.status);
-    flags(sheet, "flags", &pv.flags);
+    sheet.pair("status", pv.status.words());
+    sheet.pair("flags", pv.flags.words());
     tags(sheet, &pv.tags);
-    sheet.sized(format_args!("dev_size = {}", pv.dev_size), pv.dev_size);
-    sheet.line(format_args!("pe_start = {}", pv.pe_start));
-    sheet.sized(format_args!("pe_count = {}", pv.pe_count), u64::from(pv.pe_count).saturating_mul(vg.extent_size));
+    sheet.number("dev_size", pv.dev_size).note_size(pv.dev_size);
+    sheet.number("pe_start", pv.pe_start);
+    sheet.number("pe_count", pv.pe_count).note_size(u64::from(pv.pe_count).saturating_mul(vg.extent_size));
     if let Some((start, size)) = pv.bootloader {
-        sheet.line(format_args!("ba_start = {start}"));
-        sheet.sized(format_args!("ba_size = {size}"), size);
+        sheet.number("ba_start", start);
+        sheet.number("ba_size", size).note_size(size);
     }
     sheet.close();
 }
@@ -152,12 +148,12 @@ fn pv(sheet: &mut Sheet, vg: &Vg, pv: &Pv) {
 fn lv(sheet: &mut Sheet, vg: &Vg, lv: &Lv) {
     sheet.open(&lv.name);
     sheet.line(format_args!("id = \"{}\"", lv.id));
-    flags(sheet, "status", &lv.status);
-    flags(sheet, "flags", &lv.flags);
+    sheet.pair("status", lv.status.words());
+    sheet.pair("flags", lv.flags.words());
     tags(sheet, &lv.tags);
     if let Some((time, host)) = &lv.creation {
-        sheet.noted(format_args!("creation_time = {time}"), timestamp(*time, true));
-        sheet.line(format_args!("creation_host = {}", quoted(host)));
+        sheet.number("creation_time", *time).note(|| timestamp(*time, true));
+        sheet.pair("creation_host", host.as_str());
     }
     text(sheet, "lock_args", lv.lock_args.as_ref());
     text(sheet, "allocation_policy", lv.allocation_policy.as_ref());
@@ -165,7 +161,7 @@ fn lv(sheet: &mut Sheet, vg: &Vg, lv: &Lv) {
     number(sheet, "read_ahead", lv.read_ahead);
     number(sheet, "major", lv.major);
     number(sheet, "minor", lv.minor);
-    sheet.line(format_args!("segment_count = {}", lv.segments.len()));
+    sheet.number("segment_count", lv.segments.len() as u64);
     sheet.blank();
     for (index, item) in lv.segments.iter().enumerate() {
         segment(sheet, vg, index + 1, item);
@@ -175,23 +171,23 @@ fn lv(sheet: &mut Sheet, vg: &Vg, lv: &Lv) {
 
 fn segment(sheet: &mut Sheet, vg: &Vg, number: usize, segment: &Segment) {
     sheet.open(&format!("segment{number}"));
-    sheet.line(format_args!("start_extent = {}", segment.start));
+    sheet.number("start_extent", segment.start);
     let sectors = u64::from(segment.count).saturating_mul(vg.extent_size);
-    sheet.sized(format_args!("extent_count = {}", segment.count), sectors);
+    sheet.number("extent_count", segment.count).note_size(sectors);
     if let Some(count) = segment.reshape_count {
-        sheet.line(format_args!("reshape_count = {count}"));
+        sheet.number("reshape_count", count);
     }
     sheet.blank();
-    sheet.line(format_args!("type = {}", quoted(&segment.kind)));
+    sheet.pair("type", &*segment.kind);
     tags(sheet, &segment.tags);
     match &segment.mapping {
         Mapping::Striped { stripe_size, areas } => {
-            match areas.len() {
-                1 => sheet.noted("stripe_count = 1", "linear"),
-                count => sheet.line(format_args!("stripe_count = {count}")),
+            let line = sheet.number("stripe_count", areas.len() as u64);
+            if areas.len() == 1 {
+                line.note(|| "linear");
             }
             if let Some(size) = stripe_size {
-                sheet.sized(format_args!("stripe_size = {size}"), *size);
+                sheet.number("stripe_size", *size).note_size(*size);
             }
             sheet.blank();
             let cells: Vec<_> = areas
@@ -230,10 +226,10 @@ fn own_key(sheet: &mut Sheet, segment: &Segment, node: &Node<'_>) {
         }
         // For these two keys, LVM2 writes the size as a comment.
         _ if node.key == "chunk_size" && segment.kind() == "thin-pool" => {
-            sheet.sized(format_args!("chunk_size = {sectors}"), sectors);
+            sheet.number("chunk_size", sectors).note_size(sectors);
         }
-        _ if node.key == "extents_moved" => sheet.sized(format_args!("extents_moved = {sectors}"), sectors),
-        _ => sheet.line(format_args!("{} = {}", node.key, crate::text::shown(value))),
+        _ if node.key == "extents_moved" => sheet.number("extents_moved", sectors).note_size(sectors),
+        _ => _ = sheet.pair(&node.key, value),
     }
 }
 
@@ -242,7 +238,7 @@ fn section(sheet: &mut Sheet, name: &str, content: &Section<'_>) {
     for node in &content.0 {
         match &node.content {
             Content::Section(inner) => section(sheet, &node.key, inner),
-            Content::Value(value) => sheet.line(format_args!("{} = {}", node.key, crate::text::shown(value))),
+            Content::Value(value) => _ = sheet.pair(&node.key, value),
         }
     }
     sheet.close();
