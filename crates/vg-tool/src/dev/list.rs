@@ -1,20 +1,18 @@
-//! Finds the block devices. /proc/partitions lists them, and /sys is read only for those that may be used.
+//! Finds the block devices in /sys. Details are read only of those that may be used.
 
 use std::cell::OnceCell;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fs;
-use std::io::Read;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use super::member::{self, Whole, cannot_use};
-use super::{Device, Filter, line, number};
+use super::{Device, Filter, line, names, number};
 use crate::conf::Conf;
 use crate::stop::{Result, Stop};
 
 /// The default of `devices/pv_min_size`, in KiB. Smaller devices are never looked at.
 const MIN_SIZE: u64 = 2048;
-const PARTITIONS: &str = "/proc/partitions";
 /// How deep below /dev links to devices are looked for.
 const ALIAS_DEPTH: usize = 4;
 
@@ -27,8 +25,7 @@ pub fn candidates(conf: &Conf, filter: &Filter) -> Vec<Device> {
     let usable = listed(&dev_dir).into_iter().filter_map(|device| usable(device, &dev_dir, scan_lvs));
     let wanted = usable.filter_map(|mut device| {
         let (name, own) = (device.name(), (device.major, device.minor));
-        let has_node = numbers(&device.path) == Some(own);
-        if !has_node || !filter.surely_accepts(&name) {
+        if !filter.surely_accepts(&name) || numbers(&device.path) != Some(own) {
             let mut names: Vec<&str> =
                 links.get_or_init(|| aliases(&dev_dir)).get(&own)?.iter().map(String::as_str).collect();
             names.sort_by_key(|other| (*other != name, other.len(), *other));
@@ -37,7 +34,7 @@ pub fn candidates(conf: &Conf, filter: &Filter) -> Vec<Device> {
             device.path = names.iter().find(|name| filter.accepts(&[name])).unwrap_or(&names[0]).into();
         }
         scanned.as_ref().is_none_or(|scanned| scanned.has(&device)).then_some(())?;
-        device.size = number(&device.sysfs.join("size"))?;
+        device.size = number(&device.sysfs.join("size")).filter(|size| *size > 0)?;
         device.part_of =
             if device.size / 2 < min_size { Some(Whole::TooSmall) } else { member::known(conf, &wwids, &device) };
         Some(device)
@@ -57,35 +54,22 @@ fn min_size(conf: &Conf) -> u64 {
 }
 
 /// The partitions, and the disks that have none, under the kernel's names. Their size is not filled in.
+///
+/// /proc/partitions would be cheaper. But it is read a page at a time, and skips a disk if another one goes away
+/// between two pages.
 fn listed(dev_dir: &Path) -> Vec<Device> {
-    let (mut devices, mut disk) = (Vec::<Device>::new(), None::<(&str, PathBuf)>);
-    // The kernel numbers the disks anew for each read. Large reads keep it from skipping one when another goes away.
-    let mut text = String::with_capacity(64 << 10);
-    if let Err(cause) = fs::File::open(PARTITIONS).and_then(|mut file| file.read_to_string(&mut text)) {
-        crate::say::error(format_args!("WARNING: {PARTITIONS}: {cause}"));
-    }
-    for line in text.lines() {
-        let [major, minor, _, name] = line.split_whitespace().collect::<Vec<_>>()[..] else { continue };
-        let (Ok(major), Ok(minor)) = (major.parse(), minor.parse()) else { continue };
+    let all = Path::new("/sys/dev/block");
+    let read = |numbers: String| {
+        let (major, minor) = numbers.split_once(':')?;
+        let sysfs = Path::new("/sys").join(fs::read_link(all.join(&numbers)).ok()?.strip_prefix("../..").ok()?);
         // sysfs writes a slash in a name as an exclamation mark: etherd!e0.1.
-        let folder = name.replace('/', "!");
-        // A partition follows its disk, and has a folder in that disk's folder.
-        let sysfs = match &disk {
-            Some((disk, dir)) if name.starts_with(disk) && dir.join(&folder).exists() => {
-                devices.pop_if(|last| last.sysfs == *dir);
-                dir.join(folder)
-            }
-            _ => disk.insert((name, Path::new("/sys/block").join(folder))).1.clone(),
-        };
-        devices.push(Device {
-            path: dev_dir.join(name.replace('!', "/")),
-            major,
-            minor,
-            size: 0,
-            sysfs,
-            part_of: None,
-        });
-    }
+        let path = dev_dir.join(sysfs.file_name()?.to_str()?.replace('!', "/"));
+        Some(Device { path, major: major.parse().ok()?, minor: minor.parse().ok()?, size: 0, sysfs, part_of: None })
+    };
+    let mut devices: Vec<Device> = names(all).into_iter().filter_map(read).collect();
+    // The folder of a partition is in the folder of its disk.
+    let parents: HashSet<_> = devices.iter().filter_map(|it| Some(it.sysfs.parent()?.as_os_str().to_owned())).collect();
+    devices.retain(|device| !parents.contains(device.sysfs.as_os_str()));
     devices
 }
 
