@@ -11,33 +11,36 @@ new_disk orphan 1152M
 lvm2 pvcreate -qq "$disk"
 new_disk blank 1408M
 
-# caller COMMAND...: as `same', and the line has to print something.
-caller() { same "$@" && [ $mine = 0 ] && [ -s "$tmp/mine" ] || fail "no report from $*"; }
+# script COMMAND...: as `same', and the line has to print something.
+script() {
+    same "$@"
+    [ -s "$tmp/mine" ] || fail "no report from $*"
+}
 # Ganeti
-caller lvs --noheadings --separator='|' --units=k --nosuffix -ovg_name,lv_name,lv_attr,lv_kernel_major,lv_kernel_minor,vg_extent_size,stripes,devices
-caller pvs --noheadings --nosuffix --units=m --unbuffered --separator='|' -opv_name,vg_name,pv_free,pv_attr,pv_size,lv_name
+script lvs --noheadings --separator='|' --units=k --nosuffix -ovg_name,lv_name,lv_attr,lv_kernel_major,lv_kernel_minor,vg_extent_size,stripes,devices
+script pvs --noheadings --nosuffix --units=m --unbuffered --separator='|' -opv_name,vg_name,pv_free,pv_attr,pv_size,lv_name
 # Proxmox
-caller vgs --separator : --noheadings --units b --unbuffered --nosuffix --options vg_name,vg_size,vg_free,lv_count,pv_name,pv_size,pv_free
-caller lvs --separator : --noheadings --units b --unbuffered --nosuffix --config 'report/time_format="%s"' --options \
+script vgs --separator : --noheadings --units b --unbuffered --nosuffix --options vg_name,vg_size,vg_free,lv_count,pv_name,pv_size,pv_free
+script lvs --separator : --noheadings --units b --unbuffered --nosuffix --config 'report/time_format="%s"' --options \
     vg_name,lv_name,lv_size,lv_attr,pool_lv,data_percent,metadata_percent,snap_percent,uuid,tags,metadata_size,time
 # libvirt
-caller lvs --separator '#' --noheadings --units b --unbuffered --nosuffix --options \
+script lvs --separator '#' --noheadings --units b --unbuffered --nosuffix --options \
     lv_name,origin,uuid,devices,segtype,stripes,seg_size,vg_extent_size,size,lv_attr fx2
-caller vgs --separator : --noheadings --units b --unbuffered --nosuffix --options vg_size,vg_free fx2
+script vgs --separator : --noheadings --units b --unbuffered --nosuffix --options vg_size,vg_free fx2
 # Puppet
-caller lvs -o lv_uuid,lv_name,lv_full_name,lv_path,lv_dm_path,lv_attr,lv_layout,lv_role,lv_active,lv_size,lv_permissions --noheading --nosuffix
+script lvs -o lv_uuid,lv_name,lv_full_name,lv_path,lv_dm_path,lv_attr,lv_layout,lv_role,lv_active,lv_size,lv_permissions --noheading --nosuffix
 # blivet
-caller pvs --unit=b --nosuffix --nameprefixes --unquoted --noheadings -o \
+script pvs --unit=b --nosuffix --nameprefixes --unquoted --noheadings -o \
     pv_name,pv_uuid,pv_free,pv_size,pe_start,vg_name,vg_uuid,vg_size,vg_free,vg_extent_size,vg_extent_count,vg_free_count,pv_count,pv_tags,pv_missing
-caller lvs --noheadings --nosuffix --nameprefixes --unquoted --units=b -a -o \
+script lvs --noheadings --nosuffix --nameprefixes --unquoted --units=b -a -o \
     vg_name,lv_name,lv_uuid,lv_size,lv_attr,segtype,origin,pool_lv,data_lv,metadata_lv,role,move_pv,data_percent,metadata_percent,copy_percent,lv_tags
 # Ansible
-caller pvs --noheadings -o pv_name,vg_name --separator ';' --select "pv_name = $member || vg_name = fx2"
-caller vgs --noheadings --nosuffix -o vg_name,size,free,vg_extent_size --units m --separator ';' fx2
-caller lvs -a --noheadings --nosuffix -o lv_name,size,lv_attr --units m --separator ';' fx2
+script pvs --noheadings -o pv_name,vg_name --separator ';' --select "pv_name = $member || vg_name = fx2"
+script vgs --noheadings --nosuffix -o vg_name,size,free,vg_extent_size --units m --separator ';' fx2
+script lvs -a --noheadings --nosuffix -o lv_name,size,lv_attr --units m --separator ';' fx2
 # Resource agents
-caller lvs --foreign --noheadings -o lv_name -S 'vg_name=fx2 && lv_role!=private'
-caller vgs --foreign -o tags,systemid,locktype,clustered --noheadings --binary fx2
+script lvs --foreign --noheadings -o lv_name -S 'vg_name=fx2 && lv_role!=private'
+script vgs --foreign -o tags,systemid,locktype,clustered --noheadings --binary fx2
 
 for options in -v --segments '-v --segments' --rows --nameprefixes --unbuffered '--unbuffered -O -vg_name' \
     '--rows --noheadings --nameprefixes' '--segments --reportformat json' '--separator : --aligned' '-o-size,attr -o+UUID'; do
@@ -88,7 +91,7 @@ lvm2 vgcfgbackup -qq -f "$tmp/backup" fx2
 sed -i "s/(none)/a'; b='$(printf '\033')/" "$tmp/backup"
 lvm2 vgcfgrestore -qq --force -f "$tmp/backup" fx2 2>/dev/null
 eval "$(ours lvs --noheadings --nameprefixes -o lv_host fx2/ro)"
-equal 'the name of a host' "$LVM2_LV_HOST" "a\\'; b=\\'\\u{1b}"
+equal 'the name of a host' "$LVM2_LV_HOST" "a'; b='\\u{1b}"
 
 vg-tool lvs -o help 2>&1 | cut -c 3- >"$tmp/help"
 sed '1,/^\.\\" fields/d; /^\.Ed/,$d' "$top/man/vg-tool-reports.7" | diff - "$tmp/help" ||

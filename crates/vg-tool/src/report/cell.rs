@@ -48,8 +48,10 @@ impl Cell<'_> {
     }
 
     /// Compares two cells of one field. An undefined number comes last.
+    #[inline]
     pub fn order(&self, other: &Self) -> Ordering {
         match (self, other) {
+            (Self::Text(own), Self::Text(other)) => own.cmp(other),
             (Self::List(own), Self::List(other)) => own.cmp(other),
             (Self::Text(_) | Self::Hidden(_), _) => self.as_text().cmp(other.as_text()),
             _ => self.as_number().unwrap_or(u64::MAX).cmp(&other.as_number().unwrap_or(u64::MAX)),

@@ -26,7 +26,8 @@ pub fn run(session: &Session) -> Result<u8> {
     make(session, |report| {
         arguments.warn(report);
         let groups = arguments.find(report, false);
-        let table = |plan: &Plan, objects: &[Row<'_>]| layout.table(plan, &plan.rows(objects, options.has("all")));
+        let table =
+            |plan: &Plan, objects: &[Row<'_>]| layout.table(plan, &plan.rows(objects.to_vec(), options.has("all")));
         let mut objects: Vec<Vec<String>> =
             groups.rows.iter().map(|group| plans.iter().map(|plan| table(plan, &[*group])).collect()).collect();
         let orphans: Vec<_> = loose_disks(report, false).collect();

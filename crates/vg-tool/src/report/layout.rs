@@ -143,21 +143,17 @@ impl<'a> Layout<'a> {
         out.push('\n');
     }
 
+    #[inline]
     fn value(&self, out: &mut String, field: &Field, text: &str, padding: usize) {
-        let is_right = matches!(field.kind, Kind::Number | Kind::Size | Kind::Flag(_));
-        let padded = |out: &mut String, text| {
-            spaces(out, if is_right { padding } else { 0 });
-            out.push_str(text);
-            spaces(out, if is_right { 0 } else { padding });
-        };
-        if !self.prefixes {
-            return padded(out, text);
-        }
+        if self.prefixes { self.assignment(out, field, text, padding) } else { padded(out, field, text, padding) }
+    }
+
+    fn assignment(&self, out: &mut String, field: &Field, text: &str, padding: usize) {
         let quote = if self.quoted { "'" } else { "" };
         out.extend(["LVM2_", &field.name.to_ascii_uppercase(), "=", quote]);
         // Scripts give these lines to `eval`, and a value may come from a guest's disk.
         let escaped = text.replace('\'', r"'\''");
-        padded(out, if self.quoted { &escaped } else { text });
+        padded(out, field, if self.quoted { &escaped } else { text }, padding);
         out.push_str(quote);
     }
 
@@ -189,6 +185,17 @@ impl<'a> Layout<'a> {
     }
 }
 
+#[inline]
+fn padded(out: &mut String, field: &Field, text: &str, padding: usize) {
+    if matches!(field.kind, Kind::Number | Kind::Size | Kind::Flag(_)) {
+        spaces(out, padding);
+        out.push_str(text);
+    } else {
+        out.push_str(text);
+        spaces(out, padding);
+    }
+}
+
 fn spaces(out: &mut String, mut count: usize) {
     const SPACES: &str = "                ";
     while count > 0 {
@@ -212,18 +219,20 @@ impl Texts {
         let (mut all, mut bounds) = (String::new(), Vec::with_capacity(rows.len() * fields.len() + 1));
         for row in rows {
             for field in fields {
-                let start = all.len();
-                bounds.push(start);
-                row.report.style.write(&mut all, field, &field.cell(row));
-                // Text from a disk must not control the terminal, or begin a row of its own.
-                if all[start..].contains(|c: char| c.is_control() && c != '\t') {
-                    let raw = all.split_off(start);
-                    all.extend(raw.escape_debug());
+                bounds.push(all.len());
+                match field.cell(row) {
+                    Cell::Undefined("") => {}
+                    Cell::Text(text) => all.push_str(&text),
+                    cell => row.report.style.write(&mut all, field, &cell),
                 }
             }
         }
         bounds.push(all.len());
-        Self { is_ascii: all.is_ascii(), all, bounds, rows: rows.len(), columns: fields.len() }
+        let is_ascii = all.bytes().fold(true, |so_far, byte| so_far & matches!(byte, b' '..=b'~'));
+        if !is_ascii {
+            all = without_controls(&all, &mut bounds);
+        }
+        Self { is_ascii, all, bounds, rows: rows.len(), columns: fields.len() }
     }
 
     fn get(&self, row: usize, column: usize) -> &str {
@@ -234,4 +243,16 @@ impl Texts {
     fn width(&self, text: &str) -> usize {
         if self.is_ascii { text.len() } else { text.chars().count() }
     }
+}
+
+/// Escapes the control characters in all cells. Text from a disk must not control the terminal, or begin a row.
+fn without_controls(raw: &str, bounds: &mut [usize]) -> String {
+    let (mut all, mut start) = (String::new(), 0);
+    for end in bounds {
+        for c in raw[start..*end].chars() {
+            if c.is_control() && c != '\t' { all.extend(c.escape_default()) } else { all.push(c) }
+        }
+        start = std::mem::replace(end, all.len());
+    }
+    all
 }

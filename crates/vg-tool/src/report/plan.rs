@@ -80,10 +80,11 @@ impl Plan {
         Ok(Self { base, scope, columns, compact, keys, condition })
     }
 
-    /// The rows for these objects that match the selection.
-    pub fn rows<'a>(&self, objects: &[Row<'a>], hidden_too: bool) -> Vec<Row<'a>> {
-        let mut rows = Vec::with_capacity(objects.len());
-        objects.iter().for_each(|object| object.divide(self.scope, hidden_too, &mut rows));
+    /// Divides objects into the rows of this table, and keeps those that match the selection.
+    pub fn rows<'a>(&self, mut rows: Vec<Row<'a>>, hidden_too: bool) -> Vec<Row<'a>> {
+        if self.scope != Scope::Lv || rows.iter().any(|row| row.lv.is_none()) {
+            std::mem::take(&mut rows).into_iter().for_each(|object| object.divide(self.scope, hidden_too, &mut rows));
+        }
         let shows_all = self.columns.iter().any(|(_, field)| field.name == "selected");
         rows.retain_mut(|row| {
             row.is_selected = self.condition.holds(row);
@@ -95,7 +96,10 @@ impl Plan {
     /// The rows in their order. Each key is computed once, and equal rows keep their order.
     pub fn sorted<'r, 'a>(&self, rows: &'r [Row<'a>]) -> Vec<&'r Row<'a>> {
         let cells = |field: &Field| rows.iter().map(|row| field.cell(row)).collect::<Vec<Cell<'_>>>();
-        let keys: Vec<_> = self.keys.iter().map(|((_, field), is_descending)| (cells(field), *is_descending)).collect();
+        let mut keys: Vec<_> =
+            self.keys.iter().map(|((_, field), is_descending)| (cells(field), *is_descending)).collect();
+        // Often all rows are of one group.
+        keys.retain(|(cells, _)| cells.iter().any(|cell| *cell != cells[0]));
         let mut order: Vec<usize> = (0..rows.len()).collect();
         order.sort_by(|a, b| {
             let mut orders = keys.iter().map(|(cells, is_descending)| {

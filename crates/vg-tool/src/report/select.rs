@@ -82,6 +82,10 @@ impl Arguments {
     pub fn find<'a>(&self, report: &'a Report<'a>, all: bool) -> Objects<'a> {
         let (world, mut rows) = (report.world, Vec::new());
         let mut is_complete = each(&self.groups, |name| {
+            // As in LVM2, a name beside a tag need not exist.
+            if !self.tags.is_empty() && world.groups.iter().all(|group| group.vg.name != *name) {
+                return Ok(true);
+            }
             let at = world.index_of(name)?;
             check_shown(report.session, &world.groups[at].vg)?;
             self.add(report.row(Some(at)), all, &mut rows);

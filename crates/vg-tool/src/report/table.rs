@@ -35,8 +35,7 @@ pub fn run(session: &Session, objects: Scope) -> Result<u8> {
         if plan.scope == Scope::Label {
             found.rows.retain(|row| !matches!(row.disk, Some(Disk::Unlabelled(_))));
         }
-        let rows = plan.rows(&found.rows, options.has("all"));
-        drop(found.rows);
+        let rows = plan.rows(found.rows, options.has("all"));
         layout.print(&[vec![layout.table(&plan, &rows)]]).map(|()| exit_code(found.is_complete))
     })
 }

@@ -71,8 +71,11 @@ fn span(count: u32, unit: usize) -> Option<Span> {
 fn ago(now: &Zoned, count: u32, unit: &str) -> Option<RangeInclusive<i64>> {
     let unit = UNITS.iter().position(|known| *known == unit)?;
     let then = now.checked_sub(span(count, unit)?).ok()?;
-    let rest = [then.month(), then.day(), then.hour(), then.minute(), then.second()].map(i16::from);
-    whole(&[&[then.year()], &rest[..unit]].concat(), now.time_zone())
+    // As in LVM2, days and longer units lead to a whole day, and shorter ones count from this second.
+    if unit <= 2 {
+        return whole(&[then.year(), then.month().into(), then.day().into()], now.time_zone());
+    }
+    lasting(&then, unit)
 }
 
 /// The whole year, month, day and so on that the first `parts` of a date name.
@@ -80,8 +83,11 @@ fn whole(parts: &[i16], zone: &TimeZone) -> Option<RangeInclusive<i64>> {
     let part = |at: usize, least: i16| i8::try_from(*parts.get(at).unwrap_or(&least)).ok();
     let year = parts.first().filter(|year| **year >= 1970)?;
     let start = DateTime::new(*year, part(1, 1)?, part(2, 1)?, part(3, 0)?, part(4, 0)?, part(5, 0)?, 0).ok()?;
-    let start = zone.to_zoned(start).ok()?;
-    let next = start.checked_add(span(1, parts.len() - 1)?).ok()?;
+    lasting(&zone.to_zoned(start).ok()?, parts.len() - 1)
+}
+
+fn lasting(start: &Zoned, unit: usize) -> Option<RangeInclusive<i64>> {
+    let next = start.checked_add(span(1, unit)?).ok()?;
     Some(start.timestamp().as_second()..=next.timestamp().as_second() - 1)
 }
 
@@ -98,7 +104,7 @@ mod tests {
             ("1970-01-02 03:04 -01:30", 102_840, 60),
             ("@7", 7, 1),
             ("Yesterday", 687_600, 86_400),
-            ("2 hours ago", 810_000, 3600),
+            ("2 hours ago", 811_800, 3600),
         ] {
             assert_eq!(period(text, &now), Some(start..=start + length - 1), "{text}");
         }

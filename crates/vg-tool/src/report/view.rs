@@ -41,7 +41,6 @@ pub struct View<'a> {
     /// The number of volumes that are not hidden.
     pub visible: usize,
     pub snapshots: usize,
-    pvs: HashMap<&'a str, usize>,
     users: HashMap<&'a str, Vec<User<'a>>>,
     lvs: OnceCell<HashMap<&'a str, &'a Lv>>,
     used: OnceCell<Vec<u64>>,
@@ -73,7 +72,6 @@ impl<'a> View<'a> {
             visible: vg.lvs.iter().filter(|lv| roles.is_visible(lv)).count(),
             snapshots: vg.lvs.iter().filter(|lv| roles.role(lv) == Role::Tie).count(),
             roles,
-            pvs: vg.pvs.iter().enumerate().map(|(index, pv)| (&*pv.key, index)).collect(),
             users,
             lvs: OnceCell::new(),
             used: OnceCell::new(),
@@ -88,7 +86,7 @@ impl<'a> View<'a> {
 
     /// The index of the physical volume with this key.
     pub fn pv(&self, key: &str) -> Option<usize> {
-        self.pvs.get(key).copied()
+        self.group.vg.pv_index(key)
     }
 
     pub fn users(&self, lv: &Lv) -> &[User<'a>] {
@@ -98,7 +96,7 @@ impl<'a> View<'a> {
     /// The number of extents in use on each physical volume.
     pub fn used(&self) -> &[u64] {
         self.used.get_or_init(|| {
-            let mut used = vec![0; self.pvs.len()];
+            let mut used = vec![0; self.group.vg.pvs.len()];
             self.group.vg.used().into_iter().for_each(|(pv, _, count)| used[pv] += u64::from(count));
             used
         })
@@ -107,7 +105,7 @@ impl<'a> View<'a> {
     /// All extents of the physical volume with this index, in their order.
     pub fn runs(&self, pv: usize) -> &[Run<'a>] {
         &self.runs.get_or_init(|| {
-            let (vg, mut all) = (&self.group.vg, vec![Vec::new(); self.pvs.len()]);
+            let (vg, mut all) = (&self.group.vg, vec![Vec::new(); self.group.vg.pvs.len()]);
             for (lv, segment) in vg.lvs.iter().flat_map(|lv| std::iter::repeat(lv).zip(&lv.segments)) {
                 for area in segment.areas() {
                     let Some(pv) = self.pv(&area.on) else { continue };

@@ -1,6 +1,6 @@
 //! pvdisplay: describes physical volumes.
 
-use crate::cmd::Command;
+use crate::cmd::{Command, wrong_usage};
 use crate::display::{self, not_with_colon, pv, show, wants_table};
 use crate::opts::opt;
 use crate::report::{self, Scope, table};
@@ -27,6 +27,9 @@ fn run(session: &Session) -> Result<u8> {
     let options = &session.options;
     if wants_table(session)? {
         return table::run(session, Scope::Pv);
+    }
+    if options.has("all") {
+        return Err(wrong_usage("pvdisplay", "Option -a is only allowed with option -C"));
     }
     not_with_colon(session, "maps", "Option -c not allowed with option -m")?;
     not_with_colon(session, "short", "Option -c is not allowed with option -s")?;
