@@ -1,8 +1,9 @@
 #!/bin/sh
-# Volumes of types that vg-tool does not make stay as they are while their group changes around them.
+# Volumes of types that vg-tool does not make are listed as in LVM2, and stay as they are while their group changes around them.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lvm.sh"
 . "$top/tests/lib/lvm-steps.sh"
+. "$top/tests/lib/lvm-reports.sh"
 
 new_disk a 33M
 a=$disk
@@ -18,7 +19,7 @@ volume() {
     echo "${3:-type = \"striped\" stripe_count = 1 stripes = [\"pv1\", $((2 * number))]} } }"
 }
 # with_volumes: the group's backup, with the volumes on standard input.
-with_volumes() { sed '$d' "$tmp/empty" && echo 'logical_volumes {' && cat && echo '} }'; }
+with_volumes() { sed '$d' "$tmp/empty" && echo 'logical_volumes {' && sed 's/^f_cvol {/& flags = ["CACHE_VOL"]/' && echo '} }'; }
 ours vgcfgbackup -q -f "$tmp/empty" v
 {
     for part in c_corig p_cpool_cdata p_cpool_cmeta w_wcorig f_cvol i_iorig i_imeta; do volume $part ''; done
@@ -48,6 +49,20 @@ for name in c w i c_corig f_cvol p_cpool_cdata i_imeta; do
 done
 untouched ours 5 pvmove "$b"
 
+every_field
+number=0
+{
+    for part in r_rimage_0 r_rmeta_0 r_rimage_1 r_rmeta_1 r_rimage_2 r_rmeta_2 c_corig f_cvol; do volume $part ''; done
+    volume r VISIBLE 'type = "raid5" device_count = 3 stripe_size = 128 region_size = 1024
+        raids = ["r_rmeta_0", "r_rimage_0", "r_rmeta_1", "r_rimage_1", "r_rmeta_2", "r_rimage_2"]'
+    volume c VISIBLE 'type = "cache+CACHE_USES_CACHEVOL" cache_pool = "f_cvol" origin = "c_corig" metadata_format = 2 chunk_size = 128
+        cache_mode = "writethrough" policy = "smq" metadata_start = 0 metadata_len = 2048 data_start = 2048 data_len = 2048'
+    volume z VISIBLE 'type = "zero"'
+} | sed '/^r {/{n;s/= 2/= 4/}' | with_volumes >"$tmp/file"
+lvm2 vgcfgrestore -qq -f "$tmp/file" v
+every_field
+all_were_same
+
 # The LVM2 of Debian 12 does not know vdo.
 {
     volume pool_vdata ''
@@ -56,5 +71,6 @@ untouched ours 5 pvmove "$b"
 } | with_volumes >"$tmp/file"
 ours vgcfgrestore -q -f "$tmp/file" v
 survives ours
+equal vdo "$(field lvs -a -o attr,layout,pool_lv)" 'vwi-XXv--- vdo,sparse pool dwi-XX---- vdo,pool Dwi-XX---- linear'
 grep -q 'header_size = 1024' "$tmp/text" || fail 'a key is lost'
 for name in d pool pool_vdata; do untouched ours 5 lvremove -f v/$name; done

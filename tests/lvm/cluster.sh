@@ -100,6 +100,10 @@ equal "all changes" "$(on 1 vgs --noheadings -o lv_count,vg_seqno v | tr -s ' ')
 resource=$(on 1 lvs --noheadings -o vg_uuid,lv_uuid v/one | tr -d ' -')
 ctl 2 '{"id":1,"op":"lock","resource":"'"$resource"'","mode":"EX","wait_ms":0,"sticky":true,"note":"v/one"}' |
     grep -q granted || fail "no lock for $resource"
+holders() { on "$1" lvs --noheadings --binary -o active_remotely,active_exclusively v/one v/two | xargs; }
+is_remote() { [ "$(holders 1)" = '1 1 0 0' ]; }
+wait_for 10 is_remote
+equal 'on the node with the lock' "$(holders 2)" '0 1 0 0'
 fails 5 env CLUSTER_SOCKET="$tmp/1.sock" vg-tool lvremove -y v/one
 grep -q "Logical volume v/one is busy on another node: $net.2 holds it EX (v/one)" "$tmp/err" || fail "$(cat "$tmp/err")"
 # Nor does anything else happen to it that the other node would not notice.

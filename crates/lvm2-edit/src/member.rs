@@ -168,7 +168,7 @@ mod tests {
     fn a_disk_that_does_not_fit_the_group_is_refused() {
         let label_b = label(1);
         let disk = |size| Disk { device: "/dev/b", size, label: &label_b };
-        let one = Vg { lvs: Vec::new(), ..group() };
+        let one = Vg { lvs: Default::default(), ..group() };
         let (used, last) = (group().pvs[0].id, one.pvs[0].id);
         let endless = Label { device_size: 0, metadata: Vec::new(), ..label(1) };
         let two = add_pv(group(), disk(32 * MIB)).unwrap();

@@ -37,9 +37,8 @@ pub fn move_disks(mut from: Vg, mut to: Vg, ids: &[Id]) -> Result<(Vg, Vg), Refu
     check_fit(&from, &to)?;
     let on_disks = inseparable(&from, &crate::volumes_on(&from, ids));
     let volumes: HashSet<Id> = on_disks.into_iter().map(|lv| lv.id).collect();
-    let (pvs, lvs): (Vec<Pv>, Vec<Lv>);
-    (pvs, from.pvs) = from.pvs.into_iter().partition(|pv| ids.contains(&pv.id));
-    (lvs, from.lvs) = from.lvs.into_iter().partition(|lv| from.pvs.is_empty() || volumes.contains(&lv.id));
+    let pvs: Vec<Pv> = from.pvs.extract_if(.., |pv| ids.contains(&pv.id)).collect();
+    let lvs: Vec<Lv> = from.lvs.extract_if(.., |lv| from.pvs.is_empty() || volumes.contains(&lv.id)).collect();
     let mut keys = HashMap::new();
     for pv in pvs {
         let key = unused_key(&to);

@@ -13,7 +13,7 @@ pub fn group() -> Vg {
 pub fn empty_group(count: usize) -> Vg {
     let vg = group();
     let pv = |at: u8| Pv { key: format!("pv{at}"), id: Id::from_random([at; 32]), ..vg.pvs[0].clone() };
-    Vg { pvs: (0..).map(pv).take(count).collect(), lvs: Vec::new(), ..vg }
+    Vg { pvs: (0..).map(pv).take(count).collect(), lvs: Default::default(), ..vg }
 }
 
 /// A volume whose id is made from `number`.

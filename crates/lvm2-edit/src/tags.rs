@@ -1,6 +1,6 @@
 //! Tags: words that an admin attaches to groups and volumes.
 
-use lvm2_format::Vg;
+use lvm2_format::{Lv, Vg};
 
 use crate::keys::find_mut;
 use crate::refusal::Refusal;
@@ -39,10 +39,14 @@ impl Retag {
     /// # Errors
     /// The group has no such volume.
     pub fn volume(&self, mut vg: Vg, name: &str) -> Result<Vg, Refusal> {
-        let lv = find_mut(&mut vg, name)?;
+        self.apply(find_mut(&mut vg, name)?);
+        Ok(vg)
+    }
+
+    /// As [`Retag::volume`], for a caller that has the volume at hand.
+    pub fn apply(&self, lv: &mut Lv) {
         self.add_to(&mut lv.tags);
         self.remove_from(&mut lv.tags);
-        Ok(vg)
     }
 
     fn add_to(&self, tags: &mut Vec<String>) {

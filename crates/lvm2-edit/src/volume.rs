@@ -102,8 +102,7 @@ pub fn remove_volumes(mut vg: Vg, names: &[String]) -> Result<Vg, Refusal> {
     for name in names {
         gone.extend(vg.with_dependents(find(&vg, name)?).into_iter().map(|lv| lv.name.clone()));
     }
-    let (removed, kept): (Vec<Lv>, Vec<Lv>) = vg.lvs.drain(..).partition(|lv| gone.contains(&lv.name));
-    vg.lvs = kept;
+    let removed: Vec<Lv> = vg.lvs.extract_if(.., |lv| gone.contains(&lv.name)).collect();
     for lv in &mut vg.lvs {
         if lv.is_pool() {
             let thin = removed.iter().filter(|thin| thin.text("thin_pool") == Some(&lv.name));

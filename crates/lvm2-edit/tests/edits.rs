@@ -124,7 +124,7 @@ proptest! {
     #[test]
     fn every_changed_group_is_valid_and_no_extent_is_used_twice_or_lost(steps in prop::collection::vec(step(), 1..50)) {
         let text = include_bytes!("../../../tests/golden/lvm/01-single.vgcfgbackup");
-        let empty = Vg { pvs: Vec::new(), lvs: Vec::new(), ..Vg::parse(text).unwrap() };
+        let empty = Vg { pvs: Vec::new(), lvs: Default::default(), ..Vg::parse(text).unwrap() };
         let mut vg = with_disk(empty, 15, id(0));
         for (number, step) in (1..).zip(steps) {
             vg = apply(&vg, number, step);

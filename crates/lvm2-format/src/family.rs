@@ -114,7 +114,7 @@ impl Vg {
 
     /// All snapshots of the group, except the thin ones.
     pub fn snapshots(&self) -> impl Iterator<Item = Snapshot<'_>> {
-        self.lvs.iter().filter(|lv| lv.kind() == "snapshot").filter_map(|tie| {
+        self.lvs.special().filter(|lv| lv.kind() == "snapshot").filter_map(|tie| {
             let merging = self.named_by(tie, "merging_store");
             Some(Snapshot {
                 store: merging.or_else(|| self.named_by(tie, "cow_store"))?,
@@ -139,7 +139,7 @@ impl Vg {
 
     #[must_use]
     pub fn thin_volumes(&self, pool: &Lv) -> Vec<&Lv> {
-        self.lvs.iter().filter(|lv| lv.text("thin_pool") == Some(&pool.name)).collect()
+        self.lvs.special().filter(|lv| lv.text("thin_pool") == Some(&pool.name)).collect()
     }
 
     /// The hidden volumes that `lv` consists of.
@@ -151,7 +151,7 @@ impl Vg {
     /// The volume that `part` is a part of.
     #[must_use]
     pub fn whole(&self, part: &Lv) -> Option<&Lv> {
-        self.lvs.iter().find(|lv| lv.segments.iter().flat_map(Segment::parts).any(|name| name == part.name))
+        self.lvs.special().find(|lv| lv.segments.iter().flat_map(Segment::parts).any(|name| name == part.name))
     }
 
     /// The root of a volume's family. A volume without a family is its own root.

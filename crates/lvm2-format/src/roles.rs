@@ -1,8 +1,7 @@
 //! The role of each logical volume in its group, such as a mirror's copy. LVM2 does not write roles into the metadata.
 //! They follow from which volume refers to which.
 
-use std::cell::LazyCell;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use crate::vg::{Lv, Vg};
 
@@ -44,9 +43,8 @@ impl<'a> Roles<'a> {
     pub fn of(vg: &'a Vg) -> Self {
         let mut roles = HashMap::new();
         let mut origins = HashMap::new();
-        let names = LazyCell::new(|| vg.lvs.iter().map(|lv| lv.name.as_str()).collect::<HashSet<_>>());
-        let known = |name: &str| names.contains(name);
-        for lv in &vg.lvs {
+        let known = |name: &str| vg.lv(name).is_some();
+        for lv in vg.lvs.special() {
             if lv.status.has("PVMOVE") {
                 roles.insert(lv.name.as_str(), Role::Pvmove);
             }

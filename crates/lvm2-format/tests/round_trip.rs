@@ -38,7 +38,7 @@ prop_compose! {
         let mut vg = Vg {
             name, id, seqno, status: Flags::of(VG_STATUS, &["RESIZEABLE", "READ", "WRITE"]), flags: Flags::default(),
             tags, system_id, lock_type: None, lock_args: None, extent_size: extent, max_lv: 0, max_pv: 0,
-            allocation_policy: None, profile: None, metadata_copies: 0, pvs, lvs: Vec::new(), historical: None,
+            allocation_policy: None, profile: None, metadata_copies: 0, pvs, lvs: Default::default(), historical: None,
             unknown: Vec::new(),
         };
         vg.status.set(VG_STATUS, "CLUSTERED", clustered);

@@ -192,7 +192,7 @@ fn reactivate(session: &Session, opened: &mut Opened, vg: Vg, active: &[Lv]) -> 
 fn remove(session: &Session, opened: &mut Opened) -> Result<()> {
     opened.archive(session)?;
     let old = opened.vg();
-    let empty = Vg { lvs: Vec::new(), ..Vg::clone(&old) };
+    let empty = Vg { lvs: Default::default(), ..Vg::clone(&old) };
     halves::prepare(session, opened.cluster.as_mut(), &opened.world, &old, &empty)?;
     // Erase the outdated disks first. Otherwise, after a crash, their old metadata would bring the group back.
     let outdated = opened.world.unowned(&opened.group().outdated);

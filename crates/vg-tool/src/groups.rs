@@ -3,6 +3,7 @@
 //!
 //! For some contradictions LVM2 only warns, and still changes the group. This program refuses the change.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 
@@ -149,7 +150,7 @@ impl Group {
     /// has the MISSING flag from an earlier change or was replaced: its data may be stale.
     #[must_use]
     pub fn missing(&self) -> Vec<usize> {
-        let used = self.vg.used();
+        let used = LazyCell::new(|| self.vg.used());
         let marked = |index: usize| {
             let pv = &self.vg.pvs[index];
             pv.is_marked_missing() || self.replaced.contains(&pv.id)
@@ -297,9 +298,11 @@ fn group(vg: &Rc<Vg>, pvs: &[Found], by_id: &HashMap<Id, usize>, duplicates: &[F
         let id = vg.pvs[index].id;
         group.warnings.push(format!("WARNING: VG {name} was previously updated while PV {id} was missing."));
     }
-    let used = vg.used();
-    for (index, pv) in vg.pvs.iter().enumerate().filter(|(index, _)| used.iter().any(|(pv, ..)| pv == index)) {
-        if let Some(found) = group.devices[index].map(|at| &pvs[at]).filter(|found| is_replaced(pv, found)) {
+    let used = LazyCell::new(|| vg.used());
+    for (index, pv) in vg.pvs.iter().enumerate() {
+        if let Some(found) = group.devices[index].map(|at| &pvs[at]).filter(|found| is_replaced(pv, found))
+            && used.iter().any(|(pv, ..)| *pv == index)
+        {
             group.replaced.push(pv.id);
             group.warnings.push(format!(
                 "WARNING: {} has the id of PV {}, but not its data. To use it in that place: vgcfgrestore {name}",

@@ -1,5 +1,7 @@
 //! What may be changed in a group while some of its disks are missing.
 
+use std::collections::HashMap;
+
 use lvm2_edit::{changed_volumes, disks};
 use lvm2_format::{Lv, Pv, Vg};
 
@@ -52,8 +54,11 @@ pub fn check_change(world: &World, group: &Group, new: &Vg) -> Result<()> {
         return Ok(());
     }
     let mut renamed = Vg::clone(&group.vg);
+    let names: HashMap<_, _> = new.lvs.iter().map(|lv| (lv.id, &lv.name)).collect();
     for lv in &mut renamed.lvs {
-        new.lvs.iter().filter(|later| later.id == lv.id).for_each(|later| lv.name.clone_from(&later.name));
+        if let Some(name) = names.get(&lv.id) {
+            lv.name.clone_from(name);
+        }
     }
     let mut changed = changed_volumes(new, &renamed).into_iter().filter(|lv| new.parts(lv).is_empty());
     changed.try_for_each(|lv| check_volume(group, new, lv))

@@ -1,5 +1,7 @@
 //! Deactivates volumes that are about to be removed.
 
+use std::collections::{BTreeSet, HashSet};
+
 use lvm2_edit::Move;
 use lvm2_format::roles::{Role, Roles};
 use lvm2_format::{Lv, Vg};
@@ -21,7 +23,9 @@ pub fn deactivate(session: &Session, opened: &mut Opened, names: &[String]) -> R
     let vg = opened.vg();
     let roles = Roles::of(&vg);
     let mut chosen: Vec<&Lv> = Vec::new();
-    for lv in vg.lvs.iter().filter(|lv| names.contains(&lv.name)) {
+    let names: HashSet<&String> = names.iter().collect();
+    let places: BTreeSet<usize> = names.iter().filter_map(|name| vg.lvs.index_of(name)).collect();
+    for lv in places.into_iter().map(|at| &vg.lvs[at]) {
         // A hidden volume is removed together with the volume that it belongs to.
         let owner = vg.whole(lv).or_else(|| vg.snapshot(lv).map(|snapshot| snapshot.origin));
         if !owner.is_some_and(|owner| names.contains(&owner.name)) {
@@ -29,15 +33,14 @@ pub fn deactivate(session: &Session, opened: &mut Opened, names: &[String]) -> R
             chosen.push(lv);
         }
     }
-    let mut removed = Vec::new();
+    let (mut removed, mut seen) = (Vec::new(), HashSet::new());
     for lv in chosen {
         let mut all = vg.with_dependents(lv);
         all.retain(|other| other.id == lv.id || roles.is_visible(other));
         let has_pool = || vg.lvs.iter().any(|pool| pool.is_pool() && !names.contains(&pool.name));
         confirm(session, &vg, lv, &all, roles.role(lv) == Role::Spare && has_pool())?;
         opened.archive(session)?;
-        for other in all.iter().skip(1).chain([&lv]).filter(|other| !removed.contains(&other.name)).collect::<Vec<_>>()
-        {
+        for other in all.iter().skip(1).chain([&lv]).filter(|other| seen.insert(other.id)) {
             // A snapshot's devices are removed when the metadata is written, or earlier together with its origin.
             if vg.snapshot(other).is_some() {
                 opened.lock_alone(other)

@@ -1,5 +1,7 @@
 //! Groups and volumes as a command line names them: `vg`, `vg/lv`, and their paths below /dev.
 
+use std::collections::HashSet;
+
 use lvm2_format::name::{BadName, MAX_NAME, check, check_new_lv, dm_name, split_dm_name};
 use lvm2_format::roles::Roles;
 use lvm2_format::{Lv, Vg};
@@ -84,6 +86,7 @@ impl Selection {
     /// An argument is not the name of a group or a volume.
     pub fn parse(conf: &Conf, args: &[String]) -> Result<Vec<Self>> {
         let mut selections: Vec<Self> = Vec::new();
+        let mut seen = HashSet::new();
         for text in args {
             let Named { vg, lv } = Named::volume(conf, text).map_err(|stop| Stop::failed(stop.message))?;
             let at = selections.iter().position(|other| other.vg == vg).unwrap_or_else(|| {
@@ -93,7 +96,7 @@ impl Selection {
             let lvs = &mut selections[at].lvs;
             match (lv, lvs.as_mut()) {
                 (None, _) => *lvs = None,
-                (Some(lv), Some(names)) if !names.contains(&lv) => names.push(lv),
+                (Some(lv), Some(names)) if seen.insert((at, lv.clone())) => names.push(lv),
                 (Some(_), _) => {}
             }
         }
@@ -104,7 +107,8 @@ impl Selection {
     #[must_use]
     pub fn volumes<'a>(&self, vg: &'a Vg) -> Vec<&'a Lv> {
         let roles = Roles::of(vg);
-        let is_selected = |lv: &&Lv| self.lvs.as_ref().map_or(roles.is_visible(lv), |names| names.contains(&lv.name));
+        let names = self.lvs.as_ref().map(|names| names.iter().collect::<HashSet<_>>());
+        let is_selected = |lv: &&Lv| names.as_ref().map_or(roles.is_visible(lv), |names| names.contains(&lv.name));
         vg.lvs.iter().filter(is_selected).collect()
     }
 

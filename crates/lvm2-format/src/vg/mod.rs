@@ -7,12 +7,14 @@ mod check;
 mod entries;
 mod flags;
 mod read;
+mod volumes;
 mod write;
 
 pub use check::Invalid;
 pub use entries::has_invalid_time;
 pub use flags::{Flags, LV_FLAGS, LV_STATUS, PV_FLAGS, PV_STATUS, VG_FLAGS, VG_STATUS};
 pub use read::ReadError;
+pub use volumes::Volumes;
 pub use write::{Origin, to_disk, to_file};
 
 use std::borrow::Cow;
@@ -41,7 +43,7 @@ pub struct Vg {
     /// How many metadata areas LVM2 uses. 0 means all except those that a person excluded, and `u32::MAX` means all.
     pub metadata_copies: u32,
     pub pvs: Vec<Pv>,
-    pub lvs: Vec<Lv>,
+    pub lvs: Volumes,
     /// Removed thin volumes that LVM2 still lists. They are written back unchanged.
     pub historical: Option<Section<'static>>,
     /// The parts of the text that this library cannot write back.
@@ -173,7 +175,7 @@ impl Vg {
 
     #[must_use]
     pub fn lv(&self, name: &str) -> Option<&Lv> {
-        self.lvs.iter().find(|lv| lv.name == name)
+        self.lvs.index_of(name).map(|at| &self.lvs[at])
     }
 
     #[must_use]

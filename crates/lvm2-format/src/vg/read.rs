@@ -129,7 +129,7 @@ fn group(lexer: &mut Lexer<'_>, name: &str) -> Result<Vg, ReadError> {
         profile: profile.text()?,
         metadata_copies: copies.number()?.unwrap_or_default(),
         pvs: pvs.unwrap_or_default(),
-        lvs: lvs.unwrap_or_default(),
+        lvs: lvs.unwrap_or_default().into(),
         historical,
         unknown,
     };

@@ -199,7 +199,7 @@ fn hand_over(
 /// Removes the record and the backup of a group that has become a part of `new`.
 fn forget(session: &Session, old: &Vg, new: &Vg) {
     if old.name != new.name {
-        needed::note(session, old, &Vg { lvs: Vec::new(), ..old.clone() });
+        needed::note(session, old, &Vg { lvs: Default::default(), ..old.clone() });
         backup::forget(&session.conf, old);
     }
     if old.is_clustered() {

@@ -150,9 +150,8 @@ impl Arguments {
             return Err(Stop::failed(format_args!("Volume group {} is exported", vg.name)));
         }
         let names = &self.volumes[&vg.name];
-        let mut lacking: BTreeSet<&String> = names.iter().flatten().collect();
-        vg.lvs.iter().for_each(|lv| _ = lacking.remove(&lv.name));
-        Ok(names.contains(&None) || each(lacking, |name| Ok(lvm2_edit::find(vg, name).map(|_| true)?)))
+        let sorted: BTreeSet<&String> = names.iter().flatten().collect();
+        Ok(names.contains(&None) || each(sorted, |name| Ok(lvm2_edit::find(vg, name).map(|_| true)?)))
     }
 }
 

@@ -42,7 +42,6 @@ pub struct View<'a> {
     pub visible: usize,
     pub snapshots: usize,
     users: HashMap<&'a str, Vec<User<'a>>>,
-    lvs: OnceCell<HashMap<&'a str, &'a Lv>>,
     used: OnceCell<Vec<u64>>,
     runs: OnceCell<Vec<Vec<Run<'a>>>>,
     partial: OnceCell<HashSet<&'a str>>,
@@ -60,7 +59,7 @@ fn references(segment: &Segment) -> impl Iterator<Item = (&str, &str)> {
 impl<'a> View<'a> {
     pub fn new(group: &'a Group) -> Self {
         let (vg, mut users) = (&group.vg, HashMap::<_, Vec<_>>::new());
-        for lv in vg.lvs.iter().filter(|lv| !lv.status.has("PVMOVE")) {
+        for lv in vg.lvs.special().filter(|lv| !lv.status.has("PVMOVE")) {
             for (key, name) in lv.segments.iter().flat_map(references) {
                 users.entry(name).or_default().push(User { lv, key });
             }
@@ -70,10 +69,9 @@ impl<'a> View<'a> {
             group,
             missing: group.missing(),
             visible: vg.lvs.iter().filter(|lv| roles.is_visible(lv)).count(),
-            snapshots: vg.lvs.iter().filter(|lv| roles.role(lv) == Role::Tie).count(),
+            snapshots: vg.lvs.special().filter(|lv| roles.role(lv) == Role::Tie).count(),
             roles,
             users,
-            lvs: OnceCell::new(),
             used: OnceCell::new(),
             runs: OnceCell::new(),
             partial: OnceCell::new(),
@@ -81,7 +79,7 @@ impl<'a> View<'a> {
     }
 
     pub fn lv(&self, name: &str) -> Option<&'a Lv> {
-        self.lvs.get_or_init(|| self.group.vg.lvs.iter().map(|lv| (&*lv.name, lv)).collect()).get(name).copied()
+        self.group.vg.lv(name)
     }
 
     /// The index of the physical volume with this key.

@@ -98,13 +98,12 @@ fn change(session: &Session, selection: &Selection, retag: &Retag, properties: &
                     old.name, lv.name
                 )));
             }
-            new.insert(lv.id, properties.change(session, opened, lv)?);
+            retag.apply(new.entry(lv.id).or_insert(properties.change(session, opened, lv)?));
             changed.push(lv.name.clone());
             Ok(())
         });
         let mut vg = opened.with_missing(Vg::clone(&old));
         vg.lvs = vg.lvs.into_iter().map(|lv| new.remove(&lv.id).unwrap_or(lv)).collect();
-        let vg = changed.iter().try_fold(vg, |vg, name| retag.volume(vg, name))?;
         Ok((if changed.is_empty() { Change::Nothing } else { Change::Write(vg) }, (changed, complete)))
     })?;
     for name in changed {

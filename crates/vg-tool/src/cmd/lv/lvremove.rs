@@ -1,5 +1,7 @@
 //! lvremove: removes volumes.
 
+use std::collections::HashSet;
+
 use lvm2_edit::remove_volumes;
 use lvm2_format::Vg;
 
@@ -40,11 +42,11 @@ fn remove(session: &Session, selection: &Selection) -> Result<bool> {
     let opened = Opened::lock_and_read(session, &selection.vg, Purpose::Repair)?;
     let (removed, complete) = change_opened(session, opened, |opened| {
         let vg = opened.vg();
-        let mut removed: Vec<String> = Vec::new();
+        let (mut removed, mut seen) = (Vec::new(), HashSet::new());
         let mut complete = each(selection.volumes(&vg), |lv| {
-            if !removed.contains(&lv.name) {
+            if !seen.contains(&lv.name) {
                 let mut more = deactivate(session, opened, std::slice::from_ref(&lv.name))?;
-                more.retain(|name| !removed.contains(name));
+                more.retain(|name| seen.insert(name.clone()));
                 removed.extend(more);
             }
             Ok(true)

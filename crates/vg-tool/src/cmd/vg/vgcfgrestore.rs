@@ -56,7 +56,11 @@ fn run(session: &Session) -> Result<u8> {
 }
 
 fn read_group(path: &Path, name: &str) -> Result<Vg> {
-    let vg = read(path).and_then(|bytes| Vg::parse(&bytes).at(path.display())).map_err(|stop| {
+    let bytes = read(path);
+    if bytes.as_deref().is_ok_and(lvm2_format::vg::has_invalid_time) {
+        crate::say::error(format_args!("WARNING: Invalid creation_time in {} is replaced.", path.display()));
+    }
+    let vg = bytes.and_then(|bytes| Vg::parse(&bytes).at(path.display())).map_err(|stop| {
         stop.then("WARNING: couldn't read volume group metadata from file.")
             .then(format_args!("Failed to read VG {name} from {}", path.display()))
     })?;

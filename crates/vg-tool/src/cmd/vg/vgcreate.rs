@@ -92,7 +92,7 @@ fn empty_group(session: &Session, name: &str) -> Result<Vg> {
         profile: None,
         metadata_copies: 0,
         pvs: Vec::new(),
-        lvs: Vec::new(),
+        lvs: Default::default(),
         historical: None,
         unknown: Vec::new(),
     };

@@ -81,7 +81,7 @@ fn split_off(session: &Session, from: &mut Opened, name: &str, properties: &Prop
         seqno: 0,
         tags: Vec::new(),
         pvs: Vec::new(),
-        lvs: Vec::new(),
+        lvs: Default::default(),
         ..Vg::clone(&from.vg())
     };
     give_disks(session, from, properties.apply(empty)?, None, ids)

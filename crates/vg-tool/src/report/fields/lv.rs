@@ -60,7 +60,7 @@ pub const FIELDS: &[Field] = &[
         |row| or("auto", || size(row.lv?.read_ahead?.try_into().unwrap_or(0)))),
     field("lv_size", "LSize", Size, "its size", |row| extents(row, row.lv?.extents())),
     field("lv_metadata_size", "MSize", Size, "size of a pool's metadata",
-        |row| or("", || extents(row, row.named_by(&["metadata"])?.extents()))),
+        |row| or("", || metadata_size(row))),
     field("seg_count", "#Seg", Number, "segments", |row| number(row.lv?.segments.len())),
     field("origin", "Origin", Text, "what it is a snapshot or cache of", |row| name(row, row.origin()?)),
     uuid("origin_uuid", "Origin UUID", "the id of that volume", |row| id(row.origin()?)),
@@ -114,6 +114,10 @@ fn path<'a>(row: &Row<'a>) -> Option<Cell<'a>> {
 
 fn setting<'a>(row: &Row<'_>, key: &str) -> Option<Cell<'a>> {
     or("", || number(row.lv?.number(key)?))
+}
+
+fn metadata_size<'a>(row: &Row<'_>) -> Option<Cell<'a>> {
+    row.lv?.number("metadata_len").map_or_else(|| extents(row, row.named_by(&["metadata"])?.extents()), size)
 }
 
 fn origin_size<'a>(row: &Row<'_>) -> Option<Cell<'a>> {

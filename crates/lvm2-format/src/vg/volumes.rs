@@ -1,0 +1,129 @@
+//! The list of a group's volumes, with indexes that keep a loop over all volumes from taking quadratic time.
+
+use std::ops::{Deref, DerefMut};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use super::Lv;
+
+/// Sorting the names costs about as much as this many searches without an index.
+const SEARCHES_WITHOUT_INDEX: usize = 32;
+
+/// It is used like a `Vec`. The indexes are built when they are needed, and any mutable access drops them.
+#[derive(Debug, Default)]
+pub struct Volumes {
+    list: Vec<Lv>,
+    searches: AtomicUsize,
+    by_name: OnceLock<Vec<usize>>,
+    special: OnceLock<Vec<usize>>,
+}
+
+impl Volumes {
+    /// The index of the first volume with this name.
+    #[must_use]
+    pub fn index_of(&self, name: &str) -> Option<usize> {
+        if self.searches.fetch_add(1, Ordering::Relaxed) < SEARCHES_WITHOUT_INDEX {
+            return self.list.iter().position(|lv| lv.name == name);
+        }
+        let name_at = |at: &usize| self.list[*at].name.as_str();
+        let sorted = self.by_name.get_or_init(|| {
+            let mut all: Vec<usize> = (0..self.list.len()).collect();
+            all.sort_by_key(name_at);
+            all
+        });
+        sorted.get(sorted.partition_point(|at| name_at(at) < name)).copied().filter(|at| name_at(at) == name)
+    }
+
+    /// The volumes that give roles to themselves or to others: all but the ordinary linear and striped ones.
+    pub fn special(&self) -> impl Iterator<Item = &Lv> {
+        let is_special = |lv: &Lv| {
+            lv.segments.iter().any(|it| it.keys().is_some()) || lv.status.has("PVMOVE") || lv.name.ends_with("_pmspare")
+        };
+        let found =
+            self.special.get_or_init(|| (0..self.list.len()).filter(|at| is_special(&self.list[*at])).collect());
+        found.iter().map(|at| &self.list[*at])
+    }
+}
+
+impl Deref for Volumes {
+    type Target = Vec<Lv>;
+
+    fn deref(&self) -> &Vec<Lv> {
+        &self.list
+    }
+}
+
+impl DerefMut for Volumes {
+    fn deref_mut(&mut self) -> &mut Vec<Lv> {
+        *self = std::mem::take(&mut self.list).into();
+        &mut self.list
+    }
+}
+
+impl From<Vec<Lv>> for Volumes {
+    fn from(list: Vec<Lv>) -> Self {
+        Self { list, ..Self::default() }
+    }
+}
+
+impl Clone for Volumes {
+    fn clone(&self) -> Self {
+        self.list.clone().into()
+    }
+}
+
+impl PartialEq for Volumes {
+    fn eq(&self, other: &Self) -> bool {
+        self.list == other.list
+    }
+}
+
+impl FromIterator<Lv> for Volumes {
+    fn from_iter<I: IntoIterator<Item = Lv>>(lvs: I) -> Self {
+        Vec::from_iter(lvs).into()
+    }
+}
+
+impl IntoIterator for Volumes {
+    type Item = Lv;
+    type IntoIter = std::vec::IntoIter<Lv>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.list.into_iter()
+    }
+}
+
+impl<'a> IntoIterator for &'a Volumes {
+    type Item = &'a Lv;
+    type IntoIter = std::slice::Iter<'a, Lv>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.iter()
+    }
+}
+
+impl<'a> IntoIterator for &'a mut Volumes {
+    type Item = &'a mut Lv;
+    type IntoIter = std::slice::IterMut<'a, Lv>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.iter_mut()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Vg;
+
+    #[test]
+    fn the_indexes_follow_every_change() {
+        let mut lvs = Vg::parse(include_bytes!("../../../../tests/golden/lvm/15-two-pv-all.text")).unwrap().lvs;
+        while !lvs.is_empty() {
+            let gone = lvs.remove(0);
+            for (at, lv) in lvs.iter().enumerate().cycle().take(100) {
+                assert_eq!((lvs.index_of(&lv.name), lvs.index_of(&gone.name)), (Some(at), None));
+            }
+            assert!(lvs.special().eq(lvs.clone().special()));
+        }
+    }
+}
