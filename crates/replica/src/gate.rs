@@ -102,7 +102,8 @@ impl Gate {
     }
 
     /// The uuids of all devices that are built on the device behind the gate, without `LVM-`.
-    fn above(&self) -> Vec<String> {
+    #[must_use]
+    pub fn above(&self) -> Vec<String> {
         built_on(Path::new(&format!("/sys/dev/block/{}:{}", self.path.0, self.path.1)))
     }
 

@@ -7,9 +7,8 @@ use xen_host::monitor;
 use xen_host::notes::Mark;
 
 use crate::context::Context;
-use crate::migrate::source::drain::check_gates;
 use crate::migrate::source::killed::withdraw_offer;
-use crate::mirror::gates;
+use crate::mirror::held_volume;
 
 /// `id` is the domain's id in xl's table. The domain must be suspended, unless its probe `is_silent`.
 pub fn end_hung(context: &Context, typed: &str, id: u32, is_silent: bool) -> anyhow::Result<Exit> {
@@ -25,8 +24,8 @@ pub fn end_hung(context: &Context, typed: &str, id: u32, is_silent: bool) -> any
         [row] if row.id == id && is_silent && !row.is_paused() && !row.has_ended() => "does not answer its probe",
         _ => return refuse(&context.seen(&run, &name)),
     };
-    if let Err(why) = check_gates(&gates(&context.vg_tool.uses(&run.require(&name)?)?)) {
-        return refuse(&why);
+    if let Some(held) = held_volume(&context.vg_tool.uses(&run.require(&name)?)?) {
+        return refuse(&format!("{}: requests wait for its disk", held.volume));
     }
     let mut cluster = context.cluster()?;
     withdraw_offer(&mut cluster, &name)?;

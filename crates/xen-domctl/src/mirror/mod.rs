@@ -127,6 +127,12 @@ pub fn abandon(context: &Context, identity: &Identity) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// One of these volumes whose requests a gate holds: the volume's own gate, or that of one of its legs.
+pub fn held_volume(volumes: &[Use]) -> Option<&Use> {
+    let held: Vec<_> = all_gates().iter().filter(|gate| is_waiting(gate)).flat_map(Gate::above).collect();
+    volumes.iter().find(|used| held.contains(&used.id))
+}
+
 fn is_waiting(gate: &Gate) -> bool {
     gate.failed && gate.holds
 }
