@@ -7,8 +7,8 @@ requires prlimit
 count=30000
 new_disk a 256M
 ours vgcreate -q -s 4k --metadatasize 32m v "$disk"
-sed '/^}$/,$d' "$LVM_SYSTEM_DIR/backup/v" >"$tmp/filled"
-# The creation time of the first volume fits no number. Old versions of LVM2 wrote such times.
+sed 's/^creation_time = /&1000000000/; /^}$/,$d' "$LVM_SYSTEM_DIR/backup/v" >"$tmp/filled"
+# The creation times of the file and of the first volume fit no number. Old versions of LVM2 wrote such times.
 seq $count | awk 'BEGIN { print "logical_volumes {" } END { print "} }" } {
     printf "lv%d { id = \"%032d\" status = [\"READ\", \"WRITE\", \"VISIBLE\"] segment_count = 1\n", $1, $1
     if ($1 == 1) print "creation_time = 12345678901234567890"

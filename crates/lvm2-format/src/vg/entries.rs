@@ -5,7 +5,7 @@ use std::fmt::Display;
 
 use super::{Flags, ReadError};
 use crate::Id;
-use crate::text::{Lexer, Node, Value, tree};
+use crate::text::{Lexer, Node, TextError, Value, tree};
 
 /// Some versions of LVM2 wrote creation times that fit no number. LVM2 reads them as this time.
 const REPAIRED_TIME: i64 = 1_527_120_000;
@@ -76,10 +76,7 @@ impl<'p, 't, const N: usize> Entries<'p, 't, N> {
 
 impl<'t> Entry<'_, 't> {
     fn read(&mut self, lexer: &mut Lexer<'t>) -> Result<(), ReadError> {
-        self.value = Some(match tree::value(lexer) {
-            Err(_) if self.key == "creation_time" && is_too_large(&lexer.key()?) => Value::Int(REPAIRED_TIME),
-            value => value?,
-        });
+        self.value = Some(value_of(lexer, self.key)?);
         Ok(())
     }
 
@@ -139,6 +136,15 @@ impl<'t> Entry<'_, 't> {
             }
         }
         Ok(flags)
+    }
+}
+
+/// Reads the value after `key =`.
+#[inline]
+pub(super) fn value_of<'t>(lexer: &mut Lexer<'t>, key: &str) -> Result<Value<'t>, TextError> {
+    match tree::value(lexer) {
+        Err(_) if key == "creation_time" && is_too_large(&lexer.key()?) => Ok(Value::Int(REPAIRED_TIME)),
+        value => value,
     }
 }
 

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Display;
 
-use super::entries::Entries;
+use super::entries::{Entries, value_of};
 use super::{Area, LV_FLAGS, LV_STATUS, Lv, Mapping, PV_FLAGS, PV_STATUS, Pv, Segment, VG_FLAGS, VG_STATUS, Vg};
 use crate::text::{Content, Lexer, Node, Section, TextError, Value, parse as parse_text, tree};
 
@@ -73,6 +73,9 @@ fn outermost(text: &str) -> Result<Vg, ReadError> {
         let key = lexer.key()?;
         if vg.is_none() && lexer.take(b'{') {
             vg = Some(group(&mut lexer, &key)?);
+        } else if lexer.take(b'=') {
+            let value = value_of(&mut lexer, &key)?;
+            header.0.push(Node::new(key, value));
         } else {
             header.0.push(tree::node(&mut lexer, key, 0)?);
         }
@@ -103,7 +106,7 @@ fn group(lexer: &mut Lexer<'_>, name: &str) -> Result<Vg, ReadError> {
             "physical_volumes" if pvs.is_none() => pvs = Some(each(lexer, |lexer, key| pv(lexer, key, &mut unknown))?),
             "logical_volumes" if lvs.is_none() => lvs = Some(each(lexer, |lexer, key| lv(lexer, key, &mut unknown))?),
             "historical_logical_volumes" if historical.is_none() => {
-                historical = Some(tree::section(lexer, key, 1)?.into_owned())
+                historical = Some(tree::section(lexer, key, 1)?.into_owned());
             }
             _ => return Ok(false),
         }
