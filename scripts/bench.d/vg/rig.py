@@ -4,6 +4,7 @@ Figures are medians of whole processes, run in turns, with archives and backups.
 memory. Arguments choose parts: reports, changes, growth.
 """
 
+import fcntl
 import os
 import random
 import resource
@@ -15,7 +16,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 OURS = f"{os.environ.get('RELEASE', Path(__file__).parents[3] / 'target/release')}/vg-tool"
@@ -25,6 +26,7 @@ REMOVE = "lvremove -qq -y big/extra"
 JSON = "lvs --reportformat json -a -o +devices,lv_uuid,seg_start,seg_size"
 # In the part about growth, a command fails if it wants more memory than this.
 MEMORY_CAP = 256 << 20
+LOOP_CTL_ADD, LOOP_CTL_REMOVE = 0x4C80, 0x4C81
 VOLUME = """lv{name:05} {{ id = "{id}" status = ["READ", "WRITE", "VISIBLE"] flags = []
 creation_time = {time} creation_host = "bench" segment_count = 1
 segment1 {{ start_extent = 0 extent_count = 1 type = "striped" stripe_count = 1 stripes = ["pv{pv}", {extent}] }} }}
@@ -45,6 +47,22 @@ def run(program: str, line: str) -> tuple[float, float]:
 
 
 @contextmanager
+def loop_device(image: str) -> Iterator[str]:
+    """A new loop device, which is removed again: hundreds of empty ones would slow down every later scan."""
+    with open("/dev/loop-control", "rb") as control:
+        number = next(number for number in range(1000, 10000) if not Path(f"/sys/block/loop{number}").exists())
+        path = f"/dev/loop{fcntl.ioctl(control, LOOP_CTL_ADD, number)}"
+        subprocess.run(["losetup", path, image], check=True)
+        try:
+            yield path
+        finally:
+            subprocess.run(["losetup", "-d", path], check=False)
+            # This fails if udev has the device open, and then it stays empty.
+            with suppress(OSError):
+                fcntl.ioctl(control, LOOP_CTL_REMOVE, number)
+
+
+@contextmanager
 def group(volumes: int, disks: int = 1) -> Iterator[Path]:
     """The group `big`, with metadata on at most two of its disks. Yields the folder of its lvm.conf."""
     with ExitStack() as stack:
@@ -54,8 +72,7 @@ def group(volumes: int, disks: int = 1) -> Iterator[Path]:
         for number in range(disks):
             with open(folder / f"{number}.img", "wb") as image:
                 image.truncate((volumes // disks + 20) * (4 << 20))
-            paths.append(subprocess.check_output(["losetup", "-f", "--show", image.name], text=True).strip())
-            stack.callback(subprocess.run, ["losetup", "-d", paths[-1]], check=False)
+            paths.append(stack.enter_context(loop_device(image.name)))
         names = "|".join(Path(path).name for path in paths)
         (folder / "lvm.conf").write_text(
             f'devices {{ filter = ["a#^/dev/({names})$#", "r|.*|"] }} global {{ locking_dir = "{folder}/lock" }}\n'
