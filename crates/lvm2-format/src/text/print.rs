@@ -206,7 +206,7 @@ fn size_in_words(sectors: u64) -> String {
     }
     // Most sizes are whole numbers, which are much faster to write.
     let shift = 1 + 10 * unit;
-    if sectors % (1 << shift) == 0 {
+    if sectors.is_multiple_of(1 << shift) {
         return format!("{} {}", sectors >> shift, UNITS[unit]);
     }
     format!("{} {}", six_digits(size), UNITS[unit])

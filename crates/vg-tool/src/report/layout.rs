@@ -170,11 +170,11 @@ impl<'a> Layout<'a> {
                     Some((Cell::List(items), _)) => out.push_str(&serde_json::Value::from(items).to_string()),
                     Some((Cell::Flag(is_set), _)) => out.push(if is_set { '1' } else { '0' }),
                     Some((Cell::Number(_) | Cell::Percent(_), _) | (Cell::Undefined("-1"), Kind::Number)) => {
-                        out.push_str(&text)
+                        out.push_str(&text);
                     }
                     Some((_, Kind::Number | Kind::Percent | Kind::Flag(_))) => out.push_str("null"),
                     _ if text.bytes().all(|byte| !matches!(byte, ..b' ' | b'"' | b'\\')) => {
-                        out.extend(["\"", &text, "\""])
+                        out.extend(["\"", &text, "\""]);
                     }
                     _ => out.push_str(&serde_json::Value::from(&*text).to_string()),
                 }

@@ -48,7 +48,7 @@ impl Plan {
         for (option, value) in session.options.given() {
             match (option, value.split_at_checked(1)) {
                 ("configreport", _) if ["log", "vg", "pv", "lv", "pvseg", "seg"].contains(&value) => {
-                    is_meant = value == name
+                    is_meant = value == name;
                 }
                 ("configreport", _) => return Err(bad_value(option, value)),
                 _ if !is_meant => {}

@@ -98,7 +98,7 @@ impl Arguments {
                 Ok(()) => self.add(report.row(Some(at)), all, &mut rows),
                 // A host without a system id may have lost its id, and the group may be its own.
                 Err(stop) if !conf.owns(group.vg.system_id.as_deref()) && conf.system_id().is_none() => {
-                    error(stop.message)
+                    error(stop.message);
                 }
                 Err(_) => {}
             }
