@@ -97,7 +97,7 @@ set_menu() {
 
 # debootstrap leaves out the archive from which most new kernels come. With --mirror the guest may not reach Debian's.
 add_security_updates() {
-    case $mirror:$suite in ?*:* | :sid | :unstable) return ;; esac
+    case $mirror:$suite in ?*:* | :sid | :unstable) return 0 ;; esac
     echo "deb http://security.debian.org/debian-security ${suite:-stable}-security main" | put /etc/apt/sources.list.d/security.list
 }
 
