@@ -32,7 +32,8 @@ find crates -path '*/src/*' -name '*.rs' ! -name tests.rs ! -path crates/proto/s
     FNR == 1 { in_tests = 0 }
     /^mod tests \{/ { in_tests = 1 }
     !in_tests && !/^ *\/\// && /"(xen|xen-domctl|dlm|cluster\/hosts-down)\// { print FILENAME ":" FNR }' {} + >"$tmp/spelled"
-grep -rnE '(^|[^/[:alnum:]])(xen|xen-domctl|dlm|cluster/hosts-down)/' scripts/sbin scripts/dist >>"$tmp/spelled" || :
+grep -rnE '(^|[^/[:alnum:]])(xen|xen-domctl|dlm|cluster/hosts-down)/' scripts/sbin scripts/dist |
+    grep -vF /usr/lib/grub-xen/ >>"$tmp/spelled" || :
 equal 'key names outside records/keys.rs' "$(cat "$tmp/spelled")" ''
 
 sed -n 's/^pub const [A-Z_]*: &str = "\(.*\)";$/\1/p' crates/proto/src/records/keys.rs >"$tmp/keys"
