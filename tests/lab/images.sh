@@ -18,6 +18,8 @@ new_kernel=$(dpkg-deb -f "$cloud/kernel.deb" Package | sed s/linux-image-//)
 
 a_lab() {
     tools=$("$top/tests/lab/image/extra" hvm)
+    # A host that boots one of these guests answers late.
+    TOKEN=${TOKEN:-15000}
     hosts_up 2 --mem 1536 --disk 64M --disk 2G
     cleanup clues
     "$LAB" net ip address add 192.0.2.254/24 dev public
