@@ -26,7 +26,7 @@ pub fn print_due(context: &Context, night: u64, skipped: &[String]) -> anyhow::R
     for name in present.union(&recorded.keys().collect()) {
         let is_expected = present.contains(name) && !skipped.iter().any(|pattern| matches(pattern, name));
         change(&mut cluster, name, |backup| {
-            backup.expected = is_expected.then(|| backup.expected.unwrap_or_else(now))
+            backup.expected = is_expected.then(|| backup.expected.unwrap_or_else(now));
         })?;
     }
     due(&mut cluster, night)?.iter().try_for_each(|name| writeln!(nines_cli::stdout(), "{name}"))?;
