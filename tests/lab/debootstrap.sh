@@ -27,13 +27,11 @@ password=$(sed -n 's/^fresh: the password of root is //p' "$tmp/out")
 hash=$(grep ^root: "$tmp/root/etc/shadow" | cut -d: -f2)
 equal 'the password' "$(perl -e 'print crypt $ARGV[0], $ARGV[1]' -- "$password" "$hash")" "$hash"
 
-echo "with its own kernel, from this machine's mirror"
-umount /usr/share/keyrings
+echo 'with its own kernel'
 a_loop_volume own 900M
 echo 'ssh-ed25519 AAAAC3 me' >"$tmp/key.pub"
 domu_new own --own-kernel --ssh-key "$tmp/key.pub" --ip 192.0.2.11 --extra 'a;b' --suite "$("$top/tests/lab/image/release" suite)" \
-    --mirror "$("$top/tests/lab/image/release" sources | sed '/^#/d' | grep -om 1 '[a-z]*://[^ ]*')" \
-    --variant minbase --include sysvinit-core --no-enroll >"$tmp/out"
+    --mirror "file://$tmp/mirror" --variant minbase --include sysvinit-core --no-enroll >"$tmp/out"
 mount -o ro "$volume" "$tmp/root"
 cleanup "umount $tmp/root"
 grub-script-check "$tmp/root/boot/grub/grub.cfg"
