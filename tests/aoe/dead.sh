@@ -85,7 +85,7 @@ device e7.4 up "0 2"
 n=0
 while :; do
     n=$((n + 1))
-    echo "$n 0 0 0 7" >"$tmp/sys/block/etherd!e7.4/stat"
+    shows "$tmp/sys/block/etherd!e7.4/stat" "$n 0 0 0 7"
     sleep 0.05
 done &
 busy=$!
@@ -93,7 +93,7 @@ cleanup "end $busy"
 driver e7.3
 dead e7.3
 is_back 180 || fail "aoe_deadsecs=$(cat "$parameter") with another that is busy"
-kill $busy
+end $busy
 device e7.4 up "0 0"
 silence 4
 device e7.3 up "1 0"
@@ -176,16 +176,16 @@ warm="rttavg: 230 rttdev: 12"
 device e7.3 down "0 0"
 truncate -s 3M "$tmp/etherd/e7.3"
 dd if="$tmp/etherd/e7.3" of=/dev/null bs=512 count=1 iflag=direct 2>/dev/null || skip "no direct I/O in $tmp"
-echo "$cold" >"$estimate"
+shows "$estimate" "$cold"
 fails 1 aoe-warm
 fails 1 aoe-warm e7
 equal "no device" "$(cat "$tmp/err")" "aoe-warm: \`e7': not a device such as e0.1"
 fails 1 aoe-warm --once e7.3
 equal "it is down" "$(cat "$tmp/err")" "aoe-warm: e7.3: down: waiting until it is up"
-echo up >"$tmp/sys/block/etherd!e7.3/state"
+shows "$tmp/sys/block/etherd!e7.3/state" up
 fails 1 aoe-warm --once e7.3
 equal "it stays cold" "$(cat "$tmp/err")" "aoe-warm: e7.3: round trip 249024 us, a lost frame is sent again after 14748 ms"
-echo "$warm" >"$estimate"
+shows "$estimate" "$warm"
 aoe-warm --once e7.3 2>"$tmp/err"
 equal "it is warm" "$(cat "$tmp/err")" "aoe-warm: e7.3: round trip 230 us, a lost frame is sent again after 1 ms"
 
@@ -199,20 +199,20 @@ is_open() { [ -n "$(find "/proc/$pid/fd" -lname "*/etherd/e7.3")" ]; }
 is_open || fail "it does not keep the device open"
 # The driver has lost its estimate. aoe-warm reads until the estimate is small again; here the script makes it
 # small.
-echo "$cold" >"$estimate"
+shows "$estimate" "$cold"
 wait_for 10 lines 2
-echo "$warm" >"$estimate"
+shows "$estimate" "$warm"
 # Reads fail while the target answers. If the device were closed, the death of that host would cost 15 seconds.
 truncate -s 0 "$tmp/etherd/e7.3"
 wait_for 10 grep -q "e7.3: read: the device has no size" "$tmp/warm"
 is_open || fail "it closes a device that is up"
 # The driver gives the device up. aoe-warm must not keep it open, or it could not come back.
-echo down,closewait >"$tmp/sys/block/etherd!e7.3/state"
+shows "$tmp/sys/block/etherd!e7.3/state" down,closewait
 wait_for 10 grep -q "e7.3: down,closewait: waiting until it is up" "$tmp/warm"
 wait_for 10 eval '! is_open'
 truncate -s 3M "$tmp/etherd/e7.3"
 said=$(grep -c "after 1 ms" "$tmp/warm" || :)
-echo up >"$tmp/sys/block/etherd!e7.3/state"
+shows "$tmp/sys/block/etherd!e7.3/state" up
 again() { [ "$(grep -c "after 1 ms" "$tmp/warm")" -gt "$said" ]; }
 wait_for 10 again
 kill $pid

@@ -8,20 +8,22 @@ parameter=$tmp/sys/module/aoe/parameters/aoe_deadsecs
 echo 180 >"$parameter"
 mknod "$tmp/etherd/flush" c 1 3
 
+# shows FILE TEXT: replaces the file in one step. A reader of sysfs never finds a file empty between two values.
+shows() { shown=$(mktemp -p "$tmp") && echo "$2" >"$shown" && mv "$shown" "$1"; }
 # device NAME STATE INFLIGHT: makes the files of a device in sysfs.
 device() {
     mkdir -p "$tmp/sys/block/etherd!$1"
-    echo "$2" >"$tmp/sys/block/etherd!$1/state"
-    echo "$3" >"$tmp/sys/block/etherd!$1/inflight"
-    echo "5 0 0 0 7 0 0 0 0 0 0 0 0 0 0 0 0" >"$tmp/sys/block/etherd!$1/stat"
-    echo eth1 >"$tmp/sys/block/etherd!$1/netif"
+    shows "$tmp/sys/block/etherd!$1/state" "$2"
+    shows "$tmp/sys/block/etherd!$1/inflight" "$3"
+    shows "$tmp/sys/block/etherd!$1/stat" "5 0 0 0 7 0 0 0 0 0 0 0 0 0 0 0 0"
+    shows "$tmp/sys/block/etherd!$1/netif" eth1
     : >"$tmp/etherd/$1"
 }
 # driver NAME: fails the device as soon as aoe_deadsecs is lowered, as the real driver does.
 driver() {
     (
         until [ "$(cat "$parameter")" = 1 ]; do sleep 0.02; done
-        echo down,closewait >"$tmp/sys/block/etherd!$1/state"
+        shows "$tmp/sys/block/etherd!$1/state" down,closewait
     ) &
     cleanup "end $!"
 }
