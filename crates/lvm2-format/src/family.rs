@@ -1,6 +1,8 @@
 //! Volumes that are built on each other form a family: an origin with its snapshots, a thin pool with its volumes, and
 //! the hidden parts of each. The root of a family is the volume that the others depend on, or are parts of.
 
+use std::collections::HashSet;
+
 use crate::text::{Content, Section, Value};
 use crate::vg::{Lv, Mapping, Segment, Vg};
 
@@ -114,32 +116,41 @@ impl Vg {
 
     /// All snapshots of the group, except the thin ones.
     pub fn snapshots(&self) -> impl Iterator<Item = Snapshot<'_>> {
-        self.lvs.special().filter(|lv| lv.kind() == "snapshot").filter_map(|tie| {
-            let merging = self.named_by(tie, "merging_store");
-            Some(Snapshot {
-                store: merging.or_else(|| self.named_by(tie, "cow_store"))?,
-                origin: self.named_by(tie, "origin")?,
-                tie,
-                chunk: tie.number("chunk_size")?,
-                is_merging: merging.is_some(),
-            })
+        self.lvs.special().filter_map(|tie| self.tied_by(tie))
+    }
+
+    fn tied_by<'a>(&'a self, tie: &'a Lv) -> Option<Snapshot<'a>> {
+        if tie.kind() != "snapshot" {
+            return None;
+        }
+        let merging = self.named_by(tie, "merging_store");
+        Some(Snapshot {
+            store: merging.or_else(|| self.named_by(tie, "cow_store"))?,
+            origin: self.named_by(tie, "origin")?,
+            tie,
+            chunk: tie.number("chunk_size")?,
+            is_merging: merging.is_some(),
         })
     }
 
     #[must_use]
     pub fn snapshots_of(&self, origin: &Lv) -> Vec<Snapshot<'_>> {
-        self.snapshots().filter(|snapshot| snapshot.origin.id == origin.id).collect()
+        let tied = self.lvs.referring_to(origin).filter_map(|tie| self.tied_by(tie));
+        tied.filter(|snapshot| snapshot.origin.id == origin.id).collect()
     }
 
     /// The snapshot whose [`Snapshot::store`] or [`Snapshot::tie`] is `lv`.
     #[must_use]
     pub fn snapshot(&self, lv: &Lv) -> Option<Snapshot<'_>> {
-        self.snapshots().find(|snapshot| snapshot.store.id == lv.id || snapshot.tie.id == lv.id)
+        if lv.kind() == "snapshot" {
+            return self.tied_by(self.lvs.with_id(lv.id)?);
+        }
+        self.lvs.referring_to(lv).filter_map(|tie| self.tied_by(tie)).find(|snapshot| snapshot.store.id == lv.id)
     }
 
     #[must_use]
     pub fn thin_volumes(&self, pool: &Lv) -> Vec<&Lv> {
-        self.lvs.special().filter(|lv| lv.text("thin_pool") == Some(&pool.name)).collect()
+        self.lvs.referring_to(pool).filter(|lv| lv.text("thin_pool") == Some(&pool.name)).collect()
     }
 
     /// The hidden volumes that `lv` consists of.
@@ -151,7 +162,7 @@ impl Vg {
     /// The volume that `part` is a part of.
     #[must_use]
     pub fn whole(&self, part: &Lv) -> Option<&Lv> {
-        self.lvs.special().find(|lv| lv.segments.iter().flat_map(Segment::parts).any(|name| name == part.name))
+        self.lvs.referring_to(part).find(|lv| lv.segments.iter().flat_map(Segment::parts).any(|name| name == part.name))
     }
 
     /// The root of a volume's family. A volume without a family is its own root.
@@ -168,14 +179,14 @@ impl Vg {
     /// the volume that it depends on. For a root, this is the whole family.
     #[must_use]
     pub fn with_dependents<'a>(&'a self, lv: &'a Lv) -> Vec<&'a Lv> {
-        let mut found = vec![lv];
+        let (mut found, mut seen) = (vec![lv], HashSet::from([lv.id]));
         let mut at = 0;
         while let Some(lv) = found.get(at).copied() {
             let snapshots = self.snapshots_of(lv).into_iter().map(|snapshot| snapshot.store);
             let tie = self.snapshot(lv).map(|snapshot| snapshot.tie);
             let thin = if lv.is_pool() { self.thin_volumes(lv) } else { Vec::new() };
             for next in self.parts(lv).into_iter().chain(snapshots).chain(tie).chain(thin) {
-                if found.iter().all(|known| known.id != next.id) {
+                if seen.insert(next.id) {
                     found.push(next);
                 }
             }

@@ -33,14 +33,19 @@ pub enum Role {
 
 /// The roles of all volumes of a group.
 #[derive(Debug)]
-pub struct Roles<'a> {
-    roles: HashMap<&'a str, Role>,
-    origins: HashMap<&'a str, &'a str>,
+pub struct Roles {
+    roles: HashMap<String, Role>,
+    origins: HashMap<String, String>,
 }
 
-impl<'a> Roles<'a> {
+impl Roles {
+    /// The group keeps the result until its volumes change.
     #[must_use]
-    pub fn of(vg: &'a Vg) -> Self {
+    pub fn of(vg: &Vg) -> &Self {
+        vg.lvs.roles.get_or_init(|| Self::find(vg))
+    }
+
+    fn find(vg: &Vg) -> Self {
         let mut roles = HashMap::new();
         let mut origins = HashMap::new();
         let known = |name: &str| vg.lv(name).is_some();
@@ -98,7 +103,10 @@ impl<'a> Roles<'a> {
                 }
             }
         }
-        Self { roles, origins }
+        Self {
+            roles: roles.into_iter().map(|(name, role)| (name.into(), role)).collect(),
+            origins: origins.into_iter().map(|(name, origin)| (name.into(), origin.into())).collect(),
+        }
     }
 
     #[must_use]
@@ -118,7 +126,7 @@ impl<'a> Roles<'a> {
 
     /// The volume that this one is a snapshot of.
     #[must_use]
-    pub fn origin(&self, lv: &Lv) -> Option<&'a str> {
-        self.origins.get(lv.name.as_str()).copied()
+    pub fn origin(&self, lv: &Lv) -> Option<&str> {
+        self.origins.get(&lv.name).map(String::as_str)
     }
 }

@@ -20,7 +20,7 @@ pub fn check(session: &Session, old: &Vg, new: &Vg) -> Result<()> {
         return Ok(());
     }
     let gained = |part: &Lv| {
-        let before = old.lvs.iter().find(|lv| lv.id == part.id).map(|part| disks(old, part)).unwrap_or_default();
+        let before = old.lvs.with_id(part.id).map(|part| disks(old, part)).unwrap_or_default();
         let is_new = |pv: &usize| before.iter().all(|known| old.pvs[*known].id != new.pvs[*pv].id);
         disks(new, part).into_iter().filter(is_new).collect::<Vec<_>>()
     };

@@ -1,8 +1,6 @@
 //! Prepares this host's devices for new metadata. Afterwards [`Opened::finish_devices`] makes them match whichever
 //! metadata is on the disks, old or new. If the command is killed, the next command does that.
 
-use std::collections::HashMap;
-
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::roles::{Role, Roles};
 use lvm2_format::{Id, Lv, Vg};
@@ -20,8 +18,7 @@ use crate::stop::Result;
 /// A leg that is to stay has failed, or the kernel refuses.
 pub fn hold_mirrors(session: &Session, opened: &mut Opened, new: &Vg) -> Result<()> {
     let old = opened.vg();
-    let after = by_id(new);
-    let is_split_off = |image: &&Lv| after.get(&image.id).is_some_and(|lv| new.whole(lv).is_none());
+    let is_split_off = |image: &&Lv| new.lvs.with_id(image.id).is_some_and(|lv| new.whole(lv).is_none());
     for (lv, mirrored) in old.lvs.iter().filter_map(|lv| Some((lv, Mirrored::of(&old, lv)?))) {
         let (leaving, staying): (Vec<&Lv>, Vec<_>) = mirrored.legs.iter().map(|leg| leg.image).partition(is_split_off);
         if old.is_clustered() && !leaving.is_empty() && session.has_devices(&old, lv)? {
@@ -37,27 +34,26 @@ pub fn hold_mirrors(session: &Session, opened: &mut Opened, new: &Vg) -> Result<
 /// A device is in use, or the kernel refuses.
 pub fn prepare(session: &Session, opened: &mut Opened, new: &Vg) -> Result<Vec<String>> {
     let old = opened.vg();
-    let (before, after) = (by_id(&old), by_id(new));
     let roles = Roles::of(new);
-    for lv in new.lvs.iter().filter(|lv| !before.contains_key(&lv.id)) {
+    for lv in new.lvs.iter().filter(|lv| old.lvs.with_id(lv.id).is_none()) {
         if matches!(roles.role(lv), Role::Snapshot | Role::PoolMeta | Role::RaidMeta | Role::MirrorLog) {
             // Check the lock before writing: without it, another host could have allocated these extents.
             still_locked(opened.cluster.as_ref(), &old.name)?;
             clear_on_disk(&opened.world, new, lv)?;
         }
     }
-    let differs = |lv: &&Lv, other: &HashMap<Id, &Lv>| {
+    let differs = |lv: &&Lv| {
         old.name != new.name
-            || other.get(&lv.id).is_none_or(|other| (&other.name, &other.segments) != (&lv.name, &lv.segments))
+            || new.lvs.with_id(lv.id).is_none_or(|other| (&other.name, &other.segments) != (&lv.name, &lv.segments))
     };
-    let changed = old.lvs.iter().filter(|lv| differs(lv, &after)).map(|lv| old.root(lv).id);
-    let added = new.lvs.iter().filter(|lv| !before.contains_key(&lv.id)).map(|lv| new.root(lv).id);
+    let changed = old.lvs.iter().filter(differs).map(|lv| old.root(lv).id);
+    let added = new.lvs.iter().filter(|lv| old.lvs.with_id(lv.id).is_none()).map(|lv| new.root(lv).id);
     let mut roots: Vec<Id> = changed.chain(added).collect();
     roots.sort_unstable();
     roots.dedup();
 
     let mut pools = Vec::new();
-    for (root, next) in roots.iter().filter_map(|id| Some((*before.get(id)?, *after.get(id)?))) {
+    for (root, next) in roots.iter().filter_map(|id| Some((old.lvs.with_id(*id)?, new.lvs.with_id(*id)?))) {
         let has_transaction = root.is_pool() && root.number("transaction_id") != next.number("transaction_id");
         if has_transaction {
             // The reload delivers the messages of the previous transaction, and shows that the pool works.
@@ -70,17 +66,13 @@ pub fn prepare(session: &Session, opened: &mut Opened, new: &Vg) -> Result<Vec<S
         let mut activation = opened.activation(session)?;
         activation.begin(&old, root)?;
         let family = old.with_dependents(root);
-        if family.iter().any(|lv| after.get(&lv.id).is_some_and(|later| later.extents() < lv.extents())) {
+        if family.iter().any(|lv| new.lvs.with_id(lv.id).is_some_and(|later| later.extents() < lv.extents())) {
             activation.reload(new, next, false)?;
         }
-        let is_gone = |lv: &&Lv| !after.contains_key(&lv.id) && lv.kind() != "snapshot";
+        let is_gone = |lv: &&Lv| new.lvs.with_id(lv.id).is_none() && lv.kind() != "snapshot";
         family.into_iter().filter(is_gone).try_for_each(|lv| activation.detach(lv))?;
     }
     Ok(pools)
-}
-
-fn by_id(vg: &Vg) -> HashMap<Id, &Lv> {
-    vg.lvs.iter().map(|lv| (lv.id, lv)).collect()
 }
 
 /// Writes the metadata once more, without the messages that were delivered to the thin pools `pools`.

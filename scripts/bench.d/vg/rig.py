@@ -5,6 +5,8 @@ memory. Arguments choose parts: reports, changes, growth.
 """
 
 import fcntl
+import itertools
+import json
 import os
 import random
 import resource
@@ -27,10 +29,12 @@ JSON = "lvs --reportformat json -a -o +devices,lv_uuid,seg_start,seg_size"
 # In the part about growth, a command fails if it wants more memory than this.
 MEMORY_CAP = 256 << 20
 LOOP_CTL_ADD, LOOP_CTL_REMOVE = 0x4C80, 0x4C81
-VOLUME = """lv{name:05} {{ id = "{id}" status = ["READ", "WRITE", "VISIBLE"] flags = []
+VOLUME = """{name} {{ id = "{id}" status = ["READ", "WRITE"{visible}] flags = []
 creation_time = {time} creation_host = "bench" segment_count = 1
-segment1 {{ start_extent = 0 extent_count = 1 type = "striped" stripe_count = 1 stripes = ["pv{pv}", {extent}] }} }}
+segment1 {{ start_extent = 0 extent_count = 1 {segment} }} }}
 """
+POOL = 'type = "thin-pool" metadata = "pool_tmeta" pool = "pool_tdata" transaction_id = 1 chunk_size = 128'
+PARTS = ["rmeta_0", "rimage_0", "rmeta_1", "rimage_1"]
 
 
 def run(program: str, line: str) -> tuple[float, float]:
@@ -62,8 +66,36 @@ def loop_device(image: str) -> Iterator[str]:
                 fcntl.ioctl(control, LOOP_CTL_REMOVE, number)
 
 
+def volume_texts(volumes: int, disks: int, kind: str) -> Iterator[str]:
+    """The metadata of `volumes` volumes, of which the hidden parts of raid1 volumes are four in five."""
+    chance, serials, places = random.Random(1), itertools.count(1795361519), itertools.count()
+
+    def text(name: str, segment: str = "") -> str:
+        if not segment:
+            extent, pv = divmod(next(places), disks)
+            segment = f'type = "striped" stripe_count = 1 stripes = ["pv{pv}", {extent}]'
+        uuid = "".join(chance.choices(string.ascii_letters + string.digits, k=32))
+        visible = "" if "_" in name else ', "VISIBLE"'
+        return VOLUME.format(name=name, id=uuid, visible=visible, time=next(serials), segment=segment)
+
+    count = volumes // 5 if kind == "raid1" else volumes
+    if kind == "thin":
+        yield from map(text, ["pool_tmeta", "pool_tdata"])
+        yield text("pool", POOL)
+    for number in chance.sample(range(count), count):
+        name = f"lv{number:05}"
+        if kind == "raid1":
+            parts = [f"{name}_{part}" for part in PARTS]
+            yield text(name, f'type = "raid1" device_count = 2 region_size = 4096 raids = {json.dumps(parts)}')
+            yield from map(text, parts)
+        elif kind == "thin":
+            yield text(name, f'type = "thin" thin_pool = "pool" transaction_id = 0 device_id = {number + 1}')
+        else:
+            yield text(name)
+
+
 @contextmanager
-def group(volumes: int, disks: int = 1) -> Iterator[Path]:
+def group(volumes: int, disks: int = 1, kind: str = "linear") -> Iterator[Path]:
     """The group `big`, with metadata on at most two of its disks. Yields the folder of its lvm.conf."""
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=os.environ.get("TMPDIR", "/dev/shm"))))
@@ -81,14 +113,11 @@ def group(volumes: int, disks: int = 1) -> Iterator[Path]:
         run(OURS, f"vgcreate --metadatasize 64m big {' '.join(paths[:2])}")
         if paths[2:]:
             run(OURS, f"vgextend --pvmetadatacopies 0 big {' '.join(paths[2:])}")
-        chance = random.Random(1)
         with open(folder / "filled", "w") as text:
             text.write((folder / "backup/big").read_text().rstrip().removesuffix("}") + "logical_volumes {\n")
-            for at, name in enumerate(chance.sample(range(volumes), volumes)):
-                uuid = "".join(chance.choices(string.ascii_letters + string.digits, k=32))
-                text.write(VOLUME.format(name=name, id=uuid, time=1795361519 + at, pv=at % disks, extent=at // disks))
+            text.writelines(volume_texts(volumes, disks, kind))
             text.write("} }\n")
-        run(OURS, f"vgcfgrestore -f {folder}/filled big")
+        run(OURS, f"vgcfgrestore --force -f {folder}/filled big")
         yield folder
 
 
@@ -147,15 +176,16 @@ def growth() -> None:
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY_CAP, MEMORY_CAP))
     disks, sizes = (4, [100, 1000]) if QUICK else (200, [100, 5000, 50000])
     before: dict[str, float] = {}
-    for volumes in sizes:
-        with group(volumes, disks):
+    for kind, volumes in itertools.product(["linear", "raid1", "thin"], sizes):
+        with group(volumes, disks, kind):
             found = medians([OURS], list(lines.values()), 3)
             costs = {name: found[OURS, line][1] for name, line in lines.items()}
             costs["lvremove of all"] = run(OURS, "lvremove -q -y @t")[1]
         for name, cost in costs.items():
-            if name in before:
+            if volumes != sizes[0]:
                 # A large group no longer fits the processor's caches.
-                tell(f"growth of {name} to {volumes} volumes, {disks} disks, cpu ms", cost, before[name] * volumes, 0.6)
+                case = f"growth of {name} to {volumes} {kind} volumes, {disks} disks, cpu ms"
+                tell(case, cost, before[name] * volumes, 0.6)
             before[name] = cost / volumes
 
 

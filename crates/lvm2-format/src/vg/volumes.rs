@@ -1,10 +1,13 @@
 //! The list of a group's volumes, with indexes that keep a loop over all volumes from taking quadratic time.
 
+use std::collections::HashMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::Lv;
+use super::{Lv, Segment};
+use crate::Id;
+use crate::roles::Roles;
 
 /// Sorting the names costs about as much as this many searches without an index.
 const SEARCHES_WITHOUT_INDEX: usize = 32;
@@ -16,6 +19,9 @@ pub struct Volumes {
     searches: AtomicUsize,
     by_name: OnceLock<Vec<usize>>,
     special: OnceLock<Vec<usize>>,
+    by_id: OnceLock<HashMap<Id, usize>>,
+    referrers: OnceLock<HashMap<Id, Vec<usize>>>,
+    pub(crate) roles: OnceLock<Roles>,
 }
 
 impl Volumes {
@@ -34,6 +40,12 @@ impl Volumes {
         sorted.get(sorted.partition_point(|at| name_at(at) < name)).copied().filter(|at| name_at(at) == name)
     }
 
+    #[must_use]
+    pub fn with_id(&self, id: Id) -> Option<&Lv> {
+        let index = self.by_id.get_or_init(|| self.list.iter().enumerate().map(|(at, lv)| (lv.id, at)).collect());
+        index.get(&id).map(|at| &self.list[*at])
+    }
+
     /// The volumes that give roles to themselves or to others: all but the ordinary linear and striped ones.
     pub fn special(&self) -> impl Iterator<Item = &Lv> {
         let is_special = |lv: &Lv| {
@@ -42,6 +54,25 @@ impl Volumes {
         let found =
             self.special.get_or_init(|| (0..self.list.len()).filter(|at| is_special(&self.list[*at])).collect());
         found.iter().map(|at| &self.list[*at])
+    }
+
+    /// The volumes that name `lv` as their part, origin, store or pool.
+    pub fn referring_to<'a>(&'a self, lv: &Lv) -> impl Iterator<Item = &'a Lv> + use<'a> {
+        let index = self.referrers.get_or_init(|| {
+            let mut index: HashMap<Id, Vec<usize>> = HashMap::new();
+            for (at, lv) in self.list.iter().enumerate() {
+                let named = ["origin", "cow_store", "merging_store", "thin_pool"].map(|key| lv.text(key));
+                let names = lv.segments.iter().flat_map(Segment::parts).chain(named.into_iter().flatten());
+                for other in names.filter_map(|name| self.index_of(name)) {
+                    let referrers = index.entry(self.list[other].id).or_default();
+                    if referrers.last() != Some(&at) {
+                        referrers.push(at);
+                    }
+                }
+            }
+            index
+        });
+        index.get(&lv.id).into_iter().flatten().map(|at| &self.list[*at])
     }
 }
 
@@ -122,8 +153,10 @@ mod tests {
             let gone = lvs.remove(0);
             for (at, lv) in lvs.iter().enumerate().cycle().take(100) {
                 assert_eq!((lvs.index_of(&lv.name), lvs.index_of(&gone.name)), (Some(at), None));
+                assert_eq!((lvs.with_id(lv.id), lvs.with_id(gone.id)), (Some(lv), None));
             }
             assert!(lvs.special().eq(lvs.clone().special()));
+            assert!(lvs.iter().all(|lv| lvs.referring_to(lv).eq(lvs.clone().referring_to(lv))));
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Checks how a metadata change affects the copies of guests' mirrors. Every command calls this before it writes.
 
 use std::cmp::Ordering;
-use std::collections::HashMap;
 
 use lvm2_edit::changed_volumes;
 use lvm2_format::mirrored::Mirrored;
@@ -24,10 +23,9 @@ use crate::stop::{Context, Result, Stop};
 /// A guest would lose its mirror or its newest data, or the cluster has no majority.
 pub fn prepare(session: &Session, cluster: Option<&mut Cluster>, world: &World, old: &Vg, new: &Vg) -> Result<()> {
     let Some(cluster) = cluster else { return Ok(()) };
-    let afterwards: HashMap<_, _> = new.lvs.iter().map(|lv| (lv.id, lv)).collect();
     let mut removed = Vec::new();
     for lv in &old.lvs {
-        let Some(after) = afterwards.get(&lv.id) else {
+        let Some(after) = new.lvs.with_id(lv.id) else {
             if let Some(half) = Half::of(cluster, old, lv)? {
                 cluster.check_unsaved(old, &[lv])?;
                 check_removal(cluster, &half, new)?;
@@ -105,7 +103,7 @@ fn check_shrinking(cluster: &mut Cluster, world: &World, (vg, lv): (&Vg, &Lv), n
 pub fn check_places(cluster: Option<&mut Cluster>, world: &World, now: &Vg, earlier: &Vg) -> Result<()> {
     let Some(cluster) = cluster else { return Ok(()) };
     for lv in changed_volumes(now, earlier) {
-        let then = earlier.lvs.iter().find(|then| then.id == lv.id).and_then(|then| Extents::of(world, earlier, then));
+        let then = earlier.lvs.with_id(lv.id).and_then(|then| Extents::of(world, earlier, then));
         let moves = then.zip(Extents::of(world, now, lv)).is_some_and(|(then, now)| !then.lies_like(&now));
         let is_leg = now.whole(lv).is_some_and(|whole| Mirrored::of(now, whole).is_some());
         if moves && (is_leg || Half::of(cluster, now, lv)?.is_some()) {

@@ -153,12 +153,12 @@ impl<'a> Record<'a> {
 pub fn prepare(old: &Vg, new: &Vg) -> Result<()> {
     for (lv, mirrored) in old.lvs.iter().filter_map(|lv| Some((lv, Mirrored::of(old, lv)?))) {
         let legs = |after| Mirrored::of(new, after).map_or(1, |after| after.legs.len());
-        if old.is_clustered() && new.lvs.iter().any(|after| after.id == lv.id && legs(after) < mirrored.legs.len()) {
+        if old.is_clustered() && new.lvs.with_id(lv.id).is_some_and(|after| legs(after) < mirrored.legs.len()) {
             shrink(old, new, lv, &mirrored)?;
         }
     }
     for (lv, mirrored) in new.lvs.iter().filter_map(|lv| Some((lv, Mirrored::of(new, lv)?))) {
-        let before = old.lvs.iter().find(|before| before.id == lv.id);
+        let before = old.lvs.with_id(lv.id);
         match before.and_then(|before| Some((before, Mirrored::of(old, before)?))) {
             Some((before, parts)) if old.is_clustered() && !new.is_clustered() => {
                 Record::read(old, before, &parts)?.check_whole("make the group local")?;
@@ -252,7 +252,7 @@ fn shrink(old: &Vg, new: &Vg, lv: &Lv, mirrored: &Mirrored<'_>) -> Result<()> {
 
 /// Deletes the records that the group `new` does not need any more.
 pub fn forget(old: &Vg, new: &Vg) {
-    let is_gone = |lv: &&Lv| !new.is_clustered() || !new.lvs.iter().any(|it| it.id == lv.id && it.kind() == lv.kind());
+    let is_gone = |lv: &&Lv| !new.is_clustered() || new.lvs.with_id(lv.id).is_none_or(|it| it.kind() != lv.kind());
     let mirrored = old.lvs.iter().filter(|lv| old.is_clustered() && Mirrored::of(old, lv).is_some());
     mirrored.filter(is_gone).for_each(|lv| delete(old, lv));
 }

@@ -35,7 +35,7 @@ pub struct Run<'a> {
 #[derive(Debug)]
 pub struct View<'a> {
     pub group: &'a Group,
-    pub roles: Roles<'a>,
+    pub roles: &'a Roles,
     /// Indexes of physical volumes that count as missing.
     pub missing: Vec<usize>,
     /// The number of volumes that are not hidden.
