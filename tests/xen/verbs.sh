@@ -124,7 +124,14 @@ for watched in yes no; do
     equal 'after a reboot' "$(state a) $(sort a/xl/devices-* | cut -d' ' -f1,3)" "-b---- $before"
 done
 
-echo 'and so does a move'
+echo "a reboot waits while xl's process is slow to remove the old domain"
+# shellcheck disable=SC2016 # expanded by that sh
+start xl-web.log sh -c 'sleep 23 && sed -i "s/^[0-9]* ---sr-/777 -b----/" "$1" && exec sleep 60' sh a/xl/domains/web
+xm reboot web
+equal 'the id after a slow reboot' "$(id)" 777
+end "$pid"
+
+echo 'a move keeps its devices too'
 start_receive b
 xm migrate -l web 10.77.0.2
 arrived() { [ "$(volumes b | xargs)" = 'guest CR spare EX' ]; }

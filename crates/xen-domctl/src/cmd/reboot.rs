@@ -32,17 +32,20 @@ pub fn reboot(context: &Context, typed: &str, limit: Duration) -> anyhow::Result
         tend::see_to(context, &mut Running { row, ..running })?;
     }
     let until = Instant::now() + BUILT;
-    while let Some(row) = context.xl.find(&identity)?.into_iter().find(|row| row.id != id && !row.has_ended()) {
-        // xl lists a domain as paused while it builds it.
-        if !row.is_paused() {
-            return Ok(Exit::Ok);
-        }
-        if Instant::now() >= until || context.is_interrupted() {
-            break;
+    loop {
+        let rows = context.xl.find(&identity)?;
+        let is_coming = match rows.iter().find(|row| row.id != id && !row.has_ended()) {
+            // xl lists a domain as paused while it builds it.
+            Some(row) if row.is_paused() => true,
+            Some(_) => return Ok(Exit::Ok),
+            // On a busy host, xl's monitor process may still be removing the old domain's devices.
+            None => rows.iter().any(|row| row.id == id) && monitor::of(&name)?.is_some(),
+        };
+        if !is_coming || Instant::now() >= until || context.is_interrupted() {
+            return Err(No(failed("has not come back")).into());
         }
         std::thread::sleep(LOOK);
     }
-    Err(No(failed("has not come back")).into())
 }
 
 /// Rebuilds a domain that has shut down, with the disks and the network cards that it has now.
