@@ -73,6 +73,8 @@ example xen-domctl.8 snapshot | on node2 'sh -ex'
 equal 'a second one' "$(on node2 'xen-domctl snapshot --json web before-upgrade' | jq .changed)" false
 equal 'the list' "$(on node2 'xen-domctl snapshots --json web' | jq -r '"\(.label) \(.time > 0)"')" 'before-upgrade true'
 equal 'what ties the guest to its host' "$(on node1 'dmsetup ls' | grep -E 'snap|backup|cow')" ''
+fails 1 on node1 'xen-domctl rename web www'
+says 'its snapshots belong to this name'
 notes web after
 on node1 'dd if=/dev/zero of=/dev/vg/web_data bs=1M count=24 oflag=direct status=none'
 on node2 'xen-domctl grow web xvda1 64 && xen-domctl snapshot web second'

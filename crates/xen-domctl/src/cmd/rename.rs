@@ -14,7 +14,7 @@ use xen_host::monitor;
 use xen_host::notes::{Mark, RunDir};
 
 use crate::cluster::Cluster;
-use crate::cmd::pause;
+use crate::cmd::{pause, snapshot};
 use crate::context::Context;
 use crate::running::Running;
 use crate::unfinished::{self, Work};
@@ -56,6 +56,8 @@ fn hindrance(context: &Context, running: &mut Running, to: &str) -> anyhow::Resu
         format!("there is a record of the copies of a domain {to}; if that is deleted, use copies --forget")
     } else if context.xl.list()?.iter().any(|other| other.name == to && other.id != row.id) {
         format!("xl has another domain {to}")
+    } else if snapshot::has_any(context, name) {
+        "its snapshots belong to this name; remove them first, with snapshot --remove".to_owned()
     } else if pause::is_held_by_keeper(name) {
         "vg-keeper has paused it".to_owned()
     } else if monitor::log_of(name)?.is_some_and(|log| !log.exists()) {

@@ -79,6 +79,11 @@ fn all(context: &Context, name: &str) -> anyhow::Result<Vec<Snapshot>> {
     Ok(all)
 }
 
+/// False also if vg-tool fails, because a domain needs no volume group.
+pub fn has_any(context: &Context, name: &str) -> bool {
+    all(context, name).is_ok_and(|all| !all.is_empty())
+}
+
 fn find(context: &Context, name: &str, label: &str) -> anyhow::Result<Option<Snapshot>> {
     Ok(all(context, name)?.into_iter().find(|snapshot| snapshot.label == label))
 }
