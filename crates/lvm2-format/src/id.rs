@@ -28,6 +28,18 @@ impl Id {
             .then_some(Self(bytes))
     }
 
+    /// A shortcut for an identifier whose dashes are in the usual places.
+    fn as_printed(text: &[u8]) -> Option<Self> {
+        let text: &[u8; 38] = text.try_into().ok()?;
+        let (mut bytes, mut at) = ([0; 32], 0);
+        for (dashes, length) in GROUPS.into_iter().enumerate() {
+            bytes[at..at + length].copy_from_slice(&text[at + dashes..][..length]);
+            at += length;
+            text.get(at + dashes).is_none_or(|byte| *byte == b'-').then_some(())?;
+        }
+        Self::from_bytes(bytes)
+    }
+
     /// The form without dashes, as bytes.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8; 32] {
@@ -50,6 +62,9 @@ impl FromStr for Id {
     type Err = BadId;
 
     fn from_str(text: &str) -> Result<Self, BadId> {
+        if let Some(id) = Self::as_printed(text.as_bytes()) {
+            return Ok(id);
+        }
         let (mut bytes, mut length) = ([0; 32], 0);
         for byte in text.bytes().filter(|byte| *byte != b'-') {
             bytes[length % 32] = byte;

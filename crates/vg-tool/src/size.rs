@@ -139,7 +139,10 @@ impl Shown {
             // As in printf(3), a tie goes to the even number. LVM2 marks a number that was rounded up with `<`.
             let hundredths = down + u128::from(twice_rest + down % 2 > divisor);
             let mark = if matches!(self.unit, 'r' | 'R') && hundredths > down { "<" } else { "" };
-            _ = write!(out, "{mark}{}.{:02}", hundredths / 100, hundredths % 100);
+            out.push_str(mark);
+            _ = write!(out, "{}", hundredths / 100);
+            let fraction = (hundredths % 100) as u8;
+            out.extend([b'.', b'0' + fraction / 10, b'0' + fraction % 10].map(char::from));
         }
         out.extend(self.suffix.then_some(unit));
     }

@@ -103,8 +103,8 @@ impl<'a> Layout<'a> {
     fn basic(&self, fields: &[&Field], texts: &Texts) -> String {
         let mut widths: Vec<usize> = fields.iter().map(|field| field.width).collect();
         for row in 0..if self.buffered { texts.rows } else { 1 } {
-            for (column, width) in widths.iter_mut().enumerate() {
-                *width = texts.width(texts.get(row, column)).max(*width);
+            for (column, text) in texts.filled(row) {
+                widths[column] = texts.width(text).max(widths[column]);
             }
         }
         let mut out = String::with_capacity((texts.rows + 1) * (widths.iter().sum::<usize>() + fields.len() + 2));
@@ -124,6 +124,10 @@ impl<'a> Layout<'a> {
                 (heading, width) if self.aligned => out.push_str(&format!("{heading:width$.width$}")),
                 (heading, _) => out.push_str(heading),
             });
+        }
+        if self.aligned && self.buffered && !self.prefixes && self.separator == " " {
+            columns(&mut out, fields, &widths, texts);
+            return out;
         }
         for row in 0..texts.rows {
             self.line(&mut out, fields.len(), |out, column| {
@@ -185,9 +189,35 @@ impl<'a> Layout<'a> {
     }
 }
 
+/// Writes the rows of the usual table. Most of its cells are empty, so neighbouring blanks are written at once.
+fn columns(out: &mut String, fields: &[&Field], widths: &[usize], texts: &Texts) {
+    let mut end = 1;
+    let end_of = |width: &usize| {
+        end += 1 + width;
+        end
+    };
+    let ends: Vec<usize> = widths.iter().map(end_of).collect();
+    for row in 0..texts.rows {
+        let mut written = 0;
+        for (column, text) in texts.filled(row) {
+            let width = texts.width(text);
+            let start = ends[column] - if is_right_aligned(fields[column]) { width } else { widths[column] };
+            spaces(out, start - written);
+            out.push_str(text);
+            written = start + width;
+        }
+        spaces(out, end - written);
+        out.push('\n');
+    }
+}
+
+fn is_right_aligned(field: &Field) -> bool {
+    matches!(field.kind, Kind::Number | Kind::Size | Kind::Flag(_))
+}
+
 #[inline]
 fn padded(out: &mut String, field: &Field, text: &str, padding: usize) {
-    if matches!(field.kind, Kind::Number | Kind::Size | Kind::Flag(_)) {
+    if is_right_aligned(field) {
         spaces(out, padding);
         out.push_str(text);
     } else {
@@ -238,6 +268,12 @@ impl Texts {
     fn get(&self, row: usize, column: usize) -> &str {
         let at = row * self.columns + column;
         &self.all[self.bounds[at]..self.bounds[at + 1]]
+    }
+
+    /// The cells of a row that are not empty, each with its column.
+    fn filled(&self, row: usize) -> impl Iterator<Item = (usize, &str)> {
+        let cells = self.bounds[row * self.columns..=(row + 1) * self.columns].windows(2).enumerate();
+        cells.filter(|(_, ends)| ends[0] != ends[1]).map(|(column, ends)| (column, &self.all[ends[0]..ends[1]]))
     }
 
     fn width(&self, text: &str) -> usize {
