@@ -42,6 +42,15 @@ pub enum Message<'a> {
     Delete(u64),
 }
 
+/// As what one volume names another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Reference {
+    Part,
+    Origin,
+    Store,
+    Pool,
+}
+
 impl Segment {
     /// The keys of a segment that is not linear or striped.
     #[must_use]
@@ -65,6 +74,17 @@ impl Segment {
 }
 
 impl Lv {
+    /// The names of the volumes that this one is built on. A thin snapshot is not built on its origin.
+    pub(crate) fn references(&self) -> impl Iterator<Item = (&str, Reference)> {
+        use Reference::{Origin, Part, Pool, Store};
+        let keys: &[_] = match self.kind() {
+            "snapshot" => &[("origin", Origin), ("cow_store", Store), ("merging_store", Store)],
+            _ => &[("thin_pool", Pool)],
+        };
+        let parts = self.segments.iter().flat_map(Segment::parts).map(|name| (name, Part));
+        parts.chain(keys.iter().filter_map(|(key, how)| Some((self.text(key)?, *how))))
+    }
+
     /// The type of the first segment.
     #[must_use]
     pub fn kind(&self) -> &str {
@@ -135,8 +155,7 @@ impl Vg {
 
     #[must_use]
     pub fn snapshots_of(&self, origin: &Lv) -> Vec<Snapshot<'_>> {
-        let tied = self.lvs.referring_to(origin).filter_map(|tie| self.tied_by(tie));
-        tied.filter(|snapshot| snapshot.origin.id == origin.id).collect()
+        self.lvs.referring_to(origin, Reference::Origin).filter_map(|tie| self.tied_by(tie)).collect()
     }
 
     /// The snapshot whose [`Snapshot::store`] or [`Snapshot::tie`] is `lv`.
@@ -145,12 +164,12 @@ impl Vg {
         if lv.kind() == "snapshot" {
             return self.tied_by(self.lvs.with_id(lv.id)?);
         }
-        self.lvs.referring_to(lv).filter_map(|tie| self.tied_by(tie)).find(|snapshot| snapshot.store.id == lv.id)
+        self.lvs.referring_to(lv, Reference::Store).find_map(|tie| self.tied_by(tie))
     }
 
     #[must_use]
     pub fn thin_volumes(&self, pool: &Lv) -> Vec<&Lv> {
-        self.lvs.referring_to(pool).filter(|lv| lv.text("thin_pool") == Some(&pool.name)).collect()
+        self.lvs.referring_to(pool, Reference::Pool).collect()
     }
 
     /// The hidden volumes that `lv` consists of.
@@ -162,7 +181,7 @@ impl Vg {
     /// The volume that `part` is a part of.
     #[must_use]
     pub fn whole(&self, part: &Lv) -> Option<&Lv> {
-        self.lvs.referring_to(part).find(|lv| lv.segments.iter().flat_map(Segment::parts).any(|name| name == part.name))
+        self.lvs.referring_to(part, Reference::Part).next()
     }
 
     /// The root of a volume's family. A volume without a family is its own root.

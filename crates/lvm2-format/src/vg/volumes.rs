@@ -5,8 +5,9 @@ use std::ops::{Deref, DerefMut};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::{Lv, Segment};
+use super::Lv;
 use crate::Id;
+use crate::family::Reference;
 use crate::roles::Roles;
 
 /// Sorting the names costs about as much as this many searches without an index.
@@ -20,7 +21,7 @@ pub struct Volumes {
     by_name: OnceLock<Vec<usize>>,
     special: OnceLock<Vec<usize>>,
     by_id: OnceLock<HashMap<Id, usize>>,
-    referrers: OnceLock<HashMap<Id, Vec<usize>>>,
+    referrers: OnceLock<HashMap<(Id, Reference), Vec<usize>>>,
     pub(crate) roles: OnceLock<Roles>,
 }
 
@@ -56,23 +57,18 @@ impl Volumes {
         found.iter().map(|at| &self.list[*at])
     }
 
-    /// The volumes that name `lv` as their part, origin, store or pool.
-    pub fn referring_to<'a>(&'a self, lv: &Lv) -> impl Iterator<Item = &'a Lv> + use<'a> {
+    /// The volumes that name `lv` in this way.
+    pub(crate) fn referring_to<'a>(&'a self, lv: &Lv, how: Reference) -> impl Iterator<Item = &'a Lv> + use<'a> {
         let index = self.referrers.get_or_init(|| {
-            let mut index: HashMap<Id, Vec<usize>> = HashMap::new();
+            let mut index: HashMap<_, Vec<usize>> = HashMap::new();
             for (at, lv) in self.list.iter().enumerate() {
-                let named = ["origin", "cow_store", "merging_store", "thin_pool"].map(|key| lv.text(key));
-                let names = lv.segments.iter().flat_map(Segment::parts).chain(named.into_iter().flatten());
-                for other in names.filter_map(|name| self.index_of(name)) {
-                    let referrers = index.entry(self.list[other].id).or_default();
-                    if referrers.last() != Some(&at) {
-                        referrers.push(at);
-                    }
+                for (other, how) in lv.references().filter_map(|(name, how)| Some((self.index_of(name)?, how))) {
+                    index.entry((self.list[other].id, how)).or_default().push(at);
                 }
             }
             index
         });
-        index.get(&lv.id).into_iter().flatten().map(|at| &self.list[*at])
+        index.get(&(lv.id, how)).into_iter().flatten().map(|at| &self.list[*at])
     }
 }
 
@@ -145,6 +141,7 @@ impl<'a> IntoIterator for &'a mut Volumes {
 #[cfg(test)]
 mod tests {
     use crate::Vg;
+    use crate::family::Reference::Part;
 
     #[test]
     fn the_indexes_follow_every_change() {
@@ -156,7 +153,7 @@ mod tests {
                 assert_eq!((lvs.with_id(lv.id), lvs.with_id(gone.id)), (Some(lv), None));
             }
             assert!(lvs.special().eq(lvs.clone().special()));
-            assert!(lvs.iter().all(|lv| lvs.referring_to(lv).eq(lvs.clone().referring_to(lv))));
+            assert!(lvs.iter().all(|lv| lvs.referring_to(lv, Part).eq(lvs.clone().referring_to(lv, Part))));
         }
     }
 }
