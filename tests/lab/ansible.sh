@@ -8,9 +8,7 @@ requires ansible-playbook
 modules=$("$top/tests/lab/image/ansible-modules")
 hosts_up 2 --no-xen --disk 64M --disk 128M
 a_group
-"$top/scripts/install" DESTDIR="$tmp/root" BUILT="$lab_bin" PARTS=vg
-names=/usr/lib/fivenines/lvm
-tar -C "$tmp/root" -c ".$names" | on node1 'tar -C / -x && ln -s /opt/fivenines/vg-tool /usr/sbin/'
+give_lvm_names node1
 
 on node2 'truncate -s 64M /run/disk'
 daemon node2 second aoe-vblade --control /run/aoe-vblade/1.sock 1 0 eth1 /dev/vdb
@@ -22,8 +20,8 @@ mount -t tmpfs none /dev/etherd
 cleanup 'umount /dev/etherd'
 touch /dev/etherd/e1.0 /dev/etherd/e1.1
 mkdir "$tmp/bin"
-for name in "$tmp/root$names"/*; do
-    printf '#!/bin/sh\nexec "%s" exec -n node1 %s "$@"\n' "$LAB" "$names/${name##*/}" >"$tmp/bin/${name##*/}"
+for name in "$tmp/root$lvm_names"/*; do
+    printf '#!/bin/sh\nexec "%s" exec -n node1 %s "$@"\n' "$LAB" "$lvm_names/${name##*/}" >"$tmp/bin/${name##*/}"
     chmod +x "$tmp/bin/${name##*/}"
 done
 echo '- { hosts: all, gather_facts: false, tasks: [' >"$tmp/play.yml"

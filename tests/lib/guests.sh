@@ -9,6 +9,13 @@ give_scripts() {
     done
 }
 
+# give_lvm_names NODE: the package's links to vg-tool, in $lvm_names.
+lvm_names=/usr/lib/fivenines/lvm
+give_lvm_names() {
+    "$top/scripts/install" DESTDIR="$tmp/root" BUILT="$lab_bin" PARTS=vg
+    tar -C "$tmp/root" -c ".$lvm_names" | on "$1" 'tar -C / -x && ln -s /opt/fivenines/vg-tool /usr/sbin/'
+}
+
 # give_grub NODE: what node-layout needs there.
 give_grub() {
     extra=$("$top/tests/lab/image/extra" boot)
