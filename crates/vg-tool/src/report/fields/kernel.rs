@@ -11,8 +11,8 @@ use crate::report::{Cell, Row, attr, legs, moves, usage};
 
 #[rustfmt::skip]
 pub const FIELDS: &[Field] = &[
-    field("lv_kernel_major", "KMaj", Number, "major number, or -1", |row| or("-1", || number(row.info()??.major))),
-    field("lv_kernel_minor", "KMin", Number, "minor number, or -1", |row| or("-1", || number(row.info()??.minor))),
+    field("lv_kernel_major", "KMaj", Number, "major number, or -1", |row| or("-1", || number(row.working()?.major))),
+    field("lv_kernel_minor", "KMin", Number, "minor number, or -1", |row| or("-1", || number(row.working()?.minor))),
     field("lv_kernel_read_ahead", "KRahead", Size, "read-ahead in use, or -1",
         |row| or("-1", || size(row.kernel_read_ahead()?))),
     field("lv_permissions", "LPerms  ", Text, "writeable, read-only, read-only-override", permissions),
@@ -41,15 +41,23 @@ pub const FIELDS: &[Field] = &[
 impl Row<'_> {
     /// The read-ahead of the volume's device, in sectors.
     pub fn kernel_read_ahead(&self) -> Option<u64> {
-        let info = self.info()??;
+        let info = self.working()?;
         let sysfs = Path::new("/sys/dev/block").join(format!("{}:{}", info.major, info.minor));
         nines_sys::blk::queue(&sysfs, "read_ahead_kb")?.parse::<u64>().ok()?.checked_mul(2)
     }
 
     /// Whether the volume with the device `info` is open. For a pool, the device with its `thin-pool` target counts.
     pub fn is_open(&self, info: &Info) -> bool {
-        let target = pool_uuid(self).and_then(|uuid| self.report.mapper?.status(&uuid).ok()?);
-        target.as_ref().unwrap_or(info).open_count > 0
+        self.pool_target().as_ref().unwrap_or(info).open_count > 0
+    }
+
+    /// The device whose numbers LVM2 reports for an active volume.
+    pub fn working(&self) -> Option<Info> {
+        self.info()?.map(|own| self.pool_target().unwrap_or(own))
+    }
+
+    fn pool_target(&self) -> Option<Info> {
+        self.report.mapper?.status(&pool_uuid(self)?).ok()?
     }
 }
 
