@@ -221,7 +221,9 @@ impl Control {
         put(&mut header[NAME], name)?;
         put(&mut header[UUID], uuid)?;
         header.extend_from_slice(setup.payload);
-        let mut size = header.len().max(16 << 10);
+        // The kernel clears the whole buffer at each call, and most replies are only a header.
+        let has_data = matches!(command, Command::List | Command::Table | Command::Deps | Command::Message);
+        let mut size = header.len().max(if has_data { 16 << 10 } else { 0 });
         loop {
             let mut buffer = Buffer::new(size);
             buffer.fill(&header);

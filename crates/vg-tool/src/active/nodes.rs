@@ -41,12 +41,15 @@ impl Nodes {
     /// Something else has the name, or /dev cannot be written.
     pub fn add(&self, vg: &str, lv: &str, major: u32, minor: u32) -> io::Result<()> {
         self.add_mapper(&dm_name(vg, lv), major, minor)?;
-        let path = self.path(vg, lv);
+        let (path, target) = (self.path(vg, lv), format!("../mapper/{}", dm_name(vg, lv)));
+        if symlink(&target, &path).is_ok() {
+            return Ok(());
+        }
         fs::create_dir_all(self.dev_dir.join(vg))?;
         if fs::metadata(&path).is_ok_and(|metadata| metadata.rdev() == makedev(major.into(), minor.into())) {
             return Ok(());
         }
-        link(&format!("../mapper/{}", dm_name(vg, lv)), &path)
+        link(&target, &path)
     }
 
     /// Creates the name in /dev/mapper. A hidden device has no other name.
@@ -54,15 +57,19 @@ impl Nodes {
     /// # Errors
     /// As [`Nodes::add`].
     pub fn add_mapper(&self, name: &str, major: u32, minor: u32) -> io::Result<()> {
-        let mapper = self.mapper(name);
+        let (mapper, target) = (self.mapper(name), format!("../dm-{minor}"));
+        // On devtmpfs the kernel has made the file `dm-N`, and udev gives it the owner and the mode of a disk.
+        let has_target = self.dev_dir.join(format!("dm-{minor}")).exists();
+        if has_target && symlink(&target, &mapper).is_ok() {
+            return Ok(());
+        }
         fs::create_dir_all(self.dev_dir.join("mapper"))?;
         let wanted = makedev(major.into(), minor.into());
         if fs::metadata(&mapper).is_ok_and(|metadata| metadata.rdev() == wanted) {
             return Ok(());
         }
-        // On devtmpfs the kernel has made the file `dm-N`, and udev gives it the owner and the mode of a disk.
-        if self.dev_dir.join(format!("dm-{minor}")).exists() {
-            return link(&format!("../dm-{minor}"), &mapper);
+        if has_target {
+            return link(&target, &mapper);
         }
         remove(&mapper)?;
         Ok(mknod(&mapper, SFlag::S_IFBLK, Mode::from_bits_truncate(0o660), wanted)?)

@@ -36,7 +36,7 @@ pub fn targets(
             return Err(Stop::failed(format_args!("{}/{}: cannot map type {}", vg.name, lv.name, segment.kind)));
         };
         let mut places = Vec::new();
-        let mut cached = false;
+        let mut needs_sink = vg.is_clustered();
         for area in areas {
             let index = vg.pvs.iter().position(|pv| pv.key == area.on);
             let Some(index) = index else {
@@ -61,9 +61,8 @@ pub fn targets(
                 )));
             }
             places.push((format!("{}:{}", device.major, device.minor), start));
-            cached |= has_write_cache(device);
+            needs_sink = needs_sink && !has_write_cache(device);
         }
-        let needs_sink = vg.is_clustered() && !cached;
         let sink = needs_sink
             .then(&sink)
             .transpose()
