@@ -4,6 +4,7 @@
 //! each part of the volume has a gate, and the key `xen/mirrors/ID` says which legs are in sync.
 
 mod health;
+pub mod parked;
 mod plan;
 
 pub use health::{Health, Top};

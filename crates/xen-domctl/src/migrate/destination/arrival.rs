@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{Context, bail};
 use nines_cli::log;
 use replica::KeeperLock;
+use replica::host_raid::parked::{self, Requests};
 use xen_host::needs;
 use xen_host::notes::{self, RunDir};
 
@@ -29,7 +30,34 @@ pub fn prepare(domain: &Moving, start: &Start) -> anyhow::Result<()> {
     domain.set_mirrored(Active::Parked)?;
     domain.vg_tool.check_active(&domain.volumes)?;
     let singles = if KeeperLock::is_running() { &start.singles[..] } else { &[] };
-    domain.vg_tool.gate(&[&start.gated[..], singles].concat())
+    domain.vg_tool.gate(&[&start.gated[..], singles].concat())?;
+    // qemu reads each disk's first sector when it starts, to guess a geometry. It does without that sector, but it would
+    // wait for it for ever: the volume becomes active only after qemu is ready.
+    if has_qemu(domain)? { set_parked(domain, Requests::Fail) } else { Ok(()) }
+}
+
+/// The last steps before the new, still paused domain may run.
+pub fn finish(domain: &Moving, start: &Start) -> anyhow::Result<()> {
+    keep_queues(domain, &start.queues).context("cannot keep the queues of its disks")?;
+    if has_qemu(domain)? { set_parked(domain, Requests::Wait) } else { Ok(()) }
+}
+
+/// Undoes [`prepare`], after the domain's copy on this host was destroyed.
+pub fn undo(domain: &Moving) -> anyhow::Result<()> {
+    // A program that has read from a parked volume keeps it open until it has an answer, even if it was killed.
+    // If this fails and matters, the deactivation fails too.
+    let _ = set_parked(domain, Requests::Fail);
+    domain.deactivate()?;
+    domain.run.forget(&domain.name)
+}
+
+fn has_qemu(domain: &Moving) -> anyhow::Result<bool> {
+    Ok(domain.run.read(&domain.name)?.is_some_and(|noted| noted.is_hvm()))
+}
+
+fn set_parked(domain: &Moving, requests: Requests) -> anyhow::Result<()> {
+    let mut volumes = domain.mirrored.iter().filter_map(|name| name.split_once('/'));
+    volumes.try_for_each(|(vg, lv)| parked::set(vg, lv, requests).with_context(|| format!("{vg}/{lv}")))
 }
 
 fn check_and_note(run: &RunDir, name: &str, start: &Start) -> anyhow::Result<()> {
@@ -50,7 +78,7 @@ fn check_and_note(run: &RunDir, name: &str, start: &Start) -> anyhow::Result<()>
 }
 
 /// Offers the new, still paused domain the same number of queues for each disk as it had on the source.
-pub fn keep_queues(domain: &Moving, queues: &Queues) -> anyhow::Result<()> {
+fn keep_queues(domain: &Moving, queues: &Queues) -> anyhow::Result<()> {
     if queues.is_empty() {
         return Ok(());
     }

@@ -17,7 +17,7 @@ use nix::poll::{PollFd, PollFlags};
 use xen_host::notes::{Guard, RunDir};
 use xen_host::program::Process;
 
-use super::arrival::{inspect, keep_queues, prepare, refuse_maintenance};
+use super::arrival::{finish, inspect, prepare, refuse_maintenance, undo};
 use super::{Action, Destination, End, Event, watch};
 use crate::cluster::Cluster;
 use crate::context::Context;
@@ -160,11 +160,11 @@ impl DestinationDriver {
                 }
             }
             Action::CloseXl => self.close_xl(),
-            Action::Send(ToSource::Ready) => match keep_queues(&driver.domain, &self.start.queues) {
+            Action::Send(ToSource::Ready) => match finish(&driver.domain, &self.start) {
                 Ok(()) => driver.send(&ToSource::Ready.encode()),
                 // With its input closed, xl destroys its copy and exits, which cancels the migration.
                 Err(error) => {
-                    log(format_args!("{}: cannot keep the queues of its disks: {error:#}", driver.domain.name));
+                    log(format_args!("{}: {error:#}", driver.domain.name));
                     self.close_xl();
                 }
             },
@@ -189,10 +189,7 @@ impl DestinationDriver {
             Action::Destroy => driver.later(|domain| Event::Destroyed(domain.destroy()))?,
             Action::Inspect => driver.later(|domain| Event::Inspected(told(inspect(domain))))?,
             Action::VolumesExclusive => driver.later(|domain| Event::VolumesExclusive(domain.keep(RELEASE)))?,
-            Action::VolumesOff => driver.later(|domain| {
-                let done = domain.deactivate().and_then(|()| domain.run.forget(&domain.name));
-                Event::VolumesOff(told(done))
-            })?,
+            Action::VolumesOff => driver.later(|domain| Event::VolumesOff(told(undo(domain))))?,
             Action::Later(delay) => driver.wake_after(delay),
             Action::Log(text) => log(format_args!("{}: {text}", driver.domain.name)),
             Action::Finish(_) => {}

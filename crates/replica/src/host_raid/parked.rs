@@ -1,0 +1,36 @@
+//! The placeholder of a parked volume. Its table fails every request, so requests wait only while it is suspended.
+
+use std::io;
+
+use lvm2_format::name::dm_name;
+use nines_sys::dm::{By, Control, Event};
+
+use super::Top;
+use crate::gate::BEHIND;
+
+/// What becomes of the requests to a parked volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Requests {
+    /// They wait until the volume is active. This is how `vg-tool lvchange --park` leaves it.
+    Wait,
+    /// They fail, and so do those that have been waiting. No guest may run on the volume meanwhile.
+    Fail,
+}
+
+/// Decides about the requests to the volume `vg/lv`. Does nothing unless it is parked on this host.
+///
+/// # Errors
+/// Device-mapper refuses.
+pub fn set(vg: &str, lv: &str, requests: Requests) -> io::Result<()> {
+    let control = Control::open()?;
+    let Some(own) = control.status(By::Name(&dm_name(vg, lv)))? else { return Ok(()) };
+    if !own.uuid.strip_prefix("LVM-").and_then(|id| Top::of(&control, id)).is_some_and(|top| top.is_parked) {
+        return Ok(());
+    }
+    let behind_gate = control.status(By::Uuid(&format!("{}{BEHIND}", own.uuid)))?;
+    let (uuid, event) = behind_gate.map_or((own.uuid, Event::NAMED), |behind| (behind.uuid, Event::HIDDEN));
+    match requests {
+        Requests::Wait => control.hold(By::Uuid(&uuid)).map(drop),
+        Requests::Fail => control.swap(By::Uuid(&uuid), event).map(drop),
+    }
+}
