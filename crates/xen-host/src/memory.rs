@@ -15,6 +15,13 @@ const XL_CONF: &str = "/etc/xen/xl.conf";
 /// domain, and would leave it only 128 MiB.
 const DOMAIN_0: u64 = 1024;
 
+/// How much longer than for a small domain Xen may take to build or destroy one of `memory` MiB: two seconds a GiB.
+/// Xen handles the memory of a migrated domain page by page, and scrubs each page before another domain gets it.
+#[must_use]
+pub fn allowance(memory: u64) -> Duration {
+    Duration::from_secs(memory / 512)
+}
+
 /// Free memory in MiB.
 ///
 /// # Errors

@@ -26,6 +26,7 @@ use crate::migrate::source::drain::check_gates;
 use crate::migrate::source::driver::{Moved, SourceDriver};
 use crate::migrate::source::underway::Underway;
 use crate::migrate::source::{End, Source};
+use crate::migrate::wire::Outlet;
 use crate::mirror::gates;
 use crate::volume::{uses, write_cache};
 use crate::whereabouts;
@@ -70,11 +71,11 @@ fn try_once(context: &Context, run: &RunDir, name: &str, node: &str, options: &O
     }
     cluster.refuse_maintenance(name, node)?;
     let identity = Identity::of(run, name)?;
-    let id = match context.xl.find(&identity)?.as_slice() {
+    let (id, memory) = match context.xl.find(&identity)?.as_slice() {
         [row] if row.state.contains(['s', 'p']) => {
             return Err(No(format!("{name}: cannot be moved: {}", whereabouts::here(name, row))).into());
         }
-        [row] if row.name == name => row.id,
+        [row] if row.name == name => (row.id, row.memory),
         // xl and both hosts use the domain's name in a migration, so all must use the same one.
         [row] if !row.is_half_moved() => {
             context
@@ -82,7 +83,7 @@ fn try_once(context: &Context, run: &RunDir, name: &str, node: &str, options: &O
                 .rename(row.id, name)
                 .with_context(|| format!("{name}: xl calls it {} and does not rename it", row.name))?;
             log(format_args!("{name}: xl called it {}; it is renamed to {name}", row.name));
-            row.id
+            (row.id, row.memory)
         }
         _ => return Err(No(format!("{name}: cannot be moved: {}", context.seen(run, name))).into()),
     };
@@ -91,7 +92,7 @@ fn try_once(context: &Context, run: &RunDir, name: &str, node: &str, options: &O
     detach_failed(context, run, (id, name), &record).with_context(|| format!("{name}: cannot be moved"))?;
     let (mut start, volumes, needs) = describe(context, run, name, &record)?;
     let watch = Watch::begin(id).with_context(|| format!("{name}: cannot be moved"))?;
-    start.queues = watch.queues();
+    (start.queues, start.memory) = (watch.queues(), Some(memory));
     check_gates(&gates(&volumes)).map_err(|why| No(format!("{name}: cannot be moved now: {why}")))?;
     let key = conf::key(options.key.clone(), options.conf.clone())?;
     let address = conf::with_port(&member.address, options.port)?;
@@ -128,7 +129,13 @@ fn try_once(context: &Context, run: &RunDir, name: &str, node: &str, options: &O
         Err(why) => bail!("{node}: {why}"),
     }
     link::established(session.sender.stream())?;
-    let driver = SourceDriver::new(context, name, node, run, (&volumes, &start, watch), (cluster, session))?;
+    link::give_way(session.sender.stream());
+    let mut outlet = Outlet::new(session.sender);
+    if welcome.unpacks {
+        outlet.start_packing().with_context(|| node.to_owned())?;
+    }
+    let driver =
+        SourceDriver::new(context, name, node, run, (&volumes, &start, watch), (cluster, outlet, session.receiver))?;
     let driven = driver.drive(Source::new(start), &mut underway);
     driven.with_context(|| format!("{name}: the migration was broken off: {}", context.seen(run, name)))
 }

@@ -8,18 +8,19 @@ use std::time::{Duration, Instant};
 
 use nines_cli::log;
 use nines_proto::records::Use;
-use nines_proto::session;
 use xen_host::identity::Identity;
 use xen_host::notes::RunDir;
 use xen_host::xl::Xl;
 
 use super::link;
+use super::message::WINDOW;
 use super::waits::named;
+use super::wire::Outlet;
 use crate::cluster::{Cluster, Ownership};
 use crate::volume::{Active, CLOSE, VgTool};
 
 /// How many events may be queued for the main thread. Most events are pieces of the domain's memory.
-const QUEUE: usize = 8;
+const QUEUE: usize = 2 * WINDOW;
 
 /// The migrating domain, and the tools that change it on this host.
 #[derive(Debug)]
@@ -97,7 +98,7 @@ type Question<E> = Box<dyn FnOnce(&mut Cluster, &Moving) -> E + Send>;
 /// One end of a migration. `E` is the type of the events there.
 pub struct Driver<E> {
     pub domain: Arc<Moving>,
-    sender: session::Sender,
+    outlet: Outlet,
     /// Why the connection cannot be used any more.
     broke: Option<String>,
     inputs: Receiver<E>,
@@ -112,15 +113,15 @@ impl<E: Send + 'static> Driver<E> {
     pub fn new<M: 'static>(
         domain: Moving,
         mut cluster: Cluster,
-        (sender, receiver): (session::Sender, session::Receiver),
-        decode: fn(&[u8]) -> Result<M, String>,
+        outlet: Outlet,
+        receive: impl FnMut() -> io::Result<Option<M>> + Send + 'static,
         event: fn(Result<M, String>) -> E,
     ) -> io::Result<Self> {
         let domain = Arc::new(domain);
         let (events, inputs) = mpsc::sync_channel(QUEUE);
         let (asking, out) = (Arc::clone(&domain), events.clone());
         named("peer", move || {
-            link::pump(receiver, &asking.peer, decode, |message| out.send(event(message)).is_ok());
+            link::pump(receive, &asking.peer, |message| out.send(event(message)).is_ok());
         })?;
         let (questions, asked) = mpsc::channel::<Question<E>>();
         let (asking, out) = (Arc::clone(&domain), events.clone());
@@ -132,7 +133,7 @@ impl<E: Send + 'static> Driver<E> {
                 }
             }
         })?;
-        Ok(Self { domain, sender, broke: None, inputs, events, questions, timer: None })
+        Ok(Self { domain, outlet, broke: None, inputs, events, questions, timer: None })
     }
 
     /// Waits for the next event. `None`: the timer of [`wake_after`](Self::wake_after) has expired.
@@ -141,11 +142,16 @@ impl<E: Send + 'static> Driver<E> {
             // This struct holds a sender itself, so the channel never closes.
             return self.inputs.recv().ok();
         };
-        let event = self.inputs.recv_timeout(timer.saturating_duration_since(Instant::now())).ok();
+        let event = self.next_before(timer);
         if event.is_none() {
             self.timer = None;
         }
         event
+    }
+
+    /// Waits for the next event, but not beyond `deadline`. Ignores the timer.
+    pub fn next_before(&self, deadline: Instant) -> Option<E> {
+        self.inputs.recv_timeout(deadline.saturating_duration_since(Instant::now())).ok()
     }
 
     /// Sets the timer that wakes [`next`](Self::next). A later call replaces the timer.
@@ -172,16 +178,20 @@ impl<E: Send + 'static> Driver<E> {
 
     /// Sends a message to the other host.
     pub fn send(&mut self, message: &[u8]) {
-        self.send_joined(&[], message);
+        if let Err(error) = self.outlet.send(message) {
+            self.break_off(&error);
+        }
     }
 
-    /// Sends `head` and `body` as one message.
-    pub fn send_joined(&mut self, head: &[u8], body: &[u8]) {
-        if let Err(error) = self.sender.send_joined(head, body) {
-            // Keep the real error, because the receiving thread only reports that this host has closed the connection.
-            self.broke.get_or_insert_with(|| format!("{}: the connection broke: {error}", self.domain.peer));
-            self.sender.close();
-        }
+    /// As [`Outlet::send_piece`].
+    pub fn send_piece(&mut self, piece: &mut Vec<u8>, may_compress: bool) -> usize {
+        self.outlet.send_piece(piece, may_compress).inspect_err(|error| self.break_off(error)).unwrap_or(0)
+    }
+
+    fn break_off(&mut self, error: &io::Error) {
+        // Keep the real error, because the receiving thread only reports that this host has closed the connection.
+        self.broke.get_or_insert_with(|| format!("{}: the connection broke: {error}", self.domain.peer));
+        self.close();
     }
 
     /// Why the connection has ended: the error of a failed send if there was one, else `why` from the receiving thread.
@@ -190,6 +200,6 @@ impl<E: Send + 'static> Driver<E> {
     }
 
     pub fn close(&self) {
-        self.sender.close();
+        self.outlet.close();
     }
 }

@@ -1,15 +1,15 @@
 //! The TCP connection of a migration, with time limits that detect a dead host.
 
 use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-use nines_proto::session::Receiver;
+use nix::sys::socket::{setsockopt, sockopt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use socket2::{SockRef, TcpKeepalive};
 
-use super::message::MAX_MESSAGE;
+use super::message::{PIECE, WINDOW};
 
 /// Time limit for connecting, and for the authentication.
 const HANDSHAKE: Duration = Duration::from_secs(10);
@@ -17,8 +17,12 @@ const HANDSHAKE: Duration = Duration::from_secs(10);
 const ADMISSION: Duration = Duration::from_secs(90);
 /// A peer that acknowledges nothing for this long counts as dead. The cluster detects a dead host ten times faster.
 const SILENCE: Duration = Duration::from_secs(15);
-/// Write timeout for a peer that is alive but does not read. It is long because the peer's xl may be swapping.
-const STALL: Duration = Duration::from_secs(300);
+/// How long a peer that is alive may take nothing. It is long because the peer may be swapping.
+pub const STALL: Duration = Duration::from_secs(300);
+/// The type of service with the DSCP CS1, which switches know as background traffic.
+const BACKGROUND: u32 = 0x20;
+/// `TC_PRIO_BULK`: a queue with priorities sends all ordinary packets first.
+const BULK: i32 = 2;
 
 /// Connects to `xen-domctl receive`, with the time limits of the handshake.
 pub fn connect(address: SocketAddr) -> io::Result<TcpStream> {
@@ -49,6 +53,23 @@ pub fn established(stream: &TcpStream) -> io::Result<()> {
     stream.set_write_timeout(Some(STALL))
 }
 
+/// Lets AoE and the cluster's heartbeat pass this stream on a shared link. The usual congestion control fills the
+/// narrowest queue on the way until packets are lost, theirs too. BBR keeps that queue short.
+pub fn give_way(stream: &TcpStream) {
+    let socket = SockRef::from(stream);
+    // The migration works without any of these.
+    let _ = socket.set_tcp_congestion(b"bbr");
+    let _ = socket.set_tclass_v6(BACKGROUND).or_else(|_| socket.set_tos_v4(BACKGROUND));
+    let _ = setsockopt(stream, sockopt::Priority, &BULK);
+}
+
+/// Has the kernel take a whole window of pieces even while this process does not run. The source's kernel would end a
+/// connection that is full for the time [`SILENCE`].
+pub fn make_room(listener: &TcpListener) {
+    // Only root may do this. The kernel doubles the number, for its bookkeeping.
+    let _ = setsockopt(listener, sockopt::RcvBufForce, &(2 * WINDOW * PIECE));
+}
+
 pub fn encode_hello(hello: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(hello).expect("plain structures have a JSON form")
 }
@@ -60,23 +81,18 @@ pub fn decode_hello<T: DeserializeOwned>(hello: &[u8]) -> io::Result<T> {
 /// Receives messages until the session ends, and passes them to `deliver`. The last call has the reason for the end.
 /// `deliver` returns whether it wants more messages.
 pub fn pump<M>(
-    mut receiver: Receiver,
+    mut receive: impl FnMut() -> io::Result<Option<M>>,
     peer: &str,
-    decode: impl Fn(&[u8]) -> Result<M, String>,
     deliver: impl Fn(Result<M, String>) -> bool,
 ) {
-    let mut message = Vec::new();
     let why = loop {
-        match receiver.receive_into(&mut message, MAX_MESSAGE) {
-            Ok(true) => match decode(&message) {
-                Ok(message) => {
-                    if !deliver(Ok(message)) {
-                        return;
-                    }
+        match receive() {
+            Ok(Some(message)) => {
+                if !deliver(Ok(message)) {
+                    return;
                 }
-                Err(why) => break format!("{peer}: {why}"),
-            },
-            Ok(false) => break format!("{peer}: the connection was closed"),
+            }
+            Ok(None) => break format!("{peer}: the connection was closed"),
             Err(error) => break format!("{peer}: the connection broke: {error}"),
         }
     };

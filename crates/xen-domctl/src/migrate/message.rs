@@ -1,11 +1,13 @@
-//! The messages between the two hosts of a migration, in one Noise session. The first byte is the kind of the
-//! message. Memory follows as raw bytes, everything else as JSON.
+//! The messages between the two hosts of a migration. The first byte is the kind of the message.
+//! Memory follows as raw bytes, everything else as JSON.
+
+use std::time::Duration;
 
 use nines_proto::records::processor::GuestCpu;
 use nines_proto::records::{Access, Use};
-use nines_proto::session::CHUNK;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use xen_host::memory;
 use xen_host::needs::Need;
 
 use crate::blkfront::queues::Queues;
@@ -19,9 +21,13 @@ pub const VERSION: u32 = 1;
 pub const MAX_MESSAGE: usize = 2 << 20;
 /// The kind of a message with a piece of the domain's memory.
 pub const DATA: u8 = b'D';
-/// Largest piece of memory in one message. It fills four Noise messages: large pieces mean fewer handovers between
-/// threads or processes, and each handover costs time.
-pub const PIECE: usize = 4 * CHUNK - 1;
+/// Largest piece of memory in one message. Large pieces mean fewer handovers between threads or processes, and each
+/// handover costs time.
+pub const PIECE: usize = 256 << 10;
+/// How many packed pieces may be under way that the destination's xl has not taken yet.
+pub const WINDOW: usize = 16;
+/// How many pieces one [`ToSource::Taken`] stands for.
+pub const TAKEN: usize = 4;
 
 /// The source's greeting.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +56,9 @@ pub struct Welcome {
     /// The host also accepts sessions for commands, see [`crate::remote`].
     #[serde(default)]
     pub runs_commands: bool,
+    /// The host takes packed memory, see [`super::wire`], and acknowledges it with [`ToSource::Taken`].
+    #[serde(default)]
+    pub unpacks: bool,
 }
 
 /// Everything that the destination has to know before the memory comes.
@@ -81,9 +90,17 @@ pub struct Start {
     /// For each of `paths` that the guest writes to, whether it has a write cache. Volumes have one on every host.
     #[serde(default, skip_serializing_if = "Caches::is_empty")]
     pub caches: Caches,
+    /// The memory that the domain has now, in MiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory: Option<u64>,
 }
 
 impl Start {
+    /// The time that is added to each limit within which Xen frees or finds the domain's memory.
+    pub fn allowance(&self) -> Duration {
+        memory::allowance(self.memory.unwrap_or(0))
+    }
+
     pub fn uses(&self) -> Result<Vec<Use>, String> {
         let used = |name: &String| {
             let access = if self.shared.contains(name) { Access::WriteShared } else { Access::Write };
@@ -115,6 +132,8 @@ pub enum ToSource {
     Admitted,
     /// The volumes are active and xl is ready for the memory.
     Banner,
+    /// xl has taken [`TAKEN`] more pieces.
+    Taken,
     /// The domain is built, and paused.
     Ready,
     Outcome(Outcome),
@@ -177,6 +196,7 @@ impl ToSource {
         match self {
             Self::Admitted => b"A".to_vec(),
             Self::Banner => b"B".to_vec(),
+            Self::Taken => b"N".to_vec(),
             Self::Ready => b"Y".to_vec(),
             Self::Outcome(outcome) => tagged(b'O', outcome),
             Self::Released => b"R".to_vec(),
@@ -187,6 +207,7 @@ impl ToSource {
         match message.split_first() {
             Some((b'A', [])) => Ok(Self::Admitted),
             Some((b'B', [])) => Ok(Self::Banner),
+            Some((b'N', [])) => Ok(Self::Taken),
             Some((b'Y', [])) => Ok(Self::Ready),
             Some((b'O', json)) => untagged(json).map(Self::Outcome),
             Some((b'R', [])) => Ok(Self::Released),
@@ -249,6 +270,7 @@ mod tests {
         for message in [
             ToSource::Admitted,
             ToSource::Banner,
+            ToSource::Taken,
             ToSource::Ready,
             ToSource::Outcome(Outcome::Running),
             ToSource::Outcome(failed),

@@ -11,6 +11,7 @@ pub mod link;
 pub mod message;
 pub mod source;
 pub mod waits;
+pub mod wire;
 #[cfg(test)]
 mod world;
 

@@ -72,6 +72,7 @@ pub fn receive(context: &Context, options: &Options) -> anyhow::Result<Exit> {
     }
     for listener in &listeners {
         listener.set_nonblocking(true)?;
+        link::make_room(listener);
         log(format_args!("receiving domains on {}", listener.local_addr()?));
     }
     Ready::new(options.ready_fd).announce().context("ready-fd")?;
@@ -167,8 +168,13 @@ fn greet(context: &Context, stream: TcpStream, peer: SocketAddr, keys: &Keyring)
     // This greeting is sent before the source's greeting has been read, so it cannot refuse anything. It only says
     // which host this is. A refusal is the first message after it.
     let node = context.cluster()?.client.status()?.node;
-    let welcome =
-        Welcome { version: VERSION, node: node.clone(), keeps_copies: KeeperLock::is_running(), runs_commands: true };
+    let welcome = Welcome {
+        version: VERSION,
+        node: node.clone(),
+        keeps_copies: KeeperLock::is_running(),
+        runs_commands: true,
+        unpacks: true,
+    };
     let session = Session::accept_any(stream, keys.keys(), PURPOSE, &link::encode_hello(&welcome))
         .with_context(|| peer.to_string())?;
     let hello: Hello = link::decode_hello(&session.hello).with_context(|| format!("{peer}: its greeting"))?;

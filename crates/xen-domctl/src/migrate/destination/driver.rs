@@ -1,39 +1,39 @@
 //! Carries out what the destination's state machine decides. Each call that may block runs in a thread.
 
-use std::fs::File;
 use std::io::{self, PipeReader, PipeWriter, Read};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::Duration;
+use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
 use nines_cli::log;
 use nines_proto::session::Session;
-use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags};
-use xen_host::notes::{Guard, RunDir};
+use xen_host::notes::{Guard, RunDir, parse_note};
 use xen_host::program::Process;
 
 use super::arrival::{finish, inspect, prepare, refuse_maintenance, undo};
+use super::feed::Feed;
 use super::{Action, Destination, End, Event, watch};
 use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::migrate::driver::{Driver, Moving, accept, told};
 use crate::migrate::handshake;
-use crate::migrate::message::{MAX_MESSAGE, Start, ToDestination, ToSource};
-use crate::migrate::waits::{lengthen, named, readable, write_within};
+use crate::migrate::message::{Start, TAKEN, ToDestination, ToSource, WINDOW};
+use crate::migrate::waits::{named, readable};
+use crate::migrate::wire::{Inlet, Outlet};
 use crate::whereabouts;
 
 /// How long the source may take to deactivate the volumes, after this host has reported success.
 const RELEASE: Duration = Duration::from_secs(60);
-/// How long xl may take to destroy its copy and exit, once its input is closed.
+/// How long xl may take to destroy a small copy and exit, once its input is closed.
 const XL_ENDS: Duration = Duration::from_secs(60);
 /// How long xl's output may stay open after its exit.
 const LAST_WORDS: Duration = Duration::from_secs(10);
-/// An xl that reads nothing for this long is stuck.
+/// An xl that reads nothing of a small domain for this long is stuck.
 const XL_STUCK: Duration = Duration::from_secs(180);
 
 /// A migration that this host has agreed to.
@@ -51,17 +51,18 @@ pub struct Admitted<'a> {
 
 impl Admitted<'_> {
     pub fn run(self) -> anyhow::Result<()> {
-        let Session { sender, mut receiver, .. } = self.session;
+        let (mut inlet, used) = Inlet::new(self.session.receiver);
         // If receiving the first message fails, there is nothing to undo yet.
-        let first = receiver.receive(MAX_MESSAGE).with_context(|| self.from.clone())?;
-        let Some(first) = first else { bail!("{}: the connection was closed", self.from) };
-        let start = match ToDestination::decode(&first) {
-            Ok(ToDestination::Start(start)) => start,
-            Ok(_) => bail!("{}: its first message is not a start", self.from),
-            Err(why) => bail!("{}: {why}", self.from),
+        let mut start = match inlet.receive().with_context(|| self.from.clone())? {
+            Some(ToDestination::Start(start)) => start,
+            Some(_) => bail!("{}: its first message is not a start", self.from),
+            None => bail!("{}: the connection was closed", self.from),
         };
+        // A source of an older version does not say how much memory the domain has.
+        let noted = || parse_note(start.config.as_bytes(), &self.run.config(&self.name)).ok()?.number("memory");
+        start.memory = start.memory.or_else(noted);
         let volumes = start.uses().map_err(|why| anyhow!("{}: {why}", self.from))?;
-        let machine = Destination::new(start.offer);
+        let machine = Destination::new(&start);
         let domain = Moving {
             name: self.name,
             peer: self.from,
@@ -71,7 +72,9 @@ impl Admitted<'_> {
             xl: self.context.xl.clone(),
             vg_tool: self.context.vg_tool.clone(),
         };
-        let driver = Driver::new(domain, self.cluster, (sender, receiver), ToDestination::decode, |message| {
+        let (taken, outlet) = (inlet.unpacks().then_some(0), Outlet::new(self.session.sender));
+        let receive = move || inlet.receive();
+        let driver = Driver::new(domain, self.cluster, outlet, receive, |message| {
             message.map_or_else(Event::PeerGone, Event::Peer)
         })?;
         let (stopped, events) = (self.stopped.try_clone()?, driver.events());
@@ -83,8 +86,18 @@ impl Admitted<'_> {
             }
         })?;
         let socket = self.context.socket.clone();
-        DestinationDriver { driver, socket, start, input: None, hurry: None, _ending: ending, guard: self.guard }
-            .drive(machine)
+        DestinationDriver {
+            driver,
+            socket,
+            start,
+            feed: None,
+            used,
+            taken,
+            hurry: None,
+            _ending: ending,
+            guard: self.guard,
+        }
+        .drive(machine)
     }
 }
 
@@ -92,8 +105,11 @@ struct DestinationDriver {
     driver: Driver<Event>,
     socket: Option<PathBuf>,
     start: Start,
-    /// xl's standard input.
-    input: Option<File>,
+    feed: Option<Feed>,
+    /// Takes back the memory of the pieces that xl has got.
+    used: SyncSender<Vec<u8>>,
+    /// How many pieces xl has got. `None`: the source does not want to know.
+    taken: Option<usize>,
     /// Once this pipe is closed, xl has to exit within [`XL_ENDS`].
     hurry: Option<PipeWriter>,
     /// Dropping this pipe ends the thread that waits for the daemon to stop.
@@ -120,13 +136,40 @@ impl DestinationDriver {
                 }
                 self.act(action)?;
             }
-            let event = match self.driver.next() {
+            let event = match self.next() {
                 None => Event::Retry,
                 Some(Event::PeerGone(why)) => Event::PeerGone(self.driver.gone(why)),
                 Some(event) => event,
             };
             machine.step(event, &mut actions);
         }
+    }
+
+    /// As [`Driver::next`], and feeds xl meanwhile. No timer runs while xl gets input.
+    fn next(&mut self) -> Option<Event> {
+        while let Some(feed) = self.feed.as_mut().filter(|feed| feed.backlog() > 0) {
+            match feed.write_next() {
+                Ok(Some(piece)) => {
+                    let _ = self.used.try_send(piece);
+                    self.taken = self.taken.map(|taken| taken + 1);
+                    if self.taken.is_some_and(|taken| taken % TAKEN == 0) {
+                        self.driver.send(&ToSource::Taken.encode());
+                    }
+                }
+                // A source of an older version sends for as long as this host receives.
+                Ok(None) if feed.backlog() > WINDOW => {}
+                Ok(None) => {
+                    if let Some(event) = self.driver.next_before(Instant::now()) {
+                        return Some(event);
+                    }
+                }
+                Err(error) => {
+                    log(format_args!("{}: xl migrate-receive: {error}", self.driver.domain.name));
+                    self.close_xl();
+                }
+            }
+        }
+        self.driver.next()
     }
 
     fn seen(&self) -> String {
@@ -153,10 +196,8 @@ impl DestinationDriver {
                 if bytes == handshake::GO {
                     self.watch()?;
                 }
-                let written = self.input.as_mut().map_or(Ok(()), |input| write_within(input, &bytes, XL_STUCK));
-                if let Err(error) = written {
-                    log(format_args!("{}: xl migrate-receive: {error}", self.driver.domain.name));
-                    self.close_xl();
+                if let Some(feed) = &mut self.feed {
+                    feed.push(bytes);
                 }
             }
             Action::CloseXl => self.close_xl(),
@@ -213,9 +254,8 @@ impl DestinationDriver {
         let input = running.group.leader.stdin.take().map(OwnedFd::from);
         let output = running.group.leader.stdout.take();
         let (Some(input), Some(mut output)) = (input, output) else { bail!("xl migrate-receive: no pipes to it") };
-        fcntl(&input, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
-        lengthen(&input);
-        self.input = Some(input.into());
+        let allowance = self.start.allowance();
+        self.feed = Some(Feed::new(input, XL_STUCK + allowance)?);
         let (hurried, hurry) = io::pipe()?;
         self.hurry = Some(hurry);
         let events = self.driver.events();
@@ -232,7 +272,7 @@ impl DestinationDriver {
         })?;
         let events = self.driver.events();
         named("work", move || {
-            if let Err(error) = running.wait_unless(hurried.as_fd(), XL_ENDS) {
+            if let Err(error) = running.wait_unless(hurried.as_fd(), XL_ENDS + allowance) {
                 log(format_args!("xl migrate-receive: {error:#}"));
             }
             let _ = events.send(Event::XlExited);
@@ -245,7 +285,7 @@ impl DestinationDriver {
     }
 
     fn close_xl(&mut self) {
-        self.input = None;
+        self.feed = None;
         self.hurry = None;
     }
 }

@@ -6,12 +6,13 @@
 
 pub mod arrival;
 pub mod driver;
+mod feed;
 pub mod watch;
 
 use std::time::Duration;
 
 use super::handshake::{self, Seen};
-use super::message::{Lock, Outcome, ToDestination, ToSource};
+use super::message::{Lock, Outcome, Start, ToDestination, ToSource};
 use crate::cluster::Ownership;
 
 /// How often the destination tries to offer the lock back.
@@ -20,7 +21,7 @@ const OFFER_TRIES: u32 = 30;
 const AGAIN: Duration = Duration::from_secs(1);
 /// How long the source may take to accept the returned lock.
 const TAKE_BACK: Duration = Duration::from_secs(30);
-/// How long the source may take to deactivate the volumes.
+/// How long the source may take to destroy a small copy and to deactivate the volumes.
 const RELEASE: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -132,6 +133,7 @@ enum Known {
 pub struct Destination {
     state: State,
     offer: u64,
+    allowance: Duration,
     peer: bool,
     xl_runs: bool,
     /// All of xl's output has been read.
@@ -147,10 +149,11 @@ pub struct Destination {
 
 impl Destination {
     #[must_use]
-    pub fn new(offer: u64) -> Self {
+    pub fn new(start: &Start) -> Self {
         Self {
             state: State::Activating,
-            offer,
+            offer: start.offer,
+            allowance: start.allowance(),
             peer: true,
             xl_runs: false,
             xl_closed: false,
@@ -387,7 +390,7 @@ impl Destination {
         self.send(ToSource::Outcome(Outcome::Running), out);
         if self.peer && !self.source_released {
             self.state = State::Settling;
-            out.push(Action::Later(RELEASE));
+            out.push(Action::Later(RELEASE + self.allowance));
         } else {
             self.make_exclusive(out);
         }

@@ -6,13 +6,13 @@ use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::mpsc::SyncSender;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use nines_cli::log;
 use nines_proto::records::Use;
-use nines_proto::session::Session;
+use nines_proto::session::Receiver;
 use nix::poll::{PollFd, PollFlags};
 use xen_host::notes::RunDir;
 use xen_host::program::Process;
@@ -20,14 +20,17 @@ use xen_host::program::Process;
 use super::drain::drain;
 use super::transport::{Stream, Transport};
 use super::underway::Underway;
+use super::window::{Shut, Window};
 use super::{Action, End, Event, Source};
 use crate::blkfront::{MID_FLUSH, Watch};
 use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::migrate::driver::{Driver, Moving, accept, told};
 use crate::migrate::handshake;
-use crate::migrate::message::{DATA, Outcome, PIECE, Start, ToDestination, ToSource};
+use crate::migrate::link::STALL;
+use crate::migrate::message::{MAX_MESSAGE, Outcome, Start, ToDestination, ToSource};
 use crate::migrate::waits::{lengthen, named, readable};
+use crate::migrate::wire::{Outlet, unreadable};
 use crate::volume::{Active, CLOSE};
 
 /// How long the destination may take to deactivate the volumes after a failed migration.
@@ -64,6 +67,9 @@ pub struct Moved {
 
 pub struct SourceDriver {
     driver: Driver<Input>,
+    window: Arc<Window>,
+    /// How long the destination may take no memory.
+    patience: Duration,
     /// All disks that the domain may write to.
     disks: Vec<PathBuf>,
     watch: Option<Watch>,
@@ -88,7 +94,7 @@ impl SourceDriver {
         node: &str,
         run: &RunDir,
         (volumes, start, watch): (&[Use], &Start, Watch),
-        (cluster, session): (Cluster, Session),
+        (cluster, outlet, mut receiver): (Cluster, Outlet, Receiver),
     ) -> anyhow::Result<Self> {
         let transport = Transport::listen(&run.transport(name))?;
         let domain = Moving {
@@ -100,8 +106,10 @@ impl SourceDriver {
             xl: context.xl.clone(),
             vg_tool: context.vg_tool.clone(),
         };
-        let connection = (session.sender, session.receiver);
-        let driver = Driver::new(domain, cluster, connection, ToSource::decode, |message| {
+        let window = Arc::new(Window::new(outlet.packs()));
+        let shared = Arc::clone(&window);
+        let receive = move || receive(&mut receiver, &shared);
+        let driver = Driver::new(domain, cluster, outlet, receive, |message| {
             Input::Event(message.map_or_else(Event::PeerGone, Event::Peer))
         })?;
         let (signals, events) = (context.signals.as_fd().try_clone_to_owned()?, driver.events());
@@ -113,6 +121,8 @@ impl SourceDriver {
         })?;
         Ok(Self {
             driver,
+            window,
+            patience: STALL + start.allowance(),
             disks: volumes
                 .iter()
                 .map(|used| format!("/dev/{}", used.volume).into())
@@ -195,10 +205,10 @@ impl SourceDriver {
             Action::AcceptBack(offer) => {
                 driver.ask(move |cluster, domain| Event::TookBack(accept(cluster, domain, offer)));
             }
-            // Send the data directly, because `encode` would copy the memory once more.
-            Action::Send(ToDestination::Data(bytes)) => {
-                self.bytes += bytes.len() as u64;
-                driver.send_joined(&[DATA], &bytes);
+            Action::Send(ToDestination::Data(mut piece)) => {
+                self.bytes += piece.len() as u64;
+                driver.send_piece(&mut piece, self.window.is_backed_up());
+                self.window.note_sent(piece);
             }
             Action::Send(message) => driver.send(&message.encode()),
             Action::StartXl => {
@@ -217,6 +227,7 @@ impl SourceDriver {
             Action::CloseXl => {
                 self.closed = true;
                 self.stream = None;
+                self.window.close();
             }
             Action::Later(delay) => driver.wake_after(delay),
             Action::DestroyAway => driver.later(|domain| Event::AwayDestroyed(domain.destroy()))?,
@@ -254,8 +265,18 @@ impl SourceDriver {
         }
         let Stream { from_xl, to_xl, command } = stream;
         let (cancelled, cancel) = io::pipe()?;
-        let events = self.driver.events();
-        named("xl", move || read_xl(from_xl, &cancelled, &events))?;
+        let (events, window, patience) = (self.driver.events(), Arc::clone(&self.window), self.patience);
+        lengthen(&from_xl);
+        // The end of this thread closes the pipe, so that xl notices.
+        named("xl", move || {
+            loop {
+                let event = read_piece(&from_xl, &cancelled, &window, patience);
+                let is_last = !matches!(event, Event::XlData(_));
+                if events.send(event.into()).is_err() || is_last {
+                    break;
+                }
+            }
+        })?;
         self.stream = Some((to_xl, command, cancel));
         let unsent = std::mem::take(&mut self.unsent);
         self.tell_xl(&unsent);
@@ -271,28 +292,30 @@ impl SourceDriver {
     }
 }
 
-/// Reads xl's output until xl closes its end or `cancelled` is closed. Then closes the pipe, so that xl notices.
-fn read_xl(mut from_xl: File, cancelled: &io::PipeReader, events: &SyncSender<Input>) {
-    lengthen(&from_xl);
-    let mut buffer = vec![0; PIECE];
-    loop {
-        let fds = [PollFd::new(from_xl.as_fd(), PollFlags::POLLIN), PollFd::new(cancelled.as_fd(), PollFlags::POLLIN)];
-        if !readable(&fds) {
-            break;
-        }
-        match from_xl.read(&mut buffer) {
-            Ok(0) => break,
-            Ok(length) => {
-                if events.send(Event::XlData(buffer[..length].to_vec()).into()).is_err() {
-                    return;
-                }
-            }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(_) => break,
+/// Receives the destination's next message. Its acknowledgements go straight to the window.
+fn receive(receiver: &mut Receiver, window: &Window) -> io::Result<Option<ToSource>> {
+    while let Some(bytes) = receiver.receive(MAX_MESSAGE)? {
+        match ToSource::decode(&bytes).map_err(unreadable)? {
+            ToSource::Taken => window.note_taken(),
+            message => return Ok(Some(message)),
         }
     }
-    drop(from_xl);
-    let _ = events.send(Event::XlClosed.into());
+    Ok(None)
+}
+
+/// Reads the next piece of xl's output. Any other event is the last one.
+fn read_piece(mut from_xl: &File, cancelled: &io::PipeReader, window: &Window, patience: Duration) -> Event {
+    let mut piece = match window.await_room(patience) {
+        Ok(piece) => piece,
+        Err(Shut::Closed) => return Event::XlClosed,
+        Err(Shut::Stalled) => {
+            return Event::CallOff(format!("the destination has taken nothing for {} s", patience.as_secs()));
+        }
+    };
+    let fds = [from_xl.as_fd(), cancelled.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+    let Some(Ok(length @ 1..)) = readable(&fds).then(|| from_xl.read(&mut piece)) else { return Event::XlClosed };
+    piece.truncate(length);
+    Event::XlData(piece)
 }
 
 /// The progress on a terminal: one line that is overwritten.

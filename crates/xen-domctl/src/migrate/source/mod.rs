@@ -10,6 +10,7 @@ pub mod driver;
 pub mod killed;
 pub mod transport;
 pub mod underway;
+mod window;
 
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ const IDLE_RETRACTS: u32 = 30;
 const AGAIN: Duration = Duration::from_secs(1);
 /// How long the destination may take to accept the lock and start the domain, before the source withdraws its offer.
 const PATIENCE: Duration = Duration::from_secs(45);
-/// How long the destination may take to deactivate the volumes.
+/// How long the destination may take to destroy a small copy and to deactivate the volumes.
 const RELEASE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +52,8 @@ pub enum Event {
     VolumesBack(Result<(), String>),
     /// A signal asks this program to end.
     Signal,
+    /// The copy of the memory must not go on, for this reason.
+    CallOff(String),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -221,7 +224,9 @@ impl Source {
             (State::Starting | State::Streaming, Event::Peer(ToSource::Outcome(Outcome::Failed { reason, .. }))) => {
                 self.abandon(reason, out);
             }
-            (State::Starting | State::Streaming, Event::PeerGone(reason)) => self.abandon(reason, out),
+            (State::Starting | State::Streaming, Event::PeerGone(reason) | Event::CallOff(reason)) => {
+                self.abandon(reason, out)
+            }
             (State::Starting | State::Streaming, Event::Signal) => self.abandon("interrupted".into(), out),
             (State::Streaming | State::WantGo, Event::XlClosed | Event::XlExited) => {
                 self.abandon("xl gave up; its reason is above".into(), out);
@@ -453,7 +458,7 @@ impl Source {
     fn await_release(&mut self, out: &mut Vec<Action>) {
         if self.peer && self.started && !self.destination_released {
             self.state = State::AwaitRelease;
-            out.push(Action::Later(RELEASE));
+            out.push(Action::Later(RELEASE + self.start.allowance()));
         } else {
             self.state = State::Ending;
             out.push(Action::VolumesBack);

@@ -1,0 +1,115 @@
+//! Flow control: xl's stream is read only as fast as the destination's xl takes it.
+//!
+//! TCP alone would not do. Its buffers can hold gigabytes of packed zeros, which the destination would work through
+//! while the guest is suspended. And the kernel gives up on a connection that stays full, as if its peer were dead.
+
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use crate::migrate::message::{PIECE, TAKEN, WINDOW};
+use crate::migrate::wire::{new_buffer, set_length};
+
+/// How many pieces may be read and not yet sent.
+const AHEAD: usize = 4;
+
+/// Shared by the threads that read xl's stream, send it, and hear from the destination.
+#[derive(Debug, Default)]
+pub struct Window {
+    /// Whether the destination says what its xl has taken.
+    is_acknowledged: bool,
+    pieces: Mutex<Pieces>,
+    changed: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct Pieces {
+    read: usize,
+    sent: usize,
+    taken: usize,
+    spare: Vec<Vec<u8>>,
+    is_closed: bool,
+}
+
+/// Why no more is to be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shut {
+    Closed,
+    Stalled,
+}
+
+impl Window {
+    pub fn new(is_acknowledged: bool) -> Self {
+        Self { is_acknowledged, ..Self::default() }
+    }
+
+    fn pieces(&self) -> MutexGuard<'_, Pieces> {
+        self.pieces.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Pieces)) {
+        change(&mut self.pieces());
+        self.changed.notify_one();
+    }
+
+    /// Waits until another piece may be read, and returns memory for it.
+    pub fn await_room(&self, patience: Duration) -> Result<Vec<u8>, Shut> {
+        let is_full = |it: &mut Pieces| !it.is_closed && (it.read >= it.sent + AHEAD || it.read >= it.taken + WINDOW);
+        let waited = self.changed.wait_timeout_while(self.pieces(), patience, is_full);
+        let (mut pieces, wait) = waited.unwrap_or_else(PoisonError::into_inner);
+        if pieces.is_closed {
+            return Err(Shut::Closed);
+        } else if wait.timed_out() {
+            return Err(Shut::Stalled);
+        }
+        pieces.read += 1;
+        let mut buffer = pieces.spare.pop().unwrap_or_else(new_buffer);
+        drop(pieces);
+        set_length(&mut buffer, PIECE);
+        Ok(buffer)
+    }
+
+    pub fn note_sent(&self, buffer: Vec<u8>) {
+        self.change(|pieces| {
+            pieces.sent += 1;
+            pieces.taken += usize::from(!self.is_acknowledged);
+            pieces.spare.push(buffer);
+        });
+    }
+
+    pub fn note_taken(&self) {
+        self.change(|pieces| pieces.taken += TAKEN);
+    }
+
+    /// Whether the network or the destination is slower than this host. Only then is there time to compress.
+    pub fn is_backed_up(&self) -> bool {
+        let pieces = self.pieces();
+        pieces.sent >= pieces.taken + WINDOW / 2
+    }
+
+    pub fn close(&self) {
+        self.change(|pieces| pieces.is_closed = true);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn send_all(window: &Window) -> usize {
+        (0..100).take_while(|_| window.await_room(Duration::ZERO).map(|piece| window.note_sent(piece)).is_ok()).count()
+    }
+
+    #[test]
+    fn reading_waits_for_a_destination_that_acknowledges() {
+        assert_eq!(send_all(&Window::new(false)), 100);
+        let window = Window::new(true);
+        assert!(!window.is_backed_up());
+        assert_eq!(send_all(&window), WINDOW);
+        assert!(window.is_backed_up());
+        window.note_taken();
+        assert_eq!(send_all(&window), TAKEN);
+        assert_eq!(window.await_room(Duration::ZERO), Err(Shut::Stalled));
+        window.close();
+        assert_eq!(window.await_room(Duration::from_secs(60)), Err(Shut::Closed));
+    }
+}

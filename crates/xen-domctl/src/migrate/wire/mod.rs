@@ -1,0 +1,127 @@
+//! Puts the messages of a migration on the connection.
+//!
+//! A Noise session copies each byte several times, and its cipher is slower than a fast network. So if the destination
+//! [`unpacks`](super::message::Welcome::unpacks), the source's first message is [`KEY`] and a new random key. From then
+//! on the source writes the records of [`cipher`]. The last byte of a record says whether the rest is an ordinary
+//! message or a piece of memory from the [`packer`]. The destination's few messages stay in the Noise session.
+
+mod cipher;
+pub mod packer;
+
+use std::io;
+use std::sync::mpsc::{self, SyncSender};
+
+use nines_proto::session::{Receiver, Sender};
+
+use super::message::{DATA, MAX_MESSAGE, PIECE, ToDestination, WINDOW};
+use cipher::{Cipher, Key};
+use packer::Packer;
+
+const KEY: u8 = b'K';
+const ORDINARY: u8 = 0;
+const PACKED: u8 = 1;
+
+/// As `Vec::resize`, which needs a millisecond for each piece in an unoptimised build.
+pub fn set_length(bytes: &mut Vec<u8>, length: usize) {
+    while bytes.len() < length {
+        bytes.extend_from_slice(&[0; 4096]);
+    }
+    bytes.truncate(length);
+}
+
+/// Memory for a piece, with room for what is appended to it on its way.
+pub fn new_buffer() -> Vec<u8> {
+    Vec::with_capacity(PIECE + 8192)
+}
+
+pub fn unreadable(why: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why.into())
+}
+
+/// Sends messages to the other host.
+pub struct Outlet {
+    session: Sender,
+    cipher: Option<Cipher>,
+    packer: Packer,
+}
+
+impl Outlet {
+    pub fn new(session: Sender) -> Self {
+        Self { session, cipher: None, packer: Packer::default() }
+    }
+
+    pub fn start_packing(&mut self) -> io::Result<()> {
+        let mut key = Key::default();
+        getrandom::fill(&mut key).map_err(|error| io::Error::other(error.to_string()))?;
+        self.cipher = Some(Cipher::new(&key));
+        self.session.send_joined(&[KEY], &key)
+    }
+
+    pub fn packs(&self) -> bool {
+        self.cipher.is_some()
+    }
+
+    pub fn send(&mut self, message: &[u8]) -> io::Result<()> {
+        let Some(cipher) = &mut self.cipher else { return self.session.send(message) };
+        cipher.write(self.session.stream(), &mut [message, &[ORDINARY]].concat()).map(drop)
+    }
+
+    /// Sends a piece of memory, and returns how many bytes that took. The contents of `piece` are lost.
+    pub fn send_piece(&mut self, piece: &mut Vec<u8>, may_compress: bool) -> io::Result<usize> {
+        let Some(cipher) = &mut self.cipher else {
+            return self.session.send_joined(&[DATA], piece).map(|()| piece.len());
+        };
+        self.packer.pack(piece, may_compress);
+        piece.push(PACKED);
+        cipher.write(self.session.stream(), piece)
+    }
+
+    pub fn close(&self) {
+        self.session.close();
+    }
+}
+
+/// Receives the source's messages.
+pub struct Inlet {
+    session: Receiver,
+    cipher: Option<Cipher>,
+    packer: Packer,
+    spare: mpsc::Receiver<Vec<u8>>,
+}
+
+impl Inlet {
+    /// The channel takes the memory of used pieces back. New memory would cost a page fault for each page.
+    pub fn new(session: Receiver) -> (Self, SyncSender<Vec<u8>>) {
+        let (used, spare) = mpsc::sync_channel(WINDOW);
+        (Self { session, cipher: None, packer: Packer::default(), spare }, used)
+    }
+
+    pub fn unpacks(&self) -> bool {
+        self.cipher.is_some()
+    }
+
+    /// The next message. `None`: the source has closed the connection.
+    pub fn receive(&mut self) -> io::Result<Option<ToDestination>> {
+        let mut bytes = self.spare.try_recv().unwrap_or_else(|_| new_buffer());
+        if let Some(cipher) = &mut self.cipher {
+            if !cipher.read(self.session.stream(), &mut bytes, MAX_MESSAGE + 1)? {
+                return Ok(None);
+            }
+            match bytes.pop() {
+                Some(ORDINARY) => {}
+                Some(PACKED) => {
+                    let piece =
+                        self.packer.unpack(bytes).ok_or_else(|| unreadable("memory that cannot be unpacked"))?;
+                    return Ok(Some(ToDestination::Data(piece)));
+                }
+                _ => return Err(unreadable("a record of unknown kind")),
+            }
+        } else if !self.session.receive_into(&mut bytes, MAX_MESSAGE)? {
+            return Ok(None);
+        } else if let Some(key) = bytes.strip_prefix(&[KEY]).and_then(|key| key.try_into().ok()) {
+            self.cipher = Some(Cipher::new(key));
+            return self.receive();
+        }
+        ToDestination::decode(&bytes).map(Some).map_err(unreadable)
+    }
+}
