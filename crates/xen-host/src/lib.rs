@@ -10,6 +10,7 @@
 //! notes       this host's note of each domain that it runs, and the lock on it
 //! identity    tells domains apart, whatever xl calls them
 //! xl          runs xl; `row` reads its table, and `monitor` finds its process for a domain
+//! stream      the records in the stream of `xl migrate`
 //! program     runs a program with a time limit
 //! memory      how much memory is free
 //! processor   the processor's features
@@ -31,6 +32,7 @@ pub mod presence;
 pub mod processor;
 pub mod program;
 pub mod row;
+pub mod stream;
 pub mod xl;
 
 /// Exit status of `xen-domctl create --kept` when xl could not build the domain.
