@@ -129,3 +129,11 @@ fn the_fields_for_hangs_are_stable() {
     assert!(later.unknown.is_empty() && later.hung.len() == 5);
     assert_eq!(serde_json::from_str::<Enrolment>(values[1]).unwrap().probe_restart, Some(60));
 }
+
+#[test]
+fn the_fields_for_the_pause_of_a_migration_are_stable() {
+    let lines = include_str!("../../../tests/golden/records/pauses.txt").lines();
+    let values: Vec<_> = lines.map(|line| line.split_once(' ').unwrap().1).collect();
+    assert_eq!([again::<Ledger>(values[0]).unwrap(), again::<Enrolment>(values[1]).unwrap()], values[..]);
+    assert_eq!(serde_json::from_str::<Enrolment>(values[1]).unwrap().max_pause_ms, Some(1500));
+}

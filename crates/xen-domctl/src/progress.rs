@@ -5,7 +5,7 @@ use std::io::{IsTerminal, Write, stderr};
 use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const TICK: Duration = Duration::from_millis(500);
 
@@ -44,6 +44,40 @@ pub fn position(path: &Path) -> Option<u64> {
         fs::read_to_string(info).ok()?.lines().next()?.strip_prefix("pos:")?.trim().parse().ok()
     };
     descriptors.filter_map(position).max()
+}
+
+/// The progress of a migration, whose total is not known: one line that is overwritten.
+pub struct Progress {
+    name: String,
+    started: Instant,
+    shown: Option<Instant>,
+    terminal: bool,
+}
+
+impl Progress {
+    pub fn new(name: &str) -> Self {
+        Self { name: name.into(), started: Instant::now(), shown: None, terminal: stderr().is_terminal() }
+    }
+
+    pub fn show(&mut self, bytes: u64, round: usize) {
+        if self.terminal && bytes > 0 && self.shown.is_none_or(|shown| shown.elapsed() >= TICK) {
+            self.shown = Some(Instant::now());
+            let seconds = self.started.elapsed().as_secs();
+            // Nothing depends on this line, so a closed terminal does not matter.
+            let _ = write!(
+                stderr(),
+                "\rxen-domctl: {}: {} MiB in {seconds} s, round {round} of at most 6 ",
+                self.name,
+                bytes >> 20
+            );
+        }
+    }
+
+    pub fn end(&self) {
+        if self.shown.is_some() {
+            let _ = writeln!(stderr());
+        }
+    }
 }
 
 #[cfg(test)]

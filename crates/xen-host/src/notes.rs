@@ -136,7 +136,11 @@ impl RunDir {
     /// Locks the notes of all domains, so that no domain can start to use a volume meanwhile. Waits until the lock is
     /// free.
     pub fn lock_notes(&self) -> anyhow::Result<Guard> {
-        let path = self.hidden("notes.lock");
+        self.lock_hidden("notes.lock")
+    }
+
+    pub(crate) fn lock_hidden(&self, name: &str) -> anyhow::Result<Guard> {
+        let path = self.hidden(name);
         let open = || -> io::Result<Guard> {
             let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path)?;
             let lock = Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?;
@@ -174,6 +178,7 @@ impl RunDir {
         self.unmark(domain, Mark::Paused)?;
         self.unmark(domain, Mark::FormerName)?;
         self.unmark(domain, Mark::Hung)?;
+        self.unmark(domain, Mark::Slowed)?;
         remove(&self.config(domain))
     }
 
@@ -220,6 +225,10 @@ pub enum Mark {
     FormerName,
     /// The progress of a migration.
     Moving,
+    /// The memory that is reserved for the domain while it migrates to this host.
+    Arriving,
+    /// A migration has slowed the guest. The mark has the guest's own cap.
+    Slowed,
     /// The domain was destroyed because it hung. In xl's log that looks like a person's `xl destroy`.
     Hung,
 }
@@ -231,6 +240,8 @@ impl Mark {
             Self::Work => ".work",
             Self::FormerName => ".was",
             Self::Moving => ".moving",
+            Self::Arriving => ".arriving",
+            Self::Slowed => ".slowed",
             Self::Hung => ".hung",
         }
     }

@@ -9,7 +9,8 @@ use xen_plan::Situation;
 use super::picture::Picture;
 
 const YEAR: f64 = 365.25 * 86_400.0;
-pub const REASONS: [Why; 6] = [Why::Host, Why::Storage, Why::Crash, Why::NoRoom, Why::Unknown, Why::Planned];
+pub const REASONS: [Why; 7] =
+    [Why::Host, Why::Storage, Why::Crash, Why::NoRoom, Why::Unknown, Why::Planned, Why::Migration];
 
 /// A row for each domain, with its availability from `since` to `now`. If `failures` gives the failures per host and
 /// year, the expected availability is shown too.

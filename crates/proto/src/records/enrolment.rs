@@ -53,6 +53,9 @@ pub struct Enrolment {
     /// The guest is restarted when its probe has failed for this many seconds. `None`: it is not restarted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe_restart: Option<u32>,
+    /// A migration is called off if the guest would stand still for longer than this, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_pause_ms: Option<u64>,
     /// How many copies each of the domain's volumes should have. `None`: keep the present number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copies: Option<u8>,

@@ -25,6 +25,8 @@ pub enum Why {
     Crash,
     /// No host had enough memory for the domain.
     NoRoom,
+    /// The guest stood still for a migration.
+    Migration,
     /// Nobody knows the reason, or only a later version of this program knows it.
     #[serde(other)]
     Unknown,
@@ -40,6 +42,7 @@ impl Why {
             Self::Storage => "storage",
             Self::Crash => "crash",
             Self::NoRoom => "no-room",
+            Self::Migration => "migration",
             Self::Unknown => "unknown",
         }
     }

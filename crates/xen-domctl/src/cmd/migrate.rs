@@ -1,7 +1,7 @@
 //! `xen-domctl migrate`: checks everything before it changes anything, runs the migration, and reports its result.
 
 use std::path::PathBuf;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
 use nines_cli::{Exit, No, log};
@@ -25,7 +25,7 @@ use crate::migrate::message::{Hello, MAX_MESSAGE, Outcome, PURPOSE, Start, ToSou
 use crate::migrate::source::drain::check_gates;
 use crate::migrate::source::driver::{Moved, SourceDriver};
 use crate::migrate::source::underway::Underway;
-use crate::migrate::source::{End, Source};
+use crate::migrate::source::{End, Source, throttle};
 use crate::migrate::wire::Outlet;
 use crate::mirror::gates;
 use crate::volume::{uses, write_cache};
@@ -36,11 +36,13 @@ pub struct Options {
     pub port: u16,
     pub conf: Option<PathBuf>,
     pub key: Option<PathBuf>,
+    /// In milliseconds.
+    pub max_pause: Option<u64>,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { port: crate::migrate::PORT, conf: None, key: None }
+        Self { port: crate::migrate::PORT, conf: None, key: None, max_pause: None }
     }
 }
 
@@ -51,6 +53,7 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: &Options) ->
     let mut tried = 1;
     loop {
         let moved = try_once(context, &run, &name, node, options)?;
+        account_for_pause(context, &name, &moved);
         if !moved.mid_flush || !matches!(moved.end, End::Failed(_)) || tried == TRIES || context.is_interrupted() {
             return report(context, &run, &name, node, moved, started);
         }
@@ -71,11 +74,11 @@ fn try_once(context: &Context, run: &RunDir, name: &str, node: &str, options: &O
     }
     cluster.refuse_maintenance(name, node)?;
     let identity = Identity::of(run, name)?;
-    let (id, memory) = match context.xl.find(&identity)?.as_slice() {
+    let row = match context.xl.find(&identity)?.as_slice() {
         [row] if row.state.contains(['s', 'p']) => {
             return Err(No(format!("{name}: cannot be moved: {}", whereabouts::here(name, row))).into());
         }
-        [row] if row.name == name => (row.id, row.memory),
+        [row] if row.name == name => row.clone(),
         // xl and both hosts use the domain's name in a migration, so all must use the same one.
         [row] if !row.is_half_moved() => {
             context
@@ -83,16 +86,21 @@ fn try_once(context: &Context, run: &RunDir, name: &str, node: &str, options: &O
                 .rename(row.id, name)
                 .with_context(|| format!("{name}: xl calls it {} and does not rename it", row.name))?;
             log(format_args!("{name}: xl called it {}; it is renamed to {name}", row.name));
-            (row.id, row.memory)
+            row.clone()
         }
         _ => return Err(No(format!("{name}: cannot be moved: {}", context.seen(run, name))).into()),
     };
+    let id = row.id;
+    // The cap of a killed migration would travel with the domain.
+    throttle::lift(&context.xl, run, name)?;
+    let enrolled = || cluster.enrolment(name, true).ok()??.value.max_pause_ms;
+    let max_pause = options.max_pause.or_else(enrolled).map(Duration::from_millis);
     let entry = Entry::get(&mut cluster.client, name).map_err(anyhow::Error::msg)?;
     let record = entry.map(|entry| entry.record).unwrap_or_default();
     detach_failed(context, run, (id, name), &record).with_context(|| format!("{name}: cannot be moved"))?;
     let (mut start, volumes, needs) = describe(context, run, name, &record)?;
     let watch = Watch::begin(id).with_context(|| format!("{name}: cannot be moved"))?;
-    (start.queues, start.memory) = (watch.queues(), Some(memory));
+    (start.queues, start.memory) = (watch.queues(), Some(row.memory));
     check_gates(&gates(&volumes)).map_err(|why| No(format!("{name}: cannot be moved now: {why}")))?;
     let key = conf::key(options.key.clone(), options.conf.clone())?;
     let address = conf::with_port(&member.address, options.port)?;
@@ -134,10 +142,28 @@ fn try_once(context: &Context, run: &RunDir, name: &str, node: &str, options: &O
     if welcome.unpacks {
         outlet.start_packing().with_context(|| node.to_owned())?;
     }
-    let driver =
-        SourceDriver::new(context, name, node, run, (&volumes, &start, watch), (cluster, outlet, session.receiver))?;
+    let driver = SourceDriver::new(
+        context,
+        name,
+        node,
+        run,
+        (&row, max_pause),
+        (&volumes, &start, watch),
+        (cluster, outlet, session.receiver),
+    )?;
     let driven = driver.drive(Source::new(start), &mut underway);
     driven.with_context(|| format!("{name}: the migration was broken off: {}", context.seen(run, name)))
+}
+
+/// Prints and books the pause, also that of a migration that has failed.
+fn account_for_pause(context: &Context, name: &str, moved: &Moved) {
+    let Moved { pause: Some(pause), rounds, sent, .. } = moved else { return };
+    let seconds = pause.length.as_secs_f64();
+    log(format_args!("{name}: stood still for {seconds:.2} s; {rounds} rounds took {sent} bytes on the wire"));
+    let book = || pause.book(&mut context.cluster()?, name);
+    if let Err(error) = book() {
+        log(format_args!("{name}: this pause is not counted in its availability: {error:#}"));
+    }
 }
 
 fn report(
@@ -148,7 +174,7 @@ fn report(
     moved: Moved,
     started: Instant,
 ) -> anyhow::Result<Exit> {
-    let Moved { end, confirmed, bytes, paused, .. } = moved;
+    let Moved { end, confirmed, bytes, handover, .. } = moved;
     match end {
         End::Moved if !confirmed => {
             log(format_args!(
@@ -158,9 +184,9 @@ fn report(
         }
         End::Moved => {
             let total = started.elapsed().as_secs_f64();
-            let paused = paused
-                .map_or_else(String::new, |paused| format!(", {:.1} s of it to change hands", paused.as_secs_f64()));
-            log(format_args!("{name}: runs on {node} now: {bytes} bytes in {total:.1} s{paused}"));
+            let handover = handover
+                .map_or_else(String::new, |time| format!(", {:.1} s of it to change hands", time.as_secs_f64()));
+            log(format_args!("{name}: runs on {node} now: {bytes} bytes in {total:.1} s{handover}"));
             Ok(Exit::Ok)
         }
         End::Failed(reason) => bail!("{name}: not moved: {reason}; {}", context.seen(run, name)),

@@ -141,8 +141,8 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         Command::NetworkAttach { domain, vif } => network::attach(&context, &domain, &vif),
         Command::NetworkDetach { domain, card } => network::detach(&context, &domain, &card),
         Command::Rename { domain, name } => rename::rename(&context, &domain, &name),
-        Command::Migrate { domain, node, live: _, kept: _, port, session: Session { conf, key } } => {
-            move_to(&context, &domain, &node, &migrate::Options { port, conf, key })
+        Command::Migrate { domain, node, live: _, kept: _, max_pause, port, session: Session { conf, key } } => {
+            move_to(&context, &domain, &node, &migrate::Options { port, conf, key, max_pause })
         }
         Command::Receive(options) => {
             let Some(_presence) = Daemon::Receive.attend(&context.signals)? else { return Ok(Exit::Ok) };
@@ -198,7 +198,7 @@ fn on_its_host(context: &Context, command: &Command) -> anyhow::Result<Option<Ex
             return Ok(None);
         }
         Command::Migrate { port, session: Session { conf, key }, .. } => {
-            migrate::Options { port: *port, conf: conf.clone(), key: key.clone() }
+            migrate::Options { port: *port, conf: conf.clone(), key: key.clone(), max_pause: None }
         }
         _ => migrate::Options::default(),
     };

@@ -113,7 +113,7 @@ impl Start {
 /// From the source to the destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ToDestination {
-    Start(Start),
+    Start(Box<Start>),
     Data(Vec<u8>),
     /// The source's copy stays suspended: accept the lock and start the domain.
     Go,
@@ -255,7 +255,7 @@ mod tests {
     #[test]
     fn every_message_reads_back() {
         let to_destination = [
-            ToDestination::Start(start()),
+            ToDestination::Start(start().into()),
             ToDestination::Data(vec![0, 255, 7]),
             ToDestination::Data(Vec::new()),
             ToDestination::Go,
@@ -302,12 +302,12 @@ mod tests {
     #[test]
     fn queues_and_caches_have_golden_bytes() {
         let golden = r#","gated":["vg/a"],"queues":{"51712":2},"caches":{"/dev/sdb":true}}"#;
-        assert!(ToDestination::Start(start()).encode().ends_with(golden.as_bytes()));
+        assert!(ToDestination::Start(start().into()).encode().ends_with(golden.as_bytes()));
     }
 
     #[test]
     fn a_message_cut_at_any_length_is_an_error() {
-        let whole = ToDestination::Start(start()).encode();
+        let whole = ToDestination::Start(start().into()).encode();
         for length in 0..whole.len() {
             assert!(ToDestination::decode(&whole[..length]).is_err(), "{length}");
         }

@@ -212,7 +212,7 @@ impl World {
             2 => {
                 let message = self.to_destination.pop_front().unwrap();
                 if let ToDestination::Start(start) = &message {
-                    let destination = Destination::new(&start);
+                    let destination = Destination::new(start);
                     let mut actions = Vec::new();
                     destination.begin(&mut actions);
                     self.destination = Some(destination);

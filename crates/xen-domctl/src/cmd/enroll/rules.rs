@@ -8,6 +8,8 @@ use nines_cli::{No, log};
 use nines_proto::records::{Enrolment, NEVER};
 use xen_plan::Situation;
 
+use crate::migrate::source::pause::parse_limit;
+
 const CLASS: u32 = 5;
 const DELAY: u64 = 120;
 
@@ -32,6 +34,9 @@ pub struct Rules {
     /// Restart the guest when it has stopped answering its probe for this many seconds, 10 or more
     #[arg(long, value_name = "SECS", value_parser = clap::value_parser!(u32).range(10..))]
     probe_restart: Option<u32>,
+    /// Call a migration off if the guest would stand still for longer than this
+    #[arg(long, value_name = "SECS", value_parser = parse_limit)]
+    max_pause: Option<u64>,
     /// Reserve no memory for a failover of this domain
     #[arg(long)]
     best_effort: bool,
@@ -54,6 +59,7 @@ enum Rule {
     Delay,
     Probe,
     ProbeRestart,
+    MaxPause,
     BestEffort,
     Copies,
     RebuildAfter,
@@ -77,6 +83,7 @@ impl Rules {
             delay: self.delay.unwrap_or(base(Rule::Delay).delay),
             probe: self.probe.or(base(Rule::Probe).probe),
             probe_restart: self.probe_restart.or(base(Rule::ProbeRestart).probe_restart),
+            max_pause_ms: self.max_pause.or(base(Rule::MaxPause).max_pause_ms),
             best_effort: self.best_effort || base(Rule::BestEffort).best_effort,
             copies: self.copies.or(base(Rule::Copies).copies),
             rebuild_after: self.rebuild_after.or(base(Rule::RebuildAfter).rebuild_after),
@@ -115,6 +122,7 @@ pub fn typed(enrolment: &Enrolment) -> Option<String> {
         (*delay != DELAY).then(|| format!("--delay {delay}")),
         probe.map(|probe| format!("--probe {probe}")),
         probe_restart.map(|seconds| format!("--probe-restart {seconds}")),
+        enrolment.max_pause_ms.map(|limit| format!("--max-pause {}", limit as f64 / 1000.0)),
         best_effort.then(|| "--best-effort".to_owned()),
         copies.map(|copies| format!("--copies {copies}")),
         rebuild_after.map(|seconds| format!("--rebuild-after {}", after(seconds))),
@@ -143,7 +151,7 @@ mod tests {
         let all = ["prefer a,b", "apart db", "class 1", "delay 7", "probe 192.0.2.1:80", "probe-restart 30"];
         let all: Vec<_> = all
             .iter()
-            .chain(&["best-effort", "copies 3", "rebuild-after never"])
+            .chain(&["max-pause 2.3", "best-effort", "copies 3", "rebuild-after never"])
             .map(|one| format!("--{one}"))
             .collect();
         let first = after(None, &all.join(" "));

@@ -54,7 +54,7 @@ impl Admitted<'_> {
         let (mut inlet, used) = Inlet::new(self.session.receiver);
         // If receiving the first message fails, there is nothing to undo yet.
         let mut start = match inlet.receive().with_context(|| self.from.clone())? {
-            Some(ToDestination::Start(start)) => start,
+            Some(ToDestination::Start(start)) => *start,
             Some(_) => bail!("{}: its first message is not a start", self.from),
             None => bail!("{}: the connection was closed", self.from),
         };

@@ -1,7 +1,7 @@
 //! Carries out what the source's state machine decides. Each call that may block runs in a thread.
 
 use std::fs::File;
-use std::io::{self, IsTerminal, PipeWriter, Read, Write};
+use std::io::{self, PipeWriter, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -16,11 +16,15 @@ use nines_proto::session::Receiver;
 use nix::poll::{PollFd, PollFlags};
 use xen_host::notes::RunDir;
 use xen_host::program::Process;
+use xen_host::row::Row;
 
 use super::drain::drain;
+use super::pause::{Pacer, Pause};
+use super::pieces::{read_piece, receive};
+use super::throttle::Throttle;
 use super::transport::{Stream, Transport};
 use super::underway::Underway;
-use super::window::{Shut, Window};
+use super::window::Window;
 use super::{Action, End, Event, Source};
 use crate::blkfront::{MID_FLUSH, Watch};
 use crate::cluster::Cluster;
@@ -28,17 +32,16 @@ use crate::context::Context;
 use crate::migrate::driver::{Driver, Moving, accept, told};
 use crate::migrate::handshake;
 use crate::migrate::link::STALL;
-use crate::migrate::message::{MAX_MESSAGE, Outcome, Start, ToDestination, ToSource};
+use crate::migrate::message::{Outcome, Start, ToDestination, ToSource};
 use crate::migrate::waits::{lengthen, named, readable};
-use crate::migrate::wire::{Outlet, unreadable};
+use crate::migrate::wire::Outlet;
+use crate::progress::Progress;
 use crate::volume::{Active, CLOSE};
 
 /// How long the destination may take to deactivate the volumes after a failed migration.
 const RELEASE: Duration = Duration::from_secs(60);
 /// How long the last writes of the suspended domain may take.
 const WRITTEN: Duration = Duration::from_secs(20);
-/// Time between two updates of the progress on a terminal.
-const PROGRESS: Duration = Duration::from_secs(1);
 
 /// What the main thread receives.
 enum Input {
@@ -60,9 +63,13 @@ pub struct Moved {
     pub confirmed: bool,
     /// The migration was cancelled because the guest was suspended in the middle of a flush.
     pub mid_flush: bool,
+    /// The length of xl's stream, and what was left of it on the wire.
     pub bytes: u64,
+    pub sent: u64,
+    pub rounds: usize,
+    pub pause: Option<Pause>,
     /// The time from the destination's "ready" to its report that the domain runs.
-    pub paused: Option<Duration>,
+    pub handover: Option<Duration>,
 }
 
 pub struct SourceDriver {
@@ -83,8 +90,12 @@ pub struct SourceDriver {
     unsent: Vec<u8>,
     confirmed: bool,
     bytes: u64,
+    sent: u64,
+    pacer: Pacer,
+    /// The reason to call the migration off, until the state machine has got it.
+    objection: Option<String>,
     ready: Option<Instant>,
-    paused: Option<Duration>,
+    handover: Option<Duration>,
 }
 
 impl SourceDriver {
@@ -93,6 +104,7 @@ impl SourceDriver {
         name: &str,
         node: &str,
         run: &RunDir,
+        (row, max_pause): (&Row, Option<Duration>),
         (volumes, start, watch): (&[Use], &Start, Watch),
         (cluster, outlet, mut receiver): (Cluster, Outlet, Receiver),
     ) -> anyhow::Result<Self> {
@@ -119,6 +131,7 @@ impl SourceDriver {
                 let _ = events.send(Event::Signal.into());
             }
         })?;
+        let pacer = Pacer::new(max_pause, Throttle::new(Arc::clone(&driver.domain), row)?);
         Ok(Self {
             driver,
             window,
@@ -136,8 +149,11 @@ impl SourceDriver {
             unsent: Vec::new(),
             confirmed: false,
             bytes: 0,
+            sent: 0,
+            pacer,
+            objection: None,
             ready: None,
-            paused: None,
+            handover: None,
         })
     }
 
@@ -150,14 +166,15 @@ impl SourceDriver {
                 if let Action::Finish(end) = action {
                     progress.end();
                     self.driver.close();
-                    let Self { confirmed, mid_flush, bytes, paused, .. } = self;
-                    return Ok(Moved { end, confirmed, mid_flush, bytes, paused });
+                    let Self { confirmed, mid_flush, bytes, sent, handover, pacer, .. } = self;
+                    let (rounds, pause) = (pacer.rounds(), pacer.pause());
+                    return Ok(Moved { end, confirmed, mid_flush, bytes, sent, rounds, pause, handover });
                 }
                 self.act(action)?;
             }
-            progress.show(self.bytes);
+            progress.show(self.bytes, self.pacer.rounds());
             underway.has_sent(self.bytes);
-            let event = match self.driver.next() {
+            let event = match self.next() {
                 None => Event::Retry,
                 Some(Input::Event(Event::PeerGone(why))) => Event::PeerGone(self.driver.gone(why)),
                 Some(Input::Event(event)) => event,
@@ -171,8 +188,21 @@ impl SourceDriver {
                 }
             };
             self.confirmed |= event == Event::Peer(ToSource::Outcome(Outcome::Running));
+            if event == Event::XlExited {
+                self.pacer.end_pause();
+            }
             machine.step(event, &mut actions);
         }
+    }
+
+    /// As [`Driver::next`], and keeps the limit of the pause. No timer runs while the memory is copied.
+    fn next(&mut self) -> Option<Input> {
+        if let Some(reason) = self.objection.take() {
+            return Some(Event::CallOff(reason).into());
+        }
+        let Some(deadline) = self.pacer.deadline() else { return self.driver.next() };
+        let input = if Instant::now() < deadline { self.driver.next_before(deadline) } else { None };
+        input.or_else(|| Some(Event::CallOff(self.pacer.overdue()).into()))
     }
 
     fn act(&mut self, action: Action) -> anyhow::Result<()> {
@@ -207,7 +237,8 @@ impl SourceDriver {
             }
             Action::Send(ToDestination::Data(mut piece)) => {
                 self.bytes += piece.len() as u64;
-                driver.send_piece(&mut piece, self.window.is_backed_up());
+                self.objection = self.pacer.follow(&piece).err();
+                self.sent += driver.send_piece(&mut piece, self.window.is_backed_up()) as u64;
                 self.window.note_sent(piece);
             }
             Action::Send(message) => driver.send(&message.encode()),
@@ -218,9 +249,12 @@ impl SourceDriver {
                 }
             }
             Action::ToXl(bytes) => {
-                self.paused = self.ready.map(|ready| ready.elapsed());
+                self.handover = self.ready.map(|ready| ready.elapsed());
                 if bytes == handshake::READY {
                     self.ready = Some(Instant::now());
+                    self.pacer.end_copy();
+                } else if bytes == handshake::success() {
+                    self.pacer.end_pause();
                 }
                 self.tell_xl(&bytes);
             }
@@ -228,6 +262,7 @@ impl SourceDriver {
                 self.closed = true;
                 self.stream = None;
                 self.window.close();
+                self.pacer.end_copy();
             }
             Action::Later(delay) => driver.wake_after(delay),
             Action::DestroyAway => driver.later(|domain| Event::AwayDestroyed(domain.destroy()))?,
@@ -288,61 +323,6 @@ impl SourceDriver {
             // A pipe always has room for these few bytes. If xl is gone, its exit is reported separately.
             Some((to_xl, ..)) => drop(to_xl.write_all(bytes)),
             None => self.unsent.extend_from_slice(bytes),
-        }
-    }
-}
-
-/// Receives the destination's next message. Its acknowledgements go straight to the window.
-fn receive(receiver: &mut Receiver, window: &Window) -> io::Result<Option<ToSource>> {
-    while let Some(bytes) = receiver.receive(MAX_MESSAGE)? {
-        match ToSource::decode(&bytes).map_err(unreadable)? {
-            ToSource::Taken => window.note_taken(),
-            message => return Ok(Some(message)),
-        }
-    }
-    Ok(None)
-}
-
-/// Reads the next piece of xl's output. Any other event is the last one.
-fn read_piece(mut from_xl: &File, cancelled: &io::PipeReader, window: &Window, patience: Duration) -> Event {
-    let mut piece = match window.await_room(patience) {
-        Ok(piece) => piece,
-        Err(Shut::Closed) => return Event::XlClosed,
-        Err(Shut::Stalled) => {
-            return Event::CallOff(format!("the destination has taken nothing for {} s", patience.as_secs()));
-        }
-    };
-    let fds = [from_xl.as_fd(), cancelled.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
-    let Some(Ok(length @ 1..)) = readable(&fds).then(|| from_xl.read(&mut piece)) else { return Event::XlClosed };
-    piece.truncate(length);
-    Event::XlData(piece)
-}
-
-/// The progress on a terminal: one line that is overwritten.
-struct Progress {
-    name: String,
-    started: Instant,
-    shown: Option<Instant>,
-    terminal: bool,
-}
-
-impl Progress {
-    fn new(name: &str) -> Self {
-        Self { name: name.into(), started: Instant::now(), shown: None, terminal: io::stderr().is_terminal() }
-    }
-
-    fn show(&mut self, bytes: u64) {
-        if self.terminal && bytes > 0 && self.shown.is_none_or(|shown| shown.elapsed() >= PROGRESS) {
-            self.shown = Some(Instant::now());
-            let seconds = self.started.elapsed().as_secs();
-            // Nothing depends on this line, so a closed terminal does not matter.
-            let _ = write!(io::stderr(), "\rxen-domctl: {}: {} MiB in {seconds} s ", self.name, bytes >> 20);
-        }
-    }
-
-    fn end(&self) {
-        if self.shown.is_some() {
-            let _ = writeln!(io::stderr());
         }
     }
 }

@@ -6,6 +6,7 @@ use xen_host::identity::Identity;
 use xen_host::monitor;
 use xen_host::notes::{Mark, RunDir};
 
+use super::throttle;
 use crate::cluster::{Cluster, Ownership};
 use crate::cmd::receive::sweep;
 use crate::context::Context;
@@ -13,6 +14,7 @@ use crate::context::Context;
 /// Removes this host's copy and volumes if the destination has taken over. A copy that stays suspended under this
 /// host's lock is left to the keeper, which treats it as hung. The caller holds the domain's guard.
 pub fn clear_up(context: &Context, run: &RunDir, name: &str) -> anyhow::Result<()> {
+    throttle::lift(&context.xl, run, name)?;
     let mut cluster = context.cluster()?;
     withdraw_offer(&mut cluster, name)?;
     if context.xl.find(&Identity::of(run, name)?)?.iter().any(|row| monitor::is_being_copied(name, row.id)) {

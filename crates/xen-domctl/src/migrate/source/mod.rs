@@ -8,6 +8,10 @@
 pub mod drain;
 pub mod driver;
 pub mod killed;
+pub mod pause;
+mod pieces;
+mod rounds;
+pub mod throttle;
 pub mod transport;
 pub mod underway;
 mod window;
@@ -204,7 +208,7 @@ impl Source {
                 }
                 self.state = State::Starting;
                 self.started = true;
-                self.send(ToDestination::Start(self.start.clone()), out);
+                self.send(ToDestination::Start(self.start.clone().into()), out);
             }
             // Only remember the failure. The running step must finish before it can be undone.
             (State::Sharing | State::Offering, Event::Signal) => self.trouble = Some("interrupted".into()),
@@ -225,7 +229,7 @@ impl Source {
                 self.abandon(reason, out);
             }
             (State::Starting | State::Streaming, Event::PeerGone(reason) | Event::CallOff(reason)) => {
-                self.abandon(reason, out)
+                self.abandon(reason, out);
             }
             (State::Starting | State::Streaming, Event::Signal) => self.abandon("interrupted".into(), out),
             (State::Streaming | State::WantGo, Event::XlClosed | Event::XlExited) => {

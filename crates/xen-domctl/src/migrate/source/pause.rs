@@ -1,0 +1,120 @@
+//! Measures and limits the time for which a migrating guest stands still, and books it as an outage.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use nines_proto::records::keys;
+use nines_proto::records::outages::{Ledger, Stall, Why};
+use xen_host::stream::Reader;
+
+use super::rounds::{Advice, Rounds};
+use super::throttle::Throttle;
+use crate::cluster::Cluster;
+
+/// Reads the value of `--max-pause`, and returns it in milliseconds.
+pub fn parse_limit(seconds: &str) -> Result<u64, &'static str> {
+    let seconds = seconds.parse().ok().filter(|seconds| (0.1..=86_400.0).contains(seconds));
+    let milliseconds = seconds.and_then(|seconds| Duration::from_secs_f64(seconds).as_millis().try_into().ok());
+    milliseconds.ok_or("a number of seconds from 0.1 to 86400")
+}
+
+/// A time in which the guest has stood still.
+#[derive(Debug, Clone, Copy)]
+pub struct Pause {
+    pub length: Duration,
+    /// In seconds since 1970.
+    ended: u64,
+}
+
+impl Pause {
+    /// Adds the pause to the outages of an enrolled domain, rounded up to whole seconds.
+    pub fn book(self, cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
+        let key = keys::outages(name);
+        let from = self.ended.saturating_sub(self.length.as_secs() + 1);
+        while let (_, Some(entry)) = cluster.client.get(&key, false)? {
+            let ledger: Ledger = serde_json::from_str(&entry.value).with_context(|| key.clone())?;
+            // A keeper counts this time already, for example because the guest's probe has failed.
+            if ledger.open.is_some() {
+                break;
+            }
+            let ledger = ledger.stalled(&[Stall { from, until: Some(self.ended), why: Why::Migration }]);
+            if cluster.replace(key.clone(), Some(serde_json::to_string(&ledger)?), entry.revision)? {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Watches xl's stream for one migration.
+pub struct Pacer {
+    reader: Reader,
+    rounds: Rounds,
+    throttle: Throttle,
+    /// `None` also once the copy is over.
+    limit: Option<Duration>,
+    is_overdue: bool,
+    pause: Option<Pause>,
+}
+
+impl Pacer {
+    pub fn new(limit: Option<Duration>, throttle: Throttle) -> Self {
+        Self { reader: Reader::default(), rounds: Rounds::new(limit), throttle, limit, is_overdue: false, pause: None }
+    }
+
+    /// Looks at the next piece of the stream. An error is the reason to call the migration off.
+    pub fn follow(&mut self, mut piece: &[u8]) -> Result<(), String> {
+        loop {
+            let edge = match self.reader.advance(&mut piece) {
+                Ok(Some(edge)) => edge,
+                Err(unknown) if self.limit.is_some() => return Err(format!("--max-pause cannot be kept: {unknown}")),
+                Ok(None) | Err(_) => return Ok(()),
+            };
+            match self.rounds.step(edge, Instant::now()) {
+                Some(Advice::Slow(divisor)) => self.throttle.set(divisor),
+                Some(Advice::CallOff) => return Err(self.excess("changes its memory so fast that it would stand")),
+                None => {}
+            }
+        }
+    }
+
+    /// When the pause of the suspended guest reaches its limit.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.rounds.suspended()?.checked_add(self.limit?)
+    }
+
+    /// The reason to call the migration off at the deadline.
+    pub fn overdue(&mut self) -> String {
+        self.is_overdue = true;
+        self.excess("has stood")
+    }
+
+    fn excess(&mut self, stands: &str) -> String {
+        let limit = self.limit.take().unwrap_or_default().as_secs_f64();
+        format!("it {stands} still for more than the {limit} s of --max-pause")
+    }
+
+    /// The destination has the whole domain, or the migration is called off.
+    pub fn end_copy(&mut self) {
+        self.limit = None;
+        self.throttle.set(1);
+    }
+
+    /// The guest runs again, on either host.
+    pub fn end_pause(&mut self) {
+        self.end_copy();
+        let pause = |since: Instant| Pause { length: since.elapsed(), ended: nines_cli::now() };
+        if self.pause.is_none() && (self.is_overdue || self.rounds.has_stopped()) {
+            self.pause = self.rounds.suspended().map(pause);
+        }
+    }
+
+    pub fn rounds(&self) -> usize {
+        self.rounds.count()
+    }
+
+    /// `None`: the guest was not suspended, or xl's stream has an unknown format.
+    pub fn pause(&self) -> Option<Pause> {
+        self.pause
+    }
+}

@@ -1,0 +1,41 @@
+//! Reads xl's stream in pieces, and the destination's acknowledgements of them.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use nines_proto::session::Receiver;
+use nix::poll::{PollFd, PollFlags};
+
+use super::Event;
+use super::window::{Shut, Window};
+use crate::migrate::message::{MAX_MESSAGE, ToSource};
+use crate::migrate::waits::readable;
+use crate::migrate::wire::unreadable;
+
+/// Receives the destination's next message. Its acknowledgements go straight to the window.
+pub fn receive(receiver: &mut Receiver, window: &Window) -> io::Result<Option<ToSource>> {
+    while let Some(bytes) = receiver.receive(MAX_MESSAGE)? {
+        match ToSource::decode(&bytes).map_err(unreadable)? {
+            ToSource::Taken => window.note_taken(),
+            message => return Ok(Some(message)),
+        }
+    }
+    Ok(None)
+}
+
+/// Reads the next piece of xl's output. Any other event is the last one.
+pub fn read_piece(mut from_xl: &File, cancelled: &io::PipeReader, window: &Window, patience: Duration) -> Event {
+    let mut piece = match window.await_room(patience) {
+        Ok(piece) => piece,
+        Err(Shut::Closed) => return Event::XlClosed,
+        Err(Shut::Stalled) => {
+            return Event::CallOff(format!("the destination has taken nothing for {} s", patience.as_secs()));
+        }
+    };
+    let fds = [from_xl.as_fd(), cancelled.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+    let Some(Ok(length @ 1..)) = readable(&fds).then(|| from_xl.read(&mut piece)) else { return Event::XlClosed };
+    piece.truncate(length);
+    Event::XlData(piece)
+}
