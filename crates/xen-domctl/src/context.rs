@@ -2,15 +2,22 @@
 
 use std::os::fd::AsFd;
 use std::path::PathBuf;
+use std::time::Duration;
 
+use anyhow::Context as _;
+use nines_cli::log;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signalfd::SignalFd;
+use xen_host::arrivals::{self, ONE_AT_A_TIME};
+use xen_host::memory::Memory;
 use xen_host::notes::RunDir;
 use xen_host::xl::Xl;
 
 use crate::cluster::Cluster;
 use crate::volume::VgTool;
 use crate::whereabouts;
+
+const LOOK: Duration = Duration::from_secs(1);
 
 pub struct Context {
     pub socket: Option<PathBuf>,
@@ -33,6 +40,21 @@ impl Context {
     /// Whether a signal has asked this program to end.
     pub fn is_interrupted(&self) -> bool {
         poll(&mut [PollFd::new(self.signals.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO) == Ok(1)
+    }
+
+    /// Refuses to give the domain `name` `memory` more MiB if they are reserved for a domain that migrates to this
+    /// host. Where xl would wait for that migration, a person's command waits too, and a keeper's is refused.
+    pub fn check_room(&self, run: &RunDir, name: &str, memory: u64) -> anyhow::Result<()> {
+        if !self.kept
+            && let Some(arrival) = arrivals::under_way(run)?.first()
+            && Memory::of_host()?.balloons
+        {
+            log(format_args!("{name}: waiting until {} has arrived; {ONE_AT_A_TIME}", arrival.domain));
+            while !self.is_interrupted() && !arrivals::under_way(run)?.is_empty() {
+                std::thread::sleep(LOOK);
+            }
+        }
+        arrivals::check_room(run, memory).with_context(|| name.to_owned())
     }
 
     pub fn cluster(&self) -> Result<Cluster, nines_proto::ctl::ClientError> {

@@ -25,5 +25,6 @@ mod xendomains;
 
 pub use args::Args;
 pub use cmd::main;
+pub use migrate::wire::packer::Packer;
 pub use remote::message::{ToClient, ToServer};
 pub use saved::trailer::Trailer;

@@ -12,12 +12,15 @@
 //! xl          runs xl; `row` reads its table, and `monitor` finds its process for a domain
 //! stream      the records in the stream of `xl migrate`
 //! program     runs a program with a time limit
+//! scope       keeps a domain's processes out of the login session
 //! memory      how much memory is free
+//! arrivals    reserves memory for the domains that migrate to this host
 //! processor   the processor's features
 //! presence    whether the daemons run, for `xend`
 //! ```
 #![forbid(unsafe_code)]
 
+pub mod arrivals;
 pub mod boot_files;
 pub mod disk;
 pub mod domain;
@@ -32,6 +35,7 @@ pub mod presence;
 pub mod processor;
 pub mod program;
 pub mod row;
+pub mod scope;
 pub mod stream;
 pub mod xl;
 

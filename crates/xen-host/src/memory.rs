@@ -22,26 +22,39 @@ pub fn allowance(memory: u64) -> Duration {
     Duration::from_secs(memory / 512)
 }
 
-/// Free memory in MiB.
-///
-/// # Errors
-/// xl does not answer, so nothing can start here.
-pub fn free() -> anyhow::Result<u64> {
-    let info = xl(&["info"])?;
-    let field = |name: &str| {
-        let fields = info.lines().filter_map(|line| line.split_once(':'));
-        fields.into_iter().find(|(key, _)| key.trim() == name).map(|(_, value)| value.trim().to_owned())
-    };
-    let free = field("free_memory").and_then(|free| free.parse().ok());
-    let free: u64 = free.ok_or_else(|| anyhow!("xl info: there is no free_memory"))?;
-    let conf = fs::read(XL_CONF).unwrap_or_default();
-    if !balloons(&conf, &field("xen_commandline").unwrap_or_default()) {
-        return Ok(free);
+#[derive(Debug, Clone, Copy)]
+pub struct Memory {
+    /// In MiB. This includes what is reserved for [`crate::arrivals`] and not taken yet.
+    pub free: u64,
+    /// Whether xl shrinks domain 0 for a new domain. It then builds or receives only one domain at a time.
+    pub balloons: bool,
+}
+
+impl Memory {
+    /// # Errors
+    /// xl does not answer, so nothing can start here.
+    pub fn of_host() -> anyhow::Result<Self> {
+        let info = xl(&["info"])?;
+        let field = |name: &str| {
+            let mut fields = info.lines().filter_map(|line| line.split_once(':'));
+            fields.find(|(key, _)| key.trim() == name).map(|(_, value)| value.trim())
+        };
+        let number = |name| field(name)?.parse::<u64>().ok();
+        let mut free = number("free_memory").ok_or_else(|| anyhow!("xl info: there is no free_memory"))?;
+        let balloons = balloons(&fs::read(XL_CONF).unwrap_or_default(), field("xen_commandline").unwrap_or_default());
+        if balloons {
+            let table = xl(&["list", "0"])?;
+            let own = table.lines().nth(1).and_then(|row| row.split_whitespace().nth(2)?.parse().ok());
+            free += spare(own.unwrap_or(0), number("total_memory").unwrap_or(0));
+        }
+        Ok(Self { free, balloons })
     }
-    let table = xl(&["list", "0"])?;
-    let own =
-        table.lines().nth(1).and_then(|row| row.split_whitespace().nth(2)).and_then(|mem| mem.parse::<u64>().ok());
-    Ok(free + own.unwrap_or(0).saturating_sub(DOMAIN_0))
+}
+
+/// How many of its `own` MiB domain 0 can give away. It has booted with the host's `total` memory, and Linux keeps 64
+/// bytes for each of those pages, and their page tables.
+fn spare(own: u64, total: u64) -> u64 {
+    own.saturating_sub(DOMAIN_0 + total / 50)
 }
 
 /// Whether xl shrinks domain 0 for new domains (Xen 4.17 `tools/xl/xl.c`, `auto_autoballoon`).
@@ -63,6 +76,12 @@ fn xl(arguments: &[&str]) -> anyhow::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn domain_0_keeps_what_linux_needs_to_describe_all_pages() {
+        assert_eq!(spare(9 << 10, 512 << 10), 0);
+        assert_eq!(spare(512 << 10, 512 << 10) >> 10, 500);
+    }
 
     #[test]
     fn domain_0_gives_memory_away_unless_it_was_given_a_size() {

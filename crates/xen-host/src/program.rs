@@ -35,6 +35,8 @@ const ECHOES: [&str; 2] = ["Target reports startup failure", "due to problems at
 #[derive(Debug, Clone)]
 pub struct Program {
     path: OsString,
+    /// Arguments that come before those of each call.
+    leading: Vec<OsString>,
     label: &'static str,
     /// An environment variable that is set to 1 for the program.
     flag: Option<&'static str>,
@@ -44,7 +46,20 @@ impl Program {
     /// The program that `$variable` names, else `name` from the PATH.
     #[must_use]
     pub fn from_env(variable: &str, name: &'static str) -> Self {
-        Self { path: std::env::var_os(variable).unwrap_or_else(|| name.into()), label: name, flag: None }
+        Self { path: std::env::var_os(variable).unwrap_or_else(|| name.into()), ..Self::named(name) }
+    }
+
+    /// The program `name` from the PATH.
+    #[must_use]
+    pub fn named(name: &'static str) -> Self {
+        Self { path: name.into(), leading: Vec::new(), label: name, flag: None }
+    }
+
+    /// The same program, started by a `runner` that takes `options` and a command, as env(1) does.
+    #[must_use]
+    pub fn run_by(&self, runner: &Self, options: &[&str]) -> Self {
+        let leading = options.iter().map(OsString::from).chain([self.path.clone()]).chain(self.leading.clone());
+        Self { path: runner.path.clone(), leading: leading.collect(), ..*self }
     }
 
     /// The same program, with this variable set to 1.
@@ -56,7 +71,7 @@ impl Program {
     #[must_use]
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.path);
-        command.args(arguments).envs(self.flag.map(|variable| (variable, "1")));
+        command.args(&self.leading).args(arguments).envs(self.flag.map(|variable| (variable, "1")));
         command
     }
 
@@ -243,7 +258,7 @@ mod tests {
     use super::*;
 
     fn sh() -> Program {
-        Program { path: "sh".into(), label: "sh", flag: None }
+        Program::named("sh")
     }
 
     const LONG: Duration = Duration::from_secs(30);
@@ -273,7 +288,7 @@ mod tests {
 
     #[test]
     fn a_missing_program_is_named() {
-        let missing = Program { path: "/nonexistent/xl".into(), label: "xl", flag: None };
+        let missing = Program { path: "/nonexistent/xl".into(), ..Program::named("xl") };
         let error = missing.run(&["list"], LONG, None).unwrap_err();
         assert_eq!(format!("{error:#}"), "xl list: /nonexistent/xl: No such file or directory (os error 2)");
     }

@@ -11,15 +11,17 @@ use nines_cli::log;
 use nines_sys::proc::unblock_signals;
 use serde::Deserialize;
 
+use crate::domain::Domain;
 use crate::identity::Identity;
-use crate::monitor;
+use crate::memory::allowance;
 use crate::notes::Guard;
 use crate::program::Program;
 use crate::row::{Row, parse_list};
+use crate::{monitor, scope};
 
 /// Timeout for a query to xl, which takes seconds on an emulated machine under load.
 const ASK: Duration = Duration::from_secs(60);
-/// How long xl may take to build or remove a domain. Each hotplug script alone may take 40 s.
+/// How long xl may take to build or remove a small domain. Each hotplug script alone may take 40 s.
 const BUILD: Duration = Duration::from_secs(300);
 /// How long xl may take to copy a domain's memory. This is practically unlimited, because sizes and disks vary.
 const COPY: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -115,11 +117,18 @@ impl Xl {
         }
     }
 
+    /// The xl for a command that leaves processes behind for the domain `name`.
+    #[must_use]
+    pub fn for_start_of(&self, name: &str) -> Self {
+        Self { program: scope::around(&self.program, name) }
+    }
+
     /// Builds the domain. xl inherits the guard as its stdin, because xl goes on if this process is killed. Otherwise
     /// another command could take the domain for ended before xl lists it, and release its lock. xl's monitor process
     /// does not keep the guard, because it closes its stdin (`do_daemonize`).
-    pub fn create(&self, config: &Path, guard: &Guard, stop: BorrowedFd<'_>) -> anyhow::Result<()> {
-        self.program.run_with(guard.as_input()?, &["create", utf8(config)?], BUILD, Some(stop)).map(drop)
+    pub fn create(&self, domain: &Domain, config: &Path, guard: &Guard, stop: BorrowedFd<'_>) -> anyhow::Result<()> {
+        let (xl, limit) = (self.for_start_of(&domain.name), BUILD + allowance(domain.memory()));
+        xl.program.run_with(guard.as_input()?, &["create", utf8(config)?], limit, Some(stop)).map(drop)
     }
 
     /// Changes a domain. xl inherits the guard, so that no other command sees the change half done.
@@ -207,15 +216,17 @@ impl Xl {
                     before(&identity, row);
                     // A failed `xl destroy` is reported only if the domain is still listed in the end, because the
                     // domain may have ended by itself.
-                    if let Err(error) = self.program.run(&["destroy", &row.id.to_string()], BUILD, None) {
+                    if let Err(error) =
+                        self.program.run(&["destroy", &row.id.to_string()], BUILD + allowance(row.memory), None)
+                    {
                         failure = Err(error);
                     }
-                    until = Instant::now() + STILL_LISTED;
+                    until = Instant::now() + STILL_LISTED + allowance(row.memory);
                 }
             }
             if Instant::now() >= until {
                 return failure.and_then(|()| {
-                    bail!("{}: still there {} s after it was destroyed", identity.name, STILL_LISTED.as_secs())
+                    bail!("{}: still there over {} s after it was destroyed", identity.name, STILL_LISTED.as_secs())
                 });
             }
             std::thread::sleep(POLL);

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use nines_proto::records::Need;
 use nines_proto::records::outages::Hang;
+use xen_host::memory::Memory;
 use xen_host::notes::RunDir;
-use xen_host::{memory, monitor, needs};
+use xen_host::{arrivals, monitor, needs};
 use xen_plan::{Found, Here, Situation, Symptom};
 
 use crate::booting::Booting;
@@ -83,7 +84,7 @@ impl Host {
         self.answered.retain(|id| ids.contains(id));
         self.processors
             .look(self.domains.iter().filter_map(|listed| Some((&*listed.name, listed.id?, listed.is_built()))));
-        (self.free, self.trouble) = match memory::free() {
+        (self.free, self.trouble) = match free_memory(situation) {
             Ok(free) => (Some(free), None),
             Err(error) => (None, Some(format!("no domain can start here: {error:#}"))),
         };
@@ -175,6 +176,15 @@ impl Host {
         }
         Here { xl_fails: true, ..here }
     }
+}
+
+/// The free memory in MiB, as if the enrolled domains that are arriving had not begun to, and the others had arrived.
+/// The plan counts the enrolled ones itself.
+fn free_memory(situation: &Situation) -> anyhow::Result<u64> {
+    let arrivals = arrivals::under_way(&RunDir::from_env())?;
+    let before = Memory::of_host()?.free + arrivals.iter().map(|arrival| arrival.taken).sum::<u64>();
+    let strangers = arrivals.iter().filter(|arrival| !situation.domains.contains_key(&arrival.domain));
+    Ok(strangers.fold(before, |free, arrival| free.saturating_sub(arrival.reserved)))
 }
 
 /// Whether a command or an xl is at work on the domain, which explains why its guest stands still.

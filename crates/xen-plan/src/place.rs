@@ -115,6 +115,19 @@ impl<'a> Board<'a> {
         board
     }
 
+    /// Also subtracts the memory of each moving domain from the room of its destination, which has reserved it.
+    /// Ignores the moves away from the host `except`.
+    pub(crate) fn with_arrivals(mut self, except: Option<&str>) -> Self {
+        for (domain, to) in &self.situation.destinations {
+            if let Some((enrolled, room)) = self.situation.domains.get(domain).zip(self.room.get_mut(to.as_str()))
+                && self.places.get(domain.as_str()).copied() != except
+            {
+                *room = room.saturating_sub(enrolled.value.takes());
+            }
+        }
+        self
+    }
+
     /// Places the domain on `node`, and subtracts its memory from that host's room.
     pub fn put(&mut self, domain: &'a str, enrolment: &Enrolment, node: &'a str) {
         self.places.insert(domain, node);

@@ -37,7 +37,7 @@ impl Situation {
         silent.extend(insight.stalled.iter().filter_map(|node| Some((node.clone(), reported(node)?))));
 
         let mut starts = BTreeMap::new();
-        let mut board = Board::without(self, &silent);
+        let mut board = Board::without(self, &silent).with_arrivals(None);
         for (domain, node) in &former.starts {
             let Some(enrolment) = self.wanted(domain) else { continue };
             let stays = if self.held.contains_key(domain) {

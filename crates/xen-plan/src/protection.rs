@@ -86,6 +86,8 @@ impl Situation {
             // Placement does not need the text of the domain file. Drop it, because the situation is cloned below.
             keyed.value.file = String::new();
         }
+        // A moving domain needs memory on two hosts only for a while.
+        self.destinations.clear();
         let placed = self.plan_all();
         let mut all: BTreeSet<_> = self.homeless(&placed, None).chain(self.without_volumes()).collect();
         let waiting: Vec<_> = self.waiting().map(|(name, _)| name.to_owned()).collect();

@@ -66,6 +66,8 @@ pub struct Situation {
     pub ledgers: BTreeMap<String, Keyed<Ledger>>,
     /// The lock holder of each domain that is locked, enrolled or not.
     pub held: BTreeMap<String, Holder>,
+    /// The destination of each domain that is moving.
+    pub destinations: BTreeMap<String, String>,
     /// The domains whose memory is in a file, enrolled or not.
     pub saved: BTreeMap<String, Saved>,
     /// The copies of each domain's data, if the domain has several.
@@ -128,6 +130,7 @@ impl Situation {
             }
         }
         for (domain, holder) in locks.iter().filter_map(held) {
+            situation.destinations.extend(holder.offered_to.clone().map(|(to, _)| (domain.to_owned(), to)));
             let moving = holder.offered_to.is_some();
             let holder = Holder { node: holder.node.clone(), since: holder.since, moving };
             situation.held.insert(domain.to_owned(), holder);

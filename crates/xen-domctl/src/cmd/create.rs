@@ -70,6 +70,7 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
         table = context.xl.list_with(&identity)?;
     }
     refuse_running(&table, &identity)?;
+    context.check_room(&run, &domain.name, domain.memory())?;
     let mut cluster = context.cluster()?;
     let uuid = domain.uuid().map_or_else(|| cluster.uuid_of(&domain.name), Ok)?;
     domain.set_uuid(&uuid);
@@ -245,7 +246,7 @@ impl Started<'_> {
             )?;
         }
         let config = run.write(&domain.name, &domain.to_xl())?;
-        let Err(error) = context.xl.create(&config, self.guard, stop) else { return Ok(()) };
+        let Err(error) = context.xl.create(domain, &config, self.guard, stop) else { return Ok(()) };
         let called_off = error.downcast_ref::<CalledOff>();
         self.halfway = called_off.is_some();
         // The domain is not to blame if somebody interrupts its start.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use nines_cli::{Exit, No};
 use xen_host::identity::Identity;
+use xen_host::memory::allowance;
 use xen_host::monitor;
 use xen_host::notes::{Guard, Mark, RunDir};
 
@@ -23,15 +24,16 @@ const LOOK: Duration = Duration::from_millis(250);
 pub fn reboot(context: &Context, typed: &str, limit: Duration) -> anyhow::Result<Exit> {
     let running = context.answering(typed)?;
     let (run, name, id) = (running.run.clone(), running.name.clone(), running.row.id);
+    let allowance = allowance(running.row.memory);
     let failed = |why: &str| format!("{name}: {why}: {}", context.seen(&run, &name));
     let asked = context.xl.ask_guest("reboot", id, limit, context.signals.as_fd());
     asked.with_context(|| failed("has not rebooted"))?;
-    let limit = if monitor::of(&name)?.is_some() { TEAR_DOWN } else { Duration::ZERO };
+    let limit = if monitor::of(&name)?.is_some() { TEAR_DOWN + allowance } else { Duration::ZERO };
     let identity = running.identity.clone();
     if let Some(row) = context.xl.wait_gone(&identity, id, limit)?.pop() {
         tend::see_to(context, &mut Running { row, ..running })?;
     }
-    let until = Instant::now() + BUILT;
+    let until = Instant::now() + BUILT + allowance;
     loop {
         let rows = context.xl.find(&identity)?;
         let is_coming = match rows.iter().find(|row| row.id != id && !row.has_ended()) {
@@ -72,7 +74,11 @@ pub fn finish(context: &Context, run: &RunDir, identity: &Identity, guard: &Guar
         return Ok(());
     }
     context.cluster()?.require_ours(&identity.name)?;
+    let domain = run.require(&identity.name)?;
     context.xl.destroy(identity)?;
     run.unmark(&identity.name, Mark::Paused)?;
-    context.xl.create(&run.config(&identity.name), guard, context.signals.as_fd()).context(identity.name.clone())
+    context
+        .xl
+        .create(&domain, &run.config(&identity.name), guard, context.signals.as_fd())
+        .context(identity.name.clone())
 }

@@ -45,6 +45,7 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
     let saved = admit(&mut cluster, &trailer, file)?;
     let identity = Identity::of(&run, name)?.with(domain.uuid());
     refuse_running(&context.xl.list_with(&identity)?, &identity)?;
+    context.check_room(&run, name, domain.memory())?;
     let node = cluster.client.status()?.node;
     processor::admit(name, trailer.cpu.as_ref(), &node)?;
     if saved.host != node {
@@ -66,7 +67,8 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
         cluster.refuse_maintenance(name, &node)?;
         prepare_disks(context, &mut cluster, &run, &domain, &saved)?;
         run.mark(name, Mark::Paused, "")?;
-        let copy = || context.xl.copy(&["restore", "-p"], file, &guard, Some(context.signals.as_fd()));
+        let copy =
+            || context.xl.for_start_of(name).copy(&["restore", "-p"], file, &guard, Some(context.signals.as_fd()));
         progress::during(
             &format!("{name}: reading"),
             fs::metadata(file)?.len() >> 20,

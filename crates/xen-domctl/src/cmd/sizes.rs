@@ -95,11 +95,14 @@ fn set(
     if let Some(size) = memory {
         check_growth(&mut running.cluster, &running.name, size.into())?;
     }
+    let more = memory.map_or(0, |size| u64::from(size).saturating_sub(running.row.memory));
+    if more > 0 {
+        context.check_room(&running.run, &running.name, more)?;
+    }
     let changed = context.xl.change(&[verb, &[&running.id(), value]].concat(), &running.guard);
     changed.with_context(|| format!("{}: not changed", running.name))?;
     note(&mut running.domain);
     running.write_note()?;
-    let more = memory.map_or(0, |size| u64::from(size).saturating_sub(running.row.memory));
     if let Err(error) = note_growth(&mut running.cluster, more) {
         log(format_args!("{}: the other hosts learn of its memory later: {error:#}", running.name));
     }

@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use nines_cli::{Exit, No, log};
 use nines_proto::records::Wanted;
 use xen_host::identity::Identity;
+use xen_host::memory::allowance;
 use xen_host::monitor;
 use xen_host::notes::RunDir;
 
@@ -49,7 +50,7 @@ fn ask(context: &Context, identity: &Identity, limit: Duration) -> anyhow::Resul
             return Err(error.context(format!("{name}: has not shut down after {seconds} s: {seen}{end}")));
         }
     }
-    let limit = if monitor::of(name)?.is_some() { TEAR_DOWN } else { Duration::ZERO };
+    let limit = if monitor::of(name)?.is_some() { TEAR_DOWN + allowance(row.memory) } else { Duration::ZERO };
     let left = context.xl.wait_gone(&identity.seen_as(&row), row.id, limit)?;
     match left.first() {
         None => Ok(()),

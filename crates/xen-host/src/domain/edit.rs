@@ -26,6 +26,12 @@ impl Domain {
         }
     }
 
+    /// The guest's memory in MiB, or xl's default.
+    #[must_use]
+    pub fn memory(&self) -> u64 {
+        self.number("memory").unwrap_or(32)
+    }
+
     #[must_use]
     pub fn is_hvm(&self) -> bool {
         self.text("type").or(self.text("builder")) == Some("hvm")

@@ -76,7 +76,9 @@ impl Moves {
         let next = self.returning.iter().find(|(domain, node)| !noted(domain, node) && movable(view, domain));
         if let Some((domain, to)) = next.map(|(domain, to)| (domain.clone(), to.clone())) {
             self.returning.remove(&domain);
-            self.tries.entry(domain.clone()).or_insert((to.clone(), 0)).1 += 1;
+            // A host takes only so many domains at a time, and a large one can keep it busy for an hour.
+            let is_busy = situation.destinations.iter().any(|(other, node)| *node == to && !view.is_here(other));
+            self.tries.entry(domain.clone()).or_insert((to.clone(), 0)).1 += u32::from(!is_busy);
             return Some(Decision::Move { domain, to });
         }
         over.find_map(|(node, maintenance)| self.bring_back(view, node, maintenance))
@@ -104,7 +106,8 @@ impl Moves {
         for (domain, moved) in moves.iter().chain(&self.failed).filter(|(_, moved)| !moved.failed.is_empty()) {
             self.tried.entry(domain.clone()).or_default().insert(moved.to.clone());
         }
-        let board = Board::new(situation);
+        // This host moves one domain at a time, so any offer of its own is left from a move that has failed.
+        let board = Board::new(situation).with_arrivals(Some(&situation.node));
         if let Some((domain, moved)) = self.failed.first_key_value() {
             let room = REASONS / moves.len().max(view.here.domains.len());
             let failed = moved.failed.char_indices().take_while(|(at, _)| *at <= room).map(|(_, letter)| letter);

@@ -12,6 +12,7 @@ use anyhow::{Context as _, anyhow, bail};
 use nines_cli::log;
 use nines_proto::session::Session;
 use nix::poll::{PollFd, PollFlags};
+use xen_host::arrivals::Reservation;
 use xen_host::notes::{Guard, RunDir, parse_note};
 use xen_host::program::Process;
 
@@ -95,6 +96,7 @@ impl Admitted<'_> {
             taken,
             hurry: None,
             _ending: ending,
+            reservation: None,
             guard: self.guard,
         }
         .drive(machine)
@@ -114,6 +116,7 @@ struct DestinationDriver {
     hurry: Option<PipeWriter>,
     /// Dropping this pipe ends the thread that waits for the daemon to stop.
     _ending: PipeWriter,
+    reservation: Option<Reservation>,
     guard: Guard,
 }
 
@@ -178,12 +181,20 @@ impl DestinationDriver {
     }
 
     fn act(&mut self, action: Action) -> anyhow::Result<()> {
+        // By now the domain has all its memory, or none.
+        if matches!(action, Action::Send(ToSource::Ready | ToSource::Outcome(_))) {
+            self.reservation = None;
+        }
         let driver = &mut self.driver;
         match action {
             Action::Activate => {
                 let (start, socket) = (self.start.clone(), self.socket.clone());
+                let reserved = Reservation::make(&driver.domain.run, &driver.domain.name, start.memory.unwrap_or(0));
+                let reserved = reserved.map(|reservation| self.reservation = Some(reservation));
                 driver.later(move |domain| {
-                    Event::Activated(told(refuse_maintenance(domain, socket).and_then(|()| prepare(domain, &start))))
+                    Event::Activated(told(
+                        refuse_maintenance(domain, socket).and(reserved).and_then(|()| prepare(domain, &start)),
+                    ))
                 })?;
             }
             Action::StartXl => {

@@ -59,7 +59,7 @@ pub enum Found {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Check the other disks, write the domain's note, and activate the volumes shared.
+    /// Reserve the memory, check the other disks, write the domain's note, and activate the volumes shared.
     Activate,
     /// Run `xl migrate-receive`.
     StartXl,
