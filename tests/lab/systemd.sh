@@ -1,54 +1,28 @@
 #!/bin/sh
-# The README's two hosts, as containers with systemd: from the packages to a cluster, a restart of daemons, and a reboot.
-# They share this machine's kernel, which has no Xen, AoE driver or device-mapper. So xl and vg-tool are the tests' own.
-# shellcheck disable=SC2016 # commands for the hosts, and for the end
+# A pair that is made by hand as in fivenines(7), as containers with systemd: from the packages to a cluster, a restart and a
+# stop of the daemons, and a reboot.
+# shellcheck disable=SC2016 # commands for the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
-private_mounts
-requires systemd-nspawn dpkg-deb jq nsenter
-netns node1
-netns node2
-veth node1 node2
+. "$top/tests/lib/containers.sh"
+requires dpkg-deb
 COMPRESSION=1 "$top/scripts/package" --built "$BIN" --out "$tmp/shared" >/dev/null 2>&1
-mkdir "$tmp/layers"
-mount -t tmpfs none "$tmp/layers"
-cleanup "umount -R $tmp/layers"
-
-init_of() { pgrep -P "$(cat "$tmp/$1.pid")"; }
-# on NODE COMMAND
-on() { nsenter -a -t "$(init_of "$1")" env -i PATH=/opt/xen:/usr/sbin:/usr/bin XL_STATE=/run/xl VG_STATE=/mnt/vg VG_HOST="$1" sh -ec "$2"; }
-boots() {
-    start "$1.log" systemd-nspawn -q -b -D "$tmp/layers/$1" -M "$1" --register=no --keep-unit --link-journal=no --resolv-conf=off \
-        --network-namespace-path="/run/netns/$(ns "$1")" --bind "$tmp/shared:/mnt" --console=pipe
-    echo "$pid" >"$tmp/$1.pid"
-    wait_for 30 on "$1" 'systemctl is-active basic.target'
-}
+stand_in vg-tool 'XL_STATE=/run/xl VG_STATE=/mnt/vg VG_HOST=$(uname -n) exec /opt/mocks/vg-tool "$@"'
 has_ended() { ! running "$(cat "$tmp/$1.pid")"; }
-cleanup '[ "$status" = 0 ] || for host in node1 node2; do journalctl -D "$tmp/layers/$host/var/log/journal" | grep -E "xen|drain|cluster" | tail -n 60; done'
+example() { example_of "$@" | cut -f 2-; }
 
 for host in node1 node2; do
-    root=$tmp/layers/$host
-    mkdir "$root" "$root.upper" "$root.work"
-    mount -t overlay -o "lowerdir=/,upperdir=$root.upper,workdir=$root.work" none "$root" || skip 'needs overlayfs'
-    ip -n "$(ns "$host")" address add "10.0.0.${host#node}/24" dev eth1
-    # Nothing that this machine has enabled may run there.
-    rm -rf "$root/etc/systemd/system" "$root"/etc/rc?.d/* "$root/etc/fstab"
-    mkdir -p "$root/etc/systemd/system.conf.d" "$root/etc/systemd/system" "$root/var/log/journal"
-    echo "$host" >"$root/etc/hostname"
-    tr -d - </proc/sys/kernel/random/uuid >"$root/etc/machine-id"
+    a_container "$host"
     printf '127.0.0.1 localhost\n10.0.0.1 node1\n10.0.0.2 node2\n' >"$root/etc/hosts"
-    cp -r "$top/tests/lib/mocks" "$root/opt/xen"
-    printf '[Manager]\nDefaultEnvironment=PATH=/opt/xen:/usr/sbin:/usr/bin XL_STATE=/run/xl VG_STATE=/mnt/vg VG_HOST=%s\n' "$host" \
-        >"$root/etc/systemd/system.conf.d/test.conf"
-    for unit in vg-keeper.service aoe-boot.service timers.target; do ln -s /dev/null "$root/etc/systemd/system/$unit"; done
     truncate -s 8M "$root/var/disk"
     boots "$host"
+    on "$host" "ip address add 10.0.0.${host#node}/24 dev eth1; ip link set eth1 up; dpkg --force-depends -i /mnt/*.deb" >/dev/null
 done
 
-echo "the README's commands"
-on node1 "$(readme_block cluster.key | sed 's|^scp .*|cp -rp /etc/cluster /mnt/|')"
-on node2 'cp -rp /mnt/cluster /etc/'
-for host in node1 node2; do
-    on "$host" "cd /mnt; $(readme_block fivenines.target | sed 's/^apt-get -y install/dpkg --force-depends -i/; /xendomains/d; s|/dev/md3|/var/disk|')" >/dev/null
+echo "the manual's commands"
+on node1 "$(example fivenines.7 files | sed 's|^scp\(.*\)node2:.*|cp\1/mnt/|')"
+on node2 'cp -p /mnt/cluster.* /etc/cluster/'
+for n in 1 2; do
+    on node$n "$(example fivenines.7 start | sed "/xendomains/d; /node-setup/d; s|0 eth1 [^']*|$n eth1 /var/disk|")"
 done
 # This pair has no fence devices, so cluster-stat warns of that once a domain is enrolled.
 is_well() { on "$1" 'cluster-stat --check --json' | jq -e 'all(.findings[].cause; startswith("no-fencing "))' >/dev/null; }
@@ -64,12 +38,32 @@ runs() { on "$1" 'test -e /run/xl/domains/web'; }
 for host in node1 node2; do on "$host" ': >/boot/kernel'; done
 wait_for 30 on node1 'cluster-stat keys xen/host/ | grep -c room | grep -x 2'
 on node1 "printf 'name = \"web\"\nkernel = \"/boot/kernel\"\nmemory = 64\ndisk = [ \"phy:vg/spare,xvda,w\" ]\n' >/root/web
-    sed -i 's|^set -eu|&; [ \"\$1\" != create ] \|\| setsid sleep 600 </dev/null >/dev/null 2>\&1 \&|' /opt/xen/xl
+    sed -i 's|^set -eu|&; [ \"\$1\" != create ] \|\| setsid sleep 600 </dev/null >/dev/null 2>\&1 \&|' /opt/mocks/xl
     xen-domctl enroll /root/web --prefer node1" >/dev/null
 wait_for 30 runs node1
 on node1 'systemctl restart xen-keeper xen-receive node-drain cluster-join; pgrep -fx "sleep 600" >/dev/null'
 wait_for 30 is_well node1
 runs node1
+
+echo 'and a restart of the target'
+settles() { wait_for 60 on node1 '! systemctl list-jobs | grep -F .service'; }
+before=$(on node1 'systemctl show -P MainPID cluster-join')
+on node1 'systemctl restart fivenines.target'
+settles
+wait_for 30 is_well node1
+[ "$(on node1 'systemctl show -P MainPID cluster-join')" != "$before" ] || fail 'cluster-join was not restarted'
+fails 1 on node1 'grep -E "migrate|shutdown|destroy" /run/xl/log'
+
+echo 'a stop of the target moves it away first, and the other host goes on alone'
+on node1 'systemctl stop fivenines.target'
+settles
+runs node2
+fails 3 on node1 'systemctl is-active $(ls /etc/systemd/system/fivenines.target.wants)'
+equal 'node1, and the quorum' "$(state_of node1 node2) $(on node2 'cluster-stat --json' | jq .quorate)" 'left true'
+on node1 'systemctl start fivenines.target'
+wait_for 60 runs node1
+wait_for 30 on node2 '! ls /run/xl/domains/web*'
+wait_for 30 is_well node2
 
 echo "the scrub's timer is set, and its service runs"
 on node1 'systemctl is-active xen-scrub.timer && systemctl start xen-scrub.service' >/dev/null
@@ -79,7 +73,7 @@ echo 'a reboot moves it away first, leaves the cluster, and takes it back'
 on node1 'systemctl poweroff' || :
 wait_for 60 has_ended node1
 runs node2 || fail "$(cat "$tmp/node1.log")"
-equal 'node1, as node2 sees it' "$(on node2 'cluster-stat nodes --json' | jq -r 'select(.name == "node1").state')" left
+equal 'node1, as node2 sees it' "$(state_of node1 node2)" left
 boots node1
 wait_for 60 runs node1
 wait_for 30 is_well node2
