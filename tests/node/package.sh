@@ -4,8 +4,9 @@
 # shellcheck disable=SC2016 # commands for other shells
 . "$(dirname -- "$0")/../lib/base.sh"
 private_mounts
-requires dpkg-deb strip zsh fish /sbin/aoeping /usr/sbin/vblade
+requires dpkg-deb lintian strip zsh fish /sbin/aoeping /usr/sbin/vblade
 COMPRESSION=1 "$top/scripts/package" --built "$BIN" --out "$tmp/packages" >/dev/null
+lintian --allow-root --fail-on error "$tmp"/packages/*.deb >"$tmp/lintian" 2>&1 || fail "$(grep -v ^W: "$tmp/lintian")"
 mkdir "$tmp/layer" "$tmp/root"
 mount -t tmpfs none "$tmp/layer"
 cleanup "umount $tmp/layer"
@@ -30,6 +31,7 @@ equal "LVM2's names" "$(there 'realpath /usr/sbin/lvs /usr/lib/fivenines/lvm/lvs
 equal "Debian's aoe-stat" "$(there 'cksum </sbin/aoe-stat.distrib')" "$(cksum </sbin/aoe-stat)"
 equal 'units that are enabled' "$(there 'cd /etc/systemd/system; ls fivenines.target.wants multi-user.target.wants/fivenines*' | grep '[.][a-z]*$' | sed 's|.*/||' | xargs)" \
     'fivenines.target aoe-boot.service aoe-vblade.service cluster-join.service domu-backup.timer node-drain.service vg-extender.service vg-keeper.service xen-keeper.service xen-receive.service xen-scrub.timer'
+equal 'units that do not stop with the target' "$(grep -Lx PartOf=fivenines.target "$top"/scripts/dist/*.service "$top"/scripts/dist/*.timer)" ''
 if command -v systemd-analyze >/dev/null; then
     equal "systemd's complaints" "$(there 'systemd-analyze verify --man=no /lib/systemd/system/fivenines.target 2>&1' | grep -E 'aoe-[bv]|cluster-|domu-|vg-|xen-[krs]|node-')" ''
     # The upgrade to Debian 13 brings this unit, and enables it.
