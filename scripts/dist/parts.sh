@@ -15,8 +15,9 @@ describe() {
             ;;
         cluster)
             about='membership, quorum, fencing and locks of a small cluster' needs='fivenines-aoe jq iproute2 iputils-ping'
-            programs='ccs_tool clustat cluster-conf cluster-dlm cluster-fence cluster-join cluster-leave cluster-stat clvm-lock
-                cman_tool fence_tool'
+            recommends='openssh-client, openssh-server'
+            programs='ccs_tool clustat cluster-conf cluster-dlm cluster-fence cluster-join cluster-leave cluster-setup cluster-stat
+                clvm-lock cman_tool fence_tool'
             scripts='aoe-fenced node-setup' libraries='' pages='cluster.conf.5 cluster-ctl.5' names=''
             units='cluster-join.service cluster-dlm.service'
             ;;
@@ -31,7 +32,7 @@ describe() {
             recommends='genisoimage, grub-common, grub-xen-host, qemu-utils, seabios'
             programs='xen-domctl xen-keeper'
             scripts='domu-backup domu-new domu-restore node-drain node-layout rolling-upgrade'
-            libraries='await-mirror backups.sh boot-guard boot.sh copy debian.sh domains.jq domains.sh extract guest-setup
+            libraries='await-mirror backups.sh boot-guard boot.sh copy debian.sh disks.sh domains.jq domains.sh extract guest-setup
                 guest.sh image.sh nightly.sh restic.sh restore.jq steps.sh undo.sh'
             pages='fivenines-keys.5 fivenines-speed.7 fivenines-trouble.7 xen-domain.cfg.5 xend.8' names='xm:xen-domctl xend:xen-domctl'
             units='domu-backup.service domu-backup.timer node-drain.service xen-keeper.service xen-receive.service xen-scrub.service xen-scrub.timer'

@@ -1,0 +1,113 @@
+//! The command line.
+
+use std::path::PathBuf;
+
+use clap::{Parser, Subcommand};
+
+const EXAMPLES: &str = "\
+Run it as root on one of the hosts. Without --write it only prints what it would do.
+After an interruption, type the same command again.
+
+Examples:
+  cluster-setup create --write --network eth1 node1:/dev/sdb node2:/dev/sdb
+  cluster-setup add --write node3:/dev/sdb
+  cluster-setup add --write --witness tiny
+  cluster-setup fence --write node2 ipmilan ip=192.0.2.102 lanplus=1 username=admin --password-file secret";
+
+/// make a cluster over ssh, and add hosts and fence devices
+#[derive(Debug, Parser)]
+#[command(name = "cluster-setup", version, after_help = EXAMPLES)]
+pub struct Args {
+    /// Do it
+    #[arg(long, global = true)]
+    pub write: bool,
+    /// Print one JSON object a line
+    #[arg(long, global = true)]
+    pub json: bool,
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Make a cluster of this host and others, with a volume group on their blank disks
+    #[command(mut_arg("network", |network| network.required(true)))]
+    Create {
+        /// The cluster's name, at most 15 characters
+        #[arg(long, default_value = "xen", value_parser = name)]
+        name: String,
+        #[command(flatten)]
+        hosts: Hosts,
+    },
+    /// Add hosts, disks or a witness to the running cluster
+    Add {
+        #[command(flatten)]
+        hosts: Hosts,
+    },
+    /// Test a fence device, and give it to a node
+    Fence(Device),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Hosts {
+    /// A host as ssh finds it, and its blank disks
+    #[arg(value_name = "HOST:DISK[,DISK...]", value_parser = host, required_unless_present = "witness")]
+    pub hosts: Vec<Named>,
+    /// A machine that only votes; it needs neither Xen nor a disk
+    #[arg(long, value_name = "HOST", value_parser = name)]
+    pub witness: Option<String>,
+    /// The card of the private storage network; it gets an address if it has none
+    #[arg(long, value_name = "INTERFACE", value_parser = name)]
+    pub network: Option<String>,
+    /// The volume group [default: the only clustered one, or a new one called vg]
+    #[arg(long, value_name = "GROUP", value_parser = name)]
+    pub vg: Option<String>,
+    /// Do not use Xen's watchdog for fencing
+    #[arg(long)]
+    pub no_watchdog: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Device {
+    /// The node that the device switches off
+    pub node: String,
+    /// The fence agent, such as ipmilan or fence_apc_snmp
+    #[arg(value_parser = name)]
+    pub agent: String,
+    /// The agent's options: see STDIN PARAMETERS in its man page
+    #[arg(value_name = "NAME=VALUE", value_parser = option)]
+    pub options: Vec<(String, String)>,
+    /// Take the option `password' from the first line of this file
+    #[arg(long, value_name = "FILE")]
+    pub password_file: Option<PathBuf>,
+}
+
+/// A host of the command line. A witness has no disks.
+#[derive(Debug, Clone)]
+pub struct Named {
+    pub target: String,
+    pub disks: Vec<String>,
+}
+
+/// Accepts a word that is no option to any program, and needs no quotes in any file.
+pub fn name(text: &str) -> Result<String, &'static str> {
+    let is_plain = text.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
+    is_plain.then(|| text.to_owned()).ok_or("a name begins with a letter or digit, and has only those and . _ -")
+}
+
+fn host(text: &str) -> Result<Named, &'static str> {
+    let (target, disks) = text.split_once(':').unwrap_or((text, ""));
+    if !disks.split(',').all(|disk| disk.starts_with('/')) {
+        return Err("name a host with its disk, such as node1:/dev/sdb");
+    }
+    Ok(Named { target: name(target)?, disks: disks.split(',').map(str::to_owned).collect() })
+}
+
+fn option(text: &str) -> Result<(String, String), &'static str> {
+    match text.split_once('=') {
+        None => Err("an option has a name and a value, such as lanplus=1"),
+        Some(("name" | "agent", _)) => Err("cluster-setup sets that itself"),
+        Some((key, value)) => Ok((name(key)?, value.to_owned())),
+    }
+}

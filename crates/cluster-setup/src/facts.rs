@@ -1,0 +1,79 @@
+//! What `host.sh` reports about a host and its disks.
+
+use serde::Deserialize;
+
+use crate::network::Card;
+
+#[derive(Debug, Clone, Default, Deserialize)]
+pub struct Facts {
+    pub hostname: String,
+    /// The host's name in the cluster. Empty unless cluster-join runs.
+    pub node: String,
+    pub etc_hosts: String,
+    pub cards: Vec<Card>,
+    /// A hash of the cluster's key. Empty if the host has no key.
+    pub key: String,
+    /// A line with shelf, slot and interfaces for each export.
+    exports: String,
+    /// Empty if the host does not run Xen.
+    xl_info: String,
+    pub guests: u32,
+    pub groups: Vec<Group>,
+    pub has_conf: bool,
+    /// Every user can read cluster.conf.
+    pub is_conf_public: bool,
+    /// cluster-join has run here.
+    pub has_log: bool,
+    /// The host is a member of a quorate cluster, and has its vote.
+    pub has_joined: bool,
+    pub has_keeper: bool,
+    pub has_xendomains: bool,
+    pub has_watchdog: bool,
+    pub has_grub: bool,
+    pub grub_has_dom0_mem: bool,
+}
+
+impl Facts {
+    pub fn short_name(&self) -> &str {
+        self.hostname.split('.').next().unwrap_or_default()
+    }
+
+    /// A field of `xl info`.
+    pub fn xen(&self, field: &str) -> Option<&str> {
+        let mut fields = self.xl_info.lines().filter_map(|line| line.split_once(':'));
+        fields.find(|(name, _)| name.trim() == field).map(|(_, value)| value.trim())
+    }
+
+    /// The address, such as `e0.1`, and the interfaces of each export.
+    pub fn exports(&self) -> impl Iterator<Item = (String, &str)> {
+        self.exports.lines().filter_map(|line| {
+            let mut words = line.split(' ');
+            let (shelf, slot): (u16, u8) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+            Some((format!("e{shelf}.{slot}"), words.next()?))
+        })
+    }
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct Group {
+    pub vg_name: String,
+    vg_attr: String,
+}
+
+impl Group {
+    pub fn is_clustered(&self) -> bool {
+        self.vg_attr.ends_with('c')
+    }
+}
+
+/// A disk that is blank, or that an earlier run has exported.
+#[derive(Debug, Clone, Deserialize)]
+pub struct Disk {
+    pub path: String,
+    /// Its names below /dev/disk.
+    pub links: Vec<String>,
+    /// Its AoE address. Empty unless it is exported.
+    pub address: String,
+    /// Empty unless it is in a volume group.
+    pub group: String,
+}

@@ -1,0 +1,117 @@
+//! When the cluster gets a watchdog, what it lacks for automatic failover, and the command `fence`.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read};
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use cluster_conf::check::Severity;
+use cluster_conf::fence::is_a_person;
+use cluster_conf::{Bound, ClusterNode, Conf, Device};
+use fence::Agents;
+use nines_cli::log;
+
+use crate::plan::Plan;
+use crate::survey::Survey;
+use crate::{args, require};
+
+const MAX_PASSWORD: u64 = 1024;
+
+fn lacks_device(node: &ClusterNode) -> bool {
+    !node.witness && node.methods.iter().flat_map(|method| &method.devices).all(|device| is_a_person(&device.agent))
+}
+
+/// Whether the cluster needs a watchdog once the new hosts have joined, and has the three votes for it.
+pub fn lacks_watchdog(survey: &Survey) -> bool {
+    let nodes = || survey.conf.iter().flat_map(|conf| &conf.nodes);
+    // A member that is down does not count: the other two would have no vote to spare.
+    let present = survey.hosts.iter().filter(|host| host.is_named || host.facts.has_joined);
+    let votes = present.filter(|host| nodes().all(|node| node.name != host.name || node.votes > 0)).count();
+    votes >= 3
+        && survey.conf.iter().all(|conf| conf.watchdog.is_none())
+        && (nodes().any(lacks_device) || survey.xen_hosts().any(|host| host.is_new))
+}
+
+/// Says in one sentence whether guests fail over without a person, or what is missing for that.
+pub fn verdict(conf: &Conf) -> String {
+    let bare: Vec<&str> = conf.nodes.iter().filter(|node| lacks_device(node)).map(|node| node.name.as_str()).collect();
+    let has_third = conf.voters().len() >= 3;
+    let witness = "a third vote (cluster-setup add --witness HOST)";
+    if !has_third && !conf.two_node {
+        return format!("Automatic failover needs {witness}.");
+    }
+    let Some(first) = bare.first() else {
+        return "Failover is automatic: a lost host is switched off by its fence device.".into();
+    };
+    let devices = format!("a fence device for {} (cluster-setup fence {first} ipmilan ip=...)", bare.join(" and "));
+    match Bound::of(conf).map(|bound| (conf.token + bound.after_lease()).as_secs()) {
+        _ if !has_third => format!("Automatic failover needs {witness}, or {devices}."),
+        Some(seconds) => format!("Failover is automatic: a lost host is reset by its watchdog within {seconds} s."),
+        None => format!("Automatic failover needs {devices}."),
+    }
+}
+
+/// Plans the command `fence`. The device is tested first, also in a dry run, because the test switches nothing.
+pub fn plan_device(survey: &Survey, args: &args::Device) -> Result<Plan> {
+    let mut conf = survey.conf.clone().context("there is no cluster")?;
+    let node =
+        conf.find(&args.node).ok().with_context(|| format!("{}: no such node: see cluster-stat nodes", args.node))?;
+    require!(!node.witness, "{}: is a witness, which is never fenced", node.name);
+    let node = node.name.clone();
+    let device = device_of(args, &node)?;
+
+    let mut plan = Plan::default();
+    for host in survey.hosts.iter().filter(|host| host.facts.is_conf_public) {
+        plan.step(host, "let only root read /etc/cluster/cluster.conf", &["hide_conf"]);
+    }
+    let options = device.attributes.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    let attributes: Vec<_> = [("agent", device.agent.as_str())].into_iter().chain(options).collect();
+    plan.update(survey.local(), &mut conf, &device.name, |xml| xml.set_device(&node, &device.name, &attributes))?;
+
+    let question = status_question(&device, &node)?;
+    // A host often cannot reach its own IPMI, and never needs to.
+    let others: Vec<_> = survey.xen_hosts().filter(|host| host.name != node).collect();
+    for host in &others {
+        host.shell.call(&["ask_device", &device.agent, &question]).with_context(|| host.name.clone())?;
+        log(format_args!("{}: the device answers that the power is on", host.name));
+    }
+    if let Some(host) = others.first() {
+        plan.step(host, format!("cluster-fence test {node}"), &["record_test", &node]);
+    }
+    plan.notes.push(verdict(&conf));
+    Ok(plan)
+}
+
+fn device_of(args: &args::Device, node: &str) -> Result<Device> {
+    let kind = args.agent.strip_prefix("fence_").unwrap_or(&args.agent);
+    let mut attributes = args.options.clone();
+    if let Some(path) = &args.password_file {
+        attributes.push(("password".into(), read_password(path).with_context(|| path.display().to_string())?));
+    }
+    for (name, value) in &attributes {
+        // An agent reads a line for each option.
+        ensure!(!value.contains(char::is_control), "{name}: has a control character");
+    }
+    Ok(Device { name: format!("{kind}-{node}"), agent: format!("fence_{kind}"), attributes })
+}
+
+fn read_password(path: &Path) -> Result<String> {
+    let line = BufReader::new(File::open(path)?.take(MAX_PASSWORD + 1)).lines().next().transpose()?.unwrap_or_default();
+    ensure!((1..=MAX_PASSWORD).contains(&(line.len() as u64)), "a password has 1 to {MAX_PASSWORD} bytes");
+    Ok(line)
+}
+
+/// Checks the options against the agent's description. Returns the agent's input that asks for the state of the power.
+fn status_question(device: &Device, node: &str) -> Result<String> {
+    let (agents, agent) = (Agents::from_env(), &device.agent);
+    require!(agents.find(agent).is_ok(), "{agent} is missing: apt-get install fence-agents, on every host");
+    let metadata = agents.metadata(agent)?;
+    // An agent that does not know an action may reboot the node instead.
+    require!(metadata.offers("status"), "{agent} cannot be tested: add it by hand, see cluster.conf(5)");
+    for (severity, what) in metadata.complaints(device) {
+        require!(severity != Severity::Error, "{what}");
+        log(format_args!("{what}"));
+    }
+    let options = fence::options::build(device, node, Some("status"), Some(&metadata));
+    Ok(options.iter().map(|(name, value)| format!("{name}={value}\n")).collect())
+}

@@ -1,0 +1,185 @@
+# What cluster-setup does on a host. It follows words.sh and disks.sh of scripts/sbin/lib. Each function may be
+# interrupted and called again.
+# shellcheck shell=sh disable=SC2154 # $disk and $bytes are disks.sh's
+set -eu
+umask 022
+PATH=$PATH:/usr/sbin:/sbin
+export VG_TOOL_PLAIN=1
+conf=/etc/cluster/cluster.conf
+table=/etc/cluster/exports
+card_file=/etc/network/interfaces.d/fivenines
+# Ends the line of an export whose disk was blank.
+mark='# by cluster-setup'
+
+# cluster-setup adds its own name and the host's.
+say() { printf '%s\n' "$*" >&2; }
+
+# call FUNCTION ARGUMENT...: first waits for a step that an interrupted cluster-setup has left running.
+call() {
+    needs_root
+    exec 9>/run/cluster-setup.lock
+    flock -w 300 9 || refuse 'another cluster-setup is at work'
+    "$@" 9>&-
+}
+
+# put MODE FILE TEXT [FILTER...]: replaces the file, durably and at once.
+put() {
+    mode=$1 file=$(realpath -m "$2") content=$3
+    shift 3
+    new=${file%/*}/.${file##*/}.new
+    mkdir -p "${file%/*}"
+    (umask 077 && printf %s "$content" | "${@:-cat}" >"$new")
+    chmod "$mode" "$new"
+    sync "$new"
+    mv "$new" "$file"
+    sync "${file%/*}"
+}
+put_lines() { put 644 "$1" "$2" awk 1; }
+
+# await SECONDS COMPLAINT COMMAND...
+await() {
+    deadline=$(($(date +%s) + $1)) complaint=$2
+    shift 2
+    until "$@" >/dev/null 2>&1; do
+        [ "$(date +%s)" -lt "$deadline" ] || die "$complaint"
+        sleep 0.5
+    done
+}
+
+# Looking. facts.rs describes the answers.
+
+is() { if "$@" >/dev/null 2>&1; then echo true; else echo false; fi; }
+print_conf() { cluster-conf show 2>/dev/null || [ ! -e $conf ] || text $conf; }
+print_key() { base64 "$1"; }
+# At most seven nodes vote.
+is_voter() {
+    cluster-stat --json | jq -en 'input | .node as $me | (.members | length > 7) as $is_large | select(.quorate).members[] |
+        select(.name == $me) | .state == "member" and ((.role // "voter") == "voter" or .votes == 0 or $is_large)'
+}
+
+# facts KEY-FILE
+facts() {
+    command -v cluster-join >/dev/null || refuse 'the packages are missing: apt-get install ./fivenines-*.deb'
+    needs jq jq
+    systemctl -q is-enabled cluster-join || refuse 'needs systemd, with the units enabled: see fivenines(7)'
+    # As Latin-1, any bytes come back unchanged.
+    hosts=$(iconv -f latin1 -t utf-8 /etc/hosts)
+    jq -n --arg hostname "$(uname -n)" --arg etc_hosts "$hosts" --argjson cards "$(ip -j address)" \
+        --arg key "$([ ! -e "$1" ] || sha256sum <"$1")" \
+        --arg node "$(cluster-stat --json 2>/dev/null | jq -r .node)" \
+        --arg exports "$([ ! -e $table ] || exports $table)" \
+        --arg xl_info "$(xl info 2>/dev/null)" \
+        --argjson guests "$(xl list 2>/dev/null | tail -n +3 | wc -l)" \
+        --argjson groups "$(vg-tool vgs --nolocking --reportformat json -o vg_name,vg_attr 2>/dev/null | jq -s '.[0].report[0].vg // []')" \
+        --argjson has_conf "$(is test -e $conf)" \
+        --argjson is_conf_public "$(is test -n "$(find -L $conf -perm -o=r 2>/dev/null)")" \
+        --argjson has_log "$(is test -e /var/lib/cluster/identity)" \
+        --argjson has_joined "$(is is_voter)" \
+        --argjson has_keeper "$(is systemctl is-enabled xen-keeper)" \
+        --argjson has_xendomains "$(is systemctl is-enabled xendomains)" \
+        --argjson has_watchdog "$(is test -e /dev/watchdog-xen)" \
+        --argjson has_grub "$(is command -v update-grub)" \
+        --argjson grub_has_dom0_mem "$(is grep dom0_mem= /boot/grub/grub.cfg)" '$ARGS.named'
+}
+
+# disk_facts DISK: refuses the disk unless it is blank, or an earlier run has found it blank and exported it.
+disk_facts() {
+    [ -b "$1" ] || die "$1: not a block device: see lsblk"
+    disk=$(realpath "$1") address='' group=''
+    [ ! -e $table ] || address=$(text $table | while read -r shelf slot _ path rest; do
+        [ "$rest" != "$mark" ] || [ "$(realpath -m "$path")" != "$disk" ] || echo "e$shelf.$slot"
+    done)
+    holds=$(signatures "$disk")
+    case $address:$holds in
+        e*:) ;;
+        e*:LVM2_member) group=$(vg-tool pvs --nolocking --noheadings -o vg_name "$disk" | xargs) ;;
+        *)
+            needs_blank "$1"
+            [ "$(blockdev --getss "$disk")" = 512 ] || refuse "$1: AoE needs sectors of 512 bytes: see aoe-vblade(8)"
+            [ "$bytes" -ge 16777216 ] || refuse "$1: is smaller than 16 MiB"
+            ;;
+    esac
+    { find -L /dev/disk -samefile "$disk" 2>/dev/null || :; } |
+        jq -Rn --arg path "$disk" --arg address "$address" --arg group "$group" '$ARGS.named + {links: [inputs]}'
+}
+
+# may_configure CARD: refuses unless an address for the card would come back at each boot.
+may_configure() {
+    if ! command -v ifquery >/dev/null || ! grep -Eqs '^source.* (/etc/network/)?interfaces\.d/?\*?$' /etc/network/interfaces; then
+        refuse "$1: give it an address yourself, because /etc/network/interfaces.d is not in use"
+    elif ! grep -qsx "auto $1" $card_file && ifquery "$1" >/dev/null 2>&1; then
+        refuse "$1: is in /etc/network/interfaces, but has no address: give it one there"
+    fi
+}
+
+# ask_device AGENT OPTIONS: refuses unless the fence device says that its machine is on.
+ask_device() {
+    needs "$1" fence-agents
+    said=$(printf %s "$2" | timeout 60 "$1" 2>&1) || case $? in
+        2) refuse 'the device says that the power is off, so it belongs to another machine' ;;
+        124) refuse 'the device has not answered in a minute' ;;
+        *) refuse "$1: $said" ;;
+    esac
+}
+
+# Changing.
+
+# set_address CARD ADDRESS/BITS
+set_address() {
+    put_lines $card_file "$(printf 'auto %s\niface %s inet static\n    address %s' "$1" "$1" "$2")"
+    ifup --force "$1"
+}
+
+# A switch with spanning tree needs half a minute for a new link.
+reach() { for address in "$@"; do await 60 "$address does not answer ping: check the cable" ping -c 1 -W 1 "$address"; done; }
+put_hosts() { put 644 /etc/hosts "$1" iconv -f utf-8 -t latin1; }
+put_conf() { put 600 $conf "$1"; }
+hide_conf() { chmod go= $conf; }
+# The exit status is 1 also if a node has not stored the file, and a new node never has.
+update_conf() { printf %s "$1" | cluster-conf update - >&2 || [ "$(cluster-conf show)" = "$(printf %s "$1")" ]; }
+record_test() { cluster-fence test -- "$1" >&2; }
+make_key() { [ -e "$1" ] || put 600 "$1" '' head -c 64 /dev/urandom; }
+put_key() {
+    [ ! -e "$1" ] || refuse "$1: has appeared meanwhile"
+    put 600 "$1" "$2" base64 -d
+}
+
+# Stopping comes first, because an enabled unit is the sign that this step is not done.
+switch_off() { systemctl stop "$@" && systemctl disable "$@"; }
+
+# set_dom0_mem XEN-OPTION
+set_dom0_mem() {
+    put_lines /etc/default/grub.d/fivenines.cfg "GRUB_CMDLINE_XEN=\"\$GRUB_CMDLINE_XEN $1\""
+    quietly update-grub
+    sync
+    grep -q dom0_mem= /boot/grub/grub.cfg || die "update-grub has left it out: give Xen the option $1 yourself"
+}
+
+# Most boards have a watchdog too, and /dev/watchdog is the one whose driver was loaded first.
+load_watchdog() {
+    put_lines /etc/modules-load.d/fivenines.conf xen_wdt
+    put_lines /etc/udev/rules.d/60-fivenines-watchdog.rules 'SUBSYSTEM=="watchdog", ATTR{identity}=="xen_wdt", SYMLINK+="watchdog-xen"'
+    udevadm control --reload
+    modprobe xen_wdt
+    udevadm trigger --subsystem-match=watchdog
+    await 60 'xen_wdt has made no device: see dmesg, or use --no-watchdog' test -e /dev/watchdog-xen
+}
+
+add_export() {
+    old=$([ ! -e $table ] || text $table)
+    put_lines $table "$(printf '%s\n' ${old:+"$old"} "$1 $mark")"
+}
+
+start_units() {
+    systemctl try-reload-or-restart aoe-vblade
+    systemctl start fivenines.target
+}
+await_vote() { await 180 'has not joined: see cluster-stat and journalctl -u cluster-join there; TCP port 5405 must be open' is_voter; }
+
+is_served() { aoe-stat --target --json | jq -es --arg name "$1" 'any(.export == $name)'; }
+is_seen() { aoe-discover && aoe-stat | awk -v name="$1" '$1 == name && $NF == "up" { up = 1 } END { exit !up }'; }
+# await_disks OWN OTHERS: two lists of AoE addresses.
+await_disks() {
+    for name in $1; do await 60 "$name is not exported: see journalctl -u aoe-vblade there" is_served "$name"; done
+    for name in $2; do await 60 "does not see $name: AoE needs one Ethernet segment, see aoe-sancheck" is_seen "$name"; done
+}

@@ -1,0 +1,159 @@
+//! Plans `create` and `add`. A step is left out if the survey shows its effect.
+//!
+//! The order makes an interruption harmless: all hosts have their addresses, names and key before any cluster.conf names a
+//! new node, and this host has a cluster.conf before any other.
+
+use anyhow::{Context, Result};
+use cluster_conf::Conf;
+
+use crate::args::Hosts;
+use crate::network::{self, Links};
+use crate::plan::Plan;
+use crate::survey::{Host, Survey};
+use crate::xml::{WATCHDOG, Xml};
+use crate::{etc_hosts, fencing, storage};
+
+/// The units that a witness with all four packages must not run.
+const HOST_UNITS: [&str; 6] =
+    ["node-drain", "xen-receive", "vg-keeper", "xen-scrub.timer", "domu-backup.timer", "xen-keeper"];
+
+pub fn plan(survey: &Survey, args: &Hosts) -> Result<Plan> {
+    let links = network::links(survey, args.network.as_deref())?;
+    let hosts: Vec<(&Host, &Links)> = survey.hosts.iter().zip(&links).collect();
+    let adds_watchdog = !args.no_watchdog && fencing::lacks_watchdog(survey);
+    let has_watchdog = survey.conf.iter().flat_map(|conf| &conf.watchdog).any(|watchdog| watchdog.device == WATCHDOG);
+    let mut plan = Plan::default();
+
+    connect(&mut plan, &hosts)?;
+    share_key(&mut plan, survey);
+    for host in survey.hosts.iter().filter(|host| host.is_named) {
+        prepare(&mut plan, host);
+    }
+    for host in survey.xen_hosts().filter(|host| (adds_watchdog || has_watchdog) && !host.facts.has_watchdog) {
+        plan.step(host, format!("load Xen's watchdog as {WATCHDOG}, now and at each boot"), &["load_watchdog"]);
+    }
+    let exports = storage::export(&mut plan, &hosts, args.network.as_deref())?;
+    let mut conf = start(&mut plan, survey, &hosts)?;
+    // Only when the third vote counts: with two, the watchdog would reset the survivor of a failure too.
+    if adds_watchdog {
+        let timeout = (conf.token * 4).as_secs().max(10);
+        plan.update(survey.local(), &mut conf, "the watchdog", |xml| xml.add_watchdog(timeout))?;
+    }
+    storage::fill_group(&mut plan, survey, &exports, args.vg.as_deref())?;
+
+    for (host, _) in hosts.iter().filter(|(host, links)| host.is_named && links.second.is_none()) {
+        plan.notes.push(format!("{} has only one link to the other nodes: see altname in cluster.conf(5).", host.name));
+    }
+    plan.notes.push(fencing::verdict(&conf));
+    Ok(plan)
+}
+
+/// Addresses and names.
+fn connect(plan: &mut Plan, hosts: &[(&Host, &Links)]) -> Result<()> {
+    for (host, Links { card, address, .. }) in hosts.iter().filter(|(_, links)| links.is_unset) {
+        host.shell.call(&["may_configure", card]).with_context(|| host.name.clone())?;
+        let what = format!("give {card} the address {address}, in /etc/network/interfaces.d/fivenines");
+        plan.step(host, what, &["set_address", card, &address.to_string()]);
+    }
+    // Before the names change, because ssh follows them.
+    for (host, links) in hosts[1..].iter().filter(|(host, _)| host.is_new) {
+        for ip in [links.address.ip].iter().chain(&links.second) {
+            plan.step(hosts[0].0, format!("ping {} at {ip}", host.name), &["reach", &ip.to_string()]);
+        }
+    }
+    for (host, _) in hosts {
+        let (mut text, mut added) = (host.facts.etc_hosts.clone(), Vec::new());
+        // Members know each other already, perhaps from a name server.
+        for (other, links) in hosts.iter().filter(|(other, _)| other.is_new || !host.facts.has_conf) {
+            let new = etc_hosts::with_name(&text, &other.name, links.address.ip);
+            if new != text {
+                added.push(format!("{} {}", links.address.ip, other.name));
+                text = new;
+            }
+        }
+        if !added.is_empty() {
+            plan.step(host, format!("set in /etc/hosts: {}", added.join(", ")), &["put_hosts", &(text + "\n")]);
+        }
+    }
+    Ok(())
+}
+
+fn share_key(plan: &mut Plan, survey: &Survey) {
+    if survey.local().facts.key.is_empty() {
+        plan.step(survey.local(), format!("make {}", survey.key), &["make_key", &survey.key]);
+    }
+    for host in survey.hosts[1..].iter().filter(|host| host.is_named && host.facts.key.is_empty()) {
+        plan.copy_key(host, &survey.key);
+    }
+}
+
+/// Units that must not run, and the memory of domain 0.
+fn prepare(plan: &mut Plan, host: &Host) {
+    let Host { name, facts, .. } = host;
+    if host.is_witness {
+        if facts.has_keeper {
+            plan.step(host, "switch off the units for guests", &[&["switch_off"], &HOST_UNITS[..]].concat());
+        }
+        return;
+    }
+    // When xendomains stops, it saves all guests.
+    if facts.has_xendomains && facts.guests == 0 {
+        plan.step(host, "switch xendomains off", &["switch_off", "xendomains"]);
+    }
+    if facts.xen("xen_commandline").is_some_and(|line| line.contains("dom0_mem=")) {
+        return;
+    }
+    let size = dom0_mib(facts.xen("total_memory").and_then(|total| total.parse().ok()).unwrap_or(4096));
+    let option = format!("dom0_mem={size}M,max:{size}M");
+    if !facts.has_grub {
+        plan.notes.push(format!("{name} has no update-grub: give Xen the option {option} yourself, and reboot."));
+        return;
+    }
+    if !facts.grub_has_dom0_mem {
+        plan.step(host, format!("give Xen {option}, in /etc/default/grub.d/fivenines.cfg"), &["set_dom0_mem", &option]);
+    }
+    plan.notes.push(format!("Reboot {name} while the other nodes are up, so that dom0_mem takes effect."));
+}
+
+/// The memory for domain 0. More memory means more guests, each with its back ends and perhaps a qemu.
+fn dom0_mib(total: u64) -> u64 {
+    (total / 16).next_multiple_of(256).clamp(2048, 8192).min(total / 2)
+}
+
+/// Makes the hosts members. Returns the configuration that they have then.
+fn start(plan: &mut Plan, survey: &Survey, hosts: &[(&Host, &Links)]) -> Result<Conf> {
+    let add = |xml: &mut Xml, (host, links): (&Host, &Links)| {
+        xml.add_node(&host.name, host.id, host.is_witness, links.second)
+    };
+    let Some(mut conf) = survey.conf.clone() else {
+        let mut xml = Xml::new(&survey.cluster);
+        hosts.iter().try_for_each(|&host| add(&mut xml, host))?;
+        if hosts.len() == 2 {
+            xml.make_pair()?;
+        }
+        let conf = plan.accept(xml)?;
+        start_together(plan, &conf, &survey.hosts.iter().collect::<Vec<_>>());
+        return Ok(conf);
+    };
+    start_together(plan, &conf, &survey.hosts.iter().filter(|host| host.is_named && !host.is_new).collect::<Vec<_>>());
+    // One at a time, because a majority of new nodes could form a second cluster.
+    for &(host, links) in hosts.iter().filter(|(host, _)| host.is_new) {
+        plan.update(survey.local(), &mut conf, &host.name, |xml| add(xml, (host, links)))?;
+        start_together(plan, &conf, &[host]);
+    }
+    Ok(conf)
+}
+
+fn start_together(plan: &mut Plan, conf: &Conf, hosts: &[&Host]) {
+    for host in hosts.iter().filter(|host| !host.facts.has_conf) {
+        plan.step(host, "write /etc/cluster/cluster.conf", &["put_conf", &conf.text]);
+    }
+    for host in
+        hosts.iter().filter(|host| !host.facts.has_joined || host.disks.iter().any(|disk| disk.group.is_empty()))
+    {
+        plan.step(host, "start fivenines.target", &["start_units"]);
+    }
+    for host in hosts.iter().filter(|host| !host.facts.has_joined) {
+        plan.step(host, "wait until it is a member", &["await_vote"]);
+    }
+}

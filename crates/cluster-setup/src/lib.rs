@@ -1,0 +1,44 @@
+//! `cluster-setup`: make a cluster over ssh, and add hosts and fence devices.
+//!
+//! Each command looks at all hosts, plans the steps that are still missing, and prints or runs them. It keeps no state of
+//! its own, so the same command finishes an interrupted run. `host.sh` has all that runs on the hosts.
+#![forbid(unsafe_code)]
+
+mod args;
+mod etc_hosts;
+mod facts;
+mod fencing;
+mod join;
+mod network;
+mod plan;
+mod shell;
+mod storage;
+mod survey;
+mod xml;
+
+use std::process::ExitCode;
+
+use args::{Args, Command};
+use nines_cli::Exit;
+
+/// Runs the program.
+#[must_use]
+pub fn main() -> ExitCode {
+    nines_cli::run_parsed("cluster-setup", |args: Args| {
+        let plan = match &args.command {
+            Command::Create { name, hosts } => join::plan(&survey::for_create(name, hosts)?, hosts)?,
+            Command::Add { hosts } => join::plan(&survey::for_add(hosts)?, hosts)?,
+            Command::Fence(device) => fencing::plan_device(&survey::members()?, device)?,
+        };
+        plan.carry_out(args.write, args.json)?;
+        Ok(Exit::Ok)
+    })
+}
+
+/// Returns a refusal, with the exit status 1, unless the condition holds.
+macro_rules! require {
+    ($condition:expr, $($why:tt)+) => {
+        anyhow::ensure!($condition, nines_cli::No(format!($($why)+)))
+    };
+}
+use require;

@@ -1,0 +1,190 @@
+//! Finds each host's address on the two links. Hosts are matched by subnet, because their cards may have different names.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr};
+
+use anyhow::{Context, Result};
+use nines_cli::No;
+use serde::Deserialize;
+
+use crate::require;
+use crate::survey::{Host, Survey};
+
+/// For a storage network without addresses. No address is given out in any other subnet, where it might be in use.
+const OWN_SUBNET: Address = Address { ip: Ipv4Addr::new(10, 99, 99, 0), bits: 24 };
+
+/// An interface, as `ip -j address` prints it.
+#[derive(Debug, Clone, Deserialize)]
+pub struct Card {
+    ifname: String,
+    /// The bridge or bond that it is a port of.
+    master: Option<String>,
+    addr_info: Vec<AddressInfo>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+struct AddressInfo {
+    local: String,
+    prefixlen: u32,
+    scope: String,
+    #[serde(default)]
+    dynamic: bool,
+}
+
+impl Card {
+    /// Its static IPv4 addresses.
+    pub fn addresses(&self) -> impl Iterator<Item = Address> {
+        let fixed = self.addr_info.iter().filter(|info| info.scope == "global" && !info.dynamic);
+        fixed.filter_map(|info| Some(Address { ip: info.local.parse().ok()?, bits: info.prefixlen }))
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Address {
+    pub ip: Ipv4Addr,
+    bits: u32,
+}
+
+impl Address {
+    fn is_beside(self, other: Self) -> bool {
+        (self.ip.to_bits() ^ other.ip.to_bits()).leading_zeros() >= self.bits.min(other.bits)
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.ip, self.bits)
+    }
+}
+
+/// How the other hosts reach a host.
+#[derive(Debug)]
+pub struct Links {
+    pub card: String,
+    pub address: Address,
+    /// The card does not have the address yet.
+    pub is_unset: bool,
+    pub second: Option<Ipv4Addr>,
+}
+
+/// The links of all hosts, in the survey's order. `network` is the card of the command line.
+pub fn links(survey: &Survey, network: Option<&str>) -> Result<Vec<Links>> {
+    let local = survey.local();
+    let known = configured(survey, local)?;
+    let (card, subnet) = match &known {
+        Some(links) => (network.unwrap_or(&links.card), links.address),
+        None => {
+            let card = find_card(local, network.unwrap_or_default()).with_context(|| local.name.clone())?;
+            (card.ifname.as_str(), card.addresses().next().unwrap_or(OWN_SUBNET))
+        }
+    };
+    let mut others = addresses(local).map(|(_, address)| address).filter(|address| !address.is_beside(subnet));
+    let second = match &known {
+        Some(links) => others.find(|address| Some(address.ip) == links.second),
+        // The bridges of Docker and libvirt have the same address on every host, and lead nowhere.
+        None => others.find(|&own| {
+            survey.xen_hosts().skip(1).all(|host| beside(host, own).is_some_and(|(_, theirs)| theirs.ip != own.ip))
+        }),
+    };
+    let mut all: Vec<Links> = Vec::new();
+    for host in &survey.hosts {
+        let links = match configured(survey, host)? {
+            Some(links) => links,
+            None => choose(host, card, subnet, second).with_context(|| host.name.clone())?,
+        };
+        let ip = links.address.ip;
+        require!(all.iter().all(|other| other.address.ip != ip), "{}: another host has {ip} too", host.name);
+        all.push(links);
+    }
+    Ok(all)
+}
+
+fn addresses(host: &Host) -> impl Iterator<Item = (&str, Address)> {
+    host.facts.cards.iter().flat_map(|card| card.addresses().map(|address| (card.ifname.as_str(), address)))
+}
+
+fn beside(host: &Host, subnet: Address) -> Option<(&str, Address)> {
+    addresses(host).find(|(_, address)| address.is_beside(subnet))
+}
+
+fn find_card<'a>(host: &'a Host, name: &str) -> Result<&'a Card> {
+    let names: Vec<&str> = host.facts.cards.iter().map(|card| card.ifname.as_str()).collect();
+    let card = host.facts.cards.iter().find(|card| card.ifname == name);
+    card.with_context(|| format!("has no card {name}, but {}", names.join(", ")))
+}
+
+/// The links of a host that is in cluster.conf already.
+fn configured(survey: &Survey, host: &Host) -> Result<Option<Links>> {
+    let Some(conf) = survey.conf.as_ref().filter(|_| !host.is_new) else { return Ok(None) };
+    let resolved = conf.find(&host.name)?.resolve(conf.port)?;
+    let [first, second] = resolved.each_ref().map(|found| {
+        addresses(host).find(|(_, address)| found.iter().any(|socket| socket.ip() == IpAddr::V4(address.ip)))
+    });
+    let lacks = || No(format!("{}: does not have {} as a static IPv4 address", host.name, resolved[0][0].ip()));
+    let (card, address) = first.ok_or_else(lacks)?;
+    Ok(Some(Links { card: card.into(), address, is_unset: false, second: second.map(|(_, address)| address.ip) }))
+}
+
+fn choose(host: &Host, card: &str, subnet: Address, second: Option<Address>) -> Result<Links> {
+    let second = second.and_then(|subnet| beside(host, subnet)).map(|(_, address)| address.ip);
+    if let Some((card, address)) = beside(host, subnet) {
+        require!(address.bits == subnet.bits, "{address} on {card} overlaps with the storage network {subnet}");
+        return Ok(Links { card: card.into(), address, is_unset: false, second });
+    }
+    let is_ours = subnet.bits == OWN_SUBNET.bits && subnet.is_beside(OWN_SUBNET);
+    require!(is_ours, "needs a static address in the storage network, beside {subnet}");
+    let found = find_card(host, card)?;
+    let is_free = found.master.is_none() && found.addr_info.iter().all(|info| info.scope == "link");
+    require!(is_free, "{card} is in use: name a free card, or give each host a static address in one subnet");
+    let number = u8::try_from(host.id).ok().filter(|number| *number < 255);
+    let number = number.with_context(|| format!("needs a static address beside {subnet}"))?;
+    let address = Address { ip: Ipv4Addr::from_bits(OWN_SUBNET.ip.to_bits() + u32::from(number)), ..OWN_SUBNET };
+    Ok(Links { card: card.into(), address, is_unset: true, second })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// The links of a new cluster on eth1. Each host is a list of `CARD`, `CARD=ADDRESS/BITS` or `CARD=ADDRESS/BITS/dhcp`.
+    fn chosen(hosts: [&str; 2]) -> String {
+        let card = |text: &str| {
+            let words: Vec<&str> = text.split(['=', '/']).collect();
+            let info = words.get(2).map(|bits| {
+                let bits: u32 = bits.parse().unwrap();
+                json!({"local": words[1], "prefixlen": bits, "scope": "global", "dynamic": words.len() > 3})
+            });
+            serde_json::from_value(json!({"ifname": words[0], "addr_info": info.as_slice()})).unwrap()
+        };
+        let hosts = hosts.iter().zip(1..).map(|(cards, id)| {
+            let mut host = Host { name: format!("n{id}"), id, is_new: true, ..Host::default() };
+            host.facts.cards = cards.split(' ').map(card).collect();
+            host
+        });
+        let survey = Survey { cluster: "c".into(), conf: None, key: String::new(), hosts: hosts.collect() };
+        match links(&survey, Some("eth1")) {
+            Ok(all) => format!("{} {} {:?}", all[1].card, all[1].address, all[1].second),
+            Err(error) => format!("{error:#}"),
+        }
+    }
+
+    #[test]
+    fn hosts_are_matched_by_subnet_and_only_free_cards_get_an_address() {
+        for (hosts, wanted) in [
+            (["eth1", "eth1"], "eth1 10.99.99.2/24 None"),
+            (["eth1=10.99.99.1/24", "eth1"], "eth1 10.99.99.2/24 None"),
+            (["eth1=10.0.0.1/24", "eno2=10.0.0.7/24"], "eno2 10.0.0.7/24 None"),
+            (["eth1 d=172.17.0.1/16 b=192.0.2.1/24", "eth1 d=172.17.0.1/16 b=192.0.2.2/24"], "Some(192.0.2.2)"),
+            (["eth1 b=192.0.2.1/24", "eth1 b=192.0.2.2/24/dhcp"], "None"),
+            (["eth1=10.0.0.1/24", "eth1"], "n2: needs a static address"),
+            (["eth1=10.0.0.1/24", "eth1=10.0.0.1/24"], "n2: another host has 10.0.0.1"),
+            (["eth1=10.0.0.1/24/dhcp", "eth1"], "n1: eth1 is in use"),
+            (["eth1 b=10.1.1.1/8", "eth1"], "n1: 10.1.1.1/8 on b overlaps"),
+            (["eth1", "eno1 eno2"], "n2: has no card eth1, but eno1, eno2"),
+        ] {
+            assert!(chosen(hosts).contains(wanted), "{hosts:?}: {}", chosen(hosts));
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Calls the functions of `host.sh` on this host, or over ssh on another.
+//!
+//! The script is sent with each call, so a member may have an older version of the packages. The arguments travel with it
+//! on standard input, so no process list shows a key or a password.
+
+use std::io::Write;
+use std::process::{Command, Stdio};
+use std::thread;
+
+use anyhow::{Context, Result, anyhow};
+use nines_cli::{No, clean};
+
+const SCRIPT: &str = concat!(
+    include_str!("../../../scripts/sbin/lib/words.sh"),
+    include_str!("../../../scripts/sbin/lib/disks.sh"),
+    include_str!("host.sh"),
+);
+
+/// All calls share one connection to a host, so that ssh asks only once for a password.
+const SSH: [&str; 6] = [
+    "-oControlMaster=auto",
+    "-oControlPath=/run/cluster-setup-%C",
+    "-oControlPersist=60",
+    "-oConnectTimeout=30",
+    "-oServerAliveInterval=15",
+    "-oLogLevel=error",
+];
+
+/// The way to a host.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Shell {
+    #[default]
+    Local,
+    Ssh(String),
+}
+
+impl Shell {
+    /// Calls a function with its arguments, and returns what it has printed.
+    pub fn call(&self, words: &[impl AsRef<str>]) -> Result<String> {
+        let mut command = Command::new(if *self == Self::Local { "sh" } else { "ssh" });
+        if let Self::Ssh(target) = self {
+            command.args(SSH).args(["-T", "-l", "root", "--", target, "sh"]);
+        }
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().with_context(|| command.get_program().display().to_string())?;
+        let words: Vec<String> = words.iter().map(|word| quoted(word.as_ref())).collect();
+        // Because of the braces, the shell runs nothing of a script that was cut short.
+        let script = format!("{{\n{SCRIPT}\ncall {}\n}} </dev/null\n", words.join(" "));
+        let stdin = child.stdin.take();
+        // A write fails if ssh has ended. Its message then says why.
+        thread::spawn(move || stdin.map(|mut stdin| stdin.write_all(script.as_bytes())));
+        let output = child.wait_with_output()?;
+        let said = String::from_utf8_lossy(&output.stderr);
+        let said =
+            said.lines().map(str::trim).filter(|line| !line.is_empty()).map(clean).collect::<Vec<_>>().join("; ");
+        match (output.status.code(), self) {
+            (Some(0), _) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+            (Some(1), _) => Err(No(said).into()),
+            (Some(255), Self::Ssh(target)) => Err(anyhow!("`ssh root@{target}' must work: {said}")),
+            _ if said.is_empty() => Err(anyhow!("{}", output.status)),
+            _ => Err(anyhow!(said)),
+        }
+    }
+}
+
+fn quoted(word: &str) -> String {
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_word_reaches_the_shell_unchanged() {
+        let word = "it's \"$HOME\" `id` \\ ;\n*''";
+        let output = Command::new("sh").arg("-c").arg(format!("printf %s {}", quoted(word))).output().unwrap();
+        assert_eq!(output.stdout, word.as_bytes());
+    }
+}

@@ -1,0 +1,174 @@
+//! Looks at the members and at the hosts of the command line, and refuses hosts that cannot join. It changes nothing.
+
+use anyhow::{Context, Result};
+use cluster_conf::Conf;
+use cluster_conf::conf::KEY;
+use nines_cli::{No, log};
+use serde::de::DeserializeOwned;
+
+use crate::args::{self, Hosts, Named};
+use crate::facts::{Disk, Facts};
+use crate::require;
+use crate::shell::Shell;
+
+#[derive(Debug, Clone, Default)]
+pub struct Host {
+    /// Its name in cluster.conf.
+    pub name: String,
+    pub id: u64,
+    pub shell: Shell,
+    pub facts: Facts,
+    pub is_witness: bool,
+    /// cluster.conf does not have it yet.
+    pub is_new: bool,
+    /// It is on the command line.
+    pub is_named: bool,
+    /// The disks on the command line.
+    pub disks: Vec<Disk>,
+}
+
+#[derive(Debug)]
+pub struct Survey {
+    pub cluster: String,
+    /// `None` for a new cluster.
+    pub conf: Option<Conf>,
+    /// The path of the cluster's key.
+    pub key: String,
+    /// This host comes first.
+    pub hosts: Vec<Host>,
+}
+
+pub fn for_create(name: &str, hosts: &Hosts) -> Result<Survey> {
+    require!(hosts.hosts.len() >= 2, "a mirror needs two hosts with a disk each");
+    let mut survey = Survey::of_this_host()?;
+    let is_first_run = survey.conf.is_none();
+    require!(is_first_run || survey.cluster == name, "this host is in the cluster {}: use `add'", survey.cluster);
+    name.clone_into(&mut survey.cluster);
+    survey.visit_all(hosts)?;
+    require!(survey.local().is_named, "{} is not among the hosts: run this on one of them", survey.local().name);
+    for host in &survey.hosts {
+        require!(is_first_run || !host.is_new, "the cluster exists, without {}: use `add'", host.name);
+    }
+    Ok(survey)
+}
+
+pub fn for_add(hosts: &Hosts) -> Result<Survey> {
+    let mut survey = Survey::of_this_member()?;
+    survey.visit_all(hosts)?;
+    Ok(survey)
+}
+
+pub fn members() -> Result<Survey> {
+    let mut survey = Survey::of_this_member()?;
+    survey.visit_members()?;
+    Ok(survey)
+}
+
+fn ask<T: DeserializeOwned>(shell: &Shell, words: &[&str]) -> Result<T> {
+    serde_json::from_str(&shell.call(words)?).context("its answer is not understood: root's .bashrc must print nothing")
+}
+
+impl Survey {
+    pub fn local(&self) -> &Host {
+        &self.hosts[0]
+    }
+
+    /// All hosts but the witnesses.
+    pub fn xen_hosts(&self) -> impl Iterator<Item = &Host> {
+        self.hosts.iter().filter(|host| !host.is_witness)
+    }
+
+    fn of_this_host() -> Result<Self> {
+        let text = Shell::Local.call(&["print_conf"])?;
+        let conf = (!text.is_empty()).then(|| Conf::parse("/etc/cluster/cluster.conf", &text)).transpose()?;
+        let key = conf.as_ref().map_or(KEY.into(), |conf| conf.key().display().to_string());
+        let cluster = conf.as_ref().map(|conf| conf.name.clone()).unwrap_or_default();
+        let mut survey = Self { cluster, conf, key, hosts: Vec::new() };
+        survey.visit(Shell::Local)?;
+        Ok(survey)
+    }
+
+    fn of_this_member() -> Result<Self> {
+        let survey = Self::of_this_host()?;
+        require!(survey.conf.is_some(), "this host is in no cluster: run this on a member, or use `create'");
+        require!(survey.local().facts.has_joined, "this host is no member of a quorate cluster: see cluster-stat");
+        Ok(survey)
+    }
+
+    fn visit_all(&mut self, hosts: &Hosts) -> Result<()> {
+        let witness = hosts.witness.clone().map(|target| Named { target, disks: Vec::new() });
+        for named in hosts.hosts.iter().chain(&witness) {
+            self.visit_named(named).with_context(|| named.target.clone())?;
+        }
+        require!(!self.local().is_witness, "this host is a witness: run this on a host with a disk");
+        self.visit_members()
+    }
+
+    fn visit_members(&mut self) -> Result<()> {
+        for node in self.conf.iter().flat_map(|conf| conf.nodes.clone()).collect::<Vec<_>>() {
+            if self.hosts.iter().all(|host| host.name != node.name) {
+                let host = self.visit(Shell::Ssh(node.name.clone()));
+                let host = host.with_context(|| format!("all nodes must be up: {}", node.name))?;
+                require!(host.name == node.name, "{}: {} answers there", node.name, host.name);
+            }
+        }
+        Ok(())
+    }
+
+    fn visit_named(&mut self, Named { target, disks }: &Named) -> Result<()> {
+        let Host { name, facts, .. } = self.local();
+        let key = facts.key.clone();
+        let is_local = [name, &facts.hostname, facts.short_name()].contains(&target.as_str())
+            || facts.cards.iter().flat_map(|card| card.addresses()).any(|address| address.ip.to_string() == *target);
+        let host = if is_local { &mut self.hosts[0] } else { self.visit(Shell::Ssh(target.clone()))? };
+        require!(!host.is_named, "is named twice: put commas between its disks");
+        let role = if host.is_witness { "a witness" } else { "a host" };
+        require!(host.is_new || host.is_witness == disks.is_empty(), "is in the cluster as {role}");
+        (host.is_named, host.is_witness) = (true, disks.is_empty());
+        check_fit(host, &key)?;
+        for path in disks {
+            let disk: Disk = ask(&host.shell, &["disk_facts", path])?;
+            require!(host.disks.iter().all(|other| other.path != disk.path), "{path}: is named twice");
+            host.disks.push(disk);
+        }
+        Ok(())
+    }
+
+    fn visit(&mut self, shell: Shell) -> Result<&mut Host> {
+        if let Shell::Ssh(target) = &shell {
+            log(format_args!("looking at {target}"));
+        }
+        let facts: Facts = ask(&shell, &["facts", &self.key])?;
+        let name = if facts.node.is_empty() { facts.short_name() } else { &facts.node };
+        let name = args::name(name).ok().filter(|name| name != "localhost");
+        let name = name.ok_or_else(|| No("the host needs a name: hostnamectl hostname NAME".into()))?;
+        let mut host = Host { name, shell, facts, ..Host::default() };
+        if let Some(node) = self.conf.as_ref().and_then(|conf| conf.find(&host.name).ok()) {
+            (host.name, host.id, host.is_witness) = (node.name.clone(), node.id.0, node.witness);
+        } else {
+            let known = self.conf.iter().flat_map(|conf| &conf.nodes).map(|node| node.id.0);
+            let last = known.chain(self.hosts.iter().map(|host| host.id)).max().unwrap_or(0);
+            (host.id, host.is_new) = (last.saturating_add(1), true);
+        }
+        let is_unique = self.hosts.iter().all(|other| !other.name.eq_ignore_ascii_case(&host.name));
+        require!(is_unique, "is named twice, or another host is called {} too", host.name);
+        let index = self.hosts.len();
+        self.hosts.push(host);
+        Ok(&mut self.hosts[index])
+    }
+}
+
+/// Refuses a host that belongs to another cluster, or lacks something. `key` is the hash of this host's key.
+fn check_fit(Host { facts, is_new, is_witness, .. }: &Host, key: &str) -> Result<()> {
+    let is_foreign = !facts.key.is_empty() && facts.key != key || *is_new && (facts.has_conf || facts.has_log);
+    require!(
+        !is_foreign,
+        "is or was in another cluster. If that is over, type there: systemctl stop fivenines.target; \
+         rm -rf /etc/cluster/cluster.* /etc/cluster/exports /var/lib/cluster /var/lib/aoe-vblade"
+    );
+    require!(facts.has_conf || facts.guests == 0, "runs guests that no cluster lock protects: shut them down first");
+    require!(*is_witness || facts.has_keeper, "xen-keeper is not enabled: apt-get install ./fivenines-*.deb");
+    let has_xen = facts.xen("xen_commandline").is_some();
+    require!(*is_witness || has_xen, "does not run Xen: apt-get install xen-system-amd64; reboot");
+    Ok(())
+}

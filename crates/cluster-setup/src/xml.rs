@@ -1,0 +1,159 @@
+//! Adds elements to the text of cluster.conf. The rest, with its comments, stays as its author wrote it.
+
+use std::net::Ipv4Addr;
+use std::ops::Range;
+
+use anyhow::{Context, Result};
+use roxmltree::{Document, Node};
+
+/// The link that `host.sh` makes for the device of `xen_wdt`.
+pub const WATCHDOG: &str = "/dev/watchdog-xen";
+
+/// The way from the root to an element: tags, each with the value of its attribute `name`, if that matters.
+type Path<'a> = &'a [(&'a str, Option<&'a str>)];
+
+#[derive(Debug, Clone)]
+pub struct Xml(pub String);
+
+impl Xml {
+    pub fn new(cluster: &str) -> Self {
+        Self(format!("<cluster name=\"{cluster}\" config_version=\"1\">\n  <clusternodes/>\n</cluster>\n"))
+    }
+
+    /// Also removes `two_node` and `expected_votes`, which were right only without that node.
+    pub fn add_node(&mut self, name: &str, id: u64, is_witness: bool, altname: Option<Ipv4Addr>) -> Result<()> {
+        let id = id.to_string();
+        // Either all nodes have an id or none has.
+        let first = [("clusternodes", None), ("clusternode", None)];
+        let has_ids = self.look(&first, |node| node.has_attribute("nodeid"))?.unwrap_or(true);
+        let more = [has_ids.then_some(("nodeid", id.as_str())), is_witness.then_some(("witness", "1"))];
+        let node = [("clusternodes", None), ("clusternode", Some(name))];
+        self.set(&node, &more.into_iter().flatten().collect::<Vec<_>>())?;
+        if let Some(altname) = altname {
+            self.set(&[node[0], node[1], ("altname", Some(&altname.to_string()))], &[])?;
+        }
+        for name in ["two_node", "expected_votes"] {
+            if let Some(range) =
+                self.look(&[("cman", None)], |cman| Some(cman.attribute_node(name)?.range()))?.flatten()
+            {
+                self.0.replace_range(self.with_blanks(range), "");
+            }
+        }
+        Ok(())
+    }
+
+    pub fn make_pair(&mut self) -> Result<()> {
+        self.set(&[("cman", None)], &[("two_node", "1"), ("expected_votes", "1")])
+    }
+
+    /// These times cannot change while guests run. A grace of 15 s is the least with which three hosts may shrink to a pair,
+    /// once they have fence devices. A starting cluster must wait longer than that for its hosts.
+    pub fn add_watchdog(&mut self, timeout: u64) -> Result<()> {
+        let timeout = timeout.to_string();
+        self.set(&[("watchdog", None)], &[("device", WATCHDOG), ("timeout", &timeout), ("quorum_grace", "15")])?;
+        self.ensure(&[("fence_daemon", None)], &[("post_join_delay", "20")])
+    }
+
+    /// Gives the node a method with this device, after its other methods. A device of the same name is replaced.
+    pub fn set_device(&mut self, node: &str, name: &str, attributes: &[(&str, &str)]) -> Result<()> {
+        self.set(&[("fencedevices", None), ("fencedevice", Some(name))], attributes)?;
+        let (node, name) = (Some(node), Some(name));
+        self.ensure(
+            &[("clusternodes", None), ("clusternode", node), ("fence", None), ("method", name), ("device", name)],
+            &[],
+        )
+    }
+
+    fn look<T>(&self, path: Path<'_>, read: impl FnOnce(Node<'_, '_>) -> T) -> Result<Option<T>> {
+        let document = Document::parse(&self.0).context("the new cluster.conf")?;
+        let found = path.iter().try_fold(document.root_element(), |parent, (tag, name)| {
+            parent
+                .children()
+                .find(|child| child.has_tag_name(*tag) && (name.is_none() || child.attribute("name") == *name))
+        });
+        Ok(found.map(read))
+    }
+
+    /// Adds the element, unless it exists.
+    fn ensure(&mut self, path: Path<'_>, attributes: &[(&str, &str)]) -> Result<()> {
+        if self.look(path, |_| ())?.is_some() { Ok(()) } else { self.set(path, attributes) }
+    }
+
+    /// Adds the element with its parents, or replaces it.
+    fn set(&mut self, path: Path<'_>, attributes: &[(&str, &str)]) -> Result<()> {
+        let ((tag, name), parent) = path.split_last().context("the root cannot be replaced")?;
+        let attributes = name.map(|name| ("name", name)).into_iter().chain(attributes.iter().copied());
+        let attributes: String = attributes.map(|(name, value)| format!(" {name}=\"{}\"", escaped(value))).collect();
+        let element = format!("<{tag}{attributes}/>");
+        if let Some(range) = self.look(path, |old| old.range())? {
+            self.0.replace_range(range, &element);
+            return Ok(());
+        }
+        self.ensure(parent, &[])?;
+        let found = self.look(parent, |parent| (parent.range().end, parent.tag_name().name().to_owned()))?;
+        let (end, parent_tag) = found.with_context(|| format!("<{tag}> has no place"))?;
+        let (close, open) = match self.0[..end].strip_suffix("/>") {
+            Some(before) => (before.len(), ">"),
+            None => (self.0[..end].rfind('<').unwrap_or(end), ""),
+        };
+        let indent = "  ".repeat(parent.len());
+        let new = format!("{open}\n{indent}  {element}\n{indent}</{parent_tag}>");
+        self.0.replace_range(self.with_blanks(close..end), &new);
+        Ok(())
+    }
+
+    fn with_blanks(&self, range: Range<usize>) -> Range<usize> {
+        self.0[..range.start].trim_end().len()..range.end
+    }
+}
+
+fn escaped(value: &str) -> String {
+    value.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;")
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_conf::Conf;
+    use cluster_conf::check::check;
+
+    use super::*;
+
+    const BY_HAND: &str = "<cluster name='old' config_version='7'><!-- größe -->\r\n\
+        <cman two_node='1' port='5500' expected_votes='1'/>\
+        <clusternodes><clusternode name='a'><fence /></clusternode ><clusternode name='b'/></clusternodes></cluster>";
+
+    #[test]
+    fn a_new_cluster_has_no_warning() {
+        let mut xml = Xml::new("c");
+        for id in 1..=3 {
+            xml.add_node(&format!("n{id}"), id.into(), id == 3, Some(Ipv4Addr::new(192, 0, 2, id))).unwrap();
+        }
+        xml.add_watchdog(10).unwrap();
+        assert_eq!(check(&xml.0, None).findings, []);
+    }
+
+    #[test]
+    fn a_pair_by_hand_keeps_its_comments_settings_and_numbers() {
+        let mut xml = Xml(BY_HAND.into());
+        xml.add_node("c", 3, true, None).unwrap();
+        let conf = Conf::parse("", &xml.0).unwrap();
+        assert_eq!(
+            (conf.two_node, conf.port, conf.nodes[2].name.as_str(), conf.nodes[2].witness),
+            (false, 5500, "c", true)
+        );
+        assert!(xml.0.contains("<!-- größe -->\r\n<cman port='5500'/>"), "{}", xml.0);
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn any_password_replaces_the_old_one(password in "[ -~äß]{1,40}", node in "[ab]") {
+            let mut xml = Xml(BY_HAND.into());
+            for password in ["old", &password] {
+                xml.set_device(&node, "d", &[("agent", "fence_x"), ("password", password)]).unwrap();
+            }
+            let conf = Conf::parse("", &xml.0).unwrap();
+            let [method] = &conf.find(&node).unwrap().methods[..] else { panic!("{}", xml.0) };
+            assert_eq!(method.devices[0].attributes, [("password".to_owned(), password)]);
+        }
+    }
+}

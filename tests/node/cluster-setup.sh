@@ -1,0 +1,150 @@
+#!/bin/sh
+# cluster-setup on containers with systemd, sshd and ifupdown: a pair that is interrupted at each step, a witness, a third
+# host, and Debian's fence_ipmilan against OpenIPMI's simulator. Each host sees all disks as loop devices instead of over AoE.
+# Slow.
+# shellcheck disable=SC2016 # commands for the hosts
+. "$(dirname -- "$0")/../lib/base.sh"
+. "$top/tests/lib/containers.sh"
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/fivenines
+requires ssh ssh-keygen losetup mkfs.ext4 "$cache/fence-agents/sbin/fence_ipmilan"
+[ -d "$cache/servers" ] || skip 'needs scripts/install-deps'
+cp -a "$cache/servers/." "$common"
+cp "$cache/fence-agents/sbin/fence_ipmilan" "$common/usr/sbin/"
+"$top/scripts/install" DESTDIR="$common" BUILT="$BIN"
+stand_in xl 'export XL_STATE=/run/xl
+    if [ "$1" = info ]; then /opt/mocks/xl info | sed "s/dom0_mem.*/placeholder\ntotal_memory : 65000/"; else exec /opt/mocks/xl "$@"; fi'
+stand_in update-grub 'GRUB_CMDLINE_XEN=earlier; . /etc/default/grub.d/fivenines.cfg; echo "$GRUB_CMDLINE_XEN" >/boot/grub/grub.cfg'
+stand_in modprobe '[ "$1" != xen_wdt ] || : >/dev/watchdog-xen'
+stand_in udevadm :
+stand_in aoe-discover :
+stand_in aoe-stat '[ $# != 0 ] || set -- --interface eth1 --timeout 0.2; exec /usr/sbin/aoe-stat "$@"'
+ssh-keygen -q -t ed25519 -N '' -f "$tmp/shared/key"
+links=
+for n in 1 2 4 5; do
+    truncate -s 32M "$tmp/disk$n"
+    loop=$(losetup -f --show "$tmp/disk$n")
+    cleanup "losetup -d $loop"
+    set -- "$@" --bind "$loop"
+    links="$links ln -s $loop /dev/disk/by-id/wwn-$n; ln -s $loop /dev/sd$n;"
+done
+for n in 1 2 3 4; do
+    a_container node$n
+    boots node$n --bind-ro "$cache/fence-agents" "$@"
+    on node$n "mkdir -p /dev/disk/by-id; $links
+        ip address add 192.0.2.$n/24 dev eth0; ip link set eth0 up"
+    on node$n 'rm -rf /root/.ssh /root/.bashrc /etc/network /boot/grub
+        mkdir -p /root/.ssh /etc/network/if-pre-up.d /etc/network/if-up.d /run/network /run/sshd /boot/grub
+        echo "source /etc/network/interfaces.d/*" >/etc/network/interfaces
+        { printf "# gr\366\337e\n"; for n in 1 2 3 4; do echo 192.0.2.$n node$n; done; } | sed "/$(uname -n)/s/.* /127.0.1.1 /" >/etc/hosts
+        cp /mnt/key /root/.ssh/id_ed25519; cp /mnt/key.pub /root/.ssh/authorized_keys
+        echo "* $(cat /mnt/key.pub)" >/root/.ssh/known_hosts
+        id sshd || useradd -r sshd
+        usermod -p "*" root
+        systemd-run -p Type=notify /usr/sbin/sshd -D -f /dev/null -h /mnt/key
+        printf "[Service]\nExecStart=sleep infinity\n[Install]\nWantedBy=multi-user.target\n" >/etc/systemd/system/xendomains.service
+        systemctl enable --now xendomains fivenines.target aoe-vblade cluster-join xen-receive xen-keeper node-drain' \
+        >"$tmp/out" 2>&1 || fail "$(cat "$tmp/out")"
+done
+
+# says STATUS TEXT ARGUMENTS
+says() {
+    fails "$1" on node1 "cluster-setup $3"
+    grep -qF -- "$2" "$tmp/out" "$tmp/err" || fail "$3: $(cat "$tmp/out" "$tmp/err")"
+}
+everything() { find "$tmp"/layers/node?.upper/etc "$tmp"/disk? -type f -exec cksum {} + | sort; }
+# interrupted ARGUMENTS PATTERN: kills the command with its children whenever it begins such a step for the first time, and
+# types it again.
+interrupted() {
+    on node1 ": >/run/seen; rm -f /run/fifo; mkfifo /run/fifo
+        until grep -q '^Done\|^There is nothing' /run/seen; do
+            setsid cluster-setup $1 >/run/fifo 2>/run/said &"'
+            while read -r line; do
+                ! grep -qxF "$line" /run/seen || continue
+                echo "$line" | tee -a /run/seen
+                case $line in '"$2"') kill -KILL -$! 2>/dev/null && break ;; esac
+            done </run/fifo
+            wait $! 2>/dev/null || [ $? = 137 ] || { cat /run/said; exit 1; }
+        done'
+}
+group() { on "$1" 'vg-tool vgs --noheadings -o vg_name,vg_attr,pv_count' | xargs; }
+create='create --network eth1 node1:/dev/sd1'
+
+echo 'a dry run and a refusal change nothing'
+mkfs.ext4 -q "$loop"
+before=$(everything)
+says 0 'node2: add to /etc/cluster/exports: 0 2 eth1 /dev/disk/by-id/wwn-2' "$create node2:/dev/sd2"
+says 1 'node2: /dev/sd5: holds ext4' "$create node2:/dev/sd2,/dev/sd5 --write"
+says 1 'is named twice' "$create node2:/dev/sd2 192.0.2.2:/dev/sd4 --write"
+says 2 'not a block device' "$create 'node2:/dev/\$(touch /etc/x)' --write"
+says 2 "ssh root@node9' must work" "$create node9:/dev/sd2 --write"
+says 1 'is in no cluster' 'add node2:/dev/sd2 --write'
+on node2 'echo other >/etc/cluster/cluster.key'
+says 1 'another cluster' "$create node2:/dev/sd2 --write"
+on node2 'rm /etc/cluster/cluster.key'
+equal 'files and disks' "$(everything)" "$before"
+wipefs -qa "$loop"
+says 1 'data of an unknown kind' "$create node2:/dev/sd5 --write"
+
+echo 'a pair'
+interrupted "$create node2:/dev/sd2 --write" 'node?:*'
+says 0 'There is nothing to do' "$create node2:/dev/sd2 --write"
+grep -q 'failover needs a third vote (cluster-setup add --witness' "$tmp/out"
+equal 'the group' "$(group node2)" 'vg wz--nc 2'
+equal /etc/hosts "$(on node2 'grep -av "node[34]" /etc/hosts')" "$(printf '# gr\366\337e\n10.99.99.1\tnode1\n10.99.99.2\tnode2')"
+equal 'the rest' "$(on node2 'cat /boot/grub/grub.cfg; cd /etc/cluster; stat -c %a cluster.key cluster.conf; wc -l <exports
+    systemctl show -P ActiveState -P UnitFileState xendomains; grep -c watchdog cluster.conf' | xargs)" \
+    'earlier dom0_mem=4096M,max:4096M 600 600 1 inactive disabled 0'
+
+echo 'a witness brings the watchdog to a host that has a lock already'
+on node2 'systemd-run -q -u holder clvm-lock held -- sleep infinity'
+wait_for 10 on node1 'cluster-stat locks | grep held'
+says 1 "use \`add'" "$create node2:/dev/sd2 --witness node3 --write"
+interrupted 'add --witness node3 --write' 'node?:*cluster.conf*'
+on node3 'cluster-conf check --strict; ! systemctl -q is-active xen-keeper'
+wait_for 10 on node1 'cluster-fence list | grep "node2.armed"'
+on node2 'systemctl stop holder'
+
+echo 'a third host, and a second disk'
+dd if=/dev/zero of="$loop" bs=1M count=1 conv=fsync status=none
+says 0 '{"changed":true}' 'add --json --write node4:/dev/sd4 node2:/dev/sd5'
+equal 'the group' "$(group node4)" 'vg wz--nc 4'
+wait_for 10 on node3 'cluster-stat --json | jq -e "[.members[].links[]? | select(.up)] | length == 6"'
+
+echo 'IPMI is refused with a wrong password, or if it belongs to a machine that is off'
+cd "$tmp/shared"
+echo "it's<&secret" >secret
+printf '#!/bin/sh\n[ "$1" != get ] || echo "power:$(cat /mnt/power)"\n' | install /dev/stdin chassis
+cat >lan.conf <<END
+name "bmc"
+set_working_mc 0x20
+startlan 1
+    addr 192.0.2.102 623
+    priv_limit admin
+    allowed_auths_admin md5
+    guid a123456789abcdefa123456789abcdef
+endlan
+chassis_control "/mnt/chassis"
+user 2 true "admin" "$(cat secret)" admin 10 md5
+END
+printf 'mc_setbmc 0x20\nmc_add 0x20 0 no-device-sdrs 0x23 9 8 0x9f 0x1291 0xf02\nmc_enable 0x20\n' >bmc.emu
+on node3 'ip address add 192.0.2.102/24 dev eth0; systemd-run -q ipmi_sim -n -c /mnt/lan.conf -f /mnt/bmc.emu -s /run'
+wait_for 10 on node3 'ss -lun | grep :623'
+# Without a cipher, ipmitool asks for a list, which the simulator does not answer.
+fence='fence --write node2 ipmilan ip=192.0.2.102 lanplus=1 username=admin --password-file /mnt/secret cipher=3'
+version=$(on node1 'cluster-conf show')
+echo 0 >power
+says 1 'the power is off' "$fence"
+echo 1 >power
+says 1 'fence_ipmilan:' "${fence% /mnt/*} /mnt/power cipher=3"
+says 0 'password="***"' "fence ${fence#*--write}"
+equal cluster.conf "$(on node1 'cluster-conf show')" "$version"
+says 0 'node4: the device answers that the power is on' "$fence"
+on node4 'cluster-fence test node2'
+says 1 'is used for node1 too' "$(echo "$fence" | sed s/node2/node1/)"
+
+echo 'the target stops its units, and the host leaves with its watchdog disarmed'
+on node2 'clvm-lock held -- true; systemctl stop fivenines.target'
+wait_for 30 on node2 '! systemctl list-jobs | grep -w stop'
+fails 3 on node2 'systemctl is-active aoe-vblade cluster-join xen-receive xen-keeper node-drain'
+equal 'node2, and its last word to the watchdog' "$(state_of node2 node1) $(on node2 'tail -c 1 /dev/watchdog-xen')" 'left V'
+equal fencings "$(on node1 'cluster-fence history')" ''
