@@ -226,7 +226,7 @@ fn describe(
         .ok_or_else(|| anyhow!("{}: is missing; was {name} started by xen-domctl?", run.config(name).display()))?;
     let mut surveyed = context.vg_tool.survey(&domain)?;
     if !surveyed.is_empty() && remove_leftovers(context, name).with_context(|| format!("{name}: cannot be moved"))? {
-        // The attributes of a volume with a snapshot do not show that it is mirrored.
+        // Its volumes have no snapshot any more.
         surveyed = context.vg_tool.survey(&domain)?;
     }
     if let Some(local) = surveyed.iter().find(|surveyed| !surveyed.on.clustered) {
@@ -256,7 +256,12 @@ fn describe(
         paths,
         gated: volumes.iter().filter(|used| record.copy(&used.id).is_some()).map(name).collect(),
         singles: volumes.iter().filter(|used| record.is_single(&used.id)).map(name).collect(),
-        mirrored: surveyed.iter().filter(|disk| disk.on.mirrored).map(|disk| disk.on.volume.to_string()).collect(),
+        // A volume with a snapshot cannot be parked. The attempt to share it says so on this host, before the first byte.
+        mirrored: surveyed
+            .iter()
+            .filter(|disk| disk.on.mirrored && !disk.on.has_snapshot)
+            .map(|disk| disk.on.volume.to_string())
+            .collect(),
         ..Start::default()
     };
     let needs = [needs::of(&domain), needs::of_disks(&start.paths)].concat();

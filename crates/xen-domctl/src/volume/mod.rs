@@ -333,7 +333,9 @@ fn parse_lvs(text: &str) -> anyhow::Result<Vec<Listed>> {
             active: matches!(volume.as_bytes()[4], b'a' | b's'),
             open: volume.as_bytes()[5] == b'o',
             lacks_disk: volume.starts_with('-') && volume.as_bytes().get(8) == Some(&b'p'),
-            mirrored: volume.starts_with(['m', 'M', 'r', 'R']),
+            // A snapshot turns the first letter into `o`, but the seventh still tells the type.
+            mirrored: volume.starts_with(['m', 'M', 'r', 'R']) || matches!(volume.as_bytes().get(6), Some(b'm' | b'r')),
+            has_snapshot: volume.starts_with(['o', 'O']),
             merges: volume.starts_with('O'),
             tags: tags.split_terminator(',').map(String::from).collect(),
             names: [path.to_owned(), mapper.to_owned()],
@@ -366,6 +368,12 @@ mod tests {
         for text in ["vg a", "vg|a|wz--nc", "vg|a|wz--n|-wi-a-----|g|l|/dev/vg/a|m|1|2|"] {
             assert!(parse_lvs(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn a_mirrored_volume_stays_one_while_it_has_a_snapshot() {
+        let is_mirrored = |letters| parse_lvs(&TABLE.replace("-wi-ao----", letters)).unwrap()[0].mirrored;
+        assert_eq!(["rwi-a-r---", "owi-a-r---", "owi-a-s---"].map(is_mirrored), [true, true, false]);
     }
 
     #[test]

@@ -32,6 +32,7 @@ pub struct Listed {
     pub lacks_disk: bool,
     /// The host mirrors the volume.
     pub mirrored: bool,
+    pub has_snapshot: bool,
     /// A snapshot is being merged into the volume, or will be at the next activation.
     pub merges: bool,
     pub tags: Vec<String>,
@@ -159,6 +160,7 @@ mod tests {
             open: false,
             lacks_disk: false,
             mirrored: false,
+            has_snapshot: false,
             merges: false,
             tags: Vec::new(),
             names: [format!("/dev/{vg}/{lv}"), format!("/dev/mapper/{mapper}")],
