@@ -5,11 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use lvm2_format::Identity;
-use nines_sys::file::replace;
 use nix::fcntl::{Flock, FlockArg};
 
 /// The folder of the notes. It is in memory, so a reboot removes the notes together with the devices.
@@ -34,8 +33,11 @@ pub fn write(uuid: &str, disks: &Disks) -> io::Result<()> {
     if disks.is_empty() {
         return fs::remove_file(&path).or_else(|error| if path.exists() { Err(error) } else { Ok(()) });
     }
-    fs::create_dir_all(FOLDER)?;
-    replace(&path, 0o644, |file| file.write_all(text(disks).as_bytes()))
+    // This runs for each volume that is activated, so it saves system calls: nothing in memory needs a flush.
+    let new = Path::new(FOLDER).join(format!(".{uuid}.{}", std::process::id()));
+    let write = || fs::write(&new, text(disks));
+    write().or_else(|_| fs::create_dir_all(FOLDER).and_then(|()| write()))?;
+    fs::rename(&new, path)
 }
 
 /// Takes a lock that blocks [`hold`] until the result is dropped. vg-keeper holds it while it replaces a table.
