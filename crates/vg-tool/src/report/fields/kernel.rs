@@ -13,8 +13,7 @@ use crate::report::{Cell, Row, attr, legs, moves, usage};
 pub const FIELDS: &[Field] = &[
     field("lv_kernel_major", "KMaj", Number, "major number, or -1", |row| or("-1", || number(row.working()?.major))),
     field("lv_kernel_minor", "KMin", Number, "minor number, or -1", |row| or("-1", || number(row.working()?.minor))),
-    field("lv_kernel_read_ahead", "KRahead", Size, "read-ahead in use, or -1",
-        |row| or("-1", || size(row.kernel_read_ahead()?))),
+    field("lv_kernel_read_ahead", "KRahead", Size, "read-ahead in use, or -1", read_ahead),
     field("lv_permissions", "LPerms  ", Text, "writeable, read-only, read-only-override", permissions),
     field("lv_suspended", "Suspended ", Flag(&["suspended"]), "its requests wait", |row| state(row, |it| it.suspended)),
     field("lv_live_table", "LiveTable           ", Flag(&["live table present", "live table", "live"]),
@@ -63,6 +62,11 @@ impl Row<'_> {
 
 fn state<'a>(row: &Row<'_>, is_set: impl Fn(&Info) -> bool) -> Option<Cell<'a>> {
     or("unknown", || flag(is_set(&row.info()??)))
+}
+
+/// LVM2 does not ask for the read-ahead of a pool that has a second device for its volumes, and prints 0.
+fn read_ahead<'a>(row: &Row<'a>) -> Option<Cell<'a>> {
+    or("-1", || size(if row.working()?.minor == row.info()??.minor { row.kernel_read_ahead()? } else { 0 }))
 }
 
 fn permissions<'a>(row: &Row<'a>) -> Option<Cell<'a>> {
