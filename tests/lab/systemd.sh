@@ -65,6 +65,12 @@ wait_for 60 runs node1
 wait_for 30 on node2 '! ls /run/xl/domains/web*'
 wait_for 30 is_well node2
 
+echo 'they also outlive the login session that has started the domain, and the beginning of a shutdown'
+on node1 'sed "s/web/own/; /^disk/d" /root/web >/root/own
+    sed -i "s|^    migrate)|& pgrep -cfx \"sleep 600\" >/mnt/left-running|" /opt/xen/xl
+    systemd-run -q --scope --unit login sh -c "xen-domctl create /root/own; sleep 500 >/dev/null 2>&1 &"
+    systemctl stop login.scope'
+
 echo "the scrub's timer is set, and its service runs"
 on node1 'systemctl is-active xen-scrub.timer && systemctl start xen-scrub.service' >/dev/null
 equal 'its last run' "$(on node1 'systemctl show -P ConditionResult -P ExecMainStatus xen-scrub.service' | sort | xargs)" '0 yes'
@@ -74,6 +80,7 @@ on node1 'systemctl poweroff' || :
 wait_for 60 has_ended node1
 runs node2 || fail "$(cat "$tmp/node1.log")"
 equal 'node1, as node2 sees it' "$(state_of node1 node2)" left
+equal 'processes of the two domains while they moved' "$(cat "$tmp/shared/left-running")" 2
 boots node1
 wait_for 60 runs node1
 wait_for 30 is_well node2
