@@ -73,6 +73,7 @@ echo 'a dry run and a refusal change nothing'
 mkfs.ext4 -q "$loop"
 before=$(everything)
 says 0 'node2: add to /etc/cluster/exports: 0 2 eth1 /dev/disk/by-id/wwn-2' "$create node2:/dev/sd2"
+says 0 'node1: give eth1 the address 10.99.99.2/24' 'create --network eth1 node2:/dev/sd2 node1:/dev/sd1'
 says 1 'node2: /dev/sd5: holds ext4' "$create node2:/dev/sd2,/dev/sd5 --write"
 says 1 'is named twice' "$create node2:/dev/sd2 192.0.2.2:/dev/sd4 --write"
 says 2 'not a block device' "$create 'node2:/dev/\$(touch /etc/x)' --write"
@@ -103,6 +104,8 @@ interrupted 'add --witness node3 --write' 'node?:*cluster.conf*'
 on node3 'cluster-conf check --strict; ! systemctl -q is-active xen-keeper'
 wait_for 10 on node1 'cluster-fence list | grep "node2.armed"'
 on node2 'systemctl stop holder'
+wait_for 10 on node1 cluster-stat
+on node1 'timeout 120 rolling-upgrade true node3'
 
 echo 'a third host, and a second disk'
 dd if=/dev/zero of="$loop" bs=1M count=1 conv=fsync status=none

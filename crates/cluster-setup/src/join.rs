@@ -87,7 +87,7 @@ fn share_key(plan: &mut Plan, survey: &Survey) {
     }
 }
 
-/// Units that must not run, and the memory of domain 0.
+/// Units that must not run, the bridge, and the memory of domain 0.
 fn prepare(plan: &mut Plan, host: &Host) {
     let Host { name, facts, .. } = host;
     if host.is_witness {
@@ -95,6 +95,9 @@ fn prepare(plan: &mut Plan, host: &Host) {
             plan.step(host, "switch off the units for guests", &[&["switch_off"], &HOST_UNITS[..]].concat());
         }
         return;
+    }
+    if facts.cards.iter().all(|card| card.ifname != "xenbr0") {
+        plan.notes.push(format!("{name} has no bridge xenbr0: make one, or name yours with domu-new --bridge."));
     }
     // When xendomains stops, it saves all guests.
     if facts.has_xendomains && facts.guests == 0 {

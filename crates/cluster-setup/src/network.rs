@@ -16,7 +16,7 @@ const OWN_SUBNET: Address = Address { ip: Ipv4Addr::new(10, 99, 99, 0), bits: 24
 /// An interface, as `ip -j address` prints it.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Card {
-    ifname: String,
+    pub ifname: String,
     /// The bridge or bond that it is a port of.
     master: Option<String>,
     addr_info: Vec<AddressInfo>,

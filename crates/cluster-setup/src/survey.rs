@@ -97,8 +97,12 @@ impl Survey {
 
     fn visit_all(&mut self, hosts: &Hosts) -> Result<()> {
         let witness = hosts.witness.clone().map(|target| Named { target, disks: Vec::new() });
-        for named in hosts.hosts.iter().chain(&witness) {
-            self.visit_named(named).with_context(|| named.target.clone())?;
+        let is_new_cluster = self.conf.is_none();
+        for (named, place) in hosts.hosts.iter().chain(&witness).zip(1..) {
+            let host = self.visit_named(named).with_context(|| named.target.clone())?;
+            if is_new_cluster {
+                host.id = place;
+            }
         }
         require!(!self.local().is_witness, "this host is a witness: run this on a host with a disk");
         self.visit_members()
@@ -115,7 +119,7 @@ impl Survey {
         Ok(())
     }
 
-    fn visit_named(&mut self, Named { target, disks }: &Named) -> Result<()> {
+    fn visit_named(&mut self, Named { target, disks }: &Named) -> Result<&mut Host> {
         let Host { name, facts, .. } = self.local();
         let key = facts.key.clone();
         let is_local = [name, &facts.hostname, facts.short_name()].contains(&target.as_str())
@@ -131,7 +135,7 @@ impl Survey {
             require!(host.disks.iter().all(|other| other.path != disk.path), "{path}: is named twice");
             host.disks.push(disk);
         }
-        Ok(())
+        Ok(host)
     }
 
     fn visit(&mut self, shell: Shell) -> Result<&mut Host> {
