@@ -46,7 +46,7 @@ fn of_failovers(situation: &Situation) -> Vec<Finding> {
         let (first, others) = all.split_first()?;
         let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
         let command = match &first.gap {
-            Gap::Majority | Gap::Fencing => "man cluster.conf".to_owned(),
+            Gap::Majority | Gap::Fencing => "man cluster-setup".to_owned(),
             Gap::Data(volume) => format!("vg-tool lvconvert -m 1 {volume}"),
             _ => format!("xen-domctl explain {}", first.domain),
         };
