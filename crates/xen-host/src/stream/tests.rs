@@ -43,6 +43,33 @@ fn checkpoints(lists: &[Vec<u64>]) -> (Vec<u8>, Vec<(Record, usize)>) {
     (stream, records)
 }
 
+/// The file is what `xl save` wrote of a PVH guest, without its memory after the first list of pages.
+#[test]
+fn the_stream_of_xl_4_20_is_read_as_far_as_it_goes() {
+    use Record::{Libxc, Libxl, Pages};
+    let (head, tail) = include_bytes!("../../tests/stream.xl-4.20").split_at(10664);
+    let stream = [head, &vec![0; 1023 * 4096], tail].concat();
+    let all = records(&stream, 1000).unwrap();
+    let wanted = [
+        Libxl(1),
+        Libxc(17),
+        Libxc(18),
+        Libxc(16),
+        Pages { count: 1024, first: 0, last: 1023 },
+        Libxc(8),
+        Libxc(9),
+        Libxc(10),
+        Libxc(0),
+        Libxl(0),
+    ];
+    assert_eq!(all.iter().map(|(record, _)| *record).collect::<Vec<_>>(), wanted);
+    assert_eq!(all.last().unwrap().1, stream.len());
+    for length in (0..head.len()).chain(stream.len() - tail.len()..stream.len()) {
+        let whole = all.partition_point(|(_, end)| *end <= length);
+        assert_eq!(records(&stream[..length], usize::MAX).unwrap(), all[..whole]);
+    }
+}
+
 #[test]
 fn another_format_is_an_error_once_and_then_ignored() {
     let (mut reader, mut bytes) = (Reader::default(), &[b'x'; 200][..]);
