@@ -14,13 +14,16 @@ a_switch() {
         ip link add name eth2 netns "$(ns $host)" type veth peer name "port-$host" netns "$(ns switch)"
         ip -n "$(ns switch)" address add 10.77.1.1 peer "$(address $host)" dev "port-$host"
         ip -n "$(ns switch)" link set "port-$host" up
-        tc -n "$(ns switch)" qdisc add dev "port-$host" root tbf rate "$1" burst 128k limit "$2"
         ip -n "$(ns $host)" link set eth2 up
     done
+    ports_have "$@"
     # cubic is Debian's default, whatever this machine has.
     for host in a b; do
         ip -n "$(ns $host)" route add "$(address "$(other $host)")" via 10.77.1.1 dev eth2 onlink congctl cubic
     done
+}
+ports_have() {
+    for host in a b; do tc -n "$(ns switch)" qdisc replace dev "port-$host" root tbf rate "$1" burst 128k limit "$2"; done
 }
 # port FIELD: `bytes' that the switch has sent to $there, or the `backlog' that waits for it.
 port() { tc -n "$(ns switch)" -s -j qdisc show dev "port-$there" | jq ".[0].$1"; }
@@ -30,9 +33,9 @@ queue_during() {
 }
 
 memory() { echo "$tmp/$1/xl/memory-$domain"; }
-# writes [PAGES RATE]: the guest writes to so many pages, at so many a second. Without them it is idle.
+# writes PAGES RATE: the guest writes to so many pages, at so many a second.
 writes() { echo "$*" | tee "$tmp/a/xl/guest" >"$tmp/b/xl/guest"; }
-writes
+writes 0 0
 
 # begin [OPTION...]: starts to move the guest from $here to $there.
 begin() {

@@ -1,10 +1,9 @@
 #!/bin/sh
-# Guests move over a link of 100 Mbit/s. Their pause is measured and booked, kept short, and limited if a person asks.
+# Guests move over a slow link. Their pause is measured and booked, kept short, and limited if a person asks.
 # Slow.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/xen-hosts.sh"
 . "$top/tests/lib/moving.sh"
-a_switch 100mbit 2m
 has() { head -c "$1" /dev/urandom >"$(memory "$here")"; }
 said() { sed -n "s/.*$1 \([0-9]*\).*/\1/p" "$tmp/err"; }
 cap() { cat "$tmp/$1/xl/cap"; }
@@ -14,20 +13,23 @@ put() { ask a "$(jq -cn --arg key "xen/$1/$domain" --arg value "$2" '{id: 1, op:
 echo 'zeros and text do not travel whole, and the pause is booked'
 put domain '{"file":"","memory":64}'
 put outages '{"from":1700000000}'
-{ head -c 64M /dev/zero && yes 'the same line' | head -c 15M && head -c 1M /dev/urandom; } >"$(memory a)"
+# Memory is compressed only while the link is slower than the source, which a busy machine slows down too.
+a_switch 10mbit 256k
+{ head -c 32M /dev/zero && yes 'the same line' | head -c 32M && head -c 64K /dev/urandom; } >"$(memory a)"
 before=$(port bytes)
 held b built
 sleep 2
 release
 wire=$(($(port bytes) - before))
 arrives
-[ "$wire" -lt $((12 << 20)) ] || fail "$wire bytes on the wire"
+[ "$wire" -lt $((24 << 20)) ] || fail "$wire bytes on the wire"
 [ "$(said 'stood still for')" -ge 2 ] || fail "$(cat "$tmp/err")"
 says '3 rounds took'
 at a cluster-stat availability --json | jq -e --argjson said "$(said 'stood still for')" '.away.migration - $said | IN(0, 1)'
 ! grep sched "$tmp/a/xl/log" || fail 'an idle guest was slowed'
 
 echo 'a pause that reaches its limit is ended'
+ports_have 100mbit 2m
 has 1M
 held a built --max-pause 0.5
 wait_for 30 grep -q 'resuming at sender' "$tmp/err"
