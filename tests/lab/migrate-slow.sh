@@ -17,6 +17,18 @@ release
 stays interrupted
 rm "$tmp/b/xl/fail-built"
 
+echo 'a suspended guest does not wait that long'
+a_switch 100mbit 2m
+writes 8192 100000000
+begin
+wait_for 60 test -e "$tmp/a/xl/suspended"
+sleep 0.5
+kill -STOP "$(cat "$tmp/b/receive.pid")"
+wait_for 15 grep -q 'resuming at sender' "$tmp/err"
+kill -CONT "$(cat "$tmp/b/receive.pid")"
+stays 'has taken nothing for 30 s'
+writes 0 0
+
 echo 'the destination is slow to find the memory, and the source to free it'
 : >"$tmp/a/xl/hold-freeing"
 held b reading

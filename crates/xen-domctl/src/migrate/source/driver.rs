@@ -239,7 +239,7 @@ impl SourceDriver {
                 self.bytes += piece.len() as u64;
                 self.objection = self.pacer.follow(&piece).err();
                 self.sent += driver.send_piece(&mut piece, self.window.is_backed_up()) as u64;
-                self.window.note_sent(piece);
+                self.window.note_sent(piece, self.pacer.is_suspended());
             }
             Action::Send(message) => driver.send(&message.encode()),
             Action::StartXl => {

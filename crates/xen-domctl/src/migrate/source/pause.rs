@@ -78,6 +78,10 @@ impl Pacer {
         }
     }
 
+    pub fn is_suspended(&self) -> bool {
+        self.rounds.suspended().is_some()
+    }
+
     /// When the pause of the suspended guest reaches its limit.
     pub fn deadline(&self) -> Option<Instant> {
         self.rounds.suspended()?.checked_add(self.limit?)

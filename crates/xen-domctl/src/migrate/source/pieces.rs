@@ -30,8 +30,8 @@ pub fn read_piece(mut from_xl: &File, cancelled: &io::PipeReader, window: &Windo
     let mut piece = match window.await_room(patience) {
         Ok(piece) => piece,
         Err(Shut::Closed) => return Event::XlClosed,
-        Err(Shut::Stalled) => {
-            return Event::CallOff(format!("the destination has taken nothing for {} s", patience.as_secs()));
+        Err(Shut::Stalled(time)) => {
+            return Event::CallOff(format!("the destination has taken nothing for {} s", time.as_secs()));
         }
     };
     let fds = [from_xl.as_fd(), cancelled.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));

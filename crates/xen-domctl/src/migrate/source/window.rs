@@ -4,13 +4,15 @@
 //! while the guest is suspended. And the kernel gives up on a connection that stays full, as if its peer were dead.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::migrate::message::{PIECE, TAKEN, WINDOW};
 use crate::migrate::wire::{new_buffer, set_length};
 
 /// How many pieces may be read and not yet sent.
 const AHEAD: usize = 4;
+/// How long the destination may take nothing while the guest is suspended. The guest had better resume here.
+const URGENT: Duration = Duration::from_secs(30);
 
 /// Shared by the threads that read xl's stream, send it, and hear from the destination.
 #[derive(Debug, Default)]
@@ -28,13 +30,15 @@ struct Pieces {
     taken: usize,
     spare: Vec<Vec<u8>>,
     is_closed: bool,
+    is_urgent: bool,
 }
 
 /// Why no more is to be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shut {
     Closed,
-    Stalled,
+    /// The destination has taken nothing for this long.
+    Stalled(Duration),
 }
 
 impl Window {
@@ -53,13 +57,15 @@ impl Window {
 
     /// Waits until another piece may be read, and returns memory for it.
     pub fn await_room(&self, patience: Duration) -> Result<Vec<u8>, Shut> {
-        let is_full = |it: &mut Pieces| !it.is_closed && (it.read >= it.sent + AHEAD || it.read >= it.taken + WINDOW);
-        let waited = self.changed.wait_timeout_while(self.pieces(), patience, is_full);
-        let (mut pieces, wait) = waited.unwrap_or_else(PoisonError::into_inner);
+        let is_full = |it: &Pieces| !it.is_closed && (it.read >= it.sent + AHEAD || it.read >= it.taken + WINDOW);
+        let (mut pieces, began) = (self.pieces(), Instant::now());
+        while is_full(&pieces) {
+            let limit = if pieces.is_urgent { URGENT } else { patience };
+            let left = limit.checked_sub(began.elapsed()).ok_or(Shut::Stalled(limit))?;
+            pieces = self.changed.wait_timeout(pieces, left).unwrap_or_else(PoisonError::into_inner).0;
+        }
         if pieces.is_closed {
             return Err(Shut::Closed);
-        } else if wait.timed_out() {
-            return Err(Shut::Stalled);
         }
         pieces.read += 1;
         let mut buffer = pieces.spare.pop().unwrap_or_else(new_buffer);
@@ -68,8 +74,9 @@ impl Window {
         Ok(buffer)
     }
 
-    pub fn note_sent(&self, buffer: Vec<u8>) {
+    pub fn note_sent(&self, buffer: Vec<u8>, is_suspended: bool) {
         self.change(|pieces| {
+            pieces.is_urgent = is_suspended;
             pieces.sent += 1;
             pieces.taken += usize::from(!self.is_acknowledged);
             pieces.spare.push(buffer);
@@ -96,7 +103,9 @@ mod tests {
     use super::*;
 
     fn send_all(window: &Window) -> usize {
-        (0..100).take_while(|_| window.await_room(Duration::ZERO).map(|piece| window.note_sent(piece)).is_ok()).count()
+        (0..100)
+            .take_while(|_| window.await_room(Duration::ZERO).map(|piece| window.note_sent(piece, false)).is_ok())
+            .count()
     }
 
     #[test]
@@ -108,7 +117,7 @@ mod tests {
         assert!(window.is_backed_up());
         window.note_taken();
         assert_eq!(send_all(&window), TAKEN);
-        assert_eq!(window.await_room(Duration::ZERO), Err(Shut::Stalled));
+        assert_eq!(window.await_room(Duration::ZERO), Err(Shut::Stalled(Duration::ZERO)));
         window.close();
         assert_eq!(window.await_room(Duration::from_secs(60)), Err(Shut::Closed));
     }
