@@ -53,6 +53,26 @@ settled() {
         [ "$(held "$1")" = "3 $1 EX" ]
 }
 
+echo 'a guest that rewrites its memory all the time is slowed, and stays if its pause would be too long'
+on node1 'cat >/etc/xen/busy' <<END
+name = "busy"
+kernel = "/boot/vmlinuz-xenU"
+memory = 160
+extra = '$guest_arguments rdinit=/usr/bin/sh -- -c "mount -t devtmpfs dev /dev; echo busy; dd if=/dev/zero of=/dev/null bs=32M"'
+END
+on node1 'xen-domctl create busy'
+await node1 90 'grep -q "] busy" /var/log/xen/console/guest-busy.log'
+cap() { on "$1" 'xl sched-credit2 -d busy' | awk 'END { print $NF }'; }
+fails 2 on node1 'xen-domctl migrate --max-pause 0.1 busy node2'
+grep 'slowed to' "$tmp/err" || fail "$(cat "$tmp/err")"
+grep 'still for more than the 0.1 s' "$tmp/err" || fail "$(cat "$tmp/err")"
+equal 'its cap' "$(cap node1)" 0
+fails 0 on node1 'xen-domctl migrate busy node2'
+cat "$tmp/err"
+grep -q 'stood still for .* 6 rounds' "$tmp/err" || fail 'its rounds were not followed'
+equal 'its cap on the destination' "$(cap node2)" 0
+on node2 'xen-domctl destroy busy'
+
 on node1 "xen-domctl create $domain"
 await node1 90 "grep -q 'record 20 ' /var/log/xen/console/guest-$domain.log"
 runs_once node1 node2
