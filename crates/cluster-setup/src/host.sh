@@ -172,9 +172,12 @@ add_export() {
 
 start_units() {
     systemctl try-reload-or-restart aoe-vblade
-    systemctl start fivenines.target
+    systemctl start --no-block fivenines.target
 }
-await_vote() { await 180 'has not joined: see cluster-stat and journalctl -u cluster-join there; TCP port 5405 must be open' is_voter; }
+await_vote() {
+    await 180 'has not joined: see cluster-stat and journalctl -u cluster-join there; TCP port 5405 must be open' is_voter
+    timeout 300 systemctl start fivenines.target || die 'its units do not start: see systemctl list-jobs there'
+}
 
 is_served() { aoe-stat --target --json | jq -es --arg name "$1" 'any(.export == $name)'; }
 is_seen() { aoe-discover && aoe-stat | awk -v name="$1" '$1 == name && $NF == "up" { up = 1 } END { exit !up }'; }
