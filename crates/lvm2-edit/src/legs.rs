@@ -74,7 +74,7 @@ pub fn add_legs(
     };
     let like = Mirrored::of(old, lv).unwrap_or_else(|| Mirrored {
         kind: Kind::Raid1,
-        region_size: region_size(old, extents),
+        region_size: region_size(old, Kind::Raid1, extents),
         max_rate: 0,
         legs: Vec::new(),
         log: None,

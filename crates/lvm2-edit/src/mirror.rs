@@ -13,6 +13,10 @@ use crate::volume::{NewVolume, check_room};
 
 /// LVM2's default size of a mirror region, in sectors.
 const REGION: u64 = 4096;
+/// A clustered `raid1` volume gets about this many regions, of at most mdadm's 64 MiB. A write to a clean region first
+/// waits for a durable write to each leg's bitmap, over the network. Fewer regions stay dirty, but take longer to resync.
+const FEW_REGIONS: u64 = 1024;
+const LARGE_REGION: u64 = 131_072;
 /// The bitmap of `raid1` has at most this many regions (Linux, `drivers/md/dm-raid.c`, `validate_region_size`).
 const MOST_REGIONS: u64 = 1 << 21;
 /// The size in sectors of the largest `raid1` bitmap with the superblocks before it. A `mirror` log gets the same size.
@@ -153,16 +157,17 @@ pub fn create_mirror(
         Ok(Leg { image: find(&vg, image)?, meta: meta.as_ref().and_then(|meta| vg.lv(meta)) })
     };
     let legs = names.iter().map(leg).collect::<Result<_, Refusal>>()?;
-    let (region_size, log) = (region_size(&vg, new.extents), vg.lv(&log).filter(|_| how.has_log));
+    let (region_size, log) = (region_size(&vg, how.kind, new.extents), vg.lv(&log).filter(|_| how.has_log));
     let segment = Mirrored { kind: how.kind, region_size, max_rate: 0, legs, log }.segment(count);
     vg.insert_lv(new.into_lv(vec![segment]));
     Ok(vg)
 }
 
 /// Chooses a region size in sectors. It suits the extent size, and lets a volume of `extents` grow to twice its size.
-pub(crate) fn region_size(vg: &Vg, extents: u64) -> u64 {
-    let smallest = (extents.saturating_mul(vg.extent_size) / (MOST_REGIONS / 2)).next_power_of_two();
-    REGION.min(1 << vg.extent_size.trailing_zeros()).max(smallest)
+pub(crate) fn region_size(vg: &Vg, kind: Kind, extents: u64) -> u64 {
+    let one_of = |regions: u64| (extents.saturating_mul(vg.extent_size) / regions).next_power_of_two();
+    let usual = REGION.min(1 << vg.extent_size.trailing_zeros()).max(one_of(MOST_REGIONS / 2));
+    if vg.is_clustered() && kind == Kind::Raid1 { usual.max(one_of(FEW_REGIONS).min(LARGE_REGION)) } else { usual }
 }
 
 pub(crate) fn mirrored<'a>(vg: &'a Vg, name: &str) -> Result<Mirrored<'a>, Refusal> {
@@ -181,6 +186,9 @@ pub fn resize_mirror(old: &Vg, name: &str, extents: u64, places: Places<'_>, all
     let regions = extents.saturating_mul(old.extent_size) / mirrored.region_size.max(1);
     if regions > bitmaps.map(room).fold(MOST_REGIONS, u64::min) {
         return Err(Refusal::unfit(old, name, "has a bitmap that is too small for this size"));
+    }
+    if regions == 0 && mirrored.kind == Kind::Raid1 {
+        return Err(Refusal::unfit(old, name, "cannot be smaller than its region size"));
     }
     for leg in &mirrored.legs {
         let own = disks(old, leg.image);
@@ -307,6 +315,23 @@ pub(crate) mod tests {
                 (made, _) => panic!("{hosts}: {:?}", made.map(|vg| layout(&vg))),
             }
         }
+    }
+
+    #[test]
+    fn only_a_large_clustered_raid1_has_large_regions() {
+        let (mut vg, hosts) = group("ab");
+        vg.extent_size = 8192;
+        let mib = |vg: &Vg, kind| [1, 10, 64, 4096].map(|gib| region_size(vg, kind, gib * 256) / 2048);
+        assert_eq!(mib(&vg, Kind::Raid1), [2, 2, 2, 4]);
+        vg.status.set(lvm2_format::vg::VG_STATUS, "CLUSTERED", true);
+        assert_eq!((mib(&vg, Kind::Raid1), mib(&vg, Kind::Mirror)), ([2, 16, 64, 64], [2, 2, 2, 4]));
+
+        vg.pvs.iter_mut().for_each(|pv| pv.pe_count = 20_000);
+        let vg = create(&vg, &hosts, RAID1, 16384).unwrap();
+        let places = Places { within: &allocatable(&vg), hosts: &hosts };
+        let reduce = |extents| resize_mirror(&vg, "m", extents, places, &Alloc::default());
+        assert!(reduce(16).is_ok());
+        assert!(reduce(15).unwrap_err().to_string().contains("region size"), "the kernel would refuse its table");
     }
 
     #[test]
