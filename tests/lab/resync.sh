@@ -83,6 +83,29 @@ clean() {
     heals node1
 }
 
+reads() {
+    echo 'each host reads from its own leg, but a resync keeps its source'
+    a_volume reads
+    marks() { on "$1" 'dmsetup table vg-reads-real' | grep -o 'write_mostly .' || :; }
+    # requests HOST LEG: how many of 128 reads, four at a time, reach the leg.
+    requests() {
+        on "$1" "stat=/sys/block/dm-\$(dmsetup info -c --noheadings -o minor vg-reads_rimage_$2)/stat"'; cat $stat
+            for at in 0 1000 2000 3000; do dd if=/dev/vg/reads of=/dev/null bs=4k skip=$at count=32 iflag=direct status=none & done
+            wait; cat $stat' | awk 'NR == 2 { print $1 - before } { before = $1 }'
+    }
+    equal 'reads of its own leg on node1' "$(requests node1 0)" 128
+    wait_for 60 has_legs true true
+    on node1 'vg-tool lvchange -an vg/reads'
+    activates node2
+    equal 'reads of its own leg on node2' "$(requests node2 1)" 128
+    on node2 'vg-tool lvextend -L +4M vg/reads'
+    equal 'marks for a resync from leg 0' "$(marks node2)" ''
+    is_idle node2
+    on node2 'vg-tool lvchange --refresh vg/reads'
+    equal 'marks after it' "$(marks node2)" 'write_mostly 0'
+    heals node2
+}
+
 both() {
     echo 'after a crash the regions that were being written are resynced'
     a_volume both
@@ -205,7 +228,7 @@ local_group() {
     on node1 'vg-tool vgremove -qq -y plain && losetup -d /dev/loop6 /dev/loop7'
 }
 
-[ $# -gt 0 ] || set -- clean both source_dies failover killed dropped local_group
+[ $# -gt 0 ] || set -- clean reads both source_dies failover killed dropped local_group
 for case in "$@"; do
     "$case"
 done

@@ -26,6 +26,7 @@ const BITMAP_EVENTS: usize = BITMAP + 24;
 const CLEARED: usize = BITMAP + 32;
 const FLAGS: usize = BITMAP + 48;
 const REGION: usize = BITMAP + 52;
+const WRITE_BEHIND: usize = BITMAP + 60;
 const BITS: usize = BITMAP + 256;
 /// If one of these flags is set, md does not trust the bitmap: it is stale, or could not be written.
 const UNTRUSTED: u8 = 2 | 4;
@@ -56,6 +57,22 @@ impl Meta {
 
     /// How many bytes must be read for [`events`](Self::events()).
     pub const SUPERBLOCK: u64 = SECTOR;
+
+    /// How many bytes hold the superblock and the bitmap's header.
+    pub const HEADERS: u64 = 2 * 4096;
+
+    /// Whether md would acknowledge a write before the write-mostly legs have it. LVM2's `--writebehind` can leave
+    /// this setting in the bitmap, where it holds for every later table.
+    #[must_use]
+    pub fn writes_behind(bytes: &[u8]) -> bool {
+        Self::events(bytes).is_some() && u32_at(bytes, WRITE_BEHIND).is_some_and(|writes| writes > 0)
+    }
+
+    /// Whether md has finished the resync of a new or grown volume.
+    #[must_use]
+    pub fn is_resynced(bytes: &[u8], sectors: u64) -> bool {
+        unsynced(bytes, sectors).is_some_and(|regions| regions.is_empty())
+    }
 
     /// The event counter in the superblock, even if the bitmap is invalid. `None`: the leg has never been used.
     #[must_use]

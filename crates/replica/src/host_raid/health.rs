@@ -35,6 +35,8 @@ pub struct Top {
     pub mismatches: u64,
     /// The speed limit of a resync, in KiB a second. 0: md's default.
     pub max_rate: u64,
+    /// The indexes of the legs from which md reads only if it must, in rising order.
+    pub write_mostly: Vec<usize>,
 }
 
 impl Top {
@@ -96,7 +98,9 @@ fn raid(params: &[&str], state: &[&str]) -> Option<Top> {
     let number = |word: Option<&&str>| word.and_then(|word| word.parse().ok()).unwrap_or(0);
     let max_rate = number(params.iter().skip_while(|word| **word != "max_recovery_rate").nth(1));
     let (places, action, mismatches) = (letters.len(), (*action).to_owned(), number(rest.first()));
-    Some(Top { parts, synced, is_parked: false, is_raid: true, places, action, mismatches, max_rate })
+    let marks = params.windows(2).filter(|pair| pair[0] == "write_mostly");
+    let write_mostly = marks.filter_map(|pair| pair[1].parse().ok()).collect();
+    Some(Top { parts, synced, is_parked: false, is_raid: true, places, action, mismatches, max_rate, write_mostly })
 }
 
 fn mirror(state: &[&str]) -> Option<Top> {

@@ -6,9 +6,11 @@
 mod health;
 pub mod parked;
 mod plan;
+mod write_mostly;
 
 pub use health::{Health, Top};
 pub use plan::{Found, Plan, needs_metas, plan};
+pub use write_mostly::safe_marks;
 
 /// The device that combines the legs has the volume's uuid, with this suffix added.
 pub const LEGS: &str = "-real";

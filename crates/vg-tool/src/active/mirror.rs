@@ -15,7 +15,7 @@ use lvm2_format::mirrored::{Kind, Leg, Mirrored};
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Info;
 use replica::gate::BEHIND;
-use replica::host_raid::{Health, LEGS, Top};
+use replica::host_raid::{Health, LEGS, Plan, Top};
 
 use super::kernel::Undisturbed;
 use super::settle::Work;
@@ -158,7 +158,8 @@ impl Activation<'_> {
                 lines.into_iter().map(|layer| if stays { Layer { table: Table::Part, ..layer } } else { layer }),
             );
         }
-        let table = table(vg, lv, &Mirrored { kind, ..mirrored.clone() }, &plan.legs, &plan.rebuilt, log);
+        let write_mostly = self.write_mostly(vg, mirrored, &plan);
+        let table = table(vg, lv, &Mirrored { kind, ..mirrored.clone() }, &plan, &write_mostly, log);
         layers.push(Layer { table, is_forced: true, ..layer.clone() });
         work.build(vg, &layers, |layer| self.own(layer))?;
         if plan.running != plan.loading
@@ -234,6 +235,11 @@ impl Activation<'_> {
         let is_suspended = self.mapper.status(&uuid).at(&lv.name)?.is_some_and(|info| info.suspended);
         let mut is_same = !is_suspended && self.length(&uuid)? == vg.sectors(lv) && !record.is_outdated();
         is_same &= !top.is_raid || (top.places, top.max_rate) == (mirrored.legs.len(), mirrored.max_rate);
+        // Faster reads are no reason to interrupt a resync or a scrub.
+        let legs: Vec<_> = (0..mirrored.legs.len()).collect();
+        if top.action == "idle" && top.parts.values().filter(|it| **it == Health::Whole).count() == legs.len() {
+            is_same &= top.write_mostly == self.remote_legs(vg, mirrored, &legs);
+        }
         for (leg, is_usable) in mirrored.legs.iter().zip(self.usable(vg, mirrored, &record, Some(top))?) {
             let image = self.mapper.status(&dm_uuid(vg, leg.image)).at(&lv.name)?;
             is_same &= is_usable == image.is_some_and(|info| top.parts.contains_key(&numbers(&info)));
@@ -280,8 +286,9 @@ impl Activation<'_> {
     }
 }
 
-/// Builds the table for the legs whose indexes are in `order`. Type `mirror` resyncs from the first of these legs.
-fn table(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, order: &[usize], rebuilt: &[usize], log: Option<&Lv>) -> Table {
+/// Builds the table for the legs of `plan`. Type `mirror` resyncs from the first of these legs.
+fn table(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, plan: &Plan, write_mostly: &[usize], log: Option<&Lv>) -> Table {
+    let Plan { legs: order, rebuilt, .. } = plan;
     let Mirrored { kind, region_size, max_rate, legs, .. } = mirrored;
     let images: Vec<_> = order.iter().map(|index| format!("{} 0", dm_uuid(vg, legs[*index].image))).collect();
     let (kind, params) = match (kind, &images[..]) {
@@ -298,6 +305,7 @@ fn table(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, order: &[usize], rebuilt: &[
             let devices: Vec<_> = parts.map(|(index, part)| device(index, part)).collect();
             let mut settings: Vec<_> = rebuilt.iter().map(|index| format!("rebuild {index}")).collect();
             settings.extend((*max_rate > 0).then(|| format!("max_recovery_rate {max_rate}")));
+            settings.extend(write_mostly.iter().map(|index| format!("write_mostly {index}")));
             settings.push(format!("region_size {region_size}"));
             let count = 1 + 2 * settings.len();
             ("raid", format!("raid1 {count} 0 {} {} {}", settings.join(" "), legs.len(), devices.join(" ")))

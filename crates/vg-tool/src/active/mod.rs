@@ -23,6 +23,7 @@ mod mirror;
 mod moving;
 mod nodes;
 mod park;
+mod reads;
 mod settle;
 mod signature;
 mod snapshot;

@@ -1,0 +1,59 @@
+//! Decides which legs of a `raid1` volume may be marked as write-mostly, so that md does not read from them.
+
+use md_format::Meta;
+
+use super::Plan;
+
+/// Those of the `remote` legs that can be marked without harm. `headers` are those of the legs that are not stale.
+#[must_use]
+pub fn safe_marks(mut remote: Vec<usize>, plan: &Plan, headers: &[Vec<u8>], sectors: u64) -> Vec<usize> {
+    if headers.iter().any(|bytes| Meta::writes_behind(bytes)) {
+        return Vec::new();
+    }
+    // With a source in the plan, the other legs are not in sync for md, and get all regions that may differ.
+    let are_equal = |bytes: &Vec<u8>| {
+        Meta::read(bytes, sectors).is_some_and(|meta| meta.sectors == sectors)
+            && (plan.source.is_some() || Meta::is_resynced(bytes, sectors))
+    };
+    // md resyncs a new or grown volume from its first unmarked leg, but Linux 6.12 reads from its very first leg until
+    // then (`choose_first_rdev` in drivers/md/raid1.c). If these were two legs, data would change after it was read.
+    if !headers.iter().all(are_equal) {
+        let first_local = plan.legs.iter().copied().filter(|index| !remote.contains(index)).min();
+        remote.retain(|index| Some(*index) > first_local);
+    }
+    remote
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nines_proto::records::mirrors::Mirror;
+    use nines_testkit::md_disk;
+
+    const SIZE: u64 = 32768;
+
+    /// The marks for three legs, of which the middle one is local.
+    fn marks(header: &[u8], sectors: u64, source: Option<(usize, Meta)>) -> Vec<usize> {
+        let (loading, running) = (Mirror::default(), Mirror::default());
+        let plan = Plan { loading, source, legs: vec![2, 1, 0], rebuilt: Vec::new(), running };
+        safe_marks(vec![0, 2], &plan, &[header.to_vec()], sectors)
+    }
+
+    #[test]
+    fn the_marks_never_change_the_source_of_a_resync() {
+        let (mut header, source) = (md_disk("dm-raid-clean"), Some((0, Meta::default())));
+        assert_eq!(marks(&header, SIZE, None), [0, 2]);
+        assert_eq!(marks(&header, 2 * SIZE, source), [2], "grown");
+        assert!((0..4352).all(|length| marks(&header[..length], SIZE, None) == [2]), "new");
+        header[40..48].fill(0);
+        assert_eq!(marks(&header, SIZE, None), [2], "in its first resync");
+        assert_eq!(marks(&header, SIZE, source), [0, 2]);
+    }
+
+    #[test]
+    fn no_leg_is_marked_if_md_would_not_wait_for_its_writes() {
+        let mut header = md_disk("dm-raid-clean");
+        header[4096 + 60] = 16;
+        assert!(marks(&header, SIZE, None).is_empty());
+    }
+}
