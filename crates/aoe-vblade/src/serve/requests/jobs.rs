@@ -10,6 +10,7 @@ use nines_proto::aoe::trim::Range;
 use nines_proto::aoe::{SECTOR, ata, sectors_per_frame};
 use nines_sys::disk::{Job, PARTS, Part};
 
+use super::pack::pack;
 use super::request::{Request, Work};
 use super::{Requests, token};
 use crate::export::{Export, ExportId};
@@ -110,6 +111,9 @@ impl Requests {
             Work::Read(extent) | Work::Write(extent) => {
                 let mut parts = std::mem::take(&mut self.spare.parts);
                 parts.extend(together.iter().filter_map(|frame| self.rest_of(*frame)));
+                if matches!(work, Work::Write(_)) && exports[export].store.asks_the_disk(true) {
+                    pack(self.frames.engine.frames_mut(), &mut parts);
+                }
                 let offset = exports[export].store.position(extent.first) + progress as u64;
                 let result = self.transfer(exports, frame, &parts, offset);
                 parts.clear();

@@ -6,6 +6,7 @@
 
 mod flush;
 mod jobs;
+mod pack;
 mod request;
 mod results;
 #[cfg(test)]
