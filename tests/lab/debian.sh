@@ -1,6 +1,10 @@
 #!/bin/sh
-# The README's walk on two stock Debian hosts with systemd and Xen, from the packages alone. Then each host is rebooted,
-# both lose their power, and one dies: the cases of fivenines-trouble(7). The walk's commands are read from the README.
+# The README's walk on stock Debian hosts with systemd and Xen, from the packages to a power cut. Its commands are read from
+# the README. Then the cases of fivenines-trouble(7): each host is rebooted, and all lose their power.
+#
+#   tests/lab/debian.sh [STEP...]
+#
+# With KEPT_LAB=DIR the lab is in that folder and stays up, so that the steps can be run one by one.
 # debootstrap has run on this machine: see lab/image/build-system.
 # shellcheck disable=SC2016 # commands for the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
@@ -10,7 +14,6 @@ system=$("$top/tests/lab/image/extra" system)
 
 # These hosts run udevd.
 on() { "$LAB" exec "$1" env -u DM_DISABLE_UDEV PATH=/usr/local/sbin:/usr/sbin:/usr/bin sh -ec "$2"; }
-step() { echo "== $*, after $(($(date +%s) - began)) s"; }
 # types NODE COMMANDS
 types() {
     echo "$2" | sed "s/^/$1# /"
@@ -18,13 +21,14 @@ types() {
 }
 # Each look takes seconds from a host.
 between_looks=10
-# This pair has no fence devices, so cluster-stat warns of that once a domain is enrolled.
-is_well() { on "$1" 'cluster-stat --check --json' | jq -e 'all(.findings[].cause; startswith("no-fencing "))' >/dev/null; }
+is_well() { on "$1" 'cluster-stat --check'; }
 answers() { "$LAB" net ping -c 1 -W 5 192.0.2.10; }
-asked=node1
-host_of_web() { on "$asked" 'xen-domctl list --cluster --json' | jq -r 'select(.name == "web").host'; }
+host_of_web() { on node3 'xen-domctl list --cluster --json' | jq -r 'select(.name == "web").host'; }
 # Xen's console takes keys only from a terminal.
-in_guest() { "$top/tests/lab/guest-login" "$password" "$1" "$LAB" exec "$(host_of_web)" script -qc 'xen-domctl console web' /dev/null; }
+in_guest() {
+    "$top/tests/lab/guest-login" "$(cat "$LAB_DIR/password")" "$1" "$LAB" exec "$(host_of_web)" script -qc 'xen-domctl console web' /dev/null
+}
+find_web() { if [ "$(host_of_web)" = node1 ]; then from=node1 to=node2; else from=node2 to=node1; fi; }
 this_boot='cat /proc/sys/kernel/random/boot_id'
 all_is_well() {
     # A guest that boots while its mirror is filled takes a quarter of an hour.
@@ -45,79 +49,135 @@ comes_back() {
     all_is_well
 }
 
-began=$(date +%s)
-hosts_up 2 --system "$system" --mem 1536 --disk 5G
-cleanup '[ "$status" = 0 ] || for host in node1 node2; do on $host "cluster-stat; journalctl -n 60 || :"; done'
-"$LAB" net ip address add 192.0.2.254/24 dev public
-COMPRESSION=1 "$top/scripts/package" --from "file://$top" --built "$lab_bin" --out "$tmp/packages" >/dev/null 2>&1
+# on_all FUNCTION
+on_all() {
+    "$1" node1 &
+    first=$!
+    "$1" node2 &
+    "$1" node3
+    wait $!
+    wait "$first"
+}
 
-step 'what the README takes for granted: names, networks and a spare disk'
+# What the README takes for granted: names, a bridge and a blank disk.
 prepares() {
     has_started "$1"
-    tar -C "$tmp/packages" -c . | on "$1" 'tar -C /root -x --no-overwrite-dir'
     on "$1" "hostnamectl hostname $1
-        printf '10.0.0.1 node1\n10.0.0.2 node2\n' >>/etc/hosts
+        for n in 1 2 3; do echo 192.168.100.\$n node\$n; done | sed 's/.* $1/127.0.1.1 $1/' >>/etc/hosts
         cat >/etc/network/interfaces.d/lab; ifup -a
         mdadm --quiet --create /dev/md3 --run --force --level 1 --raid-devices 1 --homehost any --name 3 /dev/vdb" <<END
-auto xenbr0 eth1
+auto xenbr0
 iface xenbr0 inet static
     address 192.168.100.${1#node}/24
     bridge_ports eth0
     bridge_fd 0
-iface eth1 inet static
-    address 10.0.0.${1#node}/24
 END
 }
-prepares node1 &
-prepares node2
-wait $!
+step_up() {
+    set -- 3 --system "$system" --mem 1536 --disk 3G
+    if [ -n "${KEPT_LAB-}" ]; then "$LAB" up "$@"; else hosts_up "$@"; fi
+    cleanup '[ "$status" = 0 ] || for host in node1 node2; do on $host "cluster-stat; journalctl -n 60 || :"; done'
+}
+step_hosts() {
+    "$LAB" net ip address add 192.0.2.254/24 dev public
+    on_all prepares
+}
 
-step 'the README'
-types node1 "$(readme_block cluster.key)"
-types node1 "$(readme_block fivenines.target)" >"$tmp/install.log" &
-types node2 "$(readme_block fivenines.target)"
-wait $! || fail "$(cat "$tmp/install.log")"
-step 'the guest'
-types node1 "$(readme_block domu-new)" | tee "$tmp/walk.log"
-password=$(sed -n 's/^web: the password of root is //p' "$tmp/walk.log")
-[ -n "$password" ] || fail 'domu-new has failed'
-all_is_well
-boot=$(in_guest "echo remembered >note; sync; $this_boot")
+installs() {
+    tar -C "$tmp/packages" -c . | on "$1" 'tar -C /root -x --no-overwrite-dir'
+    types "$1" "$(readme_block 'apt-get -y install')" >"$tmp/$1.log" 2>&1 || fail "$(cat "$tmp/$1.log")"
+}
+step_packages() {
+    COMPRESSION=1 "$top/scripts/package" --from "file://$top" --built "$lab_bin" --out "$tmp/packages" >/dev/null 2>&1
+    on_all installs
+}
 
-step 'it moves'
-if [ "$(host_of_web)" = node1 ]; then from=node1 to=node2; else from=node2 to=node1; fi
-# Under emulation each 100 MiB add a minute to a move.
-types "$from" 'xen-domctl mem-set web 160'
-types "$from" "xen-domctl migrate web $to"
-equal 'its host' "$(host_of_web)" "$to"
-all_is_well
+step_cluster() {
+    types node1 "$(readme_block 'cluster-setup create' | head -n 1)"
+    on node2 'grep " /dev/disk/by-id/md-uuid-" /etc/cluster/exports; ! systemctl is-enabled xendomains'
+}
 
-step "$to is rebooted"
-on "$to" reboot || :
-comes_back "$to" "$from"
+# Emulated hosts on a busy machine answer late, and each frame costs them much.
+jumbo_frames() { on "$1" 'echo "    mtu 9000" >>/etc/network/interfaces.d/fivenines; ip link set eth1 mtu 9000'; }
+step_emulation() {
+    on node1 'cluster-conf show' | sed '1 { s/config_version="[0-9]*"/config_version="9"/; s|>.*|><totem token="5000"/>| }' |
+        on node1 'cluster-conf update -'
+    on_all jumbo_frames
+}
 
-step "$from is upgraded and rebooted"
-types "$to" "rolling-upgrade --reboot 'apt-get -y install --reinstall /root/fivenines-*.deb >/root/log 2>&1'" &
-comes_back "$from" "$to"
-wait $!
-equal "the guest's boot" "$(in_guest "$this_boot")" "$boot"
+step_guest() {
+    types node1 "$(readme_block 'cluster-setup create' | tail -n +2)" | tee "$tmp/walk.log"
+    sed -n 's/^web: the password of root is //p' "$tmp/walk.log" | grep . >"$LAB_DIR/password" || fail 'domu-new has failed'
+    all_is_well
+    in_guest 'echo remembered >note; sync'
+}
 
-step 'both lose their power'
-"$LAB" kill node1 &
-"$LAB" kill node2
-wait $!
-"$LAB" start --no-wait node1
-"$LAB" start node2
-all_is_well
-equal "the guest's file" "$(in_guest 'cat note')" remembered
+step_power_cut() {
+    find_web
+    "$LAB" kill "$from"
+    wait_for 400 answers
+    equal 'its host' "$(host_of_web)" "$to"
+    types "$to" 'cluster-fence history' | grep watchdog
+    equal "the guest's file" "$(in_guest 'cat note')" remembered
+    "$LAB" start "$from"
+    all_is_well
+}
 
-step "the guest's host dies"
-if [ "$(host_of_web)" = node1 ]; then dead=node1 asked=node2; else dead=node2 asked=node1; fi
-"$LAB" kill "$dead"
-await "$asked" 30 "cluster-stat | grep 'cluster-fence --ack $dead'"
-types "$asked" 'cluster-stat || :'
-types "$asked" "cluster-fence --ack $dead --yes"
-wait_for 400 answers
-types "$asked" 'xen-domctl list --cluster; xen-domctl explain web'
-equal "the guest's file" "$(in_guest 'cat note')" remembered
-step 'all is done'
+# The other nodes have trusted that Xen would do this.
+step_watchdog() {
+    find_web
+    on "$to" 'systemd-run -q clvm-lock held -- sleep infinity'
+    await node3 30 'cluster-stat locks | grep held'
+    for card in eth0 eth1; do "$LAB" cut "$to" "$card"; done
+    "$LAB" wait "$to" off --timeout 60
+    grep -a 'Watchdog timer.* fired' "$LAB_DIR/$to/console.log"
+    for card in eth0 eth1; do "$LAB" join "$to" "$card"; done
+    "$LAB" start "$to"
+    all_is_well
+}
+
+# The guest is too large for restic under emulation, so only the host's files are stored.
+step_backup() {
+    "$LAB" push node1 "$(command -v restic)" /usr/bin/
+    on node1 'systemctl is-active domu-backup.timer
+        echo secret >/root/restic
+        printf "RESTIC_REPOSITORY=/var/backups/restic\nRESTIC_PASSWORD_FILE=/root/restic\nSKIP=web\n" >/etc/default/domu-backup
+        set -a; . /etc/default/domu-backup
+        restic -q init
+        systemctl start domu-backup.service
+        restic snapshots | grep node1.tar
+        rm /etc/default/domu-backup'
+}
+
+step_reboots() {
+    boot=$(in_guest "$this_boot")
+    find_web
+    # Under emulation each 100 MiB add a minute to a move.
+    types "$from" 'xen-domctl mem-set web 160'
+    types "$from" "xen-domctl migrate web $to"
+    equal 'its host' "$(host_of_web)" "$to"
+    all_is_well
+    on "$to" reboot || :
+    comes_back "$to" "$from"
+    types "$to" "rolling-upgrade --reboot 'apt-get -y install --reinstall /root/fivenines-*.deb >/root/log 2>&1' $from" &
+    comes_back "$from" "$to"
+    wait $!
+    equal "the guest's boot" "$(in_guest "$this_boot")" "$boot"
+}
+
+loses_power() { "$LAB" kill "$1"; }
+boots() { "$LAB" start "$1"; }
+step_blackout() {
+    on_all loses_power
+    on_all boots
+    all_is_well
+    equal "the guest's file" "$(in_guest 'cat note')" remembered
+}
+
+LAB_DIR=${KEPT_LAB:-$LAB_DIR}
+began=$(date +%s)
+[ $# -gt 0 ] || set -- up hosts packages cluster emulation guest power_cut watchdog reboots blackout backup
+for step in "$@"; do
+    "step_$step"
+    echo "== $step is done, after $(($(date +%s) - began)) s"
+done
