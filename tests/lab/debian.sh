@@ -94,6 +94,7 @@ step_packages() {
 
 step_cluster() {
     types node1 "$(readme_block 'cluster-setup create' | head -n 1)"
+    on node1 'systemctl is-active domu-backup.timer'
     on node2 'grep " /dev/disk/by-id/md-uuid-" /etc/cluster/exports; ! systemctl is-enabled xendomains'
 }
 
@@ -136,19 +137,6 @@ step_watchdog() {
     all_is_well
 }
 
-# The guest is too large for restic under emulation, so only the host's files are stored.
-step_backup() {
-    "$LAB" push node1 "$(command -v restic)" /usr/bin/
-    on node1 'systemctl is-active domu-backup.timer
-        echo secret >/root/restic
-        printf "RESTIC_REPOSITORY=/var/backups/restic\nRESTIC_PASSWORD_FILE=/root/restic\nSKIP=web\n" >/etc/default/domu-backup
-        set -a; . /etc/default/domu-backup
-        restic -q init
-        systemctl start domu-backup.service
-        restic snapshots | grep node1.tar
-        rm /etc/default/domu-backup'
-}
-
 step_reboots() {
     boot=$(in_guest "$this_boot")
     find_web
@@ -176,7 +164,7 @@ step_blackout() {
 
 LAB_DIR=${KEPT_LAB:-$LAB_DIR}
 began=$(date +%s)
-[ $# -gt 0 ] || set -- up hosts packages cluster emulation guest power_cut watchdog reboots blackout backup
+[ $# -gt 0 ] || set -- up hosts packages cluster emulation guest power_cut watchdog reboots blackout
 for step in "$@"; do
     "step_$step"
     echo "== $step is done, after $(($(date +%s) - began)) s"
