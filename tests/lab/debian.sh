@@ -131,7 +131,7 @@ step_watchdog() {
     await node3 30 'cluster-stat locks | grep held'
     for card in eth0 eth1; do "$LAB" cut "$to" "$card"; done
     "$LAB" wait "$to" off --timeout 60
-    grep -a 'Watchdog timer.* fired' "$LAB_DIR/$to/console.log"
+    grep -a 'watchdog did not stop' "$LAB_DIR/$to/console.log"
     for card in eth0 eth1; do "$LAB" join "$to" "$card"; done
     "$LAB" start "$to"
     all_is_well
