@@ -1,0 +1,76 @@
+#!/bin/sh
+# The measurements of `scripts/bench migration'. xen-domctl and ssh carry the stream of the same stand-in for xl between
+# two network namespaces.
+exec 3>&1 >&2
+. "$(dirname -- "$0")/../lib/base.sh"
+# shellcheck source=../../scripts/bench.d/cluster/package.sh
+. "$top/scripts/bench.d/cluster/package.sh"
+package sshd openssh-server
+. "$top/tests/lib/xen-hosts.sh"
+. "$top/tests/lib/moving.sh"
+xl=$top/tests/lib/mocks/xl
+size=256 runs=3
+[ -z "${BENCH_QUICK-}" ] || size=64 runs=1
+
+ssh-keygen -q -t ed25519 -N '' -f "$tmp/ssh-key"
+echo "* $(cat "$tmp/ssh-key.pub")" >"$tmp/known"
+mkdir -p /run/sshd
+start sshd.log ip netns exec "$(ns b)" /usr/sbin/sshd -De -f /dev/null -h "$tmp/ssh-key" -o PidFile=none -o StrictModes=no \
+    -o "AuthorizedKeysFile=$tmp/ssh-key.pub"
+wait_for 10 grep -q listening "$tmp/sshd.log"
+
+# Each move is held when all memory has arrived, and then fails. So the guest stays on a.
+: >"$tmp/b/xl/fail-built"
+ln -s /dev/null "$(memory b)"
+ours() { at a xen-domctl migrate "$domain" "$(address b)"; }
+peer() {
+    at a "$xl" migrate -s '' "$domain" "ssh -F none -c aes128-gcm@openssh.com -i $tmp/ssh-key -o BatchMode=yes \
+        -o UserKnownHostsFile=$tmp/known $(address b) XL_STATE=$tmp/b/xl $xl migrate-receive"
+}
+# Clock ticks that the programs which carry the stream have used, on both hosts.
+ticks() {
+    for process in $(ip netns pids "$(ns a)") $(ip netns pids "$(ns b)"); do cat "/proc/$process/stat" 2>/dev/null || :; done |
+        awk '$2 ~ /ssh|xen-domctl/ { sum += $14 + $15 } END { print sum }'
+}
+# timed ours|peer: adds the stream's seconds and its processor seconds, each for one GiB, to files.
+timed() {
+    : >"$tmp/b/xl/hold-built"
+    before=$(ticks)
+    start err "$1"
+    between_looks=0.3 wait_for 120 test -e "$tmp/b/xl/at-built"
+    jq -n "($(ticks) - $before) / $(getconf CLK_TCK) * 1024 / $size" >>"$tmp/$1.processor"
+    jq -n "($(date -r "$tmp/b/xl/at-built" +%s.%N) - $(date -r "$tmp/moving" +%s.%N)) * 1024 / $size" >>"$tmp/$1.time"
+    rm "$tmp/b/xl/hold-built"
+    wait "$pid" || runs_on a
+}
+# switched ours|peer: writes the milliseconds that a packet waits in the switch to a file.
+switched() {
+    rm "$tmp/a/xl/suspended"
+    start err "$1"
+    jq -n "$(queue_during "$pid") / 12500" >"$tmp/$1.queue"
+    wait "$pid" || runs_on a
+    [ -e "$tmp/a/xl/suspended" ] || fail "$(cat "$tmp/err")"
+}
+median() { jq -s 'sort | .[length / 2 | floor]' "$1"; }
+# line CASE FIGURE UNIT GOAL
+line() {
+    awk -v name="$1" -v ours="$(median "$tmp/ours.$2")" -v peer="$(median "$tmp/peer.$2")" -v unit="$3" -v goal="$4" 'BEGIN {
+        ratio = peer / (ours ? ours : 0.01)
+        printf "migration, %s\t%.2f %s\t%.2f %s\t%.2f\t%s\t%s\n", name, ours, unit, peer, unit, ratio, goal, (ratio >= goal ? "ok" : "short") }' >&3
+}
+
+head -c ${size}M /dev/urandom >"$(memory a)"
+sync "$(memory a)"
+for _ in $(seq $runs); do
+    timed ours
+    timed peer
+done
+line 'stream of random bytes' time s/GiB 2
+line 'processor time of that stream' processor s/GiB 1
+
+# Even a busy machine fills this link.
+a_switch 100mbit 2m
+truncate -s 64M "$(memory a)"
+switched ours
+switched peer
+line 'delay of other packets on 100 Mbit/s' queue ms 1
