@@ -25,20 +25,24 @@ fill() {
         printf "segment1 { start_extent = 0 extent_count = 1 type = \"striped\" stripe_count = 1 stripes = [\"pv0\", %d] } }\n", $1 }'
     } | on node1 'cat >/run/filled && vg-tool vgcfgrestore -f /run/filled v'
 }
-# compare CASE PEER GOAL COMMANDS: the medians of three runs in turns. In the commands, $tool is the program.
+# compare CASE PEER GOAL COMMANDS: the medians of seven runs in turns. In the commands, $tool is the program.
 compare() {
-    for tool in vg-tool "$2" vg-tool "$2" vg-tool "$2"; do
+    for tool in $(yes "vg-tool $2" | head -n 7); do
         on node1 "set -e; tool=$tool; read a _ </proc/uptime; { $4; } >/dev/null; read b _ </proc/uptime
-            test -b /dev/v/lv200; vg-tool vgchange -q -an v; echo \$tool \$a \$b"
+            test -b /dev/mapper/v-lv200; vg-tool vgchange -q -an v; echo \$tool \$a \$b"
     done >"$tmp/times"
-    median() { awk -v tool="$1" '$1 == tool { print ($3 - $2) * 1000 }' "$tmp/times" | sort -n | sed -n 2p; }
+    median() { awk -v tool="$1" '$1 == tool { print ($3 - $2) * 1000 }' "$tmp/times" | sort -n | sed -n 4p; }
     printf '%s\t%s\t%s\t%s\n' "$1" "$(median vg-tool)" "$(median "$2")" "$3"
 }
 fill 200
-compare 'activating 200 volumes' lvm 3 "\$tool vgchange -ay v"
+compare 'activating 200 volumes' lvm 1 "\$tool vgchange -ay v"
+# Most of that time is the kernel's. dmsetup shows how much: it makes the same devices from their finished tables.
+on node1 'vg-tool vgchange -q -ay v && dmsetup table --concise >/run/tables && vg-tool vgchange -q -an v'
+compare 'the same against dmsetup alone' dmsetup 0.5 \
+    "if [ \$tool = dmsetup ]; then dmsetup create --concise </run/tables; else vg-tool vgchange -ay v; fi"
 fill 1000
 failover="\$tool lvs -o vg_name,lv_name,lv_attr,lv_uuid; \$tool lvchange -aey v/lv100; \$tool lvchange -aey v/lv200"
-compare "a failover's lvs and two lvchange, 1000 volumes" lvm 3 "$failover"
+compare "a failover's lvs and two lvchange, 1000 volumes" lvm 2 "$failover"
 if [ -n "${EARLIER-}" ]; then
     "$LAB" push node1 "$EARLIER" /opt/fivenines/earlier
     compare 'the same against the earlier vg-tool' earlier 1 "$failover"
