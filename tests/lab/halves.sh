@@ -31,6 +31,9 @@ equal 'read-only after a rename' "$(on node1 "blockdev --getro /dev/$m0")" 1
 refused 'member of an md array' "lvextend -r -L +4M $m0"
 refused 'already exists' "clone vg/virgin $m1"
 refused 'smaller volume' "lvreduce -y -L -4M $m1"
+# The halves have fewer extents in this file, but are no smaller.
+on node1 'vg-tool vgchange -q -an vg && vg-tool vgcfgbackup -f /run/vg vg && vg-tool vgchange -s 2m vg && vg-tool vgcfgrestore -f /run/vg vg'
+on node1 "vg-tool lvchange -ay $m0"
 refused 'is active on node1' "lvchange -aey --accept-stale why $m1"
 on node1 'xen-domctl create web'
 notes web first

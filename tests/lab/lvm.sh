@@ -100,6 +100,8 @@ fails 5 on node2 'vg-tool lvchange -aey shared/v'
 grep -q node1 "$tmp/err" || fail "the refusal does not name the holder: $(cat "$tmp/err")"
 fails 5 on node2 'vg-tool lvchange -asy shared/v'
 fails 5 on node2 'vg-tool lvremove -y shared/v'
+fails 5 on node2 'CLUSTER_CONF=/none CLUSTER_SOCKET=/none vg-tool vgimportclone /dev/etherd/e0.0'
+grep -q 'may be in use in the cluster' "$tmp/err" || fail "$(cat "$tmp/err")"
 fails 5 on node2 'vg-tool vgchange -cn shared'
 fails 5 on node1 'vg-tool vgchange -cn shared'
 equal "not active on node2" "$(on node2 'dmsetup ls')" 'No devices found'
