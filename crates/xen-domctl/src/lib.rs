@@ -2,7 +2,6 @@
 #![forbid(unsafe_code)]
 
 mod args;
-pub mod blkfront;
 mod cards;
 mod cluster;
 mod cmd;

@@ -21,10 +21,12 @@
 #![forbid(unsafe_code)]
 
 pub mod arrivals;
+pub mod blkfront;
 pub mod boot_files;
 pub mod disk;
 pub mod domain;
 pub mod file;
+pub mod handshake;
 pub mod identity;
 pub mod image;
 pub mod memory;
@@ -37,6 +39,7 @@ pub mod program;
 pub mod row;
 pub mod scope;
 pub mod stream;
+pub mod transport;
 pub mod xl;
 
 /// Exit status of `xen-domctl create --kept` when xl could not build the domain.

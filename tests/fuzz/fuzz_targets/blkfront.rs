@@ -1,9 +1,9 @@
 //! What a guest says of its disks, in xenstore and in its rings: any bytes give an answer of bounded size.
 #![no_main]
 
+use xen_host::blkfront::frontend::{Frontend, MAX_QUEUES};
+use xen_host::blkfront::ring::Ring;
 use libfuzzer_sys::fuzz_target;
-use xen_domctl::blkfront::frontend::{Frontend, MAX_QUEUES};
-use xen_domctl::blkfront::ring::Ring;
 
 fuzz_target!(|bytes: &[u8]| {
     for is_32_bit in [false, true] {

@@ -9,13 +9,13 @@ use nines_proto::ctl::{Member, MemberState};
 use nines_proto::records::copies::{Entry, Record};
 use nines_proto::records::{Access, Use};
 use nines_proto::session::{MAX_HELLO, Session};
+use xen_host::blkfront::{TRIES, Watch, tell_retry};
 use xen_host::disk::Backing;
 use xen_host::identity::Identity;
 use xen_host::needs::{self, Need};
 use xen_host::notes::RunDir;
 use xen_host::processor;
 
-use crate::blkfront::{TRIES, Watch, tell_retry};
 use crate::cluster::conf;
 use crate::cmd::backup::lock::remove_leftovers;
 use crate::cmd::heal::detach_failed;

@@ -47,11 +47,11 @@ use nines_sys::proc::hangup::ignores_hangups;
 use nix::sys::signal::Signal;
 use xen_host::notes::RunDir;
 use xen_host::presence::Daemon;
+use xen_host::transport;
 use xen_host::xl::Xl;
 
 use crate::args::{Args, Command, Session};
 use crate::context::Context;
-use crate::migrate::source::transport;
 use crate::remote::client::{Host, own_words};
 use crate::volume::VgTool;
 use crate::{enrolled, image, names};

@@ -9,6 +9,7 @@ use anyhow::{Context as _, bail};
 use nines_cli::{Exit, No, log};
 use nines_proto::records::copies::Entry;
 use nines_proto::records::{Access, Saved, Use};
+use xen_host::blkfront::queues;
 use xen_host::disk::Backing;
 use xen_host::domain::Domain;
 use xen_host::identity::Identity;
@@ -16,7 +17,6 @@ use xen_host::notes::{self, Mark, RunDir};
 use xen_host::{needs, processor};
 
 use super::save::keep_running;
-use crate::blkfront::queues;
 use crate::cluster::Cluster;
 use crate::cluster::late_writes::{wait_for_denials, wait_for_late_writes};
 use crate::cmd::create::refuse_running;

@@ -11,12 +11,12 @@ use nines_cli::{Exit, No, log, now};
 use nines_proto::ctl::KeyOwner;
 use nines_proto::records::copies::Entry;
 use nines_proto::records::{Access, Saved, Wanted, keys};
+use xen_host::blkfront::queues::Queues;
+use xen_host::blkfront::{MID_FLUSH, TRIES, Watch, tell_retry};
 use xen_host::identity::Identity;
 use xen_host::notes::{Mark, RunDir, remove};
 use xen_host::{needs, processor};
 
-use crate::blkfront::queues::Queues;
-use crate::blkfront::{MID_FLUSH, TRIES, Watch, tell_retry};
 use crate::cluster::registry::new_uuid;
 use crate::cluster::{Cluster, about};
 use crate::cmd::heal::detach_failed;

@@ -7,10 +7,10 @@ use nines_proto::records::processor::GuestCpu;
 use nines_proto::records::{Access, Use};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use xen_host::blkfront::queues::Queues;
 use xen_host::memory;
 use xen_host::needs::Need;
 
-use crate::blkfront::queues::Queues;
 use crate::volume::write_cache::Caches;
 
 /// Names the protocol of the session. The session layer checks that both ends use the same text.

@@ -6,7 +6,6 @@
 
 pub mod destination;
 pub mod driver;
-pub mod handshake;
 pub mod link;
 pub mod message;
 pub mod source;

@@ -5,9 +5,9 @@
 use std::collections::VecDeque;
 
 use proptest::prelude::*;
+use xen_host::handshake::{self, Seen};
 
 use super::destination::{self, Destination, Found};
-use super::handshake::{self, Seen};
 use super::message::{Start, ToDestination, ToSource};
 use super::source::{self, Source};
 use crate::cluster::Ownership;

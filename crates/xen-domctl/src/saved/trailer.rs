@@ -14,9 +14,9 @@ use std::io::{self, Read, Seek, SeekFrom};
 use nines_proto::records::Need;
 use nines_proto::records::processor::GuestCpu;
 use serde::{Deserialize, Serialize};
+use xen_host::blkfront::queues::Queues;
 use xen_host::domain::check_name;
 
-use crate::blkfront::queues::Queues;
 use crate::volume::write_cache::Caches;
 
 const XL: &[u8] = b"Xen saved domain, xl format\n \0 \r";

@@ -7,11 +7,11 @@ use anyhow::{Context, bail};
 use nines_cli::log;
 use replica::KeeperLock;
 use replica::host_raid::parked::{self, Requests};
+use xen_host::blkfront::queues::{self, Queues};
 use xen_host::needs;
 use xen_host::notes::{self, RunDir};
 
 use super::Found;
-use crate::blkfront::queues::{self, Queues};
 use crate::cluster::Cluster;
 use crate::migrate::driver::Moving;
 use crate::migrate::message::Start;

@@ -13,6 +13,7 @@ use nines_cli::log;
 use nines_proto::session::Session;
 use nix::poll::{PollFd, PollFlags};
 use xen_host::arrivals::Reservation;
+use xen_host::handshake;
 use xen_host::notes::{Guard, RunDir, parse_note};
 use xen_host::program::Process;
 
@@ -22,7 +23,6 @@ use super::{Action, Destination, End, Event, watch};
 use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::migrate::driver::{Driver, Moving, accept, told};
-use crate::migrate::handshake;
 use crate::migrate::message::{Start, TAKEN, ToDestination, ToSource, WINDOW};
 use crate::migrate::waits::{named, readable};
 use crate::migrate::wire::{Inlet, Outlet};

@@ -11,7 +11,8 @@ pub mod watch;
 
 use std::time::Duration;
 
-use super::handshake::{self, Seen};
+use xen_host::handshake::{self, Seen};
+
 use super::message::{Lock, Outcome, Start, ToDestination, ToSource};
 use crate::cluster::Ownership;
 

@@ -14,23 +14,23 @@ use nines_cli::log;
 use nines_proto::records::Use;
 use nines_proto::session::Receiver;
 use nix::poll::{PollFd, PollFlags};
+use xen_host::blkfront::{MID_FLUSH, Watch};
+use xen_host::handshake;
 use xen_host::notes::RunDir;
 use xen_host::program::Process;
 use xen_host::row::Row;
+use xen_host::transport::{Stream, Transport};
 
 use super::drain::drain;
 use super::pause::{Pacer, Pause};
 use super::pieces::{read_piece, receive};
 use super::throttle::Throttle;
-use super::transport::{Stream, Transport};
 use super::underway::Underway;
 use super::window::Window;
 use super::{Action, End, Event, Source};
-use crate::blkfront::{MID_FLUSH, Watch};
 use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::migrate::driver::{Driver, Moving, accept, told};
-use crate::migrate::handshake;
 use crate::migrate::link::STALL;
 use crate::migrate::message::{Outcome, Start, ToDestination, ToSource};
 use crate::migrate::waits::{lengthen, named, readable};
@@ -274,7 +274,7 @@ impl SourceDriver {
 
     fn start_xl(&mut self) -> anyhow::Result<()> {
         let Some(transport) = self.transport.take() else { bail!("xl is started twice") };
-        let rune = transport.rune()?;
+        let rune = transport.rune(&std::env::current_exe()?)?;
         let domain = &self.driver.domain;
         let mut command = domain.xl.program.command(&["migrate", "-s", "", &domain.name, &rune]);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());

@@ -12,13 +12,13 @@ pub mod pause;
 mod pieces;
 mod rounds;
 pub mod throttle;
-pub mod transport;
 pub mod underway;
 mod window;
 
 use std::time::Duration;
 
-use super::handshake::{self, Seen};
+use xen_host::handshake::{self, Seen};
+
 use super::message::{Lock, Outcome, Start, ToDestination, ToSource};
 use crate::cluster::Ownership;
 

@@ -38,10 +38,9 @@ impl Transport {
         Ok(Self { listener, path: path.into() })
     }
 
-    /// The `migrate-pipe` command line that xl runs with `sh -c` as its transport.
-    pub fn rune(&self) -> anyhow::Result<String> {
-        let program = std::env::current_exe().context("/proc/self/exe")?;
-        Ok(format!("exec {} migrate-pipe {}", quoted(&program)?, quoted(&self.path)?))
+    /// The `migrate-pipe` command line that xl runs with `sh -c` as its transport. `program` is xen-domctl.
+    pub fn rune(&self, program: &Path) -> anyhow::Result<String> {
+        Ok(format!("exec {} migrate-pipe {}", quoted(program)?, quoted(&self.path)?))
     }
 
     /// Waits until the command has connected.
