@@ -27,6 +27,8 @@ refused "its disk $tmp/vmlinuz may be missing on other hosts" '' "phy:$tmp/vmlin
 # shellcheck disable=SC2016 # that is the text
 refused 'leave out `on_crash = "restart"' 'on_crash = "restart"' phy:/dev/vg/spare,xvda,w
 refused 'leave out `on_reboot = "destroy"' 'on_reboot = "destroy"' phy:/dev/vg/spare,xvda,w
+refused 'standby needs raid1 volumes, and /dev/vg/spare is none' '' phy:/dev/vg/spare,xvda,w --standby
+refused 'none that is read-only' '' phy:/dev/vg/spare,xvda,r --standby
 refused 'too long to be enrolled: .* of 15360 bytes' "# $(head -c 16000 /dev/zero | tr '\0' x)" phy:/dev/vg/spare,xvda,w
 refused "nohost: not one of the cluster's nodes" '' phy:/dev/vg/spare,xvda,w --prefer nohost
 

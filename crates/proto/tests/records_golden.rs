@@ -94,6 +94,14 @@ fn an_event_that_was_told_keeps_the_names_of_its_fields() {
 }
 
 #[test]
+fn the_record_of_a_twin_keeps_the_names_of_its_fields() {
+    let text = include_str!("../../../tests/golden/records/twin.json").trim_end();
+    assert_eq!(again::<nines_proto::records::Twin>(text).unwrap(), text);
+    assert!((0..text.len()).all(|end| again::<nines_proto::records::Twin>(&text[..end]).is_none()));
+    assert!(serde_json::from_str::<Enrolment>(r#"{"file":"","memory":1,"standby":true}"#).unwrap().standby);
+}
+
+#[test]
 fn the_record_of_a_backup_keeps_the_names_of_its_fields() {
     let text = include_str!("../../../tests/golden/records/backup.json").trim_end();
     let Backup { time, nightly, expected, .. } = serde_json::from_str(text).unwrap();

@@ -19,6 +19,10 @@ use crate::host_raid::LEGS;
 
 /// The device behind a gate has the volume's name and uuid, with this suffix added.
 pub const BEHIND: &str = "-path";
+/// While a volume has a device with this suffix, its gate belongs to xen-standby, which may have writes that it lacks.
+pub const HELD: &str = "-held";
+/// With this variable, `vg-tool lvchange --gate` also gives a mirrored volume a gate of its own.
+pub const FOR_STANDBY: &str = "VG_TOOL_FOR_STANDBY";
 /// The uuid of a gate below a thin pool or a snapshot ends with one of these.
 const BELOW: [&str; 4] = ["-tdata", "-tmeta", "-real", "-cow"];
 /// The dm-multipath message that fails a copy: from then on, the gate passes I/O errors on to the guest.

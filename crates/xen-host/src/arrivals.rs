@@ -37,7 +37,7 @@ pub fn under_way(run: &RunDir) -> anyhow::Result<Vec<Arrival>> {
         Some(Arrival { domain, reserved: io::read_to_string(file).ok()?.parse().ok()?, taken: 0 })
     };
     let mut arrivals: Vec<_> = run.with_mark(Mark::Arriving).into_iter().flatten().filter_map(read).collect();
-    let rows = if arrivals.is_empty() { Vec::new() } else { Xl::from_env().list()? };
+    let rows = if arrivals.is_empty() { Vec::new() } else { Xl::from_env().list_as_it_is()? };
     for arrival in &mut arrivals {
         let row = rows.iter().find(|row| row.name == incoming(&arrival.domain));
         arrival.taken = row.map_or(0, |row| row.memory.min(arrival.reserved));

@@ -38,6 +38,7 @@ pub mod processor;
 pub mod program;
 pub mod row;
 pub mod scope;
+pub mod standby;
 pub mod stream;
 pub mod transport;
 pub mod xl;

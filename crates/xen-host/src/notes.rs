@@ -2,6 +2,7 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -39,6 +40,12 @@ impl Guard {
     /// The lock file, to be passed as a child's stdin. The lock then lasts until the child ends, even if we are killed.
     pub fn as_input(&self) -> io::Result<Stdio> {
         self.0.try_clone().map(Stdio::from)
+    }
+}
+
+impl AsFd for Guard {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
     }
 }
 
@@ -102,7 +109,7 @@ impl RunDir {
     }
 
     /// Locks the domain against other `xen-domctl` processes on this host. Waits only for a brief command, see
-    /// [`Guard::mark_brief`].
+    /// [`Guard::mark_brief`], and for xen-standby to give the domain's twin up.
     pub fn guard(&self, domain: &str) -> anyhow::Result<Guard> {
         let path = self.0.join(format!("{domain}.lock"));
         let named = || path.display().to_string();
@@ -113,7 +120,10 @@ impl RunDir {
         let mut was_unmarked = false;
         loop {
             file = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
-                Ok(lock) => return lock.set_len(0).map(|()| Guard(lock)).with_context(named),
+                Ok(lock) => {
+                    lock.set_len(0).with_context(named)?;
+                    return crate::standby::await_end(self, domain).map(|()| Guard(lock));
+                }
                 Err((file, Errno::EWOULDBLOCK)) => file,
                 Err((_, errno)) => return Err(anyhow!(errno).context(named())),
             };
@@ -231,6 +241,10 @@ pub enum Mark {
     Slowed,
     /// The domain was destroyed because it hung. In xl's log that looks like a person's `xl destroy`.
     Hung,
+    /// The domain runs here, and xen-standby may be holding its output.
+    Standby,
+    /// The domain's paused twin is here. The text is the note from the guest's host.
+    Twin,
 }
 
 impl Mark {
@@ -243,6 +257,8 @@ impl Mark {
             Self::Arriving => ".arriving",
             Self::Slowed => ".slowed",
             Self::Hung => ".hung",
+            Self::Standby => ".standby",
+            Self::Twin => ".twin",
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use std::fs::{self, File};
 use std::io::Read;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
@@ -48,6 +48,12 @@ impl Transport {
         let (command, _) = self.listener.accept()?;
         let [input, output]: [OwnedFd; 2] = nines_sys::fds::receive(&command)?;
         Ok(Stream { from_xl: input.into(), to_xl: output.into(), command })
+    }
+}
+
+impl AsFd for Transport {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.listener.as_fd()
     }
 }
 

@@ -79,6 +79,13 @@ impl Xl {
 
     /// All domains of this host, and the host itself.
     pub fn list(&self) -> anyhow::Result<Vec<Row>> {
+        let mut rows = self.list_as_it_is()?;
+        crate::standby::hide(&mut rows);
+        Ok(rows)
+    }
+
+    /// As [`Self::list`], with what xen-standby does.
+    pub fn list_as_it_is(&self) -> anyhow::Result<Vec<Row>> {
         let output = self.program.run(&["list", "-v"], ASK, None)?;
         parse_list(&String::from_utf8_lossy(&output)).context("xl list")
     }

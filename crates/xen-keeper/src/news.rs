@@ -16,6 +16,8 @@ use nines_sys::proc::{die_with_parent, unblock_signals};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
+use xen_host::blkfront::frontend::BACK_ENDS;
+use xen_host::notes::{Mark, RunDir};
 use xen_plan::Outcome;
 
 use crate::network;
@@ -110,7 +112,7 @@ pub fn watch_domains(news: Sender<News>, works: Arc<AtomicBool>) {
             // xenstore-watch gets one event as soon as it starts. The second event means that a domain has ended.
             let watching = wait_for_events("1");
             works.store(watching, Ordering::Relaxed);
-            if watching && wait_for_events("2") {
+            if watching && (watch_back_ends() || wait_for_events("2")) {
                 let _ = news.send(News::Released);
                 let news = news.clone();
                 thread::spawn(move || {
@@ -123,6 +125,18 @@ pub fn watch_domains(news: Sender<News>, works: Arc<AtomicBool>) {
             }
         }
     });
+}
+
+/// xenstore reports each checkpoint of xen-standby like the end of a domain. So while a guest of this host has a twin, this
+/// waits for any guest's devices to go instead. False: none has a twin.
+fn watch_back_ends() -> bool {
+    let has_twin = || RunDir::from_env().with_mark(Mark::Standby).is_ok_and(|names| !names.is_empty());
+    let devices = || Vec::from_iter(std::fs::read_dir(BACK_ENDS).into_iter().flatten().flatten().map(|it| it.path()));
+    let Some(known) = has_twin().then(devices) else { return false };
+    while has_twin() && devices() == known {
+        thread::sleep(SECOND_LOOK / 4);
+    }
+    true
 }
 
 fn wait_for_events(count: &str) -> bool {

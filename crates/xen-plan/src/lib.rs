@@ -16,6 +16,7 @@ mod protection;
 mod rebuild;
 mod situation;
 mod spread;
+mod twins;
 
 pub use balance::Proposal;
 pub use cold::COLD_START;

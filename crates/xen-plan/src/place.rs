@@ -104,6 +104,9 @@ impl<'a> Board<'a> {
             for other in &enrolled.value.apart {
                 board.apart.entry(other).or_default().push(name);
             }
+            if let Some(room) = situation.twins.get(name).and_then(|twin| board.room.get_mut(&*twin.host)) {
+                *room = room.saturating_sub(enrolled.value.takes());
+            }
             let Some(holder) = situation.held.get(name) else { continue };
             if situation.report(&holder.node).is_some_and(|report| report.strangers.contains(name)) {
                 // The domain ran here before it was enrolled, so the reported room already excludes its memory.
@@ -131,7 +134,7 @@ impl<'a> Board<'a> {
     /// Places the domain on `node`, and subtracts its memory from that host's room.
     pub fn put(&mut self, domain: &'a str, enrolment: &Enrolment, node: &'a str) {
         self.places.insert(domain, node);
-        if let Some(room) = self.room.get_mut(node) {
+        if let Some(room) = self.room.get_mut(node).filter(|_| !self.situation.has_twin_on(domain, node)) {
             *room = room.saturating_sub(enrolment.takes());
         }
     }
@@ -139,7 +142,7 @@ impl<'a> Board<'a> {
     /// Removes the domain from the placement, and returns the host that it was on.
     pub(crate) fn take(&mut self, domain: &str, enrolment: &Enrolment) -> Option<&'a str> {
         let node = self.places.remove(domain)?;
-        if let Some(room) = self.room.get_mut(node) {
+        if let Some(room) = self.room.get_mut(node).filter(|_| !self.situation.has_twin_on(domain, node)) {
             *room = room.saturating_add(enrolment.takes());
         }
         Some(node)
@@ -182,7 +185,7 @@ impl<'a> Board<'a> {
             return Some(Hindrance::Processor(mismatch));
         }
         let (needed, free) = (enrolment.takes(), self.free(node));
-        (needed > free).then_some(Hindrance::NoRoom { needed, free })
+        (needed > free && !self.situation.has_twin_on(domain, node)).then_some(Hindrance::NoRoom { needed, free })
     }
 
     /// Whether no host can take the domain, and on at least one host the only obstacle is too little memory.

@@ -61,7 +61,8 @@ impl Situation {
         });
         let mut length: usize = starts.iter().map(|(domain, node)| domain.len() + node.len() + 6).sum();
         for (domain, enrolment) in waiting {
-            let Some(node) = board.choose(domain, enrolment) else { continue };
+            let twin = board.choose_except(domain, enrolment, |node| !self.has_twin_on(domain, node));
+            let Some(node) = twin.or_else(|| board.choose(domain, enrolment)) else { continue };
             length += domain.len() + node.len() + 6;
             if length > longest {
                 break;

@@ -10,7 +10,7 @@ use nines_proto::records::domain_lock::held;
 use nines_proto::records::groups::Group;
 use nines_proto::records::mirrors::{Mirror, Stored};
 use nines_proto::records::outages::Ledger;
-use nines_proto::records::{Enrolment, Maintenance, Plan, Report, Saved, Scrub, Wanted, hosts_by_mac, keys};
+use nines_proto::records::{Enrolment, Maintenance, Plan, Report, Saved, Scrub, Twin, Wanted, hosts_by_mac, keys};
 use serde::de::DeserializeOwned;
 
 use crate::COLD_START;
@@ -74,6 +74,8 @@ pub struct Situation {
     pub copies: BTreeMap<String, Vec<Copy>>,
     /// The volumes of each domain that its guest does not mirror. The legs of those that the host mirrors are in `copies`.
     pub singles: BTreeMap<String, Vec<Single>>,
+    /// The paused twins that could take the places of their guests.
+    pub twins: BTreeMap<String, Twin>,
     pub scrubs: BTreeMap<String, Scrub>,
     /// The clustered volume groups, by their ids.
     pub groups: BTreeMap<String, Group>,
@@ -135,6 +137,10 @@ impl Situation {
             let holder = Holder { node: holder.node.clone(), since: holder.since, moving };
             situation.held.insert(domain.to_owned(), holder);
         }
+        let is_over = |name: &str| !situation.held.contains_key(name) && situation.wanted(name).is_none();
+        let twins = entries.iter().filter(|entry| entry.key.strip_prefix(keys::TWINS).is_some_and(is_over));
+        let twins: Vec<_> = twins.map(|entry| (entry.key.clone(), entry.revision)).collect();
+        situation.strays.extend(twins);
         situation
     }
 
@@ -158,6 +164,8 @@ impl Situation {
             let record = self.parse::<Record>(entry).unwrap_or_default();
             self.copies.insert(name.to_owned(), record.with_legs(mirrors).copies);
             self.singles.insert(name.to_owned(), record.singles);
+        } else if let Some(name) = key.strip_prefix(keys::TWINS) {
+            self.twins.extend(serde_json::from_str(&entry.value).map(|twin| (name.to_owned(), twin)));
         } else if let Some(name) = key.strip_prefix(keys::SCRUBS) {
             self.scrubs.extend(serde_json::from_str(&entry.value).map(|scrub| (name.to_owned(), scrub)));
         } else if let Some(id) = key.strip_prefix(keys::GROUPS) {

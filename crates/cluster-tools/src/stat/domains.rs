@@ -27,7 +27,11 @@ pub fn text(survey: &Survey) -> String {
             survey.current(domain).map_or_else(|| "-".into(), |(current, all)| format!("{current}/{all}")),
             share.and_then(|share| share.availability()).map_or_else(|| "-".into(), percent),
             match situation.standing(domain) {
-                ("up", _) => "up".into(),
+                ("up", _) => match situation.twins.get(domain) {
+                    Some(twin) => format!("up, twin on {}, lag {} ms", clean(&twin.host), twin.lag_ms),
+                    None if situation.wants_twin(domain) => "up, no twin".into(),
+                    None => "up".into(),
+                },
                 (state, why) => format!("{state}: {why}"),
             },
         ]);

@@ -47,6 +47,9 @@ pub struct Enrolment {
     /// No memory is reserved for a failover of this domain.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub best_effort: bool,
+    /// The domain is to have a paused twin on another host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub standby: bool,
     /// The address of a health check: a TCP port that accepts connections while the guest works.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<SocketAddr>,

@@ -15,6 +15,7 @@ pub const PLAN: &str = "xen/plan";
 pub const SAVED: &str = "xen/saved/";
 pub const SCRUBS: &str = "xen/scrubs/";
 pub const TOLD: &str = "xen/told";
+pub const TWINS: &str = "xen/twins/";
 pub const WRONG_DISKS: &str = "xen/wrong-disks/";
 pub const REGISTRY: &str = "xen-domctl/";
 /// Hosts that were shut down in an orderly way. cluster-join writes these keys itself.
@@ -79,6 +80,11 @@ pub fn saved(domain: &str) -> String {
 #[must_use]
 pub fn scrub(domain: &str) -> String {
     format!("{SCRUBS}{domain}")
+}
+
+#[must_use]
+pub fn twin(domain: &str) -> String {
+    format!("{TWINS}{domain}")
 }
 
 /// The prefix of the keys with an [`Order`](super::Order) for `node`. The rest of the key is the id of the volume.

@@ -25,6 +25,7 @@ mod report;
 mod saved;
 mod scrub;
 mod told;
+mod twin;
 mod wrong_disks;
 
 use serde::de::DeserializeOwned;
@@ -40,6 +41,7 @@ pub use report::{Boot, Refusal, Report, Tied, hosts_by_mac};
 pub use saved::{Fingerprint, Saved};
 pub use scrub::{SCRUB_EVERY, Scrub};
 pub use told::{Level, Told};
+pub use twin::Twin;
 pub use wrong_disks::WrongDisk;
 
 /// The value of a key and the revision of its last change. The revision is 0 if the key does not exist.

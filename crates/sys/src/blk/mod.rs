@@ -2,6 +2,7 @@
 
 mod disk;
 mod killable;
+pub mod nbd;
 
 pub use crate::PAGE;
 pub use disk::Disk;

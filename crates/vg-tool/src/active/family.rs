@@ -2,7 +2,7 @@
 
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
-use replica::gate::BEHIND;
+use replica::gate::{BEHIND, FOR_STANDBY};
 
 use super::intent::Intent;
 use super::mirror::{not_shared, was_mirrored};
@@ -97,7 +97,7 @@ impl<'a> Activation<'a> {
         mappable(vg, lv)?;
         let layers = self.layers(vg, &[lv], Some(lv))?;
         // The parts of a mirrored volume have gates already.
-        if Mirrored::of(vg, lv).is_some() {
+        if Mirrored::of(vg, lv).is_some() && std::env::var_os(FOR_STANDBY).is_none() {
             return Ok(());
         }
         if vg.root(lv).is_pool() {
@@ -173,7 +173,8 @@ impl<'a> Activation<'a> {
         let vg: &'l Vg = &self.group.vg;
         let origin = vg.snapshot(lv).map_or(lv, |snapshot| snapshot.origin);
         for relative in [lv, origin].into_iter().chain(vg.snapshots_of(origin).iter().map(|snapshot| snapshot.store)) {
-            if self.mapper.status(&dm_uuid(vg, relative)).at(&lv.name)?.is_some_and(|info| info.open_count > 0) {
+            let Some(info) = self.mapper.status(&dm_uuid(vg, relative)).at(&lv.name)? else { continue };
+            if info.open_count > 0 || gate::is_held(self.mapper, &info.uuid).at(&lv.name)? {
                 return Ok(Some(relative));
             }
         }

@@ -10,7 +10,7 @@ use std::io;
 
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Target;
-use replica::gate::{BEHIND, FAIL, HOLDS, passes_errors};
+use replica::gate::{BEHIND, FAIL, HELD, HOLDS, passes_errors};
 
 use super::settle::Work;
 use super::snapshot::{COW, REAL};
@@ -32,12 +32,20 @@ pub fn is_there(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<bool> {
     Ok(mapper.status(&dm_uuid(vg, lv))?.is_some() && is_one(&mapper.table(&dm_uuid(vg, lv))?))
 }
 
+/// Whether xen-standby holds the writes to the device `uuid`.
+///
+/// # Errors
+/// The kernel does not answer.
+pub fn is_held(mapper: &dyn Mapper, uuid: &str) -> io::Result<bool> {
+    Ok(mapper.status(&format!("{uuid}{HELD}"))?.is_some())
+}
+
 /// Sets whether the volume's gate, if it has one, queues failed requests.
 ///
 /// # Errors
 /// The kernel refuses.
 pub fn set_queueing(mapper: &dyn Mapper, vg: &Vg, lv: &Lv, queues: bool) -> io::Result<()> {
-    if is_there(mapper, vg, lv)? {
+    if is_there(mapper, vg, lv)? && !is_held(mapper, &dm_uuid(vg, lv))? {
         mapper.message(&dm_uuid(vg, lv), if queues { HOLDS } else { FAIL })?;
     }
     Ok(())
@@ -49,7 +57,7 @@ pub fn set_queueing(mapper: &dyn Mapper, vg: &Vg, lv: &Lv, queues: bool) -> io::
 /// # Errors
 /// The kernel does not answer.
 pub fn stays(mapper: &dyn Mapper, uuid: &str, live: &[Target], length: u64) -> io::Result<bool> {
-    if live.iter().map(|target| target.length).sum::<u64>() == length {
+    if live.iter().map(|target| target.length).sum::<u64>() == length || is_held(mapper, uuid)? {
         return Ok(true);
     }
     Ok(!has(live, HOLDS) && has(&mapper.state(uuid)?, "F"))

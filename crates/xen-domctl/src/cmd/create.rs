@@ -189,6 +189,11 @@ impl Started<'_> {
         losses: &Losses,
     ) -> anyhow::Result<()> {
         let stop = context.signals.as_fd();
+        let twin = enrolled::twin::claim(cluster, run, &domain.name)?.filter(|_| losses.accept_stale.is_none());
+        let twin = twin.map(|(id, former)| {
+            *domain = former;
+            id
+        });
         let mut copies = cluster.copies_of(&domain.name)?;
         let denials = copies.as_ref().map(|entry| wait_for_denials(cluster, &entry.record));
         let mut missing = denials.transpose()?.unwrap_or_default();
@@ -246,6 +251,9 @@ impl Started<'_> {
             )?;
         }
         let config = run.write(&domain.name, &domain.to_xl())?;
+        if enrolled::twin::resume(context, run, &domain.name, self.guard, twin.as_deref())? {
+            return Ok(());
+        }
         let Err(error) = context.xl.create(domain, &config, self.guard, stop) else { return Ok(()) };
         let called_off = error.downcast_ref::<CalledOff>();
         self.halfway = called_off.is_some();

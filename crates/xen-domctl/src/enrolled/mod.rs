@@ -6,6 +6,7 @@ pub mod hangs;
 pub mod room;
 pub mod starts;
 pub mod stops;
+pub mod twin;
 
 use anyhow::Context as _;
 use nines_proto::ctl::{ClientError, ErrorKind};

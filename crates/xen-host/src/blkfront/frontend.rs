@@ -2,16 +2,20 @@
 //! guest writes these keys and cannot be trusted, so each number is checked against a limit.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use nines_sys::child;
+use nines_sys::{child, gntdev};
+
+use super::queues::Queues;
+use super::ring::{Pending, Ring};
 
 /// Where the kernel lists the devices that it serves to guests.
-const BACK_ENDS: &str = "/sys/bus/xen-backend/devices";
+pub const BACK_ENDS: &str = "/sys/bus/xen-backend/devices";
 /// How long xenstored may take to answer.
 const LIMIT: Duration = Duration::from_secs(20);
 /// Longest listing, in bytes. xenstored allows a guest 1,000 keys of 2 KiB, and each byte may be escaped.
@@ -82,8 +86,27 @@ impl Frontend {
         Some(Self { device, rings, is_32_bit: keys.get("protocol") == Some(&"x86_32-abi") })
     }
 
+    pub fn queues(disks: &[Self]) -> Queues {
+        disks.iter().filter_map(|disk| Some((disk.device, u32::try_from(disk.rings.len()).ok()?))).collect()
+    }
+
+    /// What is in flight in the disk's rings while the guest `id` is suspended, and how many slots they have.
+    pub fn pending(&self, gntdev: &File, id: u32) -> anyhow::Result<(Pending, u64)> {
+        let (mut pending, mut slots) = (Pending::Harmless, 0);
+        for grants in &self.rings {
+            let mut bytes = Vec::new();
+            for grant in grants {
+                let page = gntdev::read_page(gntdev, id.try_into()?, *grant);
+                bytes.extend(page.with_context(|| format!("the ring of its disk {}", self.device))?);
+            }
+            let ring = Ring { bytes: &bytes, is_32_bit: self.is_32_bit };
+            (pending, slots) = (pending.max(ring.pending()), slots + ring.slots() as u64);
+        }
+        Ok((pending, slots))
+    }
+
     /// The folder of the disk's back end in sysfs.
-    pub(super) fn back_end(&self, id: u32) -> PathBuf {
+    pub fn back_end(&self, id: u32) -> PathBuf {
         format!("{BACK_ENDS}/vbd-{id}-{}", self.device).into()
     }
 }

@@ -13,4 +13,4 @@ pub mod ring;
 mod tests;
 mod watch;
 
-pub use watch::{MID_FLUSH, TRIES, Watch, tell_retry};
+pub use watch::{MID_FLUSH, RINGFULS, TRIES, Watch, tell_retry};

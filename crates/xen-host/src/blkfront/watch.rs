@@ -12,7 +12,7 @@ use nines_sys::gntdev;
 
 use super::frontend::Frontend;
 use super::queues::Queues;
-use super::ring::{Pending, Ring};
+use super::ring::Pending;
 
 /// How often one command suspends a guest before it gives up.
 pub const TRIES: u32 = 8;
@@ -20,7 +20,7 @@ pub const TRIES: u32 = 8;
 const LOOK: Duration = Duration::from_millis(100);
 /// A write that belongs to a flush follows that flush at once. So after this many full rings of writes without a flush,
 /// the writes in flight are plain writes. Without this rule a guest that copies a large file could never migrate.
-const RINGFULS: u64 = 4;
+pub const RINGFULS: u64 = 4;
 
 /// The error message after the last try has failed.
 pub const MID_FLUSH: &str = "each time it was suspended in the middle of a flush, from which Linux cannot resume safely; try \
@@ -73,7 +73,7 @@ impl Watch {
     }
 
     pub fn queues(&self) -> Queues {
-        self.disks.iter().filter_map(|disk| Some((disk.device, u32::try_from(disk.rings.len()).ok()?))).collect()
+        Frontend::queues(&self.disks)
     }
 
     /// Whether the suspended guest can safely resume with new rings. Its disks must have been drained before this call.
@@ -86,16 +86,7 @@ impl Watch {
         drop(stop);
         let requests = thread.join().map_err(|_| anyhow!("its requests were not counted"))?;
         for (disk, requests) in self.disks.iter().zip(requests) {
-            let (mut pending, mut slots) = (Pending::Harmless, 0);
-            for grants in &disk.rings {
-                let mut bytes = Vec::new();
-                for grant in grants {
-                    let page = gntdev::read_page(&gntdev, self.id.try_into()?, *grant);
-                    bytes.extend(page.with_context(|| format!("the ring of its disk {}", disk.device))?);
-                }
-                let ring = Ring { bytes: &bytes, is_32_bit: disk.is_32_bit };
-                (pending, slots) = (pending.max(ring.pending()), slots + ring.slots() as u64);
-            }
+            let (pending, slots) = disk.pending(&gntdev, self.id)?;
             if !requests.allow(pending, slots) {
                 return Ok(false);
             }

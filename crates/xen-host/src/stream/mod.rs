@@ -19,7 +19,8 @@ const END: u32 = 0;
 const LIBXC_CONTEXT: u32 = 1;
 const CHECKPOINT_END: u32 = 4;
 const PAGE_DATA: u32 = 1;
-const CHECKPOINT: u32 = 14;
+/// libxc's last record of a checkpoint.
+pub const CHECKPOINT: u32 = 14;
 /// The bits of an entry in a list of pages that are the page's number.
 const NUMBER: u64 = (1 << 52) - 1;
 /// More pages than this do not fit into libxc's longest record, of 128 MiB.

@@ -113,6 +113,7 @@ fn strangers(view: View<'_>) -> BTreeSet<String> {
 
 /// This host's room: the free memory plus that of the enrolled domains here. `None`: xl does not report free memory.
 fn room(view: View<'_>) -> Option<u64> {
-    let running = view.situation.domains.iter().filter(|(domain, _)| view.runs_here(domain));
+    let is_here = |domain: &str| view.runs_here(domain) || view.situation.has_twin_on(domain, &view.situation.node);
+    let running = view.situation.domains.iter().filter(|(domain, _)| is_here(domain));
     Some(running.fold(view.here.free?, |sum, (_, enrolled)| sum.saturating_add(enrolled.value.takes())))
 }

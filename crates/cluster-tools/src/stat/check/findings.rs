@@ -79,6 +79,13 @@ fn of_running_domains(survey: &Survey) -> Vec<Finding> {
             let note = Note::new(NoteKind::Domain, format!("{domain} is lost {why}"));
             findings.push(Finding::critical(format!("down {domain}"), note));
         }
+        let situation = &survey.situation;
+        if situation.wants_twin(domain) && !situation.twins.contains_key(domain) {
+            let why =
+                situation.twin_host(domain).err().unwrap_or_else(|| "see the log of xen-standby on its host".into());
+            let note = Note::new(NoteKind::Domain, format!("{domain} has no twin, so a failover would boot it: {why}"));
+            findings.push(Finding::warning(format!("no-twin {domain}"), note));
+        }
         let copies = survey.copies.get(domain).into_iter().flatten();
         for copy in copies.filter(|copy| !copy.current && copy.state() != State::Stale) {
             let progress = copy.progress().map(|progress| format!(": {progress}")).unwrap_or_default();

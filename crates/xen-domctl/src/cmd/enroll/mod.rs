@@ -116,6 +116,9 @@ pub fn enroll_text(
         (enrolment.state, enrolment.why) = (Wanted::Up, String::new());
     }
     check_copies(&domain, &surveyed, &enrolment)?;
+    if enrolment.standby {
+        crate::enrolled::twin::check(&domain, &surveyed).map_err(|No(why)| No(format!("{name}: {why}")))?;
+    }
     if !enrolment.best_effort {
         check_place(&situation, name, &enrolment)?;
     }

@@ -40,6 +40,9 @@ pub struct Rules {
     /// Reserve no memory for a failover of this domain
     #[arg(long)]
     best_effort: bool,
+    /// Keep a paused twin on another host, so that a failover needs no boot; see xen-standby(8)
+    #[arg(long)]
+    standby: bool,
     /// Give each volume this many copies, each on another host [default: as many as it has]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=8))]
     copies: Option<u8>,
@@ -61,6 +64,7 @@ enum Rule {
     ProbeRestart,
     MaxPause,
     BestEffort,
+    Standby,
     Copies,
     RebuildAfter,
     All,
@@ -85,6 +89,7 @@ impl Rules {
             probe_restart: self.probe_restart.or(base(Rule::ProbeRestart).probe_restart),
             max_pause_ms: self.max_pause.or(base(Rule::MaxPause).max_pause_ms),
             best_effort: self.best_effort || base(Rule::BestEffort).best_effort,
+            standby: self.standby || base(Rule::Standby).standby,
             copies: self.copies.or(base(Rule::Copies).copies),
             rebuild_after: self.rebuild_after.or(base(Rule::RebuildAfter).rebuild_after),
             ..former.clone()
@@ -124,6 +129,7 @@ pub fn typed(enrolment: &Enrolment) -> Option<String> {
         probe_restart.map(|seconds| format!("--probe-restart {seconds}")),
         enrolment.max_pause_ms.map(|limit| format!("--max-pause {}", limit as f64 / 1000.0)),
         best_effort.then(|| "--best-effort".to_owned()),
+        enrolment.standby.then(|| "--standby".to_owned()),
         copies.map(|copies| format!("--copies {copies}")),
         rebuild_after.map(|seconds| format!("--rebuild-after {}", after(seconds))),
     ];

@@ -221,6 +221,8 @@ fn admit(context: &Context, hello: &Hello, node: &str) -> anyhow::Result<(RunDir
     }
     let run = RunDir::open()?;
     let guard = run.guard(&hello.domain)?;
+    // The source has given the domain's twin up, but that may still be here.
+    xen_host::standby::ask(&run, &hello.domain, &guard, None)?;
     let mut cluster = context.cluster()?;
     if let Some(missing) = needs::missing(&hello.needs, node) {
         let domain = &hello.domain;

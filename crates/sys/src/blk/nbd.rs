@@ -1,0 +1,63 @@
+//! A block device whose requests go to a socket of this process (Linux, `drivers/block/nbd.c`).
+
+use std::fs::{self, File};
+use std::os::fd::AsRawFd;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::Duration;
+use std::{io, thread};
+
+/// `NBD_FLAG_HAS_FLAGS`, `NBD_FLAG_SEND_FLUSH` and `NBD_FLAG_SEND_TRIM`.
+const FLAGS: u64 = 1 | 1 << 2 | 1 << 5;
+
+#[derive(Clone, Copy)]
+enum Command {
+    Socket = 0xab00,
+    BlockSize = 0xab01,
+    Size = 0xab02,
+    Run = 0xab03,
+    Clear = 0xab04,
+    Flags = 0xab0a,
+}
+
+fn ioctl(device: &File, command: Command, value: u64) -> io::Result<()> {
+    // SAFETY: each of these commands takes a number or nothing, so the kernel touches no memory of this process.
+    let result = unsafe { libc::ioctl(device.as_raw_fd(), command as libc::c_ulong, value) };
+    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+/// Gives `socket` to a free device, and returns that device's path. The other end must be served already. When it is
+/// closed, all requests fail. `size` and `block` are in bytes.
+///
+/// # Errors
+/// No device is free, or the kernel refuses.
+pub fn attach(socket: &UnixStream, size: u64, block: u32) -> io::Result<String> {
+    for number in 0.. {
+        let (folder, path) = (format!("/sys/block/nbd{number}"), format!("/dev/nbd{number}"));
+        let Ok(mut holders) = fs::read_dir(format!("{folder}/holders")) else { break };
+        if holders.next().is_some() || Path::new(&folder).join("pid").exists() {
+            continue;
+        }
+        // udev would read a device again that was open for writing.
+        let device = File::open(&path)?;
+        match ioctl(&device, Command::Socket, socket.as_raw_fd().cast_unsigned().into()) {
+            Err(error) if error.raw_os_error() == Some(libc::EBUSY) => continue,
+            given => given?,
+        }
+        ioctl(&device, Command::BlockSize, block.into())?;
+        ioctl(&device, Command::Size, size)?;
+        ioctl(&device, Command::Flags, FLAGS)?;
+        let same = device.try_clone()?;
+        let run = move || ioctl(&same, Command::Run, 0).and(ioctl(&same, Command::Clear, 0));
+        let thread = thread::Builder::new().name("nbd".into()).spawn(run)?;
+        // That call returns only at the end. The size shows that it has begun.
+        while super::size(&device)? != size {
+            if thread.is_finished() {
+                return Err(io::Error::other(format!("{path}: does not start")));
+            }
+            thread::sleep(Duration::from_millis(1));
+        }
+        return Ok(path);
+    }
+    Err(io::Error::other("no device is free: load the module with a larger nbds_max"))
+}

@@ -1,0 +1,141 @@
+//! Where xen-standby(8) and the other programs of a host meet.
+//!
+//! On the guest's host the domain has [`Mark::Standby`]. xen-standby gives the twin up as soon as somebody has the domain's
+//! guard, so no command has to know about twins. On the other host it has [`Mark::Twin`], and the twin has a socket.
+
+use std::io::{self, Read, Write};
+use std::net::Shutdown;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use nines_cli::No;
+use nines_proto::records::Access;
+use nines_sys::poll::poll_until;
+use nix::poll::{PollFd, PollFlags};
+use nix::sys::signal::{Signal, kill};
+use nix::sys::socket::getsockopt;
+use nix::sys::socket::sockopt::PeerCredentials;
+use nix::unistd::Pid;
+
+use crate::domain::Domain;
+use crate::notes::{self, Guard, Mark, RunDir};
+use crate::row::{Row, incoming};
+use crate::xl::Xl;
+
+/// How long it may take to give a twin up.
+const LIMIT: Duration = Duration::from_secs(180);
+/// How long a twin may take to start. Each of xl's hotplug scripts may take 40 s.
+const START: Duration = Duration::from_secs(90);
+const LOOK: Duration = Duration::from_millis(100);
+const RUNS: &str = "runs";
+
+/// The paths of a domain's disks.
+///
+/// # Errors
+/// The domain's file shows that it cannot have a twin.
+pub fn disks(domain: &Domain) -> Result<Vec<&Path>, No> {
+    let is_own = domain.disks.iter().all(|disk| disk.access == Access::Write) && !domain.disks.is_empty();
+    match domain.disks.iter().map(|disk| disk.path()).collect::<Option<_>>().filter(|_| is_own) {
+        _ if domain.is_hvm() || domain.is_pv() => Err(No("--standby needs a guest of the type pvh".into())),
+        paths => paths.ok_or_else(|| No("--standby needs a disk, and none that is read-only or shared".into())),
+    }
+}
+
+/// Waits until the domain has no twin on another host, and its output is not held.
+pub(crate) fn await_end(run: &RunDir, name: &str) -> anyhow::Result<()> {
+    let until = Instant::now() + LIMIT;
+    while run.path_of(name, Mark::Standby).exists() {
+        ensure!(Instant::now() < until, "{name}: its twin is not given up; that needs xen-standby, and a majority");
+        thread::sleep(LOOK);
+    }
+    Ok(())
+}
+
+/// Takes the twins out of xl's table, and shows a guest as blocked that is only suspended for a checkpoint.
+pub(crate) fn hide(rows: &mut Vec<Row>) {
+    let run = RunDir::from_env();
+    let marked = |mark| run.with_mark(mark).unwrap_or_default();
+    rows.retain(|row| !row.is_half_moved() || marked(Mark::Twin).iter().all(|name| row.name != incoming(name)));
+    for row in rows.iter_mut().filter(|row| row.is_suspended() && marked(Mark::Standby).contains(&row.name)) {
+        row.state = "-b----".into();
+    }
+}
+
+/// The id of the domain's twin on this host.
+pub fn twin_id(name: &str) -> anyhow::Result<Option<u32>> {
+    Ok(Xl::from_env().list_as_it_is()?.iter().find(|row| row.name == incoming(name)).map(|row| row.id))
+}
+
+/// Removes what is left of a twin that nobody feeds any more.
+pub fn clear_away(run: &RunDir, name: &str) -> anyhow::Result<()> {
+    if let Some(id) = twin_id(name)? {
+        // Its xl may be doing the same.
+        let _ = Xl::from_env().program.ask(&["destroy", &id.to_string()], LIMIT);
+        ensure!(twin_id(name)?.is_none(), "{name}: its twin with id {id} cannot be destroyed");
+    }
+    notes::remove(&socket(run, name))?;
+    run.unmark(name, Mark::Twin)
+}
+
+fn socket(run: &RunDir, name: &str) -> PathBuf {
+    run.hidden(&format!("{name}.twin"))
+}
+
+/// Lets the domain's twin on this host run if it has this `id`, and destroys it otherwise. Returns whether it runs.
+pub fn ask(run: &RunDir, name: &str, guard: &Guard, id: Option<&str>) -> anyhow::Result<bool> {
+    if run.marked(name, Mark::Twin).is_none() {
+        return Ok(false);
+    }
+    let answer = UnixStream::connect(socket(run, name)).and_then(|mut stream| {
+        nines_sys::fds::send(&stream, &[guard.as_fd()])?;
+        stream.write_all(id.unwrap_or_default().as_bytes())?;
+        stream.shutdown(Shutdown::Write)?;
+        // Nothing else may use the volumes while xen-standby can still write to them. So one that hangs has to end.
+        if !poll_until(&mut [PollFd::new(stream.as_fd(), PollFlags::POLLIN)], Some(Instant::now() + START))?
+            && let pid @ 1.. = getsockopt(&stream, PeerCredentials)?.pid()
+        {
+            kill(Pid::from_raw(pid), Signal::SIGKILL)?;
+        }
+        io::read_to_string(stream)
+    });
+    if answer.is_ok_and(|answer| answer == RUNS) {
+        return Ok(true);
+    }
+    clear_away(run, name).map(|()| false)
+}
+
+/// Opens the socket of a new twin.
+pub fn listen(run: &RunDir, name: &str) -> anyhow::Result<UnixListener> {
+    let path = socket(run, name);
+    notes::remove(&path)?;
+    let listener = UnixListener::bind(&path).with_context(|| path.display().to_string())?;
+    listener.set_nonblocking(true)?;
+    Ok(listener)
+}
+
+/// The other end of [`ask`].
+#[derive(Debug)]
+pub struct Call {
+    pub id: String,
+    stream: UnixStream,
+    /// With this the domain stays guarded if the caller is killed.
+    _guard: [OwnedFd; 1],
+}
+
+impl Call {
+    /// The call that is waiting, if there is one.
+    #[must_use]
+    pub fn next(listener: &UnixListener) -> Option<Self> {
+        let (stream, _) = listener.accept().ok()?;
+        let guard = nines_sys::fds::receive(&stream).ok()?;
+        Some(Self { id: io::read_to_string((&stream).take(256)).ok()?, stream, _guard: guard })
+    }
+
+    pub fn answer(mut self, runs: bool) -> io::Result<()> {
+        self.stream.write_all(if runs { RUNS } else { "destroyed" }.as_bytes())
+    }
+}

@@ -1,0 +1,100 @@
+//! The writes that are answered and not on the volumes yet: those of the running epoch, and of the one before.
+//!
+//! Each epoch also has a journal in a file, so that the next run of this program finds its writes.
+
+use std::collections::HashMap;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::journal::{self, Place, SECTOR, places};
+
+/// The most bytes in the journal of one epoch.
+pub const MAX_JOURNAL: usize = 64 << 20;
+/// Requests are answered at once until the volumes would need this long for them. Later ones take their time. Otherwise a
+/// guest could ask for minutes of flushes in one epoch.
+const AHEAD: Duration = Duration::from_millis(100);
+/// The longest delay of a request. A disk that was away must not slow the next epoch down.
+const SLOWEST: Duration = Duration::from_millis(20);
+
+/// The journals of one domain.
+#[derive(Debug, Clone)]
+pub struct Files {
+    pub ended: PathBuf,
+    pub running: PathBuf,
+}
+
+#[derive(Debug, Default)]
+pub struct Epoch {
+    pub journal: Vec<u8>,
+    /// Where the newest data of each sector is in the journal.
+    sectors: HashMap<Place, usize>,
+    requests: u32,
+}
+
+#[derive(Debug)]
+pub struct Buffer {
+    files: Files,
+    /// `None` after a write to it has failed, which may have left half an entry.
+    file: Option<File>,
+    running: Epoch,
+    ended: Arc<Epoch>,
+    /// How long the volumes take for a request.
+    pace: Duration,
+    /// How many writes have followed the last flush.
+    pub since_flush: u64,
+}
+
+impl Buffer {
+    pub fn new(files: Files) -> io::Result<Self> {
+        let (file, (running, ended)) = (Some(File::create_new(&files.running)?), Default::default());
+        Ok(Self { files, file, running, ended, pace: SLOWEST, since_flush: 0 })
+    }
+
+    /// Takes a write, or a flush if `data` is empty. Returns how long its answer is to be delayed.
+    pub fn take(&mut self, first: Place, data: &[u8]) -> io::Result<Duration> {
+        let (epoch, entry) = (&mut self.running, journal::entry(first, data));
+        if epoch.journal.len() + entry.len() > MAX_JOURNAL {
+            return Err(io::Error::other(format!("it writes more than {} MiB in one epoch", MAX_JOURNAL >> 20)));
+        }
+        let mut file = self.file.take().ok_or(io::ErrorKind::StorageFull)?;
+        file.write_all(&entry)?;
+        self.file = Some(file);
+        epoch.journal.extend(entry);
+        let end = epoch.journal.len();
+        epoch.sectors.extend(places(first).zip((end - data.len()..end).step_by(SECTOR)));
+        epoch.requests += 1;
+        self.since_flush = if data.is_empty() { 0 } else { self.since_flush + 1 };
+        Ok(if self.pace * epoch.requests > AHEAD { self.pace } else { Duration::ZERO })
+    }
+
+    /// The sectors among `length` bytes that are newer here than on the volume, each with its offset in those bytes.
+    pub fn newer(&self, first: Place, length: usize) -> Vec<(usize, Vec<u8>)> {
+        let of = |epoch: &Epoch, place| Some(epoch.journal[*epoch.sectors.get(&place)?..][..SECTOR].to_vec());
+        let sectors = places(first).zip((0..length).step_by(SECTOR));
+        sectors
+            .filter_map(|(place, at)| Some((at, of(&self.running, place).or_else(|| of(&self.ended, place))?)))
+            .collect()
+    }
+
+    /// Later writes belong to the next epoch. The epoch before this one must be on the volumes.
+    pub fn end_epoch(&mut self) -> io::Result<()> {
+        self.file.take().ok_or(io::ErrorKind::StorageFull)?;
+        fs::rename(&self.files.running, &self.files.ended)?;
+        self.file = Some(File::create_new(&self.files.running)?);
+        self.ended = Arc::new(std::mem::take(&mut self.running));
+        Ok(())
+    }
+
+    pub fn ended(&self) -> Arc<Epoch> {
+        Arc::clone(&self.ended)
+    }
+
+    /// The epoch that has ended is on the volumes, which `took` so long.
+    pub fn forget_ended(&mut self, took: Duration) -> io::Result<()> {
+        self.pace = took.checked_div(std::mem::take(&mut self.ended).requests).unwrap_or(self.pace).min(SLOWEST);
+        fs::remove_file(&self.files.ended)
+    }
+}

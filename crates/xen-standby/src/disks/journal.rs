@@ -1,0 +1,141 @@
+//! A guest's writes and flushes, in the order in which they were answered, and how they get to the disks.
+//!
+//! An entry is a volume's index (one byte), an offset (8 bytes), a length (4 bytes) and that many bytes of data. Numbers are
+//! big-endian, and multiples of a sector. An entry without data is a flush. The writes between two flushes are a **batch**.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use nines_sys::blk::Disk;
+
+pub const SECTOR: usize = 512;
+/// The most sectors in one request to a disk.
+const RUN: usize = 2048;
+
+/// A volume's index, and the offset of a sector in it.
+pub type Place = (u8, u64);
+pub type Batch<'a> = BTreeMap<Place, &'a [u8]>;
+
+pub trait Volume {
+    fn read(&self, offset: u64, length: u64) -> io::Result<Vec<u8>>;
+    fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    fn flush(&self) -> io::Result<()>;
+}
+
+impl Volume for Disk {
+    fn read(&self, offset: u64, length: u64) -> io::Result<Vec<u8>> {
+        self.read(offset, length)
+    }
+
+    fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.write(offset, bytes)
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        self.sync()
+    }
+}
+
+#[must_use]
+pub fn entry((volume, offset): Place, data: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(data.len()).expect("the kernel's requests are shorter");
+    [&[volume][..], &offset.to_be_bytes(), &length.to_be_bytes(), data].concat()
+}
+
+/// The places of the sectors from `first` on.
+pub fn places((volume, offset): Place) -> impl Iterator<Item = Place> {
+    (offset..=u64::MAX).step_by(SECTOR).map(move |offset| (volume, offset))
+}
+
+/// Reads a journal. An entry that is cut off was never answered, and is left out.
+///
+/// # Errors
+/// An entry is not of whole sectors, or for none of the `volumes`.
+pub fn batches(mut journal: &[u8], volumes: usize) -> io::Result<Vec<Batch<'_>>> {
+    let (mut all, mut batch) = (Vec::new(), Batch::new());
+    while let Some((place, data)) = take_entry(&mut journal) {
+        let is_aligned = place.1.is_multiple_of(SECTOR as u64) && data.len().is_multiple_of(SECTOR);
+        if usize::from(place.0) >= volumes || !is_aligned || i64::try_from(place.1).is_err() {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the journal of its writes is damaged"));
+        }
+        if data.is_empty() && !batch.is_empty() {
+            all.push(std::mem::take(&mut batch));
+        }
+        batch.extend(places(place).zip(data.chunks(SECTOR)));
+    }
+    all.extend(Some(batch).filter(|batch| !batch.is_empty()));
+    Ok(all)
+}
+
+fn take_entry<'a>(journal: &mut &'a [u8]) -> Option<(Place, &'a [u8])> {
+    let volume = *journal.split_off_first()?;
+    let offset = u64::from_be_bytes(journal.split_off(..8)?.try_into().ok()?);
+    let length = u32::from_be_bytes(journal.split_off(..4)?.try_into().ok()?);
+    Some(((volume, offset), journal.split_off(..length as usize)?))
+}
+
+/// Groups neighbouring sectors. Each group comes with the place of its first sector.
+fn runs<T>(sectors: &BTreeMap<Place, T>) -> Vec<(Place, Vec<&T>)> {
+    let mut runs: Vec<(Place, Vec<&T>)> = Vec::new();
+    for (place, value) in sectors {
+        match runs.last_mut() {
+            Some((first, run)) if run.len() < RUN && places(*first).nth(run.len()) == Some(*place) => run.push(value),
+            _ => runs.push((*place, vec![value])),
+        }
+    }
+    runs
+}
+
+/// Writes the batches, each one durably before the next. So a power cut leaves what it could leave without a twin.
+///
+/// # Errors
+/// A volume fails.
+pub fn apply(batches: &[Batch<'_>], volumes: &[impl Volume]) -> io::Result<()> {
+    for batch in batches {
+        for of_volume in runs(batch).chunk_by(|(one, _), (next, _)| one.0 == next.0) {
+            let volume = &volumes[usize::from(of_volume[0].0.0)];
+            for ((_, offset), run) in of_volume {
+                volume.write(*offset, &run.iter().map(|sector| **sector).collect::<Vec<_>>().concat())?;
+            }
+            volume.flush()?;
+        }
+    }
+    Ok(())
+}
+
+/// Finishes an [`apply`] that may have been interrupted anywhere. To begin again would put old data beside newer
+/// data for a moment, and a second power cut would leave that. So this finds out from the volumes how far it had come.
+///
+/// # Errors
+/// The journal is damaged, or a volume fails.
+pub fn replay(journal: &[u8], volumes: &[impl Volume]) -> io::Result<()> {
+    let batches = batches(journal, volumes.len())?;
+    let mut versions: BTreeMap<Place, Vec<usize>> = BTreeMap::new();
+    for (number, batch) in batches.iter().enumerate() {
+        batch.keys().for_each(|place| versions.entry(*place).or_default().push(number));
+    }
+    // If a sector lacks what a batch wrote, the work cannot go on after that batch and before the sector's next write.
+    // For each batch, this is how many such stretches begin there, less how many end there.
+    let mut changes = vec![0i64; batches.len() + 2];
+    for (first, run) in runs(&versions) {
+        let found = volumes[usize::from(first.0)].read(first.1, (run.len() * SECTOR) as u64)?;
+        for (index, (place, numbers)) in places(first).zip(run).enumerate() {
+            for (at, number) in numbers.iter().enumerate() {
+                if found.chunks(SECTOR).nth(index) != Some(batches[*number][&place]) {
+                    changes[number + 1] += 1;
+                    changes[numbers.get(at + 1).copied().unwrap_or(batches.len() + 1)] -= 1;
+                }
+            }
+        }
+    }
+    let (mut done, mut lacking) = (0, 0);
+    for (number, change) in changes[..=batches.len()].iter().enumerate() {
+        lacking += change;
+        if lacking == 0 {
+            done = number;
+        }
+    }
+    // What was just read may be only in a disk's cache.
+    volumes.iter().try_for_each(Volume::flush)?;
+    apply(&batches[done..], volumes)
+}

@@ -1,0 +1,71 @@
+//! Answers the kernel's requests for one volume, in the transmission phase of the NBD protocol.
+
+use std::io::{self, Read, Write};
+use std::os::unix::net::UnixStream;
+use std::sync::Mutex;
+
+use super::buffer::Buffer;
+use super::journal::Volume;
+use super::locked;
+
+/// The device has this many bytes of zeros before and after the volume. So neither the kernel nor udev finds the
+/// guest's partitions, arrays or volume groups in it.
+pub const MARGIN: u64 = 8 << 20;
+const REPLY: u32 = 0x6744_6698;
+const READ: u64 = 0;
+const WRITE: u64 = 1;
+const FLUSH: u64 = 3;
+const TRIM: u64 = 4;
+
+pub struct Server<'a, V> {
+    pub index: u8,
+    pub volume: &'a V,
+    /// In bytes.
+    pub size: u64,
+    pub buffer: &'a Mutex<Buffer>,
+}
+
+impl<V: Volume> Server<'_, V> {
+    /// Answers one request, if `is_wanted` once it has come. No error is ever answered: the caller closes the socket, and
+    /// the request then waits in the volume's gate.
+    pub fn answer(&self, mut socket: &UnixStream, is_wanted: impl Fn() -> bool) -> io::Result<()> {
+        let mut request = [0; 28];
+        socket.read_exact(&mut request)?;
+        if !is_wanted() {
+            return Err(io::Error::other("the guest has ended"));
+        }
+        let number = |from, to| request[from..to].iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
+        let (command, bytes) = (number(6, 8), number(24, 28));
+        let length = usize::try_from(bytes).map_err(io::Error::other)?;
+        let offset = number(16, 24).checked_sub(MARGIN).filter(|offset| offset + bytes <= self.size);
+        let mut reply = [&REPLY.to_be_bytes(), &[0; 4], &request[8..16]].concat();
+        match (command, offset) {
+            (READ, None) => reply.resize(reply.len() + length, 0),
+            (READ, Some(offset)) => reply.extend(self.read(offset, length)?),
+            (WRITE, Some(offset)) => {
+                let mut data = vec![0; length];
+                socket.read_exact(&mut data)?;
+                self.take(offset, &data)?;
+            }
+            (FLUSH, _) => self.take(0, &[])?,
+            // A discard is only a hint.
+            (TRIM, _) => {}
+            _ => return Err(io::Error::other(format!("the kernel has sent the NBD command {command}"))),
+        }
+        socket.write_all(&reply)
+    }
+
+    fn read(&self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+        // The buffer comes first, because sectors move from there to the volume meanwhile.
+        let newer = locked(self.buffer).newer((self.index, offset), length);
+        let mut data = self.volume.read(offset, length as u64)?;
+        newer.iter().for_each(|(at, sector)| data[*at..][..sector.len()].copy_from_slice(sector));
+        Ok(data)
+    }
+
+    fn take(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let delay = locked(self.buffer).take((self.index, offset), data)?;
+        std::thread::sleep(delay);
+        Ok(())
+    }
+}

@@ -1,0 +1,105 @@
+//! What a feed has to know about its guest.
+
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use nines_sys::dm::Control;
+use nix::sys::stat::{major, minor};
+use replica::host_raid::Top;
+use serde::{Deserialize, Serialize};
+use xen_host::blkfront::frontend::Frontend;
+use xen_host::blkfront::{RINGFULS, ring::Pending};
+use xen_host::identity::Identity;
+use xen_host::notes::RunDir;
+use xen_host::xl::Xl;
+use xen_host::{monitor, standby};
+
+use super::remus::Remus;
+use crate::packets;
+
+/// How long xl may wait for a guest that does not suspend: a minute for its answer, and another one for the deed.
+const XL_ENDS: Duration = Duration::from_secs(130);
+/// Neither the end of a process of another parent nor an answer in a ring is an event.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// The text of the domain's mark, from which the next daemon ends the feed of a killed one.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Guest {
+    pub id: u32,
+    /// In MiB.
+    pub memory: u64,
+    /// The device-mapper uuids of its volumes, in the order of its disks.
+    pub volumes: Vec<String>,
+}
+
+impl Guest {
+    /// Checks that the running domain can have a twin now. The caller has the domain's guard.
+    pub fn find(run: &RunDir, name: &str) -> anyhow::Result<(Self, Vec<Frontend>)> {
+        let (domain, control) = (run.require(name)?, Control::open()?);
+        let volumes = standby::disks(&domain)?.into_iter().map(|path| mirrored(&control, path));
+        let volumes = volumes.collect::<anyhow::Result<Vec<_>>>()?;
+        let rows = Identity::of(run, name)?.among(&Xl::from_env().list()?);
+        let [row] = &rows[..] else { bail!("it does not run") };
+        ensure!(row.name == name && row.state.ends_with("----"), "xl lists it as {} {}", row.name, row.state);
+        let disks = Frontend::all(row.id)?;
+        ensure!(disks.len() == volumes.len(), "it has not connected its disks yet");
+        ensure!(packets::cards(row.id)?.len() == domain.vifs().len(), "its cards are not those of its file");
+        Ok((Self { id: row.id, memory: row.memory, volumes }, disks))
+    }
+
+    /// Whether the suspended guest could go on with new rings: see [`xen_host::blkfront`].
+    pub fn can_resume(&self, gntdev: &File, disks: &[Frontend], since_flush: impl Fn() -> u64) -> anyhow::Result<bool> {
+        for disk in disks {
+            let mut pending = disk.pending(gntdev, self.id)?;
+            // That is also the answer while the back end is still at work.
+            if pending.0 == Pending::Flush {
+                thread::sleep(LOOK);
+                pending = disk.pending(gntdev, self.id)?;
+            }
+            match pending {
+                (Pending::Harmless, _) => {}
+                (Pending::Write, slots) if since_flush() >= RINGFULS * slots => {}
+                _ => return Ok(false),
+            }
+        }
+        Ok(true)
+    }
+
+    /// Waits for the end of `xl remus`, and resumes the guest if a killed one has left it suspended.
+    pub fn resume(&self, run: &RunDir, name: &str) -> anyhow::Result<()> {
+        if self.stays_suspended(name)? {
+            // xl has no command for this, but it resumes the guest whenever Remus fails.
+            drop(Remus::start(run, name, self.id, 1)?);
+            ensure!(!self.stays_suspended(name)?, "it stays suspended");
+        }
+        Ok(())
+    }
+
+    fn stays_suspended(&self, name: &str) -> anyhow::Result<bool> {
+        let until = Instant::now() + XL_ENDS;
+        loop {
+            let has_ended = !monitor::is_being_copied(name, self.id);
+            let rows = Xl::from_env().list_as_it_is()?;
+            let Some(row) = rows.iter().find(|row| row.id == self.id && !row.has_ended()) else { return Ok(false) };
+            if has_ended {
+                return Ok(row.is_suspended());
+            }
+            ensure!(Instant::now() < until, "xl remus does not end");
+            thread::sleep(LOOK);
+        }
+    }
+}
+
+/// The uuid of the device at `path`, which must be a volume that this host mirrors.
+fn mirrored(control: &Control, path: &Path) -> anyhow::Result<String> {
+    let device = fs::metadata(path).with_context(|| path.display().to_string())?.rdev();
+    let uuid = fs::read_to_string(format!("/sys/dev/block/{}:{}/dm/uuid", major(device), minor(device)));
+    let uuid = uuid.unwrap_or_default().trim_end().to_owned();
+    let top = uuid.strip_prefix("LVM-").and_then(|id| Top::of(control, id));
+    ensure!(top.is_some_and(|top| top.is_raid), "{} is not a raid1 volume", path.display());
+    Ok(uuid)
+}

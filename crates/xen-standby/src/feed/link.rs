@@ -1,0 +1,78 @@
+//! A feed's connection to its twin.
+
+use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, ensure};
+use nines_proto::session::{Key, Session};
+
+use crate::message::{Kind, PIECE, PURPOSE, Start};
+
+/// How long the twin may be silent while it is being built. The guest's output is not held then.
+const BUILDING: Duration = Duration::from_secs(60);
+/// How long output may wait for a silent twin or guest. A silent disk has as long, see aoe.conf.
+pub const PATIENCE: Duration = Duration::from_secs(8);
+
+/// Lets the daemon end a feed, even while that waits for its twin.
+#[derive(Debug, Default)]
+pub struct CallOff {
+    why: OnceLock<String>,
+    stream: OnceLock<TcpStream>,
+}
+
+impl CallOff {
+    pub fn because(&self, why: String) {
+        self.why.get_or_init(|| why);
+        self.close();
+    }
+
+    pub fn close(&self) {
+        // This fails if it is closed already.
+        let _ = self.stream.get().map(|stream| stream.shutdown(Shutdown::Both));
+    }
+
+    pub fn check(&self) -> anyhow::Result<()> {
+        self.why.get().map_or(Ok(()), |why| Err(anyhow!("{why}")))
+    }
+}
+
+#[derive(Debug)]
+pub struct Link(Session);
+
+impl Link {
+    pub fn open(address: SocketAddr, start: &Start, call_off: &CallOff) -> anyhow::Result<Self> {
+        let key = Key::load(&cluster_conf::file::key(&cluster_conf::file::path())?)?;
+        let stream = TcpStream::connect_timeout(&address, PATIENCE).context("its xen-standby does not answer")?;
+        let same = stream.try_clone()?;
+        call_off.stream.get_or_init(|| same);
+        stream.set_nodelay(true)?;
+        limit(&stream, BUILDING)?;
+        let mut link = Self(Session::connect(stream, &key, PURPOSE, &[])?);
+        link.0.sender.send(&serde_json::to_vec(start)?)?;
+        link.await_answer().map(|()| link)
+    }
+
+    pub fn send(&mut self, kind: Kind, bytes: &[u8]) -> anyhow::Result<()> {
+        bytes.chunks(PIECE).try_for_each(|piece| self.0.sender.send_joined(&[kind as u8], piece)).context("its twin")
+    }
+
+    /// Sends a message without bytes, and waits for its answer.
+    pub fn confirm(&mut self, kind: Kind) -> anyhow::Result<()> {
+        self.0.sender.send(&[kind as u8]).context("its twin")?;
+        self.await_answer()?;
+        Ok(if kind == Kind::Copied { limit(self.0.sender.stream(), PATIENCE) } else { Ok(()) }?)
+    }
+
+    fn await_answer(&mut self) -> anyhow::Result<()> {
+        let answer =
+            self.0.receiver.receive(PIECE).context("its twin does not answer")?.context("its twin has ended")?;
+        ensure!(answer.is_empty(), "{}", nines_cli::clean(&String::from_utf8_lossy(&answer)));
+        Ok(())
+    }
+}
+
+fn limit(stream: &TcpStream, time: Duration) -> std::io::Result<()> {
+    stream.set_read_timeout(Some(time))?;
+    stream.set_write_timeout(Some(time))
+}

@@ -1,0 +1,188 @@
+//! A feed keeps the twin of one guest up to date, on the guest's host. This file carries out what [`machine`] decides.
+
+pub mod guest;
+pub mod link;
+pub mod machine;
+mod record;
+mod remus;
+
+use std::fs::{self, File};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use nines_cli::log;
+use nines_sys::gntdev;
+use xen_host::blkfront::frontend::Frontend;
+use xen_host::notes::{Mark, RunDir};
+use xen_host::program::Program;
+use xen_host::{processor, standby, xl};
+
+use crate::disks::{self, Disks};
+use crate::message::{Kind, MAX_CHECKPOINT, Start};
+use crate::packets::{self, Plug};
+use guest::Guest;
+use link::{CallOff, Link, PATIENCE};
+use machine::Step;
+use record::Record;
+use remus::{Part, READ_AHEAD, Remus};
+
+/// Time between two tries of a step, and between two looks at the disks while no checkpoint comes.
+const AGAIN: Duration = Duration::from_millis(250);
+/// vg-tool waits up to a minute for a group's lock.
+const VG_TOOL: Duration = Duration::from_secs(120);
+
+/// What a new twin is made from.
+#[derive(Debug)]
+pub struct Order {
+    pub from: String,
+    pub to: String,
+    pub address: SocketAddr,
+    /// In milliseconds.
+    pub epoch: u32,
+    pub frontends: Vec<Frontend>,
+}
+
+#[derive(Debug)]
+pub struct Feed {
+    pub run: RunDir,
+    pub name: String,
+    pub guest: Guest,
+    pub call_off: Arc<CallOff>,
+}
+
+/// What exists only until the twin is given up.
+struct Running {
+    remus: Remus,
+    link: Link,
+    disks: Disks,
+    plug: Plug,
+    record: Record,
+    gntdev: File,
+    order: Order,
+    memory: Vec<u8>,
+    state: Vec<u8>,
+    /// When the epoch before the running one began, and when the running one did.
+    began: [Instant; 2],
+}
+
+impl Feed {
+    /// Runs until the guest is as it was without a twin. Without an `order`, only ends the feed of a killed daemon.
+    pub fn run(&self, mut order: Option<Order>) {
+        let Self { run, name, guest, call_off } = self;
+        let mut step = if order.is_some() { Step::FIRST } else { Step::AFTER_KILL };
+        let (mut running, mut said) = (None, String::new());
+        while step != Step::Done {
+            let result = match (step, &mut running) {
+                (Step::GiveUp, _) => {
+                    call_off.close();
+                    running = None;
+                    record::delete(name).context("its output waits")
+                }
+                (Step::ReleaseAllWrites, _) => disks::release_all(run, name, &guest.volumes),
+                (Step::ReleaseAllPackets, _) => packets::release_all(guest.id),
+                (Step::Resume, _) => guest.resume(run, name),
+                (_, None) => order.take().context("no order").and_then(|it| self.copy(it)).map(|it| running = Some(it)),
+                (_, Some(running)) => self.keep_up(step, running),
+            };
+            let next = step.next(result.is_ok());
+            match result {
+                Ok(()) => {}
+                Err(error) if next == Step::GiveUp && step != next => {
+                    log(format_args!("{name}: has no twin: {:#}", call_off.check().err().unwrap_or(error)));
+                }
+                Err(error) => {
+                    if std::mem::replace(&mut said, format!("{error:#}")) != said {
+                        log(format_args!("{name}: {said}"));
+                    }
+                    thread::sleep(AGAIN);
+                }
+            }
+            step = next;
+        }
+        if let Err(error) = run.unmark(name, Mark::Standby) {
+            log(format_args!("{name}: {error:#}"));
+        }
+    }
+
+    fn copy(&self, order: Order) -> anyhow::Result<Running> {
+        let Self { run, name, guest, call_off } = self;
+        let domain = run.require(name)?;
+        let start = Start {
+            id: fs::read_to_string("/proc/sys/kernel/random/uuid")?.trim_end().into(),
+            from: order.from.clone(),
+            config: domain.to_xl(),
+            memory: guest.memory,
+            cpu: processor::to_travel_with(name, guest.id),
+            queues: Frontend::queues(&order.frontends),
+        };
+        let mut link = Link::open(order.address, &start, call_off).with_context(|| order.to.clone())?;
+        let gntdev = File::open(gntdev::DEVICE).context(gntdev::DEVICE)?;
+        Program::named("modprobe").run(&["nbd"], VG_TOOL, None)?;
+        let paths = standby::disks(&domain)?.into_iter().map(xl::utf8).collect::<anyhow::Result<Vec<_>>>()?;
+        let vg_tool = Program::from_env("VG_TOOL", "vg-tool").with_flag(replica::gate::FOR_STANDBY);
+        vg_tool.run(&[&["lvchange", "--gate"], &paths[..]].concat(), VG_TOOL, None)?;
+        let disks = Disks::make(run, name, &guest.volumes, &order.frontends[0].back_end(guest.id))?;
+        let plug = Plug::make(guest.id)?;
+        let mut remus = Remus::start(run, name, guest.id, order.epoch)?;
+        remus
+            .checkpoint(|part| if let Part::Memory(bytes) = part { link.send(Kind::Memory, bytes) } else { Ok(()) })?;
+        link.confirm(Kind::Copied)?;
+        let (record, (memory, state)) = (Record::new(&order.to, &start.id), Default::default());
+        Ok(Running { remus, link, disks, plug, record, gntdev, order, memory, state, began: [Instant::now(); 2] })
+    }
+
+    fn keep_up(&self, step: Step, running: &mut Running) -> anyhow::Result<()> {
+        match step {
+            Step::Hold => running.plug.hold().and_then(|()| Ok(running.disks.hold()?)),
+            Step::Checkpoint => self.checkpoint(running),
+            Step::Commit => {
+                let epoch = running.disks.buffer().ended();
+                running.link.send(Kind::Memory, &running.memory)?;
+                running.link.send(Kind::State, &running.state)?;
+                running.link.send(Kind::Writes, &epoch.journal)?;
+                running.link.confirm(Kind::Commit)
+            }
+            Step::ReleaseWrites => Ok(running.disks.release_epoch()?),
+            Step::ReleasePackets => Ok(running.plug.release_epoch()?),
+            _ => running.record.write(&self.name, running.began[0].elapsed()),
+        }
+    }
+
+    /// A checkpoint from which the guest could not go on does not end the epoch. Its memory is sent with the next one.
+    fn checkpoint(&self, running: &mut Running) -> anyhow::Result<()> {
+        let Running { remus, disks, plug, memory, state, order, .. } = running;
+        let until = Instant::now() + PATIENCE + Duration::from_millis(order.epoch.into());
+        memory.clear();
+        loop {
+            self.call_off.check()?;
+            disks.check()?;
+            ensure!(Instant::now() < until, "it has not come to rest for {} s", PATIENCE.as_secs());
+            if !remus.writes_within(AGAIN)? {
+                continue;
+            }
+            let ends_epoch = self.guest.can_resume(&running.gntdev, &order.frontends, || disks.buffer().since_flush)?;
+            if ends_epoch {
+                plug.end_epoch()?;
+                disks.buffer().end_epoch()?;
+                running.began = [running.began[1], Instant::now()];
+            }
+            let before = memory.len();
+            state.clear();
+            remus.checkpoint(|part| {
+                match part {
+                    Part::Memory(bytes) => memory.extend_from_slice(bytes),
+                    Part::State(bytes) => state.extend_from_slice(bytes),
+                }
+                ensure!(memory.len() <= MAX_CHECKPOINT, "it changes over {} MiB in one epoch", MAX_CHECKPOINT >> 20);
+                Ok(())
+            })?;
+            ensure!(memory.len() - before > READ_AHEAD, "it may have run on before its epoch was ended");
+            if ends_epoch {
+                return Ok(());
+            }
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! Runs `xl remus`, and turns its stream into that of a migration which has not ended yet.
+//!
+//! So the other host runs a plain `xl migrate-receive`. That starts the domain only when it is told to, and destroys it
+//! at any other end of its input. With `-r` it would start the domain at that end.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
+use std::process::Stdio;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use nines_sys::poll::poll_until;
+use nix::fcntl::{FcntlArg, fcntl};
+use nix::poll::{PollFd, PollFlags};
+use xen_host::handshake::BANNER;
+use xen_host::notes::RunDir;
+use xen_host::program::Process;
+use xen_host::stream::{CHECKPOINT, Edge, Reader, Record};
+use xen_host::transport::{Stream, Transport};
+use xen_host::xl::Xl;
+
+/// The size of xl's pipe, and of the buffer behind it.
+const PIPE: u16 = 32 << 10;
+/// xl resumes the guest when it has written a checkpoint. So the guest stays suspended until a longer one is read.
+pub const READ_AHEAD: usize = 2 * PIPE as usize;
+/// How long xl may take to start, and to go on within a checkpoint.
+const SILENCE: Duration = Duration::from_secs(60);
+
+pub enum Part<'a> {
+    /// Pages, and all that comes before the first of them.
+    Memory(&'a [u8]),
+    /// The state of the processors. Only that of the last checkpoint is needed.
+    State(&'a [u8]),
+}
+
+/// Dropping this value makes xl fail at its next write, and resume the guest.
+#[derive(Debug)]
+pub struct Remus {
+    pipe: BufReader<File>,
+    reader: Reader,
+    record: Vec<u8>,
+    has_pages: bool,
+    _command: (File, UnixStream),
+}
+
+impl Remus {
+    /// Starts xl for the domain `name` with this `id`. `epoch` is in milliseconds.
+    pub fn start(run: &RunDir, name: &str, id: u32, epoch: u32) -> anyhow::Result<Self> {
+        let transport = Transport::listen(&run.transport(name))?;
+        let rune = transport.rune(&std::env::current_exe()?.with_file_name("xen-domctl"))?;
+        // Debian's xl can hold neither writes (-d) nor packets (-n), and calls that unsafe (-F).
+        let words = ["remus", "-F", "-d", "-n", "-u", "-i", &epoch.to_string(), "-s", "", &id.to_string(), &rune];
+        let mut command = Xl::from_env().program.command(&words);
+        // xl tells of each checkpoint, and each orderly end is an error to it. So its messages stay out of the log.
+        let (mut file, (messages, stderr)) = (File::create(run.hidden(&format!("{name}.remus")))?, std::io::pipe()?);
+        command.stdin(Stdio::null()).stderr(stderr);
+        let mut xl = Process::start(command, "xl")?;
+        let mut fds = [transport.as_fd(), xl.group.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+        let has_called = poll_until(&mut fds, Some(Instant::now() + SILENCE))? && fds[0].any() == Some(true);
+        thread::Builder::new().name("xl".into()).spawn(move || {
+            let lines = BufReader::new(messages).lines().map_while(Result::ok);
+            lines.filter(|line| !line.contains("progress:")).for_each(|line| drop(writeln!(file, "{line}")));
+            xl.wait()
+        })?;
+        ensure!(has_called, "xl remus does not start");
+        let Stream { from_xl, mut to_xl, command } = transport.accept()?;
+        fcntl(&from_xl, FcntlArg::F_SETPIPE_SZ(PIPE.into()))?;
+        to_xl.write_all(BANNER)?;
+        let mut pipe = BufReader::with_capacity(PIPE.into(), from_xl);
+        let (record, mut reader) = (header(&mut pipe).context("xl remus")?, Reader::default());
+        reader.advance(&mut &record[..])?;
+        Ok(Self { pipe, reader, record, has_pages: false, _command: (to_xl, command) })
+    }
+
+    /// Waits until xl writes or ends, at most `limit`. Between two checkpoints it writes only once the guest is suspended.
+    pub fn writes_within(&self, limit: Duration) -> std::io::Result<bool> {
+        let fd = PollFd::new(self.pipe.get_ref().as_fd(), PollFlags::POLLIN);
+        Ok(!self.pipe.buffer().is_empty() || poll_until(&mut [fd], Some(Instant::now() + limit))?)
+    }
+
+    /// Reads up to the end of a checkpoint.
+    pub fn checkpoint(&mut self, mut take: impl FnMut(Part<'_>) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        loop {
+            match self.next_record()? {
+                Record::CheckpointEnd => break,
+                Record::Libxc(CHECKPOINT) => {}
+                Record::Libxc(_) if self.has_pages => take(Part::State(&self.record))?,
+                Record::Libxl(kind) if self.has_pages => bail!("xl remus has written a record of type {kind}"),
+                record => {
+                    self.has_pages |= matches!(record, Record::Pages { .. });
+                    take(Part::Memory(&self.record))?;
+                }
+            }
+            self.record.clear();
+        }
+        self.record.clear();
+        Ok(())
+    }
+
+    fn next_record(&mut self) -> anyhow::Result<Record> {
+        loop {
+            let mut rest = self.pipe.buffer();
+            let edge = self.reader.advance(&mut rest)?;
+            let taken = self.pipe.buffer().len() - rest.len();
+            self.record.extend_from_slice(&self.pipe.buffer()[..taken]);
+            self.pipe.consume(taken);
+            match edge {
+                Some(Edge::End(record)) => return Ok(record),
+                Some(Edge::Start(_)) => {}
+                None => {
+                    ensure!(self.writes_within(SILENCE)?, "xl remus stands still");
+                    ensure!(!self.pipe.fill_buf()?.is_empty(), "xl remus has ended");
+                }
+            }
+        }
+    }
+}
+
+/// Reads xl's header, and gives each disk of the configuration in it the default script by name. libxl then does not
+/// look for the disks before it attaches them (`libxl__device_disk_set_backend`), so the twin can wait without any.
+fn header(pipe: &mut impl Read) -> anyhow::Result<Vec<u8>> {
+    let (mut start, mut lengths) = ([0; 44], [[0; 4]; 2]);
+    pipe.read_exact(&mut start)?;
+    pipe.read_exact(lengths.as_flattened_mut())?;
+    let text = std::io::read_to_string(pipe.take(u32::from_le_bytes(lengths[1]).into()))?;
+    // libxl needs some keys before others, so the order must stay. Within a string each quote has a backslash.
+    let text =
+        text.replace(r#""script": "block","#, "").replace(r#""pdev_path":"#, r#""script": "block", "pdev_path":"#);
+    let length = u32::try_from(text.len())?;
+    Ok([&start, &(length + 4).to_le_bytes()[..], &length.to_le_bytes(), text.as_bytes()].concat())
+}

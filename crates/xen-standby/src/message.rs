@@ -1,0 +1,66 @@
+//! What a feed and its twin say to each other, in a session of the cluster's key.
+//!
+//! The feed begins with a [`Start`] as JSON. Each later message is one letter, its [`Kind`], and some bytes. The twin
+//! answers the start, [`Kind::Copied`] and [`Kind::Commit`]: with nothing if all is well, else with the reason.
+
+use nines_proto::records::processor::GuestCpu;
+use serde::{Deserialize, Serialize};
+use xen_host::blkfront::queues::Queues;
+
+/// Has the version, so that hosts with different versions get no session.
+pub const PURPOSE: &str = "xen-standby 1";
+/// The most bytes in one message, after its letter.
+pub const PIECE: usize = 256 << 10;
+/// The most bytes of a guest's memory that may change in one epoch. Both hosts keep them in the memory of domain 0.
+pub const MAX_CHECKPOINT: usize = 256 << 20;
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Start {
+    /// As in the cluster's record of the twin.
+    pub id: String,
+    pub from: String,
+    /// The domain's note.
+    pub config: String,
+    /// In MiB.
+    pub memory: u64,
+    pub cpu: Option<GuestCpu>,
+    pub queues: Queues,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Kind {
+    /// A piece of xl's stream, with pages of memory.
+    Memory = b'M',
+    /// All memory has been sent once. The guest cannot run from that, because its output was not held meanwhile.
+    Copied = b'F',
+    /// A piece of the records with the state of the guest's processors.
+    State = b'S',
+    /// A piece of the epoch's journal of writes.
+    Writes = b'W',
+    /// What was sent since the last commit is a whole checkpoint. The writes of earlier epochs are durable.
+    Commit = b'C',
+}
+
+/// Splits a message into its kind and its bytes.
+#[must_use]
+pub fn decode(message: &[u8]) -> Option<(Kind, &[u8])> {
+    let (letter, bytes) = message.split_first()?;
+    let kinds = [Kind::Memory, Kind::Copied, Kind::State, Kind::Writes, Kind::Commit];
+    Some((kinds.into_iter().find(|kind| *kind as u8 == *letter)?, bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_messages_of_version_1_are_read() {
+        let text = r#"{"id":"7","from":"a","config":"name='g'","memory":128,"cpu":null,"queues":{"51712":1}}"#;
+        assert_eq!(serde_json::to_string(&serde_json::from_str::<Start>(text).unwrap()).unwrap(), text);
+        assert!((0..text.len()).all(|end| serde_json::from_str::<Start>(&text[..end]).is_err()));
+        let kinds = b"MFSWC".map(|letter| decode(&[letter]).unwrap().0);
+        assert_eq!(kinds, [Kind::Memory, Kind::Copied, Kind::State, Kind::Writes, Kind::Commit]);
+        assert_eq!((decode(b""), decode(b"x"), decode(b"Wab")), (None, None, Some((Kind::Writes, &b"ab"[..]))));
+    }
+}

@@ -1,0 +1,112 @@
+//! Holds the packets that a guest sends.
+//!
+//! A filter on each of the guest's cards sends them through an `ifb` device, whose queue is a `plug` (Linux,
+//! `net/sched/sch_plug.c`). All that is in the kernel, so the packets stay held if this program is killed.
+
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::time::Duration;
+use std::{fs, io};
+
+use anyhow::Context;
+use nix::net::if_::if_nametoindex;
+use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket};
+use xen_host::blkfront::frontend::BACK_ENDS;
+use xen_host::program::Program;
+
+const LIMIT: Duration = Duration::from_secs(30);
+
+/// `TCQ_PLUG_*` in Linux's `pkt_sched.h`.
+#[derive(Clone, Copy)]
+enum Order {
+    EndEpoch = 0,
+    ReleaseEpoch = 1,
+    ReleaseAll = 2,
+}
+
+/// The queue of one guest.
+#[derive(Debug)]
+pub struct Plug {
+    id: u32,
+    index: u32,
+    netlink: OwnedFd,
+}
+
+impl Plug {
+    /// Makes the queue for the domain with this id. No packet enters it yet.
+    pub fn make(id: u32) -> anyhow::Result<Self> {
+        run("ip", &format!("link add {} up type ifb", device(id)))?;
+        run("tc", &format!("qdisc add dev {} root plug limit 16m", device(id)))?;
+        cards(id)?.iter().try_for_each(|card| run("tc", &format!("qdisc replace dev {card} ingress")))?;
+        Self::open(id).context(device(id))
+    }
+
+    fn open(id: u32) -> io::Result<Self> {
+        let netlink =
+            socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkRoute)?;
+        Ok(Self { id, index: if_nametoindex(&*device(id))?, netlink })
+    }
+
+    pub fn hold(&self) -> anyhow::Result<()> {
+        let filter = format!("ingress pref 1 matchall action mirred egress redirect dev {}", device(self.id));
+        cards(self.id)?.iter().try_for_each(|card| run("tc", &format!("filter add dev {card} {filter}")))
+    }
+
+    /// Later packets belong to the next epoch. The epoch before this one must have been released.
+    pub fn end_epoch(&self) -> io::Result<()> {
+        self.order(Order::EndEpoch)
+    }
+
+    pub fn release_epoch(&self) -> io::Result<()> {
+        self.order(Order::ReleaseEpoch)
+    }
+
+    /// As `tc qdisc change`, which takes too long to start for each epoch.
+    fn order(&self, order: Order) -> io::Result<()> {
+        const NEW_QDISC: u32 = 36;
+        const REQUEST_AND_ACKNOWLEDGE: u32 = 5;
+        const ROOT: u32 = u32::MAX;
+        let header = [60, NEW_QDISC | REQUEST_AND_ACKNOWLEDGE << 16, 0, 0];
+        let qdisc = [0, self.index, 0, ROOT, 0];
+        // Each attribute begins with its length and its type: TCA_KIND, then TCA_OPTIONS.
+        let attributes = [9 | 1 << 16, u32::from_le_bytes(*b"plug"), 0, 12 | 2 << 16, order as u32, 0];
+        let message: Vec<u8> = header.into_iter().chain(qdisc).chain(attributes).flat_map(u32::to_le_bytes).collect();
+        send(self.netlink.as_raw_fd(), &message, MsgFlags::empty())?;
+        let mut answer = [[0; 4]; 5];
+        recv(self.netlink.as_raw_fd(), answer.as_flattened_mut(), MsgFlags::empty())?;
+        match i32::from_le_bytes(answer[4]) {
+            0 => Ok(()),
+            error => Err(io::Error::from_raw_os_error(error.saturating_neg())),
+        }
+    }
+}
+
+/// Releases all packets of the domain with this id, and holds no more. Works after any part of the steps above.
+pub fn release_all(id: u32) -> anyhow::Result<()> {
+    if if_nametoindex(&*device(id)).is_err() {
+        return Ok(());
+    }
+    // This fails if the queue was never made.
+    let _ = Plug::open(id)?.order(Order::ReleaseAll);
+    for card in cards(id)? {
+        if Program::named("tc").ask(&["filter", "show", "dev", &card, "ingress"], LIMIT)?.contains(&device(id)) {
+            run("tc", &format!("filter del dev {card} ingress pref 1"))?;
+        }
+    }
+    run("ip", &format!("link del {}", device(id)))
+}
+
+fn device(id: u32) -> String {
+    format!("standby{id}")
+}
+
+/// This host's names for the guest's cards.
+pub fn cards(id: u32) -> io::Result<Vec<String>> {
+    let is_own = |entry: &fs::DirEntry| entry.file_name().to_string_lossy().starts_with(&format!("vif-{id}-"));
+    let folders = fs::read_dir(BACK_ENDS)?.flatten().filter(is_own).flat_map(|it| fs::read_dir(it.path().join("net")));
+    Ok(folders.flatten().flatten().map(|card| card.file_name().to_string_lossy().into_owned()).collect())
+}
+
+/// The kernel allows no blank in the name of a card.
+fn run(program: &'static str, words: &str) -> anyhow::Result<()> {
+    Program::named(program).run(&words.split(' ').collect::<Vec<_>>(), LIMIT, None).map(drop)
+}

@@ -1,0 +1,195 @@
+//! The main loop: gives each guest of this host that wants one a twin, and takes the twins of other hosts.
+
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::os::fd::AsFd;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, anyhow};
+use nines_cli::{Exit, Ready, log};
+use nines_proto::ctl::{Client, Status};
+use nines_proto::records::keys;
+use nines_sys::poll::poll_until;
+use nix::poll::{PollFd, PollFlags};
+use nix::sys::signal::Signal;
+use xen_host::notes::{Mark, RunDir};
+use xen_host::standby;
+use xen_plan::Situation;
+
+use crate::Args;
+use crate::feed::guest::Guest;
+use crate::feed::link::CallOff;
+use crate::feed::{Feed, Order};
+use crate::twin::{self, Known};
+
+/// Time between two looks at the cluster and at the guards, whose changes are no events.
+const LOOK: Duration = Duration::from_millis(500);
+/// The same while no domain wants a twin.
+const IDLE: Duration = Duration::from_secs(10);
+/// The least and the most time before a new twin. It doubles with each twin that has failed sooner than the most.
+const REST: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(300)];
+/// Includes connections that are not authenticated yet.
+const MAX_TWINS: usize = 64;
+
+struct Fed {
+    to: String,
+    call_off: Arc<CallOff>,
+    thread: JoinHandle<()>,
+    since: Instant,
+}
+
+/// When a domain's next twin may be made.
+struct Rest {
+    until: Instant,
+    length: Duration,
+    /// Why it has none, as last logged.
+    said: String,
+}
+
+struct Daemon {
+    args: Args,
+    run: RunDir,
+    known: Known,
+    /// Open only while a domain of the cluster wants a twin.
+    listener: Option<TcpListener>,
+    feeds: BTreeMap<String, Fed>,
+    rests: BTreeMap<String, Rest>,
+    twins: Vec<JoinHandle<()>>,
+}
+
+/// Serves until a signal comes. Then it ends this host's feeds in order. The twins here end with the process.
+pub fn serve(args: Args) -> anyhow::Result<Exit> {
+    let signals = nines_sys::proc::signal_fd(&[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP])?;
+    let (run, (known, listener, feeds, rests, twins)) = (RunDir::open()?, Default::default());
+    let _only_one = run.guard(".xen-standby").context("another xen-standby runs")?;
+    let mut daemon = Daemon { args, run, known, listener, feeds, rests, twins };
+    daemon.take_over()?;
+    Ready::new(args.ready_fd).announce()?;
+    let mut said = String::new();
+    loop {
+        let trouble = daemon.look().err().map(|error| format!("{error:#}")).unwrap_or_default();
+        if std::mem::replace(&mut said, trouble) != said && !said.is_empty() {
+            log(format_args!("{said}"));
+        }
+        let fds = [Some(signals.as_fd()), daemon.listener.as_ref().map(AsFd::as_fd)].into_iter().flatten();
+        let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
+        let is_idle = daemon.listener.is_none() && daemon.feeds.is_empty() && said.is_empty();
+        poll_until(&mut fds, Some(Instant::now() + if is_idle { IDLE } else { LOOK }))?;
+        if fds[0].any() == Some(true) {
+            break;
+        }
+        daemon.accept()?;
+    }
+    daemon.feeds.values().for_each(|fed| fed.call_off.because("xen-standby ends".into()));
+    daemon.feeds.into_values().try_for_each(|fed| fed.thread.join().map_err(|_| anyhow!("a feed has failed")))?;
+    Ok(Exit::Ok)
+}
+
+impl Daemon {
+    /// Ends what a killed daemon has left.
+    fn take_over(&mut self) -> anyhow::Result<()> {
+        for name in self.run.with_mark(Mark::Standby)? {
+            log(format_args!("{name}: has no twin: xen-standby was killed"));
+            let guest = serde_json::from_str(&self.run.marked(&name, Mark::Standby).unwrap_or_default())?;
+            self.start(&name, guest, None)?;
+        }
+        for name in self.run.with_mark(Mark::Twin)? {
+            // A command that has the guard does this itself, if the twin is in its way.
+            let cleared = self.run.guard(&name).and_then(|_guard| standby::clear_away(&self.run, &name));
+            cleared.unwrap_or_else(|error| log(format_args!("{name}: its former twin: {error:#}")));
+        }
+        Ok(())
+    }
+
+    fn look(&mut self) -> anyhow::Result<()> {
+        self.look_at_feeds();
+        // A new connection each time, because a restarted cluster-join kills the clients of its previous run.
+        let (status, entries, locks) = Client::connect(None)?.snapshot(keys::XEN)?;
+        let situation = Situation::read(&status, &entries, &locks);
+        self.known.lock().ok().context("a twin has failed")?.clone_from(&situation);
+        for (name, fed) in &self.feeds {
+            situation.why_no_twin(name, &fed.to).into_iter().for_each(|why| fed.call_off.because(why));
+        }
+        let wanting: Vec<_> = situation.domains.keys().filter(|name| situation.wants_twin(name)).collect();
+        self.rests.retain(|name, _| wanting.contains(&name) && situation.is_on(name, &situation.node));
+        if wanting.is_empty() {
+            self.listener = None;
+        } else if self.listener.is_none() {
+            let address = self.address(&status, &status.node)?;
+            self.listener.insert(TcpListener::bind(address).context(address)?).set_nonblocking(true)?;
+        }
+        for name in wanting.into_iter().filter(|name| situation.quorate && situation.is_on(name, &situation.node)) {
+            if self.feeds.contains_key(name) || Instant::now() < self.rest(name).until {
+                continue;
+            }
+            let trouble = self.begin(name, &status, &situation).err().map(|error| format!("{error:#}"));
+            let rest = self.rest(name);
+            rest.until = Instant::now() + REST[0];
+            if std::mem::replace(&mut rest.said, trouble.unwrap_or_default()) != rest.said && !rest.said.is_empty() {
+                log(format_args!("{name}: has no twin: {}", rest.said));
+            }
+        }
+        Ok(())
+    }
+
+    fn look_at_feeds(&mut self) {
+        for (name, fed) in std::mem::take(&mut self.feeds) {
+            if fed.thread.is_finished() {
+                let has_failed = fed.call_off.check().is_ok() && fed.since.elapsed() < REST[1];
+                let rest = self.rest(&name);
+                rest.length = if has_failed { REST[1].min(2 * rest.length) } else { REST[0] };
+                rest.until = Instant::now() + rest.length;
+                continue;
+            }
+            if self.run.is_guarded(&name) {
+                fed.call_off.because("xen-domctl is at work on it".into());
+            }
+            self.feeds.insert(name, fed);
+        }
+    }
+
+    fn rest(&mut self, name: &str) -> &mut Rest {
+        let new = || Rest { until: Instant::now() + REST[0], length: REST[0], said: String::new() };
+        self.rests.entry(name.into()).or_insert_with(new)
+    }
+
+    fn begin(&mut self, name: &str, status: &Status, situation: &Situation) -> anyhow::Result<()> {
+        let to = situation.twin_host(name).map_err(anyhow::Error::msg)?;
+        let address = self.address(status, to)?;
+        anyhow::ensure!(!self.run.is_guarded(name), "xen-domctl is at work on it");
+        let guard = self.run.guard(name)?;
+        guard.mark_brief()?;
+        let (guest, frontends) = Guest::find(&self.run, name)?;
+        self.run.mark(name, Mark::Standby, &serde_json::to_string(&guest)?)?;
+        let order = Order { from: status.node.clone(), to: to.into(), address, epoch: self.args.epoch, frontends };
+        self.start(name, guest, Some(order))
+    }
+
+    fn start(&mut self, name: &str, guest: Guest, order: Option<Order>) -> anyhow::Result<()> {
+        let (to, call_off) = (order.as_ref().map(|order| order.to.clone()).unwrap_or_default(), Arc::default());
+        let feed = Feed { run: self.run.clone(), name: name.into(), guest, call_off: Arc::clone(&call_off) };
+        let thread = thread::Builder::new().name("feed".into()).spawn(move || feed.run(order))?;
+        self.feeds.insert(name.into(), Fed { to, call_off, thread, since: Instant::now() });
+        Ok(())
+    }
+
+    fn address(&self, status: &Status, node: &str) -> anyhow::Result<SocketAddr> {
+        let member = status.members.iter().find(|member| member.name == node);
+        let address = member.and_then(|member| member.address.to_socket_addrs().ok()?.next());
+        Ok(SocketAddr::new(address.with_context(|| format!("{node}: has no address"))?.ip(), self.args.port))
+    }
+
+    fn accept(&mut self) -> std::io::Result<()> {
+        self.twins.retain(|twin| !twin.is_finished());
+        let Some(Ok((stream, peer))) = self.listener.as_ref().map(TcpListener::accept) else { return Ok(()) };
+        if self.twins.len() < MAX_TWINS {
+            let (run, known) = (self.run.clone(), Arc::clone(&self.known));
+            let keep =
+                move || twin::keep(&run, stream, &known).unwrap_or_else(|it| log(format_args!("{peer}: {it:#}")));
+            self.twins.push(thread::Builder::new().name("twin".into()).spawn(keep)?);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,71 @@
+//! Decides what happens on the twin's host. It has no clock, socket or process.
+
+/// What the cluster says about the domain. This host's knowledge may be late, so it can only make the twin end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct View {
+    /// The record of the domain's twin names this twin.
+    pub is_recorded: bool,
+    pub lock: Lock,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lock {
+    /// The guest's host has the domain's lock.
+    Source,
+    /// Nobody has it, and a failover is to be expected.
+    Free,
+    /// A command on this host is about to start the domain.
+    Starting,
+    /// The domain was started anew or stopped, or no failover has come. Its volumes may have changed.
+    Gone,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Event {
+    /// A whole checkpoint has come.
+    Commit,
+    /// The connection to the feed has ended.
+    Closed,
+    Look(View),
+    /// `xen-domctl` wants the twin's place. If `may_run`, it has the domain's lock and volumes, and has deleted the record
+    /// that named this twin.
+    Asked {
+        may_run: bool,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    Wait,
+    /// Keep the checkpoint instead of the last one, and tell the feed.
+    Confirm,
+    /// Finish the writes of the last checkpoint, and then let the guest go on.
+    Run,
+    Destroy,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub struct Machine {
+    has_checkpoint: bool,
+    /// The twin was recorded, or its feed has gone. So no record is still to come.
+    needs_record: bool,
+}
+
+impl Machine {
+    pub fn step(&mut self, event: Event) -> Action {
+        match event {
+            Event::Commit => {
+                self.has_checkpoint = true;
+                Action::Confirm
+            }
+            Event::Asked { may_run: true } if self.has_checkpoint => Action::Run,
+            Event::Look(View { lock: Lock::Starting, .. }) => Action::Wait,
+            Event::Look(View { lock: Lock::Source, is_recorded: false }) if !self.needs_record => Action::Wait,
+            Event::Closed | Event::Look(View { lock: Lock::Source | Lock::Free, is_recorded: true }) => {
+                self.needs_record = true;
+                Action::Wait
+            }
+            Event::Asked { .. } | Event::Look(_) => Action::Destroy,
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! A twin, on the other host. This file carries out what [`machine`] decides.
+
+pub mod machine;
+mod xl;
+
+use std::net::TcpStream;
+use std::os::unix::net::UnixListener;
+use std::path::Path;
+use std::sync::{Arc, Mutex, mpsc};
+use std::time::{Duration, Instant};
+use std::{io, mem, thread};
+
+use anyhow::{Context, ensure};
+use nines_cli::log;
+use nines_proto::session::{self, Keyring, Session};
+use nines_sys::blk::Disk;
+use xen_host::arrivals::Reservation;
+use xen_host::blkfront::queues;
+use xen_host::domain::Domain;
+use xen_host::memory::Memory;
+use xen_host::notes::{self, Mark, RunDir};
+use xen_host::processor;
+use xen_host::standby::{self, Call};
+use xen_plan::Situation;
+
+use crate::disks::buffer::MAX_JOURNAL;
+use crate::disks::journal;
+use crate::message::{self, Kind, MAX_CHECKPOINT, PIECE, PURPOSE, Start};
+use machine::{Action, Event, Lock, Machine, View};
+
+/// A feed that is silent for this long counts as gone.
+const SILENCE: Duration = Duration::from_secs(300);
+const HANDSHAKE: Duration = Duration::from_secs(10);
+/// How long a twin waits for its start when the domain's lock is free. Later a person may have used the volumes.
+const FAILOVER: Duration = Duration::from_secs(60);
+/// Time between two looks for a call of xen-domctl, while the feed is silent.
+const LOOK: Duration = Duration::from_millis(50);
+
+/// What the daemon has last read of the cluster.
+pub type Known = Arc<Mutex<Situation>>;
+
+#[derive(Debug, Default)]
+struct Checkpoint {
+    state: Vec<u8>,
+    writes: Vec<u8>,
+}
+
+struct Twin<'a> {
+    run: &'a RunDir,
+    start: Start,
+    domain: Domain,
+    xl: xl::Receiver,
+    listener: UnixListener,
+    /// Lasts until all memory has come once.
+    reservation: Option<Reservation>,
+    /// The domain's id, from then on.
+    id: u32,
+    /// What has come since the last commit. It must not reach xl before it is whole.
+    memory: Vec<u8>,
+    next: Checkpoint,
+    last: Checkpoint,
+    /// When the guest's host was last seen with the lock.
+    held: Instant,
+}
+
+/// Keeps the twin that another host asks for, until it runs or is destroyed.
+pub fn keep(run: &RunDir, stream: TcpStream, known: &Known) -> anyhow::Result<()> {
+    stream.set_nodelay(true)?;
+    stream.set_read_timeout(Some(HANDSHAKE))?;
+    let keys = Keyring::load(&cluster_conf::file::key(&cluster_conf::file::path())?)?;
+    let Session { mut sender, mut receiver, .. } = Session::accept_any(stream, keys.keys(), PURPOSE, &[])?;
+    let start: Start = serde_json::from_slice(&receiver.receive(PIECE)?.unwrap_or_default())?;
+    let mut twin = match Twin::admit(run, start) {
+        Ok(twin) => twin,
+        Err(error) => return Ok(sender.send(format!("{error:#}").as_bytes())?),
+    };
+    let (name, mut call) = (twin.domain.name.clone(), None);
+    let result = twin.serve(&mut sender, receiver, known, &mut call);
+    sender.close();
+    match &result {
+        Ok(()) => log(format_args!("{name}: goes on here, from its twin")),
+        Err(error) => log(format_args!("{name}: its twin here ends: {error:#}")),
+    }
+    twin.xl.close().and(standby::clear_away(run, &name)).context(name)?;
+    Ok(call.map_or(Ok(()), |call| call.answer(result.is_ok()))?)
+}
+
+impl<'a> Twin<'a> {
+    fn admit(run: &'a RunDir, start: Start) -> anyhow::Result<Self> {
+        let domain = notes::parse_note(start.config.as_bytes(), Path::new("its configuration"))?;
+        let name = &domain.name;
+        let guard = run.guard(name)?;
+        guard.mark_brief()?;
+        ensure!(run.read(name)?.is_none(), "has not put the domain away yet");
+        standby::ask(run, name, &guard, None)?;
+        ensure!(!Memory::of_host()?.balloons, "needs dom0_mem, or a twin would block each start: see node-setup(8)");
+        processor::admit(name, start.cpu.as_ref(), "its twin's host")?;
+        let reservation = Some(Reservation::make(run, name, start.memory)?);
+        let (listener, xl) = (standby::listen(run, name)?, xl::Receiver::start(name)?);
+        run.mark(name, Mark::Twin, &start.config)?;
+        let (id, memory, next, last) = Default::default();
+        Ok(Self { run, start, domain, xl, listener, reservation, id, memory, next, last, held: Instant::now() })
+    }
+
+    /// Succeeds when the guest runs here.
+    fn serve(
+        &mut self,
+        sender: &mut session::Sender,
+        mut receiver: session::Receiver,
+        known: &Known,
+        call: &mut Option<Call>,
+    ) -> anyhow::Result<()> {
+        receiver.stream().set_read_timeout(Some(SILENCE))?;
+        // A host can die within a message, so a thread reads them.
+        let (deliver, messages) = mpsc::sync_channel(4);
+        let _open = deliver.clone();
+        thread::Builder::new().name("feed".into()).spawn(move || {
+            let all = std::iter::from_fn(|| receiver.receive(PIECE + 1).ok().flatten());
+            all.map(Some).chain([None]).try_for_each(|message| deliver.send(message))
+        })?;
+        sender.send(&[])?;
+        let mut machine = Machine::default();
+        loop {
+            *call = Call::next(&self.listener);
+            let event = match call.as_ref().ok_or_else(|| messages.recv_timeout(LOOK)) {
+                Ok(call) => Event::Asked { may_run: call.id == self.start.id },
+                Err(Ok(Some(message))) if self.take(&message, sender)? => Event::Commit,
+                Err(Ok(Some(_))) => continue,
+                Err(Ok(None)) => Event::Closed,
+                Err(Err(_)) => Event::Look(self.view(&*known.lock().ok().context("the cluster's state")?)),
+            };
+            match machine.step(event) {
+                Action::Wait => {}
+                Action::Confirm => {
+                    self.last = mem::take(&mut self.next);
+                    // If the feed's host has just died, this checkpoint is as good as the one before.
+                    let _ = sender.send(&[]);
+                    self.xl.write(&self.memory)?;
+                    self.memory.clear();
+                }
+                Action::Run => return self.resume(),
+                Action::Destroy => anyhow::bail!("it was given up"),
+            }
+        }
+    }
+
+    /// Takes a message of the feed, and returns whether it is a commit.
+    fn take(&mut self, message: &[u8], sender: &mut session::Sender) -> anyhow::Result<bool> {
+        let (kind, bytes) = message::decode(message).context("a message of an unknown kind")?;
+        let (kept, limit) = match kind {
+            Kind::Commit => return Ok(true),
+            Kind::Copied => {
+                sender.send(&[])?;
+                self.reservation = None;
+                self.id = standby::twin_id(&self.domain.name)?.context("xl does not list it")?;
+                return Ok(false);
+            }
+            Kind::Memory if self.reservation.is_some() => return self.xl.write(bytes).map(|()| false),
+            Kind::Memory => (&mut self.memory, MAX_CHECKPOINT),
+            Kind::State => (&mut self.next.state, MAX_JOURNAL),
+            Kind::Writes => (&mut self.next.writes, MAX_JOURNAL),
+        };
+        ensure!(kept.len() + bytes.len() <= limit, "a checkpoint is too large");
+        kept.extend_from_slice(bytes);
+        Ok(false)
+    }
+
+    fn view(&mut self, situation: &Situation) -> View {
+        let name = &self.domain.name;
+        let lock = match situation.held.get(name) {
+            Some(holder) if holder.node == self.start.from => {
+                self.held = Instant::now();
+                Lock::Source
+            }
+            _ if self.run.is_guarded(name) => Lock::Starting,
+            None if situation.wanted(name).is_some() && self.held.elapsed() < FAILOVER => Lock::Free,
+            _ => Lock::Gone,
+        };
+        View { is_recorded: situation.twins.get(name).is_some_and(|twin| twin.id == self.start.id), lock }
+    }
+
+    fn resume(&mut self) -> anyhow::Result<()> {
+        let volumes = standby::disks(&self.domain)?.into_iter().map(|path| Disk::open(path, true, false));
+        journal::replay(&self.last.writes, &volumes.collect::<io::Result<Vec<_>>>()?).context("its last writes")?;
+        self.xl.build(&self.last.state)?;
+        queues::offer(self.id, &self.start.queues)?;
+        self.xl.unpause()
+    }
+}

@@ -1,0 +1,60 @@
+//! The `xl migrate-receive` that holds a twin's memory.
+
+use std::io::{Read, Write};
+use std::process::{ChildStdin, ChildStdout, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use xen_host::handshake::{self, BANNER, GO, READY};
+use xen_host::program::Process;
+use xen_host::xl::Xl;
+
+/// The records with which libxc's and libxl's streams end.
+const ENDS: [u8; 16] = [0; 16];
+/// How long xl may take to destroy the twin.
+const EXIT: Duration = Duration::from_secs(60);
+
+/// Until [`Self::unpause`], xl destroys the twin at the end of its input. So that happens if this program is killed.
+#[derive(Debug)]
+pub struct Receiver {
+    process: Process,
+    input: ChildStdin,
+    output: ChildStdout,
+}
+
+impl Receiver {
+    pub fn start(name: &str) -> anyhow::Result<Self> {
+        let mut command = xen_host::scope::around(&Xl::from_env().program, name).command(&["migrate-receive"]);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut process = Process::start(command, "xl")?;
+        let (input, output) =
+            process.group.leader.stdin.take().zip(process.group.leader.stdout.take()).context("xl")?;
+        Ok(Self { process, input, output })
+    }
+
+    pub fn write(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
+        self.input.write_all(bytes).context("xl migrate-receive")
+    }
+
+    /// Ends the stream with the `state` of the processors. Only now xl gives the twin its disks and cards.
+    pub fn build(&mut self, state: &[u8]) -> anyhow::Result<()> {
+        self.write(&[state, &ENDS].concat())?;
+        self.expect(&[BANNER, READY].concat())
+    }
+
+    pub fn unpause(&mut self) -> anyhow::Result<()> {
+        self.write(GO)?;
+        self.expect(&handshake::success())
+    }
+
+    fn expect(&mut self, message: &[u8]) -> anyhow::Result<()> {
+        let mut read = vec![0; message.len()];
+        ensure!(self.output.read_exact(&mut read).is_ok() && read == message, "xl migrate-receive has failed");
+        Ok(())
+    }
+
+    pub fn close(mut self) -> anyhow::Result<()> {
+        drop(self.input);
+        self.process.finish(EXIT, None).map(drop)
+    }
+}

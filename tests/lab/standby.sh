@@ -1,0 +1,227 @@
+#!/bin/sh
+# standby.sh [STEP...]: a guest with a paused twin keeps its boot, its connection and its records through one failure after
+# the other. `scripts/soak standby' repeats the power cut, and adds an hour of checkpoints.
+#
+# The step `typed' runs the lines of standard input, to look around.
+# shellcheck disable=SC2016 # commands for the hosts and the guest
+. "$(dirname -- "$0")/../lib/base.sh"
+. "$top/tests/lib/lab.sh"
+. "$top/tests/lib/failures.sh"
+. "$top/tests/lib/guests.sh"
+mirror=raid1 more_programs=xen-standby between_looks=1
+hosts_up 2
+cleanup clues
+start client "$LAB" net "$lab_bin/records" listen 192.168.100.254:9999
+# Under emulation a guest needs most of the default epoch to resume.
+a_kept_cluster 'xen-domctl receive' xen-keeper 'xen-standby --epoch 1000'
+a_raid_guest
+enroll xenU
+all_is_whole
+
+twin() { ask cluster-stat keys xen/twins/ | grep -o '[-0-9a-f]\{36\}'; }
+has_twin() { wait_for 100 twin && former=$(twin); }
+is_given_up() { [ "$(twin)" != "$former" ]; }
+has_new_twin() { wait_for 30 is_given_up && has_twin; }
+
+# connects: the guest counts on one TCP connection, into $tmp/numbers.
+connects() {
+    start numbers "$LAB" net bash -c 'exec 3<>/dev/tcp/192.168.100.101/23 && echo "$0" >&3 && exec cat <&3' \
+        'n=0; while echo $((n += 1)); do read -r -t 0.2 _ <>/dev/pause; done'
+}
+numbers() { wc -l <"$tmp/numbers"; }
+has_numbers() { [ "$(numbers)" -ge "$1" ]; }
+# Nobody outside has noticed more than a pause.
+lives_on() {
+    runs_on
+    wait_for 60 has_numbers $(($(numbers) + 5))
+    head -n "$(numbers)" "$tmp/numbers" | awk '$1 != NR { exit 1 }' || fail 'a number is missing, or has come twice'
+}
+at_random() { sleep "$(shuf -i 0-2 -n 1).$(shuf -i 0-9 -n 1)"; }
+example() { example_of xen-standby.8 "$1" | cut -f 2- | on "$here" 'cd /; sh -ex'; }
+
+enrolled() {
+    example enroll
+    has_twin
+    ask cluster-stat | grep "up, twin on $other, lag"
+    equal "the twin's devices" "$(on "$other" 'ls /sys/bus/xen-backend/devices; dmsetup ls')" 'No devices found'
+    lives_on
+}
+
+power_cut() {
+    has_twin
+    at_random
+    echo "The power of $here is cut. The connection has brought the numbers 1 to $(numbers)."
+    mark
+    "$LAB" kill "$here"
+    wait_for 30 stands "starts: \|up: on $other"
+    measured fencing $(($(now) - marked))
+    lives_on
+    echo "The same connection goes on from $other, with each number once: $(tail -n 5 "$tmp/numbers" | xargs) ..."
+    boots "$here"
+    all_is_whole
+}
+
+# The same without a twin, to compare with.
+booted() {
+    "$LAB" kill "$here"
+    comes_back "$other"
+    boots "$here"
+    all_is_whole
+    connects
+}
+
+twin_lost() {
+    has_twin
+    mark
+    "$LAB" kill "$other"
+    wait_for 30 is_given_up
+    lives_on
+    boots "$other"
+    all_is_whole
+}
+
+# cut HOST CABLE: the guest may move meanwhile.
+cut_for_a_while() {
+    has_twin
+    mark
+    "$LAB" cut "$1" "$2"
+    wait_for 30 is_given_up
+    lives_on
+    "$LAB" join "$1" "$2"
+    all_is_whole
+}
+cable_cut() { cut_for_a_while "$here" eth1; }
+
+# The guest runs on behind the cut cables until its host is fenced. What it does there must never be seen.
+isolated() {
+    has_twin
+    mark
+    cables cut "$here"
+    is_off_before_the_start
+    lives_on
+    cables join "$here"
+    boots "$here"
+    all_is_whole
+}
+
+# killed HOST PATTERN: the process with that command line.
+killed() {
+    has_twin
+    at_random
+    mark
+    on "$1" "kill -KILL \$(/usr/bin/ps -eo pid,args | awk '\$2 != \"sh\" && /$2/ && !/awk/ { print \$1 }')"
+    wait_for 30 is_given_up
+    lives_on
+}
+feed_killed() { killed "$here" 'xen-standby'; }
+remus_killed() { killed "$here" 'xl remus'; }
+saver_killed() { killed "$here" 'libxl-save-helper'; }
+twin_killed() { killed "$other" 'xen-standby'; }
+receiver_killed() { killed "$other" 'xl migrate-receive'; }
+
+# While the twin confirms nothing and the cluster cannot record that, nothing leaves the guest. The twin is stale afterwards.
+held() {
+    has_twin
+    on "$other" 'kill -STOP $(cat /run/xen-standby.pid)'
+    on "$here" 'mv /run/cluster/cluster-join.sock /run/cluster/hidden'
+    await "$here" 30 'dmesg | tail -n 20 | grep "its output waits"'
+    output() { echo "$(reports) $(numbers) $(on "$here" 'dd if=/dev/mapper/vg-root-path bs=4M iflag=direct status=none | cksum')"; }
+    equal 'its packets and its volume' "$(output)" "$(output)"
+    on "$here" 'mv /run/cluster/hidden /run/cluster/cluster-join.sock'
+    lives_on
+    mark
+    "$LAB" kill "$here"
+    on "$other" 'kill -CONT $(cat /run/xen-standby.pid)'
+    comes_back "$other"
+    boots "$here"
+    all_is_whole
+    connects
+}
+
+backed_up() {
+    give_scripts "$here"
+    has_twin
+    on "$here" 'domu-backup web /var/web.backup && domu-restore --check /var/web.backup && rm /var/web.backup'
+    lives_on
+}
+
+changed() {
+    has_twin
+    on "$other" 'xen-domctl set web --memory 124'
+    has_new_twin
+    lives_on
+}
+
+maintained() {
+    has_twin
+    on "$other" "xen-domctl maintenance $here on"
+    wait_for 100 stands "up: on $other"
+    lives_on
+    on "$other" "xen-domctl maintenance $here off"
+    wait_for 100 stands "up: on $here"
+    all_is_whole
+}
+
+rebooted() {
+    has_twin
+    mark
+    in_guest reboot || :
+    comes_back "$here"
+    is_given_up || fail 'the twin of the former boot may run'
+    connects
+}
+
+# Prints how fast the guest computes, answers and writes.
+speed() {
+    mark
+    in_guest 'n=0; while [ $((n += 1)) -lt 20000 ]; do :; done'
+    measured 'counting to 20000' $(($(now) - marked))
+    measured 'a ping' "$("$LAB" net ping -q -c 20 -i 0.37 -W 10 192.168.100.101 | awk -F / '/avg/ { print $5 }')"
+    measured 'from one durable record to the next' $((($(now) - marked) / ($(reports) - marked_line)))
+}
+
+# The same twin lasts for $SOAK seconds, and its programs take no more memory in the second half than in the first.
+lasts() {
+    has_twin
+    peak() {
+        for host in node1 node2; do on $host 'for pid in $(pidof xen-standby xl libxl-save-helper); do cat /proc/$pid/status; done'; done |
+            awk '/^VmHWM/ { sum += $2 } END { print sum }'
+    }
+    sleep $((${SOAK:-120} / 2))
+    first=$(peak)
+    sleep $((${SOAK:-120} / 2))
+    ! is_given_up || fail 'the twin was given up'
+    echo "    peak memory: $first KiB, then $(peak) KiB"
+    [ "$(peak)" -le $((first + first / 20)) ] || fail 'the memory grows'
+    lives_on
+}
+
+stopped() {
+    has_twin
+    on "$other" 'xen-domctl shutdown web'
+    for host in node1 node2; do await $host 30 '! { xl list; dmsetup ls; ls /sys/class/net; } | grep "web\|vg-\|standby"'; done
+    have_equal_bytes root
+    on "$here" "vg-tool lvchange -aey vg/root && e2fsck -fn /dev/vg/root && mount -t ext4 -o ro /dev/vg/root /mnt &&
+        records check /mnt/var/records --upto $(acknowledged) && umount /mnt && vg-tool lvchange -an vg/root"
+}
+
+typed() {
+    set +e
+    while read -r line; do
+        (set -e && eval "$line") </dev/null
+        echo "== status $?"
+    done
+    set -e
+}
+
+steps() {
+    for step in "$@"; do
+        echo "$step:"
+        mark
+        "$step"
+    done
+}
+connects
+[ $# != 0 ] || set -- speed booted enrolled speed power_cut feed_killed remus_killed saver_killed twin_killed receiver_killed \
+    twin_lost cable_cut isolated held backed_up changed maintained rebooted lasts power_cut stopped
+steps "$@"
