@@ -35,7 +35,7 @@ compare() {
     printf '%s\t%s\t%s\t%s\n' "$1" "$(median vg-tool)" "$(median "$2")" "$3"
 }
 fill 200
-compare 'activating 200 volumes' lvm 1 "\$tool vgchange -ay v"
+compare 'activating 200 volumes' lvm 0.8 "\$tool vgchange -ay v"
 # Most of that time is the kernel's. dmsetup shows how much: it makes the same devices from their finished tables.
 on node1 'vg-tool vgchange -q -ay v && dmsetup table --concise >/run/tables && vg-tool vgchange -q -an v'
 compare 'the same against dmsetup alone' dmsetup 0.5 \
