@@ -114,17 +114,17 @@ pub fn replay(journal: &[u8], volumes: &[impl Volume]) -> io::Result<()> {
     for (number, batch) in batches.iter().enumerate() {
         batch.keys().for_each(|place| versions.entry(*place).or_default().push(number));
     }
-    // If a sector lacks what a batch wrote, the work cannot go on after that batch and before the sector's next write.
+    // If a sector lacks what a batch wrote, the work cannot go on after that batch, up to one whose data it has.
     // For each batch, this is how many such stretches begin there, less how many end there.
     let mut changes = vec![0i64; batches.len() + 2];
     for (first, run) in runs(&versions) {
         let found = volumes[usize::from(first.0)].read(first.1, (run.len() * SECTOR) as u64)?;
         for (index, (place, numbers)) in places(first).zip(run).enumerate() {
-            for (at, number) in numbers.iter().enumerate() {
-                if found.chunks(SECTOR).nth(index) != Some(batches[*number][&place]) {
-                    changes[number + 1] += 1;
-                    changes[numbers.get(at + 1).copied().unwrap_or(batches.len() + 1)] -= 1;
-                }
+            let lacks = |number: usize| found.chunks(SECTOR).nth(index) != Some(batches[number][&place]);
+            for (at, number) in numbers.iter().enumerate().filter(|(_, number)| lacks(**number)) {
+                let end = numbers.get(at + 1).map_or(batches.len() + 1, |next| next + usize::from(lacks(*next)));
+                changes[number + 1] += 1;
+                changes[end] -= 1;
             }
         }
     }

@@ -58,7 +58,7 @@ fn a_journal_of_version_1_is_read_and_an_entry_that_is_cut_off_is_left_out() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(100) })]
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(500) })]
 
     #[test]
     fn a_replay_ends_with_the_newest_data_and_a_second_power_cut_leaves_no_write_ahead_of_a_flush(
