@@ -37,10 +37,10 @@ lives_on() {
     head -n "$(numbers)" "$tmp/numbers" | awk '$1 != NR { exit 1 }' || fail 'a number is missing, or has come twice'
 }
 at_random() { sleep "$(shuf -i 0-2 -n 1).$(shuf -i 0-9 -n 1)"; }
-example() { example_of xen-standby.8 "$1" | cut -f 2- | on "$here" 'cd /; sh -ex'; }
+example() { example_of "$@" | cut -f 2- | on "$here" 'cd /; sh -ex'; }
 
 enrolled() {
-    example enroll
+    example xen-standby.8 enroll
     has_twin
     ask cluster-stat | grep "up, twin on $other, lag"
     equal "the twin's devices" "$(on "$other" 'ls /sys/bus/xen-backend/devices; dmsetup ls')" 'No devices found'
