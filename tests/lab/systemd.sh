@@ -4,7 +4,7 @@
 # shellcheck disable=SC2016 # commands for the hosts
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/containers.sh"
-requires dpkg-deb
+requires dpkg-deb restic
 COMPRESSION=1 "$top/scripts/package" --built "$BIN" --out "$tmp/shared" >/dev/null 2>&1
 stand_in vg-tool 'XL_STATE=/run/xl VG_STATE=/mnt/vg VG_HOST=$(uname -n) exec /opt/mocks/vg-tool "$@"'
 has_ended() { ! running "$(cat "$tmp/$1.pid")"; }
@@ -45,6 +45,12 @@ on node1 'systemctl restart xen-keeper xen-receive node-drain cluster-join; pgre
 wait_for 30 is_well node1
 runs node1
 
+echo "the timer's service stores the host's files; the stand-in's volumes have no bytes"
+on node1 'printf "%s\n" RESTIC_REPOSITORY=/var/restic RESTIC_PASSWORD=secret SKIP=web >/etc/default/domu-backup
+    set -ae; . /etc/default/domu-backup; restic init >/dev/null; systemctl -q is-active domu-backup.timer
+    systemctl start domu-backup.service || journalctl -u domu-backup
+    restic dump latest node1.tar | tar -t | grep -x etc/cluster/cluster.conf; rm /etc/default/domu-backup'
+
 echo 'and a restart of the target'
 settles() { wait_for 60 on node1 '! systemctl list-jobs | grep -F .service'; }
 before=$(on node1 'systemctl show -P MainPID cluster-join')
@@ -67,7 +73,7 @@ wait_for 30 is_well node2
 
 echo 'they also outlive the login session that has started the domain, and the beginning of a shutdown'
 on node1 'sed "s/web/own/; /^disk/d" /root/web >/root/own
-    sed -i "s|^    migrate)|& pgrep -cfx \"sleep 600\" >/mnt/left-running|" /opt/xen/xl
+    sed -i "s|^    migrate)|& pgrep -cfx \"sleep 600\" >/mnt/left-running|" /opt/mocks/xl
     systemd-run -q --scope --unit login sh -c "xen-domctl create /root/own; sleep 500 >/dev/null 2>&1 &"
     systemctl stop login.scope'
 
