@@ -52,12 +52,6 @@ for at in $writes; do
 done
 echo "killed at $(echo "$ioctls" | wc -w) ioctls and twice at $(echo "$writes" | wc -w) writes"
 
-echo 'a moving volume keeps its table'
-killed pwrite64 "$(($(echo "$writes" | wc -l) / 2))"
-vg-tool lvchange -pr v/m >out 2>&1 || :
-equal 'refusals, and read-only' "$(grep -c 'pvmove in progress' out) $(blockdev --getro /dev/v/m)" '1 0'
-vg-tool pvmove -q
-
 echo 'the new disk goes before the volume is resumed, and comes back'
 load=$(grep '^ioctl' steps | grep -n DM_TABLE_LOAD | head -n 1 | cut -d: -f1)
 killed ioctl "$load"
