@@ -94,7 +94,7 @@ pub fn ask(run: &RunDir, name: &str, guard: &Guard, id: Option<&str>) -> anyhow:
         nines_sys::fds::send(&stream, &[guard.as_fd()])?;
         stream.write_all(id.unwrap_or_default().as_bytes())?;
         stream.shutdown(Shutdown::Write)?;
-        // Nothing else may use the volumes while xen-standby can still write to them. So one that hangs has to end.
+        // Kill xen-standby if it hangs. Otherwise it could still write to the volumes after the guest has booted.
         if !poll_until(&mut [PollFd::new(stream.as_fd(), PollFlags::POLLIN)], Some(Instant::now() + START))?
             && let pid @ 1.. = getsockopt(&stream, PeerCredentials)?.pid()
         {

@@ -76,7 +76,7 @@ impl Moves {
         let next = self.returning.iter().find(|(domain, node)| !noted(domain, node) && movable(view, domain));
         if let Some((domain, to)) = next.map(|(domain, to)| (domain.clone(), to.clone())) {
             self.returning.remove(&domain);
-            // A host takes only so many domains at a time, and a large one can keep it busy for an hour.
+            // Do not count a try while the destination receives another domain, which can take an hour.
             let is_busy = situation.destinations.iter().any(|(other, node)| *node == to && !view.is_here(other));
             self.tries.entry(domain.clone()).or_insert((to.clone(), 0)).1 += u32::from(!is_busy);
             return Some(Decision::Move { domain, to });

@@ -16,7 +16,7 @@ pub enum Lock {
     Free,
     /// A command on this host is about to start the domain.
     Starting,
-    /// The domain was started anew or stopped, or no failover has come. Its volumes may have changed.
+    /// The twin may be stale: somebody has booted or stopped the domain, or its lock was free for too long.
     Gone,
 }
 
