@@ -67,6 +67,7 @@ runs node2
 fails 3 on node1 'systemctl is-active $(ls /etc/systemd/system/fivenines.target.wants)'
 equal 'node1, and the quorum' "$(state_of node1 node2) $(on node2 'cluster-stat --json' | jq .quorate)" 'left true'
 on node1 'systemctl start fivenines.target'
+fails 1 on node1 'journalctl -b | grep "start operation timed out"'
 wait_for 60 runs node1
 wait_for 30 on node2 '! ls /run/xl/domains/web*'
 wait_for 30 is_well node2

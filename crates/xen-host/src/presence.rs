@@ -9,7 +9,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
-use nines_cli::log;
+use nines_cli::{Ready, log};
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc::{F_RDLCK, F_UNLCK, F_WRLCK, c_int, c_short, flock};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -76,6 +76,8 @@ impl Daemon {
         presence.lock(Byte::Present)?;
         if stop_file(&run).exists() {
             log(format_args!("stopped by xend stop; waiting for xend start"));
+            // systemd must not wait for the daemon meanwhile: the unit that runs `xend start` comes after it.
+            Ready::new(None).announce()?;
         }
         loop {
             while stop_file(&run).exists() {
