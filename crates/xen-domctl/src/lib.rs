@@ -24,6 +24,5 @@ mod xendomains;
 
 pub use args::Args;
 pub use cmd::main;
-pub use migrate::wire::packer::Packer;
 pub use remote::message::{ToClient, ToServer};
 pub use saved::trailer::Trailer;

@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use xen_domctl::Packer;
+use xen_wire::packer::Packer;
 
 fuzz_target!(|bytes: &[u8]| {
     let mut packer = Packer::default();

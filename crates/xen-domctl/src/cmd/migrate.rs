@@ -15,6 +15,7 @@ use xen_host::identity::Identity;
 use xen_host::needs::{self, Need};
 use xen_host::notes::RunDir;
 use xen_host::processor;
+use xen_wire::Outlet;
 
 use crate::cluster::conf;
 use crate::cmd::backup::lock::remove_leftovers;
@@ -26,7 +27,6 @@ use crate::migrate::source::drain::check_gates;
 use crate::migrate::source::driver::{Moved, SourceDriver};
 use crate::migrate::source::underway::Underway;
 use crate::migrate::source::{End, Source, throttle};
-use crate::migrate::wire::Outlet;
 use crate::mirror::gates;
 use crate::volume::{uses, write_cache};
 use crate::whereabouts;
@@ -63,7 +63,8 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: &Options) ->
 }
 
 fn try_once(context: &Context, run: &RunDir, name: &str, node: &str, options: &Options) -> anyhow::Result<Moved> {
-    let mut underway = Underway::begin(run, name, node)?;
+    let memory = run.read(name).ok().flatten().and_then(|domain| domain.number("memory")).unwrap_or(0);
+    let mut underway = Underway::begin(run, name, node, xen_host::memory::allowance(memory))?;
     let mut cluster = context.cluster()?;
     let status = cluster.client.status()?;
     cluster.require_ours(name)?;

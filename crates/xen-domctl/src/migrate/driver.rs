@@ -11,11 +11,11 @@ use nines_proto::records::Use;
 use xen_host::identity::Identity;
 use xen_host::notes::RunDir;
 use xen_host::xl::Xl;
+use xen_wire::Outlet;
 
 use super::link;
 use super::message::WINDOW;
 use super::waits::named;
-use super::wire::Outlet;
 use crate::cluster::{Cluster, Ownership};
 use crate::volume::{Active, CLOSE, VgTool};
 

@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 use xen_host::blkfront::queues::Queues;
 use xen_host::memory;
 use xen_host::needs::Need;
+use xen_wire::{DATA, Inlet, Received, unreadable};
+pub use xen_wire::{MAX_MESSAGE, PIECE, WINDOW};
 
 use crate::volume::write_cache::Caches;
 
@@ -17,15 +19,6 @@ use crate::volume::write_cache::Caches;
 pub const PURPOSE: &str = "fivenines migration";
 /// The version of the protocol in this file.
 pub const VERSION: u32 = 1;
-/// Longest message: a domain's configuration, or a piece of its memory.
-pub const MAX_MESSAGE: usize = 2 << 20;
-/// The kind of a message with a piece of the domain's memory.
-pub const DATA: u8 = b'D';
-/// Largest piece of memory in one message. Large pieces mean fewer handovers between threads or processes, and each
-/// handover costs time.
-pub const PIECE: usize = 256 << 10;
-/// How many packed pieces may be under way that the destination's xl has not taken yet.
-pub const WINDOW: usize = 16;
 /// How many pieces one [`ToSource::Taken`] stands for.
 pub const TAKEN: usize = 4;
 
@@ -162,6 +155,15 @@ pub enum Lock {
 }
 
 impl ToDestination {
+    /// The next message. `None`: the source has closed the connection.
+    pub(crate) fn receive(inlet: &mut Inlet) -> std::io::Result<Option<Self>> {
+        let decode = |received| match received {
+            Received::Piece(piece) => Ok(Self::Data(piece)),
+            Received::Message(message) => Self::decode(&message).map_err(unreadable),
+        };
+        inlet.receive()?.map(decode).transpose()
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         match self {
             Self::Start(start) => tagged(b'S', start),

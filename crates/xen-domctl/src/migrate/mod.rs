@@ -10,7 +10,6 @@ pub mod link;
 pub mod message;
 pub mod source;
 pub mod waits;
-pub mod wire;
 #[cfg(test)]
 mod world;
 

@@ -5,9 +5,10 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use nines_proto::session::{Key, Session};
+use nines_proto::session::{Key, Receiver, Session};
+use xen_wire::{Outlet, PIECE};
 
-use crate::message::{Kind, PIECE, PURPOSE, Start};
+use crate::message::{Kind, PURPOSE, Start};
 
 /// How long the twin may be silent while it is being built. The guest's output is not held then.
 const BUILDING: Duration = Duration::from_secs(60);
@@ -38,7 +39,11 @@ impl CallOff {
 }
 
 #[derive(Debug)]
-pub struct Link(Session);
+pub struct Link {
+    outlet: Outlet,
+    answers: Receiver,
+    piece: Vec<u8>,
+}
 
 impl Link {
     pub fn open(address: SocketAddr, start: &Start, call_off: &CallOff) -> anyhow::Result<Self> {
@@ -48,25 +53,36 @@ impl Link {
         call_off.stream.get_or_init(|| same);
         stream.set_nodelay(true)?;
         limit(&stream, BUILDING)?;
-        let mut link = Self(Session::connect(stream, &key, PURPOSE, &[])?);
-        link.0.sender.send(&serde_json::to_vec(start)?)?;
-        link.await_answer().map(|()| link)
+        let Session { sender, receiver, .. } = Session::connect(stream, &key, PURPOSE, &[])?;
+        let mut link = Self { outlet: Outlet::new(sender), answers: receiver, piece: xen_wire::new_buffer() };
+        link.outlet.send(&serde_json::to_vec(start)?)?;
+        link.await_answer()?;
+        link.outlet.start_packing()?;
+        Ok(link)
+    }
+
+    /// Always compresses, because checkpoints never end and share their network with AoE.
+    pub fn send_memory(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
+        for piece in bytes.chunks(PIECE) {
+            piece.clone_into(&mut self.piece);
+            self.outlet.send_piece(&mut self.piece, true).context("its twin")?;
+        }
+        Ok(())
     }
 
     pub fn send(&mut self, kind: Kind, bytes: &[u8]) -> anyhow::Result<()> {
-        bytes.chunks(PIECE).try_for_each(|piece| self.0.sender.send_joined(&[kind as u8], piece)).context("its twin")
+        bytes.chunks(PIECE).try_for_each(|piece| self.outlet.send(&[&[kind as u8], piece].concat())).context("its twin")
     }
 
     /// Sends a message without bytes, and waits for its answer.
     pub fn confirm(&mut self, kind: Kind) -> anyhow::Result<()> {
-        self.0.sender.send(&[kind as u8]).context("its twin")?;
+        self.outlet.send(&[kind as u8]).context("its twin")?;
         self.await_answer()?;
-        Ok(if kind == Kind::Copied { limit(self.0.sender.stream(), PATIENCE) } else { Ok(()) }?)
+        Ok(if kind == Kind::Copied { limit(self.answers.stream(), PATIENCE) } else { Ok(()) }?)
     }
 
     fn await_answer(&mut self) -> anyhow::Result<()> {
-        let answer =
-            self.0.receiver.receive(PIECE).context("its twin does not answer")?.context("its twin has ended")?;
+        let answer = self.answers.receive(PIECE).context("its twin does not answer")?.context("its twin has ended")?;
         ensure!(answer.is_empty(), "{}", nines_cli::clean(&String::from_utf8_lossy(&answer)));
         Ok(())
     }

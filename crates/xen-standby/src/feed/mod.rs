@@ -127,8 +127,7 @@ impl Feed {
         let disks = Disks::make(run, name, &guest.volumes, &order.frontends[0].back_end(guest.id))?;
         let plug = Plug::make(guest.id)?;
         let mut remus = Remus::start(run, name, guest.id, order.epoch)?;
-        remus
-            .checkpoint(|part| if let Part::Memory(bytes) = part { link.send(Kind::Memory, bytes) } else { Ok(()) })?;
+        remus.checkpoint(|part| if let Part::Memory(bytes) = part { link.send_memory(bytes) } else { Ok(()) })?;
         link.confirm(Kind::Copied)?;
         let (record, (memory, state)) = (Record::new(&order.to, &start.id), Default::default());
         Ok(Running { remus, link, disks, plug, record, gntdev, order, memory, state, began: [Instant::now(); 2] })
@@ -140,7 +139,7 @@ impl Feed {
             Step::Checkpoint => self.checkpoint(running),
             Step::Commit => {
                 let epoch = running.disks.buffer().ended();
-                running.link.send(Kind::Memory, &running.memory)?;
+                running.link.send_memory(&running.memory)?;
                 running.link.send(Kind::State, &running.state)?;
                 running.link.send(Kind::Writes, &epoch.journal)?;
                 running.link.confirm(Kind::Commit)

@@ -22,10 +22,11 @@ use xen_host::notes::{self, Mark, RunDir};
 use xen_host::processor;
 use xen_host::standby::{self, Call};
 use xen_plan::Situation;
+use xen_wire::{Inlet, PIECE, Received};
 
 use crate::disks::buffer::MAX_JOURNAL;
 use crate::disks::journal;
-use crate::message::{self, Kind, MAX_CHECKPOINT, PIECE, PURPOSE, Start};
+use crate::message::{self, Kind, MAX_CHECKPOINT, PURPOSE, Start};
 use machine::{Action, Event, Lock, Machine, View};
 
 /// A feed that is silent for this long counts as gone.
@@ -106,16 +107,17 @@ impl<'a> Twin<'a> {
     fn serve(
         &mut self,
         sender: &mut session::Sender,
-        mut receiver: session::Receiver,
+        receiver: session::Receiver,
         known: &Known,
         call: &mut Option<Call>,
     ) -> anyhow::Result<()> {
         receiver.stream().set_read_timeout(Some(SILENCE))?;
         // A host can die within a message, so a thread reads them.
         let (deliver, messages) = mpsc::sync_channel(4);
+        let (mut inlet, used) = Inlet::new(receiver);
         let _open = deliver.clone();
         thread::Builder::new().name("feed".into()).spawn(move || {
-            let all = std::iter::from_fn(|| receiver.receive(PIECE + 1).ok().flatten());
+            let all = std::iter::from_fn(|| inlet.receive().ok().flatten());
             all.map(Some).chain([None]).try_for_each(|message| deliver.send(message))
         })?;
         sender.send(&[])?;
@@ -124,8 +126,13 @@ impl<'a> Twin<'a> {
             *call = Call::next(&self.listener);
             let event = match call.as_ref().ok_or_else(|| messages.recv_timeout(LOOK)) {
                 Ok(call) => Event::Asked { may_run: call.id == self.start.id },
-                Err(Ok(Some(message))) if self.take(&message, sender)? => Event::Commit,
-                Err(Ok(Some(_))) => continue,
+                Err(Ok(Some(received))) => {
+                    let is_commit = self.take(&received, sender)?;
+                    let (Received::Piece(buffer) | Received::Message(buffer)) = received;
+                    // This fails if there are enough spare buffers.
+                    let _ = used.try_send(buffer);
+                    if is_commit { Event::Commit } else { continue }
+                }
                 Err(Ok(None)) => Event::Closed,
                 Err(Err(_)) => Event::Look(self.view(&*known.lock().ok().context("the cluster's state")?)),
             };
@@ -145,20 +152,21 @@ impl<'a> Twin<'a> {
     }
 
     /// Takes a message of the feed, and returns whether it is a commit.
-    fn take(&mut self, message: &[u8], sender: &mut session::Sender) -> anyhow::Result<bool> {
-        let (kind, bytes) = message::decode(message).context("a message of an unknown kind")?;
-        let (kept, limit) = match kind {
-            Kind::Commit => return Ok(true),
-            Kind::Copied => {
-                sender.send(&[])?;
-                self.reservation = None;
-                self.id = standby::twin_id(&self.domain.name)?.context("xl does not list it")?;
-                return Ok(false);
-            }
-            Kind::Memory if self.reservation.is_some() => return self.xl.write(bytes).map(|()| false),
-            Kind::Memory => (&mut self.memory, MAX_CHECKPOINT),
-            Kind::State => (&mut self.next.state, MAX_JOURNAL),
-            Kind::Writes => (&mut self.next.writes, MAX_JOURNAL),
+    fn take(&mut self, received: &Received, sender: &mut session::Sender) -> anyhow::Result<bool> {
+        let (kept, bytes, limit) = match received {
+            Received::Piece(bytes) if self.reservation.is_some() => return self.xl.write(bytes).map(|()| false),
+            Received::Piece(bytes) => (&mut self.memory, &bytes[..], MAX_CHECKPOINT),
+            Received::Message(message) => match message::decode(message).context("a message of an unknown kind")? {
+                (Kind::Commit, _) => return Ok(true),
+                (Kind::Copied, _) => {
+                    sender.send(&[])?;
+                    self.reservation = None;
+                    self.id = standby::twin_id(&self.domain.name)?.context("xl does not list it")?;
+                    return Ok(false);
+                }
+                (Kind::State, bytes) => (&mut self.next.state, bytes, MAX_JOURNAL),
+                (Kind::Writes, bytes) => (&mut self.next.writes, bytes, MAX_JOURNAL),
+            },
         };
         ensure!(kept.len() + bytes.len() <= limit, "a checkpoint is too large");
         kept.extend_from_slice(bytes);

@@ -16,6 +16,7 @@ use xen_host::arrivals::Reservation;
 use xen_host::handshake;
 use xen_host::notes::{Guard, RunDir, parse_note};
 use xen_host::program::Process;
+use xen_wire::{Inlet, Outlet};
 
 use super::arrival::{finish, inspect, prepare, refuse_maintenance, undo};
 use super::feed::Feed;
@@ -25,7 +26,6 @@ use crate::context::Context;
 use crate::migrate::driver::{Driver, Moving, accept, told};
 use crate::migrate::message::{Start, TAKEN, ToDestination, ToSource, WINDOW};
 use crate::migrate::waits::{named, readable};
-use crate::migrate::wire::{Inlet, Outlet};
 use crate::whereabouts;
 
 /// How long the source may take to deactivate the volumes, after this host has reported success.
@@ -54,7 +54,7 @@ impl Admitted<'_> {
     pub fn run(self) -> anyhow::Result<()> {
         let (mut inlet, used) = Inlet::new(self.session.receiver);
         // If receiving the first message fails, there is nothing to undo yet.
-        let mut start = match inlet.receive().with_context(|| self.from.clone())? {
+        let mut start = match ToDestination::receive(&mut inlet).with_context(|| self.from.clone())? {
             Some(ToDestination::Start(start)) => *start,
             Some(_) => bail!("{}: its first message is not a start", self.from),
             None => bail!("{}: the connection was closed", self.from),
@@ -74,7 +74,7 @@ impl Admitted<'_> {
             vg_tool: self.context.vg_tool.clone(),
         };
         let (taken, outlet) = (inlet.unpacks().then_some(0), Outlet::new(self.session.sender));
-        let receive = move || inlet.receive();
+        let receive = move || ToDestination::receive(&mut inlet);
         let driver = Driver::new(domain, self.cluster, outlet, receive, |message| {
             message.map_or_else(Event::PeerGone, Event::Peer)
         })?;

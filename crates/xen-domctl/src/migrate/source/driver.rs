@@ -20,6 +20,7 @@ use xen_host::notes::RunDir;
 use xen_host::program::Process;
 use xen_host::row::Row;
 use xen_host::transport::{Stream, Transport};
+use xen_wire::Outlet;
 
 use super::drain::drain;
 use super::pause::{Pacer, Pause};
@@ -34,7 +35,6 @@ use crate::migrate::driver::{Driver, Moving, accept, told};
 use crate::migrate::link::STALL;
 use crate::migrate::message::{Outcome, Start, ToDestination, ToSource};
 use crate::migrate::waits::{lengthen, named, readable};
-use crate::migrate::wire::Outlet;
 use crate::progress::Progress;
 use crate::volume::{Active, CLOSE};
 

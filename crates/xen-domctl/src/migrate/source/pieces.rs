@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use nines_proto::session::Receiver;
 use nix::poll::{PollFd, PollFlags};
+use xen_wire::unreadable;
 
 use super::Event;
 use super::window::{Shut, Window};
 use crate::migrate::message::{MAX_MESSAGE, ToSource};
 use crate::migrate::waits::readable;
-use crate::migrate::wire::unreadable;
 
 /// Receives the destination's next message. Its acknowledgements go straight to the window.
 pub fn receive(receiver: &mut Receiver, window: &Window) -> io::Result<Option<ToSource>> {

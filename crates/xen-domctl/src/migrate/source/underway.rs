@@ -4,6 +4,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use nix::fcntl::{Flock, FlockArg};
@@ -21,6 +22,9 @@ pub struct Migration {
     /// The process that runs the migration. SIGTERM to it cancels the migration.
     pub pid: u32,
     pub bytes: u64,
+    /// For how many seconds more than with a small domain it may be normal that nothing is sent.
+    #[serde(default)]
+    pub allowance: u64,
 }
 
 /// The file of this process's migration. Dropping this value removes it.
@@ -33,14 +37,20 @@ pub struct Underway {
 
 impl Underway {
     /// Creates and locks the file. The caller holds the domain's guard.
-    pub fn begin(run: &RunDir, domain: &str, to: &str) -> anyhow::Result<Self> {
+    pub fn begin(run: &RunDir, domain: &str, to: &str, allowance: Duration) -> anyhow::Result<Self> {
         let path = run.path_of(domain, Mark::Moving);
         let open = || {
             let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
             anyhow::Ok(Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?)
         };
         let file = open().with_context(|| path.display().to_string())?;
-        let told = Migration { domain: domain.into(), to: to.into(), pid: std::process::id(), bytes: 0 };
+        let told = Migration {
+            domain: domain.into(),
+            to: to.into(),
+            pid: std::process::id(),
+            bytes: 0,
+            allowance: allowance.as_secs(),
+        };
         let underway = Self { path, file, told };
         underway.write();
         Ok(underway)
@@ -83,9 +93,10 @@ mod tests {
     fn a_migration_is_listed_with_its_bytes_while_its_process_has_the_file() {
         let directory = tempfile::tempdir().unwrap();
         let run = RunDir::at(directory.path().into()).unwrap();
-        let mut underway = Underway::begin(&run, "web", "n2").unwrap();
+        let mut underway = Underway::begin(&run, "web", "n2", Duration::from_secs(9)).unwrap();
         underway.has_sent(1 << 20);
-        let text = format!(r#"{{"domain":"web","to":"n2","pid":{},"bytes":1048576}}"#, std::process::id());
+        let text =
+            format!(r#"{{"domain":"web","to":"n2","pid":{},"bytes":1048576,"allowance":9}}"#, std::process::id());
         assert_eq!(serde_json::to_string(&migrations(&run).unwrap()).unwrap(), format!("[{text}]"));
         drop(underway);
         assert_eq!(run.marked("web", Mark::Moving), None);

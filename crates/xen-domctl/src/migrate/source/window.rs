@@ -6,8 +6,9 @@
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use xen_wire::{new_buffer, set_length};
+
 use crate::migrate::message::{PIECE, TAKEN, WINDOW};
-use crate::migrate::wire::{new_buffer, set_length};
 
 /// How many pieces may be read and not yet sent.
 const AHEAD: usize = 4;

@@ -1,9 +1,10 @@
-//! Puts the messages of a migration on the connection.
+//! Carries a guest's memory to another host, for a migration or for a twin.
 //!
 //! A Noise session copies each byte several times, and its cipher is slower than a fast network. So if the destination
-//! [`unpacks`](super::message::Welcome::unpacks), the source's first message is [`KEY`] and a new random key. From then
-//! on the source writes the records of [`cipher`]. The last byte of a record says whether the rest is an ordinary
+//! knows this format, the source's first message is the letter `K` and a new random key. From then
+//! on the source writes the records of `cipher`. The last byte of a record says whether the rest is an ordinary
 //! message or a piece of memory from the [`packer`]. The destination's few messages stay in the Noise session.
+#![forbid(unsafe_code)]
 
 mod cipher;
 pub mod packer;
@@ -13,9 +14,18 @@ use std::sync::mpsc::{self, SyncSender};
 
 use nines_proto::session::{Receiver, Sender};
 
-use super::message::{DATA, MAX_MESSAGE, PIECE, ToDestination, WINDOW};
 use cipher::{Cipher, Key};
 use packer::Packer;
+
+/// Longest message: a domain's configuration, or a piece of its memory.
+pub const MAX_MESSAGE: usize = 2 << 20;
+/// The kind of a message with a piece of the domain's memory.
+pub const DATA: u8 = b'D';
+/// Largest piece of memory in one message. Large pieces mean fewer handovers between threads or processes, and each
+/// handover costs time.
+pub const PIECE: usize = 256 << 10;
+/// How many packed pieces may be under way that the destination's xl has not taken yet.
+pub const WINDOW: usize = 16;
 
 const KEY: u8 = b'K';
 const ORDINARY: u8 = 0;
@@ -39,6 +49,7 @@ pub fn unreadable(why: impl Into<String>) -> io::Error {
 }
 
 /// Sends messages to the other host.
+#[derive(Debug)]
 pub struct Outlet {
     session: Sender,
     cipher: Option<Cipher>,
@@ -81,7 +92,15 @@ impl Outlet {
     }
 }
 
+#[derive(Debug)]
+pub enum Received {
+    /// Memory that has travelled packed.
+    Piece(Vec<u8>),
+    Message(Vec<u8>),
+}
+
 /// Receives the source's messages.
+#[derive(Debug)]
 pub struct Inlet {
     session: Receiver,
     cipher: Option<Cipher>,
@@ -101,7 +120,7 @@ impl Inlet {
     }
 
     /// The next message. `None`: the source has closed the connection.
-    pub fn receive(&mut self) -> io::Result<Option<ToDestination>> {
+    pub fn receive(&mut self) -> io::Result<Option<Received>> {
         let mut bytes = self.spare.try_recv().unwrap_or_else(|_| new_buffer());
         if let Some(cipher) = &mut self.cipher {
             if !cipher.read(self.session.stream(), &mut bytes, MAX_MESSAGE + 1)? {
@@ -112,7 +131,7 @@ impl Inlet {
                 Some(PACKED) => {
                     let piece =
                         self.packer.unpack(bytes).ok_or_else(|| unreadable("memory that cannot be unpacked"))?;
-                    return Ok(Some(ToDestination::Data(piece)));
+                    return Ok(Some(Received::Piece(piece)));
                 }
                 _ => return Err(unreadable("a record of unknown kind")),
             }
@@ -122,6 +141,6 @@ impl Inlet {
             self.cipher = Some(Cipher::new(key));
             return self.receive();
         }
-        ToDestination::decode(&bytes).map(Some).map_err(unreadable)
+        Ok(Some(Received::Message(bytes)))
     }
 }

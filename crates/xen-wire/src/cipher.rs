@@ -11,6 +11,7 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, U
 pub type Key = [u8; 32];
 
 /// One end of a sequence of records. It either only writes or only reads.
+#[derive(Debug)]
 pub struct Cipher {
     key: LessSafeKey,
     records: u64,

@@ -13,8 +13,7 @@ use std::ops::Range;
 
 use lz4_flex::block::{compress_into, decompress_into, get_maximum_output_size};
 
-use super::set_length;
-use crate::migrate::message::PIECE;
+use crate::{PIECE, set_length};
 
 /// Smaller than a page, because the pages in xl's stream are not aligned.
 const BLOCK: usize = 1024;
