@@ -91,11 +91,14 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     }
 }
 
-/// Loads the kernel modules for gates in advance. Otherwise the first start of a domain, which may be a failover, would
-/// wait for them. If this fails, the kernel still loads them on demand.
+/// Loads the kernel modules for gates and mirrors in advance. Otherwise the first start of a domain, which may be a
+/// failover, would wait for them. If this fails, the kernel still loads them on demand.
 fn load_modules() {
     let mut command = Command::new("modprobe");
-    command.args(["-aq", "dm-multipath", "dm-round-robin"]).stdin(Stdio::null()).stderr(Stdio::null());
+    command
+        .args(["-aq", "dm-multipath", "dm-round-robin", "dm-raid", "raid1"])
+        .stdin(Stdio::null())
+        .stderr(Stdio::null());
     let _ = unblock_signals(&mut command).status();
 }
 
