@@ -9,8 +9,8 @@ package sshd openssh-server
 . "$top/tests/lib/xen-hosts.sh"
 . "$top/tests/lib/moving.sh"
 xl=$top/tests/lib/mocks/xl
-size=256 runs=3
-[ -z "${BENCH_QUICK-}" ] || size=64 runs=1
+size=1024 runs=3
+[ -z "${BENCH_QUICK-}" ] || size=128 runs=1
 
 ssh-keygen -q -t ed25519 -N '' -f "$tmp/ssh-key"
 echo "* $(cat "$tmp/ssh-key.pub")" >"$tmp/known"
@@ -43,13 +43,15 @@ timed() {
     rm "$tmp/b/xl/hold-built"
     wait "$pid" || runs_on a
 }
-# switched ours|peer: writes the milliseconds that a packet waits in the switch to a file.
+# switched ours|peer: writes the MiB on the wire, and the milliseconds that a packet waits in the switch, to files.
 switched() {
+    before=$(port bytes)
     rm "$tmp/a/xl/suspended"
     start err "$1"
-    jq -n "$(queue_during "$pid") / 12500" >"$tmp/$1.queue"
+    jq -n "$(queue_during "$pid") / 125000" >"$tmp/$1.queue"
     wait "$pid" || runs_on a
     [ -e "$tmp/a/xl/suspended" ] || fail "$(cat "$tmp/err")"
+    jq -n "($(port bytes) - $before) / 1048576" >"$tmp/$1.wire"
 }
 median() { jq -s 'sort | .[length / 2 | floor]' "$1"; }
 # line CASE FIGURE UNIT GOAL
@@ -68,9 +70,26 @@ done
 line 'stream of random bytes' time s/GiB 2
 line 'processor time of that stream' processor s/GiB 1
 
-# Even a busy machine fills this link.
-a_switch 100mbit 2m
-truncate -s 64M "$(memory a)"
+a_switch 1gbit 2m
+truncate -s $((size / 2))M "$(memory a)"
 switched ours
 switched peer
-line 'delay of other packets on 100 Mbit/s' queue ms 1
+line 'delay of other packets on 1 Gbit/s' queue ms 1
+[ -z "${BENCH_QUICK-}" ] || exit 0
+
+# The memory of the lab's stock Debian at its login prompt.
+system=$("$top/tests/lab/image/extra" system)
+if [ ! -e "$system/booted" ]; then
+    start console qemu-system-x86_64 -nodefaults -display none -serial stdio -m 1G -machine memory-backend=ram \
+        -object "memory-backend-file,id=ram,size=1G,share=on,mem-path=$tmp/booted" -kernel "$system/vmlinux" \
+        -initrd "$system/initrd" -drive "file=$system/system.img,format=raw,if=virtio,snapshot=on" \
+        -append 'root=/dev/vda console=ttyS0 quiet systemd.default_device_timeout_sec=900 systemd.default_timeout_start_sec=900'
+    between_looks=1 wait_for 300 grep -q login: "$tmp/console"
+    end "$pid"
+    mv "$tmp/booted" "$system/booted.new"
+    mv "$system/booted.new" "$system/booted"
+fi
+ln -sf "$system/booted" "$(memory a)"
+switched ours
+switched peer
+line 'bytes on the wire for a booted Debian of 1 GiB' wire MiB 3
