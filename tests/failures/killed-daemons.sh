@@ -17,7 +17,8 @@ END
 # A new cluster-join would give the silent host a minute to boot, see tests/xen/keeper-overdue.sh.
 on "$other" 'cd /run && kill -KILL $(cat xen-keeper.pid vg-keeper.pid aoe-vblade.pid)'
 comes_back "$other"
-equal 'steps' "$(on "$other" 'ls /run/first | grep -c ^at')" 4
+# A mirrored volume gets its gates with its activation.
+equal 'steps' "$(on "$other" 'ls /run/first | grep -c ^at')" "$(is_raid && echo 3 || echo 4)"
 mark
 on "$other" '/run/first/step running; rm -r /run/first'
 boots "$here"

@@ -96,7 +96,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
 fn load_modules() {
     let mut command = Command::new("modprobe");
     command
-        .args(["-aq", "dm-multipath", "dm-round-robin", "dm-raid", "raid1"])
+        .args(["-aq", "dm-multipath", "dm-round-robin", "dm-delay", "dm-raid", "raid1"])
         .stdin(Stdio::null())
         .stderr(Stdio::null());
     let _ = unblock_signals(&mut command).status();

@@ -24,6 +24,7 @@ struct World {
     sent: Option<u8>,
     confirmed: bool,
     twin: Option<(Machine, u8)>,
+    is_built: bool,
     recorded: bool,
     /// Whether anything has failed but the power of the guest's host.
     troubled: bool,
@@ -52,6 +53,8 @@ impl World {
         let Some((machine, number)) = &mut self.twin else { return Ok(self) };
         match machine.step(event) {
             Action::Wait => {}
+            Action::Build => self.is_built = true,
+            Action::Confirm if self.is_built => return Err("a checkpoint is confirmed that xl cannot take"),
             Action::Confirm => (*number, self.confirmed) = (self.sent.take().unwrap(), true),
             Action::Run if self.feed.is_some() => return Err("two guests"),
             Action::Run if *number < self.client.max(self.volume) => return Err("output is taken back"),
@@ -71,13 +74,17 @@ impl World {
         let mut all = vec![Self { twin: None, ..troubled }, troubled.told(Event::Closed)?];
         all.extend(self.sent.map(|_| self.told(Event::Commit)).transpose()?);
         // The twin's host may know nothing, or anything.
-        for lock in [Lock::Source, Lock::Free, Lock::Starting, Lock::Gone] {
+        for lock in [Lock::Source, Lock::Lost, Lock::Free, Lock::Starting, Lock::Gone] {
             all.extend([troubled.told(look(lock, true))?, troubled.told(look(lock, false))?]);
         }
         all.push(troubled.told(Event::Asked { may_run: false })?);
         let Some(step) = self.feed else {
             self.told(look(Lock::Starting, false))?.told(Event::Asked { may_run: self.recorded })?;
-            all.extend([self.told(Event::Closed)?, self.told(look(Lock::Free, self.recorded))?]);
+            all.extend([
+                self.told(Event::Closed)?,
+                self.told(look(Lock::Lost, self.recorded))?,
+                self.told(look(Lock::Free, self.recorded))?,
+            ]);
             return Ok(all);
         };
         if step == Step::Done && (self.holds_writes || self.holds_packets) {
@@ -110,6 +117,7 @@ fn explore(next: fn(Step, bool) -> Step) -> Result<HashSet<World>, &'static str>
         sent,
         confirmed,
         twin,
+        is_built: false,
         recorded,
         troubled,
     };

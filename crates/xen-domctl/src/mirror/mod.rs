@@ -214,6 +214,8 @@ pub fn settle(
     if !entry.record.copies.is_empty() && knows_all {
         expect_only(attached, surveyed)?;
     }
+    // A mirrored volume has got its gates with its activation.
+    gated.retain(|used| !surveyed.iter().any(|disk| disk.on.id == used.id && disk.on.mirrored));
     // Create the gates after writing the record, because vg-keeper changes the record as soon as there are gates.
     vg_tool.gate(&gated.iter().map(|used| used.volume.to_string()).collect::<Vec<_>>())
 }

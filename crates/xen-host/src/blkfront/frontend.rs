@@ -112,7 +112,7 @@ impl Frontend {
 }
 
 /// Runs `xenstore-VERB`, and returns its output.
-pub(super) fn xenstore(verb: &str, arguments: &[String]) -> anyhow::Result<String> {
+pub fn xenstore(verb: &str, arguments: &[String]) -> anyhow::Result<String> {
     let program = format!("xenstore-{verb}");
     let mut command = Command::new(&program);
     match child::output(command.args(arguments).stderr(Stdio::inherit()), MAX_LISTING, LIMIT)

@@ -162,7 +162,8 @@ impl Feed {
             if !remus.writes_within(AGAIN)? {
                 continue;
             }
-            let ends_epoch = self.guest.can_resume(&running.gntdev, &order.frontends, || disks.buffer().since_flush)?;
+            let ends_epoch = remus.is_narrow
+                && self.guest.can_resume(&running.gntdev, &order.frontends, || disks.buffer().since_flush)?;
             if ends_epoch {
                 plug.end_epoch()?;
                 disks.buffer().end_epoch()?;

@@ -22,8 +22,10 @@ use xen_host::stream::{CHECKPOINT, Edge, Reader, Record};
 use xen_host::transport::{Stream, Transport};
 use xen_host::xl::Xl;
 
-/// The size of xl's pipe, and of the buffer behind it.
+/// The size of xl's pipe between two checkpoints.
 const PIPE: u16 = 32 << 10;
+/// Its size within a checkpoint, for which the guest stands still. Each time it is full costs two switches of tasks.
+const WIDE: u32 = 4 << 20;
 /// xl resumes the guest when it has written a checkpoint. So the guest stays suspended until a longer one is read.
 pub const READ_AHEAD: usize = 2 * PIPE as usize;
 /// How long xl may take to start, and to go on within a checkpoint.
@@ -43,6 +45,8 @@ pub struct Remus {
     reader: Reader,
     record: Vec<u8>,
     has_pages: bool,
+    /// Whether [`READ_AHEAD`] holds for the next checkpoint. It does not if that began before the last one was read.
+    pub is_narrow: bool,
     _command: (File, UnixStream),
 }
 
@@ -67,12 +71,11 @@ impl Remus {
         })?;
         ensure!(has_called, "xl remus does not start");
         let Stream { from_xl, mut to_xl, command } = transport.accept()?;
-        fcntl(&from_xl, FcntlArg::F_SETPIPE_SZ(PIPE.into()))?;
         to_xl.write_all(BANNER)?;
-        let mut pipe = BufReader::with_capacity(PIPE.into(), from_xl);
+        let mut pipe = BufReader::with_capacity(WIDE as usize, from_xl);
         let (record, mut reader) = (header(&mut pipe).context("xl remus")?, Reader::default());
         reader.advance(&mut &record[..])?;
-        Ok(Self { pipe, reader, record, has_pages: false, _command: (to_xl, command) })
+        Ok(Self { pipe, reader, record, has_pages: false, is_narrow: false, _command: (to_xl, command) })
     }
 
     /// Waits until xl writes or ends, at most `limit`. Between two checkpoints it writes only once the guest is suspended.
@@ -83,6 +86,7 @@ impl Remus {
 
     /// Reads up to the end of a checkpoint.
     pub fn checkpoint(&mut self, mut take: impl FnMut(Part<'_>) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        self.resize(WIDE);
         loop {
             match self.next_record()? {
                 Record::CheckpointEnd => break,
@@ -97,7 +101,13 @@ impl Remus {
             self.record.clear();
         }
         self.record.clear();
+        self.is_narrow = self.resize(PIPE.into()) && self.pipe.buffer().len() <= PIPE.into();
         Ok(())
+    }
+
+    /// The kernel refuses a size that the pipe's contents exceed.
+    fn resize(&self, bytes: u32) -> bool {
+        fcntl(self.pipe.get_ref(), FcntlArg::F_SETPIPE_SZ(bytes.cast_signed())).is_ok()
     }
 
     fn next_record(&mut self) -> anyhow::Result<Record> {

@@ -12,6 +12,8 @@ pub struct View {
 pub enum Lock {
     /// The guest's host has the domain's lock.
     Source,
+    /// That host has it still, but is silent and about to be fenced.
+    Lost,
     /// Nobody has it, and a failover is to be expected.
     Free,
     /// A command on this host is about to start the domain.
@@ -39,6 +41,8 @@ pub enum Action {
     Wait,
     /// Keep the checkpoint instead of the last one, and tell the feed.
     Confirm,
+    /// Take no more checkpoints, and give the twin devices that do not work yet. That saves time after the fencing.
+    Build,
     /// Finish the writes of the last checkpoint, and then let the guest go on.
     Run,
     Destroy,
@@ -47,6 +51,7 @@ pub enum Action {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Machine {
     has_checkpoint: bool,
+    is_built: bool,
     /// The twin was recorded, or its feed has gone. So no record is still to come.
     needs_record: bool,
 }
@@ -54,14 +59,21 @@ pub struct Machine {
 impl Machine {
     pub fn step(&mut self, event: Event) -> Action {
         match event {
+            Event::Commit if self.is_built => Action::Wait,
             Event::Commit => {
                 self.has_checkpoint = true;
                 Action::Confirm
             }
             Event::Asked { may_run: true } if self.has_checkpoint => Action::Run,
+            Event::Look(View { lock: Lock::Lost | Lock::Free, is_recorded: true })
+                if self.has_checkpoint && !self.is_built =>
+            {
+                (self.is_built, self.needs_record) = (true, true);
+                Action::Build
+            }
             Event::Look(View { lock: Lock::Starting, .. }) => Action::Wait,
             Event::Look(View { lock: Lock::Source, is_recorded: false }) if !self.needs_record => Action::Wait,
-            Event::Closed | Event::Look(View { lock: Lock::Source | Lock::Free, is_recorded: true }) => {
+            Event::Closed | Event::Look(View { lock: Lock::Source | Lock::Lost | Lock::Free, is_recorded: true }) => {
                 self.needs_record = true;
                 Action::Wait
             }

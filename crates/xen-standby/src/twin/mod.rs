@@ -1,5 +1,6 @@
 //! A twin, on the other host. This file carries out what [`machine`] decides.
 
+mod hotplug;
 pub mod machine;
 mod xl;
 
@@ -27,10 +28,13 @@ use xen_wire::{Inlet, PIECE, Received};
 use crate::disks::buffer::MAX_JOURNAL;
 use crate::disks::journal;
 use crate::message::{self, Kind, MAX_CHECKPOINT, PURPOSE, Start};
+use hotplug::Hotplug;
 use machine::{Action, Event, Lock, Machine, View};
 
 /// A feed that is silent for this long counts as gone.
 const SILENCE: Duration = Duration::from_secs(300);
+/// A lost host whose feed has spoken within this time may only be restarting its cluster-join.
+const LATELY: Duration = Duration::from_secs(1);
 const HANDSHAKE: Duration = Duration::from_secs(10);
 /// How long a twin waits for its start when the domain's lock is free. Later a person may have used the volumes.
 const FAILOVER: Duration = Duration::from_secs(60);
@@ -51,6 +55,7 @@ struct Twin<'a> {
     start: Start,
     domain: Domain,
     xl: xl::Receiver,
+    hotplug: Hotplug,
     listener: UnixListener,
     /// Lasts until all memory has come once.
     reservation: Option<Reservation>,
@@ -62,6 +67,8 @@ struct Twin<'a> {
     last: Checkpoint,
     /// When the guest's host was last seen with the lock.
     held: Instant,
+    /// When its last message came.
+    heard: Instant,
 }
 
 /// Keeps the twin that another host asks for, until it runs or is destroyed.
@@ -97,10 +104,12 @@ impl<'a> Twin<'a> {
         ensure!(!Memory::of_host()?.balloons, "needs dom0_mem, or a twin would block each start: see node-setup(8)");
         processor::admit(name, start.cpu.as_ref(), "its twin's host")?;
         let reservation = Some(Reservation::make(run, name, start.memory)?);
-        let (listener, xl) = (standby::listen(run, name)?, xl::Receiver::start(name)?);
+        let hotplug = Hotplug::defer(run, name)?;
+        let (listener, xl) = (standby::listen(run, name)?, xl::Receiver::start(name, &hotplug)?);
         run.mark(name, Mark::Twin, &start.config)?;
         let (id, memory, next, last) = Default::default();
-        Ok(Self { run, start, domain, xl, listener, reservation, id, memory, next, last, held: Instant::now() })
+        let [held, heard] = [Instant::now(); 2];
+        Ok(Self { run, start, domain, xl, hotplug, listener, reservation, id, memory, next, last, held, heard })
     }
 
     /// Succeeds when the guest runs here.
@@ -145,6 +154,10 @@ impl<'a> Twin<'a> {
                     self.xl.write(&self.memory)?;
                     self.memory.clear();
                 }
+                Action::Build => {
+                    sender.close();
+                    self.build()?;
+                }
                 Action::Run => return self.resume(),
                 Action::Destroy => anyhow::bail!("it was given up"),
             }
@@ -153,6 +166,7 @@ impl<'a> Twin<'a> {
 
     /// Takes a message of the feed, and returns whether it is a commit.
     fn take(&mut self, received: &Received, sender: &mut session::Sender) -> anyhow::Result<bool> {
+        self.heard = Instant::now();
         let (kept, bytes, limit) = match received {
             Received::Piece(bytes) if self.reservation.is_some() => return self.xl.write(bytes).map(|()| false),
             Received::Piece(bytes) => (&mut self.memory, &bytes[..], MAX_CHECKPOINT),
@@ -178,7 +192,8 @@ impl<'a> Twin<'a> {
         let lock = match situation.held.get(name) {
             Some(holder) if holder.node == self.start.from => {
                 self.held = Instant::now();
-                Lock::Source
+                let is_lost = situation.quorate && !situation.is_member(&holder.node);
+                if is_lost && self.heard.elapsed() > LATELY { Lock::Lost } else { Lock::Source }
             }
             _ if self.run.is_guarded(name) => Lock::Starting,
             None if situation.wanted(name).is_some() && self.held.elapsed() < FAILOVER => Lock::Free,
@@ -187,11 +202,19 @@ impl<'a> Twin<'a> {
         View { is_recorded: situation.twins.get(name).is_some_and(|twin| twin.id == self.start.id), lock }
     }
 
-    fn resume(&mut self) -> anyhow::Result<()> {
-        let volumes = standby::disks(&self.domain)?.into_iter().map(|path| Disk::open(path, true, false));
-        journal::replay(&self.last.writes, &volumes.collect::<io::Result<Vec<_>>>()?).context("its last writes")?;
+    fn build(&mut self) -> anyhow::Result<()> {
         self.xl.build(&self.last.state)?;
         queues::offer(self.id, &self.start.queues)?;
+        self.hotplug.find_disks(self.id, &self.start.queues)
+    }
+
+    fn resume(&mut self) -> anyhow::Result<()> {
+        if !self.hotplug.has_disks() {
+            self.build()?;
+        }
+        let volumes = standby::disks(&self.domain)?.into_iter().map(|path| Disk::open(path, true, false));
+        journal::replay(&self.last.writes, &volumes.collect::<io::Result<Vec<_>>>()?).context("its last writes")?;
+        self.hotplug.connect()?;
         self.xl.unpause()
     }
 }

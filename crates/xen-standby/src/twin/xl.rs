@@ -5,9 +5,12 @@ use std::process::{ChildStdin, ChildStdout, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use nix::fcntl::{FcntlArg, fcntl};
 use xen_host::handshake::{self, BANNER, GO, READY};
 use xen_host::program::Process;
 use xen_host::xl::Xl;
+
+use super::hotplug::Hotplug;
 
 /// The records with which libxc's and libxl's streams end.
 const ENDS: [u8; 16] = [0; 16];
@@ -23,12 +26,15 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    pub fn start(name: &str) -> anyhow::Result<Self> {
+    pub fn start(name: &str, hotplug: &Hotplug) -> anyhow::Result<Self> {
         let mut command = xen_host::scope::around(&Xl::from_env().program, name).command(&["migrate-receive"]);
+        hotplug.apply_to(&mut command);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut process = Process::start(command, "xl")?;
         let (input, output) =
             process.group.leader.stdin.take().zip(process.group.leader.stdout.take()).context("xl")?;
+        // With the usual size it only takes longer.
+        let _ = fcntl(&input, FcntlArg::F_SETPIPE_SZ(1 << 20));
         Ok(Self { process, input, output })
     }
 

@@ -1,0 +1,60 @@
+//! Lets xl give a twin its disks before their volumes are active, and connects them later.
+//!
+//! A disk's back end waits until Xen's hotplug script `block` has named its device in xenstore. For a twin that script is
+//! skipped. A script of our own would stay in the domain's configuration, so bash's `BASH_ENV` does it: that names a file
+//! which runs before each script, and is ignored once it is gone.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::Context;
+use nix::sys::stat::{major, minor};
+use xen_host::blkfront::frontend::xenstore;
+use xen_host::blkfront::queues::Queues;
+use xen_host::notes::{RunDir, remove};
+
+#[derive(Debug)]
+pub struct Hotplug {
+    skipper: PathBuf,
+    /// Each back end's folder in xenstore, and the path of its volume.
+    disks: Vec<(String, String)>,
+}
+
+impl Hotplug {
+    pub fn defer(run: &RunDir, name: &str) -> anyhow::Result<Self> {
+        let skipper = run.hidden(&format!("{name}.hotplug"));
+        fs::write(&skipper, "case $0 in */block) exit 0 ;; esac\n").with_context(|| skipper.display().to_string())?;
+        Ok(Self { skipper, disks: Vec::new() })
+    }
+
+    pub fn apply_to(&self, xl: &mut Command) {
+        xl.env("BASH_ENV", &self.skipper);
+    }
+
+    /// Reads what xl has made for the domain with this `id`.
+    pub fn find_disks(&mut self, id: u32, disks: &Queues) -> anyhow::Result<()> {
+        let folders = disks.keys().map(|device| format!("/local/domain/0/backend/vbd/{id}/{device}"));
+        let paths = xenstore("read", &Vec::from_iter(folders.clone().map(|folder| folder + "/params")))?;
+        self.disks = folders.zip(paths.lines().map(String::from)).collect();
+        Ok(())
+    }
+
+    pub fn has_disks(&self) -> bool {
+        !self.disks.is_empty()
+    }
+
+    /// Does the script's work. After a reboot of the guest the script runs as usual.
+    pub fn connect(&self) -> anyhow::Result<()> {
+        remove(&self.skipper)?;
+        let mut words = Vec::new();
+        for (folder, path) in &self.disks {
+            let device = fs::metadata(path).with_context(|| path.clone())?.rdev();
+            let number = format!("{:x}:{:x}", major(device), minor(device));
+            let keys = [("physical-device", &*number), ("physical-device-path", path), ("hotplug-status", "connected")];
+            words.extend(keys.into_iter().flat_map(|(key, value)| [format!("{folder}/{key}"), value.into()]));
+        }
+        xenstore("write", &words).map(drop)
+    }
+}
