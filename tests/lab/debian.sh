@@ -98,6 +98,18 @@ step_cluster() {
     on node2 'grep " /dev/disk/by-id/md-uuid-" /etc/cluster/exports; ! systemctl is-enabled xendomains'
 }
 
+# The lab boots Xen without GRUB, and always with dom0_mem. So xl hides that, and the result is read in GRUB's menu.
+step_dom0_mem() {
+    on node2 'cat >/usr/local/sbin/xl; chmod +x /usr/local/sbin/xl; mkdir -p /boot/grub' <<'END'
+#!/bin/sh
+[ "$1" = info ] || exec /usr/sbin/xl "$@"
+/usr/sbin/xl "$@" | sed 's/dom0_mem=[^ ]*//'
+END
+    types node1 "$(readme_block 'cluster-setup create' | head -n 1)" 2>&1 | tee "$tmp/again.log"
+    grep -q 'Reboot node2' "$tmp/again.log" || fail 'no word of a reboot'
+    on node2 'rm /usr/local/sbin/xl; grep -m 1 "multiboot.*xen.* dom0_mem=.*,max:" /boot/grub/grub.cfg'
+}
+
 # Emulated hosts on a busy machine answer late, and each frame costs them much.
 jumbo_frames() { on "$1" 'echo "    mtu 9000" >>/etc/network/interfaces.d/fivenines; ip link set eth1 mtu 9000'; }
 step_emulation() {
@@ -164,7 +176,7 @@ step_blackout() {
 
 LAB_DIR=${KEPT_LAB:-$LAB_DIR}
 began=$(date +%s)
-[ $# -gt 0 ] || set -- up hosts packages cluster emulation guest power_cut watchdog reboots blackout
+[ $# -gt 0 ] || set -- up hosts packages cluster dom0_mem emulation guest power_cut watchdog reboots blackout
 for step in "$@"; do
     "step_$step"
     echo "== $step is done, after $(($(date +%s) - began)) s"
