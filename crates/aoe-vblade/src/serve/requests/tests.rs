@@ -74,7 +74,8 @@ fn a_flush_that_fails_fails_every_write_that_the_disk_has_been_given() {
     flush(&mut server, Ok(()));
     assert_eq!(answer(&server, later), status::READY);
     drop(server);
-    run(&format!("umount {}", folder.path().display()));
+    // The kernel may close the files of an io_uring after its end.
+    run(&format!("umount --lazy {}", folder.path().display()));
 }
 
 #[test]
