@@ -9,7 +9,16 @@ types, `signal NAME` sends a signal, `run COMMAND` runs it in a shell, `stopped`
 the program's state, `ends STATUS` for its end (a number, or a signal's name). In the end the
 screen there was before has to be back, with its cursor and the keyboard's settings.
 """
-import fcntl, os, pty, select, signal, struct, subprocess, sys, termios, time
+import fcntl
+import os
+import pty
+import select
+import signal
+import struct
+import subprocess
+import sys
+import termios
+import time
 
 PATIENCE = 15.0
 
