@@ -12,6 +12,8 @@ turns() {
         for round in $(seq "$rounds"); do
             for device in $order; do
                 printf '%s\n' "[$device $round]" "filename=/dev/$device" "randseed=$(shuf -i 1-999999999 -n 1)" stonewall
+                # DRBD needs no more to fill its activity log.
+                [ "$device" != drbd0 ] || [ "$ramp" = 0 ] || echo ramp_time=4
             done
             order="${order#* } ${order%% *}"
         done
