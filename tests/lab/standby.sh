@@ -36,6 +36,12 @@ lives_on() {
     wait_for 60 has_numbers $(($(numbers) + 5))
     head -n "$(numbers)" "$tmp/numbers" | awk '$1 != NR { exit 1 }' || fail 'a number is missing, or has come twice'
 }
+boots_elsewhere() {
+    comes_back "$other"
+    boots "$here"
+    all_is_whole
+    connects
+}
 at_random() { sleep "$(shuf -i 0-2 -n 1).$(shuf -i 0-9 -n 1)"; }
 example() { example_of "$@" | cut -f 2- | on "$here" 'cd /; sh -ex'; }
 
@@ -64,10 +70,7 @@ power_cut() {
 # The same without a twin, to compare with.
 booted() {
     "$LAB" kill "$here"
-    comes_back "$other"
-    boots "$here"
-    all_is_whole
-    connects
+    boots_elsewhere
 }
 
 twin_lost() {
@@ -80,17 +83,22 @@ twin_lost() {
     all_is_whole
 }
 
-# cut HOST CABLE: the guest may move meanwhile.
-cut_for_a_while() {
+# unplugged HOST CABLE COMMAND...: until the command succeeds. The guest may move meanwhile.
+unplugged() {
     has_twin
     mark
+    cable="$1 $2"
     "$LAB" cut "$1" "$2"
-    wait_for 30 is_given_up
+    shift 2
+    wait_for 90 "$@"
     lives_on
-    "$LAB" join "$1" "$2"
+    "$LAB" join "${cable% *}" "${cable#* }"
     all_is_whole
 }
-cable_cut() { cut_for_a_while "$here" eth1; }
+storage_cable() { unplugged "$here" eth1 is_given_up; }
+twins_storage_cable() { unplugged "$other" eth1 is_given_up; }
+public_cable() { unplugged "$here" eth0 stands "up: on $other"; }
+twins_public_cable() { has_twin && unplugged "$other" eth0 has_reports $(($(reports) + 30)); }
 
 # The guest runs on behind the cut cables until its host is fenced. What it does there must never be seen.
 isolated() {
@@ -104,12 +112,13 @@ isolated() {
     all_is_whole
 }
 
-# killed HOST PATTERN: the process with that command line.
+# kills HOST PATTERN: the processes with that command line.
+kills() { on "$1" "kill -KILL \$(/usr/bin/ps -eo pid,args | awk '\$2 != \"sh\" && /$2/ && !/awk/ { print \$1 }')"; }
 killed() {
     has_twin
     at_random
     mark
-    on "$1" "kill -KILL \$(/usr/bin/ps -eo pid,args | awk '\$2 != \"sh\" && /$2/ && !/awk/ { print \$1 }')"
+    kills "$@"
     wait_for 30 is_given_up
     lives_on
 }
@@ -118,6 +127,44 @@ remus_killed() { killed "$here" 'xl remus'; }
 saver_killed() { killed "$here" 'libxl-save-helper'; }
 twin_killed() { killed "$other" 'xen-standby'; }
 receiver_killed() { killed "$other" 'xl migrate-receive'; }
+restorer_killed() { killed "$other" 'libxl-save-helper'; }
+
+others_killed() {
+    has_twin
+    for daemon in 'xen-keeper|vg-keeper|aoe-vblade|xen-domctl (receive|migrate-pipe)' cluster-join; do
+        for victim in "$here" "$other"; do
+            kills "$victim" "$daemon"
+            wait_for 30 all_joined
+            lives_on
+        done
+    done
+}
+
+killed_in_first_copy() {
+    feed_killed
+    for victim in "$other xen-standby" "$here xl remus" "$here xen-standby" "$other xl migrate-receive" "$here libxl-save-helper"; do
+        await "$other" 30 "xl domid web--incoming | grep -vx '${copied-}'"
+        copied=$(on "$other" 'xl domid web--incoming')
+        kills "${victim%% *}" "${victim#* }"
+        lives_on
+    done
+}
+
+# killed_in_failover PATTERN: while the twin gets its devices. The guest boots then, and loses no record.
+killed_in_failover() {
+    has_twin
+    on "$other" "mkdir -p /etc/xen/scripts/vif-post.d; cat >/etc/xen/scripts/vif-post.d/wait.hook; chmod +x /etc/xen/scripts/*/wait.hook" <<'END'
+rm /etc/xen/scripts/vif-post.d/wait.hook; mkfifo /run/built; read -r _ </run/built
+END
+    mark
+    "$LAB" kill "$here"
+    await "$other" 30 'test -e /run/built && test -e /dev/vg/root'
+    kills "$other" "$1"
+    on "$other" 'echo 1<>/run/built; rm /run/built'
+    boots_elsewhere
+}
+twin_killed_in_failover() { killed_in_failover xen-standby; }
+receiver_killed_in_failover() { killed_in_failover 'xl migrate-receive'; }
 
 # While the twin confirms nothing and the cluster cannot record that, nothing leaves the guest. The twin is stale afterwards.
 held() {
@@ -132,10 +179,7 @@ held() {
     mark
     "$LAB" kill "$here"
     on "$other" 'kill -CONT $(cat /run/xen-standby.pid)'
-    comes_back "$other"
-    boots "$here"
-    all_is_whole
-    connects
+    boots_elsewhere
 }
 
 backed_up() {
@@ -222,6 +266,9 @@ steps() {
     done
 }
 connects
-[ $# != 0 ] || set -- speed booted enrolled speed power_cut feed_killed remus_killed saver_killed twin_killed receiver_killed \
-    twin_lost cable_cut isolated held backed_up changed maintained rebooted lasts power_cut stopped
+# The wait for a new twin doubles with each one that fails. It begins anew on another host, and with a new daemon.
+[ $# != 0 ] || set -- speed booted enrolled speed remus_killed saver_killed feed_killed twin_killed receiver_killed power_cut \
+    restorer_killed others_killed killed_in_first_copy twin_killed_in_failover receiver_killed_in_failover twin_lost \
+    storage_cable twins_storage_cable public_cable twins_public_cable isolated held backed_up changed maintained rebooted \
+    lasts power_cut stopped
 steps "$@"
