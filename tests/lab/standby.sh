@@ -191,7 +191,7 @@ backed_up() {
 
 changed() {
     has_twin
-    on "$other" 'xen-domctl set web --memory 124'
+    on "$other" 'xen-domctl set web memory=124'
     has_new_twin
     lives_on
 }

@@ -74,6 +74,20 @@ rm "$tmp/h1/xl/slow-network"
 boot
 wait_for 60 is_back
 
+echo 'a large guest may send nothing for longer'
+: >"$tmp/h1/xl/log"
+sed -i 's/^memory = .*/memory = 262144/' "$tmp/h1/run/web.cfg"
+: >"$tmp/h2/xl/hold-built"
+start drain.log on 1 node-drain --stall 8
+drain=$pid
+wait_for 30 test -e "$tmp/h2/xl/at-built"
+sleep 12
+rm "$tmp/h2/xl/hold-built"
+wait "$drain" || fail "$(cat "$tmp/drain.log")"
+moved_live 2
+boot
+wait_for 60 is_back
+
 echo "the last copy of one domain's data keeps no other domain from moving"
 on 2 xen-domctl create "$tmp/db.cfg"
 copy="{\"volume\":\"xen/guest\",\"id\":\"a\",\"array\":\"1\",\"current\":true,\"home\":\"$net.1\"}"
