@@ -269,6 +269,6 @@ connects
 # The wait for a new twin doubles with each one that fails. It begins anew on another host, and with a new daemon.
 [ $# != 0 ] || set -- speed booted enrolled speed remus_killed saver_killed feed_killed twin_killed receiver_killed power_cut \
     restorer_killed others_killed killed_in_first_copy twin_killed_in_failover receiver_killed_in_failover twin_lost \
-    storage_cable twins_storage_cable public_cable twins_public_cable isolated held backed_up changed maintained rebooted \
-    lasts power_cut stopped
+    storage_cable twins_storage_cable public_cable twins_public_cable isolated held backed_up changed maintained lasts \
+    power_cut rebooted stopped
 steps "$@"

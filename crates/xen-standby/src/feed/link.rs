@@ -65,26 +65,35 @@ impl Link {
     pub fn send_memory(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
         for piece in bytes.chunks(PIECE) {
             piece.clone_into(&mut self.piece);
-            self.outlet.send_piece(&mut self.piece, true).context("its twin")?;
+            self.outlet.send_piece(&mut self.piece, true).map_err(explain)?;
         }
         Ok(())
     }
 
     pub fn send(&mut self, kind: Kind, bytes: &[u8]) -> anyhow::Result<()> {
-        bytes.chunks(PIECE).try_for_each(|piece| self.outlet.send(&[&[kind as u8], piece].concat())).context("its twin")
+        bytes.chunks(PIECE).try_for_each(|piece| self.outlet.send(&[&[kind as u8], piece].concat())).map_err(explain)
     }
 
     /// Sends a message without bytes, and waits for its answer.
     pub fn confirm(&mut self, kind: Kind) -> anyhow::Result<()> {
-        self.outlet.send(&[kind as u8]).context("its twin")?;
+        self.outlet.send(&[kind as u8]).map_err(explain)?;
         self.await_answer()?;
         Ok(if kind == Kind::Copied { limit(self.answers.stream(), PATIENCE) } else { Ok(()) }?)
     }
 
     fn await_answer(&mut self) -> anyhow::Result<()> {
-        let answer = self.answers.receive(PIECE).context("its twin does not answer")?.context("its twin has ended")?;
+        let answer = self.answers.receive(PIECE).map_err(explain)?.context("its twin has ended")?;
         ensure!(answer.is_empty(), "{}", nines_cli::clean(&String::from_utf8_lossy(&answer)));
         Ok(())
+    }
+}
+
+fn explain(error: std::io::Error) -> anyhow::Error {
+    // A socket reports the end of its time limit as EAGAIN.
+    if error.kind() == std::io::ErrorKind::WouldBlock {
+        anyhow!("its twin is silent")
+    } else {
+        anyhow!("its twin: {error}")
     }
 }
 
