@@ -1,11 +1,13 @@
 //! The `xl migrate-receive` that holds a twin's memory.
 
 use std::io::{Read, Write};
+use std::os::fd::AsFd;
 use std::process::{ChildStdin, ChildStdout, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use nix::fcntl::{FcntlArg, fcntl};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use xen_host::handshake::{self, BANNER, GO, READY};
 use xen_host::program::Process;
 use xen_host::xl::Xl;
@@ -39,6 +41,9 @@ impl Receiver {
     }
 
     pub fn write(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
+        // The helper of a killed xl goes on reading, but could never start the twin.
+        let end = PollFd::new(self.process.group.as_fd(), PollFlags::POLLIN);
+        ensure!(poll(&mut [end], PollTimeout::ZERO)? == 0, "xl migrate-receive has ended");
         self.input.write_all(bytes).context("xl migrate-receive")
     }
 
