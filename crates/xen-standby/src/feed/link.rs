@@ -93,7 +93,7 @@ fn explain(error: std::io::Error) -> anyhow::Error {
     if error.kind() == std::io::ErrorKind::WouldBlock {
         anyhow!("its twin is silent")
     } else {
-        anyhow!("its twin: {error}")
+        anyhow::Error::new(error).context("its twin")
     }
 }
 
