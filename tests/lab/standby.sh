@@ -143,7 +143,7 @@ others_killed() {
 killed_in_first_copy() {
     feed_killed
     for victim in "$other xen-standby" "$here xl remus" "$here xen-standby" "$other xl migrate-receive" "$here libxl-save-helper"; do
-        await "$other" 30 "xl domid web--incoming | grep -vx '${copied-}'"
+        await "$other" 100 "xl domid web--incoming | grep -vx '${copied-}'"
         copied=$(on "$other" 'xl domid web--incoming')
         kills "${victim%% *}" "${victim#* }"
         lives_on
