@@ -78,7 +78,14 @@ pub fn clear_away(run: &RunDir, name: &str) -> anyhow::Result<()> {
         ensure!(twin_id(name)?.is_none(), "{name}: its twin with id {id} cannot be destroyed");
     }
     notes::remove(&socket(run, name))?;
+    notes::remove(&hotplug_file(run, name))?;
     run.unmark(name, Mark::Twin)
+}
+
+/// The file that runs before each of Xen's hotplug scripts for the twin.
+#[must_use]
+pub fn hotplug_file(run: &RunDir, name: &str) -> PathBuf {
+    run.hidden(&format!("{name}.hotplug"))
 }
 
 fn socket(run: &RunDir, name: &str) -> PathBuf {

@@ -15,6 +15,11 @@ use xen_host::blkfront::frontend::xenstore;
 use xen_host::blkfront::queues::Queues;
 use xen_host::notes::{RunDir, remove};
 
+/// The guest waits for the script of its cards, which starts a process for each line of its debug log.
+const SKIPPER: &str = r#"case $0 in */block) exit 0 ;; esac
+logger() { [ "${2-}" = daemon.debug ] || command logger "$@"; }
+"#;
+
 #[derive(Debug)]
 pub struct Hotplug {
     skipper: PathBuf,
@@ -24,8 +29,8 @@ pub struct Hotplug {
 
 impl Hotplug {
     pub fn defer(run: &RunDir, name: &str) -> anyhow::Result<Self> {
-        let skipper = run.hidden(&format!("{name}.hotplug"));
-        fs::write(&skipper, "case $0 in */block) exit 0 ;; esac\n").with_context(|| skipper.display().to_string())?;
+        let skipper = xen_host::standby::hotplug_file(run, name);
+        fs::write(&skipper, SKIPPER).with_context(|| skipper.display().to_string())?;
         Ok(Self { skipper, disks: Vec::new() })
     }
 
