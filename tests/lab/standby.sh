@@ -73,6 +73,9 @@ booted() {
     boots_elsewhere
 }
 
+# From its next boot on, the guest has Debian's initramfs and twice the memory.
+debian() { enroll debian; }
+
 twin_lost() {
     has_twin
     mark
@@ -224,12 +227,14 @@ speed() {
     measured 'from one durable record to the next' $((($(now) - marked) / ($(reports) - marked_line)))
 }
 
-# The same twin lasts for $SOAK seconds, and its programs take no more memory in the second half than in the first.
+# The same twin lasts for $SOAK seconds. The programs take no more memory in the second half than in the first, but for
+# xl remus: see `renewed'.
 lasts() {
     has_twin
     peak() {
-        for host in node1 node2; do on $host 'for pid in $(pidof xen-standby xl libxl-save-helper); do cat /proc/$pid/status; done'; done |
-            awk '/^VmHWM/ { sum += $2 } END { print sum }'
+        for programs in "$here xen-standby" "$other xen-standby xl"; do
+            on "${programs%% *}" "for pid in \$(pidof ${programs#* } libxl-save-helper); do cat /proc/\$pid/status; done"
+        done | awk '/^VmHWM/ { sum += $2 } END { print sum }'
     }
     sleep $((${SOAK:-120} / 2))
     first=$(peak)
@@ -238,6 +243,57 @@ lasts() {
     echo "    peak memory: $first KiB, then $(peak) KiB"
     [ "$(peak)" -le $((first + first / 20)) ] || fail 'the memory grows'
     lives_on
+}
+
+# leaks: the next xl remus gets a page for each allocation, and so leaks in minutes what takes hours otherwise.
+leaks() {
+    on "$here" 'mkdir -p /run/first; cat >/run/first/xl; chmod +x /run/first/xl' <<'END'
+#!/bin/sh
+[ "$1" != remus ] || { rm "$0" && export MALLOC_MMAP_THRESHOLD_=0; }
+PATH=${PATH#*:} exec xl "$@"
+END
+    feed_killed
+    has_twin
+    wait_for 200 is_given_up
+    ask cluster-stat | grep "up, renews its twin on $other"
+}
+renewed() {
+    leaks
+    ! ask cluster-stat --check | grep twin || fail 'each renewal would bring an alert'
+    has_twin
+    lives_on
+    power_cut
+}
+# The former twin is stale, and the new one is not whole.
+cut_in_renewal() {
+    leaks
+    lives_on
+    mark
+    "$LAB" kill "$here"
+    boots_elsewhere
+}
+
+# Only `stopped' can follow this step, because all_is_whole expects one volume.
+second_disk() {
+    a_raid data 8
+    on node1 'vg-tool lvchange -an vg/data'
+    enroll xenU "'phy:vg/data,sdb,w'"
+    on "$here" 'xen-domctl shutdown web && xen-domctl create web'
+    comes_back "$here"
+    connects
+    has_twin
+    mark
+    in_guest 'echo before | dd of=/dev/xvdb conv=fsync status=none'
+    "$LAB" kill "$here"
+    lives_on
+    in_guest 'echo after | dd of=/dev/xvdb bs=4k seek=1 conv=fsync status=none'
+    equal 'the second disk' "$(dd if="$LAB_DIR/$other/vdc.img" bs=8k count=1 status=none iflag=skip_bytes \
+        skip="$(place data "image_$((${other#node} - 1))")" | grep -ao 'before\|after' | xargs)" 'before after'
+    boots "$here"
+    is_resynced() { ask xen-domctl copies web --json | jq -se 'length == 4 and all(.current)'; }
+    wait_for 60 all_joined
+    wait_for 60 is_resynced
+    have_equal_bytes data
 }
 
 stopped() {
@@ -270,5 +326,5 @@ connects
 [ $# != 0 ] || set -- speed booted enrolled speed remus_killed saver_killed feed_killed twin_killed receiver_killed power_cut \
     restorer_killed others_killed killed_in_first_copy twin_killed_in_failover receiver_killed_in_failover twin_lost \
     storage_cable twins_storage_cable public_cable twins_public_cable isolated held backed_up changed maintained lasts \
-    power_cut rebooted stopped
+    renewed cut_in_renewal power_cut rebooted second_disk stopped
 steps "$@"

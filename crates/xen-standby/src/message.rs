@@ -25,6 +25,9 @@ pub struct Start {
     pub memory: u64,
     pub cpu: Option<GuestCpu>,
     pub queues: Queues,
+    /// In milliseconds.
+    #[serde(default)]
+    pub epoch: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,7 +57,8 @@ mod tests {
 
     #[test]
     fn the_messages_of_version_2_are_read() {
-        let text = r#"{"id":"7","from":"a","config":"name='g'","memory":128,"cpu":null,"queues":{"51712":1}}"#;
+        let text =
+            r#"{"id":"7","from":"a","config":"name='g'","memory":128,"cpu":null,"queues":{"51712":1},"epoch":200}"#;
         assert_eq!(serde_json::to_string(&serde_json::from_str::<Start>(text).unwrap()).unwrap(), text);
         assert!((0..text.len()).all(|end| serde_json::from_str::<Start>(&text[..end]).is_err()));
         let kinds = b"FSWC".map(|letter| decode(&[letter]).unwrap().0);

@@ -170,7 +170,7 @@ impl Daemon {
     fn start(&mut self, name: &str, guest: Guest, order: Option<Order>) -> anyhow::Result<()> {
         let (to, call_off) = (order.as_ref().map(|order| order.to.clone()).unwrap_or_default(), Arc::default());
         let feed = Feed { run: self.run.clone(), name: name.into(), guest, call_off: Arc::clone(&call_off) };
-        let thread = thread::Builder::new().name("feed".into()).spawn(move || feed.run(order))?;
+        let thread = thread::Builder::new().name("feed".into()).spawn(move || feed.run(order.as_ref()))?;
         self.feeds.insert(name.into(), Fed { to, call_off, thread, since: Instant::now() });
         Ok(())
     }

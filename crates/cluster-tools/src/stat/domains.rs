@@ -28,6 +28,7 @@ pub fn text(survey: &Survey) -> String {
             share.and_then(|share| share.availability()).map_or_else(|| "-".into(), percent),
             match situation.standing(domain) {
                 ("up", _) => match situation.twins.get(domain) {
+                    Some(twin) if twin.id.is_empty() => format!("up, renews its twin on {}", clean(&twin.host)),
                     Some(twin) => format!("up, twin on {}, lag {} ms", clean(&twin.host), twin.lag_ms),
                     None if situation.wants_twin(domain) => "up, no twin".into(),
                     None => "up".into(),

@@ -1,7 +1,7 @@
 //! A feed's connection to its twin.
 
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
@@ -19,7 +19,7 @@ pub const PATIENCE: Duration = Duration::from_secs(8);
 #[derive(Debug, Default)]
 pub struct CallOff {
     why: OnceLock<String>,
-    stream: OnceLock<TcpStream>,
+    stream: Mutex<Option<TcpStream>>,
 }
 
 impl CallOff {
@@ -29,8 +29,13 @@ impl CallOff {
     }
 
     pub fn close(&self) {
+        self.replace(None);
+    }
+
+    fn replace(&self, stream: Option<TcpStream>) {
+        let former = std::mem::replace(&mut *self.stream.lock().unwrap_or_else(PoisonError::into_inner), stream);
         // This fails if it is closed already.
-        let _ = self.stream.get().map(|stream| stream.shutdown(Shutdown::Both));
+        let _ = former.map(|stream| stream.shutdown(Shutdown::Both));
     }
 
     pub fn check(&self) -> anyhow::Result<()> {
@@ -49,8 +54,8 @@ impl Link {
     pub fn open(address: SocketAddr, start: &Start, call_off: &CallOff) -> anyhow::Result<Self> {
         let key = Key::load(&cluster_conf::file::key(&cluster_conf::file::path())?)?;
         let stream = TcpStream::connect_timeout(&address, PATIENCE).context("its xen-standby does not answer")?;
-        let same = stream.try_clone()?;
-        call_off.stream.get_or_init(|| same);
+        call_off.replace(Some(stream.try_clone()?));
+        call_off.check()?;
         stream.set_nodelay(true)?;
         limit(&stream, BUILDING)?;
         let Session { sender, receiver, .. } = Session::connect(stream, &key, PURPOSE, &[])?;

@@ -27,7 +27,7 @@ use guest::Guest;
 use link::{CallOff, Link, PATIENCE};
 use machine::Step;
 use record::Record;
-use remus::{Part, READ_AHEAD, Remus};
+use remus::{Leaked, Part, READ_AHEAD, Remus};
 
 /// Time between two tries of a step, and between two looks at the disks while no checkpoint comes.
 const AGAIN: Duration = Duration::from_millis(250);
@@ -54,14 +54,14 @@ pub struct Feed {
 }
 
 /// What exists only until the twin is given up.
-struct Running {
+struct Running<'a> {
     remus: Remus,
     link: Link,
     disks: Disks,
     plug: Plug,
     record: Record,
     gntdev: File,
-    order: Order,
+    order: &'a Order,
     memory: Vec<u8>,
     state: Vec<u8>,
     /// When the epoch before the running one began, and when the running one did.
@@ -70,26 +70,45 @@ struct Running {
 
 impl Feed {
     /// Runs until the guest is as it was without a twin. Without an `order`, only ends the feed of a killed daemon.
-    pub fn run(&self, mut order: Option<Order>) {
+    pub fn run(&self, order: Option<&Order>) {
+        let mut revision = 0;
+        while let Some(next) = self.keep_twin(order, revision) {
+            revision = next;
+        }
+        if let Err(error) = self.run.unmark(&self.name, Mark::Standby) {
+            log(format_args!("{}: {error:#}", self.name));
+        }
+    }
+
+    /// Makes one twin, whose record replaces that `revision`, and gives it up in the end. If the twin is to be renewed at
+    /// once, returns the revision of the record that says so.
+    fn keep_twin(&self, order: Option<&Order>, revision: u64) -> Option<u64> {
         let Self { run, name, guest, call_off } = self;
         let mut step = if order.is_some() { Step::FIRST } else { Step::AFTER_KILL };
         let (mut running, mut said) = (None, String::new());
+        let (mut renew_on, mut renewal) = (None, None);
         while step != Step::Done {
             let result = match (step, &mut running) {
                 (Step::GiveUp, _) => {
                     call_off.close();
                     running = None;
-                    record::delete(name).context("its output waits")
+                    record::revoke(name, renew_on).map(|it| renewal = it).context("its output waits")
                 }
                 (Step::ReleaseAllWrites, _) => disks::release_all(run, name, &guest.volumes),
                 (Step::ReleaseAllPackets, _) => packets::release_all(guest.id),
                 (Step::Resume, _) => guest.resume(run, name),
-                (_, None) => order.take().context("no order").and_then(|it| self.copy(it)).map(|it| running = Some(it)),
+                (_, None) => {
+                    order.context("no order").and_then(|it| self.copy(it, revision)).map(|it| running = Some(it))
+                }
                 (_, Some(running)) => self.keep_up(step, running),
             };
             let next = step.next(result.is_ok());
             match result {
                 Ok(()) => {}
+                Err(error) if error.is::<Leaked>() => {
+                    log(format_args!("{name}: its twin is renewed: {error}"));
+                    renew_on = order.map(|order| &*order.to);
+                }
                 Err(error) if next == Step::GiveUp && step != next => {
                     log(format_args!("{name}: has no twin: {:#}", call_off.check().err().unwrap_or(error)));
                 }
@@ -102,12 +121,10 @@ impl Feed {
             }
             step = next;
         }
-        if let Err(error) = run.unmark(name, Mark::Standby) {
-            log(format_args!("{name}: {error:#}"));
-        }
+        renewal
     }
 
-    fn copy(&self, order: Order) -> anyhow::Result<Running> {
+    fn copy<'a>(&self, order: &'a Order, revision: u64) -> anyhow::Result<Running<'a>> {
         let Self { run, name, guest, call_off } = self;
         let domain = run.require(name)?;
         let start = Start {
@@ -117,6 +134,7 @@ impl Feed {
             memory: guest.memory,
             cpu: processor::to_travel_with(name, guest.id),
             queues: Frontend::queues(&order.frontends),
+            epoch: order.epoch,
         };
         let mut link = Link::open(order.address, &start, call_off).with_context(|| order.to.clone())?;
         let gntdev = File::open(gntdev::DEVICE).context(gntdev::DEVICE)?;
@@ -129,11 +147,11 @@ impl Feed {
         let mut remus = Remus::start(run, name, guest.id, order.epoch)?;
         remus.checkpoint(|part| if let Part::Memory(bytes) = part { link.send_memory(bytes) } else { Ok(()) })?;
         link.confirm(Kind::Copied)?;
-        let (record, (memory, state)) = (Record::new(&order.to, &start.id), Default::default());
+        let (record, (memory, state)) = (Record::new(&order.to, &start.id, revision), Default::default());
         Ok(Running { remus, link, disks, plug, record, gntdev, order, memory, state, began: [Instant::now(); 2] })
     }
 
-    fn keep_up(&self, step: Step, running: &mut Running) -> anyhow::Result<()> {
+    fn keep_up(&self, step: Step, running: &mut Running<'_>) -> anyhow::Result<()> {
         match step {
             Step::Hold => running.plug.hold().and_then(|()| Ok(running.disks.hold()?)),
             Step::Checkpoint => self.checkpoint(running),
@@ -151,9 +169,10 @@ impl Feed {
     }
 
     /// A checkpoint from which the guest could not go on does not end the epoch. Its memory is sent with the next one.
-    fn checkpoint(&self, running: &mut Running) -> anyhow::Result<()> {
+    fn checkpoint(&self, running: &mut Running<'_>) -> anyhow::Result<()> {
         let Running { remus, disks, plug, memory, state, order, .. } = running;
         let until = Instant::now() + PATIENCE + Duration::from_millis(order.epoch.into());
+        remus.check_leak()?;
         memory.clear();
         loop {
             self.call_off.check()?;

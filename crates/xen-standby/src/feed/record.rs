@@ -1,4 +1,4 @@
-//! Writes and deletes the cluster's record of a twin.
+//! Writes and revokes the cluster's record of a twin.
 
 use std::time::{Duration, Instant};
 
@@ -16,12 +16,14 @@ const ANSWER: Duration = Duration::from_secs(5);
 pub struct Record {
     twin: Twin,
     revision: u64,
+    is_written: bool,
     due: Instant,
 }
 
 impl Record {
-    pub fn new(host: &str, id: &str) -> Self {
-        Self { twin: Twin { host: host.into(), id: id.into(), lag_ms: 0 }, revision: 0, due: Instant::now() }
+    pub fn new(host: &str, id: &str, revision: u64) -> Self {
+        let twin = Twin { host: host.into(), id: id.into(), lag_ms: 0 };
+        Self { twin, revision, is_written: false, due: Instant::now() }
     }
 
     /// Notes how long the oldest output of an epoch was held, and writes the record if that is due.
@@ -33,10 +35,8 @@ impl Record {
         // A guest needs no majority as long as its twin answers.
         let client = Client::connect(None).and_then(|mut client| Ok((client.status()?.quorate, client)));
         let Ok((true, mut client)) = client else { return Ok(()) };
-        let (key, value) = (keys::twin(name), serde_json::to_string(&self.twin)?);
-        let put = Request::Put { key, value, if_revision: Some(self.revision), owner: KeyOwner::default() };
-        let Value::Revision { revision } = client.call(put, Some(ANSWER))? else { bail!("its record is not written") };
-        if self.revision == 0 {
+        let revision = put(&mut client, name, &self.twin, Some(self.revision))?;
+        if !std::mem::replace(&mut self.is_written, true) {
             log(format_args!("{name}: has a twin on {}", self.twin.host));
         }
         (self.revision, self.due, self.twin.lag_ms) = (revision, Instant::now() + EVERY, 0);
@@ -44,8 +44,17 @@ impl Record {
     }
 }
 
+fn put(client: &mut Client, name: &str, twin: &Twin, if_revision: Option<u64>) -> anyhow::Result<u64> {
+    let (key, value) = (keys::twin(name), serde_json::to_string(twin)?);
+    let put = Request::Put { key, value, if_revision, owner: KeyOwner::default() };
+    let Value::Revision { revision } = client.call(put, Some(ANSWER))? else { bail!("its record is not written") };
+    Ok(revision)
+}
+
 /// Deletes the record. After a success no twin of the domain has run, and none will.
-pub fn delete(name: &str) -> anyhow::Result<()> {
+///
+/// For a renewal on a host, a record without an id takes its place, so that nobody gets an alert. Returns its revision.
+pub fn revoke(name: &str, renew_on: Option<&str>) -> anyhow::Result<Option<u64>> {
     let mut client = Client::connect(None)?;
     let check_lock = |client: &mut Client| {
         let (node, locks) = (client.status()?.node, client.locks()?);
@@ -54,9 +63,13 @@ pub fn delete(name: &str) -> anyhow::Result<()> {
         Ok(())
     };
     check_lock(&mut client)?;
-    match client.delete(&keys::twin(name), None) {
-        Err(error) if error.refusal().is_none_or(|refusal| refusal.kind != ErrorKind::Unknown) => Err(error.into()),
-        // This host has now seen all that the cluster had decided before.
-        _ => check_lock(&mut client),
-    }
+    let revision = match renew_on {
+        Some(host) => Some(put(&mut client, name, &Twin { host: host.into(), id: String::new(), lag_ms: 0 }, None)?),
+        None => match client.delete(&keys::twin(name), None) {
+            Err(error) if error.refusal().is_none_or(|refusal| refusal.kind != ErrorKind::Unknown) => bail!(error),
+            _ => None,
+        },
+    };
+    // This host has now seen all that the cluster had decided before.
+    check_lock(&mut client).map(|()| revision)
 }

@@ -33,7 +33,7 @@ use machine::{Action, Event, Lock, Machine, View};
 
 /// A feed that is silent for this long counts as gone.
 const SILENCE: Duration = Duration::from_secs(300);
-/// A lost host whose feed has spoken within this time may only be restarting its cluster-join.
+/// A lost host whose feed has spoken within an epoch and this time may only be restarting its cluster-join.
 const LATELY: Duration = Duration::from_secs(1);
 const HANDSHAKE: Duration = Duration::from_secs(10);
 /// How long a twin waits for its start when the domain's lock is free. Later a person may have used the volumes.
@@ -193,7 +193,8 @@ impl<'a> Twin<'a> {
             Some(holder) if holder.node == self.start.from => {
                 self.held = Instant::now();
                 let is_lost = situation.quorate && !situation.is_member(&holder.node);
-                if is_lost && self.heard.elapsed() > LATELY { Lock::Lost } else { Lock::Source }
+                let is_silent = self.heard.elapsed() > Duration::from_millis(self.start.epoch.into()) + LATELY;
+                if is_lost && is_silent { Lock::Lost } else { Lock::Source }
             }
             _ if self.run.is_guarded(name) => Lock::Starting,
             None if situation.wanted(name).is_some() && self.held.elapsed() < FAILOVER => Lock::Free,
