@@ -245,16 +245,13 @@ lasts() {
     lives_on
 }
 
-# leaks: the next xl remus gets a page for each allocation, and so leaks in minutes what takes hours otherwise.
+# In the lab xl remus needs hours to leak that much, so its size is forged.
 leaks() {
-    on "$here" 'mkdir -p /run/first; cat >/run/first/xl; chmod +x /run/first/xl' <<'END'
-#!/bin/sh
-[ "$1" != remus ] || { rm "$0" && export MALLOC_MMAP_THRESHOLD_=0; }
-PATH=${PATH#*:} exec xl "$@"
-END
-    feed_killed
     has_twin
-    wait_for 200 is_given_up
+    mark
+    on "$here" 'status=/proc/$(/usr/bin/ps -C xl -o pid,args | awk "/remus/ { print \$1 }")/status
+        sed "/^RssAnon/s/[0-9][0-9]*/32768/" $status >/run/status && mount --bind /run/status $status'
+    wait_for 30 is_given_up
     ask cluster-stat | grep "up, renews its twin on $other"
 }
 renewed() {
