@@ -108,12 +108,16 @@ is_locked_out node1
 on node1 'kill -0 $(cat /run/waiter.pid)'
 
 echo 'node2 loses its power while the power switch is away'
+# node1 has just read the file, and may do so again until node2 has taken its lock back.
+await node2 60 "grep -q '^record $(($(reported node2) + 2)) ' /run/writer.log"
 last=$(reported node2)
 "$LAB" kill node2
 await node1 60 'fence_tool ls | grep -qx "victim now    2"'
 daemon node1 reader "records check /run/smart/node2 --upto $last"
 await node1 60 'cluster-stat fences --json | jq -e ".pending[0].attempts >= 2"'
-on node1 'kill -0 $(cat /run/reader.pid) $(cat /run/waiter.pid)' || fail 'a lock of node2 was free before its fencing'
+for process in reader waiter; do
+    on node1 "kill -0 \$(cat /run/$process.pid)" || fail "the $process has got a lock of node2 before its fencing"
+done
 on node1 'dmesg -c >/run/before'
 fails 1 on node1 'grep "jid=.: Replaying" /run/before'
 a_power_switch
