@@ -21,10 +21,12 @@ in_sync() {
     done
 }
 # The group's lock keeps out the commands that vg-keeper runs, whose work is unfinished while they do it.
-unfinished() {
-    flock /run/lock/lvm/V_v sh -c "dmsetup info -c --noheadings -o attr | grep -v '^L--'; find /run/lock/lvm -name 'U_*'" ||
-        echo 'the check has failed'
-}
+# A command removes the lock's file at its end, so the file that was waited for may no longer be the lock.
+unfinished() (
+    until exec 9>>/run/lock/lvm/V_v && flock 9 && [ "$(readlink /proc/self/fd/9)" = /run/lock/lvm/V_v ]; do :; done
+    attributes=$(dmsetup info -c --noheadings -o attr) && find /run/lock/lvm -name 'U_*' || echo 'the check has failed'
+    echo "$attributes" | sed '/^L--/d'
+)
 # becomes COUNT: the volume gets so many more legs than one, and no former leg is left.
 becomes() {
     for left in $(vg-tool lvs --noheadings -o lv_name v | grep _extracted); do vg-tool lvremove -q -y "v/$left"; done
