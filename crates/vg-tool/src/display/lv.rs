@@ -59,7 +59,7 @@ pub fn full(page: &mut Page, row: &Row<'_>) {
         }
         property(page, "Persistent minor", row.text("lv_minor"));
     }
-    if let Some(info) = row.working() {
+    if let Some(info) = info {
         property(page, "Block device", format_args!("{}:{}", info.major, info.minor));
     }
     page.gap();

@@ -40,7 +40,7 @@ pub const FIELDS: &[Field] = &[
 impl Row<'_> {
     /// The read-ahead of the volume's device, in sectors.
     pub fn kernel_read_ahead(&self) -> Option<u64> {
-        let info = self.working()?;
+        let info = self.info()??;
         let sysfs = Path::new("/sys/dev/block").join(format!("{}:{}", info.major, info.minor));
         nines_sys::blk::queue(&sysfs, "read_ahead_kb")?.parse::<u64>().ok()?.checked_mul(2)
     }
@@ -50,8 +50,8 @@ impl Row<'_> {
         self.pool_target().as_ref().unwrap_or(info).open_count > 0
     }
 
-    /// The device whose numbers LVM2 reports for an active volume.
-    pub fn working(&self) -> Option<Info> {
+    /// The device whose numbers lvs reports for an active volume. lvdisplay shows the volume's own device.
+    fn working(&self) -> Option<Info> {
         self.info()?.map(|own| self.pool_target().unwrap_or(own))
     }
 
