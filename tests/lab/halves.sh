@@ -67,6 +67,16 @@ is_whole web
 are_equal web
 has_noted web second
 
+echo "a stale half that is older than md's bitmap gets a full resync"
+on node1 "sed 's|.phy:${m0}[^ ]* ||' /etc/xen/web.cfg >/run/web; xen-domctl create /run/web"
+notes web alone
+on node1 'xen-domctl shutdown web'
+unguarded $m0 "dd if=/run/half of=/dev/$m0 bs=1M oflag=direct"
+on node1 'xen-domctl create web'
+is_whole web
+are_equal web
+has_noted web alone
+
 echo 'a person restores a half'
 # The snapshot gives the guarded device a new table.
 on node1 "vg-tool lvchange -aey $m1 && vg-tool lvcreate -s -L 4M -n then $m1 && vg-tool lvremove -y vg/then"

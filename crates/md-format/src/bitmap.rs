@@ -4,6 +4,7 @@
 //! ```text
 //!   0  magic, version        48  flags                    60  how many writes may be behind
 //!  24  events                52  bytes of a chunk        256  the bits, the lowest one of each byte first
+//!  32  events when a bit was last cleared
 //! ```
 
 use std::io;
@@ -39,6 +40,12 @@ pub enum Stretch {
 pub(crate) fn has_write_behind(volume: &impl Medium, place: u64) -> io::Result<bool> {
     let header = volume.read(place, HEADER)?;
     Ok(u32_at(&header, 0) == Some(MAGIC) && u32_at(&header, 60).is_some_and(|writes| writes > 0))
+}
+
+/// The event count since which the bitmap at `place` has all writes. 0: there is no bitmap.
+pub(crate) fn events_cleared(volume: &impl Medium, place: u64) -> io::Result<u64> {
+    let header = volume.read(place, HEADER)?;
+    Ok(u64_at(&header, 32).filter(|_| u32_at(&header, 0) == Some(MAGIC)).unwrap_or_default())
 }
 
 impl Bitmap {

@@ -41,6 +41,23 @@ impl Superblock {
         Ok(members.next().map(|first| Self { further: members.collect(), unmirrored, ..first }))
     }
 
+    /// Whether this volume is older than a bitmap on `source`. md then refuses to re-add it (`super_1_validate`).
+    ///
+    /// That can follow any failure of a disk. md counts an event before it writes the superblocks, and a write of data
+    /// that succeeds meanwhile moves the bitmap on to that event (`md_bitmap_endwrite`).
+    ///
+    /// # Errors
+    /// `source` cannot be read.
+    pub fn predates_bitmap(&self, source: &impl Medium) -> io::Result<bool> {
+        for Member { superblock, bitmap, .. } in members(source)? {
+            let cleared = bitmap.map_or(Ok(0), |place| bitmap::events_cleared(source, place))?;
+            if self.parts().any(|own| own.array == superblock.array && own.events < cleared) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Erases a disk's md superblocks, so that md resyncs all of it. Its partitions stay.
     ///
     /// # Errors

@@ -42,6 +42,17 @@ fn both_versions_tell_the_same_of_a_member_that_fails_and_is_resynced_again() {
 }
 
 #[test]
+fn a_member_that_has_missed_the_event_of_a_cleared_bit_predates_the_bitmap() {
+    let (mut source, stale) = (md_disk("0.90-0-alone"), Superblock::golden("0.90-1"));
+    let cleared = usize::try_from(members(&&source[..]).unwrap()[0].bitmap.unwrap()).unwrap() + 32;
+    assert!(!stale.predates_bitmap(&&source[..]).unwrap());
+    for missed in [0, 1] {
+        source[cleared..][..8].copy_from_slice(&(stale.events + missed).to_le_bytes());
+        assert_eq!(stale.predates_bitmap(&&source[..]).unwrap(), missed == 1);
+    }
+}
+
+#[test]
 fn members_in_partitions_are_found() {
     // In mbr-0, the last partition's superblock lies where a superblock of the whole disk would be.
     for table in ["mbr", "gpt"] {

@@ -65,6 +65,9 @@ impl Newest {
             let why = "the guest has not noticed yet that this copy's disk was away; it does when it writes";
             return Err(No(why.into()).into());
         }
+        if own.predates_bitmap(&Disk::open(&self.device, false, false)?)? {
+            return self.make_spare(&path);
+        }
         Ok(())
     }
 
