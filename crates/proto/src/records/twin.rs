@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Twin {
     pub host: String,
-    /// Tells this twin from earlier ones.
+    /// Tells this twin from earlier ones. Empty while the twin is renewed: then none may run.
     pub id: String,
     /// The longest time for which the guest's output was held, in the minute before the key was written.
     pub lag_ms: u64,
