@@ -270,6 +270,7 @@ cut_in_renewal() {
     boots_elsewhere
 }
 
+is_resynced() { ask xen-domctl copies web --json | jq -se 'length == 4 and all(.current)'; }
 # Only `stopped' can follow this step, because all_is_whole expects one volume.
 second_disk() {
     a_raid data 8
@@ -287,7 +288,6 @@ second_disk() {
     equal 'the second disk' "$(dd if="$LAB_DIR/$other/vdc.img" bs=8k count=1 status=none iflag=skip_bytes \
         skip="$(place data "image_$((${other#node} - 1))")" | grep -ao 'before\|after' | xargs)" 'before after'
     boots "$here"
-    is_resynced() { ask xen-domctl copies web --json | jq -se 'length == 4 and all(.current)'; }
     wait_for 60 all_joined
     wait_for 60 is_resynced
     have_equal_bytes data
