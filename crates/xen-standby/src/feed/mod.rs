@@ -1,6 +1,7 @@
 //! A feed keeps the twin of one guest up to date, on the guest's host. This file carries out what [`machine`] decides.
 
 pub mod guest;
+mod leak;
 pub mod link;
 pub mod machine;
 mod record;
@@ -27,7 +28,7 @@ use guest::Guest;
 use link::{CallOff, Link, PATIENCE};
 use machine::Step;
 use record::Record;
-use remus::{Leaked, Part, READ_AHEAD, Remus};
+use remus::{Part, READ_AHEAD, Remus};
 
 /// Time between two tries of a step, and between two looks at the disks while no checkpoint comes.
 const AGAIN: Duration = Duration::from_millis(250);
@@ -105,7 +106,7 @@ impl Feed {
             let next = step.next(result.is_ok());
             match result {
                 Ok(()) => {}
-                Err(error) if error.is::<Leaked>() => {
+                Err(error) if error.is::<leak::Leaked>() => {
                     log(format_args!("{name}: its twin is renewed: {error}"));
                     renew_on = order.map(|order| &*order.to);
                 }
@@ -172,7 +173,9 @@ impl Feed {
     fn checkpoint(&self, running: &mut Running<'_>) -> anyhow::Result<()> {
         let Running { remus, disks, plug, memory, state, order, .. } = running;
         let until = Instant::now() + PATIENCE + Duration::from_millis(order.epoch.into());
-        remus.check_leak()?;
+        // If xl has ended, its pipe shows that.
+        let status = fs::read_to_string(format!("/proc/{}/status", remus.pid)).unwrap_or_default();
+        leak::check(&status, || record::quorate_client().is_some())?;
         memory.clear();
         loop {
             self.call_off.check()?;

@@ -33,8 +33,7 @@ impl Record {
             return Ok(());
         }
         // A guest needs no majority as long as its twin answers.
-        let client = Client::connect(None).and_then(|mut client| Ok((client.status()?.quorate, client)));
-        let Ok((true, mut client)) = client else { return Ok(()) };
+        let Some(mut client) = quorate_client() else { return Ok(()) };
         let revision = put(&mut client, name, &self.twin, Some(self.revision))?;
         if !std::mem::replace(&mut self.is_written, true) {
             log(format_args!("{name}: has a twin on {}", self.twin.host));
@@ -42,6 +41,12 @@ impl Record {
         (self.revision, self.due, self.twin.lag_ms) = (revision, Instant::now() + EVERY, 0);
         Ok(())
     }
+}
+
+/// A connection to the cluster, if that has a majority.
+pub fn quorate_client() -> Option<Client> {
+    let mut client = Client::connect(None).ok()?;
+    client.status().ok()?.quorate.then_some(client)
 }
 
 fn put(client: &mut Client, name: &str, twin: &Twin, if_revision: Option<u64>) -> anyhow::Result<u64> {

@@ -30,14 +30,6 @@ const WIDE: u32 = 4 << 20;
 pub const READ_AHEAD: usize = 2 * PIPE as usize;
 /// How long xl may take to start, and to go on within a checkpoint.
 const SILENCE: Duration = Duration::from_secs(60);
-/// The most memory that xl may take, in MiB.
-const MAX_LEAK: u64 = 32;
-
-/// libxl frees what an operation has allocated only at its end, and Remus is one endless operation. So xl grows by 4 KiB
-/// with each checkpoint. It also slows down, because each allocation searches the list of all (`libxl__ptr_add`).
-#[derive(Debug, thiserror::Error)]
-#[error("xl remus has grown to {MAX_LEAK} MiB")]
-pub struct Leaked;
 
 pub enum Part<'a> {
     /// Pages, and all that comes before the first of them.
@@ -49,7 +41,7 @@ pub enum Part<'a> {
 /// Dropping this value makes xl fail at its next write, and resume the guest.
 #[derive(Debug)]
 pub struct Remus {
-    pid: u32,
+    pub pid: u32,
     pipe: BufReader<File>,
     reader: Reader,
     record: Vec<u8>,
@@ -86,14 +78,6 @@ impl Remus {
         let (record, mut reader) = (header(&mut pipe).context("xl remus")?, Reader::default());
         reader.advance(&mut &record[..])?;
         Ok(Self { pid, pipe, reader, record, has_pages: false, is_narrow: false, _command: (to_xl, command) })
-    }
-
-    pub fn check_leak(&self) -> Result<(), Leaked> {
-        // If xl has ended, its pipe shows that.
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid)).unwrap_or_default();
-        let sizes = status.lines().filter_map(|line| line.strip_prefix("RssAnon:").or(line.strip_prefix("VmSwap:")));
-        let kib: u64 = sizes.filter_map(|size| size.trim_end_matches("kB").trim().parse::<u64>().ok()).sum();
-        if kib < MAX_LEAK << 10 { Ok(()) } else { Err(Leaked) }
     }
 
     /// Waits until xl writes or ends, at most `limit`. Between two checkpoints it writes only once the guest is suspended.

@@ -1,0 +1,37 @@
+//! Decides when the memory leak of `xl remus` calls for a new twin.
+//!
+//! libxl frees what an operation has allocated only at its end, and Remus is one endless operation. So xl grows by 4 KiB
+//! with each checkpoint. It also slows down, because each allocation searches the list of all (`libxl__ptr_add`).
+
+/// The size of xl at which its twin is renewed, in MiB.
+const LIMIT: u64 = 32;
+/// Without a majority a renewal stops the guest's output, so it is put off until xl has this size.
+const HARD_LIMIT: u64 = 128;
+
+#[derive(Debug, thiserror::Error)]
+#[error("xl remus has grown to {0} MiB")]
+pub struct Leaked(u64);
+
+/// `status` is the text of xl's `/proc/PID/status`.
+pub fn check(status: &str, has_majority: impl FnOnce() -> bool) -> Result<(), Leaked> {
+    let sizes = status.lines().filter_map(|line| line.strip_prefix("RssAnon:").or(line.strip_prefix("VmSwap:")));
+    let kib: u64 = sizes.filter_map(|size| size.trim_end_matches("kB").trim().parse::<u64>().ok()).sum();
+    let mib = kib >> 10;
+    if mib >= HARD_LIMIT || mib >= LIMIT && has_majority() { Err(Leaked(mib)) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_renewal_waits_for_a_majority_until_the_hard_limit() {
+        let renews = |mib: u64, has_majority| {
+            let status = format!("RssAnon:\t{:8} kB\nRssFile:\t    3576 kB\nVmSwap:\t    1024 kB\n", (mib - 1) << 10);
+            check(&status, || has_majority).is_err()
+        };
+        assert_eq!([31, 32].map(|mib| renews(mib, true)), [false, true]);
+        assert_eq!([32, 127, 128].map(|mib| renews(mib, false)), [false, false, true]);
+        assert!(check("", || true).is_ok());
+    }
+}
