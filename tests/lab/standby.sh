@@ -261,6 +261,13 @@ renewed() {
     lives_on
     power_cut
 }
+# The record of a renewal must not outlast its feed, or it would hide that there is no twin.
+killed_in_renewal() {
+    leaks
+    kills "$here" xen-standby
+    await "$here" 30 "cluster-stat --check | grep twin"
+    lives_on
+}
 # The former twin is stale, and the new one is not whole.
 cut_in_renewal() {
     leaks
@@ -323,5 +330,5 @@ connects
 [ $# != 0 ] || set -- speed booted enrolled speed remus_killed saver_killed feed_killed twin_killed receiver_killed power_cut \
     restorer_killed others_killed killed_in_first_copy twin_killed_in_failover receiver_killed_in_failover twin_lost \
     storage_cable twins_storage_cable public_cable twins_public_cable isolated held backed_up changed maintained lasts \
-    renewed cut_in_renewal power_cut rebooted second_disk stopped
+    killed_in_renewal renewed cut_in_renewal power_cut rebooted second_disk stopped
 steps "$@"
