@@ -210,6 +210,12 @@ is_open || fail "it closes a device that is up"
 shows "$tmp/sys/block/etherd!e7.3/state" down,closewait
 wait_for 10 grep -q "e7.3: down,closewait: waiting until it is up" "$tmp/warm"
 wait_for 10 eval '! is_open'
+# After the last close it has the device removed.
+rm "$tmp/etherd/flush"
+: >"$tmp/etherd/flush"
+shows "$tmp/sys/block/etherd!e7.3/state" down
+wait_for 10 test -s "$tmp/etherd/flush"
+equal 'the command that spares open devices' "$(od -An -c "$tmp/etherd/flush" | tr -d ' ')" '\n'
 truncate -s 3M "$tmp/etherd/e7.3"
 said=$(grep -c "after 1 ms" "$tmp/warm" || :)
 shows "$tmp/sys/block/etherd!e7.3/state" up

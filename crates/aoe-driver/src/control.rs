@@ -7,7 +7,10 @@ use std::path::Path;
 
 use anyhow::Context;
 use nines_cli::{Exit, log};
+use nix::fcntl::{Flock, FlockArg};
 use nix::unistd::{AccessFlags, access};
+
+use crate::paths;
 
 /// Whether the file exists and this process may write it.
 #[must_use]
@@ -21,6 +24,21 @@ pub fn writable(path: &Path) -> bool {
 /// The kernel refuses the command.
 pub fn write(path: &Path, command: &[u8]) -> anyhow::Result<()> {
     let file = OpenOptions::new().write(true).truncate(true).open(path);
+    file.and_then(|mut file| file.write_all(command)).with_context(|| path.display().to_string())
+}
+
+/// The command for [`flush`] that removes all devices that are down and closed.
+pub const DOWN: &[u8] = b"\n";
+
+/// Makes the driver remove devices. One process at a time does so, because the driver has no lock of its own here: one
+/// call could free a device that another call still uses.
+///
+/// # Errors
+/// The kernel refuses the command.
+pub fn flush(command: &[u8]) -> anyhow::Result<()> {
+    let path = paths::etherd().join("flush");
+    let locked = |file| Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, error)| error.into());
+    let file = OpenOptions::new().write(true).open(&path).and_then(locked);
     file.and_then(|mut file| file.write_all(command)).with_context(|| path.display().to_string())
 }
 

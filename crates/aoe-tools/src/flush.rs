@@ -47,12 +47,11 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     if arguments.iter().any(|argument| argument == "--dead") {
         return fail(arguments);
     }
-    let node = paths::etherd().join("flush");
-    if !control::ready(&node) {
+    if !control::ready(&paths::etherd().join("flush")) {
         return Ok(Exit::No);
     }
     let commands: Vec<Vec<u8>> = match arguments.first().map(|first| first.as_encoded_bytes()) {
-        None | Some(b"") => vec![b"\n".to_vec()],
+        None | Some(b"") => vec![control::DOWN.to_vec()],
         Some(b"-a") => vec![b"all".to_vec()],
         Some(_) => {
             if known(arguments)?.is_none() {
@@ -73,7 +72,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     };
     let mut exit = Exit::Ok;
     for command in commands {
-        if let Err(error) = control::write(&node, &command) {
+        if let Err(error) = control::flush(&command) {
             log(format_args!("flush failed"));
             log(format_args!("{error:#}"));
             exit = Exit::No;

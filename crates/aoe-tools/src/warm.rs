@@ -4,6 +4,10 @@
 //! The driver forgets its estimate when the last user closes a device, and starts again with 15 seconds. Each answered
 //! frame corrects the estimate by only 1/256. So this program keeps the device open. It reads the device many times
 //! until the estimate is small, and then at intervals, to check that the estimate is still small.
+//!
+//! When the driver fails a device on a busy host, it can stop the device's retransmit timer for good. The device comes
+//! back and seems to work, but after the next lost frame its requests never end. So this program has each failed device
+//! removed. The driver makes a new device, with a new timer, when the target answers again.
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
@@ -14,7 +18,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use aoe_driver::{paths, sysfs};
+use aoe_driver::{control, paths, sysfs};
 use nines_cli::getopt::{self, Grammar};
 use nines_cli::{Exit, Ready, log};
 use nines_sys::blk::{Aligned, PAGE};
@@ -50,7 +54,7 @@ const FORGOTTEN: Duration = Duration::from_secs(1);
 const BURST: usize = 3000;
 /// The smallest possible read: one sector.
 const SIZE: usize = 512;
-/// The shortest time between two log messages about a device that is up but whose reads fail.
+/// The shortest time between two error messages about one device.
 const QUIET: Duration = Duration::from_secs(600);
 /// The most devices that one process keeps open.
 const MOST: usize = 256;
@@ -85,7 +89,7 @@ pub fn run(arguments: &[OsString]) -> anyhow::Result<Exit> {
     let (mut results, writer) = io::pipe().map_err(|error| anyhow::anyhow!("pipe: {error}"))?;
     for name in &names {
         let writer = writer.try_clone().map_err(|error| anyhow::anyhow!("pipe: {error}"))?;
-        let keeper = Warmer { name: name.clone(), interval, once, result: Some(writer) };
+        let keeper = Warmer { name: name.clone(), interval, once, result: Some(writer), logged: None };
         // The thread is never joined, because it may hang in a read of a dead target. It ends with the process.
         let thread = thread::Builder::new().name(name.clone()).spawn(move || keeper.run());
         thread.map_err(|error| anyhow::anyhow!("{name}: thread: {error}"))?;
@@ -132,25 +136,22 @@ struct Warmer {
     once: bool,
     /// The pipe for the first result of this device, `WARM` or `COLD`. `None` once that has been reported.
     result: Option<PipeWriter>,
+    /// When the last error was logged. Logging is limited, because a broken disk fails every read.
+    logged: Option<Instant>,
 }
 
 impl Warmer {
     fn run(mut self) {
         let mut waiting = false;
-        // When the last error was logged. Logging is limited, because a broken disk fails every read.
-        let mut logged: Option<Instant> = None;
         let mut held = None;
         loop {
             if sysfs::is_up(&self.name) {
                 waiting = false;
-                if let Err(error) = self.keep_open(&mut held)
-                    && logged.is_none_or(|logged| logged.elapsed() >= QUIET)
-                {
-                    logged = Some(Instant::now());
-                    log(format_args!("{}: {error:#}", self.name));
+                if let Err(error) = self.keep_open(&mut held) {
+                    self.complain(&error);
                 }
             } else if !waiting {
-                (waiting, logged) = (true, None);
+                (waiting, self.logged) = (true, None);
                 let state = sysfs::state(&self.name);
                 let state = if state.is_empty() { "not there" } else { &state };
                 log(format_args!("{}: {state}: waiting until it is up", self.name));
@@ -161,7 +162,28 @@ impl Warmer {
                 held = None;
             }
             self.report(COLD);
+            let was_closed = self.is_down_and_closed();
             thread::sleep(self.interval);
+            // At the last close the driver asks the target. Remove the device only if no answer has come, because the
+            // driver would free a device that comes up during the removal, even if somebody has opened it by then.
+            if was_closed
+                && self.is_down_and_closed()
+                && let Err(error) = control::flush(control::DOWN)
+            {
+                self.complain(&error);
+            }
+        }
+    }
+
+    fn is_down_and_closed(&self) -> bool {
+        let state = sysfs::state(&self.name);
+        state.starts_with("down") && !state.ends_with("closewait")
+    }
+
+    fn complain(&mut self, error: &anyhow::Error) {
+        if self.logged.is_none_or(|logged| logged.elapsed() >= QUIET) {
+            self.logged = Some(Instant::now());
+            log(format_args!("{}: {error:#}", self.name));
         }
     }
 

@@ -48,7 +48,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     };
     let pause = || is_over(&signals, None, Instant::now() + ROUND).map(|over| !over);
     Ready::new(args.ready_fd).announce().context("ready-fd")?;
-    disks::watch(args.socket.clone()).context("AoE disks")?;
+    let targets = disks::watch(args.socket.clone()).context("AoE disks")?;
     deny::watch(args.socket.clone()).context("AoE targets")?;
     elsewhere::watch(args.socket.clone()).context("volumes that grow")?;
     groups::watch(args.socket.clone()).context("volume groups")?;
@@ -66,6 +66,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         comparisons: Comparisons::default(),
         healing: None,
         labels: Labels::default(),
+        targets,
         report,
         mirrors: Mirrors::default(),
         refreshes: Refreshes::default(),
@@ -132,6 +133,7 @@ struct Daemon {
     /// The thread that waits for `xen-domctl heal`.
     healing: Option<JoinHandle<io::Result<Output>>>,
     labels: Labels,
+    targets: disks::Targets,
     report: Report,
     mirrors: Mirrors,
     refreshes: Refreshes,
@@ -242,7 +244,8 @@ impl Daemon {
             // contradict the new copy's superblock. So drop the cache and read all of them again.
             self.copies.clear();
         }
-        let is_cut_off = gates.iter().any(|gate| gate.failed) && is_cut_off(&self.keeper.view.known, &disks::states());
+        let is_cut_off =
+            gates.iter().any(|gate| gate.failed) && is_cut_off(&self.keeper.view.known, &self.targets.states());
         self.keeper.note_cut_off(self.started.elapsed(), is_cut_off);
         let needless = Gate::needless(&gates);
         let mut seen = BTreeMap::new();

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
@@ -38,15 +39,36 @@ const OUTPUT: usize = 4 << 10;
 ///
 /// # Errors
 /// The system allows no more threads.
-pub fn watch(socket: Option<PathBuf>) -> io::Result<()> {
-    let mut disks = Disks { socket, disks: BTreeMap::new(), trouble: Trouble::default() };
-    thread::Builder::new().name("disks".into()).spawn(move || disks.run()).map(drop)
+pub fn watch(socket: Option<PathBuf>) -> io::Result<Targets> {
+    let targets = Targets::default();
+    let mut disks = Disks { socket, disks: BTreeMap::new(), targets: targets.clone(), trouble: Trouble::default() };
+    thread::Builder::new().name("disks".into()).spawn(move || disks.run())?;
+    Ok(targets)
+}
+
+/// The Ethernet address of each AoE disk's target, by the disk's name. It is kept here because aoe-warm has the driver
+/// remove a failed disk.
+#[derive(Clone, Default)]
+pub struct Targets(Arc<Mutex<BTreeMap<String, String>>>);
+
+impl Targets {
+    fn note(&self, names: &[String]) {
+        let macs = names.iter().map(|name| (name.clone(), mac(name))).filter(|(_, mac)| !mac.is_empty());
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(macs);
+    }
+
+    /// The address of each disk's target, and whether the disk is up.
+    pub fn states(&self) -> Vec<(String, bool)> {
+        let macs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        macs.iter().map(|(name, mac)| (mac.clone(), sysfs::is_up(name))).collect()
+    }
 }
 
 struct Disks {
     socket: Option<PathBuf>,
     /// The watched disks, by name, such as `e0.1`.
     disks: BTreeMap<String, Disk>,
+    targets: Targets,
     trouble: Trouble,
 }
 
@@ -78,8 +100,9 @@ impl Disks {
         {
             self.trouble.report("", &format!("{error:#}"));
         }
-        let all = sysfs::devices(&paths::sysfs()).unwrap_or_default().into_iter().map(|device| device.name);
-        let new: Vec<_> = all.filter(|name| !self.disks.contains_key(name) && sysfs::is_up(name)).collect();
+        let all: Vec<_> = sysfs::devices(&paths::sysfs()).into_iter().flatten().map(|device| device.name).collect();
+        self.targets.note(&all);
+        let new: Vec<_> = all.into_iter().filter(|name| !self.disks.contains_key(name)).collect();
         if new.is_empty() {
             return;
         }
@@ -144,14 +167,9 @@ impl Disk {
     }
 }
 
-/// The Ethernet address of each AoE disk's target, and whether the disk is up.
-pub fn states() -> Vec<(String, bool)> {
-    let devices = sysfs::devices(&paths::sysfs()).unwrap_or_default();
-    devices.iter().map(|device| (mac(&device.name), sysfs::is_up(&device.name))).collect()
-}
-
 fn flush(names: &[&str]) -> io::Result<()> {
-    let mut running = Running::start(Command::new("aoe-flush").arg("--dead").args(names), Vec::new(), OUTPUT)?;
+    let mut command = Command::new("aoe-flush");
+    let mut running = Running::start(command.arg("--dead").args(names).stderr(Stdio::piped()), Vec::new(), OUTPUT)?;
     match running.wait(Instant::now() + FLUSH)? {
         Some(status) if status.success() => Ok(()),
         Some(_) => Err(io::Error::other(running.last_line())),

@@ -148,9 +148,9 @@ fn aoe_disks() -> io::Result<impl Iterator<Item = PathBuf>> {
     Ok(all.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"etherd!")).map(|entry| entry.path()))
 }
 
-/// Whether the aoe driver has given up this disk. Disks of other drivers have no file `state`, and count as working.
+/// Whether the aoe driver has failed or removed this disk. Other drivers' disks have no `state`, and count as working.
 pub fn is_down(disk: &Path) -> bool {
-    fs::read_to_string(whole(disk).join("state")).is_ok_and(|state| state.starts_with("down"))
+    fs::read_to_string(whole(disk).join("state")).map_or_else(|_| !disk.exists(), |state| state.starts_with("down"))
 }
 
 /// Closes the disks that the driver has given up, even if no request waits at a gate. Otherwise an idle volume would
@@ -160,7 +160,8 @@ pub fn is_down(disk: &Path) -> bool {
 /// Device-mapper refuses a step.
 pub fn close_idle(control: &Control, labels: &mut Labels) -> io::Result<()> {
     for disk in aoe_disks()?.filter(|disk| is_down(disk)) {
-        if holders(&disk)?.iter().all(|uuid| is_shielded(control, uuid)) {
+        // An error means that aoe-warm has had the disk removed meanwhile.
+        if holders(&disk).is_ok_and(|holders| holders.iter().all(|uuid| is_shielded(control, uuid))) {
             close(control, labels, &disk)?;
         }
     }
