@@ -15,13 +15,13 @@ for slot in 1 2 3 4; do
     daemon node1 "warm$slot" aoe-warm --interval 0.2 "e1.$slot"
 done
 # all_said TEXT: waits until each aoe-warm has logged this once in each round.
-all_said() { await node1 60 "aoe-discover; [ \$(cat /run/warm?.log | grep -c '$1') -ge $((round * 4)) ]"; }
+all_said() { await node1 30 "aoe-discover; [ \$(cat /run/warm?.log | grep -c '$1') -ge $((round * 4)) ]"; }
 for round in 1 2 3 4; do
     echo "round $round"
     all_said 'round trip'
     "$LAB" cut node1 eth1
     on node1 'for _ in $(seq $(nproc)); do chrt --fifo 2 timeout 4 chrt --fifo 1 sh -c "while :; do :; done" & done; wait'
-    all_said 'down.*: waiting'
+    all_said 'read: I.O error'
     await node1 10 '[ -z "$(aoe-stat)" ]'
     "$LAB" join node1 eth1
 done
