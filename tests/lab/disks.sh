@@ -12,13 +12,14 @@ on node1 'modprobe aoe aoe_deadsecs=8 aoe_iflist=eth1'
 a_cluster node1
 daemon node1 vg-keeper vg-keeper
 
-# serves [DISK DISK]: these files are e1.1 and e1.2 from now on. The targets remember nothing.
+# serves [DISK DISK]: these files are e1.1 and e1.2 from now on, or none for "-". The targets remember nothing.
 targets=
 serves() {
     for target in $targets; do end "$target"; done
     slot=0 targets=
     for image; do
         slot=$((slot + 1))
+        [ "$image" != - ] || continue
         start "target$slot.log" "$LAB" net "$lab_bin/aoe-vblade" 1 $slot storage "$tmp/$image"
         targets="$targets $pid"
     done
@@ -61,8 +62,12 @@ are_current() { legs | grep -x "current\( current\)*"; }
 
 truncate -s 160M "$tmp/a" "$tmp/b" "$tmp/new"
 a=/dev/etherd/e1.1 b=/dev/etherd/e1.2
+# The second disk is found first now, and last after the outage. So the two exchange their device numbers.
+serves - b
+await node1 30 'aoe-discover; aoe-stat e1.2 | grep -w up'
 serves a b
 are_up
+numbers=$(on node1 'cat /sys/block/etherd!e1.2/dev')
 on node1 "set -e; vg-tool vgcreate -c n vg $a $b; lvm lvcreate -an -Zn -i 2 -n striped -L 8M vg; vg-tool vgchange -cy vg
     for lv in linear unnoted bare origin; do vg-tool lvcreate -n \$lv -L 4M vg $a; done
     vg-tool lvcreate -s -n snap -L 4M vg/origin $a
@@ -82,6 +87,7 @@ before=$(sums a b)
 # shellcheck disable=SC2086 # a list of names
 begins held $all
 for device in linear-path unnoted-path striped-path bare pool_tmeta-path; do is_closed $device; done
+await node1 30 '[ -z "$(aoe-stat)" ]'
 # The keeper's own reads wait below the pool and the snapshot, and do not keep it from ending.
 for signal in TERM KILL; do
     await node1 30 'ls -l /proc/$(cat /run/vg-keeper.pid)/fd | grep -q /dev/dm-'
@@ -91,6 +97,8 @@ for signal in TERM KILL; do
 done
 # Earlier versions have saved their tables without such notes.
 on node1 'for lv in unnoted striped; do rm /run/lvm/mapped/$(dmsetup info -c --noheadings -o uuid vg-$lv-path); done'
+serves b
+await node1 30 "aoe-discover; grep -x $numbers /sys/block/etherd!e1.1/dev"
 serves b a
 wait_for 60 notes_say "at e1.1 for vg/bare .* on node1: expected PV $id_a, found PV $id_b; .* # .*vg-tool pvs"
 wait_for 60 notes_say "at e1.2 for vg/.* expected PV $id_b, found PV $id_a"

@@ -49,6 +49,9 @@ pub fn targets(
                 )));
             };
             let device = &world.pvs[device].device;
+            if device.has_lost_its_numbers() {
+                return Err(Stop::failed(format_args!("{} has failed during this command. Try again.", device.name())));
+            }
             let start = vg.pvs[index].pe_start + u64::from(area.extent) * size;
             let end = start + u64::from(segment.area_length()) * size;
             if end > device.size {

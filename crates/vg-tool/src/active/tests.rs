@@ -461,6 +461,21 @@ fn in_a_clustered_group_what_has_no_write_cache_sends_its_flushes_to_the_sink() 
 }
 
 #[test]
+fn no_table_has_the_former_numbers_of_an_aoe_disk() {
+    let (sysfs, (mut world, group)) = (tempfile::tempdir().unwrap(), group());
+    let folder = sysfs.path().join("etherd!e0.1");
+    let device = &mut world.pvs[0].device;
+    (device.sysfs, device.major, device.minor) = (folder.clone(), 152, 16);
+    let is_mapped = || targets(&world, &group, &group.vg.lvs[0], || Ok((7, 5))).is_ok();
+    assert!(!is_mapped(), "it is gone");
+    std::fs::create_dir(&folder).unwrap();
+    for (numbers, wanted) in [("152:16\n", true), ("152:32\n", false)] {
+        std::fs::write(folder.join("dev"), numbers).unwrap();
+        assert_eq!(is_mapped(), wanted, "{numbers}");
+    }
+}
+
+#[test]
 fn a_striped_volume_without_a_write_cache_has_a_sink_and_every_sector_in_its_place() {
     let places = [("152:0".to_owned(), 2048), ("152:16".to_owned(), 4096)];
     let lines = |sectors, sink| {

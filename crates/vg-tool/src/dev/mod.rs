@@ -36,6 +36,12 @@ impl Device {
         self.path.to_string_lossy().into_owned()
     }
 
+    /// Whether this is an AoE disk that the driver has removed since the scan. Another disk may have its numbers now.
+    #[must_use]
+    pub fn has_lost_its_numbers(&self) -> bool {
+        self.aoe_address().is_some() && line(&self.sysfs.join("dev")) != Some(format!("{}:{}", self.major, self.minor))
+    }
+
     /// Whether another device is built on this one.
     #[must_use]
     pub fn has_holders(&self) -> bool {
