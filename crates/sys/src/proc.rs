@@ -217,6 +217,26 @@ pub fn run_realtime() -> io::Result<()> {
     if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
+/// Real-time priority for this thread, as with [`run_realtime`], until the guard is dropped.
+#[derive(Debug)]
+pub struct Realtime(());
+
+impl Realtime {
+    /// `None`: that is not allowed, or somebody has chosen a scheduler for the thread.
+    #[must_use]
+    pub fn begin() -> Option<Self> {
+        // SAFETY: sched_getscheduler(2) takes and returns integers.
+        let is_ordinary = unsafe { libc::sched_getscheduler(0) } == libc::SCHED_OTHER;
+        (is_ordinary && run_realtime().is_ok()).then(|| Self(()))
+    }
+}
+
+impl Drop for Realtime {
+    fn drop(&mut self) {
+        let _ = set_ordinary_scheduler();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -289,6 +309,16 @@ mod tests {
         })
         .join()
         .unwrap();
+    }
+
+    #[test]
+    fn real_time_ends_with_the_first_guard() {
+        let before = policy();
+        let first = Realtime::begin();
+        assert!(Realtime::begin().is_none());
+        assert_eq!(policy(), if first.is_some() { libc::SCHED_RR.unsigned_abs() } else { before });
+        drop(first);
+        assert_eq!(policy(), before);
     }
 
     #[test]

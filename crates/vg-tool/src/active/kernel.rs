@@ -7,10 +7,12 @@
 //! that the next command has just made.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
 use nines_sys::dm::{By, Control, Cookie, Event, Info, Listed, Target};
+use nines_sys::proc::Realtime;
 use nix::sys::signal::{SigSet, SigmaskHow};
 use replica::mapped;
 
@@ -53,6 +55,26 @@ pub struct Kernel {
     removed: Cell<bool>,
     /// Blocks signals from the first suspend of a device until the group is unlocked.
     undisturbed: RefCell<Option<Undisturbed>>,
+    suspended: RefCell<Suspended>,
+}
+
+/// The devices that this command has suspended. Their guests wait, so the command runs before the host's other work.
+#[derive(Debug, Default)]
+struct Suspended {
+    uuids: BTreeSet<String>,
+    priority: Option<Realtime>,
+}
+
+impl Suspended {
+    fn add(&mut self, uuid: &str) {
+        self.uuids.insert(uuid.into());
+        self.priority = self.priority.take().or_else(Realtime::begin);
+    }
+
+    fn remove(&mut self, uuid: &str) {
+        self.uuids.remove(uuid);
+        self.priority.take_if(|_| self.uuids.is_empty());
+    }
 }
 
 /// A guard that blocks signals until it is dropped. A fatal signal would leave a device suspended, and an interrupted
@@ -85,6 +107,7 @@ impl Kernel {
             pending: RefCell::new(None),
             removed: Cell::new(false),
             undisturbed: RefCell::new(None),
+            suspended: RefCell::default(),
         })
     }
 
@@ -113,6 +136,7 @@ impl Kernel {
     /// # Errors
     /// `TimedOut`: udev has not handled everything in time.
     pub fn finish(&self) -> io::Result<()> {
+        self.suspended.take();
         self.undisturbed.take();
         self.settle()
     }
@@ -154,13 +178,16 @@ impl Mapper for Kernel {
             // Lock memory: a page fault would hang if this program's file is on the suspended device. Best effort.
             let _ = nines_sys::proc::lock_memory();
         }
+        self.suspended.borrow_mut().add(uuid);
         // Type `mirror` queues writes when a leg has failed. A suspend with a flush would fail these writes.
         if freeze { self.control.suspend(By::Uuid(uuid), true) } else { self.control.hold(By::Uuid(uuid)) }.map(drop)
     }
 
     fn resume(&self, uuid: &str, is_public: bool) -> io::Result<Info> {
         let _undisturbed = Undisturbed::begin()?;
-        self.event(is_public, |event| self.control.swap(By::Uuid(uuid), event))
+        let info = self.event(is_public, |event| self.control.swap(By::Uuid(uuid), event))?;
+        self.suspended.borrow_mut().remove(uuid);
+        Ok(info)
     }
 
     fn rename(&self, old: &str, new: &str, is_public: bool) -> io::Result<()> {
