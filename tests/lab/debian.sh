@@ -44,7 +44,9 @@ all_is_well() {
 comes_back() {
     "$LAB" wait "$1" off --timeout 1800
     wait_for 10 answers
-    equal "$1, as $2 sees it" "$(on "$2" 'cluster-stat nodes --json' | jq -r "select(.name == \"$1\").state")" left
+    # Only a host of a pair leaves at its shutdown. One of three keeps its vote, and without locks it is not fenced.
+    await "$2" 30 "cluster-stat nodes --json | jq -e 'select(.name == \"$1\").state == \"lost\"'"
+    equal 'hosts with locks' "$(on "$2" 'cluster-stat locks --json' | jq -r '.granted[].node' | grep -vx node3 | sort -u)" "$2"
     "$LAB" start "$1"
     all_is_well
 }
