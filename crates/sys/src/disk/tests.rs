@@ -122,7 +122,11 @@ fn a_cached_file_is_read_without_waiting() {
     let (file, mut frames) = (file(&[5; 4096]), Frames::new(2, 36, 2048).unwrap());
     let parts = [part(1, 36..1060), part(0, 0..10)];
     for waits in [false, true] {
-        assert_eq!(read_now(file.as_fd(), &mut frames, &parts, 1024, waits).unwrap(), 1034);
+        match read_now(file.as_fd(), &mut frames, &parts, 1024, waits) {
+            // tmpfs, which is /tmp on Debian 13, has no such reads. aoe-vblade counts on this error there.
+            Err(error) if !waits && error.raw_os_error() == Some(libc::EOPNOTSUPP) => continue,
+            read => assert_eq!(read.unwrap(), 1034),
+        }
         assert_eq!(frames.bytes(1)[35..1061], [&[0][..], &[5; 1024], &[0]].concat());
         assert_eq!(frames.bytes(0)[..11], [5, 5, 5, 5, 5, 5, 5, 5, 5, 5, 0]);
         assert_eq!(read_now(file.as_fd(), &mut frames, &parts, 4000, waits).unwrap(), 96);
