@@ -87,6 +87,15 @@ end "$pid"
 at a xen-domctl destroy "$domain"
 nowhere || fail "something is left"
 
+echo "a twin that has its devices has such a process too, and is not taken for a guest that reboots"
+start "xl-$domain--incoming.log" sleep 600
+echo '79 --p---' >"$tmp/a/xl/domains/$domain--incoming"
+: >"$tmp/a/run/$domain.twin"
+at a xen-domctl create "$cfg"
+equal "xl's domains" "$(ls "$tmp/a/xl/domains")" "$domain"
+end "$pid"
+at a xen-domctl destroy "$domain"
+
 echo 'a domain whose lock a killed migration has offered is started here again'
 at a xen-domctl create "$cfg"
 runs_on a

@@ -55,14 +55,15 @@ pub(crate) fn await_end(run: &RunDir, name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Takes the twins out of xl's table, and shows a guest as blocked that is only suspended for a checkpoint.
-pub(crate) fn hide(rows: &mut Vec<Row>) {
+/// Takes the twins out of xl's table and returns them. Shows a guest as blocked that is only suspended for a checkpoint.
+pub(crate) fn hide(rows: &mut Vec<Row>) -> Vec<Row> {
     let run = RunDir::from_env();
     let marked = |mark| run.with_mark(mark).unwrap_or_default();
-    rows.retain(|row| !row.is_half_moved() || marked(Mark::Twin).iter().all(|name| row.name != incoming(name)));
     for row in rows.iter_mut().filter(|row| row.is_suspended() && marked(Mark::Standby).contains(&row.name)) {
         row.state = "-b----".into();
     }
+    let is_twin = |row: &mut Row| row.is_half_moved() && marked(Mark::Twin).iter().any(|it| row.name == incoming(it));
+    rows.extract_if(.., is_twin).collect()
 }
 
 /// The id of the domain's twin on this host.

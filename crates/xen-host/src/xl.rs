@@ -16,7 +16,7 @@ use crate::identity::Identity;
 use crate::memory::allowance;
 use crate::notes::Guard;
 use crate::program::Program;
-use crate::row::{Row, parse_list};
+use crate::row::{Row, incoming, parse_list};
 use crate::{monitor, scope};
 
 /// Timeout for a query to xl, which takes seconds on an emulated machine under load.
@@ -103,9 +103,11 @@ impl Xl {
         loop {
             // Look for xl's monitor process before listing. If there is none, an unlisted domain will not come back.
             let monitor = monitor::of(name)?;
-            let rows = self.list()?;
+            let mut rows = self.list_as_it_is()?;
+            // A twin has a monitor process too, once it has its devices.
+            let has_twin = crate::standby::hide(&mut rows).iter().any(|twin| twin.name == incoming(name));
             match monitor {
-                Some(pid) if identity.among(&rows).is_empty() => {
+                Some(pid) if !has_twin && identity.among(&rows).is_empty() => {
                     if asked.elapsed() >= LONG && !told {
                         log(format_args!("{name}: reboots; waiting until it is back"));
                         told = true;
