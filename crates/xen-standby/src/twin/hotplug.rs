@@ -13,6 +13,7 @@ use anyhow::Context;
 use nix::sys::stat::{major, minor};
 use xen_host::blkfront::frontend::xenstore;
 use xen_host::blkfront::queues::Queues;
+use xen_host::domain::Domain;
 use xen_host::notes::{RunDir, remove};
 
 /// The guest waits for the script of its cards, which starts a process for each line of its debug log.
@@ -28,9 +29,10 @@ pub struct Hotplug {
 }
 
 impl Hotplug {
-    pub fn defer(run: &RunDir, name: &str) -> anyhow::Result<Self> {
-        let skipper = xen_host::standby::hotplug_file(run, name);
-        fs::write(&skipper, SKIPPER).with_context(|| skipper.display().to_string())?;
+    pub fn defer(run: &RunDir, domain: &Domain) -> anyhow::Result<Self> {
+        let skipper = xen_host::standby::hotplug_file(run, &domain.name);
+        let commands = [SKIPPER, super::cards::shortcut(&domain.vifs())].concat();
+        fs::write(&skipper, commands).with_context(|| skipper.display().to_string())?;
         Ok(Self { skipper, disks: Vec::new() })
     }
 

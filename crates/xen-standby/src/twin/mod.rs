@@ -1,5 +1,6 @@
 //! A twin, on the other host. This file carries out what [`machine`] decides.
 
+mod cards;
 mod hotplug;
 pub mod machine;
 mod xl;
@@ -104,7 +105,7 @@ impl<'a> Twin<'a> {
         ensure!(!Memory::of_host()?.balloons, "needs dom0_mem, or a twin would block each start: see node-setup(8)");
         processor::admit(name, start.cpu.as_ref(), "its twin's host")?;
         let reservation = Some(Reservation::make(run, name, start.memory)?);
-        let hotplug = Hotplug::defer(run, name)?;
+        let hotplug = Hotplug::defer(run, &domain)?;
         let (listener, xl) = (standby::listen(run, name)?, xl::Receiver::start(name, &hotplug)?);
         run.mark(name, Mark::Twin, &start.config)?;
         let (id, memory, next, last) = Default::default();

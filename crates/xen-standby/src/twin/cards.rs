@@ -1,0 +1,59 @@
+//! Puts a twin's cards on their bridges with three programs. Xen's `vif-bridge` starts about thirty, while clients wait.
+//!
+//! That script is a configuration file, and may filter a guest's packets. So it is replaced only where its work is known.
+
+use std::fs;
+use std::path::Path;
+
+use xen_host::needs::vif_value;
+
+const FOLDER: &str = "/etc/xen/scripts";
+const SCRIPTS: [&str; 4] = ["vif-bridge", "vif-common.sh", "xen-network-common.sh", "xen-hotplug-common.sh"];
+/// The CRC-32 of [`SCRIPTS`], one after the other, as Debian 13 installs them.
+const KNOWN: u32 = 0xd7df_43f8;
+/// With these options of a card the script does more.
+const OPTIONS: [&str; 2] = ["vifname", "mtu"];
+
+/// If the bridge does not take the card, the script runs after all and reports why.
+const SHORTCUT: &str = r#"[ "$0 $1" = '/etc/xen/scripts/vif-bridge online' ] &&
+    ! compgen -G '/etc/xen/scripts/vif-post.d/*.hook' >/dev/null &&
+    master=$(xenstore-read "$XENBUS_PATH/bridge") &&
+    read -r size <"/sys/class/net/$master/mtu" &&
+    ip link set dev "$vif" address fe:ff:ff:ff:ff:ff mtu "$size" master "$master" up &&
+    card=${vif#vif} &&
+    exec xenstore-write "/local/domain/${card%.*}/device/vif/${card#*.}/mtu" "$size" "$XENBUS_PATH/hotplug-status" connected
+"#;
+
+/// The commands for bash to run before each hotplug script of a domain with these cards. There may be none.
+pub fn shortcut(vifs: &[String]) -> &'static str {
+    if is_known(vifs, Path::new(FOLDER), KNOWN) { SHORTCUT } else { "" }
+}
+
+fn is_known(vifs: &[String], folder: &Path, checksum: u32) -> bool {
+    let texts = SCRIPTS.map(|name| fs::read(folder.join(name)).unwrap_or_default());
+    let is_plain = |vif: &String| OPTIONS.iter().all(|option| vif_value(vif, option).is_none());
+    vifs.iter().all(is_plain) && crc32fast::hash(&texts.concat()) == checksum
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_script_runs_if_it_was_edited_or_a_card_needs_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| fs::write(folder.path().join(name), text).unwrap();
+        let checksum = crc32fast::hash(SCRIPTS.concat().as_bytes());
+        let is_skipped = |vif: &str| is_known(&["bridge=a".into(), vif.into()], folder.path(), checksum);
+        for name in SCRIPTS {
+            assert!(!is_skipped(""), "{name} is missing");
+            write(name, name);
+        }
+        assert_eq!(["bridge=b", "bridge=b, mtu=9000", "vifname=web"].map(is_skipped), [true, false, false]);
+        for name in SCRIPTS {
+            write(name, "edited");
+            assert!(!is_skipped(""), "{name}");
+            write(name, name);
+        }
+    }
+}
