@@ -2,7 +2,8 @@
 # standby.sh [STEP...]: a guest with a paused twin keeps its boot, its connection and its records through one failure after
 # the other. `scripts/soak standby' repeats the power cut, and adds an hour of checkpoints.
 #
-# The step `typed' runs the lines of standard input, to look around.
+# The step `typed' runs the lines of standard input, to look around. With GUEST=debian the guest has systemd and 256 MiB.
+# EPOCH is the time between two checkpoints, in milliseconds.
 # shellcheck disable=SC2016 # commands for the hosts and the guest
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
@@ -13,9 +14,10 @@ hosts_up 2
 cleanup clues
 start client "$LAB" net "$lab_bin/records" listen 192.168.100.254:9999
 # Under emulation a guest needs most of the default epoch to resume.
-a_kept_cluster 'xen-domctl receive' xen-keeper 'xen-standby --epoch 1000'
-a_raid_guest
-enroll xenU
+a_kept_cluster 'xen-domctl receive' xen-keeper "xen-standby --epoch ${EPOCH:-1000}"
+if [ "${GUEST-}" = debian ]; then a_debian_raid_guest; else a_raid_guest; fi
+enroll "${GUEST:-xenU}"
+wait_for 200 has_reports 1
 all_is_whole
 
 twin() { ask cluster-stat keys xen/twins/ | grep -o '[-0-9a-f]\{36\}'; }
@@ -53,18 +55,35 @@ enrolled() {
     lives_on
 }
 
+fencings() { awk '/ is fenced / { n++ } END { print n + 0 }' "$tmp/witness.log"; }
+has_fencings() { [ "$(fencings)" -ge "$1" ]; }
+# card HOST: what Xen's script does for the guest's card.
+card() {
+    on "$1" 'id=$(xl domid web) && cd /sys/class/net/vif$id.0 && cat address flags mtu master/uevent | grep -v IFINDEX &&
+        xenstore-read /local/domain/$id/device/vif/0/mtu'
+}
+
 power_cut() {
     has_twin
+    next=$(($(fencings) + 1)) its_card=$(card "$here")
     at_random
     echo "The power of $here is cut. The connection has brought the numbers 1 to $(numbers)."
     mark
     "$LAB" kill "$here"
-    wait_for 30 stands "starts: \|up: on $other"
+    (between_looks=0.1 && wait_for 30 has_fencings $next)
     measured fencing $(($(now) - marked))
     lives_on
+    equal 'its card' "$(card "$other")" "$its_card"
     echo "The same connection goes on from $other, with each number once: $(tail -n 5 "$tmp/numbers" | xargs) ..."
     boots "$here"
     all_is_whole
+}
+
+own_script() {
+    on "$other" 'echo "touch /run/own-script" >>/etc/xen/scripts/vif-bridge'
+    twin_killed
+    power_cut
+    on "$here" 'rm /run/own-script && sed -i /own-script/d /etc/xen/scripts/vif-bridge'
 }
 
 # The same without a twin, to compare with.
@@ -72,9 +91,6 @@ booted() {
     "$LAB" kill "$here"
     boots_elsewhere
 }
-
-# From its next boot on, the guest has Debian's initramfs and twice the memory.
-debian() { enroll debian; }
 
 twin_lost() {
     has_twin
@@ -168,6 +184,33 @@ END
 }
 twin_killed_in_failover() { killed_in_failover xen-standby; }
 receiver_killed_in_failover() { killed_in_failover 'xl migrate-receive'; }
+
+# before_the_fencing COMMAND...: a power cut, and the switch waits until the twin has its devices and the command has run. Real
+# hosts need less time for the devices than for a fencing.
+before_the_fencing() {
+    has_twin
+    mark
+    cleanup "kill -CONT $power_switch"
+    kill -STOP "$power_switch"
+    "$LAB" kill "$here"
+    await "$other" 30 'ls -l /proc/*/fd/1 | grep xl-web--incoming'
+    "$@"
+    kill -CONT "$power_switch"
+}
+slow_fencing() {
+    before_the_fencing on "$other" '! xen-domctl create web && xl list | grep "web--incoming .* --p---" && ! test -e /dev/vg/root'
+    lives_on
+    boots "$here"
+    all_is_whole
+}
+twin_killed_in_fencing() {
+    before_the_fencing kills "$other" xen-standby
+    boots_elsewhere
+}
+receiver_killed_in_fencing() {
+    before_the_fencing kills "$other" 'xl migrate-receive'
+    boots_elsewhere
+}
 
 # While the twin confirms nothing and the cluster cannot record that, nothing leaves the guest. The twin is stale afterwards.
 held() {
@@ -329,6 +372,7 @@ connects
 # The wait for a new twin doubles with each one that fails. It begins anew on another host, and with a new daemon.
 [ $# != 0 ] || set -- speed booted enrolled speed remus_killed saver_killed feed_killed twin_killed receiver_killed power_cut \
     restorer_killed others_killed killed_in_first_copy twin_killed_in_failover receiver_killed_in_failover twin_lost \
+    slow_fencing twin_killed_in_fencing receiver_killed_in_fencing \
     storage_cable twins_storage_cable public_cable twins_public_cable isolated held backed_up changed maintained lasts \
-    killed_in_renewal renewed cut_in_renewal power_cut rebooted second_disk stopped
+    killed_in_renewal renewed cut_in_renewal own_script rebooted second_disk stopped
 steps "$@"

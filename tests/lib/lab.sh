@@ -92,7 +92,8 @@ a_cluster() {
 a_power_switch() {
     mkfifo "$tmp/ready"
     "$LAB" net "$LAB" power --delay 1000 --ready-fd 3 >"$tmp/power.log" 2>&1 3>"$tmp/ready" </dev/null &
-    cleanup "end $!"
+    power_switch=$!
+    cleanup "end $power_switch"
     read -r _ <"$tmp/ready"
 }
 

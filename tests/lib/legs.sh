@@ -45,3 +45,21 @@ done | while :; do
 done
 END
 }
+
+# a_debian_raid_guest: the lab's cloud image on vg/root, without cloud-init and ssh. systemd starts the small guest's services.
+a_debian_raid_guest() {
+    image=$("$top/tests/lab/image/extra" cloud)/debian.qcow2
+    qemu-img dd -O raw bs=1M skip=4 if="$image" of="$tmp/root.ext4"
+    a_raid_group
+    a_raid root $(($(wc -c <"$tmp/root.ext4") >> 20))
+    on node1 'dd of=/dev/vg/root bs=1M iflag=fullblock oflag=direct status=none' <"$tmp/root.ext4"
+    on node1 'set -e; mount -t ext4 /dev/vg/root /mnt; cd /mnt
+        cp /usr/sbin/records bin/; cp /usr/lib/fivenines/guest/rc etc/; touch etc/cloud/cloud-init.disabled
+        tr -d - </proc/sys/kernel/random/uuid >etc/machine-id
+        cd etc/systemd/system; cat >records.service; ln -s ../records.service multi-user.target.wants/; ln -s /dev/null ssh.service
+        cd /; umount /mnt; vg-tool vgchange -an vg' <<'END'
+[Service]
+ExecStart=busybox sh -c 'mkfifo /dev/pause; . /etc/rc'
+StandardOutput=null
+END
+}
