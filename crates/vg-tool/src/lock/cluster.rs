@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use std::os::fd::AsFd;
 
 use lvm2_format::{Lv, Vg};
-use nines_proto::ctl::{Client, ErrorKind, Failure, LockHolder, MemberState, Mode, Status};
+use nines_proto::ctl::{Client, ErrorKind, Failure, LockHolder, MemberState, Mode, Request, Status};
 use nines_proto::records::Saved;
 use nines_proto::records::copies::Entry;
 use nines_proto::records::keys;
@@ -54,6 +54,18 @@ pub struct Cluster {
     pub records: Option<Vec<Entry>>,
     /// This host's name in the cluster.
     pub node: String,
+    /// The locks that this command has got.
+    locks: Vec<String>,
+}
+
+/// Without this, cluster-join would take the command for a killed one, and search all of /proc for its children.
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        for resource in self.locks.drain(..) {
+            // If this fails, the end of the connection releases the lock.
+            let _ = self.client.ask(Request::Unlock { resource, sticky: false, session: None, value: None });
+        }
+    }
 }
 
 impl Cluster {
@@ -68,7 +80,7 @@ impl Cluster {
             let reason = status.reason.unwrap_or_else(|| "no quorum".into());
             return Err(Stop::failed(format_args!("cluster {}: not quorate: {reason}", status.cluster)));
         }
-        Ok(Self { client, records: None, node: status.node })
+        Ok(Self { client, records: None, node: status.node, locks: Vec::new() })
     }
 
     /// Whether cluster-join still runs. If it has exited, this command has lost its locks.
@@ -85,9 +97,8 @@ impl Cluster {
     pub fn lock(&mut self, resource: &str, mode: Mode, command: &str) -> Result<()> {
         let note = format!("pid {} {command}", std::process::id());
         let lock = || self.client.lock(resource, mode, Some(WAIT_MS), &note);
-        nines_cli::saying_what_for(|| Client::told_of_lock(None, resource), lock).map(drop).map_err(|error| match error
-            .refusal()
-        {
+        let granted = nines_cli::saying_what_for(|| Client::told_of_lock(None, resource), lock);
+        granted.map(|_| self.locks.push(resource.into())).map_err(|error| match error.refusal() {
             Some(failure) if matches!(failure.kind, ErrorKind::Busy | ErrorKind::Timeout) => {
                 Stop::failed(format_args!("Can't get lock for {resource}: {}", held_by(failure)))
             }
@@ -100,8 +111,8 @@ impl Cluster {
     /// # Errors
     /// The cluster refuses.
     pub fn try_lock(&mut self, resource: &str, mode: Mode, note: &str) -> Result<bool> {
-        match self.client.lock(resource, mode, Some(0), note) {
-            Ok(_) => Ok(true),
+        match self.client.lock(resource, mode, Some(0), note).map(|_| self.locks.push(resource.into())) {
+            Ok(()) => Ok(true),
             Err(error) if error.refusal().is_some_and(|it| matches!(it.kind, ErrorKind::Busy | ErrorKind::Timeout)) => {
                 Ok(false)
             }
@@ -297,11 +308,23 @@ mod tests {
     }
 
     #[test]
+    fn a_command_gives_its_locks_back_and_waits_for_no_answer() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("socket");
+        let listener = UnixListener::bind(&path).unwrap();
+        let client = Client::connect(Some(&path)).unwrap();
+        drop(Cluster { client, records: None, node: "xen1".into(), locks: vec!["V_vg".into()] });
+        let call: serde_json::Value = serde_json::from_reader(listener.accept().unwrap().0).unwrap();
+        assert_eq!([&call["op"], &call["resource"]], ["unlock", "V_vg"]);
+    }
+
+    #[test]
     fn a_daemon_that_has_ended_is_missed_without_being_asked() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("socket");
         let listener = UnixListener::bind(&path).unwrap();
-        let cluster = Cluster { client: Client::connect(Some(&path)).unwrap(), records: None, node: "xen1".into() };
+        let client = Client::connect(Some(&path)).unwrap();
+        let cluster = Cluster { client, records: None, node: "xen1".into(), locks: Vec::new() };
         let (daemon, _) = listener.accept().unwrap();
         assert!(still_locked(Some(&cluster), "v").is_ok() && still_locked(None, "v").is_ok());
         drop(daemon);
