@@ -98,6 +98,8 @@ impl Holders {
     pub fn open(socket: &Path, former: Vec<Holder>) -> io::Result<Self> {
         let path = file(socket);
         let file = Self::write(&path, &former)?;
+        // The first question makes the kernel load unix_diag. Otherwise the first lock, perhaps a failover's, would wait.
+        ask_for_peer(1);
         Ok(Self { path, file, length: 0, known: BTreeMap::new(), seen: BTreeMap::new(), former })
     }
 
