@@ -65,6 +65,7 @@ pub fn serve(socket: Option<PathBuf>, ready_fd: Option<u32>) -> anyhow::Result<E
         tending: Tending::default(),
         packages: Packages::start(),
         hears_ends,
+        starts_twin: false,
         sender,
     };
     let mut ready = Some(Ready::new(ready_fd));
@@ -101,6 +102,8 @@ struct Serving {
     packages: Packages,
     /// Whether xenstored reports when a domain ends.
     hears_ends: Arc<AtomicBool>,
+    /// Whether the last look has begun to start a domain that has a twin.
+    starts_twin: bool,
     sender: Sender<News>,
 }
 
@@ -137,6 +140,8 @@ impl Serving {
         }
         let here = self.host.look(&now, uptime()?);
         let decisions = self.keeper.look(uptime()?, &now, &here);
+        let has_twin = |it: &Decision| matches!(it, Decision::Start { domain } if now.twins.contains_key(domain));
+        self.starts_twin = decisions.iter().any(has_twin);
         carry_out(
             &decisions,
             |decision| write(&mut client, &now, decision),
@@ -182,11 +187,14 @@ impl Serving {
             && !self.overdue.counts_time()
             && !self.tending.counts_time()
             && self.trouble.is_empty();
-        let mut limit = if is_idle { IDLE } else { TICK };
+        let starts_twin = std::mem::take(&mut self.starts_twin);
+        let mut limit = if is_idle && !starts_twin { IDLE } else { TICK };
         let mut latest = Instant::now() + limit;
         loop {
             match news.recv_timeout(limit.min(latest.saturating_duration_since(Instant::now()))) {
                 Ok(News::Stop) => return Ok(false),
+                // That start writes many keys while clients wait, and a look at each would take the processor from it.
+                Ok(News::Changed) if starts_twin => continue,
                 Ok(News::Changed) => {}
                 Ok(News::Released) => self.freshness.expire(),
                 Ok(News::Tended(ended)) => {
