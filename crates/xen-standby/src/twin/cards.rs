@@ -4,6 +4,8 @@
 
 use std::fs;
 use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use xen_host::needs::vif_value;
 
@@ -13,6 +15,9 @@ const SCRIPTS: [&str; 4] = ["vif-bridge", "vif-common.sh", "xen-network-common.s
 const KNOWN: u32 = 0xd7df_43f8;
 /// With these options of a card the script does more.
 const OPTIONS: [&str; 2] = ["vifname", "mtu"];
+/// How long a resumed guest gets to connect its cards. It may never connect one that it does not use.
+const CONNECT: Duration = Duration::from_secs(2);
+const LOOK: Duration = Duration::from_millis(100);
 
 /// If the bridge does not take the card, the script runs after all and reports why.
 const SHORTCUT: &str = r#"[ "$0 $1" = '/etc/xen/scripts/vif-bridge online' ] &&
@@ -33,6 +38,17 @@ fn is_known(vifs: &[String], folder: &Path, checksum: u32) -> bool {
     let texts = SCRIPTS.map(|name| fs::read(folder.join(name)).unwrap_or_default());
     let is_plain = |vif: &String| OPTIONS.iter().all(|option| vif_value(vif, option).is_none());
     vifs.iter().all(is_plain) && crc32fast::hash(&texts.concat()) == checksum
+}
+
+/// Waits until the guest with this `id` has connected its cards. The programs that follow a start would delay that.
+pub fn await_carrier(id: u32) {
+    let until = Instant::now() + CONNECT;
+    for card in crate::packets::cards(id).unwrap_or_default() {
+        let carrier = format!("/sys/class/net/{card}/carrier");
+        while Instant::now() < until && fs::read(&carrier).is_ok_and(|text| text == b"0\n") {
+            thread::sleep(LOOK);
+        }
+    }
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use std::{io, mem, thread};
 
 use anyhow::{Context, ensure};
 use nines_cli::log;
+use nines_proto::ctl::Client;
 use nines_proto::session::{self, Keyring, Session};
 use nines_sys::blk::Disk;
 use xen_host::arrivals::Reservation;
@@ -92,6 +93,12 @@ pub fn keep(run: &RunDir, stream: TcpStream, known: &Known) -> anyhow::Result<()
     }
     twin.xl.close().and(standby::clear_away(run, &name)).context(name)?;
     Ok(call.map_or(Ok(()), |call| call.answer(result.is_ok()))?)
+}
+
+/// Asks cluster-join itself, because [`Known`] may be half a second old.
+fn is_lost(node: &str) -> bool {
+    let status = Client::connect(None).and_then(|mut client| client.status());
+    status.is_ok_and(|status| status.quorate && !Situation::read(&status, &[], &[]).is_member(node))
 }
 
 impl<'a> Twin<'a> {
@@ -193,9 +200,8 @@ impl<'a> Twin<'a> {
         let lock = match situation.held.get(name) {
             Some(holder) if holder.node == self.start.from => {
                 self.held = Instant::now();
-                let is_lost = situation.quorate && !situation.is_member(&holder.node);
                 let is_silent = self.heard.elapsed() > Duration::from_millis(self.start.epoch.into()) + LATELY;
-                if is_lost && is_silent { Lock::Lost } else { Lock::Source }
+                if is_silent && (self.hotplug.has_disks() || is_lost(&holder.node)) { Lock::Lost } else { Lock::Source }
             }
             _ if self.run.is_guarded(name) => Lock::Starting,
             None if situation.wanted(name).is_some() && self.held.elapsed() < FAILOVER => Lock::Free,
@@ -217,6 +223,8 @@ impl<'a> Twin<'a> {
         let volumes = standby::disks(&self.domain)?.into_iter().map(|path| Disk::open(path, true, false));
         journal::replay(&self.last.writes, &volumes.collect::<io::Result<Vec<_>>>()?).context("its last writes")?;
         self.hotplug.connect()?;
-        self.xl.unpause()
+        self.xl.unpause()?;
+        cards::await_carrier(self.id);
+        Ok(())
     }
 }
