@@ -52,6 +52,8 @@ enrolled() {
     has_twin
     ask cluster-stat | grep "up, twin on $other, lag"
     equal "the twin's devices" "$(on "$other" 'ls /sys/bus/xen-backend/devices; dmsetup ls')" 'No devices found'
+    [ "${LAB_DEBIAN:-13}" != 13 ] || on "$other" 'grep -q vif-bridge /run/xen-domctl/.web.hotplug' ||
+        fail "Debian has changed its vif-bridge: compare it with crates/xen-standby/src/twin/cards.rs"
     lives_on
 }
 
@@ -321,11 +323,11 @@ cut_in_renewal() {
 }
 
 is_resynced() { ask xen-domctl copies web --json | jq -se 'length == 4 and all(.current)'; }
-# Only `stopped' can follow this step, because all_is_whole expects one volume.
+# With a second card too. Only `stopped' can follow this step, because all_is_whole expects one volume.
 second_disk() {
     a_raid data 8
     on node1 'vg-tool lvchange -an vg/data'
-    enroll xenU "'phy:vg/data,sdb,w'"
+    enroll xenU "'phy:vg/data,sdb,w'" "vif = [ 'mac=aa:00:0a:00:00:0a, bridge=xenbr0', 'bridge=xenbr0' ]"
     on "$here" 'xen-domctl shutdown web && xen-domctl create web'
     comes_back "$here"
     connects
@@ -334,6 +336,7 @@ second_disk() {
     in_guest 'echo before | dd of=/dev/xvdb conv=fsync status=none'
     "$LAB" kill "$here"
     lives_on
+    equal 'the carriers of both cards' "$(on "$other" 'cat /sys/class/net/xenbr0/lower_vif*/carrier' | xargs)" '1 1'
     in_guest 'echo after | dd of=/dev/xvdb bs=4k seek=1 conv=fsync status=none'
     equal 'the second disk' "$(dd if="$LAB_DIR/$other/vdc.img" bs=8k count=1 status=none iflag=skip_bytes \
         skip="$(place data "image_$((${other#node} - 1))")" | grep -ao 'before\|after' | xargs)" 'before after'
