@@ -272,8 +272,8 @@ speed() {
     measured 'from one durable record to the next' $((($(now) - marked) / ($(reports) - marked_line)))
 }
 
-# The same twin lasts for $SOAK seconds. The programs take no more memory in the second half than in the first, but for
-# xl remus: see `renewed'.
+# The same twin lasts for $SOAK seconds. The programs leak no memory, but for xl remus: see `renewed'. Their buffers grow
+# once for the largest checkpoint, whenever that comes. A leak shows in most of the eight periods.
 lasts() {
     has_twin
     peak() {
@@ -281,12 +281,14 @@ lasts() {
             on "${programs%% *}" "for pid in \$(pidof ${programs#* } libxl-save-helper); do cat /proc/\$pid/status; done"
         done | awk '/^VmHWM/ { sum += $2 } END { print sum }'
     }
-    sleep $((${SOAK:-120} / 2))
-    first=$(peak)
-    sleep $((${SOAK:-120} / 2))
+    peak >"$tmp/peaks"
+    for _ in $(seq 8); do
+        sleep $((${SOAK:-120} / 8))
+        peak >>"$tmp/peaks"
+    done
     ! is_given_up || fail 'the twin was given up'
-    echo "    peak memory: $first KiB, then $(peak) KiB"
-    [ "$(peak)" -le $((first + first / 20)) ] || fail 'the memory grows'
+    echo "    peak memory: $(xargs <"$tmp/peaks") KiB"
+    awk 'NR > 1 && $1 > 1.01 * last { rises++ } { last = $1 } END { exit rises > 3 }' "$tmp/peaks" || fail 'the memory grows'
     lives_on
 }
 
