@@ -28,7 +28,7 @@ echo 'a guest that was powered off stays off, and each half has every record'
 in_guest poweroff
 wait_for 60 stands 'stopped'
 # The keeper records that first, then deactivates the volumes, and frees the lock last.
-ask clvm-lock -w 60 D_web -- true
+on "$here" 'clvm-lock -w 60 D_web -- true'
 volumes='m0 m1'
 if is_raid; then
     have_equal_bytes root
