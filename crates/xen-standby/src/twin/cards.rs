@@ -15,7 +15,7 @@ const SCRIPTS: [&str; 4] = ["vif-bridge", "vif-common.sh", "xen-network-common.s
 const KNOWN: u32 = 0xd7df_43f8;
 /// With these options of a card the script does more.
 const OPTIONS: [&str; 2] = ["vifname", "mtu"];
-/// How long a resumed guest gets to connect its cards. It may never connect one that it does not use.
+/// The longest wait of [`await_carrier`]. A guest without a driver for its cards never connects them.
 const CONNECT: Duration = Duration::from_secs(2);
 const LOOK: Duration = Duration::from_millis(100);
 

@@ -201,6 +201,7 @@ impl<'a> Twin<'a> {
             Some(holder) if holder.node == self.start.from => {
                 self.held = Instant::now();
                 let is_silent = self.heard.elapsed() > Duration::from_millis(self.start.epoch.into()) + LATELY;
+                // A twin with disks is built already, so cluster-join need not be asked again.
                 if is_silent && (self.hotplug.has_disks() || is_lost(&holder.node)) { Lock::Lost } else { Lock::Source }
             }
             _ if self.run.is_guarded(name) => Lock::Starting,
