@@ -19,6 +19,8 @@ whole() {
 }
 whole 1 2 3
 before=$(standing 1)
+# A first election that takes a second round is logged too, and has nothing to do with links.
+for number in 1 2 3; do wc -l <"$tmp/join$number.log" >"$tmp/$number.lines"; done
 leads=$(ask 1 's["leader"].rsplit(".", 1)[1]')
 for number in 1 2 3; do work "$number"; done
 
@@ -28,8 +30,11 @@ deaf() {
     sees "$1" "[[l['up'] for l in m['links']] == [$3 == 2, $3 == 1] for m in s['members'] if m['id'] == $2] == [True] and
         any('nothing is heard over link $4' in n['what'] for n in s.get('notes', []))"
 }
-# told NODE TEXT COUNT: its log has that so many times.
-told() { equal "node $1 logs '$2'" "$(grep -c "$2" "$tmp/join$1.log" || :)" "$3"; }
+# told NODE TEXT COUNT: it has logged that so many times since the cluster formed.
+told() {
+    said=$(sed "1,$(cat "$tmp/$1.lines")d" "$tmp/join$1.log")
+    [ "$(printf '%s\n' "$said" | grep -c "$2")" = "$3" ] || fail "node $1 did not log '$2' $3 times: $said"
+}
 
 # Each network at the leader, then one at another node.
 follows=$((leads % 3 + 1))
@@ -43,7 +48,7 @@ for victim in "$leads" "$follows"; do
         [ "$ring" = 1 ] && mirror=$net.$watches || mirror=$second.$watches
         deaf "$victim" "$watches" "$ring" "$mirror"
         plug "$victim" "$ring"
-        whole "$watches" "$victim"
+        whole 1 2 3
         told "$watches" "link $address:$port is lost" 1
         told "$watches" "link $address:$port is back" 1
     done
