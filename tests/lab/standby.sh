@@ -213,6 +213,16 @@ receiver_killed_in_fencing() {
     before_the_fencing kills "$other" 'xl migrate-receive'
     boots_elsewhere
 }
+# The guest goes on already, but xen-standby has not said so: a FIFO keeps it waiting for the card.
+twin_killed_before_its_answer() {
+    carrier='/sys/class/net/vif*.0/carrier'
+    before_the_fencing on "$other" "mkfifo /run/carrier && mount --bind /run/carrier $carrier"
+    lives_on
+    on "$other" "umount -l $carrier && rm /run/carrier"
+    mark
+    kills "$other" xen-standby
+    boots_elsewhere
+}
 
 # While the twin confirms nothing and the cluster cannot record that, nothing leaves the guest. The twin is stale afterwards.
 held() {
@@ -377,7 +387,7 @@ connects
 # The wait for a new twin doubles with each one that fails. It begins anew on another host, and with a new daemon.
 [ $# != 0 ] || set -- speed booted enrolled speed remus_killed saver_killed feed_killed twin_killed receiver_killed power_cut \
     restorer_killed others_killed killed_in_first_copy twin_killed_in_failover receiver_killed_in_failover twin_lost \
-    slow_fencing twin_killed_in_fencing receiver_killed_in_fencing \
+    slow_fencing twin_killed_in_fencing receiver_killed_in_fencing twin_killed_before_its_answer \
     storage_cable twins_storage_cable public_cable twins_public_cable isolated held backed_up changed maintained lasts \
     killed_in_renewal renewed cut_in_renewal own_script rebooted second_disk stopped
 steps "$@"
