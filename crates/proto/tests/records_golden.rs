@@ -129,6 +129,13 @@ fn the_records_of_rebuilds_and_scrubs_keep_the_names_of_their_fields() {
 }
 
 #[test]
+fn the_fields_for_a_faulty_host_are_stable() {
+    let (_, value) = include_str!("../../../tests/golden/records/faulty-host.txt").trim_end().split_once(' ').unwrap();
+    assert_eq!(again::<Report>(value).unwrap(), value);
+    assert_eq!(serde_json::from_str::<Report>(value).unwrap().still_runs, Some(["app".to_owned()].into()));
+}
+
+#[test]
 fn the_fields_for_hangs_are_stable() {
     let lines = include_str!("../../../tests/golden/records/hangs.txt").lines();
     let values: Vec<_> = lines.map(|line| line.split_once(' ').unwrap().1).collect();

@@ -28,6 +28,9 @@ pub struct Report {
     /// Why this host starts no domain at all.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub no_starts: String,
+    /// With `no_starts`, the domains that run here. Any other that the next keeper finds here has come meanwhile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub still_runs: Option<BTreeSet<String>>,
     /// The things that enrolled domains need and this host lacks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lacks: Vec<Need>,

@@ -5,6 +5,9 @@ use std::collections::BTreeSet;
 
 use super::{Outcome, View};
 
+/// A report lists the domains of a faulty host only up to this many, because the size of a key is limited.
+const LISTED: usize = 32;
+
 #[derive(Debug, Clone, Default)]
 pub struct Fault {
     /// Why this host starts no domains. Empty if it starts them normally.
@@ -18,34 +21,47 @@ impl Fault {
         &self.why
     }
 
+    pub fn still_runs(&self) -> Option<BTreeSet<String>> {
+        self.known.as_ref().filter(|known| !self.why.is_empty() && known.len() <= LISTED).cloned()
+    }
+
     /// `failed` are the domains whose start has failed here. If two of them run elsewhere, this host is at fault. The
     /// fault is cleared, and this returns true, when a person starts a domain here or migrates one to this host.
     pub fn look<'a>(&mut self, view: View<'_>, failed: impl Iterator<Item = &'a String>) -> bool {
         let situation = view.situation;
+        let known = self.known.take().unwrap_or_else(|| self.take_over(view));
+        // Without xl, domains seem to be gone, and would seem new afterwards.
         let running = view.here.domains.keys().filter(|domain| view.runs_here(domain));
-        let running: BTreeSet<_> = running.cloned().collect();
-        match self.known.replace(running.clone()) {
-            // At the first look, take over the fault that an earlier keeper of this host has reported.
-            None => {
-                self.why = situation.report(&situation.node).map(|own| own.no_starts.clone()).unwrap_or_default();
-            }
-            Some(known) if !self.why.is_empty() => {
-                if !running.is_subset(&known) {
-                    self.why.clear();
-                    return true;
-                }
-            }
-            Some(_) => {
-                let elsewhere = failed.filter(|domain| situation.held.contains_key(*domain) && !view.is_here(domain));
-                if let [one, other] = elsewhere.take(2).collect::<Vec<_>>()[..] {
-                    self.why = format!(
-                        "{one} and {other} could not be started there, but run on other hosts; to end this, create a \
-                         domain there or migrate one there, with xen-domctl"
-                    );
-                }
+        let running = if view.here.xl_fails { known.clone() } else { running.cloned().collect() };
+        let is_mended = !self.why.is_empty() && !running.is_subset(&known);
+        self.known = Some(running);
+        if is_mended {
+            self.why.clear();
+        } else if self.why.is_empty() {
+            let elsewhere = failed.filter(|domain| situation.held.contains_key(*domain) && !view.is_here(domain));
+            if let [one, other] = elsewhere.take(2).collect::<Vec<_>>()[..] {
+                self.why = format!(
+                    "{one} and {other} could not be started there, but run on other hosts; to end this, create a \
+                     domain there or migrate one there, with xen-domctl"
+                );
             }
         }
-        false
+        is_mended
+    }
+
+    /// Takes over the fault that an earlier keeper of this host has reported, and returns the domains that it knew. If it
+    /// has not listed them, none of those that are here counts as new.
+    fn take_over(&mut self, view: View<'_>) -> BTreeSet<String> {
+        let situation = view.situation;
+        let Some((report, own)) = situation.report(&situation.node).zip(situation.nodes.get(&situation.node)) else {
+            return BTreeSet::new();
+        };
+        self.why.clone_from(&report.no_starts);
+        if report.boot.as_ref().is_some_and(|boot| boot.id != own.boot) {
+            return BTreeSet::new();
+        }
+        let here = || situation.held.keys().filter(|domain| view.is_here(domain)).cloned().collect();
+        report.still_runs.clone().unwrap_or_else(here)
     }
 
     /// Records the outcome of a start by this keeper, so that it is not mistaken for a start by a person.

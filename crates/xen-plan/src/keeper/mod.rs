@@ -358,6 +358,7 @@ impl Keeper {
         Report {
             refused: self.refusals.published().into_iter().chain(self.crash_loops.refusals()).collect(),
             no_starts: self.fault.why().to_owned(),
+            still_runs: self.fault.still_runs(),
             not_rebuilt: self.rebuilds.failed(),
             hung: self.hangs.published(now),
             xl_fails: self.hangs.xl_fails(now),

@@ -282,7 +282,7 @@ impl World {
             Found::Ended(_) => 0,
         };
         let used: u64 = host.found.iter().map(takes).sum();
-        let held = host.found.iter().filter(|(name, _)| situation.is_on(name, &situation.node));
+        let held = host.found.iter().filter(|(name, _)| !host.xl_fails && situation.is_on(name, &situation.node));
         let cpu = |name: &String| Some((name.clone(), self.cpus.get(name)?.clone()));
         Here {
             free: Some(host.memory.saturating_sub(used)),
