@@ -65,6 +65,7 @@ fn a_node_without_a_vote_elects_its_peer_although_its_own_log_is_longer() {
 fn histories_of_domains_that_once_broke_a_promise_keep_it() {
     for (seed, rule) in [
         (41603, "a domain that comes before a keeper's first look shows that its host works again"),
+        (43870, "a guest that stands still adds its new disk afterwards"),
         (44217, "a host does not leave by force while a domain moves to it"),
         (88949, "a host does not leave by force while a domain moves to it"),
         (50377, "an old lock table does not give a domain to its destination"),

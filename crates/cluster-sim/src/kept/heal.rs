@@ -87,8 +87,12 @@ impl World {
     pub(super) fn copy_is_added(&mut self, id: u64, volume: &str, number: u64) {
         let domain = self.volumes[volume].domain;
         let kept = &mut self.host(id).kept;
-        let runs = kept.guests.get(domain).is_some_and(|guest| guest.number == number && !guest.stands_still());
-        let Some(gate) = kept.gates.get_mut(volume).filter(|gate| runs && !gate.failed) else { return };
+        let Some(guest) = kept.guests.get(domain).filter(|guest| guest.number == number) else { return };
+        // The event of the new disk waits in the guest until that goes on.
+        if guest.stands_still() {
+            return self.kept_after(id, SECOND, What::Added { volume: volume.to_owned(), number });
+        }
+        let Some(gate) = kept.gates.get_mut(volume).filter(|gate| !gate.failed) else { return };
         gate.used = true;
         self.trace.note(self.time, || format!("n{id}: {domain} fills {volume}"));
         if let Some(volume) = self.volumes.get_mut(volume) {
