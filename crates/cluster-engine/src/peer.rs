@@ -42,6 +42,9 @@ pub struct Hello {
     /// Whether the sender can fence the other voter and go on alone, once a larger cluster has shrunk to two voters.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shrinks: bool,
+    /// Whether the sender answers [`Peer::LogQuery`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tells_log: bool,
     pub boot: String,
     pub store: String,
     /// Descriptions of things on the sender's host that only a member may have, such as active volumes.
@@ -158,6 +161,13 @@ impl Hello {
     }
 }
 
+/// The last entry of a log. Of two logs, the one with the greater end is newer.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LogEnd {
+    pub term: u64,
+    pub index: u64,
+}
+
 /// A message in a session.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Peer {
@@ -170,12 +180,18 @@ pub enum Peer {
     Raft(Box<Message>),
     /// A configuration that is in force, for a node that has an older one.
     Configuration(String),
+    /// Asks for [`Self::Log`]. It is sent only to a node whose greeting has `tells_log`.
+    LogQuery,
+    /// The end of the sender's log, and whether the sender leads or follows a leader.
+    Log { end: LogEnd, has_leader: bool },
 }
 
 const PING: u8 = 0;
 const RAFT: u8 = 1;
 const PONG: u8 = 2;
 const CONFIGURATION: u8 = 16;
+const LOG_QUERY: u8 = 17;
+const LOG: u8 = 18;
 
 fn number(bytes: &[u8]) -> anyhow::Result<u64> {
     Ok(u64::from_le_bytes(bytes.try_into().context("a number of another length")?))
@@ -224,6 +240,10 @@ impl Peer {
                 bytes
             }
             Self::Configuration(text) => [&[CONFIGURATION], text.as_bytes()].concat(),
+            Self::LogQuery => vec![LOG_QUERY],
+            Self::Log { end, has_leader } => {
+                [&[LOG][..], &end.term.to_le_bytes(), &end.index.to_le_bytes(), &[u8::from(*has_leader)]].concat()
+            }
         })
     }
 
@@ -258,6 +278,12 @@ impl Peer {
                 ensure!(body.len() as u64 <= MAX_FILE, "a configuration of {} bytes", body.len());
                 Ok(Self::Configuration(String::from_utf8(body.to_vec()).context("a configuration")?))
             }
+            LOG_QUERY if body.is_empty() => Ok(Self::LogQuery),
+            LOG if body.len() == 17 && body[16] <= 1 => Ok(Self::Log {
+                end: LogEnd { term: number(&body[..8])?, index: number(&body[8..16])? },
+                has_leader: body[16] == 1,
+            }),
+            LOG_QUERY | LOG => bail!("a message about a log of {} bytes", body.len()),
             kind => bail!("a message of the unknown kind {kind:#04x}"),
         }
     }
@@ -357,7 +383,8 @@ mod tests {
     fn messages_arrive_as_they_were_sent() {
         let ping = |hears| Peer::Ping { incarnation: Incarnation(7), stamp: u64::MAX, hears };
         let pong = |lease| Peer::Pong { incarnation: Incarnation(7), stamp: 9, lease };
-        let signs = [ping(vec![]), ping(NodeId::all(&[1, 3])), pong(true), pong(false)];
+        let log = Peer::Log { end: LogEnd { term: 3, index: 5 }, has_leader: true };
+        let signs = [ping(vec![]), ping(NodeId::all(&[1, 3])), pong(true), pong(false), Peer::LogQuery, log];
         for message in
             signs.into_iter().chain([Peer::Raft(Box::new(append(5, 3))), Peer::Configuration("<cluster/>".into())])
         {
@@ -380,6 +407,7 @@ mod tests {
         local.set_msg_type(MessageType::MsgHup);
         assert_eq!(refused(&encoded(local)), "a MsgHup, which no node sends");
         assert_eq!(refused(&[]), "an empty message");
+        assert_eq!(refused(&[LOG, 1]), "a message about a log of 1 bytes");
         assert_eq!(refused(&[7]), "a message of the unknown kind 0x07");
     }
 
@@ -402,6 +430,7 @@ mod tests {
             greeting: 1,
             both_ways: true,
             shrinks: false,
+            tells_log: false,
             boot: "b".into(),
             store: "s".into(),
             leftovers: vec![],

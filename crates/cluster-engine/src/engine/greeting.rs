@@ -81,6 +81,9 @@ impl Engine {
     /// Checks a refused greeting, `theirs`, for a risk of split brain. Its sender has the cluster's key.
     pub(super) fn refused_peer(&mut self, now: Now, theirs: &Hello) {
         let ours = self.hello();
+        if ours.is_dropped_by(theirs) {
+            self.view.peers.note_removal(theirs.node, theirs.config_version);
+        }
         let Some(conflict) = ours.conflict(theirs).filter(|_| ours.is_split_from(theirs)) else { return };
         let name = self.view.conf.name_of(theirs.node);
         let command = format!(

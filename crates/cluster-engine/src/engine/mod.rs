@@ -275,6 +275,7 @@ impl Engine {
             greeting: self.greetings(),
             both_ways: true,
             shrinks: true,
+            tells_log: true,
             boot: view.boot.clone(),
             store: view.identity.store.clone(),
             leftovers: view.leftovers.clone(),

@@ -14,6 +14,7 @@ impl Engine {
         let next = now.ms + self.view.token_ms / 4 + if leads { self.view.tick_ms() } else { 0 };
         if self.view.peers.is_ping_due(now, beats, next) {
             self.ping(now);
+            self.out.extend(self.view.query_logs(now));
         }
         if leads {
             for node in self.view.peers.nodes().collect::<Vec<_>>() {

@@ -6,6 +6,7 @@ use cluster_conf::NodeId;
 use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{Message, MessageType};
 
+use super::peers::Told;
 use super::start::TICKS;
 use super::{Engine, Event, Now, mix};
 use crate::peer::Peer;
@@ -130,6 +131,8 @@ impl Engine {
                 return self.leases.take_pong(now, &self.view, from, incarnation, stamp, lease);
             }
             Ok(Peer::Configuration(text)) => return self.learn(now, from, &text),
+            Ok(Peer::LogQuery) => return self.out.extend(self.view.tell_log(from)),
+            Ok(Peer::Log { end, has_leader }) => return self.view.peers.note_log(now, from, Told { end, has_leader }),
             // The sender does not know yet that a node of a pair went on alone. It still has to drop its old log.
             Ok(Peer::Raft(_)) if self.view.peers.epoch(from) < self.view.identity.forced.epoch => return,
             Ok(Peer::Raft(_)) if self.writes.is_under_way() => return,
@@ -155,9 +158,7 @@ impl Engine {
     /// Drops or corrects messages that the raft library cannot handle, and keeps a node that has lost its log out of
     /// the elections.
     fn acceptable(&mut self, now: Now, mut message: Message) -> Option<Message> {
-        if message.get_msg_type() == MessageType::MsgRequestPreVote {
-            self.pair.candidates.insert(NodeId(message.from), (message.log_term, message.index));
-        }
+        self.view.peers.note_election(&message);
         let last = self.view.raw.raft.raft_log.last_index();
         // In the raft library, a voter refuses a candidate of a lower priority unless the candidate's log is longer.
         // There are two exceptions here. A candidate whose last entry has a later term may be the only node with all

@@ -3,5 +3,6 @@
 
 mod failing;
 mod growth;
+mod newest;
 mod pair;
 mod world;

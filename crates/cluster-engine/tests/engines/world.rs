@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use cluster_conf::{Conf, NodeId};
 use cluster_engine::engine::{Action, Caller, Engine, Event, LogLength, Now};
 use cluster_engine::log::{Identity, Loaded, Write, decode_snapshot, header, recover};
-use cluster_engine::peer::Hello;
+use cluster_engine::peer::{Hello, Peer};
 use nines_proto::ctl::{Call, ConfStored, Failure, MemberState, Mode, Request, Role, Status, Value};
 
 pub const DEVICES: &str = "<fencedevices><fencedevice name=\"power\" agent=\"fence_x\"/></fencedevices>";
@@ -49,6 +49,8 @@ pub struct World {
     reconnect: Vec<u64>,
     /// Hosts on which writing a new cluster.conf fails.
     pub full: BTreeSet<u64>,
+    /// Hosts with the release 0.3.0, which knows no queries about logs.
+    pub untelling: BTreeSet<u64>,
     /// The host whose daemon waits for its disk, and the events that have arrived for it since.
     held: Option<u64>,
     unread: Vec<Event>,
@@ -224,6 +226,7 @@ impl World {
                     self.refused.insert((*from, to), why);
                     continue;
                 }
+                let ours = Hello { tells_log: !self.untelling.contains(from), ..ours };
                 let link = self.next_link;
                 self.next_link += 1;
                 self.links.insert(pair, link);
@@ -251,6 +254,8 @@ impl World {
             for action in engine.take_actions() {
                 match action {
                     Action::Send { to, bytes } => {
+                        let is_query = matches!(Peer::decode(&bytes, NodeId(id), to), Ok(Peer::LogQuery));
+                        assert!(!is_query || !self.untelling.contains(&to.0), "node {to} cannot read a query");
                         if let Some(link) = self.links.get(&(id, to.0)) {
                             self.wire.push_back((id, to.0, *link, bytes));
                         }

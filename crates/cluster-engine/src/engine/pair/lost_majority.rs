@@ -24,11 +24,11 @@ impl View {
     }
 
     /// The voters whose absence prevents a majority. Empty if a majority is possible, or this node has no usable log.
-    fn missed_voters(&self, now: Now) -> Vec<NodeId> {
+    pub(super) fn missed_voters(&self, now: Now) -> Vec<NodeId> {
         let all = self.voters_and_outgoing();
         let missed: Vec<_> = all.iter().copied().filter(|node| !self.can_vote(now, *node)).collect();
         let has_log = !self.identity.catching_up && self.applied() > 0 && self.state.members.contains_key(&self.me());
-        if has_log && self.leader().is_none() && 2 * missed.len() >= all.len() { missed } else { Vec::new() }
+        if has_log && !self.has_leader() && 2 * missed.len() >= all.len() { missed } else { Vec::new() }
     }
 
     fn way_on(&self, missed: &[NodeId]) -> String {
@@ -58,13 +58,8 @@ impl Pair {
                 format!("{name}'s last run that the log knows is {known}, not {incarnation}"),
             )));
         }
-        let log = &view.raw.raft.raft_log;
-        let is_newer = |(node, last): &(&NodeId, &(u64, u64))| {
-            view.can_vote(now, **node) && **last > (log.last_term(), log.last_index())
-        };
-        if let Some((newer, _)) = self.candidates.iter().find(is_newer) {
-            let message = format!("{} has a newer log: type this command there", view.conf.name_of(*newer));
-            return Some(Err((ErrorKind::Invalid, message)));
+        if let Some(refusal) = view.refuse_as_newest(now) {
+            return Some(Err(refusal));
         }
         self.gone.retain(|node, at| missed.contains(node) && now.ms < *at + NAMED_MS);
         self.gone.insert(node, now.ms);
@@ -110,11 +105,18 @@ impl Engine {
     /// A note with the recovery command, if the majority has been missing for longer than `boot_delay`.
     pub(crate) fn lost_majority_notes(&self, now: Now) -> Vec<Note> {
         let (view, missed) = (&self.view, self.view.missed_voters(now));
-        let is_late = self.lead.leaderless_for(now) >= ms(view.conf.fence_daemon.boot_delay);
+        let delay = ms(view.conf.fence_daemon.boot_delay);
+        // A node without a vote does not notice that its leader is gone, so the silence of the voters counts too.
+        let is_late =
+            self.lead.leaderless_for(now) >= delay || missed.iter().all(|node| view.peers.silent(now, *node, delay));
         if missed.is_empty() || !is_late || view.other_of_pair().is_some() {
             return Vec::new();
         }
-        let what = "if the voters that are away are gone for good, this host can go on without them";
+        if let Some(objection) = view.objection(now) {
+            return vec![objection.note(view)];
+        }
+        let what = "if the voters that are away are gone for good, this host can go on without them; changes that only \
+                    they know of are then lost";
         vec![Note::new(NoteKind::Lost, what).with(view.way_on(&missed))]
     }
 }

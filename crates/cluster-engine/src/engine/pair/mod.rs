@@ -4,6 +4,7 @@
 //! `engine/forced.rs` describes how the survivor then goes on alone.
 
 mod lost_majority;
+mod newest;
 mod other;
 mod report;
 
@@ -45,8 +46,6 @@ pub struct Pair {
     gone: BTreeMap<NodeId, u64>,
     /// The runs of those lost voters that the log does not record as fenced yet, each with the administrator's name.
     unconfirmed: Vec<(NodeId, Incarnation, String)>,
-    /// The term and the index of the last entry of each node that has asked for votes.
-    pub(super) candidates: BTreeMap<NodeId, (u64, u64)>,
 }
 
 /// The fencing of the other node while it is silent.
@@ -163,8 +162,11 @@ impl Pair {
         let peer = view.other_of_pair().filter(|peer| *peer == node)?;
         let name = view.conf.name_of(peer);
         let known = view.committed_run(peer);
+        let may_be_behind = self.met != Some((peer, known)) || view.may_be_outvoted();
         let refusal = if view.present(now, peer) {
             Some((ErrorKind::Busy, format!("{name} is heard: it is not off")))
+        } else if let Some(by) = view.heard_by(now, peer) {
+            Some((ErrorKind::Busy, format!("{name}: {by} hears it: it is not off")))
         } else if view.identity.catching_up || view.applied() == 0 || !view.state.members.contains_key(&view.me()) {
             Some((ErrorKind::Invalid, format!("this node's log is empty: only {name} has what the cluster decided")))
         } else if incarnation != known {
@@ -172,7 +174,9 @@ impl Pair {
             Some((ErrorKind::Changed, message))
         } else if operation != view.pair_operation() && !newest {
             Some((ErrorKind::Unknown, format!("{name}: no operation {operation} is pending")))
-        } else if (self.met != Some((peer, known)) || view.may_be_outvoted()) && !newest {
+        } else if may_be_behind && newest {
+            view.refuse_as_newest(now)
+        } else if may_be_behind {
             let message = format!(
                 "{name} was not a member beside this run of cluster-join, and may have gone on without this node: \
                  if it did not, and is certainly off, say so with --i-am-the-newest"

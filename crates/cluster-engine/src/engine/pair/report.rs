@@ -3,10 +3,16 @@
 use nines_proto::ctl::{FenceOperation, Note, NoteKind, utc};
 
 use super::Pair;
+use super::newest::Objection;
 use crate::engine::fencing::Fencer;
 use crate::engine::{Now, View};
 
 impl Pair {
+    /// Why this node, which is not fencing the other node, must not go on alone either.
+    fn objection(&self, now: Now, view: &View) -> Option<Objection> {
+        view.objection(now).filter(|_| self.work.is_none() && view.applied() > 0)
+    }
+
     /// Why nothing can be granted, if the other node of a pair is the reason.
     pub fn reason(&self, now: Now, view: &View, fencer: &Fencer) -> Option<String> {
         let peer = view.other_of_pair()?;
@@ -14,15 +20,19 @@ impl Pair {
         if view.present(now, peer) {
             return None;
         }
-        let acknowledge = format!("when it is certainly off: cluster-fence --ack {name}");
+        if let Some(objection) = self.objection(now, view) {
+            return Some(objection.reason(view));
+        }
+        let acknowledge = match view.heard_by(now, peer) {
+            Some(by) => format!("repair the network, because {by} still hears it"),
+            None => format!("when it is certainly off: {}", self.command_for(&name)),
+        };
         let Some(work) = &self.work else {
             if view.applied() == 0 {
                 return Some(format!("this node's log is empty, so it waits for {name}"));
             }
             if self.met != Some((peer, view.committed_run(peer))) || view.may_be_outvoted() {
-                return Some(format!(
-                    "it may have gone on without this node: start it, or {acknowledge} --i-am-the-newest"
-                ));
+                return Some(format!("it may have gone on without this node: start it, or {acknowledge}"));
             }
             return None;
         };
@@ -44,12 +54,19 @@ impl Pair {
         let (Some(what), Some(peer)) = (self.reason(now, view, fencer), view.other_of_pair()) else {
             return Vec::new();
         };
-        let newest = if self.work.is_none() { " --i-am-the-newest" } else { "" };
         let name = view.conf.name_of(peer);
-        let command = format!("cluster-fence --ack {name}{newest}");
+        if let Some(objection) = self.objection(now, view) {
+            return vec![objection.note(view).about(name)];
+        }
         // A node with an empty log cannot go on alone.
-        let command = (self.work.is_some() || view.applied() > 0).then_some(command);
+        let may_go_on = (self.work.is_some() || view.applied() > 0) && view.heard_by(now, peer).is_none();
+        let command = may_go_on.then(|| self.command_for(&name));
         vec![Note { command, ..Note::new(NoteKind::Lost, what).about(name) }]
+    }
+
+    /// The command that confirms that the other node, `name`, is off.
+    fn command_for(&self, name: &str) -> String {
+        format!("cluster-fence --ack {name}{}", if self.work.is_none() { " --i-am-the-newest" } else { "" })
     }
 
     /// The fencing of the other node, which is not in the log, for the list of operations.

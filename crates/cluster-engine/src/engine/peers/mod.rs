@@ -2,6 +2,7 @@
 
 mod danger;
 mod links;
+mod logs;
 mod paths;
 mod sessions;
 
@@ -13,6 +14,7 @@ use super::Now;
 use crate::Incarnation;
 use crate::peer::{Hello, RINGS};
 pub(super) use danger::Danger;
+pub(super) use logs::Told;
 pub(super) use paths::Paths;
 
 /// What this node knows about another node.
@@ -36,6 +38,7 @@ pub(super) struct Peer {
     vouched: Option<(u64, NodeId)>,
     /// When the other node was last sent the configuration in force.
     told_conf: Option<u64>,
+    log: logs::Log,
 }
 
 /// The nodes that a node hears, as it said in a ping.

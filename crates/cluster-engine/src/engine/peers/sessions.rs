@@ -31,7 +31,7 @@ impl Peers {
         let same = same_run.is_some_and(|known| known.greeting == hello.greeting);
         if !same {
             peer.links.iter_mut().for_each(|link| link.sessions.clear());
-            peer.hears = None;
+            (peer.hears, peer.log) = Default::default();
         }
         let second = same && peer.links.iter().any(|link| !link.sessions.is_empty());
         let Some(slot) = peer.links.get_mut(ring) else { return false };

@@ -1,0 +1,120 @@
+//! Checks an administrator's statement that this node's log is the newest, as far as the other nodes can tell.
+//!
+//! A node that goes on alone makes all other nodes drop their logs. If one of those logs is newer, the cluster forgets
+//! locks that are in use, and which mirror copies are stale. Every node that is heard counts, whether it votes or not:
+//! an old log is wrong about the voters too.
+
+use cluster_conf::NodeId;
+use nines_proto::ctl::{ErrorKind, Note, NoteKind};
+
+use crate::engine::calls::Refused;
+use crate::engine::{Action, Now, View};
+use crate::peer::{LogEnd, Peer};
+
+/// Why this node must not go on from its own log. Each names the node that gives the reason.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Objection {
+    Removed(NodeId),
+    Newer(NodeId),
+    HasLeader(NodeId),
+    Untold(NodeId),
+}
+
+impl Objection {
+    pub fn reason(self, view: &View) -> String {
+        let (node, what) = match self {
+            Self::Removed(node) => (node, "has a newer cluster.conf, from which this host was removed"),
+            Self::Newer(node) => (node, "has a newer log than this host"),
+            Self::HasLeader(node) => (node, "still has a leader, so the cluster may work without this host"),
+            Self::Untold(node) => (node, "is heard, but has not said yet how new its log is"),
+        };
+        format!("{} {what}", view.conf.name_of(node))
+    }
+
+    /// The note that takes the place of the advice to go on alone.
+    pub fn note(self, view: &View) -> Note {
+        let (Self::Removed(node) | Self::Newer(node) | Self::HasLeader(node) | Self::Untold(node)) = self;
+        let name = view.conf.name_of(node);
+        Note::new(NoteKind::Lost, self.reason(view)).with(format!("on {name}: cluster-stat"))
+    }
+
+    fn refusal(self, view: &View) -> Refused {
+        let (kind, advice) = match self {
+            Self::Removed(_) => (ErrorKind::Invalid, "cluster-join(8) says how to take a host back"),
+            Self::Newer(_) => (ErrorKind::Invalid, "type this command there"),
+            Self::HasLeader(_) | Self::Untold(_) => (ErrorKind::Busy, "type cluster-stat there, or try again"),
+        };
+        (kind, format!("{}: {advice}", self.reason(view)))
+    }
+}
+
+impl View {
+    /// Whether this node leads, or follows a leader. A node that starts no elections cannot tell, because the raft
+    /// library lets it keep a dead leader for ever.
+    pub(super) fn has_leader(&self) -> bool {
+        self.leader().is_some() && self.raw.raft.promotable() && !self.identity.catching_up
+    }
+
+    fn log_end(&self) -> LogEnd {
+        let log = &self.raw.raft.raft_log;
+        LogEnd { term: log.last_term(), index: log.last_index() }
+    }
+
+    /// The nodes that are heard, except those that are about to drop their logs anyway.
+    fn rivals(&self, now: Now) -> impl Iterator<Item = NodeId> {
+        let counts = move |node: &NodeId| self.peers.epoch(*node) >= self.identity.forced.epoch;
+        self.peers.nodes().filter(move |node| self.present(now, *node)).filter(counts)
+    }
+
+    fn answers_queries(&self, node: NodeId) -> bool {
+        self.peers.hello(node).is_some_and(|hello| hello.tells_log)
+    }
+
+    /// Asks the other nodes about their logs, as long as an administrator could let this node go on alone.
+    pub(crate) fn query_logs(&self, now: Now) -> Vec<Action> {
+        if self.missed_voters(now).is_empty() && self.other_of_pair().is_none_or(|peer| self.present(now, peer)) {
+            return Vec::new();
+        }
+        let asked = self.rivals(now).filter(|node| self.answers_queries(*node));
+        asked.filter_map(|to| Some(Action::Send { to, bytes: Peer::LogQuery.encode().ok()? })).collect()
+    }
+
+    pub(crate) fn tell_log(&self, to: NodeId) -> Option<Action> {
+        let bytes = Peer::Log { end: self.log_end(), has_leader: self.has_leader() }.encode().ok()?;
+        Some(Action::Send { to, bytes })
+    }
+
+    /// The node with the newest log, if that is newer than this node's.
+    fn newer_node(&self, now: Now) -> Option<NodeId> {
+        let own = self.log_end();
+        let end_of = |node: NodeId| match self.peers.told_log(now, node, self.token_ms) {
+            Some(told) => told.end,
+            None => {
+                // A greeting has no term. But a log with a committed entry beyond the end of this log is newer.
+                let index = self.peers.hello(node).map_or(0, |hello| hello.commit);
+                self.peers.shown_log(node).max(LogEnd { index, ..own })
+            }
+        };
+        let (end, node) = self.rivals(now).map(|node| (end_of(node), node)).max()?;
+        (end > own).then_some(node)
+    }
+
+    pub(super) fn objection(&self, now: Now) -> Option<Objection> {
+        let doubt = |node: NodeId| match self.peers.told_log(now, node, self.token_ms) {
+            Some(told) => told.has_leader.then_some(Objection::HasLeader(node)),
+            None => self.answers_queries(node).then_some(Objection::Untold(node)),
+        };
+        let removed = self.peers.removed_by(self.conf.version).map(Objection::Removed);
+        removed.or_else(|| self.rivals(now).find_map(doubt)).or_else(|| self.newer_node(now).map(Objection::Newer))
+    }
+
+    /// Why the statement that this node's log is the newest is refused, if it is.
+    pub(super) fn refuse_as_newest(&self, now: Now) -> Option<Refused> {
+        if let Some(objection) = self.objection(now) {
+            return Some(objection.refusal(self));
+        }
+        let is_open = |node: &NodeId| !self.present(now, *node) && !self.peers.silent(now, *node, self.token_ms);
+        let name = self.conf.name_of(self.peers.nodes().find(is_open)?);
+        Some((ErrorKind::Busy, format!("cluster-join has just started, and may yet hear {name}: try again")))
+    }
+}
