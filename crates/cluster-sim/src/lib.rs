@@ -19,6 +19,7 @@ mod faults;
 mod heal;
 mod host;
 mod kept;
+mod lost_majority;
 mod net;
 mod operator;
 mod plan;

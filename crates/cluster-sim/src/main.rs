@@ -69,6 +69,7 @@ const EXPECTED: &[&str] = &[
     "watchdogs closed",
     "starts beside old clients",
     "fencings by the last two voters",
+    "lost majorities given up",
 ];
 /// Events that must also happen if the configuration may change.
 const EXPECTED_CHANGES: &[&str] =

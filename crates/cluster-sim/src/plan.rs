@@ -123,6 +123,8 @@ pub struct Plan {
     pub shrinks: bool,
     /// Hosts die one after the other until one is left. Then the others return, and must not form a second cluster.
     pub deaths_in_turn: bool,
+    /// A majority dies at once, and an administrator tries to let any of the remaining hosts go on.
+    pub loses_majority: bool,
     /// The hosts run enrolled domains. No other clients use locks or keys.
     pub kept: bool,
 }
@@ -192,7 +194,20 @@ impl Plan {
                 plan.length_ms = 10_000 * plan.conf.nodes.len() as u64;
             }
         }
+        if plan.conf.nodes.len() > 3 && Random::new(seed ^ 0x1057_3a10).one_in(16) {
+            plan = plan.losing_majority();
+        }
         plan
+    }
+
+    /// Changes the plan so that a majority dies at once. No other host fails and no path breaks, because the cluster
+    /// promises nothing about a log that the administrator's host cannot hear.
+    #[must_use]
+    pub fn losing_majority(self) -> Self {
+        let Faults { duplicate, reorder, clock_drift, .. } = self.faults;
+        let faults = Faults { duplicate, reorder, clock_drift, ..Faults::none() };
+        let plan = Self { faults, programs: self.programs, ..Self::plain(self.seed, self.conf) };
+        Self { loses_majority: true, length_ms: 30_000, ..plan.shrinking() }
     }
 
     /// Changes the plan so that dead hosts lose their votes. Faults that a pair cannot survive are switched off.
@@ -261,6 +276,7 @@ impl Plan {
             slow_resets: false,
             shrinks: false,
             deaths_in_turn: false,
+            loses_majority: false,
             kept: false,
         }
     }

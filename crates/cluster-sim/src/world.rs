@@ -17,6 +17,7 @@ use crate::count::Counts;
 use crate::disk::Disk;
 use crate::host::Host;
 use crate::kept::{self, Kept, Volume};
+use crate::lost_majority;
 use crate::net::{Arrivals, Way};
 use crate::plan::{Faults, Plan};
 use crate::random::Random;
@@ -158,6 +159,8 @@ pub(crate) enum Happening {
     },
     /// Another host dies, or all dead hosts return. See [`Plan::deaths_in_turn`].
     Death,
+    /// The next step of a history with [`Plan::loses_majority`].
+    LostMajority(lost_majority::Step),
     /// Clients do something, and perhaps a fault happens. This event repeats itself.
     Pulse,
 }
@@ -245,6 +248,9 @@ impl World {
         world.after(100 * MS, Happening::Pulse);
         if world.plan.deaths_in_turn {
             world.after(3 * SECOND, Happening::Death);
+        }
+        if world.plan.loses_majority {
+            world.after(3 * SECOND, Happening::LostMajority(lost_majority::Step::FirstDeath));
         }
         world
     }
@@ -390,6 +396,7 @@ impl World {
             Happening::Cleaned { host, boot } => self.cleaned(host, boot),
             Happening::Kept { host, boot, what } => self.kept_happens(host, boot, what),
             Happening::Death => self.next_death(),
+            Happening::LostMajority(step) => self.lose_majority(step),
             Happening::Pulse => self.pulse(),
         }
     }

@@ -43,6 +43,18 @@ fn nodes_that_crash_on_a_good_network_keep_their_promises() {
     run(5000..5006, 3, Faults { partition: false, drop: false, ..Faults::all() });
 }
 
+#[test]
+fn a_lost_majority_is_given_up_only_on_the_host_with_the_newest_log() {
+    let mut given_up = 0;
+    for seed in 0..6 {
+        let mut world = World::new(Plan::with(seed, 4 + seed % 2, Faults::all()).losing_majority(), false);
+        world.run();
+        assert_eq!(world.check.violation, None, "seed {seed}");
+        given_up += world.counts.get("lost majorities given up");
+    }
+    assert!(given_up > 2, "{given_up} are too few: the histories prove too little");
+}
+
 /// A path breaks, and in the same second the third node's pings are lost too. To the leader, the node looks dead.
 #[test]
 fn a_node_is_fenced_safely_if_the_proof_that_it_lives_is_lost() {
