@@ -7,15 +7,21 @@
 use std::io::Write;
 
 use anyhow::{Context, bail};
-use nines_cli::{Exit, No};
+use nines_cli::{Exit, No, log};
 use nines_proto::ctl::{Client, ClientError, ErrorKind, FenceOperation, Request, Value, utc};
 
 use crate::ask::{confirm, course};
-use crate::{Args, fences};
+use crate::{Args, fences, stakes};
 
 /// Acknowledges that `nodes` are off. Several nodes mean the lost voters that a host without a majority gives up.
 pub fn acknowledge(args: &Args, nodes: &[String]) -> anyhow::Result<Exit> {
     let mut client = Client::connect(args.socket.as_deref())?;
+    if args.i_am_the_newest {
+        let status = client.status()?;
+        if !status.quorate {
+            log(format_args!("{}", stakes::going_on_alone(&status, nodes)));
+        }
+    }
     let confirmed = nodes.iter().map(|node| confirmed(args, &mut client, node)).collect::<anyhow::Result<Vec<_>>>()?;
     let mut lines = Vec::new();
     for (node, (operation, incarnation)) in nodes.iter().zip(confirmed) {
@@ -102,11 +108,7 @@ fn statement(operation: &FenceOperation) -> String {
 
 /// The text that the administrator has to confirm on a host that starts alone.
 fn alone(node: &str, incarnation: u64) -> String {
-    format!(
-        "{node}: this host has no majority and will go on without {node}.\n{}\n\
-         You also confirm that {node} has no newer data of the cluster than this host. If it has, they are lost.",
-        promise(node, incarnation)
-    )
+    format!("{node}: this host has no majority and will go on without {node}.\n{}", promise(node, incarnation))
 }
 
 fn promise(node: &str, incarnation: u64) -> String {

@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 use nines_cli::{Exit, No, log};
 use nines_proto::ctl::{Client, FenceOperation, Request, Value};
 
-use crate::{Args, fences};
+use crate::{Args, fences, stakes};
 
 /// The interval at which the progress of the fencing is polled.
 const POLL: Duration = Duration::from_secs(1);
@@ -19,6 +19,12 @@ const POLL: Duration = Duration::from_secs(1);
 pub fn fence(args: &Args, node: &str, why: &str) -> anyhow::Result<Exit> {
     let mut client = Client::connect(args.socket.as_deref())?;
     let mut watcher = Client::connect(args.socket.as_deref())?;
+    match stakes::losing_majority(&client.status()?, node) {
+        Some(warning) if io::stdin().is_terminal() => confirm(args, node, &warning)?,
+        // A script that fences a host must not wait for a person.
+        Some(warning) => log(format_args!("{warning}")),
+        None => {}
+    }
     let request = Request::Fence { node: node.into(), why: why.into() };
     let (sender, answered) = mpsc::channel();
     // The request is sent before the thread starts. So the cluster gets it even if the timeout is very short.

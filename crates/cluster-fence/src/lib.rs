@@ -6,6 +6,7 @@ mod ack;
 mod args;
 mod ask;
 mod show;
+mod stakes;
 
 pub use args::{Args, Command, Task};
 
@@ -68,10 +69,15 @@ fn list(args: &Args, show: impl Fn(&Fences, bool) -> serde_json::Result<String>)
 }
 
 fn test(args: &Args, node: &str, really: bool) -> anyhow::Result<Exit> {
-    if really {
-        ask::confirm(args, node, &format!("{node} will be switched off and on by its fence devices now."))?;
-    }
     let mut client = Client::connect(args.socket.as_deref())?;
+    if really {
+        let what = format!(
+            "{node} will be switched off and on by its fence devices now. Mirror copies on its disks become\n\
+             stale, and guests that have no other copy in sync wait until it is back."
+        );
+        let warning = stakes::losing_majority(&client.status()?, node).map(|warning| format!("\n{warning}"));
+        ask::confirm(args, node, &(what + &warning.unwrap_or_default()))?;
+    }
     match client.call(Request::FenceTest { node: node.into(), really }, None)? {
         Value::Tested(tested) => {
             let line = if args.json { serde_json::to_string(&tested)? } else { show::tested(node, &tested) };

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use nines_proto::ctl::{
-    Answer, Call, ErrorKind, Failure, FenceOperation, FenceTested, Fences, Outcome, Request, Value,
+    Answer, Call, ErrorKind, Failure, FenceOperation, FenceTested, Fences, Outcome, Request, Status, Value,
 };
 use tempfile::TempDir;
 
@@ -17,8 +17,12 @@ struct Daemon {
 }
 
 impl Daemon {
-    /// Answers `Fences` with these operations, and every other request with `outcome`.
     fn new(pending: Vec<FenceOperation>, outcome: Outcome) -> Self {
+        Self::with(status(3), pending, outcome)
+    }
+
+    /// Answers `Status` with this status, `Fences` with these operations, and every other request with `outcome`.
+    fn with(status: Status, pending: Vec<FenceOperation>, outcome: Outcome) -> Self {
         let directory = TempDir::new().unwrap();
         let listener = UnixListener::bind(directory.path().join("sock")).unwrap();
         let asked = Arc::new(Mutex::new(Vec::new()));
@@ -27,13 +31,14 @@ impl Daemon {
             for stream in listener.incoming() {
                 let (mut stream, heard) = (stream.unwrap(), heard.clone());
                 let fences = Fences { pending: pending.clone(), ..Fences::default() };
-                let outcome = outcome.clone();
+                let (status, outcome) = (Box::new(status.clone()), outcome.clone());
                 thread::spawn(move || {
                     for line in BufReader::new(stream.try_clone().unwrap()).lines() {
                         let call: Call = serde_json::from_str(&line.unwrap()).unwrap();
                         heard.lock().unwrap().push(call.request.clone());
                         let outcome = match call.request {
                             Request::Fences => Ok(Value::Fences(fences.clone())).into(),
+                            Request::Status => Ok(Value::Status(status.clone())).into(),
                             _ => outcome.clone(),
                         };
                         let mut line = serde_json::to_vec(&Answer { id: call.id, outcome }).unwrap();
@@ -52,10 +57,26 @@ impl Daemon {
         command.output().unwrap()
     }
 
-    /// The requests except `Fences`.
+    /// The requests except `Fences` and `Status`.
     fn asked(&self) -> Vec<Request> {
-        self.asked.lock().unwrap().iter().filter(|request| **request != Request::Fences).cloned().collect()
+        let asked = self.asked.lock().unwrap();
+        asked.iter().filter(|request| !matches!(request, Request::Fences | Request::Status)).cloned().collect()
     }
+}
+
+/// The status on xen1 of three voters, of which the first `here` are heard.
+fn status(here: u32) -> Status {
+    let member = |id: u32| {
+        serde_json::json!({
+            "id": id, "name": format!("xen{id}"), "address": "", "votes": 1, "incarnation": 4,
+            "state": if id <= here { "member" } else { "lost" }, "links": [{"address": "", "up": id <= here}]
+        })
+    };
+    let status = serde_json::json!({
+        "version": 1, "cluster": "c", "config_version": 1, "node": "xen1", "quorate": here > 1, "votes": here,
+        "votes_needed": 2, "votes_expected": 3, "term": 1, "applied": 1, "members": ([1, 2, 3].map(member))
+    });
+    serde_json::from_value(status).unwrap()
 }
 
 fn pending(node: &str, operation: u64, incarnation: u64) -> FenceOperation {
@@ -129,6 +150,26 @@ fn an_acknowledgement_of_another_fencing_is_not_sent() {
     let (code, _, error) = texts(&daemon.run(&["--ack", "xen3", "--yes"]));
     assert_eq!((code, daemon.asked()), (Some(1), vec![]));
     assert!(error.contains("that of xen2"), "{error}");
+}
+
+#[test]
+fn going_on_alone_says_what_is_lost_and_which_hosts_were_not_asked() {
+    let daemon = Daemon::with(status(1), vec![pending("xen2", 17, 4)], Outcome::Ok(Value::Done {}));
+    let (code, _, error) = texts(&daemon.run(&["--ack", "xen2", "--i-am-the-newest"]));
+    assert_eq!((code, daemon.asked()), (Some(2), vec![]));
+    assert!(error.contains("start from a stale copy") && error.contains("xen3 is not heard either"), "{error}");
+    assert!(!error.contains("xen2 is not heard"), "{error}");
+}
+
+#[test]
+fn switching_off_a_host_that_the_majority_needs_is_warned_of() {
+    for (here, node, is_needed) in [(2, "xen2", true), (2, "xen3", false), (3, "xen2", false)] {
+        let daemon = Daemon::with(status(here), vec![], Outcome::Ok(Value::Fenced { operation: 5 }));
+        for (words, wanted) in [(&[node][..], 0), (&["test", "--really", node], 2)] {
+            let (code, _, error) = texts(&daemon.run(words));
+            assert_eq!((code, error.contains("has no majority")), (Some(wanted), is_needed), "{words:?}: {error}");
+        }
+    }
 }
 
 #[test]
