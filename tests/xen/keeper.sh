@@ -126,7 +126,8 @@ fails 1 on 1 xen-domctl unenroll web
 echo 'what a host runs when it leaves by force may run on, and is not started elsewhere, even if no keeper has seen it'
 runs bad 2 || fail "bad is on $(place bad)"
 for number in 1 3; do kill -KILL "$(cat "$tmp/h$number/keeper.pid")"; done
-on 2 cluster-leave --force --wait >/dev/null
+on 2 cluster-leave --force --wait >/dev/null 2>"$tmp/err"
+grep -q 'D_bad.*: this lock is released' "$tmp/err" || fail "$(cat "$tmp/err")"
 wait_for 20 given_up
 for number in 1 3; do keeper "$number"; done
 on 1 xen-domctl explain bad | grep -q "$net.2 has left the cluster while it had the domain" || fail "$(on 1 xen-domctl explain bad)"

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::Parser;
-use nines_cli::{Exit, No, clean, record, saying_what_for};
+use nines_cli::{Exit, No, clean, log, record, saying_what_for};
 use nines_proto::ctl::{Client, Failure, KeyEntry, LockState};
 use nines_proto::records::dlm::space_of;
 use nines_proto::records::domain_lock;
@@ -57,6 +57,8 @@ fn leave(args: &Args) -> anyhow::Result<Exit> {
     let until = Instant::now() + timeout;
     let mut domains = GivenUp::default();
     let marked = if args.force { domains.mark(&mut client, &node) } else { Ok(()) };
+    // The list only serves the warnings below, so the host leaves without it too.
+    let locks = if args.force { client.locks().unwrap_or_default() } else { Vec::new() };
     let leave = || client.leave(args.remove, args.force, Some(timeout));
     if let Err(error) = marked.and_then(|()| saying_what_for(|| "the other hosts to agree".into(), leave)) {
         let Some(refusal) = error.refusal().cloned() else {
@@ -65,6 +67,10 @@ fn leave(args: &Args) -> anyhow::Result<Exit> {
         };
         domains.restore(&mut client);
         return refused(&mut client, &node, &refusal, args.json);
+    }
+    for Obstacle { name, note, .. } in obstacles(&node, &locks, &[]) {
+        let note = if note.is_empty() { note } else { format!(" ({})", clean(&note)) };
+        log(format_args!("{}{note}: this lock is released: stop what uses it here at once", clean(&name)));
     }
     domains.tell();
     if args.wait {

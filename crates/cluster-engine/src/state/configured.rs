@@ -294,8 +294,11 @@ impl State {
         // The locks of clients count too: the clients would go on using them after they are granted to another node.
         let held = self.held_by(node, true);
         if !held.is_empty() && !leave.force {
-            let message =
-                format!("{name} holds {}: give that back first, or leave with --force, which does", few(&held));
+            let message = format!(
+                "{name} holds {}: give that back first; --force releases it even if it is in use, and other hosts \
+                 may then write to the same disks",
+                few(&held)
+            );
             return Err(Refusal::new(ErrorKind::Busy, message));
         }
         let how = if held.is_empty() { String::new() } else { format!("gave back {}", few(&held)) };

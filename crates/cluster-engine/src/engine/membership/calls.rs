@@ -138,8 +138,10 @@ impl View {
     ) -> Result<Op, Refused> {
         self.may_configure()?;
         if let Some(reason) = blocked {
-            let message =
-                format!("not quorate, so nobody can be told: {reason}; to stop all the same, end cluster-join");
+            let message = format!(
+                "not quorate, so nobody can be told: {reason}; to stop all the same, end cluster-join: if this host \
+                 holds locks, it is then fenced or reset, with its domains"
+            );
             return Err((ErrorKind::Inquorate, message));
         }
         if !self.admitted() {
