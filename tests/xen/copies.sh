@@ -138,7 +138,9 @@ guest web '' "phy:/dev/$m0,xvda,w!" "phy:/dev/$m1,xvdb,w!"
 fails 1 at a xen-domctl create "$tmp/web.cfg"
 says 'must be a clustered volume with the mode w'
 at a xen-domctl unenroll web
-at a xen-domctl copies --forget web
+record '.copies[0].current = true | .copies[1].current = false | .copies[1].resync = false'
+fails 0 at a xen-domctl copies --forget web
+says "$m1 lacks the writes since .*; in sync: $m0"
 at a xen-domctl create "$tmp/whole.cfg"
 at a xen-domctl destroy web
 

@@ -1,7 +1,9 @@
 //! `xen-domctl copies DOMAIN --forget`: removes the record of a domain that is deleted.
 
 use anyhow::Context as _;
-use nines_cli::{Exit, No};
+use nines_cli::{Exit, No, log};
+use nines_proto::ctl::utc;
+use nines_proto::records::copies::{Entry, Record, State};
 use nines_proto::records::keys;
 
 use crate::context::Context;
@@ -18,5 +20,22 @@ pub fn forget(context: &Context, domain: &str) -> anyhow::Result<Exit> {
         return Err(No(format!("{domain}: is on {}: stop it first", holder.node)).into());
     }
     cluster.client.delete(&key, Some(entry.revision)).with_context(|| domain.to_owned())?;
+    // A record that cannot be read is forgotten too.
+    if let Ok(Entry { record, .. }) = Entry::read(&entry) {
+        warn_of_stale_copies(domain, &record);
+    }
     Ok(Exit::Ok)
+}
+
+/// Only the record told a stale copy from a good one, so its last content goes to the administrator.
+fn warn_of_stale_copies(domain: &str, record: &Record) {
+    for copy in record.copies.iter().filter(|copy| copy.state() == State::Stale) {
+        let good: Vec<_> = record.partners(copy).map(|partner| partner.volume.as_str()).collect();
+        log(format_args!(
+            "{domain}: {} lacks the writes since {}, and nothing keeps a domain from using it any more; in sync: {}",
+            copy.volume,
+            utc(copy.since),
+            if good.is_empty() { "none".into() } else { good.join(", ") }
+        ));
+    }
 }
