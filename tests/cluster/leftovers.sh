@@ -33,7 +33,8 @@ wait_for 20 is held
 fails 1 stat 3
 stat 1 >"$tmp/out"
 grep -q "$net.3 is not let in since .*: it has the domain web" "$tmp/out" || fail "$(cat "$tmp/out")"
-grep -q "cluster-fence unfence $net.3" "$tmp/out" || fail "$(cat "$tmp/out")"
+grep -q "stop that on $net.3, .* same disks: cluster-fence unfence $net.3" "$tmp/out" || fail "$(cat "$tmp/out")"
+! grep '# .*unfence' "$tmp/out" || fail 'it is advised to let in a domain that has no lock'
 fails 1 lock 3 -n other -- true
 grep -q 'other: this host is not let in: it has the domain web' "$tmp/err" || fail "$(cat "$tmp/err")"
 cluster-stat --socket "$tmp/1.sock" log --kind held | grep -q "	held	$net.3	" || fail "$(cluster-stat --socket "$tmp/1.sock" log)"

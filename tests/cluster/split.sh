@@ -27,7 +27,7 @@ mend 1 2
 for number in 1 2; do
     wait_for 30 inquorate "$number"
     stat "$number" | head -n 1 | grep -q '^DANGER .*went on alone, and so did this node' || fail "$(stat "$number")"
-    stat "$number" | sed -n 2p | grep -q '# .*rm -r /var/lib/cluster' || fail "$(stat "$number")"
+    stat "$number" | sed -n 2p | grep -q '# .*stop its domains .*rm -r /var/lib/cluster' || fail "$(stat "$number")"
     cluster-stat --socket "$tmp/$number.sock" --json | grep -q '"danger":\[{"what":' || fail 'JSON says nothing of it'
     fails 1 lock "$number" -n new -- true
 done

@@ -299,7 +299,8 @@ fn read(path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
 fn damaged(directory: &Path, name: &str) -> String {
     let (path, directory) = (directory.join(name), directory.display());
     format!(
-        "{}: damaged: empty {directory} and start cluster-join again, then the other nodes send it the log",
+        "{}: damaged: empty {directory} and start cluster-join again, then the other nodes send it the log; what only this \
+         host knew, as when it ran alone, is lost",
         path.display()
     )
 }
@@ -344,7 +345,8 @@ mod tests {
             let before = fs::read(&path).ok();
             fs::write(&path, bytes).unwrap();
             let error = format!("{:#}", Files::open(directory, &wanted).unwrap_err());
-            let what = "damaged: empty {} and start cluster-join again, then the other nodes send it the log";
+            let what = "damaged: empty {} and start cluster-join again, then the other nodes send it the log; what \
+                        only this host knew, as when it ran alone, is lost";
             let what = what.replace("{}", &directory.display().to_string());
             assert_eq!(error, format!("{}: {what}: {why}", path.display()));
             assert_eq!(fs::read(&path).unwrap(), bytes);

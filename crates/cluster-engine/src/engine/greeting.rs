@@ -9,6 +9,9 @@ use super::{Engine, Now};
 use crate::log::{Identity, Loaded, Recovered};
 use crate::peer::{Hello, plausible};
 
+/// How to end a split brain. The domains stop first, because nothing protects their disks once the state is gone.
+const GIVE_UP_STATE: &str = "stop its domains and cluster-join, rm -r /var/lib/cluster, reboot";
+
 impl Engine {
     /// A session with another node opened.
     pub(super) fn peer_up(&mut self, now: Now, link: u64, ring: usize, hello: Hello) {
@@ -86,10 +89,8 @@ impl Engine {
         }
         let Some(conflict) = ours.conflict(theirs).filter(|_| ours.is_split_from(theirs)) else { return };
         let name = self.view.conf.name_of(theirs.node);
-        let command = format!(
-            "on the host whose changes are to be lost: stop cluster-join, rm -r /var/lib/cluster, reboot ({name} or {})",
-            self.view.name()
-        );
+        let command =
+            format!("on the host whose changes are to be lost ({name} or {}): {GIVE_UP_STATE}", self.view.name());
         let rivals = theirs.node != self.view.me() && !theirs.voting.contains(&self.view.me());
         self.endangered(now, theirs.node, Danger { what: format!("{name} {conflict}"), command, rivals });
     }
@@ -101,8 +102,8 @@ impl Engine {
             "{name} leads with a log that contradicts what this node knows to be decided: was an old copy of a state \
              directory put back?"
         );
-        let command = "on the host whose changes are to be lost: stop cluster-join, rm -r /var/lib/cluster, reboot";
-        self.endangered(now, node, Danger { what, command: command.into(), rivals: true });
+        let command = format!("on the host whose changes are to be lost: {GIVE_UP_STATE}");
+        self.endangered(now, node, Danger { what, command, rivals: true });
     }
 
     fn endangered(&mut self, now: Now, node: NodeId, danger: Danger) {

@@ -109,7 +109,17 @@ impl Fencer {
             // A node that is held out of the cluster cannot run the command that lets it in.
             let on = if *node == view.me() { "on another host: " } else { "" };
             let command = format!("{on}cluster-fence unfence {name}");
-            notes.push(Note::new(NoteKind::Held, what).about(name).with(command));
+            let note = if hold.firm {
+                Note::new(NoteKind::Held, what).with(command)
+            } else {
+                // Leftovers have no locks, so letting them in is not the command to offer.
+                let what = format!(
+                    "{what}; stop that on {name}, then it joins by itself. To let it in with that, although other \
+                     hosts may then write to the same disks: {command}"
+                );
+                Note::new(NoteKind::Held, what)
+            };
+            notes.push(note.about(name));
         }
         notes
     }
