@@ -3,14 +3,17 @@
 # shellcheck shell=sh disable=SC2154,SC2034,SC2016 # variables are shared with the programs; jq has its own
 settings=/etc/default/domu-backup
 
+# Exports the variables of $settings. They go through a pipe, because every user can read command lines.
+read_settings() {
+    assignments=$(text "$settings")
+    printf '%s\n' "$assignments" | sh -n || die "$settings: correct its syntax"
+    set -a
+    eval "$assignments"
+    set +a
+}
+
 use_restic() {
-    if [ -z "${RESTIC_REPOSITORY-}${RESTIC_REPOSITORY_FILE-}" ] && [ -e "$settings" ]; then
-        assignments=$(text "$settings")
-        sh -nc "$assignments" "$settings"
-        set -a
-        eval "$assignments"
-        set +a
-    fi
+    [ -n "${RESTIC_REPOSITORY-}${RESTIC_REPOSITORY_FILE-}" ] || [ ! -e "$settings" ] || read_settings
     [ -n "${RESTIC_REPOSITORY-}${RESTIC_REPOSITORY_FILE-}" ] || die "set RESTIC_REPOSITORY in $settings: see domu-backup(8)"
     [ -n "${RESTIC_PASSWORD_FILE-}${RESTIC_PASSWORD_COMMAND-}${RESTIC_PASSWORD-}" ] ||
         die "set RESTIC_PASSWORD_FILE beside RESTIC_REPOSITORY: see domu-backup(8)"
