@@ -4,6 +4,16 @@ memory=/var/lib/domu-backup
 # restic prunes only while no host writes to the repository, and version 0.14 cannot wait for that. This lock can.
 repository_lock=domu-backup
 
+# use_restic skips $settings if the environment names a repository. KEEP, SKIP and AT count all the same, unless the
+# environment has them too: the default of KEEP would remove backups that the admin wants to keep.
+# shellcheck disable=SC2120 # it sets its own arguments
+read_rules() {
+    [ -n "${RESTIC_REPOSITORY-}${RESTIC_REPOSITORY_FILE-}" ] && [ -e "$settings" ] || return 0
+    answer=$(read_settings >&2; quote "${KEEP-}" "${SKIP-}" "${AT-}"; printf %s "$quoted")
+    eval "set -- $answer"
+    : "${KEEP:=$1}" "${SKIP=$2}" "${AT:=$3}"
+}
+
 # Sets $night to the last time at which the clock showed $AT.
 find_night() {
     case ${AT:=01:00} in [01][0-9]:[0-5][0-9] | 2[0-3]:[0-5][0-9]) ;; *) die "AT=$AT: not a time of day, such as 01:00" ;; esac
