@@ -13,7 +13,8 @@ examples=$top/scripts/dist/examples
 mkdir "$tmp/bin" "$tmp/notify.d"
 program() { printf '#!/bin/sh\n%s\n' "$2" >"$tmp/$1" && chmod +x "$tmp/$1"; }
 program bin/mail "{ echo \"subject \$2 to \$3\"; cat; } >>'$tmp/mails'"
-program bin/curl "[ ! -e '$tmp/offline' ] && cat >>'$tmp/events'"
+# A secret on curl's command line makes it fail.
+program bin/curl "! echo \"\$*\" | grep SECRET && [ ! -e '$tmp/offline' ] && cat >>'$tmp/events'"
 program notify.d/old.dpkg-old "touch '$tmp/leftover'"
 cp "$examples/mail" "$examples/webhook" "$tmp/notify.d/"
 : >"$tmp/events"
