@@ -32,7 +32,7 @@ describe() {
             recommends='genisoimage, grub-common, grub-xen-host, qemu-utils, seabios'
             programs='xen-domctl xen-keeper xen-standby'
             scripts='domu-backup domu-new domu-restore node-drain node-layout rolling-upgrade'
-            libraries='await-mirror backups.sh boot-guard boot.sh copy debian.sh disks.sh domains.jq domains.sh extract guest-setup
+            libraries='backups.sh boot-guard boot.sh copy debian.sh disks.sh domains.jq domains.sh extract guest-setup
                 guest.sh image.sh nightly.sh restic.sh restore.jq steps.sh undo.sh'
             pages='fivenines-keys.5 fivenines-speed.7 fivenines-trouble.7 xen-domain.cfg.5 xend.8' names='xm:xen-domctl xend:xen-domctl'
             units='domu-backup.service domu-backup.timer node-drain.service xen-keeper.service xen-receive.service xen-scrub.service xen-scrub.timer xen-standby.service'

@@ -94,7 +94,9 @@ record=$(on node1 'vg-tool lvs --noheadings -o lv_full_name,vg_uuid,lv_uuid vg/d
 put xen/copies/db "$record"
 fails 1 on node2 'domu-new db --from vg/small --no-enroll'
 says 'a stopped domain of that name has vg/db0'
+on node2 'dmesg -c' >/dev/null
 on node1 'domu-backup db -' | tee "$tmp/db" | on node2 'domu-restore - copy'
+equal "what the host's md has seen of it" "$(on node2 dmesg | grep -E ' md[0-9:/]')" ''
 equal 'MiB in the backup' $(($(wc -c <"$tmp/db") >> 20)) 8
 equal 'the disks' "$({ disk_of copy0 && disk_of copy1; } | sort | xargs)" '/dev/etherd/e0.1 /dev/vdc'
 for half in 0 1; do
@@ -102,6 +104,22 @@ for half in 0 1; do
         mdadm --examine /dev/mapper/p | sed -n 's/.*Array State : \(..\).*/\1/p'
         mdadm -q --assemble --run --readonly /dev/md9 /dev/mapper/p; head -n 1 /dev/md9; mdadm -q --stop /dev/md9; dmsetup remove p" | xargs)" 'AA newest'
 done
+# is_whole: md runs the devices p0 and p1 as one mirror with the newest data, without a resync.
+is_whole() {
+    equal "$1" "$(on node2 'mdadm -q --assemble /dev/md9 /dev/mapper/p0 /dev/mapper/p1; head -n 1 /dev/md9
+        cd /sys/block/md9/md; cat degraded resync_start; cd /; mdadm -q --stop /dev/md9' | xargs)" 'newest 0 none'
+}
+on node2 'for half in 0 1; do dmsetup create p$half --table "0 8192 linear /dev/vg/copy$half 2048"; done'
+is_whole 'both halves'
+for version in 0.90 1.0; do
+    # The copy is made while the array is dirty and degraded, and of its second member.
+    on node2 "set -e; cd /dev/mapper; wipefs -qa p0 p1; mdadm -q --create /dev/md9 --run -l 1 -n 2 -e $version -b internal missing p1
+        echo 0 >/sys/block/md9/md/safe_mode_delay; echo newest | dd of=/dev/md9 conv=fsync status=none
+        dd if=p1 of=/run/half bs=1M iflag=direct status=none; mdadm -q --stop /dev/md9
+        for half in p0 p1; do dd if=/run/half of=\$half bs=1M oflag=direct status=none; done; xen-domctl restored-mirror p0 p1"
+    is_whole "version $version"
+done
+on node2 'dmsetup remove p0 p1'
 on node2 'cat /etc/xen/copy.cfg' >"$tmp/copy.cfg"
 ! grep -e 8f07fe28 -e 0a:00:00:0a "$tmp/copy.cfg" || fail 'the copy has the identity of its original'
 equal 'its file' "$(sed 's/"[0-9a-f-]\{36\}"/UUID/; s/mac=[0-9a-f:]\{17\}/MAC/' "$tmp/copy.cfg")" "name = \"copy\" # disk = [ 'phy:vg/small,xvdb,w' ]

@@ -29,7 +29,6 @@ equal 'volumes on the dead disk' "$(on node1 'vg-tool pvs --noheadings -o pv_att
 on node1 'cluster-stat availability --json' | jq -se 'length == 2 and all(.one_copy >= 20)'
 
 echo 'backups and restores go on without the dead disk'
-# web cannot be restored here, because this host runs the array that a guest would.
 on node1 'set -e; domu-backup web /run/backup; domu-backup db - >/run/backup; domu-restore /run/backup db-then; rm /run/backup'
 
 echo 'node1 dies'

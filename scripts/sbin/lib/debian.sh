@@ -28,7 +28,9 @@ create_disk() {
     fi
     create_volume "${name}_mirror0" $((size << 20)) 0
     create_volume "${name}_mirror1" $((size << 20)) 1
-    new_array
+    array=/dev/md/$program-$$
+    at_end stop_array "$array"
+    array_step=$step
     # --assume-clean skips the first resync: the guest reads only blocks that were written to both halves. Metadata 1.0
     # puts the superblock at the end, so each half is also a plain file system: see the rescue in domu-new(8).
     mdadm --quiet --create "$array" --run --level=1 --raid-devices=2 --metadata=1.0 --bitmap=internal --assume-clean \

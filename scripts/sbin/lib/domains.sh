@@ -89,14 +89,6 @@ create_volume() {
     vg-tool lvcreate -q -y --addtag "$tag" "$@" $where </dev/null
 }
 
-# new_array: sets $array to a name under which this host can run a guest's mirror, until `undo_step $array_step'.
-new_array() {
-    array=/dev/md/$program-$$
-    at_end stop_array "$array"
-    # shellcheck disable=SC2034 # for the caller
-    array_step=$step
-}
-
 # random_mac: prints the first five bytes of a random Ethernet address. The prefix aa marks it as locally administered.
 random_mac() { printf aa && od -An -N4 -tx1 /dev/urandom | tr ' ' :; }
 

@@ -62,12 +62,6 @@ stop_array() {
     [ ! -L "$1" ] || rm -f "$1"
 }
 
-# remove_mapping NAME
-remove_mapping() {
-    listed=$(dmsetup info -c --noheadings -o name) || return
-    ! echo "$listed" | grep -qxF "$1" || dmsetup remove --retry "$1"
-}
-
 # blank_disk DISK PARTITION...
 blank_disk() {
     disk=$1

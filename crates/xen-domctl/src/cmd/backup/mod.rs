@@ -2,6 +2,7 @@
 
 mod in_place;
 pub mod lock;
+mod members;
 mod nightly;
 mod plan;
 mod restored;
@@ -63,6 +64,9 @@ pub enum Verb {
     /// Change the domain file on standard input
     #[command(hide = true)]
     RestoredFile(restored::Changes),
+    /// Give equal copies of an md member their own superblocks
+    #[command(hide = true)]
+    RestoredMirror { copies: Vec<PathBuf> },
 }
 
 pub fn run(context: &Context, verb: Verb) -> anyhow::Result<Exit> {
@@ -77,6 +81,7 @@ pub fn run(context: &Context, verb: Verb) -> anyhow::Result<Exit> {
         Verb::RestoreScript => nightly::print_script(context),
         Verb::RestorePlan { domain, volumes } => in_place::print_targets(context, &domain, &volumes),
         Verb::RestoredFile(changes) => restored::print_file(&changes),
+        Verb::RestoredMirror { copies } => members::number(&copies),
     }
 }
 
