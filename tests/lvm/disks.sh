@@ -125,6 +125,27 @@ grep -q "VG w lists $a too" "$tmp/err" || fail "$(cat "$tmp/err")"
 ours pvremove -q -ff -y "$b" 2>/dev/null
 ours lvcreate -q -an -l 1 w "$a" 2>/dev/null
 
+echo 'a disk stays in its group when it gets an image of itself from before it joined again'
+for tool in lvm2 ours; do
+    fresh
+    $tool vgcreate -q $small v "$a" "$b"
+    $tool vgreduce -q v "$a"
+    dd if="$a" of="$tmp/free" bs=128k count=1 iflag=direct status=none
+    $tool vgextend -q v "$a"
+    dd if="$tmp/free" of="$a" bs=128k oflag=direct status=none
+    equal 'its group for LVM2' "$(lvm2 pvs --noheadings -o vg_name "$a" 2>/dev/null | xargs)" v
+    equal 'its group' "$(field pvs -o vg_name "$a")" v
+    ours vgck v
+    ours lvcreate -q -an -l 1 -n x v "$a" 2>/dev/null
+    equal 'what LVM2 says after a change' "$(lvm2 vgck v 2>&1)" ''
+done
+# A disk that has left later is not taken back, although its first text is older than the group's.
+ours lvremove -q -y v/x
+dd if="$b" of="$tmp/old" bs=128k count=1 iflag=direct status=none
+ours vgreduce -q v "$a"
+dd if="$tmp/old" of="$b" bs=128k oflag=direct status=none
+denied "$a has left VG v" lvcreate -an -l 1 v
+
 echo 'sectors of different sizes'
 fresh
 special large --sector-size 4096

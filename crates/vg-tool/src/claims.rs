@@ -1,13 +1,16 @@
 //! Finds disks that no longer match a group's metadata: they have shrunk, or have left the group. For example, a disk
 //! that was missing when its group was removed returns with old metadata, which lists the former disks.
 
-use lvm2_format::Vg;
 use lvm2_format::label::EXTENSION_VERSION;
+use lvm2_format::{SECTOR, Vg, salvage};
 
-use crate::dev::Device;
+use crate::dev::{Device, Disk};
 use crate::groups::{Group, World};
 use crate::scan::Found;
 use crate::stop::{Result, Stop};
+
+/// The largest metadata area that is searched for former texts, in bytes. It is read into memory.
+const LARGEST: u64 = 256 << 20;
 
 /// Counts the group's disks as missing if they are free now, or belong to another group.
 pub fn give_up_lost(group: &mut Group, pvs: &[Found]) {
@@ -15,7 +18,7 @@ pub fn give_up_lost(group: &mut Group, pvs: &[Found]) {
         let Some(pv) = device.map(|index| &pvs[index]) else { continue };
         let fate = match taken(pv, &group.vg) {
             Some(other) => format!("belongs to VG {} now", other.name),
-            None if was_released(pv) => {
+            None if was_released(pv) && !is_rolled_back(pv, &group.vg) => {
                 format!("has left VG {}, whose metadata on the other disks is old", group.vg.name)
             }
             None => continue,
@@ -40,6 +43,25 @@ fn was_released(pv: &Found) -> bool {
     let tells = pv.label.extension.as_ref().is_some_and(|extension| extension.version >= EXTENSION_VERSION);
     let is_empty = pv.areas.iter().all(|area| area.text.is_none() && area.problem.is_none());
     tells && !pv.label.is_used() && is_empty && pv.areas.iter().any(|area| area.was_written)
+}
+
+/// Whether a released disk is older than `vg`: it has joined the group again, and then got an earlier image of itself.
+/// Its areas still have the texts from before its release. A disk that has left after `vg` has that text or a later one.
+fn is_rolled_back(pv: &Found, vg: &Vg) -> bool {
+    let newest = || {
+        let (disk, mut newest) = (Disk::open(&pv.device.path, false, false).ok()?, None);
+        for region in &pv.label.metadata {
+            let area = disk.read(region.offset, Some(region.size).filter(|size| *size <= LARGEST)?).ok()?;
+            for text in salvage::texts(area.get(SECTOR..)?) {
+                // The numbers of another group do not tell what came first.
+                newest = newest.max(Some((text.id == vg.id).then_some(text.seqno)?));
+            }
+        }
+        newest
+    };
+    // An ignored area has missed the texts that the other disks got.
+    !pv.areas.iter().filter_map(|area| area.header).any(|header| header.is_ignored())
+        && newest().is_some_and(|seqno| seqno < vg.seqno)
 }
 
 /// Checks that no other group lists a disk of this group. If the disk has no metadata, its owner cannot be determined.
