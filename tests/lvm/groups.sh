@@ -61,7 +61,9 @@ only "$a" "$b" "$c"
 load
 results_only=1
 both vgextend --restoremissing v "$b"
-only "$a" "$c"
+new_disk spare 16M
+only "$a" "$c" "$disk"
+both vgextend v "$disk"
 both vgreduce --removemissing --force v
 results_only=
 
@@ -81,3 +83,6 @@ ours vgremove -q former
 ours vgcreate -q present "$3"
 only "$@"
 denied 'physical volume .* not found' vgextend --restoremissing former "$2"
+# The missing disk itself cannot be added a second time.
+ours vgremove -q present 2>/dev/null
+fails 5 ours vgextend former "$3"

@@ -28,7 +28,7 @@ pub const COMMAND: Command = Command {
         &[
             opt("restoremissing", None, None, "use a device again that was away while the group was changed"),
             opt("replacemissing", None, None, "give DEVICE the id and the volumes of the missing disk, for a resync"),
-            opt("partial", Some('P'), None, "add the devices to a local group although others are missing"),
+            opt("partial", Some('P'), None, "accepted, and without effect"),
         ],
         OPTIONS,
         AUTOBACKUP,
@@ -48,9 +48,7 @@ fn run(session: &Session) -> Result<u8> {
     if is_replace && (is_restore || paths.len() > 2) {
         return Err(no_such_syntax("vgextend"));
     }
-    let purpose =
-        if is_restore || is_replace || session.options.has("partial") { Purpose::Repair } else { Purpose::Change };
-    let opened = Opened::lock_and_read(session, &name, purpose)?;
+    let opened = Opened::lock_and_read(session, &name, Purpose::Repair)?;
     change_opened(session, opened, |opened| {
         let vg = match () {
             () if is_restore => restore(session, opened, paths)?,
