@@ -203,7 +203,7 @@ impl Work<'_> {
                 std::thread::sleep(RETRY);
                 continue;
             }
-            self.add_names(&info, is_own(&info)).at(&info.name)?;
+            self.add_names(&info, has_path(&info)).at(&info.name)?;
             return Err(match split_dm_name(&info.name) {
                 Some((vg, lv)) if is_busy => Stop::failed(format_args!("Logical volume {vg}/{lv} in use.")),
                 _ => Stop::failed(format_args!("{}: cannot remove this device: {error}", info.name)),
@@ -212,7 +212,7 @@ impl Work<'_> {
     }
 
     fn add_names(&self, info: &Info, is_public: bool) -> std::io::Result<()> {
-        match split_dm_name(&info.name).filter(|_| is_own(info)) {
+        match split_dm_name(&info.name).filter(|_| has_path(info)) {
             Some((vg, lv)) if is_public => return self.nodes.add(&vg, &lv, info.major, info.minor),
             Some((vg, lv)) => self.nodes.remove_path(&vg, &lv)?,
             None => {}
@@ -221,7 +221,7 @@ impl Work<'_> {
     }
 
     fn remove_names(&self, info: &Info) -> std::io::Result<()> {
-        match split_dm_name(&info.name).filter(|_| is_own(info)) {
+        match split_dm_name(&info.name).filter(|_| has_path(info)) {
             Some((vg, lv)) => self.nodes.remove(&vg, &lv),
             None => self.nodes.remove_mapper(&info.name),
         }
@@ -231,6 +231,11 @@ impl Work<'_> {
 /// Whether the device has a volume's uuid without a suffix: `LVM-` and two ids.
 fn is_own(info: &Info) -> bool {
     info.uuid.len() == 4 + 2 * 32
+}
+
+/// Whether the device may have the name `/dev/VG/LV`. A part of a pool has it while it is active by itself.
+fn has_path(info: &Info) -> bool {
+    is_own(info) || info.read_only && (info.uuid.ends_with("-tmeta") || info.uuid.ends_with("-tdata"))
 }
 
 /// The volumes of a family that are active on this host, without hidden parts such as legs.

@@ -13,7 +13,7 @@ use replica::gate::BEHIND;
 
 use super::settle::Work;
 use super::stack::{Layer, Stack, Table};
-use super::{dm_uuid, working_uuid};
+use super::{Activation, dm_uuid, own_uuid, working_uuid};
 use crate::stop::{Context, Result, Stop};
 
 pub const TPOOL: &str = "-tpool";
@@ -25,6 +25,7 @@ impl<'a> Stack<'a> {
         if self.has(&uuid) {
             return Ok(uuid);
         }
+        self.check_parts_are_free(pool, &uuid)?;
         let metadata = self.volume(self.named_by(pool, "metadata")?)?;
         let data = self.volume(self.named_by(pool, "pool")?)?;
         let features = [
@@ -42,9 +43,39 @@ impl<'a> Stack<'a> {
         Ok(uuid)
     }
 
+    /// A pool cannot start on the read-only device of a part that is active by itself. `uuid` is that of its target.
+    fn check_parts_are_free(&self, pool: &Lv, uuid: &str) -> Result<()> {
+        for part in self.vg.parts(pool) {
+            if self.mapper.status(&own_uuid(self.vg, part)).at(&part.name)?.is_some_and(|info| info.read_only)
+                && self.mapper.status(uuid).at(&pool.name)?.is_none()
+            {
+                return Err(Stop::failed(format_args!(
+                    "Activation of logical volume {0}/{1} is prohibited while logical volume {0}/{2} is active.\n\
+                     First run: lvchange -an {0}/{2}",
+                    self.vg.name, pool.name, part.name
+                )));
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn thin(&mut self, lv: &'a Lv) -> Result<Table> {
         let pool = self.pool(self.named_by(lv, "thin_pool")?)?;
         Ok(Table::line(self.vg.sectors(lv), "thin", format!("{pool} {}", self.number(lv, "device_id")?)))
+    }
+}
+
+impl Activation<'_> {
+    /// Creates a read-only device for a part of an inactive pool, with a name in the group's folder.
+    ///
+    /// # Errors
+    /// A disk is missing, or the kernel refuses.
+    pub fn on_read_only(&self, part: &Lv) -> Result<()> {
+        let vg = &*self.group.vg;
+        let own = Stack::new(vg, self.mapper).own(part, Table::Extents);
+        let mut work = self.begin(vg, vg.root(part))?;
+        work.build(vg, &[Layer { is_public: true, read_only: Some(true), ..own }], |layer| self.own(layer))?;
+        work.intent.end()
     }
 }
 
