@@ -47,8 +47,15 @@ fixture 15-two-pv-all
 for part in mir_mimage_0 mir_mlog r1_rimage_0 r1_rmeta_1 pool_tdata pool_tmeta; do
     same fx2 lvremove -y "fx2/$part"
     # LVM2 asks whether to activate it read-only.
-    fails 5 vg-tool lvchange -ay "fx2/$part"
+    fails 5 vg-tool lvchange -ay "fx2/$part" </dev/null
     grep -q "Operation not permitted on hidden LV fx2/$part." "$tmp/err" || fail "$(cat "$tmp/err")"
+done
+for part in pool_tdata pool_tmeta; do
+    same fx2 lvchange -ay "fx2/$part"
+    for how in -ay -an; do
+        theirs=$(lvm2 lvchange -y $how "fx2/$part")
+        equal "lvchange $how of $part" "$(ours lvchange -y $how "fx2/$part" || echo failed)" "$theirs"
+    done
 done
 
 # Two hosts see one group. Each has its own volumes in lvm.conf, in any of its files. It is no error that a

@@ -42,6 +42,7 @@
 //! regroup        vgsplit, vgmerge, vgimportclone, and new ids
 //! inspect        pvck: reads and repairs a damaged disk
 //! thin_repair    lvconvert --repair of a thin pool
+//! pool_part      activates the metadata or the data of a thin pool by itself
 //! online         pvscan --cache: activates a group when its last disk appears
 //! resize         lvextend, lvreduce and lvresize
 //! restore        vgcfgrestore: writes earlier metadata to the disks
@@ -87,6 +88,7 @@ mod opts;
 mod owner;
 mod partial;
 mod picked;
+mod pool_part;
 mod progress;
 mod properties;
 mod ranges;

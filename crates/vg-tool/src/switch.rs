@@ -10,6 +10,7 @@ use crate::limits;
 use crate::lock::{LvMode, resizing};
 use crate::opened::{Opened, Purpose};
 use crate::opts::{Opt, opt};
+use crate::pool_part;
 use crate::properties::volume::set_read_ahead;
 use crate::say::error;
 use crate::session::Session;
@@ -71,6 +72,9 @@ pub fn switch(session: &Session, opened: &mut Opened, lv: &Lv, wanted: Option<Lv
     if is_dry {
         return Ok(());
     }
+    if pool_part::is_one(&opened.vg(), lv) {
+        return pool_part::on(&mut opened.activation(session)?, lv);
+    }
     halves::activate(session, opened, lv, mode, |opened| opened.activation(session)?.on(lv, mode))?;
     set_read_ahead(session, &opened.vg(), lv)
 }
@@ -125,6 +129,9 @@ pub fn make_nodes(session: &Session) -> Result<bool> {
 fn off(session: &Session, opened: &mut Opened, lv: &Lv) -> Result<()> {
     let vg = opened.vg();
     let mut activation = opened.activation(session)?;
+    if pool_part::is_one(&vg, lv) {
+        return pool_part::off(&mut activation, lv);
+    }
     // Only warn: several domains may use snapshots of one origin. The last domain to end removes all devices.
     if vg.snapshot(lv).is_some()
         && let Some(open) = activation.open_relative(lv)?.filter(|open| open.id != lv.id)
@@ -166,7 +173,8 @@ pub fn switch_group(session: &Session, name: &str, wanted: Option<LvMode>) -> Re
         let device = session.is_active(&vg, lv)?;
         // In a clustered group this host may hold the lock of an inactive volume. Deactivating the volume releases it.
         let has_lock = opened.cluster.is_some() && mappable(&vg, lv).is_ok();
-        if wanted.is_some() || device.is_some() || has_lock {
+        // A part of an inactive pool may be active by itself.
+        if wanted.is_some() || device.is_some() || has_lock || lv.is_pool() && session.has_devices(&vg, lv)? {
             open += usize::from(device.is_some_and(|device| device.open_count > 0));
             if let Err(stop) = switch(session, &mut opened, lv, wanted) {
                 error(&stop.message);

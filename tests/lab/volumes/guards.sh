@@ -42,4 +42,35 @@ refused 'Check of pool v/p failed' lvchange -ay --config "$fails" v/t
 equal 'after a failed check' "$(devices)" 'No devices found'
 vg-tool lvchange -ay --config 'global { thin_check_executable = "/bin/sh" thin_check_options = [ "/run/check", "-q" ] }' v/t
 equal 'after a check' "$(got t)" thin
+
+# The parts of an inactive pool can be read. The pool does not start on them, whichever program has activated them.
+refused 'prohibited while logical volume v/p is active' lvchange -y -ay v/p_tmeta
+refused 'in use' lvchange -an v/p_tmeta
+vg-tool vgchange -q -an v
+refused 'hidden LV' lvchange -ay v/p_tmeta
+table() { dmsetup table v-p_tmeta && dmsetup info -c --noheadings -o uuid,attr v-p_tmeta && od -An -tu4 -j32 -N4 /dev/v/p_tmeta; }
+lvm2 lvchange -q -y -ay v/p_tmeta
+theirs=$(table)
+refused 'lvchange -an v/p_tmeta' lvchange -ay v/t
+vg-tool lvchange -an v/p_tmeta
+for off in 'lvchange -an v/p_tmeta v/p_tdata' 'vgchange -q -an v'; do
+    for part in tmeta tdata; do vg-tool lvchange -q -y -ay v/p_$part; done
+    equal 'the metadata' "$(table)" "$theirs"
+    refused 'prohibited while' lvchange -ay v/t
+    refused 'prohibited while' lvcreate -T -V 8M -n u v/p
+    # shellcheck disable=SC2086 # a command line
+    vg-tool $off
+    equal "after $off" "$(devices)$(ls /dev/v 2>/dev/null)" 'No devices found'
+done
+vg-tool vgchange -q -cy v
+is_locked() { cluster-stat locks | grep -q v/p; }
+vg-tool lvchange -q -y -ay v/p_tmeta
+is_locked || fail 'another host could start the pool'
+vg-tool lvchange -an v/p_tmeta
+! is_locked || fail 'the pool stays locked'
+vg-tool lvchange -ay v/t
+equal 'afterwards' "$(got t)" thin
+vg-tool vgchange -q -an v
+vg-tool lvchange -q -y -ay v/p_tmeta
 vg-tool vgremove -q -y v
+equal 'after the removal' "$(devices)" 'No devices found'

@@ -16,6 +16,7 @@ use crate::lock::{LvMode, resizing};
 use crate::mirror::{record, resync};
 use crate::opened::{Opened, Purpose};
 use crate::opts::{Opt, opt};
+use crate::pool_part;
 use crate::properties::PROFILE_OPTIONS;
 use crate::properties::volume::{self, Properties};
 use crate::session::Session;
@@ -89,7 +90,7 @@ fn change(session: &Session, selection: &Selection, retag: &Retag, properties: &
     let (changed, complete) = change_opened(session, opened, |opened| {
         let old = opened.vg();
         let (mut changed, mut new) = (Vec::new(), HashMap::new());
-        let complete = each_visible(&old, selection, |lv| {
+        let complete = each_visible(&old, selection, false, |lv| {
             if let Some(snapshot) = old.snapshot(lv).filter(|_| retag.remove.iter().any(|tag| tag == TRANSIENT))
                 && has_expired(session.need_mapper()?, &old, snapshot).at(&lv.name)?
             {
@@ -114,10 +115,12 @@ fn change(session: &Session, selection: &Selection, retag: &Retag, properties: &
 
 /// Carries out `--activate` (its value is `wanted`), `--gate`, `--park` and `--refresh`. Returns whether all succeeded.
 fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<LvMode>>) -> Result<bool> {
-    let is_off = wanted == Some(None) && !["gate", "park", "refresh"].into_iter().any(|it| session.options.has(it));
+    let is_plain = !["gate", "park", "refresh"].into_iter().any(|it| session.options.has(it));
+    let is_off = wanted == Some(None) && is_plain;
+    let with_parts = is_off || is_plain && wanted.is_some() && pool_part::is_confirmed(session);
     let purpose = if is_off { Purpose::Deactivate } else { Purpose::Activate };
     let mut opened = Opened::lock_and_read(session, &selection.vg, purpose)?;
-    Ok(each_visible(&opened.vg(), selection, |lv| {
+    Ok(each_visible(&opened.vg(), selection, with_parts, |lv| {
         if let Some(wanted) = wanted {
             let switch = |opened: &mut Opened| switch(session, opened, lv, wanted);
             // `--accept-stale` discards a mirror's other copies, so it applies only to explicitly named volumes.
@@ -147,10 +150,11 @@ fn switch_all(session: &Session, selection: &Selection, wanted: Option<Option<Lv
 }
 
 /// Does `work` for each selected volume. Returns whether all of them exist, none is hidden, and `work` never failed.
-fn each_visible(vg: &Vg, selection: &Selection, mut work: impl FnMut(&Lv) -> Result<()>) -> bool {
+/// `with_parts`: the metadata and the data of a thin pool do not count as hidden.
+fn each_visible(vg: &Vg, selection: &Selection, with_parts: bool, mut work: impl FnMut(&Lv) -> Result<()>) -> bool {
     let roles = Roles::of(vg);
     let done = each(selection.volumes(vg), |lv| {
-        if !roles.is_visible(lv) {
+        if !(roles.is_visible(lv) || with_parts && pool_part::is_one(vg, lv)) {
             return Err(Stop::failed(format_args!("Operation not permitted on hidden LV {}/{}.", vg.name, lv.name)));
         }
         work(lv).map(|()| true)
