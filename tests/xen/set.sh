@@ -25,6 +25,12 @@ says 'is not enrolled'
 on 1 xen-domctl enroll "$tmp/web.cfg"
 equal 'at first' "$(shown '[.state, .host, .memory, .disks, .differences]')" "[\"up\",\"$net.1\",128,[\"phy:/dev/vg/spare,xvda,w\"],[]]"
 
+echo 'an enrolment of version 0.1 gets its list of volumes'
+enrolment() { on 2 cluster-stat keys xen/domain/web --json | jq -c '.value | fromjson'; }
+has_volumes() { [ "$(enrolment | jq -c .volumes)" = "$1" ]; }
+ctl 2 "$(enrolment | jq -c '{id: 1, op: "put", key: "xen/domain/web", value: del(.volumes) | tojson}')" | grep -q '"ok"'
+wait_for 20 has_volumes '["vg/spare"]'
+
 echo 'a change that does not last is shown, and set takes it back'
 on 1 xen-domctl mem-set web 100
 on 2 xen-domctl show web | grep -x 'differs  *memory: runs with 100, enrolled with 128'

@@ -25,10 +25,17 @@ const FILES: [&str; 13] = [
     "stubdomain_ramdisk",
     "device_tree",
 ];
+/// Settings that give the guest a device of its host.
+const DEVICES: [&str; 6] = ["pci", "usbdev", "dtdev", "iomem", "ioports", "irqs"];
 /// Folders with the programs and the firmware of Xen. A folder's name may contain a version.
 const XEN: [&str; 4] = ["/usr/lib", "/usr/libexec", "/usr/local/lib", "/usr/local/libexec"];
 const SCRIPTS: &str = "/etc/xen/scripts";
 const XL_CONF: &str = "/etc/xen/xl.conf";
+
+/// The domain's settings that pass devices of the host through to the guest.
+pub fn devices(domain: &Domain) -> impl Iterator<Item = &'static str> {
+    DEVICES.into_iter().filter(|key| matches!(domain.get(key), Some(Value::List(items)) if !items.is_empty()))
+}
 
 fn need(kind: &str, what: &str, name: &str) -> Need {
     Need { kind: kind.into(), what: what.into(), name: name.into() }

@@ -11,6 +11,7 @@ mod listing;
 mod network;
 mod news;
 mod notify;
+mod old_enrolments;
 mod overdue;
 mod packages;
 mod probes;

@@ -20,6 +20,7 @@ use crate::freshness::Freshness;
 use crate::host::Host;
 use crate::news::{self, Ended, News};
 use crate::notify::Notifier;
+use crate::old_enrolments;
 use crate::overdue::{self, Overdue};
 use crate::packages::Packages;
 use crate::probes::Probes;
@@ -147,6 +148,7 @@ impl Serving {
             |decision| write(&mut client, &now, decision),
             |command| self.domctl.begin(command, self.sender.clone()),
         )?;
+        old_enrolments::writes(&now).try_for_each(|decision| write(&mut client, &now, &decision))?;
         self.packages.look(&now);
         Ok(self.host.trouble().map(str::to_owned).or_else(|| hang(&now)).or(now.unreadable.into_iter().next()))
     }

@@ -34,8 +34,6 @@ use crate::volume::{Removed, Surveyed};
 const CHECK: Duration = Duration::from_secs(10);
 /// The polling interval for the answers of the other hosts.
 const LOOK: Duration = Duration::from_millis(100);
-/// Settings that give the guest a device of its host.
-const DEVICES: [&str; 6] = ["pci", "usbdev", "dtdev", "iomem", "ioports", "irqs"];
 
 /// Where the text of a domain file comes from.
 #[derive(Debug, Clone, Copy)]
@@ -107,7 +105,7 @@ pub fn enroll_text(
         vcpus: domain.number("vcpus").unwrap_or(1),
         needs: needs::of(&domain),
         volumes: surveyed.iter().map(|disk| disk.on.volume.to_string()).collect(),
-        devices: devices(&domain).next().is_some(),
+        devices: needs::devices(&domain).next().is_some(),
         ..rules.applied_to(former.map(|former| &former.value))
     };
     // A domain that a person has stopped stays stopped.
@@ -180,14 +178,9 @@ fn check_copies(domain: &Domain, surveyed: &[Surveyed], enrolment: &Enrolment) -
     }
 }
 
-/// The domain's settings that pass devices of the host through to the guest.
-fn devices(domain: &Domain) -> impl Iterator<Item = &'static str> {
-    DEVICES.into_iter().filter(|key| matches!(domain.get(key), Some(Value::List(items)) if !items.is_empty()))
-}
-
 /// Warns of host devices that the domain uses. This is no error, because other hosts may have the same devices.
 fn warn_of_devices(domain: &Domain) {
-    for key in devices(domain) {
+    for key in needs::devices(domain) {
         log(format_args!(
             "{}: `{key}' names devices of a host: the domain cannot move, and fails over only to a host that has the \
              same ones; name those with --prefer",
