@@ -85,6 +85,21 @@ equal 'after a failover' "$(cat "$tmp/h2/xl/size-web") $(devices 2 disk) $(devic
 sets --remove-disk xvdb
 equal 'disks' "$(devices 2 disk) $(ls "$tmp/vg"/template.* 2>/dev/null)" 'xvda '
 
+echo 'a domain whose volumes are gone is shown, changed and mended'
+on 2 xen-domctl set web --add-disk phy:vg/template,xvdb,w --add-disk phy:xen/guest,xvdc,w
+for vdev in xvdb xvdc; do on 2 xen-domctl block-detach web $vdev; done
+# The second one is the last volume of its group.
+touch "$tmp/vg/removed-template" "$tmp/vg/removed-guest"
+equal 'disks' "$(shown '.disks | length')" 3
+sets --class 3
+sets --remove-disk xvdc
+has_volumes '["vg/spare","vg/template"]' || fail "nothing would warn of the lost volume: $(enrolment)"
+fails 2 on 2 xen-domctl set web --add-disk phy:vg/template,xvdd,w
+on 2 xen-domctl shutdown web
+sets --remove-disk xvdb
+on 2 xen-domctl create web
+equal 'disks' "$(devices 2 disk)" xvda
+
 echo 'remove'
 receive 2
 fails 1 on 3 xen-domctl remove web

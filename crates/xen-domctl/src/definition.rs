@@ -46,10 +46,10 @@ impl Definition {
         No(format!("{name}: is not enrolled, and has no file in /etc/xen; see xen-domctl list --cluster"))
     }
 
-    /// The domain with its volumes under the names that its note has.
-    pub fn as_started(&self, context: &Context, copies: &[Copy]) -> anyhow::Result<Domain> {
+    /// The domain with its volumes under the names that its note has. A volume that is gone keeps its name.
+    pub fn as_started(&self, context: &Context) -> anyhow::Result<Domain> {
         let mut domain = self.domain.clone();
-        use_own_names(&mut domain, &context.vg_tool.survey_degraded(&self.domain, copies)?.0);
+        use_own_names(&mut domain, &context.vg_tool.look_up(&self.domain)?.0);
         Ok(domain)
     }
 
@@ -59,7 +59,7 @@ impl Definition {
         let Some(running) = running_here(cluster, name)? else { return Ok(None) };
         let copies = copies(cluster, name)?;
         let stale: Vec<_> = copies.iter().filter(|copy| !copy.current).map(|copy| copy.disk.clone()).collect();
-        Ok(Some(differences(&self.as_started(context, &copies)?, &running, &stale)))
+        Ok(Some(differences(&self.as_started(context)?, &running, &stale)))
     }
 }
 

@@ -106,7 +106,7 @@ impl VgTool {
 
     /// Sorts the domain's disks into three lists: existing volumes, volumes that their group lacks, and hidden parts of
     /// volumes.
-    fn look_up(&self, domain: &Domain) -> anyhow::Result<(Vec<Surveyed>, Vec<Removed>, Vec<PathBuf>)> {
+    pub fn look_up(&self, domain: &Domain) -> anyhow::Result<(Vec<Surveyed>, Vec<Removed>, Vec<PathBuf>)> {
         let paths = domain.disks.iter().enumerate().filter_map(|(disk, entry)| Some((disk, entry.path()?)));
         let candidates: Vec<_> = paths.filter(|(_, path)| paths::may_be_volume(path)).collect();
         if candidates.is_empty() {

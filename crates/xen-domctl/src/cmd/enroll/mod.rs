@@ -2,6 +2,7 @@
 //! and a domain that would break N+1: the memory of the other hosts must suffice when any one host is lost.
 
 pub mod advice;
+mod lost;
 pub mod rivals;
 pub mod rules;
 
@@ -81,10 +82,14 @@ pub fn enroll_text(
     rules: &Rules,
     source: Source<'_>,
 ) -> anyhow::Result<bool> {
-    let domain = notes::parse(text.as_bytes(), path, Path::exists)?;
+    let mut domain = notes::parse(text.as_bytes(), path, Path::exists)?;
     for warning in &domain.warnings {
         log(format_args!("{}:{warning}", path.display()));
     }
+    let lost = match source {
+        Source::Set { from } => lost::leave_out(context, &mut domain, from)?,
+        Source::Named | Source::Found => Vec::new(),
+    };
     let name = &domain.name;
     check_endings(&domain)?;
     let (surveyed, removed) = survey(context, &domain)?;
@@ -104,7 +109,7 @@ pub fn enroll_text(
         memory: domain.number("memory").unwrap_or(32),
         vcpus: domain.number("vcpus").unwrap_or(1),
         needs: needs::of(&domain),
-        volumes: surveyed.iter().map(|disk| disk.on.volume.to_string()).collect(),
+        volumes: surveyed.iter().map(|disk| disk.on.volume.to_string()).chain(lost).collect(),
         devices: needs::devices(&domain).next().is_some(),
         ..rules.applied_to(former.map(|former| &former.value))
     };

@@ -23,7 +23,7 @@ use super::{block, network, sizes};
 use crate::cluster::Cluster;
 use crate::cluster::registry::new_uuid;
 use crate::context::Context;
-use crate::definition::{Definition, copies, running_here};
+use crate::definition::{Definition, running_here};
 use crate::enrolled::differences::{has_parts, parts};
 use crate::volume::uses;
 use edit::{Changes, without_disks};
@@ -64,7 +64,7 @@ pub fn set(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
     }
     drop(context.guard(name)?);
     if let Some(running) = running_here(&mut cluster, name)? {
-        let wanted = enrolled(&mut cluster, name)?.as_started(context, &copies(&mut cluster, name)?)?;
+        let wanted = enrolled(&mut cluster, name)?.as_started(context)?;
         let applied = apply(context, changes, &wanted, &running);
         if applied.is_err() {
             // A new disk that could not be attached might keep the domain from starting after a failover.
