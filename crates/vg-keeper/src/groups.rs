@@ -14,6 +14,7 @@ use nines_proto::records::keys::GROUPS;
 use replica::mapped;
 
 use crate::elsewhere::{keep_following, vg_tool};
+use crate::labels::reach;
 use crate::trouble::Trouble;
 
 /// Polling interval while any group has pending work.
@@ -31,11 +32,12 @@ struct Runs {
     trouble: Trouble,
 }
 
-/// Starts the thread. It ends with the process.
+/// Starts the thread, and another that reports which disks of the groups this host reads. They end with the process.
 ///
 /// # Errors
 /// The system allows no more threads.
 pub fn watch(socket: Option<PathBuf>) -> io::Result<()> {
+    reach::watch(socket.clone())?;
     let mut runs = BTreeMap::new();
     keep_following("groups", LOOK, move || follow(socket.as_deref(), &mut runs))
 }

@@ -12,6 +12,7 @@ pub const MAINTENANCE: &str = "xen/maintenance/";
 pub const MIRRORS: &str = "xen/mirrors/";
 pub const OUTAGES: &str = "xen/outages/";
 pub const PLAN: &str = "xen/plan";
+pub const REACH: &str = "xen/reach/";
 pub const SAVED: &str = "xen/saved/";
 pub const SCRUBS: &str = "xen/scrubs/";
 pub const TOLD: &str = "xen/told";
@@ -65,6 +66,11 @@ pub fn maintenance(node: &str) -> String {
 #[must_use]
 pub fn outages(domain: &str) -> String {
     format!("{OUTAGES}{domain}")
+}
+
+#[must_use]
+pub fn reach(node: &str) -> String {
+    format!("{REACH}{node}")
 }
 
 #[must_use]

@@ -20,6 +20,7 @@ mod order;
 pub mod outages;
 mod plan;
 pub mod processor;
+pub mod reach;
 mod registry;
 mod report;
 mod saved;

@@ -1,5 +1,6 @@
 //! Identifies AoE disks by their LVM2 labels. The aoe driver assumes that the disk at an address is always the same.
 
+pub mod reach;
 mod read;
 pub mod report;
 

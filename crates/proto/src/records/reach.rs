@@ -1,0 +1,230 @@
+//! The key `xen/reach/NODE`: which disks of the clustered groups a host can read. Its vg-keeper writes the key.
+//!
+//! New metadata gets only to the disks that its writer reads, and a host that reads none of them can then start
+//! nothing. So the members vote, through these reports, on who may change a group while disks are missing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::keys::REACH;
+use crate::ctl::{KeyEntry, MemberState, Status};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reach {
+    /// By the id of the group.
+    #[serde(default)]
+    pub groups: BTreeMap<String, Disks>,
+}
+
+/// One host's view of the disks of one group, as PV ids.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Disks {
+    /// The disks that the host reads without AoE.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub own: BTreeSet<String>,
+    /// The disks that it reads over AoE.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub remote: BTreeSet<String>,
+    /// The disks that were in `own`, and that it cannot read any more.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub failed: BTreeSet<String>,
+}
+
+impl Disks {
+    /// The view that follows this one. `read` has each disk that the host reads now, and whether it is its own.
+    #[must_use]
+    pub fn next(&self, read: impl IntoIterator<Item = (String, bool)>) -> Self {
+        let mut next = Self { failed: &self.own | &self.failed, ..Self::default() };
+        for (id, is_own) in read {
+            next.failed.remove(&id);
+            if is_own { &mut next.own } else { &mut next.remote }.insert(id);
+        }
+        next
+    }
+
+    fn read(&self) -> impl Iterator<Item = &String> {
+        self.own.iter().chain(&self.remote)
+    }
+}
+
+/// The result of the vote for one host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Side {
+    /// Most hosts read nothing that this one misses. It may change the group.
+    Healthy,
+    /// No host is healthy, as in a pair without its storage link. A person has to choose.
+    Tie,
+    /// Another host is healthy, and this one is not.
+    Odd,
+}
+
+/// All hosts' views of one group. A host without a report, such as a witness or an older version, has no vote.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Views {
+    reports: BTreeMap<String, Disks>,
+    /// For each member, the disks that it reads and that count in the vote.
+    counted: BTreeMap<String, BTreeSet<String>>,
+    members: BTreeSet<String>,
+    behind: Vec<String>,
+}
+
+impl Views {
+    /// The views of each group, by its id. `behind` returns a group's [`super::groups::Group::behind`].
+    #[must_use]
+    pub fn all(status: &Status, entries: &[KeyEntry], behind: impl Fn(&str) -> Vec<String>) -> BTreeMap<String, Self> {
+        let mut groups = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for entry in entries {
+            let Some(node) = entry.key.strip_prefix(REACH) else { continue };
+            for (group, disks) in serde_json::from_str::<Reach>(&entry.value).unwrap_or_default().groups {
+                groups.entry(group).or_default().insert(node.to_owned(), disks);
+            }
+        }
+        let members = status.members.iter().filter(|member| member.state == MemberState::Member);
+        let members = || members.clone().map(|member| member.name.clone()).collect();
+        groups.into_iter().map(|(id, reports)| (id.clone(), Self::new(reports, members(), behind(&id)))).collect()
+    }
+
+    fn new(reports: BTreeMap<String, Disks>, members: BTreeSet<String>, behind: Vec<String>) -> Self {
+        let of_members = || reports.iter().filter(|(node, _)| members.contains(*node));
+        let works: BTreeSet<_> = of_members().flat_map(|(_, disks)| &disks.own).collect();
+        let has_host: BTreeSet<_> = reports.values().flat_map(|disks| disks.own.iter().chain(&disks.failed)).collect();
+        // The word of a disk's own host goes before that of the others, whose reports may be old. A disk without the
+        // newest metadata does not count either: nobody can lose the group by it.
+        let counts = |id: &&String| (works.contains(id) || !has_host.contains(id)) && !behind.contains(id);
+        let counted = of_members().map(|(node, disks)| (node.clone(), disks.read().filter(counts).cloned().collect()));
+        Self { counted: counted.collect(), reports, members, behind }
+    }
+
+    /// Replaces the report of the member `node` with what it has just read, see [`Disks::next`].
+    #[must_use]
+    pub fn with(mut self, node: &str, read: impl IntoIterator<Item = (String, bool)>) -> Self {
+        let disks = self.reports.entry(node.to_owned()).or_default();
+        *disks = disks.next(read);
+        self.members.insert(node.to_owned());
+        Self::new(self.reports, self.members, self.behind)
+    }
+
+    /// The members that read a disk which counts, and which `node` misses.
+    pub fn against<'a>(&'a self, node: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+        let own = self.counted.get(node);
+        let others = self.counted.iter().filter(move |(_, disks)| own.is_some_and(|own| !disks.is_subset(own)));
+        others.map(|(other, _)| other.as_str())
+    }
+
+    /// Hosts vote, not disks: one host may have more disks than all others together.
+    fn is_healthy(&self, node: &str) -> bool {
+        let voters = self.counted.iter().filter(|(other, disks)| *other == node || !disks.is_empty()).count();
+        let against = self.against(node).count();
+        against == 0 || 2 * against < voters
+    }
+
+    /// The members that may change the group.
+    pub fn healthy(&self) -> impl Iterator<Item = &str> {
+        self.counted.keys().map(String::as_str).filter(|node| self.is_healthy(node))
+    }
+
+    #[must_use]
+    pub fn side(&self, node: &str) -> Side {
+        match () {
+            () if self.is_healthy(node) => Side::Healthy,
+            () if self.healthy().next().is_some() => Side::Odd,
+            () => Side::Tie,
+        }
+    }
+
+    /// Whether `node` is known to miss a disk that works in the member `home`.
+    #[must_use]
+    pub fn misses_disk_of(&self, node: &str, home: &str) -> bool {
+        let theirs = self.reports.get(home).filter(|_| self.members.contains(home));
+        let misses = |own: &Disks, id: &String| !own.own.contains(id) && !own.remote.contains(id);
+        self.reports.get(node).zip(theirs).is_some_and(|(own, theirs)| theirs.own.iter().any(|id| misses(own, id)))
+    }
+
+    #[must_use]
+    pub fn has_report(&self, node: &str) -> bool {
+        self.reports.contains_key(node)
+    }
+
+    /// The host that has the disk, working or not. `None`: no host has it, or several have it, as with a SAN.
+    #[must_use]
+    pub fn host_of(&self, disk: &str) -> Option<&str> {
+        let mut hosts = self.reports.iter().filter(|(_, of)| of.own.contains(disk) || of.failed.contains(disk));
+        hosts.next().filter(|_| hosts.next().is_none()).map(|(node, _)| node.as_str())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A word for each host. A capital is a disk of its own, a small letter one that it reads over AoE, and a letter
+    /// after `!` one that has failed. A host whose word begins with `-` is no member.
+    fn views(hosts: &str, behind: &str) -> Views {
+        let ids =
+            |text: &str, is: fn(&char) -> bool| text.chars().filter(is).map(|id| id.to_lowercase().collect()).collect();
+        let (mut reports, mut members) = (BTreeMap::new(), BTreeSet::new());
+        for (node, word) in hosts.split(' ').enumerate() {
+            let (read, failed) = word.split_once('!').unwrap_or((word, ""));
+            let (own, remote) = (ids(read, char::is_ascii_uppercase), ids(read, char::is_ascii_lowercase));
+            reports.insert(node.to_string(), Disks { own, remote, failed: ids(failed, |_| true) });
+            members.extend((!word.starts_with('-')).then(|| node.to_string()));
+        }
+        Views::new(reports, members, behind.chars().map(String::from).collect())
+    }
+
+    fn sides(hosts: &str, behind: &str) -> String {
+        let views = views(hosts, behind);
+        views.members.iter().map(|node| format!("{:?}", views.side(node))).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn the_host_that_reads_less_than_most_is_the_odd_one() {
+        assert_eq!(sides("Ab aB C", ""), "Healthy Healthy Odd");
+        assert_eq!(sides("Ab aB CDEFG", ""), "Healthy Healthy Odd", "it has most of the disks");
+        assert_eq!(sides("Abc aBc aC", ""), "Healthy Healthy Odd", "it misses only one");
+        assert_eq!(sides("Ab aB abC", ""), "Healthy Healthy Healthy", "only one host's target has stopped");
+        assert_eq!(sides("s s C", ""), "Healthy Healthy Odd", "a shelf that is no host");
+        assert_eq!(sides("Ab aB .", ""), "Healthy Healthy Odd", "a host without disks");
+    }
+
+    #[test]
+    fn a_disk_that_its_own_host_cannot_read_does_not_count_whatever_others_report() {
+        assert_eq!(sides("A ab!b", ""), "Healthy Healthy");
+        assert_eq!(sides("Ac -aBc abC", ""), "Healthy Healthy");
+    }
+
+    #[test]
+    fn a_tie_lasts_until_one_side_has_left_the_disks_of_the_other_behind() {
+        assert_eq!(sides("A B", ""), "Tie Tie");
+        assert_eq!(sides("A B C", ""), "Tie Tie Tie");
+        assert_eq!(sides("Ab aB Cd cD", ""), "Tie Tie Tie Tie");
+        assert_eq!(sides("A B .", ""), "Tie Tie Tie");
+        assert_eq!(sides("A B", "b"), "Healthy Odd");
+        assert_eq!(sides("As Bs", "b"), "Healthy Odd");
+    }
+
+    #[test]
+    fn however_four_hosts_reach_each_other_no_healthy_one_locks_out_half_of_them() {
+        for links in 0..1 << 12 {
+            let mut bits = (0..12).map(|bit| links >> bit & 1 == 1);
+            let mut word = |own: char| -> String {
+                let others = "abcd".chars().filter(|disk| *disk != own && bits.next() == Some(true));
+                others.chain([own.to_ascii_uppercase()]).collect()
+            };
+            let hosts = ['a', 'b', 'c', 'd'].map(&mut word).join(" ");
+            let views = views(&hosts, "");
+            for node in views.healthy() {
+                let locked_out = views.counted.values().filter(|disks| disks.is_disjoint(&views.counted[node]));
+                assert!(locked_out.count() < 2, "host {node} of {hosts}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_host_remembers_its_failed_disk_until_it_reads_it_again() {
+        let failed = views("Ab aB", "").with("0", [("b".into(), false)]);
+        assert_eq!((failed.host_of("a"), failed.side("0")), (Some("0"), Side::Healthy));
+        assert!(failed.with("0", [("a".into(), true)]).reports["0"].failed.is_empty());
+    }
+}

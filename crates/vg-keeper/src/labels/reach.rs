@@ -1,0 +1,143 @@
+//! Reports which disks of the clustered groups this host can read, see [`nines_proto::records::reach`].
+//!
+//! vg-tool finds the disks, because only it knows lvm.conf. It reads every disk and waits for a silent one, so it runs
+//! seldom and in a thread of its own. In between, the labels tell which disks work.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+use std::{fs, io, thread};
+
+use aoe_driver::{paths, sysfs};
+use nines_proto::ctl::{Client, ClientError};
+use nines_proto::records::groups::Group;
+use nines_proto::records::keys;
+use nines_proto::records::reach::Reach;
+use nines_sys::proc::unblock_signals;
+
+use super::read::Readings;
+use crate::elsewhere::keep_following;
+use crate::trouble::Trouble;
+
+/// Time between two reads of a label. vg-tool waits twice as long and more for a new report.
+const LOOK: Duration = Duration::from_secs(2);
+/// How long one look waits for a label, or for a search.
+const PATIENCE: Duration = Duration::from_millis(500);
+/// A disk that has not answered for this long cannot be read.
+const SILENT: Duration = Duration::from_secs(10);
+/// Time between two searches while a disk is missing.
+const SEARCH: Duration = Duration::from_secs(10);
+
+/// The device of each disk, by the ids of its group and of itself. `None`: the disk is missing.
+type Devices = BTreeMap<(String, String), Option<PathBuf>>;
+/// What calls for a new search when it changes: the groups with their sizes and absent disks, and the AoE devices.
+type Mark = (BTreeMap<String, (u64, Vec<String>)>, BTreeSet<String>);
+
+#[derive(Default)]
+struct Watch {
+    /// `None`: no search has ended yet.
+    devices: Option<Devices>,
+    search: Option<Receiver<Result<Devices, String>>>,
+    searched: Option<(Mark, Instant)>,
+    /// All disks of the groups worked at the last look.
+    is_whole: bool,
+    readings: Readings,
+    trouble: Trouble,
+}
+
+/// Starts the thread. It ends with the process.
+///
+/// # Errors
+/// The system allows no more threads.
+pub fn watch(socket: Option<PathBuf>) -> io::Result<()> {
+    let mut watch = Watch::default();
+    keep_following("reach", LOOK, move || watch.look(socket.as_deref()))
+}
+
+impl Watch {
+    fn look(&mut self, socket: Option<&Path>) -> Result<(), ClientError> {
+        let mut client = Client::connect(socket)?;
+        let mut groups = BTreeMap::new();
+        for entry in client.keys(keys::GROUPS, true)?.1 {
+            let Group { size, behind, .. } = serde_json::from_str(&entry.value).unwrap_or_default();
+            groups.insert(entry.key[keys::GROUPS.len()..].to_owned(), (size, behind));
+        }
+        let aoe = sysfs::devices(&paths::sysfs()).into_iter().flatten().map(|device| device.name);
+        self.search((groups.clone(), aoe.collect()));
+        if self.devices.is_none() {
+            return Ok(());
+        }
+        let key = keys::reach(&client.status()?.node);
+        let (_, entry) = client.get(&key, true)?;
+        let former: Reach = entry.as_ref().and_then(|it| serde_json::from_str(&it.value).ok()).unwrap_or_default();
+        let reach = self.read(groups.keys(), &former);
+        if reach != former {
+            let value = serde_json::to_string(&reach).ok().filter(|_| !groups.is_empty());
+            client.replace(&key, value, entry.map_or(0, |entry| entry.revision))?;
+        }
+        Ok(())
+    }
+
+    /// Begins a search if one is due, and takes the result of one that has ended.
+    fn search(&mut self, mark: Mark) {
+        let is_fresh = |(then, at): &(Mark, Instant)| *then == mark && (self.is_whole || at.elapsed() < SEARCH);
+        if self.search.is_none() && !mark.0.is_empty() && !self.searched.as_ref().is_some_and(is_fresh) {
+            let (done, answer) = mpsc::channel();
+            let thread = thread::Builder::new().name("search".into()).spawn(move || done.send(list()).is_ok());
+            (self.search, self.searched) = (thread.ok().map(|_| answer), Some((mark, Instant::now())));
+        }
+        let result = match self.search.as_ref().map(|answer| answer.recv_timeout(PATIENCE)) {
+            None | Some(Err(RecvTimeoutError::Timeout)) => return,
+            Some(answer) => answer.unwrap_or_else(|error| Err(error.to_string())),
+        };
+        self.search = None;
+        self.trouble.report("vg-tool pvs: ", result.as_ref().err().map_or("", String::as_str));
+        let Ok(mut found) = result else {
+            self.searched = None;
+            return;
+        };
+        let former = self.devices.take().unwrap_or_default();
+        // A missing disk most likely returns at the same place.
+        for (disk, device) in found.iter_mut().filter(|(_, device)| device.is_none()) {
+            *device = former.get(disk).cloned().flatten();
+        }
+        self.devices = Some(found);
+    }
+
+    /// Reads the labels. Returns the report that follows `former`.
+    fn read<'a>(&mut self, groups: impl Iterator<Item = &'a String>, former: &Reach) -> Reach {
+        let (mut reach, mut is_whole) = (Reach::default(), true);
+        for group in groups {
+            let listed: BTreeMap<_, _> = (self.devices.iter().flatten())
+                .filter_map(|((of, id), device)| (of == group).then_some((id, device)))
+                .collect();
+            let read = listed.iter().filter_map(|(id, device)| {
+                let device = device.as_ref()?;
+                let reading = self.readings.get(device.to_str()?, false, PATIENCE)?;
+                let works = reading.began.elapsed() < SILENT && reading.identity?.id.to_string() == **id;
+                works.then(|| ((*id).clone(), !device.starts_with(paths::etherd())))
+            });
+            let mut disks = former.groups.get(group).cloned().unwrap_or_default().next(read);
+            disks.failed.retain(|id| listed.is_empty() || listed.contains_key(id));
+            is_whole &= !listed.is_empty() && disks.own.len() + disks.remote.len() == listed.len();
+            reach.groups.insert(group.clone(), disks);
+        }
+        self.is_whole = is_whole;
+        reach
+    }
+}
+
+fn list() -> Result<Devices, String> {
+    let mut command = Command::new("vg-tool");
+    command.args(["pvs", "--nolocking", "--reportformat", "json", "-o", "vg_uuid,pv_uuid,pv_name"]);
+    let output = unblock_signals(command.stdin(Stdio::null())).output().map_err(|error| error.to_string())?;
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout)
+        .map_err(|_| String::from_utf8_lossy(&output.stderr).lines().last().unwrap_or("no report").trim().to_owned())?;
+    let disk = |row: &serde_json::Value| {
+        let [group, id, name] = ["vg_uuid", "pv_uuid", "pv_name"].map(|field| row[field].as_str().unwrap_or_default());
+        ((group.replace('-', ""), id.to_owned()), fs::canonicalize(name).ok().filter(|_| name.starts_with('/')))
+    };
+    Ok(report["report"][0]["pv"].as_array().into_iter().flatten().map(disk).collect())
+}
