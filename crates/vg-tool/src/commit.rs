@@ -153,6 +153,12 @@ impl Writer {
         Ok(used.and_then(|used| u8::try_from(used).ok()).unwrap_or(100))
     }
 
+    /// The ids of the disks that have failed a write so far.
+    #[must_use]
+    pub fn failed(&self) -> Vec<Id> {
+        self.failed.iter().map(|(id, _)| *id).collect()
+    }
+
     /// Makes the commit write to the disk with this id first.
     pub fn begin_with(&mut self, id: Id) {
         self.targets.sort_by_key(|target| self.ids[target.disk] != id);
@@ -184,7 +190,7 @@ impl Writer {
             let written = self.write_header(target.disk, &target.old.emptied(true)).and_then(|()| self.sync());
             written.unwrap_or_else(|stop| say.warning(stop.message));
         }
-        Ok(self.failed.iter().map(|(id, _)| *id).collect())
+        Ok(self.failed())
     }
 
     fn each(&mut self, step: impl Fn(&Self, &Target) -> Result<()>) -> Result<()> {

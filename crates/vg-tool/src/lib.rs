@@ -21,6 +21,7 @@
 //!   opened         lock and read the group (lock)
 //!   newest         refuse metadata that is older than the cluster's record
 //!   partial        check that the change needs no missing disk
+//!   reach          check that the other hosts do not need the missing disks
 //!   inactive       check that no host uses the volumes that change
 //!   removal        deactivate volumes that the change removes
 //!   apart          check that the legs of a mirror are as far apart as lvm.conf says
@@ -92,6 +93,7 @@ mod pool_part;
 mod progress;
 mod properties;
 mod ranges;
+mod reach;
 mod regroup;
 mod removal;
 mod replaced;

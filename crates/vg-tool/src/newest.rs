@@ -5,13 +5,14 @@
 use std::collections::BTreeMap;
 
 use lvm2_edit::{allocatable, free};
-use lvm2_format::Vg;
+use lvm2_format::{Id, Vg};
 use nines_proto::ctl::{Client, ClientError, ErrorKind};
 use nines_proto::records::groups::{Group, Space, Standing};
 use nines_proto::records::keys;
 
 use crate::groups::World;
 use crate::mirror::host_of;
+use crate::reach::Vote;
 use crate::stop::{Context, Result, Stop};
 
 /// The cluster's record of a group's newest sequence number, as this command has read it.
@@ -47,14 +48,36 @@ impl Newest {
         self.record.behind.iter().any(|behind| behind == id)
     }
 
+    /// Whether a change has begun and was not recorded as committed, so that some disks may have it and others not.
+    #[must_use]
+    pub fn is_interrupted(&self, vg: &Vg) -> bool {
+        self.record.committed < self.record.begun && vg.seqno <= self.record.begun
+    }
+
+    /// Records that the group goes on without these disks.
+    ///
+    /// # Errors
+    /// The cluster has no majority.
+    pub fn leave_behind(&mut self, disks: &[Id]) -> Result<()> {
+        let new: Vec<_> = disks.iter().map(Id::to_string).filter(|id| !self.is_behind(id)).collect();
+        self.record.behind.extend(new);
+        self.put().map_err(|error| failed(&self.record.name, &error))
+    }
+
     /// The error for metadata that is [`Standing::TooOld`].
     #[must_use]
-    pub fn refusal(&self, vg: &Vg) -> Stop {
+    pub fn refusal(&self, vg: &Vg, vote: &Vote) -> Stop {
         let (name, found, newest) = (&vg.name, vg.seqno, self.record.committed);
-        Stop::failed(format_args!(
+        let stop = Stop::failed(format_args!(
             "Cannot use VG {name}: the disks in reach have seqno {found}, and a disk that is away has {newest}."
-        ))
-        .then(format_args!(
+        ));
+        let others = vote.against();
+        if !others.is_empty() {
+            return stop.then(format_args!(
+                "That disk works on {others}. Repair the storage network, or the disk's AoE target. See: aoe-stat"
+            ));
+        }
+        stop.then(format_args!(
             "If that disk is gone for good, or was overwritten with an older image, undo the changes since: \
              vg-tool vgck --updatemetadata --accept-stale {name}"
         ))

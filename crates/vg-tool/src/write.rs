@@ -10,6 +10,7 @@ use crate::commit::Writer;
 use crate::groups::World;
 use crate::lock::{Cluster, still_locked};
 use crate::newest::{Newest, space};
+use crate::reach::Reached;
 use crate::session::Session;
 use crate::stop::{Result, Stop};
 use crate::{archive, backup, replaced};
@@ -22,6 +23,7 @@ pub struct Precommitted {
     /// The ids of the disks that did not get the metadata, because they are missing or were replaced.
     behind: Vec<Id>,
     hosts: BTreeMap<String, Space>,
+    reached: Reached,
 }
 
 impl Precommitted {
@@ -29,9 +31,13 @@ impl Precommitted {
     ///
     /// # Errors
     /// No disk has reported a successful write.
-    pub fn commit(self, session: &Session, lock: Option<&Cluster>) -> Result<Written> {
+    pub fn commit(mut self, session: &Session, lock: Option<&Cluster>) -> Result<Written> {
         let failed = self.writer.commit(&self.group, session.say, lock)?;
-        Ok(Written { newest: self.newest, hosts: self.hosts, behind: self.behind.into_iter().chain(failed).collect() })
+        let voted_on = self.reached.missing.len();
+        self.reached.note_failed(&failed);
+        let shrunk = Some(self.reached).filter(|reached| reached.missing.len() > voted_on);
+        let behind = self.behind.into_iter().chain(failed).collect();
+        Ok(Written { newest: self.newest, hosts: self.hosts, behind, shrunk })
     }
 }
 
@@ -41,6 +47,8 @@ pub struct Written {
     newest: Option<Newest>,
     behind: Vec<Id>,
     hosts: BTreeMap<String, Space>,
+    /// The disks that are left, if the commit has lost some.
+    shrunk: Option<Reached>,
 }
 
 impl Written {
@@ -53,10 +61,13 @@ impl Written {
     /// Records `vg` as the newest metadata of a clustered group.
     ///
     /// # Errors
-    /// The cluster has no majority.
+    /// The cluster has no majority, or this host has lost disks during the commit that the others need.
     pub fn record(self, vg: &Vg) -> Result<()> {
         let behind = self.behind.iter().map(Id::to_string).collect();
-        let recorded = self.newest.map_or(Ok(()), |newest| newest.commit(vg, behind, self.hosts));
+        let recorded = self.newest.map_or(Ok(()), |newest| {
+            self.shrunk.as_ref().map_or(Ok(()), Reached::check)?;
+            newest.commit(vg, behind, self.hosts)
+        });
         recorded.map_err(|stop| stop.then(format_args!("VG {} has changed on its disks nevertheless.", vg.name)))
     }
 }
@@ -97,10 +108,18 @@ pub fn precommit(
     newest.as_ref().map_or(Ok(()), |newest| newest.renumber(vg))?;
     let description = format!("Write from {}.", session.host.command);
     let used = writer.precommit(vg, &session.host, &description, lock)?;
-    newest.as_mut().map_or(Ok(()), |newest| newest.begin(vg, used))?;
+    let old = world.groups.iter().find(|group| group.vg.id == vg.id).map(|group| &*group.vg);
+    let mut reached = Reached::of(world, old.unwrap_or(vg));
+    if let Some(newest) = &mut newest {
+        // The storage link may have failed since the group was opened.
+        reached.note_failed(&writer.failed());
+        reached.check()?;
+        newest.begin(vg, used)?;
+    }
     let behind = vg.pvs.iter().zip(devices).filter(|(_, device)| device.is_none_or(|at| !disks.contains(&at)));
     let hosts = newest.as_ref().map(|_| space(world, vg, &disks)).unwrap_or_default();
-    Ok(Precommitted { writer, group: vg.name.clone(), newest, hosts, behind: behind.map(|(pv, _)| pv.id).collect() })
+    let behind = behind.map(|(pv, _)| pv.id).collect();
+    Ok(Precommitted { writer, group: vg.name.clone(), newest, behind, hosts, reached })
 }
 
 /// Writes `vg` over the metadata on its disks, even if that is damaged, and erases the group on the disks `outdated`.

@@ -7,6 +7,7 @@ use nines_proto::records::groups::Standing;
 use super::{Opened, Purpose, check};
 use crate::groups::Group;
 use crate::newest::{Newest, space};
+use crate::reach::Reached;
 use crate::session::Session;
 use crate::stop::Result;
 use crate::{backup, claims, partial};
@@ -16,7 +17,7 @@ impl Opened {
     pub(super) fn catch_up(&mut self, session: &Session, newest: Newest) -> Result<()> {
         let (vg, standing) = (self.vg(), newest.standing(&self.vg()));
         if standing == Standing::TooOld {
-            return Err(newest.refusal(&vg));
+            return Err(newest.refusal(&vg, &Reached::of(&self.world, &vg).vote()?));
         }
         if self.is_test {
             return Ok(());
@@ -35,6 +36,10 @@ impl Opened {
         if standing != Standing::Unrecorded {
             return Ok(());
         }
+        if newest.is_interrupted(&vg) {
+            // The disks in reach may be the only ones that have this metadata.
+            Reached::of(&self.world, &vg).check()?;
+        }
         let present: Vec<_> = self.group().devices.iter().flatten().copied().collect();
         newest.commit(&vg, behind, space(&self.world, &vg, &present))
     }
@@ -46,6 +51,7 @@ impl Opened {
         check(session, self.group(), Purpose::Change)?;
         claims::check_unshared(&self.world, self.group())?;
         let old = self.vg();
+        Reached::of(&self.world, &old).check()?;
         let mut vg = in_reach(self.group()).fold(Vg::clone(&old), |vg, pv| mark_missing(vg, pv.id, false));
         partial::check_change(&self.world, self.group(), &vg)?;
         let written = self.write(session, &mut vg)?;

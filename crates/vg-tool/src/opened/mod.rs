@@ -1,6 +1,7 @@
 //! A volume group that a command has locked and read.
 
 mod catching_up;
+mod voting;
 
 use std::rc::Rc;
 
@@ -14,11 +15,13 @@ use crate::dev::Device;
 use crate::groups::{Group, World};
 use crate::lock::{Cluster, FileLock, Kind, LvMode};
 use crate::newest::Newest;
+use crate::reach::Reached;
 use crate::session::{Session, WaitForUdev};
 use crate::stop::{Context, Result, Stop};
 use crate::write::{Precommitted, Written, precommit};
 use crate::{archive, claims, halves, limits, partial, picked, target};
 use catching_up::needs_writing;
+use voting::{break_tie, needs_vote};
 
 /// What a command does with the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,6 +32,8 @@ pub enum Purpose {
     Repair,
     /// As `Repair`, for a group that is exported.
     Import,
+    /// As `Change`, and the user may choose this host if no host reaches enough disks.
+    Update,
     /// As `Change`, even if the cluster has recorded newer metadata than the reachable disks have.
     AcceptStale,
     /// As `Change`, and it takes the cluster's lock also for a group that is not clustered yet. Other hosts see a
@@ -90,7 +95,7 @@ impl Opened {
         }
         let mut mode = if purpose.writes() { Mode::Pw } else { Mode::Pr };
         let mut cluster: Option<Cluster> = None;
-        let lock_name = format!("V_{name}");
+        let (lock_name, mut has_waited) = (format!("V_{name}"), false);
         loop {
             let file = session.file_lock(&lock_name, Kind::Exclusive)?;
             let world = World::scan(&session.conf, &session.filter);
@@ -114,11 +119,22 @@ impl Opened {
                 return Err(Stop::failed(format_args!("Volume group {name} is exported")));
             }
             let is_recorded = group.vg.is_clustered() && purpose != Purpose::AcceptStale;
-            let newest = is_recorded.then(|| Newest::read(&group.vg)).transpose()?;
+            let mut newest = is_recorded.then(|| Newest::read(&group.vg)).transpose()?;
             let must_write = newest.as_ref().is_some_and(|newest| needs_writing(group, newest));
             if must_write && mode == Mode::Pr {
                 (mode, cluster) = (Mode::Pw, None);
                 continue;
+            }
+            if let Some(newest) = newest.as_mut().filter(|newest| needs_vote(purpose, &group.vg, newest))
+                && let reached = Reached::of(&world, &group.vg)
+                && let Some(vote) = reached.lost_vote()?
+            {
+                if !std::mem::replace(&mut has_waited, true) {
+                    drop((file, cluster.take()));
+                    reached.await_reports();
+                    continue;
+                }
+                break_tie(session, purpose, (&reached, &vote), newest).inspect_err(|_| warn())?;
             }
             warn();
             picked::confirm(session, &world, at)?;

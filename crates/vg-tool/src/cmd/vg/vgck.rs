@@ -55,6 +55,6 @@ fn update(session: &Session) -> Result<u8> {
     no_more(rest)?;
     let name = target::group(session, name)?;
     let _lock = session.lock_global()?;
-    let purpose = if session.options.has("accept-stale") { Purpose::AcceptStale } else { Purpose::Change };
+    let purpose = if session.options.has("accept-stale") { Purpose::AcceptStale } else { Purpose::Update };
     change_opened(session, Opened::lock_and_read(session, &name, purpose)?, |_| Ok((Change::Rewrite, OK)))
 }
