@@ -1,5 +1,7 @@
 //! Checks for a rollback to earlier metadata of a group: whether it fits the disks, and which volumes would change.
 
+use std::ops::Range;
+
 use lvm2_format::{Id, Lv, Mapping, Pv, Region, Segment, Vg};
 
 use crate::member::Disk;
@@ -30,6 +32,33 @@ pub fn changed_volumes<'a>(now: &'a Vg, earlier: &Vg) -> Vec<&'a Lv> {
             && lv.segments.iter().zip(&old.segments).all(|(a, b)| is_same((now, a), (earlier, b)))
     };
     now.lvs.iter().filter(|lv| !stays(lv)).collect()
+}
+
+/// The volumes of `now` that have left extents which they had in `earlier`. A volume that has only grown is not listed.
+#[must_use]
+pub fn moved_volumes<'a>(now: &'a Vg, earlier: &Vg) -> Vec<&'a Lv> {
+    let has_moved = |lv: &&Lv| {
+        let Some(old) = earlier.lvs.with_id(lv.id) else { return false };
+        let kept = sectors(now, lv);
+        let is_kept = |(disk, run): &(Id, Range<u64>)| {
+            kept.iter().any(|(other, larger)| other == disk && larger.start <= run.start && run.end <= larger.end)
+        };
+        !sectors(earlier, old).iter().all(is_kept)
+    };
+    changed_volumes(now, earlier).into_iter().filter(has_moved).collect()
+}
+
+/// The disk and the sectors of each area of the volume.
+fn sectors(vg: &Vg, lv: &Lv) -> Vec<(Id, Range<u64>)> {
+    let mut runs = Vec::new();
+    for segment in &lv.segments {
+        for (disk, extent) in places(vg, segment) {
+            let Some((id, first)) = disk else { continue };
+            let at = |extent: u64| extent.saturating_mul(vg.extent_size).saturating_add(first);
+            runs.push((id, at(extent.into())..at(u64::from(extent) + u64::from(segment.area_length()))));
+        }
+    }
+    runs
 }
 
 fn is_same((a_vg, a): (&Vg, &Segment), (b_vg, b): (&Vg, &Segment)) -> bool {

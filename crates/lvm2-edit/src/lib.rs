@@ -50,7 +50,7 @@ mod thin;
 mod volume;
 
 pub use dimensions::{set_extent_size, set_limits};
-pub use earlier::{changed_volumes, check_fit};
+pub use earlier::{changed_volumes, check_fit, moved_volumes};
 pub use keys::find;
 pub use legs::{add_legs, renumber_legs, set_max_rate, take_legs};
 pub use length::Length;

@@ -87,6 +87,14 @@ fn a_group_keeps_the_names_of_its_fields_and_those_of_later_versions() {
 }
 
 #[test]
+fn the_disks_in_reach_and_the_moved_volumes_keep_the_names_of_their_fields() {
+    let text = r#"{"groups":{"g":{"own":["a"],"remote":["b"],"failed":["c"]}}}"#;
+    assert_eq!(again::<nines_proto::records::reach::Reach>(text).unwrap(), text);
+    let group: Group = serde_json::from_str(r#"{"name":"v","committed":7,"begun":7,"moved":{"abcdefgh":6}}"#).unwrap();
+    assert!(group.has_moved("abcdefghijkl", 5));
+}
+
+#[test]
 fn an_event_that_was_told_keeps_the_names_of_its_fields() {
     let text = r#"{"mark":7,"level":"critical","before":"ok","time":60,"pending":["mail"],"later":1}"#;
     assert_eq!(again::<Told>(text).unwrap(), text);

@@ -47,6 +47,7 @@
 //! online         pvscan --cache: activates a group when its last disk appears
 //! resize         lvextend, lvreduce and lvresize
 //! restore        vgcfgrestore: writes earlier metadata to the disks
+//! undo           vgck --accept-stale: goes back to the older metadata that is in reach
 //! switch         lvchange and vgchange: activate and deactivate, nothing else
 //! report         pvs, vgs, lvs
 //! display        the same reports as text: pvdisplay, vgdisplay, lvdisplay
@@ -110,6 +111,7 @@ mod stripes;
 mod switch;
 mod target;
 mod thin_repair;
+mod undo;
 mod values;
 mod write;
 

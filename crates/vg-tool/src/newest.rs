@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use lvm2_edit::{allocatable, free};
-use lvm2_format::{Id, Vg};
+use lvm2_edit::{allocatable, free, moved_volumes};
+use lvm2_format::{Id, Lv, Vg};
 use nines_proto::ctl::{Client, ClientError, ErrorKind};
 use nines_proto::records::groups::{Group, Space, Standing};
 use nines_proto::records::keys;
@@ -54,6 +54,17 @@ impl Newest {
         self.record.committed < self.record.begun && vg.seqno <= self.record.begun
     }
 
+    #[must_use]
+    pub fn committed(&self) -> u32 {
+        self.record.committed
+    }
+
+    /// Whether newer metadata than `vg` is known to have given the volume other extents.
+    #[must_use]
+    pub fn has_moved(&self, vg: &Vg, lv: &Lv) -> bool {
+        self.record.has_moved(lv.id.compact(), vg.seqno)
+    }
+
     /// Records that the group goes on without these disks.
     ///
     /// # Errors
@@ -92,12 +103,16 @@ impl Newest {
         Ok(())
     }
 
-    /// Records that `vg` is about to be committed. `percent` is how much of the smallest metadata area it fills.
+    /// Records that `vg` is about to be committed in place of `old`. `percent` is how much of the smallest metadata
+    /// area it fills.
     ///
     /// # Errors
     /// The cluster has no majority. Nothing may be committed.
-    pub fn begin(&mut self, vg: &Vg, percent: u8) -> Result<()> {
+    pub fn begin(&mut self, old: Option<&Vg>, vg: &Vg, percent: u8) -> Result<()> {
         (self.record.begun, self.record.name, self.record.metadata) = (vg.seqno, vg.name.clone(), percent);
+        if let Some(old) = old {
+            self.record.note_moved(old.seqno, moved_volumes(vg, old).into_iter().map(|lv| lv.id.compact()));
+        }
         self.put().map_err(|error| failed(&vg.name, &error))
     }
 

@@ -114,7 +114,7 @@ pub fn precommit(
         // The storage link may have failed since the group was opened.
         reached.note_failed(&writer.failed());
         reached.check()?;
-        newest.begin(vg, used)?;
+        newest.begin(old, vg, used)?;
     }
     let behind = vg.pvs.iter().zip(devices).filter(|(_, device)| device.is_none_or(|at| !disks.contains(&at)));
     let hosts = newest.as_ref().map(|_| space(world, vg, &disks)).unwrap_or_default();

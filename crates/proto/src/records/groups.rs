@@ -6,6 +6,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
+/// [`Group::moved`] has at most this many volumes, and this many letters of each id.
+const MOVED: usize = 128;
+const LETTERS: usize = 8;
+
 /// The record of a volume group. `committed` and `begun` are sequence numbers of its LVM metadata.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
@@ -34,6 +38,10 @@ pub struct Group {
     /// The volumes that enrolled domains refer to but that do not exist in the group, as VG/LV.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lacks: Vec<String>,
+    /// The volumes that have left extents most recently, as by a rebuild or a move, each with the sequence number of
+    /// that change. The size of a key is limited, so a volume goes by the first letters of its own id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub moved: BTreeMap<String, u32>,
     /// Fields that only later versions know. They are written back unchanged.
     #[serde(flatten)]
     pub other: Map<String, serde_json::Value>,
@@ -81,6 +89,22 @@ impl Group {
             _ => Standing::Newest,
         }
     }
+
+    /// Notes that the metadata `begun` moves the volumes with these ids. It is made from the metadata `base`, so it
+    /// also moves back the volumes that have moved after that.
+    pub fn note_moved<'a>(&mut self, base: u32, volumes: impl Iterator<Item = &'a str>) {
+        self.moved.values_mut().filter(|seqno| **seqno > base).for_each(|seqno| *seqno = self.begun);
+        self.moved.extend(volumes.map(|id| (id.chars().take(LETTERS).collect(), self.begun)));
+        let mut newest = Vec::from_iter(std::mem::take(&mut self.moved));
+        newest.sort_by_key(|(_, seqno)| std::cmp::Reverse(*seqno));
+        self.moved = newest.into_iter().take(MOVED).collect();
+    }
+
+    /// Whether the volume with this id is known to have moved after the metadata `seqno`.
+    #[must_use]
+    pub fn has_moved(&self, volume: &str, seqno: u32) -> bool {
+        volume.get(..LETTERS).and_then(|id| self.moved.get(id)).is_some_and(|moved| *moved > seqno)
+    }
 }
 
 #[cfg(test)]
@@ -94,5 +118,20 @@ mod tests {
         assert_eq!([4, 5, 6, 7].map(|seqno| group.standing(seqno)), wanted);
         assert_eq!(Group { begun: 5, ..group }.standing(5), Standing::Newest);
         assert_eq!(Group::default().standing(1), Standing::Unrecorded, "a group of an earlier version has no key");
+    }
+
+    #[test]
+    fn the_latest_moves_are_kept_and_an_undone_move_is_a_move() {
+        let id = |number: u32| format!("{number:08}-and-the-rest");
+        let mut group = Group::default();
+        for seqno in 1..=200 {
+            group.begun = seqno;
+            group.note_moved(seqno - 1, [id(seqno).as_str()].into_iter());
+        }
+        assert_eq!(group.moved.len(), MOVED);
+        assert!(group.has_moved(&id(200), 199) && !group.has_moved(&id(199), 199));
+        group.begun = 201;
+        group.note_moved(199, std::iter::empty());
+        assert!(group.has_moved(&id(200), 200) && !group.has_moved(&id(199), 199));
     }
 }

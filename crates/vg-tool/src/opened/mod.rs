@@ -34,7 +34,7 @@ pub enum Purpose {
     Import,
     /// As `Change`, and the user may choose this host if no host reaches enough disks.
     Update,
-    /// As `Change`, even if the cluster has recorded newer metadata than the reachable disks have.
+    /// As `Change`, even if the cluster has recorded newer metadata than the reachable disks have. See [`crate::undo`].
     AcceptStale,
     /// As `Change`, and it takes the cluster's lock also for a group that is not clustered yet. Other hosts see a
     /// clustered group as soon as the first disk has the new metadata, and must wait for the other disks.

@@ -8,7 +8,7 @@ use crate::opened::{Opened, Purpose};
 use crate::opts::opt;
 use crate::session::Session;
 use crate::stop::{OK, Result, Stop};
-use crate::target;
+use crate::{target, undo};
 
 pub const COMMAND: Command = Command {
     name: "vgck",
@@ -56,5 +56,10 @@ fn update(session: &Session) -> Result<u8> {
     let name = target::group(session, name)?;
     let _lock = session.lock_global()?;
     let purpose = if session.options.has("accept-stale") { Purpose::AcceptStale } else { Purpose::Update };
-    change_opened(session, Opened::lock_and_read(session, &name, purpose)?, |_| Ok((Change::Rewrite, OK)))
+    change_opened(session, Opened::lock_and_read(session, &name, purpose)?, |opened| {
+        if purpose == Purpose::AcceptStale {
+            undo::prepare(session, opened)?;
+        }
+        Ok((Change::Rewrite, OK))
+    })
 }
