@@ -39,6 +39,8 @@ impl Situation {
             let evens = then == now && board.free(to) >= board.free(from).saturating_add(enrolment.takes());
             let why = if now.unplugged && !then.unplugged {
                 format!("its cable is out on {from}")
+            } else if then < now && (then.misses_data, then.odd) < (now.misses_data, now.odd) {
+                format!("{from} misses disks that {to} reaches")
             } else if then < now && then.near < now.near {
                 format!("is to run apart from a domain on {from}")
             } else if then < now && then.liked < now.liked {

@@ -13,6 +13,7 @@ mod place;
 mod plan;
 pub mod processor;
 mod protection;
+mod reach;
 mod rebuild;
 mod situation;
 mod spread;

@@ -59,8 +59,12 @@ impl fmt::Display for Hindrance {
 /// How well a host suits a domain. Earlier fields take priority over later ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
+    /// The host misses a disk that may have data of the domain in sync.
+    pub misses_data: bool,
     /// One of the domain's bridges has no link on the host.
     pub unplugged: bool,
+    /// See [`Situation::is_odd_for`].
+    pub odd: bool,
     /// How many domains on the host have an anti-affinity rule (`--apart`) with this domain.
     pub near: usize,
     /// The position of the host in the domain's list of preferred hosts.
@@ -227,7 +231,9 @@ impl<'a> Board<'a> {
         let apart = self.apart.get(domain).into_iter().flatten().copied();
         let apart = apart.chain(enrolment.apart.iter().map(String::as_str));
         Rank {
+            misses_data: self.situation.misses_data(domain, node),
             unplugged: self.situation.unplugged(enrolment, node).is_some(),
+            odd: self.situation.is_odd_for(domain, node),
             near: apart.filter(|other| self.places.get(*other) == Some(&node)).count(),
             liked: enrolment.prefer.iter().position(|liked| liked == node).unwrap_or(usize::MAX),
             far: !self.situation.has_copy(domain, node, true),

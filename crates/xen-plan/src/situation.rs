@@ -10,6 +10,7 @@ use nines_proto::records::domain_lock::held;
 use nines_proto::records::groups::Group;
 use nines_proto::records::mirrors::{Mirror, Stored};
 use nines_proto::records::outages::Ledger;
+use nines_proto::records::reach::Views;
 use nines_proto::records::{Enrolment, Maintenance, Plan, Report, Saved, Scrub, Twin, Wanted, hosts_by_mac, keys};
 use serde::de::DeserializeOwned;
 
@@ -79,6 +80,8 @@ pub struct Situation {
     pub scrubs: BTreeMap<String, Scrub>,
     /// The clustered volume groups, by their ids.
     pub groups: BTreeMap<String, Group>,
+    /// Which disks each host reads, by the id of the group.
+    pub reach: BTreeMap<String, Views>,
     pub plan: Keyed<Plan>,
     /// Keys of nodes that are not in cluster.conf any more, and of domains that are not enrolled, with their revisions.
     pub strays: Vec<(String, u64)>,
@@ -131,6 +134,8 @@ impl Situation {
                 group.hosts.entry(hosts.get(&host).cloned().unwrap_or(host)).or_default().add(space);
             }
         }
+        let behind = |id: &str| situation.groups.get(id).map(|group| group.behind.clone()).unwrap_or_default();
+        situation.reach = Views::all(status, entries, behind);
         for (domain, holder) in locks.iter().filter_map(held) {
             situation.destinations.extend(holder.offered_to.clone().map(|(to, _)| (domain.to_owned(), to)));
             let moving = holder.offered_to.is_some();
@@ -183,7 +188,9 @@ impl Situation {
                 Some(node) => node.maintenance = Some(Keyed { revision, value }),
                 None => self.strays.push((key.to_owned(), revision)),
             }
-        } else if key.strip_prefix(keys::DENIALS).is_some_and(|name| !self.nodes.contains_key(name)) {
+        } else if let Some(name) = key.strip_prefix(keys::DENIALS).or_else(|| key.strip_prefix(keys::REACH))
+            && !self.nodes.contains_key(name)
+        {
             self.strays.push((key.to_owned(), revision));
         }
     }

@@ -216,6 +216,11 @@ fn storage(world: &mut World, words: &[&str]) {
     match *words {
         ["disk", host, bytes] => drop(world.storage.disks.insert(host.into(), size(bytes) << 20)),
         ["disk-fails", host] => drop(world.storage.failed.insert(host.into())),
+        // `misses HOST HOME...`: the host does not reach the disks of these hosts, and reaches all others.
+        ["misses", host, ref homes @ ..] => {
+            world.storage.cut.retain(|(from, _)| from != host);
+            world.storage.cut.extend(homes.iter().map(|home| (host.into(), (*home).into())));
+        }
         // The guest mirrors, or the host does. With one host, the volume is linear.
         [kind @ ("halves" | "raid1"), name, bytes, ref homes @ ..] => {
             world.mirror(name, size(bytes) << 20, homes, kind == "raid1");

@@ -105,7 +105,10 @@ pub struct Place {
     pub boot: String,
 }
 
-/// A migration that a keeper has ordered because the network cable of a bridge was unplugged.
+/// [`CableMove::bridge`] if the host reached fewer disks than the others. Older versions print it as a bridge's name.
+pub const STORAGE: &str = "the storage network";
+
+/// A migration that a keeper has ordered because the network cable of a bridge was unplugged, or see [`STORAGE`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CableMove {
     pub time: u64,

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use nines_cli::{Exit, No, clean, now};
 use nines_proto::ctl::utc;
-use nines_proto::records::outages::CableMove;
+use nines_proto::records::outages::{CableMove, STORAGE};
 use xen_plan::Board;
 
 use crate::context::Context;
@@ -23,16 +23,23 @@ pub fn explain(context: &Context, name: &str) -> anyhow::Result<Exit> {
     }
     if let Some(moved) = situation.ledgers.get(name).and_then(|ledger| ledger.value.cable_move.as_ref()) {
         let CableMove { time, from, to, bridge } = moved;
-        let told = format!("a move to {to} was ordered, because the cable of {bridge} was out on {from}");
+        let why = match bridge.as_str() {
+            STORAGE => format!("{from} reached fewer disks than the others"),
+            _ => format!("the cable of {bridge} was out on {from}"),
+        };
+        let told = format!("a move to {to} was ordered, because {why}");
         writeln!(out, "{name}: {}: {}", utc(*time), clean(&told))?;
     }
     let board = Board::new(&situation);
     for node in situation.nodes.keys() {
+        let is_odd = situation.is_odd_for(name, node);
         let told = match (board.hindrance(name, &enrolled.value, node), situation.unplugged(&enrolled.value, node)) {
             (_, Some(bridge)) if situation.is_on(name, node) => format!("has it, but the cable of {bridge} is out"),
+            _ if situation.is_on(name, node) && is_odd => "has it, but reaches fewer disks than the others".to_owned(),
             _ if situation.is_on(name, node) => "has it".to_owned(),
             (Some(hindrance), _) => hindrance.to_string(),
             (None, Some(bridge)) => format!("is the last choice: the cable of {bridge} is out"),
+            (None, None) if is_odd => "is a late choice: it reaches fewer disks than the others".to_owned(),
             (None, None) => format!("can take it: {} MiB free", board.free(node)),
         };
         writeln!(out, "{node:<16} {}", clean(&told))?;

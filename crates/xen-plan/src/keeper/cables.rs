@@ -1,10 +1,12 @@
-//! Migrates domains away while one of their bridges has no link on this host, to a host where it has a link. The cause
-//! is written to the domain's ledger before the move begins. The domains do not move back by themselves.
+//! Migrates domains away while one of their bridges has no link on this host, or while this host reaches fewer disks
+//! than the others. The cause is written to the domain's ledger before the move begins. The domains do not move back by
+//! themselves.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use nines_proto::records::outages::{CableMove, Ledger};
+use nines_proto::records::outages::{CableMove, Ledger, STORAGE};
 
 use super::moves::movable;
 use super::{Change, Decision, View, longer};
@@ -13,10 +15,14 @@ use crate::place::Board;
 /// How long the link must be down here and up on another host before a move. When a switch restarts, its ports do not
 /// all come back in the same second.
 const OUT: Duration = Duration::from_secs(10);
+/// The same for the storage network. Hosts report at different times, and find a disk that returns only after seconds.
+const ODD: Duration = Duration::from_secs(30);
 
-/// The retry state of a domain whose bridge has no link on this host, but has a link on another host.
+/// The retry state of a domain that is cut off on this host, and would not be on another host.
 #[derive(Debug, Clone)]
 struct CutOff {
+    /// The bridge without a link, or [`STORAGE`].
+    cause: String,
     /// When the next move may begin.
     due: Duration,
     tries: u32,
@@ -36,9 +42,10 @@ impl Cables {
     pub fn look(&mut self, view: View<'_>, may_move: bool) -> Option<Decision> {
         let situation = view.situation;
         let ways = ways_out(view);
-        self.0.retain(|domain, _| ways.contains_key(domain));
-        for domain in ways.keys() {
-            self.0.entry((*domain).clone()).or_insert(CutOff { due: view.now + OUT, tries: 0, time: None });
+        self.0.retain(|domain, cut| ways.get(domain).is_some_and(|(cause, _)| *cause == cut.cause));
+        for (domain, (cause, _)) in &ways {
+            let due = view.now + if *cause == STORAGE { ODD } else { OUT };
+            self.0.entry((*domain).clone()).or_insert(CutOff { cause: (*cause).into(), due, tries: 0, time: None });
         }
         if !may_move || view.work.moves() > 0 {
             return None;
@@ -55,24 +62,30 @@ impl Cables {
             let change = Change::Ledger { domain: domain.clone(), now: Box::new(Ledger { cable_move, ..ledger }) };
             return Some(Decision::Write { change, revision });
         }
-        *cut = CutOff { due: view.now + longer(OUT, cut.tries), tries: cut.tries + 1, time: None };
+        (cut.due, cut.tries, cut.time) = (view.now + longer(OUT, cut.tries), cut.tries + 1, None);
         Some(Decision::Move { domain: domain.clone(), to: to.into() })
     }
 }
 
-/// This host's domains whose bridge has no link here, each with the bridge and a host where it has a link.
+/// This host's domains that are cut off here, each with the cause and a host where it would not be.
 fn ways_out(view: View<'_>) -> BTreeMap<&String, (&str, &str)> {
     // A host in maintenance migrates all its domains away anyway.
-    if view.here.unplugged.is_empty() || view.is_in_maintenance() {
+    if view.is_in_maintenance() {
         return BTreeMap::new();
     }
     let situation = view.situation;
-    let board = Board::new(situation);
+    let board = LazyCell::new(|| Board::new(situation));
     let ways = view.here.domains.keys().filter_map(|domain| {
         let enrolment = situation.wanted(domain)?;
-        let bridge = enrolment.bridges().find(|bridge| view.here.unplugged.contains(*bridge))?;
-        let to = board.choose(domain, enrolment)?;
-        (to != situation.node && situation.unplugged(enrolment, to).is_none()).then_some((domain, (bridge, to)))
+        let bridge = enrolment.bridges().find(|bridge| view.here.unplugged.contains(*bridge));
+        let cause = bridge.or_else(|| situation.is_odd_for(domain, &situation.node).then_some(STORAGE))?;
+        let is_no_better = |node: &str| {
+            node == situation.node
+                || situation.unplugged(enrolment, node).is_some()
+                || situation.misses_data(domain, node)
+                || cause == STORAGE && situation.is_odd_for(domain, node)
+        };
+        Some((domain, (cause, board.choose_except(domain, enrolment, is_no_better)?)))
     });
     ways.collect()
 }

@@ -369,7 +369,7 @@ impl World {
                 self.actions.push(format!("{name} starts {domain}"));
                 let free = self.locks.get(domain).is_none_or(|(holder, _)| holder == name);
                 let wanted = self.enrolment(domain).is_some_and(|of| of.state == Wanted::Up);
-                if free && wanted && !self.hosts[name].refuses.contains(domain) && self.has_data(domain) {
+                if free && wanted && !self.hosts[name].refuses.contains(domain) && self.has_data(domain, name) {
                     self.locks.insert(domain.clone(), (name.to_owned(), false));
                     self.find(domain, name, Found::Running { memory: 0 });
                 } else {

@@ -6,6 +6,7 @@ use nines_proto::ctl::MemberState;
 use nines_proto::records::copies::{Copy, Record, Resync, Single};
 use nines_proto::records::groups::{Group, Space};
 use nines_proto::records::keys;
+use nines_proto::records::reach::{Disks, Reach};
 use serde_json::json;
 use xen_plan::{Outcome, Outlook, Rebuild};
 
@@ -21,6 +22,8 @@ pub struct Storage {
     pub disks: BTreeMap<String, u64>,
     /// The hosts whose disk has failed.
     pub failed: BTreeSet<String>,
+    /// Each host that does not reach the disk of another, with that other host.
+    pub cut: BTreeSet<(String, String)>,
     /// The copies of each domain, and whether its host mirrors them.
     mirrors: BTreeMap<String, (Vec<Copy>, bool)>,
 }
@@ -50,19 +53,39 @@ impl World {
         self.hosts[host].state == MemberState::Member && !self.storage.failed.contains(host)
     }
 
-    pub(super) fn has_data(&self, domain: &str) -> bool {
+    fn reads(&self, host: &str, home: &str) -> bool {
+        self.reaches(home) && !self.storage.cut.contains(&(host.into(), home.into()))
+    }
+
+    pub(super) fn has_data(&self, domain: &str, host: &str) -> bool {
         let mirror = self.storage.mirrors.get(domain);
-        mirror.is_none_or(|(copies, _)| copies.iter().any(|copy| copy.current && self.reaches(&copy.home)))
+        mirror.is_none_or(|(copies, _)| copies.iter().any(|copy| copy.current && self.reads(host, &copy.home)))
+    }
+
+    /// Each member reports the disks that it reads. A disk has the name of its host.
+    fn report_reach(&mut self) {
+        let members = self.hosts.iter().filter(|(_, host)| host.state == MemberState::Member);
+        for host in members.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            let read = self.storage.disks.keys().filter(|home| self.reads(&host, home));
+            let former = Disks {
+                own: self.storage.disks.keys().filter(|it| **it == host).cloned().collect(),
+                ..Disks::default()
+            };
+            let disks = former.next(read.map(|home| (home.clone(), *home == host)));
+            let reach = Reach { groups: [(GROUP.to_owned(), disks)].into() };
+            self.put_changed(&keys::reach(&host), serde_json::to_string(&reach).unwrap());
+        }
     }
 
     /// Fails the copies that are out of reach, resyncs the others, and writes the keys.
     pub fn keep_copies(&mut self) {
         let (now, mut mirrors) = (EPOCH + self.now.as_secs(), self.storage.mirrors.clone());
         for (domain, (copies, by_host)) in &mut mirrors {
-            let host = self.locks.get(domain).map(|(host, _)| &self.hosts[host]);
-            let runs = host.is_some_and(|host| host.state == MemberState::Member) && self.has_data(domain);
+            let host = self.locks.get(domain).map(|(host, _)| host.clone()).unwrap_or_default();
+            let runs =
+                self.hosts.get(&host).is_some_and(|it| it.state == MemberState::Member) && self.has_data(domain, &host);
             for copy in copies.iter_mut().filter(|_| runs) {
-                if !self.reaches(&copy.home) {
+                if !self.reads(&host, &copy.home) {
                     copy.since = if copy.current { now } else { copy.since };
                     (copy.current, copy.fill) = (false, None);
                 } else if !copy.current
@@ -90,6 +113,7 @@ impl World {
         }
         self.storage.mirrors = mirrors;
         if !self.storage.disks.is_empty() {
+            self.report_reach();
             let used = |host: &str| -> u64 {
                 let copies = self.storage.mirrors.values().flat_map(|(copies, _)| copies);
                 copies.filter(|copy| copy.home == host).map(|copy| copy.size).sum()
