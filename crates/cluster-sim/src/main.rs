@@ -80,6 +80,8 @@ const EXPECTED_DOMAINS: &[&str] = &[
     "domains started",
     "domains moved",
     "moves from a cable that is out",
+    "moves from an odd host",
+    "hosts outvoted",
     "guests ended",
     "copies let go",
     "copies dropped",

@@ -107,8 +107,19 @@ impl Domains {
         })
     }
 
-    /// D4: keepers move a domain for only two reasons. Either its host is being `emptied` (it is in maintenance, or its
-    /// cable has been out for ten seconds), or the domain returns to a host whose maintenance is over.
+    /// D6: a host may change a group only if most members could still read the group afterwards.
+    ///
+    /// # Errors
+    /// Half of the `members` or more would be `locked_out`.
+    pub fn d6_most_hosts_keep_the_group(host: u64, locked_out: &[u64], members: usize) -> Verdict {
+        must("d6_most_hosts_keep_the_group", 2 * locked_out.len() < members, || {
+            format!("n{host} may write metadata that {locked_out:?} of {members} members cannot read")
+        })
+    }
+
+    /// D4: keepers move a domain for only two reasons. Either its host is being `emptied` (it is in maintenance, its
+    /// cable has been out for ten seconds, or it misses disks), or the domain returns to a host whose maintenance is
+    /// over.
     ///
     /// # Errors
     /// Neither is the reason for this move.

@@ -6,7 +6,6 @@ use md_format::Superblock;
 
 use super::{DOMAINS, What};
 use crate::clock::SECOND;
-use crate::net::Way;
 use crate::world::World;
 
 /// If a disk does not answer for this time, the host's aoe driver reports it as failed.
@@ -96,9 +95,7 @@ impl World {
 
     /// Whether requests from host `id` reach the volume, and the answers come back.
     pub(super) fn reaches(&self, id: u64, volume: &str) -> bool {
-        let home = self.volumes[volume].home;
-        let carries = |from, to| !self.is_cut(Way { from, to, ring: 0 });
-        home == id || self.hosts.iter().any(|host| host.id == home && host.on) && carries(id, home) && carries(home, id)
+        self.reaches_disk(id, self.volumes[volume].home)
     }
 
     /// The copies that the guest's mirror contains.

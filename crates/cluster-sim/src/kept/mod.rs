@@ -13,6 +13,7 @@ mod mirror;
 mod moves;
 mod persons;
 mod raid;
+mod reach;
 mod vg_keeper;
 mod xen_keeper;
 
@@ -49,6 +50,9 @@ pub struct Kept {
     has_left: bool,
     /// Since when the host's cable to the public network has been unplugged.
     unplugged: Option<u64>,
+    storage: Option<reach::Broken>,
+    /// When the host last did not reach some disk.
+    missed_disk: Option<u64>,
     /// Domains that a command works on. Other commands refuse them.
     guards: BTreeSet<String>,
     /// What each program does when its call is answered, by connection.

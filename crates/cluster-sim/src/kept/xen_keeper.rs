@@ -37,6 +37,7 @@ impl World {
             moves.for_each(|domain| self.check.domains.note_listed(domain, super::id(name)));
         }
         self.change_cable(id);
+        self.report_reach(id, &status);
         let here = self.here(id, &situation);
         let now = self.uptime();
         for decision in self.host(id).kept.xen_keeper.look(now, &situation, &here) {
@@ -61,7 +62,9 @@ impl World {
                     let (from, to) = (id, super::id(&to));
                     let cut_off = self.host(id).kept.unplugged.is_some_and(|since| self.time >= since + 10 * SECOND);
                     self.counts.add("moves from a cable that is out", cut_off.into());
-                    let emptied = cut_off || self.was_in_maintenance(from);
+                    let is_odd = situation.is_odd_for(&domain, &situation.node) && self.has_missed_disk(id);
+                    self.counts.add("moves from an odd host", is_odd.into());
+                    let emptied = cut_off || is_odd || self.was_in_maintenance(from);
                     let verdict = self.check.domains.d4_moves_have_a_cause(&domain, (from, to), emptied);
                     self.check.record(verdict);
                     self.host(id).kept.orders.insert(domain.clone());
