@@ -33,7 +33,13 @@ pub enum Command {
         /// Boot the installed Debian in this folder, which `image/extra system` makes.
         #[arg(long, value_name = "DIR")]
         system: Option<PathBuf>,
+        /// Let files in nodeN/vdX.flaws make a data disk slow or dead, or give it bad sectors.
+        #[arg(long)]
+        flaws: bool,
     },
+    /// Pass a disk's requests on, with the flaws in a folder.
+    #[command(hide = true)]
+    Relay { server: PathBuf, folder: PathBuf },
     /// Take everything down and remove it.
     Down,
     /// List the hosts.

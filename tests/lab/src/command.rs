@@ -18,7 +18,7 @@ use crate::console::{self, Watch, tail};
 use crate::message::Reply;
 use crate::process::Program;
 use crate::state::{Lab, Node, Settings};
-use crate::{host, image, net, power, process};
+use crate::{flaws, host, image, net, power, process};
 
 /// How long a host may take to come up.
 const BOOT: Duration = Duration::from_secs(180);
@@ -34,11 +34,12 @@ const LAB_FAILED: u8 = 125;
 pub fn main(args: Args) -> Result<Exit> {
     let lab = Lab::open()?;
     match args.command {
-        Command::Up { nodes, no_xen, disks, mem, system } => {
+        Command::Up { nodes, no_xen, disks, mem, system, flaws } => {
             let disks = if disks.is_empty() { vec![512 << 20; 2] } else { disks };
             let mem = mem.unwrap_or(if no_xen { host::DEFAULT_PLAIN_MEM } else { host::DEFAULT_MEM });
-            up(&lab, &Settings { xen: !no_xen, nodes, mem, disks, system })
+            up(&lab, &Settings { xen: !no_xen, nodes, mem, disks, system, flaws })
         }
+        Command::Relay { server, folder } => flaws::relay(&server, &folder).map(|()| Exit::Ok),
         Command::Down => {
             let lock = lab.lock()?;
             down(&lab)?;

@@ -78,9 +78,12 @@ pub fn start(lab: &Lab, node: Node, settings: &Settings) -> Result<()> {
     let boot = sockets.join("boot");
     std::os::unix::fs::symlink(lab.boot_dir(node), &boot).with_context(|| boot.display().to_string())?;
 
-    let disks = disk::disks(lab, node, settings);
-    for disk in &disks {
+    let mut disks = disk::disks(lab, node, settings);
+    for (index, disk) in disks.iter_mut().enumerate() {
         disk::serve(disk, &lab.node_dir(node))?;
+        if settings.flaws && index > 0 {
+            disk.socket = crate::flaws::start(disk)?;
+        }
     }
     for name in ["console.log", "daemons.log"] {
         let (log, link) = (lab.node_dir(node).join(name), sockets.join(name));

@@ -11,6 +11,7 @@ pub mod console;
 pub mod disk;
 pub mod emulator;
 pub mod fence;
+pub mod flaws;
 pub mod frame;
 pub mod host;
 pub mod image;

@@ -29,6 +29,8 @@ pub struct Settings {
     pub disks: Vec<u64>,
     /// The folder with an installed system, if the hosts boot one instead of the lab's initramfs.
     pub system: Option<PathBuf>,
+    /// The data disks can be given flaws, see [`crate::flaws`].
+    pub flaws: bool,
 }
 
 /// A lab, whether its hosts are up or not.
