@@ -25,7 +25,8 @@ for guest in web db; do
     goes_on $guest
 done
 await node1 60 'cluster-stat --json | jq -e .pair'
-equal 'volumes on the dead disk' "$(on node1 'vg-tool pvs --noheadings -o pv_attr,pv_pe_alloc_count' | awk '$1 ~ /m$/ { print $2 }')" 0
+# The dead disk has no extents in use any more.
+await node1 60 'vg-tool pvs --noheadings -o pv_attr,pv_pe_alloc_count | grep "m  *0$"'
 on node1 'cluster-stat availability --json' | jq -se 'length == 2 and all(.one_copy >= 20)'
 
 echo 'backups and restores go on without the dead disk'

@@ -12,6 +12,7 @@
 //! thin       create thin pools and their volumes
 //! mirror     create, resize and repair mirrored volumes
 //! legs       add and remove mirror legs
+//! lost       keep the extents of a lost copy during its rebuild
 //! moves      move the extents of volumes to other disks
 //! new_size   how many extents a volume gets when it is resized
 //! resize     make logical volumes longer and shorter
@@ -30,6 +31,7 @@ mod earlier;
 mod keys;
 mod legs;
 mod length;
+mod lost;
 mod member;
 mod mirror;
 mod moves;
@@ -54,6 +56,7 @@ pub use earlier::{changed_volumes, check_fit, moved_volumes};
 pub use keys::find;
 pub use legs::{add_legs, renumber_legs, set_max_rate, take_legs};
 pub use length::Length;
+pub use lost::{Lost, forget_lost, keep_lost, take_back};
 pub use member::{Disk, add_pv, check_resizeable, mark_missing, remove_pv, resize_pv, volumes_on};
 pub use mirror::{Mirroring, Places, create_mirror, disks, longest_mirror, repair_copy, repair_mirror, resize_mirror};
 pub use moves::{Leaving, Move, advance_move, begin_move, call_off_move, extents_on};

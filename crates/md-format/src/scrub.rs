@@ -1,6 +1,7 @@
 //! Reads two members of a guest's mirror while the guest uses them, and counts the blocks that differ.
 
 use std::io;
+use std::ops::Range;
 
 use crate::medium::{Medium, SECTOR};
 use crate::superblock::members;
@@ -23,21 +24,44 @@ pub struct Piece {
 ///
 /// # Errors
 /// A volume cannot be read.
-pub fn pieces<M: Medium>([first, second]: [&M; 2]) -> io::Result<impl Iterator<Item = Piece> + Clone + use<M>> {
-    let (seconds, mut arrays) = (members(second)?, Vec::new());
-    for one in members(first)? {
-        let Some(other) = seconds.iter().find(|it| it.superblock.array == one.superblock.array) else { continue };
-        // A superblock may claim more data than its volume has.
-        let room = first.size().saturating_sub(one.data).min(second.size().saturating_sub(other.data));
-        arrays.push(([one.data, other.data], one.superblock.size.saturating_mul(SECTOR).min(room)));
-    }
-    Ok(arrays.into_iter().flat_map(|(starts, size)| {
+pub fn pieces<M: Medium>(volumes: [&M; 2]) -> io::Result<impl Iterator<Item = Piece> + Clone + use<M>> {
+    Ok(arrays(volumes)?.into_iter().flat_map(|Piece { places: starts, length: size }| {
         let piece = move |at: u64| Piece { places: starts.map(|start| start + at), length: PIECE.min(size - at) };
         (0..size.div_ceil(PIECE)).map(move |number| piece(number * PIECE))
     }))
 }
 
+/// The offset at which the second volume has these bytes of the first. `None`: they are not data of a common array.
+///
+/// # Errors
+/// A volume cannot be read.
+pub fn same_place(volumes: [&impl Medium; 2], bytes: Range<u64>) -> io::Result<Option<u64>> {
+    let place = |Piece { places: [own, other], length }| {
+        (own <= bytes.start && bytes.end <= own + length).then(|| other + (bytes.start - own))
+    };
+    Ok(arrays(volumes)?.into_iter().find_map(place))
+}
+
+/// The data of each array that both volumes are members of.
+fn arrays([first, second]: [&impl Medium; 2]) -> io::Result<Vec<Piece>> {
+    let (seconds, mut arrays) = (members(second)?, Vec::new());
+    for one in members(first)? {
+        let Some(other) = seconds.iter().find(|it| it.superblock.array == one.superblock.array) else { continue };
+        // A superblock may claim more data than its volume has.
+        let room = first.size().saturating_sub(one.data).min(second.size().saturating_sub(other.data));
+        let length = one.superblock.size.saturating_mul(SECTOR).min(room);
+        arrays.extend((length > 0).then_some(Piece { places: [one.data, other.data], length }));
+    }
+    Ok(arrays)
+}
+
 impl Piece {
+    /// The piece's bytes on one of the two volumes.
+    #[must_use]
+    pub fn on(&self, volume: usize) -> Range<u64> {
+        self.places[volume]..self.places[volume] + self.length
+    }
+
     /// Compares the piece, and returns the bytes in blocks that differ. Blocks that change between reads do not count.
     ///
     /// # Errors
@@ -86,6 +110,13 @@ mod tests {
     fn a_block_that_the_guest_writes_all_the_time_does_not_count() {
         let count = 0.into();
         assert_eq!(Piece { places: [0, 0], length: BLOCK as u64 }.different([&Busy(&count), &Busy(&count)]), Ok(0));
+    }
+
+    #[test]
+    fn only_the_data_of_an_array_has_a_place_on_the_other_half() {
+        let [one, other] = [0, 1].map(|number| md_disk(&format!("1.2-{number}")));
+        let place = |start: u64| same_place([&&one[..], &&other[..]], start..start + 4096).unwrap();
+        assert_eq!([4096, (1 << 20) - 512, 1 << 20, (16 << 20) - 512].map(place), [None, None, Some(1 << 20), None]);
     }
 
     #[test]

@@ -6,6 +6,9 @@ use nines_proto::records::dlm::ranges::Ranges;
 use nines_proto::records::groups::Group;
 use nines_proto::records::mirrors::Mirror;
 use nines_proto::records::outages::Ledger;
+use nines_proto::records::reach::Reach;
+use nines_proto::records::stalls::Stall;
+use nines_proto::records::unreadable::Unreadable;
 use nines_proto::records::{
     Backup, Enrolment, Maintenance, Order, Plan, Registration, Report, Saved, Scrub, Told, WrongDisk, copies, dlm, keys,
 };
@@ -89,7 +92,7 @@ fn a_group_keeps_the_names_of_its_fields_and_those_of_later_versions() {
 #[test]
 fn the_disks_in_reach_and_the_moved_volumes_keep_the_names_of_their_fields() {
     let text = r#"{"groups":{"g":{"own":["a"],"remote":["b"],"failed":["c"]}}}"#;
-    assert_eq!(again::<nines_proto::records::reach::Reach>(text).unwrap(), text);
+    assert_eq!(again::<Reach>(text).unwrap(), text);
     let group: Group = serde_json::from_str(r#"{"name":"v","committed":7,"begun":7,"moved":{"abcdefgh":6}}"#).unwrap();
     assert!(group.has_moved("abcdefghijkl", 5));
 }
@@ -159,4 +162,18 @@ fn the_fields_for_the_pause_of_a_migration_are_stable() {
     let values: Vec<_> = lines.map(|line| line.split_once(' ').unwrap().1).collect();
     assert_eq!([again::<Ledger>(values[0]).unwrap(), again::<Enrolment>(values[1]).unwrap()], values[..]);
     assert_eq!(serde_json::from_str::<Enrolment>(values[1]).unwrap().max_pause_ms, Some(1500));
+}
+
+#[test]
+fn the_records_of_disks_that_half_work_are_stable() {
+    let kinds: [Again; 4] = [again::<Unreadable>, again::<Vec<Stall>>, again::<copies::Record>, again::<Reach>];
+    let lines = include_str!("../../../tests/golden/records/flaws.txt").lines();
+    let values: Vec<_> = lines.map(|line| line.split_once(' ').unwrap().1).collect();
+    for (again, value) in kinds.into_iter().zip(&values) {
+        assert_eq!(again(value).as_deref(), Some(*value));
+        assert!((0..value.len()).all(|end| again(&value[..end]).is_none()));
+    }
+    let record: copies::Record = serde_json::from_str(values[2]).unwrap();
+    let states: Vec<_> = record.copies.iter().map(|copy| copy.state).collect();
+    assert_eq!(states, [copies::State::Slow { until: 127 }, copies::State::Incomplete, copies::State::Dropped]);
 }

@@ -13,7 +13,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use nines_sys::dm::{By, Control, Listed, Target};
+use nines_sys::dm::{By, Control, Event, Listed, Target};
 
 use crate::host_raid::LEGS;
 
@@ -64,11 +64,28 @@ impl Gate {
     /// # Errors
     /// Device-mapper does not answer.
     pub fn all(control: &Control) -> io::Result<Vec<Self>> {
+        let mut gates = Self::list(control, false)?;
+        let stalled: Vec<_> =
+            gates.iter().filter(|gate| gate.failed && gate.is_below()).flat_map(Self::above).collect();
+        gates.iter_mut().for_each(|gate| gate.failed |= stalled.contains(&gate.id));
+        Ok(gates)
+    }
+
+    /// The old gates of volumes that were converted to mirrors, except those that xen-standby uses. They queue nothing,
+    /// because each leg has its own gate. But one error fails their path like any gate's.
+    ///
+    /// # Errors
+    /// Device-mapper does not answer.
+    pub fn idle(control: &Control) -> io::Result<Vec<Self>> {
+        let is_free = |gate: &Self| matches!(control.status(By::Uuid(&format!("LVM-{}{HELD}", gate.id))), Ok(None));
+        Ok(Self::list(control, true)?.into_iter().filter(is_free).collect())
+    }
+
+    fn list(control: &Control, idle: bool) -> io::Result<Vec<Self>> {
         let devices = control.list()?;
         let behind = devices.iter().filter_map(|device| volume(device, BEHIND).map(|id| (id, device)));
         let legs = devices.iter().filter_map(|device| Some((volume(device, LEGS)?, device)));
         let legs: BTreeMap<_, _> = legs.collect();
-        // A volume that was converted to a mirror keeps its old gate, but that gate is idle: each leg has its own.
         let is_idle = |(id, _): &(&str, &Listed)| {
             legs.get(id).is_some_and(|legs| {
                 let table = control.table(By::Uuid(&format!("LVM-{id}{BEHIND}")), false).unwrap_or_default();
@@ -76,18 +93,74 @@ impl Gate {
                 table.iter().any(|target| target.kind == "linear" && target.params == params)
             })
         };
-        let behind = behind.filter(|gate| !is_idle(gate));
-        let gate = |(id, device): (&str, &Listed)| {
-            let uuid = format!("LVM-{id}");
-            // The gate may just have been removed. Then the table is empty here, and `read` returns `None`.
-            let state = |status| control.table(By::Uuid(&uuid), status).unwrap_or_default();
-            Self::read(id, (device.major, device.minor), &state(false), &state(true))
-        };
-        let mut gates: Vec<_> = behind.filter_map(gate).collect();
-        let stalled: Vec<_> =
-            gates.iter().filter(|gate| gate.failed && gate.is_below()).flat_map(Self::above).collect();
-        gates.iter_mut().for_each(|gate| gate.failed |= stalled.contains(&gate.id));
-        Ok(gates)
+        let behind = behind.filter(|gate| is_idle(gate) == idle);
+        Ok(behind.filter_map(|(id, device)| Self::ask(control, id, (device.major, device.minor))).collect())
+    }
+
+    /// The gates that the device with this uuid is built on.
+    #[must_use]
+    pub fn below(control: &Control, uuid: &str) -> Vec<Self> {
+        let deps = |uuid: &str| control.deps(By::Uuid(uuid)).unwrap_or_default();
+        let named = |number: (u32, u32)| Some((uuid_in(&in_sysfs(number))?, number));
+        let (mut gates, mut next) = (Vec::<Self>::new(), deps(uuid));
+        while let Some(number) = next.pop() {
+            let Some((id, _)) = named(number) else { continue };
+            let below = deps(&format!("LVM-{id}"));
+            let behind = below.iter().copied().filter_map(named).find(|(own, _)| own.strip_suffix(BEHIND) == Some(&id));
+            gates.extend(
+                behind.and_then(|(_, path)| Self::ask(control, &id, path)).filter(|gate| !gates.contains(gate)),
+            );
+            next.extend(below);
+        }
+        gates
+    }
+
+    /// Whether requests wait behind the gate because the volume's thin pool is full.
+    #[must_use]
+    pub fn waits_for_room(&self, control: &Control) -> bool {
+        let behind = format!("LVM-{}{BEHIND}", self.id);
+        let is_thin =
+            control.table(By::Uuid(&behind), false).is_ok_and(|table| table.iter().any(|it| it.kind == "thin"));
+        // The status of a pool does not return while the pool waits for its disk.
+        if !is_thin || Self::below(control, &behind).iter().any(Self::is_waiting) {
+            return false;
+        }
+        let pools =
+            control.deps(By::Uuid(&behind)).unwrap_or_default().into_iter().filter_map(|it| uuid_in(&in_sysfs(it)));
+        let mut states =
+            pools.flat_map(|pool| control.table(By::Uuid(&format!("LVM-{pool}")), true).unwrap_or_default());
+        states.any(|state| state.params.contains("out_of_data_space"))
+    }
+
+    /// Fails the requests that wait in a full pool, and all later ones. The pool hands them back when the volume's table is
+    /// replaced without a flush (Linux, `drivers/md/dm-thin.c`, `thin_presuspend`).
+    ///
+    /// # Errors
+    /// The gate is gone.
+    pub fn fail_in_pool(&self, control: &Control) -> io::Result<()> {
+        let behind = format!("LVM-{}{BEHIND}", self.id);
+        self.fail(control)?;
+        let table = [Target { start: 0, length: self.size / 512, kind: "error".into(), params: String::new() }];
+        control.load(By::Uuid(&behind), &table, false)?;
+        control.swap(By::Uuid(&behind), Event::HIDDEN).map(drop)
+    }
+
+    /// Asks the kernel about one gate. `None`: it has just been removed.
+    fn ask(control: &Control, id: &str, path: (u32, u32)) -> Option<Self> {
+        let state = |status| control.table(By::Uuid(&format!("LVM-{id}")), status).unwrap_or_default();
+        Self::read(id, path, &state(false), &state(true))
+    }
+
+    /// Whether the gate's own path has failed now, and not only a gate below it.
+    #[must_use]
+    pub fn has_failed(&self, control: &Control) -> bool {
+        Self::ask(control, &self.id, self.path).is_some_and(|gate| gate.failed)
+    }
+
+    /// Whether the gate has failed and queues the requests.
+    #[must_use]
+    pub fn is_waiting(&self) -> bool {
+        self.failed && self.holds
     }
 
     /// Whether the gate is below a thin pool or a snapshot.
@@ -108,7 +181,13 @@ impl Gate {
     /// The uuids of all devices that are built on the device behind the gate, without `LVM-`.
     #[must_use]
     pub fn above(&self) -> Vec<String> {
-        built_on(Path::new(&format!("/sys/dev/block/{}:{}", self.path.0, self.path.1)))
+        built_on(&self.behind_in_sysfs())
+    }
+
+    /// The folder in sysfs of the device behind the gate.
+    #[must_use]
+    pub fn behind_in_sysfs(&self) -> PathBuf {
+        in_sysfs(self.path)
     }
 
     fn read(id: &str, path: (u32, u32), table: &[Target], status: &[Target]) -> Option<Self> {
@@ -158,11 +237,18 @@ impl Gate {
     }
 }
 
+fn in_sysfs((major, minor): (u32, u32)) -> PathBuf {
+    format!("/sys/dev/block/{major}:{minor}").into()
+}
+
+/// The uuid without `LVM-` of the device with this folder in sysfs. `None`: it is no volume's.
+fn uuid_in(device: &Path) -> Option<String> {
+    Some(fs::read_to_string(device.join("dm/uuid")).ok()?.trim_end().strip_prefix("LVM-")?.into())
+}
+
 fn built_on(device: &Path) -> Vec<String> {
     let holders = fs::read_dir(device.join("holders")).into_iter().flatten().flatten().map(|holder| holder.path());
-    let id =
-        |holder: &Path| Some(fs::read_to_string(holder.join("dm/uuid")).ok()?.trim_end().strip_prefix("LVM-")?.into());
-    holders.flat_map(|holder| id(&holder).into_iter().chain(built_on(&holder))).collect()
+    holders.flat_map(|holder| uuid_in(&holder).into_iter().chain(built_on(&holder))).collect()
 }
 
 /// Returns the volume's id from the device's uuid, if the uuid has the form `LVM-`, id, `suffix`.

@@ -1,12 +1,13 @@
 //! The connection to cluster-join. It is made when it is needed, and made again after it broke.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use nines_cli::log;
 use nines_proto::ctl::{Client, ClientError};
 use nines_proto::records::copies::Record;
 use nines_proto::records::keys;
 use nines_proto::records::mirrors::{Mirror, Stored};
+use nines_proto::records::unreadable::{Searched, Unreadable};
 
 use crate::known::{Known, View};
 use crate::trouble::Trouble;
@@ -55,6 +56,11 @@ impl Cluster {
         self.with(|client| stored.put(client, Some(mirror)))
     }
 
+    /// Records what a search for bad sectors has found. `volume` is the volume's id and name.
+    pub fn unreadable(&mut self, volume: (&str, &str), searched: &Searched) -> Result<(), ClientError> {
+        self.with(|client| Unreadable::note(client, volume, searched))
+    }
+
     fn with<T>(&mut self, ask: impl FnOnce(&mut Client) -> Result<T, ClientError>) -> Result<T, ClientError> {
         let mut client = match self.client.take() {
             Some(client) => client,
@@ -70,6 +76,17 @@ impl Cluster {
     }
 }
 
+/// Gives this host's key with this prefix a value, or deletes it.
+pub fn publish(socket: Option<&Path>, prefix: &str, value: Option<String>) -> Result<(), ClientError> {
+    let mut client = Client::connect(socket)?;
+    let key = format!("{prefix}{}", client.status()?.node);
+    let (_, entry) = client.get(&key, false)?;
+    if value.as_ref() != entry.as_ref().map(|entry| &entry.value) {
+        client.replace(&key, value, entry.map_or(0, |entry| entry.revision))?;
+    }
+    Ok(())
+}
+
 /// Reads the cluster's state. Also returns whether there is quorum, and an error message for each record that cannot be
 /// parsed. Without quorum, the state is this host's local copy, which may be out of date.
 ///
@@ -77,7 +94,8 @@ impl Cluster {
 /// first, and then does a quorum read of the keys if the status says that there is quorum.
 fn read(client: &mut Client) -> Result<(Known, bool, Vec<String>), ClientError> {
     let status = client.status()?;
-    let (_, entries) = client.keys(keys::XEN, !status.quorate)?;
+    let (_, mut entries) = client.keys(keys::XEN, !status.quorate)?;
+    entries.extend(client.keys(keys::GROUPS, true)?.1);
     let locks = client.locks()?;
     let (known, broken) = Known::read(&status, &entries, &locks);
     Ok((known, status.quorate, broken))

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use md_format::{Compared, Comparison};
+use nines_proto::records::copies::State;
 use nines_sys::blk::Disk;
 
 use crate::decide::Domain;
@@ -38,14 +39,14 @@ impl Comparisons {
     pub fn look(&mut self, domains: &[Domain], gates: &mut Gates) -> io::Result<()> {
         let mut former = std::mem::take(&mut self.0);
         for Domain { entry, generation } in domains {
-            for copy in entry.record.copies.iter().filter(|copy| copy.resync) {
+            for copy in &entry.record.copies {
+                let State::Settling { was_in_sync } = copy.state else { continue };
                 let source = entry.record.partners(copy).find_map(|source| gates.get(&source.id));
                 let source = source.map(|source| source.gate.device());
                 let (Some(source), Some(seen)) = (source, gates.get_mut(&copy.id)) else { continue };
                 let devices = [source, seen.gate.device()];
                 let subject = Subject { id: copy.id.clone(), generation: *generation, since: copy.since, devices };
-                let result =
-                    former.remove(&subject).map_or_else(|| start(subject.devices.clone(), copy.was_whole), Ok)?;
+                let result = former.remove(&subject).map_or_else(|| start(subject.devices.clone(), was_in_sync), Ok)?;
                 seen.was_equal = result.load(Ordering::Relaxed);
                 self.0.insert(subject, result);
             }

@@ -1,6 +1,5 @@
 //! The main loop: checks the gates after each device-mapper event and once a second, and does what [`Rounds`] decides.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::AsFd;
 use std::process::{Command, Output, Stdio};
@@ -15,22 +14,20 @@ use nines_sys::proc::{signal_fd, unblock_signals};
 use nix::poll::{PollFd, PollFlags};
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
-use replica::gate::Gate;
 
 use crate::cluster::Cluster;
-use crate::compare::Comparisons;
-use crate::decide::{Seen, Step};
+use crate::decide::Step;
+use crate::gates::Watched;
 use crate::keeper::{Gates, Rounds};
 use crate::labels::Labels;
 use crate::labels::report::Report;
-use crate::look::Reader;
-use crate::mirrors::{Mirrors, Refreshes, hold, parked};
+use crate::mirrors::{Device, Mirrors, Refreshes, hold, parked};
 use crate::pause::Pauses;
 use crate::refusing::restore;
-use crate::revive::{close_exchanged, close_idle, exports, revive, targets};
-use crate::silence::is_cut_off;
+use crate::revive::{close_exchanged, close_idle, revive};
+use crate::stalls::Stalls;
 use crate::throttle::Throttle;
-use crate::{Args, deny, disks, elsewhere, groups, orders};
+use crate::{Args, deny, disks, elsewhere, groups, orders, sectors};
 
 /// Time between two rounds (passes of the main loop) when nothing happens.
 const ROUND: Duration = Duration::from_secs(1);
@@ -51,19 +48,20 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let targets = disks::watch(args.socket.clone()).context("AoE disks")?;
     deny::watch(args.socket.clone()).context("AoE targets")?;
     elsewhere::watch(args.socket.clone()).context("volumes that grow")?;
-    groups::watch(args.socket.clone()).context("volume groups")?;
+    let stalls = Stalls::start(args.socket.clone()).context("volumes that stand still")?;
+    groups::watch(args.socket.clone(), stalls.clone()).context("volume groups")?;
     orders::watch(args.socket.clone()).context("commands of other hosts")?;
     let report = Report::start(args.socket.clone()).context("wrong disks")?;
     thread::spawn(load_modules);
     let Some(control) = wait_until_there(open, pause)? else { return Ok(()) };
+    sectors::finish_earlier(&control).context("gates that were suspended")?;
     let mut daemon = Daemon {
         control,
         cluster: Cluster::new(args.socket.clone()),
         started: Instant::now(),
         keeper: Rounds::default(),
         pauses: Pauses::read().context("paused domains")?,
-        copies: BTreeMap::new(),
-        comparisons: Comparisons::default(),
+        watched: Watched::new(stalls),
         healing: None,
         labels: Labels::default(),
         targets,
@@ -87,6 +85,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         throttle.adjust(&daemon.control);
         let until = Instant::now() + pause;
         if is_over(&signals, Some(&daemon.control), until)? {
+            daemon.watched.sectors.end();
             return Ok(());
         }
     }
@@ -111,25 +110,13 @@ fn is_over(signals: &SignalFd, control: Option<&Control>, until: Instant) -> any
     Ok(fds[0].any() == Some(true))
 }
 
-struct Watched {
-    id: String,
-    path: (u32, u32),
-    /// Reads the copy's md superblock. `None`: the volume is part of another volume, and has no guest's superblock.
-    reader: Option<Reader>,
-    /// The AoE targets of the copy's disks, see [`targets`].
-    disks: Vec<Option<String>>,
-    exports: BTreeSet<String>,
-}
-
 struct Daemon {
     control: Control,
     cluster: Cluster,
     started: Instant,
     keeper: Rounds,
     pauses: Pauses,
-    /// The copies behind this host's gates, by the id of the volume.
-    copies: BTreeMap<String, Watched>,
-    comparisons: Comparisons,
+    watched: Watched,
     /// The thread that waits for `xen-domctl heal`.
     healing: Option<JoinHandle<io::Result<Output>>>,
     labels: Labels,
@@ -151,7 +138,11 @@ impl Daemon {
         }
         let (gates, parked) = (self.look()?, parked(&self.control)?);
         // Block volumes that have lost a leg before asking the cluster, because its answer may take seconds.
-        hold(&self.control, &mut self.keeper, &gates);
+        let devices = self.hold(&gates);
+        self.watched.tend(&self.control, self.started.elapsed(), &self.keeper, (&gates, &devices));
+        if self.keeper.view.quorate && self.watched.sectors.record(&self.control, &mut self.cluster) {
+            self.keeper.forget_news();
+        }
         if parked.is_empty() && (gates.is_empty() || self.can_rest(&gates)) {
             return Ok(ROUND);
         }
@@ -164,28 +155,28 @@ impl Daemon {
         {
             self.refreshes.hurry(path);
         }
-        for copy in self.copies.values_mut() {
-            // pvmove may have moved the volume to other disks. While its disk is away, its table names no disk.
-            if let Some(disks) = targets(&self.control, &copy.id).ok().filter(|disks| !disks.is_empty()) {
-                copy.disks = disks;
-                copy.exports = exports(&self.control, &copy.id).unwrap_or_default();
-            }
-        }
+        self.watched.locate(&self.control);
         // The cluster may have taken seconds to answer, so the gates are read again.
         let mut gates = self.look()?;
         // This loop ends, because each step changes the record or the gates of a mirrored volume.
-        while self.mirrors.keep((&self.control, &mut self.cluster, &mut self.refreshes), &mut self.keeper.view, &gates)
-        {
+        while self.mirrors.keep(
+            (&self.control, &mut self.cluster, &mut self.refreshes, &self.watched.sectors),
+            &mut self.keeper.view,
+            &gates,
+        ) {
             gates = self.look()?;
         }
-        hold(&self.control, &mut self.keeper, &gates);
+        self.hold(&gates);
         let steps = self.steps(&gates);
         let done = self.perform_all(&steps, &gates);
         // Once a copy is recorded as stale it may be failed. Its guest waits for that, so do not wait for a new round.
         let is_new = |step: &Step| matches!(step, Step::Fail { .. }) && !steps.contains(step);
         let following: Vec<_> = self.steps(&gates).into_iter().filter(is_new).collect();
         self.perform_all(&following, &gates);
-        let is_waiting = gates.values().any(|seen| seen.gate.failed && seen.gate.holds);
+        if !done {
+            self.watched.reread(&self.control, &self.keeper, &gates);
+        }
+        let is_waiting = gates.values().any(|seen| seen.gate.is_waiting());
         // If a step was done, further steps may be due now.
         Ok(if done {
             Duration::ZERO
@@ -197,7 +188,8 @@ impl Daemon {
     }
 
     fn can_rest(&self, gates: &Gates) -> bool {
-        self.keeper.can_rest(self.started.elapsed(), now(), gates, self.pauses.domains())
+        !self.watched.sectors.is_busy()
+            && self.keeper.can_rest(self.started.elapsed(), now(), gates, self.pauses.domains())
             && Mirrors::can_rest(&self.control, &self.keeper.view, gates, &self.refreshes)
     }
 
@@ -235,53 +227,16 @@ impl Daemon {
         }
     }
 
-    /// Reads this host's gates and the last known superblocks of the copies behind them, by the id of the volume.
     fn look(&mut self) -> io::Result<Gates> {
-        let gates = Gate::all(&self.control)?;
-        self.copies.retain(|id, copy| gates.iter().any(|gate| gate.id == *id && gate.path == copy.path));
-        if gates.iter().any(|gate| !self.copies.contains_key(&gate.id)) {
-            // A new copy was attached. The cached superblocks of the other copies may be older than that, and could
-            // contradict the new copy's superblock. So drop the cache and read all of them again.
-            self.copies.clear();
-        }
-        let is_cut_off =
-            gates.iter().any(|gate| gate.failed) && is_cut_off(&self.keeper.view.known, &self.targets.states());
-        self.keeper.note_cut_off(self.started.elapsed(), is_cut_off);
-        let needless = Gate::needless(&gates);
-        let mut seen = BTreeMap::new();
-        for gate in gates {
-            let is_part = gate.is_below() || self.keeper.view.known.mirrors_with(&gate.id).next().is_some();
-            if let Some(copy) = self.copies.get_mut(&gate.id) {
-                copy.reader.take_if(|_| is_part);
-            } else {
-                let reader = (!is_part).then(|| Reader::start(gate.device())).transpose()?;
-                let (id, path) = (gate.id.clone(), gate.path);
-                self.copies
-                    .insert(id.clone(), Watched { id, path, reader, disks: Vec::new(), exports: BTreeSet::new() });
-                self.keeper.forget_news();
-            }
-            let copy = &self.copies[&gate.id];
-            let (superblock, is_blank) = copy.reader.as_ref().map(Reader::latest).unwrap_or_default();
-            let home = self.keeper.view.known.home(&copy.disks).map(str::to_owned);
-            let tried = self.keeper.was_tried(self.started.elapsed(), &gate, home.as_deref());
-            let failing = self.keeper.failing(self.started.elapsed(), &gate);
-            seen.insert(
-                gate.id.clone(),
-                Seen {
-                    is_needless: needless.contains(&gate.id),
-                    gate,
-                    superblock,
-                    is_blank,
-                    tried,
-                    failing,
-                    home,
-                    exports: copy.exports.clone(),
-                    ..Seen::default()
-                },
-            );
-        }
-        self.comparisons.look(&self.keeper.view.known.domains, &mut seen)?;
-        Ok(seen)
+        let now = self.started.elapsed();
+        self.watched.look(&self.control, now, &mut self.keeper, &self.targets)
+    }
+
+    /// Blocks the volumes from which the kernel has dropped a leg, until the loss is recorded.
+    fn hold(&mut self, gates: &Gates) -> Vec<Device> {
+        let devices = hold(&self.control, &mut self.keeper, gates);
+        self.watched.sectors.call_off(|id| self.keeper.is_held(id));
+        devices
     }
 
     fn perform(&mut self, step: &Step, gates: &Gates) -> anyhow::Result<bool> {
@@ -295,18 +250,28 @@ impl Daemon {
                 }
                 return Ok(written);
             }
-            Step::Fail { id } => gates[id].gate.fail(&self.control).with_context(|| format!("gate of {id}"))?,
+            Step::Fail { id } => {
+                self.watched.sectors.fail(&self.control, &gates[id].gate).with_context(|| format!("gate of {id}"))?;
+            }
             Step::Revive { ids } => {
+                let ids = &ids.iter().filter(|id| !self.watched.sectors.has_gate(id)).cloned().collect::<Vec<_>>();
+                if ids.is_empty() {
+                    return Ok(false);
+                }
                 // Wait only briefly if quorum or the disk's host is lost: the guests may be allowed to run degraded at
                 // any moment, and must not wait for this attempt then.
                 let view = &self.keeper.view;
                 let is_away = |id: &String| gates[id].home.as_ref().is_some_and(|home| view.known.is_away(home));
                 let patience = if !view.quorate || ids.iter().any(is_away) { HURRY } else { FOUND };
-                let gates: Vec<_> = ids.iter().map(|id| &gates[id].gate).collect();
-                let revived = revive(&self.control, &mut self.labels, &gates, patience);
+                let failed: Vec<_> = ids.iter().map(|id| &gates[id].gate).collect();
+                let revived = revive(&self.control, &mut self.labels, &failed, patience);
                 // Read the clock after the attempt, so that the retry interval counts from the attempt's end.
                 self.keeper.revived(self.started.elapsed(), ids);
-                revived.context("disks behind gates")?;
+                // The rescue opens the gate when it has looked for a bad sector.
+                let known = (&self.keeper.view.known, gates);
+                for gate in revived.context("disks behind gates")? {
+                    self.watched.sectors.rescue(&self.control, known, gate, None).context("disks behind gates")?;
+                }
             }
             Step::Pause { domain, why } => {
                 self.pauses.pause(domain)?;

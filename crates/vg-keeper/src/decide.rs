@@ -7,15 +7,10 @@ mod resync;
 use std::collections::{BTreeMap, BTreeSet};
 
 use md_format::Superblock;
-use nines_proto::records::copies::{Copy, Entry, Record};
+use nines_proto::records::copies::{Copy, DROPPED, Entry, Record, SLOW, State};
 use replica::gate::Gate;
 
 use pausing::{could_boot_alone, pauses};
-
-/// The reason in the record for a copy that the guest has stopped using by itself.
-const DROPPED: &str = "the guest has dropped it";
-/// The reason in the record for a copy whose superblock has gone while the guest used it.
-const BLANK: &str = "it has no md superblock";
 
 /// A gate, and what is known about the copy behind it.
 #[derive(Debug, Clone, Default)]
@@ -37,6 +32,10 @@ pub struct Seen {
     pub exports: BTreeSet<String>,
     /// Since the domain last started, a comparison has found all data of this copy equal to that of an in-sync copy.
     pub was_equal: bool,
+    /// The copy slows its guest down, while another copy is fast: the seconds for which to do without it.
+    pub slow: Option<u64>,
+    /// The copy is the source of a resync that has stopped, and its bad sectors are known by now.
+    pub is_searched: bool,
 }
 
 /// A domain of this host.
@@ -91,7 +90,7 @@ pub fn decide(facts: &CopyFacts<'_>) -> Vec<Step> {
     let owner = |id: &str| domains.iter().find_map(|domain| Some((domain, domain.entry.record.copy(id)?)));
     for (id, seen) in gates.iter().filter(|(_, seen)| seen.gate.failed && seen.gate.holds) {
         match owner(id) {
-            Some((_, copy)) if !copy.current => steps.push(Step::Fail { id: id.clone() }),
+            Some((_, copy)) if !copy.is_in_sync() => steps.push(Step::Fail { id: id.clone() }),
             Some((domain, copy)) if *quorate && seen.tried && has_working_partner(gates, domain, copy) => {}
             None if seen.is_needless || has_timed_out(domains, seen) => steps.push(Step::Fail { id: id.clone() }),
             // Try to reconnect the disk, because the network may work again. There is no other choice if this is the
@@ -100,12 +99,11 @@ pub fn decide(facts: &CopyFacts<'_>) -> Vec<Step> {
         }
     }
     // Fail stale copies on a host in maintenance before its disks are switched off, so that the guest does not have to
-    // wait for a silent disk. Also fail a stale copy that the guest could boot from, or that needs a full resync.
+    // wait for a silent disk. Also fail a stale copy that is slow, needs a full resync, or could be booted from.
+    let rests = |copy: &Copy| vacated.contains(&copy.home) || copy.state.is_slow();
     let goes = |id: &str| {
-        let old = owner(id).filter(|(_, copy)| !copy.current);
-        old.is_some_and(|(domain, copy)| {
-            vacated.contains(&copy.home) || copy.overwrite || could_boot_alone(gates, domain, copy)
-        })
+        let old = owner(id).filter(|(_, copy)| !copy.is_in_sync());
+        old.is_some_and(|(domain, copy)| rests(copy) || copy.overwrite || could_boot_alone(gates, domain, copy))
     };
     let passing = gates.iter().filter(|(_, seen)| seen.gate.holds && !seen.gate.failed);
     steps.extend(passing.filter(|(id, _)| goes(id)).map(|(id, _)| Step::Fail { id: id.clone() }));
@@ -117,7 +115,7 @@ pub fn decide(facts: &CopyFacts<'_>) -> Vec<Step> {
         let busy = resync::busy(facts);
         for domain in *domains {
             let changed = change(facts, domain);
-            let is_old = |copy: &Copy| !vacated.contains(&copy.home) && is_away(gates, domain, copy);
+            let is_old = |copy: &Copy| !rests(copy) && is_away(gates, domain, copy);
             let has_old = || domain.entry.record.copies.iter().any(is_old);
             if let Some((record, why)) = changed {
                 steps.push(Step::Record { domain: domain.entry.domain.clone(), record, why });
@@ -140,32 +138,39 @@ fn change(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, String)> {
         has_dropped_one(gates, domain, &copy.array) == Some(true) && !is_other_lost()
     };
     for copy in &record.copies {
-        let Some(seen) = gates.get(&copy.id) else { continue };
         let volume = &copy.volume;
-        if copy.current {
+        if copy.has_rested(*now) {
+            let mut record = record.clone();
+            record.copies.iter_mut().filter(|own| own.id == copy.id).for_each(|own| own.end_rest(*now));
+            return Some((record, format!("tries {volume} again")));
+        }
+        let Some(seen) = gates.get(&copy.id) else { continue };
+        if copy.is_in_sync() {
             // The gate may have failed a copy that the record lists as in sync. This happens if the answer to an
             // earlier change of the record was lost.
-            let why = if seen.gate.failed && (seen.tried || !seen.gate.holds) {
-                "its disk failed"
+            let (state, why) = if seen.gate.failed && (seen.tried || !seen.gate.holds) {
+                (State::Stale, "its disk failed")
             } else if is_lost(gates, domain, copy) || superblock(gates, copy).is_none() && has_dropped(copy) {
-                DROPPED
+                (State::Dropped, DROPPED)
             } else if seen.is_blank {
-                BLANK
+                (State::Stale, "it has no md superblock")
             } else if superblock(gates, copy).is_some_and(Superblock::lags) {
-                "the guest uses write-behind for it"
+                (State::Stale, "the guest uses write-behind for it")
             } else if vacated.contains(&copy.home) {
-                "its host is in maintenance"
+                (State::Stale, "its host is in maintenance")
+            } else if let Some(pause) = seen.slow {
+                (State::Slow { until: now.saturating_add(pause) }, SLOW)
             } else {
                 continue;
             };
             if has_working_partner(gates, domain, copy)
-                && let Ok(record) = record.without(&copy.id, *now, why)
+                && let Ok(record) = record.without(&copy.id, state, *now, why)
             {
                 // md rewrites an erased superblock from memory, which hides the damage. So force a full resync.
-                let record = if why == BLANK { record.with_spoiled(&copy.id, *now, why) } else { record };
+                let record = if seen.is_blank { record.with_spoiled(&copy.id, *now, why) } else { record };
                 return Some((record, format!("goes on without {volume}: {why}")));
             }
-        } else if !vacated.contains(&copy.home) && resync::is_done(facts, domain, copy) {
+        } else if !vacated.contains(&copy.home) && !copy.state.is_slow() && resync::is_done(facts, domain, copy) {
             return Some((record.with_whole(&copy.id, *now), format!("{volume} is a current copy again")));
         }
     }
@@ -191,9 +196,9 @@ fn change(facts: &CopyFacts<'_>, domain: &Domain) -> Option<(Record, String)> {
     now.copies = record.copies.iter().map(|copy| resync::follow(facts, domain, copy)).collect();
     let changed = now.copies.iter().find(|copy| !record.copies.contains(copy))?;
     let idle = if changed.attached.is_some() { "attached" } else { "not being filled" };
-    let idle = if changed.blank {
+    let idle = if changed.state == State::Blank {
         "without a superblock"
-    } else if changed.current {
+    } else if changed.is_in_sync() {
         "a member again"
     } else {
         idle
@@ -228,7 +233,7 @@ fn has_working_partner(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &C
 /// unreadable now. md records a loss only on the remaining copies, and they may be the unreadable ones.
 fn has_dropped_one(gates: &BTreeMap<String, Seen>, domain: &Domain, array: &str) -> Option<bool> {
     let copies = domain.entry.record.copies.iter();
-    let current: Vec<_> = copies.filter(|copy| copy.current && copy.array == array).collect();
+    let current: Vec<_> = copies.filter(|copy| copy.is_in_sync() && copy.array == array).collect();
     if current.len() < 2 {
         return Some(false);
     }
@@ -242,7 +247,9 @@ fn has_dropped_one(gates: &BTreeMap<String, Seen>, domain: &Domain, array: &str)
 fn is_lost(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
     let Some(own) = superblock(gates, copy) else { return false };
     let mut partners = domain.entry.record.partners(copy).filter_map(|partner| superblock(gates, partner));
-    partners.any(|partner| (!partner.counts(own) || own.lacks_data()) && own.counts(partner) && !partner.lacks_data())
+    partners.any(|partner| {
+        (!partner.counts(own) || own.lacks_data_of(partner)) && own.counts(partner) && !partner.lacks_data_of(own)
+    })
 }
 
 /// Whether the superblocks of this copy and of all in-sync copies say that this copy has all data.
@@ -257,7 +264,7 @@ fn is_whole(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> boo
 /// Whether the copy is stale, and its disk has to be attached to the guest again before the guest can resync it.
 fn is_away(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
     let attached = gates.get(&copy.id).is_some_and(|seen| seen.gate.holds);
-    !copy.current && !attached && has_working_partner(gates, domain, copy)
+    !copy.is_in_sync() && !attached && has_working_partner(gates, domain, copy)
 }
 
 #[cfg(test)]

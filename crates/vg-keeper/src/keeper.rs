@@ -9,6 +9,8 @@ use replica::gate::Gate;
 use crate::decide::{CopyFacts, Seen, Step, decide};
 use crate::known::{Known, View};
 use crate::legs::Table;
+use crate::load::Load;
+use crate::pace::Paces;
 
 /// The cluster's keys and locks are read at least this often, and always before something is done.
 const READ: Duration = Duration::from_secs(30);
@@ -56,6 +58,7 @@ pub struct Rounds {
     ailments: BTreeMap<String, (String, u32)>,
     /// The legs whose I/O stays blocked until the loss of another leg is recorded, see [`Rounds::hold`].
     held: BTreeSet<String>,
+    paces: Paces,
 }
 
 impl Rounds {
@@ -83,6 +86,51 @@ impl Rounds {
         self.failing.get(&gate.id).map_or(0, |(first, last)| last.saturating_sub(*first).as_secs())
     }
 
+    /// Notes that a bad sector explains the failure of this gate, so its next failure is a new one.
+    pub fn explained(&mut self, id: &str) {
+        self.tried.remove(id);
+        self.failing.remove(id);
+    }
+
+    /// Notes the counters of the gates, and finds the copies that are too slow, see [`Seen::slow`].
+    pub fn pace(&mut self, now: Duration, gates: &mut Gates, load: impl Fn(&Gate) -> Option<Load>) {
+        let known = &self.view.known;
+        self.paces.retain(now, |id| gates.contains_key(id));
+        for (id, Seen { gate, .. }) in gates.iter() {
+            let copy = known.copy(id);
+            if copy.is_some_and(|copy| copy.state.is_slow()) {
+                self.paces.dropped(now, id);
+            }
+            if gate.failed || self.paces.is_due(now, id) {
+                let is_copying = copy.is_some_and(|copy| known.is_copying(copy));
+                self.paces.note(now, id, Some(gate).filter(|gate| !gate.failed).and_then(&load), is_copying);
+            }
+        }
+        for (id, seen) in gates {
+            seen.slow = self.paces.pause(id, known.partners(id).map(|partner| partner.id.as_str()));
+        }
+    }
+
+    /// For how long the disk behind this open gate has not finished any of its requests.
+    #[must_use]
+    pub fn stands_still(&self, now: Duration, id: &str) -> Duration {
+        self.paces.stands_still(now, id)
+    }
+
+    /// Whether the gate must stay closed until the loss of another leg is recorded.
+    #[must_use]
+    pub fn is_held(&self, id: &str) -> bool {
+        self.held.contains(id)
+    }
+
+    /// Whether a gate whose disk is dead should be closed although no request has failed in it. From then on the copy is
+    /// dropped like one that a guest writes to. Without another copy that would gain nothing.
+    #[must_use]
+    pub fn can_do_without(&self, id: &str) -> bool {
+        let known = &self.view.known;
+        known.copy(id).is_some_and(|copy| copy.is_in_sync()) && known.partners(id).next().is_some()
+    }
+
     /// Notes whether the disks of all other hosts are down, see [`crate::silence::is_cut_off`].
     pub fn note_cut_off(&mut self, now: Duration, is_cut_off: bool) {
         if is_cut_off && !self.is_cut_off {
@@ -98,7 +146,7 @@ impl Rounds {
         let is_known = self.read.is_some() && self.view.quorate;
         let is_lost = |id: &str| is_known && self.view.known.mirrors.iter().all(|stored| stored.id != id);
         let tables = tables.filter(|(id, _)| !is_lost(id));
-        self.held = tables.flat_map(|(_, table)| table.waiting(gates)).cloned().collect();
+        self.held = tables.flat_map(|(_, table)| table.waiting(gates, &self.view.known)).cloned().collect();
         self.held.iter().filter(|id| gates.get(*id).is_some_and(|seen| !seen.gate.failed)).cloned().collect()
     }
 
@@ -115,12 +163,12 @@ impl Rounds {
                 || known.domains.iter().any(|of| of.entry.record.has(id))
                 || known.mirrors_with(id).next().is_some()
         };
-        let is_waiting = |seen: &Seen| seen.gate.failed && seen.gate.holds;
+        let is_waiting = |seen: &Seen| seen.gate.is_waiting();
         let is_calm = paused.is_empty() && gates.keys().all(has_owner) && !gates.values().any(is_waiting);
         let legs = gates.keys().flat_map(|id| known.mirrors_with(id)).flat_map(|stored| &stored.mirror.legs);
         let copies = known.domains.iter().flat_map(|domain| &domain.entry.record.copies);
         let mut copies = copies.chain(legs.map(|leg| &leg.copy));
-        let pause = if copies.all(|copy| copy.current) { READ } else { READ_SOON };
+        let pause = if copies.all(|copy| copy.is_in_sync()) { READ } else { READ_SOON };
         is_calm && self.read.is_some_and(|read| now < read + pause) && self.steps(now, unix, gates, paused).is_empty()
     }
 
@@ -178,7 +226,7 @@ impl Rounds {
     /// gate from the guest, and only then can the aoe driver use its disk again.
     fn is_worth_healing(&self, domain: &str, gates: &Gates) -> bool {
         let mut copies = self.view.entry(domain).into_iter().flat_map(|entry| &entry.record.copies);
-        copies.any(|copy| !copy.current && (gates.contains_key(&copy.id) || !self.view.known.is_away(&copy.home)))
+        copies.any(|copy| !copy.is_in_sync() && (gates.contains_key(&copy.id) || !self.view.known.is_away(&copy.home)))
     }
 
     /// Notes that vg-keeper has just tried to reconnect the disks of these volumes.

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nines_proto::ctl::{KeyEntry, LockState, MemberState, Status};
-use nines_proto::records::copies::{Entry, Record};
+use nines_proto::records::copies::{Copy, Entry, Record};
 use nines_proto::records::domain_lock;
+use nines_proto::records::groups::{Group, group_of};
 use nines_proto::records::keys;
 use nines_proto::records::mirrors::Stored;
-use nines_proto::records::{hosts_by_mac, vacated};
+use nines_proto::records::unreadable::Unreadable;
+use nines_proto::records::{SCRUB_LOCK, hosts_by_mac, vacated};
 
 use crate::decide::Domain;
 
@@ -32,6 +34,12 @@ pub struct Known {
     pub node: String,
     /// The host that has each Ethernet address.
     pub macs: BTreeMap<String, String>,
+    /// The recorded bad sectors, by the id of the volume.
+    pub unreadable: BTreeMap<String, Unreadable>,
+    /// The hosts whose disks a resync or a scrub reads or writes.
+    pub copying: BTreeSet<String>,
+    /// The ids of the groups in which vg-tool copies data.
+    pub moving: BTreeSet<String>,
 }
 
 impl Known {
@@ -44,10 +52,14 @@ impl Known {
     #[must_use]
     pub fn read(status: &Status, entries: &[KeyEntry], locks: &[LockState]) -> (Self, Vec<String>) {
         let own = own(locks, &status.node);
-        let (mut domains, mut broken) = (Vec::new(), Vec::new());
+        let (mut domains, mut broken, mut copying) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let locked: BTreeSet<_> = locks.iter().filter_map(domain_lock::held).map(|(domain, _)| domain).collect();
         for entry in entries.iter().filter(|entry| entry.key.starts_with(keys::COPIES)) {
             match Entry::read(entry) {
                 Ok(entry) => {
+                    if locked.contains(entry.domain.as_str()) {
+                        copying.extend(resyncing_hosts(entry.record.copies.iter()));
+                    }
                     let generation = own.get(entry.domain.as_str()).copied();
                     domains.extend(generation.map(|generation| Domain { entry, generation }));
                 }
@@ -55,15 +67,50 @@ impl Known {
             }
         }
         let mirrors = entries.iter().filter_map(Stored::read);
-        let mirrors = mirrors.filter_map(|stored| stored.map_err(|why| broken.push(why)).ok()).collect();
+        let mirrors: Vec<_> = mirrors.filter_map(|stored| stored.map_err(|why| broken.push(why)).ok()).collect();
+        let granted: BTreeSet<_> = locks.iter().filter(|it| !it.granted.is_empty()).map(|it| &*it.resource).collect();
+        let active = mirrors.iter().filter(|stored| granted.contains(&*stored.id));
+        copying.extend(active.flat_map(|stored| resyncing_hosts(stored.mirror.legs.iter().map(|leg| &leg.copy))));
+        copying.extend(granted.iter().filter_map(|resource| resource.strip_prefix(SCRUB_LOCK)).map(str::to_owned));
+        let is_moving = |entry: &&KeyEntry| serde_json::from_str::<Group>(&entry.value).is_ok_and(|it| it.is_copying());
+        let groups = entries.iter().filter(|entry| entry.key.starts_with(keys::GROUPS)).filter(is_moving);
+        let moving = groups.map(|entry| entry.key[keys::GROUPS.len()..].to_owned()).collect();
         let held = locks.iter().filter_map(domain_lock::held);
         let leaving = held.filter(|(_, holder)| holder.offered_to.is_some() && holder.node == status.node);
         let leaving = leaving.map(|(domain, _)| domain.to_owned()).collect();
         let hosts = |state| status.members.iter().filter(|it| it.state == state).map(|it| it.name.clone()).collect();
         let [fenced, lost, members] = [MemberState::Fenced, MemberState::Lost, MemberState::Member].map(hosts);
         let (vacated, macs) = (vacated(status, entries, locks), hosts_by_mac(status, entries));
-        let node = status.node.clone();
-        (Self { domains, leaving, mirrors, vacated, fenced, lost, members, node, macs }, broken)
+        let (node, unreadable) = (status.node.clone(), Unreadable::all(entries));
+        let known =
+            Self { domains, leaving, mirrors, vacated, fenced, lost, members, node, macs, unreadable, copying, moving };
+        (known, broken)
+    }
+
+    /// The half or the leg with this id.
+    #[must_use]
+    pub fn copy(&self, id: &str) -> Option<&Copy> {
+        self.copies().find(|copy| copy.id == id)
+    }
+
+    /// The other copies in sync of the same data.
+    pub fn partners<'a>(&'a self, id: &'a str) -> impl Iterator<Item = &'a Copy> {
+        let halves = self.domains.iter().map(|domain| &domain.entry.record);
+        let halves = halves.filter_map(move |record| Some(record.partners(record.copy(id)?))).flatten();
+        let mirrors = self.mirrors.iter().filter(move |stored| stored.mirror.legs.iter().any(|leg| leg.copy.id == id));
+        let legs = mirrors.flat_map(|stored| &stored.mirror.legs).map(|leg| &leg.copy);
+        halves.chain(legs.filter(move |leg| leg.is_in_sync() && leg.id != id))
+    }
+
+    fn copies(&self) -> impl Iterator<Item = &Copy> {
+        let legs = self.mirrors.iter().flat_map(|stored| &stored.mirror.legs).map(|leg| &leg.copy);
+        self.domains.iter().flat_map(|domain| &domain.entry.record.copies).chain(legs)
+    }
+
+    /// Whether a resync, a scrub or a move may keep the disks of this copy busy.
+    #[must_use]
+    pub fn is_copying(&self, copy: &Copy) -> bool {
+        self.copying.contains(&copy.home) || self.moving.contains(group_of(&copy.id))
     }
 
     /// Whether the volume `id` belongs to a domain of this host that is not about to leave.
@@ -96,6 +143,12 @@ impl Known {
         let name = if disks.iter().all(|disk| home(disk) == first) { first.as_str() } else { "" };
         disks.iter().all(|disk| !home(disk).is_empty()).then_some(name)
     }
+}
+
+/// The hosts of these copies, if one of them is being resynced.
+fn resyncing_hosts<'a>(copies: impl Iterator<Item = &'a Copy> + Clone) -> impl Iterator<Item = String> {
+    let is_resyncing = copies.clone().any(|copy| copy.fill.is_some() || copy.state.is_settling());
+    copies.filter(move |_| is_resyncing).map(|copy| copy.home.clone())
 }
 
 /// The domains whose locks the host `node` holds, with the generation of each lock.
@@ -149,7 +202,9 @@ impl View {
         let position = self.known.domains.iter().position(|known| known.entry.domain == domain);
         let Some(mut known) = position.map(|position| self.known.domains.remove(position)) else { return };
         for copy in &mut known.entry.record.copies {
-            copy.current |= record.copy(&copy.id).is_some_and(|copy| copy.current);
+            if let Some(new) = record.copy(&copy.id).filter(|new| new.is_in_sync()) {
+                copy.state = new.state;
+            }
         }
         self.unsure.push(known);
     }

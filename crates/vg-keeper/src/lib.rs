@@ -3,12 +3,16 @@
 //! records the copy as in sync once the guest has resynced it.
 //!
 //! ```text
-//! look        reads the superblocks that the guests write      (a thread for each copy)
+//! look        reads each copy, and its guest's superblock       (a thread for each copy)
 //! compare     finds out when copies are equal after a crash     (a thread for each copy)
 //! decide      gates, copies and records in, steps out           (no clock, disk or cluster)
 //! keeper      what is remembered from one round to the next     (no clock, disk or cluster)
 //! known       the records, and which domains are on this host   (no clock, disk or cluster)
 //! silence     when nobody waits for a silent disk any longer    (no clock, disk or cluster)
+//! pace        when a copy is too slow, or a driver hangs        (no clock, disk or cluster)
+//! load        the kernel's counters of requests
+//! sectors     writes bad sectors again from another copy        (threads)
+//! stalls      tells the cluster what stands still               (a thread)
 //! disks       keeps AoE disks warm, and fails the dead ones     (a thread)
 //! deny        has this host's AoE targets ignore fenced hosts   (a thread)
 //! elsewhere   reloads volumes that other hosts have extended    (a thread)
@@ -22,6 +26,7 @@
 //! pause       pauses a domain whose guest must not go on yet
 //! throttle    slows resyncs down while guests write
 //! trouble     logs an error that keeps coming back only once
+//! gates       collects what is known about each gate, for a round
 //! daemon      the loop around them
 //! ```
 #![forbid(unsafe_code)]
@@ -33,17 +38,22 @@ pub mod decide;
 mod deny;
 mod disks;
 mod elsewhere;
+mod gates;
 mod groups;
 mod keeper;
 pub mod known;
 mod labels;
+mod load;
 mod look;
 mod mirrors;
 mod orders;
+mod pace;
 mod pause;
 mod refusing;
 mod revive;
+mod sectors;
 pub mod silence;
+mod stalls;
 mod throttle;
 mod trouble;
 
@@ -51,6 +61,7 @@ use std::path::PathBuf;
 
 use clap::Parser;
 pub use keeper::{Gates, Rounds};
+pub use load::Load;
 pub use mirrors::decide as legs;
 use nines_cli::{Exit, No};
 

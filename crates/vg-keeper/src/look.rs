@@ -1,5 +1,8 @@
-//! Reads the superblocks of copies, each in its own thread, because a read of a silent disk blocks until the driver
-//! gives up. A read through a pool or a snapshot waits in the gate below it, possibly until the next vg-keeper runs.
+//! Reads each copy again and again, so that a dead disk is noticed even if the guest is idle. For a half it also reads md's
+//! superblock.
+//!
+//! Each copy has its own thread, because a read of a silent disk blocks until the driver gives up. A read through a pool
+//! or a snapshot waits in the gate below it, possibly until the next vg-keeper runs.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -7,7 +10,9 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use md_format::Superblock;
+use nines_proto::records::unreadable::PAGE;
 use nines_sys::blk::Disk;
+use replica::sectors::works_beside;
 
 /// Time between two reads of a copy.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -16,44 +21,76 @@ const FRESH: Duration = Duration::from_secs(3);
 /// A copy is blank after this many reads in a row find no superblock. One read can collide with md's write of it.
 const BLANK: u32 = 3;
 
-/// The time of the last successful read, and the superblock that it found.
-type Latest = Mutex<Option<(Instant, Option<Superblock>)>>;
+/// Time between two reads of a leg that works. It has no superblock to follow.
+const LEG_PAUSE: Duration = Duration::from_secs(5);
+/// A disk is dead after this many looks in a row could read nothing.
+const DEAD: u32 = 3;
 
-/// A thread that reads the superblock of one copy again and again. It ends when this value is dropped.
+#[derive(Debug, Default)]
+struct Latest {
+    /// The time of the last successful read, and the superblock that it found.
+    superblock: Option<(Instant, Option<Superblock>)>,
+    failures: u32,
+}
+
+/// A thread that reads one copy again and again. It ends when this value is dropped.
 #[derive(Debug)]
-pub struct Reader(Arc<Latest>);
+pub struct Reader {
+    latest: Arc<Mutex<Latest>>,
+    pub is_leg: bool,
+}
 
 impl Reader {
     /// Starts the thread. `device` is the one behind the gate: a request to the gate itself could wait for ever.
     ///
     /// # Errors
     /// The system allows no more threads.
-    pub fn start(device: PathBuf) -> io::Result<Self> {
-        let latest = Arc::new(Latest::default());
+    pub fn start(device: PathBuf, is_leg: bool) -> io::Result<Self> {
+        let latest = Arc::default();
         let place = Arc::downgrade(&latest);
-        thread::Builder::new().name("look".into()).spawn(move || look(&device, &place))?;
-        Ok(Self(latest))
+        thread::Builder::new().name("look".into()).spawn(move || look(&device, is_leg, &place))?;
+        Ok(Self { latest, is_leg })
     }
 
     /// The last superblock that was read, and whether the copy is readable but has no superblock.
     #[must_use]
     pub fn latest(&self) -> (Option<Superblock>, bool) {
-        let latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let fresh = latest.as_ref().filter(|(read, _)| read.elapsed() < FRESH);
+        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let fresh = latest.superblock.as_ref().filter(|(read, _)| read.elapsed() < FRESH);
         fresh.map_or((None, false), |(_, superblock)| (superblock.clone(), superblock.is_none()))
+    }
+
+    /// Whether the disk is dead. The count begins again then, so that old looks do not condemn a disk that is back.
+    pub fn take_death(&self) -> bool {
+        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_dead = latest.failures >= DEAD;
+        latest.failures = if is_dead { 0 } else { latest.failures };
+        is_dead
     }
 }
 
-fn look(path: &Path, place: &Weak<Latest>) {
+fn look(path: &Path, is_leg: bool, place: &Weak<Mutex<Latest>>) {
     let mut blank = 0;
-    loop {
+    while place.strong_count() > 0 {
         // The device is opened for each look, because lvchange needs it to be closed in between.
-        let read = Disk::open_killable(path).and_then(|disk| Superblock::of(&disk));
-        let Some(latest) = place.upgrade() else { return };
-        blank = if matches!(read, Ok(None)) { BLANK.min(blank + 1) } else { 0 };
-        let found = read.ok().filter(|found| found.is_some() || blank == BLANK);
-        *latest.lock().unwrap_or_else(PoisonError::into_inner) = found.map(|found| (Instant::now(), found));
+        let disk = Disk::open_killable(path).ok();
+        let read = disk.as_ref().filter(|_| !is_leg).and_then(|disk| Superblock::of(disk).ok());
+        let is_dead = disk.is_some_and(|disk| read.is_none() && is_dead(&disk));
+        let Some(shared) = place.upgrade() else { return };
+        blank = if matches!(read, Some(None)) { BLANK.min(blank + 1) } else { 0 };
+        let found = read.filter(|found| found.is_some() || blank == BLANK);
+        let mut latest = shared.lock().unwrap_or_else(PoisonError::into_inner);
+        latest.superblock = found.map(|found| (Instant::now(), found));
+        latest.failures = if is_dead { latest.failures.saturating_add(1) } else { 0 };
         drop(latest);
-        thread::sleep(PAUSE);
+        drop(shared);
+        thread::sleep(if is_leg && !is_dead { LEG_PAUSE } else { PAUSE });
     }
+}
+
+/// Whether a disk at the start or at the end of the volume reads nothing. One bad sector there does not count.
+fn is_dead(disk: &Disk) -> bool {
+    [0, disk.size().saturating_sub(PAGE)]
+        .into_iter()
+        .any(|page| disk.read(page, PAGE).is_err() && !works_beside(disk, page))
 }

@@ -145,7 +145,7 @@ pub fn restore(control: &Control, labels: &mut Labels) -> io::Result<Vec<(WrongD
 }
 
 /// The volume that a device belongs to, as VG/LV.
-fn volume(control: &Control, uuid: &str) -> Option<String> {
+pub fn volume(control: &Control, uuid: &str) -> Option<String> {
     let name = control.status(By::Uuid(uuid)).ok()??.name;
     let layers = [BEHIND, "-real", "-cow"].into_iter().filter(|layer| uuid.contains(layer));
     let (vg, lv) = split_dm_name(layers.fold(&name[..], |name, layer| name.strip_suffix(layer).unwrap_or(name)))?;

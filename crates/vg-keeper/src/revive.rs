@@ -22,12 +22,17 @@ const LOOK: Duration = Duration::from_millis(50);
 /// Timeout for aoe-discover to send its broadcast.
 const ASKED: Duration = Duration::from_secs(5);
 
-/// Tries to reconnect the disks behind these gates, and then lets the queued requests through to the disks that are
-/// back. `patience` is how long the driver may take to find the disks.
+/// Tries to reconnect the disks behind these gates, and returns the gates whose disks are there. `patience` is how long
+/// the driver may take to find the disks.
 ///
 /// # Errors
 /// Device-mapper refuses a step.
-pub fn revive(control: &Control, labels: &mut Labels, gates: &[&Gate], patience: Duration) -> io::Result<()> {
+pub fn revive<'a>(
+    control: &Control,
+    labels: &mut Labels,
+    gates: &[&'a Gate],
+    patience: Duration,
+) -> io::Result<Vec<&'a Gate>> {
     let path = |gate: &Gate| format!("LVM-{}{BEHIND}", gate.id);
     for gate in gates {
         for disk in data_disks(control, &path(gate))? {
@@ -50,8 +55,8 @@ pub fn revive(control: &Control, labels: &mut Labels, gates: &[&Gate], patience:
         let verdicts = Mapping::of(control, uuid).map(|mapping| mapping.verdicts(labels, uuid, patience));
         verdicts.is_ok_and(|verdicts| verdicts.iter().all(|verdict| *verdict == Verdict::Same))
     };
-    let mut back = gates.iter().filter(|gate| !is_away(gate) && layers(control, &path(gate)).iter().all(&mut is_known));
-    back.try_for_each(|gate| gate.open(control))
+    let back = gates.iter().filter(|gate| !is_away(gate) && layers(control, &path(gate)).iter().all(&mut is_known));
+    Ok(back.copied().collect())
 }
 
 /// The folders in /sys/block of the disks and partitions that a volume's table uses.

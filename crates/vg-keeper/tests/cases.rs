@@ -6,7 +6,7 @@ use std::fs;
 use std::time::Duration;
 
 use md_format::Superblock;
-use nines_proto::records::copies::{Copy, Entry, Record};
+use nines_proto::records::copies::{Copy, Entry, Record, State};
 use replica::gate::Gate;
 use vg_keeper::decide::{Domain, Seen, Step};
 use vg_keeper::known::Known;
@@ -38,7 +38,12 @@ impl World {
     fn new() -> Self {
         let mut world = Self::default();
         for host in ["n1", "n2"] {
-            world.record.copies.push(Copy { id: host.into(), home: host.into(), current: true, ..Copy::default() });
+            world.record.copies.push(Copy {
+                id: host.into(),
+                home: host.into(),
+                state: State::InSync,
+                ..Copy::default()
+            });
             world.attach(host);
         }
         world
@@ -111,7 +116,7 @@ impl World {
     /// Performs a step, and returns its line for the case file. `None`: the guest and in-sync copies are unaffected.
     fn perform(&mut self, now: Duration, step: Step) -> Option<String> {
         let current = |record: &Record| {
-            record.copies.iter().filter(|copy| copy.current).map(|copy| &*copy.id).collect::<Vec<_>>().join(" ")
+            record.copies.iter().filter(|copy| copy.is_in_sync()).map(|copy| &*copy.id).collect::<Vec<_>>().join(" ")
         };
         match step {
             Step::Record { record, .. } => {

@@ -32,7 +32,7 @@ use crate::properties::volume::set_read_ahead;
 use crate::session::Session;
 use crate::stop::{Result, Stop};
 use crate::write::{left, precommit, release, rewrite};
-use crate::{apart, backup, needed, partial, restack};
+use crate::{apart, backup, needed, partial, restack, sectors};
 
 /// What a command changes.
 #[derive(Debug)]
@@ -113,11 +113,20 @@ fn apply(session: &Session, opened: &mut Opened, change: Change) -> Result<()> {
     }
 }
 
+/// Checks that the disks and the devices allow this new metadata. A command that changes a record first calls it before that.
+///
+/// # Errors
+/// The change needs a missing disk, or a volume whose requests wait.
+pub fn check_change(session: &Session, opened: &Opened, new: &Vg) -> Result<()> {
+    partial::check_change(&opened.world, opened.group(), new)?;
+    restack::check_flowing(session, &opened.vg(), new)
+}
+
 /// Writes the group, and updates the devices of the volumes that are active here to match it.
 fn commit(session: &Session, opened: &mut Opened, mut vg: Vg) -> Result<()> {
-    partial::check_change(&opened.world, opened.group(), &vg)?;
-    opened.archive(session)?;
+    check_change(session, opened, &vg)?;
     let old = opened.vg();
+    opened.archive(session)?;
     halves::prepare(session, opened.cluster.as_mut(), &opened.world, &old, &vg)?;
     let written = restack::hold_mirrors(session, opened, &vg).and_then(|()| {
         record::prepare(&old, &vg)?;
@@ -137,6 +146,8 @@ fn commit(session: &Session, opened: &mut Opened, mut vg: Vg) -> Result<()> {
         stop.then(format_args!("VG {} has changed. The next command tries again to change the devices.", old.name))
     });
     record::forget(&old, &opened.vg());
+    record::follow(opened, &old);
+    sectors::forget(opened, &old);
     needed::note(session, &old, &opened.vg());
     if old.is_clustered() && !opened.vg().is_clustered() {
         Newest::forget(&old);

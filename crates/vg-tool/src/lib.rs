@@ -39,6 +39,7 @@
 //! mirror         lvconvert and lvchange: the legs of mirrored volumes, and their records
 //! forward        runs a command on the host that has the volume active
 //! moving         pvmove: moves the data of volumes to other disks
+//! sectors        bad sectors: takes their bytes from another copy, or gives them up
 //! properties     what vgchange and lvchange set, also in new groups and volumes
 //! regroup        vgsplit, vgmerge, vgimportclone, and new ids
 //! inspect        pvck: reads and repairs a damaged disk
@@ -104,6 +105,7 @@ mod restack;
 mod restore;
 mod say;
 mod scan;
+mod sectors;
 mod session;
 mod size;
 mod stop;

@@ -142,6 +142,7 @@ impl Newest {
             behind,
             hosts,
             moves: lvm2_edit::Move::all(vg).count(),
+            rebuilds: lvm2_edit::Lost::all(vg).count(),
             size: bytes(vg.extent_count()),
             free: bytes(vg.extent_count().saturating_sub(used)),
             ..std::mem::take(&mut self.record)

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use lvm2_edit::{changed_volumes, disks};
+use lvm2_edit::{Lost, changed_volumes, disks};
 use lvm2_format::{Lv, Pv, Vg};
 
 use crate::groups::{Group, World};
@@ -60,6 +60,10 @@ pub fn check_change(world: &World, group: &Group, new: &Vg) -> Result<()> {
             lv.name.clone_from(name);
         }
     }
-    let mut changed = changed_volumes(new, &renamed).into_iter().filter(|lv| new.parts(lv).is_empty());
+    // The holder of a lost copy only takes over extents that were in use.
+    let is_taken_over = |holder: &Lv| renamed.lvs.iter().any(|lv| lv.segments == holder.segments);
+    let holders: Vec<_> = Lost::all(new).filter(|lost| is_taken_over(lost.holder)).map(|lost| lost.holder.id).collect();
+    let changed = changed_volumes(new, &renamed).into_iter();
+    let mut changed = changed.filter(|lv| new.parts(lv).is_empty() && !holders.contains(&lv.id));
     changed.try_for_each(|lv| check_volume(group, new, lv))
 }

@@ -5,11 +5,37 @@ use lvm2_format::mirrored::Mirrored;
 use lvm2_format::roles::{Role, Roles};
 use lvm2_format::{Id, Lv, Vg};
 
-use crate::active::clear_on_disk;
+use crate::active::{await_gates, clear_on_disk};
 use crate::lock::still_locked;
 use crate::opened::Opened;
 use crate::session::Session;
-use crate::stop::Result;
+use crate::stop::{Context, Result};
+
+/// The roots of the families that differ in `new` and stay, as `old` and as `new` has each.
+fn changed_families<'a>(old: &'a Vg, new: &'a Vg) -> Vec<(&'a Lv, &'a Lv)> {
+    let differs = |lv: &&Lv| {
+        old.name != new.name
+            || new.lvs.with_id(lv.id).is_none_or(|other| (&other.name, &other.segments) != (&lv.name, &lv.segments))
+    };
+    let changed = old.lvs.iter().filter(differs).map(|lv| old.root(lv).id);
+    let added = new.lvs.iter().filter(|lv| old.lvs.with_id(lv.id).is_none()).map(|lv| new.root(lv).id);
+    let mut roots: Vec<Id> = changed.chain(added).collect();
+    roots.sort_unstable();
+    roots.dedup();
+    roots.iter().filter_map(|id| Some((old.lvs.with_id(*id)?, new.lvs.with_id(*id)?))).collect()
+}
+
+/// Checks that the devices can follow `new`, before anything is changed.
+///
+/// # Errors
+/// The requests of a family that would change wait for a disk.
+pub fn check_flowing(session: &Session, old: &Vg, new: &Vg) -> Result<()> {
+    let Some(mapper) = session.mapper().filter(|_| old.is_clustered()) else { return Ok(()) };
+    let check = |(root, _): (&Lv, _)| {
+        await_gates(mapper, old, root).at(format_args!("Cannot change {}/{}", old.name, root.name))
+    };
+    changed_families(old, new).into_iter().try_for_each(check)
+}
 
 /// Suspends the mirrors that have fewer legs in `new`. A leg must get no request once it has left the cluster's record,
 /// because vg-keeper would not notice its failure.
@@ -42,18 +68,8 @@ pub fn prepare(session: &Session, opened: &mut Opened, new: &Vg) -> Result<Vec<S
             clear_on_disk(&opened.world, new, lv)?;
         }
     }
-    let differs = |lv: &&Lv| {
-        old.name != new.name
-            || new.lvs.with_id(lv.id).is_none_or(|other| (&other.name, &other.segments) != (&lv.name, &lv.segments))
-    };
-    let changed = old.lvs.iter().filter(differs).map(|lv| old.root(lv).id);
-    let added = new.lvs.iter().filter(|lv| old.lvs.with_id(lv.id).is_none()).map(|lv| new.root(lv).id);
-    let mut roots: Vec<Id> = changed.chain(added).collect();
-    roots.sort_unstable();
-    roots.dedup();
-
     let mut pools = Vec::new();
-    for (root, next) in roots.iter().filter_map(|id| Some((old.lvs.with_id(*id)?, new.lvs.with_id(*id)?))) {
+    for (root, next) in changed_families(&old, new) {
         let has_transaction = root.is_pool() && root.number("transaction_id") != next.number("transaction_id");
         if has_transaction {
             // The reload delivers the messages of the previous transaction, and shows that the pool works.

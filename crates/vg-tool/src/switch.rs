@@ -33,7 +33,7 @@ pub const OPTIONS: &[Opt] = &[
     ),
     opt("partial", Some('P'), None, "the same as --activationmode partial"),
     opt("refresh", None, None, "make the devices of active volumes agree with the metadata"),
-    opt("poll", None, Some("y|n"), "vgchange --poll y alone: go on with the moves of pvmove; for vg-keeper"),
+    opt("poll", None, Some("y|n"), "vgchange --poll y alone: go on with moves and rebuilds; for vg-keeper"),
     opt("monitor", None, Some("y|n"), "accepted; vg-extender and vg-keeper watch all volumes"),
     opt("ignoremonitoring", None, None, "accepted, and without effect"),
     opt("force", Some('f'), None, "accepted, and without effect"),

@@ -1,15 +1,20 @@
 //! `vgck --updatemetadata --accept-stale`: goes back to older metadata of a clustered group. A mirror copy that was
 //! rebuilt or moved since then gets its former extents back, which have missed writes or belong to another volume.
 
-use lvm2_edit::disks;
+use lvm2_edit::{Lost, disks};
+use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
+use md_format::{Meta, Superblock};
 use nines_cli::{clean, now};
 use nines_proto::ctl::Client;
-use nines_proto::records::copies::{Copy, Entry, Record};
+use nines_proto::records::copies::{Copy, Entry, Record, State};
 use nines_proto::records::groups::Standing;
 use nines_proto::records::keys;
 use nines_proto::records::mirrors::{Leg, Mirror, Stored};
 
+use crate::active::read_start_on_disk;
+use crate::groups::World;
+use crate::halves::Extents;
 use crate::lock::lv_resource;
 use crate::newest::Newest;
 use crate::opened::Opened;
@@ -84,11 +89,28 @@ pub fn prepare(session: &Session, opened: &mut Opened) -> Result<()> {
         return Err(Stop::failed(format_args!("VG {name} is not changed.")));
     }
     // A disk that is away may have had newer metadata, which gave the former extents to another volume.
-    let is_blank = |lv: &&&Lv| disks(&vg, lv).iter().any(|pv| absent.contains(pv));
-    let blank: Vec<_> = moved.iter().filter(is_blank).map(|lv| vg.id_of(lv)).collect();
+    let is_absent = |lv: &Lv| disks(&vg, lv).iter().any(|pv| absent.contains(pv));
+    let is_whole = |lv: &Lv| !is_absent(lv) && has_had_all(&opened.world, &vg, lv);
+    let was_rebuilt = |lv: &Lv| Lost::of(&vg, lv).is_some_and(|lost| !lost.has_returned);
+    let ids = |is: &dyn Fn(&Lv) -> bool| moved.iter().filter(|lv| is(lv)).map(|lv| vg.id_of(lv)).collect::<Vec<_>>();
+    let (blank, whole) = (ids(&|lv| is_absent(lv) || was_rebuilt(lv) && !is_whole(lv)), ids(&is_whole));
     let moved: Vec<_> = moved.iter().map(|lv| vg.id_of(lv)).collect();
-    mark_stale(&mut cluster.client, (domains, mirrors), &moved, &blank)
+    mark_stale(&mut cluster.client, (domains, mirrors), &moved, (&blank, &whole))
         .map_err(|stop| stop.then(format_args!("VG {name} is not changed. Run this command again.")))
+}
+
+/// Whether the superblock of this half, or of this leg of a `raid1`, says that its last resync has ended.
+fn has_had_all(world: &World, vg: &Vg, lv: &Lv) -> bool {
+    let Some(whole) = vg.whole(lv) else {
+        let superblock = Extents::of(world, vg, lv).and_then(|extents| Superblock::of(&extents).ok()?);
+        return superblock.is_some_and(|it| it.counts(&it) && !it.lacks_data());
+    };
+    let legs = Mirrored::of(vg, whole).map(|mirrored| mirrored.legs).unwrap_or_default();
+    let start = legs
+        .iter()
+        .find(|leg| leg.image.id == lv.id)
+        .and_then(|leg| read_start_on_disk(world, vg, leg.meta?, Meta::LENGTH).ok());
+    start.and_then(|start| Meta::read(&start, vg.sectors(whole))).is_some_and(|meta| !meta.is_resyncing)
 }
 
 /// Whether the copy is recorded on another host than the one with the volume's disks. That shows a rebuild which the
@@ -99,15 +121,18 @@ fn is_elsewhere(vg: &Vg, lv: &Lv, copy: &Copy, vote: &Vote) -> bool {
     vote.views.has_report(&copy.home) && !disks.is_empty() && disks.into_iter().all(is_other)
 }
 
-/// Records the volumes `moved` as stale copies, and those of them that are `blank` as copies without data.
+/// Records the volumes `moved` as stale copies, and those of them that are `blank` as copies without data. Those
+/// that are `whole` on their former extents count as stale even if their rebuild has not ended.
 fn mark_stale(
     client: &mut Client,
     (domains, mirrors): (Vec<Entry>, Vec<Stored>),
     moved: &[String],
-    blank: &[String],
+    (blank, whole): (&[String], &[String]),
 ) -> Result<()> {
+    let complete = |copy: &mut Copy| copy.state = if whole.contains(&copy.id) { State::Stale } else { copy.state };
     for mut entry in domains {
-        let next = with_stale_halves(&entry.record, moved);
+        let mut next = with_stale_halves(&entry.record, moved);
+        next.copies.iter_mut().for_each(complete);
         let next = next.after_replacing(blank, now()).unwrap_or(next);
         if next != entry.record {
             let domain = entry.domain.clone();
@@ -115,7 +140,8 @@ fn mark_stale(
         }
     }
     for mut stored in mirrors {
-        let next = with_stale_legs(&stored.mirror, moved);
+        let mut next = with_stale_legs(&stored.mirror, moved);
+        next.legs.iter_mut().for_each(|leg| complete(&mut leg.copy));
         let next = next.after_replacing(blank, now()).unwrap_or(next);
         if next != stored.mirror {
             stored.put(client, Some(next)).at("the record of a mirrored volume")?;

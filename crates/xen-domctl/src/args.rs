@@ -128,7 +128,7 @@ pub(crate) enum Command {
         /// Discard the writes that only this copy has, and resync the whole copy
         #[arg(long, value_name = "VG/LV")]
         overwrite: Option<String>,
-        /// Give up the copies whose disks are missing, and rebuild them on other disks now
+        /// Give up the copies whose disks are missing, and rebuild them on other disks now; also for a raid1 VG/LV
         #[arg(long, conflicts_with = "overwrite")]
         rebuild: bool,
         /// For a keeper: do only what is due, and attach no copy that the guest has already

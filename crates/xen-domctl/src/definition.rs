@@ -58,7 +58,7 @@ impl Definition {
         let name = &self.domain.name;
         let Some(running) = running_here(cluster, name)? else { return Ok(None) };
         let copies = copies(cluster, name)?;
-        let stale: Vec<_> = copies.iter().filter(|copy| !copy.current).map(|copy| copy.disk.clone()).collect();
+        let stale: Vec<_> = copies.iter().filter(|copy| !copy.is_in_sync()).map(|copy| copy.disk.clone()).collect();
         Ok(Some(differences(&self.as_started(context)?, &running, &stale)))
     }
 }

@@ -20,7 +20,7 @@ impl Situation {
 
     /// For each volume that the guest uses, the views of its group and the host that has it.
     fn needed<'a>(&'a self, domain: &str) -> impl Iterator<Item = (&'a Views, &'a str)> + use<'a> {
-        let current = self.copies.get(domain).into_iter().flatten().filter(|copy| copy.current);
+        let current = self.copies.get(domain).into_iter().flatten().filter(|copy| copy.is_in_sync());
         let singles = self.unmirrored(domain).map(|single| (&single.id, &single.home));
         let volumes = current.map(|copy| (&copy.id, &copy.home)).chain(singles);
         volumes.filter_map(|(id, home)| Some((self.reach.get(group_of(id))?, home.as_str())))

@@ -1,6 +1,7 @@
 //! Plans rebuilds: which lost copies get new extents now, and on which hosts.
 //!
-//! Every host computes the same list, and the host of a domain carries out that domain's part. The list is not stored.
+//! Every host computes the same list, and the host of a domain carries out that domain's part. A mirrored volume that no
+//! running domain has stands for itself, and the host with its copy in sync acts for it. The list is not stored.
 //! A rebuild that has begun shows in the group's metadata and in the record of the copy, so it is never begun twice.
 
 use std::cell::LazyCell;
@@ -9,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use nines_proto::ctl::age;
-use nines_proto::records::copies::{Copy, REBUILDING};
+use nines_proto::records::copies::Copy;
 use nines_proto::records::groups::group_of;
 use nines_proto::records::{Enrolment, NEVER, REBUILD_AFTER};
 
@@ -30,6 +31,7 @@ const STALLED: u64 = 6 * 3600;
 /// A missing copy of a domain's data, and what will be done about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rebuild {
+    /// The domain, or the name of a volume in [`Situation::loose`].
     pub domain: String,
     /// As VG/LV: the half of a guest's mirror, or the volume that the host mirrors or should mirror.
     pub volume: String,
@@ -125,7 +127,7 @@ impl Situation {
     pub fn rebuilds(&self, now: u64, ordered: Option<&str>) -> Vec<Rebuild> {
         let (mut lacks, mut load) = (Vec::new(), Load::default());
         let exists = |domain: &&String| self.held.contains_key(*domain) || self.domains.contains_key(*domain);
-        for domain in self.copies.keys().filter(exists) {
+        for domain in self.copies.keys().filter(exists).chain(self.loose.keys()) {
             self.find_lacks(domain, (now, ordered == Some(domain)), &mut lacks, &mut load);
         }
         lacks.sort_by_key(|lack| {
@@ -150,16 +152,49 @@ impl Situation {
         rebuilds
     }
 
-    /// Whether the copy's host is known, and does not answer.
-    fn is_away(&self, copy: &Copy) -> bool {
-        self.nodes.contains_key(&copy.home) && !self.is_member(&copy.home)
+    /// The host that begins the rebuilds of a domain, or of a volume in [`Self::loose`].
+    #[must_use]
+    pub fn rebuilder(&self, owner: &str) -> Option<&str> {
+        let mut legs = self.loose.get(owner).into_iter().flatten();
+        let source =
+            legs.find(|leg| leg.is_in_sync() && self.is_member(&leg.home) && !self.is_away(leg)).map(|leg| &*leg.home);
+        source.or_else(|| self.held.get(owner).map(|holder| &*holder.node).filter(|host| self.is_member(host)))
+    }
+
+    /// Whether the last try to begin a rebuild of this domain or volume has failed.
+    #[must_use]
+    pub fn has_failed_to_rebuild(&self, owner: &str) -> bool {
+        self.rebuilder(owner).and_then(|host| self.report(host)).is_some_and(|it| it.not_rebuilt.contains(owner))
+    }
+
+    /// The enrolled domain whose file names this volume.
+    #[must_use]
+    pub fn domain_of(&self, volume: &str) -> Option<&str> {
+        self.domains
+            .iter()
+            .find(|(_, keyed)| keyed.value.volumes.iter().any(|own| own == volume))
+            .map(|(name, _)| &**name)
+    }
+
+    /// Whether the copy's host is known, and does not answer or has lost all its disks of the group.
+    #[must_use]
+    pub fn is_away(&self, copy: &Copy) -> bool {
+        let is_shared = self.reach.get(group_of(&copy.id)).is_some_and(|views| views.is_shared(&copy.home));
+        self.nodes.contains_key(&copy.home) && !self.is_member(&copy.home) && !is_shared
+            || self.diskless_since(copy).is_some()
+    }
+
+    /// Since when the copy's host, which answers, has been unable to read any of its disks of the group.
+    #[must_use]
+    pub fn diskless_since(&self, copy: &Copy) -> Option<u64> {
+        self.reach.get(group_of(&copy.id))?.diskless_since(&copy.home)
     }
 
     /// Whether the copy's disk works, so that it needs a resync at most.
     fn is_in_use(&self, copy: &Copy, now: u64) -> bool {
-        let has_begun = copy.why == REBUILDING && now.abs_diff(copy.since) < BEGINS;
-        let is_attached = copy.current || copy.resync || copy.fill.is_some() || copy.attached.is_some();
-        !self.is_away(copy) && (is_attached || has_begun)
+        let has_begun = copy.state.is_incomplete() && now.abs_diff(copy.since) < BEGINS;
+        let is_attached = !copy.state.is_stale() || copy.fill.is_some() || copy.attached.is_some();
+        !self.is_away(copy) && (is_attached || has_begun || copy.state.is_slow())
     }
 
     /// Adds the missing copies of one domain to `lacks`, and its resyncs to `load`.
@@ -170,9 +205,13 @@ impl Situation {
         lacks: &mut Vec<Lack<'a>>,
         load: &mut Load<'a>,
     ) {
-        let enrolment = self.domains.get(domain).map(|keyed| &keyed.value);
-        let wanted = enrolment.and_then(|enrolment| enrolment.copies).map(usize::from);
-        let runs = self.held.get(domain).is_some_and(|holder| self.is_member(&holder.node));
+        let loose = self.loose.get(domain);
+        let enrolled = if loose.is_some() { self.domain_of(domain) } else { Some(domain) };
+        let enrolment = enrolled.and_then(|name| self.domains.get(name)).map(|keyed| &keyed.value);
+        // A leg is added only while the volume is active.
+        let wanted = enrolment.and_then(|it| it.copies).map(usize::from);
+        let wanted = wanted.map(|wanted| loose.map_or(wanted, |legs| wanted.min(legs.len())));
+        let runs = self.rebuilder(domain).is_some();
         let lack = |volume, id, size, taken, sources: Vec<_>| {
             let obstacle = match () {
                 () if sources.is_empty() => Some(Outlook::NoSource),
@@ -185,15 +224,22 @@ impl Situation {
             lacks.push(lack(&single.volume, &single.id, single.size, home.clone(), home));
         }
         let mut mirrors: BTreeMap<&str, Vec<&Copy>> = BTreeMap::new();
-        self.copies[domain].iter().for_each(|copy| mirrors.entry(&copy.array).or_default().push(copy));
+        let volume_of = |copy: &'a Copy| if loose.is_some() { domain } else { self.volume_of(domain, copy) };
+        // The legs of a stopped domain are among the loose ones.
+        let is_own =
+            |copy: &&'a Copy| self.held.contains_key(domain) || loose.is_some() || volume_of(copy) == copy.volume;
+        let copies = loose.or_else(|| self.copies.get(domain)).into_iter().flatten().filter(is_own);
+        copies.for_each(|copy| mirrors.entry(&copy.array).or_default().push(copy));
         for copies in mirrors.into_values() {
             let (working, lost): (Vec<&Copy>, Vec<_>) = copies.iter().partition(|copy| self.is_in_use(copy, now));
             let homes =
                 |copies: &mut dyn Iterator<Item = &&'a Copy>| copies.map(|copy| &*copy.home).collect::<Vec<_>>();
-            let sources = homes(&mut working.iter().filter(|copy| copy.current));
+            let sources = homes(&mut working.iter().filter(|copy| copy.is_in_sync()));
             let is_resyncing = |copy: &&&Copy| {
-                let has_begun = copy.fill.is_some() || copy.why == REBUILDING && copy.taken_back != Some(false);
-                !copy.current && has_begun && now.abs_diff(copy.fill.map_or(copy.since, |fill| fill.noted)) < STALLED
+                let has_begun = copy.fill.is_some() || copy.state.is_incomplete() && copy.taken_back != Some(false);
+                !copy.is_in_sync()
+                    && has_begun
+                    && now.abs_diff(copy.fill.map_or(copy.since, |fill| fill.noted)) < STALLED
             };
             // md reads from the first copy that is in sync.
             if let Some(source) = sources.first().filter(|_| runs) {
@@ -202,15 +248,14 @@ impl Situation {
             let size = copies.iter().map(|copy| copy.size).max().unwrap_or(0);
             let of = |copy: &'a Copy, lost: Option<&Copy>| {
                 let taken = homes(&mut copies.iter().filter(|other| lost.is_none_or(|lost| other.id != lost.id)));
-                Lack {
-                    array: &copy.array,
-                    ..lack(self.volume_of(domain, copy), &copy.id, size, taken, sources.clone())
-                }
+                Lack { array: &copy.array, ..lack(volume_of(copy), &copy.id, size, taken, sources.clone()) }
             };
             let missing = wanted.unwrap_or(copies.len()).saturating_sub(working.len());
             for copy in lost.iter().take(missing) {
                 let lack = of(copy, Some(copy));
-                let obstacle = lack.obstacle.or_else(|| self.delay(copy, enrolment, now).filter(|_| !is_ordered));
+                let usual = if loose.is_some() { REBUILD_AFTER } else { NEVER };
+                let after = enrolment.map_or(usual, |enrolment| enrolment.rebuild_after.unwrap_or(REBUILD_AFTER));
+                let obstacle = lack.obstacle.or_else(|| self.delay(copy, after, now).filter(|_| !is_ordered));
                 lacks.push(Lack { lost: Some(copy), obstacle, ..lack });
             }
             // A leg is added only to a mirror that is in sync, and one at a time.
@@ -222,21 +267,21 @@ impl Situation {
         }
     }
 
-    /// Why the rebuild of a lost copy has to wait. `None`: it may begin now.
-    fn delay(&self, copy: &Copy, enrolment: Option<&Enrolment>, now: u64) -> Option<Outlook> {
+    /// Why the rebuild of a lost copy has to wait. `None`: it may begin now. `after` is how long its host may be away.
+    fn delay(&self, copy: &Copy, after: u64, now: u64) -> Option<Outlook> {
         let host = self.nodes.get(&copy.home);
         if host.is_some_and(crate::Node::is_in_maintenance) {
             return Some(Outlook::Maintenance(copy.home.clone()));
         }
-        let after = enrolment.map_or(NEVER, |enrolment| enrolment.rebuild_after.unwrap_or(REBUILD_AFTER));
         let after = match () {
             () if after >= NEVER => return Some(Outlook::ByHand),
-            () if copy.why == REBUILDING && !copy.current => after.min(UNFINISHED),
+            () if copy.state.is_incomplete() => after.min(UNFINISHED),
             () if self.is_member(&copy.home) => after.min(DISK_FAILED),
             () => after,
         };
         // Ignore timestamps far in the future. They come from a wrong clock, and must not delay the rebuild.
-        let times = [Some(copy.since), host.and_then(|host| host.since)].into_iter().flatten();
+        let times =
+            [Some(copy.since), host.and_then(|host| host.since), self.diskless_since(copy)].into_iter().flatten();
         let since = times.filter(|time| *time <= now.saturating_add(after)).max().unwrap_or(0);
         Some(since.saturating_add(after).saturating_sub(now)).filter(|left| *left > 0).map(Outlook::Waits)
     }
@@ -266,7 +311,8 @@ impl Situation {
         is_ordered: bool,
     ) -> Outlook {
         let cannot_run = |host: &str| {
-            let hindrance = lack.enrolment.and_then(|enrolment| board.hindrance(lack.domain, enrolment, host));
+            let enrolment = lack.enrolment.filter(|_| !self.loose.contains_key(lack.domain));
+            let hindrance = enrolment.and_then(|enrolment| board.hindrance(lack.domain, enrolment, host));
             hindrance.is_some_and(|it| !matches!(it, Hindrance::Processor(_))) && !self.is_on(lack.domain, host)
         };
         let count = |counts: &BTreeMap<&str, usize>, host: &str| counts.get(host).copied().unwrap_or(0);
@@ -294,7 +340,7 @@ impl Situation {
     /// Whether the domain's keeper is likely to begin a rebuild that is due. A report without a time comes from an
     /// older keeper, which cannot rebuild.
     fn will_rebuild(&self, domain: &str) -> bool {
-        let host = self.held.get(domain).and_then(|holder| self.nodes.get(&holder.node));
+        let host = self.rebuilder(domain).and_then(|host| self.nodes.get(host));
         let report = host.filter(|host| !host.is_in_maintenance()).and_then(|host| host.report.as_ref());
         report.is_some_and(|report| report.value.time.is_some() && !report.value.not_rebuilt.contains(domain))
     }

@@ -8,7 +8,7 @@ use nines_proto::records::Keyed;
 use nines_proto::records::copies::{Copy, Record, Single};
 use nines_proto::records::domain_lock::held;
 use nines_proto::records::groups::Group;
-use nines_proto::records::mirrors::{Mirror, Stored};
+use nines_proto::records::mirrors::{Mirror, Stored, whole_name};
 use nines_proto::records::outages::Ledger;
 use nines_proto::records::reach::Views;
 use nines_proto::records::{Enrolment, Maintenance, Plan, Report, Saved, Scrub, Twin, Wanted, hosts_by_mac, keys};
@@ -75,6 +75,8 @@ pub struct Situation {
     pub copies: BTreeMap<String, Vec<Copy>>,
     /// The volumes of each domain that its guest does not mirror. The legs of those that the host mirrors are in `copies`.
     pub singles: BTreeMap<String, Vec<Single>>,
+    /// The legs of each volume that its host mirrors and no running domain has, by its name: VG/LV.
+    pub loose: BTreeMap<String, Vec<Copy>>,
     /// The paused twins that could take the places of their guests.
     pub twins: BTreeMap<String, Twin>,
     pub scrubs: BTreeMap<String, Scrub>,
@@ -141,6 +143,12 @@ impl Situation {
             let moving = holder.offered_to.is_some();
             let holder = Holder { node: holder.node.clone(), since: holder.since, moving };
             situation.held.insert(domain.to_owned(), holder);
+        }
+        let singles = situation.held.keys().filter_map(|domain| situation.singles.get(domain)).flatten();
+        let used: BTreeSet<_> = singles.map(|single| &single.id).collect();
+        for Stored { mirror, .. } in mirrors.iter().filter(|stored| !used.contains(&stored.id)) {
+            let name = mirror.legs.first().map(|leg| whole_name(&leg.copy.volume).to_owned());
+            situation.loose.extend(name.map(|name| (name, mirror.legs.iter().map(|leg| leg.copy.clone()).collect())));
         }
         let is_over = |name: &str| !situation.held.contains_key(name) && situation.wanted(name).is_none();
         let twins = entries.iter().filter(|entry| entry.key.strip_prefix(keys::TWINS).is_some_and(is_over));
@@ -232,7 +240,7 @@ impl Situation {
     #[must_use]
     pub fn has_copy(&self, domain: &str, node: &str, current: bool) -> bool {
         let mut copies = self.copies.get(domain).into_iter().flatten();
-        copies.any(|copy| copy.current == current && copy.home == node)
+        copies.any(|copy| copy.is_in_sync() == current && copy.home == node)
     }
 
     /// Whether some of the domain's data is known to be only on the disks of `node`.
@@ -243,7 +251,7 @@ impl Situation {
 
     /// A volume of the domain whose data is known to be only on the disks of `node`.
     pub(crate) fn only_on(&self, domain: &str, node: &str) -> Option<&str> {
-        let current = || self.copies.get(domain).into_iter().flatten().filter(|copy| copy.current);
+        let current = || self.copies.get(domain).into_iter().flatten().filter(|copy| copy.is_in_sync());
         let is_last = |copy: &&Copy| current().all(|other| other.array != copy.array || other.home == node);
         let single = || self.unmirrored(domain).find(|single| single.home == node).map(|single| &*single.volume);
         current().find(is_last).map(|copy| &*copy.volume).or_else(single)
@@ -267,8 +275,8 @@ impl Situation {
     #[must_use]
     pub fn on_one_copy_since(&self, domain: &str) -> Option<u64> {
         let copies = self.copies.get(domain)?;
-        let is_left = |stale: &&Copy| copies.iter().filter(|it| it.current && it.array == stale.array).count() < 2;
-        copies.iter().filter(|copy| !copy.current).filter(is_left).map(|copy| copy.since).max()
+        let is_left = |stale: &&Copy| copies.iter().filter(|it| it.is_in_sync() && it.array == stale.array).count() < 2;
+        copies.iter().filter(|copy| !copy.is_in_sync()).filter(is_left).map(|copy| copy.since).max()
     }
 
     /// A bridge that the domain needs, and that has no link on `node`.

@@ -58,7 +58,7 @@ impl Situation {
         hosts.sort_by(|(_, a), (_, b)| fullness(**a, 0.0).total_cmp(&fullness(**b, 0.0)));
         let mut movable: BTreeMap<&str, Vec<(&String, &Copy)>> = BTreeMap::new();
         for (domain, copies) in self.copies.iter().filter(|(domain, _)| self.domains.contains_key(*domain)) {
-            let is_sound = copies.iter().all(|copy| copy.current && works(&copy.home));
+            let is_sound = copies.iter().all(|copy| copy.is_in_sync() && works(&copy.home));
             for copy in copies.iter().filter(|copy| is_sound && copy.size > 0 && group_of(&copy.id) == group) {
                 movable.entry(&copy.home).or_default().push((domain, copy));
             }

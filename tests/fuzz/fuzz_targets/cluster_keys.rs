@@ -5,6 +5,8 @@
 use libfuzzer_sys::fuzz_target;
 use nines_proto::ctl::{KeyEntry, LockState, Status};
 use nines_proto::records::mirrors::Mirror;
+use nines_proto::records::stalls::Stall;
+use nines_proto::records::unreadable::Unreadable;
 use nines_proto::records::{Order, dlm};
 use nines_sys::dm::Target;
 use replica::host_raid::Top;
@@ -18,12 +20,14 @@ fuzz_target!(|text: &str| {
     }
     if let Ok(entries) = serde_json::from_str::<Vec<KeyEntry>>(text) {
         let _ = dlm::read(&entries);
+        Unreadable::all(&entries).values().for_each(|record| drop(record.ranges()));
     }
     if let Ok((status, entries, locks)) = serde_json::from_str::<(Status, Vec<KeyEntry>, Vec<LockState>)>(text) {
         let mut situation = Situation::read(&status, &entries, &locks);
         let _ = (situation.rebuilds(1, None), situation.spread(), situation.exposures());
     }
-    let _ = serde_json::from_str::<Order>(text);
+    let _ = (serde_json::from_str::<Order>(text), serde_json::from_str::<Vec<Stall>>(text));
+    let _ = replica::counters::areas(text);
     // The kernel's lines about a mirrored volume.
     let (table, status) = text.split_once('\n').unwrap_or((text, text));
     for kind in ["raid", "mirror", "linear"] {

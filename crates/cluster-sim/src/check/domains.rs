@@ -78,10 +78,10 @@ impl Domains {
         if parsed != text {
             (*parsed, *listed) = (text.to_owned(), serde_json::from_str(text).unwrap_or_default());
         }
-        must("d3_recorded_copies_have_everything", listed.copies.iter().any(|copy| copy.current), || {
+        must("d3_recorded_copies_have_everything", listed.copies.iter().any(|copy| copy.is_in_sync()), || {
             format!("{domain} runs, and no copy is recorded as current: {entry:?}")
         })?;
-        let old = listed.copies.iter().find(|copy| copy.current && has(&copy.id) < record);
+        let old = listed.copies.iter().find(|copy| copy.is_in_sync() && has(&copy.id) < record);
         must("d3_recorded_copies_have_everything", old.is_none(), || {
             format!("{domain} was told of record {record}, and {old:?} ends before it")
         })

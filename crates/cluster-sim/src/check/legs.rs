@@ -15,6 +15,8 @@ pub struct Legs {
     known: Vec<u64>,
     /// The revision of the record at the last write, and which legs it lists as current.
     record: (u64, [bool; 2]),
+    /// The legs from which that record would let an administrator start, if only that leg were left.
+    offered: [bool; 2],
 }
 
 impl Legs {
@@ -55,12 +57,25 @@ impl Legs {
             keys.list(&format!("{MIRRORS}{volume}")).next().filter(|(_, it)| it.revision != self.record.0)
         {
             let mirror: Mirror = serde_json::from_str(&entry.value).unwrap_or_default();
-            self.record = (entry.revision, [0, 1].map(|leg| mirror.legs.get(leg).is_some_and(|leg| leg.copy.current)));
+            self.record =
+                (entry.revision, [0, 1].map(|leg| mirror.legs.get(leg).is_some_and(|leg| leg.copy.is_in_sync())));
+            self.offered = [[true, false], [false, true]].map(|usable| mirror.acceptable(&usable).is_some());
         }
         let current = self.current();
         let what = || format!("the guest knows {:?}, the legs have {legs:?}, current: {current:?}", self.known);
         let have_all = current.contains(&true) && (0..2).all(|leg| !current[leg] || self.is_on(legs[leg]));
         must("d3_current_legs_are_whole", have_all && (current != [true; 2] || legs[0] == legs[1]), what)
+    }
+
+    /// D2: whatever an administrator accepts, the volume does not start from a leg that has another volume's data.
+    ///
+    /// # Errors
+    /// The record at the last write offers such a leg.
+    pub fn d2_foreign_data_is_not_offered(&self, is_foreign: [bool; 2]) -> Verdict {
+        let is_safe = (0..2).all(|leg| !(is_foreign[leg] && self.offered[leg]));
+        must("d2_foreign_data_is_not_offered", is_safe, || {
+            format!("foreign: {is_foreign:?}, offered: {:?}", self.offered)
+        })
     }
 
     fn is_on(&self, leg: &[u64]) -> bool {

@@ -51,7 +51,7 @@ impl World {
         let number = guest.ok_or("it does not run any more")?.number;
         let (status, entries, locks) = self.situation(id).ok_or("cluster-join does not answer")?;
         let vacated = vacated(&status, &entries, &locks);
-        for copy in record.copies.iter().filter(|copy| !copy.current && !vacated.contains(&copy.home)) {
+        for copy in record.copies.iter().filter(|copy| !copy.is_in_sync() && !vacated.contains(&copy.home)) {
             let gates = &self.host(id).kept.gates;
             let works = |id: &str| gates.get(id).is_some_and(|gate| !gate.failed && gate.holds);
             let (newest, has) = (record.partners(copy).find(|partner| works(&partner.id)), works(&copy.id));

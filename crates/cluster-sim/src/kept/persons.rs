@@ -282,7 +282,7 @@ impl World {
             if self.volumes.values().any(|volume| volume.domain == domain && volume.has < last) {
                 return Err(format!("a copy of {domain} ends before record {last}"));
             }
-            if guest.stands_still() || record.copies.len() != 2 || !record.copies.iter().all(|copy| copy.current) {
+            if guest.stands_still() || record.copies.len() != 2 || !record.copies.iter().all(|copy| copy.is_in_sync()) {
                 return Err(format!("{domain} on n{host}: {guest:?}, {record:?}"));
             }
         }

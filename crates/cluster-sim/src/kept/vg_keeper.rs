@@ -124,6 +124,7 @@ impl World {
             };
             gates.insert(volume, seen);
         }
+        self.note_flaws(&mut gates);
         gates
     }
 

@@ -7,7 +7,7 @@ impl Years {
     /// Y1: a copy that a guest may use has every acknowledged write. `reached` says which copies are reachable.
     pub(super) fn y1_current_copies_have_every_write(&self, name: &str, reached: &[bool]) -> Verdict {
         let guest = &self.guests[name];
-        let mut used = (0..reached.len()).filter(|at| reached[*at] && guest.record.copies[*at].current);
+        let mut used = (0..reached.len()).filter(|at| reached[*at] && guest.record.copies[*at].is_in_sync());
         must("y1_current_copies_have_every_write", used.all(|at| guest.has[at] == Some(guest.written)), || {
             format!("{name}: {guest:?}")
         })
@@ -36,7 +36,7 @@ impl Years {
     pub(super) fn y4_copies_are_restored(&self) -> Verdict {
         for (name, guest) in &self.guests {
             let copies = &guest.record.copies;
-            let sound = copies.iter().filter(|copy| copy.current && self.reaches(&copy.home)).count();
+            let sound = copies.iter().filter(|copy| copy.is_in_sync() && self.reaches(&copy.home)).count();
             let has_room = |host: &&String| {
                 self.reaches(host) && copies.iter().all(|copy| copy.home != **host && self.free(host) >= copy.size)
             };

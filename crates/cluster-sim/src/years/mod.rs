@@ -9,7 +9,7 @@ mod events;
 use std::collections::BTreeMap;
 
 use nines_proto::ctl::MemberState;
-use nines_proto::records::copies::{Copy, Record, Resync};
+use nines_proto::records::copies::{Copy, Record, Resync, State};
 use nines_proto::records::groups::{Group, Space};
 use nines_proto::records::{Enrolment, Keyed};
 use xen_plan::{Holder, Outlook, Situation};
@@ -105,7 +105,7 @@ impl Years {
         homes.retain(|host| self.free(host) >= size);
         for number in 0..self.random.pick(&[2, 2, 3]).min(homes.len()) {
             let (home, id) = (homes.remove(self.random.index(homes.len())), format!("{GROUP}{name}-{number}"));
-            copies.push(Copy { volume: id.clone(), id, current: true, home, size, ..Copy::default() });
+            copies.push(Copy { volume: id.clone(), id, state: State::InSync, home, size, ..Copy::default() });
         }
         let rebuild_after = self.random.pick(&[None, None, Some(0), Some(600)]);
         let enrolment = Enrolment { rebuild_after, ..Enrolment::default() };
@@ -175,7 +175,9 @@ impl Years {
     fn keep(&mut self, name: &str) -> Result<bool, Violation> {
         let (now, copies) = (self.now, &self.guests[name].record.copies);
         let reached: Vec<_> = copies.iter().map(|copy| self.reaches(&copy.home)).collect();
-        let Some(source) = (0..copies.len()).find(|at| copies[*at].current && reached[*at]) else { return Ok(false) };
+        let Some(source) = (0..copies.len()).find(|at| copies[*at].is_in_sync() && reached[*at]) else {
+            return Ok(false);
+        };
         let host = || Holder { node: copies[source].home.clone(), since: now, moving: false };
         self.situation.held.entry(name.into()).or_insert_with(host);
         self.y1_current_copies_have_every_write(name, &reached)?;
@@ -186,11 +188,11 @@ impl Years {
             // A resync takes five minutes for each GiB.
             let is_resynced = copy.fill.is_some_and(|fill| now >= fill.began + (copy.size >> 30) * 5 * MINUTE);
             if !is_reached {
-                if let Ok(record) = guest.record.without(&copy.id, now, "its disk failed") {
+                if let Ok(record) = guest.record.without(&copy.id, State::Stale, now, "its disk failed") {
                     guest.record = record;
                 }
                 guest.record.copies[at].fill = None;
-            } else if copy.current {
+            } else if copy.is_in_sync() {
                 guest.has[at] = Some(guest.written);
             } else if is_resynced {
                 self.counts.increment("copies resynced");
@@ -200,7 +202,7 @@ impl Years {
             }
         }
         // The planner waits a while for the resync of a copy that has just got its extents.
-        Ok(guest.record.copies.iter().any(|copy| copy.fill.is_some() || !copy.current && now <= copy.since + STEP))
+        Ok(guest.record.copies.iter().any(|copy| copy.fill.is_some() || !copy.is_in_sync() && now <= copy.since + STEP))
     }
 
     /// Simulates `xen-domctl heal --rebuild`, which needs a missing disk and free space. The command's other checks are

@@ -109,9 +109,9 @@ fn of_domains(out: &mut Metrics, survey: &Survey) {
             }
         }
     };
-    of_copies("copy_current", "Whether the volume has all data of the domain.", &|copy| Some(copy.current.into()));
+    of_copies("copy_current", "Whether the volume has all data of the domain.", &|copy| Some(copy.is_in_sync().into()));
     of_copies("copy_old_seconds", "How long the copy has been old.", &|copy| {
-        (!copy.current).then(|| survey.now.saturating_sub(copy.since) as f64)
+        (!copy.is_in_sync()).then(|| survey.now.saturating_sub(copy.since) as f64)
     });
     of_copies("copy_filled_ratio", "How much of the old copy the guest has filled, from 0 to 1.", &|copy| {
         Some(f64::from(copy.percent()?) / 100.0)

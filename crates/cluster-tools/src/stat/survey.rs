@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_conf::fence::is_a_person;
-use nines_cli::age;
 use nines_proto::ctl::{AuditRecord, Client, Fences, Note, NoteKind, Status};
 use nines_proto::records::copies;
 use nines_proto::records::copies::Copy;
@@ -25,13 +24,15 @@ pub struct Survey {
     pub fences: Fences,
     pub notes: Vec<Note>,
     pub situation: Situation,
-    /// The mirror copies of each domain that has any.
+    /// The mirror copies of each domain that has any, and those of each mirrored volume of no domain, as VG/LV.
     pub copies: BTreeMap<String, Vec<Copy>>,
     /// For each domain, the mirror members that were missing at its start: see
     /// [`nines_proto::records::copies::Record::absent`].
     pub absent: BTreeMap<String, BTreeMap<String, u32>>,
     /// Notes about AoE addresses that have the wrong disk.
     pub wrong_disks: Vec<Note>,
+    /// Findings about bad sectors, and volumes that stand still.
+    pub disks: Vec<Finding>,
     pub backups: BTreeMap<String, Backup>,
     pub told: Keyed<Told>,
     /// The last records of the audit log, the newest first.
@@ -72,14 +73,15 @@ impl Survey {
         let (records, _) = copies::with_legs(&entries);
         let absent = records.iter().map(|entry| (entry.domain.clone(), entry.record.absent.clone())).collect();
         let copies = records.into_iter().filter(|entry| !entry.record.copies.is_empty());
-        let copies = copies.map(|entry| (entry.domain, entry.record.copies)).collect();
+        let copies = with_resting(&situation, copies.map(|entry| (entry.domain, entry.record.copies)).collect());
+        let disks = check::of_disks(&situation, &entries);
         let wrong_disks = wrong_disks::notes(&status, &entries);
         let backups = Backup::all(&entries);
         let told = entries.iter().find(|entry| entry.key == keys::TOLD).map_or_else(Keyed::default, |entry| Keyed {
             revision: entry.revision,
             value: serde_json::from_str(&entry.value).unwrap_or_default(),
         });
-        Ok(Self { now, status, situation, copies, absent, wrong_disks, backups, told, ..Self::default() })
+        Ok(Self { now, status, situation, copies, absent, wrong_disks, disks, backups, told, ..Self::default() })
     }
 
     /// All domains, enrolled or not.
@@ -97,12 +99,20 @@ impl Survey {
     pub fn current(&self, domain: &str) -> Option<(usize, usize)> {
         let copies = self.copies.get(domain)?;
         let absent: usize = self.absent.get(domain).into_iter().flatten().map(|(_, count)| *count as usize).sum();
-        Some((copies.iter().filter(|copy| copy.current).count(), copies.len() + absent))
+        Some((copies.iter().filter(|copy| copy.is_in_sync()).count(), copies.len() + absent))
     }
 
-    /// The stale mirror copies of all existing domains.
+    /// The copies of each existing domain, and of each volume of no domain. The record of a domain's copies outlives the
+    /// domain until its name is used again, and such records are skipped.
+    pub fn mirrors(&self) -> impl Iterator<Item = (&str, &[Copy])> {
+        let domains = self.domains();
+        let exists = move |owner: &str| domains.contains(owner) || self.situation.loose.contains_key(owner);
+        self.copies.iter().map(|(owner, copies)| (&**owner, &copies[..])).filter(move |(owner, _)| exists(owner))
+    }
+
+    /// The stale mirror copies.
     pub fn old_copies(&self) -> impl Iterator<Item = &Copy> {
-        self.domains().into_iter().filter_map(|domain| self.copies.get(domain)).flatten().filter(|copy| !copy.current)
+        self.mirrors().flat_map(|(_, copies)| copies).filter(|copy| !copy.is_in_sync())
     }
 
     pub fn notes_on_domains(&self) -> Vec<Note> {
@@ -127,35 +137,7 @@ impl Survey {
             notes.push(Finding::critical(format!("down {domain}"), Note { command, ..note }));
         }
         notes.extend(check::of_hangs(self));
-        let rebuilds = situation.rebuilds(self.now, None);
-        for rebuild in rebuilds.iter().filter(|rebuild| rebuild.lost.is_none()) {
-            let what =
-                format!("{} is to have one more copy of {}; {}", rebuild.domain, rebuild.volume, rebuild.outlook);
-            notes.push(Finding::warning("degraded", Note::new(NoteKind::Domain, what)));
-        }
-        // The record of a domain's copies outlives the domain until its name is used again. Such records are skipped.
-        for (domain, copies) in self.copies.iter().filter(|(domain, _)| self.domains().contains(domain.as_str())) {
-            for copy in copies.iter().filter(|copy| copy.state() == State::Stale) {
-                let why = if copy.why.is_empty() { String::new() } else { format!(": {}", copy.why) };
-                let rebuild = rebuilds.iter().find(|rebuild| rebuild.lost.as_ref() == Some(&copy.id));
-                let next = rebuild.map(|rebuild| format!("; {}", rebuild.outlook)).unwrap_or_default();
-                let (volume, age) = (&copy.volume, age(self.now, copy.since));
-                let note =
-                    Note::new(NoteKind::Domain, format!("{domain} has an old copy, {volume}, for {age}{why}{next}"));
-                let needs_disk = rebuild.is_some_and(|rebuild| rebuild.outlook.needs_disk());
-                notes.push(Finding::warning(if needs_disk { "no-rebuild" } else { "degraded" }, note));
-            }
-            for copy in copies.iter().filter(|copy| copy.blank) {
-                let what = format!("{domain} could not start again: {} has no md superblock any more", copy.volume);
-                notes.push(Finding::warning(format!("cannot-start {domain}"), Note::new(NoteKind::Domain, what)));
-            }
-        }
-        for (domain, absent) in self.absent.iter().filter(|(domain, _)| self.domains().contains(domain.as_str())) {
-            for (volume, count) in absent {
-                let what = format!("{domain} has a degraded mirror on {volume}: its disks lack {count} of the members");
-                notes.push(Finding::warning("degraded", Note::new(NoteKind::Domain, what)));
-            }
-        }
+        notes.extend(self.disks.iter().cloned().chain(check::of_copies(self)));
         for (name, node) in &situation.nodes {
             let no_starts = node.report.as_ref().map(|report| &report.value.no_starts).filter(|why| !why.is_empty());
             if node.is_in_maintenance() {
@@ -170,4 +152,23 @@ impl Survey {
         notes.extend(check::of_protection(self));
         notes
     }
+}
+
+/// Adds the legs of the volumes that no running domain has. Nobody writes to these, or to the halves of a stopped domain,
+/// so their records stay as they are when a host dies. Its copies are shown as stale all the same.
+fn with_resting(situation: &Situation, mut copies: BTreeMap<String, Vec<Copy>>) -> BTreeMap<String, Vec<Copy>> {
+    for (volume, legs) in &situation.loose {
+        let stopped = situation.domain_of(volume).filter(|domain| !situation.held.contains_key(*domain));
+        let own = copies.entry(stopped.unwrap_or(volume).to_owned()).or_default();
+        own.retain(|copy| legs.iter().all(|leg| leg.id != copy.id));
+        own.extend(legs.iter().cloned());
+    }
+    let resting = copies.iter_mut().filter(|(owner, _)| !situation.held.contains_key(*owner)).flat_map(|(_, it)| it);
+    for copy in resting.filter(|copy| situation.is_away(copy)) {
+        let away = situation.nodes.get(&copy.home).and_then(|node| node.since).unwrap_or(copy.since);
+        let failed = situation.diskless_since(copy).map(|since| (since, "its disk failed"));
+        let (since, why) = failed.unwrap_or((away, "its host is away"));
+        copy.mark(State::Stale, since, why);
+    }
+    copies
 }

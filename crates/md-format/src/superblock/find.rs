@@ -31,7 +31,10 @@ impl Superblock {
     pub fn of(volume: &impl Medium) -> io::Result<Option<Self>> {
         let (found, unmirrored) = find(volume)?;
         let mut members = Vec::new();
-        for Member { mut superblock, bitmap, .. } in found {
+        for Member { mut superblock, bitmap, place, .. } in found {
+            if superblock.has_bad_blocks {
+                superblock.bad_blocks = v1::bad_blocks(volume, place)?.unwrap_or_default();
+            }
             if let Some(place) = bitmap.filter(|_| superblock.is_write_mostly) {
                 superblock.has_write_behind = bitmap::has_write_behind(volume, place)?;
             }

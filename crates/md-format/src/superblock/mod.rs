@@ -10,6 +10,8 @@ mod samples;
 pub mod v0;
 pub mod v1;
 
+use std::ops::Range;
+
 pub(crate) use find::{Member, members};
 pub use rewrite::Patch;
 pub use v1::at_end;
@@ -39,6 +41,8 @@ pub struct Superblock {
     /// The member is being resynced from the others, and does not have all data yet.
     pub is_resyncing: bool,
     pub has_bad_blocks: bool,
+    /// The sectors of the array's data that md does not read from this member. Empty if the list cannot be read.
+    pub bad_blocks: Vec<Range<u64>>,
     /// When the superblock was written, no write was in flight and all members were equal. Never true in a busy array.
     pub is_clean: bool,
     /// The role of each member, by its number. A role of `members` or more means that md does not use the member now.
@@ -147,6 +151,18 @@ impl Superblock {
         self.parts().any(|part| part.is_resyncing || part.has_bad_blocks)
     }
 
+    /// Whether this volume may lack data that `other` has. If a resync cannot read a sector, md lists it as bad on both
+    /// volumes, and they are still equal.
+    #[must_use]
+    pub fn lacks_data_of(&self, other: &Self) -> bool {
+        self.pairs(other).any(|(own, other)| {
+            let theirs = other.map_or(&[][..], |other| &other.bad_blocks);
+            let is_shared = |bad: &Range<u64>| theirs.iter().any(|it| it.start <= bad.start && bad.end <= it.end);
+            own.is_resyncing
+                || own.has_bad_blocks && (own.bad_blocks.is_empty() || !own.bad_blocks.iter().all(is_shared))
+        })
+    }
+
     #[must_use]
     pub fn is_all_clean(&self) -> bool {
         self.parts().all(|part| part.is_clean)
@@ -169,7 +185,7 @@ impl Superblock {
     #[must_use]
     pub fn equals(&self, other: &Self) -> bool {
         let has_all = |own: &Self, other: &Self| {
-            !own.lacks_data() && own.counts(own) && other.counts(own) && !other.is_ahead_of(own)
+            !own.lacks_data_of(other) && own.counts(own) && other.counts(own) && !other.is_ahead_of(own)
         };
         has_all(self, other) && has_all(other, self)
     }

@@ -10,8 +10,11 @@
 //! 128  the data's place
 //! ```
 
+use std::io;
+use std::ops::Range;
+
 use super::{FAILED, MAGIC, Superblock, sum};
-use crate::medium::{u32_at, u64_at};
+use crate::medium::{Medium, u32_at, u64_at};
 
 const TABLE: usize = 256;
 const CHECKSUM: usize = 216;
@@ -26,6 +29,29 @@ const BAD_BLOCKS: u32 = 8;
 const WRITE_MOSTLY: u8 = 1;
 /// The role value of a spare, and of an unused entry in the role table.
 const SPARE: u16 = 0xffff;
+
+/// Reads the list of bad blocks of the superblock at the byte `place`, as sectors of the array's data. `None`: md would
+/// refuse the list (Linux, `drivers/md/md.c`, `super_1_load`).
+///
+/// # Errors
+/// The volume cannot be read.
+pub fn bad_blocks(volume: &impl Medium, place: u64) -> io::Result<Option<Vec<Range<u64>>>> {
+    let bytes = volume.read(place, TABLE as u64)?;
+    let header = || {
+        let [_, shift, low, high] = u32_at(&bytes, 184)?.to_le_bytes();
+        let start = place.checked_add_signed(i64::from(u32_at(&bytes, 188)?.cast_signed()) * 512)?;
+        let sectors = u64::from(u16::from_le_bytes([low, high]));
+        (sectors <= 8).then_some((start, sectors, 1u64.checked_shl(shift.into())?, u64_at(&bytes, 128)?))
+    };
+    let Some((start, sectors, unit, data)) = header() else { return Ok(None) };
+    // An entry has the first block on the member, and 10 bits for the number of blocks. All bits set end the list.
+    let range = |entry: u64| {
+        let first = (entry >> 10).checked_mul(unit)?.checked_sub(data)?;
+        Some(first..first.checked_add((entry & 0x3ff).checked_mul(unit)?)?)
+    };
+    let list = volume.read(start, sectors * SECTOR as u64)?;
+    Ok(list.chunks(8).map_while(|entry| u64_at(entry, 0).filter(|entry| *entry != u64::MAX)).map(range).collect())
+}
 
 /// Parses a superblock that was found at `sector`. A superblock that records a different sector is ignored: it belongs
 /// to a partition, or is left from an earlier use of the disk.
@@ -275,6 +301,22 @@ mod tests {
             bytes[at] ^= 1 << bit;
             prop_assert_eq!(parse(&bytes, sector), None);
         }
+    }
+
+    #[test]
+    fn bad_blocks_are_counted_from_the_start_of_the_data() {
+        // The data begins at sector 2048. The list has one sector, and lies one sector before the superblock.
+        let mut volume = vec![0xff; 1024];
+        volume[512..].fill(0);
+        volume[512 + 128..][..8].copy_from_slice(&2048u64.to_le_bytes());
+        volume[512 + 184..][..8].copy_from_slice(&[0, 0, 1, 0, 0xff, 0xff, 0xff, 0xff]);
+        volume[..16].copy_from_slice(&[8, 0, 0x20, 0, 0, 0, 0, 0, 1, 0, 0x40, 0, 0, 0, 0, 0]);
+        assert_eq!(bad_blocks(&&volume[..], 512).unwrap(), Some(vec![0..8, 2048..2049]));
+        for length in 0..512 + 192 {
+            assert!(!matches!(bad_blocks(&&volume[..length], 512), Ok(Some(_))), "{length}");
+        }
+        volume[2] = 0x1f;
+        assert_eq!(bad_blocks(&&volume[..], 512).unwrap(), None, "a block before the data");
     }
 
     #[test]

@@ -24,6 +24,9 @@ pub struct Group {
     /// The number of unfinished moves (`pvmove`) in the committed metadata.
     #[serde(default)]
     pub moves: usize,
+    /// The number of lost copies that keep their extents until their successors are in sync.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub rebuilds: usize,
     /// The size of all extents in bytes. This field, `free` and `metadata` are used only for reports.
     #[serde(default)]
     pub size: u64,
@@ -79,7 +82,18 @@ pub enum Standing {
     Newest,
 }
 
+#[allow(clippy::trivially_copy_pass_by_ref)] // serde passes a reference
+fn is_zero(number: &usize) -> bool {
+    *number == 0
+}
+
 impl Group {
+    /// Whether vg-tool may be copying data between the group's disks.
+    #[must_use]
+    pub fn is_copying(&self) -> bool {
+        self.moves > 0 || self.rebuilds > 0
+    }
+
     #[must_use]
     pub fn standing(&self, seqno: u32) -> Standing {
         match seqno {

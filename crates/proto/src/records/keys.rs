@@ -15,8 +15,10 @@ pub const PLAN: &str = "xen/plan";
 pub const REACH: &str = "xen/reach/";
 pub const SAVED: &str = "xen/saved/";
 pub const SCRUBS: &str = "xen/scrubs/";
+pub const STALLS: &str = "xen/stalls/";
 pub const TOLD: &str = "xen/told";
 pub const TWINS: &str = "xen/twins/";
+pub const UNREADABLE: &str = "xen/unreadable/";
 pub const WRONG_DISKS: &str = "xen/wrong-disks/";
 pub const REGISTRY: &str = "xen-domctl/";
 /// Hosts that were shut down in an orderly way. cluster-join writes these keys itself.

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
-use super::copies::Copy;
+use super::copies::{Copy, State};
 use super::keys::MIRRORS;
 use crate::ctl::{Client, ClientError, KeyEntry};
 
@@ -31,7 +31,7 @@ pub struct Leg {
     /// The bitmap does not cover all differences of this stale leg, so the leg needs a full resync.
     #[serde(default)]
     pub rebuild: bool,
-    /// The host of this stale leg is in maintenance, so the leg is not used even if its disk answers.
+    /// This stale leg is slow, or its host is in maintenance. So the leg is not used even if its disk answers.
     #[serde(default)]
     pub rests: bool,
     /// The hidden volume with the leg's data. Its field `array` is the id of the whole mirrored volume.
@@ -47,13 +47,22 @@ impl Leg {
 
     /// Marks the leg as in sync or stale. The time and the reason are updated only if the state changes.
     pub fn mark(&mut self, current: bool, now: u64, why: &str) {
-        if self.copy.current != current {
-            (self.copy.current, self.copy.since, self.copy.why) = (current, now, why.into());
-            self.copy.fill = None;
-        }
+        self.copy.mark(State::in_sync_if(current), now, why);
         self.rebuild &= !current;
         self.rests &= !current;
     }
+}
+
+/// The name of the mirrored volume that has a part of this name. Any other name is returned as it is: LVM2 allows these
+/// endings in no other volume's name.
+#[must_use]
+pub fn whole_name(part: &str) -> &str {
+    let whole = |ending| part.rsplit_once(ending).map(|(whole, _)| whole);
+    ["_rimage_", "_rmeta_", "_mimage_", "_mlog"]
+        .into_iter()
+        .find_map(whole)
+        .filter(|it| it.contains('/'))
+        .unwrap_or(part)
 }
 
 /// Why a volume cannot be used with the reachable legs.
@@ -74,13 +83,13 @@ impl Mirror {
     /// Whether any leg is known to be in sync. False if the cluster has lost the record.
     #[must_use]
     pub fn has_current(&self) -> bool {
-        self.legs.iter().any(|leg| leg.copy.current)
+        self.legs.iter().any(|leg| leg.copy.is_in_sync())
     }
 
     /// Whether the leg is known to be stale.
     #[must_use]
     pub fn is_old(&self, index: usize) -> bool {
-        self.has_current() && !self.legs[index].copy.current
+        self.has_current() && !self.legs[index].copy.is_in_sync()
     }
 
     /// Which of the reachable legs (`in_reach`) may be used. A leg whose host is in maintenance is left out only if an
@@ -96,7 +105,7 @@ impl Mirror {
     /// # Errors
     /// Acknowledged writes could be lost, because no usable leg is known to be in sync.
     pub fn with_only(&self, usable: &[bool], now: u64) -> Result<Self, Unusable> {
-        let current: Vec<_> = (0..self.legs.len()).filter(|index| self.legs[*index].copy.current).collect();
+        let current: Vec<_> = (0..self.legs.len()).filter(|index| self.legs[*index].copy.is_in_sync()).collect();
         if current.is_empty() && usable.contains(&false) {
             return Err(Unusable::Unknown);
         }
@@ -109,6 +118,15 @@ impl Mirror {
             leg.copy.fill = None;
         }
         Ok(next)
+    }
+
+    /// The leg that an admin may accept if no usable leg is in sync: the one that became stale last. A leg that has never
+    /// had all data is no choice.
+    #[must_use]
+    pub fn acceptable(&self, usable: &[bool]) -> Option<usize> {
+        let copies = self.legs.iter().map(|leg| &leg.copy).enumerate();
+        let complete = copies.filter(|(index, copy)| usable[*index] && !copy.state.is_incomplete());
+        complete.min_by_key(|(_, copy)| std::cmp::Reverse(copy.since)).map(|(index, _)| index)
     }
 
     /// Returns the record after an admin has accepted the data of leg `index`. All other legs get a full resync.
@@ -171,12 +189,24 @@ mod tests {
     use super::*;
 
     fn mirror(current: &[bool]) -> Mirror {
-        let leg = |current: &bool| Leg { copy: Copy { current: *current, ..Copy::default() }, ..Leg::default() };
+        let leg = |current: &bool| Leg {
+            copy: Copy { state: State::in_sync_if(*current), ..Copy::default() },
+            ..Leg::default()
+        };
         Mirror { legs: current.iter().map(leg).collect(), ..Mirror::default() }
     }
 
     fn current(mirror: &Mirror) -> Vec<bool> {
-        mirror.legs.iter().map(|leg| leg.copy.current).collect()
+        mirror.legs.iter().map(|leg| leg.copy.is_in_sync()).collect()
+    }
+
+    #[test]
+    fn an_admin_gets_the_leg_that_became_stale_last_and_never_an_incomplete_one() {
+        let mut mirror = mirror(&[true, false, false, false]);
+        mirror.legs[2].copy.since = 5;
+        mirror.legs[3].copy.rebuild_on("n4", 9);
+        assert_eq!(mirror.acceptable(&[false, true, true, true]), Some(2));
+        assert_eq!(mirror.acceptable(&[false, false, false, true]), None);
     }
 
     #[test]

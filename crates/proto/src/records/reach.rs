@@ -29,6 +29,9 @@ pub struct Disks {
     /// The disks that were in `own`, and that it cannot read any more.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub failed: BTreeSet<String>,
+    /// Since when `failed` has been what it is, in seconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<u64>,
 }
 
 impl Disks {
@@ -41,6 +44,12 @@ impl Disks {
             if is_own { &mut next.own } else { &mut next.remote }.insert(id);
         }
         next
+    }
+
+    /// Gives this view, which follows `former`, its time.
+    pub fn date(&mut self, former: &Self, now: u64) {
+        let since = former.since.filter(|_| former.failed == self.failed).unwrap_or(now);
+        self.since = Some(since).filter(|_| !self.failed.is_empty());
     }
 
     fn read(&self) -> impl Iterator<Item = &String> {
@@ -141,6 +150,32 @@ impl Views {
         self.reports.get(node).zip(theirs).is_some_and(|(own, theirs)| theirs.own.iter().any(|id| misses(own, id)))
     }
 
+    /// The members that cannot read a disk of their own, each with its view.
+    pub fn failing(&self) -> impl Iterator<Item = (&str, &Disks)> {
+        let failing =
+            self.reports.iter().filter(|(node, disks)| self.members.contains(*node) && !disks.failed.is_empty());
+        failing.map(|(node, disks)| (node.as_str(), disks))
+    }
+
+    /// Since when the member `node` has been unable to read any disk of its own.
+    #[must_use]
+    pub fn diskless_since(&self, node: &str) -> Option<u64> {
+        self.failing().find(|(own, disks)| *own == node && disks.own.is_empty())?.1.since
+    }
+
+    /// Whether members have all disks of `node` as their own too, as with a SAN.
+    #[must_use]
+    pub fn is_shared(&self, node: &str) -> bool {
+        let others = || self.reports.iter().filter(|(other, _)| *other != node && self.members.contains(*other));
+        let is_shared = |id: &String| others().any(|(_, disks)| disks.own.contains(id));
+        self.reports.get(node).is_some_and(|disks| !disks.own.is_empty() && disks.own.iter().all(is_shared))
+    }
+
+    /// The members that miss disks which work.
+    pub fn outvoted(&self) -> impl Iterator<Item = &str> {
+        self.counted.keys().map(String::as_str).filter(|node| !self.is_healthy(node))
+    }
+
     #[must_use]
     pub fn has_report(&self, node: &str) -> bool {
         self.reports.contains_key(node)
@@ -167,7 +202,7 @@ mod tests {
         for (node, word) in hosts.split(' ').enumerate() {
             let (read, failed) = word.split_once('!').unwrap_or((word, ""));
             let (own, remote) = (ids(read, char::is_ascii_uppercase), ids(read, char::is_ascii_lowercase));
-            reports.insert(node.to_string(), Disks { own, remote, failed: ids(failed, |_| true) });
+            reports.insert(node.to_string(), Disks { own, remote, failed: ids(failed, |_| true), since: None });
             members.extend((!word.starts_with('-')).then(|| node.to_string()));
         }
         Views::new(reports, members, behind.chars().map(String::from).collect())

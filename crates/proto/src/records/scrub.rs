@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+/// A scrub holds the lock with this prefix and a host's name while it reads the disks of that host.
+pub const SCRUB_LOCK: &str = "S_";
 /// A domain is due for a scrub this many seconds after its last one.
 pub const SCRUB_EVERY: u64 = 30 * 86_400;
 

@@ -1,7 +1,7 @@
 //! Chooses the copies of one array that a domain starts with, from the cluster's record and the md superblocks.
 
 use md_format::superblock::Superblock;
-use nines_proto::records::copies::{Copy, Record};
+use nines_proto::records::copies::{self, Copy, Record};
 
 use super::{Refusal, Start, State, Volume, member};
 
@@ -45,17 +45,23 @@ pub(super) fn choose_in(
         let old = record.and_then(|record| record.copy(&volume.id));
         let mut copy = old.cloned().unwrap_or_default();
         (copy.volume, copy.id, copy.array) = (volume.name.clone(), volume.id.clone(), name.to_owned());
-        (copy.current, copy.resync, copy.disk) = (is_among(&current), is_among(&resyncing), volume.disk.clone());
-        (copy.attached, copy.fill, copy.furthest, copy.blank) = (None, None, None, false);
-        copy.was_whole = copy.resync && old.is_some_and(|old| old.array == name && (old.current || old.was_whole));
-        copy.replaced &= !copy.current;
-        let is_left_out = !copy.current && !copy.resync;
+        (copy.disk, copy.attached, copy.fill, copy.furthest) = (volume.disk.clone(), None, None, None);
+        let has_all = copy.is_in_sync() || copy.state == copies::State::Settling { was_in_sync: true };
+        copy.state = match copy.state {
+            _ if is_among(&current) => copies::State::InSync,
+            _ if is_among(&resyncing) => {
+                copies::State::Settling { was_in_sync: has_all && old.is_some_and(|old| old.array == name) }
+            }
+            state if state.is_stale() => state,
+            _ => copies::State::Stale,
+        };
+        let is_left_out = copy.state.is_stale();
         // If an admin has chosen the copy to start from, keep the other copies' data until an admin discards it.
         let differs = is_left_out && reason.is_empty() && array.differs_unknown_to_md(volume, source);
         copy.overwrite = is_left_out && (copy.overwrite || differs);
         let why = match &volume.state {
-            _ if copy.current => reason.clone(),
-            _ if copy.resync => "the guest may still be filling it".to_owned(),
+            _ if copy.is_in_sync() => reason.clone(),
+            _ if !is_left_out => "the guest may still be filling it".to_owned(),
             State::Missing(why) => why.clone(),
             State::Single => "it has no md superblock".to_owned(),
             State::Member(_) if differs => "md did not write it together with the current copy".to_owned(),
@@ -64,7 +70,8 @@ pub(super) fn choose_in(
         if is_left_out {
             start.without.push((volume.id.clone(), why.clone()));
         }
-        if old.is_none_or(|old| old.current != copy.current || old.resync) || !reason.is_empty() {
+        if old.is_none_or(|old| old.is_in_sync() != copy.is_in_sync() || old.state.is_settling()) || !reason.is_empty()
+        {
             (copy.since, copy.why) = (now, why);
         }
         start.copies.push(copy);
@@ -78,11 +85,11 @@ impl<'a> Array<'a> {
     }
 
     fn is_listed(&self, volume: &Volume) -> bool {
-        self.recorded.is_empty() || self.recorded_as(volume, |copy| copy.current)
+        self.recorded.is_empty() || self.recorded_as(volume, |copy| copy.is_in_sync())
     }
 
     fn was_resync(&self, volume: &Volume) -> bool {
-        self.recorded_as(volume, |copy| copy.resync && !copy.current)
+        self.recorded_as(volume, |copy| copy.state.is_settling())
     }
 
     /// The readable copies, except spares.
@@ -123,10 +130,12 @@ impl<'a> Array<'a> {
         own.parts().any(|part| part.lags() && !part.is_clean && part.active() > 1) && self.volumes.iter().any(was_ahead)
     }
 
-    /// The copy to start from if an admin accepts stale data.
+    /// The copy to start from if an admin accepts stale data. A copy that never had all data is no candidate.
     fn newest(&self) -> Option<Member<'a>> {
         let events = |member: &Superblock| member.parts().map(|part| u128::from(part.events)).sum::<u128>();
-        self.members().max_by_key(|(_, member)| (!member.is_unfinished(), events(member), member.last_update()))
+        let complete =
+            self.members().filter(|(volume, _)| !self.recorded_as(volume, |copy| copy.state.is_incomplete()));
+        complete.max_by_key(|(_, member)| (!member.is_unfinished(), events(member), member.last_update()))
     }
 
     /// Whether this copy or its source was changed outside md, so that a resync by the bitmap would miss differences.
@@ -163,7 +172,7 @@ impl<'a> Array<'a> {
             let is_spare = newest().all(|volume| member(volume).is_some());
             return if is_spare { Refusal::Unfinished { volumes } } else { Refusal::Blank { volumes } };
         }
-        let volumes = self.recorded.iter().filter(|copy| copy.current).map(|copy| copy.volume.clone()).collect();
+        let volumes = self.recorded.iter().filter(|copy| copy.is_in_sync()).map(|copy| copy.volume.clone()).collect();
         Refusal::OnlyOld { volumes, why: missing.unwrap_or_else(|| "it is not among the domain's disks".into()) }
     }
 }

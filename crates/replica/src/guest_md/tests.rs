@@ -1,5 +1,7 @@
 use nines_testkit::md_disk;
 
+use nines_proto::records::copies;
+
 use super::*;
 
 fn volume(name: &str, state: State) -> Volume {
@@ -23,8 +25,8 @@ fn record(volumes: &[Volume]) -> Record {
 /// The in-sync copies of a start, or why the start is refused.
 fn chosen(start: Result<Start, Refusal>) -> Result<Vec<String>, String> {
     let start = start.map_err(|refusal| refusal.to_string())?;
-    let current = |copy: &&Copy| copy.current;
-    for copy in start.copies.iter().filter(|copy| !copy.current && !copy.resync) {
+    let current = |copy: &&Copy| copy.is_in_sync();
+    for copy in start.copies.iter().filter(|copy| copy.state.is_stale()) {
         assert!(start.without.iter().any(|(id, _)| *id == copy.id), "an old copy is never attached");
     }
     Ok(start.copies.iter().filter(current).map(|copy| copy.id.clone()).collect())
@@ -40,13 +42,13 @@ fn a_first_start_wants_all_copies_and_later_ones_a_current_one() {
     let record = record(&[m0.clone(), m1]);
     let start = choose(Some(&record), &[m0, lost], None, 5).unwrap();
     assert_eq!(start.without, [("m1".to_owned(), "its disk is silent".to_owned())]);
-    assert_eq!((start.copies[1].current, start.copies[1].since), (false, 5));
+    assert_eq!((start.copies[1].is_in_sync(), start.copies[1].since), (false, 5));
 }
 
 #[test]
 fn an_old_copy_is_not_started_unless_a_person_says_so() {
     let [m0, m1] = whole();
-    let record = record(&[m0.clone(), m1.clone()]).without("m1", 9, "silent").unwrap();
+    let record = record(&[m0.clone(), m1.clone()]).without("m1", copies::State::Stale, 9, "silent").unwrap();
     // Both copies are present. The stale copy is left out, whatever its superblock says.
     assert_eq!(chosen(choose(Some(&record), &[m0, m1.clone()], None, 10)).unwrap(), ["m0"]);
     let alone = [volume("m0", missing()), m1];
@@ -73,7 +75,9 @@ fn what_the_copies_say_of_each_other_counts_as_well() {
         assert_eq!(chosen(choose(record, &parted, Some("m1 is newer"), 1)).unwrap().len(), 1);
     }
     // Somebody has removed the volume with the newest data from the domain's file.
-    let refused = chosen(choose(Some(&record.without("m1", 9, "").unwrap()), &[lost[1].clone()], None, 1)).unwrap_err();
+    let refused =
+        chosen(choose(Some(&record.without("m1", copies::State::Stale, 9, "").unwrap()), &[lost[1].clone()], None, 1))
+            .unwrap_err();
     assert!(refused.contains("is on vg/m0, which cannot be used here now: it is not among"), "{refused}");
 }
 
@@ -96,7 +100,8 @@ fn of_a_mirror_that_nobody_has_seen_whole_only_the_first_member_counts() {
     let [m0, m1] = [1, 0].map(|number| volume(&format!("m{number}"), State::Member(Superblock::sample(number, 7))));
     let start = choose(None, &[m0, m1], None, 1).unwrap();
     assert!(start.without.is_empty(), "the guest gets both, and md copies one over the other");
-    let told: Vec<_> = start.copies.iter().map(|copy| (copy.id.as_str(), copy.current, copy.resync)).collect();
+    let told: Vec<_> =
+        start.copies.iter().map(|copy| (copy.id.as_str(), copy.is_in_sync(), copy.state.is_settling())).collect();
     assert_eq!(told, [("m1", false, true), ("m0", true, false)]);
 }
 
@@ -140,7 +145,8 @@ fn a_record_or_a_copy_from_a_backup_does_not_start_old_data() {
     let newer = |member| [m0.clone(), volume("m1", State::Member(member))];
     let record = record(&[m0.clone(), m1]);
     assert_eq!(chosen(choose(Some(&record), &newer(Superblock::sample(1, 9)), None, 1)).unwrap(), ["m1"]);
-    let (record, volumes) = (record.without("m1", 9, "").unwrap(), newer(Superblock::sample(1, 7).without(0)));
+    let (record, volumes) =
+        (record.without("m1", copies::State::Stale, 9, "").unwrap(), newer(Superblock::sample(1, 7).without(0)));
     let refused = chosen(choose(Some(&record), &volumes, None, 1)).unwrap_err();
     assert_eq!(refused, "the record calls vg/m1 old, but the guest has gone on with it and without vg/m0");
     assert_eq!(chosen(choose(Some(&record), &volumes, Some("restored"), 1)).unwrap(), ["m1"]);
@@ -153,8 +159,11 @@ fn after_a_crash_only_the_source_of_the_resync_is_current() {
         for now in [100, 110] {
             let start = choose(Some(&record), &crashed, None, now).unwrap();
             // vg-keeper begins a new comparison when this time changes.
-            assert_eq!((start.without.len(), start.copies[1].resync, start.copies[1].since), (0, true, now));
-            assert_eq!(start.copies[1].was_whole, was_whole);
+            assert_eq!(
+                (start.without.len(), start.copies[1].state.is_settling(), start.copies[1].since),
+                (0, true, now)
+            );
+            assert_eq!(start.copies[1].state, copies::State::Settling { was_in_sync: was_whole });
             record.copies.clone_from(&start.copies);
             assert_eq!(chosen(Ok(start)).unwrap(), ["m0"]);
         }
@@ -166,7 +175,7 @@ fn after_a_crash_only_the_source_of_the_resync_is_current() {
 #[test]
 fn a_copy_that_also_mirrors_a_third_volume_is_not_started_without_it() {
     let [m0, m1] = whole();
-    let record = record(&[m0.clone(), m1]).without("m0", 9, "").unwrap();
+    let record = record(&[m0.clone(), m1]).without("m0", copies::State::Stale, 9, "").unwrap();
     let added = |number| Superblock { array: 2, ..Superblock::sample(number, 7) };
     let m1 = volume("m1", State::Member(Superblock { further: vec![added(0)], ..Superblock::sample(1, 7) }));
     let third = volume("third", State::Member(added(1).without(0)));
@@ -182,7 +191,7 @@ fn changed(number: u32, change: impl FnOnce(&mut Superblock)) -> Volume {
 
 #[test]
 fn a_mirror_whose_superblocks_are_gone_does_not_start_as_plain_disks() {
-    let record = record(&whole()).without("m1", 9, "").unwrap();
+    let record = record(&whole()).without("m1", copies::State::Stale, 9, "").unwrap();
     let plain = ["m0", "m1"].map(|name| volume(name, State::Single));
     for word in [None, Some("because")] {
         let refused = chosen(choose(Some(&record), &plain, word, 10)).unwrap_err();
@@ -219,13 +228,15 @@ fn a_half_that_was_rolled_back_or_cloned_is_overwritten_although_its_events_are_
         (None, [at(0, 5), at(1, 4)], 0),
         (Some(&record), [at(0, 5), twin], 0),
         // The only in-sync copy was rolled back to a time before the other copy became stale.
-        (Some(&record.without("m1", 9, "").unwrap()), [at(0, 4), at(1, 5)], 0),
+        (Some(&record.without("m1", copies::State::Stale, 9, "").unwrap()), [at(0, 4), at(1, 5)], 0),
     ] {
         let start = choose(record, &volumes, None, 10).unwrap();
         assert!(start.copies[1 - newest].overwrite && !start.copies[newest].overwrite);
         assert_eq!(chosen(Ok(start)).unwrap(), [format!("m{newest}")]);
     }
-    let missed = choose(Some(&record.without("m1", 9, "").unwrap()), &[at(0, 5), at(1, 4)], None, 10).unwrap();
+    let missed =
+        choose(Some(&record.without("m1", copies::State::Stale, 9, "").unwrap()), &[at(0, 5), at(1, 4)], None, 10)
+            .unwrap();
     assert!(!missed.copies[1].overwrite, "the bitmap knows what it has missed");
 }
 

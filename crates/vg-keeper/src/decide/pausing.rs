@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use md_format::Superblock;
-use nines_proto::records::copies::Copy;
+use nines_proto::records::copies::{Copy, State};
 
-use super::{CopyFacts, DROPPED, Domain, Seen, Step, has_dropped_one, is_open, superblock};
+use super::{CopyFacts, Domain, Seen, Step, has_dropped_one, is_open, superblock};
 
 /// Decides which domains to pause, and which paused domains to resume.
 pub fn pauses(facts: &CopyFacts<'_>) -> Vec<Step> {
@@ -29,7 +29,10 @@ pub fn pauses(facts: &CopyFacts<'_>) -> Vec<Step> {
             // disk.
             let is_unread = |seen: &Seen| seen.superblock.is_none() && !seen.is_blank;
             let is_unknown = |copy: &Copy| {
-                !copy.current && copy.why != DROPPED && is_open(gates, copy) && is_unread(&gates[&copy.id])
+                !copy.is_in_sync()
+                    && copy.state != State::Dropped
+                    && is_open(gates, copy)
+                    && is_unread(&gates[&copy.id])
             };
             let may_resume = may_resume && !domain.entry.record.copies.iter().any(is_unknown);
             return may_resume.then(|| Step::Resume { domain: name.clone() });
@@ -47,7 +50,9 @@ pub fn pauses(facts: &CopyFacts<'_>) -> Vec<Step> {
 /// Whether the guest writes only to this stale copy. md may keep using a copy that has missed writes, and the guest may
 /// boot from it when the newest copy is away. md may then even overwrite the newest copy with the stale one.
 fn is_old_and_alone(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
-    let Some(own) = superblock(gates, copy).filter(|_| !copy.current && is_open(gates, copy)) else { return false };
+    let Some(own) = superblock(gates, copy).filter(|_| !copy.is_in_sync() && is_open(gates, copy)) else {
+        return false;
+    };
     let is_overwritten = |partner: &Copy| superblock(gates, partner).is_some_and(Superblock::is_unfinished);
     own.counts(own)
         && !own.is_unfinished()
@@ -67,7 +72,7 @@ pub fn could_boot_alone(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &
 /// Detects split brain: this in-sync copy and another have each marked the other as failed. That can happen if two md
 /// arrays run on the same volumes.
 fn has_parted(gates: &BTreeMap<String, Seen>, domain: &Domain, copy: &Copy) -> bool {
-    let Some(own) = superblock(gates, copy).filter(|_| copy.current) else { return false };
+    let Some(own) = superblock(gates, copy).filter(|_| copy.is_in_sync()) else { return false };
     let mut partners = domain.entry.record.partners(copy).filter_map(|partner| superblock(gates, partner));
     partners.any(|partner| partner.shares_array(own) && !partner.counts(own) && !own.counts(partner))
 }

@@ -1,9 +1,9 @@
 //! Tracks the guests' resyncs of stale copies, and limits how many run at a time.
 
 use md_format::Superblock;
-use nines_proto::records::copies::{Copy, Resync};
+use nines_proto::records::copies::{Copy, DROPPED, Resync, State};
 
-use super::{CopyFacts, DROPPED, Domain, is_open, is_whole, superblock};
+use super::{CopyFacts, Domain, is_open, is_whole, superblock};
 
 /// The guests of one host resync at most this many copies at a time. More would slow down all guests on the same disks.
 const AT_ONCE: usize = 2;
@@ -21,7 +21,9 @@ pub fn busy<'a>(facts: &CopyFacts<'a>) -> Vec<&'a str> {
     let is_recent = |time: u64, limit| facts.now.abs_diff(time) < limit;
     let is_busy = |copy: Copy| {
         let is_at_work = copy.fill.is_some() || copy.attached.is_some_and(|attached| is_recent(attached, BEGINS));
-        is_at_work && copy.why != DROPPED && copy.furthest.is_none_or(|furthest| is_recent(furthest.noted, STUCK))
+        is_at_work
+            && copy.state != State::Dropped
+            && copy.furthest.is_none_or(|furthest| is_recent(furthest.noted, STUCK))
     };
     let has_turn =
         |domain: &&Domain| domain.entry.record.copies.iter().any(|copy| is_busy(follow(facts, domain, copy)));
@@ -37,7 +39,7 @@ pub fn has_room(busy: &[&str], domain: &Domain) -> bool {
 /// Whether a stale copy can be listed as in sync again.
 pub fn is_done(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy) -> bool {
     let is_steady = |fill: Resync| fill.percent == Some(100) && facts.now.abs_diff(fill.noted) >= STEADY;
-    let is_over = if copy.resync {
+    let is_over = if copy.state.is_settling() {
         // During md's resync after a crash, the members' superblocks are equal, but none is marked clean.
         let is_clean = |copy: &Copy| superblock(facts.gates, copy).is_some_and(Superblock::is_all_clean);
         is_clean(copy) && domain.entry.record.partners(copy).all(is_clean)
@@ -53,14 +55,19 @@ pub fn follow(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy) -> Copy {
     let CopyFacts { gates, vacated, now, .. } = *facts;
     let source = domain.entry.record.partners(copy).find_map(|partner| superblock(gates, partner));
     let is_dropped = source.zip(superblock(gates, copy)).is_some_and(|(source, own)| source.has_dropped(own));
-    if copy.resync && (is_dropped || gates.get(&copy.id).is_some_and(|seen| !seen.gate.holds)) {
-        let why = if is_dropped { DROPPED } else { "it was let go before it was filled" };
-        return Copy { resync: false, was_whole: false, why: why.into(), ..copy.clone() };
+    if copy.state.is_settling() && (is_dropped || gates.get(&copy.id).is_some_and(|seen| !seen.gate.holds)) {
+        let (state, why) =
+            if is_dropped { (State::Dropped, DROPPED) } else { (State::Stale, "it was let go before it was filled") };
+        return Copy { state, why: why.into(), ..copy.clone() };
     }
-    if copy.current || copy.resync || !is_open(gates, copy) || vacated.contains(&copy.home) {
+    if !copy.state.is_stale() || !is_open(gates, copy) || vacated.contains(&copy.home) {
         let known = gates.get(&copy.id).filter(|seen| seen.is_blank || seen.superblock.is_some());
-        let blank = copy.current && known.map_or(copy.blank, |seen| seen.is_blank);
-        return Copy { attached: None, fill: None, furthest: None, blank, ..copy.clone() };
+        let state = match known.filter(|_| copy.is_in_sync()) {
+            Some(seen) if seen.is_blank => State::Blank,
+            Some(_) => State::InSync,
+            None => copy.state,
+        };
+        return Copy { state, attached: None, fill: None, furthest: None, ..copy.clone() };
     }
     let mut next = copy.clone();
     if let Some((own, source)) = superblock(gates, copy).zip(source) {
@@ -79,7 +86,7 @@ pub fn follow(facts: &CopyFacts<'_>, domain: &Domain, copy: &Copy) -> Copy {
     let is_late = now.abs_diff(*next.attached.get_or_insert(now)) >= BEGINS;
     // Record whether the guest re-adds a newly attached disk automatically. Skip a copy that the guest has dropped by
     // itself: that disk was never detached, so it shows nothing about the guest's reaction to a new disk.
-    if copy.why != DROPPED && copy.fill.is_none() && (is_late || next.fill.is_some()) {
+    if copy.state != State::Dropped && copy.fill.is_none() && (is_late || next.fill.is_some()) {
         next.taken_back = Some(!is_late);
     }
     // After resyncing one array of the volume, the guest gets [`BEGINS`] seconds again to start the next array.

@@ -20,7 +20,7 @@ impl World {
             volume: format!("vg/{id}"),
             id: id.into(),
             array: "1".into(),
-            current: true,
+            state: State::InSync,
             ..Copy::default()
         };
         let record = Record { generation: 4, copies: vec![copy("m0"), copy("m1")], ..Record::default() };
@@ -61,7 +61,7 @@ impl World {
     fn record(&mut self) -> Vec<String> {
         let [Step::Record { record, .. }] = &self.steps()[..] else { panic!("no record alone: {:?}", self.steps()) };
         self.domain.entry.record = record.clone();
-        record.copies.iter().filter(|copy| copy.current).map(|copy| copy.id.clone()).collect()
+        record.copies.iter().filter(|copy| copy.is_in_sync()).map(|copy| copy.id.clone()).collect()
     }
 }
 
@@ -160,7 +160,7 @@ fn a_copy_that_was_failed_although_it_counts_is_recorded_late() {
 fn a_new_mirror_is_whole_when_md_calls_it_clean() {
     let mut world = World::new();
     let copy = &mut world.domain.entry.record.copies[1];
-    (copy.current, copy.resync) = (false, true);
+    copy.state = State::Settling { was_in_sync: false };
     assert_eq!(world.steps(), []);
     for (id, number) in [("m0", 0), ("m1", 1)] {
         world.gate(id).superblock = Some(Superblock { is_clean: true, ..superblock(number) });
@@ -196,7 +196,7 @@ fn a_guest_that_boots_without_a_silent_copy_stands_still_until_that_is_recorded(
     world.quorate = true;
     let steps = world.steps();
     let Some(Step::Record { record, why, .. }) = steps.last() else { panic!("{steps:?}") };
-    assert!(!record.copy("m1").unwrap().current);
+    assert!(!record.copy("m1").unwrap().is_in_sync());
     assert_eq!(why, "goes on without vg/m1: the guest has dropped it");
     world.domain.entry.record = record.clone();
     assert_eq!(world.steps(), [Step::Resume { domain: web() }, Step::Fail { id: "m1".into() }]);
@@ -392,7 +392,7 @@ fn a_resync_after_a_crash_ends_when_the_data_is_equal_unless_the_copy_is_failed(
     for (holds, current) in [(true, 2), (false, 1)] {
         let mut world = World::new();
         let copy = &mut world.domain.entry.record.copies[1];
-        (copy.current, copy.resync) = (false, true);
+        copy.state = State::Settling { was_in_sync: false };
         world.now = 86_400;
         assert_eq!(world.steps(), []);
         world.gate("m1").was_equal = true;
@@ -482,7 +482,7 @@ fn a_copy_that_loses_its_superblock_is_old_until_it_was_overwritten() {
     world.gates.remove("m1");
     (world.gate("m0").superblock, world.gate("m0").is_blank) = (None, true);
     assert_eq!(world.record(), ["m0"]);
-    assert!(world.domain.entry.record.copies[0].blank && world.old().overwrite);
+    assert!(world.domain.entry.record.copies[0].state == State::Blank && world.old().overwrite);
 }
 
 #[test]

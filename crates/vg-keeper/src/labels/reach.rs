@@ -119,8 +119,10 @@ impl Watch {
                 let works = reading.began.elapsed() < SILENT && reading.identity?.id.to_string() == **id;
                 works.then(|| ((*id).clone(), !device.starts_with(paths::etherd())))
             });
-            let mut disks = former.groups.get(group).cloned().unwrap_or_default().next(read);
+            let former = former.groups.get(group).cloned().unwrap_or_default();
+            let mut disks = former.next(read);
             disks.failed.retain(|id| listed.is_empty() || listed.contains_key(id));
+            disks.date(&former, nines_cli::now());
             is_whole &= !listed.is_empty() && disks.own.len() + disks.remote.len() == listed.len();
             reach.groups.insert(group.clone(), disks);
         }

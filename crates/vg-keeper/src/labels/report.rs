@@ -8,9 +8,11 @@ use std::{io, thread};
 use nines_cli::log;
 use nines_proto::aoe::client::{self, sockets};
 use nines_proto::aoe::control::{Answer, FOLDER, Refused, Request};
-use nines_proto::ctl::{Client, ClientError};
+use nines_proto::ctl::ClientError;
 use nines_proto::records::WrongDisk;
 use nines_proto::records::keys::WRONG_DISKS;
+
+use crate::cluster::publish;
 
 /// Polling interval for the local AoE targets, and also the timeout for their answer.
 const PAUSE: Duration = Duration::from_secs(3);
@@ -87,12 +89,5 @@ fn refused() -> impl Iterator<Item = WrongDisk> {
 }
 
 fn write(socket: Option<&Path>, disks: &[WrongDisk]) -> Result<(), ClientError> {
-    let mut client = Client::connect(socket)?;
-    let key = format!("{WRONG_DISKS}{}", client.status()?.node);
-    let (_, entry) = client.get(&key, false)?;
-    let value = serde_json::to_string(disks).ok().filter(|_| !disks.is_empty());
-    if value.as_ref() != entry.as_ref().map(|entry| &entry.value) {
-        client.replace(&key, value, entry.map_or(0, |entry| entry.revision))?;
-    }
-    Ok(())
+    publish(socket, WRONG_DISKS, serde_json::to_string(disks).ok().filter(|_| !disks.is_empty()))
 }

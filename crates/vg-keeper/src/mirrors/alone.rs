@@ -28,7 +28,7 @@ pub fn go_on(
         Ok(control.table(legs, false)?.first().filter(|it| is_running && it.kind == "mirror").map(|it| it.length))
     };
     let works = |id: &str| gates.get(id).is_some_and(|seen| seen.gate.holds && !seen.gate.failed);
-    let index = stored.mirror.legs.iter().position(|leg| leg.copy.current && works(&leg.copy.id));
+    let index = stored.mirror.legs.iter().position(|leg| leg.copy.is_in_sync() && works(&leg.copy.id));
     let (Some(index), Some(_)) = (index, running()?) else { return Ok(None) };
     let mut next = stored.mirror.clone();
     next.log_is_old = true;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use nines_proto::records::copies::{REPLACED, Resync};
+use nines_proto::records::copies::{Copy, REPLACED, Resync, SLOW, State};
 use nines_proto::records::mirrors::{Leg, Mirror};
 use replica::host_raid::Health;
 
@@ -21,9 +21,24 @@ pub struct Table {
     pub is_raid: bool,
     /// vg-tool is changing the table, or was killed during the change.
     pub is_changing: bool,
+    /// The kernel neither resyncs nor scrubs this `raid1` volume now.
+    pub is_idle: bool,
+    /// How far a resync or a scrub has come, in the kernel's unit.
+    pub position: u64,
 }
 
 impl Table {
+    #[must_use]
+    pub fn is_resyncing(&self) -> bool {
+        self.parts.values().any(|health| matches!(health, Health::Resyncing(_)))
+    }
+
+    /// Whether the kernel has given a resync up. It does so when it cannot read the source, and never tries again.
+    #[must_use]
+    pub fn has_stopped(&self) -> bool {
+        self.is_idle && !self.is_changing && self.is_resyncing() && self.parts.values().any(|it| *it == Health::Whole)
+    }
+
     /// Whether the kernel keeps writing without this leg. A medium error passes the gate, so the kernel can drop a leg
     /// before the loss is recorded.
     fn has_dropped(&self, id: &str) -> bool {
@@ -35,9 +50,11 @@ impl Table {
     }
 
     /// The legs whose gates must block I/O, because the kernel has dropped another leg and that is not recorded yet.
-    /// The gates alone show this, without the cluster: a dropped leg's gate is failed only after the loss is recorded.
-    pub fn waiting(&self, gates: &Gates) -> impl Iterator<Item = &String> {
-        let is_unrecorded = |id: &String| self.has_dropped(id) && gates.get(id).is_some_and(|seen| seen.gate.holds);
+    /// The gates show this without the cluster, because vg-keeper fails a dropped leg's gate only after the loss is
+    /// recorded. But `xen-domctl destroy` fails it without a record.
+    pub fn waiting(&self, gates: &Gates, known: &Known) -> impl Iterator<Item = &String> + use<'_> {
+        let counts = |id: &str, seen: &Seen| seen.gate.holds || known.copy(id).is_some_and(Copy::is_in_sync);
+        let is_unrecorded = |id: &String| self.has_dropped(id) && gates.get(id).is_some_and(|seen| counts(id, seen));
         let must_wait = self.parts.keys().any(is_unrecorded);
         self.survivors().filter(move |_| must_wait)
     }
@@ -77,7 +94,7 @@ pub fn decide(facts: &LegFacts<'_>, quorate: bool) -> Option<Step> {
     if !quorate {
         return None;
     }
-    let is_old = |leg: &&Leg| !leg.copy.current;
+    let is_old = |leg: &&Leg| !leg.copy.is_in_sync();
     let is_lost = |leg: &&Leg| table.has_dropped(&leg.copy.id) || facts.loss(leg).is_some() && facts.has_truth();
     let lost = mirror.legs.iter().filter(is_old).filter(is_lost);
     let log = mirror.log.iter().filter(|log| facts.is_broken(log));
@@ -96,7 +113,7 @@ pub fn decide(facts: &LegFacts<'_>, quorate: bool) -> Option<Step> {
     let is_outside = |leg: &Leg| !table.parts.contains_key(&leg.copy.id);
     let may_be_back = |leg: &Leg| !leg.rests && is_outside(leg) && !known.is_away(&leg.copy.home);
     let can_heal = facts.has_truth() && mirror.legs.iter().any(may_be_back);
-    facts.take_leg().or_else(|| facts.follow()).or(can_heal.then_some(Step::Heal))
+    facts.restart().or_else(|| facts.take_leg()).or_else(|| facts.follow()).or(can_heal.then_some(Step::Heal))
 }
 
 impl LegFacts<'_> {
@@ -117,8 +134,11 @@ impl LegFacts<'_> {
         if leg.parts().any(|id| self.is_broken(id)) {
             return Some(FAILED);
         }
-        if leg.copy.replaced {
+        if leg.copy.state == State::Replaced {
             return Some(REPLACED);
+        }
+        if leg.copy.state.is_slow() {
+            return Some(SLOW);
         }
         self.known.vacated.contains(&leg.copy.home).then_some("its host is in maintenance")
     }
@@ -131,23 +151,27 @@ impl LegFacts<'_> {
 
     /// Whether an in-sync leg works.
     fn has_truth(&self) -> bool {
-        self.mirror.legs.iter().any(|leg| leg.copy.current && self.works(leg))
+        self.mirror.legs.iter().any(|leg| leg.copy.is_in_sync() && self.works(leg))
     }
 
-    fn changed(&self, index: usize, current: bool, why: &str) -> Mirror {
+    fn rests(&self, copy: &Copy) -> bool {
+        !copy.is_in_sync() && (copy.state.is_slow() || self.known.vacated.contains(&copy.home))
+    }
+
+    fn changed(&self, index: usize, state: State, why: &str) -> Mirror {
         let mut next = self.mirror.clone();
         let leg = &mut next.legs[index];
-        leg.mark(current, self.now, why);
-        leg.rests = !current && self.known.vacated.contains(&leg.copy.home);
+        leg.copy.mark(state, self.now, why);
+        (leg.rebuild, leg.rests) = (leg.rebuild && !state.is_in_sync(), self.rests(&leg.copy));
         next
     }
 
     /// Records a leg that the kernel has dropped as stale. The leg misses writes even if the other legs are down now.
     fn follow_drop(&self) -> Option<Step> {
         let Self { mirror, table, gates, .. } = self;
-        let index = mirror.legs.iter().position(|leg| leg.copy.current && table.has_dropped(&leg.copy.id))?;
-        let mut next = self.changed(index, false, FAILED);
-        if !next.legs.iter().any(|leg| leg.copy.current && !table.has_dropped(&leg.copy.id)) {
+        let index = mirror.legs.iter().position(|leg| leg.copy.is_in_sync() && table.has_dropped(&leg.copy.id))?;
+        let mut next = self.changed(index, State::Stale, FAILED);
+        if !next.legs.iter().any(|leg| leg.copy.is_in_sync() && !table.has_dropped(&leg.copy.id)) {
             // The kernel never drops its last in-sync leg. So it must have just finished the resync of another leg.
             let is_whole = |id: &&String| table.parts[*id] == Health::Whole || table.survivors().count() == 1;
             let heir = table.survivors().filter(is_whole).find(|id| gates.get(*id).is_some_and(|it| it.gate.holds))?;
@@ -158,22 +182,44 @@ impl LegFacts<'_> {
 
     /// Records an in-sync leg as stale if it is lost. The last in-sync leg is never dropped: requests wait for it.
     fn drop_leg(&self) -> Option<Step> {
-        let current = || self.mirror.legs.iter().enumerate().filter(|(_, leg)| leg.copy.current);
+        let current = || self.mirror.legs.iter().enumerate().filter(|(_, leg)| leg.copy.is_in_sync());
         current().find_map(|(index, leg)| {
             // The kernel decides by a leg's superblock, so it may resync a leg that the record lists as in sync.
             let has_source = || current().any(|(_, other)| self.health(&other.copy.id) == Some(Health::Whole));
             let is_behind = matches!(self.health(&leg.copy.id), Some(Health::Resyncing(_))) && has_source();
-            let why = self.loss(leg).or(is_behind.then_some("the kernel fills it"))?;
+            let stale = self.loss(leg).or(is_behind.then_some("the kernel fills it")).map(|why| (State::Stale, why));
+            let pause = self.gates.get(&leg.copy.id).and_then(|seen| seen.slow);
+            let (state, why) = stale.or(pause.map(|it| (State::Slow { until: self.now.saturating_add(it) }, SLOW)))?;
             current().find(|(other, partner)| *other != index && self.works(partner))?;
-            Some(Step::Record(self.changed(index, false, why), format!("goes on without {}: {why}", leg.copy.volume)))
+            Some(Step::Record(self.changed(index, state, why), format!("goes on without {}: {why}", leg.copy.volume)))
+        })
+    }
+
+    /// Begins a stopped resync again, once its source has no known bad sector. The kernel needs a new table for that, so
+    /// the stale legs leave the table and come back. They have missed writes meanwhile, which no bitmap is sure to have.
+    fn restart(&self) -> Option<Step> {
+        let Self { mirror, gates, table, known, .. } = self;
+        let is_clear =
+            |id: &String| gates.get(id).is_some_and(|it| it.is_searched) && !known.unreadable.contains_key(id);
+        let has_source = mirror.legs.iter().any(|leg| leg.copy.is_in_sync() && is_clear(&leg.copy.id));
+        let is_behind = |leg: &Leg| !leg.copy.is_in_sync() && table.parts.contains_key(&leg.copy.id);
+        let index = mirror.legs.iter().position(is_behind).filter(|_| table.has_stopped() && has_source)?;
+        let mut next = (*mirror).clone();
+        Some(if std::mem::replace(&mut next.legs[index].rebuild, true) {
+            Step::Fail(mirror.legs[index].parts().filter(|id| gates.contains_key(*id)).cloned().collect())
+        } else {
+            Step::Record(
+                next,
+                format!("the resync of {} has stopped, and begins again", mirror.legs[index].copy.volume),
+            )
         })
     }
 
     fn take_leg(&self) -> Option<Step> {
         let is_whole = |leg: &Leg| self.health(&leg.copy.id) == Some(Health::Whole) && self.works(leg);
         let mut legs = self.mirror.legs.iter().enumerate();
-        let (index, leg) = legs.find(|(_, leg)| !leg.copy.current && is_whole(leg) && self.loss(leg).is_none())?;
-        Some(Step::Confirm(self.changed(index, true, ""), format!("{} is current", leg.copy.volume)))
+        let (index, leg) = legs.find(|(_, leg)| !leg.copy.is_in_sync() && is_whole(leg) && self.loss(leg).is_none())?;
+        Some(Step::Confirm(self.changed(index, State::InSync, ""), format!("{} is current", leg.copy.volume)))
     }
 
     /// Records the hosts of the legs, and the resync progress of the stale legs.
@@ -188,9 +234,17 @@ impl LegFacts<'_> {
                     copy.exports.clone_from(&seen.exports);
                 }
             }
-            *rests = !copy.current && self.known.vacated.contains(&copy.home);
+            if copy.has_rested(self.now) {
+                copy.end_rest(self.now);
+                why = format!("tries {} again", copy.volume);
+            }
+            *rests = self.rests(copy);
+            // The kernel shows a stopped resync as finished. The record keeps how far it has come.
+            if self.table.has_stopped() {
+                continue;
+            }
             let former = copy.fill.take();
-            if let (false, Some(Health::Resyncing(percent))) = (copy.current, self.health(&copy.id)) {
+            if let (false, Some(Health::Resyncing(percent))) = (copy.is_in_sync(), self.health(&copy.id)) {
                 copy.fill = Some(Resync::after(former, Some(percent), self.now));
             }
             if let Some(fill) = copy.fill.filter(|fill| Some(*fill) != former) {

@@ -2,6 +2,7 @@
 
 mod alone;
 pub mod decide;
+mod progress;
 mod refresh;
 
 use std::collections::BTreeMap;
@@ -12,12 +13,14 @@ use std::time::{Duration, Instant};
 use nines_cli::{log, now};
 use nines_sys::dm::{By, Control};
 use replica::gate::BEHIND;
-use replica::host_raid::{Health, LEGS, Top};
+use replica::host_raid::{LEGS, Top};
 
 use crate::cluster::Cluster;
 use crate::known::{Known, View};
+use crate::sectors::Sectors;
 use crate::{Gates, Rounds};
 use decide::{LegFacts, Step, Table, decide};
+pub use progress::Progress;
 pub use refresh::Refreshes;
 
 /// How long a leg must look in sync before that is recorded.
@@ -37,11 +40,11 @@ pub struct Mirrors {
     swaps: BTreeMap<String, JoinHandle<()>>,
 }
 
-struct Device {
-    id: String,
+pub struct Device {
+    pub id: String,
     /// The device's path below /dev/mapper.
     path: String,
-    table: Table,
+    pub table: Table,
 }
 
 /// This host's volumes that have a table with legs. A volume that is just being removed may be missing.
@@ -58,14 +61,16 @@ fn devices(control: &Control) -> Vec<Device> {
         let top = Top::of(control, id)?;
         let parts = top.parts.iter().filter_map(|(numbers, health)| Some((ids.get(numbers)?.to_string(), *health)));
         let parts = parts.collect();
-        let table = Table { parts, is_raid: top.is_raid, is_changing: info.suspended || is_suspended };
+        let (is_changing, is_idle) = (info.suspended || is_suspended, top.action == "idle");
+        let table = Table { parts, is_raid: top.is_raid, is_changing, is_idle, position: top.synced.0 };
         Some(Device { id: id.to_owned(), path: format!("/dev/mapper/{}", info.name), table })
     };
     ids.values().copied().filter_map(device).collect()
 }
 
-/// Blocks the I/O of each volume from which the kernel has dropped a leg, until the loss is recorded.
-pub fn hold(control: &Control, keeper: &mut Rounds, gates: &Gates) {
+/// Blocks the I/O of each volume from which the kernel has dropped a leg, until the loss is recorded. Returns the
+/// volumes that it has looked at.
+pub fn hold(control: &Control, keeper: &mut Rounds, gates: &Gates) -> Vec<Device> {
     let devices = if gates.is_empty() { Vec::new() } else { devices(control) };
     for id in keeper.hold(devices.iter().map(|device| (device.id.as_str(), &device.table)), gates) {
         let path = devices.iter().find(|device| device.table.parts.contains_key(&id)).map_or(&id, |it| &it.path);
@@ -74,6 +79,7 @@ pub fn hold(control: &Control, keeper: &mut Rounds, gates: &Gates) {
             Err(error) => log(format_args!("gate of {id}: {error}")),
         }
     }
+    devices
 }
 
 /// The parked volumes of this host: their ids and their paths.
@@ -111,7 +117,7 @@ fn steps(control: &Control, known: &Known, quorate: bool, gates: &Gates) -> Vec<
     };
     let here: Vec<_> = devices(control).into_iter().filter_map(record).collect();
     let tables = here.iter().map(|(_, device)| &device.table).filter(|table| !table.is_changing);
-    let resyncing = tables.filter(|table| table.parts.values().any(|it| matches!(it, Health::Resyncing(_)))).count();
+    let resyncing = tables.filter(|table| table.is_resyncing() && !table.has_stopped()).count();
     let step = |(index, Device { path, table, .. }): (usize, Device)| {
         let mirror = &known.mirrors[index].mirror;
         let step = decide(&LegFacts { mirror, gates, table: &table, known, now: now() }, quorate)?;
@@ -130,7 +136,7 @@ impl Mirrors {
     /// Performs the steps that are due for the mirrored volumes. Returns whether more steps may be due at once.
     pub fn keep(
         &mut self,
-        (control, cluster, refreshes): (&Control, &mut Cluster, &mut Refreshes),
+        (control, cluster, refreshes, sectors): (&Control, &mut Cluster, &mut Refreshes, &Sectors),
         view: &mut View,
         gates: &Gates,
     ) -> bool {
@@ -160,7 +166,7 @@ impl Mirrors {
                 },
                 Step::Fail(ids) => {
                     for id in ids {
-                        match gates[&id].gate.fail(control) {
+                        match sectors.fail(control, &gates[&id].gate) {
                             Ok(()) => done = true,
                             Err(error) => log(format_args!("gate of {id}: {error}")),
                         }

@@ -20,7 +20,7 @@ pub struct Refreshes(BTreeMap<String, Runs>);
 struct Runs {
     /// The thread that runs vg-tool. It returns the error message, if any.
     thread: Option<JoinHandle<String>>,
-    /// When the last run was seen to have ended.
+    /// When the last run began, or was seen to have ended.
     ended: Instant,
     count: u32,
     trouble: Trouble,
@@ -41,8 +41,11 @@ impl Refreshes {
 
     /// Whether [`in_turn`](Self::in_turn) would start a run.
     pub fn is_due(&self, path: &str) -> bool {
-        self.0.values().all(|runs| runs.thread.is_none())
-            && self.0.get(path).is_none_or(|runs| runs.ended.elapsed() >= (PAUSE * runs.count).min(LONGEST))
+        // A run that hangs in the kernel must not keep the other volumes from healing.
+        let is_rested =
+            |runs: &Runs| runs.thread.is_none() && runs.ended.elapsed() >= (PAUSE * runs.count).min(LONGEST);
+        self.0.values().all(|runs| runs.thread.is_none() || runs.ended.elapsed() >= LONGEST * 2)
+            && self.0.get(path).is_none_or(is_rested)
     }
 
     /// Starts vg-tool, unless it is running for any volume, or has recently finished for this volume.
@@ -64,6 +67,6 @@ impl Refreshes {
         let thread = thread::spawn(move || refresh(&own).err().unwrap_or_default());
         let new = || Runs { thread: None, ended: Instant::now(), count: 0, trouble: Trouble::default() };
         let runs = self.0.entry(path.to_owned()).or_insert_with(new);
-        (runs.thread, runs.count) = (Some(thread), runs.count.saturating_add(1));
+        (runs.thread, runs.ended, runs.count) = (Some(thread), Instant::now(), runs.count.saturating_add(1));
     }
 }

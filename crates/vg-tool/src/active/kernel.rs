@@ -9,6 +9,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use nines_sys::dm::{By, Control, Cookie, Event, Info, Listed, Target};
@@ -17,6 +18,7 @@ use nix::sys::signal::{SigSet, SigmaskHow};
 use replica::mapped;
 
 use super::Mapper;
+use super::patience::Patience;
 
 /// The longest wait for udev. udev itself allows three minutes for an event, but a volume can be used long before that.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -48,7 +50,8 @@ impl Udev {
 /// The [`Mapper`] that uses the kernel's device-mapper, and synchronises with udev.
 #[derive(Debug)]
 pub struct Kernel {
-    control: Control,
+    control: Arc<Control>,
+    patience: Patience,
     udev: Udev,
     pending: RefCell<Option<Cookie>>,
     /// Whether this command has removed a device whose names udev may not have removed yet.
@@ -101,8 +104,10 @@ impl Kernel {
     /// # Errors
     /// As [`Control::open`].
     pub fn open(udev: Udev) -> io::Result<Self> {
+        let control = Arc::new(Control::open()?);
         Ok(Self {
-            control: Control::open()?,
+            patience: Patience::new(Arc::clone(&control)),
+            control,
             udev,
             pending: RefCell::new(None),
             removed: Cell::new(false),
@@ -164,6 +169,14 @@ impl Mapper for Kernel {
     }
 
     fn load(&self, uuid: &str, targets: &[Target], read_only: bool) -> io::Result<()> {
+        // Only these targets read their devices when they are loaded.
+        if targets
+            .iter()
+            .any(|target| ["raid", "thin-pool", "thin", "snapshot", "snapshot-merge"].contains(&&*target.kind))
+        {
+            let targets = targets.to_vec();
+            return self.patience.call(uuid, move |control, by| control.load(by, &targets, read_only));
+        }
         self.control.load(By::Uuid(uuid), targets, read_only)
     }
 
@@ -172,6 +185,7 @@ impl Mapper for Kernel {
     }
 
     fn suspend(&self, uuid: &str, freeze: bool) -> io::Result<()> {
+        self.await_gates(uuid)?;
         let mut undisturbed = self.undisturbed.borrow_mut();
         if undisturbed.is_none() {
             *undisturbed = Some(Undisturbed::begin()?);
@@ -180,12 +194,15 @@ impl Mapper for Kernel {
         }
         self.suspended.borrow_mut().add(uuid);
         // Type `mirror` queues writes when a leg has failed. A suspend with a flush would fail these writes.
-        if freeze { self.control.suspend(By::Uuid(uuid), true) } else { self.control.hold(By::Uuid(uuid)) }.map(drop)
+        self.patience
+            .call(uuid, move |control, by| if freeze { control.suspend(by, true) } else { control.hold(by) })
+            .map(drop)
     }
 
     fn resume(&self, uuid: &str, is_public: bool) -> io::Result<Info> {
         let _undisturbed = Undisturbed::begin()?;
-        let info = self.event(is_public, |event| self.control.swap(By::Uuid(uuid), event))?;
+        let info =
+            self.event(is_public, |event| self.patience.call(uuid, move |control, by| control.swap(by, event)))?;
         self.suspended.borrow_mut().remove(uuid);
         Ok(info)
     }
@@ -196,7 +213,17 @@ impl Mapper for Kernel {
 
     fn remove(&self, uuid: &str, is_public: bool) -> io::Result<()> {
         self.removed.set(true);
-        self.event(is_public, |event| Ok(((), self.control.remove(By::Uuid(uuid), event)?)))
+        self.event(is_public, |event| {
+            Ok(((), self.patience.remove(uuid, move |control, by| control.remove(by, event))?))
+        })
+    }
+
+    fn is_waiting(&self, uuid: &str) -> bool {
+        self.patience.is_waiting(uuid)
+    }
+
+    fn await_gates(&self, uuid: &str) -> io::Result<()> {
+        self.patience.await_gates(uuid)
     }
 
     fn state(&self, uuid: &str) -> io::Result<Vec<Target>> {

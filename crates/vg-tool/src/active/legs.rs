@@ -5,7 +5,6 @@ use lvm2_format::mirrored::{Kind, Mirrored};
 use lvm2_format::{Lv, Vg};
 use md_format::Meta;
 use nines_cli::now;
-use nines_proto::records::copies::REBUILDING;
 use replica::host_raid::{Found, Plan, needs_metas, plan};
 
 use super::wipe::{read_start_on_disk, write_start_on_disk};
@@ -49,9 +48,14 @@ impl Activation<'_> {
             }
         }
         let mut metas: Vec<_> = starts.iter().map(|bytes| Meta::read(bytes, sectors)).collect();
+        if self.accept_stale.is_some() {
+            (0..count)
+                .filter(|leg| metas[*leg].is_some_and(|it| it.is_resyncing))
+                .for_each(|leg| record.note_unfinished(leg));
+        }
         let legs = record.choose(&usable, self.accept_stale)?;
         let known = &record.mirror().legs;
-        let is_empty = |index: usize| !known[index].copy.current && known[index].copy.why == REBUILDING;
+        let is_empty = |index: usize| known[index].copy.state.is_incomplete();
         // The volume was linear, and its first leg has no superblock yet. The kernel writes one only if all legs are there.
         if is_needed && metas[legs[0]].is_none() && (0..count).all(|index| index == legs[0] || is_empty(index)) {
             if legs.len() < count {

@@ -9,6 +9,7 @@
 //! park       the device of a mirrored volume while its domain moves
 //! settle     makes the kernel's devices agree with the layers
 //! intent     lets the next command finish the work of a killed command
+//! patience   keeps a command from waiting at a gate for good
 //! kernel     device-mapper and udev
 //! ```
 
@@ -23,6 +24,7 @@ mod mirror;
 mod moving;
 mod nodes;
 mod park;
+mod patience;
 mod reads;
 mod settle;
 mod signature;
@@ -54,7 +56,7 @@ pub use snapshot::{TRANSIENT, has_expired, is_merging};
 pub use stack::mappable;
 pub use table::targets;
 pub use thin::TPOOL;
-pub use wipe::{Search, clear_on_disk, clear_start, read_start_on_disk, wipe_signatures};
+pub use wipe::{Search, clear_on_disk, clear_start, read_start_on_disk, wipe_signatures, write_start_on_disk};
 
 /// The device-mapper calls that activation needs, each with the errors of its ioctl. Tests use a fake that records the
 /// calls. `is_public` tells udev whether the device has a name in its group's folder.
@@ -77,6 +79,16 @@ pub trait Mapper {
     /// The disks that a device's table mapped when it was loaded, see [`mapped`].
     fn disks(&self, uuid: &str) -> mapped::Disks;
     fn note_disks(&self, uuid: &str, disks: &mapped::Disks) -> io::Result<()>;
+
+    /// Whether a gate below the device has waiting requests.
+    fn is_waiting(&self, _uuid: &str) -> bool {
+        false
+    }
+
+    /// Waits a while until no gate below the device has waiting requests, so that the device can be suspended.
+    fn await_gates(&self, _uuid: &str) -> io::Result<()> {
+        Ok(())
+    }
 
     fn usage(&self, uuid: &str) -> io::Result<Option<Usage>> {
         Ok(self.state(uuid)?.first().and_then(Usage::of))
@@ -164,6 +176,19 @@ pub fn has_devices(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<bool> {
         }
     }
     Ok(false)
+}
+
+/// Whether requests wait in a gate inside the family.
+pub fn is_waiting(mapper: &dyn Mapper, vg: &Vg, root: &Lv) -> bool {
+    stack::possible(vg, root).iter().any(|uuid| mapper.is_waiting(uuid))
+}
+
+/// Checks that the devices of a family can be changed now.
+///
+/// # Errors
+/// Requests wait in a gate inside the family.
+pub fn await_gates(mapper: &dyn Mapper, vg: &Vg, root: &Lv) -> io::Result<()> {
+    stack::possible(vg, root).iter().try_for_each(|uuid| mapper.await_gates(uuid))
 }
 
 /// The device-mapper devices of this host, read with a single list call.

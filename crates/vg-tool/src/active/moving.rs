@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use lvm2_format::{Lv, Vg};
 use nines_sys::dm::Target;
+use replica::counters::{Area, areas, joined, regions};
 use replica::mapped;
 
 use super::intent::Intent;
@@ -92,7 +93,7 @@ pub fn held(vg: &Vg) -> Vec<(String, &Lv)> {
     mapped::held().into_iter().filter_map(with_volume).collect()
 }
 
-/// Counts the completed writes to a range of a device (Linux, `Documentation/admin-guide/device-mapper/statistics.rst`).
+/// Counts the completed writes to a range of a device.
 pub struct Writes<'a> {
     mapper: &'a dyn Mapper,
     pub uuid: String,
@@ -100,13 +101,6 @@ pub struct Writes<'a> {
     program: String,
     region: String,
     seen: Vec<Area>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Area {
-    sectors: Range<u64>,
-    /// The number of writes to the area, and the number of sectors written.
-    written: (u64, u64),
 }
 
 impl<'a> Writes<'a> {
@@ -141,21 +135,23 @@ impl<'a> Writes<'a> {
         if !self.is_unbroken() || now.len() != self.seen.len() {
             return Err(Stop::failed(format_args!("{}: was deactivated", self.uuid)));
         }
-        let changed: Vec<_> =
-            now.iter().zip(&self.seen).filter(|(a, b)| a != b).map(|(a, _)| a.sectors.clone()).collect();
+        let changed: Vec<_> = now
+            .iter()
+            .zip(&self.seen)
+            .filter(|(a, b)| a.written != b.written)
+            .map(|(a, _)| a.sectors.clone())
+            .collect();
         self.seen = now;
-        Ok(changed.chunk_by(|a, b| a.end == b.start).map(|run| run[0].start..run[run.len() - 1].end).collect())
+        Ok(joined(&changed))
     }
 
     fn read(&self) -> Result<Vec<Area>> {
         let text = self.ask(&format!("@stats_print {}", self.region))?;
-        let areas = text.lines().map(area).collect::<Option<Vec<_>>>().filter(|areas| !areas.is_empty());
-        areas.ok_or("the kernel's statistics have an unknown form").at(&self.uuid)
+        areas(&text).ok_or("the kernel's statistics have an unknown form").at(&self.uuid)
     }
 
     fn regions(&self) -> Result<Vec<String>> {
-        let list = self.ask(&format!("@stats_list {}", self.program))?;
-        Ok(list.lines().filter_map(|line| Some(line.split_once(':')?.0.to_owned())).collect())
+        Ok(regions(&self.ask(&format!("@stats_list {}", self.program))?))
     }
 
     fn delete(&self) -> Result<()> {
@@ -171,24 +167,5 @@ impl Drop for Writes<'_> {
     fn drop(&mut self) {
         // If the deletion fails, the counters were already removed together with the device.
         let _ = self.delete();
-    }
-}
-
-/// Reads a line `START+LENGTH`, four counters of reads, and the same four of writes.
-fn area(line: &str) -> Option<Area> {
-    let numbers = line.split([' ', '+']).take(10).map(|word| word.parse().ok()).collect::<Option<Vec<u64>>>()?;
-    let [start, length, _, _, _, _, writes, _, sectors, _] = numbers[..] else { return None };
-    Some(Area { sectors: start..start.checked_add(length)?, written: (writes, sectors) })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_counters_of_writes_are_read() {
-        let line = "8192+64 1 0 8 3 2 0 16 5 0 7 8 3 5";
-        assert_eq!(area(line), Some(Area { sectors: 8192..8256, written: (2, 16) }));
-        assert!((0..line.len()).all(|end| area(&line[..end]).is_none_or(|cut| Some(cut) == area(line))));
     }
 }

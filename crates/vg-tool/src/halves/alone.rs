@@ -81,7 +81,7 @@ impl Alone {
     /// The origin is a mirror copy, and its domain runs or another copy has newer data.
     pub fn for_merge(opened: &mut Opened, origin: &Lv) -> Result<Option<Self>> {
         let Some(Self(half)) = Self::of(opened, origin)? else { return Ok(None) };
-        match (half.copy.current, half.copy.overwrite) {
+        match (half.copy.is_in_sync(), half.copy.overwrite) {
             (true, _) => Ok(Some(Self(half))),
             // A snapshot of another copy was merged earlier, so this copy is already marked to be overwritten.
             (false, true) => Ok(None),
@@ -96,7 +96,7 @@ impl Alone {
     /// in-sync copy with the admin's `reason`.
     ///
     /// # Errors
-    /// The domain runs or is saved, another copy is active, or `on` has failed.
+    /// The domain runs or is saved, the copy has never had all data, another copy is active, or `on` has failed.
     pub fn for_writing(
         session: &Session,
         opened: &mut Opened,
@@ -105,6 +105,12 @@ impl Alone {
     ) -> Result<()> {
         let vg = opened.vg();
         let (Some(alone), Some(cluster)) = (Self::of(opened, lv)?, &mut opened.cluster) else { return on(opened) };
+        if alone.0.copy.state.is_incomplete() {
+            return Err(alone.0.refusal("and has never had all data").then(format_args!(
+                "If the disk that it had before its rebuild is back: vg-tool lvconvert --repair {}",
+                alone.0.name
+            )));
+        }
         // Another admin may be writing to another copy with `--accept-stale`.
         let others: Vec<_> = alone.0.others().filter_map(|other| volume_of(&vg, other)).collect();
         cluster.check_unlocked(&vg, &others, true)?;
@@ -140,7 +146,8 @@ impl Alone {
             session.say.result(format_args!("{} is old now, and gets a full resync from {}.", other.volume, half.name));
             // Also mark the stale copy as an md spare, whose data md never uses: an older version on another host would
             // not force a full resync. Skip a copy with snapshots, because a direct write would change them too.
-            if let Some(lv) = volume_of(&vg, other).filter(|lv| half.copy.current && vg.snapshots_of(lv).is_empty())
+            if let Some(lv) =
+                volume_of(&vg, other).filter(|lv| half.copy.is_in_sync() && vg.snapshots_of(lv).is_empty())
                 && let Some(extents) = Extents::of(&opened.world, &vg, lv)
             {
                 let spare = Superblock::spare(&extents, md_format::Medium::size(&extents));

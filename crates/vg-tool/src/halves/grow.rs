@@ -56,7 +56,7 @@ fn is_in_use(session: &Session, cluster: &mut Cluster, vg: &Vg, lv: &Lv) -> Resu
 }
 
 /// Whether the superblock of an in-sync copy says that the guest's md has dropped this copy.
-fn is_dropped(cluster: &mut Cluster, world: &World, (vg, lv): (&Vg, &Lv), extents: &Extents<'_>) -> Result<bool> {
+fn is_dropped(cluster: &mut Cluster, world: &World, (vg, lv): (&Vg, &Lv), extents: &Extents) -> Result<bool> {
     let Some(half) = Half::of(cluster, vg, lv)? else { return Ok(false) };
     let Some(own) = Superblock::of(extents).at(&half.name)? else { return Ok(false) };
     let read = |copy| Superblock::of(&Extents::of(world, vg, volume_of(vg, copy)?)?).ok()?;

@@ -62,7 +62,7 @@ fn stays(vg: &Vg, copy: &Copy) -> bool {
 /// The last in-sync copy may be removed only together with all other copies, and only if the domain is not enrolled.
 fn check_removal(cluster: &mut Cluster, half: &Half, new: &Vg) -> Result<()> {
     let domain = &half.domain;
-    if !half.copy.current || half.others().any(|other| other.current && stays(new, other)) {
+    if !half.copy.is_in_sync() || half.others().any(|other| other.is_in_sync() && stays(new, other)) {
         return Ok(());
     }
     if let Some(Copy { volume, .. }) = half.others().find(|other| stays(new, other)) {

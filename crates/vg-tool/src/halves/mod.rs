@@ -39,6 +39,39 @@ pub fn is_half(opened: &mut Opened, lv: &Lv) -> Result<bool> {
     opened.cluster.as_mut().map_or(Ok(false), |cluster| Ok(Half::of(cluster, &vg, lv)?.is_some()))
 }
 
+/// All halves of the guest's mirror that `lv` is a half of, as far as `vg` has them.
+///
+/// # Errors
+/// The cluster has no majority.
+pub fn all_of<'a>(opened: &mut Opened, vg: &'a Vg, lv: &Lv) -> Result<Vec<(&'a Lv, Copy)>> {
+    let half = opened.cluster.as_mut().map(|cluster| Half::of(cluster, vg, lv)).transpose()?.flatten();
+    let copies = half.iter().flat_map(|half| half.others().chain([&half.copy]));
+    Ok(copies.filter_map(|copy| Some((volume_of(vg, copy)?, copy.clone()))).collect())
+}
+
+/// Changes each half in the record of the guest that `lv` is a half of. Does nothing if `lv` is no half.
+///
+/// # Errors
+/// The record was not written.
+pub fn change_copy(opened: &mut Opened, lv: &Lv, change: impl Fn(&mut Copy)) -> Result<()> {
+    let vg = opened.vg();
+    let Some(cluster) = &mut opened.cluster else { return Ok(()) };
+    let Some(half) = Half::of(cluster, &vg, lv)? else { return Ok(()) };
+    half.change(cluster, |record| {
+        let mut record = record.clone();
+        record.copies.iter_mut().filter(|copy| copy.array == half.copy.array).for_each(&change);
+        record
+    })
+}
+
+/// Has the guest begin anew with a resync from `lv` that has stopped at a bad sector. md does so only for a new disk.
+///
+/// # Errors
+/// The record was not written.
+pub fn resync_again(opened: &mut Opened, lv: &Lv) -> Result<()> {
+    change_copy(opened, lv, |copy| copy.overwrite |= copy.state.is_stale() && copy.attached.is_some())
+}
+
 /// The volume of `vg` that holds this copy, if any.
 fn volume_of<'a>(vg: &'a Vg, copy: &Copy) -> Option<&'a Lv> {
     vg.lvs.iter().find(|lv| vg.id_of(lv) == copy.id)
@@ -89,7 +122,7 @@ impl Half {
 
     /// Applies `change` to the newest record and writes it. Fails if the set of in-sync copies has changed meanwhile.
     fn change(&self, cluster: &mut Cluster, change: impl Fn(&Record) -> Record) -> Result<()> {
-        let current = |record: &Record| record.copies.iter().map(|copy| copy.current).collect::<Vec<_>>();
+        let current = |record: &Record| record.copies.iter().map(|copy| copy.is_in_sync()).collect::<Vec<_>>();
         cluster.records = None;
         loop {
             let entry = Entry::get(&mut cluster.client, &self.domain).map_err(Stop::failed)?;

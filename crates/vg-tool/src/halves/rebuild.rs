@@ -4,13 +4,15 @@ use lvm2_edit::{Places, repair_copy};
 use lvm2_format::{Lv, Vg};
 use md_format::Superblock;
 use nines_cli::now;
-use nines_proto::records::copies::{REBUILDING, Record};
+use nines_proto::records::copies::{REBUILDING, Record, State};
 
 use super::extents::Extents;
 use super::{Half, volume_of};
 use crate::active::clear_on_disk;
+use crate::change::check_change;
 use crate::groups::Group;
 use crate::mirror::home_of;
+use crate::mirror::lost::{Parts, repair_keeping};
 use crate::opened::Opened;
 use crate::session::Session;
 use crate::stop::{Context, Result, Stop};
@@ -79,8 +81,10 @@ pub fn repair(session: &Session, opened: &mut Opened, lv: &Lv, places: Places<'_
     let others: Vec<_> = half.others().filter_map(|other| volume_of(&old, other)).collect();
     let present = others.into_iter().filter(|other| partial::check_volume(opened.group(), &old, other).is_ok());
     let alloc = values::alloc(&session.options, &session.conf)?;
-    let vg = repair_copy(&old, &lv.name, &present.collect::<Vec<_>>(), places, &alloc)?;
+    let (present, gone): (Vec<_>, _) = (present.collect(), [Parts { volumes: vec![lv], copy: half.copy.clone() }]);
+    let vg = repair_keeping(session, &old, &gone, |vg| repair_copy(vg, &lv.name, &present, places, &alloc))?;
     let (Some(new), false) = (vg.lv(&lv.name), session.is_test) else { return Ok(Some(vg)) };
+    check_change(session, opened, &vg)?;
     // Erase old md superblocks: this half may have used these extents before a pvmove, and md would trust the old data.
     clear_on_disk(&opened.world, &vg, new)?;
     let extents = Extents::of(&opened.world, &vg, new).ok_or("has lost a disk").at(&half.name)?;
@@ -89,7 +93,7 @@ pub fn repair(session: &Session, opened: &mut Opened, lv: &Lv, places: Places<'_
     let change = |record: &Record| {
         let mut record = record.with_spoiled(&half.copy.id, now(), REBUILDING);
         for copy in record.copies.iter_mut().filter(|copy| copy.id == half.copy.id) {
-            copy.replaced = true;
+            copy.state = State::Replaced;
             copy.rebuild_on(&home, now());
         }
         record

@@ -190,7 +190,7 @@ fn choose(session: &Session, opened: &Opened, lv: &Lv, leaving: Leaving<'_>) -> 
     for (leg, known) in mirrored.legs.iter().zip(&record.mirror().legs).rev() {
         let device = mapper.status(&dm_uuid(&vg, leg.image)).at(&name)?;
         let is_whole = device.is_some_and(|it| top.parts.get(&numbers(&it)) == Some(&Health::Whole));
-        stale.extend((!is_whole || !known.copy.current).then_some(leg.image));
+        stale.extend((!is_whole || !known.copy.is_in_sync()).then_some(leg.image));
         if named.is_empty() || disks(&vg, leg.image).iter().any(|pv| named.contains(pv)) {
             legs.push(leg.image.id);
         }

@@ -4,14 +4,18 @@
 //! convert    adds, removes and splits off legs
 //! last_leg   converts a degraded mirror of a local group to linear
 //! repair     new extents for a copy whose disk is lost
+//! lost       keeps that copy's former extents until the rebuild has ended
+//! fill       resyncs the new leg of a volume that is not active
 //! resync     a scrub, a full resync of one copy, and the resync rate limit
 //! record     the cluster's record of which legs are in sync
 //! hosts      which host has each disk
 //! ```
 
 pub mod convert;
+pub mod fill;
 mod hosts;
 mod last_leg;
+pub mod lost;
 pub mod record;
 mod repair;
 pub mod resync;

@@ -1,13 +1,17 @@
 //! The cluster's record of which legs are in sync (see `replica::host_raid`). Only clustered groups have records.
 //! Elsewhere, as with LVM2, `raid1` relies on its superblocks, and `mirror` needs all legs.
 
+use std::cell::LazyCell;
+
 use lvm2_format::mirrored::{Kind, Mirrored};
 use lvm2_format::{Lv, Vg};
 use nines_cli::now;
-use nines_proto::ctl::Client;
-use nines_proto::records::copies::{Copy, REBUILDING};
+use nines_proto::ctl::{Client, utc};
+use nines_proto::records::copies::{Copy, REBUILDING, State};
 use nines_proto::records::mirrors::{Leg, Mirror, Stored, Unusable};
 
+use super::{home_of, hosts};
+use crate::opened::Opened;
 use crate::stop::{Result, Stop};
 
 pub struct Record<'a> {
@@ -55,8 +59,31 @@ impl<'a> Record<'a> {
         &self.mirror
     }
 
+    /// The revision of the record's key. 0: there is none.
+    pub fn revision(&self) -> u64 {
+        self.cluster.as_ref().map_or(0, |(_, stored)| stored.revision)
+    }
+
+    /// Changes the legs, and writes the record if it differs then.
+    ///
+    /// # Errors
+    /// The record was not written.
+    pub fn change(&mut self, change: impl Fn(&mut Leg)) -> Result<()> {
+        let before = self.mirror.clone();
+        self.mirror.legs.iter_mut().for_each(change);
+        if self.mirror == before { Ok(()) } else { self.put() }
+    }
+
+    /// Notes that a leg's superblock says that its resync has not ended. Without a record that is the only sign of a leg
+    /// that has never had all data.
+    pub fn note_unfinished(&mut self, leg: usize) {
+        if !self.mirror.has_current() {
+            self.mirror.legs[leg].copy.state = State::Incomplete;
+        }
+    }
+
     pub fn is_replaced(&self, leg: usize) -> bool {
-        self.mirror.legs[leg].copy.replaced
+        self.mirror.legs[leg].copy.state == State::Replaced
     }
 
     /// Chooses the legs that are `usable`, and returns their indexes, an in-sync leg first. `stale` is the admin's
@@ -79,21 +106,34 @@ impl<'a> Record<'a> {
             Ok(_) if is_mirror && !self.mirror.has_current() => Err(Unusable::Unknown),
             chosen => chosen,
         };
-        order.sort_by_key(|leg| self.is_replaced(*leg));
-        self.mirror = match (chosen, stale) {
-            (Ok(next), _) => next,
-            (Err(_), _) if self.is_replaced(order[0]) => {
-                return Err(Stop::failed(format_args!("Refusing activation of {name}: no leg with data is in reach.")));
-            }
-            (Err(_), Some(reason)) => self.mirror.accepting(order[0], now(), reason),
-            (Err(why), None) => return Err(self.refusal(&why, usable, order[0])),
+        self.mirror = match (chosen, self.mirror.acceptable(usable), stale) {
+            (Ok(next), ..) => next,
+            (Err(_), None, _) => return Err(self.only_incomplete(order[0])),
+            (Err(_), Some(best), Some(reason)) => self.mirror.accepting(best, now(), reason),
+            (Err(why), Some(best), None) => return Err(self.refusal(&why, usable, best)),
         };
-        order.sort_by_key(|leg| !self.mirror.legs[*leg].copy.current);
+        order.sort_by_key(|leg| (!self.mirror.legs[*leg].copy.is_in_sync(), self.is_replaced(*leg)));
         Ok(order)
     }
 
+    fn only_incomplete(&self, leg: usize) -> Stop {
+        let (name, leg) = (&self.name, &self.mirror.legs[leg].copy.volume);
+        Stop::failed(format_args!("Refusing activation of {name}: no leg with data is in reach."))
+            .then(format_args!("{leg} has never had all data. Bring the other disk back, or restore a backup."))
+            .then(format_args!(
+                "If the disk that {leg} had before its rebuild is back: vg-tool lvconvert --repair {name}"
+            ))
+    }
+
     fn refusal(&self, why: &Unusable, usable: &[bool], first: usize) -> Stop {
-        let (name, first) = (&self.name, &self.mirror.legs[first].copy.volume);
+        let (name, Copy { volume: first, since, fill, .. }) = (&self.name, &self.mirror.legs[first].copy);
+        let lost = match (why, fill) {
+            (Unusable::Unknown, _) => "what only the others have".to_owned(),
+            (_, None) => format!("what was written since {}", utc(*since)),
+            (_, Some(_)) => {
+                format!("a part of what was written since {}, so that its file system may be damaged", utc(*since))
+            }
+        };
         let why = match why {
             Unusable::Unknown => {
                 let away = self.mirror.legs.iter().zip(usable).find(|(_, usable)| !**usable);
@@ -107,7 +147,7 @@ impl<'a> Record<'a> {
             }
         };
         Stop::failed(format_args!("Refusing activation of {name}: {why}.")).then(format_args!(
-            "To go on with {first}, and lose what only the others have: vg-tool lvchange -aey --accept-stale REASON {name}"
+            "To go on with {first}, and lose {lost}: vg-tool lvchange -aey --accept-stale REASON {name}"
         ))
     }
 
@@ -118,7 +158,11 @@ impl<'a> Record<'a> {
     /// The record was not written.
     pub fn write(&mut self, mirror: Mirror, legs: &[usize]) -> Result<()> {
         self.mirror = mirror;
-        legs.iter().for_each(|index| self.mirror.legs[*index].copy.replaced = false);
+        for index in legs {
+            if self.is_replaced(*index) {
+                self.mirror.legs[*index].copy.state = State::Incomplete;
+            }
+        }
         self.put()
     }
 
@@ -137,7 +181,7 @@ impl<'a> Record<'a> {
     /// # Errors
     /// A leg is stale.
     pub fn check_whole(&self, change: &str) -> Result<()> {
-        let is_whole = self.mirror.legs.iter().all(|leg| leg.copy.current);
+        let is_whole = self.mirror.legs.iter().all(|leg| leg.copy.is_in_sync());
         if self.cluster.is_none() || is_whole {
             return Ok(());
         }
@@ -177,7 +221,9 @@ pub fn prepare(old: &Vg, new: &Vg) -> Result<()> {
                 // vg-keeper finds the in-sync legs from the superblocks.
                 let current = if mirrored.kind == Kind::Mirror { 1 } else { before.map_or(usize::MAX, |_| 0) };
                 for (index, leg) in record.mirror.legs.iter_mut().enumerate() {
-                    leg.copy = Copy { current: index < current, since: now(), ..leg.copy.clone() };
+                    let is_new = before.is_none() && index >= current;
+                    let state = if is_new { State::Incomplete } else { State::in_sync_if(index < current) };
+                    leg.copy = Copy { state, since: now(), ..leg.copy.clone() };
                 }
                 record.put()?;
             }
@@ -255,6 +301,23 @@ pub fn forget(old: &Vg, new: &Vg) {
     let is_gone = |lv: &&Lv| !new.is_clustered() || new.lvs.with_id(lv.id).is_none_or(|it| it.kind() != lv.kind());
     let mirrored = old.lvs.iter().filter(|lv| old.is_clustered() && Mirrored::of(old, lv).is_some());
     mirrored.filter(is_gone).for_each(|lv| delete(old, lv));
+}
+
+/// Records the names and the hosts of the legs of new and renamed volumes. vg-keeper does that only for active volumes, and
+/// the others must be counted and rebuilt too. A failure is left to the next activation.
+pub fn follow(opened: &Opened, old: &Vg) {
+    let (vg, hosts) = (opened.vg(), LazyCell::new(|| hosts(opened)));
+    let is_new = |lv: &&Lv| old.name != vg.name || old.lvs.with_id(lv.id).is_none_or(|was| was.name != lv.name);
+    for lv in vg.lvs.iter().filter(|lv| vg.is_clustered() && is_new(lv)) {
+        let Some(mirrored) = Mirrored::of(&vg, lv) else { continue };
+        let Ok(mut record) = Record::read(&vg, lv, &mirrored) else { continue };
+        for (Leg { copy, .. }, parts) in
+            record.mirror.legs.iter_mut().zip(&mirrored.legs).filter(|(leg, _)| leg.copy.home.is_empty())
+        {
+            (copy.home, copy.size) = (home_of(opened, &hosts, &vg, parts.image), vg.sectors(parts.image) * 512);
+        }
+        let _ = record.put();
+    }
 }
 
 /// Deletes the record of a volume that is no longer mirrored. If that fails, vg-keeper retries with a refresh.

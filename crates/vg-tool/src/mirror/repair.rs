@@ -5,22 +5,24 @@ use lvm2_edit::{Places, repair_mirror};
 use lvm2_format::mirrored::Mirrored;
 use lvm2_format::{Lv, Vg};
 
-use super::{clustered, home_of, hosts, record, warn_of_one_host};
+use super::{clustered, home_of, hosts, lost, record, warn_of_one_host};
 use crate::active::{clear_on_disk, dm_uuid};
-use crate::change::{Change, change_opened};
+use crate::change::{Change, change_opened, check_change};
 use crate::opened::{Opened, Purpose};
 use crate::session::Session;
 use crate::stop::{Context, Result, Stop};
 use crate::{forward, halves, ranges, values};
 
-/// Moves the parts on missing disks to `devices`, or to any disk of the group.
+/// Moves the parts on missing disks to `devices`, or to any disk of the group. Without a copy to resync
+/// them from, calls an earlier rebuild off instead, see [`lost::call_off`].
 ///
 /// # Errors
 /// The volume is neither mirrored nor a half of a guest's mirror, no in-sync copy is left, or there is no free space.
 pub fn repair(session: &Session, group: &str, volume: &str, devices: &[String]) -> Result<()> {
-    let mut opened = Opened::lock_and_read(session, group, Purpose::Repair)?;
+    let opened = Opened::lock_and_read(session, group, Purpose::Repair)?;
     let (old, name) = (opened.vg(), format!("{group}/{volume}"));
     let lv = clustered(&old, volume)?;
+    let Some(mut opened) = lost::call_off(session, opened, lv)? else { return Ok(()) };
     let mirrored = Mirrored::of(&old, lv);
     if mirrored.is_some() {
         let Some(here) = forward::unless_here(session, opened, lv, devices)? else { return Ok(()) };
@@ -52,7 +54,10 @@ fn legs(
 ) -> Result<Option<Vg>> {
     let (old, alloc) = (opened.vg(), values::alloc(&session.options, &session.conf)?);
     let name = format!("{}/{}", old.name, lv.name);
-    let (vg, moved) = repair_mirror(&old, &lv.name, &opened.group().missing(), places, &alloc)?;
+    let (missing, mut gone) = (opened.group().missing(), lost::copies(opened, &old, lv)?);
+    gone.retain(|leg| !leg.is_in_reach(opened));
+    let (vg, moved) =
+        lost::repair_keeping(session, &old, &gone, |vg| repair_mirror(vg, &lv.name, &missing, places, &alloc))?;
     if moved.is_empty() {
         return Ok(None);
     }
@@ -61,6 +66,7 @@ fn legs(
     if session.is_test {
         return Ok(Some(vg));
     }
+    check_change(session, opened, &vg)?;
     let mut homes = Vec::new();
     for part in moved.iter().filter_map(|part| vg.lv(part)) {
         if session.need_mapper()?.status(&dm_uuid(&vg, part)).at(&name)?.is_some() {

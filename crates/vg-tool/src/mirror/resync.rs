@@ -10,6 +10,7 @@ use crate::active::{legs_uuid, top};
 use crate::change::{Change, change_opened};
 use crate::opened::{Opened, Purpose};
 use crate::opts::{Opt, bad_value, opt};
+use crate::sectors::zero_unreadable;
 use crate::session::Session;
 use crate::stop::{Context, Result, Stop};
 use crate::{forward, halves, partial, ranges, size};
@@ -17,10 +18,11 @@ use crate::{forward, halves, partial, ranges, size};
 pub const OPTIONS: &[Opt] = &[
     opt("syncaction", None, Some("check|repair"), "scrub a raid1 volume: count the differences, or overwrite them"),
     opt("rebuild", None, Some("DEVICE"), "overwrite the leg or the half on this disk with the data of the others"),
+    opt("zero-unreadable", None, None, "give up the bad sectors that no copy has: they become zeros"),
     opt("maxrecoveryrate", None, Some("SIZE"), "limit resyncs of a raid1 volume to so many KiB a second; 0: no limit"),
 ];
 
-/// Carries out `--syncaction`, `--maxrecoveryrate` or `--rebuild`, whichever the command line has.
+/// Carries out `--syncaction`, `--maxrecoveryrate`, `--zero-unreadable` or `--rebuild`, whichever the command line has.
 ///
 /// # Errors
 /// The volume is of another kind, or its state does not allow that.
@@ -29,6 +31,7 @@ pub fn change(session: &Session, group: &str, volume: &str) -> Result<()> {
         (Some(action @ ("check" | "repair")), _) => scrub(session, group, volume, action),
         (Some(other), _) => Err(bad_value("syncaction", other)),
         (None, Some(rate)) => limit(session, group, volume, rate),
+        (None, None) if session.options.has("zero-unreadable") => zero_unreadable(session, group, volume),
         (None, None) => rebuild(session, group, volume),
     }
 }
@@ -93,7 +96,7 @@ fn rebuild(session: &Session, group: &str, volume: &str) -> Result<()> {
     match mirrored {
         Some(mirrored) => {
             let known = Record::read(&vg, lv, &mirrored)?.mirror().legs.clone();
-            let sources = mirrored.legs.iter().zip(known).filter(|(_, known)| known.copy.current);
+            let sources = mirrored.legs.iter().zip(known).filter(|(_, known)| known.copy.is_in_sync());
             let sources = sources.map(|(leg, _)| leg.image).filter(|leg| copies.iter().all(|copy| copy.id != leg.id));
             sources.map(|leg| partial::check_volume(opened.group(), &vg, leg)).reduce(Result::or).transpose()?;
             record::rebuild(&vg, lv, &mirrored, &copies.iter().map(|it| vg.id_of(it)).collect::<Vec<_>>())

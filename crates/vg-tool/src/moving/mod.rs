@@ -25,7 +25,7 @@ use lvm2_format::{Id, Lv, Vg};
 use nines_proto::ctl::{Client, Mode};
 use nines_proto::records::keys;
 
-use crate::lock::{Cluster, FileLock, Kind, lv_resource};
+use crate::lock::{Cluster, FileLock, Kind};
 use crate::opened::{Opened, Purpose};
 use crate::progress::Progress;
 use crate::ranges;
@@ -39,16 +39,16 @@ pub const INTERVAL: Duration = Duration::from_secs(15);
 /// The longest poll interval while another process carries out a move.
 const LOOK: Duration = Duration::from_secs(2);
 
-/// The locks on a move's reserve volume. Only their holder may write to the destination extents, or free them.
-struct Turn {
-    cluster: Option<Cluster>,
+/// The locks on a move's reserve volume, or on a leg that is filled. Only their holder may write to the destination extents, or free them.
+pub struct Turn {
+    pub cluster: Option<Cluster>,
     _file: FileLock,
 }
 
 impl Turn {
     /// Takes the locks without waiting. `None`: another process holds them.
-    fn take(session: &Session, vg: &Vg, reserve: &Lv) -> Result<Option<Self>> {
-        let resource = lv_resource(vg, reserve);
+    pub fn take(session: &Session, vg: &Vg, target: &Lv) -> Result<Option<Self>> {
+        let resource = vg.id_of(target);
         let file = FileLock::take(&session.conf.locking_dir(), &format!("M_{resource}"), Kind::Exclusive, false);
         let Ok(file) = file else { return Ok(None) };
         let mut cluster = vg.is_clustered().then(Cluster::join).transpose()?;

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use lvm2_edit::{Move, advance_move, disks};
 use lvm2_format::{Id, Lv, Vg};
 use nines_proto::ctl::Mode;
+use nines_proto::records::unreadable::{Searched, Unreadable};
 
 use super::homes;
 use super::spans::Spans;
@@ -17,6 +18,7 @@ use crate::active::{Undisturbed, Writes};
 use crate::dev::Device;
 use crate::lock::{Cluster, lv_resource};
 use crate::opened::{Opened, Purpose};
+use crate::sectors::{check_readable, note_unreadable};
 use crate::session::Session;
 use crate::stop::{Context, Result, Stop};
 use crate::{backup, partial};
@@ -76,10 +78,21 @@ impl<'a> Mover<'a> {
         let Some(lv) = going.volume else { return self.commit(opened, &going, 0) };
         let Some(setting) = self.setting(&mut opened, &going, lv)? else { return Ok(Step::Elsewhere) };
         let longest = u32::try_from(LONGEST / vg.extent_size).unwrap_or(u32::MAX).max(1);
-        let mut spans = Spans::open(&opened, &going, longest.min(self.length), self.lock)?;
+        let mut spans = Spans::open(&mut opened, &going, longest.min(self.length), self.lock)?;
+        if !spans.has_others() {
+            check_readable(&mut opened, lv, &(spans.sectors().start * 512..spans.sectors().end * 512))?;
+        }
+        let copied = self.copy(opened, &going, &setting, &mut spans);
+        match spans.unreadable.get().filter(|searched| !searched.pages.is_empty()) {
+            Some(searched) => Err(note_unreadable(&mut self.open()?, lv, searched)),
+            None => copied,
+        }
+    }
+
+    fn copy(&mut self, opened: Opened, going: &Move<'_>, setting: &Setting, spans: &mut Spans<'_>) -> Result<Step> {
         let Some(uuid) = setting.device.clone() else {
             spans.copy(&[spans.sectors()], LOCKED)?;
-            return self.commit(opened, &going, spans.extents());
+            return self.commit(opened, going, spans.extents());
         };
         let program = format!("vg-tool-{}", self.reserve.compact().replace(['!', '#'], "-"));
         let mut writes = Writes::count(self.session.need_mapper()?, uuid, program, &spans.sectors())?;
@@ -93,18 +106,18 @@ impl<'a> Mover<'a> {
                 break;
             }
         }
-        self.switch(&setting, spans, writes)
+        self.switch(setting, spans, writes)
     }
 
     /// Switches the active volume to the copied extents, or to the first of them if time runs out.
-    fn switch(&mut self, before: &Setting, mut spans: Spans<'_>, mut writes: Writes<'_>) -> Result<Step> {
+    fn switch(&mut self, before: &Setting, spans: &mut Spans<'_>, mut writes: Writes<'_>) -> Result<Step> {
         let mut opened = self.open()?;
         let vg = opened.vg();
         let Some((going, lv)) = self.find(&vg).and_then(|going| Some((going.clone(), going.volume?))) else {
             return Ok(Step::Moved(vg));
         };
         let is_same = self.setting(&mut opened, &going, lv)?.as_ref() == Some(before);
-        if !is_same || !writes.is_unbroken() || !spans.are_those_of(&opened, &going) {
+        if !is_same || !writes.is_unbroken() || !spans.are_those_of(&mut opened, &going) {
             return Ok(Step::Moved(vg));
         }
         spans.copy(&writes.since()?, LOCKED)?;
@@ -119,7 +132,7 @@ impl<'a> Mover<'a> {
         mut opened: Opened,
         going: &Move<'_>,
         lv: &Lv,
-        mut spans: Spans<'_>,
+        spans: &mut Spans<'_>,
         mut writes: Writes<'_>,
     ) -> Result<Step> {
         let held = opened.activation(self.session)?.hold(lv, &writes.uuid);
@@ -206,6 +219,13 @@ impl<'a> Mover<'a> {
                 drop(opened);
                 return Err(self.open().err().into_iter().fold(stop, |stop: Stop, also| stop.then(also.message)));
             }
+        }
+        if let (Some(cluster), Some(lv)) = (opened.cluster.as_mut(), going.volume) {
+            // The new extents have no bad sectors. If this fails, vg-keeper finds that out when it reads them again.
+            let [start, end] = [0, count].map(|more| u64::from(going.left.start + more) * old.extent_size * 512);
+            let moved = Searched { ranges: std::iter::once(start..end).collect(), pages: [].into() };
+            let _ =
+                Unreadable::note(&mut cluster.client, (&old.id_of(lv), &format!("{}/{}", old.name, lv.name)), &moved);
         }
         backup::backup(&session.conf, &session.host, &opened.vg(), session.say);
         Ok(Step::Moved(opened.vg()))

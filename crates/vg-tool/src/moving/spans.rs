@@ -4,18 +4,21 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::Range;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Mutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use lvm2_edit::{Move, Run};
 use lvm2_format::{Id, Identity, Vg};
+use nines_proto::records::unreadable::Searched;
 use nines_sys::blk::Aligned;
 
 use crate::dev::Disk;
+use crate::halves::Extents;
 use crate::lock::{Cluster, still_locked};
 use crate::opened::Opened;
+use crate::sectors::Others;
 use crate::stop::{Context, Result, Stop};
 
 /// One thread reads while the other writes. More requests would only make the guests wait behind them.
@@ -35,6 +38,11 @@ pub struct Spans<'a> {
     extents: Vec<[Place; 2]>,
     disks: BTreeMap<Id, (String, Identity, Disk)>,
     lock: Option<&'a Cluster>,
+    /// The volume and its other copies, for the bytes of bad sectors. `None`: the group is not clustered.
+    copies: Option<(Extents, Others)>,
+    has_borrowed: AtomicBool,
+    /// What the last copy could not read anywhere, if it has failed for that reason.
+    pub unreadable: OnceLock<Searched>,
 }
 
 impl<'a> Spans<'a> {
@@ -42,7 +50,7 @@ impl<'a> Spans<'a> {
     ///
     /// # Errors
     /// A disk cannot be opened, or may still get the writes of a host that has failed.
-    pub fn open(opened: &Opened, going: &Move<'_>, count: u32, lock: Option<&'a Cluster>) -> Result<Self> {
+    pub fn open(opened: &mut Opened, going: &Move<'_>, count: u32, lock: Option<&'a Cluster>) -> Result<Self> {
         let vg = opened.vg();
         let (extents, mut disks, mut paths) = (places(&vg, going, count), BTreeMap::new(), Vec::new());
         for (id, _) in extents.iter().flatten() {
@@ -56,14 +64,34 @@ impl<'a> Spans<'a> {
             replica::late_writes::wait_for(paths).map_err(Stop::failed)?;
         }
         let start = u64::from(going.left.start) * vg.extent_size;
-        Ok(Self { group: vg.name.clone(), extent_size: vg.extent_size, start, extents, disks, lock })
+        let (group, copies, unreadable) = (vg.name.clone(), copies(opened, going)?, OnceLock::new());
+        Ok(Self {
+            group,
+            extent_size: vg.extent_size,
+            start,
+            extents,
+            disks,
+            lock,
+            copies,
+            has_borrowed: false.into(),
+            unreadable,
+        })
     }
 
-    /// Whether this piece still has the next extents of the move `going`, and none of its disks was replaced.
-    pub fn are_those_of(&self, opened: &Opened, going: &Move<'_>) -> bool {
+    /// Whether this piece still has the next extents of the move `going`, and none of its disks was replaced. If it has
+    /// bytes from another copy, that must still be in sync, and on the same extents.
+    pub fn are_those_of(&self, opened: &mut Opened, going: &Move<'_>) -> bool {
+        if self.has_borrowed.load(Relaxed) && copies(opened, going).ok().as_ref() != Some(&self.copies) {
+            return false;
+        }
         let is_there = |identity: &Identity| opened.world.pvs.iter().any(|found| found.identity == *identity);
         self.extents == places(&opened.vg(), going, self.extents())
             && self.disks.values().all(|(_, it, _)| is_there(it))
+    }
+
+    /// Whether the volume has another copy in sync.
+    pub fn has_others(&self) -> bool {
+        self.copies.as_ref().is_some_and(|(_, others)| !others.is_empty())
     }
 
     pub fn extents(&self) -> u32 {
@@ -109,10 +137,27 @@ impl<'a> Spans<'a> {
         let [(from, source), (to, destination)] =
             self.extents[*extent].map(|(id, at)| (&self.disks[&id], at + sectors.start));
         let memory = &mut memory[..bytes(sectors.end - sectors.start)];
-        from.2.read_aligned(source * 512, memory).at(format_args!("{}: cannot read sector {source}", from.0))?;
+        if let Err(error) = from.2.read_aligned(source * 512, memory) {
+            let start = (self.start + *extent as u64 * self.extent_size + sectors.start) * 512;
+            let borrowed = self.borrow(&(start..start + memory.len() as u64)).ok_or(error);
+            memory.copy_from_slice(&borrowed.at(format_args!("{}: cannot read sector {source}", from.0))?);
+        }
         still_locked(self.lock, &self.group)?;
         to.2.write_aligned(destination * 512, memory).at(format_args!("{}: cannot write sector {destination}", to.0))
     }
+
+    /// Reads bytes with a bad sector among them. A write to that sector is counted like any other, and copied again.
+    fn borrow(&self, bytes: &Range<u64>) -> Option<Vec<u8>> {
+        let (own, others) = self.copies.as_ref()?;
+        self.has_borrowed.store(true, Relaxed);
+        others.read(own, bytes).map_err(|searched| self.unreadable.set(searched)).ok()
+    }
+}
+
+fn copies(opened: &mut Opened, going: &Move<'_>) -> Result<Option<(Extents, Others)>> {
+    let vg = opened.vg();
+    let Some(lv) = going.volume.filter(|_| vg.is_clustered()) else { return Ok(None) };
+    Extents::of(&opened.world, &vg, lv).map(|own| Ok((own, Others::of(opened, lv)?))).transpose()
 }
 
 fn bytes(sectors: u64) -> usize {

@@ -64,6 +64,8 @@ pub struct Opened {
     is_test: bool,
     /// The volumes that this command has locked for a change. At its end, it unlocks those that are inactive.
     deactivated: Vec<Lv>,
+    /// See [`Self::postpone_waiting`].
+    postponed: Vec<Id>,
     // Field order matters on drop: udev must finish all names in /dev before another command gets this host's lock.
     _names: WaitForUdev,
     _lock: FileLock,
@@ -146,6 +148,7 @@ impl Opened {
                 is_archived: false,
                 is_test: session.is_test,
                 deactivated: Vec::new(),
+                postponed: Vec::new(),
                 _names: session.wait_for_udev(),
                 _lock: file,
                 world,
@@ -158,7 +161,7 @@ impl Opened {
                 Err(_) if purpose == Purpose::Deactivate => return Ok(opened),
                 caught_up => caught_up?,
             }
-            if let Err(stop) = opened.finish_devices(session) {
+            if let Err(stop) = opened.postpone_waiting(session).and_then(|()| opened.finish_devices(session)) {
                 session.say.warning(format_args!("The work of an earlier command is not finished: {}", stop.message));
             }
             check(session, opened.group(), purpose)?;
@@ -295,6 +298,15 @@ impl Opened {
         })
     }
 
+    /// Leaves the unfinished families whose requests wait for a disk to a later command. Each command would wait for them
+    /// in vain, with the group's lock.
+    fn postpone_waiting(&mut self, session: &Session) -> Result<()> {
+        let vg = self.vg();
+        let roots = Intent::unfinished(&session.conf, &vg)?.into_iter();
+        self.postponed = roots.filter(|root| waits(session, &vg, root)).map(|root| root.id).collect();
+        Ok(())
+    }
+
     /// Makes the devices match the metadata, in every family with an unfinished change by this or an earlier command.
     ///
     /// # Errors
@@ -302,6 +314,7 @@ impl Opened {
     pub fn finish_devices(&mut self, session: &Session) -> Result<()> {
         let vg = self.vg();
         let mut roots = Intent::unfinished(&session.conf, &vg)?;
+        roots.retain(|root| !(self.postponed.contains(&root.id) && waits(session, &vg, root)));
         roots.extend(held(&vg).into_iter().map(|(_, lv)| vg.root(lv)));
         roots.dedup_by_key(|root| root.id);
         if roots.is_empty() || self.is_test || session.mapper().is_none() {
@@ -423,4 +436,8 @@ pub fn check_known(vg: &Vg, verb: &str) -> Result<()> {
         "Cannot {verb} VG {}: its metadata has what this version would lose: {things}",
         vg.name
     )))
+}
+
+fn waits(session: &Session, vg: &Vg, root: &Lv) -> bool {
+    session.mapper().is_some_and(|mapper| crate::active::is_waiting(mapper, vg, root))
 }

@@ -7,6 +7,7 @@ mod local;
 mod missing;
 mod records;
 
+use lvm2_edit::{disks, forget_lost};
 use lvm2_format::identity::{Life, STAMP_AT, Stamp};
 use lvm2_format::{Id, Pv, Vg};
 
@@ -66,6 +67,8 @@ pub fn adopt(session: &Session, world: &World, vg: &mut Vg, left_out: &[Id]) -> 
         (false, true) => records::mark_old(session, vg, &blank, false)?,
         (false, false) => local::resync(session, world, vg, &blank)?,
     }
+
+    forget_lost(vg, |vg, holder| disks(vg, holder).iter().any(|pv| blank.contains(pv)));
 
     let mut written = Vec::new();
     for (index, device) in known.iter().chain(&new).copied() {

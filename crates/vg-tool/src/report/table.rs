@@ -41,7 +41,7 @@ pub fn run(session: &Session, objects: Scope) -> Result<u8> {
 }
 
 fn warn_if_old(session: &Session, row: &Row<'_>) {
-    let Some((domain, copy)) = row.copy().filter(|(_, copy)| !copy.current) else { return };
+    let Some((domain, copy)) = row.copy().filter(|(_, copy)| !copy.is_in_sync()) else { return };
     let (volume, since) = (&copy.volume, utc(copy.since));
     let state = copy.progress().unwrap_or_else(|| copy.why.clone());
     session.say.warning(format_args!("{volume} is an old copy of domain {domain} since {since}: {state}."));

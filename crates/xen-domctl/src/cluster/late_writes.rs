@@ -27,7 +27,7 @@ pub fn wait_for_denials(cluster: &mut Cluster, record: &Record) -> Result<HashMa
     loop {
         let (revision, entries) = cluster.client.keys(keys::DENIALS, true)?;
         let status = cluster.client.status()?;
-        let is_old = |id| record.copy(id).is_some_and(|copy| !copy.current && !copy.resync);
+        let is_old = |id| record.copy(id).is_some_and(|copy| copy.state.is_stale());
         let needed = record.places().filter(|(id, _, exports)| !exports.is_empty() && !is_old(*id));
         let hindrance = |(id, home, exports)| Some((volume(id), denials::hindrance(&status, &entries, home, exports)?));
         let volumes: HashMap<_, _> = needed.filter_map(hindrance).collect();

@@ -44,7 +44,11 @@ pub fn explain(context: &Context, name: &str) -> anyhow::Result<Exit> {
         };
         writeln!(out, "{node:<16} {}", clean(&told))?;
     }
-    for rebuild in situation.rebuilds(now(), None).iter().filter(|rebuild| rebuild.domain == name) {
+    for rebuild in situation
+        .rebuilds(now(), None)
+        .iter()
+        .filter(|it| situation.domain_of(&it.domain).unwrap_or(&it.domain) == name)
+    {
         writeln!(out, "{name}: {} lacks a copy; {}", clean(&rebuild.volume), clean(&rebuild.outlook.to_string()))?;
     }
     for exposure in cluster.exposures(name)? {

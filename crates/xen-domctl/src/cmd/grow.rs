@@ -194,13 +194,13 @@ fn grow_half(
     anyhow::ensure!(!context.is_interrupted(), "{name}: interrupted");
     // vg-keeper never takes a half that needs a full resync for in sync, although the guest still writes to it.
     cluster.change_copies(name, |record| {
-        if record.copy(&partner.id).is_some_and(|partner| partner.current) {
+        if record.copy(&partner.id).is_some_and(|partner| partner.is_in_sync()) {
             *record = record.with_spoiled(&half.id, now(), GROWING);
         }
     })?;
     cluster.catch_up()?;
     let half = copy(cluster, name, volume)?;
-    if half.current {
+    if half.is_in_sync() {
         return Err(refusal("the other half has just become stale").into());
     }
     log(format_args!("{name}: {volume} is out of the guest's mirror until it is extended"));
@@ -230,7 +230,8 @@ fn wait_until_whole(context: &Context, cluster: &mut Cluster, name: &str, volume
     loop {
         cluster.require_ours(name)?;
         let half = copy(cluster, name, volume)?;
-        let Some(stale) = copies(cluster, name)?.into_iter().find(|it| it.array == half.array && !it.current) else {
+        let Some(stale) = copies(cluster, name)?.into_iter().find(|it| it.array == half.array && !it.is_in_sync())
+        else {
             return Ok(half);
         };
         let progress = stale.progress();

@@ -10,13 +10,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow};
 use md_format::scrub::{Piece, pieces};
 use nines_cli::{Exit, No, clean, log, now};
-use nines_proto::ctl::Mode;
-use nines_proto::records::copies::{Copy, Last};
+use nines_proto::ctl::{ClientError, Mode};
+use nines_proto::records::copies::{Copy, Last, State};
 use nines_proto::records::mirrors::Stored;
-use nines_proto::records::{SCRUB_EVERY, Scrub, keys};
+use nines_proto::records::unreadable::{PAGE, Searched, Unreadable};
+use nines_proto::records::{SCRUB_EVERY, SCRUB_LOCK, Scrub, keys};
 use nines_sys::blk::Disk;
 use nines_sys::dm::Control;
 use replica::host_raid::Top;
+use replica::sectors::search;
 use xen_plan::Situation;
 
 use crate::cluster::Cluster;
@@ -29,6 +31,11 @@ const LOOK: Duration = Duration::from_secs(1);
 /// With more unreadable pieces than this, the whole disk is failing. The scrub ends, and leaves the disk to vg-keeper.
 const MOST_BAD: usize = 64;
 const INTERRUPTED: &str = "a copy has failed, or the domain has moved";
+/// How long vg-keeper may take to notice bad sectors in their record, and to write them again.
+const MENDS: Duration = Duration::from_secs(120);
+
+/// A half, and its pages that cannot be read.
+type Bad<'a> = (&'a Copy, Searched);
 
 /// Scrubs `domain`. Without one, scrubs all domains of this host whose scrub is due.
 pub fn scrub(context: &Context, domain: Option<&str>) -> anyhow::Result<Exit> {
@@ -58,42 +65,67 @@ fn scrub_one(context: &Context, name: &str) -> anyhow::Result<Exit> {
     let situation = cluster.situation()?;
     let copies = situation.copies.get(name).filter(|copies| !copies.is_empty());
     let copies = copies.ok_or_else(|| No(format!("{name}: has no mirror")))?;
-    if let Some(stale) = copies.iter().find(|copy| !copy.current) {
+    if let Some(stale) = copies.iter().find(|copy| !copy.is_in_sync()) {
         return Err(No(format!("{name}: not scrubbed: {} is not in sync", stale.volume)).into());
     }
     // Allow only one scrub at a time on each host's disks. The locks end with this connection.
     for host in copies.iter().map(|copy| &copy.home).collect::<BTreeSet<_>>() {
-        cluster.client.lock(&format!("S_{host}"), Mode::Ex, None, &format!("scrub of {name}"))?;
+        cluster.client.lock(&format!("{SCRUB_LOCK}{host}"), Mode::Ex, None, &format!("scrub of {name}"))?;
     }
     let (in_halves, in_legs, bad) =
         compare(context, &mut cluster, &situation, name).with_context(|| format!("{name}: not scrubbed"))?;
     if cluster.require_ours(name)?.generation != generation {
         return Err(No(format!("{name}: not scrubbed: {INTERRUPTED}")).into());
     }
+    let unmended = mend(&mut cluster, &bad)?;
     let former = situation.scrubs.get(name);
     let scrub = Scrub {
         time: now(),
         different: in_halves + in_legs,
         unexplained: in_legs + former.map_or(0, |former| in_halves.saturating_sub(former.different)),
-        unreadable: bad.iter().map(|copy| copy.volume.clone()).collect(),
+        unreadable: unmended.iter().map(|copy| copy.volume.clone()).collect(),
         unknown: former.map(|former| former.unknown.clone()).unwrap_or_default(),
     };
     let (_, entry) = cluster.client.get(&keys::scrub(name), false)?;
     cluster.replace(keys::scrub(name), Some(serde_json::to_string(&scrub)?), entry.map_or(0, |it| it.revision))?;
     let mut out = nines_cli::stdout();
     writeln!(out, "{name}: scrubbed: {} KiB differ", scrub.different >> 10)?;
+    for (half, searched) in bad.iter().filter(|(half, _)| !unmended.contains(half)) {
+        let (volume, kib) = (clean(&half.volume), searched.pages.len() as u64 * PAGE / 1024);
+        writeln!(out, "{name}: {volume} had bad sectors in {kib} KiB, which are written again from another copy")?;
+    }
     // If several halves have bad sectors, none may be overwritten: each may have the only good copy of a sector.
-    if let [Copy { id, volume, .. }] = &bad[..] {
+    if let [Copy { id, volume, .. }] = &unmended[..] {
         cluster.change_copies(name, |record| {
-            if record.without(id, now(), "") != Err(Last) {
+            if record.without(id, State::Stale, now(), "") != Err(Last) {
                 *record = record.with_spoiled(id, now(), "a scrub could not read it");
             }
         })?;
         writeln!(out, "{name}: {} has unreadable sectors, and is resynced", clean(volume))?;
-    } else if !bad.is_empty() {
+    } else if !unmended.is_empty() {
         writeln!(out, "{name}: {} have unreadable sectors", clean(&scrub.unreadable.join(" and ")))?;
     }
     Ok(if scrub.unexplained == 0 && bad.is_empty() { Exit::Ok } else { Exit::No })
+}
+
+/// Records the bad sectors, and waits until vg-keeper has written them again. Returns the halves for which it has not.
+fn mend<'a>(cluster: &mut Cluster, bad: &[Bad<'a>]) -> anyhow::Result<Vec<&'a Copy>> {
+    let (client, until, mut unmended) = (&mut cluster.client, Instant::now() + MENDS, Vec::new());
+    bad.iter().try_for_each(|(half, searched)| Unreadable::note(client, (&half.id, &half.volume), searched))?;
+    for (half, _) in bad {
+        let key = format!("{}{}", keys::UNREADABLE, half.id);
+        while let (revision, Some(_)) = client.get(&key, false)? {
+            let Some(left) = until.checked_duration_since(Instant::now()) else {
+                unmended.push(*half);
+                break;
+            };
+            match client.watch(&key, revision, Some(left)) {
+                Ok(_) | Err(ClientError::Slow { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+    Ok(unmended)
 }
 
 /// How many bytes differ between halves and between legs, and the halves with unreadable sectors.
@@ -102,8 +134,8 @@ fn compare<'a>(
     cluster: &mut Cluster,
     situation: &'a Situation,
     name: &str,
-) -> anyhow::Result<(u64, u64, Vec<&'a Copy>)> {
-    let (copies, mut in_halves, mut in_legs, mut bad) = (&situation.copies[name], 0, 0, Vec::<&Copy>::new());
+) -> anyhow::Result<(u64, u64, Vec<Bad<'a>>)> {
+    let (copies, mut in_halves, mut in_legs, mut bad) = (&situation.copies[name], 0, 0, Vec::new());
     for copy in copies {
         let first = copies.iter().find(|first| first.array == copy.array).unwrap_or(copy);
         let volume = situation.volume_of(name, copy);
@@ -113,12 +145,10 @@ fn compare<'a>(
             _ => {}
         }
     }
-    bad.sort_by_key(|copy| &copy.id);
-    bad.dedup_by_key(|copy| &copy.id);
     Ok((in_halves, in_legs, bad))
 }
 
-/// Lets the kernel compare the legs. The kernel also repairs unreadable sectors from another leg.
+/// Lets the kernel compare the legs. A bad sector is written again from another leg on the way.
 fn compare_legs(context: &Context, cluster: &mut Cluster, volume: &str, id: &str) -> anyhow::Result<u64> {
     // A reload of the dm table aborts the scrub. It also changes the record's revision, which is how we detect it.
     let mut revision = || Stored::get(&mut cluster.client, id).map(|it| it.revision).map_err(anyhow::Error::msg);
@@ -139,7 +169,7 @@ fn compare_legs(context: &Context, cluster: &mut Cluster, volume: &str, id: &str
     if revision()? == before { Ok(different) } else { Err(anyhow!(INTERRUPTED)) }
 }
 
-fn compare_halves<'a>(halves: [&'a Copy; 2], bad: &mut Vec<&'a Copy>) -> anyhow::Result<u64> {
+fn compare_halves<'a>(halves: [&'a Copy; 2], bad: &mut Vec<Bad<'a>>) -> anyhow::Result<u64> {
     // The devices are opened for each piece, so that the domain can stop or move meanwhile.
     let open = || {
         let gates = all_gates();
@@ -168,10 +198,15 @@ fn compare_halves<'a>(halves: [&'a Copy; 2], bad: &mut Vec<&'a Copy>) -> anyhow:
         }
         // Retry the unreadable pieces, because the cause may have been the network.
         for piece in &unread {
-            match read(piece)? {
-                Ok(bytes) => different += bytes,
-                Err(fails) => {
-                    bad.extend(halves.into_iter().zip(fails).filter(|(_, fails)| *fails).map(|(half, _)| half));
+            let fails = read(piece)?.map(|bytes| different += bytes).err().unwrap_or_default();
+            for (index, disk) in open()?.iter().enumerate().filter(|(index, _)| fails[*index]) {
+                let found = search(disk, &[piece.on(index)], |_| true);
+                match bad.iter_mut().find(|(half, _)| half.id == halves[index].id) {
+                    Some((_, searched)) => {
+                        searched.ranges.extend(found.ranges);
+                        searched.pages.extend(found.pages);
+                    }
+                    None => bad.extend((!found.pages.is_empty()).then_some((halves[index], found))),
                 }
             }
         }

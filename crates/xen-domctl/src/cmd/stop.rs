@@ -14,7 +14,7 @@ use xen_host::notes::RunDir;
 use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::migrate::source::drain::await_bare_disks;
-use crate::mirror::abandon;
+use crate::mirror::abandon::abandoning;
 use crate::volume::CLOSE;
 use crate::{enrolled, unfinished, whereabouts};
 
@@ -71,10 +71,8 @@ pub fn destroy(context: &Context, name: &str, again: bool) -> anyhow::Result<Exi
     }
     let command = (!again).then_some("destroy");
     stop(context, (&run, &name), command, is_saved, |cluster, identity| {
-        if let Err(error) = abandon(context, identity) {
-            log(format_args!("{name}: requests to its disks may still wait: {error:#}"));
-        }
-        enrolled::stopping(cluster, &identity.name, command, || context.xl.destroy(identity))
+        let destroy = || enrolled::stopping(cluster, &identity.name, command, || context.xl.destroy(identity));
+        abandoning(context, identity, destroy)
     })
 }
 
@@ -122,7 +120,8 @@ fn stop(
         let note = run.config(name);
         log(format_args!("{name}: its configuration is not in {}; its volumes stay as they are", note.display()));
     }
-    free_volumes(context, run, name).context(format!("{name} has ended, its lock stays"))?;
+    abandoning(context, &identity, || free_volumes(context, run, name))
+        .context(format!("{name} has ended, its lock stays"))?;
     // A saved domain keeps the record of its volumes, because a restore needs it.
     if cluster.last_seen_saved(name).is_none() {
         cluster.forget_singles(name);

@@ -1,6 +1,7 @@
 //! The copies of a domain's data, if the guest mirrors its disks over several volumes (see the crate `replica`). The
 //! cluster has a record of them only if vg-keeper runs on the domain's host.
 
+pub mod abandon;
 pub mod inactive;
 pub mod shared;
 
@@ -11,7 +12,7 @@ use anyhow::Context as _;
 use md_format::Superblock;
 use nines_cli::{No, log, now};
 use nines_proto::ctl::{ClientError, ErrorKind};
-use nines_proto::records::copies::{Entry, Record, Single};
+use nines_proto::records::copies::{Copy, Entry, Record, Single};
 use nines_proto::records::{Access, Use, keys};
 use nines_sys::blk::Disk;
 use nines_sys::dm::Control;
@@ -19,11 +20,8 @@ use replica::KeeperLock;
 use replica::gate::Gate;
 use replica::guest_md::{Refusal, State, Volume, choose};
 use xen_host::domain::Domain;
-use xen_host::identity::Identity;
-use xen_host::notes::RunDir;
 
 use crate::cluster::Cluster;
-use crate::context::Context;
 use crate::volume::{Active, CLOSE, Removed, Surveyed, VgTool, uses};
 pub use shared::{admit, admit_one};
 
@@ -97,44 +95,10 @@ pub fn remove_closed_gates(vg_tool: &VgTool, volumes: &[Use]) -> anyhow::Result<
     vg_tool.set_all(&volumes, Active::No, CLOSE)
 }
 
-/// Fails the requests that wait in the domain's gates, because a domain with pending requests cannot be destroyed. The
-/// domain is paused first. Otherwise its guest would see the errors and drop that copy, although the loss is not
-/// recorded. The gate of a volume that another domain of this host uses keeps its requests.
-pub fn abandon(context: &Context, identity: &Identity) -> anyhow::Result<()> {
-    // A host without device-mapper has no gates.
-    let Ok(control) = Control::open() else { return Ok(()) };
-    if !Gate::all(&control)?.iter().any(is_waiting) {
-        return Ok(());
-    }
-    let (run, name) = (RunDir::open()?, &identity.name);
-    let Some(domain) = run.read(name)? else { return Ok(()) };
-    let volumes = context.vg_tool.uses(&domain)?;
-    let mut waiting: Vec<_> = gates(&volumes).into_iter().filter(|(_, gate)| is_waiting(gate)).collect();
-    for other in run.domains()?.iter().filter(|other| *other != name) {
-        if waiting.iter().any(|(used, _)| used.access != Access::Write)
-            && let Some(other) = run.read(other)?
-        {
-            let theirs = context.vg_tool.uses(&other)?;
-            waiting.retain(|(used, _)| theirs.iter().all(|their| their.id != used.id));
-        }
-    }
-    // Requests may still be waiting after xl has removed the domain. They keep its volumes open.
-    if !waiting.is_empty() && context.xl.find(identity)?.first().map_or(Ok(true), |row| context.xl.pause(row.id))? {
-        for (used, gate) in waiting {
-            gate.fail(&control).with_context(|| used.volume.to_string())?;
-        }
-    }
-    Ok(())
-}
-
 /// One of these volumes whose requests a gate holds: the volume's own gate, or that of one of its legs.
 pub fn held_volume(volumes: &[Use]) -> Option<&Use> {
-    let held: Vec<_> = all_gates().iter().filter(|gate| is_waiting(gate)).flat_map(Gate::above).collect();
+    let held: Vec<_> = all_gates().iter().filter(|gate| gate.is_waiting()).flat_map(Gate::above).collect();
     volumes.iter().find(|used| held.contains(&used.id))
-}
-
-fn is_waiting(gate: &Gate) -> bool {
-    gate.failed && gate.holds
 }
 
 /// The gates of this host. Without device-mapper there are none.
@@ -203,7 +167,7 @@ pub fn settle(
     // After a crash the gates of the last run are still there, and vg-keeper may have noted a copy's progress
     // meanwhile. The choice above stays valid unless the set of in-sync copies has changed.
     let current = |entry: &Entry| {
-        entry.record.copies.iter().map(|copy| (copy.id.clone(), copy.current, copy.overwrite)).collect::<Vec<_>>()
+        entry.record.copies.iter().map(|copy| (copy.id.clone(), copy.is_in_sync(), copy.overwrite)).collect::<Vec<_>>()
     };
     if let Some(newer) = Entry::get(&mut cluster.client, &name).map_err(anyhow::Error::msg)?
         && current(&newer) == current(&entry)
@@ -257,9 +221,18 @@ pub fn superblock(path: &Path) -> anyhow::Result<Option<Superblock>> {
 }
 
 fn refused(name: &str, refusal: &Refusal, record: Option<&Record>, volumes: &[Volume]) -> String {
-    let old = record.iter().flat_map(|record| &record.copies).filter(|copy| !copy.current);
+    let old = record.iter().flat_map(|record| &record.copies).filter(|copy| !copy.is_in_sync());
     let since = old.map(|copy| copy.since).min().map_or_else(|| "the older copy".into(), nines_proto::ctl::utc);
     let is_mirrored = volumes.iter().any(|volume| matches!(volume.state, State::Member(_)));
+    let is_there = |copy: &&Copy| volumes.iter().any(|it| it.id == copy.id && !matches!(it.state, State::Missing(_)));
+    let there = || record.iter().flat_map(|record| &record.copies).filter(is_there);
+    let has_no_other = |copy: &&Copy| there().all(|other| other.array != copy.array || other.state.is_incomplete());
+    if let Some(Copy { volume, .. }) = there().find(has_no_other) {
+        return format!(
+            "{name}: {refusal}; {volume} has never had all data, so bring that disk back or restore a backup; if the \
+             disk that {volume} had before its rebuild is back: vg-tool lvconvert --repair {volume}"
+        );
+    }
     let hint = match refusal {
         Refusal::Missing { .. } if !is_mirrored => return format!("{name}: {refusal}"),
         Refusal::Blank { .. } => {

@@ -76,13 +76,13 @@ fn from_others(entries: &[Entry], name: &str, volumes: &[Use]) -> Result<Vec<Cop
 
 #[cfg(test)]
 mod tests {
-    use nines_proto::records::copies::Record;
+    use nines_proto::records::copies::{Record, State};
 
     use super::*;
 
     #[test]
     fn another_domain_gets_a_whole_mirror_with_its_record_or_a_half_that_was_given_to_it() {
-        let copy = |id: &str, current| Copy { id: id.into(), current, ..Copy::default() };
+        let copy = |id: &str, current| Copy { id: id.into(), state: State::in_sync_if(current), ..Copy::default() };
         let record = Record { copies: vec![copy("a", true), copy("b", false)], ..Record::default() };
         let taken = |record: &Record, ids: &[&str], access| {
             let entries = [Entry { domain: "web".into(), revision: 1, record: record.clone() }];

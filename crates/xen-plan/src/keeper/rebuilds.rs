@@ -1,4 +1,4 @@
-//! Begins the rebuilds that are due for this host's domains, one command at a time.
+//! Begins the rebuilds that are due for this host's domains and loose volumes, one command at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,15 +31,20 @@ impl Rebuilds {
     }
 
     pub fn look(&mut self, view: View<'_>) -> Option<Decision> {
-        self.tries.retain(|domain, _| view.is_here(domain));
-        if view.here.domains.is_empty() || view.is_in_maintenance() || view.work.rebuilds() > 0 {
+        let is_loose = |owner: &str| view.situation.loose.contains_key(owner);
+        let is_own = |owner: &str| view.situation.rebuilder(owner) == Some(&view.situation.node);
+        self.tries.retain(|domain, _| is_own(domain));
+        let has_none = view.here.domains.is_empty() && !view.situation.loose.keys().any(|volume| is_own(volume));
+        if has_none || view.is_in_maintenance() || view.work.rebuilds() > 0 {
             return None;
         }
         let mut due = view.situation.rebuilds(view.here.time, None);
         self.tries.retain(|domain, _| due.iter().any(|rebuild| rebuild.domain == *domain));
-        due.retain(|rebuild| matches!(rebuild.outlook, Outlook::Due(_)) && view.is_here(&rebuild.domain));
+        due.retain(|rebuild| matches!(rebuild.outlook, Outlook::Due(_)) && is_own(&rebuild.domain));
         let is_rested = |domain: &String| self.tries.get(domain).is_none_or(|(_, next)| *next <= view.now);
         let mut domains = due.into_iter().map(|rebuild| rebuild.domain);
-        domains.find(|domain| is_rested(domain) && movable(view, domain)).map(|domain| Decision::Rebuild { domain })
+        domains
+            .find(|domain| is_rested(domain) && (is_loose(domain) || movable(view, domain)))
+            .map(|domain| Decision::Rebuild { domain })
     }
 }

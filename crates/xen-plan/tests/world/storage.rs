@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nines_proto::ctl::MemberState;
-use nines_proto::records::copies::{Copy, Record, Resync, Single};
+use nines_proto::records::copies::{Copy, Record, Resync, Single, State};
 use nines_proto::records::groups::{Group, Space};
 use nines_proto::records::keys;
 use nines_proto::records::reach::{Disks, Reach};
@@ -24,6 +24,8 @@ pub struct Storage {
     pub failed: BTreeSet<String>,
     /// Each host that does not reach the disk of another, with that other host.
     pub cut: BTreeSet<(String, String)>,
+    /// Each host's last report of the disks that it reads.
+    reported: BTreeMap<String, Disks>,
     /// The copies of each domain, and whether its host mirrors them.
     mirrors: BTreeMap<String, (Vec<Copy>, bool)>,
 }
@@ -31,14 +33,16 @@ pub struct Storage {
 impl World {
     /// Gives the domain one mirror of `size` bytes, on these hosts.
     pub fn mirror(&mut self, domain: &str, size: u64, homes: &[&str], by_host: bool) {
-        let copies =
-            homes.iter().enumerate().map(|(number, home)| Copy { current: true, ..copy(domain, number, home, size) });
+        let copies = homes
+            .iter()
+            .enumerate()
+            .map(|(number, home)| Copy { state: State::InSync, ..copy(domain, number, home, size) });
         self.storage.mirrors.insert(domain.into(), (copies.collect(), by_host));
     }
 
     /// The hosts of the domain's copies. `old:` marks a stale one.
     pub fn homes(&self, domain: &str) -> String {
-        let home = |copy: &Copy| format!("{}{}", if copy.current { "" } else { "old:" }, copy.home);
+        let home = |copy: &Copy| format!("{}{}", if copy.is_in_sync() { "" } else { "old:" }, copy.home);
         self.storage.mirrors[domain].0.iter().map(home).collect::<Vec<_>>().join(" ")
     }
 
@@ -59,7 +63,7 @@ impl World {
 
     pub(super) fn has_data(&self, domain: &str, host: &str) -> bool {
         let mirror = self.storage.mirrors.get(domain);
-        mirror.is_none_or(|(copies, _)| copies.iter().any(|copy| copy.current && self.reads(host, &copy.home)))
+        mirror.is_none_or(|(copies, _)| copies.iter().any(|copy| copy.is_in_sync() && self.reads(host, &copy.home)))
     }
 
     /// Each member reports the disks that it reads. A disk has the name of its host.
@@ -71,7 +75,9 @@ impl World {
                 own: self.storage.disks.keys().filter(|it| **it == host).cloned().collect(),
                 ..Disks::default()
             };
-            let disks = former.next(read.map(|home| (home.clone(), *home == host)));
+            let mut disks = former.next(read.map(|home| (home.clone(), *home == host)));
+            disks.date(self.storage.reported.get(&host).unwrap_or(&former), EPOCH + self.now.as_secs());
+            self.storage.reported.insert(host.clone(), disks.clone());
             let reach = Reach { groups: [(GROUP.to_owned(), disks)].into() };
             self.put_changed(&keys::reach(&host), serde_json::to_string(&reach).unwrap());
         }
@@ -86,18 +92,19 @@ impl World {
                 self.hosts.get(&host).is_some_and(|it| it.state == MemberState::Member) && self.has_data(domain, &host);
             for copy in copies.iter_mut().filter(|_| runs) {
                 if !self.reads(&host, &copy.home) {
-                    copy.since = if copy.current { now } else { copy.since };
-                    (copy.current, copy.fill) = (false, None);
-                } else if !copy.current
+                    copy.since = if copy.is_in_sync() { now } else { copy.since };
+                    (copy.state, copy.fill) = (if copy.is_in_sync() { State::Stale } else { copy.state }, None);
+                } else if !copy.is_in_sync()
                     && now >= copy.fill.get_or_insert(Resync::after(None, Some(0), now)).began + RESYNC
                 {
-                    (copy.current, copy.fill, copy.since, copy.why) = (true, None, now, String::new());
+                    (copy.state, copy.fill, copy.since, copy.why) = (State::InSync, None, now, String::new());
                 }
             }
             let mut record = Record { copies: copies.clone(), ..Record::default() };
             if *by_host {
                 let Copy { array, home, size, .. } = copies[0].clone();
-                let legs = std::mem::take(&mut record.copies);
+                let mut legs = std::mem::take(&mut record.copies);
+                (0..).zip(&mut legs).for_each(|(number, leg)| leg.volume = format!("vg/{domain}_rimage_{number}"));
                 if legs.len() > 1 {
                     self.put_changed(&format!("{}{array}", keys::MIRRORS), json!({ "legs": legs }).to_string());
                 }
@@ -141,7 +148,7 @@ impl World {
         let Some(Rebuild { lost, outlook: Outlook::Due(to), .. }) = rebuilds.find(|one| one.domain == domain) else {
             return Outcome::Refused("nothing is due".into());
         };
-        let copies = &mut self.storage.mirrors.get_mut(domain).unwrap().0;
+        let copies = &mut self.storage.mirrors.get_mut(domain.trim_start_matches("vg/")).unwrap().0;
         let at = copies.iter().position(|copy| Some(&copy.id) == lost.as_ref()).unwrap_or_else(|| {
             copies.push(copy(domain, copies.len(), "", copies[0].size));
             copies.len() - 1

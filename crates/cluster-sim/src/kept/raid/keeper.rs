@@ -1,6 +1,7 @@
 //! Simulates vg-keeper's steps for the host-mirrored volume, in the order of `vg-keeper/src/mirrors/mod.rs`.
 
 use nines_proto::ctl::{Outcome, Value};
+use nines_proto::records::copies::SLOW;
 use nines_proto::records::mirrors::{Mirror, Stored};
 use vg_keeper::Gates;
 use vg_keeper::legs::{LegFacts, Step, Table, decide};
@@ -21,7 +22,13 @@ impl World {
     fn table(&mut self, id: u64) -> Option<Table> {
         let array = self.host(id).kept.raid.array.as_ref()?;
         let parts = (0..2).filter_map(|leg| Some((LEGS[leg].to_owned(), array.health(leg)?))).collect();
-        Some(Table { parts, is_raid: true, is_changing: array.is_suspended })
+        Some(Table {
+            parts,
+            is_raid: true,
+            is_changing: array.is_suspended,
+            is_idle: array.has_stopped,
+            ..Table::default()
+        })
     }
 
     fn record_of_legs(&mut self, id: u64) -> Option<&mut Stored> {
@@ -64,12 +71,14 @@ impl World {
 
     /// Carries out the steps for the volume, and then goes on with the round.
     pub(in crate::kept) fn keep_legs(&mut self, id: u64) {
+        self.mend_sectors(id);
         while self.host(id).kept.raid.array.is_some() {
             let gates = self.gates(id);
             let Some(step) = self.step_for_legs(id, &gates) else { break };
             self.trace.note(self.time, || format!("n{id}: vg-keeper: {step:?}"));
             match step {
-                Step::Record(mirror, _) | Step::Confirm(mirror, _) => {
+                Step::Record(mirror, why) | Step::Confirm(mirror, why) => {
+                    self.counts.add("slow legs dropped", why.ends_with(SLOW).into());
                     let request = put(&mirror, self.record_of_legs(id).map_or(0, |stored| stored.revision));
                     return self.ask_cluster(id, Next::Round(Round::Legs(Box::new(mirror))), request);
                 }

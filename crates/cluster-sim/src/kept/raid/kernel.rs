@@ -16,9 +16,19 @@ pub struct Disk {
     pub data: Data,
     pub superblock: Meta,
     bitmap: u16,
+    /// The regions that cannot be read until they are written.
+    pub bad: u16,
+    pub is_slow: bool,
+    /// The leg has got new extents, and some of them still have another volume's data.
+    pub is_foreign: bool,
 }
 
 impl Disk {
+    pub fn write(&mut self, region: usize, number: u64) {
+        self.data[region] = number;
+        self.bad &= !(1 << region);
+    }
+
     /// The metadata that vg-tool reads from this leg.
     pub fn meta(&self) -> Meta {
         Meta { is_dirty: self.bitmap != 0, ..self.superblock }
@@ -47,6 +57,8 @@ pub struct Array {
     pub legs: [State; 2],
     pub write: Option<Write>,
     pub is_suspended: bool,
+    /// The resync has met a region that it cannot read. It does not go on in this table.
+    pub has_stopped: bool,
     events: u64,
     events_cleared: u64,
     /// The write-intent bitmap. `needed` is the subset of its regions that some leg still lacks.
@@ -75,7 +87,8 @@ impl Array {
             () => State::Resyncing(u16::MAX),
         });
         let is_unsaved = !rebuilt.is_empty();
-        Some(Self { legs, write: None, is_suspended: false, events, events_cleared, bitmap, needed, is_unsaved })
+        let (is_suspended, has_stopped) = (false, false);
+        Some(Self { legs, write: None, is_suspended, has_stopped, events, events_cleared, bitmap, needed, is_unsaved })
     }
 
     /// Drops a table that was loaded but never resumed. As in the kernel, this zeroes the bitmaps of its legs.
@@ -122,7 +135,7 @@ impl Array {
             self.bitmap |= 1 << region;
             self.save_bitmap(disks);
         }
-        self.live().filter(|leg| works[*leg]).for_each(|leg| disks[leg].data[region] = number);
+        self.live().filter(|leg| works[*leg]).for_each(|leg| disks[leg].write(region, number));
         if self.is_unsaved || self.live().any(|leg| disks[leg].data[region] != number) {
             return None;
         }
@@ -140,12 +153,16 @@ impl Array {
         for leg in 0..2 {
             let State::Resyncing(regions) = self.legs[leg] else { continue };
             if regions == 0 {
-                self.legs[leg] = State::InSync;
+                (self.legs[leg], disks[leg].is_foreign) = (State::InSync, false);
                 self.save_superblocks(disks);
                 return true;
             }
             let region = regions.trailing_zeros() as usize;
-            disks[leg].data[region] = disks[1 - leg].data[region];
+            self.has_stopped |= disks[1 - leg].bad & 1 << region != 0;
+            if self.has_stopped {
+                return false;
+            }
+            disks[leg].write(region, disks[1 - leg].data[region]);
             self.legs[leg] = State::Resyncing(regions & !(1 << region));
             self.needed &= !(1 << region);
         }

@@ -5,6 +5,7 @@
 //! after a media error, vg-keeper closes the other gate before the next write is acknowledged. The real vg-keeper needs
 //! a moment for that.
 
+mod flaws;
 mod keeper;
 mod kernel;
 mod vg_tool;
@@ -40,6 +41,7 @@ impl World {
     /// The guest with this number reads the volume, and writes to it if its last write is done.
     pub(super) fn guest_uses_legs(&mut self, id: u64, guest: u64) {
         let Some(works) = self.run_array(id) else { return };
+        self.wear_disks();
         let (leg, number) = (self.extra_random.index(2), self.number());
         let Some(array) = &mut self.host(id).kept.raid.array else { return };
         let region = usize::try_from((guest + number / 1024) % REGIONS as u64).unwrap_or_default();
@@ -67,8 +69,11 @@ impl World {
             if pauses {
                 array.save_superblocks(disks);
             }
+            let had_stopped = array.has_stopped;
             if fills && array.fill(disks) {
                 self.counts.increment("legs filled");
+            } else if array.has_stopped && !had_stopped {
+                self.counts.increment("resyncs stopped by a bad sector");
             }
         }
         (!self.spoil_medium(id, works)).then_some(works)
@@ -100,6 +105,8 @@ impl World {
             let legs = self.legs.each_ref().map(|disk| &disk.data[..]);
             let keys = &self.check.replay.state.keys;
             let verdict = self.check.legs.d3_current_legs_are_whole((region, number), VOLUME, keys, legs);
+            self.check.record(verdict);
+            let verdict = self.check.legs.d2_foreign_data_is_not_offered(self.legs.each_ref().map(|it| it.is_foreign));
             self.check.record(verdict);
         }
     }

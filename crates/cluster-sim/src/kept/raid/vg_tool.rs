@@ -86,7 +86,11 @@ impl World {
                 self.ask_cluster(id, next(Stage::Record), get());
             }
             (Stage::Record, outcome) => {
-                match stored(outcome).and_then(|it| Some((self.plan_legs(id, &it.mirror)?, it))) {
+                let planned = stored(outcome).and_then(|mut it| {
+                    self.may_rebuild(id, &mut it.mirror);
+                    Some((self.plan_legs(id, &it.mirror)?, it))
+                });
+                match planned {
                     Some((plan, stored)) => {
                         self.trace.note(self.time, || format!("n{id}: vg-tool: {:?} {:?}", self.legs, plan.source));
                         let request = put(&plan.loading, stored.revision);
@@ -143,8 +147,9 @@ impl World {
             &mirror.with_only(&usable, now).ok()?,
             &Found { legs: &legs, metas: &metas, is_running, sectors: 0, now },
         );
-        let is_torn =
-            !is_running && mirror.legs.iter().all(|leg| leg.copy.current) && self.legs[0].data != self.legs[1].data;
+        let is_torn = !is_running
+            && mirror.legs.iter().all(|leg| leg.copy.is_in_sync())
+            && self.legs[0].data != self.legs[1].data;
         self.counts.add("crashes between the writes to two legs", is_torn.into());
         Some(plan)
     }
@@ -173,6 +178,7 @@ impl World {
         let Some(mut array) = Array::start(&self.legs, &plan.legs, &plan.rebuilt) else { return false };
         self.trace.note(self.time, || format!("n{id}: {DOMAIN} gets {array:?}"));
         array.is_suspended = true;
+        self.map_new_extents(plan);
         let kept = &mut self.host(id).kept;
         (kept.raid.array, kept.raid.loaded) = (Some(array), None);
         (0..2).filter(|leg| !plan.legs.contains(leg)).for_each(|leg| _ = kept.gates.remove(LEGS[leg]));

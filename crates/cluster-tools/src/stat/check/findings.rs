@@ -2,7 +2,6 @@
 
 use nines_proto::ctl::{MemberState, Note, NoteKind};
 use nines_proto::records::Level;
-use nines_proto::records::copies::State;
 use serde::Serialize;
 
 use crate::stat::survey::Survey;
@@ -87,7 +86,7 @@ fn of_running_domains(survey: &Survey) -> Vec<Finding> {
             findings.push(Finding::warning(format!("no-twin {domain}"), note));
         }
         let copies = survey.copies.get(domain).into_iter().flatten();
-        for copy in copies.filter(|copy| !copy.current && copy.state() != State::Stale) {
+        for copy in copies.filter(|copy| copy.state.is_settling()) {
             let progress = copy.progress().map(|progress| format!(": {progress}")).unwrap_or_default();
             let what = format!("{domain} is degraded until the resync of {}{progress}", copy.volume);
             findings.push(Finding::warning("degraded", Note::new(NoteKind::Domain, what)));

@@ -1,5 +1,7 @@
 //! `--check` and `--notify`: one verdict on the cluster's health, for a monitoring system and for alert programs.
 
+mod copies;
+mod disks;
 mod findings;
 mod notify;
 mod protection;
@@ -14,6 +16,8 @@ use nix::errno::Errno;
 use serde::Serialize;
 
 use super::survey::Survey;
+pub use copies::of_copies;
+pub use disks::of_disks;
 pub use findings::{Finding, all, of_hangs};
 pub use notify::notify;
 pub use protection::of_protection;

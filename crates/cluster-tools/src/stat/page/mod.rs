@@ -136,10 +136,10 @@ fn domain(page: &mut Markup, survey: &Survey, name: &str) {
     page.add("<p class=\"name ").add(class).add("\"><b>").text(name).add("</b> <span>").text(what).add("</span></p>");
     page.add("<p class=copies>");
     for copy in survey.copies.get(name).into_iter().flatten() {
-        let (class, what) = match copy.state() {
-            State::InSync => ("good", String::new()),
-            State::Resyncing => ("warn", " is being filled".into()),
-            State::Stale => (
+        let (class, what) = match copy.state {
+            State::InSync | State::Blank => ("good", String::new()),
+            State::Settling { .. } => ("warn", " is being filled".into()),
+            State::Stale | State::Dropped | State::Slow { .. } | State::Incomplete | State::Replaced => (
                 "warn",
                 format!(" old for {}: {}", age(survey.now, copy.since), copy.progress().as_ref().unwrap_or(&copy.why)),
             ),

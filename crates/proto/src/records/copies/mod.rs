@@ -2,6 +2,7 @@
 
 mod replaced;
 mod resync;
+mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,7 @@ use serde_json::Map;
 use crate::ctl::{Client, ClientError, KeyEntry};
 use crate::records::keys;
 use crate::records::mirrors::Stored;
-pub use replaced::{REBUILDING, REPLACED};
+pub use state::{DROPPED, REBUILDING, REPLACED, SLOW, State};
 
 /// The record of a domain's mirror copies and their states. Only the holder of the domain's lock changes it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,8 +52,9 @@ pub struct Single {
     pub other: Map<String, serde_json::Value>,
 }
 
-/// A volume that is a member of a guest's md mirror.
+/// A volume that is a member of a guest's md mirror, or the data of a leg.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "state::Stored", into = "state::Stored")]
 pub struct Copy {
     /// The volume's name: VG/LV.
     pub volume: String,
@@ -60,57 +62,30 @@ pub struct Copy {
     pub id: String,
     /// The UUID of the guest's array. A domain may have several.
     pub array: String,
-    /// The copy is in sync: it has all writes that were acknowledged to the guest.
-    pub current: bool,
-    /// The guest uses this copy, but the guest's md may still be resyncing it from the array's first member. This
-    /// happens in a new array and after a crash.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub resync: bool,
-    /// The copy was in sync before this resync began, so it has all acknowledged writes.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub was_whole: bool,
-    /// The disk of this stale copy was replaced. The data on the new disk is not valid, and a device that still maps
-    /// the old disk does not count as this copy either.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub replaced: bool,
-    /// This stale copy needs a full resync, because md's bitmap does not cover all its differences. It must be made an
+    pub state: State,
+    /// This stale half needs a full resync, because md's bitmap does not cover all its differences. It must be made an
     /// md spare before the guest gets it. Data that only this copy has is then lost.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub overwrite: bool,
-    /// vg-keeper finds no superblock on the copy, so the domain could not start from it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub blank: bool,
     /// When this stale copy was attached to the guest again, in seconds since 1970.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attached: Option<u64>,
     /// How far the guest has resynced this stale copy. `None`: no resync is running.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fill: Option<Resync>,
     /// The highest resync progress since the copy was attached. It is kept because a guest can make `fill` decrease.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub furthest: Option<Resync>,
     /// Whether the guest began the resync soon after this copy was last reattached. `None`: it was never reattached.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken_back: Option<bool>,
     /// xl's specification of the disk.
-    #[serde(default)]
     pub disk: String,
     /// The host whose disks store the copy. Empty while that host is not known.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub home: String,
     /// The AoE addresses of the copy's disks, such as `e0.1`. Empty while no host has used them over AoE.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub exports: BTreeSet<String>,
     /// The copy's size in bytes. 0: no vg-keeper has recorded the size yet.
-    #[serde(default, skip_serializing_if = "is_zero")]
     pub size: u64,
-    /// When `current` last changed, in seconds since 1970.
-    #[serde(default)]
+    /// When the copy last became stale or in sync, or got new extents, in seconds since 1970.
     pub since: u64,
-    /// Why `current` last changed, as a text for people.
-    #[serde(default)]
+    /// Why, as a text for people.
     pub why: String,
-    #[serde(flatten)]
     pub other: Map<String, serde_json::Value>,
 }
 
@@ -119,39 +94,24 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// Whether a copy is in sync.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum State {
-    /// The copy has all writes that were acknowledged to the guest.
-    InSync,
-    /// The guest has used the copy since it booted, but md is resyncing the array because it is new or after a crash.
-    Resyncing,
-    /// The copy has missed writes. It stays stale during its resync, see [`Copy::progress`].
-    Stale,
-}
-
-impl State {
-    /// The state's name in reports. Scripts parse it.
-    #[must_use]
-    pub fn word(self) -> &'static str {
-        if self == Self::InSync { "current" } else { "old" }
-    }
-}
-
 impl Copy {
     #[must_use]
-    pub fn state(&self) -> State {
-        match (self.current, self.resync) {
-            (true, _) => State::InSync,
-            (false, true) => State::Resyncing,
-            (false, false) => State::Stale,
+    pub fn is_in_sync(&self) -> bool {
+        self.state.is_in_sync()
+    }
+
+    /// Gives the copy this state, if it thereby becomes stale or in sync. Otherwise the first reason stays.
+    pub fn mark(&mut self, state: State, now: u64, why: &str) {
+        if self.is_in_sync() != state.is_in_sync() {
+            (self.state, self.since, self.why, self.overwrite) = (state, now, why.into(), false);
+            (self.attached, self.fill, self.furthest) = (None, None, None);
         }
     }
 
     /// The progress of the resync, as reports print it. `None`: the guest is not resyncing it.
     #[must_use]
     pub fn progress(&self) -> Option<String> {
-        self.fill.or(self.resync.then(Resync::default)).map(|fill| fill.to_string())
+        self.fill.or(self.state.is_settling().then(Resync::default)).map(|fill| fill.to_string())
     }
 
     /// The progress of this stale copy's resync in percent, if it is known.
@@ -203,22 +163,22 @@ impl Record {
 
     /// The other in-sync copies in the same array as `copy`.
     pub fn partners<'a>(&'a self, copy: &'a Copy) -> impl Iterator<Item = &'a Copy> {
-        self.copies.iter().filter(|other| other.current && other.array == copy.array && other.id != copy.id)
+        self.copies.iter().filter(|other| other.is_in_sync() && other.array == copy.array && other.id != copy.id)
     }
 
-    /// Returns the record with the copy `id` marked as stale, because it has missed a write.
+    /// Returns the record with the copy `id` in one of the stale states.
     ///
     /// # Errors
     /// [`Last`] if no other copy of the array is in sync.
-    pub fn without(&self, id: &str, now: u64, why: &str) -> Result<Self, Last> {
+    pub fn without(&self, id: &str, state: State, now: u64, why: &str) -> Result<Self, Last> {
         let has_partner = self.copy(id).is_none_or(|copy| self.partners(copy).next().is_some());
-        if has_partner { Ok(self.with(id, false, now, why)) } else { Err(Last) }
+        if has_partner { Ok(self.with(id, state, now, why)) } else { Err(Last) }
     }
 
     /// Returns the record with the copy `id` marked as in sync, because its resync has finished.
     #[must_use]
     pub fn with_whole(&self, id: &str, now: u64) -> Self {
-        self.with(id, true, now, "")
+        self.with(id, State::InSync, now, "")
     }
 
     /// Returns the record for a write to the copy `id` alone: that copy becomes the only in-sync copy of its array.
@@ -232,20 +192,17 @@ impl Record {
     /// Returns the record with the copy `id` marked as stale and in need of a full resync.
     #[must_use]
     pub fn with_spoiled(&self, id: &str, now: u64, why: &str) -> Self {
-        let mut record = self.with(id, false, now, why);
+        let mut record = self.with(id, State::Stale, now, why);
         for copy in record.copies.iter_mut().filter(|copy| copy.id == id) {
-            (copy.overwrite, copy.resync, copy.was_whole, copy.why) = (true, false, false, why.into());
+            let state = if copy.state.is_incomplete() { copy.state } else { State::Stale };
+            (copy.state, copy.overwrite, copy.why) = (state, true, why.into());
         }
         record
     }
 
-    fn with(&self, id: &str, current: bool, now: u64, why: &str) -> Self {
+    fn with(&self, id: &str, state: State, now: u64, why: &str) -> Self {
         let mut record = self.clone();
-        for copy in record.copies.iter_mut().filter(|copy| copy.id == id && copy.current != current) {
-            (copy.current, copy.resync, copy.since, copy.why) = (current, false, now, why.into());
-            (copy.was_whole, copy.replaced, copy.overwrite) = (false, false, false);
-            (copy.attached, copy.fill, copy.furthest) = (None, None, None);
-        }
+        record.copies.iter_mut().filter(|copy| copy.id == id).for_each(|copy| copy.mark(state, now, why));
         record
     }
 }
@@ -344,28 +301,28 @@ mod tests {
     use super::*;
 
     fn copy(id: &str, array: &str) -> Copy {
-        Copy { volume: format!("vg/{id}"), id: id.into(), array: array.into(), current: true, ..Copy::default() }
+        Copy { volume: format!("vg/{id}"), id: id.into(), array: array.into(), state: State::InSync, ..Copy::default() }
     }
 
     #[test]
     fn the_last_current_copy_of_an_array_is_never_given_up() {
         let record = Record { copies: vec![copy("a", "1"), copy("b", "1"), copy("c", "2")], ..Record::default() };
-        let alone = record.without("a", 9, "silent").unwrap();
+        let alone = record.without("a", State::Stale, 9, "silent").unwrap();
         assert_eq!(
-            (alone.copies[0].current, alone.copies[0].since, alone.copies[0].why.as_str()),
+            (alone.copies[0].is_in_sync(), alone.copies[0].since, alone.copies[0].why.as_str()),
             (false, 9, "silent")
         );
-        assert_eq!(alone.without("b", 9, ""), Err(Last));
-        assert_eq!(record.without("c", 9, ""), Err(Last));
-        assert_eq!(alone.without("a", 10, "again").unwrap(), alone, "the first reason stays");
-        assert!(alone.with_whole("a", 11).without("b", 12, "").is_ok());
+        assert_eq!(alone.without("b", State::Stale, 9, ""), Err(Last));
+        assert_eq!(record.without("c", State::Stale, 9, ""), Err(Last));
+        assert_eq!(alone.without("a", State::Stale, 10, "again").unwrap(), alone, "the first reason stays");
+        assert!(alone.with_whole("a", 11).without("b", State::Stale, 12, "").is_ok());
     }
 
     #[test]
     fn a_copy_that_changes_alone_has_the_others_of_its_array_overwritten() {
         let record = Record { copies: vec![copy("a", "1"), copy("b", "1"), copy("c", "2")], ..Record::default() };
         let told =
-            |record: &Record| record.copies.iter().map(|copy| (copy.current, copy.overwrite)).collect::<Vec<_>>();
+            |record: &Record| record.copies.iter().map(|copy| (copy.is_in_sync(), copy.overwrite)).collect::<Vec<_>>();
         let alone = record.with_only("a", 9, "");
         assert_eq!(told(&alone), [(true, false), (false, true), (true, false)]);
         assert_eq!(told(&alone.with_only("b", 10, "")), [(false, true), (true, false), (true, false)]);
@@ -373,7 +330,7 @@ mod tests {
 
     #[test]
     fn the_fields_of_a_degraded_mirror_keep_their_names() {
-        let text = r#"{"generation":3,"copies":[{"volume":"vg/a","id":"a","array":"1","current":false,"overwrite":true,"blank":true,"furthest":{"percent":5,"noted":2,"began":1,"from":0},"disk":"","since":0,"why":""}],"absent":{"vg/a":1}}"#;
+        let text = r#"{"generation":3,"copies":[{"volume":"vg/a","id":"a","array":"1","current":false,"overwrite":true,"furthest":{"percent":5,"noted":2,"began":1,"from":0},"disk":"","since":0,"why":""}],"absent":{"vg/a":1}}"#;
         let record: Record = serde_json::from_str(text).unwrap();
         assert!(record.other.is_empty() && record.copies[0].other.is_empty());
         assert_eq!(serde_json::to_string(&record).unwrap(), text);

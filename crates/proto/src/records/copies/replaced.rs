@@ -1,26 +1,21 @@
 //! Updates the records after a disk was replaced: its copies become stale, because a copy is in sync only on the disk
 //! that it was written to. `lost` has the ids of the volumes on the replaced disk.
 
-use crate::records::copies::{Copy, Last, Record};
+use crate::records::copies::{Copy, Last, REBUILDING, REPLACED, Record, State};
 use crate::records::mirrors::Mirror;
-
-/// The reason that is recorded for a copy whose disk was replaced.
-pub const REPLACED: &str = "its disk was replaced";
-/// The reason that is recorded for a copy that has got new extents, or is new.
-pub const REBUILDING: &str = "it is being rebuilt";
 
 impl Copy {
     /// Records that the copy is rebuilt on new, empty extents on the disks of the host `home`.
     pub fn rebuild_on(&mut self, home: &str, now: u64) {
+        self.state = if self.state == State::Replaced { self.state } else { State::Incomplete };
         (self.home, self.since, self.why) = (home.into(), now, REBUILDING.into());
         (self.attached, self.fill, self.furthest, self.taken_back) = (None, None, None, None);
         self.exports.clear();
     }
 
     fn replace(&mut self, now: u64) {
-        self.since = if self.current { now } else { self.since };
-        (self.current, self.resync, self.was_whole, self.replaced) = (false, false, false, true);
-        (self.attached, self.fill, self.why) = (None, None, REPLACED.into());
+        self.since = if self.is_in_sync() { now } else { self.since };
+        (self.state, self.attached, self.fill, self.why) = (State::Replaced, None, None, REPLACED.into());
     }
 }
 
@@ -46,7 +41,7 @@ impl Mirror {
         }
         // A volume of type `mirror` does a full resync only if its log is cleared.
         next.log_is_old |= any || self.log.as_ref().is_some_and(|log| lost.contains(log));
-        if any && next.legs.iter().all(|leg| !leg.copy.current) { Err(Last) } else { Ok(next) }
+        if any && next.legs.iter().all(|leg| !leg.copy.is_in_sync()) { Err(Last) } else { Ok(next) }
     }
 }
 
@@ -56,18 +51,19 @@ mod tests {
     use crate::records::mirrors::Leg;
 
     fn copies(second_is_current: bool) -> Vec<Copy> {
-        let copy = |id: &str, current| Copy { id: id.into(), current, resync: !current, ..Copy::default() };
-        vec![copy("a", true), copy("b", second_is_current)]
+        let copy = |id: &str, state| Copy { id: id.into(), state, ..Copy::default() };
+        let second = if second_is_current { State::InSync } else { State::Settling { was_in_sync: false } };
+        vec![copy("a", State::InSync), copy("b", second)]
     }
 
     #[test]
     fn a_half_on_a_new_disk_is_old_and_the_record_says_why() {
         let record = Record { copies: copies(false), ..Record::default() };
         let next = record.after_replacing(&["b".into()], 9).unwrap();
-        let text = r#"{"volume":"","id":"b","array":"","current":false,"replaced":true,"disk":"","since":0,"why":"its disk was replaced"}"#;
+        let text = r#"{"volume":"","id":"b","array":"","current":false,"replaced":true,"disk":"","since":0,"why":"its disk was replaced","state":{"name":"incomplete","since":0}}"#;
         assert_eq!(serde_json::to_string(&next.copies[1]).unwrap(), text);
         assert_eq!(serde_json::from_str::<Copy>(text).unwrap(), next.copies[1]);
-        assert!(!next.with_whole("b", 10).copies[1].replaced);
+        assert_eq!(next.with_whole("b", 10).copies[1].state, State::InSync);
         assert_eq!(record.after_replacing(&["a".into()], 9), Err(Last));
         assert_eq!(record.after_replacing(&["c".into()], 9), Ok(record));
     }
@@ -77,7 +73,7 @@ mod tests {
         let leg = |copy: Copy| Leg { meta: Some(format!("{}-meta", copy.id)), copy, ..Leg::default() };
         let mirror = Mirror { legs: copies(true).into_iter().map(leg).collect(), ..Mirror::default() };
         let next = mirror.after_replacing(&["a-meta".into()], 9).unwrap();
-        let states: Vec<_> = next.legs.iter().map(|leg| (leg.copy.current, leg.rebuild)).collect();
+        let states: Vec<_> = next.legs.iter().map(|leg| (leg.copy.is_in_sync(), leg.rebuild)).collect();
         assert_eq!((states, next.log_is_old), (vec![(false, true), (true, false)], true));
         assert_eq!(next.after_replacing(&["b".into()], 9), Err(Last));
     }

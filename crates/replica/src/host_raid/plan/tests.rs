@@ -1,14 +1,15 @@
 use super::*;
-use nines_proto::records::copies::Copy;
+use nines_proto::records::copies::{Copy, State};
 use nines_proto::records::mirrors::Leg;
 
 fn mirror(current: &[bool]) -> Mirror {
-    let leg = |current: &bool| Leg { copy: Copy { current: *current, ..Copy::default() }, ..Leg::default() };
+    let leg =
+        |current: &bool| Leg { copy: Copy { state: State::in_sync_if(*current), ..Copy::default() }, ..Leg::default() };
     Mirror { legs: current.iter().map(leg).collect(), ..Mirror::default() }
 }
 
 fn current(mirror: &Mirror) -> Vec<bool> {
-    mirror.legs.iter().map(|leg| leg.copy.current).collect()
+    mirror.legs.iter().map(|leg| leg.copy.is_in_sync()).collect()
 }
 
 const SECTORS: u64 = 1 << 16;

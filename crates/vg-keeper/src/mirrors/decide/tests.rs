@@ -16,13 +16,13 @@ impl Case {
     fn new() -> Self {
         let leg = |(id, home): (&str, &str)| Leg {
             meta: Some(format!("{id}-meta")),
-            copy: Copy { volume: id.into(), id: id.into(), home: home.into(), current: true, ..Copy::default() },
+            copy: Copy { volume: id.into(), id: id.into(), home: home.into(), state: State::InSync, ..Copy::default() },
             ..Leg::default()
         };
         let mirror = Mirror { legs: [("a", "n1"), ("b", "n2")].map(leg).into(), ..Mirror::default() };
         let gates = mirror.parts().map(|id| (id.clone(), well())).collect();
         let parts = ["a", "b"].map(|id| (id.to_owned(), Health::Whole)).into();
-        let table = Table { parts, is_raid: true, is_changing: false };
+        let table = Table { parts, is_raid: true, ..Table::default() };
         Self { mirror, gates, table, known: Known::default(), quorate: true }
     }
 
@@ -96,7 +96,7 @@ fn requests_wait_without_a_majority_and_for_the_last_current_leg() {
     case.fail("a");
     assert_eq!(case.steps(), [""; 0], "both disks have failed");
     let mut case = Case::new();
-    case.mirror.legs[1].copy.current = false;
+    case.mirror.legs[1].copy.state = State::Stale;
     case.table.is_changing = true;
     case.fail("a");
     assert_eq!(case.steps(), [""; 0], "b is old");
@@ -119,29 +119,29 @@ fn the_volume_stands_still_until_a_dropped_leg_is_recorded() {
         case.set("a", Health::Dead);
         (case.quorate, case.table.is_changing) = (false, is_changing);
         assert_eq!(case.steps(), [""; 0]);
-        assert_eq!(case.table.waiting(&case.gates).collect::<Vec<_>>(), ["b"]);
+        assert_eq!(case.table.waiting(&case.gates, &case.known).collect::<Vec<_>>(), ["b"]);
         case.fail("b");
         case.quorate = true;
         assert_eq!(case.steps(), ["goes on without a: its disk failed", "let go a a-meta"]);
-        assert_eq!(case.table.waiting(&case.gates).count(), 0);
+        assert_eq!(case.table.waiting(&case.gates, &case.known).count(), 0);
     }
 }
 
 #[test]
 fn a_leg_that_was_just_resynced_takes_over_from_one_that_the_kernel_drops() {
     let mut case = Case::new();
-    (case.mirror.legs[1].copy.current, case.mirror.legs[1].rests) = (false, true);
+    (case.mirror.legs[1].copy.state, case.mirror.legs[1].rests) = (State::Stale, true);
     case.set("a", Health::Dead);
     case.set("b", Health::Resyncing(0));
     case.fail("b");
     assert_eq!(case.steps(), ["goes on without a: its disk failed", "let go a a-meta"]);
-    assert!(case.mirror.legs[1].copy.current && !case.mirror.legs[1].rests);
+    assert!(case.mirror.legs[1].copy.is_in_sync() && !case.mirror.legs[1].rests);
 }
 
 #[test]
 fn a_leg_that_has_gates_and_is_not_in_the_table_is_put_back() {
     let mut case = Case::new();
-    case.mirror.legs[1].copy.current = false;
+    case.mirror.legs[1].copy.state = State::Stale;
     case.table.parts.remove("b");
     assert_eq!(case.steps(), ["Heal"]);
 }
@@ -149,11 +149,11 @@ fn a_leg_that_has_gates_and_is_not_in_the_table_is_put_back() {
 #[test]
 fn no_leg_becomes_current_while_the_table_changes_or_after_it_was_failed() {
     let mut case = Case::new();
-    case.mirror.legs[1].copy.current = false;
+    case.mirror.legs[1].copy.state = State::Stale;
     case.gates.get_mut("b").unwrap().gate.holds = false;
     assert_eq!(case.steps(), ["let go b-meta", "Reload"]);
     let mut case = Case::new();
-    case.mirror.legs[1].copy.current = false;
+    case.mirror.legs[1].copy.state = State::Stale;
     case.table.is_changing = true;
     assert_eq!(case.steps(), ["Reload"]);
 }
@@ -184,4 +184,32 @@ fn a_leg_whose_disk_was_replaced_is_failed_although_the_kernel_calls_it_whole() 
     let mut case = Case::new();
     case.mirror = case.mirror.after_replacing(&["a".into()], 8).unwrap();
     assert_eq!(case.steps(), ["let go a a-meta", "Reload"]);
+}
+
+#[test]
+fn a_slow_leg_rests_before_it_is_tried_again() {
+    let mut case = Case::new();
+    case.gates.get_mut("b").unwrap().slow = Some(120);
+    assert_eq!(case.steps(), ["goes on without b: its disk is slow", "let go b b-meta", "Reload"]);
+    case.remove("b");
+    assert_eq!(case.steps(), [""; 0]);
+    case.gates.get_mut("a").unwrap().slow = Some(120);
+    assert_eq!(case.steps(), [""; 0], "the last leg stays");
+    case.mirror.legs[1].copy.state = State::Slow { until: 9 };
+    assert_eq!(case.steps(), ["tries b again", "Heal"]);
+}
+
+#[test]
+fn a_stopped_resync_begins_again_in_full_when_its_source_has_no_bad_sector() {
+    let mut case = Case::new();
+    case.mirror.legs[1].copy.state = State::Stale;
+    case.set("b", Health::Resyncing(99));
+    case.table.is_idle = true;
+    assert_eq!(case.steps(), [""; 0], "the source is not searched yet");
+    case.gates.get_mut("a").unwrap().is_searched = true;
+    case.known.unreadable.insert("a".into(), Default::default());
+    assert_eq!(case.steps(), [""; 0]);
+    case.known.unreadable.clear();
+    assert_eq!(case.steps(), ["the resync of b has stopped, and begins again", "let go b b-meta", "Reload"]);
+    assert!(case.mirror.legs[1].rebuild);
 }

@@ -28,7 +28,7 @@ use crate::values::{self, TAG_OPTIONS};
 pub const COMMAND: Command = Command {
     name: "lvchange",
     about: "activate or deactivate logical volumes, change their properties, or scrub and resync mirrors",
-    usage: "-a y|n|ey|sy|--gate|--park|--refresh|PROPERTY... VG|VG/LV..., or --syncaction|--rebuild|--maxrecoveryrate VALUE VG/LV...",
+    usage: "-a y|n|ey|sy|--gate|--park|--refresh|PROPERTY... VG|VG/LV..., or --syncaction|--rebuild|--maxrecoveryrate VALUE VG/LV..., or --zero-unreadable VG/LV...",
     examples: &[
         ("lvchange -aey pool/web-00", "make /dev/pool/web-00, for this host alone"),
         ("lvchange -asy pool/web-00", "share it with other hosts, while a domain moves"),

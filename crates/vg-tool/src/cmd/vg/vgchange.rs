@@ -7,10 +7,12 @@ use crate::backup::AUTOBACKUP;
 use crate::change::{Change, change_opened};
 use crate::cmd::{Command, no_such_syntax, wrong_usage};
 use crate::each::{each, exit_code};
+use crate::mirror::{fill, lost};
 use crate::opened::{Opened, Purpose};
 use crate::opts::opt;
 use crate::properties::PROFILE_OPTIONS;
 use crate::properties::group::{self, Properties};
+use crate::reach::Reached;
 use crate::regroup::renew_group_id;
 use crate::say::ask;
 use crate::session::Session;
@@ -87,8 +89,20 @@ fn run(session: &Session) -> Result<u8> {
 /// Continues the group's pvmoves. Opening the group also updates returned disks, and finishes a killed command's work.
 fn poll(session: &Session, name: &str) -> Result<()> {
     session.refuse_test()?;
-    let vg = Opened::lock_and_read(session, name, Purpose::Activate)?.vg();
-    moving::work(session, &vg, &|_| true, &mut |_| ()).map(drop)
+    let open = || Opened::lock_and_read(session, name, Purpose::Activate);
+    let opened = open()?;
+    let vg = opened.vg();
+    // The hosts that may change the group go on with its rebuilds.
+    let rebuilds = vg.is_clustered() && Reached::of(&opened.world, &vg).lost_vote()?.is_none();
+    drop(opened);
+    // Rebuilds come first, because their volumes lack a copy.
+    let filled = if rebuilds { fill::fill_all(session, &vg) } else { Ok(()) };
+    let freed = if rebuilds && lvm2_edit::Lost::all(&vg).next().is_some() {
+        open().and_then(|it| lost::free(session, it))
+    } else {
+        Ok(())
+    };
+    moving::work(session, &vg, &|_| true, &mut |_| ()).map(drop).and(filled).and(freed)
 }
 
 fn change(

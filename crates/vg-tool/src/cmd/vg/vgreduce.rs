@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use lvm2_edit::{Refusal, check_resizeable, remove_pv, remove_volumes, volumes_on};
+use lvm2_edit::{Lost, Refusal, check_resizeable, remove_pv, remove_volumes, volumes_on};
 use lvm2_format::mirrored::{Leg, Mirrored};
 use lvm2_format::{Id, Vg};
 
@@ -103,7 +103,9 @@ fn remove_missing(session: &Session, name: &str) -> Result<u8> {
         if missing.is_empty() {
             return Ok((Change::Nothing, None));
         }
-        let mut partial = volumes_on(&old, &missing);
+        // The former extents of a rebuilt copy are nobody's volume.
+        let is_former = |name: &String| Lost::all(&old).any(|lost| lost.holder.name == *name);
+        let (former, mut partial): (Vec<_>, Vec<_>) = volumes_on(&old, &missing).into_iter().partition(is_former);
         let on_missing = partial.clone();
         for name in &mut partial {
             let Some(whole) = old.lv(name).and_then(|part| old.whole(part)) else { continue };
@@ -128,7 +130,9 @@ fn remove_missing(session: &Session, name: &str) -> Result<u8> {
             return Err(Stop::failed(format_args!("There are still partial LVs in VG {name}."))
                 .then("To remove them unconditionally use: vgreduce --removemissing --force."));
         }
-        let mut vg = missing.into_iter().try_fold(remove_volumes(Vg::clone(&old), &partial)?, remove_pv)?;
+        let mut vg = missing
+            .into_iter()
+            .try_fold(remove_volumes(Vg::clone(&old), &[&partial[..], &former].concat())?, remove_pv)?;
         // Skip a sequence number. A host may have committed the next number only to a missing disk, and then died. If
         // that disk comes back, its metadata must count as older.
         vg.seqno = vg.seqno.saturating_add(1);

@@ -5,7 +5,7 @@ use super::{Field, field, number, or, text};
 
 #[rustfmt::skip]
 pub const COPY: &[Field] = &[
-    field("copy_state", "Copy", Text, "current (in sync) or old (stale)", |row| text(row.copy()?.1.state().word())),
+    field("copy_state", "Copy", Text, "current (in sync) or old (stale)", |row| text(row.copy()?.1.state.word())),
     field("copy_since", "CopySince", Text, "since when it has that state",
         |row| text(nines_proto::ctl::utc(row.copy()?.1.since))),
     field("copy_filled", "Filled%", Number, "progress of its resync, in percent",

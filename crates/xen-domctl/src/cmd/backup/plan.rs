@@ -126,7 +126,7 @@ struct Own<'a> {
 
 impl Own<'_> {
     fn can_be_source(&self) -> bool {
-        self.lv.is_readable() && self.copy.is_none_or(|copy| copy.current)
+        self.lv.is_readable() && self.copy.is_none_or(|copy| copy.is_in_sync())
     }
 }
 
@@ -135,7 +135,7 @@ impl Survey<'_> {
     /// Why the domain cannot be backed up.
     pub fn plan(mut self, now: u64) -> Result<Plan, String> {
         // Placeholders for removed volumes are appended, so a search finds a real volume first.
-        self.volumes.extend(self.copies.iter().filter(|copy| !copy.current).filter_map(Lv::removed));
+        self.volumes.extend(self.copies.iter().filter(|copy| !copy.is_in_sync()).filter_map(Lv::removed));
         let disks = disks_in(&self.file).map_err(|error| format!("a disk in its file cannot be read: {error}"))?;
         let (file, own) = self.own_volumes(&disks)?;
         let parts = parts(&own)?;
@@ -211,7 +211,7 @@ impl Survey<'_> {
     fn locate<'a>(&'a self, lv: &'a Lv) -> Own<'a> {
         let (id, name) = (lv.uuid.replace('-', ""), lv.name.to_string());
         // A new volume with the name of a removed copy is treated as that copy until it is resynced.
-        let successor = || self.copies.iter().find(|copy| copy.volume == name && !copy.current);
+        let successor = || self.copies.iter().find(|copy| copy.volume == name && !copy.is_in_sync());
         let copy = self.copies.iter().find(|copy| copy.id.ends_with(&id)).or_else(successor);
         let host = lv.devices.split('(').next().and_then(|disk| self.hosts.get(disk));
         Own { lv, host: host.map_or("", String::as_str), copy }

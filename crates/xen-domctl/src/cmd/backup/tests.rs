@@ -1,4 +1,4 @@
-use nines_proto::records::copies::Copy;
+use nines_proto::records::copies::{Copy, State};
 use serde_json::{Value, json};
 use xen_host::disk::Disk;
 
@@ -17,7 +17,7 @@ fn lv(name: &str, attr: &str, size: &str) -> Lv {
 
 fn copy(name: &str, current: bool) -> Copy {
     let (volume, id, disk) = (format!("vg/{name}"), format!("groupid{name}"), format!("/dev/vg/{name},,xvdz"));
-    Copy { volume, id, disk, array: "a".into(), current, since: 7, ..Copy::default() }
+    Copy { volume, id, disk, array: "a".into(), state: State::in_sync_if(current), since: 7, ..Copy::default() }
 }
 
 fn survey(file: &str, copies: &[Copy]) -> Survey<'static> {

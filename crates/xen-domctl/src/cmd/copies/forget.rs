@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 use nines_cli::{Exit, No, log};
 use nines_proto::ctl::utc;
-use nines_proto::records::copies::{Entry, Record, State};
+use nines_proto::records::copies::{Entry, Record};
 use nines_proto::records::keys;
 
 use crate::context::Context;
@@ -29,7 +29,7 @@ pub fn forget(context: &Context, domain: &str) -> anyhow::Result<Exit> {
 
 /// Only the record told a stale copy from a good one, so its last content goes to the administrator.
 fn warn_of_stale_copies(domain: &str, record: &Record) {
-    for copy in record.copies.iter().filter(|copy| copy.state() == State::Stale) {
+    for copy in record.copies.iter().filter(|copy| copy.state.is_stale()) {
         let good: Vec<_> = record.partners(copy).map(|partner| partner.volume.as_str()).collect();
         log(format_args!(
             "{domain}: {} lacks the writes since {}, and nothing keeps a domain from using it any more; in sync: {}",

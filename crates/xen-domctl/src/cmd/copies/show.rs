@@ -24,13 +24,13 @@ pub fn show(context: &Context, domain: Option<&str>, json: bool) -> anyhow::Resu
             let name = &entry.domain;
             if json {
                 let line = json!({
-                    "domain": name, "volume": copy.volume, "id": copy.id, "current": copy.current, "since": copy.since,
+                    "domain": name, "volume": copy.volume, "id": copy.id, "current": copy.is_in_sync(), "since": copy.since,
                     "why": copy.why, "filling": copy.progress().is_some(), "percent": copy.percent(),
                     "seconds_left": copy.fill.and_then(|fill| fill.left()),
                 });
                 writeln!(out, "{line}")?;
             } else {
-                let state = copy.state().word();
+                let state = copy.state.word();
                 let progress = copy.progress().map(|progress| format!("; {progress}")).unwrap_or_default();
                 writeln!(
                     out,

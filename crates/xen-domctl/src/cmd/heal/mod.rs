@@ -8,7 +8,7 @@ use std::process::Command;
 
 use anyhow::Context as _;
 use nines_cli::{Exit, No, log};
-use nines_proto::records::copies::{Copy, Entry, Record, owner};
+use nines_proto::records::copies::{Copy, Entry, Record, State, owner};
 use nines_proto::records::{Use, keys, vacated};
 use nines_sys::child::output;
 use nines_sys::dm::Control;
@@ -58,7 +58,7 @@ fn attach_stale(
     let (mut attached, mut failure) = (0, Ok(()));
     let (status, entries, locks) = cluster.client.snapshot(keys::MAINTENANCE)?;
     let vacated = vacated(&status, &entries, &locks);
-    let is_back = |copy: &&Copy| !copy.current && !vacated.contains(&copy.home);
+    let is_back = |copy: &&Copy| !copy.is_in_sync() && !vacated.contains(&copy.home);
     for copy in entry.record.copies.iter().filter(is_back) {
         if only_one && (attached > 0 || gate(copy).is_some_and(|gate| gate.holds)) {
             continue;
@@ -113,8 +113,8 @@ fn follow_name(
     registered.volumes.retain(|used| used.id != copy.id && used.id != id);
     registered.volumes.push(Use { id: id.clone(), ..Use::alone(volume) });
     cluster.claim(name, &registered, |_| None)?;
-    let why = "it is a new volume".into();
-    let new = Copy { id, home: String::new(), exports: BTreeSet::new(), overwrite: true, why, ..copy.clone() };
+    let (state, why) = (State::Incomplete, "it is a new volume".into());
+    let new = Copy { id, state, home: String::new(), exports: BTreeSet::new(), overwrite: true, why, ..copy.clone() };
     cluster.change_copies(name, |record| {
         record.copies.iter_mut().filter(|own| own.id == copy.id).for_each(|own| own.clone_from(&new));
     })?;
@@ -166,7 +166,7 @@ fn attach(
 pub fn detach_failed(context: &Context, run: &RunDir, (id, name): (u32, &str), record: &Record) -> anyhow::Result<()> {
     let Some(mut domain) = run.read(name)? else { return Ok(()) };
     let gates = all_gates();
-    let is_failed = |copy: &&Copy| !copy.current && !gates.iter().any(|gate| gate.id == copy.id && gate.holds);
+    let is_failed = |copy: &&Copy| !copy.is_in_sync() && !gates.iter().any(|gate| gate.id == copy.id && gate.holds);
     for copy in record.copies.iter().filter(is_failed) {
         if domain.disks.iter().any(|disk| disk.specification == copy.disk) {
             detach(context, run, (id, &mut domain), copy).with_context(|| copy.volume.clone())?;

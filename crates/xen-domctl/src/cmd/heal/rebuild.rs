@@ -1,4 +1,5 @@
-//! `xen-domctl heal --rebuild`: gives the lost copies of a running domain new extents on hosts that `xen_plan` chooses.
+//! `xen-domctl heal --rebuild`: gives the lost copies of a running domain new extents on hosts that `xen_plan` chooses. It
+//! also takes a mirrored volume that no running domain has.
 
 use nines_cli::{Exit, No, clean, log, now};
 use nines_proto::records::copies::Copy;
@@ -7,16 +8,22 @@ use xen_host::notes::RunDir;
 use xen_plan::{Outlook, Rebuild};
 
 use super::{attach_stale, detach};
+use crate::cmd::backup::lock::clear_away;
 use crate::context::Context;
 use crate::volume::disks::Disks;
 
 /// Begins the rebuilds. `is_ordered`: a person has asked, so do not wait for a host's return or for other rebuilds.
 pub fn rebuild(context: &Context, typed: &str, is_ordered: bool) -> anyhow::Result<Exit> {
-    let (run, name, guard) = context.guard(typed)?;
-    guard.mark_brief()?;
     let mut cluster = context.cluster()?;
     cluster.catch_up()?;
-    cluster.require_ours(&name)?;
+    let (run, name, _guard) = if cluster.situation()?.loose.contains_key(typed) {
+        (RunDir::open()?, typed.to_owned(), None)
+    } else {
+        let (run, name, guard) = context.guard(typed)?;
+        guard.mark_brief()?;
+        cluster.require_ours(&name)?;
+        (run, name, Some(guard))
+    };
     let mut situation = cluster.situation()?;
     let disks = Disks::read(&context.vg_tool, &situation.node)?;
     // The keys may still list a disk that has failed since the group's last change.
@@ -24,10 +31,15 @@ pub fn rebuild(context: &Context, typed: &str, is_ordered: bool) -> anyhow::Resu
     let (mut begun, mut has_half, mut obstacles) = (0, false, Vec::new());
     let rebuilds = situation.rebuilds(now(), is_ordered.then_some(&name));
     for Rebuild { volume, lost, outlook, .. } in rebuilds.into_iter().filter(|rebuild| rebuild.domain == name) {
-        let lost = situation.copies[&name].iter().find(|copy| Some(&copy.id) == lost.as_ref());
+        let mut copies = situation.loose.get(&name).or_else(|| situation.copies.get(&name)).into_iter().flatten();
+        let lost = copies.find(|copy| Some(&copy.id) == lost.as_ref());
         let host = match outlook {
             Outlook::Due(_) if lost.is_some_and(|copy| !disks.miss(&copy.volume)) => {
-                Err("its disk is there, so it needs a resync at most".to_owned())
+                let starts = format!("; that begins when the volume is active: vg-tool lvchange -aey {name}");
+                Err(format!(
+                    "its disk is there, so it needs a resync at most{}",
+                    if name == volume { &starts } else { "" }
+                ))
             }
             Outlook::Due(host) => Ok(host),
             Outlook::Queued if begun > 0 => continue,
@@ -36,6 +48,10 @@ pub fn rebuild(context: &Context, typed: &str, is_ordered: bool) -> anyhow::Resu
         let half = lost.filter(|copy| copy.volume == volume);
         let how: &[&str] = if lost.is_some() { &["--repair"] } else { &["--mirrors", "+1"] };
         let result = host.map_err(anyhow::Error::msg).and_then(|host| {
+            // A volume with the snapshot of a backup can get neither other extents nor another leg.
+            if half.is_some() || lost.is_none() {
+                clear_away(context, "heal", &name)?;
+            }
             half.map_or(Ok(()), |half| take_away(context, &run, &name, half))?;
             context.vg_tool.convert(how, &volume, &disks.free_on(&volume, &host)).map(|()| host)
         });
@@ -60,7 +76,7 @@ pub fn rebuild(context: &Context, typed: &str, is_ordered: bool) -> anyhow::Resu
 
 /// Detaches a stale half from the guest, and deactivates it. The caller has the domain's guard.
 pub fn take_away(context: &Context, run: &RunDir, name: &str, half: &Copy) -> anyhow::Result<()> {
-    if half.current {
+    if half.is_in_sync() {
         return Err(No("the guest has not noticed yet that its disk is away".into()).into());
     }
     let rows = context.xl.find(&Identity::of(run, name)?)?;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use md_format::Superblock;
 use nines_cli::No;
-use nines_proto::records::copies::Copy;
+use nines_proto::records::copies::{Copy, State};
 use nines_sys::blk::Disk;
 
 use crate::mirror::superblock;
@@ -42,7 +42,7 @@ impl Newest {
         };
         let own = match superblock(&path)? {
             _ if overwrite => return self.make_spare(&path),
-            None if copy.replaced || is_empty(&path)? => return self.make_spare(&path),
+            None if copy.state == State::Replaced || is_empty(&path)? => return self.make_spare(&path),
             // Overwriting would lose the data. And the guest could mount this volume as its root at the next boot.
             None => return refuse("has data, and no md superblock"),
             Some(own) if copy.overwrite || !own.counts(&own) => return self.make_spare(&path),
@@ -54,7 +54,7 @@ impl Newest {
             return refuse("has run alone, and has writes that the current copy lacks");
         }
         // md would trust the superblock of a replaced copy, and resync only the blocks in its bitmap.
-        if copy.replaced {
+        if copy.state == State::Replaced {
             return self.make_spare(&path);
         }
         if own.number == self.superblock.number {

@@ -147,7 +147,7 @@ fn leaving(situation: &Situation, board: &Board<'_>, maintenance: &Maintenance, 
 /// A message that `copy` is the only copy in sync, with the resync progress of the stale copies.
 pub fn last_copy(record: &Record, copy: &Copy) -> String {
     let mut text = format!("only {}, on this host's disks, has all its data", copy.volume);
-    for old in record.copies.iter().filter(|old| !old.current && old.array == copy.array) {
+    for old in record.copies.iter().filter(|old| !old.is_in_sync() && old.array == copy.array) {
         text += &format!(" ({} is {})", old.volume, old.progress().unwrap_or_else(|| "not being filled".into()));
     }
     text
@@ -163,14 +163,14 @@ fn needed(cluster: &mut Cluster, situation: &Situation, node: &str) -> anyhow::R
             let is = if single.home == node { "is" } else { "may be" };
             add(format!("{} has no mirror, and {is} on this host's disks; stop the domain", single.volume), false);
         }
-        for copy in record.copies.iter().filter(|copy| copy.current) {
+        for copy in record.copies.iter().filter(|copy| copy.is_in_sync()) {
             let volume = &copy.volume;
             let has_other = || record.partners(copy).any(|partner| !partner.home.is_empty() && partner.home != node);
             if copy.home == node && has_other() {
                 add(format!("still uses {volume}; vg-keeper is about to change that"), true);
             } else if copy.home == node {
                 add(last_copy(record, copy), false);
-            } else if copy.home.is_empty() && record.copies.iter().any(|copy| !copy.current) {
+            } else if copy.home.is_empty() && record.copies.iter().any(|copy| !copy.is_in_sync()) {
                 add(format!("only {volume} has all its data, and nobody knows on whose disks"), false);
             }
         }

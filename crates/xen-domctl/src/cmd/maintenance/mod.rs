@@ -153,7 +153,7 @@ fn refuse_last_copies(cluster: &mut Cluster, situation: &Situation, node: &str) 
     let mut reasons = Vec::new();
     for Entry { domain, record, .. } in entries.iter().filter(|entry| situation.held.contains_key(&entry.domain)) {
         let is_last = |copy: &&Copy| {
-            copy.current && copy.home == node && record.partners(copy).all(|partner| partner.home == node)
+            copy.is_in_sync() && copy.home == node && record.partners(copy).all(|partner| partner.home == node)
         };
         reasons
             .extend(record.copies.iter().filter(is_last).map(|copy| format!("{domain}: {}", last_copy(record, copy))));

@@ -1,0 +1,60 @@
+//! Findings about mirrors that lack a copy.
+
+use nines_cli::{age, clean};
+use nines_proto::ctl::{Note, NoteKind};
+use nines_proto::records::copies::{Copy, State};
+use xen_plan::{Outlook, Rebuild};
+
+use super::Finding;
+use crate::stat::survey::Survey;
+
+pub fn of_copies(survey: &Survey) -> Vec<Finding> {
+    let warning = |cause: &str, what: String| Finding::warning(cause, Note::new(NoteKind::Domain, what));
+    let (rebuilds, domains, mut findings) = (survey.situation.rebuilds(survey.now, None), survey.domains(), Vec::new());
+    for rebuild in rebuilds.iter().filter(|rebuild| rebuild.lost.is_none()) {
+        let Rebuild { domain, volume, outlook, .. } = rebuild;
+        findings.push(warning("degraded", format!("{domain} is to have one more copy of {volume}; {outlook}")));
+    }
+    for (owner, copies) in survey.mirrors() {
+        for copy in copies.iter().filter(|copy| copy.state.is_stale()) {
+            let rebuild = rebuilds.iter().find(|rebuild| rebuild.lost.as_ref() == Some(&copy.id));
+            findings.push(of_stale(survey, owner, copy, rebuild));
+        }
+        for copy in copies.iter().filter(|copy| copy.state == State::Blank) {
+            let what = format!("{owner} could not start again: {} has no md superblock any more", copy.volume);
+            findings.push(warning(&format!("cannot-start {owner}"), what));
+        }
+    }
+    for (domain, absent) in survey.absent.iter().filter(|(domain, _)| domains.contains(domain.as_str())) {
+        for (volume, count) in absent {
+            let what = format!("{domain} has a degraded mirror on {volume}: its disks lack {count} of the members");
+            findings.push(warning("degraded", what));
+        }
+    }
+    findings
+}
+
+fn of_stale(survey: &Survey, owner: &str, copy: &Copy, rebuild: Option<&Rebuild>) -> Finding {
+    let why = if copy.why.is_empty() { String::new() } else { format!(": {}", copy.why) };
+    let what = format!("{owner} has an old copy, {}, for {}{why}", copy.volume, age(survey.now, copy.since));
+    let note = |next: String| Note::new(NoteKind::Domain, format!("{what}; {next}"));
+    match (copy.state, rebuild) {
+        (State::Slow { until }, _) => {
+            let next = format!("it is tried again in {}, so look at its disk and cable", age(until, survey.now));
+            Finding::warning(
+                format!("slow {}", clean(&copy.home)),
+                note(next).with(format!("on {}: dmesg", clean(&copy.home))),
+            )
+        }
+        (_, None) => Finding::warning("degraded", Note::new(NoteKind::Domain, what)),
+        (_, Some(Rebuild { domain, outlook: Outlook::Due(_), .. }))
+            if survey.situation.has_failed_to_rebuild(domain) =>
+        {
+            let next = "its rebuild has not begun, and this command says why".into();
+            Finding::warning("no-rebuild", note(next).with(format!("xen-domctl heal --rebuild {}", clean(domain))))
+        }
+        (_, Some(Rebuild { outlook, .. })) => {
+            Finding::warning(if outlook.needs_disk() { "no-rebuild" } else { "degraded" }, note(outlook.to_string()))
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Findings about disks that half work: bad sectors, volumes on which nothing moves, and disks that some hosts miss.
+
+use std::collections::BTreeMap;
+
+use nines_cli::clean;
+use nines_proto::ctl::{KeyEntry, Note, NoteKind};
+use nines_proto::records::groups::Group;
+use nines_proto::records::keys::STALLS;
+use nines_proto::records::mirrors::whole_name;
+use nines_proto::records::reach::Views;
+use nines_proto::records::stalls::{Stall, Stalled};
+use nines_proto::records::unreadable::Unreadable;
+use xen_plan::Situation;
+
+use super::Finding;
+
+/// Reports of hosts that are no longer members are ignored.
+pub fn of_disks(situation: &Situation, entries: &[KeyEntry]) -> Vec<Finding> {
+    let mut findings: Vec<_> = Unreadable::all(entries).values().filter_map(of_sectors).collect();
+    let mut stalls = BTreeMap::new();
+    for entry in entries {
+        let Some(node) = entry.key.strip_prefix(STALLS).filter(|node| situation.is_member(node)) else { continue };
+        // All hosts try a failing move, and a leg has two gates. One finding for each volume is enough.
+        for stall in serde_json::from_str::<Vec<Stall>>(&entry.value).unwrap_or_default() {
+            stalls.entry((stall.kind, stall.volume.clone())).or_insert_with(|| {
+                // A bad sector has its own finding, and its command lets the move go on.
+                let is_moving = |group: &Group| group.name == stall.volume && group.moves > 0;
+                of_stall(node, &stall, findings.is_empty() && situation.groups.values().any(is_moving))
+            });
+        }
+    }
+    findings.extend(stalls.into_values());
+    for (id, views) in &situation.reach {
+        findings.extend(situation.groups.get(id).into_iter().flat_map(|group| of_reach(&clean(&group.name), views)));
+    }
+    findings
+}
+
+fn of_reach(group: &str, views: &Views) -> Vec<Finding> {
+    let finding = |cause: &str, node: &str, what: String, command: &str| {
+        let note = Note::new(NoteKind::Disk, what).about(node).with(format!("on {node}: {command}"));
+        Finding::warning(format!("{cause} {node}"), note)
+    };
+    let failing = views.failing().map(|(node, disks)| {
+        let what = format!("{node} cannot read {} of its own disks in {group}", disks.failed.len());
+        finding("disk-failing", node, what, "dmesg")
+    });
+    let outvoted = views.outvoted().map(|node| {
+        let others = views.against(node).collect::<Vec<_>>().join(", ");
+        let what = format!("{node} misses disks of {group} that work on {others}, and may not change the group");
+        finding("no-storage", node, format!("{what}; look at its storage link"), "vg-tool pvs")
+    });
+    failing.chain(outvoted).collect()
+}
+
+fn of_sectors(Unreadable { volume, pages, .. }: &Unreadable) -> Option<Finding> {
+    let (first, whole) = (pages.first()?, whole_name(volume));
+    let more = if pages.len() > 1 { format!(" and at {} more places", pages.len() - 1) } else { String::new() };
+    let what = format!("{volume} has a bad sector at byte {first}{more}, and no other copy has given its data");
+    let note =
+        Note::new(NoteKind::Disk, clean(&what)).with(format!("vg-tool lvchange --zero-unreadable {}", clean(whole)));
+    Some(Finding::critical(format!("unreadable {}", clean(whole)), note))
+}
+
+fn of_stall(node: &str, Stall { kind, volume, detail }: &Stall, may_abort: bool) -> Finding {
+    let (volume, detail) = (clean(volume), clean(detail));
+    let disk = if detail.is_empty() { "its disk".to_owned() } else { format!("its disk in {detail}") };
+    let note = |what: String, command: String| Note::new(NoteKind::Disk, what).about(node).with(command);
+    match kind {
+        Stalled::Gate => {
+            let what = format!("{volume} waits on {node} for {disk}; it goes on when that disk is back");
+            Finding::critical(format!("waits {volume}"), note(what, format!("on {node}: vg-tool pvs")))
+        }
+        Stalled::Driver => {
+            let what = format!("{volume} waits on {node}, because {disk} neither ends nor fails its requests");
+            Finding::critical(format!("waits {volume}"), note(what, format!("on {node}: dmesg")))
+        }
+        Stalled::Resync => {
+            let what = format!(
+                "the resync of {volume} on {node} stands still; vg-keeper looks for a bad sector, and begins again"
+            );
+            Finding::warning(
+                format!("stalled {volume}"),
+                note(what, format!("on {node}: vg-tool lvs -a -o +copy_state")),
+            )
+        }
+        Stalled::Work => {
+            let what = format!("a move or a rebuild in {volume} keeps failing on {node}: {detail}");
+            let command = if may_abort { "vg-tool pvmove --abort".into() } else { format!("on {node}: vg-tool pvs") };
+            Finding::warning(format!("stalled {volume}"), note(what, command))
+        }
+        Stalled::Other => {
+            let what = format!("{volume} stands still on {node}; a later version of vg-keeper knows why");
+            Finding::warning(format!("stalled {volume}"), note(what, format!("on {node}: cluster-stat")))
+        }
+    }
+}

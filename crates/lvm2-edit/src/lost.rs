@@ -1,0 +1,111 @@
+//! The extents of a copy whose disk is lost stay reserved until its successor is in sync. If the source dies during that
+//! rebuild and the lost disk returns, they have the only complete copy. A hidden linear volume, the holder, has them,
+//! and its tag names the volume that they belonged to.
+
+use lvm2_format::vg::LV_STATUS;
+use lvm2_format::{Id, Lv, Vg};
+
+use crate::keys::{find, find_mut};
+use crate::refusal::Refusal;
+use crate::volume::NewVolume;
+
+/// The prefixes of the tag. The id of the volume follows.
+const LOST: &str = "vg-tool.lost.";
+const RETURNED: &str = "vg-tool.returned.";
+
+/// The former extents of a half, or of one part of a leg.
+#[derive(Debug, Clone, Copy)]
+pub struct Lost<'a> {
+    /// The hidden volume. Its time of creation is when the copy became stale.
+    pub holder: &'a Lv,
+    /// The volume that has got other extents. `None`: it was removed or has another size, or the data is gone.
+    pub successor: Option<&'a Lv>,
+    /// The volume has its former extents back, and the holder has those of the unfinished rebuild.
+    pub has_returned: bool,
+}
+
+impl<'a> Lost<'a> {
+    pub fn all(vg: &'a Vg) -> impl Iterator<Item = Self> {
+        vg.lvs.iter().filter(|lv| !lv.is_visible()).filter_map(|holder| {
+            let tag = holder.tags.iter().find(|tag| tag.starts_with(LOST) || tag.starts_with(RETURNED))?;
+            let fits = |lv: &&Lv| tag.rsplit('.').next() == Some(lv.id.compact()) && lv.extents() == holder.extents();
+            Some(Self { holder, successor: vg.lvs.iter().find(fits), has_returned: tag.starts_with(RETURNED) })
+        })
+    }
+
+    /// The former extents of `lv`, if they are kept.
+    #[must_use]
+    pub fn of(vg: &'a Vg, lv: &Lv) -> Option<Self> {
+        Self::all(vg).find(|lost| lost.successor.is_some_and(|successor| successor.id == lv.id))
+    }
+}
+
+/// Gives the present extents of these volumes to holders, which take their creation from `new`. The caller must then give
+/// the volumes other extents.
+///
+/// # Errors
+/// `ids` has too few.
+pub fn keep_lost(old: &Vg, volumes: &[&Lv], new: &NewVolume, mut ids: impl Iterator<Item = Id>) -> Result<Vg, Refusal> {
+    let mut vg = old.clone();
+    for lv in volumes {
+        let name =
+            (0u32..).map(|number| format!("lost{number}")).find(|name| vg.lv(name).is_none()).unwrap_or_default();
+        let id = ids.next().ok_or_else(|| Refusal::unfit(old, &lv.name, "has too many parts"))?;
+        let tags = vec![format!("{LOST}{}", lv.id.compact())];
+        let mut holder = NewVolume { id, tags, ..new.part(name) }.into_lv(lv.segments.clone());
+        holder.status.set(LV_STATUS, "VISIBLE", false);
+        holder.allocation_policy = None;
+        vg.lvs.push(holder);
+    }
+    Ok(vg)
+}
+
+/// Gives the volume `name` its former extents back. The holder gets the others, and a tag that says so.
+///
+/// # Errors
+/// The volume's former extents are not kept.
+pub fn take_back(old: &Vg, name: &str) -> Result<Vg, Refusal> {
+    let (mut vg, lv) = (old.clone(), find(old, name)?);
+    let lost = Lost::of(old, lv).ok_or_else(|| Refusal::unfit(old, name, "has no former extents"))?;
+    if !lost.has_returned {
+        find_mut(&mut vg, name)?.segments.clone_from(&lost.holder.segments);
+        let holder = find_mut(&mut vg, &lost.holder.name)?;
+        (holder.segments, holder.tags) = (lv.segments.clone(), vec![format!("{RETURNED}{}", lv.id.compact())]);
+    }
+    Ok(vg)
+}
+
+/// Notes that the former extents which `is_blank` selects have lost their data. Their holders stay reserved until they are removed.
+pub fn forget_lost(vg: &mut Vg, is_blank: impl Fn(&Vg, &Lv) -> bool) {
+    let has_none = |lost: &Lost<'_>| lost.successor.filter(|_| lost.has_returned).is_some_and(|lv| is_blank(vg, lv));
+    let kept = Lost::all(vg).filter(|lost| has_none(lost) || !lost.has_returned && is_blank(vg, lost.holder));
+    let blank: Vec<_> = kept.map(|lost| lost.holder.id).collect();
+    vg.lvs.iter_mut().filter(|lv| blank.contains(&lv.id)).for_each(|lv| lv.tags = vec![format!("{LOST}off")]);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::samples::{group, new_volume};
+    use crate::space::allocatable;
+    use crate::{Alloc, Places, create_volume, repair_copy};
+
+    #[test]
+    fn a_rebuilt_copy_gets_other_extents_and_can_get_its_former_ones_back() {
+        let old = create_volume(group(), new_volume("half", 7, 2), &allocatable(&group())).unwrap();
+        let (half, new) = (old.lv("half").unwrap(), new_volume("", 8, 0));
+        let (within, hosts) = (allocatable(&old), vec![String::new(); old.pvs.len()]);
+        let kept = keep_lost(&old, &[half], &new, [new.id].into_iter()).unwrap();
+        let mut vg =
+            repair_copy(&kept, "half", &[], Places { within: &within, hosts: &hosts }, &Alloc::default()).unwrap();
+        vg.check().unwrap();
+        assert_eq!(Lost::of(&vg, half).unwrap().holder.segments, half.segments);
+
+        let back = take_back(&vg, "half").unwrap();
+        back.check().unwrap();
+        assert_eq!((back.lv("half"), &take_back(&back, "half").unwrap()), (Some(half), &back));
+
+        forget_lost(&mut vg, |_, _| true);
+        assert!(take_back(&vg, "half").is_err() && Lost::all(&vg).count() == 1);
+    }
+}

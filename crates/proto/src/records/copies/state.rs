@@ -1,0 +1,266 @@
+//! The state of a copy, and how a record stores it.
+//!
+//! Hosts of earlier versions know a state by several flags and by the sentence in `why`, so these are written too. Such a
+//! host writes the field `state` back unchanged, whatever it does to the copy. So that field counts only while the copy
+//! is not `current`, and has not changed since the field was written.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::{Copy, Resync, is_zero};
+
+/// The reason that is recorded for a copy whose disk was replaced.
+pub const REPLACED: &str = "its disk was replaced";
+/// The reason that is recorded for a copy that has got new extents, or is new.
+pub const REBUILDING: &str = "it is being rebuilt";
+/// The reason that is recorded for a copy that the guest has stopped using by itself.
+pub const DROPPED: &str = "the guest has dropped it";
+/// The reason that is recorded for a copy that has slowed its guest down.
+pub const SLOW: &str = "its disk is slow";
+
+/// What a copy has of its mirror's data. A resync does not change the state before it ends, see [`Copy::progress`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum State {
+    /// The copy has all writes that were acknowledged to the guest.
+    InSync,
+    /// The last copy in sync has lost its md superblock, so the domain could not start from it.
+    Blank,
+    /// The guest has used the copy since it booted, but its md may still be copying the array's first member over it.
+    /// That happens in a new array, and after a crash: then the copy `was_in_sync`, and has all acknowledged writes.
+    Settling { was_in_sync: bool },
+    /// The copy has missed writes.
+    #[default]
+    Stale,
+    /// The copy is stale because the guest's md has stopped using it, without an error of its disk.
+    Dropped,
+    /// The copy is stale because it slowed the guest down. Its disk still works, so it is not rebuilt. It is tried
+    /// again at this time, in seconds since 1970.
+    Slow { until: u64 },
+    /// The copy has never had all data. Its extents still have what was there before, perhaps another volume's data.
+    Incomplete,
+    /// As `Incomplete`, and a device that maps the copy's former disk or extents does not count as this copy.
+    Replaced,
+}
+
+impl State {
+    #[must_use]
+    pub fn is_in_sync(self) -> bool {
+        matches!(self, Self::InSync | Self::Blank)
+    }
+
+    #[must_use]
+    pub fn is_settling(self) -> bool {
+        matches!(self, Self::Settling { .. })
+    }
+
+    /// Whether the copy needs a resync before it is of any use to its guest.
+    #[must_use]
+    pub fn is_stale(self) -> bool {
+        !self.is_in_sync() && !self.is_settling()
+    }
+
+    /// Whether the copy has never had all data. Nothing starts from it, whatever an administrator accepts.
+    #[must_use]
+    pub fn is_incomplete(self) -> bool {
+        matches!(self, Self::Incomplete | Self::Replaced)
+    }
+
+    #[must_use]
+    pub fn is_slow(self) -> bool {
+        matches!(self, Self::Slow { .. })
+    }
+
+    /// `InSync` or `Stale`.
+    #[must_use]
+    pub fn in_sync_if(is_in_sync: bool) -> Self {
+        if is_in_sync { Self::InSync } else { Self::Stale }
+    }
+
+    /// The state's name in reports. Scripts parse it.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        if self.is_in_sync() { "current" } else { "old" }
+    }
+
+    /// The name in the field `state`, for the states that the flags cannot tell from `Stale`.
+    fn stored_name(self) -> Option<&'static str> {
+        match self {
+            Self::Dropped => Some("dropped"),
+            Self::Slow { .. } => Some("slow"),
+            Self::Incomplete | Self::Replaced => Some("incomplete"),
+            Self::InSync | Self::Blank | Self::Settling { .. } | Self::Stale => None,
+        }
+    }
+}
+
+impl Copy {
+    /// Whether the copy is slow, and it is time to try it again. A clock that was set back ends the rest too.
+    #[must_use]
+    pub fn has_rested(&self, now: u64) -> bool {
+        matches!(self.state, State::Slow { until } if !(self.since..until).contains(&now))
+    }
+
+    /// Makes a slow copy stale like any other, so that it is resynced, or rebuilt if its disk has failed meanwhile.
+    pub fn end_rest(&mut self, now: u64) {
+        (self.state, self.since) = (State::Stale, now);
+    }
+}
+
+/// A [`Copy`] as its record has it.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Stored {
+    volume: String,
+    id: String,
+    array: String,
+    current: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    resync: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    was_whole: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    replaced: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    overwrite: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    blank: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    attached: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    fill: Option<Resync>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    furthest: Option<Resync>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    taken_back: Option<bool>,
+    #[serde(default)]
+    disk: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    home: String,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    exports: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    size: u64,
+    #[serde(default)]
+    since: u64,
+    #[serde(default)]
+    why: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    state: Option<Named>,
+    #[serde(flatten)]
+    other: Map<String, Value>,
+}
+
+/// The field `state`.
+#[derive(Serialize, Deserialize)]
+struct Named {
+    name: String,
+    /// The copy's `since` when the field was written.
+    since: u64,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    until: u64,
+}
+
+impl Stored {
+    fn state(&self) -> State {
+        let named = self.state.as_ref().filter(|named| named.since == self.since);
+        match (named.map(|named| named.name.as_str()), self.why.as_str()) {
+            _ if self.current && self.blank => State::Blank,
+            _ if self.current => State::InSync,
+            _ if self.replaced => State::Replaced,
+            _ if self.resync => State::Settling { was_in_sync: self.was_whole },
+            (Some("incomplete"), _) | (_, REBUILDING | REPLACED) => State::Incomplete,
+            (Some("slow"), _) => State::Slow { until: named.map_or(0, |named| named.until) },
+            (Some("dropped"), _) | (_, DROPPED) => State::Dropped,
+            _ => State::Stale,
+        }
+    }
+}
+
+impl From<Stored> for Copy {
+    fn from(stored: Stored) -> Self {
+        Self {
+            state: stored.state(),
+            volume: stored.volume,
+            id: stored.id,
+            array: stored.array,
+            overwrite: stored.overwrite,
+            attached: stored.attached,
+            fill: stored.fill,
+            furthest: stored.furthest,
+            taken_back: stored.taken_back,
+            disk: stored.disk,
+            home: stored.home,
+            exports: stored.exports,
+            size: stored.size,
+            since: stored.since,
+            why: stored.why,
+            other: stored.other,
+        }
+    }
+}
+
+impl From<Copy> for Stored {
+    fn from(copy: Copy) -> Self {
+        let until = if let State::Slow { until } = copy.state { until } else { 0 };
+        Self {
+            current: copy.state.is_in_sync(),
+            resync: copy.state.is_settling(),
+            was_whole: copy.state == State::Settling { was_in_sync: true },
+            replaced: copy.state == State::Replaced,
+            blank: copy.state == State::Blank,
+            state: copy.state.stored_name().map(|name| Named { name: name.into(), since: copy.since, until }),
+            volume: copy.volume,
+            id: copy.id,
+            array: copy.array,
+            overwrite: copy.overwrite,
+            attached: copy.attached,
+            fill: copy.fill,
+            furthest: copy.furthest,
+            taken_back: copy.taken_back,
+            disk: copy.disk,
+            home: copy.home,
+            exports: copy.exports,
+            size: copy.size,
+            since: copy.since,
+            why: copy.why,
+            other: copy.other,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::State::*;
+    use super::*;
+
+    fn read(fields: &str) -> State {
+        serde_json::from_str::<Copy>(&format!(r#"{{"volume":"","id":"","array":"",{fields}}}"#)).unwrap().state
+    }
+
+    #[test]
+    fn each_state_reads_back() {
+        let settling = [true, false].map(|was_in_sync| Settling { was_in_sync });
+        for state in
+            [InSync, Blank, Stale, Dropped, Slow { until: 9 }, Incomplete, Replaced].into_iter().chain(settling)
+        {
+            let copy = Copy { state, since: 7, ..Copy::default() };
+            assert_eq!(serde_json::from_str::<Copy>(&serde_json::to_string(&copy).unwrap()).unwrap(), copy);
+        }
+    }
+
+    #[test]
+    fn the_state_in_a_record_of_an_earlier_version_is_known_by_its_sentence() {
+        assert_eq!(read(r#""current":false,"why":"it is being rebuilt""#), Incomplete);
+        assert_eq!(read(r#""current":false,"why":"its disk was replaced""#), Incomplete);
+        assert_eq!(read(r#""current":false,"why":"the guest has dropped it""#), Dropped);
+        assert_eq!(read(r#""current":false,"why":"its disk failed""#), Stale);
+    }
+
+    #[test]
+    fn a_state_that_an_earlier_version_has_written_back_counts_only_until_the_copy_changes() {
+        assert_eq!(read(r#""current":false,"since":7,"why":"x","state":{"name":"incomplete","since":7}"#), Incomplete);
+        assert_eq!(read(r#""current":true,"since":7,"state":{"name":"incomplete","since":7}"#), InSync);
+        assert_eq!(read(r#""current":false,"since":9,"state":{"name":"incomplete","since":7}"#), Stale);
+    }
+}

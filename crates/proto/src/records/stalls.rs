@@ -1,0 +1,32 @@
+//! The key `xen/stalls/NODE`: the volumes of a host on which nothing moves. vg-keeper writes the key, and deletes it when
+//! nothing stands still. cluster-stat shows the key, but no program acts on it.
+
+use serde::{Deserialize, Serialize};
+
+/// One volume that stands still. The key's value is a list of these entries.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Stall {
+    pub kind: Stalled,
+    /// As VG/LV, or the name of the group for [`Stalled::Work`].
+    pub volume: String,
+    /// The host that has the disk, or the error for [`Stalled::Work`]. Empty if it is not known.
+    #[serde(default)]
+    pub detail: String,
+}
+
+/// What stands still.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Stalled {
+    /// Requests wait in a gate, because its disk has failed and the guest cannot go on without it.
+    Gate,
+    /// A disk's driver neither finishes nor fails its requests.
+    Driver,
+    /// The kernel's resync of a leg makes no progress, or has stopped.
+    Resync,
+    /// A move or a rebuild, which `vg-tool vgchange --poll y` carries out, keeps failing.
+    Work,
+    /// A kind that only later versions know.
+    #[serde(other)]
+    Other,
+}

@@ -1,0 +1,178 @@
+//! Collects what is known about this host's gates for one round, and does what needs no decision: it searches for bad
+//! sectors, and tells what stands still.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::Duration;
+
+use nines_cli::log;
+use nines_proto::records::mirrors::whole_name;
+use nines_proto::records::stalls::{Stall, Stalled};
+use nines_sys::dm::Control;
+use replica::gate::Gate;
+
+use crate::compare::Comparisons;
+use crate::decide::Seen;
+use crate::disks::Targets;
+use crate::keeper::{Gates, Rounds};
+use crate::load::Load;
+use crate::look::Reader;
+use crate::mirrors::{Device, Progress};
+use crate::refusing::volume;
+use crate::revive::{exports, targets};
+use crate::sectors::Sectors;
+use crate::silence::is_cut_off;
+use crate::stalls::Stalls;
+use crate::trouble::Trouble;
+
+/// A disk is reported when its guest has waited this long. Most guests that can run degraded do so sooner.
+const STALLED: Duration = Duration::from_secs(30);
+
+struct Volume {
+    path: (u32, u32),
+    /// `None`: the gate is below a pool or a snapshot, or in front of a leg's metadata.
+    reader: Option<Reader>,
+    /// The AoE targets of the volume's disks, see [`targets`].
+    disks: Vec<Option<String>>,
+    exports: BTreeSet<String>,
+}
+
+pub struct Watched {
+    /// The volumes behind this host's gates, by their ids.
+    volumes: BTreeMap<String, Volume>,
+    comparisons: Comparisons,
+    pub sectors: Sectors,
+    progress: Progress,
+    stalls: Stalls,
+    trouble: Trouble,
+}
+
+impl Watched {
+    pub fn new(stalls: Stalls) -> Self {
+        let (volumes, comparisons, sectors, progress, trouble) = Default::default();
+        Self { volumes, comparisons, sectors, progress, stalls, trouble }
+    }
+
+    /// Reads this host's gates and the last known superblocks of the copies behind them, by the id of the volume.
+    pub fn look(
+        &mut self,
+        control: &Control,
+        now: Duration,
+        keeper: &mut Rounds,
+        targets: &Targets,
+    ) -> io::Result<Gates> {
+        // Collect before the gates are read, so that what a rescue has done to its gate is over when that is believed.
+        self.sectors.collect(control).iter().for_each(|id| keeper.explained(id));
+        let mut gates = Gate::all(control)?;
+        self.volumes.retain(|id, volume| gates.iter().any(|gate| gate.id == *id && gate.path == volume.path));
+        if gates.iter().any(|gate| !self.volumes.contains_key(&gate.id)) {
+            // A new copy was attached. The cached superblocks of the other copies may be older than that, and could
+            // contradict the new copy's superblock. So drop the cache and read all of them again.
+            self.volumes.clear();
+            keeper.forget_news();
+        }
+        for gate in &mut gates {
+            self.watch(gate, keeper)?;
+            let is_dead = self.volumes[&gate.id].reader.as_ref().is_some_and(Reader::take_death);
+            if self.sectors.has_gate(&gate.id) {
+                (gate.failed, gate.holds) = (true, gate.holds || self.sectors.is_undecided(&gate.id));
+            } else if is_dead && !gate.failed && keeper.can_do_without(&gate.id) {
+                gate.failed = gate.close(control).is_ok();
+            }
+        }
+        let is_cut_off = gates.iter().any(|gate| gate.failed) && is_cut_off(&keeper.view.known, &targets.states());
+        keeper.note_cut_off(now, is_cut_off);
+        let (needless, mut all) = (Gate::needless(&gates), Gates::new());
+        for gate in gates {
+            let volume = &self.volumes[&gate.id];
+            let (superblock, is_blank) = volume.reader.as_ref().map(Reader::latest).unwrap_or_default();
+            let home = keeper.view.known.home(&volume.disks).map(str::to_owned);
+            let seen = Seen {
+                superblock,
+                is_blank,
+                tried: keeper.was_tried(now, &gate, home.as_deref()) && !self.sectors.is_undecided(&gate.id),
+                is_needless: needless.contains(&gate.id),
+                failing: keeper.failing(now, &gate),
+                is_searched: self.sectors.scans.is_done(&gate) && !self.sectors.is_busy(),
+                home,
+                exports: volume.exports.clone(),
+                gate,
+                ..Seen::default()
+            };
+            all.insert(seen.gate.id.clone(), seen);
+        }
+        keeper.pace(now, &mut all, Load::of);
+        self.comparisons.look(&keeper.view.known.domains, &mut all)?;
+        Ok(all)
+    }
+
+    /// Gives the gate's volume the reader that it needs.
+    fn watch(&mut self, gate: &Gate, keeper: &Rounds) -> io::Result<()> {
+        let known = &keeper.view.known;
+        let is_part = known.mirrors_with(&gate.id).next().is_some();
+        let is_read = !gate.is_below() && (!is_part || known.copy(&gate.id).is_some());
+        let new = || Volume { path: gate.path, reader: None, disks: Vec::new(), exports: BTreeSet::new() };
+        let reader = &mut self.volumes.entry(gate.id.clone()).or_insert_with(new).reader;
+        reader.take_if(|reader| !is_read || reader.is_leg != is_part);
+        if is_read && reader.is_none() {
+            *reader = Some(Reader::start(gate.device(), is_part)?);
+        }
+        Ok(())
+    }
+
+    /// Looks up the disks of each volume, because pvmove may have moved it.
+    pub fn locate(&mut self, control: &Control) {
+        for (id, volume) in &mut self.volumes {
+            // While its disk is away, a volume's table names no disk.
+            if let Some(disks) = targets(control, id).ok().filter(|disks| !disks.is_empty()) {
+                (volume.disks, volume.exports) = (disks, exports(control, id).unwrap_or_default());
+            }
+        }
+    }
+
+    /// Goes on with the searches for bad sectors, and tells what stands still. An error is logged, and the next round
+    /// tries again.
+    pub fn tend(&mut self, control: &Control, now: Duration, keeper: &Rounds, (gates, devices): (&Gates, &[Device])) {
+        self.progress.note(now, devices.iter().map(|device| (device.id.as_str(), &device.table)));
+        let tended = reopen_idle(control, !devices.is_empty()).and_then(|()| self.search(now, keeper, gates));
+        self.trouble.report("bad sectors: ", &tended.err().map(|error| error.to_string()).unwrap_or_default());
+
+        let stall = |kind, id: &str, detail: Option<&String>| {
+            let volume = whole_name(&volume(control, &format!("LVM-{id}"))?).to_owned();
+            Some(Stall { kind, volume, detail: detail.cloned().unwrap_or_default() })
+        };
+        let disks = gates.iter().filter(|(_, seen)| seen.gate.holds).filter_map(|(id, seen)| match () {
+            () if seen.failing >= STALLED.as_secs() => stall(Stalled::Gate, id, seen.home.as_ref()),
+            () if keeper.stands_still(now, id) >= STALLED => stall(Stalled::Driver, id, seen.home.as_ref()),
+            () => None,
+        });
+        let resyncs = self.progress.stalled(now).filter_map(|id| stall(Stalled::Resync, id, None));
+        self.stalls.tell("gates", disks.chain(resyncs));
+    }
+
+    /// Reads or mends the recorded bad sectors. The cluster must just have been asked.
+    pub fn reread(&mut self, control: &Control, keeper: &Rounds, gates: &Gates) {
+        if keeper.view.quorate
+            && let Err(error) = self.sectors.reread(control, &keeper.view.known, gates)
+        {
+            log(format_args!("bad sectors: {error}"));
+        }
+    }
+
+    fn search(&mut self, now: Duration, keeper: &Rounds, gates: &Gates) -> io::Result<()> {
+        let (known, mut sources) = (&keeper.view.known, BTreeMap::new());
+        for id in self.progress.stopped(now) {
+            let mirrors = known.mirrors.iter().filter(|stored| stored.id == id);
+            let legs = mirrors.flat_map(|stored| &stored.mirror.legs).map(|leg| &leg.copy);
+            let reached = legs.clone().filter_map(|leg| leg.percent()).min().unwrap_or(0);
+            sources.extend(legs.filter(|leg| leg.is_in_sync()).map(|leg| (leg.id.clone(), reached)));
+        }
+        self.sectors.scans.follow(&sources, known, gates)
+    }
+}
+
+/// Opens the idle gates that an error of their mirror has closed. Each would fail all requests from then on.
+fn reopen_idle(control: &Control, has_mirrors: bool) -> io::Result<()> {
+    let idle = if has_mirrors { Gate::idle(control)? } else { Vec::new() };
+    idle.iter().filter(|gate| gate.failed && !gate.holds).try_for_each(|gate| gate.open(control))
+}

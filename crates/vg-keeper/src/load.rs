@@ -1,0 +1,51 @@
+//! How many requests a block device has, from sysfs (Linux, `Documentation/block/stat.rst`).
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use replica::gate::Gate;
+
+/// The counters of a device.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Load {
+    /// The reads and writes that have ended, and the milliseconds that they have taken together.
+    pub ended: u64,
+    pub millis: u64,
+    pub under_way: u64,
+}
+
+impl Load {
+    /// The requests that go through a gate. vg-keeper's own go past it.
+    pub(crate) fn of(gate: &Gate) -> Option<Self> {
+        Self::read(&folder(gate)?)
+    }
+
+    /// The requests that a gate has sent to its disk.
+    pub(crate) fn behind(gate: &Gate) -> Option<Self> {
+        Self::read(&gate.behind_in_sysfs())
+    }
+
+    fn read(device: &Path) -> Option<Self> {
+        let text = fs::read_to_string(device.join("stat")).ok()?;
+        let numbers: Vec<u64> = text.split_whitespace().map_while(|word| word.parse().ok()).collect();
+        let [reads, _, _, reading, writes, _, _, writing, under_way, ..] = numbers[..] else { return None };
+        Some(Self { ended: reads.wrapping_add(writes), millis: reading.wrapping_add(writing), under_way })
+    }
+}
+
+/// Whether a write has gone into the gate, and has not ended yet.
+pub(crate) fn is_writing(gate: &Gate) -> bool {
+    let text = folder(gate).and_then(|folder| fs::read_to_string(folder.join("inflight")).ok());
+    text.is_none_or(|text| text.split_whitespace().nth(1) != Some("0"))
+}
+
+/// Whether the gate is still there, in front of the device with the numbers that it had.
+pub(crate) fn exists(gate: &Gate) -> bool {
+    folder(gate).is_some()
+}
+
+fn folder(gate: &Gate) -> Option<PathBuf> {
+    let uuid = format!("LVM-{}\n", gate.id);
+    let mut holders = fs::read_dir(gate.behind_in_sysfs().join("holders")).ok()?.flatten().map(|entry| entry.path());
+    holders.find(|holder| fs::read_to_string(holder.join("dm/uuid")).is_ok_and(|own| own == uuid))
+}

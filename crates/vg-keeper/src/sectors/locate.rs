@@ -1,0 +1,94 @@
+//! Finds out which reads wait in a gate. The kernel does not say, so the gate is opened for a moment while device-mapper
+//! counts the reads in each area of the volume. The good requests end. A read of a bad sector fails, waits again, and so
+//! is among the reads of each such round. Each round counts in smaller areas, and only where the last one saw reads.
+
+use std::io;
+use std::ops::Range;
+
+use nines_sys::dm::{By, Control};
+use replica::counters::{areas, joined, regions};
+
+/// The name under which device-mapper's statistics list the counted ranges.
+const PROGRAM: &str = "vg-keeper";
+/// A round counts in about this many areas. Each costs the kernel about 100 bytes per CPU.
+const AREAS: u64 = 4096;
+/// The smallest area, in sectors.
+const SMALLEST: u64 = 64;
+/// This many sectors are few enough to read them page by page.
+const FEW: u64 = 4096;
+/// The most sectors that are read page by page, if a busy guest keeps the rounds from narrowing them down further.
+const MOST: u64 = 1 << 16;
+const ROUNDS: usize = 4;
+
+/// The ranges of bytes in which the waiting reads lie. `uuid` is the device behind the gate, which has `size` bytes.
+/// `let_through` sends the waiting requests to the disk, and returns when they have ended or failed again.
+pub fn waiting_reads(
+    control: &Control,
+    (uuid, size): (&str, u64),
+    mut let_through: impl FnMut() -> io::Result<()>,
+) -> io::Result<Vec<Range<u64>>> {
+    let ask = |message: String| control.message(By::Uuid(uuid), &message);
+    let own = || Ok::<_, io::Error>(regions(&ask(format!("@stats_list {PROGRAM}"))?));
+    let delete = || own()?.iter().try_for_each(|region| ask(format!("@stats_delete {region}")).map(drop));
+    let round = |suspects: &[Range<u64>], step: u64| {
+        delete()?;
+        for Range { start, end } in suspects {
+            ask(format!("@stats_create {start}+{} {step} {PROGRAM}", end - start))?;
+        }
+        let_through()?;
+        let mut read = Vec::new();
+        for region in own()? {
+            let areas = areas(&ask(format!("@stats_print {region}"))?).ok_or(io::ErrorKind::InvalidData)?;
+            read.extend(areas.into_iter().filter(|area| area.reads > 0).map(|area| area.sectors));
+        }
+        Ok(read)
+    };
+    let sectors = narrow(size / 512, round);
+    delete()?;
+    Ok(sectors?.into_iter().map(|range| range.start * 512..range.end * 512).collect())
+}
+
+/// `round` counts in areas of a given number of sectors, within the given ranges, and returns the areas with reads.
+fn narrow(
+    sectors: u64,
+    mut round: impl FnMut(&[Range<u64>], u64) -> io::Result<Vec<Range<u64>>>,
+) -> io::Result<Vec<Range<u64>>> {
+    let length = |ranges: &[Range<u64>]| ranges.iter().map(|range| range.end - range.start).sum::<u64>();
+    let mut suspects: Vec<_> = std::iter::once(0..sectors).collect();
+    for _ in 0..ROUNDS {
+        let mut read = round(&suspects, length(&suspects).div_ceil(AREAS).next_power_of_two().max(SMALLEST))?;
+        read.sort_by_key(|range| range.start);
+        suspects = joined(&read);
+        if length(&suspects) <= FEW {
+            break;
+        }
+    }
+    Ok(if length(&suspects) <= MOST { suspects } else { Vec::new() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_read_among_hundreds_of_a_busy_guest_is_found_in_a_few_rounds_at_any_size() {
+        for (sectors, most_rounds) in [(1u64 << 16, 2), (1 << 31, 3), (1 << 35, 4)] {
+            let (bad, mut rounds, mut random) = (sectors / 3, 0, 1u64);
+            let found = narrow(sectors, |suspects, step| {
+                rounds += 1;
+                let others = (0..200).map(|_| {
+                    random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                    (random >> 20) % sectors
+                });
+                let area = |at: u64| {
+                    let Range { start, end } = suspects.iter().find(|range| range.contains(&at))?;
+                    let first = start + (at - start) / step * step;
+                    Some((first, (first + step).min(*end)))
+                };
+                let read: std::collections::BTreeSet<_> = others.chain([bad]).filter_map(area).collect();
+                Ok(read.into_iter().map(|(start, end)| start..end).collect())
+            });
+            assert!(found.unwrap().iter().any(|range| range.contains(&bad)) && rounds <= most_rounds, "{sectors}");
+        }
+    }
+}

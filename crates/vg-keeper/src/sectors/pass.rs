@@ -1,0 +1,100 @@
+//! Gives each request that waits in a gate the disk's own answer: a read of a bad sector fails, and the others succeed.
+//!
+//! A gate that passes errors on fails every request after the first error. So the waiting requests are first collected
+//! in the device behind the gate, which is suspended. Then the gate is suspended too. That turns its queueing off, and
+//! keeps new requests out until the collected ones have ended (Linux, `drivers/md/dm-mpath.c`, `multipath_presuspend`).
+
+use std::path::Path;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+use std::{fs, io};
+
+use nines_sys::dm::{By, Control, Event};
+use replica::gate::{BEHIND, FAIL, Gate, HOLDS, passes_errors};
+use replica::mapped;
+
+use super::rescue::wait_until;
+
+/// A file for each gate that may be suspended, named by its id. It has the message that restores the gate's queueing.
+const UNFINISHED: &str = "/run/vg-keeper/passing";
+/// The kernel does not tell when it has handed the waiting requests on, nor when a suspension keeps new ones out. Both
+/// take far less than this.
+pub const MOMENT: Duration = Duration::from_millis(100);
+const BEGINS: Duration = Duration::from_secs(5);
+
+/// Lets the requests through that wait in `gate`, and opens it. `idle` is the old gate of a converted volume above it,
+/// which would fail all requests after one error.
+pub fn pass(control: &Control, gate: &Gate, idle: Option<&Gate>) -> io::Result<()> {
+    let behind = format!("LVM-{}{BEHIND}", gate.id);
+    let lock = mapped::lock()?;
+    // vg-tool has suspended the device, and only it may resume it. The gate fails again, and is looked at then.
+    if control.status(By::Uuid(&behind))?.is_none_or(|info| info.suspended) || mapped::held().contains(&behind) {
+        return gate.open(control);
+    }
+    note(gate, HOLDS)?;
+    let begun = control.hold(By::Uuid(&behind)).and_then(|_| gate.open(control)).and_then(|()| {
+        // An earlier pass still suspends the idle gate if the mirror has tried the same read again.
+        if let Some(idle) = idle.filter(|idle| !Path::new(UNFINISHED).join(&idle.id).exists()) {
+            // With queueing, the requests that come meanwhile survive until the idle gate is open again.
+            note(idle, FAIL)?;
+            control.message(By::Uuid(&format!("LVM-{}", idle.id)), HOLDS)?;
+            // Nobody waits for this thread: the requests in the mirror may need `gate` again.
+            drop(suspend(control, idle, FAIL)?);
+        }
+        suspend(control, gate, HOLDS)
+    });
+    thread::sleep(MOMENT);
+    let resumed = control.swap(By::Uuid(&behind), Event::OURS);
+    drop(lock);
+    resumed?;
+    begun?.join().unwrap_or_else(|_| Err(io::Error::other("a thread has failed")))
+}
+
+/// Starts a thread that suspends the gate until its requests have ended. Returns when the gate has stopped queueing.
+fn suspend(control: &Control, gate: &Gate, then: &'static str) -> io::Result<JoinHandle<io::Result<()>>> {
+    let (own, uuid) = (gate.clone(), format!("LVM-{}", gate.id));
+    let thread = thread::Builder::new().name("pass".into()).spawn(move || {
+        let control = Control::open()?;
+        let suspended = control.suspend(By::Uuid(&format!("LVM-{}", own.id)), false);
+        finish(&control, &own, then).and(suspended.map(drop))
+    })?;
+    let queues = || control.table(By::Uuid(&uuid), false).is_ok_and(|table| !passes_errors(&table));
+    // The thread may have to wait for a suspension by vg-tool, and that for the requests which this pass keeps back.
+    wait_until(BEGINS, || thread.is_finished() || !queues());
+    Ok(thread)
+}
+
+fn note(gate: &Gate, then: &str) -> io::Result<()> {
+    fs::create_dir_all(UNFINISHED)?;
+    fs::write(Path::new(UNFINISHED).join(&gate.id), then)
+}
+
+fn finish(control: &Control, gate: &Gate, then: &str) -> io::Result<()> {
+    let uuid = format!("LVM-{}", gate.id);
+    control.swap(By::Uuid(&uuid), Event::OURS)?;
+    gate.open(control)?;
+    control.message(By::Uuid(&uuid), then)?;
+    fs::remove_file(Path::new(UNFINISHED).join(&gate.id))
+}
+
+/// Whether no gate is suspended by a pass.
+pub fn is_finished() -> bool {
+    fs::read_dir(UNFINISHED).into_iter().flatten().next().is_none()
+}
+
+/// Resumes what an earlier vg-keeper has left suspended when it was killed.
+pub fn finish_earlier(control: &Control) -> io::Result<()> {
+    let gates = [Gate::all(control)?, Gate::idle(control)?].concat();
+    for entry in fs::read_dir(UNFINISHED).into_iter().flatten().flatten() {
+        let Some(gate) = gates.iter().find(|gate| entry.file_name() == *gate.id) else {
+            fs::remove_file(entry.path())?;
+            continue;
+        };
+        let (is_idle, behind) = (fs::read_to_string(entry.path())? == FAIL, format!("LVM-{}{BEHIND}", gate.id));
+        finish(control, gate, if is_idle { FAIL } else { HOLDS })?;
+        if !is_idle && !mapped::held().contains(&behind) {
+            control.swap(By::Uuid(&behind), Event::OURS)?;
+        }
+    }
+    Ok(())
+}

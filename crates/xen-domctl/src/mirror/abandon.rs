@@ -1,0 +1,76 @@
+//! Fails the requests that a domain has waiting, because a domain with pending requests cannot be destroyed.
+
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use nines_cli::log;
+use nines_proto::records::{Access, Use};
+use nines_sys::dm::Control;
+use replica::gate::Gate;
+use xen_host::identity::Identity;
+use xen_host::notes::RunDir;
+
+use crate::context::Context;
+
+const LOOK: Duration = Duration::from_secs(1);
+
+/// Calls `end`, which ends the domain. Its requests are failed before that, and again and again meanwhile: a disk that is
+/// silent now fails later, and each part of a leg has a gate of its own.
+pub fn abandoning<T>(context: &Context, identity: &Identity, end: impl FnOnce() -> T) -> T {
+    let mut told = String::new();
+    let mut abandon = move || {
+        let why = abandon(context, identity).err().map(|error| format!("{error:#}")).unwrap_or_default();
+        if !why.is_empty() && why != std::mem::replace(&mut told, why.clone()) {
+            log(format_args!("{}: requests to its disks may still wait: {why}", identity.name));
+        }
+    };
+    abandon();
+    thread::scope(|scope| {
+        let (_ending, ended) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            while ended.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout) {
+                abandon();
+            }
+        });
+        end()
+    })
+}
+
+/// The domain is paused first. Otherwise its guest would see the errors and drop that copy, although the loss is not
+/// recorded. The gate of a volume that another domain of this host uses keeps its requests.
+fn abandon(context: &Context, identity: &Identity) -> anyhow::Result<()> {
+    // A host without device-mapper has no gates.
+    let Ok(control) = Control::open() else { return Ok(()) };
+    let mut gates = Gate::all(&control)?;
+    // vg-keeper fails the gates below a pool or a snapshot, when no guest needs them any more.
+    gates.retain(|gate| !gate.is_below() && (gate.is_waiting() || gate.waits_for_room(&control)));
+    if gates.is_empty() {
+        return Ok(());
+    }
+    let (run, name) = (RunDir::open()?, &identity.name);
+    let Some(domain) = run.read(name)? else { return Ok(()) };
+    let volumes = context.vg_tool.uses(&domain)?;
+    let user = |gate: &Gate| volumes.iter().find(|used| used.id == gate.id || gate.above().contains(&used.id));
+    let mut waiting: Vec<(&Use, &Gate)> = gates.iter().filter_map(|gate| Some((user(gate)?, gate))).collect();
+    for other in run.domains()?.iter().filter(|other| *other != name) {
+        // A leg may also lie below a snapshot that another domain uses.
+        if waiting.iter().any(|(used, gate)| used.access != Access::Write || used.id != gate.id)
+            && let Some(other) = run.read(other)?
+        {
+            let theirs = context.vg_tool.uses(&other)?;
+            waiting.retain(|(_, gate)| {
+                theirs.iter().all(|their| their.id != gate.id && !gate.above().contains(&their.id))
+            });
+        }
+    }
+    // Requests may still be waiting after xl has removed the domain. They keep its volumes open.
+    if !waiting.is_empty() && context.xl.find(identity)?.first().map_or(Ok(true), |row| context.xl.pause(row.id))? {
+        for (used, gate) in waiting {
+            let failed = if gate.is_waiting() { gate.fail(&control) } else { gate.fail_in_pool(&control) };
+            failed.with_context(|| used.volume.to_string())?;
+        }
+    }
+    Ok(())
+}
