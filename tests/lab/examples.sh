@@ -126,9 +126,11 @@ on node1 'mdadm /dev/md/web-00 --fail /dev/vg/web-00_mirror0'
 wait_for 30 current node1 web-00 'vg/web-00_mirror1 '
 notes web-00 lost
 on node1 'xen-domctl shutdown web-00'
+"$LAB" break node2 vdb
 stop node2 second
 on node1 'aoe-flush --dead e2.1'
 fails 1 on node1 'xen-domctl create web-00'
 fails 5 on node1 'vg-tool vgreduce --removemissing --force vg'
+! grep "misses disks" "$tmp/err" || fail "the vote has refused, not the guard of the last copy"
 example fivenines-trouble.7 stale 's| web$| web-00|'
 equal 'the guest' "$(on node1 'cat /run/guests/web-00/note')" degraded

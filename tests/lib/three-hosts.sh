@@ -4,8 +4,10 @@
 hosts='node1 node2 node3'
 
 show() { on "$1" 'tail -n 25 /run/*keeper.log /run/cluster-join.log; cluster-stat; cat /proc/mdstat; dmesg | tail'; }
+# three_hosts [OPTION...]: the options are for lab up.
+# shellcheck disable=SC2120
 three_hosts() {
-    hosts_up 3 --no-xen --disk 128M --disk 128M
+    hosts_up 3 --no-xen --disk 128M --disk "${disk_size:-128M}" "$@"
     cleanup '[ "$status" = 0 ] || for host in $hosts; do show $host || :; done'
     # shellcheck disable=SC2086 # a list of names
     give_programs $hosts && give_scripts $hosts
@@ -22,9 +24,8 @@ three_hosts() {
         echo '</clusternodes><fencedevices><fencedevice name="switch" agent="fence_lab" ip="192.168.100.254"/></fencedevices></cluster>'
     } >"$tmp/cluster.conf"
     for host in $hosts; do
-        tar -C "$tmp" -c cluster.conf cluster.key | on "$host" 'tar -C /etc/cluster -x; modprobe aoe aoe_deadsecs=30 aoe_iflist=eth1'
-        daemon "$host" cluster-join env FENCE_PATH=/opt/fivenines cluster-join
-        daemon "$host" target aoe-vblade --control /run/aoe-vblade/0.sock 0 "${host#node}" eth1 /dev/vdc
+        tar -C "$tmp" -c cluster.conf cluster.key | on "$host" 'tar -C /etc/cluster -x'
+        joins "$host"
     done
     for host in $hosts; do await "$host" 60 cluster-stat; done
     # shellcheck disable=SC2086
@@ -34,6 +35,27 @@ three_hosts() {
         await "$host" 30 'aoe-discover && [ $(aoe-stat | wc -l) = 2 ]'
     done
     await node1 60 '[ $(cluster-stat keys xen/host/ | grep -c macs) = 3 ]'
+}
+
+joins() {
+    on "$1" "modprobe aoe aoe_deadsecs=${dead_seconds:-30} aoe_iflist=eth1"
+    daemon "$1" cluster-join env FENCE_PATH=/opt/fivenines cluster-join
+    daemon "$1" target aoe-vblade --control /run/aoe-vblade/0.sock 0 "${1#node}" eth1 /dev/vdc
+}
+
+# all_hosts_run: the hosts that are off boot, and start their daemons.
+all_hosts_run() {
+    are_off=$("$LAB" status | awk '$2 == "off" { print $1 }')
+    for host in $are_off; do
+        "$LAB" start "$host"
+        joins "$host"
+        on "$host" 'modprobe raid1'
+        daemon "$host" vg-keeper vg-keeper
+        daemon "$host" xen-keeper xen-keeper
+    done
+    for host in $hosts; do
+        await "$host" 120 'cluster-stat --json | jq -e ".votes == 3" && aoe-discover && [ $(aoe-stat | grep -c up) = 2 ]'
+    done
 }
 
 # two_guests DB-OPTION...: web mirrors its disk over node1 and node2, and db has one volume. Both run on node1.

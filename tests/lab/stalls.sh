@@ -1,0 +1,163 @@
+#!/bin/sh
+# Our protection is never the outage: rebuilds of idle volumes, a source that dies, commands that meet a waiting gate, and a
+# slow disk. The disks' bytes are compared with what was written. No Xen: md runs in the hosts.
+# In steps: each has its own volumes.
+# shellcheck disable=SC2016 # commands for the hosts
+. "$(dirname -- "$0")/../lib/base.sh"
+. "$top/tests/lib/steps.sh"
+steps_are "$@" <<'END'
+idle
+source_dies
+waiting_gate
+full_pool
+leftovers
+slow
+END
+. "$top/tests/lib/lab.sh"
+. "$top/tests/lib/guests.sh"
+. "$top/tests/lib/halves.sh"
+. "$top/tests/lib/three-hosts.sh"
+. "$top/tests/lib/flaws.sh"
+
+setup() { flawed_hosts; }
+
+# Nobody writes: to the disk of a running guest, to that of a stopped one, and to two volumes of no guest.
+idle() {
+    for name in running stopped active inactive; do a_volume $name node1 node2; done
+    a_guest running running && a_guest stopped stopped
+    on node1 'set -e; for guest in running stopped; do xen-domctl enroll $guest --rebuild-after 30; done
+        xen-domctl shutdown stopped; vg-tool lvchange -an vg/inactive'
+    wait_for 30 is_well
+    "$LAB" kill node2
+    await node1 30 'cluster-stat --check | grep "stale_copies=4;"'
+    finds 'vg/inactive has an old copy, .*rebuild in 5[0-9]m'
+    has_legs active node1 old:node2
+    for name in active inactive; do await node1 30 "xen-domctl heal --rebuild vg/$name"; done
+    for name in running stopped active inactive; do
+        has_legs $name node1 node3
+        has_pattern $name '' node3
+    done
+    await node1 60 'vg-tool pvs --noheadings -o pv_attr,pv_pe_alloc_count | grep "m  *0$"'
+    echo 'a leg that was filled without the kernel starts alone, and beside its source'
+    vg lvchange -aey vg/inactive
+    await node1 30 'dmsetup status vg-inactive-real | grep "AA .* idle"'
+    reads_pattern inactive
+    all_hosts_run
+    on node1 'set -e; xen-domctl destroy running; xen-domctl unenroll running; xen-domctl unenroll stopped'
+    for name in running active inactive; do vg lvremove -qq -y vg/$name; done
+    touch "$(flaws node1)/dead"
+    equal 'what the new leg reads' "$(on node3 'vg-tool lvchange -aey vg/stopped && dd if=/dev/vg/stopped bs=1M iflag=direct status=none | cksum
+        vg-tool lvchange -an vg/stopped')" "$(cksum <"$tmp/pattern")"
+    revive_disk node1
+    is_removed stopped
+}
+
+source_dies() {
+    a_volume data node1 node2
+    touch "$(flaws node2)/dead"
+    has_legs data node1 old:node2
+    resyncs_take 100
+    await node1 30 'xen-domctl heal --rebuild vg/data'
+    equal 'the volumes with the former extents' "$(vg lvs -a -o lv_name 2>/dev/null | grep -c lost)" 2
+    await node1 60 'dmsetup status vg-data-real | grep "Aa .* recover"'
+    "$LAB" kill node1
+    await node3 60 'cluster-stat --json | jq -e ".members[] | select(.name == \"node1\") | .state == \"fenced\""'
+    await node3 60 'vg-tool lvchange -aey vg/data 2>&1 | grep "has never had all data"'
+    fails 5 on node3 'vg-tool lvchange -aey --accept-stale whatever vg/data'
+    says 'has never had all data'
+    echo 'the lost disk returns, with the only complete copy'
+    revive_disk node2
+    await node3 60 "$(grep -o 'vg-tool lvconvert.*' "$tmp/err") | grep 'is called off'"
+    fails 5 on node3 'vg-tool lvchange -aey vg/data'
+    says 'and lose what was written since 20'
+    equal 'what it reads' "$(on node3 "$(grep -o 'vg-tool lvchange -aey --accept.*' "$tmp/err") &&
+        dd if=/dev/vg/data bs=1M iflag=direct status=none | cksum")" "$(cksum <"$tmp/pattern")"
+    all_hosts_run
+    resyncs_take 200000
+    has_legs data node1 node2
+    has_pattern data '' node1 node2
+    on node3 'vg-tool lvchange -an vg/data'
+    is_removed data
+}
+
+waiting_gate() {
+    a_volume data node2 node3
+    a_guest db data
+    vg lvcreate -qq -n other -L 4M vg /dev/vdc && vg lvchange -an vg/other
+    touch "$(flaws node3)/dead"
+    has_legs data node2 old:node3
+    echo 'the last leg fails while a command waits for it in the kernel'
+    echo 200 >"$(flaws node2)/slow"
+    on node1 'zcat /var/pattern.gz >/run/pattern
+        setsid sh -c "while dd if=/run/pattern of=/dev/vg/data bs=12M oflag=direct; do :; done" >/dev/null 2>&1 &'
+    start snapshot.log on node1 'vg-tool lvcreate -s -L 4M -n data_then vg/data /dev/vdc; echo "ended with $?"'
+    await node1 30 'grep -l dm_wait_for /proc/[0-9]*/task/*/stack'
+    touch "$(flaws node2)/dead" && rm "$(flaws node2)/slow"
+    wait_for 90 grep 'ended with 5' "$tmp/snapshot.log"
+    finds 'critical waits vg/data: .* on node1 for its disk in node2'
+    echo 'a command that comes later is refused, and nothing keeps the lock'
+    fails 5 on node1 'timeout 90 vg-tool lvchange --maxrecoveryrate 1m vg/data'
+    says 'wait for a disk that has failed'
+    on node1 'timeout 60 vg-tool lvchange -aey vg/other && vg-tool lvchange -an vg/other' 2>"$tmp/err"
+    ! grep 'is not finished' "$tmp/err" || fail 'a command for another volume has waited for the gate'
+    echo 'the domain can be destroyed'
+    on node1 'timeout 120 xen-domctl destroy db; ! dmsetup ls | grep vg-data'
+    revive_disk node2 && revive_disk node3
+    await node1 60 'vg-tool lvchange -aey vg/data'
+    has_legs data node2 node3
+    has_pattern data '' node2 node3
+    is_removed data other
+}
+
+full_pool() {
+    on node1 'set -e; vg-tool lvcreate -qq -T -L 4M vg/pool /dev/vdc; vg-tool lvcreate -qq -V 32M -T vg/pool -n thin'
+    a_guest db thin
+    on node1 'setsid dd if=/dev/zero of=/dev/vg/thin bs=1M count=8 oflag=direct >/dev/null 2>&1 &'
+    finds 'waits vg/thin'
+    on node1 'timeout 120 xen-domctl destroy db; ! dmsetup ls | grep vg-thin'
+    is_removed pool
+}
+
+# A half has an unfinished move and the snapshot of a backup when its disk dies.
+leftovers() {
+    on node1 'set -e; for half in 0 1; do vg-tool lvcreate -qq -y -n web_mirror$half -L 16M vg /dev/etherd/e0.$((half + 2)); done
+        mdadm --quiet --create /dev/md9 --run --level=1 --raid-devices=2 --metadata=1.0 --bitmap=internal --assume-clean /dev/vg/web_mirror?
+        mkfs.ext4 -q /dev/md9; mdadm --quiet --stop /dev/md9'
+    a_guest web web_mirror0 web_mirror1
+    is_whole web
+    notes web kept
+    on node1 'kill -STOP $(cat /run/vg-keeper.pid); vg-tool lvcreate -qq -s -L 4M --addtag domu-backup.web -n web_backup vg/web_mirror1 /dev/vdc
+        vg-tool pvmove -b -n web_mirror1 /dev/etherd/e0.3 /dev/vdc'
+    touch "$(flaws node3)/dead"
+    on node1 'kill -CONT $(cat /run/vg-keeper.pid)'
+    has_legs web node2 old:node3
+    finds 'stalled vg: a move'
+    await node1 30 'xen-domctl heal web --rebuild'
+    has_legs web node1 node2
+    revive_disk node3
+    has_noted web kept
+    on node1 'xen-domctl copies --forget web'
+    is_removed web_mirror0 web_mirror1
+}
+
+slow() {
+    a_volume data node1 node2
+    on node1 'mkfs.ext4 -q /dev/vg/data'
+    a_guest db data
+    begins_to_write node1 db
+    echo 2500 >"$(flaws node2)/slow"
+    began=$(date +%s)
+    has_legs data node1 old:node2
+    [ $(($(date +%s) - began)) -ge 60 ] || fail 'dropped before a minute'
+    finds 'slow node2: db has an old copy, .* its disk is slow; it is tried again in'
+    wait_for 30 has_written db $(($(acknowledged db) + 50))
+    fails 1 on node1 'xen-domctl heal db --rebuild'
+    rm "$(flaws node2)/slow"
+    has_legs data node1 node2
+    on node1 'kill $(cat /run/db.pid)'
+    await node1 30 "records check --upto $(acknowledged db) /run/guests/db/records && xen-domctl shutdown db"
+    bytes_on node1 data >"$tmp/leg" && bytes_on node2 data | cmp - "$tmp/leg"
+    is_removed data
+}
+
+run_steps
