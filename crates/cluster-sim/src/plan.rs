@@ -127,6 +127,8 @@ pub struct Plan {
     pub loses_majority: bool,
     /// The hosts run enrolled domains. No other clients use locks or keys.
     pub kept: bool,
+    /// The legs of the mirrored volume get bad sectors, become slow, and are rebuilt.
+    pub flaws: bool,
 }
 
 impl Plan {
@@ -278,6 +280,7 @@ impl Plan {
             deaths_in_turn: false,
             loses_majority: false,
             kept: false,
+            flaws: false,
         }
     }
 
@@ -307,7 +310,7 @@ impl Plan {
         let mut plan = if nodes == 2 { Self::pair(seed) } else { Self::powered(seed, nodes) };
         // The power devices always work, because a domain cannot start again before its host was fenced.
         plan.faults = Faults { bit_rot: false, clock_drift: false, dead_devices: false, ..Faults::some(&mut random) };
-        (plan.kept, plan.length_ms) = (true, random.between(30_000, 90_000));
+        (plan.kept, plan.flaws, plan.length_ms) = (true, true, random.between(30_000, 90_000));
         plan
     }
 

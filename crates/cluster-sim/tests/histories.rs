@@ -13,6 +13,11 @@ fn run(seeds: std::ops::Range<u64>, nodes: u64, faults: Faults) {
     assert!(grants > 30, "{grants} grants are too few: the histories prove too little");
 }
 
+/// The seeds below were found with sound disks. Flaws would draw random numbers, and make other histories of them.
+fn without_flaws(seed: u64) -> Plan {
+    Plan { flaws: false, ..Plan::kept(seed) }
+}
+
 #[test]
 fn three_nodes_with_every_fault_keep_their_locks_apart() {
     run(0..10, 3, Faults::all());
@@ -58,7 +63,7 @@ fn a_lost_majority_is_given_up_only_on_the_host_with_the_newest_log() {
 /// A path breaks, and in the same second the third node's pings are lost too. To the leader, the node looks dead.
 #[test]
 fn a_node_is_fenced_safely_if_the_proof_that_it_lives_is_lost() {
-    let mut world = World::new(Plan::kept(36404), true);
+    let mut world = World::new(without_flaws(36404), true);
     world.run();
     assert_eq!(world.check.violation, None);
     assert!(world.trace.lines().iter().any(|line| line.contains("node n2 is to be fenced (operation 1)")));
@@ -84,7 +89,7 @@ fn histories_of_domains_that_once_broke_a_promise_keep_it() {
         (66173, "a leader that has stood still runs no agents before it hears its majority again"),
         (78704, "messages that have waited for such a leader do not count"),
     ] {
-        let mut world = World::new(Plan::kept(seed), false);
+        let mut world = World::new(without_flaws(seed), false);
         world.run();
         assert_eq!(world.check.violation, None, "seed {seed}: {rule}");
     }

@@ -15,6 +15,9 @@ impl World {
     /// Sometimes a sector goes bad, or a disk changes its speed. And sometimes an administrator gives bad sectors up. The
     /// model keeps their data then, so that any other loss is still noticed.
     pub(super) fn wear_disks(&mut self) {
+        if !self.plan.flaws {
+            return;
+        }
         let (leg, region) = (self.extra_random.index(2), self.extra_random.index(REGIONS));
         let disk = &mut self.legs[leg];
         match self.extra_random.index(200) {
@@ -56,6 +59,9 @@ impl World {
 
     /// Sometimes records that a stale leg is rebuilt, as `lvconvert --repair` does.
     pub(super) fn may_rebuild(&mut self, id: u64, mirror: &mut Mirror) {
+        if !self.plan.flaws {
+            return;
+        }
         let (leg, now) = (self.extra_random.index(2), self.unix(id));
         if mirror.is_old(leg) && !self.healing && self.extra_random.one_in(4) {
             let leg = &mut mirror.legs[leg];
