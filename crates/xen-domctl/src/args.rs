@@ -261,7 +261,7 @@ pub(crate) enum Command {
         #[arg(short, long)]
         live: bool,
         /// Call the migration off if the guest would stand still for longer than this [default: as enrolled]
-        #[arg(long, value_name = "SECS", value_parser = migrate::source::pause::parse_limit)]
+        #[arg(long, value_name = "SECS", value_parser = xen_host::pause::parse_limit)]
         max_pause: Option<u64>,
         /// TCP port of the other host's `xen-domctl receive`
         #[arg(long, default_value_t = migrate::PORT)]

@@ -11,6 +11,7 @@
 //! identity    tells domains apart, whatever xl calls them
 //! xl          runs xl; `row` reads its table, and `monitor` finds its process for a domain
 //! stream      the records in the stream of `xl migrate`
+//! pause       keeps the pause at the end of that stream short
 //! program     runs a program with a time limit
 //! scope       keeps a domain's processes out of the login session
 //! memory      how much memory is free
@@ -33,6 +34,7 @@ pub mod memory;
 pub mod monitor;
 pub mod needs;
 pub mod notes;
+pub mod pause;
 pub mod presence;
 pub mod processor;
 pub mod program;

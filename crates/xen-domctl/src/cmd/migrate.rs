@@ -14,6 +14,7 @@ use xen_host::disk::Backing;
 use xen_host::identity::Identity;
 use xen_host::needs::{self, Need};
 use xen_host::notes::RunDir;
+use xen_host::pause::throttle;
 use xen_host::processor;
 use xen_wire::Outlet;
 
@@ -27,7 +28,7 @@ use crate::migrate::message::{Hello, MAX_MESSAGE, Outcome, PURPOSE, Start, ToSou
 use crate::migrate::source::drain::check_gates;
 use crate::migrate::source::driver::{Moved, SourceDriver};
 use crate::migrate::source::underway::Underway;
-use crate::migrate::source::{End, Source, throttle};
+use crate::migrate::source::{End, Source};
 use crate::volume::{uses, write_cache};
 use crate::whereabouts;
 
@@ -161,7 +162,7 @@ fn account_for_pause(context: &Context, name: &str, moved: &Moved) {
     let Moved { pause: Some(pause), rounds, sent, .. } = moved else { return };
     let seconds = pause.length.as_secs_f64();
     log(format_args!("{name}: stood still for {seconds:.2} s; {rounds} rounds took {sent} bytes on the wire"));
-    let book = || pause.book(&mut context.cluster()?, name);
+    let book = || pause.book(&mut context.cluster()?.client, name);
     if let Err(error) = book() {
         log(format_args!("{name}: this pause is not counted in its availability: {error:#}"));
     }

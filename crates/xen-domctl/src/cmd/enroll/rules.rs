@@ -6,9 +6,8 @@ use std::net::SocketAddr;
 use clap::ValueEnum;
 use nines_cli::{No, log};
 use nines_proto::records::{Enrolment, NEVER};
+use xen_host::pause::parse_limit;
 use xen_plan::Situation;
-
-use crate::migrate::source::pause::parse_limit;
 
 const CLASS: u32 = 5;
 const DELAY: u64 = 120;

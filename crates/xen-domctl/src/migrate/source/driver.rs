@@ -17,15 +17,15 @@ use nix::poll::{PollFd, PollFlags};
 use xen_host::blkfront::{MID_FLUSH, Watch};
 use xen_host::handshake;
 use xen_host::notes::RunDir;
+use xen_host::pause::throttle::Throttle;
+use xen_host::pause::{Pacer, Pause};
 use xen_host::program::Process;
 use xen_host::row::Row;
 use xen_host::transport::{Stream, Transport};
 use xen_wire::Outlet;
 
 use super::drain::drain;
-use super::pause::{Pacer, Pause};
 use super::pieces::{read_piece, receive};
-use super::throttle::Throttle;
 use super::underway::Underway;
 use super::window::Window;
 use super::{Action, End, Event, Source};
@@ -131,7 +131,7 @@ impl SourceDriver {
                 let _ = events.send(Event::Signal.into());
             }
         })?;
-        let pacer = Pacer::new(max_pause, Throttle::new(Arc::clone(&driver.domain), row)?);
+        let pacer = Pacer::new(max_pause, Throttle::new(context.xl.clone(), run.clone(), name.into(), row)?);
         Ok(Self {
             driver,
             window,

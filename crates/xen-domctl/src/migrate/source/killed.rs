@@ -5,8 +5,8 @@ use nines_cli::No;
 use xen_host::identity::Identity;
 use xen_host::monitor;
 use xen_host::notes::{Mark, RunDir};
+use xen_host::pause::throttle;
 
-use super::throttle;
 use crate::cluster::{Cluster, Ownership};
 use crate::cmd::receive::sweep;
 use crate::context::Context;

@@ -8,10 +8,7 @@
 pub mod drain;
 pub mod driver;
 pub mod killed;
-pub mod pause;
 mod pieces;
-mod rounds;
-pub mod throttle;
 pub mod underway;
 mod window;
 

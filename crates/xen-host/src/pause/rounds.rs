@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use xen_host::stream::{Edge, FULL_BATCH, Record};
+use crate::stream::{Edge, FULL_BATCH, Record};
 
 const LIVE_ROUNDS: usize = 5;
 /// xl suspends the guest after a round with fewer pages than this.

@@ -1,15 +1,18 @@
-//! Measures and limits the time for which a migrating guest stands still, and books it as an outage.
+//! Measures and limits the time for which a guest stands still while xl copies it, and books it as an outage.
+
+mod rounds;
+pub mod throttle;
 
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use nines_proto::ctl::{Client, ErrorKind};
 use nines_proto::records::keys;
 use nines_proto::records::outages::{Ledger, Stall, Why};
-use xen_host::stream::Reader;
 
-use super::rounds::{Advice, Rounds};
-use super::throttle::Throttle;
-use crate::cluster::Cluster;
+use crate::stream::Reader;
+use rounds::{Advice, Rounds};
+use throttle::Throttle;
 
 /// Reads the value of `--max-pause`, and returns it in milliseconds.
 pub fn parse_limit(seconds: &str) -> Result<u64, &'static str> {
@@ -28,25 +31,27 @@ pub struct Pause {
 
 impl Pause {
     /// Adds the pause to the outages of an enrolled domain, rounded up to whole seconds.
-    pub fn book(self, cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
+    pub fn book(self, client: &mut Client, name: &str) -> anyhow::Result<()> {
         let key = keys::outages(name);
         let from = self.ended.saturating_sub(self.length.as_secs() + 1);
-        while let (_, Some(entry)) = cluster.client.get(&key, false)? {
+        while let (_, Some(entry)) = client.get(&key, false)? {
             let ledger: Ledger = serde_json::from_str(&entry.value).with_context(|| key.clone())?;
             // A keeper counts this time already, for example because the guest's probe has failed.
             if ledger.open.is_some() {
                 break;
             }
             let ledger = ledger.stalled(&[Stall { from, until: Some(self.ended), why: Why::Migration }]);
-            if cluster.replace(key.clone(), Some(serde_json::to_string(&ledger)?), entry.revision)? {
-                break;
+            match client.replace(&key, Some(serde_json::to_string(&ledger)?), entry.revision) {
+                Err(error) if error.refusal().is_some_and(|it| it.kind == ErrorKind::Changed) => {}
+                result => return result.map(drop).context(key),
             }
         }
         Ok(())
     }
 }
 
-/// Watches xl's stream for one migration.
+/// Watches xl's stream for one migration, or for the first copy to a twin.
+#[derive(Debug)]
 pub struct Pacer {
     reader: Reader,
     rounds: Rounds,

@@ -1,0 +1,135 @@
+//! Slows a migrating guest with the cap of Xen's scheduler. The copy on the destination has the guest's own cap,
+//! because xl has sent its configuration before. A mark keeps that cap, in case this process is killed.
+
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, anyhow};
+use nines_cli::log;
+use serde::{Deserialize, Serialize};
+
+use crate::notes::{Mark, RunDir};
+use crate::row::Row;
+use crate::xl::Xl;
+
+const LIMIT: Duration = Duration::from_secs(60);
+/// Time between two looks at the guest's processor time, until it is slowed.
+const SAMPLE: Duration = Duration::from_secs(10);
+
+/// How much processor time a domain may have, in percent of one processor. 0: any.
+#[derive(Debug, Serialize, Deserialize)]
+struct Cap {
+    id: u32,
+    /// xl's command for the domain's scheduler.
+    verb: String,
+    percent: u32,
+}
+
+impl Cap {
+    fn of(xl: &Xl, id: u32) -> anyhow::Result<Self> {
+        let read = |verb: &str| {
+            let table = xl.program.ask(&[verb, "-d", &id.to_string()], LIMIT).ok()?;
+            Some(Self { id, verb: verb.into(), percent: table.split_whitespace().last()?.parse().ok()? })
+        };
+        let cap = ["sched-credit2", "sched-credit"].into_iter().find_map(read);
+        cap.ok_or_else(|| anyhow!("its scheduler is neither credit2 nor credit"))
+    }
+
+    fn set(&self, xl: &Xl, percent: u32) -> anyhow::Result<()> {
+        xl.program.ask(&[&self.verb, "-d", &self.id.to_string(), "-c", &percent.to_string()], LIMIT).map(drop)
+    }
+}
+
+/// Runs xl in a thread, so that the stream does not wait. Dropping this value gives the guest its own cap back.
+#[derive(Debug)]
+pub struct Throttle(Option<(Sender<u32>, JoinHandle<()>)>);
+
+impl Throttle {
+    /// `row` is the domain in a fresh listing.
+    pub fn new(xl: Xl, run: RunDir, name: String, row: &Row) -> std::io::Result<Self> {
+        let ((orders, ordered), first) = (mpsc::channel(), (Instant::now(), row.clone()));
+        let thread = thread::Builder::new().name("throttle".into()).spawn(move || {
+            if let Err(error) = slow(&xl, &run, &name, first, &ordered) {
+                log(format_args!("{name}: cannot be slowed: {error:#}"));
+            }
+            if let Err(error) = lift(&xl, &run, &name) {
+                log(format_args!("{error:#}"));
+            }
+        })?;
+        Ok(Self(Some((orders, thread))))
+    }
+
+    /// Divides the guest's processor time by `divisor`. 1 ends the slowing for good.
+    pub fn set(&self, divisor: u32) {
+        if let Some((orders, _)) = &self.0 {
+            let _ = orders.send(divisor);
+        }
+    }
+}
+
+impl Drop for Throttle {
+    fn drop(&mut self) {
+        self.set(1);
+        let _ = self.0.take().map(|(_, thread)| thread.join());
+    }
+}
+
+type Sample = (Instant, Row);
+
+fn slow(xl: &Xl, run: &RunDir, name: &str, first: Sample, ordered: &Receiver<u32>) -> anyhow::Result<()> {
+    let id = first.1.id;
+    let sample = || xl.list().ok()?.into_iter().find(|row| row.id == id).map(|row| (Instant::now(), row));
+    let [mut older, mut newer] = [first.clone(), first];
+    let divisor = loop {
+        match ordered.recv_timeout(SAMPLE) {
+            Ok(divisor @ 2..) => break divisor,
+            Err(RecvTimeoutError::Timeout) => older = sample().map_or(older, |now| std::mem::replace(&mut newer, now)),
+            _ => return Ok(()),
+        }
+    };
+    let (used, own) = (used(&older, &sample().unwrap_or(newer)), Cap::of(xl, id)?);
+    run.mark(name, Mark::Slowed, &serde_json::to_string(&own)?)?;
+    let whole = if own.percent == 0 { used } else { used.min(own.percent) };
+    let newest = [divisor].into_iter().chain(ordered).map(|divisor| ordered.try_iter().last().unwrap_or(divisor));
+    for divisor in newest.take_while(|divisor| *divisor > 1) {
+        own.set(xl, (whole / divisor).max(1))?;
+        log(format_args!("{name}: changes its memory too fast: slowed to 1/{divisor} of its processor time"));
+    }
+    Ok(())
+}
+
+/// The percentage of a processor that the guest has used, and at least 100. Xen's cap is one budget for all processors of
+/// a guest, so a share of their number would not touch a guest that leaves most of them idle.
+fn used((then, before): &Sample, (now, after): &Sample) -> u32 {
+    // xl rounds to tenths of a second.
+    let time = Duration::try_from_secs_f64(after.time - before.time - 0.1).unwrap_or_default();
+    let percent = time.as_millis() * 100 / (*now - *then).as_millis().max(1);
+    u32::try_from(percent).unwrap_or(u32::MAX).min(100 * after.vcpus).max(100)
+}
+
+/// Gives a slowed guest its own cap back. The caller holds the domain's guard, or feeds its twin.
+pub fn lift(xl: &Xl, run: &RunDir, name: &str) -> anyhow::Result<()> {
+    let Some(mark) = run.marked(name, Mark::Slowed) else { return Ok(()) };
+    if let Ok(own) = serde_json::from_str::<Cap>(&mark)
+        && let Err(error) = own.set(xl, own.percent)
+        && xl.list()?.iter().any(|row| row.id == own.id)
+    {
+        let Cap { id, verb, percent } = own;
+        return Err(error).context(format!("{name}: is still slowed; try xl {verb} -d {id} -c {percent}"));
+    }
+    run.unmark(name, Mark::Slowed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_busy_processors_count() {
+        let (then, text) = (Instant::now(), String::new);
+        let row = |time| Row { name: text(), id: 1, memory: 0, vcpus: 16, state: text(), time, uuid: text() };
+        let after = |time| used(&(then, row(50.0)), &(then + SAMPLE, row(time)));
+        assert_eq!([0.0, 50.0, 60.0, 90.15, 999.0].map(after), [100, 100, 100, 400, 1600]);
+    }
+}
