@@ -95,14 +95,30 @@ ten_moves() {
 }
 # About one try in ten meets a flush.
 ten_more() { ten_moves; }
+# Two readers compare random bytes on the second disk with their copy in memory, again and again.
+begins_to_read() {
+    in_guest 'head -c 1048576 /dev/urandom >/dev/data; dd if=/dev/data of=/dev/xvdb bs=64k conv=fsync status=none
+        for _ in 1 2; do
+            while :; do dd if=/dev/xvdb bs=64k count=16 iflag=direct status=none | cmp - /dev/data && echo same; done >>/dev/reads 2>&1 </dev/null &
+        done'
+    wait_for 60 has_reads 2
+}
+reads() { in_guest 'wc -l </dev/reads'; }
+has_reads() { [ "$(reads)" -ge "$1" ]; }
+has_read_right() {
+    wait_for 60 has_reads $(($(reads) + 4))
+    equal 'its direct reads' "$(in_guest 'sort -u /dev/reads')" same
+}
 # The guest keeps its two queues on a host that offers one, and its one queue on a host that offers two.
 queues() {
     for had in 2 1; do
         on "$here" "xen-domctl destroy web; echo $had >/sys/module/xen_blkback/parameters/max_queues"
         on "$other" "echo $((3 - had)) >/sys/module/xen_blkback/parameters/max_queues"
         boots 'vcpus = 2'
+        begins_to_read
         moves
         moved
+        has_read_right
         equal 'queues after a move' "$(in_guest 'ls /sys/block/xvda1/mq | wc -l')" "$had"
     done
     on "$here" 'xen-domctl save web /var/tmp/web && xen-domctl restore /var/tmp/web'

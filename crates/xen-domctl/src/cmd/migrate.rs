@@ -53,7 +53,7 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: &Options) ->
     let (run, name, _guard) = context.guard(typed)?;
     let mut tried = 1;
     loop {
-        let moved = try_once(context, &run, &name, node, options)?;
+        let moved = try_once(context, &run, &name, node, options, tried)?;
         account_for_pause(context, &name, &moved);
         if !moved.mid_flush || !matches!(moved.end, End::Failed(_)) || tried == TRIES || context.is_interrupted() {
             return report(context, &run, &name, node, moved, started);
@@ -63,7 +63,14 @@ pub fn migrate(context: &Context, typed: &str, node: &str, options: &Options) ->
     }
 }
 
-fn try_once(context: &Context, run: &RunDir, name: &str, node: &str, options: &Options) -> anyhow::Result<Moved> {
+fn try_once(
+    context: &Context,
+    run: &RunDir,
+    name: &str,
+    node: &str,
+    options: &Options,
+    tried: u32,
+) -> anyhow::Result<Moved> {
     let memory = run.read(name).ok().flatten().and_then(|domain| domain.number("memory")).unwrap_or(0);
     let mut underway = Underway::begin(run, name, node, xen_host::memory::allowance(memory))?;
     let mut cluster = context.cluster()?;
@@ -101,7 +108,7 @@ fn try_once(context: &Context, run: &RunDir, name: &str, node: &str, options: &O
     let record = entry.map(|entry| entry.record).unwrap_or_default();
     detach_failed(context, run, (id, name), &record).with_context(|| format!("{name}: cannot be moved"))?;
     let (mut start, volumes, needs) = describe(context, run, name, &record)?;
-    let watch = Watch::begin(id).with_context(|| format!("{name}: cannot be moved"))?;
+    let watch = Watch::begin(&run.require(name)?, &row, tried).with_context(|| format!("{name}: cannot be moved"))?;
     (start.queues, start.memory) = (watch.queues(), Some(row.memory));
     check_gates(&gates(&volumes)).map_err(|why| No(format!("{name}: cannot be moved now: {why}")))?;
     let key = conf::key(options.key.clone(), options.conf.clone())?;

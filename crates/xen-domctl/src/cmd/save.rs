@@ -44,7 +44,7 @@ pub fn save(context: &Context, typed: &str, file: &Path) -> anyhow::Result<Exit>
     let surveyed = prepare(context, &mut running, &image).with_context(failed)?;
     for tried in 1.. {
         Work::Write { part: image.part.clone(), resume: true }.begin(&running.run, &name)?;
-        let done = match write(context, &running, &image, &surveyed) {
+        let done = match write(context, &running, &image, &surveyed, tried) {
             Ok(None) if tried < TRIES => {
                 conclude(context, &running.run, &name, &running.guard, Ok(()))?;
                 tell_retry(&name, tried);
@@ -92,8 +92,9 @@ fn write(
     running: &Running,
     image: &Image,
     surveyed: &[Surveyed],
+    tried: u32,
 ) -> anyhow::Result<Option<(File, Queues)>> {
-    let watch = Watch::begin(running.row.id)?;
+    let watch = Watch::begin(&running.domain, &running.row, tried)?;
     running.run.mark(&running.name, Mark::Paused, "")?;
     let file = image.write(context, running, &["save", "-p"])?;
     let written = running.domain.disks.iter().filter(|disk| disk.access != Access::Read);

@@ -1,7 +1,7 @@
 //! Reads the disks of a guest as its front ends describe them in xenstore (Xen `xen/include/public/io/blkif.h`). The
 //! guest writes these keys and cannot be trusted, so each number is checked against a limit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -91,8 +91,8 @@ impl Frontend {
     }
 
     /// What is in flight in the disk's rings while the guest `id` is suspended, and how many slots they have.
-    pub fn pending(&self, gntdev: &File, id: u32) -> anyhow::Result<(Pending, u64)> {
-        let (mut pending, mut slots) = (Pending::Harmless, 0);
+    pub fn pending(&self, gntdev: &File, id: u32) -> anyhow::Result<(BTreeSet<Pending>, u64)> {
+        let (mut pending, mut slots) = (BTreeSet::new(), 0);
         for grants in &self.rings {
             let mut bytes = Vec::new();
             for grant in grants {
@@ -100,7 +100,8 @@ impl Frontend {
                 bytes.extend(page.with_context(|| format!("the ring of its disk {}", self.device))?);
             }
             let ring = Ring { bytes: &bytes, is_32_bit: self.is_32_bit };
-            (pending, slots) = (pending.max(ring.pending()), slots + ring.slots() as u64);
+            pending.extend(ring.pending());
+            slots += ring.slots() as u64;
         }
         Ok((pending, slots))
     }

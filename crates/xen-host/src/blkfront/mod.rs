@@ -8,9 +8,10 @@
 
 pub mod frontend;
 pub mod queues;
+pub mod requests;
 pub mod ring;
 #[cfg(test)]
 mod tests;
 mod watch;
 
-pub use watch::{MID_FLUSH, RINGFULS, TRIES, Watch, tell_retry};
+pub use watch::{MID_FLUSH, TRIES, Watch, tell_retry};

@@ -8,21 +8,29 @@
 //! 64        slots; their number is a power of two. A response has its operation at byte 8 of its slot
 //! ```
 
+use std::collections::BTreeSet;
+
 const HEADER: usize = 64;
 const READ: u8 = 0;
 const WRITE: u8 = 1;
 const DISCARD: u8 = 5;
 
-/// The riskiest kind of request that a guest has sent and not seen completed. The variants are ordered by risk.
+/// A kind of request that a guest has sent and not seen completed. The variants are ordered by risk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Pending {
-    /// Nothing, or only reads and discards.
+    /// A discard.
     Harmless,
+    /// A read. Xen does not see the back end write into a page that stays mapped, so a copy of the guest may have the
+    /// response without the data. The guest repeats the read there, unless it takes the response first. It does that if
+    /// one processor got the interrupt just as another one disabled it (`check_irq_resend`).
+    Read,
     /// A write. The ring does not show whether it belongs to a flush.
     Write,
     /// A flush. The guest may take the response while it resumes, and send the write that waits for the flush to the
-    /// old ring. An unanswered request and an invalid ring also count as `Flush`.
+    /// old ring. An invalid ring also counts as `Flush`.
     Flush,
+    /// The back end is still at work.
+    Unanswered,
 }
 
 /// The pages of one ring.
@@ -39,27 +47,31 @@ impl Ring<'_> {
         (self.bytes.len().saturating_sub(HEADER) / self.slot()).checked_ilog2().map_or(0, |power| 1 << power)
     }
 
-    /// The worst kind of request that is still in flight from the suspended guest's point of view.
+    /// The kinds of requests that are still in flight from the suspended guest's point of view.
     #[must_use]
-    pub fn pending(self) -> Pending {
-        self.untaken().unwrap_or(Pending::Flush)
+    pub fn pending(self) -> BTreeSet<Pending> {
+        self.untaken().unwrap_or_else(|| [Pending::Flush].into())
     }
 
-    fn untaken(self) -> Option<Pending> {
+    fn untaken(self) -> Option<BTreeSet<Pending>> {
         let number = |at: usize| Some(u32::from_le_bytes(*self.bytes.get(at..)?.first_chunk()?));
         let (requests, responses, taken) = (number(0)?, number(8)?, number(12)?.wrapping_sub(1));
         let (count, slots) = (responses.wrapping_sub(taken), self.slots());
-        if requests != responses || slots == 0 || count as usize > slots {
+        if slots == 0 || count as usize > slots {
             return None;
+        }
+        if requests != responses {
+            return Some([Pending::Unanswered].into());
         }
         let kinds = (0..count).map(|index| {
             match self.bytes[HEADER + taken.wrapping_add(index) as usize % slots * self.slot() + 8] {
-                READ | DISCARD => Pending::Harmless,
+                DISCARD => Pending::Harmless,
+                READ => Pending::Read,
                 WRITE => Pending::Write,
                 _ => Pending::Flush,
             }
         });
-        Some(kinds.max().unwrap_or(Pending::Harmless))
+        Some(kinds.collect())
     }
 
     /// The size of a slot, which is that of a request.

@@ -7,7 +7,7 @@ const LISTING: &str = include_str!("../../tests/xenstore-ls.4.17");
 const RING: &[u8] = include_bytes!("../../tests/ring-write.linux-6.1");
 
 fn pending(bytes: &[u8], is_32_bit: bool) -> Pending {
-    Ring { bytes, is_32_bit }.pending()
+    Ring { bytes, is_32_bit }.pending().pop_last().unwrap_or(Pending::Harmless)
 }
 
 /// A ring of one page. The guest has consumed `taken` responses; one response for each of `operations` is left.
@@ -56,7 +56,7 @@ fn a_request_without_a_response_counts_as_the_worst() {
     let mut bytes = ring(112, 9, &[]);
     assert_eq!(pending(&bytes, false), Pending::Harmless);
     bytes[0] += 1;
-    assert_eq!(pending(&bytes, false), Pending::Flush);
+    assert_eq!(pending(&bytes, false), Pending::Unanswered);
     assert_eq!(pending(&ring(112, 9, &[0; 33]), false), Pending::Flush);
 }
 
@@ -89,6 +89,7 @@ proptest! {
         let wanted = match () {
             () if operations.contains(&2) || operations.contains(&3) => Pending::Flush,
             () if operations.contains(&1) => Pending::Write,
+            () if operations.contains(&0) => Pending::Read,
             () => Pending::Harmless,
         };
         prop_assert_eq!(pending(&ring(if is_32_bit { 108 } else { 112 }, taken, &operations), is_32_bit), wanted);

@@ -1,6 +1,6 @@
 //! Reads and changes the settings of a resolved domain.
 
-use super::{Domain, SHARED, shared};
+use super::{Domain, SHARED, SYSTEM, shared};
 use crate::disk::Disk;
 use crate::file::Value;
 
@@ -40,6 +40,12 @@ impl Domain {
     #[must_use]
     pub fn is_pv(&self) -> bool {
         matches!(self.text("type").or(self.text("builder")), Some("pv" | "generic"))
+    }
+
+    /// False only if the domain file says so.
+    #[must_use]
+    pub fn may_be_linux(&self) -> bool {
+        self.text(SYSTEM).is_none_or(|system| system == "linux")
     }
 
     /// xl's specifications of the network cards.

@@ -37,6 +37,8 @@ const LEADING: [&str; 13] = [
 const SHARED: &str = "shared_disks";
 /// A key of our own, which is not passed to xl. It says how long a guest waits for a failed disk that has no mirror.
 const TIMEOUTS: &str = "disk_timeouts";
+/// A key of our own, which xl ignores. It names the operating system in the guest.
+const SYSTEM: &str = "guest_os";
 /// Longest domain name. It leaves room for the longer names of the domain's lock and of xl's copies in a migration.
 const MAX_NAME: usize = 100;
 
@@ -110,6 +112,12 @@ impl Domain {
                 key if ARGUMENTS.contains(&key) => {}
                 // xend took the number of interfaces from `nics`. xl counts the entries of `vif` instead.
                 "nics" | TIMEOUTS => {}
+                SYSTEM => match text(assignment)?.to_ascii_lowercase().as_str() {
+                    system @ ("linux" | "windows" | "other") => {
+                        settings.push((SYSTEM.into(), Value::Text(system.into())))
+                    }
+                    _ => return Err(SyntaxError::new(assignment.value_at, "`guest_os' is linux, windows or other")),
+                },
                 "cpu_cap" if find("cap").is_none() => settings.push(("cap".into(), assignment.value.clone())),
                 // xend's -1 means any processor, which is xl's default.
                 "cpu" if matches!(assignment.value, Value::Number(number) if number < 0) => {}

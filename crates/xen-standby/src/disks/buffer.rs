@@ -7,17 +7,13 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::journal::{self, Place, SECTOR, places};
+use super::pace::Pace;
 
 /// The most bytes in the journal of one epoch.
 pub const MAX_JOURNAL: usize = 64 << 20;
-/// Requests are answered at once until the volumes would need this long for them. Later ones take their time. Otherwise a
-/// guest could ask for minutes of flushes in one epoch.
-const AHEAD: Duration = Duration::from_millis(100);
-/// The longest delay of a request. A disk that was away must not slow the next epoch down.
-const SLOWEST: Duration = Duration::from_millis(20);
 
 /// The journals of one domain.
 #[derive(Debug, Clone)]
@@ -41,23 +37,23 @@ pub struct Buffer {
     file: Option<File>,
     running: Epoch,
     ended: Arc<Epoch>,
-    /// How long the volumes take for a request.
-    pace: Duration,
-    /// How many writes have followed the last flush.
-    pub since_flush: u64,
+    pub pace: Pace,
 }
 
 impl Buffer {
-    pub fn new(files: Files) -> io::Result<Self> {
+    pub fn new(files: Files, epoch: Duration) -> io::Result<Self> {
         let (file, (running, ended)) = (Some(File::create_new(&files.running)?), Default::default());
-        Ok(Self { files, file, running, ended, pace: SLOWEST, since_flush: 0 })
+        Ok(Self { files, file, running, ended, pace: Pace::new(epoch) })
     }
 
     /// Takes a write, or a flush if `data` is empty. Returns how long its answer is to be delayed.
     pub fn take(&mut self, first: Place, data: &[u8]) -> io::Result<Duration> {
         let (epoch, entry) = (&mut self.running, journal::entry(first, data));
         if epoch.journal.len() + entry.len() > MAX_JOURNAL {
-            return Err(io::Error::other(format!("it writes more than {} MiB in one epoch", MAX_JOURNAL >> 20)));
+            return Err(io::Error::other(format!(
+                "it writes more than {} MiB at once, such as in one fsync",
+                MAX_JOURNAL >> 20
+            )));
         }
         let mut file = self.file.take().ok_or(io::ErrorKind::StorageFull)?;
         file.write_all(&entry)?;
@@ -66,8 +62,7 @@ impl Buffer {
         let end = epoch.journal.len();
         epoch.sectors.extend(places(first).zip((end - data.len()..end).step_by(SECTOR)));
         epoch.requests += 1;
-        self.since_flush = if data.is_empty() { 0 } else { self.since_flush + 1 };
-        Ok(if self.pace * epoch.requests > AHEAD { self.pace } else { Duration::ZERO })
+        Ok(self.pace.delay(Instant::now(), data.len(), epoch.requests, end))
     }
 
     /// The sectors among `length` bytes that are newer here than on the volume, each with its offset in those bytes.
@@ -94,7 +89,7 @@ impl Buffer {
 
     /// The epoch that has ended is on the volumes, which `took` so long.
     pub fn forget_ended(&mut self, took: Duration) -> io::Result<()> {
-        self.pace = took.checked_div(std::mem::take(&mut self.ended).requests).unwrap_or(self.pace).min(SLOWEST);
+        self.pace.learn(took, std::mem::take(&mut self.ended).requests);
         fs::remove_file(&self.files.ended)
     }
 }

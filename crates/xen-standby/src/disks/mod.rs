@@ -8,6 +8,7 @@ pub(crate) mod buffer;
 mod gate;
 pub mod journal;
 mod nbd;
+mod pace;
 #[cfg(test)]
 mod tests;
 
@@ -18,7 +19,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use nines_sys::blk::{self, Disk};
@@ -50,10 +51,16 @@ impl Disks {
     ///
     /// They serve only while the folder `back_end` exists. After a reboot the guest has new cards, whose packets are not
     /// held. So it must not get to read its disks before its twin is given up.
-    pub fn make(run: &RunDir, domain: &str, uuids: &[String], back_end: &Path) -> anyhow::Result<Self> {
+    pub fn make(
+        run: &RunDir,
+        domain: &str,
+        uuids: &[String],
+        back_end: &Path,
+        epoch: Duration,
+    ) -> anyhow::Result<Self> {
         let gates = uuids.iter().map(|uuid| Gate::new(uuid)).collect::<io::Result<Vec<_>>>()?;
         let volumes = Arc::new(gates.iter().map(Gate::open_behind).collect::<io::Result<Vec<_>>>()?);
-        let buffer = Arc::new(Mutex::new(Buffer::new(files(run, domain))?));
+        let buffer = Arc::new(Mutex::new(Buffer::new(files(run, domain), epoch)?));
         let mut disks = Self { gates, volumes, buffer, servers: Vec::new() };
         for (at, gate) in disks.gates.iter().enumerate() {
             let (ours, kernels) = UnixStream::pair()?;

@@ -88,7 +88,7 @@ proptest! {
 fn a_guest_reads_its_held_writes_and_the_next_daemon_finds_them() {
     let folder = tempfile::tempdir().unwrap();
     let files = files(&RunDir::at(folder.path().into()).unwrap(), "g");
-    let (volumes, buffer) = (Memory::with([9; 8]), Mutex::new(Buffer::new(files.clone()).unwrap()));
+    let (volumes, buffer) = (Memory::with([9; 8]), Mutex::new(Buffer::new(files.clone(), Duration::ZERO).unwrap()));
     let server = Server { index: 0, volume: &volumes[0], size: 4096, buffer: &buffer };
     let (ours, mut kernel) = UnixStream::pair().unwrap();
     let mut ask = |command: u8, offset: u64, length: u32, data: &[u8]| {

@@ -1,9 +1,8 @@
 //! What a feed has to know about its guest.
 
-use std::fs::{self, File};
+use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -13,7 +12,6 @@ use nix::sys::stat::{major, minor};
 use replica::host_raid::Top;
 use serde::{Deserialize, Serialize};
 use xen_host::blkfront::frontend::Frontend;
-use xen_host::blkfront::{RINGFULS, ring::Pending};
 use xen_host::identity::Identity;
 use xen_host::notes::RunDir;
 use xen_host::xl::Xl;
@@ -24,7 +22,7 @@ use crate::packets;
 
 /// How long xl may wait for a guest that does not suspend: a minute for its answer, and another one for the deed.
 const XL_ENDS: Duration = Duration::from_secs(130);
-/// Neither the end of a process of another parent nor an answer in a ring is an event.
+/// The end of a process of another parent is no event.
 const LOOK: Duration = Duration::from_millis(100);
 
 /// The text of the domain's mark, from which the next daemon ends the feed of a killed one.
@@ -50,24 +48,6 @@ impl Guest {
         ensure!(disks.len() == volumes.len(), "it has not connected its disks yet");
         ensure!(packets::cards(row.id)?.len() == domain.vifs().len(), "its cards are not those of its file");
         Ok((Self { id: row.id, memory: row.memory, volumes }, disks))
-    }
-
-    /// Whether the suspended guest could go on with new rings: see [`xen_host::blkfront`].
-    pub fn can_resume(&self, gntdev: &File, disks: &[Frontend], since_flush: impl Fn() -> u64) -> anyhow::Result<bool> {
-        for disk in disks {
-            let mut pending = disk.pending(gntdev, self.id)?;
-            // That is also the answer while the back end is still at work.
-            if pending.0 == Pending::Flush {
-                thread::sleep(LOOK);
-                pending = disk.pending(gntdev, self.id)?;
-            }
-            match pending {
-                (Pending::Harmless, _) => {}
-                (Pending::Write, slots) if since_flush() >= RINGFULS * slots => {}
-                _ => return Ok(false),
-            }
-        }
-        Ok(true)
     }
 
     /// Waits for the end of `xl remus`, and resumes the guest if a killed one has left it suspended.

@@ -6,8 +6,9 @@ pub mod link;
 pub mod machine;
 mod record;
 mod remus;
+mod rings;
 
-use std::fs::{self, File};
+use std::fs;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread;
@@ -15,10 +16,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use nines_cli::log;
-use nines_sys::gntdev;
 use xen_host::blkfront::frontend::Frontend;
 use xen_host::notes::{Mark, RunDir};
 use xen_host::program::Program;
+use xen_host::xl::Xl;
 use xen_host::{processor, standby, xl};
 
 use crate::disks::{self, Disks};
@@ -29,9 +30,12 @@ use link::{CallOff, Link, PATIENCE};
 use machine::Step;
 use record::Record;
 use remus::{Part, READ_AHEAD, Remus};
+use rings::Rings;
 
-/// Time between two tries of a step, and between two looks at the disks while no checkpoint comes.
+/// Time between two tries of a step.
 const AGAIN: Duration = Duration::from_millis(250);
+/// Time between two looks at the disks while no checkpoint comes.
+const LOOK: Duration = Duration::from_millis(100);
 /// vg-tool waits up to a minute for a group's lock.
 const VG_TOOL: Duration = Duration::from_secs(120);
 
@@ -61,7 +65,7 @@ struct Running<'a> {
     disks: Disks,
     plug: Plug,
     record: Record,
-    gntdev: File,
+    rings: Rings,
     order: &'a Order,
     memory: Vec<u8>,
     state: Vec<u8>,
@@ -138,18 +142,20 @@ impl Feed {
             epoch: order.epoch,
         };
         let mut link = Link::open(order.address, &start, call_off).with_context(|| order.to.clone())?;
-        let gntdev = File::open(gntdev::DEVICE).context(gntdev::DEVICE)?;
+        let row = Xl::from_env().list()?.into_iter().find(|row| row.id == guest.id).context("it does not run")?;
+        let rings = Rings::of(&row, &order.frontends)?;
         Program::named("modprobe").run(&["nbd"], VG_TOOL, None)?;
         let paths = standby::disks(&domain)?.into_iter().map(xl::utf8).collect::<anyhow::Result<Vec<_>>>()?;
         let vg_tool = Program::from_env("VG_TOOL", "vg-tool").with_flag(replica::gate::FOR_STANDBY);
         vg_tool.run(&[&["lvchange", "--gate"], &paths[..]].concat(), VG_TOOL, None)?;
-        let disks = Disks::make(run, name, &guest.volumes, &order.frontends[0].back_end(guest.id))?;
+        let epoch = Duration::from_millis(order.epoch.into());
+        let disks = Disks::make(run, name, &guest.volumes, &order.frontends[0].back_end(guest.id), epoch)?;
         let plug = Plug::make(guest.id)?;
         let mut remus = Remus::start(run, name, guest.id, order.epoch)?;
         remus.checkpoint(|part| if let Part::Memory(bytes) = part { link.send_memory(bytes) } else { Ok(()) })?;
         link.confirm(Kind::Copied)?;
         let (record, (memory, state)) = (Record::new(&order.to, &start.id, revision), Default::default());
-        Ok(Running { remus, link, disks, plug, record, gntdev, order, memory, state, began: [Instant::now(); 2] })
+        Ok(Running { remus, link, disks, plug, record, rings, order, memory, state, began: [Instant::now(); 2] })
     }
 
     fn keep_up(&self, step: Step, running: &mut Running<'_>) -> anyhow::Result<()> {
@@ -171,21 +177,29 @@ impl Feed {
 
     /// A checkpoint from which the guest could not go on does not end the epoch. Its memory is sent with the next one.
     fn checkpoint(&self, running: &mut Running<'_>) -> anyhow::Result<()> {
-        let Running { remus, disks, plug, memory, state, order, .. } = running;
+        let Running { remus, disks, plug, rings, memory, state, order, .. } = running;
         let until = Instant::now() + PATIENCE + Duration::from_millis(order.epoch.into());
         // If xl has ended, its pipe shows that.
         let status = fs::read_to_string(format!("/proc/{}/status", remus.pid)).unwrap_or_default();
         leak::check(&status, || record::quorate_client().is_some())?;
         memory.clear();
+        let mut tried = 0;
         loop {
             self.call_off.check()?;
             disks.check()?;
-            ensure!(Instant::now() < until, "it has not come to rest for {} s", PATIENCE.as_secs());
-            if !remus.writes_within(AGAIN)? {
+            ensure!(
+                Instant::now() < until,
+                "it has not come to rest for {} s; does it use NFS, CIFS, iSCSI or FUSE?",
+                PATIENCE.as_secs()
+            );
+            rings.count();
+            if !remus.writes_within(LOOK)? {
                 continue;
             }
-            let ends_epoch = remus.is_narrow
-                && self.guest.can_resume(&running.gntdev, &order.frontends, || disks.buffer().since_flush)?;
+            tried += 1;
+            disks.buffer().pace.is_suspended = remus.is_narrow;
+            let ends_epoch = remus.is_narrow && rings.can_resume(tried)?;
+            disks.buffer().pace.is_suspended = false;
             if ends_epoch {
                 plug.end_epoch()?;
                 disks.buffer().end_epoch()?;

@@ -1,0 +1,76 @@
+//! Decides how long the answer to a write is delayed. The buffer is faster than any disk, so a guest could otherwise fill
+//! its journal at once, or ask for minutes of flushes in one epoch.
+
+use std::time::{Duration, Instant};
+
+use super::buffer::MAX_JOURNAL;
+
+/// Requests are answered at once until the volumes would need this long for them.
+const AHEAD: Duration = Duration::from_millis(100);
+/// The longest delay for a slow volume. A disk that was away must not slow the next epoch down.
+const SLOWEST: Duration = Duration::from_millis(20);
+/// So many bytes of an epoch are not delayed for their size.
+const BURST: usize = MAX_JOURNAL / 8;
+/// The rest of the journal lasts for an epoch and this time, because it can take several checkpoints to end an epoch. A
+/// longer time would keep a task in a large fsync beyond the feed's patience.
+const LASTS: Duration = Duration::from_secs(4);
+
+#[derive(Debug)]
+pub struct Pace {
+    /// How long the volumes take for a request.
+    request: Duration,
+    lasts: Duration,
+    /// When the bytes of all disks so far have taken their time.
+    due: Instant,
+    /// The guest can send nothing new, and its checkpoint waits for the answers.
+    pub is_suspended: bool,
+}
+
+impl Pace {
+    pub fn new(epoch: Duration) -> Self {
+        Self { request: SLOWEST, lasts: epoch + LASTS, due: Instant::now(), is_suspended: false }
+    }
+
+    /// The delay for a request of `bytes`, with which the epoch has so many `requests` and a journal of this `length`.
+    pub fn delay(&mut self, now: Instant, bytes: usize, requests: u32, length: usize) -> Duration {
+        if self.is_suspended {
+            return Duration::ZERO;
+        }
+        let share = bytes.min(length.saturating_sub(BURST)) as f64 / (MAX_JOURNAL - BURST) as f64;
+        self.due = self.due.max(now) + self.lasts.mul_f64(share);
+        (self.due - now).max(if self.request * requests > AHEAD { self.request } else { Duration::ZERO })
+    }
+
+    /// The volumes `took` so long for so many `requests`.
+    pub fn learn(&mut self, took: Duration, requests: u32) {
+        self.request = took.checked_div(requests).unwrap_or(self.request).min(SLOWEST);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The milliseconds in which a guest that writes to so many `disks` at once fills the journal.
+    fn fills(disks: usize, request: Duration, is_suspended: bool) -> u128 {
+        let mut pace = Pace { is_suspended, ..Pace::new(Duration::from_millis(200)) };
+        pace.learn(request, 1);
+        let began = Instant::now();
+        let mut clocks = vec![began; disks];
+        for number in 1..=512 {
+            let now = clocks.iter_mut().min().unwrap();
+            *now += pace.delay(*now, 128 << 10, number, (number as usize) << 17);
+        }
+        (clocks.into_iter().max().unwrap() - began).as_millis()
+    }
+
+    #[test]
+    fn the_journal_lasts_for_many_checkpoints_on_the_fastest_disks() {
+        assert_eq!([1, 4].map(|disks| fills(disks, Duration::ZERO, false)), [4200; 2]);
+    }
+
+    #[test]
+    fn a_slow_disk_slows_the_guest_but_not_its_checkpoint() {
+        assert_eq!([false, true].map(|is_suspended| fills(1, SLOWEST, is_suspended)), [507 * 20, 0]);
+    }
+}
