@@ -20,7 +20,7 @@ $(printf '%s enrolled\n' remus_killed saver_killed feed_killed twin_killed recei
     restorer_killed others_killed killed_in_first_copy twin_killed_in_failover receiver_killed_in_failover twin_lost \
     slow_fencing twin_killed_in_fencing receiver_killed_in_fencing twin_killed_before_its_answer \
     storage_cable twins_storage_cable public_cable twins_public_cable isolated held backed_up changed maintained lasts \
-    killed_in_renewal renewed cut_in_renewal own_script rebooted second_disk finish)
+    killed_in_renewal renewed cut_in_renewal own_script hangs rebooted second_disk finish)
 END
 
 setup() {
@@ -286,6 +286,19 @@ rebooted() {
     in_guest reboot || :
     comes_back "$here"
     is_given_up || fail 'the twin of the former boot may run'
+    connects
+}
+
+# The guest's kernel goes on taking checkpoints, but its service is gone.
+hangs() {
+    on "$here" 'xen-domctl enroll web --probe 192.168.100.101:23 --probe-restart 10'
+    has_twin
+    lives_on
+    mark
+    in_guest '(sleep 15; ip link set eth0 down) >/dev/null 2>&1 </dev/null & :'
+    wait_for 90 is_given_up
+    comes_back "$here"
+    on "$here" 'xen-domctl enroll web --reset probe'
     connects
 }
 

@@ -32,13 +32,34 @@ pub fn of(domain: &str) -> anyhow::Result<Option<u32>> {
 /// may have outlived its `xen-domctl`. Either way it does not hold the domain's guard.
 #[must_use]
 pub fn is_being_copied(domain: &str, id: u32) -> bool {
+    has_xl(&["save", "migrate", "remus"], domain, id)
+}
+
+/// The same without `xl remus`, which never ends and lets the guest run between its checkpoints.
+#[must_use]
+pub fn is_leaving(domain: &str, id: u32) -> bool {
+    has_xl(&["save", "migrate"], domain, id)
+}
+
+fn has_xl(verbs: &[&str], domain: &str, id: u32) -> bool {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.path());
     // The name is checked first, because reading the arguments of a process can block while it waits for a disk.
     let xls = processes.filter(|process| fs::read(process.join("comm")).is_ok_and(|name| name == b"xl\n"));
-    xls.filter_map(|xl| fs::read_to_string(xl.join("cmdline")).ok()).any(|arguments| {
-        let from_verb = arguments.split('\0').skip_while(|word| !["save", "migrate", "remus"].contains(word));
-        from_verb.skip(1).any(|word| word == domain || word.parse() == Ok(id))
-    })
+    xls.filter_map(|xl| fs::read_to_string(xl.join("cmdline")).ok())
+        .any(|arguments| operand(&arguments, verbs).is_some_and(|word| word == domain || word.parse() == Ok(id)))
+}
+
+/// The domain in a command line of xl that has one of these verbs.
+fn operand<'a>(arguments: &'a str, verbs: &[&str]) -> Option<&'a str> {
+    let mut words = arguments.split('\0').skip_while(|word| !verbs.contains(word)).skip(1);
+    loop {
+        let word = words.next()?;
+        let Some(letters) = word.strip_prefix('-') else { return Some(word) };
+        // These options take a value.
+        if !letters.starts_with('-') && letters.split_once(['C', 'N', 'i', 's']).is_some_and(|it| it.1.is_empty()) {
+            words.next();
+        }
+    }
 }
 
 /// The log file of xl's monitor process for `domain`, if there is such a process.
@@ -67,6 +88,14 @@ pub fn is_log(path: &Path, domain: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_domains_own_argument_counts() {
+        for line in ["xl remus -F -i 200 -s  7 rune", "xl -v save -p 7 200", "xl migrate --debug -sssh -FC 200 7 host"]
+        {
+            assert_eq!(operand(&line.replace(' ', "\0"), &["save", "migrate", "remus"]), Some("7"), "{line}");
+        }
+    }
 
     #[test]
     fn xls_names_for_logs_are_known_and_those_of_other_domains_are_not() {

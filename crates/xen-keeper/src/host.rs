@@ -194,9 +194,12 @@ fn free_memory(situation: &Situation) -> anyhow::Result<u64> {
 
 /// Whether a command or an xl is at work on the domain, which explains why its guest stands still.
 fn is_worked_on(listed: &Listed, symptom: Symptom) -> bool {
-    matches!(symptom.hang, Hang::Suspended | Hang::Silent)
-        && (RunDir::from_env().is_guarded(&listed.name)
-            || symptom.restartable.is_some_and(|id| monitor::is_being_copied(&listed.name, id)))
+    let is_copied = match symptom.hang {
+        Hang::Suspended => monitor::is_being_copied,
+        Hang::Silent => monitor::is_leaving,
+        _ => return false,
+    };
+    RunDir::from_env().is_guarded(&listed.name) || symptom.restartable.is_some_and(|id| is_copied(&listed.name, id))
 }
 
 /// The things that enrolled domains need and this host does not have. Each thing is listed once.
