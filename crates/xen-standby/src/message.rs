@@ -3,7 +3,8 @@
 //! The feed begins with a [`Start`] as JSON. Then it writes the format of [`xen_wire`]: xl's stream of memory as packed
 //! pieces, and other messages as one letter, their [`Kind`], and some bytes.
 //!
-//! The twin answers the start, [`Kind::Copied`] and [`Kind::Commit`]: with nothing if all is well, else with the reason.
+//! The twin answers the start, [`Kind::Receipt`], [`Kind::Copied`] and [`Kind::Commit`]: with nothing if all is well,
+//! else with the reason.
 
 use nines_proto::records::processor::GuestCpu;
 use serde::{Deserialize, Serialize};
@@ -11,6 +12,8 @@ use xen_host::blkfront::queues::Queues;
 
 /// Has the version, so that hosts with different versions get no session.
 pub const PURPOSE: &str = "xen-standby 2";
+/// The greeting of a twin that knows [`Kind::Receipt`]. That of version 0.3.0 is empty.
+pub const RECEIPTS: &[u8] = b"receipts";
 /// The most bytes of a guest's memory that may change in one epoch. Both hosts keep them in the memory of domain 0.
 pub const MAX_CHECKPOINT: usize = 256 << 20;
 
@@ -33,6 +36,8 @@ pub struct Start {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
+    /// Asks for an answer once xl has taken the first copy up to here.
+    Receipt = b'R',
     /// All memory has been sent once. The guest cannot run from that, because its output was not held meanwhile.
     Copied = b'F',
     /// A piece of the records with the state of the guest's processors.
@@ -47,7 +52,7 @@ pub enum Kind {
 #[must_use]
 pub fn decode(message: &[u8]) -> Option<(Kind, &[u8])> {
     let (letter, bytes) = message.split_first()?;
-    let kinds = [Kind::Copied, Kind::State, Kind::Writes, Kind::Commit];
+    let kinds = [Kind::Receipt, Kind::Copied, Kind::State, Kind::Writes, Kind::Commit];
     Some((kinds.into_iter().find(|kind| *kind as u8 == *letter)?, bytes))
 }
 
@@ -61,8 +66,8 @@ mod tests {
             r#"{"id":"7","from":"a","config":"name='g'","memory":128,"cpu":null,"queues":{"51712":1},"epoch":200}"#;
         assert_eq!(serde_json::to_string(&serde_json::from_str::<Start>(text).unwrap()).unwrap(), text);
         assert!((0..text.len()).all(|end| serde_json::from_str::<Start>(&text[..end]).is_err()));
-        let kinds = b"FSWC".map(|letter| decode(&[letter]).unwrap().0);
-        assert_eq!(kinds, [Kind::Copied, Kind::State, Kind::Writes, Kind::Commit]);
+        let kinds = b"RFSWC".map(|letter| decode(&[letter]).unwrap().0);
+        assert_eq!(kinds, [Kind::Receipt, Kind::Copied, Kind::State, Kind::Writes, Kind::Commit]);
         assert_eq!((decode(b""), decode(b"x"), decode(b"Wab")), (None, None, Some((Kind::Writes, &b"ab"[..]))));
     }
 }

@@ -162,7 +162,9 @@ impl Daemon {
         guard.mark_brief()?;
         let (guest, frontends) = Guest::find(&self.run, name)?;
         self.run.mark(name, Mark::Standby, &serde_json::to_string(&guest)?)?;
-        let order = Order { from: status.node.clone(), to: to.into(), address, epoch: self.args.epoch, frontends };
+        let max_pause = situation.wanted(name).and_then(|it| it.max_pause_ms).map(Duration::from_millis);
+        let order =
+            Order { from: status.node.clone(), to: to.into(), address, epoch: self.args.epoch, max_pause, frontends };
         self.start(name, guest, Some(order))
     }
 

@@ -8,6 +8,7 @@
 
 mod cipher;
 pub mod packer;
+mod priority;
 
 use std::io;
 use std::sync::mpsc::{self, SyncSender};
@@ -16,6 +17,7 @@ use nines_proto::session::{Receiver, Sender};
 
 use cipher::{Cipher, Key};
 use packer::Packer;
+pub use priority::give_way;
 
 /// Longest message: a domain's configuration, or a piece of its memory.
 pub const MAX_MESSAGE: usize = 2 << 20;

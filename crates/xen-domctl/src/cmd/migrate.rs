@@ -146,7 +146,7 @@ fn try_once(
         Err(why) => bail!("{node}: {why}"),
     }
     link::established(session.sender.stream())?;
-    link::give_way(session.sender.stream());
+    xen_wire::give_way(session.sender.stream());
     let mut outlet = Outlet::new(session.sender);
     if welcome.unpacks {
         outlet.start_packing().with_context(|| node.to_owned())?;

@@ -19,10 +19,6 @@ const ADMISSION: Duration = Duration::from_secs(90);
 const SILENCE: Duration = Duration::from_secs(15);
 /// How long a peer that is alive may take nothing. It is long because the peer may be swapping.
 pub const STALL: Duration = Duration::from_secs(300);
-/// The type of service with the DSCP CS1, which switches know as background traffic.
-const BACKGROUND: u32 = 0x20;
-/// `TC_PRIO_BULK`: a queue with priorities sends all ordinary packets first.
-const BULK: i32 = 2;
 
 /// Connects to `xen-domctl receive`, with the time limits of the handshake.
 pub fn connect(address: SocketAddr) -> io::Result<TcpStream> {
@@ -51,16 +47,6 @@ pub fn awaiting_admission(stream: &TcpStream) -> io::Result<()> {
 pub fn established(stream: &TcpStream) -> io::Result<()> {
     stream.set_read_timeout(None)?;
     stream.set_write_timeout(Some(STALL))
-}
-
-/// Lets AoE and the cluster's heartbeat pass this stream on a shared link. The usual congestion control fills the
-/// narrowest queue on the way until packets are lost, theirs too. BBR keeps that queue short.
-pub fn give_way(stream: &TcpStream) {
-    let socket = SockRef::from(stream);
-    // The migration works without any of these.
-    let _ = socket.set_tcp_congestion(b"bbr");
-    let _ = socket.set_tclass_v6(BACKGROUND).or_else(|_| socket.set_tos_v4(BACKGROUND));
-    let _ = setsockopt(stream, sockopt::Priority, &BULK);
 }
 
 /// Has the kernel take a whole window of pieces even while this process does not run. The source's kernel would end a

@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 use xen_host::blkfront::frontend::Frontend;
 use xen_host::identity::Identity;
 use xen_host::notes::RunDir;
+use xen_host::pause::throttle;
+use xen_host::row::Row;
 use xen_host::xl::Xl;
 use xen_host::{monitor, standby};
 
@@ -50,14 +52,19 @@ impl Guest {
         Ok((Self { id: row.id, memory: row.memory, volumes }, disks))
     }
 
+    pub fn row(&self) -> anyhow::Result<Row> {
+        Xl::from_env().list()?.into_iter().find(|row| row.id == self.id).context("it does not run")
+    }
+
     /// Waits for the end of `xl remus`, and resumes the guest if a killed one has left it suspended.
     pub fn resume(&self, run: &RunDir, name: &str) -> anyhow::Result<()> {
+        let lifted = throttle::lift(&Xl::from_env(), run, name);
         if self.stays_suspended(name)? {
             // xl has no command for this, but it resumes the guest whenever Remus fails.
             drop(Remus::start(run, name, self.id, 1)?);
             ensure!(!self.stays_suspended(name)?, "it stays suspended");
         }
-        Ok(())
+        lifted
     }
 
     fn stays_suspended(&self, name: &str) -> anyhow::Result<bool> {

@@ -2,18 +2,21 @@
 
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::{Mutex, OnceLock, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, ensure};
 use nines_proto::session::{Key, Receiver, Session};
 use xen_wire::{Outlet, PIECE};
 
-use crate::message::{Kind, PURPOSE, Start};
+use crate::message::{Kind, PURPOSE, RECEIPTS, Start};
 
 /// How long the twin may be silent while it is being built. The guest's output is not held then.
 const BUILDING: Duration = Duration::from_secs(60);
 /// How long output may wait for a silent twin or guest. A silent disk has as long, see aoe.conf.
 pub const PATIENCE: Duration = Duration::from_secs(8);
+/// A receipt is asked for after so many bytes of the first copy, and so many receipts may be outstanding. TCP alone would
+/// queue gigabytes of packed zeros, which the twin would work through while the guest is suspended.
+const WINDOW: (usize, usize) = (2 * PIECE, 4);
 
 /// Lets the daemon end a feed, even while that waits for its twin.
 #[derive(Debug, Default)]
@@ -48,6 +51,9 @@ pub struct Link {
     outlet: Outlet,
     answers: Receiver,
     piece: Vec<u8>,
+    gives_receipts: bool,
+    /// The bytes since the last request for a receipt, and the receipts that have not come yet.
+    unconfirmed: (usize, usize),
 }
 
 impl Link {
@@ -57,13 +63,56 @@ impl Link {
         call_off.replace(Some(stream.try_clone()?));
         call_off.check()?;
         stream.set_nodelay(true)?;
+        xen_wire::give_way(&stream);
         limit(&stream, BUILDING)?;
-        let Session { sender, receiver, .. } = Session::connect(stream, &key, PURPOSE, &[])?;
-        let mut link = Self { outlet: Outlet::new(sender), answers: receiver, piece: xen_wire::new_buffer() };
+        let Session { sender, receiver, hello, .. } = Session::connect(stream, &key, PURPOSE, &[])?;
+        let mut link = Self {
+            outlet: Outlet::new(sender),
+            answers: receiver,
+            piece: xen_wire::new_buffer(),
+            gives_receipts: hello == RECEIPTS,
+            unconfirmed: (0, 0),
+        };
         link.outlet.send(&serde_json::to_vec(start)?)?;
         link.await_answer()?;
         link.outlet.start_packing()?;
         Ok(link)
+    }
+
+    /// Sends a piece of the first copy, as fast as the twin takes it. No wait lasts beyond the `deadline`.
+    pub fn send_first(&mut self, piece: &[u8], deadline: Option<Instant>) -> anyhow::Result<()> {
+        self.wait_until(deadline)?;
+        self.send_memory(piece)?;
+        self.unconfirmed.0 += piece.len();
+        if self.gives_receipts && self.unconfirmed.0 >= WINDOW.0 {
+            self.outlet.send(&[Kind::Receipt as u8]).map_err(explain)?;
+            self.unconfirmed = (0, self.unconfirmed.1 + 1);
+        }
+        self.await_answers(WINDOW.1, deadline)
+    }
+
+    /// Waits until the twin has all of the first copy.
+    pub fn end_first(&mut self, deadline: Instant) -> anyhow::Result<()> {
+        self.wait_until(Some(deadline))?;
+        self.outlet.send(&[Kind::Copied as u8]).map_err(explain)?;
+        self.unconfirmed.1 += 1;
+        self.await_answers(0, Some(deadline))?;
+        Ok(limit(self.answers.stream(), PATIENCE)?)
+    }
+
+    fn await_answers(&mut self, but: usize, deadline: Option<Instant>) -> anyhow::Result<()> {
+        while self.unconfirmed.1 > but {
+            self.wait_until(deadline)?;
+            self.await_answer()?;
+            self.unconfirmed.1 -= 1;
+        }
+        Ok(())
+    }
+
+    fn wait_until(&self, deadline: Option<Instant>) -> anyhow::Result<()> {
+        let Some(left) = deadline.map(|it| it.saturating_duration_since(Instant::now())) else { return Ok(()) };
+        ensure!(!left.is_zero(), "its twin is late");
+        Ok(limit(self.answers.stream(), left.min(BUILDING))?)
     }
 
     /// Always compresses, because checkpoints never end and share their network with AoE.
@@ -79,11 +128,10 @@ impl Link {
         bytes.chunks(PIECE).try_for_each(|piece| self.outlet.send(&[&[kind as u8], piece].concat())).map_err(explain)
     }
 
-    /// Sends a message without bytes, and waits for its answer.
-    pub fn confirm(&mut self, kind: Kind) -> anyhow::Result<()> {
-        self.outlet.send(&[kind as u8]).map_err(explain)?;
-        self.await_answer()?;
-        Ok(if kind == Kind::Copied { limit(self.answers.stream(), PATIENCE) } else { Ok(()) }?)
+    /// Ends a checkpoint, and waits until the twin has it.
+    pub fn commit(&mut self) -> anyhow::Result<()> {
+        self.outlet.send(&[Kind::Commit as u8]).map_err(explain)?;
+        self.await_answer()
     }
 
     fn await_answer(&mut self) -> anyhow::Result<()> {

@@ -1,5 +1,6 @@
 //! A feed keeps the twin of one guest up to date, on the guest's host. This file carries out what [`machine`] decides.
 
+mod first_copy;
 pub mod guest;
 mod leak;
 pub mod link;
@@ -18,6 +19,7 @@ use anyhow::{Context, ensure};
 use nines_cli::log;
 use xen_host::blkfront::frontend::Frontend;
 use xen_host::notes::{Mark, RunDir};
+use xen_host::pause::throttle::Throttle;
 use xen_host::program::Program;
 use xen_host::xl::Xl;
 use xen_host::{processor, standby, xl};
@@ -47,6 +49,7 @@ pub struct Order {
     pub address: SocketAddr,
     /// In milliseconds.
     pub epoch: u32,
+    pub max_pause: Option<Duration>,
     pub frontends: Vec<Frontend>,
 }
 
@@ -142,8 +145,7 @@ impl Feed {
             epoch: order.epoch,
         };
         let mut link = Link::open(order.address, &start, call_off).with_context(|| order.to.clone())?;
-        let row = Xl::from_env().list()?.into_iter().find(|row| row.id == guest.id).context("it does not run")?;
-        let rings = Rings::of(&row, &order.frontends)?;
+        let rings = Rings::of(&guest.row()?, &order.frontends)?;
         Program::named("modprobe").run(&["nbd"], VG_TOOL, None)?;
         let paths = standby::disks(&domain)?.into_iter().map(xl::utf8).collect::<anyhow::Result<Vec<_>>>()?;
         let vg_tool = Program::from_env("VG_TOOL", "vg-tool").with_flag(replica::gate::FOR_STANDBY);
@@ -151,9 +153,10 @@ impl Feed {
         let epoch = Duration::from_millis(order.epoch.into());
         let disks = Disks::make(run, name, &guest.volumes, &order.frontends[0].back_end(guest.id), epoch)?;
         let plug = Plug::make(guest.id)?;
-        let mut remus = Remus::start(run, name, guest.id, order.epoch)?;
-        remus.checkpoint(|part| if let Part::Memory(bytes) = part { link.send_memory(bytes) } else { Ok(()) })?;
-        link.confirm(Kind::Copied)?;
+        let throttle = Throttle::new(Xl::from_env(), run.clone(), name.clone(), &guest.row()?)?;
+        let remus = Remus::start(run, name, guest.id, order.epoch)?;
+        let remus =
+            first_copy::send(name, remus, &mut link, throttle, order.max_pause.unwrap_or(first_copy::MAX_PAUSE))?;
         let (record, (memory, state)) = (Record::new(&order.to, &start.id, revision), Default::default());
         Ok(Running { remus, link, disks, plug, record, rings, order, memory, state, began: [Instant::now(); 2] })
     }
@@ -167,7 +170,7 @@ impl Feed {
                 running.link.send_memory(&running.memory)?;
                 running.link.send(Kind::State, &running.state)?;
                 running.link.send(Kind::Writes, &epoch.journal)?;
-                running.link.confirm(Kind::Commit)
+                running.link.commit()
             }
             Step::ReleaseWrites => Ok(running.disks.release_epoch()?),
             Step::ReleasePackets => Ok(running.plug.release_epoch()?),

@@ -26,6 +26,8 @@ use xen_host::xl::Xl;
 const PIPE: u16 = 32 << 10;
 /// Its size within a checkpoint, for which the guest stands still. Each time it is full costs two switches of tasks.
 const WIDE: u32 = 4 << 20;
+/// Its size in the first copy, whose rounds are timed by what is read.
+const FIRST: u32 = 256 << 10;
 /// xl resumes the guest when it has written a checkpoint. So the guest stays suspended until a longer one is read.
 pub const READ_AHEAD: usize = 2 * PIPE as usize;
 /// How long xl may take to start, and to go on within a checkpoint.
@@ -88,9 +90,9 @@ impl Remus {
 
     /// Reads up to the end of a checkpoint.
     pub fn checkpoint(&mut self, mut take: impl FnMut(Part<'_>) -> anyhow::Result<()>) -> anyhow::Result<()> {
-        self.resize(WIDE);
+        self.resize(if self.has_pages { WIDE } else { FIRST });
         loop {
-            match self.next_record()? {
+            match self.next_record(&mut take)? {
                 Record::CheckpointEnd => break,
                 Record::Libxc(CHECKPOINT) => {}
                 Record::Libxc(_) if self.has_pages => take(Part::State(&self.record))?,
@@ -112,7 +114,9 @@ impl Remus {
         fcntl(self.pipe.get_ref(), FcntlArg::F_SETPIPE_SZ(bytes.cast_signed())).is_ok()
     }
 
-    fn next_record(&mut self) -> anyhow::Result<Record> {
+    /// Passes pages on as they come. What is left of the record stays in `self.record`.
+    fn next_record(&mut self, mut take: impl FnMut(Part<'_>) -> anyhow::Result<()>) -> anyhow::Result<Record> {
+        let mut is_pages = false;
         loop {
             let mut rest = self.pipe.buffer();
             let edge = self.reader.advance(&mut rest)?;
@@ -121,8 +125,12 @@ impl Remus {
             self.pipe.consume(taken);
             match edge {
                 Some(Edge::End(record)) => return Ok(record),
-                Some(Edge::Start(_)) => {}
+                Some(Edge::Start(record)) => is_pages = matches!(record, Record::Pages { .. }),
                 None => {
+                    if is_pages {
+                        take(Part::Memory(&self.record))?;
+                        self.record.clear();
+                    }
                     ensure!(self.writes_within(SILENCE)?, "xl remus stands still");
                     ensure!(!self.pipe.fill_buf()?.is_empty(), "xl remus has ended");
                 }

@@ -30,7 +30,7 @@ use xen_wire::{Inlet, PIECE, Received};
 
 use crate::disks::buffer::MAX_JOURNAL;
 use crate::disks::journal;
-use crate::message::{self, Kind, MAX_CHECKPOINT, PURPOSE, Start};
+use crate::message::{self, Kind, MAX_CHECKPOINT, PURPOSE, RECEIPTS, Start};
 use hotplug::Hotplug;
 use machine::{Action, Event, Lock, Machine, View};
 
@@ -82,7 +82,7 @@ pub fn keep(run: &RunDir, (stream, seat): (TcpStream, Seat), known: &Known) -> a
         return Ok(());
     }
     let keys = Keyring::load(&cluster_conf::file::key(&cluster_conf::file::path())?)?;
-    let Session { mut sender, mut receiver, .. } = Session::accept_any(stream, keys.keys(), PURPOSE, &[])?;
+    let Session { mut sender, mut receiver, .. } = Session::accept_any(stream, keys.keys(), PURPOSE, RECEIPTS)?;
     drop(seat);
     let start: Start = serde_json::from_slice(&receiver.receive(PIECE)?.unwrap_or_default())?;
     let mut twin = match Twin::admit(run, start) {
@@ -185,6 +185,7 @@ impl<'a> Twin<'a> {
             Received::Piece(bytes) => (&mut self.memory, &bytes[..], MAX_CHECKPOINT),
             Received::Message(message) => match message::decode(message).context("a message of an unknown kind")? {
                 (Kind::Commit, _) => return Ok(true),
+                (Kind::Receipt, _) => return Ok(sender.send(&[]).map(|()| false)?),
                 (Kind::Copied, _) => {
                     sender.send(&[])?;
                     self.reservation = None;

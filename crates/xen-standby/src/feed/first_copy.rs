@@ -1,0 +1,54 @@
+//! Sends all memory of a guest to its new twin. xl does that as for a migration, so the guest is slowed and its pause is
+//! limited in the same way.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+use nines_cli::log;
+use xen_host::pause::Pacer;
+use xen_host::pause::throttle::Throttle;
+
+use super::link::Link;
+use super::record::quorate_client;
+use super::remus::{Part, Remus};
+
+/// The limit for a domain without `--max-pause`. Nobody waits for a twin, so a guest is better off without one.
+pub const MAX_PAUSE: Duration = Duration::from_secs(5);
+/// A shorter pause is like that of any checkpoint, and is not booked.
+const OUTAGE: Duration = Duration::from_secs(1);
+
+pub fn send(
+    name: &str,
+    mut remus: Remus,
+    link: &mut Link,
+    throttle: Throttle,
+    limit: Duration,
+) -> anyhow::Result<Remus> {
+    let mut pacer = Pacer::new(Some(limit), throttle);
+    let mut copied = remus.checkpoint(|part| {
+        let (Part::Memory(bytes) | Part::State(bytes)) = part;
+        pacer.follow(bytes).map_err(anyhow::Error::msg)?;
+        if let Part::Memory(_) = part { link.send_first(bytes, pacer.deadline()) } else { Ok(()) }
+    });
+    if copied.is_err() && pacer.deadline().is_some_and(|deadline| deadline <= Instant::now()) {
+        copied = Err(anyhow::Error::msg(pacer.overdue()));
+    }
+    pacer.end_pause();
+    // xl soon suspends the guest again. After a failure it is dropped here, so that the guest does not wait for the booking.
+    let result = copied.and_then(|()| confirm(link, limit)).map(|()| remus);
+    if let Some(pause) = pacer.pause().filter(|pause| pause.length >= OUTAGE) {
+        log(format_args!("{name}: stood still for {:.2} s for a new twin", pause.length.as_secs_f64()));
+        if let Err(error) = quorate_client().context("no majority").and_then(|mut it| pause.book(&mut it, name)) {
+            log(format_args!("{name}: this pause is not counted in its availability: {error:#}"));
+        }
+    }
+    result
+}
+
+fn confirm(link: &mut Link, limit: Duration) -> anyhow::Result<()> {
+    let deadline = Instant::now() + limit;
+    match link.end_first(deadline) {
+        Err(_) if deadline <= Instant::now() => bail!("its twin lags by more than --max-pause"),
+        result => result,
+    }
+}

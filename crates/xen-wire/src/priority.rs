@@ -1,0 +1,21 @@
+//! Keeps a guest's memory from crowding other traffic out.
+
+use std::net::TcpStream;
+
+use nix::sys::socket::{setsockopt, sockopt};
+use socket2::SockRef;
+
+/// The type of service with the DSCP CS1, which switches know as background traffic.
+const BACKGROUND: u32 = 0x20;
+/// `TC_PRIO_BULK`: a queue with priorities sends all ordinary packets first.
+const BULK: i32 = 2;
+
+/// Lets AoE and the cluster's heartbeat pass this stream on a shared link. The usual congestion control fills the
+/// narrowest queue on the way until packets are lost, theirs too. BBR keeps that queue short.
+pub fn give_way(stream: &TcpStream) {
+    let socket = SockRef::from(stream);
+    // The stream works without any of these.
+    let _ = socket.set_tcp_congestion(b"bbr");
+    let _ = socket.set_tclass_v6(BACKGROUND).or_else(|_| socket.set_tos_v4(BACKGROUND));
+    let _ = setsockopt(stream, sockopt::Priority, &BULK);
+}
