@@ -20,7 +20,7 @@ $(printf '%s enrolled\n' remus_killed saver_killed feed_killed twin_killed recei
     restorer_killed others_killed killed_in_first_copy twin_killed_in_failover receiver_killed_in_failover twin_lost \
     slow_fencing twin_killed_in_fencing receiver_killed_in_fencing twin_killed_before_its_answer \
     storage_cable twins_storage_cable public_cable twins_public_cable isolated held backed_up changed maintained lasts \
-    killed_in_renewal renewed cut_in_renewal own_script hangs rebooted second_disk finish)
+    killed_in_renewal renewed cut_in_renewal own_script burst restless hangs rebooted second_disk finish)
 END
 
 setup() {
@@ -300,6 +300,31 @@ hangs() {
     comes_back "$here"
     on "$here" 'xen-domctl enroll web --reset probe'
     connects
+}
+
+# Each file replaces an earlier one, because the disk is small. Some are flushed at once, and the others several at a time.
+burst() {
+    has_twin
+    in_guest '(for n in $(seq 200); do
+            dd if=/dev/zero of=/var/burst$((n % 10)) bs=1M count=1 status=none conv=notrunc$([ $n -gt 50 ] || echo ,fsync) || exit
+            [ $((n % 10)) != 0 ] || sync
+        done; rm /var/burst?; echo over >/dev/burst) >/dev/null 2>&1 </dev/null & :'
+    wait_for 400 burst_is_over
+    ! is_given_up || fail 'the twin was given up'
+    lives_on
+}
+burst_is_over() { is_given_up || in_guest 'cat /dev/burst && rm /dev/burst' | grep -x over; }
+
+# No emulated guest is copied within this limit.
+restless() {
+    has_twin
+    on "$here" 'xen-domctl enroll web --max-pause 0.1 && xen-domctl pause web && xen-domctl unpause web'
+    await "$here" 400 'cluster-stat --check | grep "max-pause.* after 5 failures"'
+    lives_on
+    equal 'its cap' "$(on "$here" 'xl sched-credit2 -d web' | awk 'END { print $NF }')" 0
+    on "$here" 'xen-domctl enroll web --reset max-pause'
+    has_twin
+    equal 'why it has no twin' "$(ask cluster-stat keys xen/no-twin/)" ''
 }
 
 # The same twin lasts for $SOAK seconds. The programs leak no memory, but for xl remus: see `renewed'. Their buffers grow

@@ -34,7 +34,7 @@ const XL_CONF: &str = "/etc/xen/xl.conf";
 
 /// The domain's settings that pass devices of the host through to the guest.
 pub fn devices(domain: &Domain) -> impl Iterator<Item = &'static str> {
-    DEVICES.into_iter().filter(|key| matches!(domain.get(key), Some(Value::List(items)) if !items.is_empty()))
+    DEVICES.into_iter().filter(|key| domain.lists(key))
 }
 
 fn need(kind: &str, what: &str, name: &str) -> Need {

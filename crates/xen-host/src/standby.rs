@@ -21,6 +21,7 @@ use nix::sys::socket::sockopt::PeerCredentials;
 use nix::unistd::Pid;
 
 use crate::domain::Domain;
+use crate::needs;
 use crate::notes::{self, Guard, Mark, RunDir};
 use crate::row::{Row, incoming};
 use crate::xl::Xl;
@@ -31,6 +32,21 @@ const LIMIT: Duration = Duration::from_secs(180);
 const START: Duration = Duration::from_secs(90);
 const LOOK: Duration = Duration::from_millis(100);
 const RUNS: &str = "runs";
+/// The most memory of a guest with a twin, in MiB. Each renewal copies all of it.
+const LARGEST: u64 = 4096;
+/// Devices whose output cannot be held, beside those of the host.
+const UNHELD: [&str; 10] = ["channel", "p9", "pvcalls", "usbctrl", "vdispl", "vfb", "virtio", "vkb", "vsnd", "vtpm"];
+
+/// # Errors
+/// A twin would do the guest more harm than good, or could take back what the guest has shown.
+pub fn check(domain: &Domain) -> Result<(), No> {
+    match needs::devices(domain).chain(UNHELD.into_iter().filter(|key| domain.lists(key))).next() {
+        Some(key) => Err(No(format!("--standby cannot hold the output of the devices in `{key}'"))),
+        None if domain.memory() > LARGEST => Err(No(format!("--standby is for guests of up to {LARGEST} MiB"))),
+        None if !domain.may_be_linux() => Err(No("--standby needs Linux in the guest".into())),
+        None => Ok(()),
+    }
+}
 
 /// The paths of a domain's disks.
 ///
@@ -141,5 +157,23 @@ impl Call {
 
     pub fn answer(mut self, runs: bool) -> io::Result<()> {
         self.stream.write_all(if runs { RUNS } else { "destroyed" }.as_bytes())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_guest_and_one_with_other_devices_get_no_twin() {
+        let is_taken = |line| {
+            let file = crate::file::parse(format!("name = 'g'; kernel = '/k'; {line}").as_bytes()).unwrap();
+            check(&Domain::resolved(&file).unwrap()).is_ok()
+        };
+        assert!(is_taken("memory = 4096; p9 = []"));
+        assert_eq!(
+            ["memory = 4097", "p9 = ['tag=a']", "pci = ['1:0.0']", "guest_os = 'other'"].map(is_taken),
+            [false; 4]
+        );
     }
 }

@@ -11,7 +11,9 @@ use nines_proto::records::groups::Group;
 use nines_proto::records::mirrors::{Mirror, Stored, whole_name};
 use nines_proto::records::outages::Ledger;
 use nines_proto::records::reach::Views;
-use nines_proto::records::{Enrolment, Maintenance, Plan, Report, Saved, Scrub, Twin, Wanted, hosts_by_owner, keys};
+use nines_proto::records::{
+    Enrolment, Maintenance, NoTwin, Plan, Report, Saved, Scrub, Twin, Wanted, hosts_by_owner, keys,
+};
 use serde::de::DeserializeOwned;
 
 use crate::{COLD_START, Fencing};
@@ -82,6 +84,7 @@ pub struct Situation {
     pub loose: BTreeMap<String, Vec<Copy>>,
     /// The paused twins that could take the places of their guests.
     pub twins: BTreeMap<String, Twin>,
+    pub twinless: BTreeMap<String, NoTwin>,
     pub scrubs: BTreeMap<String, Scrub>,
     /// The clustered volume groups, by their ids.
     pub groups: BTreeMap<String, Group>,
@@ -186,6 +189,8 @@ impl Situation {
             self.singles.insert(name.to_owned(), record.singles);
         } else if let Some(name) = key.strip_prefix(keys::TWINS) {
             self.twins.extend(serde_json::from_str(&entry.value).map(|twin| (name.to_owned(), twin)));
+        } else if let Some(name) = key.strip_prefix(keys::NO_TWIN) {
+            self.twinless.extend(serde_json::from_str(&entry.value).map(|told| (name.to_owned(), told)));
         } else if let Some(name) = key.strip_prefix(keys::SCRUBS) {
             self.scrubs.extend(serde_json::from_str(&entry.value).map(|scrub| (name.to_owned(), scrub)));
         } else if let Some(id) = key.strip_prefix(keys::GROUPS) {

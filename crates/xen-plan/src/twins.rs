@@ -33,6 +33,13 @@ impl Situation {
         }
     }
 
+    /// Why a domain that wants a twin has none.
+    #[must_use]
+    pub fn why_twinless(&self, domain: &str) -> String {
+        let told = self.twinless.get(domain).filter(|told| self.is_on(domain, &told.host)).map(|told| told.why.clone());
+        self.twin_host(domain).err().or(told).unwrap_or_else(|| "see the log of xen-standby on its host".into())
+    }
+
     /// Whether the domain has its memory on `node` already.
     pub(crate) fn has_twin_on(&self, domain: &str, node: &str) -> bool {
         self.twins.get(domain).is_some_and(|twin| twin.host == node)

@@ -5,6 +5,8 @@
 //!
 //! ```text
 //! serve     starts and ends the feeds and the twins of this host
+//! rest      when a guest gets its next twin, and why it has none
+//! budget    how many feeds and twins domain 0 can hold
 //! feed      the guest's host: takes checkpoints, and releases output
 //! twin      the other host: keeps the last checkpoint, and runs it after a failover
 //! disks     holds writes
@@ -12,10 +14,12 @@
 //! ```
 #![forbid(unsafe_code)]
 
+mod budget;
 pub mod disks;
 mod feed;
 pub mod message;
 mod packets;
+mod rest;
 mod serve;
 mod twin;
 #[cfg(test)]

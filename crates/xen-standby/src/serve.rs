@@ -20,31 +20,23 @@ use xen_host::standby;
 use xen_plan::Situation;
 
 use crate::Args;
+use crate::budget::Share;
 use crate::feed::guest::Guest;
 use crate::feed::link::CallOff;
 use crate::feed::{Feed, Order};
+use crate::rest::{self, Rest};
 use crate::twin::{self, Known};
 
 /// Time between two looks at the cluster and at the guards, whose changes are no events.
 const LOOK: Duration = Duration::from_millis(500);
 /// The same while no domain wants a twin.
 const IDLE: Duration = Duration::from_secs(10);
-/// The least and the most time before a new twin. It doubles with each twin that has failed sooner than the most.
-const REST: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(300)];
 
 struct Fed {
     to: String,
     call_off: Arc<CallOff>,
-    thread: JoinHandle<()>,
+    thread: JoinHandle<Option<anyhow::Error>>,
     since: Instant,
-}
-
-/// When a domain's next twin may be made.
-struct Rest {
-    until: Instant,
-    length: Duration,
-    /// Why it has none, as last logged.
-    said: String,
 }
 
 struct Daemon {
@@ -82,7 +74,10 @@ pub fn serve(args: Args) -> anyhow::Result<Exit> {
         daemon.accept();
     }
     daemon.feeds.values().for_each(|fed| fed.call_off.because("xen-standby ends".into()));
-    daemon.feeds.into_values().try_for_each(|fed| fed.thread.join().map_err(|_| anyhow!("a feed has failed")))?;
+    daemon
+        .feeds
+        .into_values()
+        .try_for_each(|fed| fed.thread.join().map(drop).map_err(|_| anyhow!("a feed has failed")))?;
     Ok(Exit::Ok)
 }
 
@@ -105,41 +100,44 @@ impl Daemon {
     fn look(&mut self) -> anyhow::Result<()> {
         self.look_at_feeds();
         // A new connection each time, because a restarted cluster-join kills the clients of its previous run.
-        let (status, entries, locks) = Client::connect(None)?.snapshot(keys::XEN)?;
+        let mut client = Client::connect(None)?;
+        let (status, entries, locks) = client.snapshot(keys::XEN)?;
         let situation = Situation::read(&status, &entries, &locks);
         self.known.lock().ok().context("a twin has failed")?.clone_from(&situation);
         for (name, fed) in &self.feeds {
             situation.why_no_twin(name, &fed.to).into_iter().for_each(|why| fed.call_off.because(why));
         }
         let wanting: Vec<_> = situation.domains.keys().filter(|name| situation.wants_twin(name)).collect();
-        self.rests.retain(|name, _| wanting.contains(&name) && situation.is_on(name, &situation.node));
+        let is_here = |name: &String| wanting.contains(&name) && situation.is_on(name, &situation.node);
+        self.rests.retain(|name, rest| is_here(name) && situation.domains[name].revision == rest.revision);
         if wanting.is_empty() {
             self.listener = None;
         } else if self.listener.is_none() {
             let address = self.address(&status, &status.node)?;
             self.listener.insert(TcpListener::bind(address).context(address)?).set_nonblocking(true)?;
         }
-        for name in wanting.into_iter().filter(|name| situation.quorate && situation.is_on(name, &situation.node)) {
-            if self.feeds.contains_key(name) || Instant::now() < self.rest(name).until {
-                continue;
-            }
-            let trouble = self.begin(name, &status, &situation).err().map(|error| format!("{error:#}"));
-            let rest = self.rest(name);
-            rest.until = Instant::now() + REST[0];
-            if std::mem::replace(&mut rest.said, trouble.unwrap_or_default()) != rest.said && !rest.said.is_empty() {
-                log(format_args!("{name}: has no twin: {}", rest.said));
-            }
+        if !situation.quorate {
+            return Ok(());
         }
-        Ok(())
+        for (name, enrolled) in situation.domains.iter().filter(|(name, _)| is_here(name)) {
+            let mut rest = self.rests.remove(name).unwrap_or_else(|| Rest::new(enrolled.revision, Instant::now()));
+            if !self.feeds.contains_key(name) && rest.take_turn(Instant::now()) {
+                let trouble = self.begin(name, &status, &situation).err().map(|error| format!("{error:#}"));
+                if std::mem::replace(&mut rest.why, trouble.unwrap_or_default()) != rest.why && !rest.why.is_empty() {
+                    log(format_args!("{name}: has no twin: {}", rest.why));
+                }
+            }
+            self.rests.insert(name.clone(), rest);
+        }
+        rest::publish(&self.rests, &situation, &mut client)
     }
 
     fn look_at_feeds(&mut self) {
         for (name, fed) in std::mem::take(&mut self.feeds) {
             if fed.thread.is_finished() {
-                let has_failed = fed.call_off.check().is_ok() && fed.since.elapsed() < REST[1];
-                let rest = self.rest(&name);
-                rest.length = if has_failed { REST[1].min(2 * rest.length) } else { REST[0] };
-                rest.until = Instant::now() + rest.length;
+                if let Some(rest) = self.rests.get_mut(&name) {
+                    rest.note_end(&name, fed.thread.join().unwrap_or_default(), fed.since, Instant::now());
+                }
                 continue;
             }
             if self.run.is_guarded(&name) {
@@ -149,11 +147,6 @@ impl Daemon {
         }
     }
 
-    fn rest(&mut self, name: &str) -> &mut Rest {
-        let new = || Rest { until: Instant::now() + REST[0], length: REST[0], said: String::new() };
-        self.rests.entry(name.into()).or_insert_with(new)
-    }
-
     fn begin(&mut self, name: &str, status: &Status, situation: &Situation) -> anyhow::Result<()> {
         let to = situation.twin_host(name).map_err(anyhow::Error::msg)?;
         let address = self.address(status, to)?;
@@ -161,10 +154,18 @@ impl Daemon {
         let guard = self.run.guard(name)?;
         guard.mark_brief()?;
         let (guest, frontends) = Guest::find(&self.run, name)?;
+        let _share = Share::of_feed(guest.memory, self.run.config(name).parent().context("its folder")?)?;
         self.run.mark(name, Mark::Standby, &serde_json::to_string(&guest)?)?;
         let max_pause = situation.wanted(name).and_then(|it| it.max_pause_ms).map(Duration::from_millis);
-        let order =
-            Order { from: status.node.clone(), to: to.into(), address, epoch: self.args.epoch, max_pause, frontends };
+        let order = Order {
+            from: status.node.clone(),
+            to: to.into(),
+            address,
+            epoch: self.args.epoch,
+            max_pause,
+            frontends,
+            _share,
+        };
         self.start(name, guest, Some(order))
     }
 

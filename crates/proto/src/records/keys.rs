@@ -10,6 +10,7 @@ pub const GROWN: &str = "xen/grown/";
 pub const HOST: &str = "xen/host/";
 pub const MAINTENANCE: &str = "xen/maintenance/";
 pub const MIRRORS: &str = "xen/mirrors/";
+pub const NO_TWIN: &str = "xen/no-twin/";
 pub const OUTAGES: &str = "xen/outages/";
 pub const PLAN: &str = "xen/plan";
 pub const REACH: &str = "xen/reach/";
@@ -96,6 +97,11 @@ pub fn scrub(domain: &str) -> String {
 #[must_use]
 pub fn twin(domain: &str) -> String {
     format!("{TWINS}{domain}")
+}
+
+#[must_use]
+pub fn no_twin(domain: &str) -> String {
+    format!("{NO_TWIN}{domain}")
 }
 
 /// The prefix of the keys with an [`Order`](super::Order) for `node`. The rest of the key is the id of the volume.

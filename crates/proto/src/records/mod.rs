@@ -46,7 +46,7 @@ pub use report::{Boot, Defect, Part, Refusal, Report, Tied, hosts_by_owner};
 pub use saved::{Fingerprint, Saved};
 pub use scrub::{SCRUB_EVERY, SCRUB_LOCK, Scrub};
 pub use told::{Level, Told};
-pub use twin::Twin;
+pub use twin::{NoTwin, Twin};
 pub use wrong_disks::WrongDisk;
 
 /// The value of a key and the revision of its last change. The revision is 0 if the key does not exist.

@@ -13,3 +13,11 @@ pub struct Twin {
     /// The longest time for which the guest's output was held, in the minute before the key was written.
     pub lag_ms: u64,
 }
+
+/// The key `xen/no-twin/NAME`: why the domain has no twin although it wants one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NoTwin {
+    /// The domain's host, which owns the key.
+    pub host: String,
+    pub why: String,
+}

@@ -15,7 +15,7 @@ use crate::volume::Surveyed;
 pub fn check(domain: &Domain, surveyed: &[Surveyed]) -> Result<(), No> {
     let is_mirrored = |index| surveyed.iter().any(|disk| disk.disk == index && disk.on.mirrored);
     match standby::disks(domain)?.iter().enumerate().find(|(index, _)| !is_mirrored(*index)) {
-        None => Ok(()),
+        None => standby::check(domain),
         Some((_, path)) => {
             Err(No(format!("--standby needs raid1 volumes, and {} is none: see xen-standby(8)", path.display())))
         }

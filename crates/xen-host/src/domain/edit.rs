@@ -26,6 +26,12 @@ impl Domain {
         }
     }
 
+    /// Whether the key is a list with an item.
+    #[must_use]
+    pub fn lists(&self, key: &str) -> bool {
+        matches!(self.get(key), Some(Value::List(items)) if !items.is_empty())
+    }
+
     /// The guest's memory in MiB, or xl's default.
     #[must_use]
     pub fn memory(&self) -> u64 {

@@ -41,6 +41,7 @@ impl Guest {
     /// Checks that the running domain can have a twin now. The caller has the domain's guard.
     pub fn find(run: &RunDir, name: &str) -> anyhow::Result<(Self, Vec<Frontend>)> {
         let (domain, control) = (run.require(name)?, Control::open()?);
+        standby::check(&domain)?;
         let volumes = standby::disks(&domain)?.into_iter().map(|path| mirrored(&control, path));
         let volumes = volumes.collect::<anyhow::Result<Vec<_>>>()?;
         let rows = Identity::of(run, name)?.among(&Xl::from_env().list()?);

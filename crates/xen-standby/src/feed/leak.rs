@@ -3,6 +3,12 @@
 //! libxl frees what an operation has allocated only at its end, and Remus is one endless operation. So xl grows by 4 KiB
 //! with each checkpoint. It also slows down, because each allocation searches the list of all (`libxl__ptr_add`).
 
+use std::fs::File;
+
+use xen_host::monitor;
+
+/// The size of the log at which it is emptied, in bytes.
+const LOG: u64 = 1 << 20;
 /// The size of xl at which its twin is renewed, in MiB.
 const LIMIT: u64 = 32;
 /// Without a majority a renewal stops the guest's output, so it is put off until xl has this size.
@@ -18,6 +24,13 @@ pub fn check(status: &str, has_majority: impl FnOnce() -> bool) -> Result<(), Le
     let kib: u64 = sizes.filter_map(|size| size.trim_end_matches("kB").trim().parse::<u64>().ok()).sum();
     let mib = kib >> 10;
     if mib >= HARD_LIMIT || mib >= LIMIT && has_majority() { Err(Leaked(mib)) } else { Ok(()) }
+}
+
+/// Empties the log of xl's monitor if it is long. That gets three lines for each checkpoint, and nothing rotates it.
+pub fn cut_log(name: &str) {
+    let file = monitor::log_of(name).ok().flatten().and_then(|path| File::options().write(true).open(path).ok());
+    // A long log is no reason to go without a twin.
+    let _ = file.filter(|file| file.metadata().is_ok_and(|it| it.len() > LOG)).map(|file| file.set_len(0));
 }
 
 #[cfg(test)]

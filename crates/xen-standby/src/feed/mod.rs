@@ -24,6 +24,7 @@ use xen_host::program::Program;
 use xen_host::xl::Xl;
 use xen_host::{processor, standby, xl};
 
+use crate::budget::{KEPT, Share};
 use crate::disks::{self, Disks};
 use crate::message::{Kind, MAX_CHECKPOINT, Start};
 use crate::packets::{self, Plug};
@@ -51,7 +52,13 @@ pub struct Order {
     pub epoch: u32,
     pub max_pause: Option<Duration>,
     pub frontends: Vec<Frontend>,
+    pub _share: Share,
 }
+
+/// The context of an error that has cost the guest nothing, because the twin's host has not taken the twin.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct NotTaken(pub String);
 
 #[derive(Debug)]
 pub struct Feed {
@@ -78,19 +85,21 @@ struct Running<'a> {
 
 impl Feed {
     /// Runs until the guest is as it was without a twin. Without an `order`, only ends the feed of a killed daemon.
-    pub fn run(&self, order: Option<&Order>) {
-        let mut revision = 0;
-        while let Some(next) = self.keep_twin(order, revision) {
+    /// Returns why the twin has failed, unless it was called off.
+    pub fn run(&self, order: Option<&Order>) -> Option<anyhow::Error> {
+        let (mut revision, mut failure) = (0, None);
+        while let Some(next) = self.keep_twin(order, revision, &mut failure) {
             revision = next;
         }
         if let Err(error) = self.run.unmark(&self.name, Mark::Standby) {
             log(format_args!("{}: {error:#}", self.name));
         }
+        failure
     }
 
     /// Makes one twin, whose record replaces that `revision`, and gives it up in the end. If the twin is to be renewed at
     /// once, returns the revision of the record that says so.
-    fn keep_twin(&self, order: Option<&Order>, revision: u64) -> Option<u64> {
+    fn keep_twin(&self, order: Option<&Order>, revision: u64, failure: &mut Option<anyhow::Error>) -> Option<u64> {
         let Self { run, name, guest, call_off } = self;
         let mut step = if order.is_some() { Step::FIRST } else { Step::AFTER_KILL };
         let (mut running, mut said) = (None, String::new());
@@ -118,7 +127,9 @@ impl Feed {
                     renew_on = order.map(|order| &*order.to);
                 }
                 Err(error) if next == Step::GiveUp && step != next => {
-                    log(format_args!("{name}: has no twin: {:#}", call_off.check().err().unwrap_or(error)));
+                    let called_off = call_off.check().err();
+                    log(format_args!("{name}: has no twin: {:#}", called_off.as_ref().unwrap_or(&error)));
+                    *failure = called_off.is_none().then_some(error);
                 }
                 Err(error) => {
                     if std::mem::replace(&mut said, format!("{error:#}")) != said {
@@ -134,6 +145,7 @@ impl Feed {
 
     fn copy<'a>(&self, order: &'a Order, revision: u64) -> anyhow::Result<Running<'a>> {
         let Self { run, name, guest, call_off } = self;
+        leak::cut_log(name);
         let domain = run.require(name)?;
         let start = Start {
             id: fs::read_to_string("/proc/sys/kernel/random/uuid")?.trim_end().into(),
@@ -144,7 +156,7 @@ impl Feed {
             queues: Frontend::queues(&order.frontends),
             epoch: order.epoch,
         };
-        let mut link = Link::open(order.address, &start, call_off).with_context(|| order.to.clone())?;
+        let mut link = Link::open(order.address, &start, call_off).with_context(|| NotTaken(order.to.clone()))?;
         let rings = Rings::of(&guest.row()?, &order.frontends)?;
         Program::named("modprobe").run(&["nbd"], VG_TOOL, None)?;
         let paths = standby::disks(&domain)?.into_iter().map(xl::utf8).collect::<anyhow::Result<Vec<_>>>()?;
@@ -186,6 +198,7 @@ impl Feed {
         let status = fs::read_to_string(format!("/proc/{}/status", remus.pid)).unwrap_or_default();
         leak::check(&status, || record::quorate_client().is_some())?;
         memory.clear();
+        memory.shrink_to(KEPT);
         let mut tried = 0;
         loop {
             self.call_off.check()?;

@@ -28,6 +28,7 @@ use xen_host::standby::{self, Call};
 use xen_plan::Situation;
 use xen_wire::{Inlet, PIECE, Received};
 
+use crate::budget::{KEPT, Share};
 use crate::disks::buffer::MAX_JOURNAL;
 use crate::disks::journal;
 use crate::message::{self, Kind, MAX_CHECKPOINT, PURPOSE, RECEIPTS, Start};
@@ -72,6 +73,7 @@ struct Twin<'a> {
     held: Instant,
     /// When its last message came.
     heard: Instant,
+    share: Share,
 }
 
 /// Keeps the twin that another host asks for, until it runs or is destroyed.
@@ -96,6 +98,8 @@ pub fn keep(run: &RunDir, (stream, seat): (TcpStream, Seat), known: &Known) -> a
         Ok(()) => log(format_args!("{name}: goes on here, from its twin")),
         Err(error) => log(format_args!("{name}: its twin here ends: {error:#}")),
     }
+    // The next twin of this domain is admitted as soon as the mark is gone.
+    drop(twin.share);
     twin.xl.close().and(standby::clear_away(run, &name)).context(name)?;
     Ok(call.map_or(Ok(()), |call| call.answer(result.is_ok()))?)
 }
@@ -116,13 +120,14 @@ impl<'a> Twin<'a> {
         standby::ask(run, name, &guard, None)?;
         ensure!(!Memory::of_host()?.balloons, "needs dom0_mem, or a twin would block each start: see node-setup(8)");
         processor::admit(name, start.cpu.as_ref(), "its twin's host")?;
+        let share = Share::of_twin(start.memory)?;
         let reservation = Some(Reservation::make(run, name, start.memory)?);
         let hotplug = Hotplug::defer(run, &domain)?;
         let (listener, xl) = (standby::listen(run, name)?, xl::Receiver::start(name, &hotplug)?);
         run.mark(name, Mark::Twin, &start.config)?;
         let (id, memory, next, last) = Default::default();
         let [held, heard] = [Instant::now(); 2];
-        Ok(Self { run, start, domain, xl, hotplug, listener, reservation, id, memory, next, last, held, heard })
+        Ok(Self { run, start, domain, xl, hotplug, listener, reservation, id, memory, next, last, held, heard, share })
     }
 
     /// Succeeds when the guest runs here.
@@ -166,6 +171,7 @@ impl<'a> Twin<'a> {
                     let _ = sender.send(&[]);
                     self.xl.write(&self.memory)?;
                     self.memory.clear();
+                    self.memory.shrink_to(KEPT);
                 }
                 Action::Build => {
                     sender.close();

@@ -80,8 +80,7 @@ fn of_running_domains(survey: &Survey) -> Vec<Finding> {
         }
         let situation = &survey.situation;
         if situation.wants_twin(domain) && !situation.twins.contains_key(domain) {
-            let why =
-                situation.twin_host(domain).err().unwrap_or_else(|| "see the log of xen-standby on its host".into());
+            let why = situation.why_twinless(domain);
             let note = Note::new(NoteKind::Domain, format!("{domain} has no twin, so a failover would boot it: {why}"));
             findings.push(Finding::warning(format!("no-twin {domain}"), note));
         }

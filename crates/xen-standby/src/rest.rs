@@ -1,0 +1,101 @@
+//! Decides when a guest gets its next twin, and tells the cluster why it has none.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use nines_proto::ctl::{Client, KeyOwner, Request};
+use nines_proto::records::{NoTwin, keys};
+use xen_plan::Situation;
+
+use crate::feed::NotTaken;
+
+/// The least and the most time before a new twin. It doubles with each twin that has failed sooner than the most.
+const LENGTHS: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(300)];
+/// After so many of those in a row no twin is made, because each one has paused the guest and held its output.
+const FAILURES: u32 = 5;
+const ANSWER: Duration = Duration::from_secs(5);
+
+pub struct Rest {
+    /// Of the domain's enrolment. A new one ends the rest.
+    pub revision: u64,
+    until: Instant,
+    length: Duration,
+    failures: u32,
+    /// Why it has no twin. Empty while one is made.
+    pub why: String,
+}
+
+impl Rest {
+    pub fn new(revision: u64, now: Instant) -> Self {
+        Self { revision, until: now + LENGTHS[0], length: LENGTHS[0], failures: 0, why: String::new() }
+    }
+
+    /// Whether to try a new twin now.
+    pub fn take_turn(&mut self, now: Instant) -> bool {
+        let is_over = self.failures < FAILURES && now >= self.until;
+        if is_over {
+            self.until = now + LENGTHS[0];
+        }
+        is_over
+    }
+
+    /// The feed that began at `since` has ended.
+    pub fn note_end(&mut self, name: &str, failure: Option<anyhow::Error>, since: Instant, now: Instant) {
+        let Some(error) = failure.filter(|_| now - since < LENGTHS[1]) else {
+            *self = Self::new(self.revision, now);
+            return;
+        };
+        self.failures += u32::from(!error.is::<NotTaken>());
+        self.length = LENGTHS[1].min(2 * self.length);
+        (self.until, self.why) = (now + self.length, format!("{error:#}"));
+        if self.failures == FAILURES {
+            self.why += &format!("; after {FAILURES} failures it gets none until: xen-domctl enroll {name} --standby");
+        }
+    }
+}
+
+/// Makes this host's keys agree with `rests`.
+pub fn publish(rests: &BTreeMap<String, Rest>, situation: &Situation, client: &mut Client) -> anyhow::Result<()> {
+    for (name, told) in &situation.twinless {
+        if told.host == situation.node && rests.get(name).is_none_or(|rest| rest.why.is_empty()) {
+            client.call(Request::Delete { key: keys::no_twin(name), if_revision: None }, Some(ANSWER))?;
+        }
+    }
+    for (name, rest) in rests.iter().filter(|(_, rest)| !rest.why.is_empty()) {
+        let record = NoTwin { host: situation.node.clone(), why: rest.why.clone() };
+        if situation.twinless.get(name) != Some(&record) {
+            let (key, value) = (keys::no_twin(name), serde_json::to_string(&record)?);
+            client.call(Request::Put { key, value, if_revision: None, owner: KeyOwner::Host }, Some(ANSWER))?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many of ten twins are made, if each one fails so after these seconds.
+    fn made(seconds: u64, failure: fn() -> anyhow::Error) -> (usize, String) {
+        let mut now = Instant::now();
+        let mut rest = Rest::new(1, now);
+        for count in 0..10 {
+            let since = now + LENGTHS[1];
+            assert!(!rest.take_turn(now));
+            if !rest.take_turn(since) {
+                return (count, rest.why);
+            }
+            now = since + Duration::from_secs(seconds);
+            rest.note_end("web", Some(failure()), since, now);
+        }
+        (10, rest.why)
+    }
+
+    #[test]
+    fn only_early_failures_that_the_guest_has_felt_end_the_tries() {
+        let why = "silent; after 5 failures it gets none until: xen-domctl enroll web --standby";
+        assert_eq!(made(20, || anyhow::anyhow!("silent")), (5, why.into()));
+        assert_eq!(made(3600, || anyhow::anyhow!("silent")), (10, String::new()));
+        assert_eq!(made(0, || anyhow::anyhow!("full").context(NotTaken("b".into()))), (10, "b: full".into()));
+    }
+}
