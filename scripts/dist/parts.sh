@@ -29,11 +29,11 @@ describe() {
             ;;
         xen)
             about='Xen domains that move live, and start again when their host is lost' needs='fivenines-vg mdadm debootstrap'
-            recommends='busybox, genisoimage, grub-common, grub-xen-host, nftables, qemu-utils, seabios, smartmontools'
+            recommends='busybox, genisoimage, grub-common, grub-xen-host, nftables, python3-yaml, qemu-utils, seabios, smartmontools'
             programs='xen-domctl xen-keeper xen-standby'
             scripts='domu-new fire-drill node-layout rolling-upgrade'
-            libraries='boot-guard boot.sh copy debian.sh disks.sh domains.jq domains.sh drill-guest extract guest-setup
-                guest.sh image.sh steps.sh undo.sh'
+            libraries='boot-guard boot.sh cards.sh copy debian.sh disks.sh domains.jq domains.sh drill-guest extract guest-setup
+                guest.sh image.sh seed.sh steps.sh undo.sh'
             pages='fivenines-guide.7 fivenines-keys.5 fivenines-migration.7 fivenines-paper.7 fivenines-speed.7 fivenines-trouble.7
                 domu-backup.8 domu-restore.8 node-drain.8 xen-domain.cfg.5 xend.8'
             names='domu-backup:xen-domctl domu-restore:xen-domctl node-drain:xen-domctl xm:xen-domctl xend:xen-domctl'

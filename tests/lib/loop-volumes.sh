@@ -13,6 +13,7 @@ touch /usr/lib/grub-xen/grub-i386-xen_pvh.bin /usr/share/seabios/bios-256k.bin
 mkdir "$tmp/bin"
 cat >"$tmp/bin/vg-tool" <<'END'
 #!/bin/sh
+case $* in lvcreate*--erase*) blkdiscard -fz "/dev/loops/$7" 2>/dev/null ;; esac
 [ "$1" != pvs ] ||
     echo '{"report": [{"pv": [{"pv_name": "a", "pv_attr": "a--", "pv_free": "0", "vg_name": "loops", "vg_clustered": "y"}]}]}'
 END

@@ -37,3 +37,14 @@ rm "$tmp/b/xl/domains/web"
 at b xen-domctl create "$tmp/web.cfg"
 start_receive a
 at b xen-domctl migrate web "$(address a)"
+
+echo "a guest's MTU must fit its next host, and does not lower that of the bridge"
+at a xen-domctl destroy web
+ip -n "$(ns a)" link set eth0 mtu 9000
+guest web "vif = [ 'bridge=xenbr0, mtu=4000' ]" phy:vg/spare,xvda,w
+at a xen-domctl create "$tmp/web.cfg"
+ip -n "$(ns a)" link add vif1.0 mtu 4000 master xenbr0 type veth
+equal 'its MTU' "$(ip -n "$(ns a)" -j link show xenbr0 | jq '.[0].mtu')" 9000
+start_receive b
+fails 1 at a xen-domctl migrate web "$(address b)"
+says 'MTU 4000 on xenbr0'

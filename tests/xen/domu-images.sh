@@ -3,36 +3,7 @@
 # devices stand in for the volumes. tests/lab/images.sh boots such guests.
 . "$(dirname -- "$0")/../lib/base.sh"
 private_mounts
-requires qemu-img grub-fstest genisoimage isoinfo losetup mkfs.ext4 sfdisk jq
-. "$top/tests/lib/xen-hosts.sh"
-. "$top/tests/lib/loop-volumes.sh"
-a_loop_volume shop 16M
-a_loop_volume shop_seed 4M
-cd "$tmp"
-
-# a_disk: disk.raw has one partition with the files in the folder files.
-a_disk() {
-    rm -f disk.raw
-    truncate -s 8M disk.raw
-    echo 2048, | sfdisk -q disk.raw
-    mkfs.ext4 -q -F -d files -E offset=1048576 disk.raw 7M
-}
-new() { domu_new shop --no-enroll "$@"; }
-# imports OPTION...: onto a volume that has old data. Leaves the domain file in shop.cfg.
-imports() {
-    head -c 16M /dev/urandom >/dev/loops/shop
-    fails 0 new "$@"
-    mv /etc/xen/shop.cfg .
-}
-# refused TEXT OPTION...
-refused() {
-    text=$1
-    shift
-    fails 2 new "$@"
-    grep -qF -- "$text" err || fail "$*: $(cat err)"
-    equal 'domain files' "$(ls /etc/xen)" ''
-}
-has_line() { grep -qxF "$1" shop.cfg || fail "no $1: $(cat shop.cfg)"; }
+. "$top/tests/lib/imports.sh"
 
 echo 'how it boots'
 mkdir -p files/boot/grub files/EFI/BOOT
@@ -41,17 +12,20 @@ a_disk
 refused 'has no boot loader' --image disk.raw
 echo loader >files/EFI/BOOT/BOOTX64.EFI
 a_disk
-refused 'UEFI needs --firmware' --image disk.raw
+[ -e /usr/share/fivenines/OvmfXen.fd ] || refused 'UEFI needs --firmware' --image disk.raw
 imports --image disk.raw --firmware "$tmp/vmlinuz"
 has_line 'bios = "ovmf"'
 printf GRUB | dd of=disk.raw conv=notrunc status=none
-imports --image disk.raw
-has_line 'type = "hvm"'
+imports --image disk.raw --windows --firmware "$tmp/vmlinuz" --memory 1G --memory 2G
+says 'firmware is not used'
+says 'memory is given twice'
+for line in 'type = "hvm"' 'guest_os = "windows"' 'viridian = 1' 'memory = 2048'; do has_line "$line"; done
 printf 'CONFIG_XEN_%s=y\n' PVH BLKDEV_FRONTEND NETDEV_FRONTEND >files/boot/config-6
 a_disk
 
 echo 'each format gives the same bytes, also in the holes'
-for format in raw 'qcow2 -c' vmdk 'vmdk -o subformat=streamOptimized' vpc 'vpc -o subformat=fixed' vhdx; do
+for format in raw 'qcow2 -c' vmdk 'vmdk -o subformat=streamOptimized' vpc 'vpc -o subformat=fixed' vhdx \
+    'vmdk -o subformat=monolithicFlat' 'vmdk -o subformat=twoGbMaxExtentSparse'; do
     # shellcheck disable=SC2086 # with options
     qemu-img convert -f raw -O $format disk.raw "./it's: a,disk"
     imports --image "it's: a,disk" --size 16M
@@ -60,17 +34,26 @@ for format in raw 'qcow2 -c' vmdk 'vmdk -o subformat=streamOptimized' vpc 'vpc -
     has_line "disk = [ 'phy:loops/shop,xvda,w' ]"
 done
 
+echo "a vhd has the size that it states, and not that of its geometry"
+qemu-img convert -O vpc -o subformat=fixed,force_size disk.raw azure.vhd
+python3 - <<'END'
+with open("azure.vhd", "r+b") as image:
+    image.seek(-512, 2)
+    footer = bytearray(image.read())
+    footer[28:32], footer[56:60], footer[64:68] = b"wa\0\0", bytes([0, 240, 4, 17]), bytes(4)
+    footer[64:68] = (~sum(footer) & 0xFFFFFFFF).to_bytes(4, "big")
+    image.seek(-515, 2)
+    image.write(b"end" + footer)
+END
+imports --image azure.vhd
+cmp -n 8M azure.vhd /dev/loops/shop
+
 echo 'images that are not a whole disk by themselves'
-qemu-img convert -O vmdk disk.raw disk.vmdk
-for format in 'qcow2 -b disk.raw -F raw' 'qcow2 -o data_file=data' 'vmdk -b disk.vmdk -F vmdk' \
-    'vmdk -o subformat=monolithicFlat' 'vmdk -o subformat=twoGbMaxExtentSparse'; do
+for format in 'qcow2 -b disk.raw -F raw' 'qcow2 -o data_file=data'; do
     # shellcheck disable=SC2086 # with options
     qemu-img create -q -f $format part 8M
     refused 'names another file' --image part
 done
-qemu-img convert -O qcow2 disk.raw short
-truncate -s -128K short
-refused 'damaged or incomplete' --image short
 gzip -k disk.raw
 refused 'packed with gzip' --image disk.raw.gz
 refused 'neither a file nor a disk' --image files
@@ -80,10 +63,25 @@ echo 'the seed'
 seed() { isoinfo -R -i "$tmp/shop_seed.volume" -x "/$1"; }
 key='ssh-ed25519 AAAAC3 "Zoë": #\n'
 printf '# mine\r\n%s\r\n' "$key" >key.pub
-printf '#cloud-config\n\377' >user.yaml
+printf '\357\273\277#cloud-config\r\na: ü\r\n' >user.yaml
 imports --image disk.raw --ssh-key key.pub --cloud-init user.yaml --ip 192.0.2.20/25 --gateway 192.0.2.1
 equal 'its label' "$(blkid -p -o value -s LABEL /dev/loops/shop_seed)" cidata
 equal 'the keys' "$(seed meta-data | jq -r '."public-keys"[]')" "$key"
-seed user-data | cmp - user.yaml
+equal 'the user data' "$(seed user-data | tr '\n' /)" '#cloud-config/a: ü/'
 equal 'the address' "$(seed network-config | jq -r '.config[0].subnets[0] | "\(.address) \(.gateway)"')" '192.0.2.20/25 192.0.2.1'
 has_line "vif = [ 'mac=$(seed network-config | jq -r '.config[0].mac_address'), bridge=xenbr0' ]"
+imports --image disk.raw --ssh-key key.pub --mtu 1400
+equal 'its card' "$(seed network-config | jq -c '.config[0] | [.mtu, .subnets]')" '[1400,[{"type":"dhcp"}]]'
+
+echo 'a seed that the guest would ignore'
+echo 'password: x' >user.yaml
+refused 'first line must be #cloud-config' --image disk.raw --cloud-init user.yaml
+printf '#cloud-config\nusers:\n\t- a\n' >user.yaml
+refused 'line 3' --image disk.raw --cloud-init user.yaml
+mkdir -p files/etc/cloud
+echo root >files/etc/passwd
+a_disk
+refused 'has no cloud-init' --image disk.raw --ip 192.0.2.20
+echo '{}' >files/etc/cloud/cloud.cfg
+a_disk
+imports --image disk.raw --ip 192.0.2.20

@@ -330,12 +330,17 @@ pub(crate) enum Command {
         #[arg(long)]
         silent: bool,
     },
-    /// For domu-new: check a disk image, and print its format and its size
+    /// For domu-new: check images, and print the machine that they make
     #[command(hide = true)]
-    ImageFormat { image: PathBuf },
-    /// For domu-new: print how the system on a disk boots
+    NewMachine {
+        #[arg(long)]
+        look: bool,
+        work: PathBuf,
+        images: Vec<PathBuf>,
+    },
+    /// For domu-new: check a card's bridge, VLAN, address and MTU, and print it for a domain file
     #[command(hide = true)]
-    ImageBoot { disk: PathBuf },
+    NewCard { name: String, values: Vec<String> },
     /// Print this help, or that of a command
     Help { command: Option<String> },
     /// The command that xl runs to reach `migrate`

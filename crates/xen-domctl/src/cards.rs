@@ -3,15 +3,38 @@
 
 use std::time::Duration;
 
-use nines_cli::log;
+use nines_cli::{No, clean, log};
 use nines_sys::packet::link::Link;
 use nines_sys::packet::{Instruction, PacketSocket};
 use xen_host::domain::Domain;
-use xen_host::needs::{bridge_of, vif_value};
+use xen_host::needs::{self, bridge_of, vif_value};
 use xen_host::program::Program;
 
 const RARP: u16 = 0x8035;
 const LIMIT: Duration = Duration::from_secs(10);
+
+/// Prepares this host's bridges for these cards, and warns of an MTU that they do not carry.
+pub fn prepare(name: &str, vifs: &[String]) -> anyhow::Result<()> {
+    let needs = needs::of_cards(vifs);
+    needs::provide(&needs).map_err(|error| No(format!("{name}: {error:#}")))?;
+    for need in needs.iter().filter(|need| need.kind == "mtu" && !needs::is_here(need)) {
+        log(format_args!("{name}: its large frames will be lost: this host lacks the MTU {}", clean(&need.name)));
+    }
+    Ok(())
+}
+
+/// As [`prepare`], for a network that a person has just named. Nothing else would notice a bridge that no host has.
+pub fn require(name: &str, vifs: &[String]) -> anyhow::Result<()> {
+    prepare(name, vifs)?;
+    match needs::of_cards(vifs).iter().find(|need| need.kind == "bridge" && !needs::is_here(need)) {
+        Some(need) => Err(No(format!(
+            "{name}: this host has no bridge {}, and cannot make it: see ip link show type bridge",
+            need.name
+        ))
+        .into()),
+        None => Ok(()),
+    }
+}
 
 /// Gives each card without `mac=` an address that is the same at every start. xl would choose a random one. Cards are
 /// numbered for each bridge, so that adding or removing a card changes no address in other networks.

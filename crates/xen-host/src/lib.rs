@@ -4,9 +4,9 @@
 //! file        the syntax of domain files
 //! domain      what a domain file means, and the configuration that xl gets
 //! disk        one entry of `disk = [ ... ]`
-//! image       the format of a disk image, and how its system boots
 //! needs       what each boot of a domain needs of its host
 //! boot_files  the packages that those files belong to
+//! bridges     makes the bridges of VLANs
 //! notes       this host's note of each domain that it runs, and the lock on it
 //! identity    tells domains apart, whatever xl calls them
 //! xl          runs xl; `row` reads its table, and `monitor` finds its process for a domain
@@ -24,12 +24,12 @@
 pub mod arrivals;
 pub mod blkfront;
 pub mod boot_files;
+pub mod bridges;
 pub mod disk;
 pub mod domain;
 pub mod file;
 pub mod handshake;
 pub mod identity;
-pub mod image;
 pub mod memory;
 pub mod monitor;
 pub mod needs;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 pub use nines_proto::records::Need;
 
+use crate::bridges;
 use crate::domain::Domain;
 use crate::file::{self, Value};
 
@@ -29,6 +30,10 @@ const FILES: [&str; 13] = [
 const DEVICES: [&str; 6] = ["pci", "usbdev", "dtdev", "iomem", "ioports", "irqs"];
 /// Folders with the programs and the firmware of Xen. A folder's name may contain a version.
 const XEN: [&str; 4] = ["/usr/lib", "/usr/libexec", "/usr/local/lib", "/usr/local/libexec"];
+/// What Debian's libxl runs for an HVM guest, unless the domain file names something else.
+const QEMU: &str = "/usr/libexec/xen-qemu-system-i386";
+const SEABIOS: &str = "/usr/share/seabios/bios-256k.bin";
+const OVMF: &str = "/usr/share/ovmf/OVMF.fd";
 const SCRIPTS: &str = "/etc/xen/scripts";
 const XL_CONF: &str = "/etc/xen/xl.conf";
 
@@ -48,15 +53,33 @@ pub fn is_here(need: &Need) -> bool {
         "file" | "disk" => Path::new(&need.name).exists(),
         "xen" => is_part_of_xen(&need.name),
         // The name comes from another host, and a slash could lead out of the folder. Such a name counts as present.
-        "bridge" => need.name.contains('/') || Path::new("/sys/class/net").join(&need.name).exists(),
+        "bridge" => {
+            need.name.contains('/')
+                || Path::new("/sys/class/net").join(&need.name).exists() && !bridges::is_unfinished(&need.name)
+        }
+        "mtu" => mtu_in(need).is_none_or(|(mtu, bridge)| bridges::carries(bridge).is_none_or(|own| own >= mtu)),
         _ => true,
     }
+}
+
+/// The name of such a need is `9000 on xenbr0`.
+fn mtu_in(need: &Need) -> Option<(u32, &str)> {
+    let (mtu, bridge) = need.name.split_once(" on ").filter(|_| need.kind == "mtu" && !need.name.contains('/'))?;
+    Some((mtu.parse().ok()?, bridge))
+}
+
+/// Prepares this host's bridges for a guest with these needs.
+pub fn provide(needs: &[Need]) -> anyhow::Result<()> {
+    needs.iter().filter(|need| need.kind == "bridge").try_for_each(|need| bridges::provide(&need.name))?;
+    needs.iter().filter_map(mtu_in).try_for_each(|(mtu, bridge)| bridges::keep_mtu(bridge, mtu))
 }
 
 /// A message that names the missing thing, and says how to get it onto the host `node`.
 fn told(need: &Need, node: &str) -> String {
     let Need { kind, what, name } = need;
     let how = match kind.as_str() {
+        "file" if [QEMU, SEABIOS].contains(&&**name) => "there: apt-get install qemu-system-xen seabios".into(),
+        "mtu" => "there: raise the MTU of the bridge and of all interfaces below it".into(),
         "file" => format!("scp -p {name} {node}:{name}"),
         "disk" => "it has to be on storage that both hosts have".into(),
         "bridge" => format!("there: ip link add {name} type bridge, and give it its interface"),
@@ -77,14 +100,33 @@ pub fn of(domain: &Domain) -> Vec<Need> {
     if domain.is_hvm() {
         needs.push(need("xen", "firmware", "hvmloader"));
     }
-    for vif in domain.vifs() {
-        if let Some(script) = vif_value(&vif, "script") {
-            needs.push(need("file", "vif script", &Path::new(SCRIPTS).join(script).to_string_lossy()));
-        }
-        needs.extend(bridge_of(&vif).map(|bridge| need("bridge", "bridge", &bridge)));
-    }
+    needs.extend(of_emulation(domain).into_iter().chain(of_cards(&domain.vifs())));
     needs.retain(is_here);
     needs.dedup();
+    needs
+}
+
+/// The files of an emulated PC that the domain file does not name.
+#[must_use]
+pub fn of_emulation(domain: &Domain) -> Vec<Need> {
+    let firmware = if domain.boots_by_uefi() { OVMF } else { SEABIOS };
+    let defaults = [("device_model_override", "device model", QEMU), ("bios_path_override", "firmware", firmware)];
+    let used = defaults.into_iter().filter(|(key, ..)| domain.is_hvm() && domain.get(key).is_none());
+    used.map(|(_, what, path)| need("file", what, path)).collect()
+}
+
+#[must_use]
+pub fn of_cards(vifs: &[String]) -> Vec<Need> {
+    let mut needs = Vec::new();
+    for vif in vifs {
+        if let Some(script) = vif_value(vif, "script") {
+            needs.push(need("file", "vif script", &Path::new(SCRIPTS).join(script).to_string_lossy()));
+        }
+        if let Some(bridge) = bridge_of(vif) {
+            needs.push(need("bridge", "bridge", &bridge));
+            needs.extend(vif_value(vif, "mtu").map(|mtu| need("mtu", "MTU", &format!("{mtu} on {bridge}"))));
+        }
+    }
     needs
 }
 
@@ -176,6 +218,17 @@ mod tests {
         assert_eq!(needs(&text), [pair("kernel", &kernel), pair("bridge", "lo")]);
         // A boot loader takes the kernel and the ramdisk from the guest's disk.
         assert_eq!(needs(&format!("name='g'\nkernel='{kernel}'\nbootloader='sh'")), [pair("boot loader", "sh")]);
+    }
+
+    #[test]
+    fn an_hvm_guest_needs_qemu_and_its_firmware() {
+        let files = |line| {
+            let file = file::parse(format!("name = 'g'; kernel = '/k'; {line}").as_bytes()).unwrap();
+            Vec::from_iter(of_emulation(&Domain::resolved(&file).unwrap()).into_iter().map(|need| need.name))
+        };
+        assert_eq!(files("type = 'hvm'"), [QEMU, SEABIOS]);
+        assert_eq!(files("type = 'hvm'; bios = 'ovmf'; bios_path_override = '/f'"), [QEMU]);
+        assert!(files("").is_empty());
     }
 
     #[test]

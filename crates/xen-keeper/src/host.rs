@@ -21,6 +21,7 @@ use crate::processors::Processors;
 use crate::smart::Smart;
 use crate::stalls::Stalls;
 use crate::trials::Trials;
+use crate::vlans::Vlans;
 use crate::{cause, network, parts};
 
 /// This host. Its domains and its free memory are cached between looks, because listing them runs other programs.
@@ -43,6 +44,7 @@ pub struct Host {
     probes: Probes,
     smart: Smart,
     trials: Trials,
+    vlans: Vlans,
     last_alive: Option<u64>,
 }
 
@@ -63,6 +65,7 @@ impl Host {
             probes,
             smart: Smart::start(),
             trials: Trials::start(),
+            vlans: Vlans::default(),
             last_alive,
         }
     }
@@ -114,8 +117,9 @@ impl Host {
         self.domains.iter().filter(|listed| listed.untended).map(|listed| listed.name.as_str())
     }
 
-    /// Combines the last listing with fresh data from files. Starts no program.
+    /// Combines the last listing with fresh data from files. Starts a program only for a new VLAN.
     pub fn look(&mut self, situation: &Situation, now: Duration) -> Here {
+        self.vlans.provide(situation, now);
         let mut here = Here {
             free: self.free,
             lacks: lacks(situation),

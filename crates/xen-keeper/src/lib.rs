@@ -23,6 +23,7 @@ mod smart;
 mod stalls;
 mod tending;
 mod trials;
+mod vlans;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

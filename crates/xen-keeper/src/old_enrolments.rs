@@ -1,5 +1,6 @@
 //! Completes the enrolments that version 0.1 has written. They lack the fields `volumes` and `devices`, so nothing
-//! would warn when such a domain loses a volume, or cannot fail over without its host's devices.
+//! would warn when such a domain loses a volume, or cannot fail over without its host's devices. Those of versions
+//! up to 0.3 lack the files of an emulated PC among their needs.
 
 use std::path::Path;
 
@@ -17,13 +18,18 @@ pub fn writes(situation: &Situation) -> impl Iterator<Item = Decision> {
 
 /// `None`: nothing is to be added.
 fn completed(old: &Enrolment) -> Option<Enrolment> {
+    let has = |what: &str| old.needs.iter().any(|need| need.what.starts_with(what));
     // A running `xen-domctl enroll` gives up if its draft changes.
-    if !old.volumes.is_empty() || old.why == BEING_ENROLLED {
+    if !old.volumes.is_empty() && (has("device model") || !has("firmware")) || old.why == BEING_ENROLLED {
         return None;
     }
     let domain = notes::parse(old.file.as_bytes(), Path::new(""), |_| true).ok()?;
-    let volumes = domain.disks.iter().filter_map(|disk| Some(volume_at(disk.path()?)?.to_string())).collect();
-    let new = Enrolment { volumes, devices: needs::devices(&domain).next().is_some(), ..old.clone() };
+    let mut new = Enrolment { devices: needs::devices(&domain).next().is_some(), ..old.clone() };
+    if old.volumes.is_empty() {
+        new.volumes = domain.disks.iter().filter_map(|disk| Some(volume_at(disk.path()?)?.to_string())).collect();
+    }
+    new.needs
+        .extend(needs::of_emulation(&domain).into_iter().filter(|it| needs::is_here(it) && !old.needs.contains(it)));
     (new != *old && serde_json::to_string(&new).ok()?.len() <= MAX_ENROLMENT).then_some(new)
 }
 

@@ -2,6 +2,7 @@
 # shellcheck shell=sh disable=SC2154,SC2034 # variables are domu-new's
 
 grub=/usr/lib/grub-xen/grub-i386-xen_pvh.bin
+ovmf=/usr/share/fivenines/OvmfXen.fd
 
 find_kernel() {
     [ -n "$kernel" ] || kernel=$(printf '%s\n' /boot/vmlinuz-*-xenU | sort -V | tail -n 1)
@@ -16,13 +17,24 @@ needs_file() { [ -f "$1" ] || die "$1 is missing: apt-get install $2, on every h
 
 check_boot() {
     case $boot in
-        '') ;;
         pvh) needs_file "$grub" grub-xen-host ;;
         bios) needs_file /usr/share/seabios/bios-256k.bin 'qemu-system-xen seabios' ;;
-        uefi) [ -n "$firmware" ] || die "UEFI needs --firmware, because Debian's OVMF does not run on Xen: see domu-new(8)" ;;
+        uefi) check_firmware ;;
         *) die "--boot $boot: neither pvh, bios nor uefi" ;;
     esac
-    case $firmware in '') ;; /*) [ -f "$firmware" ] ;; *) false ;; esac || die "--firmware $firmware: no such file: give its full path"
+    [ "$boot" = uefi ] || [ -z "$firmware" ] || say "--firmware is not used, because the guest boots as $boot: see --boot uefi"
+    [ "$boot$windows" != pvh1 ] || die '--windows needs an emulated PC: --boot bios or uefi'
+}
+
+check_firmware() {
+    remedy='install fivenines-ovmf on every host, see domu-new(8)'
+    [ -n "$firmware" ] || [ -f "$ovmf" ] || die "UEFI needs --firmware, because Debian's OVMF does not run on Xen; or $remedy"
+    case ${firmware:=$ovmf} in /*) [ -f "$firmware" ] ;; *) false ;; esac || die "--firmware $firmware: no such file: give its full path"
+    # That release took Xen's drivers out.
+    if dpkg-query -L ovmf 2>/dev/null | grep -qxF -- "$(readlink -f "$firmware")" &&
+        dpkg --compare-versions "$(dpkg-query -W ovmf | cut -f 2)" ge 2021.08; then
+        die "--firmware $firmware: Debian's OVMF does not run on Xen: $remedy"
+    fi
 }
 
 print_machine() {
@@ -32,20 +44,21 @@ print_machine() {
         *) printf 'type = "hvm"\nserial = "pty"\nvga = "stdvga"\nvnc = 1\nvnclisten = "127.0.0.1"\n' ;;
     esac
     [ "$boot" != uefi ] || printf 'bios = "ovmf"\nbios_path_override = "%s"\n' "$firmware"
-    # The CD boots only while the disk cannot. With a tablet, the guest's pointer follows that of the VNC viewer.
-    [ -z "$iso" ] || printf 'boot = "cd"\nusbdevice = [ "tablet" ]\n'
+    # The CD boots only while the disk cannot.
+    [ -z "$iso" ] || echo 'boot = "cd"'
+    # With a tablet, the guest's pointer follows that of the VNC viewer.
+    [ -z "$iso$windows" ] || echo 'usbdevice = [ "tablet" ]'
+    [ -z "$windows" ] || printf 'guest_os = "windows"\nviridian = 1\nlocaltime = 1\n'
 }
 
 print_domain() {
-    # xl's default card for a guest without Xen's drivers has only 100 Mbit/s.
-    case $boot in bios | uefi) model=', model=e1000' ;; *) model= ;; esac
     drive="\"vdev=xvdc,access=r,devtype=cdrom,target=$medium\""
     cat <<END
 name = "$name"
 $(print_machine)
 memory = $memory
-vcpus = 1
-vif = [ 'mac=$mac, bridge=$bridge$model' ]
+vcpus = $vcpus
+vif = [ $vifs ]
 disk = [ $domain_disks${iso:+, $drive} ]
 END
     if [ -z "$boot" ]; then

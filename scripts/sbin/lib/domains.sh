@@ -118,6 +118,7 @@ install_domain() {
 
 # keep_domain: the last step. Cancels the rollback, and removes the tag that marks the new volumes as unfinished.
 keep_domain() {
+    [ ! -e "$work/kept" ] || return 0
     keep_all
     # shellcheck disable=SC2086 # a list of volumes
     vg-tool lvchange -q --deltag "$tag" $created || say "the volumes keep the tag $tag, which does no harm"

@@ -39,6 +39,8 @@ set_network() {
             printf 'iface eth0 inet static\n    address %s/%s\n' "$address" "$prefix"
             [ -z "$gateway" ] || echo "    gateway $gateway"
         fi
+        # ifupdown's own option does not work with DHCP.
+        [ -z "$mtu" ] || echo "    pre-up ip link set eth0 mtu $mtu"
     } | put /etc/network/interfaces
 }
 

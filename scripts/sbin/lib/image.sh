@@ -1,16 +1,28 @@
 # Sourced by domu-new: guests that come from a disk image or from an installer. The host never mounts their disks.
-# shellcheck shell=sh disable=SC2154,SC2034 # variables are domu-new's
+# shellcheck shell=sh disable=SC2154,SC2034,SC2016 # variables are domu-new's; jq has its own
 
-# Checks the image before anything is created. Sets $format, $bytes and $size.
-open_image() {
+# Checks the images before anything is created, and fills in what the options leave open. Needs $work.
+open_images() {
+    needs jq jq
     needs qemu-img qemu-utils
     [ -n "$boot" ] || needs grub-fstest grub-common
-    [ -z "$wants_seed" ] || needs genisoimage genisoimage
-    answer=$(xen-domctl image-format -- "$image" 2>&1) || die "${answer#xen-domctl: }"
-    image=$(readlink -f -- "$image") format=${answer% *} bytes=${answer#* }
-    least=$((bytes + 1048575 >> 20))
-    [ "${size:=$least}" -ge "$least" ] || die "--size: the disk in $image has ${least}M"
+    eval "set -- -- \"\$work\" $repeated"
+    [ -n "$boot" ] || set -- --look "$@"
+    long xen-domctl new-machine "$@" >"$work/machine" 2>"$work/said" || die "$(sed 's/^xen-domctl: //' "$work/said")"
+    answer=$(machine '.hardware as $it | @sh "least=\(.disks[0].bytes / 1048576 | ceil) count=\(.disks | length)
+        found_boot=\(.system.boot // "") has_cloud_init=\(.system.has_cloud_init) is_windows=\($it.is_windows)
+        own_memory=\($it.memory // "") own_vcpus=\($it.vcpus // "") left_out=\($it.left_out // [] | unique | join(", "))",
+        ($it.cards // empty | @sh "own_cards=\(length) own_macs=\(map(.mac) | join(","))
+        networks=\(map(.network) | if (unique | length) > 1 then join(", ") else "" end)")')
+    eval "$answer"
+    [ "${size:=$least}" -ge "$least" ] || die "--size: the first disk has ${least}M"
+    : "${memory:=$own_memory}" "${vcpus:=$own_vcpus}"
+    [ -n "$boot" ] || say "it boots as with --boot ${boot:=$found_boot}"
+    [ -z "$left_out" ] || say "the guest will lack $left_out"
+    [ "$is_windows$windows" != true ] || say 'it is described as Windows; if that is true, it needs --windows'
+    [ "$boot" = pvh ] || [ "$count" -le 3 ] || say "without Xen's drivers the guest sees only xvda to xvdd"
 }
+machine() { jq -r "$1" "$work/machine"; }
 
 open_iso() {
     [ -f "$iso" ] || die "--iso $iso: no such file"
@@ -20,65 +32,33 @@ open_iso() {
     [ -n "$size" ] || die '--iso needs the --size of the disk to install on'
 }
 
-# Creates one disk that the guest partitions. Partition tables and RAID labels of earlier volumes may lie at both ends.
+# create_whole_disk LV BYTES VDEV: a disk that the guest partitions.
 create_whole_disk() {
-    create_volume "$name" $((size << 20)) raid1
-    device=/dev/$vg/$name domain_disks="'phy:$vg/$name,xvda,w'"
-    for at in 0 $(($(blockdev --getsize64 "$device") / 1048576 - 1)); do
-        dd if=/dev/zero of="$device" bs=1M seek="$at" count=1 oflag=direct conv=notrunc,fsync status=none
+    create_volume "$1" "$2" raid1
+    domain_disks="${domain_disks:+$domain_disks, }'phy:$vg/$1,$3,w'"
+}
+
+volume_of() { if [ "$1" = 1 ]; then echo "$name"; else echo "${name}_disk$1"; fi; }
+
+# All volumes are made before the first copy, so that no copy is in vain if the group is too small.
+import_images() {
+    letters=abc$([ -n "$wants_seed" ] || echo d)efghijklmnopqrstuvwxyz
+    for index in $(seq "$count"); do
+        [ "$index" = 1 ] || size=$(machine ".disks[$index - 1].bytes / 1048576 | ceil")
+        create_whole_disk "$(volume_of "$index")" $((size << 20)) "xvd$(echo "$letters" | cut -c "$index")"
     done
-}
-
-# The image's holes are not read. They are zeroed on the volume, because it holds what was on the disks before.
-import_image() {
-    say "copying $image ($format, ${least}M)"
+    [ -z "$wants_seed" ] || create_seed
     if [ -t 2 ]; then set -- -p; else set --; fi
-    long qemu-img convert "$@" -n -W -t none -f "$format" -O raw "$image" "$device" >&2 || die "$image: cannot be copied"
-    sync "$device"
-}
-
-# Sets $boot. The guest's file systems are parsed by a user who can read only this volume. Debian never assigns that id.
-find_boot() {
-    node=/dev/$program-$$
-    at_end rm -f "$node"
-    mknod -m 400 "$node" b $((0x$(stat -L -c %t "$device"))) $((0x$(stat -L -c %T "$device")))
-    chown 65533:65533 "$node"
-    boot=$(xen-domctl image-boot "$node" 2>&1) || die "$image: ${boot#xen-domctl: }; --boot imports it all the same"
-    undo_step "$step"
-    say "it boots as with --boot $boot"
-    check_boot
-}
-
-# The name servers of this host that a guest can reach.
-name_servers() {
-    cat /run/systemd/resolve/resolv.conf /etc/resolv.conf 2>/dev/null |
-        awk '$1 == "nameserver" && $2 ~ /^[0-9.]+$/ && $2 !~ /^127[.]/ && !seen[$2]++ { print $2 }'
-}
-
-# Writes the files of cloud-init's NoCloud data source. They are JSON, which is YAML too, so that jq quotes the user's text.
-write_seed() {
-    mkdir "$1"
-    jq -n --arg id "${tag#*.}" --arg name "$name" --arg keys "$keys" \
-        '{"instance-id": $id, "local-hostname": $name, "public-keys": ($keys / "\n")}' >"$1/meta-data"
-    if [ -n "$cloud_init" ]; then cp -- "$cloud_init" "$1/user-data"; else printf '#cloud-config\n{}\n' >"$1/user-data"; fi
-    cp "$lib/guest-setup" "$1/vendor-data"
-    # Without this file cloud-init uses DHCP.
-    [ -z "$ip" ] ||
-        jq -n --arg mac "$mac" --arg address "$address/$prefix" --arg gateway "$gateway" --arg servers "$(name_servers)" '
-            {type: "static", $address, $gateway, dns_nameservers: ($servers / "\n")} | with_entries(select(.value | length > 0))
-            | {version: 1, config: [{type: "physical", name: "eth0", mac_address: $mac, subnets: [.]}]}' >"$1/network-config"
-}
-
-# The seed is a mirrored volume like the guest's others, so it moves, fails over and is backed up with them. It is writable
-# because a read-only disk counts as shared with other guests.
-create_seed() {
-    write_seed "$work/seed"
-    quietly genisoimage -quiet -input-charset default -volid cidata -joliet -rock -output "$work/seed.iso" "$work/seed"
-    create_volume "${name}_seed" 4194304 raid1
-    truncate -s "$(blockdev --getsize64 "/dev/$vg/${name}_seed")" "$work/seed.iso"
-    dd if="$work/seed.iso" of="/dev/$vg/${name}_seed" bs=1M oflag=direct conv=notrunc,fsync status=none
-    # An emulated PC has only the first four disks. xvdb stays free for data, and xvdc is the CD drive's place.
-    domain_disks="$domain_disks, 'phy:$vg/${name}_seed,xvdd,w'"
+    for index in $(seq "$count"); do
+        eval "$(machine ".disks[$index - 1]"' | @sh "source=\(.source // "") shown=\(.name) format=\(.format) bytes=\(.bytes)"')"
+        [ -n "$source" ] || continue
+        say "copying $shown ($format, $((bytes + 1048575 >> 20))M)"
+        device=/dev/$vg/$(volume_of "$index")
+        # A new volume is erased, so the image's holes cost nothing. A split disk can have over 1,024 files.
+        long sh -c 'ulimit -n "$(ulimit -Hn)"; exec qemu-img convert -n --target-is-zero -W -t none -O raw "$@"' sh \
+            "$@" "$source" "$device" >&2 || die "$shown: cannot be copied"
+        sync "$device"
+    done
 }
 
 # Starts the guest here with the ISO in its drive. Its file has an empty drive, because other hosts lack the ISO.

@@ -42,9 +42,10 @@ no_such_option() {
 
 # read_options WITH-VALUE WITHOUT ARGUMENT...: parses the arguments. WITH-VALUE and WITHOUT list the long options that
 # take a value and those that take none. Each option sets a variable: --no-enroll sets $no_enroll. The other arguments
-# are left in $operands, for `eval set'. --help prints the comment at the top of the script.
+# are left in $operands, for `eval set'. --help prints the comment at the top of the script. The option $repeatable also
+# collects all its values in $repeated, in the same form.
 read_options() {
-    with_value=" $1 " without=" $2 " operands=
+    with_value=" $1 " without=" $2 " operands='' repeated='' given=' '
     shift 2
     [ "$*" != help ] || set -- --help
     while [ $# -gt 0 ]; do
@@ -74,6 +75,13 @@ read_options() {
             *) case $1:$without in "--$option:"*" $option "*) value=1 ;; *) no_such_option "$1" ;; esac ;;
         esac
         [ -n "$value" ] || die "--$option needs a value"
+        if [ "$option" = "${repeatable-}" ]; then
+            quote "$value"
+            repeated=$repeated$quoted
+        else
+            case $given in *" $option "*) say "--$option is given twice, and only the last one counts" ;; esac
+        fi
+        given="$given$option "
         until [ "$option" = "${option#*-}" ]; do option=${option%%-*}_${option#*-}; done
         eval "$option=\$value"
         shift

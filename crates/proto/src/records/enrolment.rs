@@ -114,7 +114,7 @@ pub enum Wanted {
 /// Something that a host must have to boot a domain. A host that does not know the `kind` treats the need as met.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Need {
-    /// `file`, `disk`, `bridge`, or `xen` for a part of Xen.
+    /// `file`, `disk`, `bridge`, `mtu`, or `xen` for a part of Xen.
     pub kind: String,
     /// The purpose of the needed thing, for messages: `kernel`, `vif script`.
     pub what: String,

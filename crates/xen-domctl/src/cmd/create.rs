@@ -76,6 +76,7 @@ pub fn create(context: &Context, file: &Path, losses: &Losses) -> anyhow::Result
     let uuid = domain.uuid().map_or_else(|| cluster.uuid_of(&domain.name), Ok)?;
     domain.set_uuid(&uuid);
     cards::fix_addresses(&mut domain, &uuid);
+    cards::prepare(&domain.name, &domain.vifs())?;
     if run.config(&domain.name).exists() && !identity.has_uuid() {
         refuse_open(context, &domain, "was the domain renamed? See xl list, and end it with xl destroy")?;
     } else if identity.has_zombie(&table) {

@@ -71,8 +71,8 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         | Command::Explain { .. }
         | Command::Cpuid { .. }
         | Command::BootFiles
-        | Command::ImageFormat { .. }
-        | Command::ImageBoot { .. }
+        | Command::NewMachine { .. }
+        | Command::NewCard { .. }
         | Command::Scrub { .. }
         | Command::Maintenance(_)
         | Command::Balance { .. } => &[],
@@ -153,8 +153,8 @@ pub fn main(args: Args) -> anyhow::Result<Exit> {
         Command::Explain { domain } => explain::explain(&context, &domain),
         Command::Balance { data, dry_run, json } => balance::balance(&context, data, dry_run, json),
         Command::Cpuid { json } => cpuid::cpuid(&context, json),
-        Command::ImageFormat { image } => import::print_format(&image),
-        Command::ImageBoot { disk } => import::print_boot(&disk),
+        Command::NewMachine { look, work, images } => import::print_machine(&work, &images, look),
+        Command::NewCard { name, values } => import::print_card(&name, &values),
         Command::BootFiles => boot_files::show(&context),
         Command::Maintenance(order) => maintenance::maintenance(&context, &order),
         Command::PutAway { domain, state, why } => {

@@ -12,6 +12,7 @@ pub fn attach(context: &Context, typed: &str, words: &[String]) -> anyhow::Resul
     // A domain file has commas between the parts, and xl's command line has none.
     let parts: Vec<_> =
         words.iter().flat_map(|word| word.split(',')).map(str::trim).filter(|part| !part.is_empty()).collect();
+    crate::cards::prepare(&running.name, &[parts.join(",")])?;
     let attached = context.xl.change(&[&["network-attach", &running.id()][..], &parts].concat(), &running.guard);
     attached.with_context(|| format!("{}: has no new network card", running.name))?;
     let mut vifs = running.domain.vifs();

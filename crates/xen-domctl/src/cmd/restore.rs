@@ -53,6 +53,7 @@ pub fn restore(context: &Context, typed: Option<&str>, file: &Path, paused: bool
     }
     cluster.refuse_maintenance(name, &node)?;
     write_cache::check(&trailer.caches).map_err(|why| No(format!("{name}: {why}")))?;
+    crate::cards::prepare(name, &domain.vifs())?;
     cluster.take_saved(name)?;
     // Check again under the lock: another host may have restored the domain before it released the lock.
     let saved = admit(&mut cluster, &trailer, file).inspect_err(|_| {

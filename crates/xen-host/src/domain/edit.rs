@@ -48,6 +48,11 @@ impl Domain {
         matches!(self.text("type").or(self.text("builder")), Some("pv" | "generic"))
     }
 
+    #[must_use]
+    pub fn boots_by_uefi(&self) -> bool {
+        self.is_hvm() && matches!(self.text("bios").or(self.text("firmware")), Some("ovmf" | "uefi"))
+    }
+
     /// False only if the domain file says so.
     #[must_use]
     pub fn may_be_linux(&self) -> bool {

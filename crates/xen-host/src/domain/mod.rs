@@ -15,6 +15,7 @@ use nines_proto::records::Access;
 use crate::disk::Disk;
 use crate::domain::keys::known_to_xl;
 use crate::file::{Assignment, At, SyntaxError, Value};
+use crate::needs::vif_value;
 use boot::{ARGUMENTS, Boot};
 
 /// The keys that come first in the configuration for xl, in this order. Their values are computed, not copied.
@@ -96,7 +97,11 @@ impl Domain {
             }
         }
         if let Some(vif) = find("vif") {
-            texts(vif)?;
+            let is_ignored = |card| vif_value(card, "vlan").is_some() && vif_value(card, "script").is_none();
+            let cause = "Xen's vif-bridge ignores `vlan'; for VLAN 30 of xenbr0, write bridge=xenbr0v30";
+            warnings.extend(
+                texts(vif)?.iter().filter(|card| is_ignored(card.0)).map(|card| SyntaxError::new(card.1, cause)),
+            );
             set("vif", vif.value.clone());
         }
         let disks = disks_of(file)?;
@@ -137,7 +142,12 @@ impl Domain {
                 key => warnings.push(SyntaxError::new(assignment.at, format!("xl does not know `{key}'; ignored"))),
             }
         }
-        Ok(Self { name: name_text.to_owned(), disks, timeouts, settings, warnings })
+        let mut domain = Self { name: name_text.to_owned(), disks, timeouts, settings, warnings };
+        if domain.boots_by_uefi() && find("bios_path_override").is_none() {
+            let cause = "Debian's OVMF does not run on Xen: name another in `bios_path_override', see domu-new(8)";
+            domain.warnings.extend(find("bios").or(find("firmware")).map(|it| SyntaxError::new(it.at, cause)));
+        }
+        Ok(domain)
     }
 
     /// The configuration in xl's syntax.

@@ -23,8 +23,8 @@ use xen_host::blkfront::queues;
 use xen_host::domain::Domain;
 use xen_host::memory::Memory;
 use xen_host::notes::{self, Mark, RunDir};
-use xen_host::processor;
 use xen_host::standby::{self, Call};
+use xen_host::{needs, processor};
 use xen_plan::Situation;
 use xen_wire::{Inlet, PIECE, Received};
 
@@ -120,6 +120,7 @@ impl<'a> Twin<'a> {
         standby::ask(run, name, &guard, None)?;
         ensure!(!Memory::of_host()?.balloons, "needs dom0_mem, or a twin would block each start: see node-setup(8)");
         processor::admit(name, start.cpu.as_ref(), "its twin's host")?;
+        needs::provide(&needs::of_cards(&domain.vifs()))?;
         let share = Share::of_twin(start.memory)?;
         let reservation = Some(Reservation::make(run, name, start.memory)?);
         let hotplug = Hotplug::defer(run, &domain)?;

@@ -92,6 +92,7 @@ pub fn enroll_text(
     };
     let name = &domain.name;
     check_endings(&domain)?;
+    crate::cards::prepare(name, &domain.vifs())?;
     let (surveyed, removed) = survey(context, &domain)?;
     check_disks(&domain, &surveyed, &removed)?;
 

@@ -234,6 +234,7 @@ fn admit(context: &Context, hello: &Hello, node: &str) -> anyhow::Result<(RunDir
     // The source has given the domain's twin up, but that may still be here.
     xen_host::standby::ask(&run, &hello.domain, &guard, None)?;
     let mut cluster = context.cluster()?;
+    needs::provide(&hello.needs)?;
     if let Some(missing) = needs::missing(&hello.needs, node) {
         let domain = &hello.domain;
         return Err(No(format!("{domain}: its next boot there would fail without {missing}")).into());

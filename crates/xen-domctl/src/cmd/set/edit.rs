@@ -4,6 +4,7 @@ use anyhow::{anyhow, bail};
 use xen_host::disk::Disk;
 use xen_host::file::{self, Value, assign};
 
+use super::card;
 use crate::cmd::enroll::rules::Rules;
 use crate::cmd::sizes::mebibytes;
 use crate::enrolled::differences::{has_parts, parts, plain};
@@ -11,7 +12,7 @@ use crate::enrolled::differences::{has_parts, parts, plain};
 #[derive(Debug, clap::Args)]
 pub struct Changes {
     pub domain: String,
-    /// A key of the domain file, such as memory=2g or vcpus=4; KEY= takes the key out
+    /// A key of the domain file, such as memory=2g or vcpus=4, or of its card: bridge, vlan, mac, mtu; KEY= takes the key out
     #[arg(value_name = "KEY=VALUE", value_parser = setting)]
     pub settings: Vec<(String, Option<Value>)>,
     /// Add a disk, as in a domain file: phy:vg/data,xvdb,w
@@ -45,6 +46,7 @@ fn setting(text: &str) -> Result<(String, Option<Value>), String> {
         // An empty shell variable must not give the guest xl's default of 32 MiB at its next failover.
         "memory" if value.is_empty() => return Err("memory needs a size, such as memory=2g".into()),
         _ if value.is_empty() => return Ok((key.into(), None)),
+        _ if card::KEYS.contains(&key) => Value::Text(card::checked(key, value)?),
         "memory" | "maxmem" => Value::Number(mebibytes(value)?.into()),
         "vcpus" | "maxvcpus" => {
             Value::Number(value.parse::<u16>().ok().filter(|count| *count > 0).ok_or("a number from 1 on")?.into())
@@ -87,7 +89,7 @@ impl Changes {
     /// The changes contradict the file or each other.
     pub fn with_additions(&self, text: &str, mut new_mac: impl FnMut() -> String) -> anyhow::Result<String> {
         let mut text = text.to_owned();
-        for (key, value) in &self.settings {
+        for (key, value) in self.settings.iter().filter(|(key, _)| !card::KEYS.contains(&&**key)) {
             text = with(text, key, value.as_ref())?;
         }
         for (size, limit) in [("memory", "maxmem"), ("vcpus", "maxvcpus")] {
@@ -101,6 +103,19 @@ impl Changes {
             }
         }
         let (mut disks, mut vifs) = (items(&text, "disk")?, items(&text, "vif")?);
+        for (key, value) in card::KEYS.iter().flat_map(|key| self.settings.iter().filter(move |it| it.0 == *key)) {
+            let ([vif], []) = (&mut vifs[..], &self.add_vif[..]) else {
+                bail!(
+                    "{key}= is for a domain with one card: use --remove-vif, and --add-vif bridge=xenbr0v30,mtu=1400"
+                );
+            };
+            let keeps_address = !["bridge", "vlan"].contains(&&**key) || self.sets("mac") || vif.contains("mac=");
+            anyhow::ensure!(
+                keeps_address,
+                "its card would get another address: add mac=ADDRESS, from xen-domctl network-list"
+            );
+            *vif = card::with(vif, key, value.as_ref().map(plain).as_deref());
+        }
         for (typed, new) in &self.add_disk {
             let vdev = &new.vdev;
             anyhow::ensure!(
@@ -213,7 +228,10 @@ disk = [ 'phy:vg/a,xvda,w', 'phy:vg/b,xvdb,w' ]\ndisk_timeouts = [ 'xvdb=60' ]\n
 
     #[test]
     fn each_change_touches_only_its_lines() {
-        let cases: [(&str, &[&str]); 9] = [
+        let cases: [(&str, &[&str]); 12] = [
+            ("bridge=br0v7 bridge=br1", &["-vif", r#"vif = [ "mac=aa:00:00:00:00:01,bridge=br1v7", ]"#]),
+            ("vlan= mtu= mac=AA-00-00-00-00-01", &[]),
+            ("mtu=1400 vlan=30", &["-vif", r#"vif = [ "mac=aa:00:00:00:00:01,bridge=br0v30,mtu=1400", ]"#]),
             ("memory=64m --add-disk /dev/vg/a,raw,xvda,rw --add-vif bridge=br0 --remove-disk xvdz cap=", &[]),
             ("memory=100", &["-memory", "memory = 100 # enough"]),
             ("memory=1g", &["-memory", "-maxmem", "memory = 1024 # enough", "maxmem = 1024"]),
@@ -239,6 +257,9 @@ disk = [ 'phy:vg/a,xvda,w', 'phy:vg/b,xvdb,w' ]\ndisk_timeouts = [ 'xvdb=60' ]\n
             ("memory=", "needs a size"),
             ("Memory=1", "not a key"),
             ("a;b=1", "not a key"),
+            ("vlan=4095", "1 to 4094"),
+            ("mac=01:00:00:00:00:01", "not the Ethernet address"),
+            ("vlan=3 --add-vif bridge=b", "one card"),
             ("name=db", "rename"),
             ("vcpus=0", "from 1 on"),
             ("cpus=[1];name='db'", "only one value"),

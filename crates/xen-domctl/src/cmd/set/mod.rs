@@ -3,6 +3,7 @@
 //! At every moment the enrolled file has all devices that the guest may use, because a failover starts from that file.
 //! So additions are enrolled before the guest gets them, and removals after the guest has given them up.
 
+pub mod card;
 pub mod edit;
 
 use std::io::Write;
@@ -36,11 +37,14 @@ pub fn set(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
     let mut cards = 0..;
     let added = changes.with_additions(&before.text, || new_mac(&random, cards.next().unwrap_or(0)));
     let added = added.map_err(|error| No(format!("{name}: not changed: {error}")))?;
+    let domain = notes::parse(added.as_bytes(), &before.path, Path::exists)?;
+    if changes.sets("bridge") || changes.sets("vlan") {
+        crate::cards::require(name, &domain.vifs())?;
+    }
     // A key that xl does not know is far more likely a typo than a key of a later Xen.
     let is_new = |warning: &SyntaxError| before.domain.warnings.iter().all(|old| old.cause != warning.cause);
-    let warnings = notes::parse(added.as_bytes(), &before.path, Path::exists)?.warnings;
     if let Some(SyntaxError { cause, .. }) =
-        warnings.into_iter().filter(is_new).find(|it| it.cause.contains("does not know"))
+        domain.warnings.into_iter().filter(is_new).find(|it| it.cause.contains("does not know"))
     {
         let cause = cause.split(';').next().unwrap_or_default();
         return Err(No(format!("{name}: not changed: {cause}; see xen-domain.cfg(5)")).into());

@@ -20,20 +20,29 @@ pub enum Refusal {
     Foreign(&'static str),
     #[error("is too short for a disk image")]
     Short,
+    #[error("is damaged or incomplete: copy it again")]
+    Incomplete,
+    #[error("belongs to a machine with snapshots: delete or consolidate them all there, or export it as an OVA")]
+    Snapshot,
 }
 
 /// The offset and the magic bytes of files that would otherwise be taken for raw disks.
-const REFUSED: [(usize, &[u8], Refusal); 11] = [
+const REFUSED: [(usize, &[u8], Refusal); 15] = [
     (0, b"\x1f\x8b\x08", Refusal::Packed("gzip")),
     (0, b"\xfd7zXZ\0", Refusal::Packed("xz")),
     (0, b"\x28\xb5\x2f\xfd", Refusal::Packed("zstd")),
     (0, b"BZh", Refusal::Packed("bzip2")),
     (0, b"PK\x03\x04", Refusal::Packed("zip")),
+    (0, b"7z\xbc\xaf", Refusal::Packed("7z")),
+    (0, b"Rar!\x1a", Refusal::Packed("rar")),
     (257, b"ustar", Refusal::Packed("tar")),
     (0, b"QED\0", Refusal::Foreign("qed")),
     (0, b"QFI\xfb\0\0\0\x01", Refusal::Foreign("qcow")),
     (64, b"\x7f\x10\xda\xbe", Refusal::Foreign("vdi")),
-    (0, b"COWD", Refusal::OtherFile("a parent")),
+    (0, b"VMA\0", Refusal::Packed("Proxmox's vma")),
+    (0, b"COWD", Refusal::Snapshot),
+    // VMware's sesparse.
+    (0, b"\xbe\xba\xfe\xca\0\0\0\0", Refusal::Snapshot),
     (0, b"# Disk Descriptor", Refusal::OtherFile("extents")),
 ];
 /// The bit among the incompatible features of qcow2 which says that the data is in another file.
@@ -66,6 +75,8 @@ pub fn of(first: &[u8], last: &[u8]) -> Result<&'static str, Refusal> {
         (b"KDMV", _) => Ok("vmdk"),
         (b"vhdx", _) => Ok("vhdx"),
         (_, Some(header)) if header[63] == DIFFERENCING => Err(Refusal::OtherFile("a parent")),
+        // Early versions of Virtual PC wrote a footer of 511 bytes.
+        (b"cone", Some(_)) if !last[..9].windows(8).any(|word| word == b"conectix") => Err(Refusal::Incomplete),
         (_, Some(_)) => Ok("vpc"),
         (_, None) => Ok("raw"),
     }

@@ -1,0 +1,80 @@
+//! The other files in the folder of an image.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+use nines_cli::clean;
+
+use crate::format::Refusal;
+
+/// A file that `image` names. A path or a link could lead to any file of the host.
+pub fn file(image: &Path, name: &str) -> anyhow::Result<PathBuf> {
+    let (path, shown) = (image.with_file_name(name), clean(name));
+    ensure!(!name.contains('/'), "names another file that is not beside it: {shown}");
+    let found = fs::symlink_metadata(&path).with_context(|| format!("needs {shown} beside it"))?;
+    ensure!(found.is_file(), "names {shown}, which is no plain file");
+    Ok(path)
+}
+
+/// Refuses an image that looks whole, while newer data or the rest of the disk is in a file beside it.
+pub fn check(image: &Path) -> anyhow::Result<()> {
+    let own = image.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+    // VirtualBox writes to `Snapshots/{GUID}.vmdk`.
+    let is_delta = |it: fs::DirEntry| {
+        it.file_name().to_string_lossy().starts_with('{') && it.path().extension() == image.extension()
+    };
+    ensure!(
+        !fs::read_dir(image.with_file_name("Snapshots")).into_iter().flatten().flatten().any(is_delta),
+        Refusal::Snapshot
+    );
+    for entry in fs::read_dir(image.parent().unwrap_or(image))? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        let other = name.to_lowercase();
+        if is_snapshot(&own, &other) {
+            bail!("has {} beside it, and so {}", clean(&name), Refusal::Snapshot);
+        } else if let Some(disk) = split_from(&own).filter(|disk| other != own && split_from(&other) == Some(disk)) {
+            bail!("is only one part of a split disk: import {}.vmdk", clean(disk));
+        }
+    }
+    Ok(())
+}
+
+fn is_number(text: &str, digits: usize) -> bool {
+    text.len() == digits && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// `shop` for `shop-s001.vmdk`.
+fn split_from(name: &str) -> Option<&str> {
+    let (disk, part) = name.strip_suffix(".vmdk")?.rsplit_once('-')?;
+    is_number(part.strip_prefix(['s', 'f'])?, 3).then_some(disk)
+}
+
+/// VMware writes to `shop-000001.vmdk` after a snapshot, and Hyper-V to `shop_GUID.avhdx`. VMware counts from 1, so
+/// `shop-261231.vmdk` is somebody's dated copy.
+fn is_snapshot(own: &str, other: &str) -> bool {
+    let Some(((disk, kind), (other, ending))) = own.rsplit_once('.').zip(other.rsplit_once('.')) else { return false };
+    let rest = |disk: &str, dash| other.strip_prefix(disk).and_then(|rest| rest.strip_prefix(dash)).unwrap_or_default();
+    match (kind, ending) {
+        ("vmdk", "vmdk") => {
+            let rest = rest(split_from(own).or(disk.strip_suffix("-flat")).unwrap_or(disk), '-');
+            rest.starts_with("00") && rest.split('-').next().is_some_and(|number| is_number(number, 6))
+        }
+        ("vhd", "avhd") | ("vhdx", "avhdx") => rest(disk, '_').len() == 36,
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_disks_own_snapshots_count() {
+        for own in ["a.vmdk", "a-flat.vmdk", "a-f001.vmdk"] {
+            assert!(["a-000001.vmdk", "a-000012-sesparse.vmdk"].iter().all(|other| is_snapshot(own, other)));
+            assert!(!["a_1-000001.vmdk", "a-261231.vmdk", "a-ctk.vmdk"].iter().any(|other| is_snapshot(own, other)));
+        }
+        assert!(is_snapshot("a.vhdx", "a_8f07fe28-753f-2729-d76d-bdbd892f949a.avhdx"));
+    }
+}

@@ -1,0 +1,37 @@
+//! Disk images and OVAs that people bring along. Their bytes are not trusted, and all is checked before the copy.
+//!
+//! ```text
+//! machine     what is imported: disks, memory, processors and cards
+//! ova, ovf    the archive of a virtual machine, and the description in it
+//! disk        one disk, checked and ready for qemu-img
+//! format      the format of a file; `vmdk` reads the list of a split disk's files
+//! beside      the other files in an image's folder: its parts, and snapshots
+//! partitions  whether the partitions fit the disk
+//! qemu, nbd   QEMU's programs, which read the formats; `qcow2` checks what they miss
+//! system      what is installed on a disk, read through `view`; `boot` decides how it boots
+//! ```
+#![forbid(unsafe_code)]
+
+mod beside;
+pub mod boot;
+pub mod disk;
+pub mod format;
+pub mod machine;
+mod nbd;
+pub mod ova;
+pub mod ovf;
+pub mod partitions;
+mod qcow2;
+mod qemu;
+pub mod system;
+mod view;
+pub mod vmdk;
+
+/// The address of one card as xl takes it, from any usual spelling.
+#[must_use]
+pub fn ethernet_address(text: &str) -> Option<String> {
+    let digits = text.replace([':', '-', '.'], "");
+    let number = u64::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 12 && !digits.starts_with('+'))?;
+    let is_one_card = number != 0 && number >> 40 & 1 == 0;
+    is_one_card.then(|| number.to_be_bytes().map(|byte| format!("{byte:02x}"))[2..].join(":"))
+}

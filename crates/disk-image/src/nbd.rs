@@ -1,0 +1,66 @@
+//! Reads any place of the disk in an image, from qemu-nbd. See the NBD project's `doc/proto.md`.
+
+use std::io::{Read, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::Path;
+use std::process::{Child, Stdio};
+
+use anyhow::{Context, ensure};
+
+use crate::format::Refusal;
+use crate::qemu::{LIMIT, limited};
+
+/// The flags "fixed newstyle" and "no zeroes", and the option that chooses the export without a name.
+const CHOICE: &[u8] = b"\0\0\0\x03IHAVEOPT\0\0\0\x01\0\0\0\0";
+/// A request up to its offset.
+const READ: &[u8] = b"\x25\x60\x95\x13\0\0\0\0a handle";
+
+pub struct Reader {
+    stream: UnixStream,
+    server: Child,
+    pub size: u64,
+}
+
+impl Reader {
+    /// `work` is a private folder. The server ends with its connection, also if this process is killed.
+    pub fn open(source: &str, work: &Path) -> anyhow::Result<Self> {
+        let socket = work.join("nbd");
+        let (listener, stream) = (UnixListener::bind(&socket)?, UnixStream::connect(&socket)?);
+        std::fs::remove_file(socket)?;
+        stream.set_read_timeout(Some(LIMIT))?;
+        let server = limited("env LISTEN_PID=$$ LISTEN_FDS=1 qemu-nbd --read-only 3<&0")
+            .arg(source)
+            .stdin(OwnedFd::from(listener))
+            .stderr(Stdio::null())
+            .spawn()?;
+        let mut reader = Self { stream, server, size: 0 };
+        reader.receive::<18>()?;
+        reader.stream.write_all(CHOICE)?;
+        reader.size = u64::from_be_bytes(reader.receive()?);
+        reader.receive::<2>().map(|_| reader)
+    }
+
+    fn receive<const N: usize>(&self) -> anyhow::Result<[u8; N]> {
+        let mut bytes = [0; N];
+        (&self.stream).read_exact(&mut bytes).context("qemu-nbd").map(|()| bytes)
+    }
+
+    /// Fewer bytes come at the end of the disk.
+    pub fn read(&self, offset: u64, length: u32) -> anyhow::Result<Vec<u8>> {
+        let length = u32::try_from(self.size.saturating_sub(offset)).map_or(length, |left| left.min(length));
+        let mut bytes = vec![0; length as usize];
+        if length > 0 {
+            (&self.stream).write_all(&[READ, &offset.to_be_bytes(), &length.to_be_bytes()].concat())?;
+            ensure!(self.receive::<16>()?[4..8] == [0; 4], Refusal::Incomplete);
+            (&self.stream).read_exact(&mut bytes).context("qemu-nbd")?;
+        }
+        Ok(bytes)
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        let _ = (self.server.kill(), self.server.wait());
+    }
+}

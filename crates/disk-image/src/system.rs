@@ -1,0 +1,61 @@
+//! What is installed on a disk. GRUB's drivers read its file systems, without privileges.
+
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::time::Instant;
+
+use anyhow::{Context, ensure};
+use serde::Serialize;
+
+use crate::disk::Disk;
+use crate::nbd::Reader;
+use crate::qemu::{LIMIT, limited, output};
+use crate::{boot, view};
+
+/// Debian never assigns this id to a user or a group.
+const NOBODY: u32 = 65533;
+/// Files of the programs that read a NoCloud seed.
+const SEED_READERS: [&str; 5] = [
+    "/usr/local/bin/cloud-init",
+    "/usr/libexec/nuageinit",
+    "/etc/cloud/cloud.cfg",
+    "/usr/bin/cloud-init",
+    "/etc/tiny-cloud.conf",
+];
+
+#[derive(Debug, Serialize)]
+pub struct System {
+    /// As [`boot::choose`].
+    pub boot: &'static str,
+    /// `None`: no root file system of a Unix was found.
+    pub has_cloud_init: Option<bool>,
+}
+
+impl System {
+    /// Works once in a process. `had_uefi` is what the machine's description says.
+    ///
+    /// # Errors
+    /// Nothing on the disk boots.
+    pub fn on(disk: &Disk, had_uefi: bool, work: &Path) -> anyhow::Result<Self> {
+        let reader = Reader::open(disk.source.as_deref().context("cannot boot")?, work)?;
+        // The boot sector of such a machine may be left over, or do nothing.
+        let first = if had_uefi { Vec::new() } else { reader.read(0, 512)? };
+        view::mount(reader).context("cannot be looked into")?;
+        let until = Instant::now() + LIMIT;
+        let grub = |words: &[&str]| {
+            output(limited("grub-fstest").uid(NOBODY).gid(NOBODY).current_dir("/").arg(view::PATH).args(words), until)
+        };
+        let listed = grub(&["ls"])?;
+        // GRUB also lists `(host)`, which has the files of this host.
+        let is_guests = |device: &&str| ["(loop0", "(lvm/"].iter().any(|start| device.starts_with(start));
+        let devices: Vec<_> = listed.split_whitespace().filter(is_guests).collect();
+        let find = |path: &str| devices.iter().find_map(|device| grub(&["cat", &format!("{device}{path}")]).ok());
+        let boot = boot::choose(&first, find);
+        let has_cloud_init = find("/etc/passwd").map(|_| SEED_READERS.into_iter().find_map(find).is_some());
+        ensure!(Instant::now() < until, "the disk's file systems were not read after {} s", LIMIT.as_secs());
+        let boot = boot.context(
+            "the disk has no boot loader in its first sector or at EFI/BOOT/BOOTX64.EFI, and no menu for GRUB",
+        )?;
+        Ok(Self { boot, has_cloud_init })
+    }
+}

@@ -1,0 +1,48 @@
+//! The settings of `xen-domctl set` that change the domain's network card, such as `vlan=30`.
+
+use xen_host::bridges::{self, vlan_of};
+use xen_host::needs::bridge_of;
+
+use crate::enrolled::differences::{has_parts, parts};
+
+/// In the order in which they are applied.
+pub const KEYS: [&str; 4] = ["bridge", "vlan", "mac", "mtu"];
+
+/// # Errors
+/// What the value of this key has to be.
+pub fn checked(key: &str, value: &str) -> Result<String, &'static str> {
+    let within =
+        |least, most| value.parse::<u16>().ok().filter(|it| (least..=most).contains(it)).map(|it| it.to_string());
+    let is_name = value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
+    match key {
+        "vlan" => within(1, 4094).ok_or("a VLAN has a number from 1 to 4094"),
+        "mtu" => within(576, 65521).ok_or("an MTU is a number from 576 to 65521"),
+        "mac" => {
+            disk_image::ethernet_address(value).ok_or("not the Ethernet address of a card, such as 00:16:3e:00:00:01")
+        }
+        _ => is_name.then(|| value.into()).ok_or("not the name of an interface"),
+    }
+}
+
+/// The card with this setting, or without it. It keeps its VLAN on another bridge.
+pub fn with(vif: &str, key: &str, value: Option<&str>) -> String {
+    let bridge = bridge_of(vif).unwrap_or_else(|| "xenbr0".into());
+    let (base, id) = split(&bridge);
+    let named = match key {
+        "vlan" => Some(value.map_or_else(|| base.into(), |id| format!("{base}v{id}"))),
+        "bridge" if split(value.unwrap_or_default()).1.is_none() => {
+            id.map(|id| format!("{}v{id}", value.unwrap_or("xenbr0")))
+        }
+        _ => None,
+    };
+    let (key, value) = named.as_deref().map_or((key, value), |bridge| ("bridge", Some(bridge)));
+    let others = parts(vif).filter(|part| part.split('=').next() != Some(key));
+    let new = others.chain(value.map(|value| format!("{key}={value}"))).collect::<Vec<_>>().join(",");
+    if has_parts(vif, &new) && has_parts(&new, vif) { vif.into() } else { new }
+}
+
+/// The administrator's own bridge may be called `priv1`, and is no VLAN of `pri`.
+fn split(bridge: &str) -> (&str, Option<u16>) {
+    let vlan = vlan_of(bridge).filter(|(base, _)| bridges::exists(base) || !bridges::exists(bridge));
+    vlan.map_or((bridge, None), |(base, id)| (base, Some(id)))
+}

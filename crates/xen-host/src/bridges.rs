@@ -1,0 +1,155 @@
+//! Makes the bridge of a VLAN when a guest needs it, and keeps a guest's MTU from changing that of its bridge.
+//!
+//! Xen's script has no VLANs. So each VLAN has a bridge of its own, whose name says all about it: `xenbr0v30` is VLAN 30
+//! on the card of `xenbr0`. A host that cannot make it lacks a bridge, and never puts the guest into another network.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use nix::fcntl::{Flock, FlockArg};
+
+use crate::program::Program;
+
+const INTERFACES: &str = "/sys/class/net";
+/// Has a line `NAME | ID | LOWER` for each VLAN interface.
+const VLANS: &str = "/proc/net/vlan/config";
+/// The interface group that tells our bridges from those of the administrator.
+const GROUP: &str = "99999";
+const LONGEST_NAME: usize = 15;
+const LIMIT: Duration = Duration::from_secs(30);
+
+/// The untagged bridge and the VLAN that a bridge's name stands for.
+#[must_use]
+pub fn vlan_of(bridge: &str) -> Option<(&str, u16)> {
+    let (base, digits) = bridge.rsplit_once('v')?;
+    let is_plain = bridge.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
+    let id = digits.parse().ok().filter(|id| (1..4095).contains(id) && !digits.starts_with('0'))?;
+    (is_plain && base.starts_with(char::is_alphanumeric)).then_some((base, id))
+}
+
+/// Whether this host has a Linux bridge of that name.
+#[must_use]
+pub fn exists(bridge: &str) -> bool {
+    path(bridge).join("bridge").exists()
+}
+
+fn path(interface: &str) -> PathBuf {
+    Path::new(INTERFACES).join(interface)
+}
+
+fn read(interface: &Path, file: &str) -> String {
+    fs::read_to_string(interface.join(file)).unwrap_or_default().trim_end().into()
+}
+
+fn ip(words: &[&str]) -> anyhow::Result<()> {
+    Program::named("ip").ask(&[&["link"], words].concat(), LIMIT).map(drop)
+}
+
+fn lock(bridge: &str) -> anyhow::Result<Flock<File>> {
+    Ok(Flock::lock(File::open(path(bridge))?, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?)
+}
+
+/// The ports of a bridge that do not lead to guests.
+fn uplinks(interfaces: &Path, bridge: &str) -> Vec<String> {
+    let ports = fs::read_dir(interfaces.join(bridge).join("brif")).into_iter().flatten().flatten();
+    let is_guests = |port: &Path| port.join("tun_flags").exists() || read(port, "address") == "fe:ff:ff:ff:ff:ff";
+    ports.filter_map(|port| port.file_name().into_string().ok()).filter(|it| !is_guests(&interfaces.join(it))).collect()
+}
+
+/// Whether this bridge exists, and somebody else has made it.
+#[must_use]
+pub fn is_foreign(bridge: &str) -> bool {
+    !["", GROUP].contains(&&*read(&path(bridge), "netdev_group"))
+}
+
+/// Whether this is a bridge of ours that leads nowhere. A VLAN's interface goes away with the bond below it.
+#[must_use]
+pub fn is_unfinished(bridge: &str) -> bool {
+    read(&path(bridge), "netdev_group") == GROUP && uplinks(Path::new(INTERFACES), bridge).is_empty()
+}
+
+/// Makes or completes the bridge, if its name is that of a VLAN.
+pub fn provide(bridge: &str) -> anyhow::Result<()> {
+    let is_due = || !path(bridge).exists() || is_unfinished(bridge);
+    let Some((base, id)) = vlan_of(bridge).filter(|(base, _)| exists(base) && is_due()) else { return Ok(()) };
+    let _turn = lock(base)?;
+    make(bridge, base, &id.to_string()).with_context(|| format!("VLAN {id} of {base}"))
+}
+
+fn make(bridge: &str, base: &str, id: &str) -> anyhow::Result<()> {
+    ensure!(bridge.len() <= LONGEST_NAME, "{bridge} is too long for the name of a bridge");
+    let (card, port) = port_for(Path::new(INTERFACES), &fs::read_to_string(VLANS).unwrap_or_default(), base, id)?;
+    for (name, kind) in [(&*port, &["link", &card, "type", "vlan", "id", id][..]), (bridge, &["type", "bridge"])] {
+        if !path(name).exists() {
+            ip(&[&["add", "name", name, "group", GROUP], kind].concat())?;
+        }
+        // The host takes no part in the guests' network. This fails if it has no IPv6.
+        let _ = fs::write(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), "1");
+        fs::write(format!("/proc/sys/net/ipv4/conf/{name}/rp_filter"), "1")?;
+        ip(&["set", "dev", name, "arp", "off", "up"])?;
+    }
+    ip(&["set", "dev", &port, "master", bridge])
+}
+
+/// The card of the bridge `base`, and the name for the VLAN's interface on it. That interface takes all frames of its
+/// VLAN, so nobody else on this host may be using them.
+fn port_for(interfaces: &Path, vlans: &str, base: &str, id: &str) -> anyhow::Result<(String, String)> {
+    const REMEDY: &str = "make a bridge for it on each host, and name that";
+    ensure!(read(&interfaces.join(base), "bridge/vlan_filtering") != "1", "that bridge filters VLANs itself: {REMEDY}");
+    let [card] = &uplinks(interfaces, base)[..] else { bail!("that bridge has no card, or several: {REMEDY}") };
+    let port = format!("vlan{id}-{}", read(&interfaces.join(card), "ifindex"));
+    for line in vlans.lines() {
+        let [name, own, lower] = line.split('|').map(str::trim).collect::<Vec<_>>()[..] else { continue };
+        ensure!(name != card, "that bridge is in VLAN {own} already: {REMEDY}");
+        ensure!(name == port || own != id || lower != card && lower != base, "this host uses it as {name}: {REMEDY}");
+    }
+    Ok((card.clone(), port))
+}
+
+/// The largest packet that passes the bridge and its cards.
+#[must_use]
+pub fn carries(bridge: &str) -> Option<u32> {
+    uplinks(Path::new(INTERFACES), bridge).iter().filter_map(|card| mtu(card)).chain(mtu(bridge)).min()
+}
+
+fn mtu(bridge: &str) -> Option<u32> {
+    read(&path(bridge), "mtu").parse().ok()
+}
+
+/// Prepares for a card of this MTU. A bridge takes the least MTU of its ports until its own was changed once, so the card
+/// would lower that of the host, and of the guests that start later.
+pub fn keep_mtu(bridge: &str, of_card: u32) -> anyhow::Result<()> {
+    let _turn = exists(bridge).then(|| lock(bridge)).transpose()?;
+    let Some(own) = mtu(bridge).filter(|own| exists(bridge) && *own > of_card) else { return Ok(()) };
+    // A step down would lower the host's VLANs on the bridge for good.
+    [own + 1, own].into_iter().try_for_each(|size| ip(&["set", "dev", bridge, "mtu", &size.to_string()]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_stands_for_a_vlan_only_in_one_spelling() {
+        assert_eq!(["xenbr0v30", "vmbr1v4094"].map(vlan_of), [Some(("xenbr0", 30)), Some(("vmbr1", 4094))]);
+        assert_eq!(["xenbr0", "v3", "bv0", "bv03", "bv+3", "bv4095", "../bv3", "-bv3"].map(vlan_of), [None; 8]);
+    }
+
+    #[test]
+    fn a_vlan_that_the_host_uses_is_not_taken_from_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let add = |port: &str, file: &str, text: &str| {
+            ["", "br/brif"].iter().for_each(|it| fs::create_dir_all(folder.path().join(it).join(port)).unwrap());
+            fs::write(folder.path().join(port).join(file), text).unwrap();
+        };
+        let port = |vlans| port_for(folder.path(), vlans, "br", "30").map_or_else(|it| it.to_string(), |it| it.1);
+        add("web", "address", "fe:ff:ff:ff:ff:ff\n");
+        assert!(port("").contains("no card"));
+        add("eth0", "ifindex", "2\n");
+        assert_eq!(port("VLAN Dev name\t | VLAN ID\nvlan30-2  | 30  | eth0\na | 3 | eth0\nb | 30 | eth1"), "vlan30-2");
+        assert!(port("san | 30 | eth0").contains("as san") && port("san | 30 | br").contains("as san"));
+        assert!(port("eth0 | 7 | bond0").contains("in VLAN 7"));
+    }
+}

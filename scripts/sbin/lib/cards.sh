@@ -1,0 +1,41 @@
+# Sourced by domu-new: the guest's network cards. Each option for them is one value for all, or a list with one for each.
+# shellcheck shell=sh disable=SC2154 # variables are domu-new's
+
+# items LIST: how many it has.
+items() { printf %s "$1," | tr -cd , | wc -c; }
+# item LIST: that of the card number $card.
+item() { printf '%s\n' "$1" | cut -d , -f "$card"; }
+
+# Sets $vifs for the domain file, and $mac and $mtu to those of the first card.
+make_cards() {
+    case $networks:$bridge$vlan in
+        :* | "$networks":*,*) ;;
+        *) die "its cards are in different networks ($networks): give a list for --bridge or --vlan, such as --vlan 10,20" ;;
+    esac
+    cards=${own_cards:-1} vifs='' stem=$(random_mac)
+    for list in "$bridge" "$vlan" "$mac" "$mtu" "$ip"; do
+        [ -z "$list" ] || [ "$(items "$list")" -le "$cards" ] || cards=$(items "$list")
+    done
+    for list in "$bridge" "$vlan" "$mtu"; do
+        case $(items "$list") in 1 | "$cards") ;; *) die "$list: the guest has $cards cards: give one value, or one for each" ;; esac
+    done
+    [ "$cards" -le 16 ] || die 'a guest can have 16 cards'
+    # Their addresses are in the enrolled files, and in the files of this host.
+    { cluster-stat keys xen || :; cat /etc/xen/*.cfg || :; } >"$work/others" 2>/dev/null
+    for card in $(seq "$cards"); do add_card; done
+    mac=${first_mac-} mtu=${mtu%%,*}
+    [ -z "$mtu" ] || [ -z "$image$iso" ] || [ -n "$wants_seed" ] || say "set the MTU of $mtu in the guest too"
+}
+
+add_card() {
+    its_bridge=$(item "$bridge") its_mac=$(item "$mac,")
+    : "${its_mac:=$(item "$own_macs,")}" "${its_mac:=$stem:$(printf %02x $((card - 1)))}"
+    vif=$(xen-domctl new-card -- "$name" "${its_bridge:-xenbr0}" "$(item "$vlan")" "$its_mac" "$(item "$mtu")")
+    its_mac=${vif%%,*}
+    ! grep -qiF "$its_mac" "$work/others" || refuse "another card has $its_mac: give this one a new address with --mac"
+    echo "$its_mac" >>"$work/others"
+    [ "$card" != 1 ] || first_mac=${its_mac#mac=}
+    # xl's default card for a guest without Xen's drivers has only 100 Mbit/s.
+    case $boot in bios | uefi) vif="$vif, model=e1000" ;; esac
+    vifs="${vifs:+$vifs, }'$vif'"
+}

@@ -1,0 +1,72 @@
+#!/bin/sh
+# domu-new with what comes from VMware: an OVA, an OVF, split disks and snapshots. tests/lab/images-ova.sh boots such a guest.
+. "$(dirname -- "$0")/../lib/base.sh"
+private_mounts
+. "$top/tests/lib/imports.sh"
+mkdir files
+a_disk
+printf GRUB | dd of=disk.raw conv=notrunc status=none
+head -c 8M /dev/urandom >data.raw
+qemu-img convert -O vmdk -o subformat=streamOptimized disk.raw shop-disk1.vmdk
+qemu-img convert -O vmdk -o subformat=streamOptimized data.raw shop-disk2.vmdk
+ovf() { sed "$1" "$top/tests/golden/domu/shop.ovf" >shop.ovf; }
+has_both() {
+    cmp -n 8M disk.raw /dev/loops/shop
+    cmp -n 8M data.raw /dev/loops/shop_disk2
+    has_line "disk = [ 'phy:loops/shop,xvda,w', 'phy:loops/shop_disk2,xvdb,w' ]"
+}
+
+echo 'one guest with its disks, memory, processors and address'
+ovf ''
+tar -cf shop.ova shop.ovf shop-disk?.vmdk
+tar -H pax -cf pax.ova ./shop-disk?.vmdk ./shop.ovf
+iconv -t utf-16 shop.ovf >wide.ovf
+for image in shop.ova pax.ova wide.ovf; do
+    imports --image $image
+    has_both
+    for line in 'memory = 192' 'vcpus = 2' "vif = [ 'mac=00:50:56:9a:0b:0c, bridge=xenbr0, model=e1000' ]"; do has_line "$line"; done
+done
+cp shop.cfg /etc/xen/first.cfg
+fails 1 new --image shop.ova
+says 'another card has mac=00:50:56:9a:0b:0c'
+rm /etc/xen/first.cfg
+imports --image shop-disk1.vmdk --image data.raw
+has_both
+
+echo 'options come before the description, and two networks are not joined unasked'
+ovf 's,<vmw:Config,<Item><ResourceType>10</ResourceType><Connection>DMZ</Connection></Item>&,; s, ovf:fileRef="file2",,'
+refused 'different networks (VM Network, DMZ)' --image shop.ovf
+refused '--vlan 5000' --image shop.ovf --vlan ,5000
+fails 2 new --image shop.ovf --vlan ,20
+says 'no bridge xenbr0v20'
+ip -n "$(ns a)" link add xenbr0v20 type bridge
+refused '1 to 128' --image shop.ovf --vcpus 0
+imports --image shop.ovf --vlan ,20 --mac ,02-00-00-00-00-0A --vcpus 4
+has_line 'vcpus = 4'
+has_line "vif = [ 'mac=00:50:56:9a:0b:0c, bridge=xenbr0, model=e1000', 'mac=02:00:00:00:00:0a, bridge=xenbr0v20, model=e1000' ]"
+cmp -n 8M /dev/zero /dev/loops/shop_disk2
+
+echo 'a split disk is joined from the files beside it, and from no others'
+mkdir vm
+split -b 4M --numeric-suffixes=1 -a 3 --additional-suffix .vmdk disk.raw vm/split-f
+descriptor() { sed "s/^RW [0-9]*/RW 8192/; $1" "$top/tests/golden/domu/split.vmdk" >vm/split.vmdk; }
+descriptor ''
+imports --image vm/split.vmdk
+cmp -n 8M disk.raw /dev/loops/shop
+refused 'one part of a split disk: import split.vmdk' --image vm/split-f001.vmdk
+ln -s ../data.raw vm/link
+for case in '../data.raw:not beside it' "$tmp/data.raw:not beside it" 'link:no plain file' 'gone:needs gone beside it'; do
+    descriptor "s,split-f002.vmdk,${case%:*},"
+    refused "${case#*:}" --image vm/split.vmdk
+    ovf "s,shop-disk1.vmdk,${case%:*},"
+    mv shop.ovf vm/
+    refused "${case#*:}" --image vm/shop.ovf
+done
+
+echo 'a machine with a snapshot'
+qemu-img convert -O vmdk -o subformat=monolithicFlat disk.raw vm/shop.vmdk
+qemu-img create -q -f vmdk -b shop.vmdk -F vmdk vm/shop-000001.vmdk
+for image in shop shop-flat shop-000001; do refused 'snapshots: delete or consolidate' --image vm/$image.vmdk; done
+mkdir Snapshots
+: >'Snapshots/{8f07fe28-753f-2729-d76d-bdbd892f949a}.vmdk'
+refused 'snapshots: delete or consolidate' --image shop-disk1.vmdk
