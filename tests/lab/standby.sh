@@ -295,10 +295,12 @@ hangs() {
     has_twin
     lives_on
     mark
-    in_guest '(sleep 15; ip link set eth0 down) >/dev/null 2>&1 </dev/null & :'
+    wait_for 90 has_numbers $(($(numbers) + 30))
+    ! is_given_up || fail 'its held answers were taken for a hang'
+    in_guest '(sleep 5; ip link set eth0 down) >/dev/null 2>&1 </dev/null & :'
     wait_for 90 is_given_up
     comes_back "$here"
-    on "$here" 'xen-domctl enroll web --reset probe'
+    on "$here" 'xen-domctl enroll web --reset probe --reset probe-restart'
     connects
 }
 

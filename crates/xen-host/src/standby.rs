@@ -30,6 +30,7 @@ use crate::xl::Xl;
 const LIMIT: Duration = Duration::from_secs(180);
 /// How long a twin may take to start. Each of xl's hotplug scripts may take 40 s.
 const START: Duration = Duration::from_secs(90);
+pub const LONGEST_HOLD: Duration = Duration::from_secs(16);
 const LOOK: Duration = Duration::from_millis(100);
 const RUNS: &str = "runs";
 /// The most memory of a guest with a twin, in MiB. Each renewal copies all of it.
@@ -58,6 +59,12 @@ pub fn disks(domain: &Domain) -> Result<Vec<&Path>, No> {
         _ if domain.is_hvm() || domain.is_pv() => Err(No("--standby needs a guest of the type pvh".into())),
         paths => paths.ok_or_else(|| No("--standby needs a disk, and none that is read-only or shared".into())),
     }
+}
+
+/// Whether the guest's answers wait for its twin. Unless something has failed, that takes at most [`LONGEST_HOLD`].
+#[must_use]
+pub fn holds_output(name: &str) -> bool {
+    RunDir::from_env().marked(name, Mark::Standby).is_some()
 }
 
 /// Waits until the domain has no twin on another host, and its output is not held.

@@ -9,6 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use nines_proto::records::outages::{Stall, Why};
+use xen_host::standby;
 
 use crate::news::{News, tell};
 use crate::stalls;
@@ -60,7 +61,8 @@ impl Probes {
             let answers = self.probes.entry((domain.clone(), address)).or_insert_with(|| {
                 let answers = Arc::default();
                 let (place, news) = (Arc::downgrade(&answers), self.news.clone());
-                thread::spawn(move || probe(address, &place, &news));
+                let name = domain.clone();
+                thread::spawn(move || probe(&name, address, &place, &news));
                 answers
             });
             (domain, answers.lock().unwrap_or_else(PoisonError::into_inner).clone())
@@ -69,9 +71,10 @@ impl Probes {
     }
 }
 
-fn probe(address: SocketAddr, place: &Weak<Mutex<Answers>>, news: &Sender<News>) {
+fn probe(domain: &str, address: SocketAddr, place: &Weak<Mutex<Answers>>, news: &Sender<News>) {
     while let Some(answers) = place.upgrade() {
-        let (time, is_up) = (nines_cli::now(), TcpStream::connect_timeout(&address, PAUSE).is_ok());
+        let limit = if standby::holds_output(domain) { standby::LONGEST_HOLD } else { PAUSE };
+        let (time, is_up) = (nines_cli::now(), TcpStream::connect_timeout(&address, limit).is_ok());
         if answers.lock().unwrap_or_else(PoisonError::into_inner).note(time, is_up) {
             tell(news);
         }

@@ -44,7 +44,10 @@ impl Share {
             "domain 0 would need {memory} MiB for its twins, and has {}: raise dom0_mem",
             sizes[0]
         );
-        ensure!(files <= sizes[1], "/run is too small for its held writes: mount -o remount,size={files}M /run");
+        ensure!(
+            files <= sizes[1],
+            "/run is too small for its held writes: mount -o remount,size={files}M /run, and see xen-standby(8)"
+        );
         *taken = sum;
         Ok(Self(share))
     }

@@ -7,7 +7,7 @@ use nines_proto::ctl::{Client, KeyOwner, Request};
 use nines_proto::records::{NoTwin, keys};
 use xen_plan::Situation;
 
-use crate::feed::NotTaken;
+use crate::feed::{Failure, NotTaken};
 
 /// The least and the most time before a new twin. It doubles with each twin that has failed sooner than the most.
 const LENGTHS: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(300)];
@@ -39,9 +39,9 @@ impl Rest {
         is_over
     }
 
-    /// The feed that began at `since` has ended.
-    pub fn note_end(&mut self, name: &str, failure: Option<anyhow::Error>, since: Instant, now: Instant) {
-        let Some(error) = failure.filter(|_| now - since < LENGTHS[1]) else {
+    /// Its feed has ended.
+    pub fn note_end(&mut self, name: &str, failure: Option<Failure>, now: Instant) {
+        let Some(Failure { error, .. }) = failure.filter(|it| it.lasted < LENGTHS[1]) else {
             *self = Self::new(self.revision, now);
             return;
         };
@@ -86,7 +86,7 @@ mod tests {
                 return (count, rest.why);
             }
             now = since + Duration::from_secs(seconds);
-            rest.note_end("web", Some(failure()), since, now);
+            rest.note_end("web", Some(Failure { error: failure(), lasted: now - since }), now);
         }
         (10, rest.why)
     }

@@ -23,7 +23,7 @@ use crate::Args;
 use crate::budget::Share;
 use crate::feed::guest::Guest;
 use crate::feed::link::CallOff;
-use crate::feed::{Feed, Order};
+use crate::feed::{Failure, Feed, Order};
 use crate::rest::{self, Rest};
 use crate::twin::{self, Known};
 
@@ -35,8 +35,7 @@ const IDLE: Duration = Duration::from_secs(10);
 struct Fed {
     to: String,
     call_off: Arc<CallOff>,
-    thread: JoinHandle<Option<anyhow::Error>>,
-    since: Instant,
+    thread: JoinHandle<Option<Failure>>,
 }
 
 struct Daemon {
@@ -136,7 +135,7 @@ impl Daemon {
         for (name, fed) in std::mem::take(&mut self.feeds) {
             if fed.thread.is_finished() {
                 if let Some(rest) = self.rests.get_mut(&name) {
-                    rest.note_end(&name, fed.thread.join().unwrap_or_default(), fed.since, Instant::now());
+                    rest.note_end(&name, fed.thread.join().unwrap_or_default(), Instant::now());
                 }
                 continue;
             }
@@ -156,16 +155,8 @@ impl Daemon {
         let (guest, frontends) = Guest::find(&self.run, name)?;
         let _share = Share::of_feed(guest.memory, self.run.config(name).parent().context("its folder")?)?;
         self.run.mark(name, Mark::Standby, &serde_json::to_string(&guest)?)?;
-        let max_pause = situation.wanted(name).and_then(|it| it.max_pause_ms).map(Duration::from_millis);
-        let order = Order {
-            from: status.node.clone(),
-            to: to.into(),
-            address,
-            epoch: self.args.epoch,
-            max_pause,
-            frontends,
-            _share,
-        };
+        let order =
+            Order { from: status.node.clone(), to: to.into(), address, epoch: self.args.epoch, frontends, _share };
         self.start(name, guest, Some(order))
     }
 
@@ -173,7 +164,7 @@ impl Daemon {
         let (to, call_off) = (order.as_ref().map(|order| order.to.clone()).unwrap_or_default(), Arc::default());
         let feed = Feed { run: self.run.clone(), name: name.into(), guest, call_off: Arc::clone(&call_off) };
         let thread = thread::Builder::new().name("feed".into()).spawn(move || feed.run(order.as_ref()))?;
-        self.feeds.insert(name.into(), Fed { to, call_off, thread, since: Instant::now() });
+        self.feeds.insert(name.into(), Fed { to, call_off, thread });
         Ok(())
     }
 

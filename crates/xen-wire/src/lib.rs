@@ -17,7 +17,7 @@ use nines_proto::session::{Receiver, Sender};
 
 use cipher::{Cipher, Key};
 use packer::Packer;
-pub use priority::give_way;
+pub use priority::{end_giving_way, give_way};
 
 /// Longest message: a domain's configuration, or a piece of its memory.
 pub const MAX_MESSAGE: usize = 2 << 20;

@@ -1,10 +1,12 @@
 //! `xen-domctl end-hung`: destroys a hung domain for xen-keeper, which then restarts it. The keeper's view may be a few
 //! seconds old, so everything that forbids this is checked again under the domain's guard.
 
+use std::net::TcpStream;
+
 use nines_cli::{Exit, No, log};
 use xen_host::identity::Identity;
-use xen_host::monitor;
 use xen_host::notes::Mark;
+use xen_host::{monitor, standby};
 
 use crate::context::Context;
 use crate::gates::held_volume;
@@ -12,6 +14,7 @@ use crate::migrate::source::killed::withdraw_offer;
 
 /// `id` is the domain's id in xl's table. The domain must be suspended, unless its probe `is_silent`.
 pub fn end_hung(context: &Context, typed: &str, id: u32, is_silent: bool) -> anyhow::Result<Exit> {
+    let was_held = standby::holds_output(typed);
     let (run, name, _guard) = context.guard(typed)?;
     let refuse = |why: &str| Err(No(format!("{name}: is not restarted: {why}")).into());
     // This comes before the listing, because an xl that ends may resume the guest.
@@ -28,6 +31,13 @@ pub fn end_hung(context: &Context, typed: &str, id: u32, is_silent: bool) -> any
         return refuse(&format!("{}: requests wait for its disk", held.volume));
     }
     let mut cluster = context.cluster()?;
+    // The guard has ended its twin, which may have been all that kept it silent.
+    if was_held
+        && let Some(probe) = cluster.enrolment(&name, true)?.and_then(|enrolled| enrolled.value.probe)
+        && TcpStream::connect_timeout(&probe, standby::LONGEST_HOLD).is_ok()
+    {
+        return refuse("it answers again");
+    }
     withdraw_offer(&mut cluster, &name)?;
     cluster.require_ours(&name)?;
     log(format_args!("{name}: {why}; destroying it, so that it starts again"));

@@ -1,6 +1,7 @@
 //! Sends all memory of a guest to its new twin. xl does that as for a migration, so the guest is slowed and its pause is
 //! limited in the same way.
 
+use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
@@ -12,8 +13,6 @@ use super::link::Link;
 use super::record::quorate_client;
 use super::remus::{Part, Remus};
 
-/// The limit for a domain without `--max-pause`. Nobody waits for a twin, so a guest is better off without one.
-pub const MAX_PAUSE: Duration = Duration::from_secs(5);
 /// A shorter pause is like that of any checkpoint, and is not booked.
 const OUTAGE: Duration = Duration::from_secs(1);
 
@@ -34,15 +33,17 @@ pub fn send(
         copied = Err(anyhow::Error::msg(pacer.overdue()));
     }
     pacer.end_pause();
-    // xl soon suspends the guest again. After a failure it is dropped here, so that the guest does not wait for the booking.
-    let result = copied.and_then(|()| confirm(link, limit)).map(|()| remus);
     if let Some(pause) = pacer.pause().filter(|pause| pause.length >= OUTAGE) {
         log(format_args!("{name}: stood still for {:.2} s for a new twin", pause.length.as_secs_f64()));
-        if let Err(error) = quorate_client().context("no majority").and_then(|mut it| pause.book(&mut it, name)) {
-            log(format_args!("{name}: this pause is not counted in its availability: {error:#}"));
-        }
+        let name = name.to_owned();
+        // The guest would wait for the cluster's answer, in this suspension or in its next one.
+        thread::Builder::new().name("pause".into()).spawn(move || {
+            if let Err(error) = quorate_client().context("no majority").and_then(|mut it| pause.book(&mut it, &name)) {
+                log(format_args!("{name}: this pause is not counted in its availability: {error:#}"));
+            }
+        })?;
     }
-    result
+    copied.and_then(|()| confirm(link, limit)).map(|()| remus)
 }
 
 fn confirm(link: &mut Link, limit: Duration) -> anyhow::Result<()> {

@@ -93,6 +93,8 @@ impl Link {
 
     /// Waits until the twin has all of the first copy.
     pub fn end_first(&mut self, deadline: Instant) -> anyhow::Result<()> {
+        // From now on the guest waits for this stream.
+        xen_wire::end_giving_way(self.answers.stream());
         self.wait_until(Some(deadline))?;
         self.outlet.send(&[Kind::Copied as u8]).map_err(explain)?;
         self.unconfirmed.1 += 1;

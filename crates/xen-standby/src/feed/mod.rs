@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use nines_cli::log;
+use xen_host::blkfront::TRIES;
 use xen_host::blkfront::frontend::Frontend;
 use xen_host::notes::{Mark, RunDir};
 use xen_host::pause::throttle::Throttle;
@@ -39,6 +40,8 @@ use rings::Rings;
 const AGAIN: Duration = Duration::from_millis(250);
 /// Time between two looks at the disks while no checkpoint comes.
 const LOOK: Duration = Duration::from_millis(100);
+/// After so many long pauses in a row the twin is given up. A single one may be the failure of a disk.
+const LATE: u32 = 3;
 /// vg-tool waits up to a minute for a group's lock.
 const VG_TOOL: Duration = Duration::from_secs(120);
 
@@ -50,9 +53,15 @@ pub struct Order {
     pub address: SocketAddr,
     /// In milliseconds.
     pub epoch: u32,
-    pub max_pause: Option<Duration>,
     pub frontends: Vec<Frontend>,
     pub _share: Share,
+}
+
+#[derive(Debug)]
+pub struct Failure {
+    pub error: anyhow::Error,
+    /// How long the twin has lasted after its first copy. The most, if it has lasted until a renewal.
+    pub lasted: Duration,
 }
 
 /// The context of an error that has cost the guest nothing, because the twin's host has not taken the twin.
@@ -81,25 +90,29 @@ struct Running<'a> {
     state: Vec<u8>,
     /// When the epoch before the running one began, and when the running one did.
     began: [Instant; 2],
+    copied: Instant,
+    max_pause: Duration,
+    /// For how many checkpoints in a row the guest has waited longer than that.
+    late: u32,
 }
 
 impl Feed {
     /// Runs until the guest is as it was without a twin. Without an `order`, only ends the feed of a killed daemon.
     /// Returns why the twin has failed, unless it was called off.
-    pub fn run(&self, order: Option<&Order>) -> Option<anyhow::Error> {
-        let (mut revision, mut failure) = (0, None);
+    pub fn run(&self, order: Option<&Order>) -> Option<Failure> {
+        let (mut revision, mut failure, mut was_renewed) = (0, None, false);
         while let Some(next) = self.keep_twin(order, revision, &mut failure) {
-            revision = next;
+            (revision, was_renewed) = (next, true);
         }
         if let Err(error) = self.run.unmark(&self.name, Mark::Standby) {
             log(format_args!("{}: {error:#}", self.name));
         }
-        failure
+        failure.map(|it| if was_renewed { Failure { lasted: Duration::MAX, ..it } } else { it })
     }
 
     /// Makes one twin, whose record replaces that `revision`, and gives it up in the end. If the twin is to be renewed at
     /// once, returns the revision of the record that says so.
-    fn keep_twin(&self, order: Option<&Order>, revision: u64, failure: &mut Option<anyhow::Error>) -> Option<u64> {
+    fn keep_twin(&self, order: Option<&Order>, revision: u64, failure: &mut Option<Failure>) -> Option<u64> {
         let Self { run, name, guest, call_off } = self;
         let mut step = if order.is_some() { Step::FIRST } else { Step::AFTER_KILL };
         let (mut running, mut said) = (None, String::new());
@@ -129,7 +142,8 @@ impl Feed {
                 Err(error) if next == Step::GiveUp && step != next => {
                     let called_off = call_off.check().err();
                     log(format_args!("{name}: has no twin: {:#}", called_off.as_ref().unwrap_or(&error)));
-                    *failure = called_off.is_none().then_some(error);
+                    let lasted = running.as_ref().map_or(Duration::ZERO, |it| it.copied.elapsed());
+                    *failure = called_off.is_none().then_some(Failure { error, lasted });
                 }
                 Err(error) => {
                     if std::mem::replace(&mut said, format!("{error:#}")) != said {
@@ -165,12 +179,26 @@ impl Feed {
         let epoch = Duration::from_millis(order.epoch.into());
         let disks = Disks::make(run, name, &guest.volumes, &order.frontends[0].back_end(guest.id), epoch)?;
         let plug = Plug::make(guest.id)?;
+        let max_pause = record::max_pause(name)?;
         let throttle = Throttle::new(Xl::from_env(), run.clone(), name.clone(), &guest.row()?)?;
         let remus = Remus::start(run, name, guest.id, order.epoch)?;
-        let remus =
-            first_copy::send(name, remus, &mut link, throttle, order.max_pause.unwrap_or(first_copy::MAX_PAUSE))?;
+        let remus = first_copy::send(name, remus, &mut link, throttle, max_pause)?;
         let (record, (memory, state)) = (Record::new(&order.to, &start.id, revision), Default::default());
-        Ok(Running { remus, link, disks, plug, record, rings, order, memory, state, began: [Instant::now(); 2] })
+        Ok(Running {
+            remus,
+            link,
+            disks,
+            plug,
+            record,
+            rings,
+            order,
+            memory,
+            state,
+            began: [Instant::now(); 2],
+            copied: Instant::now(),
+            max_pause,
+            late: 0,
+        })
     }
 
     fn keep_up(&self, step: Step, running: &mut Running<'_>) -> anyhow::Result<()> {
@@ -193,7 +221,12 @@ impl Feed {
     /// A checkpoint from which the guest could not go on does not end the epoch. Its memory is sent with the next one.
     fn checkpoint(&self, running: &mut Running<'_>) -> anyhow::Result<()> {
         let Running { remus, disks, plug, rings, memory, state, order, .. } = running;
-        let until = Instant::now() + PATIENCE + Duration::from_millis(order.epoch.into());
+        let epoch = Duration::from_millis(order.epoch.into());
+        let mut until = Instant::now() + PATIENCE + epoch;
+        // xl has let the guest run for one epoch since the last checkpoint, however long its commit has taken.
+        let stood = running.began[1].elapsed().saturating_sub(epoch);
+        running.late = if stood > running.max_pause { running.late + 1 } else { 0 };
+        ensure!(running.late < LATE, "it changes so much that each checkpoint takes longer than --max-pause");
         // If xl has ended, its pipe shows that.
         let status = fs::read_to_string(format!("/proc/{}/status", remus.pid)).unwrap_or_default();
         leak::check(&status, || record::quorate_client().is_some())?;
@@ -213,6 +246,8 @@ impl Feed {
                 continue;
             }
             tried += 1;
+            // The rings may cost an epoch several checkpoints, which take longer than the patience if epochs are long.
+            until = until.max(Instant::now() + 2 * epoch * u32::from(tried < TRIES));
             disks.buffer().pace.is_suspended = remus.is_narrow;
             let ends_epoch = remus.is_narrow && rings.can_resume(tried)?;
             disks.buffer().pace.is_suspended = false;

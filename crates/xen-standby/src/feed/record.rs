@@ -6,11 +6,13 @@ use anyhow::{bail, ensure};
 use nines_cli::log;
 use nines_proto::ctl::{Client, ErrorKind, KeyOwner, Request, Value};
 use nines_proto::records::domain_lock::held;
-use nines_proto::records::{Twin, keys};
+use nines_proto::records::{Enrolment, Twin, keys};
 
 /// How often the lag is published. Each time is an entry in the cluster's log.
 const EVERY: Duration = Duration::from_secs(60);
 const ANSWER: Duration = Duration::from_secs(5);
+/// The limit for a domain without `--max-pause`. Nobody waits for a twin, so a guest is better off without one.
+const MAX_PAUSE: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub struct Record {
@@ -41,6 +43,13 @@ impl Record {
         (self.revision, self.due, self.twin.lag_ms) = (revision, Instant::now() + EVERY, 0);
         Ok(())
     }
+}
+
+/// The longest pause that the domain is enrolled with now.
+pub fn max_pause(name: &str) -> anyhow::Result<Duration> {
+    let (_, entry) = Client::connect(None)?.get(&keys::domain(name), true)?;
+    let enrolment = entry.map(|entry| serde_json::from_str::<Enrolment>(&entry.value)).transpose()?;
+    Ok(enrolment.and_then(|it| it.max_pause_ms).map_or(MAX_PAUSE, Duration::from_millis))
 }
 
 /// A connection to the cluster, if that has a majority.
