@@ -90,7 +90,7 @@ pub fn parse(text: &str) -> anyhow::Result<(Hardware, Vec<Drive>)> {
             }
             "17" | "31" => drives.push(item),
             "14" | "15" | "16" if !field(item, "HostResource").is_empty() => {
-                hardware.left_out.push("its CD or floppy".into())
+                hardware.left_out.push("its CD or floppy".into());
             }
             _ if field(item, "ResourceSubType") == "vmware.vtpm" => hardware.left_out.push("its TPM".into()),
             _ => {}

@@ -119,7 +119,7 @@ impl Domain {
                 "nics" | TIMEOUTS => {}
                 SYSTEM => match text(assignment)?.to_ascii_lowercase().as_str() {
                     system @ ("linux" | "windows" | "other") => {
-                        settings.push((SYSTEM.into(), Value::Text(system.into())))
+                        settings.push((SYSTEM.into(), Value::Text(system.into())));
                     }
                     _ => return Err(SyntaxError::new(assignment.value_at, "`guest_os' is linux, windows or other")),
                 },
