@@ -75,3 +75,8 @@ head -c 3000000 /dev/urandom >root/data
 mkfs.ext4 -qF -d root vg/ssd/web
 domu-backup --restic web
 domu-restore --restic web --extract /data | cmp - root/data
+
+echo 'the command for the password runs in the folder of the caller'
+echo secret >password
+a_domain relative vg/relative
+RESTIC_REPOSITORY=repository RESTIC_PASSWORD_COMMAND='cat password' domu-backup --restic relative

@@ -20,6 +20,7 @@ pub const FILE: &str = "/etc/default/domu-backup";
 const RULES: [&str; 9] = ["AT", "HOOK", "KEEP", "LEAVE_OUT", "RATE", "SKIP", "SNAPSHOT_SIZE", "STALL", "UNTIL"];
 /// restic's variables that may have a relative path.
 const PATHS: [&str; 5] = ["REPOSITORY", "REPOSITORY_FILE", "PASSWORD_FILE", "CACHE_DIR", "CACERT"];
+const COMMAND: &str = "RESTIC_PASSWORD_COMMAND";
 
 type Variables = BTreeMap<OsString, OsString>;
 
@@ -95,6 +96,11 @@ impl Settings {
             if !path.is_empty() && !path.contains(':') {
                 variables.insert(name.into(), std::path::absolute(path)?.into());
             }
+        }
+        // restic splits the command at blanks, and has no way to escape a quote.
+        let folder = std::env::current_dir().ok().and_then(|it| it.into_os_string().into_string().ok());
+        if let Some((command, folder)) = self.get(COMMAND).zip(folder.filter(|it| !it.contains(['"', '\'', '\\']))) {
+            variables.insert(COMMAND.into(), format!(r#"env -C "{folder}" {command}"#).into());
         }
         Ok(variables)
     }
