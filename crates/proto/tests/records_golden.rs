@@ -106,6 +106,7 @@ fn a_group_keeps_the_names_of_its_fields_and_those_of_later_versions() {
     let text = include_str!("../../../tests/golden/records/group.json").trim_end();
     let group: Group = serde_json::from_str(text).unwrap();
     assert_eq!((group.committed, group.begun, group.behind.len(), group.moves), (7, 8, 1, 2));
+    assert_eq!(serde_json::from_str::<Group>(&text.replace("moves", "erasing")).unwrap().erasing, 2);
     assert_eq!(again::<Group>(text).unwrap(), text);
     assert!((0..text.len()).all(|end| again::<Group>(&text[..end]).is_none()));
 }
@@ -131,6 +132,8 @@ fn the_record_of_a_twin_keeps_the_names_of_its_fields() {
     assert_eq!(again::<nines_proto::records::Twin>(text).unwrap(), text);
     assert!((0..text.len()).all(|end| again::<nines_proto::records::Twin>(&text[..end]).is_none()));
     assert!(serde_json::from_str::<Enrolment>(r#"{"file":"","memory":1,"standby":true}"#).unwrap().standby);
+    let text = include_str!("../../../tests/golden/records/no-twin.json").trim_end();
+    assert_eq!(again::<nines_proto::records::NoTwin>(text).unwrap(), text);
 }
 
 #[test]
