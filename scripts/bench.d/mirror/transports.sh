@@ -20,13 +20,13 @@ remote_reads() { devices=mapper/vg-m_rimage_1 && turns node1 0 1 rw=read bs=1m i
 
 over_aoe=$(remote_reads)
 mtu_is 1500 >&2
-stream 'AoE, MTU 1500' - -
+stream 'AoE, MTU 1500' 0.04 -
 window 128
-stream 'AoE, MTU 1500, window 128' - -
+stream 'AoE, MTU 1500, window 128' 0.04 -
 { leaves node1 && mtu_is 9000 && to_nvme && takes node1; } >&2
 for mtu in 9000 1500; do
     mtu_is $mtu >&2
-    writes "NVMe/TCP, MTU $mtu" - - -
+    writes "NVMe/TCP, MTU $mtu" 0.58 0.65 0.44
     remote_reads | awk -v peer="$over_aoe" -v name="NVMe/TCP, MTU $mtu, remote sequential read, against AoE at 9000" \
-        '{ printf "%s\t%.0f/s\t%.0f/s\t%.2f\t-\t3\n", name, $1, peer, $1 / peer }'
+        '{ printf "%s\t%.0f/s\t%.0f/s\t%.2f\t1.2\t3\n", name, $1, peer, $1 / peer }'
 done
