@@ -28,10 +28,10 @@ imported() {
     tar -c -C "$top/tests/golden/domu" shop.ovf -C "$tmp" shop-disk1.vmdk shop-disk2.vmdk | on node1 'cat >/root/erp.ova'
     # The image does not tell that its kernel can do PVH.
     example domu-new.8 ova 's/$/ --boot pvh --no-enroll/'
-    for leg in 0 1; do
+    for host in node1 node2; do
         for disk in 1:erp 2:erp_disk2; do
-            host=$(on node1 "vg-tool lvs -a --noheadings -o devices vg/${disk#*:}_rimage_$leg" | grep -c etherd || :)
-            cmp -n "$(wc -c <"$tmp/disk${disk%:*}")" -i "0:$(place "${disk#*:}" image_$leg)" "$tmp/disk${disk%:*}" "$LAB_DIR/node$((host + 1))/vdc.img"
+            extent=$(on $host 'vg-tool lvs -a -o lv_name,devices' | sed -n "s,.*${disk#*:}_rimage.* /dev/vdc(\([0-9]*\)).*,\1,p")
+            cmp -n "$(wc -c <"$tmp/disk${disk%:*}")" -i "0:$((4 * extent + 1))M" "$tmp/disk${disk%:*}" "$LAB_DIR/$host/vdc.img"
         done
     done
     on node1 'xen-domctl enroll erp'

@@ -13,7 +13,7 @@ echo 2048, | sfdisk -q -X gpt gpt 2>/dev/null
 cuts() {
     imports --boot bios --image "$1"
     whole=$(python3 -c 'import sys; print(len(sys.stdin.buffer.read().rstrip(b"\0")))' <"${2:-$1}")
-    for length in $((whole - 100)) $(for tenths in 9 8 7 6 5 4 3 2 1; do echo $((whole * tenths / 5120 * 512)); done); do
+    for length in $((whole - 100)) $(for tenths in 9 8 7 6 5 4 3 2 1; do echo $((whole * tenths / 10 & ~511)); done); do
         truncate -s "$length" "${2:-$1}"
         refused 'damaged or incomplete' --boot bios --image "$1"
     done
@@ -24,16 +24,16 @@ while read -r image file format; do
     qemu-img convert -f raw -O $format mbr "$image"
     cuts "$image" "$file" </dev/null
 done <<END
-a a raw
-a a qcow2
-a a qcow2 -c
-a a vmdk
-a a vmdk -o subformat=streamOptimized
+one one raw
+one one qcow2
+one one qcow2 -c
+one one vmdk
+one one vmdk -o subformat=streamOptimized
 a.vmdk a-flat.vmdk vmdk -o subformat=monolithicFlat
 a.vmdk a-s001.vmdk vmdk -o subformat=twoGbMaxExtentSparse
-a a vpc
+one one vpc
 a.vhd a.vhd vpc -o subformat=fixed
-a a vhdx -o block_size=1M
+one one vhdx -o block_size=1M
 END
 cuts gpt
 head -c 8M /dev/urandom >bare
