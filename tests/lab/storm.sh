@@ -87,16 +87,16 @@ holds_afterwards() {
     at=$(holder)
     on "$at" 'kill $(cat /run/db.pid)'
     await "$at" 30 "records check --upto $(acknowledged db) /run/guests/db/records && xen-domctl shutdown db"
-    zeros=$(for host in $hosts; do on "$host" 'cat /var/log/vg-tool-zeroed.log 2>/dev/null; rm -f /var/log/vg-tool-zeroed.log'; done |
+    given_up=$(for host in $hosts; do on "$host" 'cat /var/log/vg-tool-zeroed.log 2>/dev/null; rm -f /var/log/vg-tool-zeroed.log'; done |
         sed -n 's/.* at byte \([0-9]*\) .*/\1/p' | xargs)
-    [ -z "$zeros" ] || equal 'what was given up' "$fault $zeros" "bad_sector $spoiled"
+    [ -z "$given_up" ] || equal 'what was given up' "$fault $given_up" "bad_sector $spoiled"
     # shellcheck disable=SC2046 # a list of hosts
     has_pattern idle '' $(homes node1 idle)
     rm -f "$tmp/leg"
     for host in $(homes node1 db); do
         on "$host" 'sync /dev/vdc'
         bytes_on "$host" db | head -c 12M >"$tmp/bytes"
-        equal "the sectors of db on $host that differ" "$({ head -c 6M "$tmp/pattern" && tail -c 6M "$tmp/bytes"; } | other_sectors)" "$zeros"
+        equal "the sectors of db on $host that differ" "$({ head -c 6M "$tmp/pattern" && tail -c 6M "$tmp/bytes"; } | other_sectors)" "$given_up"
         [ ! -e "$tmp/leg" ] || cmp "$tmp/bytes" "$tmp/leg"
         mv "$tmp/bytes" "$tmp/leg"
     done
