@@ -218,7 +218,7 @@ fn only_a_disk_that_the_domain_has_to_itself_gets_a_timeout() {
 #[test]
 fn a_guest_counts_as_linux_unless_its_file_names_another_system() {
     let is_linux = |line| {
-        let file = file::parse(format!("name = 'g'; type = 'hvm'; {line}").as_bytes()).unwrap();
+        let file = parse(format!("name = 'g'; type = 'hvm'; {line}").as_bytes()).unwrap();
         Domain::resolved(&file).ok().map(|domain| domain.may_be_linux())
     };
     let lines = ["viridian = 1", "guest_os = 'Linux'", "guest_os = 'Windows'", "guest_os = 'debian'"];
