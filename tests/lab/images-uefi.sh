@@ -12,6 +12,12 @@ moved imported
 installer firmware
 END
 
+mkdir "$tmp/bin"
+cc -shared -fPIC -o "$tmp/bin/lock.so" "$top/tests/lab/image/qemu-lock.c"
+printf '#!/bin/sh\nLD_PRELOAD=%s exec %s "$@"\n' "$tmp/bin/lock.so" "$(command -v qemu-system-x86_64)" >"$tmp/bin/qemu-system-x86_64"
+chmod +x "$tmp/bin/qemu-system-x86_64"
+PATH=$tmp/bin:$PATH
+
 firmware() {
     for host in node1 node2; do
         dpkg-deb --fsys-tarfile "$("$top/tests/lab/image/extra" ovmf)"/*.deb | on $host 'tar -C / -x'
