@@ -9,7 +9,7 @@ use super::buffer::MAX_JOURNAL;
 const AHEAD: Duration = Duration::from_millis(100);
 /// The longest delay for a slow volume. A disk that was away must not slow the next epoch down.
 const SLOWEST: Duration = Duration::from_millis(20);
-/// So many bytes of an epoch are not delayed for their size.
+/// The number of bytes at the start of an epoch to which the rate limit does not apply.
 const BURST: usize = MAX_JOURNAL / 8;
 /// The rest of the journal lasts for an epoch and this time, because it can take several checkpoints to end an epoch. A
 /// longer time would keep a task in a large fsync beyond the feed's patience.
@@ -31,7 +31,7 @@ impl Pace {
         Self { request: SLOWEST, lasts: epoch + LASTS, due: Instant::now(), is_suspended: false }
     }
 
-    /// The delay for a request of `bytes`, with which the epoch has so many `requests` and a journal of this `length`.
+    /// The delay for a request of `bytes`. `requests` and `length` are the epoch's totals, including this request.
     pub fn delay(&mut self, now: Instant, bytes: usize, requests: u32, length: usize) -> Duration {
         if self.is_suspended {
             return Duration::ZERO;
@@ -41,7 +41,7 @@ impl Pace {
         (self.due - now).max(if self.request * requests > AHEAD { self.request } else { Duration::ZERO })
     }
 
-    /// The volumes `took` so long for so many `requests`.
+    /// Measures the time per request from the last epoch that was written to the volumes.
     pub fn learn(&mut self, took: Duration, requests: u32) {
         self.request = took.checked_div(requests).unwrap_or(self.request).min(SLOWEST);
     }
@@ -51,7 +51,7 @@ impl Pace {
 mod tests {
     use super::*;
 
-    /// The milliseconds in which a guest that writes to so many `disks` at once fills the journal.
+    /// The milliseconds in which a guest fills the journal when it writes to all its `disks` at once.
     fn fills(disks: usize, request: Duration, is_suspended: bool) -> u128 {
         let mut pace = Pace { is_suspended, ..Pace::new(Duration::from_millis(200)) };
         pace.learn(request, 1);

@@ -14,7 +14,7 @@ use crate::message::{Kind, PURPOSE, RECEIPTS, Start};
 const BUILDING: Duration = Duration::from_secs(60);
 /// How long output may wait for a silent twin or guest. A silent disk has as long, see aoe.conf.
 pub const PATIENCE: Duration = Duration::from_secs(8);
-/// A receipt is asked for after so many bytes of the first copy, and so many receipts may be outstanding. TCP alone would
+/// The bytes of the first copy between two receipts, and the most receipts that may be outstanding. TCP alone would
 /// queue gigabytes of packed zeros, which the twin would work through while the guest is suspended.
 const WINDOW: (usize, usize) = (2 * PIECE, 4);
 

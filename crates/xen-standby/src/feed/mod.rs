@@ -40,7 +40,7 @@ use rings::Rings;
 const AGAIN: Duration = Duration::from_millis(250);
 /// Time between two looks at the disks while no checkpoint comes.
 const LOOK: Duration = Duration::from_millis(100);
-/// After so many long pauses in a row the twin is given up. A single one may be the failure of a disk.
+/// The number of long pauses in a row that ends a twin. A single one may be the failure of a disk.
 const LATE: u32 = 3;
 /// vg-tool waits up to a minute for a group's lock.
 const VG_TOOL: Duration = Duration::from_secs(120);

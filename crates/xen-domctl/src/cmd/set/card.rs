@@ -41,7 +41,7 @@ pub fn with(vif: &str, key: &str, value: Option<&str>) -> String {
     if has_parts(vif, &new) && has_parts(&new, vif) { vif.into() } else { new }
 }
 
-/// The administrator's own bridge may be called `priv1`, and is no VLAN of `pri`.
+/// Splits a bridge's name into its base and its VLAN. An existing bridge `priv1` is not split unless a bridge `pri` exists.
 fn split(bridge: &str) -> (&str, Option<u16>) {
     let vlan = vlan_of(bridge).filter(|(base, _)| bridges::exists(base) || !bridges::exists(bridge));
     vlan.map_or((bridge, None), |(base, id)| (base, Some(id)))
