@@ -105,6 +105,17 @@ runs 1 'setup three finish' --record lab/s:three
 rm "$tmp/break-finish"
 state lab/s:three | grep -q '^lab/s:three failed ' || fail "$(state lab/s:three)"
 
+echo "two runs at once keep each other's results"
+recorded lab/a 2 failed
+recorded lab/z 2 failed
+mkfifo "$tmp/hold-a"
+start first.log tests/run --record lab/a
+wait_for 10 grep -x a "$tmp/done"
+runs 0 z --record lab/z
+: >"$tmp/hold-a"
+wait "$pid"
+equal 'what has passed' "$(tests/run --state lab/a lab/z | grep -c '^lab/.  *passed')" 2
+
 echo 'a test that hangs has failed'
 mkfifo "$tmp/hold-z"
 export TEST_TIMEOUT=1

@@ -1,5 +1,6 @@
 """tests/record.tsv: how each long test has ended the last time, and whether it has ever failed."""
 
+import fcntl
 import os
 import subprocess
 import time
@@ -42,6 +43,9 @@ class Record:
         """`units` are all long tests. Lines of others are dropped."""
         self.lines = {unit.name: Line(unit.name) for unit in units}
         self.commit = this_commit()
+        self.read()
+
+    def read(self) -> None:
         for number, text in enumerate(FILE.read_text().splitlines() if FILE.exists() else [], 1):
             if not text.strip() or text.startswith("#"):
                 continue
@@ -56,6 +60,16 @@ class Record:
                 self.lines[unit] = line
 
     def note(self, unit: str, verdict: str, seconds: int) -> None:
+        """Keeps what another run has noted meanwhile. The lock is on the folder, because the file is replaced."""
+        folder = os.open(FILE.parent, os.O_RDONLY)
+        try:
+            fcntl.flock(folder, fcntl.LOCK_EX)
+            self.read()
+            self.write(unit, verdict, seconds)
+        finally:
+            os.close(folder)
+
+    def write(self, unit: str, verdict: str, seconds: int) -> None:
         """Replaces the file at once, so that a run which is killed keeps all that has ended."""
         old, now = self.lines[unit], time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
         new = Line(unit, verdict, self.commit, now, seconds, old.runs + 1, old.failures, old.last_failure)
