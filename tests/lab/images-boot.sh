@@ -8,6 +8,7 @@ domain=desk
 steps_are "$@" <<END
 setup
 installed
+debians_installer
 a_small_template
 own_kernel a_small_template
 converted a_small_template
@@ -35,6 +36,15 @@ installed() {
     on node1 'xen-domctl remove --force --volumes desk'
 }
 has_booted_from() { await "$here" 120 "dd if=/dev/vg/desk count=1 iflag=direct | od -An -tx1 -j400 -N1 | grep $1"; }
+
+debians_installer() {
+    "$LAB" push node2 "$("$top/tests/lab/image/extra" installer)/installer.iso" /root/
+    on node2 'domu-new debian --iso /root/installer.iso --size 8M --memory 600'
+    between_looks=20
+    await node2 1800 "grep -aE 'Select a language|Entering low memory mode' /var/log/xen/console/guest-debian.log"
+    between_looks=3
+    on node2 'xen-domctl remove --force --volumes debian'
+}
 
 # a_small_template: vg/small has Debian's kernel and ramdisk. Its init runs /typed, and prints the kernel's arguments.
 a_small_template() {
