@@ -359,9 +359,13 @@ leaks() {
     ask cluster-stat | grep "up, renews its twin on $other"
 }
 renewed() {
+    has_twin
+    its_log=$(on "$here" "ls -l /proc/*/fd/1 | grep -o '/var/log/xen/xl-web.*'")
+    on "$here" "seq 200000 >>$its_log"
     leaks
     ! ask cluster-stat --check | grep twin || fail 'each renewal would bring an alert'
     has_twin
+    [ "$(on "$here" "wc -c <$its_log")" -lt 100000 ] || fail "xl's log has not been emptied"
     lives_on
     power_cut
 }
