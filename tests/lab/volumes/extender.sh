@@ -27,7 +27,9 @@ write() {
     for writer in $writers; do wait "$writer" || fail "a write to $1"; done
 }
 zero() { dd if=/dev/zero of=/dev/v/o bs=4M count=$((size / 4)) oflag=direct status=none; }
-is_zero() { cmp "/dev/v/$1" /dev/zero 2>&1 | grep -q "EOF on /dev/v/$1" || fail "$1 is not what its origin was: $(cat log)"; }
+# busybox's cmp would take minutes.
+sum_of() { dd if="$1" bs=4M count=$((size / 4)) status=none | cksum; }
+is_zero() { [ "$(sum_of "/dev/v/$1")" = "$(sum_of /dev/zero)" ] || fail "$1 is not what its origin was: $(cat log)"; }
 is_held() { dmsetup info -c --noheadings -o attr | grep -q s; }
 is_free() { ! is_held && [ -z "$(ls /run/vg-extender/held)" ]; }
 is_valid() { ! dmsetup status v-s | grep -q Invalid; }
