@@ -37,14 +37,23 @@ installed() {
 }
 has_booted_from() { await "$here" 120 "dd if=/dev/vg/desk count=1 iflag=direct | od -An -tx1 -j400 -N1 | grep $1"; }
 
+# Under emulation the BIOS reads 20 KB a second from xl's drive, and would need 45 minutes. So the installer starts again
+# from a drive with AHCI.
 debians_installer() {
     "$LAB" push node2 "$("$top/tests/lab/image/extra" installer)/installer.iso" /root/
-    on node2 'domu-new debian --iso /root/installer.iso --size 8M --memory 600'
+    on node2 'domu-new debian --iso /root/installer.iso --size 8M --memory 600 && xen-domctl destroy debian'
+    on node2 'sed -i s,pty,file:/run/screen.log, /etc/xen/debian.cfg && cat >>/etc/xen/debian.cfg' <<'END'
+device_model_args = [ "-device", "ahci,id=fast", "-device", "ide-cd,bus=fast.0,drive=cd,bootindex=0",
+    "-drive", "if=none,id=cd,format=raw,readonly=on,file=/root/installer.iso" ]
+END
+    on node2 'xen-domctl create debian'
     between_looks=20
-    await node2 1800 "grep -aE 'Select a language|Entering low memory mode' /var/log/xen/console/guest-debian.log"
+    wait_for 300 first_screen
+    first_screen
     between_looks=3
     on node2 'xen-domctl remove --force --volumes debian'
 }
+first_screen() { on node2 "grep -aoE 'Select a language|Entering low memory mode' /run/screen.log"; }
 
 # a_small_template: vg/small has Debian's kernel and ramdisk. Its init runs /typed, and prints the kernel's arguments.
 a_small_template() {
