@@ -10,6 +10,7 @@ use nines_proto::records::keys::PAUSED;
 use nines_proto::records::mirrors::{Leg, Mirror, Stored, Unusable};
 use replica::changes::Map;
 
+use super::pause;
 use crate::args::stop::{Result, Stop};
 
 pub struct Record<'a> {
@@ -66,7 +67,7 @@ impl<'a> Record<'a> {
     /// present revision of the record, which each new table changes. A failure costs only the progress.
     pub fn note_pause(&mut self, reached: u64) {
         if let Some((client, Stored { id, revision, .. })) = &mut self.cluster {
-            let _ = client.put(&format!("{PAUSED}{id}"), &format!("[{revision},{reached}]"), None, KeyOwner::Cluster);
+            let _ = client.put(&format!("{PAUSED}{id}"), &pause::print(*revision, reached), None, KeyOwner::Cluster);
         }
     }
 
@@ -76,8 +77,7 @@ impl<'a> Record<'a> {
         let (client, stored) = self.cluster.as_mut().filter(|_| is_degraded)?;
         let entry = client.get(&format!("{PAUSED}{}", stored.id), true).ok()?.1?;
         client.replace(&entry.key, None, entry.revision).ok()?;
-        let (revision, reached): (u64, u64) = serde_json::from_str(&entry.value).ok()?;
-        (revision == stored.revision).then_some(reached)
+        pause::sector(&entry.value, stored.revision)
     }
 
     /// The map of the volume's changes, if no host has had the volume since that was stored.

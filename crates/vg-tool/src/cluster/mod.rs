@@ -3,5 +3,6 @@
 pub mod homes;
 pub mod legs;
 pub mod lock;
+mod pause;
 pub mod reach;
 pub mod seqno;
