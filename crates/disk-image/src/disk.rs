@@ -99,7 +99,7 @@ impl Disk {
             let source = image.source(format, &work.join("image"))?;
             check(&source, format, image.length, work)?;
             if format == "qcow2" {
-                qcow2::check(image)?;
+                qcow2::check(image.length, |at, most| image.read(at, most))?;
             }
             (format, source)
         };

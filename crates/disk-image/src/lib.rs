@@ -21,7 +21,7 @@ mod nbd;
 pub mod ova;
 pub mod ovf;
 pub mod partitions;
-mod qcow2;
+pub mod qcow2;
 mod qemu;
 pub mod system;
 mod view;

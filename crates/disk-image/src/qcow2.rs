@@ -3,7 +3,6 @@
 
 use anyhow::ensure;
 
-use crate::disk::Span;
 use crate::format::Refusal;
 
 /// The bits of an entry in the first table that are the offset of a second table.
@@ -16,19 +15,46 @@ fn number(bytes: &[u8]) -> u64 {
     bytes.iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
-/// The image must have passed `qemu-img check`, which refuses tables that are huge or overlap.
-pub fn check(image: &Span) -> anyhow::Result<()> {
-    let header = image.read(0, 80)?;
+/// `read` gives at most so many bytes at an offset of the image. That must have passed `qemu-img check`, which refuses tables
+/// that are huge or overlap.
+///
+/// # Errors
+/// A cluster ends after `length`, or `read` has failed.
+pub fn check(length: u64, read: impl Fn(u64, u64) -> anyhow::Result<Vec<u8>>) -> anyhow::Result<()> {
+    let header = read(0, 80)?;
+    ensure!(header.len() == 80, Refusal::Incomplete);
     let (bits, step) =
         (number(&header[20..24]).clamp(9, 21), if header[7] > 2 && header[79] & EXTENDED != 0 { 16 } else { 8 });
-    let (first, mut end) = (image.read(number(&header[40..]), 8 * number(&header[36..40]))?, 0);
+    let (first, mut end) = (read(number(&header[40..]), 8 * number(&header[36..40]))?, 0);
     for table in first.chunks(8).map(|entry| number(entry) & OFFSET).filter(|table| *table != 0) {
-        for entry in image.read(table, 1 << bits)?.chunks(step).map(number).filter(|entry| entry & COMPRESSED != 0) {
+        for entry in read(table, 1 << bits)?.chunks(step).map(number).filter(|entry| entry & COMPRESSED != 0) {
             let (offset, more_sectors) = (entry % (1 << (70 - bits)), (entry % COMPRESSED) >> (70 - bits));
             end = end.max((offset / 512 + 1 + more_sectors) * 512);
         }
     }
-    ensure!(end <= image.length.next_multiple_of(512), Refusal::Incomplete);
-    ensure!(end <= image.length, "may be damaged or incomplete. If its checksum is right: truncate -s %512 FILE");
+    ensure!(end <= length.next_multiple_of(512), Refusal::Incomplete);
+    ensure!(end <= length, "may be damaged or incomplete. If its checksum is right: truncate -s %512 FILE");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_image_is_refused_wherever_its_header_or_its_cluster_is_cut() {
+        // Four clusters of 512 bytes: the header, the first table, a second one, and compressed data.
+        let mut image = [0; 2048];
+        for (at, number) in [(16, 9), (32, 1), (40, 512), (512, 1024), (1024, COMPRESSED + 1536)] {
+            image[at..at + 8].copy_from_slice(&u64::to_be_bytes(number));
+        }
+        for length in 0..=image.len() {
+            let read = |at: u64, most: u64| {
+                Ok(image[..length].iter().skip(at.try_into()?).take(most.try_into()?).copied().collect())
+            };
+            // An image that ends within its tables is left to `qemu-img check`.
+            let is_taken = (80..1032).contains(&length) || length == image.len();
+            assert_eq!(check(length as u64, read).is_ok(), is_taken, "{length}");
+        }
+    }
 }
