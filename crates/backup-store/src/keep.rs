@@ -1,6 +1,6 @@
 //! Retention. restic applies a policy on paper, and only the snapshots that pass our own checks are then removed.
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use serde::Deserialize;
 
 use crate::catalog::{Catalog, SCHEDULED, Stored};
@@ -30,8 +30,8 @@ impl Keep {
                 continue;
             }
             let joined = || word.split_at_checked(2).filter(|(option, value)| *option != "--" && !value.is_empty());
-            let (option, value) =
-                word.split_once('=').or_else(joined).unwrap_or_else(|| (word, words.next().unwrap_or_default()));
+            let assigned = word.split_once('=').filter(|(option, _)| option.starts_with("--") || option.len() == 2);
+            let (option, value) = assigned.or_else(joined).unwrap_or_else(|| (word, words.next().unwrap_or_default()));
             if option.starts_with("--keep-") || ["-l", "-H", "-d", "-w", "-m", "-y"].contains(&option) {
                 // restic 0.14 takes a negative number as 0, and later versions take -1 as no limit.
                 let value = if ["-1", "unlimited"].contains(&value) { "1000000" } else { value };
@@ -40,8 +40,14 @@ impl Keep {
                 keep.policy.push(format!("{option}={value}"));
             } else if ["--max-", "--limit-"].iter().any(|start| option.starts_with(start)) {
                 keep.pruning.push(format!("{option}={value}"));
+            } else if ["-o", "--option"].contains(&option) {
+                for list in [&mut keep.policy, &mut keep.pruning] {
+                    list.push(format!("--option={value}"));
+                }
             } else {
-                bail!("{word} is none of restic's options --keep-...");
+                // Each guest is judged by itself in any case. With another grouping, one guest's backups would replace another's.
+                let is_grouping = ["-g", "--group-by"].contains(&option) && !value.starts_with('-');
+                ensure!(is_grouping, "{word} is none of restic's options --keep-...");
             }
         }
         ensure!(keeps_any, "it would keep nothing");
