@@ -42,7 +42,7 @@ equal 'the backups' "$(days web), $(days db)" '01 03 02, 04 06'
 exported KEEP='--keep-last 1'
 equal 'the backups' "$(days web)" '01 03 02'
 settings "KEEP='--keep-last 1'"
-exported KEEP='--keep-last 2 --group-by host -o local.connections=1'
+exported KEEP='--keep-last 2 --group-by host -o local.connections=3'
 equal 'the backups' "$(days web)" '03 02'
 
 echo 'the clock goes back'
