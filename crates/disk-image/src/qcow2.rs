@@ -15,8 +15,8 @@ fn number(bytes: &[u8]) -> u64 {
     bytes.iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
-/// `read` gives at most so many bytes at an offset of the image. That must have passed `qemu-img check`, which refuses tables
-/// that are huge or overlap.
+/// Checks that all compressed clusters lie within the image. `read(offset, count)` returns up to `count` bytes of it.
+/// Run `qemu-img check` on the image first, because that refuses tables that are huge or overlap.
 ///
 /// # Errors
 /// A cluster ends after `length`, or `read` has failed.
