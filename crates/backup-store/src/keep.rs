@@ -41,6 +41,7 @@ impl Keep {
             } else if ["--max-", "--limit-"].iter().any(|start| option.starts_with(start)) {
                 keep.pruning.push(format!("{option}={value}"));
             } else if ["-o", "--option"].contains(&option) {
+                ensure!(!value.is_empty() && !value.starts_with('-'), "{option} needs a value");
                 for list in [&mut keep.policy, &mut keep.pruning] {
                     list.push(format!("--option={value}"));
                 }

@@ -121,6 +121,7 @@ fn an_odd_policy_is_refused() {
     assert_eq!(Keep::parse("-d7 --prune --keep-within=1y --max-unused 5%").unwrap().pruning, ["--max-unused=5%"]);
     assert_eq!(Keep::parse("-d7 -oa=1 -o=b=2").unwrap().pruning, ["--option=a=1", "--option=b=2"]);
     assert!(Keep::parse("-d7 --group-by -y5").is_err());
+    assert!(Keep::parse("-d7 -o -y5").is_err());
 }
 
 #[test]
