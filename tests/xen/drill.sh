@@ -19,6 +19,8 @@ stand_in xl <<'END'
 host=$VG_HOST
 case $1 in
     console) [ -e "$XL_STATE/domains/fire-drill" ] && exec tail -n 5 -f --pid "$(cat "$tmp/guest.pid")" -s 0.1 "$tmp/console" ;;
+    # The console of a new domain must not show the lines of the one before.
+    create) rm -f "$tmp/console" "$tmp/guest.pid" ;;
     destroy) ! grep -qzxF "TEST_FOLDER=$tmp" "/proc/$(cat "$tmp/guest.pid")/environ" || kill -KILL "$(cat "$tmp/guest.pid")" ;;
     migrate) sed -i "/^$(cat "$tmp/guest.pid")\$/d" "$tmp/room/$host.power" ;;
     migrate-receive) cat "$tmp/guest.pid" >>"$tmp/room/$host.power" ;;
@@ -26,7 +28,6 @@ esac
 "$MOCKS/xl" "$@" || exit
 [ "$1" = create ] && grep -q fire-drill "$2" || exit 0
 [ ! -e "$tmp/loses-writes" ] || truncate -s "<48" "$tmp/disk/records"
-rm -f "$tmp/console"
 setsid unshare -mpf --kill-child sh -c 'mount --rbind /dev "$0/dev" && exec chroot "$0" /sbin/init' "$tmp/disk" >"$tmp/console" 2>&1 </dev/null &
 echo $! | tee -a "$tmp/guests" "$tmp/room/$host.power" >"$tmp/guest.pid"
 END
