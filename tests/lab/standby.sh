@@ -19,7 +19,7 @@ enrolled
 $(printf '%s enrolled\n' remus_killed saver_killed feed_killed twin_killed receiver_killed power_cut \
     restorer_killed others_killed killed_in_first_copy twin_killed_in_failover receiver_killed_in_failover twin_lost \
     slow_fencing twin_killed_in_fencing receiver_killed_in_fencing twin_killed_before_its_answer \
-    storage_cable twins_storage_cable public_cable twins_public_cable isolated held backed_up changed maintained lasts \
+    storage_cable twins_storage_cable public_cable twins_public_cable isolated held neighbours backed_up changed maintained lasts \
     killed_in_renewal renewed cut_in_renewal own_script burst restless hangs rebooted second_disk finish)
 END
 
@@ -256,6 +256,20 @@ held() {
     boots_elsewhere
 }
 
+# However long its packets wait, the network finds the guest. Here whatever would be held is dropped.
+neighbours() {
+    has_twin
+    queue=standby$(on "$here" 'xl domid web')
+    on "$here" "tc qdisc add dev $queue clsact && tc filter add dev $queue egress bpf da bytecode '1,6 0 0 2'"
+    for address in 192.168.100.101 fe80::a800:aff:fe00:a; do
+        "$LAB" net ip neighbour flush to $address dev public
+        fails 1 "$LAB" net ping -I public -w 10 $address
+        "$LAB" net ip neighbour show to $address dev public | grep aa:00:0a:00:00:0a || fail "$address was not found"
+    done
+    on "$here" "tc qdisc del dev $queue clsact"
+    lives_on
+}
+
 backed_up() {
     give_scripts "$here"
     has_twin
@@ -283,7 +297,7 @@ maintained() {
 rebooted() {
     has_twin
     mark
-    in_guest reboot || :
+    in_guest '(sleep 5; reboot) >/dev/null 2>&1 </dev/null & :'
     comes_back "$here"
     is_given_up || fail 'the twin of the former boot may run'
     connects

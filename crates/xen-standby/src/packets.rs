@@ -15,6 +15,22 @@ use xen_host::program::Program;
 
 const LIMIT: Duration = Duration::from_secs(30);
 
+/// A classic BPF program that chooses the frames to hold: all but ARP and IPv6's neighbour discovery. Linux waits only
+/// 3 seconds for those answers, and then fails new connections with "No route to host". They tell nothing that a failover
+/// takes back, because the twin has the same addresses.
+const HELD: [&str; 10] = [
+    "40 0 0 12",        // Load the Ethernet type.
+    "21 7 0 2054",      // ARP passes.
+    "21 0 5 34525",     // What is not IPv6 is held.
+    "48 0 0 20",        // Load its next header.
+    "21 0 3 58",        // What is not ICMPv6 is held.
+    "48 0 0 54",        // Load its type.
+    "21 2 0 135",       // A neighbour solicitation passes.
+    "21 1 0 136",       // So does an advertisement.
+    "6 0 0 4294967295", // Hold.
+    "6 0 0 0",          // Pass.
+];
+
 /// `TCQ_PLUG_*` in Linux's `pkt_sched.h`.
 #[derive(Clone, Copy)]
 enum Order {
@@ -47,8 +63,12 @@ impl Plug {
     }
 
     pub fn hold(&self) -> anyhow::Result<()> {
-        let filter = format!("ingress pref 1 matchall action mirred egress redirect dev {}", device(self.id));
-        cards(self.id)?.iter().try_for_each(|card| run("tc", &format!("filter add dev {card} {filter}")))
+        let (program, queue) = (format!("{},{}", HELD.len(), HELD.join(",")), device(self.id));
+        cards(self.id)?.iter().try_for_each(|card| {
+            let filter = ["filter", "add", "dev", card, "ingress", "pref", "1", "bpf", "bytecode", &program];
+            let action = ["action", "mirred", "egress", "redirect", "dev", &queue];
+            Program::named("tc").run(&[&filter[..], &action].concat(), LIMIT, None).map(drop)
+        })
     }
 
     /// Later packets belong to the next epoch. The epoch before this one must have been released.
