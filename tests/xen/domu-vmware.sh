@@ -67,6 +67,23 @@ echo 'a machine with a snapshot'
 qemu-img convert -O vmdk -o subformat=monolithicFlat disk.raw vm/shop.vmdk
 qemu-img create -q -f vmdk -b shop.vmdk -F vmdk vm/shop-000001.vmdk
 for image in shop shop-flat shop-000001; do refused 'snapshots: delete or consolidate' --image vm/$image.vmdk; done
+qemu-img convert -O vmdk disk.raw vm/clone-000002.vmdk
+qemu-img create -q -f vmdk -b clone-000002.vmdk -F vmdk vm/clone-000001.vmdk
+refused 'has clone-000001.vmdk beside it' --image vm/clone-000002.vmdk
+qemu-img convert -O qcow2 disk.raw vm/base.qcow2
+qemu-img create -q -f qcow2 -b "$tmp/vm/base.qcow2" -F qcow2 vm/base.snap1
+refused 'has base.snap1 beside it' --image vm/base.qcow2
+mv vm/base.snap1 vm/another.qcow2
+imports --image vm/base.qcow2
+# virtualbox DIGIT: a disk whose parent's UUID begins with it.
+virtualbox() {
+    qemu-img convert -O vmdk disk.raw box.vmdk
+    printf '\nddb.uuid.parent="%s0000000-0000-0000-0000-000000000000"\n' "$1" | dd of=box.vmdk bs=512 seek=2 conv=notrunc status=none
+}
+virtualbox 0
+imports --image box.vmdk
+virtualbox 8
+refused 'snapshots: delete or consolidate' --image box.vmdk
 mkdir Snapshots
 : >'Snapshots/{8f07fe28-753f-2729-d76d-bdbd892f949a}.vmdk'
 refused 'snapshots: delete or consolidate' --image shop-disk1.vmdk

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 use nines_cli::clean;
 
+use crate::disk::Span;
 use crate::format::Refusal;
+use crate::vmdk;
 
 /// A file that `image` names. A path or a link could lead to any file of the host.
 pub fn file(image: &Path, name: &str) -> anyhow::Result<PathBuf> {
@@ -31,7 +33,7 @@ pub fn check(image: &Path) -> anyhow::Result<()> {
     for entry in fs::read_dir(image.parent().unwrap_or(image))? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         let other = name.to_lowercase();
-        if is_snapshot(&own, &other) {
+        if is_snapshot(&own, &other) || is_overlay(image, &own, &name) {
             bail!("has {} beside it, and so {}", clean(&name), Refusal::Snapshot);
         } else if let Some(disk) = split_from(&own).filter(|disk| other != own && split_from(&other) == Some(disk)) {
             bail!("is only one part of a split disk: import {}.vmdk", clean(disk));
@@ -65,6 +67,27 @@ fn is_snapshot(own: &str, other: &str) -> bool {
     }
 }
 
+/// Whether `other` has the disk's name, but for its ending or VMware's number, and names `image` as its parent. So libvirt
+/// writes to `shop.snap1`. An overlay of another name is another machine, for which `image` is a template.
+fn is_overlay(image: &Path, own: &str, other: &str) -> bool {
+    let disk = |name: &str| {
+        let stem = name.rsplit_once('.').map_or(name, |it| it.0);
+        stem.rsplit_once('-').filter(|it| is_number(it.1, 6)).map_or(stem, |it| it.0).to_lowercase()
+    };
+    let parent = || parent_in(&Span::whole(&image.with_file_name(other)).ok()?.read(0, vmdk::HEAD).ok()?);
+    disk(own) == disk(other) && parent().is_some_and(|path| path.to_lowercase().rsplit(['/', '\\']).next() == Some(own))
+}
+
+/// The parent that the start of a qcow2 or a vmdk names.
+fn parent_in(head: &[u8]) -> Option<String> {
+    let Some(header) = head.strip_prefix(b"QFI\xfb") else {
+        return vmdk::value(&String::from_utf8_lossy(head), "parentFileNameHint").map(Into::into);
+    };
+    let at: usize = u64::from_be_bytes(*header.get(4..)?.first_chunk()?).try_into().ok()?;
+    let length: usize = u32::from_be_bytes(*header.get(12..)?.first_chunk()?).try_into().ok()?;
+    Some(String::from_utf8_lossy(head.get(at..)?.get(..length)?).into())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -76,5 +99,12 @@ mod tests {
             assert!(!["a_1-000001.vmdk", "a-261231.vmdk", "a-ctk.vmdk"].iter().any(|other| is_snapshot(own, other)));
         }
         assert!(is_snapshot("a.vhdx", "a_8f07fe28-753f-2729-d76d-bdbd892f949a.avhdx"));
+    }
+
+    #[test]
+    fn an_overlay_that_is_cut_at_any_length_names_no_parent() {
+        let head = b"QFI\xfb\0\0\0\x03\0\0\0\0\0\0\0\x14\0\0\0\x05a.img";
+        assert_eq!(parent_in(head).unwrap(), "a.img");
+        assert!((0..head.len()).all(|end| parent_in(&head[..end]).is_none()));
     }
 }

@@ -96,6 +96,8 @@ impl Disk {
             if format == "raw" {
                 check_raw(name, image)?;
             }
+            let is_delta = format == "vmdk" && vmdk::is_delta(&String::from_utf8_lossy(&image.read(0, vmdk::HEAD)?));
+            ensure!(!is_delta, Refusal::Snapshot);
             let source = image.source(format, &work.join("image"))?;
             check(&source, format, image.length, work)?;
             if format == "qcow2" {

@@ -7,6 +7,8 @@ use nines_cli::clean;
 
 use crate::format::Refusal;
 
+/// A sparse file's own descriptor follows its header, and has at most 20 sectors.
+pub const HEAD: u64 = 21 * 512;
 /// VMware splits a disk of 2 TiB into 1,025 files, and larger disks into fewer.
 const MOST_EXTENTS: usize = 4096;
 
@@ -18,14 +20,27 @@ pub struct Extent {
     pub start: Option<u64>,
 }
 
+/// Whether the disk holds only the changes to another one. VirtualBox says so in its own key, which qemu-img does not know.
+#[must_use]
+pub fn is_delta(descriptor: &str) -> bool {
+    value(descriptor, "parentCID").is_some_and(|id| !id.eq_ignore_ascii_case("ffffffff"))
+        || value(descriptor, "ddb.uuid.parent").is_some_and(|id| id.contains(|digit| !matches!(digit, '0' | '-')))
+}
+
+#[must_use]
+pub fn value<'a>(descriptor: &'a str, key: &str) -> Option<&'a str> {
+    let mut settings = descriptor.split(['\n', '\0']).filter_map(|line| line.split_once('='));
+    settings.find(|it| it.0.trim().eq_ignore_ascii_case(key)).map(|it| it.1.trim().trim_matches('"'))
+}
+
 /// # Errors
 /// The descriptor is not that of a whole disk in files.
 pub fn parse(text: &str) -> anyhow::Result<Vec<Extent>> {
+    ensure!(!is_delta(text), Refusal::Snapshot);
     let mut extents = Vec::new();
     for line in text.lines().map(str::trim) {
         let lower = line.to_ascii_lowercase();
         match lower.split([' ', '\t', '=']).next().unwrap_or_default() {
-            "parentcid" => ensure!(lower.contains("ffffffff"), Refusal::Snapshot),
             "encryption.keysafe" | "keysafe" => return Err(Refusal::Encrypted.into()),
             "rw" | "rdonly" | "noaccess" => {
                 extents.push(
