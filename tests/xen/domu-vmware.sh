@@ -32,6 +32,8 @@ says 'another card has mac=00:50:56:9a:0b:0c'
 rm /etc/xen/first.cfg
 imports --image shop-disk1.vmdk --image data.raw
 has_both
+seq 200 >shop.vmx
+refused 'is no disk image' --image shop-disk1.vmdk --image shop.vmx
 
 echo 'options come before the description, and two networks are not joined unasked'
 ovf 's,<vmw:Config,<Item><ResourceType>10</ResourceType><Connection>DMZ</Connection></Item>&,; s, ovf:fileRef="file2",,'

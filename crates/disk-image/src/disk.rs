@@ -122,6 +122,9 @@ fn check_raw(name: &str, image: &Span) -> anyhow::Result<()> {
         let extents = || vmdk::parse(&Span::whole(&image.path.with_file_name(format!("{disk}.vmdk")))?.text()?);
         let stated: u64 = extents().unwrap_or_default().iter().map(|extent| extent.sectors).sum();
         ensure!(stated * SECTOR as u64 <= image.length, Refusal::Incomplete);
+    } else if [".vmx", ".vmsd", ".vbox", ".mf", ".nvram", ".qcow2", ".vdi"].iter().any(|it| name.ends_with(it)) {
+        // People do call raw disks qcow2, but those have whole sectors.
+        ensure!(image.length.is_multiple_of(SECTOR as u64), "is no disk image");
     } else if let Some(ending) = [".vhd", ".vhdx", ".vmdk", ".ova", ".ovf"].iter().find(|it| name.ends_with(*it)) {
         ensure!(
             name.ends_with("-flat.vmdk"),
