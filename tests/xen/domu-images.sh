@@ -80,8 +80,13 @@ printf '#cloud-config\nusers:\n\t- a\n' >user.yaml
 refused 'line 3' --image disk.raw --cloud-init user.yaml
 mkdir -p files/etc/cloud
 echo root >files/etc/passwd
+echo '{}' >files/etc/cloud/cloud.cfg
 a_disk
 refused 'has no cloud-init' --image disk.raw --ip 192.0.2.20
-echo '{}' >files/etc/cloud/cloud.cfg
+install -D /dev/null files/usr/bin/cloud-init
+: >files/etc/cloud/cloud-init.disabled
+a_disk
+refused 'has switched it off' --image disk.raw --ip 192.0.2.20
+rm files/etc/cloud/cloud-init.disabled
 a_disk
 imports --image disk.raw --ip 192.0.2.20

@@ -14,14 +14,16 @@ use crate::{boot, view};
 
 /// Debian never assigns this id to a user or a group.
 const NOBODY: u32 = 65533;
-/// Files of the programs that read a NoCloud seed.
+/// Files of the programs that read a NoCloud seed. `/usr` may be a file system of its own.
 const SEED_READERS: [&str; 5] = [
     "/usr/local/bin/cloud-init",
     "/usr/libexec/nuageinit",
-    "/etc/cloud/cloud.cfg",
+    "/bin/cloud-init",
     "/usr/bin/cloud-init",
     "/etc/tiny-cloud.conf",
 ];
+/// With one of these files cloud-init reads no seed. Ubuntu's installer leaves them.
+const SWITCHED_OFF: [&str; 2] = ["/etc/cloud/cloud-init.disabled", "/etc/cloud/cloud.cfg.d/99-installer.cfg"];
 
 #[derive(Debug, Serialize)]
 pub struct System {
@@ -51,7 +53,8 @@ impl System {
         let devices: Vec<_> = listed.split_whitespace().filter(is_guests).collect();
         let find = |path: &str| devices.iter().find_map(|device| grub(&["cat", &format!("{device}{path}")]).ok());
         let boot = boot::choose(&first, find);
-        let has_cloud_init = find("/etc/passwd").map(|_| SEED_READERS.into_iter().find_map(find).is_some());
+        let has_any = |paths: &[&str]| paths.iter().any(|path| find(path).is_some());
+        let has_cloud_init = find("/etc/passwd").map(|_| has_any(&SEED_READERS) && !has_any(&SWITCHED_OFF));
         ensure!(Instant::now() < until, "the disk's file systems were not read after {} s", LIMIT.as_secs());
         let boot = boot.context(
             "the disk has no boot loader in its first sector or at EFI/BOOT/BOOTX64.EFI, and no menu for GRUB",

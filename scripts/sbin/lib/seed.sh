@@ -5,7 +5,7 @@
 check_seed() {
     needs genisoimage genisoimage
     case $has_cloud_init in
-        false) die 'the image has no cloud-init, so it would ignore --ip, --ssh-key and --cloud-init: leave them out, or skip this check with --boot' ;;
+        false) die 'the image has no cloud-init, or has switched it off, so it would ignore --ip, --ssh-key and --cloud-init: leave them out, or skip this check with --boot' ;;
         null) say '--ip, --ssh-key and --cloud-init work only if the image has cloud-init' ;;
     esac
     if [ -n "$cloud_init" ]; then print_user_data "$(readlink -f -- "$cloud_init")"; else printf '#cloud-config\n{}\n'; fi >"$work/user-data"
