@@ -48,6 +48,19 @@ has_line 'vcpus = 4'
 has_line "vif = [ 'mac=00:50:56:9a:0b:0c, bridge=xenbr0, model=e1000', 'mac=02:00:00:00:00:0a, bridge=xenbr0v20, model=e1000' ]"
 cmp -n 8M /dev/zero /dev/loops/shop_disk2
 
+echo 'a machine with a BIOS keeps it, although its disk could boot with UEFI too'
+mkdir hybrid
+(
+    cd hybrid
+    install -D /dev/null files/EFI/BOOT/BOOTX64.EFI
+    a_disk
+    printf code | dd of=disk.raw conv=notrunc status=none
+    qemu-img convert -O vmdk disk.raw shop-disk1.vmdk
+    ovf 's, ovf:fileRef="file2",,'
+)
+imports --image hybrid/shop.ovf
+says 'boots as with --boot bios'
+
 echo 'a split disk is joined from the files beside it, and from no others'
 mkdir vm
 split -b 4M --numeric-suffixes=1 -a 3 --additional-suffix .vmdk disk.raw vm/split-f

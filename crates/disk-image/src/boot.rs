@@ -4,7 +4,7 @@
 /// Where Debian's GRUB for Xen looks for the guest's menu, in this order.
 const MENUS: [&str; 2] = ["/boot/grub/grub.cfg", "/grub/grub.cfg"];
 /// What UEFI starts if it has no boot entries.
-const UEFI_LOADER: &str = "/EFI/BOOT/BOOTX64.EFI";
+pub(crate) const UEFI_LOADER: &str = "/EFI/BOOT/BOOTX64.EFI";
 /// The length of the boot code in a master boot record.
 const CODE: usize = 440;
 

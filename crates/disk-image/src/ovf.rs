@@ -21,10 +21,16 @@ pub struct Hardware {
     pub memory: Option<u64>,
     pub vcpus: Option<u64>,
     pub cards: Vec<Card>,
-    pub has_uefi: bool,
+    pub firmware: Option<Firmware>,
     pub is_windows: bool,
     /// What the guest will lack.
     pub left_out: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub enum Firmware {
+    Bios,
+    Uefi,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -86,13 +92,17 @@ pub fn parse(text: &str) -> anyhow::Result<(Hardware, Vec<Drive>)> {
                 let mac = mac.map(|mac| {
                     ethernet_address(mac).with_context(|| format!("`{}' is no Ethernet address", shown(mac)))
                 });
-                hardware.cards.push(Card { mac: mac.transpose()?, network: shown(field(item, "Connection")) });
+                let state = if field(item, "AutomaticAllocation") == "false" { " but unplugged" } else { "" };
+                hardware.cards.push(Card { mac: mac.transpose()?, network: shown(field(item, "Connection")) + state });
             }
             "17" | "31" => drives.push(item),
             "14" | "15" | "16" if !field(item, "HostResource").is_empty() => {
                 hardware.left_out.push("its CD or floppy".into());
             }
             _ if field(item, "ResourceSubType") == "vmware.vtpm" => hardware.left_out.push("its TPM".into()),
+            _ if field(item, "ResourceSubType").starts_with("vmware.pci") => {
+                hardware.left_out.push("its PCI device or GPU".into());
+            }
             _ => {}
         }
     }
@@ -136,11 +146,17 @@ fn platform<'a>(system: Node<'a, 'a>) -> Hardware {
         all(system, "Config").any(|it| (attribute(it, "key"), attribute(it, "value")) == (Some(key), Some(value)))
     };
     let lacks = [
-        ("Secure Boot", is_set("bootOptions.efiSecureBootEnabled", "true")),
+        (
+            "Secure Boot",
+            is_set("bootOptions.efiSecureBootEnabled", "true") || is_set("uefi.secureBoot.enabled", "true"),
+        ),
         ("the properties that an appliance reads at its first boot", all(system, "Property").next().is_some()),
     ];
     Hardware {
-        has_uefi: is_set("firmware", "efi") || says("Firmware", "type", "efi"),
+        firmware: [("bios", Firmware::Bios), ("efi", Firmware::Uefi)]
+            .into_iter()
+            .find(|(word, _)| is_set("firmware", word) || says("Firmware", "type", word))
+            .map(|(_, firmware)| firmware),
         is_windows: says("OperatingSystemSection", "osType", "win") || says("Machine", "OSType", "win"),
         left_out: lacks.iter().filter(|(_, is_wanted)| *is_wanted).map(|(what, _)| (*what).into()).collect(),
         ..Hardware::default()
@@ -155,6 +171,11 @@ fn drive<'a>(root: Node<'a, 'a>, item: Node<'a, 'a>) -> anyhow::Result<Drive> {
     let disk = find("Disk", "diskId", field(item, "HostResource").rsplit('/').next().unwrap_or_default())?;
     ensure!(attribute(disk, "parentRef").is_none_or(str::is_empty), Refusal::Snapshot);
     let [number, unit] = ["capacity", "capacityAllocationUnits"].map(|name| attribute(disk, name).unwrap_or_default());
+    // An appliance may leave the size to a property, which has a default.
+    let number = match number.strip_prefix("${").and_then(|rest| rest.strip_suffix('}')) {
+        Some(key) => attribute(find("Property", "key", key)?, "value").unwrap_or(number),
+        None => number,
+    };
     let capacity = amount(number, unit)?;
     let Some(id) = attribute(disk, "fileRef") else { return Ok(Drive { file: None, capacity }) };
     let file = find("File", "id", id)?;
@@ -191,13 +212,27 @@ mod tests {
     fn the_default_size_is_read_with_the_disks_in_the_order_of_their_bus() {
         let (hardware, drives) = parse(SHOP).unwrap();
         let cards = vec![Card { mac: Some("00:50:56:9a:0b:0c".into()), network: "VM Network".into() }];
-        assert_eq!(hardware, Hardware { memory: Some(192), vcpus: Some(2), cards, ..Hardware::default() });
+        let firmware = Some(Firmware::Bios);
+        assert_eq!(hardware, Hardware { memory: Some(192), vcpus: Some(2), cards, firmware, ..Hardware::default() });
         let drive = |name: &str| Drive { file: Some((name.into(), None)), capacity: 8 << 20 };
         assert_eq!(drives, [drive("shop-disk1.vmdk"), drive("shop-disk2.vmdk")]);
         let second_boots = SHOP.replace("<vmw:Config", "<BootOrderSection instanceId='5' type='disk'/><vmw:Config");
         assert_eq!(parse(&second_boots).unwrap().1[0], drives[1]);
         let other = parse(&SHOP.replace("\"bios", "\"efi").replace("debian12", "windows9")).unwrap().0;
-        assert!(other.has_uefi && other.is_windows);
+        assert_eq!((other.firmware, other.is_windows), (Some(Firmware::Uefi), true));
+    }
+
+    #[test]
+    fn a_property_may_give_a_size_and_what_is_left_out_is_named() {
+        let more =
+            "<Property key='size' value='9'/><Item><ResourceSubType>vmware.pci.passthrough</ResourceSubType></Item>";
+        let text = SHOP
+            .replace("capacity=\"8\"", "capacity='${size}'")
+            .replace("<rasd:Connection", "<AutomaticAllocation>false</AutomaticAllocation><rasd:Connection")
+            .replace("<vmw:Config", &format!("{more}<vmw:Config"));
+        let (hardware, drives) = parse(&text).unwrap();
+        assert_eq!((drives[0].capacity, &*hardware.cards[0].network), (9 << 20, "VM Network but unplugged"));
+        assert_eq!(hardware.left_out[1..], ["its PCI device or GPU"]);
     }
 
     #[test]

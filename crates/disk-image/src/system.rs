@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use crate::disk::Disk;
 use crate::nbd::Reader;
+use crate::ovf::Firmware;
 use crate::qemu::{LIMIT, limited, output};
 use crate::{boot, view};
 
@@ -34,14 +35,14 @@ pub struct System {
 }
 
 impl System {
-    /// Works once in a process. `had_uefi` is what the machine's description says.
+    /// Works once in a process. `firmware` is what the machine's description says.
     ///
     /// # Errors
     /// Nothing on the disk boots.
-    pub fn on(disk: &Disk, had_uefi: bool, work: &Path) -> anyhow::Result<Self> {
+    pub fn on(disk: &Disk, firmware: Option<Firmware>, work: &Path) -> anyhow::Result<Self> {
         let reader = Reader::open(disk.source.as_deref().context("cannot boot")?, work)?;
-        // The boot sector of such a machine may be left over, or do nothing.
-        let first = if had_uefi { Vec::new() } else { reader.read(0, 512)? };
+        // The boot sector of a machine with UEFI may be left over, or do nothing.
+        let first = if firmware == Some(Firmware::Uefi) { Vec::new() } else { reader.read(0, 512)? };
         view::mount(reader).context("cannot be looked into")?;
         let until = Instant::now() + LIMIT;
         let grub = |words: &[&str]| {
@@ -52,7 +53,8 @@ impl System {
         let is_guests = |device: &&str| ["(loop0", "(lvm/"].iter().any(|start| device.starts_with(start));
         let devices: Vec<_> = listed.split_whitespace().filter(is_guests).collect();
         let find = |path: &str| devices.iter().find_map(|device| grub(&["cat", &format!("{device}{path}")]).ok());
-        let boot = boot::choose(&first, find);
+        let is_seen = |path: &str| firmware != Some(Firmware::Bios) || path != boot::UEFI_LOADER;
+        let boot = boot::choose(&first, |path| find(path).filter(|_| is_seen(path)));
         let has_any = |paths: &[&str]| paths.iter().any(|path| find(path).is_some());
         let has_cloud_init = find("/etc/passwd").map(|_| has_any(&SEED_READERS) && !has_any(&SWITCHED_OFF));
         ensure!(Instant::now() < until, "the disk's file systems were not read after {} s", LIMIT.as_secs());

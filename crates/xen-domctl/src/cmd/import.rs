@@ -18,7 +18,7 @@ pub fn print_machine(work: &Path, images: &[PathBuf], look: bool) -> anyhow::Res
     images.iter().try_for_each(|image| machine.add(image, work).with_context(|| image.display().to_string()))?;
     let Machine { disks, hardware } = machine;
     let system = disks.first().filter(|_| look).map(|disk| {
-        let system = System::on(disk, hardware.as_ref().is_some_and(|it| it.has_uefi), work);
+        let system = System::on(disk, hardware.as_ref().and_then(|it| it.firmware), work);
         system.map_err(|error| anyhow!("{}: {error:#}; --boot imports it all the same", disk.name))
     });
     writeln!(
