@@ -5,6 +5,7 @@
 . "$top/tests/lib/cluster.sh"
 . "$top/tests/lib/fences.sh"
 . "$top/tests/lib/xen-keepers.sh"
+requires_root
 says() { grep -q -- "$1" "$tmp/err" || fail "not said: $1: $(cat "$tmp/err")"; }
 shown() { on 2 xen-domctl show web --json | jq -c "$1"; }
 # sets ARGUMENT...: changes something the first time, and nothing the second time.
@@ -97,6 +98,8 @@ has_volumes '["vg/spare","vg/template"]' || fail "nothing would warn of the lost
 fails 2 on 2 xen-domctl set web --add-disk phy:vg/template,xvdd,w
 on 2 xen-domctl shutdown web
 sets --remove-disk xvdb
+on 2 unshare -m sh -c 'mount -t tmpfs none /sys/class/net && xen-domctl set web --class 2'
+equal 'the bridges that it needs, after a change on a host without them' "$(enrolment | jq -c '[.needs[] | select(.kind == "bridge").name]')" '["lo"]'
 on 2 xen-domctl create web
 equal 'disks' "$(devices 2 disk)" xvda
 

@@ -92,6 +92,12 @@ fn told(need: &Need, node: &str) -> String {
 /// them is no worse for the next boot than this host.
 #[must_use]
 pub fn of(domain: &Domain) -> Vec<Need> {
+    keeping(domain, &[])
+}
+
+/// As [`of`], but what is among the `former` needs counts even if this host lacks it.
+#[must_use]
+pub fn keeping(domain: &Domain, former: &[Need]) -> Vec<Need> {
     let mut needs: Vec<_> =
         named_files(domain).into_iter().map(|(key, path)| need("file", &key.replace('_', " "), path)).collect();
     if let Some(name) = domain.text("bootloader").filter(|name| !name.contains('/')) {
@@ -101,7 +107,7 @@ pub fn of(domain: &Domain) -> Vec<Need> {
         needs.push(need("xen", "firmware", "hvmloader"));
     }
     needs.extend(of_emulation(domain).into_iter().chain(of_cards(&domain.vifs())));
-    needs.retain(is_here);
+    needs.retain(|need| former.contains(need) || is_here(need));
     needs.dedup();
     needs
 }

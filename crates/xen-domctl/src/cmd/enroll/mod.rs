@@ -103,19 +103,20 @@ pub fn enroll_text(
     rivals::refuse(context, &mut cluster, &situation, &domain, &surveyed)?;
     check_lock(context, &situation, &domain)?;
     let former = situation.domains.get(name);
+    let is_set = matches!(source, Source::Set { .. });
     let mut enrolment = Enrolment {
         file: text.into(),
         edited: check_source(name, former.map(|former| &former.value), (path, text), source)?,
         // If the file does not set these numbers, xl's defaults apply.
         memory: domain.number("memory").unwrap_or(32),
         vcpus: domain.number("vcpus").unwrap_or(1),
-        needs: needs::of(&domain),
+        // `set` may be typed on a host that could not run the domain.
+        needs: needs::keeping(&domain, former.filter(|_| is_set).map_or(&[], |former| &former.value.needs)),
         volumes: surveyed.iter().map(|disk| disk.on.volume.to_string()).chain(lost).collect(),
         devices: needs::devices(&domain).next().is_some(),
         ..rules.applied_to(former.map(|former| &former.value))
     };
     // A domain that a person has stopped stays stopped.
-    let is_set = matches!(source, Source::Set { .. });
     if situation.held.contains_key(name) && !is_set || enrolment.why == BEING_ENROLLED {
         (enrolment.state, enrolment.why) = (Wanted::Up, String::new());
     }
