@@ -41,6 +41,8 @@ refused 'different networks (VM Network, DMZ)' --image shop.ovf
 refused '--vlan 5000' --image shop.ovf --vlan ,5000
 fails 2 new --image shop.ovf --vlan ,20
 says 'no bridge xenbr0v20'
+imports --image shop.ovf --bridge lo,xenbr9
+says 'no bridge xenbr9'
 ip -n "$(ns a)" link add xenbr0v20 type bridge
 refused '1 to 128' --image shop.ovf --vcpus 0
 imports --image shop.ovf --vlan ,20 --mac ,02-00-00-00-00-0A --vcpus 4

@@ -23,17 +23,14 @@ pub fn prepare(name: &str, vifs: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// As [`prepare`], for a network that a person has just named. Nothing else would notice a bridge that no host has.
-pub fn require(name: &str, vifs: &[String]) -> anyhow::Result<()> {
+/// As [`prepare`], for a network that a person has just named. Nothing else would notice a bridge that no host has, so this
+/// returns a message if one is missing here.
+pub fn prepare_named(name: &str, vifs: &[String]) -> anyhow::Result<Option<String>> {
     prepare(name, vifs)?;
-    match needs::of_cards(vifs).iter().find(|need| need.kind == "bridge" && !needs::is_here(need)) {
-        Some(need) => Err(No(format!(
-            "{name}: this host has no bridge {}, and cannot make it: see ip link show type bridge",
-            need.name
-        ))
-        .into()),
-        None => Ok(()),
-    }
+    let missing = needs::of_cards(vifs).into_iter().find(|need| need.kind == "bridge" && !needs::is_here(need));
+    Ok(missing.map(|need| {
+        format!("{name}: this host has no bridge {}, and cannot make it: see ip link show type bridge", need.name)
+    }))
 }
 
 /// Gives each card without `mac=` an address that is the same at every start. xl would choose a random one. Cards are

@@ -3,10 +3,10 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, ensure};
 use disk_image::machine::Machine;
 use disk_image::system::System;
-use nines_cli::Exit;
+use nines_cli::{Exit, No, log};
 use serde_json::json;
 
 use super::set::card;
@@ -35,8 +35,11 @@ pub fn print_card(name: &str, values: &[String]) -> anyhow::Result<Exit> {
     for (key, value) in card::KEYS.iter().zip(values).filter(|(_, value)| !value.is_empty()) {
         vif = card::with(&vif, key, Some(&card::checked(key, value).map_err(|why| anyhow!("--{key} {value}: {why}"))?));
     }
-    let has_vlan = values.get(1).is_some_and(|vlan| !vlan.is_empty());
-    (if has_vlan { cards::require } else { cards::prepare })(name, std::slice::from_ref(&vif))?;
+    if let Some(missing) = cards::prepare_named(name, std::slice::from_ref(&vif))? {
+        // A plain bridge may be made later, or exist only on other hosts.
+        ensure!(values.get(1).is_none_or(String::is_empty), No(missing));
+        log(format_args!("{missing}"));
+    }
     let mut parts: Vec<_> = vif.split(',').collect();
     parts.sort_by_key(|part| !part.starts_with("mac="));
     writeln!(nines_cli::stdout(), "{}", parts.join(", "))?;

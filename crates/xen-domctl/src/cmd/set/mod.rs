@@ -39,7 +39,9 @@ pub fn set(context: &Context, changes: &Changes) -> anyhow::Result<Exit> {
     let added = added.map_err(|error| No(format!("{name}: not changed: {error}")))?;
     let domain = notes::parse(added.as_bytes(), &before.path, Path::exists)?;
     if changes.sets("bridge") || changes.sets("vlan") {
-        crate::cards::require(name, &domain.vifs())?;
+        crate::cards::prepare_named(name, &domain.vifs())?.map_or(Ok(()), |missing| Err(No(missing)))?;
+    } else if let Some(missing) = crate::cards::prepare_named(name, &changes.add_vif)? {
+        log(format_args!("{missing}"));
     }
     // A key that xl does not know is far more likely a typo than a key of a later Xen.
     let is_new = |warning: &SyntaxError| before.domain.warnings.iter().all(|old| old.cause != warning.cause);
