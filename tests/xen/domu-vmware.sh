@@ -62,6 +62,7 @@ mkdir hybrid
 )
 imports --image hybrid/shop.ovf
 says 'boots as with --boot bios'
+[ -e /usr/libexec/xen-qemu-system-i386 ] || says 'apt-get install qemu-system-xen'
 
 echo 'a split disk is joined from the files beside it, and from no others'
 mkdir vm

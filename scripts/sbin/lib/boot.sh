@@ -2,6 +2,7 @@
 # shellcheck shell=sh disable=SC2154,SC2034 # variables are domu-new's
 
 grub=/usr/lib/grub-xen/grub-i386-xen_pvh.bin
+qemu=/usr/libexec/xen-qemu-system-i386
 ovmf=/usr/share/fivenines/OvmfXen.fd
 
 find_kernel() {
@@ -22,6 +23,7 @@ check_boot() {
         uefi) check_firmware ;;
         *) die "--boot $boot: neither pvh, bios nor uefi" ;;
     esac
+    [ "$boot" = pvh ] || [ -f "$qemu" ] || say "$qemu is missing, so the guest cannot start here: apt-get install qemu-system-xen, on every host"
     [ "$boot" = uefi ] || [ -z "$firmware" ] || say "--firmware is not used, because the guest boots as $boot: see --boot uefi"
     [ "$boot$windows" != pvh1 ] || die '--windows needs an emulated PC: --boot bios or uefi'
 }
