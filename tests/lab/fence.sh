@@ -126,7 +126,8 @@ whole node2
 # One network gone is no loss.
 hold node2 kept
 "$LAB" cut node2 eth1
-"$LAB" wait node2 off --timeout 10 && fail 'node2 was reset with one network left'
+# After that outage the cluster fences nobody for a minute, and the times below are for an ordinary day.
+"$LAB" wait node2 off --timeout 60 && fail 'node2 was reset with one network left'
 on node1 'cluster-stat --json | grep -q "\"state\":\"lost\""' && fail 'node2 is lost with one network left'
 "$LAB" join node2 eth1
 
