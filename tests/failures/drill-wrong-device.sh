@@ -1,6 +1,6 @@
 # The other host's fence device switches node3, a machine that is not in the cluster. fire-drill must notice that.
+# Needs --raid1.
 # shellcheck shell=sh disable=SC2154,SC2034 # see tests/lib/failures.sh
-is_raid || return 0
 # plug FROM TO
 plug() {
     version=$(ask cluster-stat --json | jq '.config_version + 1')

@@ -18,14 +18,14 @@ if [ "${1-}" = --raid1 ]; then
 fi
 steps_are "$@" <<END
 setup
-$(basename -s .sh "$top"/tests/failures/*.sh)
+$(cd "$top/tests/failures" && if is_raid; then ls; else grep -L '^# Needs --raid1' -- *; fi | sed 's/\.sh$//')
 finish
 END
 
 setup() {
     cleanup "tail -n 3 $tmp/client $tmp/power.log"
     # A third machine is there only to be switched off by mistake.
-    if is_raid && is_among drill-wrong-device "$planned_steps"; then hosts_up 3; else hosts_up 2; fi
+    if is_among drill-wrong-device "$planned_steps"; then hosts_up 3; else hosts_up 2; fi
     cleanup clues
     a_kept_domain
 }
