@@ -15,7 +15,7 @@ daemon node2 second aoe-vblade --control /run/aoe-vblade/1.sock 1 0 eth1 /dev/vd
 daemon node2 third aoe-vblade --control /run/aoe-vblade/2.sock 1 1 eth1 /run/disk
 await node1 30 'aoe-discover && aoe-stat e1.0 && aoe-stat e1.1'
 # The hosts have no Python. So the modules run here, where they only check that the disks have a name, and their commands go to node1.
-[ -d /dev/etherd ] || { mkdir /dev/etherd && cleanup 'rmdir /dev/etherd'; }
+mount_point /dev/etherd
 mount -t tmpfs none /dev/etherd
 cleanup 'umount /dev/etherd'
 touch /dev/etherd/e1.0 /dev/etherd/e1.1

@@ -178,6 +178,19 @@ private_mounts() {
     }
 }
 
+# mount_point FOLDER: makes it if this machine lacks it. Its removal would end the mounts of other tests too, so the last
+# of them removes it.
+mount_point() {
+    if [ -z "${made_folders-}" ]; then
+        made_folders=${TMPDIR:-/tmp}/fivenines-test-folders
+        exec 7>>"$made_folders"
+        flock -s 7
+        # shellcheck disable=SC2016 # for the end of the test
+        cleanup 'flock -u 7; flock -n 7 && xargs -r rmdir <"$made_folders" && : >"$made_folders"'
+    fi
+    [ -d "$1" ] || { mkdir "$1" 2>/dev/null && echo "$1" >&7; } || [ -d "$1" ]
+}
+
 # readme_block WORD: the lines of the README's block of commands that has this word.
 readme_block() {
     awk -v word="$1" '/^    / { text = text substr($0, 5) "\n"; next } index(text, word) { printf "%s", text; exit } { text = "" }' "$top/README.md"

@@ -4,7 +4,7 @@
 
 # What is written to these folders stays in this test.
 for folder in /etc/xen /dev/loops /usr/lib/grub-xen /usr/share/seabios; do
-    [ -d $folder ] || { mkdir $folder && cleanup "rmdir $folder"; }
+    mount_point $folder
     mount -t tmpfs none $folder
     cleanup "umount $folder"
 done

@@ -10,7 +10,7 @@ private_mounts
 . "$top/tests/lib/aoe.sh"
 # vg-keeper and the target have their files in these folders.
 for folder in /run/aoe-vblade /var/lib/vg-keeper; do
-    [ -d "$folder" ] || { mkdir "$folder" && cleanup "rmdir $folder"; }
+    mount_point "$folder"
     mount -t tmpfs tmpfs "$folder"
     cleanup "umount -l $folder"
 done
