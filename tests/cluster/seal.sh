@@ -24,7 +24,8 @@ for number in 2 3; do in_ns $number ip address add $net.$number/24 dev eth1; don
 
 # The hook finds no disks of this machine.
 mkdir "$tmp/bin" "$tmp/sys"
-ln -s /bin/true "$tmp/bin/lsblk"
+printf '#!/bin/sh\nchrt -p $$ >>%s\n' "$tmp/priority" >"$tmp/bin/lsblk"
+chmod +x "$tmp/bin/lsblk"
 export sysfs_dir="$tmp/sys" PATH="$tmp/bin:$PATH"
 enter() {
     start "join$1.log" env CLUSTER_SOCKET="$tmp/$1.sock" ip netns exec "$(ns "$1")" setsid cluster-join --conf "$tmp/cluster.conf" \
@@ -57,6 +58,7 @@ echo 'the switch is off for longer than the watchdog waits'
 in_ns switch ip link set br0 down
 said 1 'this host is sealed' && said 2 'this host is sealed'
 stat 1 | grep -q 'is sealed' || fail "$(stat 1)"
+grep -q SCHED_RR "$tmp/priority" || ! chrt -r 1 true || fail 'a busy host would keep the hook waiting'
 equal 'what leaves a sealed host' "$(leaving)" 'arp ssh6 ssh'
 equal 'what reaches it' "$(arriving)" 'arp ssh6 ssh'
 is_open 3 || fail 'a host that holds nothing is sealed'
