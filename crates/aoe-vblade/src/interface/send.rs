@@ -53,10 +53,11 @@ impl Interface {
         }
     }
 
-    /// Sends one frame that is not an answer to a request.
+    /// Sends one frame that is not an answer to a request. It takes the socket that does not bypass the filters of tc,
+    /// so it does not leave a sealed host.
     pub fn send_now(&mut self, frame: &[u8]) {
         // The first send after the link was down fails, so try twice.
-        match self.socket.send(frame).or_else(|_| self.socket.send(frame)) {
+        match self.probes.send(frame).or_else(|_| self.probes.send(frame)) {
             Ok(()) => self.traffic.sent += 1,
             Err(_) => self.traffic.unsent += 1,
         }
