@@ -20,4 +20,6 @@ for count in 1 16 64; do
     # A busy machine delays a listing, so the guest may seem to have used a little more than it has.
     [ "$cap" -le 60 ] || fail 'it was not slowed'
     jq -en "$pause < 3" >/dev/null || fail 'the pause is long'
+    : "${first_pause:=$pause}"
+    [ -z "${RATIO-}" ] || jq -en "$pause <= $RATIO * $first_pause" >/dev/null || fail 'the pause is longer than with one processor'
 done
