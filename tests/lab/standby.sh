@@ -260,13 +260,13 @@ held() {
 neighbours() {
     has_twin
     queue=standby$(on "$here" 'xl domid web')
-    on "$here" "tc qdisc add dev $queue clsact && tc filter add dev $queue egress bpf da bytecode '1,6 0 0 2'"
+    on "$here" "/usr/sbin/tc qdisc add dev $queue clsact && /usr/sbin/tc filter add dev $queue egress bpf da bytecode '1,6 0 0 2'"
     for address in 192.168.100.101 fe80::a800:aff:fe00:a; do
         "$LAB" net ip neighbour flush to $address dev public
         fails 1 "$LAB" net ping -I public -w 10 $address
         "$LAB" net ip neighbour show to $address dev public | grep aa:00:0a:00:00:0a || fail "$address was not found"
     done
-    on "$here" "tc qdisc del dev $queue clsact"
+    on "$here" "/usr/sbin/tc qdisc del dev $queue clsact"
     lives_on
 }
 
