@@ -15,18 +15,24 @@ use xen_host::program::Program;
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// A classic BPF program that chooses the frames to hold: all but ARP and IPv6's neighbour discovery. Linux waits only
-/// 3 seconds for those answers, and then fails new connections with "No route to host". They tell nothing that a failover
-/// takes back, because the twin has the same addresses.
-const HELD: [&str; 10] = [
+/// A classic BPF program that chooses the frames to hold: all but the questions and answers of ARP and of IPv6's neighbour
+/// discovery. Linux waits only 3 seconds for those, and then fails new connections with "No route to host". An announcement is
+/// held, because it would draw clients from another machine to a guest that cannot answer them.
+const HELD: [&str; 16] = [
     "40 0 0 12",        // Load the Ethernet type.
-    "21 7 0 2054",      // ARP passes.
-    "21 0 5 34525",     // What is not IPv6 is held.
+    "21 0 4 2054",      // If it is ARP,
+    "32 0 0 28",        // load the sender's address,
+    "7 0 0 0",          // keep it,
+    "32 0 0 38",        // and load the target's.
+    "29 8 9 0",         // If they are equal, hold. Otherwise pass.
+    "21 0 7 34525",     // What is not IPv6 is held.
     "48 0 0 20",        // Load its next header.
-    "21 0 3 58",        // What is not ICMPv6 is held.
+    "21 0 5 58",        // What is not ICMPv6 is held.
     "48 0 0 54",        // Load its type.
-    "21 2 0 135",       // A neighbour solicitation passes.
-    "21 1 0 136",       // So does an advertisement.
+    "21 4 0 135",       // A neighbour solicitation passes.
+    "21 0 2 136",       // Of an advertisement,
+    "48 0 0 0",         // load the Ethernet destination.
+    "69 0 1 1",         // If that is a group, hold. Otherwise pass.
     "6 0 0 4294967295", // Hold.
     "6 0 0 0",          // Pass.
 ];
