@@ -100,6 +100,14 @@ on 2 xen-domctl shutdown web
 sets --remove-disk xvdb
 on 2 unshare -m sh -c 'mount -t tmpfs none /sys/class/net && xen-domctl set web --class 2'
 equal 'the bridges that it needs, after a change on a host without them' "$(enrolment | jq -c '[.needs[] | select(.kind == "bridge").name]')" '["lo"]'
+echo 'what all hosts have lost does not keep it from being changed'
+mv "$tmp/vmlinuz" "$tmp/elsewhere"
+is_lacked() { on 2 cluster-stat keys "xen/host/$net.3" | grep vmlinuz; }
+end "$(cat "$tmp/h3/keeper.pid")"
+keeper 3
+wait_for 20 is_lacked
+sets --class 1
+mv "$tmp/elsewhere" "$tmp/vmlinuz"
 on 2 xen-domctl create web
 equal 'disks' "$(devices 2 disk)" xvda
 

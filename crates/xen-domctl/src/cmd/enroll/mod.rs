@@ -104,14 +104,16 @@ pub fn enroll_text(
     check_lock(context, &situation, &domain)?;
     let former = situation.domains.get(name);
     let is_set = matches!(source, Source::Set { .. });
+    // `set` may be typed on a host that could not run the domain. What no host has any more must not block the mending.
+    let mut kept = former.filter(|_| is_set).map(|former| former.value.needs.clone()).unwrap_or_default();
+    kept.retain(|need| !all_others_lack(&situation, need));
     let mut enrolment = Enrolment {
         file: text.into(),
         edited: check_source(name, former.map(|former| &former.value), (path, text), source)?,
         // If the file does not set these numbers, xl's defaults apply.
         memory: domain.number("memory").unwrap_or(32),
         vcpus: domain.number("vcpus").unwrap_or(1),
-        // `set` may be typed on a host that could not run the domain.
-        needs: needs::keeping(&domain, former.filter(|_| is_set).map_or(&[], |former| &former.value.needs)),
+        needs: needs::keeping(&domain, &kept),
         volumes: surveyed.iter().map(|disk| disk.on.volume.to_string()).chain(lost).collect(),
         devices: needs::devices(&domain).next().is_some(),
         ..rules.applied_to(former.map(|former| &former.value))
@@ -242,12 +244,14 @@ fn ask_others(
     }
 }
 
-/// Refuses a domain that needs something which every other host lacks.
-fn refuse_missing(situation: &Situation, name: &str, enrolment: &Enrolment) -> anyhow::Result<()> {
+fn all_others_lack(situation: &Situation, need: &Need) -> bool {
     let others = situation.nodes.iter().filter(|(node, _)| **node != situation.node);
     let reports: Vec<_> = others.filter_map(|(_, node)| node.report.as_ref()).collect();
-    let lacked = |need: &&Need| !reports.is_empty() && reports.iter().all(|report| report.value.lacks.contains(need));
-    match enrolment.needs.iter().find(lacked) {
+    !reports.is_empty() && reports.iter().all(|report| report.value.lacks.contains(need))
+}
+
+fn refuse_missing(situation: &Situation, name: &str, enrolment: &Enrolment) -> anyhow::Result<()> {
+    match enrolment.needs.iter().find(|need| all_others_lack(situation, need)) {
         Some(need) => Err(No(format!("{name}: no other host has the {} {}", need.what, need.name)).into()),
         None => Ok(()),
     }
