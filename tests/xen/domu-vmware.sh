@@ -89,9 +89,9 @@ qemu-img convert -O vmdk disk.raw vm/clone-000002.vmdk
 qemu-img create -q -f vmdk -b clone-000002.vmdk -F vmdk vm/clone-000001.vmdk
 refused 'has clone-000001.vmdk beside it' --image vm/clone-000002.vmdk
 qemu-img convert -O qcow2 disk.raw vm/base.qcow2
-qemu-img create -q -f qcow2 -b "$tmp/vm/base.qcow2" -F qcow2 vm/base.snap1
-refused 'has base.snap1 beside it' --image vm/base.qcow2
-mv vm/base.snap1 vm/another.qcow2
+qemu-img create -q -f qcow2 -b "$tmp/vm/base.qcow2" -F qcow2 vm/base.pre-24.04
+refused 'has base.pre-24.04 beside it' --image vm/base.qcow2
+mv vm/base.pre-24.04 vm/another.qcow2
 imports --image vm/base.qcow2
 # virtualbox DIGIT: a disk whose parent's UUID begins with it.
 virtualbox() {

@@ -70,12 +70,14 @@ fn is_snapshot(own: &str, other: &str) -> bool {
 /// Whether `other` has the disk's name, but for its ending or VMware's number, and names `image` as its parent. So libvirt
 /// writes to `shop.snap1`. An overlay of another name is another machine, for which `image` is a template.
 fn is_overlay(image: &Path, own: &str, other: &str) -> bool {
-    let disk = |name: &str| {
-        let stem = name.rsplit_once('.').map_or(name, |it| it.0);
-        stem.rsplit_once('-').filter(|it| is_number(it.1, 6)).map_or(stem, |it| it.0).to_lowercase()
-    };
-    let parent = || parent_in(&Span::whole(&image.with_file_name(other)).ok()?.read(0, vmdk::HEAD).ok()?);
-    disk(own) == disk(other) && parent().is_some_and(|path| path.to_lowercase().rsplit(['/', '\\']).next() == Some(own))
+    let (stem, path) = (own.rsplit_once('.').map_or(own, |it| it.0), image.with_file_name(other));
+    let disk = stem.rsplit_once('-').filter(|it| is_number(it.1, 6)).map_or(stem, |it| it.0);
+    let is_akin =
+        other.to_lowercase().strip_prefix(disk).is_some_and(|rest| rest.starts_with('.') || rest.starts_with("-00"));
+    let parent = || parent_in(&Span::whole(&path).ok()?.read(0, vmdk::HEAD).ok()?);
+    is_akin
+        && path.is_file()
+        && parent().is_some_and(|name| name.to_lowercase().rsplit(['/', '\\']).next() == Some(own))
 }
 
 /// The parent that the start of a qcow2 or a vmdk names.
