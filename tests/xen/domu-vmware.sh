@@ -58,10 +58,11 @@ mkdir hybrid
     a_disk
     printf code | dd of=disk.raw conv=notrunc status=none
     qemu-img convert -O vmdk disk.raw shop-disk1.vmdk
-    ovf 's, ovf:fileRef="file2",,'
+    ovf 's, ovf:fileRef="file2",,; s,<rasd:Connection,<AutomaticAllocation>false</AutomaticAllocation>&,'
 )
 imports --image hybrid/shop.ovf
 says 'boots as with --boot bios'
+says 'was unplugged'
 [ -e /usr/libexec/xen-qemu-system-i386 ] || says 'apt-get install qemu-system-xen'
 
 echo 'a split disk is joined from the files beside it, and from no others'

@@ -23,8 +23,8 @@ const SEED_READERS: [&str; 5] = [
     "/usr/bin/cloud-init",
     "/etc/tiny-cloud.conf",
 ];
-/// With one of these files cloud-init reads no seed. Ubuntu's installer leaves them.
-const SWITCHED_OFF: [&str; 2] = ["/etc/cloud/cloud-init.disabled", "/etc/cloud/cloud.cfg.d/99-installer.cfg"];
+/// With this file cloud-init does nothing. Ubuntu's installer leaves it.
+const SWITCHED_OFF: &str = "/etc/cloud/cloud-init.disabled";
 
 #[derive(Debug, Serialize)]
 pub struct System {
@@ -55,9 +55,11 @@ impl System {
         let find = |path: &str| devices.iter().find_map(|device| grub(&["cat", &format!("{device}{path}")]).ok());
         let is_seen = |path: &str| firmware != Some(Firmware::Bios) || path != boot::UEFI_LOADER;
         let boot = boot::choose(&first, |path| find(path).filter(|_| is_seen(path)));
-        let has_any = |paths: &[&str]| paths.iter().any(|path| find(path).is_some());
-        let has_cloud_init = find("/etc/passwd").map(|_| has_any(&SEED_READERS) && !has_any(&SWITCHED_OFF));
+        let has_cloud_init = find("/etc/passwd")
+            .map(|_| SEED_READERS.into_iter().find_map(find).is_some() && find(SWITCHED_OFF).is_none());
         ensure!(Instant::now() < until, "the disk's file systems were not read after {} s", LIMIT.as_secs());
+        let needs_uefi = boot.is_none() && find(boot::UEFI_LOADER).is_some();
+        ensure!(!needs_uefi, "the machine is described with a BIOS, but its disk boots only with UEFI");
         let boot = boot.context(
             "the disk has no boot loader in its first sector or at EFI/BOOT/BOOTX64.EFI, and no menu for GRUB",
         )?;
