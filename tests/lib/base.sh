@@ -186,7 +186,7 @@ mount_point() {
         exec 7>>"$made_folders"
         flock -s 7
         # shellcheck disable=SC2016 # for the end of the test
-        cleanup 'flock -u 7; flock -n 7 && xargs -r rmdir <"$made_folders" && : >"$made_folders"'
+        cleanup 'flock -u 7; flock -n 7 && { xargs -r rmdir <"$made_folders"; : >"$made_folders"; flock -u 7; }'
     fi
     [ -d "$1" ] || { mkdir "$1" 2>/dev/null && echo "$1" >&7; } || [ -d "$1" ]
 }
