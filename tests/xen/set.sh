@@ -1,6 +1,7 @@
 #!/bin/sh
 # show, set and remove, typed on a host that does not have the domain. tests/lab/changes.sh has grow and real volumes.
 # Slow.
+# shellcheck disable=SC2016 # commands for other shells
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/cluster.sh"
 . "$top/tests/lib/fences.sh"
@@ -98,16 +99,16 @@ has_volumes '["vg/spare","vg/template"]' || fail "nothing would warn of the lost
 fails 2 on 2 xen-domctl set web --add-disk phy:vg/template,xvdd,w
 on 2 xen-domctl shutdown web
 sets --remove-disk xvdb
-on 2 unshare -m sh -c 'mount -t tmpfs none /sys/class/net && xen-domctl set web --class 2'
+# without_bridges HOST COMMAND...
+without_bridges() { on "$1" unshare -m sh -c 'mount -t tmpfs none /sys/class/net && shift && exec "$@"' sh "$@"; }
+without_bridges 2 xen-domctl set web --class 2
 equal 'the bridges that it needs, after a change on a host without them' "$(enrolment | jq -c '[.needs[] | select(.kind == "bridge").name]')" '["lo"]'
 echo 'what all hosts have lost does not keep it from being changed'
-mv "$tmp/vmlinuz" "$tmp/elsewhere"
-is_lacked() { on 2 cluster-stat keys "xen/host/$net.3" | grep vmlinuz; }
 end "$(cat "$tmp/h3/keeper.pid")"
-keeper 3
+without_bridges 3 sh -c 'echo $$ >"$0"; exec xen-keeper' "$tmp/h3/keeper.pid" >"$tmp/keeper3.log" 2>&1 &
+is_lacked() { on 2 cluster-stat keys "xen/host/$net.3" | grep bridge; }
 wait_for 20 is_lacked
-sets --class 1
-mv "$tmp/elsewhere" "$tmp/vmlinuz"
+without_bridges 2 xen-domctl set web --class 1
 on 2 xen-domctl create web
 equal 'disks' "$(devices 2 disk)" xvda
 
