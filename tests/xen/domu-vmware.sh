@@ -35,6 +35,10 @@ has_both
 seq 200 >shop.vmx
 refused 'is no disk image' --image shop-disk1.vmdk --image shop.vmx
 
+echo 'with the idle priority that a long import may be given'
+# shellcheck disable=SC2016 # that shell's parent is this subshell
+(sh -c 'chrt --idle --pid 0 "$PPID"' && imports --image disk.raw)
+
 echo 'options come before the description, and two networks are not joined unasked'
 ovf 's,<vmw:Config,<Item><ResourceType>10</ResourceType><Connection>DMZ</Connection></Item>&,; s, ovf:fileRef="file2",,'
 refused 'different networks (VM Network, DMZ)' --image shop.ovf

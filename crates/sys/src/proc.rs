@@ -126,11 +126,16 @@ fn set_parent_death_signal(signal: Signal) -> io::Result<()> {
     if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Starts the child with the ordinary scheduler, even if this process runs in real time. A real-time child in an
-/// endless loop would block the host.
+/// Starts the child with the ordinary scheduler if this process runs in real time. A real-time child in an endless loop
+/// would block the host. A lower priority stays, which a child without privileges could not raise anyway.
 pub fn schedule_ordinarily(command: &mut Command) -> &mut Command {
-    // SAFETY: between fork and exec only sched_setscheduler(2) runs, a plain system call.
-    unsafe { command.pre_exec(set_ordinary_scheduler) }
+    let leave_real_time = || {
+        // SAFETY: sched_getscheduler(2) takes and returns integers.
+        let policy = unsafe { libc::sched_getscheduler(0) };
+        if matches!(policy, libc::SCHED_FIFO | libc::SCHED_RR) { set_ordinary_scheduler() } else { Ok(()) }
+    };
+    // SAFETY: between fork and exec only sched_getscheduler(2) and sched_setscheduler(2) run, plain system calls.
+    unsafe { command.pre_exec(leave_real_time) }
 }
 
 fn set_ordinary_scheduler() -> io::Result<()> {
