@@ -36,8 +36,8 @@ seq 200 >shop.vmx
 refused 'is no disk image' --image shop-disk1.vmdk --image shop.vmx
 
 echo 'with the idle priority that a long import may be given'
-# shellcheck disable=SC2016 # that shell's parent is this subshell
-(sh -c 'chrt --idle --pid 0 "$PPID"' && imports --image disk.raw)
+mkdir work
+equal 'how it boots' "$(chrt --idle 0 xen-domctl new-machine --look "$tmp/work" disk.raw | jq -r .system.boot)" bios
 
 echo 'options come before the description, and two networks are not joined unasked'
 ovf 's,<vmw:Config,<Item><ResourceType>10</ResourceType><Connection>DMZ</Connection></Item>&,; s, ovf:fileRef="file2",,'
