@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Instant;
 
-use nines_proto::aoe::SECTOR;
+use nines_proto::aoe::{SECTOR, ata};
 use nines_sys::disk::Done;
 
 use super::request::{Request, Work};
@@ -104,9 +104,7 @@ impl Requests {
 
     /// Handles a request whose I/O has ended: answers it now or after a flush, and unblocks overlapping requests.
     pub(super) fn end(&mut self, exports: &mut Exports, frame: FrameId, result: io::Result<()>) {
-        let Some(Request { export: id, client, work, durability, lost, .. }) = self.table[frame] else { return };
-        let export = &mut exports[id];
-        count(export, client, work);
+        let Some(Request { export: id, work, durability, lost, .. }) = self.table[frame] else { return };
         let is_durable = match work {
             Work::Read(_) => true,
             Work::Write(_) => matches!(durability, Durability::Each | Durability::Synchronous),
@@ -114,15 +112,36 @@ impl Requests {
         };
         let needs_flush =
             matches!(work, Work::Trim) || matches!(work, Work::Write(_)) && durability == Durability::Flush;
-        match result {
-            Ok(()) if lost && !is_durable => self.answer(exports, frame, Err(Failure::FAULT)),
-            Ok(()) if needs_flush => self.await_flush(exports, id, frame),
-            result => {
-                let result = result.map_err(|error| export.report_failure(work.name(), work.extent(), &error));
+        let result = match result {
+            Ok(()) if lost && !is_durable => Err(Failure::FAULT),
+            result => result.map_err(|error| exports[id].report_failure(work.name(), work.extent(), &error)),
+        };
+        let mut next = Some(frame);
+        while let Some(frame) = next {
+            let Some(request) = &mut self.table[frame] else { return };
+            (request.begun, request.durability) = (true, durability);
+            count(&mut exports[id], request.client, work);
+            self.release_behind(exports, id, frame);
+            next = self.take_repetition(frame);
+            if result.is_ok() && needs_flush {
+                self.await_flush(exports, id, frame);
+            } else {
                 self.answer(exports, frame, result);
             }
         }
-        self.release_behind(exports, id, frame);
+    }
+
+    /// Takes the write that has just become ready, if it has the same sectors and bytes as the one that has ended in
+    /// `frame`. It shares that one's result.
+    ///
+    /// Linux repeats a late write ten times a second, and heeds only the answer to the last copy. If each copy went to a
+    /// disk that has begun to take a second, that answer would come after ten, when the host has given the disk up.
+    fn take_repetition(&mut self, frame: FrameId) -> Option<FrameId> {
+        let written = |frame: FrameId| {
+            let Request { export, work: Work::Write(extent), .. } = self.table[frame]? else { return None };
+            Some((export, extent.first, &self.frames.bytes(frame)[ata::DATA..][..extent.length()]))
+        };
+        if written(*self.ready.last()?)? == written(frame)? { self.ready.pop() } else { None }
     }
 
     /// Marks as ready the requests that waited only for the request in `frame`.

@@ -90,11 +90,52 @@ fn a_request_that_is_withdrawn_as_it_gets_ready_does_not_start_the_next_one_in_i
     assert!(ready(&server).is_empty());
     let excluded = Excluded { exports: vec![EXPORT.into()], host: Some(ONE) };
     excluded.withdraw(&mut server.requests, &mut server.exports);
-    let other = receive(&mut server, &write(TWO, 7, 1));
+    let other = receive(&mut server, &write(TWO, 6, 2));
     assert_eq!(other, last, "the frame that was released last");
     assert!(ready(&server).is_empty(), "it waits for the first");
     end(&mut server, first);
     assert_eq!(ready(&server), [other]);
+}
+
+#[test]
+fn the_copies_of_a_slow_write_share_its_result() {
+    let Some((mut server, folder)) = server() else { return };
+    serve(&mut server, &[line(3, folder.path())]);
+    for (result, error) in [(Ok(()), 0), (Err(Errno::EIO.into()), status::ERROR)] {
+        // A host with two cards takes them in turn.
+        let copies = [ONE, TWO, ONE].map(|card| receive(&mut server, &write(card, 7, 2)));
+        begin(&mut server, copies[0]);
+        server.requests.end(&mut server.exports, copies[0], result);
+        flush(&mut server, Ok(()));
+        assert_eq!(copies.map(|frame| answer(&server, frame) & status::ERROR), [error; 3]);
+        assert!(ready(&server).is_empty());
+    }
+}
+
+#[test]
+fn the_copy_of_a_write_waits_for_its_flush() {
+    let Some((mut server, folder)) = server() else { return };
+    serve(&mut server, &[line(3, folder.path())]);
+    let [first, copy] = [(); 2].map(|()| receive(&mut server, &write(ONE, 7, 2)));
+    begin(&mut server, first);
+    server.requests.table[first].as_mut().unwrap().durability = crate::store::Durability::Flush;
+    end(&mut server, first);
+    assert!(waits(&server, copy) && ready(&server).is_empty());
+    flush(&mut server, Ok(()));
+    assert_eq!(answer(&server, copy), status::READY);
+}
+
+#[test]
+fn a_write_is_no_copy_if_a_byte_differs_or_another_write_came_between() {
+    let Some((mut server, folder)) = server() else { return };
+    serve(&mut server, &[line(3, folder.path())]);
+    let (same, mut other) = (write(ONE, 7, 2), write(ONE, 7, 2));
+    other[ata::DATA + 1023] ^= 1;
+    for frame in [&same, &other, &same, &write(ONE, 8, 2), &same].map(|bytes| receive(&mut server, bytes)) {
+        assert_eq!(ready(&server), [frame]);
+        begin(&mut server, frame);
+        end(&mut server, frame);
+    }
 }
 
 #[test]
