@@ -37,6 +37,7 @@ pub enum Firmware {
 pub struct Card {
     pub mac: Option<String>,
     pub network: String,
+    pub is_unplugged: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -92,8 +93,12 @@ pub fn parse(text: &str) -> anyhow::Result<(Hardware, Vec<Drive>)> {
                 let mac = mac.map(|mac| {
                     ethernet_address(mac).with_context(|| format!("`{}' is no Ethernet address", shown(mac)))
                 });
-                let state = if field(item, "AutomaticAllocation") == "false" { " but unplugged" } else { "" };
-                hardware.cards.push(Card { mac: mac.transpose()?, network: shown(field(item, "Connection")) + state });
+                let is_unplugged = field(item, "AutomaticAllocation") == "false";
+                hardware.cards.push(Card {
+                    mac: mac.transpose()?,
+                    network: shown(field(item, "Connection")),
+                    is_unplugged,
+                });
             }
             "17" | "31" => drives.push(item),
             "14" | "15" | "16" if !field(item, "HostResource").is_empty() => {
@@ -211,7 +216,8 @@ mod tests {
     #[test]
     fn the_default_size_is_read_with_the_disks_in_the_order_of_their_bus() {
         let (hardware, drives) = parse(SHOP).unwrap();
-        let cards = vec![Card { mac: Some("00:50:56:9a:0b:0c".into()), network: "VM Network".into() }];
+        let cards =
+            vec![Card { mac: Some("00:50:56:9a:0b:0c".into()), network: "VM Network".into(), is_unplugged: false }];
         let firmware = Some(Firmware::Bios);
         assert_eq!(hardware, Hardware { memory: Some(192), vcpus: Some(2), cards, firmware, ..Hardware::default() });
         let drive = |name: &str| Drive { file: Some((name.into(), None)), capacity: 8 << 20 };
@@ -231,7 +237,7 @@ mod tests {
             .replace("<rasd:Connection", "<AutomaticAllocation>false</AutomaticAllocation><rasd:Connection")
             .replace("<vmw:Config", &format!("{more}<vmw:Config"));
         let (hardware, drives) = parse(&text).unwrap();
-        assert_eq!((drives[0].capacity, &*hardware.cards[0].network), (9 << 20, "VM Network but unplugged"));
+        assert_eq!((drives[0].capacity, hardware.cards[0].is_unplugged), (9 << 20, true));
         assert_eq!(hardware.left_out[1..], ["its PCI device or GPU"]);
     }
 

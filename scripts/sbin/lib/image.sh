@@ -13,7 +13,7 @@ open_images() {
         found_boot=\(.system.boot // "") has_cloud_init=\(.system.has_cloud_init) is_windows=\($it.is_windows)
         own_memory=\($it.memory // "") own_vcpus=\($it.vcpus // "") left_out=\($it.left_out // [] | unique | join(", "))",
         ($it.cards // empty | @sh "own_cards=\(length) own_macs=\(map(.mac) | join(","))
-        is_unplugged=\(any(.network | endswith(" but unplugged")))
+        is_unplugged=\(any(.is_unplugged))
         networks=\(map(.network) | if (unique | length) > 1 then join(", ") else "" end)")')
     is_unplugged=false
     eval "$answer"
