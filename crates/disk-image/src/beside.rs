@@ -11,7 +11,7 @@ use crate::format::Refusal;
 use crate::vmdk;
 
 /// A file that `image` names. A path or a link could lead to any file of the host.
-pub fn file(image: &Path, name: &str) -> anyhow::Result<PathBuf> {
+pub(crate) fn file(image: &Path, name: &str) -> anyhow::Result<PathBuf> {
     let (path, shown) = (image.with_file_name(name), clean(name));
     ensure!(!name.contains('/'), "names another file that is not beside it: {shown}");
     let found = fs::symlink_metadata(&path).with_context(|| format!("needs {shown} beside it"))?;
@@ -20,7 +20,7 @@ pub fn file(image: &Path, name: &str) -> anyhow::Result<PathBuf> {
 }
 
 /// Refuses an image that looks whole, while newer data or the rest of the disk is in a file beside it.
-pub fn check(image: &Path) -> anyhow::Result<()> {
+pub(crate) fn check(image: &Path) -> anyhow::Result<()> {
     let own = image.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
     // VirtualBox writes to `Snapshots/{GUID}.vmdk`.
     let is_delta = |it: fs::DirEntry| {
@@ -81,7 +81,8 @@ fn is_overlay(image: &Path, own: &str, other: &str) -> bool {
 }
 
 /// The parent that the start of a qcow2 or a vmdk names.
-fn parent_in(head: &[u8]) -> Option<String> {
+#[must_use]
+pub fn parent_in(head: &[u8]) -> Option<String> {
     let Some(header) = head.strip_prefix(b"QFI\xfb") else {
         return vmdk::value(&String::from_utf8_lossy(head), "parentFileNameHint").map(Into::into);
     };

@@ -12,7 +12,7 @@
 //! ```
 #![forbid(unsafe_code)]
 
-mod beside;
+pub mod beside;
 pub mod boot;
 pub mod disk;
 pub mod format;
