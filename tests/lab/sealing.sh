@@ -186,12 +186,16 @@ hand_over() {
 }
 
 has_twin() { ask cluster-stat | grep "up, twin on $other, lag"; }
+queue_is_open() {
+    filters=$(on "$here" '/usr/sbin/tc filter show dev standby$(xl domid web) egress')
+    equal "the filters of the guest's queue" "$filters" ''
+}
 twin() {
     # Under emulation a guest needs most of the default epoch to resume.
     for host in node1 node2; do daemon $host standby /opt/daemon xen-standby --epoch 1000; done
     on "$here" 'xen-domctl enroll web --standby'
     wait_for 100 has_twin
-    outage 80
+    outage 80 queue_is_open
     runs_on
     wait_for 100 has_twin
     on "$here" 'xen-domctl enroll web --reset standby'
