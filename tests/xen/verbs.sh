@@ -124,11 +124,14 @@ for watched in yes no; do
     equal 'after a reboot' "$(state a) $(sort a/xl/devices-* | cut -d' ' -f1,3)" "-b---- $before"
 done
 
-echo "a reboot waits while xl's process is slow to remove the old domain"
+echo "a reboot waits while xl's process is slow to remove the old domain, and leaves it the processor"
+: >a/xl/slow-lists
 # shellcheck disable=SC2016 # expanded by that sh
 start xl-web.log sh -c 'sleep 23 && sed -i "s/^[0-9]* ---sr-/777 -b----/" "$1" && exec sleep 60' sh a/xl/domains/web
 xm reboot web
 equal 'the id after a slow reboot' "$(id)" 777
+[ "$(wc -l <a/xl/slow-lists)" -le 23 ] || fail "xl list has run for over half of the time: $(wc -l <a/xl/slow-lists) times"
+rm a/xl/slow-lists
 end "$pid"
 
 echo 'a move keeps its devices too'

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
 use nines_cli::log;
-use nines_sys::poll::Polling;
 use nines_sys::proc::unblock_signals;
 use serde::Deserialize;
 
@@ -28,6 +27,7 @@ const BUILD: Duration = Duration::from_secs(300);
 const COPY: Duration = Duration::from_secs(7 * 24 * 3600);
 /// How often `xl list` is polled while a domain ends or reboots. xl sends no event for either.
 const POLL: Duration = Duration::from_millis(100);
+const LONGEST_REST: Duration = Duration::from_secs(5);
 /// How long a rebooting domain may be missing from `xl list`. The gap is longer while other domains are being built.
 const REBOOT: Duration = Duration::from_secs(60);
 /// After this time, a person at a terminal is told what the command waits for.
@@ -59,6 +59,12 @@ pub struct Nic {
 
 pub fn utf8(path: &Path) -> anyhow::Result<&str> {
     path.to_str().ok_or_else(|| anyhow!("{}: not UTF-8", path.display()))
+}
+
+/// Sleeps between two looks. On a busy host a look is slow, and would take the processor from the hotplug scripts that are
+/// waited for, which xl kills after 40 s. So looking gets a quarter of the time.
+fn rest_after(look: Instant) {
+    std::thread::sleep((3 * look.elapsed()).clamp(POLL, LONGEST_REST));
 }
 
 /// xl, or the program that `$XL` names.
@@ -102,6 +108,7 @@ impl Xl {
         let name = &identity.name;
         let (asked, mut told) = (Instant::now(), false);
         loop {
+            let look = Instant::now();
             // Look for xl's monitor process before listing. If there is none, an unlisted domain will not come back.
             let monitor = monitor::of(name)?;
             let mut rows = self.list_as_it_is()?;
@@ -123,7 +130,7 @@ impl Xl {
                 }
                 _ => return Ok(rows),
             }
-            std::thread::sleep(POLL);
+            rest_after(look);
         }
     }
 
@@ -249,12 +256,24 @@ impl Xl {
 
     /// Waits until the domain with this id is gone, at most `limit`. Returns the copies that are left.
     pub fn wait_gone(&self, identity: &Identity, id: u32, limit: Duration) -> anyhow::Result<Vec<Row>> {
-        let polling = Polling::new(limit, POLL);
+        self.wait(identity, limit, |rows| Ok(rows.iter().all(|row| row.id != id)))
+    }
+
+    /// Looks at the domain's copies until `is_done`, at most for `limit`. Returns them as they were seen last.
+    pub fn wait(
+        &self,
+        identity: &Identity,
+        limit: Duration,
+        mut is_done: impl FnMut(&[Row]) -> anyhow::Result<bool>,
+    ) -> anyhow::Result<Vec<Row>> {
+        let began = Instant::now();
         loop {
+            let look = Instant::now();
             let rows = self.find(identity)?;
-            if rows.iter().all(|row| row.id != id) || !polling.again() {
+            if is_done(&rows)? || began.elapsed() >= limit {
                 return Ok(rows);
             }
+            rest_after(look);
         }
     }
 }

@@ -3,13 +3,13 @@
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use nines_cli::{Exit, No};
-use nines_sys::poll::Polling;
 use xen_host::identity::Identity;
 use xen_host::memory::allowance;
 use xen_host::monitor;
 use xen_host::notes::{Guard, Mark, RunDir};
+use xen_host::row::Row;
 
 use crate::cmd::stop::TEAR_DOWN;
 use crate::cmd::tend;
@@ -19,7 +19,6 @@ use crate::unfinished::{Work, conclude};
 
 /// How long xl may take to build the domain again.
 const BUILT: Duration = Duration::from_secs(300);
-const LOOK: Duration = Duration::from_millis(250);
 
 /// Asks the guest to reboot, and waits until the domain is built again. Its lock and its volumes stay.
 pub fn reboot(context: &Context, typed: &str, limit: Duration) -> anyhow::Result<Exit> {
@@ -34,20 +33,18 @@ pub fn reboot(context: &Context, typed: &str, limit: Duration) -> anyhow::Result
     if let Some(row) = context.xl.wait_gone(&identity, id, limit)?.pop() {
         tend::see_to(context, &mut Running { row, ..running })?;
     }
-    let polling = Polling::new(BUILT + allowance, LOOK);
-    loop {
-        let rows = context.xl.find(&identity)?;
-        let is_coming = match rows.iter().find(|row| row.id != id && !row.has_ended()) {
+    let is_new = |row: &Row| row.id != id && !row.has_ended();
+    let rows = context.xl.wait(&identity, BUILT + allowance, |rows| {
+        let is_coming = match rows.iter().find(|row| is_new(row)) {
             // xl lists a domain as paused while it builds it.
-            Some(row) if row.is_paused() => true,
-            Some(_) => return Ok(Exit::Ok),
+            Some(row) => row.is_paused(),
             // On a busy host, xl's monitor process may still be removing the old domain's devices.
             None => rows.iter().any(|row| row.id == id) && monitor::of(&name)?.is_some(),
         };
-        if !is_coming || context.is_interrupted() || !polling.again() {
-            return Err(No(failed("has not come back")).into());
-        }
-    }
+        Ok(!is_coming || context.is_interrupted())
+    })?;
+    ensure!(rows.iter().any(|row| is_new(row) && !row.is_paused()), No(failed("has not come back")));
+    Ok(Exit::Ok)
 }
 
 /// Rebuilds a domain that has shut down, with the disks and the network cards that it has now.

@@ -6,7 +6,6 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 
 use nines_cli::{No, log};
-use nines_sys::poll::Polling;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use xen_host::identity::Identity;
 use xen_host::notes::RunDir;
@@ -24,8 +23,6 @@ const RELEASE: Duration = Duration::from_secs(15);
 const XL_STARTS: Duration = Duration::from_secs(15);
 /// Time between two tries while the cluster has no majority, in milliseconds.
 const AGAIN: u16 = 5000;
-/// Time between two looks at xl's table. xl does not report changes.
-const LOOK: Duration = Duration::from_millis(100);
 
 /// Cleans up each domain that this host has a note of. A failure is only logged, so that other domains can still
 /// arrive.
@@ -105,15 +102,12 @@ pub fn tidy_guarded(context: &Context, run: &RunDir, cluster: &mut Cluster, name
 /// The domain's copies on this host, once xl has started or destroyed the arriving one. Waits no longer than
 /// [`XL_STARTS`].
 fn arrived(xl: &Xl, identity: &Identity) -> anyhow::Result<Vec<Row>> {
-    let polling = Polling::new(XL_STARTS, LOOK);
-    let mut said = false;
-    loop {
-        let (rows, name) = (xl.find(identity)?, &identity.name);
-        if rows.iter().all(|row| row.name != incoming(name)) || !polling.again() {
-            return Ok(rows);
-        }
-        if !std::mem::replace(&mut said, true) {
+    let (name, mut said) = (&identity.name, false);
+    xl.wait(identity, XL_STARTS, |rows| {
+        let arrives = rows.iter().any(|row| row.name == incoming(name));
+        if arrives && !std::mem::replace(&mut said, true) {
             log(format_args!("{name}: its lock is this host's; waiting for xl to start the copy that arrived"));
         }
-    }
+        Ok(!arrives)
+    })
 }
