@@ -3,7 +3,7 @@
 
 # released COMMIT PROGRAM...: $old is a folder with these programs of that commit. They are built once and then cached.
 released() {
-    commit=$1 old=${FIVENINES_CACHE:-$HOME/.cache/fivenines}/released-$1
+    commit=$1 old=${FIVENINES_CACHE:-$HOME/.cache/fivenines}/released$(printf -- -%s "$@")
     shift
     [ ! -d "$old" ] || return 0
     git -C "$top" cat-file -e "$commit" || skip "needs the commit $commit"
