@@ -18,7 +18,7 @@ else
 fi
 wait_for 30 is_filling
 if is_raid; then
-    shows_progress() { ask xen-domctl copies web | grep -q "$(half "$other").*% filled"; }
+    shows_progress() { copies_of web | grep -q "$(half "$other").*% filled"; }
     wait_for 20 shows_progress
 else
     await "$other" 20 "vg-tool lvs 2>&1 | grep -q '$(half "$other") is an old copy.*% filled'"

@@ -16,7 +16,7 @@ a_template node1 vg/virgin /dev/vdc
 new="domu-new --from vg/virgin --memory 128 --extra '$guest_arguments'"
 answers() { "$LAB" net ping -c 1 -W 1 "$1"; }
 host_of() { ask xen-domctl list --cluster --json | jq -r "select(.name == \"$1\").host"; }
-has_copies() { [ "$(ask xen-domctl copies "$1" --json | jq -r 'select(.current).volume' | xargs)" = "$2" ]; }
+has_copies() { [ "$(copies_of "$1" --json | jq -r 'select(.current).volume' | xargs)" = "$2" ]; }
 
 echo 'a guest that mirrors its disks'
 on node1 "$new web --ip 192.168.100.101"

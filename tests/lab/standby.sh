@@ -411,7 +411,7 @@ cut_in_renewal() {
     boots_elsewhere
 }
 
-is_resynced() { ask xen-domctl copies web --json | jq -se 'length == 4 and all(.current)'; }
+is_resynced() { copies_of web --json | jq -se 'length == 4 and all(.current)'; }
 # With a second card too. Only `finish' can follow this step, because all_is_whole expects one volume.
 second_disk() {
     a_raid data 8

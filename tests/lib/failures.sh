@@ -153,8 +153,19 @@ all_joined() { lets_in && ask cluster-stat --json | jq -e '.quorate and all(.mem
 stands() { ask xen-domctl explain web | grep "$1" >/dev/null; }
 # half HOST: the volume or the leg on its disk.
 half() { echo "vg/$(is_raid && echo root_rimage_ || echo m)$((${1#node} - 1))"; }
+# copies_of DOMAIN [OPTION]: what xen-domctl copies prints. That reads through the cluster's log, which costs each host two
+# flushes at real-time priority. So a wait asks again only when the keys have changed.
+copies_of() {
+    keys_now=$(echo "$*" && ask cluster-stat keys xen/copies/ && ask cluster-stat keys xen/mirrors/) || return
+    if [ "$keys_now" != "$(cat "$tmp/copies.keys" 2>/dev/null)" ]; then
+        rm -f "$tmp/copies.keys"
+        ask xen-domctl copies "$@" >"$tmp/copies.answer" || return
+        printf '%s\n' "$keys_now" >"$tmp/copies.keys"
+    fi
+    cat "$tmp/copies.answer"
+}
 # are_current VOLUME...: these copies, and no others.
-are_current() { [ "$(ask xen-domctl copies web --json | jq -r 'select(.current) | .volume' | xargs)" = "$*" ]; }
+are_current() { [ "$(copies_of web --json | jq -r 'select(.current) | .volume' | xargs)" = "$*" ]; }
 # only_current HOST: waits until only the half there is current.
 only_current() { wait_for 30 are_current "$(half "$1")"; }
 # waits_at_gate HOST VOLUME: a leg has a second gate, for its metadata.

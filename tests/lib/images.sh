@@ -46,7 +46,7 @@ this_boot() { guest cat /proc/sys/kernel/random/boot_id; }
 locate() {
     if ask xen-domctl explain "$1" 2>&1 | grep -q 'up: on node2'; then here=node2 other=node1; else here=node1 other=node2; fi
 }
-is_whole() { ask xen-domctl copies "$1" --json | jq -es 'length > 0 and all(.current)'; }
+is_whole() { copies_of "$1" --json | jq -es 'length > 0 and all(.current)'; }
 
 # example PAGE NAME [SED]: types it on $here and in the guest, with the sizes and the packages of the lab.
 example() {
