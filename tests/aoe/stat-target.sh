@@ -38,8 +38,8 @@ wait_for 10 under_way
 echo "10 00 0007 03 00 00000011 $write" | tell -w 10000 | grep -q '^18' || fail "no answer to the second write"
 equal "writes, bytes, repeated, the most at once" "$(of "$mac" .writes,.bytes_written,.duplicates,.queue_most)" "2 1024 1 2"
 equal "under way" "$(of "$mac" .queue)" 0
-# The first write took at least the delay. The second one waited for the first, and then took the delay as
-# well.
+equal "writes that reach the disk" "$(grep -c 'pwritev2(' "$tmp/trace")" 1
+# The first write took at least the delay.
 [ "$(of "$mac" .change_latency.max_ns)" -ge 300000000 ] || fail "the longest write: $(of "$mac" .change_latency.max_ns) ns"
 equal "times taken" "$(of "$mac" .read_latency.count,.change_latency.count)" "2 3"
 
