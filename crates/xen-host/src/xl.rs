@@ -105,6 +105,11 @@ impl Xl {
 
     /// All domains of this host. If the domain `identity` is rebooting, first waits until xl lists it again.
     pub fn list_with(&self, identity: &Identity) -> anyhow::Result<Vec<Row>> {
+        Ok(self.look_for(identity)?.0)
+    }
+
+    /// As [`Self::list_with`], and when the last look began.
+    fn look_for(&self, identity: &Identity) -> anyhow::Result<(Vec<Row>, Instant)> {
         let name = &identity.name;
         let (asked, mut told) = (Instant::now(), false);
         loop {
@@ -128,7 +133,7 @@ impl Xl {
                         );
                     }
                 }
-                _ => return Ok(rows),
+                _ => return Ok((rows, look)),
             }
             rest_after(look);
         }
@@ -268,8 +273,8 @@ impl Xl {
     ) -> anyhow::Result<Vec<Row>> {
         let began = Instant::now();
         loop {
-            let look = Instant::now();
-            let rows = self.find(identity)?;
+            let (all, look) = self.look_for(identity)?;
+            let rows = identity.among(&all);
             if is_done(&rows)? || began.elapsed() >= limit {
                 return Ok(rows);
             }
