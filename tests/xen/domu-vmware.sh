@@ -40,6 +40,9 @@ mkdir work
 equal 'how it boots' "$(chrt --idle 0 xen-domctl new-machine --look "$tmp/work" disk.raw | jq -r .system.boot)" bios
 
 echo 'options come before the description, and two networks are not joined unasked'
+unplugged='<AutomaticAllocation>false</AutomaticAllocation><Connection>VM Network</Connection>'
+ovf "s,<vmw:Config,<Item><ResourceType>10</ResourceType>$unplugged</Item>&,"
+refused 'different networks (VM Network, VM Network but unplugged)' --image shop.ovf
 ovf 's,<vmw:Config,<Item><ResourceType>10</ResourceType><Connection>DMZ</Connection></Item>&,; s, ovf:fileRef="file2",,'
 refused 'different networks (VM Network, DMZ)' --image shop.ovf
 refused '--vlan 5000' --image shop.ovf --vlan ,5000

@@ -14,7 +14,8 @@ open_images() {
         own_memory=\($it.memory // "") own_vcpus=\($it.vcpus // "") left_out=\($it.left_out // [] | unique | join(", "))",
         ($it.cards // empty | @sh "own_cards=\(length) own_macs=\(map(.mac) | join(","))
         is_unplugged=\(any(.is_unplugged))
-        networks=\(map(.network) | if (unique | length) > 1 then join(", ") else "" end)")')
+        networks=\(map(.network + if .is_unplugged then " but unplugged" else "" end)
+            | if (unique | length) > 1 then join(", ") else "" end)")')
     is_unplugged=false
     eval "$answer"
     [ "$is_unplugged" = false ] || say 'one of its cards was unplugged, and will be connected'
