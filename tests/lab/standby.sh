@@ -108,7 +108,7 @@ own_script() {
 # The released xen-standby takes over from this one, and then feeds it. The second power cut removes it.
 older_host() {
     released a714f47a xen-standby
-    on "$other" 'mkdir -p /run/first'
+    on "$other" 'mkdir -p /run/first && ln -sf /opt/fivenines/xen-domctl /run/first/'
     "$LAB" push "$other" "$old/xen-standby" /run/first/
     twin_killed
     await "$other" 10 'readlink /proc/$(cat /run/xen-standby.pid)/exe | grep /run/first/'
