@@ -90,7 +90,8 @@ fails() {
 }
 
 # wait_for SECONDS COMMAND...: runs the command until it succeeds. The time is plenty on an idle machine. On a
-# busy one everything takes longer, so the test fails only after four times as long.
+# busy one everything takes longer, so the test fails only after four times as long. The command finds the number of its
+# failures in $looks.
 wait_for() {
     deadline=$(($(date +%s) + 4 * $1))
     shift
@@ -102,6 +103,7 @@ wait_for() {
         [ "$looks" -le 20 ] || look_pause=0.15
         sleep "${between_looks:-$look_pause}"
     done
+    looks=0
 }
 
 # netns NAME: a network namespace with loopback up, deleted at the end. Names are made unique to

@@ -157,7 +157,7 @@ half() { echo "vg/$(is_raid && echo root_rimage_ || echo m)$((${1#node} - 1))"; 
 # flushes at real-time priority. So a wait asks again only when the keys have changed.
 copies_of() {
     keys_now=$(echo "$*" && ask cluster-stat keys xen/copies/ && ask cluster-stat keys xen/mirrors/) || return
-    if [ "$keys_now" != "$(cat "$tmp/copies.keys" 2>/dev/null)" ]; then
+    if [ "${looks:-0}" = 0 ] || [ "$keys_now" != "$(cat "$tmp/copies.keys" 2>/dev/null)" ]; then
         rm -f "$tmp/copies.keys"
         ask xen-domctl copies "$@" >"$tmp/copies.answer" || return
         printf '%s\n' "$keys_now" >"$tmp/copies.keys"
