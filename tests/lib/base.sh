@@ -14,6 +14,8 @@ EXAMPLES=${EXAMPLES:-$BIN/examples}
 PATH=$BIN:$top/tests/lib/bin:$PATH:/usr/sbin:/sbin
 tmp=$(mktemp -d "${TMPDIR:-/tmp}/fivenines-test.XXXXXX")
 export LC_ALL=C BIN TEST_FOLDER="$tmp"
+# xl's process for a domain is found by its log, and other tests have domains of the same names.
+export XL_LOGS="$tmp"
 
 cleanups=
 started=

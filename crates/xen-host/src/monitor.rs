@@ -14,12 +14,15 @@ use anyhow::Context;
 /// # Errors
 /// /proc cannot be read.
 pub fn of(domain: &str) -> anyhow::Result<Option<u32>> {
+    // With `$XL_LOGS`, several hosts may share one /proc.
+    let folder = std::env::var_os("XL_LOGS").and_then(|folder| fs::canonicalize(folder).ok()).unwrap_or_default();
+    let is_its_log = |output: PathBuf| output.starts_with(&folder) && is_log(&output, domain);
     let find = || -> io::Result<Option<u32>> {
         for entry in fs::read_dir("/proc")? {
             let entry = entry?;
             let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
             // The link cannot be read for a kernel thread or for a process that has just ended.
-            if fs::read_link(entry.path().join("fd/1")).is_ok_and(|output| is_log(&output, domain)) {
+            if fs::read_link(entry.path().join("fd/1")).is_ok_and(is_its_log) {
                 return Ok(Some(pid));
             }
         }
