@@ -131,8 +131,8 @@ impl Requests {
         }
     }
 
-    /// Takes the write that has just become ready, if it has the same sectors and bytes as the one that has ended in
-    /// `frame`. It shares that one's result.
+    /// Removes a retransmission of the finished write in `frame` from the ready list, and returns it. A retransmission has
+    /// the same sectors and bytes, so the caller answers it without writing to the disk again.
     ///
     /// Linux repeats a late write ten times a second, and heeds only the answer to the last copy. If each copy went to a
     /// disk that has begun to take a second, that answer would come after ten, when the host has given the disk up.
