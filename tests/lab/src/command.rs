@@ -20,8 +20,8 @@ use crate::process::Program;
 use crate::state::{Lab, Node, Settings};
 use crate::{flaws, host, image, net, power, process};
 
-/// How long a host may take to come up.
-const BOOT: Duration = Duration::from_secs(180);
+/// How long a host may take to come up. Three with Xen and systemd need over three minutes on two slow cores.
+const BOOT: Duration = Duration::from_secs(600);
 
 /// The exit statuses of env(1) and timeout(1) for failures that are not those of the command.
 const TIMED_OUT: u8 = 124;
