@@ -259,11 +259,6 @@ impl Xl {
         self.program.run(&["unpause", &id.to_string()], BUILD, None).map(drop)
     }
 
-    /// Waits until the domain with this id is gone, at most `limit`. Returns the copies that are left.
-    pub fn wait_gone(&self, identity: &Identity, id: u32, limit: Duration) -> anyhow::Result<Vec<Row>> {
-        self.wait(identity, limit, |rows| Ok(rows.iter().all(|row| row.id != id)))
-    }
-
     /// Looks at the domain's copies until `is_done`, at most for `limit`. Returns them as they were seen last.
     pub fn wait(
         &self,

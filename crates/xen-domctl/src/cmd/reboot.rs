@@ -11,7 +11,7 @@ use xen_host::monitor;
 use xen_host::notes::{Guard, Mark, RunDir};
 use xen_host::row::Row;
 
-use crate::cmd::stop::TEAR_DOWN;
+use crate::cmd::stop::await_removal;
 use crate::cmd::tend;
 use crate::context::Context;
 use crate::running::Running;
@@ -28,9 +28,8 @@ pub fn reboot(context: &Context, typed: &str, limit: Duration) -> anyhow::Result
     let failed = |why: &str| format!("{name}: {why}: {}", context.seen(&run, &name));
     let asked = context.xl.ask_guest("reboot", id, limit, context.signals.as_fd());
     asked.with_context(|| failed("has not rebooted"))?;
-    let limit = if monitor::of(&name)?.is_some() { TEAR_DOWN + allowance } else { Duration::ZERO };
     let identity = running.identity.clone();
-    if let Some(row) = context.xl.wait_gone(&identity, id, limit)?.pop() {
+    if let Some(row) = await_removal(context, &identity, &running.row)?.pop() {
         tend::see_to(context, &mut Running { row, ..running })?;
     }
     let is_new = |row: &Row| row.id != id && !row.has_ended();

@@ -10,6 +10,7 @@ use xen_host::identity::Identity;
 use xen_host::memory::allowance;
 use xen_host::monitor;
 use xen_host::notes::RunDir;
+use xen_host::row::Row;
 
 use crate::cluster::Cluster;
 use crate::context::Context;
@@ -18,9 +19,9 @@ use crate::migrate::source::drain::await_bare_disks;
 use crate::volume::CLOSE;
 use crate::{enrolled, unfinished, whereabouts};
 
-/// How long xl's monitor process may take to remove a domain that has shut down. After that, `shutdown` removes the
-/// domain itself, because the process may have died.
-pub const TEAR_DOWN: Duration = Duration::from_secs(20);
+/// How long xl's monitor process may take to remove a domain that has shut down. libxl gives a device 10 s to close,
+/// and 40 s to each of its scripts, of which an HVM guest's card has two.
+const TEAR_DOWN: Duration = Duration::from_secs(100);
 
 /// Shuts a domain down. With `again`, an enrolled domain is not marked as stopped; [`destroy`] does the same.
 pub fn shutdown(context: &Context, name: &str, limit: Duration, again: bool) -> anyhow::Result<Exit> {
@@ -50,13 +51,21 @@ fn ask(context: &Context, identity: &Identity, limit: Duration) -> anyhow::Resul
             return Err(error.context(format!("{name}: has not shut down after {seconds} s: {seen}{end}")));
         }
     }
-    let limit = if monitor::of(name)?.is_some() { TEAR_DOWN + allowance(row.memory) } else { Duration::ZERO };
-    let left = context.xl.wait_gone(&identity.seen_as(&row), row.id, limit)?;
+    let left = await_removal(context, &identity.seen_as(&row), &row)?;
     match left.first() {
         None => Ok(()),
         Some(_) if left.iter().any(|left| left.id == row.id) => context.xl.destroy(identity),
         Some(row) => Err(No(format!("{name}: has rebooted instead: {}", whereabouts::here(name, row))).into()),
     }
+}
+
+/// Waits while xl's monitor process removes a domain that has shut down: a second xl would take the devices away under its
+/// scripts. Returns the copies that are left.
+pub fn await_removal(context: &Context, identity: &Identity, ended: &Row) -> anyhow::Result<Vec<Row>> {
+    context.xl.wait(identity, TEAR_DOWN + allowance(ended.memory), |rows| {
+        let is_gone = rows.iter().all(|row| row.id != ended.id);
+        Ok(is_gone || context.is_interrupted() || monitor::of(&identity.name)?.is_none())
+    })
 }
 
 pub fn destroy(context: &Context, name: &str, again: bool) -> anyhow::Result<Exit> {
