@@ -42,7 +42,7 @@ killed() {
     signal=$1 trigger="$2=! { $3; } || ! mv \$VICTIM \$VICTIM.hit 2>/dev/null || kill -$1 \$(cat \$VICTIM.hit)"
     shift 3
     fails $((128 + signal)) env "$trigger" sh -c 'echo $$ >"$VICTIM"; exec "$@"' sh "$@"
-    if [ "$signal" = 9 ]; then wait_for 10 is_as_before; else equal 'what is there' "$(things)" "$before"; fi
+    if [ "$signal" = 9 ]; then wait_for 10 is_as_before; else equal 'what is there' "$(cluster-stat locks | grep B_ || things)" "$before"; fi
     tail -n 1 hooked | grep -q after
 }
 for signal in 9 15; do

@@ -9,7 +9,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use nines_cli::{No, clean, log};
-use nines_proto::ctl::{ErrorKind, LockHolder, Mode};
+use nines_proto::ctl::{ErrorKind, LockHolder, Mode, Whose};
 use nines_sys::poll::Polling;
 use nix::fcntl::{Flock, FlockArg};
 use xen_host::notes::RunDir;
@@ -27,6 +27,8 @@ pub const NIGHTLY: &str = "nightly backup";
 pub const LOOK: Duration = Duration::from_millis(500);
 /// How long a command waits for a backup to clean up, in milliseconds.
 const CLEAN_UP_MS: u64 = 60_000;
+/// How long a finished backup waits until its lock is free.
+const RELEASE: Duration = Duration::from_secs(5);
 
 /// restic prunes and checks only while no host writes to the repository, and version 0.14 cannot wait for that.
 const REPOSITORY: &str = "domu-backup";
@@ -51,6 +53,11 @@ impl Lock {
         work.undo.hold(&[cluster.client.as_fd(), local.as_fd()])?;
         work.lock.replace(Some(Self { name: name.into(), cluster, _local: local }));
         Ok(())
+    }
+
+    /// Closing the connection also frees the lock, but later: the user's next command would call a finished backup off.
+    pub fn release(mut self) {
+        let _ = self.cluster.client.unlock_as(Whose::Connection, &resource(&self.name), None, Some(RELEASE));
     }
 
     /// A message, if the backup has to give way.
@@ -90,7 +97,7 @@ fn take(cluster: &mut Cluster, name: &str, is_nightly: bool) -> anyhow::Result<(
     if !cluster.client.status()?.quorate {
         return Ok(());
     }
-    // The previous backup's lock outlives its command for a moment. A request that waits would call a backup off.
+    // A killed backup's lock outlives it for a moment. A request that waits would call a backup off.
     for _ in 0..4 {
         if try_lock(cluster, &resource(name), Mode::Ex, if is_nightly { NIGHTLY } else { "backup" })? {
             return Ok(());
