@@ -33,6 +33,8 @@ Domain-0 r-----
 $domain -b----"
 equal "json" "$(at a xen-domctl list --json | jq -r 'select(.id > 0) | "\(.name) \(.memory) \(.state)"')" "$domain 64 -b----"
 equal "from the other host" "$(at b xen-domctl list --cluster | awk 'NR > 1 { print $1, $2 }')" "$domain 10.77.0.1"
+equal "complaints of a witness" "$(at b env XL="$tmp/no-xl" xen-domctl list --cluster 2>&1 >/dev/null)" ''
+at a env XL="$tmp/no-xl" xen-domctl list --cluster 2>&1 | grep no-xl || fail "the domain's host says nothing of its xl"
 
 echo 'a domain that stopped by itself is started again, or cleaned away'
 rm "$tmp/a/xl/domains/$domain"

@@ -104,8 +104,9 @@ pub fn entries(context: &Context) -> anyhow::Result<Vec<Entry>> {
         log(format_args!("not quorate: {reason}; this is the last state this host has seen"));
     }
     let held = cluster.domains()?;
-    // A failure of xl is only logged, because the cluster's list is also useful on a host without a hypervisor.
-    let rows = context.xl.list().map_err(|error| log(format_args!("{error:#}"))).ok();
+    // xl adds only details of this host's domains. A witness has neither, and the list is useful without them.
+    let has_domains = held.iter().any(|held| held.holder.node == status.node);
+    let rows = has_domains.then(|| context.xl.list().map_err(|error| log(format_args!("{error:#}"))).ok()).flatten();
     // From Xen 4.20 on, xl's process also stays with the suspended copy that a migration leaves.
     let has_left = |name: &str| rows.iter().flatten().any(|row| row.name == away(name));
     let reboots = |name: &str| !has_left(name) && monitor::of(name).is_ok_and(|monitor| monitor.is_some());
