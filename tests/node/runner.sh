@@ -99,6 +99,10 @@ echo >>tests/lab/a.sh
 runs 0 'setup one finish z' --record lab/s:one lab/z
 state lab/s:one | grep -q "^lab/s:one passed $commit+ .* failed 1 of 3 times, last at $commit " || fail "$(state lab/s:one)"
 
+echo 'hosts are not booted for a failed setup alone'
+recorded lab/s:setup 2 failed
+runs 0 'setup one two three finish' --record lab/s
+
 echo 'a failed check at the end brings the steps before it back'
 touch "$tmp/break-finish"
 runs 1 'setup three finish' --record lab/s:three

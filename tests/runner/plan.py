@@ -25,8 +25,7 @@ def next_batch(record: Record, waiting: list[Unit], seconds: float) -> list[Unit
             chosen.append(unit)
             names |= set(unit.needs)
 
-    # What has failed does not wait for the other steps of its test.
-    def kind(unit: Unit) -> tuple[str, bool]:
-        return unit.test, record.lines[unit.name].verdict == "failed"
-
-    return [unit for unit in waiting if unit in chosen and kind(unit) == kind(chosen[0])]
+    batch = [unit for unit in waiting if unit in chosen and unit.test == chosen[0].test]
+    failed = [unit for unit in batch if record.lines[unit.name].verdict == "failed"]
+    # What has failed does not wait for the other steps of its test. The setup comes first in any run.
+    return failed if any(unit.step != "setup" for unit in failed) else batch
