@@ -29,7 +29,7 @@ pub fn reboot(context: &Context, typed: &str, limit: Duration) -> anyhow::Result
     let asked = context.xl.ask_guest("reboot", id, limit, context.signals.as_fd());
     asked.with_context(|| failed("has not rebooted"))?;
     let identity = running.identity.clone();
-    if let Some(row) = await_removal(context, &identity, &running.row)?.pop() {
+    if let Some(row) = await_removal(context, &identity, &running.row, || context.is_interrupted())?.pop() {
         tend::see_to(context, &mut Running { row, ..running })?;
     }
     let is_new = |row: &Row| row.id != id && !row.has_ended();

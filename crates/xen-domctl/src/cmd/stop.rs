@@ -51,7 +51,8 @@ fn ask(context: &Context, identity: &Identity, limit: Duration) -> anyhow::Resul
             return Err(error.context(format!("{name}: has not shut down after {seconds} s: {seen}{end}")));
         }
     }
-    let left = await_removal(context, &identity.seen_as(&row), &row)?;
+    // The guest is off already, so a signal comes too late to call the shutdown off.
+    let left = await_removal(context, &identity.seen_as(&row), &row, || false)?;
     match left.first() {
         None => Ok(()),
         Some(_) if left.iter().any(|left| left.id == row.id) => context.xl.destroy(identity),
@@ -61,10 +62,15 @@ fn ask(context: &Context, identity: &Identity, limit: Duration) -> anyhow::Resul
 
 /// Waits while xl's monitor process removes a domain that has shut down: a second xl would take the devices away under its
 /// scripts. Returns the copies that are left.
-pub fn await_removal(context: &Context, identity: &Identity, ended: &Row) -> anyhow::Result<Vec<Row>> {
+pub fn await_removal(
+    context: &Context,
+    identity: &Identity,
+    ended: &Row,
+    gives_up: impl Fn() -> bool,
+) -> anyhow::Result<Vec<Row>> {
     context.xl.wait(identity, TEAR_DOWN + allowance(ended.memory), |rows| {
         let is_gone = rows.iter().all(|row| row.id != ended.id);
-        Ok(is_gone || context.is_interrupted() || monitor::of(&identity.name)?.is_none())
+        Ok(is_gone || gives_up() || monitor::of(&identity.name)?.is_none())
     })
 }
 
