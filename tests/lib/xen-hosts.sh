@@ -29,7 +29,7 @@ netns b
 veth a b
 for host in a b; do
     ip -n "$(ns $host)" addr add "$(address $host)/24" dev eth1
-    mkdir -p "$tmp/$host/xl"
+    mkdir -p "$tmp/$host/xl/domains"
 done
 
 # at HOST COMMAND...: run a command on that host.
