@@ -103,6 +103,16 @@ echo 'hosts are not booted for a failed setup alone'
 recorded lab/s:setup 2 failed
 runs 0 'setup one two three finish' --record lab/s
 
+echo 'other steps share the hosts of a failed one, unless something that has failed would wait for them'
+recorded lab/s:two 2 failed
+runs 0 'setup one two three finish' --record lab/s
+recorded lab/s:three 2 failed
+runs 0 'setup three finish setup one finish' --record lab/s:one lab/s:three
+recorded lab/s:one 2 failed
+recorded lab/z 2 failed
+recorded lab/s:one 4 2001-01-01T00:00:00Z
+runs 0 'setup one finish z setup three finish' --record lab/s:one lab/s:three lab/z
+
 echo 'a failed check at the end brings the steps before it back'
 touch "$tmp/break-finish"
 runs 1 'setup three finish' --record lab/s:three

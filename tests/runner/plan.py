@@ -26,6 +26,11 @@ def next_batch(record: Record, waiting: list[Unit], seconds: float) -> list[Unit
             names |= set(unit.needs)
 
     batch = [unit for unit in waiting if unit in chosen and unit.test == chosen[0].test]
-    failed = [unit for unit in batch if record.lines[unit.name].verdict == "failed"]
-    # What has failed does not wait for the other steps of its test. The setup comes first in any run.
-    return failed if any(unit.step != "setup" for unit in failed) else batch
+    failed = [unit for unit in chosen if record.lines[unit.name].verdict == "failed"]
+    own = [unit for unit in batch if unit in failed]
+    if all(unit.step == "setup" for unit in own):
+        return batch
+    # What has failed does not wait for other steps. Those that delay nothing of it follow on the same hosts.
+    needed = {name for unit in own for name in unit.needs}
+    before = batch[: batch.index(own[-1])]
+    return batch if len(own) == len(failed) and all(unit.name in needed for unit in before) else own
