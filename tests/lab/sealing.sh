@@ -64,6 +64,8 @@ switch_reboots() {
     [ $stood -le 30000 ] || fail 'that is more than 30 s'
     runs_on
     ! on "$here" 'dmesg | grep "goes on without"' || fail 'a copy was dropped'
+    # A search for bad sectors would open each gate more than once.
+    equal 'how often a gate has opened' "$(on "$here" dmesg | grep -o 'Reinstating path.*' | sort | uniq -c | awk '{ print $1 }' | sort -u)" 1
     ends_well
 }
 

@@ -270,6 +270,7 @@ impl Daemon {
                 // Read the clock after the attempt, so that the retry interval counts from the attempt's end.
                 self.keeper.revived(self.started.elapsed(), ids);
                 let mut revived = revived.context("disks behind gates")?;
+                failed.iter().filter(|gate| !revived.contains(gate)).for_each(|gate| self.keeper.missed(&gate.id));
                 // A host that has lost its disk's cache records that before it serves the disk again.
                 if !revived.is_empty() && Disk::all().iter().any(Disk::needs_flushes) {
                     let news = self.cluster.read();
@@ -278,9 +279,12 @@ impl Daemon {
                         self.keeper.view.known.copy(&gate.id).is_none_or(|it| it.state != State::Replaced)
                     });
                 }
-                // The rescue opens the gate when it has looked for a bad sector.
-                let known = (&self.keeper.view.known, gates);
                 for gate in revived {
+                    if self.keeper.blames_outage(&gate.id) && self.watched.open(&self.control, gate).is_ok() {
+                        continue;
+                    }
+                    // The rescue opens the gate when it has looked for a bad sector.
+                    let known = (&self.keeper.view.known, gates);
                     self.watched.sectors.rescue(&self.control, known, gate, None).context("disks behind gates")?;
                 }
             }

@@ -120,6 +120,14 @@ impl Watched {
         Ok(())
     }
 
+    /// Opens a gate whose disk is back.
+    pub fn open(&self, control: &Control, gate: &Gate) -> io::Result<()> {
+        if let Some(reader) = self.volumes.get(&gate.id).and_then(|volume| volume.reader.as_ref()) {
+            reader.forget_failures();
+        }
+        gate.open(control)
+    }
+
     /// Looks up the disks of each volume, because pvmove may have moved it.
     pub fn locate(&mut self, control: &Control) {
         for (id, volume) in &mut self.volumes {

@@ -48,6 +48,8 @@ pub struct Rounds {
     alone: Option<Duration>,
     /// Whether the disks of all other hosts were down at the last look.
     is_cut_off: bool,
+    /// The closed gates whose disks were out of reach during a network outage.
+    unreached: BTreeSet<String>,
     /// When the cluster was last asked. `None`: it has to be asked in the next round.
     read: Option<Duration>,
     /// When vg-keeper last tried to reconnect a disk (by the id of its volume) or to heal a domain (by its name).
@@ -80,6 +82,9 @@ impl Rounds {
 
     /// For how many seconds the disk behind this gate has been failing.
     pub fn failing(&mut self, now: Duration, gate: &Gate) -> u64 {
+        if !gate.failed {
+            self.unreached.remove(&gate.id);
+        }
         if gate.failed {
             self.failing.entry(gate.id.clone()).or_insert((now, now)).1 = now;
         } else if self.failing.get(&gate.id).is_some_and(|(_, last)| now >= *last + RELAPSE) {
@@ -92,6 +97,19 @@ impl Rounds {
     pub fn explained(&mut self, id: &str) {
         self.tried.remove(id);
         self.failing.remove(id);
+    }
+
+    /// Notes that an attempt has not found the disk behind this gate.
+    pub fn missed(&mut self, id: &str) {
+        if !self.view.quorate || self.is_cut_off {
+            self.unreached.insert(id.to_owned());
+        }
+    }
+
+    /// Whether a network outage explains the failure of this gate, whose disk is back. Its guest then need not wait for a
+    /// search for bad sectors. This is true only once, because a bad sector fails the gate again.
+    pub fn blames_outage(&mut self, id: &str) -> bool {
+        self.unreached.remove(id)
     }
 
     /// Notes the counters of the gates, and finds the copies that are too slow, see [`Seen::slow`].
@@ -285,6 +303,23 @@ mod tests {
         keeper.view.known.lost.insert("n2".into());
         keeper.revived(at(181), &["m1".to_owned()]);
         assert_eq!([239, 240].map(|second| keeper.was_tried(at(second), &gate, Some("n2"))), [false, true]);
+    }
+
+    #[test]
+    fn only_a_disk_that_was_missed_in_an_outage_is_not_searched_for_bad_sectors() {
+        let mut keeper = Rounds::default();
+        keeper.learn(Duration::ZERO, None);
+        ["m1", "m2"].into_iter().for_each(|id| keeper.missed(id));
+        keeper.learn(SETTLE, Some((Known::default(), true)));
+        assert_eq!(["m0", "m1", "m1"].map(|id| keeper.blames_outage(id)), [false, true, false]);
+
+        keeper.failing(SETTLE, &Gate { id: "m2".into(), ..Gate::default() });
+        assert!(!keeper.blames_outage("m2"), "its gate was open in between");
+        keeper.missed("m1");
+        assert!(!keeper.blames_outage("m1"), "a bad sector can make a disk too slow to be found");
+        keeper.note_cut_off(SETTLE, true);
+        keeper.missed("m1");
+        assert!(keeper.blames_outage("m1"));
     }
 
     #[test]

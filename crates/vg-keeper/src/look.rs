@@ -67,6 +67,11 @@ impl Reader {
         latest.failures = if is_dead { 0 } else { latest.failures };
         is_dead
     }
+
+    /// The disk is back, so the looks that have failed so far no longer count.
+    pub fn forget_failures(&self) {
+        self.latest.lock().unwrap_or_else(PoisonError::into_inner).failures = 0;
+    }
 }
 
 fn look(path: &Path, is_leg: bool, place: &Weak<Mutex<Latest>>) {
