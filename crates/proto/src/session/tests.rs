@@ -218,6 +218,21 @@ fn the_next_and_the_old_key_are_read_where_they_exist_and_must_be_as_safe() {
 }
 
 #[test]
+fn the_end_of_a_time_limit_says_that_the_peer_is_silent() {
+    let limit = Some(std::time::Duration::from_millis(10));
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    stream.set_read_timeout(limit).unwrap();
+    let greeting = Session::connect(stream, &Key::from_secret(b"k"), "test", b"").unwrap_err();
+
+    let (mut client, _server) = established();
+    client.receiver.stream().set_read_timeout(limit).unwrap();
+    for error in [greeting, client.receiver.receive(1).unwrap_err()] {
+        assert_eq!((error.kind(), error.to_string().as_str()), (io::ErrorKind::WouldBlock, "the peer is silent"));
+    }
+}
+
+#[test]
 fn a_greeting_cut_at_any_length_is_an_error() {
     let key = Key::from_secret(b"k");
     let mut noise = handshake(&key, "t", true).unwrap();
