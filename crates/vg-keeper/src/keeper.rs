@@ -107,9 +107,14 @@ impl Rounds {
     }
 
     /// Whether a network outage explains the failure of this gate, whose disk is back. Its guest then need not wait for a
-    /// search for bad sectors. This is true only once, because a bad sector fails the gate again.
+    /// search for bad sectors. This is true only once, because a bad sector fails the gate again. That failure is a new
+    /// one, so the sector is searched for before the copy may be dropped.
     pub fn blames_outage(&mut self, id: &str) -> bool {
-        self.unreached.remove(id)
+        let is_blamed = self.unreached.remove(id);
+        if is_blamed {
+            self.tried.remove(id);
+        }
+        is_blamed
     }
 
     /// Notes the counters of the gates, and finds the copies that are too slow, see [`Seen::slow`].
@@ -320,6 +325,21 @@ mod tests {
         keeper.note_cut_off(SETTLE, true);
         keeper.missed("m1");
         assert!(keeper.blames_outage("m1"));
+    }
+
+    #[test]
+    fn a_gate_that_opened_without_a_search_gets_one_before_its_copy_is_dropped() {
+        let gate = Gate { id: "m1".into(), failed: true, ..Gate::default() };
+        let (mut keeper, ids) = (Rounds::default(), ["m1".to_owned()]);
+        keeper.learn(Duration::ZERO, None);
+        keeper.missed("m1");
+        keeper.learn(SETTLE, Some((Known::default(), true)));
+        let mut is_dropped_after_an_attempt = || {
+            keeper.revived(RETURN, &ids);
+            keeper.blames_outage("m1");
+            keeper.was_tried(RETURN, &gate, Some("n2"))
+        };
+        assert_eq!([is_dropped_after_an_attempt(), is_dropped_after_an_attempt()], [false, true]);
     }
 
     #[test]
