@@ -111,6 +111,8 @@ cluster() {
     on node1 'systemctl is-active domu-backup.timer'
     on node2 'grep " /dev/disk/by-id/md-uuid-" /etc/cluster/exports; ! systemctl is-enabled xendomains'
     on node2 'xl sched-credit2 -d 0 | grep -w 2048'
+    # No guest has run yet, and the first one must not depend on udev for its drivers.
+    await node2 60 'ls -d /sys/module/xen_blkback /sys/module/xen_netback'
 }
 
 # The lab boots Xen without GRUB, and always with dom0_mem. So xl hides that, and the result is read in GRUB's menu.

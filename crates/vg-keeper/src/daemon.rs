@@ -93,12 +93,13 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     }
 }
 
-/// Loads the kernel modules for gates and mirrors in advance. Otherwise the first start of a domain, which may be a
-/// failover, would wait for them. If this fails, the kernel still loads them on demand.
+/// Loads the kernel modules for gates, mirrors and Xen's back ends in advance. Otherwise the first start of a domain,
+/// which may be a failover, would wait for them. Debian leaves the back ends to udev, and xl gives up after ten seconds
+/// if udev is busy. What fails here is still loaded on demand.
 fn load_modules() {
     let mut command = Command::new("modprobe");
     command
-        .args(["-aq", "dm-multipath", "dm-round-robin", "dm-delay", "dm-raid", "raid1"])
+        .args(["-aq", "dm-multipath", "dm-round-robin", "dm-delay", "dm-raid", "raid1", "xen-blkback", "xen-netback"])
         .stdin(Stdio::null())
         .stderr(Stdio::null());
     let _ = unblock_signals(&mut command).status();
