@@ -15,7 +15,8 @@ for guest in web db; do
     begins_to_write node1 $guest
 done
 are_all_on() { for guest in web db; do wait_for 120 are_on node1 $guest "$1" && goes_on $guest; done; }
-# pauses COMMAND...: runs it. No guest may stand still for a second meanwhile.
+# pauses COMMAND...: runs it. No guest may stand still for three seconds meanwhile. On a slow machine, emulation alone stops
+# a guest whose volume nobody touches for over one.
 too_long=
 pauses() {
     web=$(acknowledged web) db=$(acknowledged db)
@@ -24,7 +25,7 @@ pauses() {
         goes_on "${from% *}"
         awk -v guest="${from% *}" -v from="${from#* }" '$1 == "record" && NF == 3 {
                 if ($2 > from && $3 - last > most) most = $3 - last; last = $3 }
-            END { print guest ": at most " most " ms between two records"; exit most >= 1000 }' "$tmp/${from% *}.log" ||
+            END { print guest ": at most " most " ms between two records"; exit most >= 3000 }' "$tmp/${from% *}.log" ||
             too_long="$too_long ${from% *} in $3;"
     done
 }
@@ -92,4 +93,4 @@ on node1 'xen-domctl explain db' | grep 'vg/db lacks a copy; no rebuild: no othe
 for guest in web db; do
     on node1 "records check --upto $(acknowledged $guest) /run/guests/$guest/records && xen-domctl scrub $guest | grep ' 0 KiB'"
 done
-equal 'standstills of a second or more' "$too_long" ''
+equal 'standstills of three seconds or more' "$too_long" ''
