@@ -44,8 +44,8 @@ pub enum ClientError {
     /// The connection broke, and its locks are lost.
     #[error("{}: the connection to cluster-join broke", path.display())]
     Broken { path: PathBuf, source: io::Error },
-    /// The daemon has not answered before the deadline.
-    #[error("{}: cluster-join has not answered within {} s: is its disk slow?", path.display(), waited.as_secs())]
+    /// The daemon has not answered before the deadline. A call that is under way when quorum is lost waits too.
+    #[error("{}: cluster-join has not answered within {} s: is quorum lost, or its disk slow?", path.display(), waited.as_secs())]
     Slow { path: PathBuf, waited: Duration },
     /// The daemon refused the call.
     #[error("{0}")]
