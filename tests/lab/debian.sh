@@ -292,10 +292,13 @@ blackout() {
     equal "the guest's file" "$(in_guest 'cat note')" remembered
 }
 
+# A host of the lab is also off after a reset. Its console's log has all of its boots.
+power_downs() { cat "$LAB_DIR"/node?/console.log | grep -ac 'Power down' || :; }
 switch_off() {
+    earlier=$(power_downs)
     types node1 'node-drain --poweroff-cluster --stop 600' || :
     for host in node1 node2 node3; do "$LAB" wait "$host" off --timeout 600; done
-    for host in node1 node2 node3; do tail -n 20 "$LAB_DIR/$host/console.log" | grep -a 'Power down'; done
+    equal 'hosts that have switched themselves off' $(($(power_downs) - earlier)) 3
     on_all boots
     all_is_well
 }
