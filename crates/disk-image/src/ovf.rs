@@ -77,7 +77,6 @@ pub fn parse(text: &str) -> anyhow::Result<(Hardware, Vec<Drive>)> {
         bail!("describes no machine, or several: export each one by itself");
     };
     let (items, mut hardware, mut drives) = (items(root, system)?, platform(system), Vec::new());
-    // VirtualBox has the addresses in a section of its own.
     let mut adapters = all(system, "Adapter").filter(|it| attribute(*it, "enabled") == Some("true"));
     for &item in &items {
         let amount = |unit| amount(field(item, "VirtualQuantity"), unit);
@@ -87,19 +86,7 @@ pub fn parse(text: &str) -> anyhow::Result<(Hardware, Vec<Drive>)> {
                 let unit = Some(field(item, "AllocationUnits")).filter(|unit| !unit.is_empty());
                 hardware.memory = Some(amount(unit.unwrap_or("MB"))?.div_ceil(1 << 20));
             }
-            "10" => {
-                let own = Some(field(item, "Address")).filter(|mac| !mac.is_empty());
-                let mac = own.or(adapters.next().and_then(|it| attribute(it, "MACAddress")));
-                let mac = mac.map(|mac| {
-                    ethernet_address(mac).with_context(|| format!("`{}' is no Ethernet address", shown(mac)))
-                });
-                let is_unplugged = field(item, "AutomaticAllocation") == "false";
-                hardware.cards.push(Card {
-                    mac: mac.transpose()?,
-                    network: shown(field(item, "Connection")),
-                    is_unplugged,
-                });
-            }
+            "10" => hardware.cards.push(card(item, adapters.next())?),
             "17" | "31" => drives.push(item),
             "14" | "15" | "16" if !field(item, "HostResource").is_empty() => {
                 hardware.left_out.push("its CD or floppy".into());
@@ -108,25 +95,50 @@ pub fn parse(text: &str) -> anyhow::Result<(Hardware, Vec<Drive>)> {
             _ if field(item, "ResourceSubType").starts_with("vmware.pci") => {
                 hardware.left_out.push("its PCI device or GPU".into());
             }
+            _ if field(item, "HostResource").contains("/disk/") => {
+                hardware
+                    .left_out
+                    .push(format!("the data of `{}', which is no hard disk", shown(field(item, "ElementName"))));
+            }
             _ => {}
         }
     }
-    let boots = all(system, "BootOrderSection").find(|it| attribute(*it, "type") == Some("disk"));
-    let first = boots.and_then(|it| attribute(it, "instanceId"));
-    // After the disk that boots, as a guest counts them: by controller, and then by the place on it.
-    let parents: Vec<_> = drives.iter().map(|drive| field(*drive, "Parent")).collect();
-    drives.sort_by_cached_key(|drive| {
-        let (parent, number) = (field(*drive, "Parent"), |item, name| field(item, name).parse().unwrap_or(0u32));
-        let bus = items.iter().find(|item| field(**item, "InstanceID") == parent).map(|item| number(*item, "Address"));
-        (
-            first != Some(field(*drive, "InstanceID")),
-            bus,
-            parents.iter().position(|it| *it == parent),
-            number(*drive, "AddressOnParent"),
-        )
-    });
+    sort(&mut drives, system, &items);
     ensure!(!drives.is_empty(), "describes no disk");
     Ok((hardware, drives.into_iter().map(|item| drive(root, item)).collect::<Result<_, _>>()?))
+}
+
+/// `adapter` is from VirtualBox's own section. In the `item` it names only the kind of network, such as `Bridged`.
+fn card<'a>(item: Node<'a, 'a>, adapter: Option<Node<'a, 'a>>) -> anyhow::Result<Card> {
+    let of_adapter = |name| attribute(adapter?, name);
+    let mac = Some(field(item, "Address")).filter(|mac| !mac.is_empty()).or(of_adapter("MACAddress"));
+    let mac = mac.map(|mac| ethernet_address(mac).with_context(|| format!("`{}' is no Ethernet address", shown(mac))));
+    let name = adapter.and_then(|it| it.children().find_map(|child| attribute(child, "name"))).unwrap_or_default();
+    Ok(Card {
+        mac: mac.transpose()?,
+        network: shown(format!("{} {name}", field(item, "Connection")).trim()),
+        is_unplugged: field(item, "AutomaticAllocation") == "false" || of_adapter("cable") == Some("false"),
+    })
+}
+
+/// After the disk that boots, as a guest counts them: by controller, and then by the place on it. Each kind of controller
+/// has its own addresses, so the kinds keep the order of the description.
+fn sort<'a>(drives: &mut [Node<'a, 'a>], system: Node<'a, 'a>, items: &[Node<'a, 'a>]) {
+    let boots = all(system, "BootOrderSection").find(|it| attribute(*it, "type") == Some("disk"));
+    let first = boots.and_then(|it| attribute(it, "instanceId"));
+    let controller = |drive| items.iter().copied().find(|item| field(*item, "InstanceID") == field(drive, "Parent"));
+    let controllers: Vec<_> = drives.iter().copied().map(controller).collect();
+    let kind = |controller: Option<_>| controller.map(|it| field(it, "ResourceType"));
+    drives.sort_by_cached_key(|&drive| {
+        let (own, number) = (controller(drive), |item, name| field(item, name).parse().unwrap_or(0u32));
+        (
+            first != Some(field(drive, "InstanceID")),
+            controllers.iter().position(|it| kind(*it) == kind(own)),
+            own.map(|it| number(it, "Address")),
+            controllers.iter().position(|it| *it == own),
+            number(drive, "AddressOnParent"),
+        )
+    });
 }
 
 /// The devices. An appliance may come in several sizes, of which one is the default.
@@ -239,6 +251,33 @@ mod tests {
         let (hardware, drives) = parse(&text).unwrap();
         assert_eq!((drives[0].capacity, hardware.cards[0].is_unplugged), (9 << 20, true));
         assert_eq!(hardware.left_out[1..], ["its PCI device or GPU"]);
+    }
+
+    #[test]
+    fn only_the_addresses_of_one_kind_of_controller_are_compared() {
+        let first_with = |kind| {
+            let more =
+                format!("<Item><Address>1</Address><InstanceID>9</InstanceID><ResourceType>{kind}</ResourceType>");
+            let text = SHOP.replacen("Parent>3", "Parent>9", 1).replace("<vmw:Config", &(more + "</Item><vmw:Config"));
+            parse(&text).unwrap().1.remove(0).file.unwrap().0
+        };
+        assert_eq!([6, 5].map(first_with), ["shop-disk1.vmdk", "shop-disk2.vmdk"]);
+    }
+
+    #[test]
+    fn a_disk_of_another_kind_is_named() {
+        let text =
+            SHOP.replacen("<rasd:ResourceType>17", "<ElementName>NVDIMM 1</ElementName><rasd:ResourceType>20", 1);
+        assert_eq!(parse(&text).unwrap().0.left_out, ["the data of `NVDIMM 1', which is no hard disk"]);
+    }
+
+    #[test]
+    fn virtualbox_names_the_network_in_its_own_section() {
+        let adapter =
+            "<Adapter enabled='true' cable='false'><DisabledModes><InternalNetwork name='old'/></DisabledModes>
+            <BridgedInterface name='wan'/></Adapter></VirtualSystem>";
+        let cards = parse(&SHOP.replace("VM Network", "Bridged").replace("</VirtualSystem>", adapter)).unwrap().0.cards;
+        assert_eq!((&*cards[0].network, cards[0].is_unplugged), ("Bridged wan", true));
     }
 
     #[test]
