@@ -21,7 +21,8 @@ ovf ''
 tar -cf shop.ova shop.ovf shop-disk?.vmdk
 tar -H pax -cf pax.ova ./shop-disk?.vmdk ./shop.ovf
 iconv -t utf-16 shop.ovf >wide.ovf
-for image in shop.ova pax.ova wide.ovf; do
+sed 1d shop.ovf >comment.ovf
+for image in shop.ova pax.ova wide.ovf comment.ovf; do
     imports --image $image
     has_both
     for line in 'memory = 192' 'vcpus = 2' "vif = [ 'mac=00:50:56:9a:0b:0c, bridge=xenbr0, model=e1000' ]"; do has_line "$line"; done
@@ -34,6 +35,21 @@ imports --image shop-disk1.vmdk --image data.raw
 has_both
 seq 200 >shop.vmx
 refused 'is no disk image' --image shop-disk1.vmdk --image shop.vmx
+
+echo 'only the manifest shows that a table of a disk is zeroed'
+mkdir damaged
+cp shop.ovf shop-disk?.vmdk damaged/
+directory=$(od -An -j56 -N8 -tu8 shop-disk2.vmdk)
+table=$(od -An -j$((directory * 512)) -N4 -tu4 shop-disk2.vmdk)
+dd if=/dev/zero of=damaged/shop-disk2.vmdk seek=$((table)) count=1 conv=notrunc status=none
+for sum in sha1sum sha256sum sha512sum; do
+    $sum --tag shop.ovf shop-disk?.vmdk | tee shop.mf >damaged/shop.mf
+    tar -cf whole.ova shop.ovf shop.mf shop-disk?.vmdk
+    imports --image whole.ova
+    refused 'shop-disk2.vmdk: differs from its checksum' --image damaged/shop.ovf
+done
+tar -cf damaged.ova damaged
+refused 'shop-disk2.vmdk: differs from its checksum' --image damaged.ova
 
 echo 'with the idle priority that a long import may be given'
 mkdir work
@@ -50,6 +66,7 @@ fails 2 new --image shop.ovf --vlan ,20
 says 'no bridge xenbr0v20'
 imports --image shop.ovf --bridge lo,xenbr9
 says 'no bridge xenbr9'
+says 'card 2 gets a new Ethernet address'
 ip -n "$(ns a)" link add xenbr0v20 type bridge
 refused '1 to 128' --image shop.ovf --vcpus 0
 imports --image shop.ovf --vlan ,20 --mac ,02-00-00-00-00-0A --vcpus 4
@@ -89,8 +106,13 @@ for case in '../data.raw:not beside it' "$tmp/data.raw:not beside it" 'link:no p
     refused "${case#*:}" --image vm/shop.ovf
 done
 
-echo 'a machine with a snapshot'
+echo 'a machine that runs'
 qemu-img convert -O vmdk -o subformat=monolithicFlat disk.raw vm/shop.vmdk
+mkdir vm/shop.vmdk.lck
+refused 'runs or is suspended' --image vm/shop.vmdk
+rmdir vm/shop.vmdk.lck
+
+echo 'a machine with a snapshot'
 qemu-img create -q -f vmdk -b shop.vmdk -F vmdk vm/shop-000001.vmdk
 for image in shop shop-flat shop-000001; do refused 'snapshots: delete or consolidate' --image vm/$image.vmdk; done
 qemu-img convert -O vmdk disk.raw vm/clone-000002.vmdk

@@ -35,6 +35,11 @@ pub(crate) fn check(image: &Path) -> anyhow::Result<()> {
         let other = name.to_lowercase();
         if is_snapshot(&own, &other) || is_overlay(image, &own, &name) {
             bail!("has {} beside it, and so {}", clean(&name), Refusal::Snapshot);
+        } else if is_in_use(&own, &other) {
+            bail!(
+                "has {} beside it, so its machine runs or is suspended: shut it down. If it is off, remove that leftover",
+                clean(&name)
+            );
         } else if let Some(disk) = split_from(&own).filter(|disk| other != own && split_from(&other) == Some(disk)) {
             bail!("is only one part of a split disk: import {}.vmdk", clean(disk));
         }
@@ -63,6 +68,23 @@ fn is_snapshot(own: &str, other: &str) -> bool {
             rest.starts_with("00") && rest.split('-').next().is_some_and(|number| is_number(number, 6))
         }
         ("vhd", "avhd") | ("vhdx", "avhdx") => rest(disk, '_').len() == 36,
+        _ => false,
+    }
+}
+
+/// Workstation locks a disk with `shop.vmdk.lck`. ESXi swaps to `shop-1a2b3c4d.vswp`, and both suspend to a `.vmss`. The
+/// machine's second disk is `shop_1.vmdk`, or `shop-0.vmdk`.
+fn is_in_use(own: &str, other: &str) -> bool {
+    let Some(disk) = own.strip_suffix(".vmdk").map(|disk| disk.trim_end_matches("-flat")) else { return false };
+    let is_of = |machine: &str| {
+        let number = disk.strip_prefix(machine).and_then(|rest| rest.strip_prefix(['_', '-']));
+        disk == machine || number.is_some_and(|number| number.parse::<u8>().is_ok())
+    };
+    match other.rsplit_once('.') {
+        Some((locked, "lck")) => locked.strip_suffix(".vmdk") == Some(disk),
+        Some((stem, "vswp" | "vmss")) => {
+            is_of(stem) || stem.rsplit_once('-').is_some_and(|(machine, hash)| hash.len() == 8 && is_of(machine))
+        }
         _ => false,
     }
 }
@@ -102,6 +124,14 @@ mod tests {
             assert!(!["a_1-000001.vmdk", "a-261231.vmdk", "a-ctk.vmdk"].iter().any(|other| is_snapshot(own, other)));
         }
         assert!(is_snapshot("a.vhdx", "a_8f07fe28-753f-2729-d76d-bdbd892f949a.avhdx"));
+    }
+
+    #[test]
+    fn only_the_disks_own_machine_uses_it() {
+        for other in ["a_1.vmdk.lck", "a.vmss", "a-1a2b3c4d.vswp"] {
+            let disks = ["a_1.vmdk", "a_1-flat.vmdk", "a-clone.vmdk", "a-disk1.vmdk", "a_1.qcow2"];
+            assert_eq!(disks.map(|own| is_in_use(own, other)), [true, true, false, false, false], "{other}");
+        }
     }
 
     #[test]

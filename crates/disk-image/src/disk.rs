@@ -44,8 +44,9 @@ impl Span {
         Ok(nines_cli::decode(&self.read(0, self.length)?))
     }
 
-    pub fn begins_with(&self, lowercase: &str) -> anyhow::Result<bool> {
-        Ok(nines_cli::decode(&self.read(0, SECTOR as u64)?).trim_start().to_lowercase().starts_with(lowercase))
+    pub fn begins_with(&self, lowercase: &[&str]) -> anyhow::Result<bool> {
+        let head = nines_cli::decode(&self.read(0, SECTOR as u64)?).to_lowercase();
+        Ok(lowercase.iter().any(|start| head.trim_start().starts_with(start)))
     }
 
     fn format(&self) -> anyhow::Result<&'static str> {
@@ -89,7 +90,7 @@ impl Disk {
         if is_file {
             beside::check(&image.path)?;
         }
-        let (format, source) = if is_file && image.begins_with("# disk descriptor")? {
+        let (format, source) = if is_file && image.begins_with(&["# disk descriptor"])? {
             ("vmdk", join(image, work)?)
         } else {
             let format = image.format()?;

@@ -2,10 +2,10 @@
 //!
 //! ```text
 //! machine     what is imported: disks, memory, processors and cards
-//! ova, ovf    the archive of a virtual machine, and the description in it
+//! ova, ovf    the archive of a virtual machine, and the description in it; `manifest` has its checksums
 //! disk        one disk, checked and ready for qemu-img
 //! format      the format of a file; `vmdk` reads the list of a split disk's files
-//! beside      the other files in an image's folder: its parts, and snapshots
+//! beside      the other files in an image's folder: its parts, snapshots, and signs that its machine runs
 //! partitions  whether the partitions fit the disk
 //! qemu, nbd   QEMU's programs, which read the formats; `qcow2` checks what they miss
 //! system      what is installed on a disk, read through `view`; `boot` decides how it boots
@@ -17,6 +17,7 @@ pub mod boot;
 pub mod disk;
 pub mod format;
 pub mod machine;
+pub mod manifest;
 mod nbd;
 pub mod ova;
 pub mod ovf;

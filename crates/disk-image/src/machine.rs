@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use crate::disk::{Disk, Span};
 use crate::format::Refusal;
+use crate::manifest::Checksum;
 use crate::ovf::{self, Drive, Hardware};
 use crate::{beside, ova};
 
@@ -41,9 +42,9 @@ impl Machine {
                     .context("is missing, so the archive is damaged or incomplete");
                 found.map(|&(start, length)| Span { start, length, ..image.clone() })
             };
-            self.add_described(&find(ovf)?, find, work)
-        } else if image.begins_with("<?xml")? || image.begins_with("<envelope")? || image.begins_with("<ovf:")? {
-            self.add_described(&image, |name| Span::whole(&beside::file(&image.path, name)?), work)
+            self.add_described(Path::new(ovf), &find(ovf)?, find, work)
+        } else if image.begins_with(&["<?xml", "<!--", "<envelope", "<ovf:"])? {
+            self.add_described(&image.path, &image, |name| Span::whole(&beside::file(&image.path, name)?), work)
         } else {
             self.push(self.open(&path.to_string_lossy(), &image, work)?)
         }
@@ -51,6 +52,7 @@ impl Machine {
 
     fn add_described(
         &mut self,
+        name: &Path,
         ovf: &Span,
         find: impl Fn(&str) -> anyhow::Result<Span>,
         work: &Path,
@@ -58,13 +60,18 @@ impl Machine {
         ensure!(self.disks.is_empty(), "is a whole machine, so it must be the first image");
         let (hardware, drives) = ovf::parse(&ovf.text()?)?;
         self.hardware = Some(hardware);
+        // The OVF's own checksum is not compared, because people edit that file.
+        let stem = name.file_stem().unwrap_or_default().to_string_lossy();
+        let manifest = ["mf", "MF"].iter().find_map(|ending| find(&format!("{stem}.{ending}")).ok());
+        let manifest = manifest.map(|file| file.text()).transpose()?.unwrap_or_default();
         for Drive { file, capacity } in drives {
             let open = |name: &str, length: Option<u64>| {
                 let image = find(name)?;
                 ensure!(length.is_none_or(|length| length <= image.length), Refusal::Incomplete);
                 let disk = self.open(name, &image, work)?;
                 ensure!(disk.format != "raw" || image.length >= capacity, Refusal::Incomplete);
-                Ok(Disk { bytes: disk.bytes.max(capacity), ..disk })
+                Checksum::of(name, &manifest)?.map_or(Ok(()), |checksum| checksum.compare(&image))?;
+                anyhow::Ok(Disk { bytes: disk.bytes.max(capacity), ..disk })
             };
             let disk = match file {
                 Some((name, length)) => open(&name, length).with_context(|| format!("{:.200}", clean(&name)))?,

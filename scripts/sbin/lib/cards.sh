@@ -29,7 +29,10 @@ make_cards() {
 
 add_card() {
     its_bridge=$(item "$bridge") its_mac=$(item "$mac,")
-    : "${its_mac:=$(item "$own_macs,")}" "${its_mac:=$stem:$(printf %02x $((card - 1)))}"
+    : "${its_mac:=$(item "$own_macs,")}"
+    [ -n "$its_mac" ] || [ "$card" -gt "${own_cards:-0}" ] ||
+        say "card $card gets a new Ethernet address, because the export has none; --mac gives it the old one"
+    : "${its_mac:=$stem:$(printf %02x $((card - 1)))}"
     vif=$(xen-domctl new-card -- "$name" "${its_bridge:-xenbr0}" "$(item "$vlan")" "$its_mac" "$(item "$mtu")")
     its_mac=${vif%%,*}
     ! grep -qiF "$its_mac" "$work/others" || refuse "another card has $its_mac: give this one a new address with --mac"

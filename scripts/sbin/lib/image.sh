@@ -6,7 +6,10 @@ open_images() {
     needs jq jq
     needs qemu-img qemu-utils
     [ -n "$boot" ] || needs grub-fstest grub-common
-    eval "set -- -- \"\$work\" $repeated"
+    eval "set -- $repeated"
+    for given; do [ ! -b "$given" ] || check_unmounted "$given"; done
+    [ ! -t 2 ] || say 'checking the images; an OVA or OVF with a manifest is read whole for that'
+    set -- -- "$work" "$@"
     [ -n "$boot" ] || set -- --look "$@"
     long xen-domctl new-machine "$@" >"$work/machine" 2>"$work/said" || die "$(sed 's/^xen-domctl: //' "$work/said")"
     answer=$(machine '.hardware as $it | @sh "least=\(.disks[0].bytes / 1048576 | ceil) count=\(.disks | length)
@@ -27,6 +30,12 @@ open_images() {
     [ "$boot" = pvh ] || [ "$count" -le 3 ] || say "without Xen's drivers the guest sees only xvda to xvdd"
 }
 machine() { jq -r "$1" "$work/machine"; }
+
+check_unmounted() {
+    for device in $(lsblk -nrpo NAME -- "$1"); do
+        ! findmnt -O rw -S "$device" >/dev/null || die "$1: could change during the copy: unmount $device first"
+    done
+}
 
 open_iso() {
     [ -f "$iso" ] || die "--iso $iso: no such file"

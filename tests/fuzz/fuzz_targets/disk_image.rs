@@ -1,7 +1,7 @@
 //! A disk image, an OVA, and the files that say how it boots: any bytes give an answer, and only absolute paths are read.
 #![no_main]
 
-use disk_image::{beside, boot, format, ova, ovf, partitions, qcow2, vmdk};
+use disk_image::{beside, boot, format, manifest, ova, ovf, partitions, qcow2, vmdk};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
@@ -9,6 +9,7 @@ fuzz_target!(|bytes: &[u8]| {
     let _ = format::of(first, rest);
     let (text, length) = (String::from_utf8_lossy(bytes), bytes.len() as u64);
     let _ = (partitions::check(bytes, length), ovf::parse(&text), beside::parent_in(bytes));
+    let _ = manifest::Checksum::of("a", &text);
     let _ = qcow2::check(length, |at, most| Ok(bytes.iter().skip(at as usize).take(most as usize).copied().collect()));
     for (start, size) in ova::members(std::io::Cursor::new(bytes), length).unwrap_or_default().into_values() {
         assert!(start + size <= length);
