@@ -59,6 +59,15 @@ refused 'packed with gzip' --image disk.raw.gz
 refused 'neither a file nor a disk' --image files
 refused 'has 8M' --image disk.raw --size 4M
 
+echo 'a device that could change during the copy'
+mkdir mounted
+mkfs.ext4 -q -F /dev/loops/shop_disk2
+mount /dev/loops/shop_disk2 mounted
+refused 'unmount /dev/loop' --image /dev/loops/shop_disk2 --boot bios
+mount -o remount,ro mounted
+imports --image /dev/loops/shop_disk2 --boot bios
+umount mounted
+
 echo 'the seed'
 seed() { isoinfo -R -i "$tmp/shop_seed.volume" -x "/$1"; }
 key='ssh-ed25519 AAAAC3 "Zoë": #\n'
@@ -72,10 +81,20 @@ equal 'the address' "$(seed network-config | jq -r '.config[0].subnets[0] | "\(.
 has_line "vif = [ 'mac=$(seed network-config | jq -r '.config[0].mac_address'), bridge=xenbr0' ]"
 imports --image disk.raw --ssh-key key.pub --mtu 1400
 equal 'its card' "$(seed network-config | jq -c '.config[0] | [.mtu, .subnets]')" '[1400,[{"type":"dhcp"}]]'
+printf '\n#!/bin/sh\n\nid\n' >script
+imports --image disk.raw --cloud-init script
+equal 'a script' "$(seed user-data | tr '\n' ,)" '#!/bin/sh,,id,'
+printf '## template: jinja\n#cloud-config\n' | gzip >packed
+imports --image disk.raw --cloud-init packed
+seed user-data | cmp - packed
 
 echo 'a seed that the guest would ignore'
 echo 'password: x' >user.yaml
 refused 'first line must be #cloud-config' --image disk.raw --cloud-init user.yaml
+gzip -k user.yaml
+refused 'first line must be #cloud-config' --image disk.raw --cloud-init user.yaml.gz
+sed -i '1i## template: jinja' user.yaml
+refused 'second line must be #cloud-config' --image disk.raw --cloud-init user.yaml
 printf '#cloud-config\nusers:\n\t- a\n' >user.yaml
 refused 'line 3' --image disk.raw --cloud-init user.yaml
 mkdir -p files/etc/cloud
@@ -90,3 +109,5 @@ refused 'has switched it off' --image disk.raw --ip 192.0.2.20
 rm files/etc/cloud/cloud-init.disabled
 a_disk
 imports --image disk.raw --ip 192.0.2.20
+echo '#ps1' >script
+refused Cloudbase-Init --image disk.raw --cloud-init script

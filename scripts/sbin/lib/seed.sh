@@ -11,22 +11,39 @@ check_seed() {
     if [ -n "$cloud_init" ]; then print_user_data "$(readlink -f -- "$cloud_init")"; else printf '#cloud-config\n{}\n'; fi >"$work/user-data"
 }
 
-# cloud-init knows user data by its first line, and reads its configuration only as UTF-8. The last kinds are Cloudbase-Init's.
+ignored() { die "--cloud-init $cloud_init: cloud-init would ignore it: $1"; }
+
+# cloud-init reads its configuration only as UTF-8. A script may carry an archive, and so stays as it is.
 print_user_data() {
-    # gzip, and a script that may carry an archive.
-    case $(head -n 1 "$1" | od -An -v -tx1 | tr -d ' \n') in 2321*0d0a) ;; 1f8b* | 2321*) cat "$1" && return ;; esac
-    text "$1" >"$work/text"
-    case $(awk 'NF { $1 = $1; print tolower($0); exit }' "$work/text") in
-        '#cloud-config-'*) ;;
-        '#cloud-config'*) check_yaml <"$work/text" ;;
-        '#!'* | '#include'* | '#cloud-boothook'* | '#part-handler'* | '## template: jinja'*) ;;
-        '#ps1'* | 'rem cmd'* | '<powershell>'* | '<script>'*) ;;
-        *)
-            head -c 4096 "$work/text" | grep -qi mime-version: ||
-                die "--cloud-init $cloud_init: cloud-init would ignore it: its first line must be #cloud-config, or #! for a script"
+    case $(head -n 1 "$1" | od -An -v -tx1 | tr -d ' \n') in
+        1f8b*)
+            gzip -t <"$1" 2>/dev/null || ignored 'it is damaged or incomplete'
+            gzip -dc <"$1" | head -c 16M >"$work/text"
+            check_kind && cat "$1" && return
             ;;
+        2321*0d0a) ;;
+        2321*) cat "$1" && return ;;
     esac
+    # A script does not run with an empty line before its #!.
+    text "$1" | sed '/[^[:space:]]/,$!d' >"$work/text"
+    check_kind
     cat "$work/text"
+}
+
+# heading NUMBER: that line of the user data, without counting empty ones.
+heading() { awk -v number="$1" 'NF && !--number { $1 = $1; print tolower($0); exit }' "$work/text"; }
+
+# cloud-init knows user data by its first line.
+check_kind() {
+    case $(heading 1) in
+        '#cloud-config-'* | '#!'* | '#include'* | '#cloud-boothook'* | '#part-handler'*) ;;
+        '#cloud-config'*) check_yaml <"$work/text" ;;
+        '## template: jinja'*)
+            case $(heading 2) in '#cloud-'* | '#!'* | '{'*) ;; *) ignored 'its second line must be #cloud-config, or #! for a script' ;; esac
+            ;;
+        '#ps1'* | 'rem cmd'* | '<powershell>'* | '<script>'*) [ "$has_cloud_init" != true ] || ignored "it is for Windows's Cloudbase-Init" ;;
+        *) head -c 4096 "$work/text" | grep -qi mime-version: || ignored 'its first line must be #cloud-config, or #! for a script' ;;
+    esac
 }
 
 check_yaml() {
@@ -37,7 +54,7 @@ try:
         print("it has no lines of the form KEY: VALUE")
 except yaml.YAMLError as error:
     print(*str(error).split())' 2>/dev/null) || say 'the syntax of --cloud-init is not checked: that needs python3-yaml'
-    [ -z "$said" ] || die "--cloud-init $cloud_init: cloud-init would ignore it: $said"
+    [ -z "$said" ] || ignored "$said"
 }
 
 # The name servers of this host that a guest can reach.
