@@ -129,15 +129,19 @@ pub fn enroll_text(
     if !enrolment.best_effort {
         check_place(&situation, name, &enrolment)?;
     }
-    let length = serde_json::to_string(&enrolment)?.len();
+    // A bridge or qemu that this host lacks counts if another host has it.
+    let mut unsure = [needs::of_emulation(&domain), needs::of_cards(&domain.vifs())].concat();
+    let asked = Enrolment { needs: needs::keeping(&domain, &[&kept[..], &unsure].concat()), ..enrolment.clone() };
+    let length = serde_json::to_string(&asked)?.len();
     if length > MAX_ENROLMENT {
         return Err(No(format!("{name}: is too long to be enrolled: {length} of {MAX_ENROLMENT} bytes")).into());
     }
     if is_set && former.is_some_and(|former| former.value == enrolment) {
         return Ok(false);
     }
-    let revision = former.map_or(0, |former| former.revision);
-    let revision = ask_others(&mut cluster, &situation, name, &enrolment)?.unwrap_or(revision);
+    let (answers, revision) = ask_others(&mut cluster, &situation, name, &asked, &enrolment.needs)?;
+    unsure.retain(|need| another_has(&answers, need));
+    enrolment.needs = needs::keeping(&domain, &[kept, unsure].concat());
     write(&mut cluster, name, Some(&enrolment), revision)?;
     if let Some(all) = typed(&enrolment).filter(|all| !is_set && typed(&rules.applied_to(None)).as_ref() != Some(all)) {
         log(format_args!("{name}: is enrolled with {}; --reset takes an option back", clean(&all)));
@@ -210,36 +214,39 @@ fn overtaken(name: &str) -> No {
 }
 
 /// Has the keepers of the other hosts check whether they have what the domain needs, unless they have done so already.
-/// Meanwhile the domain is enrolled as stopped. Returns the revision of that enrolment.
+/// Meanwhile the domain is enrolled as stopped. Refuses if all lack one of the `required` needs. Returns the situation
+/// with their answers, and the revision of the domain's key.
 fn ask_others(
     cluster: &mut Cluster,
     situation: &Situation,
     name: &str,
     enrolment: &Enrolment,
-) -> anyhow::Result<Option<u64>> {
+    required: &[Need],
+) -> anyhow::Result<(Situation, u64)> {
+    let former = situation.domains.get(name);
+    let revision = former.map_or(0, |former| former.revision);
     let mut asked = situation.clone();
     asked.domains.insert(name.to_owned(), Keyed { revision: 0, value: enrolment.clone() });
     if asked.is_checked() {
-        return refuse_missing(situation, name, enrolment).map(|()| None);
+        return refuse_missing(situation, name, required).map(|()| (asked, revision));
     }
-    let former = situation.domains.get(name);
     let draft = match enrolment.state {
         Wanted::Up => Enrolment { state: Wanted::Stopped, why: BEING_ENROLLED.to_owned(), ..enrolment.clone() },
         // Keep the stopped state and its reason, so that they are not lost if this command is interrupted.
         Wanted::Stopped | Wanted::GivenUp => enrolment.clone(),
     };
-    write(cluster, name, Some(&draft), former.map_or(0, |former| former.revision))?;
+    write(cluster, name, Some(&draft), revision)?;
     let polling = Polling::new(CHECK, LOOK);
     loop {
         let now = cluster.situation()?;
         let unchanged = now.domains.get(name).filter(|enrolled| enrolled.value == draft);
         let revision = unchanged.ok_or_else(|| overtaken(name))?.revision;
         if now.is_checked() || !polling.again() {
-            if let Err(error) = refuse_missing(&now, name, enrolment) {
+            if let Err(error) = refuse_missing(&now, name, required) {
                 write(cluster, name, former.map(|former| &former.value), revision)?;
                 return Err(error);
             }
-            return Ok(Some(revision));
+            return Ok((now, revision));
         }
     }
 }
@@ -250,8 +257,14 @@ fn all_others_lack(situation: &Situation, need: &Need) -> bool {
     !reports.is_empty() && reports.iter().all(|report| report.value.lacks.contains(need))
 }
 
-fn refuse_missing(situation: &Situation, name: &str, enrolment: &Enrolment) -> anyhow::Result<()> {
-    match enrolment.needs.iter().find(|need| all_others_lack(situation, need)) {
+fn another_has(situation: &Situation, need: &Need) -> bool {
+    let others = situation.nodes.iter().filter(|(node, _)| **node != situation.node && situation.is_member(node));
+    let mut reports = others.filter_map(|(_, node)| node.report.as_ref());
+    reports.any(|report| report.value.checked == situation.needs_mark() && !report.value.lacks.contains(need))
+}
+
+fn refuse_missing(situation: &Situation, name: &str, required: &[Need]) -> anyhow::Result<()> {
+    match required.iter().find(|need| all_others_lack(situation, need)) {
         Some(need) => Err(No(format!("{name}: no other host has the {} {}", need.what, need.name)).into()),
         None => Ok(()),
     }
