@@ -49,6 +49,10 @@ mac=aa:00:00:00:00:07
 sets memory=96 --class 2 --add-disk phy:vg/template,xvdb,w --add-vif "mac=$mac,bridge=lo" --add-vif model=e1000,bridge=lo
 equal 'the running domain' "$(cat "$tmp/h1/xl/size-web") $(devices 1 disk) $(devices 1 nic | wc -w)" '96 xvda xvdb 2'
 equal 'shown' "$(shown '[.rules, .differences]')" '["--class 2",[]]'
+for system in windows ''; do
+    sets guest_os=$system
+    equal 'what waits for the next start' "$(shown .differences)" '[]'
+done
 sets --remove-vif model=e1000
 equal 'cards' "$(devices 1 nic)" $mac
 

@@ -87,6 +87,12 @@ impl Domain {
         }
     }
 
+    /// Declares the same operating system as `other` does.
+    pub fn set_system_of(&mut self, other: &Self) {
+        self.settings.retain(|(key, _)| key != SYSTEM);
+        self.settings.extend(other.get(SYSTEM).map(|system| (SYSTEM.into(), system.clone())));
+    }
+
     pub fn set_name(&mut self, name: &str) {
         name.clone_into(&mut self.name);
         self.set("name", Value::Text(name.into()));

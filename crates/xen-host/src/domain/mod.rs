@@ -39,7 +39,7 @@ const SHARED: &str = "shared_disks";
 /// A key of our own, which is not passed to xl. It says how long a guest waits for a failed disk that has no mirror.
 const TIMEOUTS: &str = "disk_timeouts";
 /// A key of our own, which xl ignores. It names the operating system in the guest.
-const SYSTEM: &str = "guest_os";
+pub const SYSTEM: &str = "guest_os";
 /// Longest domain name. It leaves room for the longer names of the domain's lock and of xl's copies in a migration.
 const MAX_NAME: usize = 100;
 

@@ -14,7 +14,7 @@ use anyhow::Context as _;
 use nines_cli::{Exit, No, clean, log};
 use nines_proto::records::Access;
 use serde_json::json;
-use xen_host::domain::Domain;
+use xen_host::domain::{Domain, SYSTEM};
 use xen_host::file::SyntaxError;
 use xen_host::notes::{self, RunDir};
 
@@ -143,6 +143,11 @@ fn apply(context: &Context, changes: &Changes, wanted: &Domain, running: &Domain
     }
     if let Some(vcpus) = within_limit(changes, wanted, running, ("vcpus", "maxvcpus")) {
         count(sizes::vcpu_set(context, name, vcpus, false))?;
+    }
+    if changes.sets(SYSTEM) && wanted.get(SYSTEM) != running.get(SYSTEM) {
+        let mut running = context.running(name)?;
+        running.domain.set_system_of(wanted);
+        count(running.write_note().map(|()| Exit::Ok))?;
     }
     for (typed, _) in changes.add_disk.iter().filter(|(_, disk)| !has_disk(&disk.vdev)) {
         count(block::attach(context, name, std::slice::from_ref(typed)))?;
