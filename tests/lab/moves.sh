@@ -6,7 +6,7 @@
 . "$top/tests/lib/failures.sh"
 . "$top/tests/lib/steps.sh"
 steps_are "$@" <<END
-$(printf '%s\n' setup held_move held_save busy ten_moves ten_more queues cache)
+$(printf '%s\n' setup held_move held_save busy ten_moves ten_more queues declared cache)
 END
 
 setup() {
@@ -53,14 +53,19 @@ delay() {
 # holds_a_write COMMAND: runs the command so that it suspends the guest between the two flushes of a write. Some seconds
 # after the guest's last record md writes its bitmap in that way, and no process waits for it.
 holds_a_write() {
-    in_guest 'killall -STOP records; sync'
+    # Linux does not suspend while a process or a thread of ext4 waits for the disk, so none may write after the sync.
+    # shellcheck disable=SC2016 # for the guest's shell
+    in_guest 'while ps | grep -q "[e]xt4lazyinit"; do sleep 1; done
+        killall -STOP records
+        until grep -q stopped /proc/$(pidof records)/status; do :; done
+        sync'
     on "$here" "place=\$(dmsetup table vg-m0 | cut -d ' ' -f 4,5)
         $(delay 600000)
         timeout 60 sh -c 'until dmsetup status vg-m0 | grep -q \"delay 0 [1-9]\"; do sleep 1; done' || exit
         $1 &
         until xl list web | grep -q -e ' ---ss- ' -e ' --p--- '; do kill -0 \$! || exit; sleep 1; done
         $(delay 0)
-        wait \$!" 2>"$tmp/err" || fail "$(cat "$tmp/err")"
+        wait \$!" 2>"$tmp/err" || fail "$(cat "$tmp/err" && in_guest 'dmesg | grep -A 25 Freezing')"
     cat "$tmp/err"
 }
 
@@ -124,6 +129,15 @@ queues() {
     on "$here" 'xen-domctl save web /var/tmp/web && xen-domctl restore /var/tmp/web'
     runs_on
     equal 'queues after a restore' "$(in_guest 'ls /sys/block/xvda1/mq | wc -l')" 1
+}
+# A guest that is declared not to be Linux moves at the first try. This one is Linux, and may not survive that.
+declared() {
+    on "$here" 'xen-domctl destroy web'
+    boots 'guest_os = "other"'
+    holds_a_write "xen-domctl migrate --live web $other"
+    equal 'tries that were called off' "$(retries)" 0
+    on "$other" 'xen-domctl destroy web'
+    boots
 }
 # A write is in the cache of node1's disks when the guest leaves, and the guest flushes it on node2. Then node1 loses its power.
 cache() {
