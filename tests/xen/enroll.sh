@@ -48,13 +48,17 @@ at a xen-domctl enroll "$tmp/web.cfg"
 state() { at b xen-domctl list --cluster --json | jq -r 'select(.name == "web").kept'; }
 equal "state" "$(state)" up
 
-echo 'a bridge that only the other host has is needed, but not one that no host has'
+echo 'a bridge that only the other host has is needed, but not a bridge or an MTU that no host has'
 ip -n "$(ns b)" link add only-b type bridge
-guest web "vif = ['bridge=only-a', 'bridge=only-b', 'bridge=nowhere']" phy:/dev/vg/template,xvda,w
-at a xen-domctl enroll "$tmp/web.cfg"
-needed=$(at a cluster-stat keys xen/domain/web --json | jq -r '.value | fromjson | .needs[] | select(.kind == "bridge").name' | xargs)
-equal 'its bridges' "$needed" 'only-a only-b'
+guest web "vif = ['bridge=only-a, mtu=9000', 'bridge=only-b', 'bridge=nowhere']" phy:/dev/vg/template,xvda,w
+at a xen-domctl unenroll web
+for time in first second; do
+    at a xen-domctl enroll --best-effort "$tmp/web.cfg"
+    needed=$(at a cluster-stat keys xen/domain/web --json | jq -r '.value | fromjson | .needs[] | select(.kind != "file").name' | xargs)
+    equal "its needs at the $time enrolment" "$needed" 'only-a only-b'
+done
 guest web "vif = ['bridge=only-a']" phy:/dev/vg/template,xvda,w
+at a xen-domctl unenroll web
 at a xen-domctl enroll "$tmp/web.cfg"
 
 echo 'an enrolment that was interrupted is completed by the next one'

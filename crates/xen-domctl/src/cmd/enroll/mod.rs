@@ -126,12 +126,11 @@ pub fn enroll_text(
     if enrolment.standby {
         crate::enrolled::twin::check(&domain, &surveyed).map_err(|No(why)| No(format!("{name}: {why}")))?;
     }
-    if !enrolment.best_effort {
-        check_place(&situation, name, &enrolment)?;
-    }
-    // A bridge or qemu that this host lacks counts if another host has it.
-    let mut unsure = [needs::of_emulation(&domain), needs::of_cards(&domain.vifs())].concat();
+    let mut unsure = may_be_elsewhere(&situation, &domain);
     let asked = Enrolment { needs: needs::keeping(&domain, &[&kept[..], &unsure].concat()), ..enrolment.clone() };
+    if !enrolment.best_effort {
+        check_place(&situation, name, &asked)?;
+    }
     let length = serde_json::to_string(&asked)?.len();
     if length > MAX_ENROLMENT {
         return Err(No(format!("{name}: is too long to be enrolled: {length} of {MAX_ENROLMENT} bytes")).into());
@@ -255,6 +254,15 @@ fn all_others_lack(situation: &Situation, need: &Need) -> bool {
     let others = situation.nodes.iter().filter(|(node, _)| **node != situation.node);
     let reports: Vec<_> = others.filter_map(|(_, node)| node.report.as_ref()).collect();
     !reports.is_empty() && reports.iter().all(|report| report.value.lacks.contains(need))
+}
+
+/// The needs that count if another host has them, even if this one does not. An MTU is not among them, because older hosts
+/// and those without the bridge never report that they lack it. For an enrolled domain no new question is asked, because
+/// it would not fail over meanwhile.
+fn may_be_elsewhere(situation: &Situation, domain: &Domain) -> Vec<Need> {
+    let may_ask = |need: &Need| situation.domains.get(&domain.name).is_none_or(|it| it.value.needs.contains(need));
+    let all = needs::of_emulation(domain).into_iter().chain(needs::of_cards(&domain.vifs()));
+    all.filter(|need| need.kind != "mtu" && may_ask(need) && !all_others_lack(situation, need)).collect()
 }
 
 fn another_has(situation: &Situation, need: &Need) -> bool {
