@@ -122,10 +122,14 @@ fn card<'a>(item: Node<'a, 'a>, adapter: Option<Node<'a, 'a>>) -> anyhow::Result
 }
 
 /// After the disk that boots, as a guest counts them: by controller, and then by the place on it. Each kind of controller
-/// has its own addresses, so the kinds keep the order of the description.
+/// has its own addresses, so the kinds keep the order of the list of disks.
 fn sort<'a>(drives: &mut [Node<'a, 'a>], system: Node<'a, 'a>, items: &[Node<'a, 'a>]) {
     let boots = all(system, "BootOrderSection").find(|it| attribute(*it, "type") == Some("disk"));
     let first = boots.and_then(|it| attribute(it, "instanceId"));
+    drives.sort_by_cached_key(|drive| {
+        let id = field(*drive, "HostResource").rsplit('/').next();
+        all(system.document().root(), "Disk").position(|disk| attribute(disk, "diskId") == id)
+    });
     let controller = |drive| items.iter().copied().find(|item| field(*item, "InstanceID") == field(drive, "Parent"));
     let controllers: Vec<_> = drives.iter().copied().map(controller).collect();
     let kind = |controller: Option<_>| controller.map(|it| field(it, "ResourceType"));
@@ -258,10 +262,13 @@ mod tests {
         let first_with = |kind| {
             let more =
                 format!("<Item><Address>1</Address><InstanceID>9</InstanceID><ResourceType>{kind}</ResourceType>");
-            let text = SHOP.replacen("Parent>3", "Parent>9", 1).replace("<vmw:Config", &(more + "</Item><vmw:Config"));
+            let text = SHOP
+                .replace("Parent>3", "Parent>9")
+                .replacen("Parent>9", "Parent>3", 1)
+                .replace("<vmw:Config", &(more + "</Item><vmw:Config"));
             parse(&text).unwrap().1.remove(0).file.unwrap().0
         };
-        assert_eq!([6, 5].map(first_with), ["shop-disk1.vmdk", "shop-disk2.vmdk"]);
+        assert_eq!([6, 5].map(first_with), ["shop-disk2.vmdk", "shop-disk1.vmdk"]);
     }
 
     #[test]
