@@ -81,12 +81,16 @@ equal 'the address' "$(seed network-config | jq -r '.config[0].subnets[0] | "\(.
 has_line "vif = [ 'mac=$(seed network-config | jq -r '.config[0].mac_address'), bridge=xenbr0' ]"
 imports --image disk.raw --ssh-key key.pub --mtu 1400
 equal 'its card' "$(seed network-config | jq -c '.config[0] | [.mtu, .subnets]')" '[1400,[{"type":"dhcp"}]]'
-printf '\n#!/bin/sh\n\nid\n' >script
+printf '\n #!/bin/sh\n\nid\n' >script
 imports --image disk.raw --cloud-init script
 equal 'a script' "$(seed user-data | tr '\n' ,)" '#!/bin/sh,,id,'
-printf '## template: jinja\n#cloud-config\n' | gzip >packed
-imports --image disk.raw --cloud-init packed
-seed user-data | cmp - packed
+gzip <script >packed
+refused 'give it unpacked' --image disk.raw --cloud-init packed
+for kind in '#!/bin/sh' '## template: jinja\n#cloud-config' '## template: jinja\n#ps1'; do
+    printf '%b\n' "$kind" | gzip >packed
+    imports --image disk.raw --cloud-init packed
+    seed user-data | cmp - packed
+done
 
 echo 'a seed that the guest would ignore'
 echo 'password: x' >user.yaml

@@ -19,13 +19,17 @@ print_user_data() {
         1f8b*)
             gzip -t <"$1" 2>/dev/null || ignored 'it is damaged or incomplete'
             gzip -dc <"$1" | head -c 16M >"$work/text"
+            case $(heading 1) in '#!'*)
+                head -n 1 "$work/text" | grep -qx '#![[:print:][:blank:]]*' || ignored 'its #! line would not work: give it unpacked'
+                ;;
+            esac
             check_kind && cat "$1" && return
             ;;
         2321*0d0a) ;;
         2321*) cat "$1" && return ;;
     esac
-    # A script does not run with an empty line before its #!.
-    text "$1" | sed '/[^[:space:]]/,$!d' >"$work/text"
+    # A script does not run with anything before its #!.
+    text "$1" | sed '/[^[:space:]]/,$!d' | sed '1s/^[[:space:]]*#!/#!/' >"$work/text"
     check_kind
     cat "$work/text"
 }
@@ -33,16 +37,18 @@ print_user_data() {
 # heading NUMBER: that line of the user data, without counting empty ones.
 heading() { awk -v number="$1" 'NF && !--number { $1 = $1; print tolower($0); exit }' "$work/text"; }
 
-# cloud-init knows user data by its first line.
+# cloud-init knows user data by its first line, and a template by the next one.
 check_kind() {
-    case $(heading 1) in
-        '#cloud-config-'* | '#!'* | '#include'* | '#cloud-boothook'* | '#part-handler'*) ;;
-        '#cloud-config'*) check_yaml <"$work/text" ;;
-        '## template: jinja'*)
-            case $(heading 2) in '#cloud-'* | '#!'* | '{'*) ;; *) ignored 'its second line must be #cloud-config, or #! for a script' ;; esac
+    line=first kind=$(heading 1)
+    case $kind in '## template: jinja'*) line=second kind=$(heading 2) ;; esac
+    case $line:$kind in
+        'first:#cloud-config-'* | 'second:#cloud-config'* | 'second:{'*) ;;
+        'first:#cloud-config'*) check_yaml <"$work/text" ;;
+        "$line:#!"* | "$line:#cloud-boothook"* | 'first:#include'* | 'first:#part-handler'*) ;;
+        "$line:#ps1"* | "$line:rem cmd"* | "$line:<powershell>"* | "$line:<script>"*)
+            [ "$has_cloud_init" != true ] || ignored "it is for Windows's Cloudbase-Init"
             ;;
-        '#ps1'* | 'rem cmd'* | '<powershell>'* | '<script>'*) [ "$has_cloud_init" != true ] || ignored "it is for Windows's Cloudbase-Init" ;;
-        *) head -c 4096 "$work/text" | grep -qi mime-version: || ignored 'its first line must be #cloud-config, or #! for a script' ;;
+        *) head -c 4096 "$work/text" | grep -qi mime-version: || ignored "its $line line must be #cloud-config, or #! for a script" ;;
     esac
 }
 
