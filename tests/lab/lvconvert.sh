@@ -104,4 +104,5 @@ grep 'Run this command on node1' "$tmp/err"
 
 echo 'a kill at each step'
 on node1 'umount /run/m && vg-tool vgremove -y vg'
-tar -C "$top/tests/lab" -c volumes | on node1 'tar -C /run -x && sh /run/volumes/lvconvert.sh'
+give_volume_tests node1
+on node1 'sh /run/volumes/lvconvert.sh'

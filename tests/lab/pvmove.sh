@@ -16,7 +16,7 @@ done
 daemon node1 second aoe-vblade --control /run/aoe-vblade/1.sock 1 0 eth1 /dev/vdb
 await node1 30 'aoe-discover && aoe-stat e0.1'
 await node2 30 'aoe-discover && aoe-stat e0.0 && aoe-stat e1.0'
-tar -C "$top/tests/lab" -c volumes | on node1 'tar -C /run -x'
+give_volume_tests node1
 
 # example PAGE NAME: types it on node2, which has the volumes' disk as e0.0.
 example() { example_of "$1" "$2" | cut -f 2- | sed 's/e0\.1/e0.0/g; s/e2\.1/e1.0/g; s/\bpool\b/vg/g' | on node2 'sh -ex'; }

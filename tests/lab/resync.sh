@@ -179,10 +179,9 @@ killed() {
     "$LAB" cut node2 eth1
     writes node1 7 alone
     await node1 60 '! dmsetup ls | grep -q killed_rimage_1'
-    on node1 'vg-tool lvchange -an vg/killed && strace -o /run/calls -e trace=ioctl vg-tool lvchange -aey vg/killed &&
-        vg-tool lvchange -an vg/killed'
-    call=$(on node1 'cat /run/calls' | awk '/DM_TABLE_LOAD/ && ++loads == 5 { print NR + 1 }')
-    on node1 "! strace -o /dev/null -e trace=ioctl -e inject=ioctl:signal=KILL:error=EIO:when=$call vg-tool lvchange -aey vg/killed"
+    give_volume_tests node1
+    # The leg and its metadata have a gate and a path each, so the mirror is the fifth device.
+    on node1 '. /run/volumes/lib.sh; vg-tool lvchange -an vg/killed; killed_at resume:5 lvchange -aey vg/killed'
     on node1 'dmsetup table --inactive vg-killed-real' | grep -q raid1 || fail 'it was killed at another step'
     activates node1
     "$LAB" join node2 eth1

@@ -1,23 +1,23 @@
 #!/bin/sh
 # Snapshots, thin volumes, clones and vg-extender on a real device-mapper. Each step is a script of tests/lab/volumes, which
-# runs on the host.
+# runs on the host. What follows a dash is its argument.
 # In steps: see tests/lib/steps.sh.
 . "$(dirname -- "$0")/../lib/base.sh"
 . "$top/tests/lib/lab.sh"
 . "$top/tests/lib/steps.sh"
 steps_are "$@" <<END
-$(printf '%s\n' setup same data guards xfs extender killed)
+$(printf '%s\n' setup same data guards xfs extender killed-snapshots killed-pools killed-mirrors killed-clustered)
 END
 
 setup() {
     hosts_up 1 --no-xen --disk 5G
     more_programs=vg-extender
     give_programs node1
-    tar -C "$top/tests/lab" -c volumes | on node1 'tar -C /run -x'
+    give_volume_tests node1
     # The hosts have dmeventd, but not the libraries that it loads.
     on node1 'tar -C / -x' <"$("$top/tests/lab/image/extra" dmeventd)/libraries.tar"
     a_cluster node1
 }
 
-on_the_host() { on node1 "sh /run/volumes/$1.sh" || fail "tests/lab/volumes/$1.sh"; }
+on_the_host() { on node1 "sh /run/volumes/${1%-*}.sh $(echo "$1" | cut -s -d - -f 2)" || fail "tests/lab/volumes/${1%-*}.sh"; }
 run_steps on_the_host

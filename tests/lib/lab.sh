@@ -38,6 +38,13 @@ give_programs() {
     done
 }
 
+# give_volume_tests NODE: tests/lab/volumes becomes its /run/volumes.
+give_volume_tests() {
+    cp -r "$top/tests/lab/volumes" "$tmp/"
+    cc -Wall -Werror -shared -fPIC -o "$tmp/volumes/calls.so" "$tmp/volumes/calls.c"
+    tar -C "$tmp" -c volumes | on "$1" 'tar -C /run -x'
+}
+
 # on NODE COMMAND: a shell command there, ours before Debian's in the PATH. After a failure the host may hang, and must not
 # hold the clean-up up.
 on() {

@@ -1,7 +1,8 @@
 #!/bin/sh
-# killed.sh [CASE...]: a command is killed before each of its writes and each ioctl that changes a device. Both programs
+# killed.sh KIND: a command is killed before each of its writes and each ioctl that changes a device. Both programs
 # then read the group as it was or as it is to be. The next command, which is about another volume, leaves nothing
 # suspended, and the data is right. After each write the devices are also taken away, as with the power.
+# shellcheck disable=SC2317 # functions that are called by their names
 . "$(dirname -- "$0")/lib.sh"
 export LVM_SYSTEM_DIR=/run/quick
 mkdir -p "$LVM_SYSTEM_DIR"
@@ -25,13 +26,12 @@ restore() {
     $prepare
 }
 
-# once CALL NUMBER POWER COMMAND...
+# once CALL POWER COMMAND...
 once() {
-    step="$name, $1 $2, power $3" call=$1 number=$2 power=$3 status=0
-    shift 3
+    step="$name, $1, power $2" call=$1 power=$2
+    shift 2
     restore
-    { strace -qq -o trace -e "trace=$call" -e "inject=$call:signal=KILL:when=$number" vg-tool "$@" || status=$?; } >out 2>&1
-    equal "$step: exit status" "$status" 137
+    killed_at "$call" "$@"
     if [ "$power" = off ]; then
         in_sync
         dmsetup remove_all
@@ -60,23 +60,17 @@ sizes() { vg-tool vgchange -q -ay -K v && dmsetup table | cut -d' ' -f1-4 | sort
 killed() {
     name=$1 check=$2
     shift 2
-    case " ${cases:-$name} " in *" $name "*) ;; *) return ;; esac
     restore
     old=$(listed vg-tool)
-    strace -qq -o steps -e trace=ioctl,pwrite64 vg-tool "$@" >out 2>&1 || fail "$name: $(cat out)"
+    calls=$(calls_of "$@")
     new=$(listed vg-tool) wanted="$(sizes) $($check)"
     equal "$name: the data" "${wanted##*=}" "$data"
     vg-tool vgchange -q -an v
-    ioctls=$(grep '^ioctl' steps | grep -n -E 'DM_(DEV_(CREATE|REMOVE|RENAME|SUSPEND)|TABLE_LOAD|TARGET_MSG)' | cut -d: -f1)
-    writes=$(grep -c '^pwrite64' steps) || :
-    # The length of a merge decides how often its command looks at it. The case `merged` has the later steps.
-    [ "$name" != merge ] || ioctls=$(echo "$ioctls" | head -n 5)
-    for at in $ioctls; do once ioctl "$at" on "$@"; done
-    for at in $(seq "$writes"); do
-        once pwrite64 "$at" on "$@"
-        once pwrite64 "$at" off "$@"
+    for at in $calls; do
+        once "$at" on "$@"
+        [ "${at%:*}" != write ] || once "$at" off "$@"
     done
-    echo "$name: killed at $(echo "$ioctls" | wc -w) ioctls and $writes writes"
+    echo "$name: killed before $(counts "$calls")"
 }
 image() {
     vg-tool lvcreate -q -an -l 1 -n other v 2>/dev/null
@@ -86,102 +80,111 @@ image() {
 }
 # apart ORIGIN SNAPSHOT: a write to the origin does not reach the snapshot.
 apart() { put "$1" newest && echo "=$(got "$1") $(got "$2")"; }
-cases=$* prepare=: between='^$' parked='' clustered=''
-
-new_group 1M
-vg-tool lvcreate -q -y -n o -L 2M v
-put o old
-image
-data='newest old'
-killed snapshot 'apart o s' lvcreate -s -n s -L 1M v/o
-between='c.unfinished'
-killed clone 'apart o c' clone v/o v/c
-
-between='^$'
-restore
-vg-tool lvremove -q -y v/other
-vg-tool lvcreate -q -s -n s -L 1M v/o
-put o new
-image
-killed extend 'apart o s' lvextend -L 2M v/s
-killed rename 'apart p s' lvrename v o p
-killed deactivate 'apart o s' lvchange -an v/o
-data='newest newest'
-killed remove 'apart o o' lvremove -y v/s
-between='\[s\]' data=old
-content() { echo "=$(got o)"; }
-killed merge content lvconvert --merge v/s
-# The rest of that command begins when the kernel has nothing left to merge.
-merged() {
-    vg-tool lvconvert -q --merge -b v/s 2>/dev/null || return 0
-    until dmsetup status v-o | grep -q ' 16/[0-9]* 16'; do :; done
-}
-prepare=merged
-killed merged content lvconvert --merge v/s
-between='^$' data='newest old' prepare='vg-tool lvchange --gate v/o'
-killed gated 'apart o s' lvextend -L 3M v/o
-
-prepare=:
-new_group 1M
-image
-data=0.00
-empty() { echo "=$(column p data_percent)"; }
-killed pool empty lvcreate -T -L 2M --poolmetadataspare n v/p
-restore
-vg-tool lvremove -q -y v/other
-vg-tool lvcreate -q -T -L 2M --poolmetadataspare n -V 1M -n t v/p
-put t old
-image
-killed thinremove empty lvremove -y v/t
-data=old
-thin() { echo "=$(got t)"; }
-killed thincreate thin lvcreate -V 1M -n u -T v/p
-killed pooldata thin lvextend -L 3M v/p
-data='newest old'
-killed thinsnapshot 'apart t s' lvcreate -s -n s v/t
-data=768
-metadata() { echo "=$(dmsetup status v-p-tpool | cut -d' ' -f5 | cut -d/ -f2)"; }
-killed poolextend metadata lvextend --poolmetadatasize 3M v/p
-
-# Mirrored volumes, with all legs on the one disk.
 mirrored() { echo "=$(got m)"; }
 written() { put m newest && mirrored; }
-for type in raid1 mirror; do
+prepare=: between='^$' parked='' clustered=''
+
+snapshots() {
     new_group 1M
+    vg-tool lvcreate -q -y -n o -L 2M v
+    put o old
     image
-    data=newest
-    killed "$type" written lvcreate -y --type "$type" -m 1 --alloc anywhere -n m -L 2M v
+    data='newest old'
+    killed snapshot 'apart o s' lvcreate -s -n s -L 1M v/o
+    between='c.unfinished'
+    killed clone 'apart o c' clone v/o v/c
+
+    between='^$'
     restore
     vg-tool lvremove -q -y v/other
-    vg-tool lvcreate -q -y --type "$type" -m 1 --alloc anywhere -n m -L 2M v 2>/dev/null
-    put m old
+    vg-tool lvcreate -q -s -n s -L 1M v/o
+    put o new
     image
+    killed extend 'apart o s' lvextend -L 2M v/s
+    killed rename 'apart p s' lvrename v o p
+    killed deactivate 'apart o s' lvchange -an v/o
+    data='newest newest'
+    killed remove 'apart o o' lvremove -y v/s
+    between='\[s\]' data=old
+    content() { echo "=$(got o)"; }
+    killed merge content lvconvert --merge v/s
+    # The same command, when it finds that the kernel has nothing left to merge.
+    merged() {
+        vg-tool lvconvert -q --merge -b v/s 2>/dev/null || return 0
+        until dmsetup status v-o | grep -q ' 16/[0-9]* 16'; do :; done
+    }
+    prepare=merged
+    killed merged content lvconvert --merge v/s
+    between='^$' data='newest old' prepare='vg-tool lvchange --gate v/o'
+    killed gated 'apart o s' lvextend -L 3M v/o
+}
+
+pools() {
+    new_group 1M
+    image
+    data=0.00
+    empty() { echo "=$(column p data_percent)"; }
+    killed pool empty lvcreate -T -L 2M --poolmetadataspare n v/p
+    restore
+    vg-tool lvremove -q -y v/other
+    vg-tool lvcreate -q -T -L 2M --poolmetadataspare n -V 1M -n t v/p
+    put t old
+    image
+    killed thinremove empty lvremove -y v/t
     data=old
-    killed "${type}extend" mirrored lvextend -L 3M v/m
-    data=
-    killed "${type}remove" 'echo =' lvremove -y v/m
-done
+    thin() { echo "=$(got t)"; }
+    killed thincreate thin lvcreate -V 1M -n u -T v/p
+    killed pooldata thin lvextend -L 3M v/p
+    data='newest old'
+    killed thinsnapshot 'apart t s' lvcreate -s -n s v/t
+    data=768
+    metadata() { echo "=$(dmsetup status v-p-tpool | cut -d' ' -f5 | cut -d/ -f2)"; }
+    killed poolextend metadata lvextend --poolmetadatasize 3M v/p
+}
+
+# Mirrored volumes, with all legs on the one disk.
+mirrors() {
+    for type in raid1 mirror; do
+        new_group 1M
+        image
+        data=newest
+        killed "$type" written lvcreate -y --type "$type" -m 1 --alloc anywhere -n m -L 2M v
+        restore
+        vg-tool lvremove -q -y v/other
+        vg-tool lvcreate -q -y --type "$type" -m 1 --alloc anywhere -n m -L 2M v 2>/dev/null
+        put m old
+        image
+        data=old
+        killed "${type}extend" mirrored lvextend -L 3M v/m
+        data=
+        killed "${type}remove" 'echo =' lvremove -y v/m
+    done
+}
 
 # In a clustered group they have gates and a record. LVM2 does not read such a group.
 # The cluster also knows that the image is older than the last change.
-lvm2() { vg-tool "$@"; }
-clustered=y
-new_group 1M y
-image
-data=newest
-killed clustered written lvcreate -y -m 1 --alloc anywhere -n m -L 2M v
-restore
-vg-tool lvremove -q -y v/other
-vg-tool lvcreate -q -y -m 1 --alloc anywhere -n m -L 2M v 2>/dev/null
-put m old
-image
-data=old
-killed clusteredextend mirrored lvextend -L 3M v/m
-parked=v-m
-# The first command that parks a volume makes the host's flush sink, and so has more ioctls than the later ones.
-restore
-vg-tool lvchange --park v/m
-vg-tool vgchange -q -an v
-killed park mirrored lvchange --park v/m
-prepare='vg-tool lvchange --park v/m'
-killed unpark mirrored lvchange -aey v/m
+clustered() {
+    lvm2() { vg-tool "$@"; }
+    clustered=y
+    new_group 1M y
+    image
+    data=newest
+    killed clustered written lvcreate -y -m 1 --alloc anywhere -n m -L 2M v
+    restore
+    vg-tool lvremove -q -y v/other
+    vg-tool lvcreate -q -y -m 1 --alloc anywhere -n m -L 2M v 2>/dev/null
+    put m old
+    image
+    data=old
+    killed clusteredextend mirrored lvextend -L 3M v/m
+    parked=v-m
+    # The first command that parks a volume makes the host's flush sink, and so has more ioctls than the later ones.
+    restore
+    vg-tool lvchange --park v/m
+    vg-tool vgchange -q -an v
+    killed park mirrored lvchange --park v/m
+    prepare='vg-tool lvchange --park v/m'
+    killed unpark mirrored lvchange -aey v/m
+}
+
+"$1"

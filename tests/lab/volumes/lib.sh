@@ -18,6 +18,24 @@ refused() {
     { [ "$status" = 5 ] && grep -q "$text" err; } || fail "$*: exit status $status: $(cat err)"
 }
 
+# calls_of COMMAND...: runs vg-tool, and prints its calls that change something, by the names of calls.c.
+calls_of() {
+    LD_PRELOAD=/run/volumes/calls.so vg-tool "$@" >out 2>&1 || fail "$*: $(cat out)"
+    grep -qE '^(suspend|resume|remove|rename):' calls || fail "$*: calls.c has seen no device change"
+    cat calls
+}
+
+# killed_at CALL COMMAND...: vg-tool dies before that call.
+killed_at() {
+    fatal=$1 status=0
+    shift
+    { KILL_AT=$fatal LD_PRELOAD=/run/volumes/calls.so vg-tool "$@" || status=$?; } >out 2>&1
+    [ "$status" = 137 ] || fail "$*: exit status $status before $fatal: $(cat out)"
+}
+
+# counts CALLS: such as "2 load 3 write".
+counts() { echo "$1" | cut -d : -f 1 | sort | uniq -c | xargs; }
+
 # lvm2 COMMAND...: Debian's, without its monitor.
 lvm2() {
     verb=$1

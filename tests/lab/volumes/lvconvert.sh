@@ -37,14 +37,11 @@ becomes() {
 
 for legs in 1 0; do
     becomes $((1 - legs))
-    strace -qq -o steps -e trace=ioctl,pwrite64 vg-tool lvconvert -qq -y -m $legs v/m 2>/dev/null
-    ioctls=$(grep '^ioctl' steps | grep -n -E 'DM_(DEV_SUSPEND|TABLE_LOAD|DEV_REMOVE)' | cut -d: -f1 | sed 's/^/ioctl:/')
-    writes=$(seq "$(grep -c '^pwrite64' steps)" | sed 's/^/pwrite64:/')
-    for step in $ioctls $writes; do
+    calls=$(calls_of lvconvert -y -m $legs v/m)
+    for step in $calls; do
         becomes $((1 - legs))
         put m "before $step"
-        strace -qq -o trace -e "trace=${step%:*}" -e "inject=${step%:*}:signal=KILL:when=${step#*:}" \
-            vg-tool lvconvert -y -m $legs v/m >out 2>&1 || :
+        killed_at "$step" lvconvert -y -m $legs v/m
         # The write waits if the device is suspended.
         put m "after $step"
         vg-tool lvchange -aey v/m 2>out || fail "-m $legs, $step: $(cat out)"
@@ -57,6 +54,6 @@ for legs in 1 0; do
             done
         fi
     done
-    echo "-m $legs: killed at $(echo "$ioctls" | wc -w) ioctls and $(echo "$writes" | wc -w) writes"
+    echo "-m $legs: killed before $(counts "$calls")"
 done
 kill $keeper

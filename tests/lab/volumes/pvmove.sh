@@ -16,22 +16,19 @@ on_disk() {
     extent=${place#*(}
     dd if="${place%(*}" bs=4096 skip=$(((${extent%)} + 1) * 256 + 1)) count=1 iflag=direct status=none | tr -d '\0'
 }
-# killed CALL NUMBER
+# killed CALL
 killed() {
-    place=$(column m devices) status=0
-    put m "before $*"
-    { strace -qq -o trace -e "trace=$1" -e "inject=$1:signal=KILL:when=$2" vg-tool pvmove "${place%(*}" || status=$?; } >out 2>&1
-    equal "$*: exit status" "$status" 137
+    place=$(column m devices)
+    put m "before $1"
+    killed_at "$1" pvmove "${place%(*}"
 }
 is_settled() {
     equal "$*: what is left" "$(dmsetup info -c --noheadings -o attr | grep -v '^L--' || :)$(find /run/lock/lvm /run/lvm -name 'U_*' -o -name 'held-*')" ''
 }
 
-strace -qq -o steps -e trace=ioctl,pwrite64 vg-tool pvmove -q /dev/vdb
-ioctls=$(grep '^ioctl' steps | grep -n -E 'DM_(DEV_SUSPEND|TABLE_LOAD|TARGET_MSG)' | cut -d: -f1)
-writes=$(seq "$(grep -c '^pwrite64' steps)")
-for step in $(echo "$ioctls" | sed 's/^/ioctl:/') $(echo "$writes" | sed 's/^/pwrite64:/'); do
-    killed "${step%:*}" "${step#*:}"
+calls=$(calls_of pvmove /dev/vdb)
+for step in $calls; do
+    killed "$step"
     # The write waits if the device is suspended.
     put m "after $step" &
     vg-tool lvchange -aey v/m 2>/dev/null
@@ -41,28 +38,27 @@ for step in $(echo "$ioctls" | sed 's/^/ioctl:/') $(echo "$writes" | sed 's/^/pw
     vg-tool pvmove -q
     equal "$step: in the end" "$(got m), $(on_disk), $(dmsetup message v-m-path 0 @stats_list)" "after $step, after $step, "
 done
-for at in $writes; do
-    killed pwrite64 "$at"
+for at in $(echo "$calls" | grep write); do
+    killed "$at"
     # As after a crash of the host.
     dmsetup remove_all
     rm -rf /dev/v /dev/mapper/v-* /run/lock/lvm/U_* /run/lvm/mapped
     vg-tool lvchange -aey --gate v/m 2>/dev/null
     vg-tool pvmove -q
-    equal "crash at write $at" "$(got m)" "before pwrite64 $at"
+    equal "crash at $at" "$(got m)" "before $at"
 done
-echo "killed at $(echo "$ioctls" | wc -w) ioctls and twice at $(echo "$writes" | wc -w) writes"
+echo "killed before $(counts "$calls")"
 
 echo 'the new disk goes before the volume is resumed, and comes back'
-load=$(grep '^ioctl' steps | grep -n DM_TABLE_LOAD | head -n 1 | cut -d: -f1)
-killed ioctl "$load"
+killed load:1
 vg-tool vgchange --devices "${place%(*}" --poll y v >out 2>&1 || :
 equal 'its table' "$(dmsetup table v-m-path | cut -d ' ' -f 3)" error
 vg-tool vgchange --poll y v 2>/dev/null
-equal 'afterwards' "$(got m)" "before ioctl $load"
+equal 'afterwards' "$(got m)" 'before load:1'
 is_settled 'afterwards'
 
 echo 'vg-keeper resumes the volume'
-killed ioctl "$load"
+killed load:1
 equal 'the device' "$(dmsetup info -c --noheadings -o suspended v-m-path)" Suspended
 vg-keeper 2>keeper.log &
 put m kept
