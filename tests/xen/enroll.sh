@@ -50,13 +50,29 @@ equal "state" "$(state)" up
 
 echo 'a bridge that only the other host has is needed, but not a bridge or an MTU that no host has'
 ip -n "$(ns b)" link add only-b type bridge
-guest web "vif = ['bridge=only-a, mtu=9000', 'bridge=only-b', 'bridge=nowhere']" phy:/dev/vg/template,xvda,w
+guest web "vif = ['bridge=only-a, mtu=9000', 'bridge=only-b, mtu=9000', 'bridge=nowhere']" phy:/dev/vg/template,xvda,w
 at a xen-domctl unenroll web
-for time in first second; do
-    at a xen-domctl enroll --best-effort "$tmp/web.cfg"
-    needed=$(at a cluster-stat keys xen/domain/web --json | jq -r '.value | fromjson | .needs[] | select(.kind != "file").name' | xargs)
-    equal "its needs at the $time enrolment" "$needed" 'only-a only-b'
-done
+needed() {
+    at a xen-domctl enroll --best-effort "$tmp/$1.cfg" >&2
+    at a cluster-stat keys "xen/domain/$1" --json | jq -r '.value | fromjson | .needs[] | select(.kind != "file").name' | xargs
+}
+for time in first second; do equal "its needs at the $time enrolment" "$(needed web)" 'only-a only-b'; done
+
+echo 'that bridge stays needed while its host does not answer'
+kill -STOP "$(cat "$tmp/b/keeper.pid")"
+guest web "vif = ['bridge=only-b']" phy:/dev/vg/template,xvda,w
+needs=$(needed web)
+kill -CONT "$(cat "$tmp/b/keeper.pid")"
+equal 'its needs' "$needs" only-b
+
+echo 'and it is needed by an enrolled domain that gets a card on it'
+guest x '' phy:/dev/vg/spare,xvda,w
+at a xen-domctl create "$tmp/x.cfg"
+equal 'its needs before' "$(needed x)" ''
+guest x "vif = ['bridge=only-b']" phy:/dev/vg/spare,xvda,w
+equal 'its needs' "$(needed x)" only-b
+at a xen-domctl unenroll x
+at a xen-domctl destroy x
 guest web "vif = ['bridge=only-a']" phy:/dev/vg/template,xvda,w
 at a xen-domctl unenroll web
 at a xen-domctl enroll "$tmp/web.cfg"

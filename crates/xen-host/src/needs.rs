@@ -107,7 +107,9 @@ pub fn keeping(domain: &Domain, former: &[Need]) -> Vec<Need> {
         needs.push(need("xen", "firmware", "hvmloader"));
     }
     needs.extend(of_emulation(domain).into_iter().chain(of_cards(&domain.vifs())));
-    needs.retain(|need| former.contains(need) || is_here(need));
+    // A host without the bridge does not report that it lacks the MTU, but it does not have that MTU either.
+    let has_bridge = |need: &Need| mtu_in(need).is_none_or(|(_, bridge)| bridges::carries(bridge).is_some());
+    needs.retain(|need| former.contains(need) || is_here(need) && has_bridge(need));
     needs.dedup();
     needs
 }

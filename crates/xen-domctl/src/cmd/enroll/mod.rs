@@ -139,7 +139,10 @@ pub fn enroll_text(
         return Ok(false);
     }
     let (answers, revision) = ask_others(&mut cluster, &situation, name, &asked, &enrolment.needs)?;
-    unsure.retain(|need| another_has(&answers, need));
+    // The only host that has one of the former needs may be away just now.
+    let was_needed =
+        |need: &Need| former.is_some_and(|it| it.value.why != BEING_ENROLLED && it.value.needs.contains(need));
+    unsure.retain(|need| was_needed(need) || another_has(&answers, need));
     enrolment.needs = needs::keeping(&domain, &[kept, unsure].concat());
     write(&mut cluster, name, Some(&enrolment), revision)?;
     if let Some(all) = typed(&enrolment).filter(|all| !is_set && typed(&rules.applied_to(None)).as_ref() != Some(all)) {
@@ -260,7 +263,8 @@ fn all_others_lack(situation: &Situation, need: &Need) -> bool {
 /// and those without the bridge never report that they lack it. For an enrolled domain no new question is asked, because
 /// it would not fail over meanwhile.
 fn may_be_elsewhere(situation: &Situation, domain: &Domain) -> Vec<Need> {
-    let may_ask = |need: &Need| situation.domains.get(&domain.name).is_none_or(|it| it.value.needs.contains(need));
+    let is_asked = |need: &Need| situation.domains.values().any(|it| it.value.needs.contains(need));
+    let may_ask = |need: &Need| !situation.domains.contains_key(&domain.name) || is_asked(need);
     let all = needs::of_emulation(domain).into_iter().chain(needs::of_cards(&domain.vifs()));
     all.filter(|need| need.kind != "mtu" && may_ask(need) && !all_others_lack(situation, need)).collect()
 }
