@@ -86,7 +86,9 @@ imports --image disk.raw --cloud-init script
 equal 'a script' "$(seed user-data | tr '\n' ,)" '#!/bin/sh,,id,'
 gzip <script >packed
 refused 'give it unpacked' --image disk.raw --cloud-init packed
-for kind in '#!/bin/sh' '## template: jinja\n#cloud-config' '## template: jinja\n#ps1'; do
+printf '## template: jinja\n\n#!/bin/sh\n' >template
+refused 'must begin with the #!' --image disk.raw --cloud-init template
+for kind in '#!/bin/sh' '## template: jinja\n#!/bin/sh' '## template: jinja\n#cloud-config' '## template: jinja\n#ps1'; do
     printf '%b\n' "$kind" | gzip >packed
     imports --image disk.raw --cloud-init packed
     seed user-data | cmp - packed

@@ -44,7 +44,8 @@ check_kind() {
     case $line:$kind in
         'first:#cloud-config-'* | 'second:#cloud-config'* | 'second:{'*) ;;
         'first:#cloud-config'*) check_yaml <"$work/text" ;;
-        "$line:#!"* | "$line:#cloud-boothook"* | 'first:#include'* | 'first:#part-handler'*) ;;
+        'second:#!'*) sed -n 2p "$work/text" | grep -q '^#!' || ignored 'its second line must begin with the #!' ;;
+        'first:#!'* | "$line:#cloud-boothook"* | 'first:#include'* | 'first:#part-handler'*) ;;
         "$line:#ps1"* | "$line:rem cmd"* | "$line:<powershell>"* | "$line:<script>"*)
             [ "$has_cloud_init" != true ] || ignored "it is for Windows's Cloudbase-Init"
             ;;
