@@ -46,6 +46,7 @@ int ioctl(int file, unsigned long request, struct dm_ioctl *header)
     case DM_DEV_REMOVE: BEFORE("remove"); break;
     case DM_DEV_RENAME: BEFORE("rename"); break;
     case DM_TABLE_LOAD: BEFORE("load"); break;
+    case DM_TABLE_CLEAR: BEFORE("clear"); break;
     case DM_TARGET_MSG: BEFORE("message"); break;
     case DM_DEV_SUSPEND:
         if (header->flags & DM_SUSPEND_FLAG)

@@ -66,6 +66,7 @@ killed() {
     new=$(listed vg-tool) wanted="$(sizes) $($check)"
     equal "$name: the data" "${wanted##*=}" "$data"
     vg-tool vgchange -q -an v
+    [ "$old" = "$new" ] || echo "$calls" | grep -q write || fail "$name: calls.c has seen no write"
     for at in $calls; do
         once "$at" on "$@"
         [ "${at%:*}" != write ] || once "$at" off "$@"
