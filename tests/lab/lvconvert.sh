@@ -89,16 +89,56 @@ written 'vg-tool lvconvert -y -m 0 vg/m /dev/etherd/e0.1' /dev/vdc
 equal 'extents in use' "$(on node1 'vg-tool vgs --noheadings -o vg_extent_count,vg_free_count' | awk '{ print $1 - $2 }')" 10
 equal 'records' "$(on node1 'cluster-stat keys xen/mirrors/; cluster-stat keys lvm/orders/')" ''
 
-echo 'an inactive volume is converted, and the disk of its new leg is away at the next start'
-on node1 'umount /run/m && vg-tool lvchange -an vg/m && vg-tool lvconvert -y -m 1 vg/m /dev/etherd/e0.1'
+# starts_alone DISK...: the volume starts while e0.1 is away. What it gets meanwhile is later in the legs on these disks.
+starts_alone() {
+    note=$(date +%s)
+    on node1 "vg-tool lvchange -aey vg/m && mount /dev/vg/m /run/m && echo $note >/run/m/note && sync"
+    exports node2
+    written 'aoe-discover' "$@"
+    equal 'what it got meanwhile' "$(on node1 'cat /run/m/note')" "$note"
+}
+returns() { exports node2 && await node1 60 'aoe-discover; vg-tool pvs /dev/etherd/e0.1'; }
+converted() { on node1 "umount /run/m && vg-tool lvchange -an vg/m && vg-tool lvconvert -y -m 1 vg/m $1"; }
+
+echo 'an inactive volume is converted, and the disk of its new leg goes before a vg-keeper has filled that'
+for keeper in node1 node2; do stop $keeper vg-keeper; done
+converted /dev/etherd/e0.1
 stop node2 target
-on node1 'vg-tool lvchange -aey vg/m && mount /dev/vg/m /run/m && echo alone >/run/m/note && sync'
-exports node2
-written 'aoe-discover' /dev/vdc /dev/etherd/e0.1
+for keeper in node1 node2; do daemon $keeper vg-keeper vg-keeper; done
+starts_alone /dev/vdc /dev/etherd/e0.1
+written 'vg-tool lvconvert -y -m 0 vg/m /dev/vdc' /dev/etherd/e0.1
+
+echo 'its new leg is filled, and then the disk of the first one goes'
+converted /dev/vdc
+wait_for 120 has_legs /dev/etherd/e0.1 /dev/vdc
+stop node2 target
+starts_alone /dev/etherd/e0.1 /dev/vdc
+written 'vg-tool lvconvert -y -m 0 vg/m /dev/etherd/e0.1' /dev/vdc
+
+echo 'a new volume with three legs lacks one at its first start'
+on node1 'vg-tool lvcreate -an -Zn -m 2 -n new -L 2M vg /dev/etherd/e0.1 /dev/vdc /dev/vdb'
+stop node2 target
+on node1 'vg-tool lvchange -aey vg/new && head -c 2097152 /dev/urandom >/run/new && dd if=/run/new of=/dev/vg/new bs=1M oflag=direct'
+echo 'the cluster loses its record, and the first leg returns'
+on node1 'vg-tool lvchange -an vg/new'
+on node1 'cluster-stat keys xen/mirrors/ --json' | jq -c '{id: 1, op: "delete", key}' |
+    on node1 'socat -t 3 - UNIX:/run/cluster/cluster-join.sock,shut-none'
+equal 'records' "$(on node1 'cluster-stat keys xen/mirrors/')" ''
+returns
+on node1 'vg-tool lvchange -aey vg/new'
+await node1 90 '[ "$(vg-tool lvs -a -o copy_state vg | grep -c current)" = 3 ]'
+on node1 'set -e; for leg in 0 1 2; do dd if=/dev/mapper/vg-new_rimage_$leg bs=2M iflag=direct status=none | cmp - /run/new; done'
+on node1 'vg-tool lvremove -y vg/new'
+
+echo 'a volume that has started alone is made linear, and gets a gate'
+converted /dev/etherd/e0.1
+stop node2 target
+on node1 'vg-tool lvchange -aey vg/m && mount /dev/vg/m /run/m'
+stop node1 vg-keeper
+returns
 written 'vg-tool lvconvert -y -m 0 vg/m' /dev/vdc
 
 echo 'without a vg-keeper on the other host'
-stop node1 vg-keeper
 fails 5 on node2 'vg-tool lvconvert -y -m 1 vg/m'
 grep 'Run this command on node1' "$tmp/err"
 

@@ -9,6 +9,9 @@
 //! 24  failed legs, a bit each   4096       "bitm"                       4096 + 52  bytes of a region
 //! 32  recovered up to here      4096 + 24  events                       4096 + 256 a bit for each region
 //! ```
+//!
+//! A leg that has run alone before it got a superblock has a note of ours at 256: "ranalone", and the seconds since 1970.
+//! The kernel reads nothing there, and zeroes it with the first superblock.
 
 use std::ops::Range;
 
@@ -21,6 +24,8 @@ const FAILED: usize = 24;
 const RECOVERY: usize = 32;
 const RESYNCED: usize = 40;
 const SECTORS: usize = 88;
+const NOTE: usize = 256;
+const RAN_ALONE: [u8; 8] = *b"ranalone";
 const BITMAP: usize = 4096;
 const BITMAP_EVENTS: usize = BITMAP + 24;
 const CLEARED: usize = BITMAP + 32;
@@ -78,6 +83,20 @@ impl Meta {
     #[must_use]
     pub fn events(bytes: &[u8]) -> Option<u64> {
         u64_at(bytes, EVENTS).filter(|_| bytes.starts_with(b"DmRd"))
+    }
+
+    /// The first block for a leg that has no superblock yet, and from `now` on gets writes that the others miss.
+    #[must_use]
+    pub fn running_alone(now: u64) -> Vec<u8> {
+        let mut bytes = [&[0; NOTE][..], &RAN_ALONE, &now.to_le_bytes()].concat();
+        bytes.resize(BITMAP, 0);
+        bytes
+    }
+
+    /// The time that was given to [`running_alone`](Self::running_alone).
+    #[must_use]
+    pub fn ran_alone(bytes: &[u8]) -> Option<u64> {
+        u64_at(bytes.get(NOTE..)?.strip_prefix(&RAN_ALONE)?, 0)
     }
 
     /// Reads the start of a metadata part. `sectors` is the size of the volume. `None`: the leg has never been used, or the
@@ -183,6 +202,17 @@ mod tests {
         let mut bytes = md_disk("dm-raid-clean");
         bytes[at..at + value.len()].copy_from_slice(value);
         bytes
+    }
+
+    #[test]
+    fn the_note_of_a_leg_that_ran_alone_is_no_superblock() {
+        let golden = md_disk("ran-alone");
+        assert_eq!(Meta::running_alone(1_800_000_000), golden);
+        for end in 0..=golden.len() {
+            assert_eq!(Meta::ran_alone(&golden[..end]), (end >= 272).then_some(1_800_000_000));
+        }
+        assert!((0..64).all(|bit| Meta::ran_alone(&Meta::running_alone(1 << bit)) == Some(1 << bit)));
+        assert_eq!((Meta::events(&golden), Meta::ran_alone(&md_disk("dm-raid-clean"))), (None, None));
     }
 
     #[test]

@@ -54,16 +54,29 @@ impl Activation<'_> {
                 .filter(|leg| metas[*leg].is_some_and(|it| it.is_resyncing))
                 .for_each(|leg| record.note_unfinished(leg));
         }
+        let has_superblock = |index: usize| Meta::events(&starts[index]).is_some();
+        let last_alone = (0..count).filter_map(|index| Some((Meta::ran_alone(&starts[index])?, index))).max();
+        // Without the record, the kernel would copy the first leg over one that has run alone.
+        if let Some((_, index)) = last_alone
+            && !record.mirror().has_current()
+            && (0..count).all(|index| usable[index] && !has_superblock(index))
+        {
+            trust_only(record, index);
+        }
         let legs = record.choose(&usable, self.accept_stale)?;
-        let known = &record.mirror().legs;
+        let (known, first) = (&record.mirror().legs, legs[0]);
+        // A crash may have left the first superblock only on a leg that was about to be filled.
+        let is_behind = |index: usize| {
+            Meta::ran_alone(&starts[first]).is_some()
+                && !known[index].copy.is_in_sync()
+                && metas[index].is_none_or(|meta| meta.is_resyncing)
+        };
         let is_empty = |index: usize| known[index].copy.state.is_incomplete();
-        // The volume was linear, and its first leg has no superblock yet. The kernel writes one only if all legs are there.
-        if is_needed && metas[legs[0]].is_none() && (0..count).all(|index| index == legs[0] || is_empty(index)) {
+        let is_new = |index: usize| index == first || !has_superblock(index) || is_empty(index) || is_behind(index);
+        // The volume has never run as a mirror. The kernel writes the first superblocks only if all legs are there.
+        if is_needed && known[first].copy.is_in_sync() && metas[first].is_none() && (0..count).all(is_new) {
             if legs.len() < count {
-                let (running, legs) = (record.mirror().clone(), vec![legs[0]]);
-                record.write(running.clone(), &legs)?;
-                let plan = Plan { loading: running.clone(), source: None, legs, rebuilt: Vec::new(), running };
-                return Ok((plan, Kind::Mirror));
+                return Ok((self.prepare_alone(vg, mirrored, record, first)?, Kind::Mirror));
             }
             for (leg, meta) in mirrored.legs.iter().zip(&mut metas) {
                 leg.meta
@@ -94,6 +107,17 @@ impl Activation<'_> {
         Ok((plan, Kind::Raid1))
     }
 
+    /// Prepares a table that maps the leg `index` directly.
+    fn prepare_alone(&self, vg: &Vg, mirrored: &Mirrored<'_>, record: &mut Record<'_>, index: usize) -> Result<Plan> {
+        trust_only(record, index);
+        record.put()?;
+        if let Some(part) = mirrored.legs[index].meta {
+            write_start_on_disk(self.world, vg, part, &Meta::running_alone(now()))?;
+        }
+        let running = record.mirror().clone();
+        Ok(Plan { loading: running.clone(), source: None, legs: vec![index], rebuilt: Vec::new(), running })
+    }
+
     /// Prepares the legs of a volume of type `mirror`. Also returns `log` if the new table can use that mirror log.
     pub(super) fn prepare_mirror<'l>(
         &self,
@@ -115,5 +139,13 @@ impl Activation<'_> {
         next.log_is_old = log.is_none();
         record.write(next.clone(), &legs)?;
         Ok((Plan { loading: next.clone(), source: None, legs, rebuilt: Vec::new(), running: next }, log))
+    }
+}
+
+/// All legs but `index` need a full resync, because no bitmap notes what they miss.
+fn trust_only(record: &mut Record<'_>, index: usize) {
+    for (place, leg) in record.legs_mut().iter_mut().enumerate() {
+        leg.mark(place == index, now(), "a disk was missing at the mirror's first start");
+        leg.rebuild = place != index;
     }
 }

@@ -13,7 +13,7 @@ use std::io;
 use lvm2_edit::disks;
 use lvm2_format::mirrored::{Kind, Leg, Mirrored};
 use lvm2_format::{Lv, Vg};
-use nines_sys::dm::Info;
+use nines_sys::dm::{Info, Target};
 use replica::gate::BEHIND;
 use replica::host_raid::{Health, LEGS, Plan, Top};
 
@@ -46,13 +46,15 @@ pub fn top(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> Result<Option<Top>> {
     Ok(Top::read(&mapper.table(&uuid).at(&lv.name)?, &mapper.state(&uuid).at(&lv.name)?))
 }
 
-/// Whether a volume is linear in the metadata, but still has a `raid` table in the kernel.
+/// Whether a volume is linear in the metadata, but still has a table with legs in the kernel.
 pub(super) fn was_mirrored(mapper: &dyn Mapper, vg: &Vg, lv: &Lv) -> io::Result<bool> {
     let legs = legs_uuid(vg, lv);
     if !vg.is_clustered() || lv.kind() != "striped" || mapper.status(&legs)?.is_none() {
         return Ok(false);
     }
-    Ok(mapper.table(&legs)?.iter().any(|target| target.kind == "raid"))
+    // A leg that runs alone is mapped from its first sector. The extents of a snapshot's origin never begin there.
+    let maps_legs = |it: &Target| it.kind == "raid" || it.kind == "linear" && it.params.ends_with(" 0");
+    Ok(mapper.table(&legs)?.iter().any(maps_legs))
 }
 
 /// The device's `major:minor`, as in tables.
