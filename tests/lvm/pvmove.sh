@@ -70,7 +70,7 @@ on long | grep -qv "$b" || ours pvmove -q "$b" "$c"
 # strace counts the calls of each thread by themselves. So with -f it kills the copying, and without -f the commit after it.
 for round in fdatasync:-fqq pwrite64:-fqq pwrite64:-qq; do
     call=${round%:*} at=1
-    until strace "${round#*:}" -o "$tmp/trace" -e trace=$call -e inject=$call:signal=KILL:when=$at vg-tool pvmove "$from" "$to" >"$tmp/out" 2>&1; do
+    until strace "${round#*:}" -o "$tmp/trace" -e "trace=$call" -e "inject=$call:signal=KILL:when=$at" vg-tool pvmove "$from" "$to" >"$tmp/out" 2>&1; do
         grep -q 'killed by SIGKILL' "$tmp/trace" || fail "$call $at: $(cat "$tmp/out")"
         equal "$call $at: the data" "$(contents lvm2)" "$data"
         ours pvmove -q 2>/dev/null
