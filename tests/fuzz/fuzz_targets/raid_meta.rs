@@ -5,11 +5,11 @@ use libfuzzer_sys::fuzz_target;
 use md_format::Meta;
 
 fuzz_target!(|bytes: &[u8]| {
+    let _ = Meta::ran_alone(bytes);
     let Some((sectors, rest)) = bytes.split_first_chunk::<8>() else { return };
     let sectors = u64::from_le_bytes(*sectors) >> (sectors[0] % 64);
     let Some((superblock, bitmap)) = rest.split_at_checked(92) else { return };
     let mut part = [b"DmRd", superblock, &[0; 4000], b"bitm", bitmap].concat();
-    let _ = Meta::ran_alone(&part);
     let Some(meta) = Meta::read(&part, sectors) else { return };
     let meta = Meta { failed: 2, is_resyncing: false, events_cleared: 0, ..meta };
     meta.write(&mut part, sectors);
