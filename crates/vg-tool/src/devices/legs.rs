@@ -56,7 +56,7 @@ impl Activation<'_> {
         }
         let has_superblock = |index: usize| Meta::events(&starts[index]).is_some();
         let last_alone = (0..count).filter_map(|index| Some((Meta::ran_alone(&starts[index])?, index))).max();
-        // Without the record, the kernel would copy the first leg over one that has run alone.
+        // If the cluster has lost its record, only the note shows which leg has the newest writes. The kernel would take leg 0.
         if let Some((_, index)) = last_alone
             && !record.mirror().has_current()
             && (0..count).all(|index| usable[index] && !has_superblock(index))
