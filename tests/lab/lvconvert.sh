@@ -104,8 +104,10 @@ echo 'an inactive volume is converted, and the disk of its new leg goes before a
 for keeper in node1 node2; do stop $keeper vg-keeper; done
 converted /dev/etherd/e0.1
 stop node2 target
-for keeper in node1 node2; do daemon $keeper vg-keeper vg-keeper; done
+daemon node1 vg-keeper vg-keeper
 starts_alone /dev/vdc /dev/etherd/e0.1
+# Not earlier: node2 reaches both disks, and would fill the leg.
+daemon node2 vg-keeper vg-keeper
 written 'vg-tool lvconvert -y -m 0 vg/m /dev/vdc' /dev/etherd/e0.1
 
 echo 'its new leg is filled, and then the disk of the first one goes'
