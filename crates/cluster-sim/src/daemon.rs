@@ -231,6 +231,7 @@ impl World {
         }
         self.trace.note(self.time, || format!("n{id} boots ({boot})"));
         self.after(100 * MS, Happening::Start { host: id, boot });
+        self.lose_caches(id);
         self.keepers_start(id);
     }
 

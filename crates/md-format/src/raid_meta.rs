@@ -50,6 +50,8 @@ pub struct Meta {
     pub is_resyncing: bool,
     /// The size of the volume when it was last active.
     pub sectors: u64,
+    /// How many bytes of the volume each bit of the bitmap stands for.
+    pub region: u32,
     /// The legs may differ: the host has crashed, a leg was missing, or the initial resync has not finished.
     pub is_dirty: bool,
     /// The event count when a bit was last cleared. If it equals `events`, a degraded start forgets the dirty regions.
@@ -104,14 +106,13 @@ impl Meta {
     #[must_use]
     pub fn read(bytes: &[u8], sectors: u64) -> Option<Self> {
         let unsynced = unsynced(bytes, sectors)?;
-        // Bits beyond the end of the bytes count as set.
-        let is_set = |region| place(region).and_then(|(at, bit)| Some(bytes.get(at)? & bit)) != Some(0);
         Some(Self {
             events: u64_at(bytes, EVENTS)?,
             failed: u64_at(bytes, FAILED)?,
             is_resyncing: u64_at(bytes, RECOVERY)? != DONE,
             sectors: u64_at(bytes, SECTORS)?,
-            is_dirty: !unsynced.is_empty() || (0..unsynced.end).any(is_set),
+            region: u32_at(bytes, REGION)?,
+            is_dirty: !unsynced.is_empty() || (0..unsynced.end).any(|region| is_set(bytes, region)),
             events_cleared: u64_at(bytes, CLEARED)?,
         })
     }
@@ -120,16 +121,35 @@ impl Meta {
     /// each region that may differ, because the kernel resyncs only marked regions to a failed leg.
     pub fn write(&self, bytes: &mut [u8], sectors: u64) {
         let Some(unsynced) = unsynced(bytes, sectors) else { return };
-        let length = bytes.len();
-        for (at, bit) in unsynced.map_while(|region| place(region).filter(|(at, _)| *at < length)) {
-            bytes[at] |= bit;
-        }
+        set(bytes, unsynced, |_| true);
         bytes[FLAGS] &= !UNTRUSTED;
         let Self { events, failed, events_cleared, .. } = *self;
         let numbers = [(EVENTS, events), (BITMAP_EVENTS, events), (FAILED, failed), (CLEARED, events_cleared)];
         for (at, number) in numbers.into_iter().chain((!self.is_resyncing).then_some((RECOVERY, DONE))) {
             bytes[at..at + 8].copy_from_slice(&number.to_le_bytes());
         }
+    }
+
+    /// Whether a bit means the same region in both legs' bitmaps.
+    #[must_use]
+    pub fn has_geometry_of(&self, other: &Self) -> bool {
+        (self.sectors, self.region) == (other.sectors, other.region)
+    }
+
+    /// Sets the bit of each region that may differ according to the metadata part `other`. That is every region if
+    /// `other` is invalid, or has regions of another size.
+    pub fn merge(bytes: &mut [u8], other: &[u8], sectors: u64) {
+        let Some(Range { end, .. }) = unsynced(bytes, sectors) else { return };
+        let theirs = unsynced(other, sectors).filter(|_| u32_at(other, REGION) == u32_at(bytes, REGION));
+        let theirs = theirs.unwrap_or(0..end);
+        set(bytes, 0..end, |region| theirs.contains(&region) || is_set(other, region));
+    }
+
+    /// Whether this metadata part vouches that the legs are equal in the region with the volume's byte `offset`.
+    #[must_use]
+    pub fn is_clean_at(bytes: &[u8], sectors: u64, offset: u64) -> bool {
+        let region = u32_at(bytes, REGION).and_then(|size| offset.checked_div(size.into()));
+        unsynced(bytes, sectors).zip(region).is_some_and(|(rest, region)| region < rest.start && !is_set(bytes, region))
     }
 
     /// Makes the kernel go on with a resync at the sector `reached`, or earlier if the superblock says so. No leg counts as
@@ -183,6 +203,20 @@ fn unsynced(bytes: &[u8], sectors: u64) -> Option<Range<u64>> {
     let resynced = if is_stale || bytes[FLAGS] & UNTRUSTED != 0 { 0 } else { u64_at(bytes, RESYNCED)? };
     let end = sectors.div_ceil(region);
     Some(if resynced >= sectors { end..end } else { resynced / region..end })
+}
+
+/// Bits beyond the end of the bytes count as set.
+fn is_set(bytes: &[u8], region: u64) -> bool {
+    place(region).and_then(|(at, bit)| Some(bytes.get(at)? & bit)) != Some(0)
+}
+
+fn set(bytes: &mut [u8], regions: Range<u64>, is_meant: impl Fn(u64) -> bool) {
+    for region in regions {
+        let Some((at, bit)) = place(region).filter(|(at, _)| *at < bytes.len()) else { return };
+        if is_meant(region) {
+            bytes[at] |= bit;
+        }
+    }
 }
 
 /// The byte offset and the bit mask of a region's bit in the bitmap.
@@ -258,6 +292,28 @@ mod tests {
             let meta = Meta::read(&bytes, SIZE).unwrap();
             meta.write(&mut bytes, SIZE);
             assert_eq!((meta.is_dirty, bytes[BITS], bytes[FLAGS]), (true, bits, 0), "byte {at}");
+        }
+    }
+
+    #[test]
+    fn a_merged_bitmap_is_clean_only_where_both_were() {
+        for (other, bits) in [
+            (with(BITS, &[0b0100]), 0b0101),
+            (with(RESYNCED, &(6 * 4096u64).to_le_bytes()), 0b1100_0001),
+            (with(FLAGS, &[2]), 0xff),
+            (with(REGION + 2, &[0x40]), 0xff),
+        ] {
+            let mut bytes = with(BITS, &[1]);
+            Meta::merge(&mut bytes, &other, SIZE);
+            assert_eq!(bytes, with(BITS, &[bits]));
+            assert!((0..8).all(|at| Meta::is_clean_at(&bytes, SIZE, at << 21 | 4096) == (bits >> at & 1 == 0)));
+            assert!(!Meta::is_clean_at(&bytes, SIZE, SIZE * SECTOR));
+        }
+        let clean = md_disk("dm-raid-clean");
+        for length in 0..=BITS {
+            let mut bytes = clean.clone();
+            Meta::merge(&mut bytes, &clean[..length], SIZE);
+            assert!(bytes[BITS] == 0xff && !Meta::is_clean_at(&clean[..length], SIZE, 0), "{length}");
         }
     }
 

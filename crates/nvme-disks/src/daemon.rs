@@ -40,6 +40,8 @@ const FILTER: Duration = Duration::from_secs(60);
 
 pub struct Daemon {
     pub boot: String,
+    /// The daemon has found no state file.
+    pub is_afresh: bool,
     pub devices: Devices,
     hosts: Mutex<Arc<Hosts>>,
     exports: Mutex<BTreeMap<String, Arc<Export>>>,
@@ -59,12 +61,14 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     // The port also keeps a second daemon away.
     let callers = TcpListener::bind((hosts.address, wire::PORT)).with_context(|| format!("TCP port {}", wire::PORT))?;
     nvmet::load()?;
+    let state = State::read()?;
     let daemon: &'static Daemon = Box::leak(Box::new(Daemon {
         boot: fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim_end().to_owned(),
+        is_afresh: state.is_none(),
         devices: Devices::default(),
         hosts: Mutex::new(Arc::new(hosts)),
         exports: Mutex::default(),
-        state: Mutex::new((State::read()?, String::new())),
+        state: Mutex::new((state.unwrap_or_default(), String::new())),
     }));
     daemon.devices.tidy();
     Note::all().into_iter().filter(Note::is_live).try_for_each(|note| daemon.devices.add(note))?;

@@ -1,8 +1,7 @@
 //! Over NVMe/TCP a write is answered from the disk's write cache. If this host crashes, other hosts live on and believe
-//! in writes that are lost. Their next flush would succeed, and no mirror's bitmap has those writes. So before such a
-//! disk is used again:
+//! in writes that are lost. Their next flush would succeed. So before such a disk is used again:
 //!
-//! - its stale copies get a full resync
+//! - its stale `raid1` legs are marked for a resync by their own bitmaps too, and other stale copies for a full one
 //! - a copy in sync that a survivor has written is replaced from another one
 //! - a survivor's guest that has no other copy must restart, as if it had lost its power too
 
@@ -36,8 +35,7 @@ pub fn reckon(export: &str, writers: &[Writer]) -> anyhow::Result<BTreeMap<Strin
     let (locks, status) = (client.locks()?, client.status()?);
     let in_state = |state| status.members.iter().filter(move |member| member.state == state);
     let survivors = |state| {
-        let same =
-            in_state(state).filter(|it| writers.iter().any(|was| was.node == it.name && was.its_boot == it.boot));
+        let same = in_state(state).filter(|it| writers.iter().any(|was| was.may_be(&it.name, &it.boot)));
         BTreeSet::from_iter(same.map(|member| &member.name))
     };
     let (survivors, lost) = (survivors(MemberState::Member), survivors(MemberState::Lost));
@@ -93,10 +91,15 @@ impl Loss<'_> {
 
     fn of_mirror(&self, mirror: &Mirror, is_in_use: bool) -> (Mirror, bool) {
         let (replaced, is_whole) = self.replaced(&Vec::from_iter(mirror.legs.iter().map(|leg| &leg.copy)), is_in_use);
-        let mut next = mirror.after_replacing(&replaced, self.now).unwrap_or_else(|_| mirror.clone());
-        for leg in next.legs.iter_mut().filter(|it| !it.copy.is_in_sync() && self.has(&it.copy.home, &it.copy.exports))
-        {
-            (leg.rebuild, leg.copy.why, next.log_is_old) = (true, WHY.into(), true);
+        let mut next = mirror.after_distrusting(&replaced, self.now).unwrap_or_else(|_| mirror.clone());
+        for leg in next.legs.iter_mut().filter(|it| self.has(&it.copy.home, &it.copy.exports)) {
+            if leg.copy.is_in_sync() {
+                // Otherwise the next start finds the loss in the bitmap. A needless change would cost the map of changes.
+                leg.copy.lost_cache |= leg.split;
+            } else {
+                leg.rebuild |= leg.meta.is_none() || leg.split;
+                (leg.copy.lost_cache, leg.copy.why, next.log_is_old) = (!leg.rebuild, WHY.into(), true);
+            }
         }
         (next, is_whole)
     }
@@ -117,7 +120,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_kinds_of_mirror_overwrite_the_copy_unless_it_is_the_last_in_reach() {
+    fn a_raid1_leg_needs_no_full_resync_if_its_bitmap_is_on_the_disk_of_its_data() {
+        let loss = Loss { export: "e0.1", host: "n1", members: ["n1", "n2"].into(), now: 9 };
+        let after = |state, split| {
+            let copy = Copy { home: "n1".into(), state, ..Copy::default() };
+            let legs = vec![Leg { meta: Some("m".into()), split, copy, ..Leg::default() }];
+            let leg = loss.of_mirror(&Mirror { legs, ..Mirror::default() }, false).0.legs.remove(0);
+            (leg.rebuild, leg.copy.lost_cache)
+        };
+        assert_eq!([after(Stale, false), after(Stale, true)], [(false, true), (true, false)]);
+        assert_eq!([after(InSync, false), after(InSync, true)], [(false, false), (false, true)]);
+    }
+
+    #[test]
+    fn other_kinds_of_mirror_overwrite_the_copy_unless_it_is_the_last_in_reach() {
         let loss = Loss { export: "e0.1", host: "n1", members: ["n1", "n2"].into(), now: 9 };
         let copy = |home: &str, state: State| Copy { id: home.into(), home: home.into(), state, ..Copy::default() };
         // The copy on the disk, the other one, whether a survivor uses them; then its state, a full resync, no restart.

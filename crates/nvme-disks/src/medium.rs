@@ -44,6 +44,16 @@ fn sysfs(number: u64) -> PathBuf {
     format!("/sys/dev/block/{}:{}", major(number), minor(number)).into()
 }
 
+/// An md array always says that it has a cache, although it has only those of its disks.
+fn has_write_cache(folder: &Path) -> bool {
+    let whole = if folder.join("partition").exists() { folder.join("..") } else { folder.into() };
+    let members = Vec::from_iter(entries(whole.join("slaves")).filter(|_| whole.join("md").exists()));
+    if members.is_empty() {
+        return blk::queue(folder, "write_cache").is_none_or(|cache| cache == "write back");
+    }
+    members.iter().any(|member| has_write_cache(member))
+}
+
 impl Medium {
     /// The inner error: the address had another disk.
     pub fn open(line: &Line) -> anyhow::Result<Result<Self, Refused>> {
@@ -73,14 +83,14 @@ impl Medium {
     }
 
     pub fn has_write_cache(&self) -> bool {
-        blk::queue(&sysfs(self.number), "write_cache").is_none_or(|cache| cache == "write back")
+        has_write_cache(&sysfs(self.number))
     }
 
     pub fn label(&self) -> io::Result<Option<Identity>> {
         Ok(Identity::find(&self.disk.read(0, START)?))
     }
 
-    fn former_label(&self) -> anyhow::Result<Option<Identity>> {
+    pub fn former_label(&self) -> anyhow::Result<Option<Identity>> {
         let read = match fs::read_to_string(&self.label_file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.map_err(anyhow::Error::from).and_then(|text| Ok(text.trim_end().parse()?)),

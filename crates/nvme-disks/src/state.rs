@@ -22,8 +22,20 @@ pub struct State {
 pub struct Writer {
     pub export: String,
     pub node: String,
+    /// Empty: it is not known.
     pub its_boot: String,
     pub own_boot: String,
+}
+
+impl Writer {
+    /// A host that may have written before this one lost its files.
+    pub fn unknown(export: &str, node: &str) -> Self {
+        Self { export: export.into(), node: node.into(), its_boot: String::new(), own_boot: String::new() }
+    }
+
+    pub fn may_be(&self, node: &str, boot: &str) -> bool {
+        self.node == node && (self.its_boot.is_empty() || self.its_boot == boot)
+    }
 }
 
 fn path() -> PathBuf {
@@ -31,11 +43,12 @@ fn path() -> PathBuf {
 }
 
 impl State {
-    pub fn read() -> anyhow::Result<Self> {
+    /// `None`: the file is missing.
+    pub fn read() -> anyhow::Result<Option<Self>> {
         fs::create_dir_all(FOLDER).context(FOLDER)?;
         let read = match fs::read(path()) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
-            read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read.and_then(|bytes| Ok(Some(serde_json::from_slice(&bytes)?))),
         };
         read.with_context(|| format!("remove it to start afresh, and then scrub all guests: {}", path().display()))
     }

@@ -69,11 +69,29 @@ impl Export {
         let goes_on =
             |name: &Name| opened.as_ref().is_ok_and(|it| it.path == nvmet::disk(name)) && nvmet::is_served(name);
         self.close(|name| !goes_on(name) || nvmet::is_offered(name) || daemon.denies(name))?;
+        if let Ok(medium) = &opened {
+            self.assume_crash(daemon, medium)?;
+        }
         *locked(&self.medium) = Some(opened.clone());
         if let Err(Refused { path, expected, .. }) = opened {
             bail!("{path} is not PV {expected}: name the right disk, or begin the line with --replaces {expected}");
         }
         log(format_args!("{}: exports {}", self.address, line.path.display()));
+        Ok(())
+    }
+
+    /// A disk that has been in use counts as having lost its cache, if the files that would say so are missing.
+    fn assume_crash(&self, daemon: &Daemon, medium: &Medium) -> anyhow::Result<()> {
+        // A connection that has lasted shows that this host has not crashed since it last settled.
+        if !medium.has_write_cache() || !nvmet::connections(&self.address).is_empty() || medium.label()?.is_none() {
+            return Ok(());
+        }
+        let nodes = match medium.former_label()? {
+            None => daemon.hosts().others.keys().cloned().collect(),
+            // aoe-vblade leaves only the label, and has lost nothing. So no guest is ended for that.
+            Some(_) => Vec::from_iter(daemon.is_afresh.then(String::new)),
+        };
+        daemon.change(|state| state.writers.extend(nodes.iter().map(|node| Writer::unknown(&self.address, node))));
         Ok(())
     }
 

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use nines_cli::{NotYet, Ready, log, now, wait_until_there};
-use nines_proto::records::copies::State;
 use nines_sys::dm::{CONTROL, Control};
 use nines_sys::poll::poll_until;
 use nines_sys::proc::{signal_fd, unblock_signals};
@@ -276,9 +275,7 @@ impl Daemon {
                 if !revived.is_empty() && Disk::all().iter().any(Disk::needs_flushes) {
                     let news = self.cluster.read();
                     self.keeper.learn(self.started.elapsed(), news);
-                    revived.retain(|gate| {
-                        self.keeper.view.known.copy(&gate.id).is_none_or(|it| it.state != State::Replaced)
-                    });
+                    revived.retain(|gate| !self.keeper.view.known.must_leave(&gate.id));
                 }
                 for gate in revived {
                     if self.keeper.blames_outage(&gate.id) && self.watched.open(&self.control, gate).is_ok() {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nines_proto::ctl::{KeyEntry, LockState, MemberState, Status};
-use nines_proto::records::copies::{Copy, Entry, Record};
+use nines_proto::records::copies::{Copy, Entry, Record, State};
 use nines_proto::records::domain_lock;
 use nines_proto::records::groups::{Group, group_of};
 use nines_proto::records::keys;
@@ -103,6 +103,16 @@ impl Known {
     #[must_use]
     pub fn copy(&self, id: &str) -> Option<&Copy> {
         self.copies().find(|copy| copy.id == id)
+    }
+
+    /// Whether this part's disk may have lost writes that the mirror believes in, so that its gate must stay closed until
+    /// it has left the mirror. A stale leg counts as written, and is replaced after a crash, only once it has progress.
+    #[must_use]
+    pub fn must_leave(&self, id: &str) -> bool {
+        let mut mirrors = self.mirrors_with(id).map(|stored| &stored.mirror).filter(|mirror| mirror.has_current());
+        let leg = mirrors.find_map(|mirror| mirror.legs.iter().find(|leg| leg.parts().any(|part| part == id)));
+        leg.is_some_and(|leg| !leg.copy.is_in_sync() && leg.copy.fill.is_none())
+            || self.copy(id).is_some_and(|copy| copy.state == State::Replaced)
     }
 
     /// The other copies in sync of the same data.

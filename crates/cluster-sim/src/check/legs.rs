@@ -26,6 +26,15 @@ impl Legs {
         self.record.1
     }
 
+    /// A leg has only `durable` left. If it is still current, the guest has crashed too, and may lose what it had not flushed.
+    pub fn forgive(&mut self, volume: &str, keys: &Keys, leg: usize, durable: &[u64]) {
+        let key = format!("{MIRRORS}{volume}");
+        let mirror = keys.list(&key).find_map(|(_, entry)| serde_json::from_str::<Mirror>(&entry.value).ok());
+        if mirror.is_none_or(|mirror| !mirror.is_old(leg)) {
+            self.known.iter_mut().zip(durable).for_each(|(known, durable)| *known = (*known).min(*durable));
+        }
+    }
+
     /// D2: the guest never reads older data than it wrote or read before. It skips the region `busy`, which it writes.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
 //! The key `xen/mirrors/ID`: which legs of a host-mirrored volume are in sync. Only the host that holds the volume's
 //! exclusive lock changes the key: vg-tool whenever it loads a table, and vg-keeper in between.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Map;
 
 use super::copies::{Copy, State};
@@ -24,6 +24,7 @@ pub struct Mirror {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Leg {
     /// The id of the hidden volume with the leg's superblock and bitmap. Only legs of type `raid1` have one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -34,9 +35,29 @@ pub struct Leg {
     /// This stale leg is slow, or its host is in maintenance. So the leg is not used even if its disk answers.
     #[serde(default)]
     pub rests: bool,
+    /// Some of the leg's data is on another disk than its bitmap. md flushes only the bitmap's disk before it clears a
+    /// bit, so nothing names the writes that the other disk's cache can lose.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub split: bool,
     /// The hidden volume with the leg's data. Its field `array` is the id of the whole mirrored volume.
     #[serde(flatten)]
     pub copy: Copy,
+}
+
+/// Hosts before 0.5.0 resync by the source's bitmap alone. So for them a leg that has lost its cache has `rebuild`.
+impl Serialize for Leg {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut stored = self.clone();
+        stored.rebuild |= self.copy.lost_cache;
+        stored.copy.lost_cache &= !self.rebuild;
+        Self::serialize(&stored, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Leg {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::deserialize(deserializer).map(|leg| Self { rebuild: leg.rebuild && !leg.copy.lost_cache, ..leg })
+    }
 }
 
 impl Leg {
@@ -50,6 +71,7 @@ impl Leg {
         self.copy.mark(State::in_sync_if(current), now, why);
         self.rebuild &= !current;
         self.rests &= !current;
+        self.copy.lost_cache &= !current;
     }
 }
 

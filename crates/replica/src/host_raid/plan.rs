@@ -5,9 +5,13 @@
 //! and forgets the bitmap's regions. So the plan makes one leg the source. All other legs are recorded as stale, and
 //! marked as failed in the source's superblock. The kernel then treats them as returning legs: it reads nothing from
 //! them until it has resynced the bitmap's regions.
+//!
+//! The kernel reads only the source's bitmap, which lacks the writes that another leg has answered and then lost with its
+//! disk's cache. That leg's own bitmap has them: md writes a bit before its data, and flushes the disk before it clears
+//! the bit there (Linux, `drivers/md/md.c`, `md_super_write`). So the bitmaps are merged before each resync.
 
 use nines_proto::records::copies::State;
-use nines_proto::records::mirrors::Mirror;
+use nines_proto::records::mirrors::{Leg, Mirror};
 
 use md_format::Meta;
 
@@ -29,6 +33,9 @@ pub struct Found<'a> {
 /// The steps to load a new table. The caller carries them out in the order of the fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
+    /// The legs that each get the bits of all their bitmaps. The stale ones need them too, because the former table
+    /// writes the source's bitmap once more when it ends.
+    pub merged: Vec<usize>,
     /// The record to store while the table is being loaded. Linux 6.1 zeroes the bitmap when it drops a table that has
     /// never run, so this record demands a full resync of every stale leg.
     pub loading: Mirror,
@@ -40,6 +47,14 @@ pub struct Plan {
     pub rebuilt: Vec<usize>,
     /// The record to store once the table is active.
     pub running: Mirror,
+}
+
+impl Plan {
+    /// A table with these legs as they are.
+    #[must_use]
+    pub fn plain(running: Mirror, legs: Vec<usize>) -> Self {
+        Self { merged: Vec::new(), loading: running.clone(), source: None, legs, rebuilt: Vec::new(), running }
+    }
 }
 
 /// Whether the metadata of the `usable` legs must be read before [`plan`] is called.
@@ -59,7 +74,9 @@ pub fn plan(mirror: &Mirror, found: &Found<'_>) -> Plan {
     let source = trusted.iter().copied().rev().max_by_key(rank).and_then(|index| Some((index, metas[index]?)));
     let mut running = mirror.clone();
     for index in old {
-        running.legs[index].rebuild |= needs_rebuild(metas[index], source.map(|(_, meta)| meta));
+        let leg = &mut running.legs[index];
+        leg.rebuild |= needs_rebuild(metas[index], source.map(|(_, meta)| meta));
+        leg.rebuild |= leg.copy.lost_cache && (leg.split || metas[index].is_some_and(|meta| meta.is_resyncing));
     }
     // The kernel does not let a volume grow with a table that also rebuilds a leg, so that leg waits for the next
     // table. A volume that was never active has no recorded size, and the kernel needs all legs to start it.
@@ -70,11 +87,13 @@ pub fn plan(mirror: &Mirror, found: &Found<'_>) -> Plan {
     let rebuilds = |index: &usize| running.is_old(*index) && running.legs[*index].rebuild;
     let legs: Vec<_> = legs.iter().copied().filter(|index| has_size || !rebuilds(index)).collect();
     let rebuilt: Vec<_> = legs.iter().copied().filter(rebuilds).collect();
+    let is_by_bitmap = rebuilt.is_empty() && legs.iter().any(|index| running.is_old(*index));
+    let merged = if is_by_bitmap { legs.clone() } else { Vec::new() };
     let loading = without_bitmap(&running);
     // The kernel also zeroes the bitmap, before reading it, when a table rebuilds a leg.
     let running = if rebuilt.is_empty() { running } else { loading.clone() };
     let rebuilt = legs.iter().copied().filter(|index| !rebuilt.is_empty() && running.is_old(*index)).collect();
-    Plan { loading, source, legs, rebuilt, running }
+    Plan { merged, loading, source, legs, rebuilt, running }
 }
 
 /// Plans a table that goes on with the resync of the former one. The caller knows that the former table had all legs, was
@@ -87,13 +106,7 @@ pub fn resume(mirror: &Mirror, found: &Found<'_>) -> Option<Plan> {
             && mirror.legs[index].copy.state != State::Replaced
     };
     let (legs, running) = (found.legs.to_vec(), without_bitmap(mirror));
-    (legs.len() == metas.len() && mirror.has_current() && metas.iter().enumerate().all(fits)).then(|| Plan {
-        loading: running.clone(),
-        source: None,
-        legs,
-        rebuilt: Vec::new(),
-        running,
-    })
+    (legs.len() == metas.len() && mirror.has_current() && metas.iter().enumerate().all(fits)).then(|| Plan::plain(running, legs))
 }
 
 /// Marks the `trusted` legs that differ from the source as stale. If any leg is stale, returns the source and the
@@ -105,9 +118,13 @@ fn follow(
     found: &Found<'_>,
 ) -> Option<(usize, Meta)> {
     let why = format!("it needs a resync from {}", mirror.legs[source].copy.volume);
+    let is_dirty = |index: usize| lead.is_dirty || found.metas[index].is_some_and(|meta| meta.is_dirty);
+    let is_unbounded = unbounded(mirror, source, |index| is_dirty(index) && !lead.misses(index));
+    mirror.legs.iter_mut().zip(&is_unbounded).for_each(|(leg, is_unbounded)| leg.rebuild |= is_unbounded);
     for index in trusted.iter().copied() {
-        let is_apart = found.metas[index].is_none_or(|meta| meta.is_resyncing || meta.misses(source));
-        let is_equal = !is_apart && !lead.is_dirty && !lead.misses(index);
+        let fits = |meta: Meta| !meta.is_resyncing && !meta.misses(source) && meta.has_geometry_of(&lead);
+        let is_apart = is_unbounded[index] || !found.metas[index].is_some_and(fits);
+        let is_equal = !is_apart && !is_dirty(index) && !lead.misses(index);
         let leg = &mut mirror.legs[index];
         leg.rebuild |= is_apart;
         leg.mark(index == source || is_equal, found.now, &why);
@@ -115,6 +132,15 @@ fn follow(
     let failed = (0..mirror.legs.len()).filter(|index| mirror.is_old(*index)).map(Meta::bit).sum();
     let events = found.metas.iter().flatten().map(|meta| meta.events).max()?.saturating_add(1);
     (failed != 0).then_some((source, Meta { events, failed, is_resyncing: false, events_cleared: 0, ..lead }))
+}
+
+/// For each leg, whether it may differ from the source where no bitmap says so: one of the two is split over disks, and
+/// may have lost its cache. `has_crashed`: the last table had this leg, and did not end in order.
+fn unbounded(mirror: &Mirror, source: usize, has_crashed: impl Fn(usize) -> bool) -> Vec<bool> {
+    // A leg in sync has `rebuild` if a host of 0.4.0 has dropped its `lost_cache`.
+    let has_lost = |leg: &Leg, index| leg.split && (leg.copy.lost_cache || leg.rebuild || has_crashed(index));
+    let legs = mirror.legs.iter().enumerate();
+    legs.map(|(index, leg)| has_lost(leg, index) || has_lost(&mirror.legs[source], index)).collect()
 }
 
 /// Returns the record for a lost bitmap: every stale leg needs a full resync.
@@ -126,11 +152,12 @@ fn without_bitmap(mirror: &Mirror) -> Mirror {
     next
 }
 
-/// Whether the stale leg `old` needs a full resync, because the bitmap of `source` may not cover all differences.
+/// Whether the stale leg `old` needs a full resync, because its bitmap and that of `source` may not cover all differences.
 fn needs_rebuild(old: Option<Meta>, source: Option<Meta>) -> bool {
     match (old, source) {
         // The volume has never been active.
         (None, None) => false,
+        (Some(old), Some(source)) if !old.has_geometry_of(&source) => true,
         // The kernel writes no superblock when it starts degraded. So equal superblocks do not prove equal data.
         (Some(old), Some(source)) => old.failed != 0 || old.events >= source.events || source.failed == 0,
         _ => true,

@@ -225,7 +225,7 @@ impl LegFacts<'_> {
     /// Records the hosts of the legs, and the resync progress of the stale legs.
     fn follow(&self) -> Option<Step> {
         let (mut next, mut why) = (self.mirror.clone(), "notes where its legs are".to_owned());
-        for Leg { copy, rests, .. } in &mut next.legs {
+        for (Leg { copy, rests, .. }, leg) in next.legs.iter_mut().zip(&self.mirror.legs) {
             if let Some(seen) = self.gates.get(&copy.id) {
                 copy.size = seen.gate.size;
                 copy.home = seen.home.clone().unwrap_or_else(|| copy.home.clone());
@@ -244,7 +244,9 @@ impl LegFacts<'_> {
                 continue;
             }
             let former = copy.fill.take();
-            if let (false, Some(Health::Resyncing(percent))) = (copy.is_in_sync(), self.health(&copy.id)) {
+            if let (false, Some(Health::Resyncing(percent))) = (copy.is_in_sync(), self.health(&copy.id))
+                && (former.is_some() || self.works(leg))
+            {
                 copy.fill = Some(Resync::after(former, Some(percent), self.now));
             }
             if let Some(fill) = copy.fill.filter(|fill| Some(*fill) != former) {

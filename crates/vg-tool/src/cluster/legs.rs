@@ -1,6 +1,8 @@
 //! The cluster's record of which legs are in sync (see `replica::host_raid`). Only clustered groups have records.
 //! Elsewhere, as with LVM2, `raid1` relies on its superblocks, and `mirror` needs all legs.
 
+use std::collections::BTreeSet;
+
 use lvm2_format::mirrored::{Kind, Mirrored};
 use lvm2_format::{Lv, Vg};
 use nines_cli::now;
@@ -41,7 +43,9 @@ impl<'a> Record<'a> {
             let known = mirror.legs.iter().find(|leg| leg.copy.id == image).cloned().unwrap_or_default();
             let volume = format!("{}/{}", vg.name, parts.image.name);
             let copy = Copy { volume, id: image, array: id.clone(), ..known.copy };
-            Leg { meta: parts.meta.map(|meta| vg.id_of(meta)), copy, ..known }
+            let disks = BTreeSet::from_iter(parts.parts().flat_map(|part| lvm2_edit::disks(vg, part)));
+            let split = parts.meta.is_some() && disks.len() > 1;
+            Leg { meta: parts.meta.map(|meta| vg.id_of(meta)), split, copy, ..known }
         };
         mirror.legs = mirrored.legs.iter().map(leg).collect();
         mirror.log = mirrored.log.map(|log| vg.id_of(log));
@@ -294,7 +298,7 @@ pub fn replace(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, homes: &[(String, Stri
 pub fn rebuild(vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, images: &[String]) -> Result<()> {
     let mut record = Record::read(vg, lv, mirrored)?;
     let last = |_| Stop::failed(format_args!("Cannot rebuild the only current leg of {}.", record.name));
-    record.mirror = record.mirror.after_replacing(images, now()).map_err(last)?;
+    record.mirror = record.mirror.after_distrusting(images, now()).map_err(last)?;
     for leg in record.mirror.legs.iter_mut().filter(|leg| images.contains(&leg.copy.id)) {
         leg.copy.why = REBUILDING.into();
     }

@@ -97,6 +97,7 @@ impl Activation<'_> {
             }
         }
         let plan = plan(record.mirror(), &found);
+        self.merge_bitmaps(vg, mirrored, &plan.merged, &mut starts, sectors)?;
         record.write(plan.loading.clone(), &plan.legs)?;
         if let Some((index, meta)) = plan.source
             && let Some(part) = mirrored.legs[index].meta
@@ -107,6 +108,26 @@ impl Activation<'_> {
         Ok((plan, Kind::Raid1))
     }
 
+    /// Gives each of the `legs` the bits of all their bitmaps, on its disk and in `starts`.
+    fn merge_bitmaps(
+        &self,
+        vg: &Vg,
+        mirrored: &Mirrored<'_>,
+        legs: &[usize],
+        starts: &mut [Vec<u8>],
+        sectors: u64,
+    ) -> Result<()> {
+        for index in legs.iter().copied() {
+            let mut merged = starts[index].clone();
+            legs.iter().for_each(|other| Meta::merge(&mut merged, &starts[*other], sectors));
+            if let Some(part) = mirrored.legs[index].meta.filter(|_| merged != starts[index]) {
+                write_start_on_disk(self.world, vg, part, &merged)?;
+                starts[index] = merged;
+            }
+        }
+        Ok(())
+    }
+
     /// Prepares a table that maps the leg `index` directly.
     fn prepare_alone(&self, vg: &Vg, mirrored: &Mirrored<'_>, record: &mut Record<'_>, index: usize) -> Result<Plan> {
         trust_only(record, index);
@@ -114,8 +135,7 @@ impl Activation<'_> {
         if let Some(part) = mirrored.legs[index].meta {
             write_start_on_disk(self.world, vg, part, &Meta::running_alone(now()))?;
         }
-        let running = record.mirror().clone();
-        Ok(Plan { loading: running.clone(), source: None, legs: vec![index], rebuilt: Vec::new(), running })
+        Ok(Plan::plain(record.mirror().clone(), vec![index]))
     }
 
     /// Prepares the legs of a volume of type `mirror`. Also returns `log` if the new table can use that mirror log.
@@ -138,7 +158,7 @@ impl Activation<'_> {
         let log = log.filter(|log| !next.log_is_old || clear_on_disk(self.world, vg, log).is_ok());
         next.log_is_old = log.is_none();
         record.write(next.clone(), &legs)?;
-        Ok((Plan { loading: next.clone(), source: None, legs, rebuilt: Vec::new(), running: next }, log))
+        Ok((Plan::plain(next, legs), log))
     }
 }
 

@@ -1,11 +1,11 @@
-//! Disks that half work: bad sectors and slowness. Also the new extents that a rebuild gives to a leg.
+//! Disks that half work: bad sectors, slowness and lost caches. Also the new extents that a rebuild gives to a leg.
 
 use nines_proto::records::mirrors::Mirror;
 use replica::host_raid::Plan;
 use vg_keeper::Gates;
 
-use super::LEGS;
-use super::kernel::{Disk, REGIONS};
+use super::kernel::{Disk, REGIONS, State};
+use super::{LEGS, VOLUME};
 use crate::world::World;
 
 /// The seconds for which vg-keeper does without a slow leg.
@@ -27,6 +27,22 @@ impl World {
             5..10 => disk.is_slow = false,
             10..13 => disk.bad = 0,
             _ => {}
+        }
+    }
+
+    /// The disks of a host that boots have lost their caches. Nothing records that, so the bitmaps alone must find it. The
+    /// model spares a leg that is still in a table, which nvme-disks would replace.
+    pub(crate) fn lose_caches(&mut self, id: u64) {
+        for leg in (0..2).filter(|leg| self.plan.flaws && self.volumes[LEGS[*leg]].home == id) {
+            let mut arrays = self.hosts.iter().filter_map(|host| host.kept.raid.array.as_ref());
+            let disk = &mut self.legs[leg];
+            if disk.data != disk.durable && arrays.all(|array| array.legs[leg] == State::Absent) {
+                self.trace.note(self.time, || format!("n{id}: {} loses its cache: {disk:?}", LEGS[leg]));
+                self.check.legs.forgive(VOLUME, &self.check.replay.state.keys, leg, &disk.durable);
+                self.counts.increment("caches lost");
+                disk.data = disk.durable;
+            }
+            disk.flush();
         }
     }
 
@@ -52,6 +68,7 @@ impl World {
             for region in (0..REGIONS).filter(|region| mendable & 1 << region != 0) {
                 self.trace.note(self.time, || format!("n{id}: vg-keeper mends region {region} of {}", LEGS[leg]));
                 self.legs[leg].write(region, data[region]);
+                self.legs[leg].flush();
                 self.counts.increment("bad sectors mended");
             }
         }
@@ -74,6 +91,7 @@ impl World {
     pub(super) fn map_new_extents(&mut self, plan: &Plan) {
         for leg in plan.rebuilt.iter().filter(|leg| plan.loading.legs[**leg].copy.state.is_incomplete()) {
             (self.legs[*leg].data, self.legs[*leg].is_foreign) = ([0; REGIONS], true);
+            self.legs[*leg].flush();
             self.counts.increment("legs rebuilt");
         }
     }

@@ -10,12 +10,14 @@ pub const REGIONS: usize = 16;
 /// The number of the last write to each region.
 pub type Data = [u64; REGIONS];
 
-/// What is durable on a leg.
+/// What a leg has.
 #[derive(Debug, Clone, Default)]
 pub struct Disk {
     pub data: Data,
+    /// The data without the writes that are only in the disk's cache. Each write of metadata flushes that.
+    pub durable: Data,
     pub superblock: Meta,
-    bitmap: u16,
+    pub bitmap: u16,
     /// The regions that cannot be read until they are written.
     pub bad: u16,
     pub is_slow: bool,
@@ -27,6 +29,10 @@ impl Disk {
     pub fn write(&mut self, region: usize, number: u64) {
         self.data[region] = number;
         self.bad &= !(1 << region);
+    }
+
+    pub fn flush(&mut self) {
+        self.durable = self.data;
     }
 
     /// The metadata that vg-tool reads from this leg.
@@ -93,7 +99,10 @@ impl Array {
 
     /// Drops a table that was loaded but never resumed. As in the kernel, this zeroes the bitmaps of its legs.
     pub fn discard(disks: &mut [Disk; 2], legs: impl IntoIterator<Item = usize>) {
-        legs.into_iter().for_each(|leg| disks[leg].bitmap = 0);
+        for leg in legs {
+            disks[leg].flush();
+            disks[leg].bitmap = 0;
+        }
     }
 
     /// The legs that get writes.
@@ -175,6 +184,12 @@ impl Array {
         self.save_bitmap(disks);
     }
 
+    /// md goes on clearing bits while the requests to a leg wait in its gate. Only the legs that work learn of that.
+    pub fn clear_bitmap_on(&mut self, disks: &mut [Disk; 2], works: [bool; 2]) {
+        self.bitmap &= self.needed | self.write.map_or(0, |write| 1 << write.region);
+        self.save_bitmap_on(disks, works);
+    }
+
     /// Writes the superblocks. The kernel also does this when the writes pause. All legs must work.
     pub fn save_superblocks(&mut self, disks: &mut [Disk; 2]) {
         (self.events, self.is_unsaved) = (self.events + 1, false);
@@ -187,7 +202,12 @@ impl Array {
     }
 
     fn save_bitmap(&self, disks: &mut [Disk; 2]) {
-        for leg in self.live() {
+        self.save_bitmap_on(disks, [true; 2]);
+    }
+
+    pub fn save_bitmap_on(&self, disks: &mut [Disk; 2], works: [bool; 2]) {
+        for leg in self.live().filter(|leg| works[*leg]) {
+            disks[leg].flush();
             (disks[leg].bitmap, disks[leg].superblock.events_cleared) = (self.bitmap, self.events_cleared);
         }
     }

@@ -61,7 +61,11 @@ impl World {
         self.advance_write(id, works);
         let (fills, clears, pauses) =
             (self.extra_random.one_in(2), self.extra_random.one_in(8), self.extra_random.one_in(20));
+        let has_caches = self.plan.flaws;
         let (array, disks) = self.array(id)?;
+        if has_caches && clears && array.live().any(|leg| !works[leg]) {
+            array.clear_bitmap_on(disks, works);
+        }
         if array.write.is_none() && array.live().all(|leg| works[leg]) {
             if clears {
                 array.clear_bitmap(disks);

@@ -1,4 +1,4 @@
-//! Simulates how vg-tool loads the volume's dm table, in the order of `vg-tool/src/active/mirror.rs`. vg-tool may be
+//! Simulates how vg-tool loads the volume's dm table, in the order of `vg-tool/src/devices/mirror.rs`. vg-tool may be
 //! killed between the steps.
 
 use nines_proto::ctl::{Outcome, Request, Value};
@@ -147,6 +147,8 @@ impl World {
             &mirror.with_only(&usable, now).ok()?,
             &Found { legs: &legs, metas: &metas, is_running, sectors: 0, now },
         );
+        let bits = plan.merged.iter().fold(0, |bits, leg| bits | self.legs[*leg].bitmap);
+        plan.merged.iter().for_each(|leg| self.legs[*leg].bitmap = bits);
         let is_torn = !is_running
             && mirror.legs.iter().all(|leg| leg.copy.is_in_sync())
             && self.legs[0].data != self.legs[1].data;
@@ -161,6 +163,7 @@ impl World {
                 return false;
             }
             self.legs[leg].superblock = meta;
+            self.legs[leg].flush();
         }
         let kept = &mut self.host(id).kept;
         for leg in &plan.legs {
@@ -179,6 +182,11 @@ impl World {
         self.trace.note(self.time, || format!("n{id}: {DOMAIN} gets {array:?}"));
         array.is_suspended = true;
         self.map_new_extents(plan);
+        // The former table writes its bitmap once more when it ends.
+        let works = [0, 1].map(|leg| self.plan.flaws && self.reaches(id, LEGS[leg]));
+        if let Some((former, disks)) = self.array(id) {
+            former.save_bitmap_on(disks, works);
+        }
         let kept = &mut self.host(id).kept;
         (kept.raid.array, kept.raid.loaded) = (Some(array), None);
         (0..2).filter(|leg| !plan.legs.contains(leg)).for_each(|leg| _ = kept.gates.remove(LEGS[leg]));

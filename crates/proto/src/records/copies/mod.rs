@@ -66,6 +66,10 @@ pub struct Copy {
     /// This stale half needs a full resync, because md's bitmap does not cover all its differences. It must be made an
     /// md spare before the guest gets it. Data that only this copy has is then lost.
     pub overwrite: bool,
+    /// This leg's disk has lost its write cache. Only the leg's own bitmap names those writes.
+    pub lost_cache: bool,
+    /// This incomplete leg is only being overwritten. Its extents had all data at the time `since`.
+    pub was_complete: bool,
     /// When this stale copy was attached to the guest again, in seconds since 1970.
     pub attached: Option<u64>,
     /// How far the guest has resynced this stale copy. `None`: no resync is running.
@@ -105,7 +109,14 @@ impl Copy {
         if self.is_in_sync() != state.is_in_sync() {
             (self.state, self.since, self.why, self.overwrite) = (state, now, why.into(), false);
             (self.attached, self.fill, self.furthest) = (None, None, None);
+            (self.lost_cache, self.was_complete) = (self.lost_cache && !state.is_in_sync(), false);
         }
+    }
+
+    /// Whether each sector of the copy has the volume's data, be it only that of the time `since`.
+    #[must_use]
+    pub fn has_had_all(&self) -> bool {
+        !self.state.is_incomplete() || self.was_complete
     }
 
     /// The progress of the resync, as reports print it. `None`: the guest is not resyncing it.

@@ -10,12 +10,14 @@ impl Copy {
         self.state = if self.state == State::Replaced { self.state } else { State::Incomplete };
         (self.home, self.since, self.why) = (home.into(), now, REBUILDING.into());
         (self.attached, self.fill, self.furthest, self.taken_back) = (None, None, None, None);
+        self.was_complete = false;
         self.exports.clear();
     }
 
     fn replace(&mut self, now: u64) {
         self.since = if self.is_in_sync() { now } else { self.since };
         (self.state, self.attached, self.fill, self.why) = (State::Replaced, None, None, REPLACED.into());
+        self.was_complete = false;
     }
 }
 
@@ -31,6 +33,18 @@ impl Record {
 }
 
 impl Mirror {
+    /// As [`Self::after_replacing`], for legs that keep their extents. They can still give the bytes of a bad sector.
+    ///
+    /// # Errors
+    /// No current leg would be left.
+    pub fn after_distrusting(&self, legs: &[String], now: u64) -> Result<Self, Last> {
+        let mut next = self.after_replacing(legs, now)?;
+        for (leg, former) in next.legs.iter_mut().zip(&self.legs) {
+            leg.copy.was_complete = leg.copy.state.is_incomplete() && former.copy.has_had_all();
+        }
+        Ok(next)
+    }
+
     /// # Errors
     /// No current leg would be left.
     pub fn after_replacing(&self, lost: &[String], now: u64) -> Result<Self, Last> {

@@ -3,6 +3,9 @@
 //! Hosts of earlier versions know a state by several flags and by the sentence in `why`, so these are written too. Such a
 //! host writes the field `state` back unchanged, whatever it does to the copy. So that field counts only while the copy
 //! is not `current`, and has not changed since the field was written.
+//!
+//! Version 0.4.0 knows that field, and drops from it what it does not know. So the field also has the facts that must
+//! not outlast a change by such a host.
 
 use std::collections::BTreeSet;
 
@@ -159,11 +162,19 @@ struct Named {
     since: u64,
     #[serde(default, skip_serializing_if = "is_zero")]
     until: u64,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    lost_cache: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    was_complete: bool,
 }
 
 impl Stored {
+    fn named(&self) -> Option<&Named> {
+        self.state.as_ref().filter(|named| named.since == self.since)
+    }
+
     fn state(&self) -> State {
-        let named = self.state.as_ref().filter(|named| named.since == self.since);
+        let named = self.named();
         match (named.map(|named| named.name.as_str()), self.why.as_str()) {
             _ if self.current && self.blank => State::Blank,
             _ if self.current => State::InSync,
@@ -181,6 +192,8 @@ impl From<Stored> for Copy {
     fn from(stored: Stored) -> Self {
         Self {
             state: stored.state(),
+            lost_cache: stored.named().is_some_and(|named| named.lost_cache),
+            was_complete: stored.named().is_some_and(|named| named.was_complete),
             volume: stored.volume,
             id: stored.id,
             array: stored.array,
@@ -203,13 +216,15 @@ impl From<Stored> for Copy {
 impl From<Copy> for Stored {
     fn from(copy: Copy) -> Self {
         let until = if let State::Slow { until } = copy.state { until } else { 0 };
+        let Copy { since, lost_cache, was_complete, .. } = copy;
+        let name = copy.state.stored_name().or(lost_cache.then(|| copy.state.word()));
         Self {
             current: copy.state.is_in_sync(),
             resync: copy.state.is_settling(),
             was_whole: copy.state == State::Settling { was_in_sync: true },
             replaced: copy.state == State::Replaced,
             blank: copy.state == State::Blank,
-            state: copy.state.stored_name().map(|name| Named { name: name.into(), since: copy.since, until }),
+            state: name.map(|name| Named { name: name.into(), since, until, lost_cache, was_complete }),
             volume: copy.volume,
             id: copy.id,
             array: copy.array,

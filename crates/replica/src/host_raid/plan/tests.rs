@@ -121,3 +121,41 @@ fn a_resync_goes_on_only_if_its_leg_was_in_the_table_to_the_end() {
     assert!([filling(6), meta(7, 0), None].into_iter().all(|other| resumed(&[0, 1], other).is_none()));
     assert_eq!(resumed(&[0], filling(7)), None);
 }
+
+#[test]
+fn legs_are_equal_only_if_neither_bitmap_is_dirty() {
+    let plan = start(&[true, true], &[0, 1], &[meta(7, 0), dirty(7, 0)]);
+    assert_eq!((current(&plan.running), plan.merged, plan.rebuilt), (vec![true, false], vec![0, 1], vec![]));
+}
+
+#[test]
+fn a_lost_cache_costs_a_full_resync_only_in_doubt() {
+    let returns = |split, own: Meta| {
+        let mut mirror = mirror(&[true, false]);
+        (mirror.legs[1].copy.lost_cache, mirror.legs[1].split) = (true, split);
+        let metas = &[dirty(9, 2), Some(own)];
+        let plan = plan(&mirror, &Found { legs: &[0, 1], metas, is_running: true, sectors: SECTORS, now: 9 });
+        (plan.merged, plan.rebuilt)
+    };
+    let own = dirty(7, 0).unwrap();
+    assert_eq!(returns(false, own), (vec![0, 1], vec![]));
+    assert_eq!(returns(true, own), (vec![], vec![1]));
+    for odd in [Meta { is_resyncing: true, ..own }, Meta { region: 4096, ..own }, Meta { sectors: 8, ..own }] {
+        assert_eq!(returns(false, odd), (vec![], vec![1]), "{odd:?}");
+    }
+}
+
+#[test]
+fn after_a_crash_no_bitmap_vouches_for_a_leg_on_two_disks() {
+    for split in 0..2 {
+        let rebuilt = |lost_cache, both| {
+            let mut mirror = mirror(&[true, true]);
+            (mirror.legs[split].copy.lost_cache, mirror.legs[split].split) = (lost_cache, true);
+            let found = Found { legs: &[0, 1], metas: &[both; 2], is_running: false, sectors: SECTORS, now: 9 };
+            let plan = plan(&mirror, &found);
+            assert!(!plan.running.legs[0].rebuild && !plan.running.legs[0].copy.lost_cache);
+            plan.rebuilt == [1]
+        };
+        assert!(rebuilt(false, dirty(7, 0)) && rebuilt(true, meta(7, 0)) && !rebuilt(false, meta(7, 0)));
+    }
+}
