@@ -247,7 +247,7 @@ impl Plan {
 
     /// The plan of a history in which the configuration stays the same and no node goes on alone.
     #[must_use]
-    pub fn with_fixed_configuration(seed: u64) -> Self {
+    fn with_fixed_configuration(seed: u64) -> Self {
         let mut random = Random::new(seed ^ 0x5eed_0f91_a75e_ed00);
         let nodes = random.pick(&[1, 2, 2, 3, 3, 3, 3, 4, 5, 5]);
         let faults = Faults::some(&mut random);
