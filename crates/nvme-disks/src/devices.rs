@@ -2,10 +2,12 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
 use std::sync::Mutex;
 
 use anyhow::Context;
 use nines_cli::log;
+use nines_sys::blk;
 use nix::sys::stat::{Mode, SFlag, makedev, mknod};
 use transport::nvme::Note;
 
@@ -20,8 +22,18 @@ fn number(note: &Note) -> Option<u64> {
     Some(makedev(major.parse().ok()?, minor.parse().ok()?))
 }
 
+/// The initiator takes a disk's optimal size for its longest request, and many USB bridges name 32 MiB. The target fails
+/// requests over 4 MiB without announcing that limit (Linux, `drivers/nvme/target/tcp.c`, `nvmet_tcp_map_data`).
+fn limit_requests(note: &Note) -> anyhow::Result<()> {
+    const LIMIT: &str = "max_sectors_kb";
+    let is_too_long = |disk: &PathBuf| blk::queue(disk, LIMIT).and_then(|kib| kib.parse::<u64>().ok()) > Some(4096);
+    let mut disks = note.disks().into_iter().filter(is_too_long);
+    disks.try_for_each(|disk| fs::write(disk.join("queue").join(LIMIT), "1024")).context(LIMIT)
+}
+
 impl Devices {
     pub fn add(&self, note: Note) -> anyhow::Result<()> {
+        limit_requests(&note)?;
         let (mut open, node) = (locked(&self.0), transport::devices().join(&note.name.export));
         let (number, new) = (number(&note).context("odd device numbers")?, transport::devices().join(".new"));
         fs::create_dir_all(transport::devices())?;

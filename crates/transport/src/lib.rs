@@ -31,6 +31,9 @@ trait Driver: Debug + Sync {
     fn fail(&self, disks: &[&Disk]) -> io::Result<()>;
     fn discover(&self);
     fn needs_flushes(&self) -> bool;
+    fn most_zeros(&self) -> Option<u64> {
+        None
+    }
     /// Makes sure that no earlier write of another host can land on the disk after one of this host.
     fn settle(&self, disk: &Disk) -> Result<(), String>;
 }
@@ -109,6 +112,12 @@ impl Disk {
     #[must_use]
     pub fn needs_flushes(&self) -> bool {
         self.driver.needs_flushes()
+    }
+
+    /// The most bytes that may be zeroed with one request, if the kernel does not split longer ones itself.
+    #[must_use]
+    pub fn most_zeros(&self) -> Option<u64> {
+        self.driver.most_zeros()
     }
 
     /// Whether a mount, a mapping, an array or a guest uses the disk.

@@ -92,7 +92,8 @@ fn with_real_flushes(target: Target) -> Target {
     if target.kind != "delay" || cache().is_none_or(|cache| cache != "write back") {
         return target;
     }
-    Target { kind: "linear".into(), params: place.join(" "), start: target.start, length: target.length }
+    // `linear` would pass on requests for zeros, which NVMe/TCP cuts short.
+    Target { params: format!("{} 0", place.join(" ")), ..target.clone() }
 }
 
 fn number(disk: &Path) -> io::Result<String> {

@@ -21,6 +21,9 @@ use crate::{Disk, Driver, Watch, run};
 
 /// The TCP port of the kernel's target.
 pub const PORT: u16 = 4420;
+/// The most bytes that one request can zero. Its length has 16 bits, and the kernel's target names no limit. So the
+/// initiator cuts a longer request short, and reports success (Linux, `drivers/nvme/host/core.c`, `nvme_setup_write_zeroes`).
+const MOST_ZEROS: u64 = 32 << 20;
 /// Time between two reads of a watched disk.
 const READS: Duration = Duration::from_millis(500);
 
@@ -94,6 +97,10 @@ impl Driver for Nvme {
 
     fn needs_flushes(&self) -> bool {
         true
+    }
+
+    fn most_zeros(&self) -> Option<u64> {
+        Some(MOST_ZEROS)
     }
 
     /// The kernel's target keeps no order. nvme-disks passes the request on to the disk's host.

@@ -58,6 +58,13 @@ impl Note {
         entries(&parent).chain([parent.clone()]).find(is_live)
     }
 
+    /// The disk's folders in sysfs. With the kernel's multipath, a hidden disk below it sends the requests.
+    #[must_use]
+    pub fn disks(&self) -> Vec<PathBuf> {
+        let below = self.controller().into_iter().flat_map(entries);
+        below.chain([self.sysfs()]).filter(|folder| folder.join("queue").exists()).collect()
+    }
+
     #[must_use]
     pub fn is_live(&self) -> bool {
         self.controller().is_some()

@@ -36,7 +36,7 @@ pub fn targets(
             return Err(Stop::failed(format_args!("{}/{}: cannot map type {}", vg.name, lv.name, segment.kind)));
         };
         let mut places = Vec::new();
-        let mut needs_sink = vg.is_clustered();
+        let (mut needs_sink, mut cuts_zeros) = (vg.is_clustered(), false);
         for area in areas {
             let index = vg.pvs.iter().position(|pv| pv.key == area.on);
             let Some(index) = index else {
@@ -65,23 +65,28 @@ pub fn targets(
             }
             places.push((format!("{}:{}", device.major, device.minor), start));
             needs_sink = needs_sink && !has_write_cache(device);
+            cuts_zeros |= device.most_zeros().is_some();
         }
         let sink = needs_sink
             .then(&sink)
             .transpose()
             .at(format_args!("{}/{}: cannot make its flush sink", vg.name, lv.name))?;
         let sectors = u64::from(segment.start) * size..(u64::from(segment.start) + u64::from(segment.count)) * size;
-        targets.extend(lines(sectors, &places, stripe_size.unwrap_or_default(), sink));
+        targets.extend(lines(sectors, &places, stripe_size.unwrap_or_default(), sink, cuts_zeros));
     }
     Ok(targets)
 }
 
 /// The targets that map `sectors` of a volume to `places`, each a device and its first sector, in stripes of `chunk`.
+///
+/// If a disk `cuts_zeros`, the volume must not pass requests for zeros on. The target `delay` takes none, so the kernel
+/// writes them as data.
 pub(super) fn lines(
     sectors: Range<u64>,
     places: &[(String, u64)],
     chunk: u64,
     sink: Option<(u32, u32)>,
+    cuts_zeros: bool,
 ) -> Vec<Target> {
     let target = |start, length, kind: &str, params| Target { start, length, kind: kind.into(), params };
     let plain = |start, length, (device, first): &(String, u64)| match sink {
@@ -89,14 +94,15 @@ pub(super) fn lines(
         Some((major, minor)) => {
             target(start, length, "delay", format!("{device} {first} 0 {device} {first} 0 {major}:{minor} 0 0"))
         }
+        None if cuts_zeros => target(start, length, "delay", format!("{device} {first} 0")),
         None => target(start, length, "linear", format!("{device} {first}")),
     };
     if let [place] = places {
         return vec![plain(sectors.start, sectors.end - sectors.start, place)];
     }
-    // The target `striped` cannot send flushes to the sink. But a single table line with a sink enables flushes for the
-    // whole device, so the first chunk of each stripe gets its own `delay` line.
-    let skipped = if sink.is_some() { chunk } else { 0 };
+    // The target `striped` can do neither. But a single `delay` line decides for the whole device, so the first chunk of
+    // each stripe gets one.
+    let skipped = if sink.is_some() || cuts_zeros { chunk } else { 0 };
     let first_row = (0..).zip(places).filter(|_| skipped > 0);
     let mut lines: Vec<_> =
         first_row.map(|(index, place)| plain(sectors.start + index * chunk, chunk, place)).collect();

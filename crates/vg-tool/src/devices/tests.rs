@@ -483,7 +483,7 @@ fn a_striped_volume_without_a_write_cache_has_a_sink_and_every_sector_in_its_pla
     let places = [("152:0".to_owned(), 2048), ("152:16".to_owned(), 4096)];
     let lines = |sectors, sink| {
         let text = |it: Target| format!("{} {} {} {}", it.start, it.length, it.kind, it.params);
-        table::lines(sectors, &places, 128, sink).into_iter().map(text).collect::<Vec<_>>()
+        table::lines(sectors, &places, 128, sink, false).into_iter().map(text).collect::<Vec<_>>()
     };
     assert_eq!(lines(8192..24576, None), ["8192 16384 striped 2 128 152:0 2048 152:16 4096"]);
     let wanted = [

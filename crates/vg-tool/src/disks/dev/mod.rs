@@ -57,6 +57,12 @@ impl Device {
         self.remote.is_some() && !(has_numbers() && transport::Disk::of(&self.sysfs) == self.remote)
     }
 
+    /// See [`transport::Disk::most_zeros`].
+    #[must_use]
+    pub fn most_zeros(&self) -> Option<u64> {
+        self.remote.as_ref()?.most_zeros()
+    }
+
     /// Whether another device is built on this one.
     #[must_use]
     pub fn has_holders(&self) -> bool {

@@ -5,6 +5,7 @@
 //! that comes late finds either the same extents, or no reserve.
 
 mod piece;
+mod samples;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,6 +18,7 @@ use lvm2_format::{Lv, Vg};
 use nines_proto::ctl::Mode;
 use nines_proto::records::{Order, keys};
 pub use piece::erase_from;
+use samples::Samples;
 
 use crate::args::options::{Opt, opt};
 use crate::args::progress::Progress;
@@ -28,7 +30,7 @@ use crate::changes::opened::Opened;
 use crate::changes::session::Session;
 use crate::changes::transaction::{Change, change_group, separation};
 use crate::cluster::homes::nodes_by_owner;
-use crate::cluster::lock::{Cluster, FileLock, Kind};
+use crate::cluster::lock::{Cluster, FileLock, Kind, still_locked};
 
 pub const OPTION: Opt =
     opt("erase", None, None, "fill the new extents with zeros first; a new raid1 then needs no resync");
@@ -132,11 +134,17 @@ pub fn before<P, T>(
         VolumeProperty::ActivationSkip.set(&mut reserve, true);
         let (mut vg, hold) = (old.clone(), Hold::take(session, &old, &reserve)?);
         vg.insert_lv(reserve.clone());
-        Ok((Change::Write(vg), (rest, Some((Erased { old, planned, reserve, hold }, hosts(opened))))))
+        let samples = Samples::of(opened, &old, &reserve)?;
+        Ok((Change::Write(vg), (rest, Some((Erased { old, planned, reserve, hold }, hosts(opened), samples)))))
     })?;
-    let erased = work.map(|(erased, hosts)| erased.erase(session, &hosts).map(|()| erased)).transpose();
+    let erased = work.map(|(erased, hosts, samples)| {
+        still_locked(erased.hold.cluster.as_ref(), group)?;
+        samples.mark()?;
+        erased.erase(session, &hosts)?;
+        samples.check().map(|()| erased)
+    });
     // If the reserve stays, vg-keeper or the next command with --erase frees it.
-    erased.and_then(|erased| finish(rest, erased)).inspect_err(|_| drop(free_abandoned(session, group)))
+    erased.transpose().and_then(|erased| finish(rest, erased)).inspect_err(|_| drop(free_abandoned(session, group)))
 }
 
 impl Erased {

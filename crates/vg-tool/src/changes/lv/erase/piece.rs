@@ -46,6 +46,7 @@ pub fn erase_from(session: &Session, group: &str, volume: &str, from: u64) -> Re
     let hold = Hold::take(session, &vg, reserve)?;
     drop(opened);
 
+    let largest = device.most_zeros().unwrap_or(LARGEST);
     let work = || {
         transport::late_writes::wait_for([device.path.clone()]).at(&name)?;
         let (began, mut next, mut size) = (Instant::now(), from, SMALLEST);
@@ -56,7 +57,7 @@ pub fn erase_from(session: &Session, group: &str, volume: &str, from: u64) -> Re
             let place = (start + next - bytes.start).cast_signed();
             fallocate(&disk, FallocateFlags::FALLOC_FL_ZERO_RANGE, place, length.cast_signed()).at(device.name())?;
             next += length;
-            size = if asked.elapsed() < REQUEST { size * 2 } else { size / 2 }.clamp(SMALLEST, LARGEST);
+            size = if asked.elapsed() < REQUEST { size * 2 } else { size / 2 }.clamp(SMALLEST, largest);
         }
         disk.sync_data().at(device.name()).map(|()| next)
     };

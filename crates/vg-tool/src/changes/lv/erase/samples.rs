@@ -1,0 +1,73 @@
+//! Checks that an erasure has worked. A new mirror skips its resync on the strength of it, and a disk or the way to it can
+//! report zeros that it has not written. Unused extents are mostly zeros anyway, so the sampled pages get a mark first.
+
+use std::io;
+use std::ops::Range;
+
+use lvm2_format::{Lv, Vg};
+
+use super::piece::places;
+use crate::args::stop::{Context, Result};
+use crate::changes::opened::Opened;
+use crate::disks::dev::{Device, Disk};
+
+const PAGE: u64 = 4096;
+/// A segment has a sample for each [`STEP`] bytes, and at most this many.
+const MOST: u64 = 16;
+const STEP: u64 = 4 << 20;
+
+/// The disk of each segment of a reserve, and the segment's bytes on it.
+pub struct Samples(Vec<(Device, Range<u64>)>);
+
+impl Samples {
+    pub fn of(opened: &Opened, vg: &Vg, reserve: &Lv) -> Result<Self> {
+        let segment = |(bytes, pv, start): (Range<u64>, usize, u64)| {
+            let found = opened.group().devices[pv].ok_or("its disk is missing").at(&reserve.name)?;
+            Ok((opened.world.pvs[found].device.clone(), start..start + (bytes.end - bytes.start)))
+        };
+        places(vg, reserve).map(segment).collect::<Result<_>>().map(Self)
+    }
+
+    pub fn mark(&self) -> Result<()> {
+        self.each(true, |disk, page| disk.write(page.start, &Vec::from_iter(page.map(|_| b'?'))))
+    }
+
+    pub fn check(&self) -> Result<()> {
+        self.each(false, |disk, Range { start, end }| {
+            if disk.read(start, end - start)?.iter().all(|byte| *byte == 0) {
+                return Ok(());
+            }
+            Err(io::Error::other(format!("has reported zeros at byte {start}, and has other data there; use another disk")))
+        })
+    }
+
+    fn each(&self, writes: bool, step: impl Fn(&Disk, Range<u64>) -> io::Result<()>) -> Result<()> {
+        self.0.iter().try_for_each(|(device, bytes)| {
+            let disk = Disk::open(&device.path, writes, false).at(device.name())?;
+            pages(bytes).try_for_each(|page| step(&disk, page)).at(device.name())
+        })
+    }
+}
+
+/// The last page of each of some equal parts, because a request that is cut short leaves its end out.
+fn pages(bytes: &Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let (length, Range { start, end }) = (bytes.end - bytes.start, bytes.clone());
+    let count = length.div_ceil(STEP).clamp(1, MOST);
+    let ends = (0..count).map(move |number| end - length / count * number / PAGE * PAGE);
+    ends.map(move |end| end.saturating_sub(PAGE).max(start)..end)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_mark_lies_outside_its_segment() {
+        for (length, count) in [(1024, 1), (STEP, 1), (3 * STEP + 1024, 4), (2 << 40, 16)] {
+            let bytes = 1 << 20..(1 << 20) + length;
+            let pages = Vec::from_iter(pages(&bytes));
+            assert_eq!((pages.len(), pages[0].end), (count, bytes.end));
+            assert!(pages.iter().all(|page| bytes.contains(&page.start) && bytes.contains(&(page.end - 1))));
+        }
+    }
+}
