@@ -148,7 +148,7 @@ impl Sectors {
                 self.mended.entry(id.clone()).or_insert_with(|| (0, Instant::now())).0 += 1;
             }
             if let Some(page) = searched.pages.first() {
-                log(format_args!("{name}: has a bad sector at byte {page}, and no other copy has its data"));
+                log(format_args!("{name}: has a bad sector at byte {page}, and no copy in sync has its data"));
             }
             if is_explained {
                 sound.extend(above.into_iter().chain([id.clone()]));

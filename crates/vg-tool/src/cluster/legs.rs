@@ -10,6 +10,7 @@ use nines_proto::ctl::{Client, KeyOwner, utc};
 use nines_proto::records::copies::{Copy, REBUILDING, State};
 use nines_proto::records::keys::PAUSED;
 use nines_proto::records::mirrors::{Leg, Mirror, Stored, Unusable};
+use nines_proto::records::unreadable::{Searched, Unreadable};
 use replica::changes::Map;
 
 use super::pause;
@@ -88,6 +89,17 @@ impl<'a> Record<'a> {
     pub fn changes(&mut self) -> Option<Map> {
         let (client, stored) = self.cluster.as_mut()?;
         Map::get(client, &stored.id, true).filter(|map| map.closed != 0 && map.closed == stored.revision)
+    }
+
+    /// Calls `mend` for each recorded bad page of a leg, and takes those out of the record for which it returns true.
+    pub fn mend_pages(&mut self, leg: usize, mend: impl Fn(u64) -> bool) {
+        let (Some((client, _)), Copy { id, volume, .. }) = (&mut self.cluster, &self.mirror.legs[leg].copy) else { return };
+        let Ok((record, _)) = Unreadable::get(client, id) else { return };
+        let ranges = Vec::from_iter(record.ranges().into_iter().filter(|page| mend(page.start)));
+        if !ranges.is_empty() {
+            // If this fails, vg-keeper reads the pages again.
+            let _ = Unreadable::note(client, (id, volume), &Searched { ranges, ..Searched::default() });
+        }
     }
 
     fn forget_changes(&mut self) -> Result<()> {

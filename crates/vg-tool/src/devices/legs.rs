@@ -3,8 +3,10 @@
 
 use lvm2_format::mirrored::{Kind, Mirrored};
 use lvm2_format::{Lv, Vg};
-use md_format::Meta;
+use md_format::superblock::Patch;
+use md_format::{Medium, Meta};
 use nines_cli::now;
+use nines_proto::records::unreadable::PAGE;
 use replica::host_raid::{Found, Plan, Top, needs_metas, plan, resume};
 
 use super::wipe::{read_start_on_disk, write_start_on_disk};
@@ -98,6 +100,7 @@ impl Activation<'_> {
         }
         let plan = plan(record.mirror(), &found);
         self.merge_bitmaps(vg, mirrored, &plan.merged, &mut starts, sectors)?;
+        self.mend_from_returning(vg, mirrored, record, &plan, &starts);
         record.write(plan.loading.clone(), &plan.legs)?;
         if let Some((index, meta)) = plan.source
             && let Some(part) = mirrored.legs[index].meta
@@ -126,6 +129,22 @@ impl Activation<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Writes the recorded bad sectors of the legs in sync again from a returning leg, where the merged bitmaps prove that
+    /// it has the same bytes. Once it has been in a table they prove nothing: a resync that stops can clear bits.
+    fn mend_from_returning(&self, vg: &Vg, mirrored: &Mirrored<'_>, record: &mut Record<'_>, plan: &Plan, starts: &[Vec<u8>]) {
+        let (stale, current): (Vec<usize>, Vec<usize>) = plan.merged.iter().partition(|it| plan.running.is_old(**it));
+        let sectors = vg.sectors(mirrored.legs[0].image);
+        let extents = |index: usize| self.world.extents(vg, mirrored.legs[index].image);
+        let is_untouched = |index: &usize| Meta::read(&starts[*index], sectors).is_some_and(|meta| !meta.is_resyncing);
+        let Some(from) = stale.into_iter().find(is_untouched).and_then(extents) else { return };
+        for (index, to) in current.into_iter().filter_map(|index| Some((index, extents(index)?))) {
+            record.mend_pages(index, |place| {
+                Meta::is_clean_at(&starts[index], sectors, place)
+                    && from.read(place, PAGE).and_then(|bytes| to.write(&Patch { place, bytes })).is_ok()
+            });
+        }
     }
 
     /// Prepares a table that maps the leg `index` directly.

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use nines_cli::clean;
-use nines_proto::ctl::{KeyEntry, Note, NoteKind};
+use nines_proto::ctl::{KeyEntry, Note, NoteKind, utc};
+use nines_proto::records::copies::Copy;
 use nines_proto::records::groups::Group;
 use nines_proto::records::keys::STALLS;
-use nines_proto::records::mirrors::whole_name;
+use nines_proto::records::mirrors::{Stored, whole_name};
 use nines_proto::records::reach::Views;
 use nines_proto::records::stalls::{Stall, Stalled};
 use nines_proto::records::unreadable::Unreadable;
@@ -16,7 +17,8 @@ use super::Finding;
 
 /// Reports of hosts that are no longer members are ignored.
 pub fn of_disks(situation: &Situation, entries: &[KeyEntry]) -> Vec<Finding> {
-    let mut findings: Vec<_> = Unreadable::all(entries).values().filter_map(of_sectors).collect();
+    let of_volume = |(id, record): (String, Unreadable)| of_sectors(situation, &record, &other_legs(entries, &id));
+    let mut findings: Vec<_> = Unreadable::all(entries).into_iter().filter_map(of_volume).collect();
     let mut stalls = BTreeMap::new();
     for entry in entries {
         let Some(node) = entry.key.strip_prefix(STALLS).filter(|node| situation.is_member(node)) else { continue };
@@ -53,12 +55,25 @@ fn of_reach(group: &str, views: &Views) -> Vec<Finding> {
     failing.chain(outvoted).collect()
 }
 
-fn of_sectors(Unreadable { volume, pages, .. }: &Unreadable) -> Option<Finding> {
+/// The legs beside the leg `id` that have had all data.
+fn other_legs(entries: &[KeyEntry], id: &str) -> Vec<Copy> {
+    let mut mirrors = entries.iter().filter_map(|entry| Some(Stored::read(entry)?.ok()?.mirror.legs));
+    let legs = mirrors.find(|legs| legs.iter().any(|leg| leg.copy.id == id)).unwrap_or_default();
+    legs.into_iter().map(|leg| leg.copy).filter(|leg| leg.id != id && leg.has_had_all()).collect()
+}
+
+fn of_sectors(situation: &Situation, Unreadable { volume, pages, .. }: &Unreadable, others: &[Copy]) -> Option<Finding> {
     let (first, whole) = (pages.first()?, whole_name(volume));
     let more = if pages.len() > 1 { format!(" and at {} more places", pages.len() - 1) } else { String::new() };
     let what = format!("{volume} has a bad sector at byte {first}{more}, and no other copy has given its data");
-    let note =
-        Note::new(NoteKind::Disk, clean(&what)).with(format!("vg-tool lvchange --zero-unreadable {}", clean(whole)));
+    let note = |more: String| Note::new(NoteKind::Disk, clean(&format!("{what}{more}")));
+    let note = if let Some(Copy { volume, home, .. }) = others.iter().find(|leg| situation.is_away(leg)) {
+        note(format!("; {volume} may have it, so bring its disk in {home} back")).with("man fivenines-trouble")
+    } else {
+        let stale = others.iter().filter(|leg| !leg.is_in_sync()).max_by_key(|leg| leg.since);
+        note(stale.map(|leg| format!("; this offers that of {} as of {}", leg.volume, utc(leg.since))).unwrap_or_default())
+            .with(format!("vg-tool lvchange --zero-unreadable {}", clean(whole)))
+    };
     Some(Finding::critical(format!("unreadable {}", clean(whole)), note))
 }
 

@@ -36,7 +36,7 @@ pub const OPTIONS: &[Opt] = &[
     opt("poll", None, Some("y|n"), "vgchange --poll y alone: go on with moves and rebuilds; for vg-keeper"),
     opt("monitor", None, Some("y|n"), "accepted; vg-extender and vg-keeper watch all volumes"),
     opt("ignoremonitoring", None, None, "accepted, and without effect"),
-    opt("force", Some('f'), None, "accepted, and without effect"),
+    opt("force", Some('f'), None, "with lvchange --zero-unreadable: take nothing from stale legs"),
     opt("sysinit", None, None, "accepted, for init scripts"),
     opt("ignorelockingfailure", None, None, "accepted, and without effect"),
 ];

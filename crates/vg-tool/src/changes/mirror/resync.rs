@@ -23,7 +23,7 @@ use crate::disks::missing;
 pub const OPTIONS: &[Opt] = &[
     opt("syncaction", None, Some("check|repair"), "scrub a raid1 volume: count the differences, or overwrite them"),
     opt("rebuild", None, Some("DEVICE"), "overwrite the leg or the half on this disk with the data of the others"),
-    opt("zero-unreadable", None, None, "give up the bad sectors that no copy has: they become zeros"),
+    opt("zero-unreadable", None, None, "give bad sectors the bytes of a stale leg, or else zeros"),
     opt("maxrecoveryrate", None, Some("SIZE"), "limit resyncs of a raid1 volume to so many KiB a second; 0: no limit"),
     opt("erase-from", None, Some("BYTE"), "one step of another host's --erase; prints the next byte"),
 ];

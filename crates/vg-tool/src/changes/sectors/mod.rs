@@ -2,9 +2,11 @@
 //!
 //! ```text
 //! others   reads the bytes of a bad sector from another copy
+//! older    or from a stale leg
 //! zero     lvchange --zero-unreadable: gives up the sectors that no copy has
 //! ```
 
+mod older;
 mod others;
 mod zero;
 
@@ -45,8 +47,8 @@ pub fn note_unreadable(opened: &mut Opened, lv: &Lv, searched: &Searched) -> Sto
 
 fn refusal(vg: &Vg, lv: &Lv, page: u64) -> Stop {
     let (group, whole) = (&vg.name, &vg.whole(lv).unwrap_or(lv).name);
-    Stop::failed(format_args!("{group}/{} has a bad sector at byte {page}, and no other copy has its data.", lv.name))
-        .then(format_args!("To give that data up: vg-tool lvchange --zero-unreadable {group}/{whole}"))
+    Stop::failed(format_args!("{group}/{} has a bad sector at byte {page}, and no copy in sync has its data.", lv.name))
+        .then(format_args!("To take an old copy's bytes, or else zeros: vg-tool lvchange --zero-unreadable {group}/{whole}"))
 }
 
 /// Deletes the records of the volumes that have other extents or another name now, or are gone. A sector that is still bad

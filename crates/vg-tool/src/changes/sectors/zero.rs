@@ -1,5 +1,5 @@
 //! `lvchange --zero-unreadable`: writes the recorded bad sectors of a volume again, so that a resync or a move can end. This
-//! is the only command that writes zeros in place of data.
+//! is the only command that writes older bytes or zeros in place of data.
 
 use std::fs::File;
 use std::io::Write;
@@ -9,10 +9,12 @@ use md_format::Medium;
 use md_format::superblock::Patch;
 use nines_cli::now;
 use nines_proto::ctl::utc;
+use nines_proto::records::mirrors::whole_name;
 use nines_proto::records::unreadable::{PAGE, Searched, Unreadable};
 use replica::sectors::works_beside;
 
 use super::Others;
+use super::older::Older;
 use crate::args::say::ask;
 use crate::args::stop::{Context, Result, Stop};
 use crate::changes::opened::{Opened, Purpose};
@@ -28,14 +30,25 @@ const LOG: &str = "/var/log/vg-tool-zeroed.log";
 pub fn zero_unreadable(session: &Session, group: &str, volume: &str) -> Result<()> {
     session.refuse_test()?;
     let name = format!("{group}/{volume}");
+    let (mut opened, mut pages, mut offers) = (open(session, group)?, 0, Vec::new());
+    for (part, record) in recorded(&mut opened, volume)? {
+        pages += record.pages.len();
+        offers.extend(older(session, &mut opened, &part)?.names().map(str::to_owned));
+    }
     // Do not hold the group's lock while a person thinks.
-    let pages: usize = recorded(&mut open(session, group)?, volume)?.iter().map(|(_, it)| it.pages.len()).sum();
+    drop(opened);
     if pages == 0 {
         session.say.result(format_args!("No bad sector of {name} is recorded."));
         return Ok(());
     }
     let kib = pages as u64 * PAGE / 1024;
-    if !session.options.has("yes") && !ask(format_args!("Up to {kib} KiB of {name} become zeros for good. Go on?")) {
+    let fate = if offers.is_empty() {
+        "become zeros for good.".to_owned()
+    } else {
+        let offers = offers.join(", or ");
+        format!("get the bytes of {offers}, which may lack later writes. What cannot be read there becomes zeros, as all does with --force.")
+    };
+    if !session.options.has("yes") && !ask(format_args!("Up to {kib} KiB of {name} {fate} Go on?")) {
         return Err(Stop::failed(format_args!("Logical volume {name} not changed.")));
     }
     for count in 0..pages {
@@ -62,6 +75,10 @@ fn open(session: &Session, group: &str) -> Result<Opened> {
     Opened::lock_and_read(session, group, Purpose::Change)
 }
 
+fn older(session: &Session, opened: &mut Opened, part: &Lv) -> Result<Older> {
+    if session.options.has("force") { Ok(Older::default()) } else { Older::of(opened, part) }
+}
+
 /// The volume and its parts, as far as they have recorded bad sectors.
 fn recorded(opened: &mut Opened, volume: &str) -> Result<Vec<(Lv, Unreadable)>> {
     let vg = opened.vg();
@@ -82,7 +99,7 @@ fn write_again(session: &Session, opened: &mut Opened, part: &Lv, page: u64) -> 
     let name = format!("{}/{}", vg.name, part.name);
     missing::check_volume(opened.group(), &vg, part)?;
     let own = opened.world.striped_extents(&vg, part).ok_or("has no extents of its own").at(&name)?;
-    let others = Others::of(opened, part)?;
+    let (others, older) = (Others::of(opened, part)?, older(session, opened, part)?);
     let write = || {
         if own.read(page, PAGE).is_ok() {
             session.say.result(format_args!("{name}: byte {page} can be read again."));
@@ -91,10 +108,21 @@ fn write_again(session: &Session, opened: &mut Opened, part: &Lv, page: u64) -> 
         if !works_beside(&own, page) {
             return Err(Stop::failed(format_args!("{name}: its disk reads nothing now, so no sector is given up.")));
         }
-        let collected = others.page(&own, page);
+        let mut collected = others.page(&own, page);
+        if let Some(away) = older.away.as_ref().filter(|_| !collected.lost.is_empty()) {
+            return Err(Stop::failed(format_args!("{away} may have the data of {name} at byte {page}, and is not in reach."))
+                .then(format_args!(
+                    "Bring its disk back. If that is gone for good: vg-tool lvchange --zero-unreadable --force {}",
+                    whole_name(&name)
+                )));
+        }
+        let taken = older.fill(page, &mut collected);
         own.write(&Patch { place: page, bytes: collected.bytes })
             .at(format_args!("{name}: cannot write byte {page}"))?;
-        if collected.lost.is_empty() {
+        for (at, leg) in &taken {
+            log(session, &format!("{name}: the 512 bytes at byte {at} are those of {leg} now."));
+        }
+        if collected.lost.is_empty() && taken.is_empty() {
             session
                 .say
                 .result(format_args!("{name}: the bad sector at byte {page} is written again from another copy."));
