@@ -143,6 +143,7 @@ impl Watched {
     pub fn tend(&mut self, control: &Control, now: Duration, keeper: &Rounds, (gates, devices): (&Gates, &[Device])) {
         self.progress.note(now, devices.iter().map(|device| (device.id.as_str(), &device.table)));
         let tended = reopen_idle(control, !devices.is_empty()).and_then(|()| self.search(now, keeper, gates));
+        let tended = tended.and_then(|()| self.sectors.follow_kernel(control, &keeper.view.known, gates));
         self.trouble.report("bad sectors: ", &tended.err().map(|error| error.to_string()).unwrap_or_default());
 
         let stall = |kind, id: &str, detail: Option<&String>| {

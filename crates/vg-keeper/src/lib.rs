@@ -58,6 +58,7 @@ mod trouble;
 use std::path::PathBuf;
 
 use clap::Parser;
+pub use sectors::Reported;
 pub use keeper::{Gates, Rounds};
 pub use load::Load;
 pub use mirrors::decide as legs;

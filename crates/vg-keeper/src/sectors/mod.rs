@@ -5,12 +5,14 @@
 //! locate   finds the read that has failed
 //! pass     lets that one read fail, if no copy has its bytes
 //! scan     reads what a resync has stopped at, and recorded sectors    (a thread for each gate)
+//! reported finds those that have passed the gate, in the kernel's log
 //! behind   reads and writes past a gate
 //! ```
 
 mod behind;
 mod locate;
 mod pass;
+mod reported;
 mod rescue;
 mod scan;
 
@@ -34,6 +36,8 @@ use crate::cluster::Cluster;
 use crate::known::Known;
 use crate::refusing::volume;
 pub use pass::finish_earlier;
+use reported::KernelLog;
+pub use reported::Reported;
 use rescue::{Others, Outcome, Rescue};
 use scan::Scans;
 
@@ -49,6 +53,7 @@ pub struct Sectors {
     /// The rescues that are under way, by the id of the gate.
     rescues: BTreeMap<String, Running>,
     pub scans: Scans,
+    kernel: KernelLog,
     /// How many pages of each copy were written again, and since when.
     mended: BTreeMap<String, (usize, Instant)>,
     /// For each gate with recorded sectors: these, whether it had another copy, and when they were last read.
@@ -88,6 +93,24 @@ impl Sectors {
         let rescue = Rescue { gate: gate.clone(), others, suspects, idle, is_called_off: Arc::clone(&is_called_off) };
         let thread = thread::Builder::new().name("rescue".into()).spawn(move || rescue.run())?;
         self.rescues.insert(gate.id.clone(), Running { thread, began: Instant::now(), is_called_off, above });
+        Ok(())
+    }
+
+    /// Reads the places at which the kernel has reported a bad sector of a last copy, so that they are recorded.
+    pub fn follow_kernel(&mut self, control: &Control, known: &Known, gates: &Gates) -> io::Result<()> {
+        let news = self.kernel.news();
+        for (id, seen) in gates.iter().filter(|(id, _)| !news.is_empty() && others(known, gates, id) == Others::None) {
+            // These reads are reported too.
+            let found = self.unrecorded.iter().filter(|(of, _)| of == id).map(|(_, searched)| &searched.pages);
+            let found = Vec::from_iter(found.chain(known.unreadable.get(volume_id(id)).map(|it| &it.pages)).flatten());
+            let ranges = news.iter().filter_map(|reported| reported.behind(control, &seen.gate));
+            let mut ranges = Vec::from_iter(ranges.filter(|range| !found.iter().any(|page| range.contains(page))));
+            ranges.sort_by_key(|range| range.start);
+            ranges.dedup();
+            if !ranges.is_empty() && found.len() < MOST_PAGES && !seen.gate.failed {
+                self.scans.start(&seen.gate, ranges)?;
+            }
+        }
         Ok(())
     }
 
