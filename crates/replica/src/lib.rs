@@ -13,6 +13,7 @@
 //! counters     which areas of a device are read and written
 //! changes      where a raid1 volume was written since its last backup
 //! mapped       which disks a device was created on, so that a swapped disk is noticed
+//! slow         which disks a start should not wait for
 //! keeper_lock  whether vg-keeper runs; volumes get gates only if it does
 //! ```
 //!
@@ -27,6 +28,7 @@ pub mod host_raid;
 mod keeper_lock;
 pub mod mapped;
 pub mod sectors;
+pub mod slow;
 
 pub use keeper_lock::KeeperLock;
 

@@ -71,6 +71,7 @@ fn follow(socket: Option<&Path>, runs: &mut BTreeMap<String, Runs>, stalls: &Sta
                 () if mapped::held().iter().any(|uuid| uuid.contains(&entry.key[GROUPS.len()..])) => LOOK,
                 () if group.moves > 0 => MOVING,
                 () if is_filling || group.rebuilds > 0 || group.erasing > 0 || !group.behind.is_empty() => BEHIND,
+                () if !group.unwritable.is_empty() => BEHIND,
                 () => continue,
             };
             let runs = runs.entry(entry.key).or_default();

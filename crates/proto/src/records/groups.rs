@@ -1,7 +1,7 @@
 //! The key `lvm/groups/ID`: which metadata of a clustered volume group is the newest. The disks alone cannot show that
 //! while some of them are unreachable. vg-tool changes the key while it holds the group's lock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
@@ -21,6 +21,9 @@ pub struct Group {
     /// The ids of the disks that were unreachable when the committed metadata was written.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub behind: Vec<String>,
+    /// The ids of the disks that can be read but not written, as many SSDs at their end. They count as failed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unwritable: BTreeSet<String>,
     /// The number of unfinished moves (`pvmove`) in the committed metadata.
     #[serde(default)]
     pub moves: usize,

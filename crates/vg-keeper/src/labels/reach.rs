@@ -4,6 +4,7 @@
 //! seldom and in a thread of its own. In between, the labels tell which disks work.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -14,6 +15,7 @@ use nines_proto::ctl::{Client, ClientError};
 use nines_proto::records::groups::Group;
 use nines_proto::records::keys;
 use nines_proto::records::reach::{Reach, SHORT_ID};
+use nines_sys::blk;
 use nines_sys::proc::unblock_signals;
 
 use super::read::Readings;
@@ -41,8 +43,10 @@ struct Disk {
 
 /// The disks, by the ids of their group and of themselves.
 type Devices = BTreeMap<(String, String), Disk>;
-/// What calls for a new search when it changes: the groups with their sizes and absent disks, and the remote disks.
-type Mark = (BTreeMap<String, (u64, Vec<String>)>, BTreeSet<String>);
+/// The size of each group, and the disks that lack its newest metadata.
+type Groups = BTreeMap<String, (u64, Vec<String>)>;
+/// What calls for a new search when it changes: the groups, and the remote disks.
+type Mark = (Groups, BTreeSet<String>);
 
 #[derive(Default)]
 struct Watch {
@@ -52,6 +56,8 @@ struct Watch {
     searched: Option<(Mark, Instant)>,
     /// All disks of the groups worked at the last look.
     is_whole: bool,
+    /// The ids of the disks that vg-tool could not write. They count as failed.
+    unwritable: BTreeSet<String>,
     readings: Readings,
     trouble: Trouble,
 }
@@ -69,8 +75,10 @@ impl Watch {
     fn look(&mut self, socket: Option<&Path>) -> Result<(), ClientError> {
         let mut client = Client::connect(socket)?;
         let mut groups = BTreeMap::new();
+        self.unwritable.clear();
         for entry in client.keys(keys::GROUPS, true)?.1 {
-            let Group { size, behind, .. } = serde_json::from_str(&entry.value).unwrap_or_default();
+            let Group { size, behind, unwritable, .. } = serde_json::from_str(&entry.value).unwrap_or_default();
+            self.unwritable.extend(unwritable);
             groups.insert(entry.key[keys::GROUPS.len()..].to_owned(), (size, behind));
         }
         let remote = transport::Disk::all().into_iter().map(|disk| disk.name);
@@ -82,11 +90,26 @@ impl Watch {
         let (_, entry) = client.get(&key, true)?;
         let former: Reach = entry.as_ref().and_then(|it| serde_json::from_str(&it.value).ok()).unwrap_or_default();
         let reach = self.read(groups.keys(), &former);
+        self.note_slow(&groups);
         if reach != former {
             let value = serde_json::to_string(&reach).ok().filter(|_| !groups.is_empty());
             client.replace(&key, value, entry.map_or(0, |entry| entry.revision))?;
         }
         Ok(())
+    }
+
+    /// Notes the slow disks of each group whose newest metadata is on a quick one too. A failure costs starts only time.
+    fn note_slow(&self, groups: &Groups) {
+        let mut slow = BTreeMap::new();
+        for (group, (_, behind)) in groups {
+            let disks = self.devices.iter().flatten().filter(|((of, _), _)| of == group);
+            let disks = Vec::from_iter(disks.filter_map(|((_, id), disk)| Some((id, disk.device.as_ref()?.to_str()?))));
+            if disks.iter().any(|(id, path)| !behind.contains(id) && self.readings.is_quick(path)) {
+                let block = |path: &str| self.readings.of_slow(path).and_then(|it| Some((sysfs(path.as_ref())?, it.to_vec())));
+                slow.extend(disks.iter().filter_map(|(_, path)| block(path)));
+            }
+        }
+        let _ = replica::slow::note(&slow);
     }
 
     /// Begins a search if one is due, and takes the result of one that has ended.
@@ -125,9 +148,13 @@ impl Watch {
                 .collect();
             let read = listed.iter().filter_map(|(id, disk)| {
                 let device = disk.device.as_ref()?;
+                let is_own = !device.starts_with(transport::devices());
+                if self.unwritable.contains(*id) || is_own && sysfs(device).is_some_and(|it| blk::is_read_only(&it)) {
+                    return None;
+                }
                 let reading = self.readings.get(device.to_str()?, false, PATIENCE)?;
                 let works = reading.began.elapsed() < SILENT && reading.identity?.id.to_string() == **id;
-                works.then(|| ((*id).clone(), !device.starts_with(transport::devices())))
+                works.then(|| ((*id).clone(), is_own))
             });
             let former = former.groups.get(group).cloned().unwrap_or_default();
             let mut disks = former.next(read);
@@ -142,6 +169,11 @@ impl Watch {
         self.is_whole = is_whole;
         reach
     }
+}
+
+fn sysfs(device: &Path) -> Option<PathBuf> {
+    let number = fs::metadata(device).ok()?.rdev();
+    Some(format!("/sys/dev/block/{}:{}", nix::libc::major(number), nix::libc::minor(number)).into())
 }
 
 fn list() -> Result<Devices, String> {

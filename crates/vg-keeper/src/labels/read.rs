@@ -14,10 +14,16 @@ use nines_sys::blk::Disk;
 /// A label is read again after this time.
 const AGAIN: Duration = Duration::from_secs(1);
 
+/// A disk is slow when each read has taken [`SLOW`] for this time.
+const LASTING: Duration = Duration::from_secs(8);
+const SLOW: Duration = Duration::from_secs(1);
+
 /// The result of reading a disk's label.
 #[derive(Debug)]
 pub struct Reading {
     pub began: Instant,
+    took: Duration,
+    start: Vec<u8>,
     /// `None`: the disk has no label.
     pub identity: Option<Identity>,
     /// The metadata on the disk. The outer `None`: no caller has asked for the metadata.
@@ -33,6 +39,8 @@ struct Reads {
     /// A caller has asked for the metadata since the disk appeared.
     with_group: bool,
     last: Option<Reading>,
+    /// When the first of the slow reads in a row began.
+    slow_since: Option<Instant>,
     under_way: Option<(Instant, Receiver<Option<Reading>>)>,
 }
 
@@ -55,6 +63,19 @@ impl Readings {
         reads.last.as_ref().filter(serves)
     }
 
+    /// The first block of a disk, if that is slow.
+    pub fn of_slow(&self, path: &str) -> Option<&[u8]> {
+        let reads = self.0.get(path)?;
+        let since = reads.slow_since.or(reads.under_way.as_ref().map(|(began, _)| *began))?;
+        reads.last.as_ref().filter(|_| since.elapsed() >= LASTING).map(|last| &last.start[..])
+    }
+
+    /// Whether a disk answers so much sooner than a slow one that this host's load is not the cause.
+    pub fn is_quick(&self, path: &str) -> bool {
+        let last = self.0.get(path).and_then(|reads| reads.last.as_ref());
+        last.is_some_and(|last| last.took < SLOW / 4) && self.of_slow(path).is_none()
+    }
+
     /// Forgets the readings of the paths that `is_meant` selects, because other disks may be there now.
     pub fn forget(&mut self, is_meant: impl Fn(&str) -> bool) {
         self.0.retain(|path, _| !is_meant(path));
@@ -68,6 +89,8 @@ impl Reads {
             Err(RecvTimeoutError::Timeout) => {}
             answer => (self.last, self.under_way) = (answer.unwrap_or_default(), None),
         }
+        let slow = self.last.as_ref().filter(|last| last.took >= SLOW);
+        self.slow_since = slow.map(|last| self.slow_since.unwrap_or(last.began));
     }
 }
 
@@ -76,8 +99,9 @@ fn read(path: &Path, with_group: bool) -> Option<Reading> {
     let disk = Disk::open_killable(path).ok()?;
     // A read can be empty, because the driver finds a disk before it knows the disk's size.
     let start = disk.read(0, START).ok().filter(|start| !start.is_empty())?;
+    let took = began.elapsed();
     let group = with_group.then(|| group(&disk, &Label::find(&start).ok()?));
-    Some(Reading { began, identity: Identity::find(&start), group })
+    Some(Reading { began, took, identity: Identity::find(&start), start, group })
 }
 
 fn group(disk: &Disk, label: &Label) -> Option<Vg> {

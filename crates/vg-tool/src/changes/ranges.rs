@@ -8,7 +8,7 @@ use crate::args::stop::{Result, Stop};
 use crate::changes::opened::Opened;
 use crate::disks::dev;
 
-/// The extents that the arguments name, in their order. Without arguments, all of the group. Missing disks are left
+/// The extents that the arguments name, in their order. Without arguments, all of the group. Failed disks are left
 /// out, and so are extents beyond the end of a disk that has shrunk.
 ///
 /// # Errors
@@ -16,8 +16,8 @@ use crate::disks::dev;
 pub fn named(opened: &Opened, devices: &[String]) -> Result<Vec<Run>> {
     let vg = opened.vg();
     let mut all = allocatable(&vg);
-    let missing = opened.group().missing();
-    all.retain(|run| !missing.contains(&run.pv));
+    let failed = opened.group().failed();
+    all.retain(|run| !failed.contains(&run.pv));
     for run in &mut all {
         let Some(found) = opened.group().devices[run.pv] else { continue };
         let sectors = (opened.world.pvs[found].size / 512).saturating_sub(vg.pvs[run.pv].pe_start);

@@ -216,7 +216,9 @@ impl Session {
     /// # Errors
     /// A lock file cannot be made.
     pub fn look(&self) -> Result<World> {
-        let world = World::scan(&self.conf, &self.filter);
+        // xen-domctl asks for nothing that only a slow disk could tell.
+        let scan = if std::env::var_os(replica::FOR_DOMAIN).is_some() { World::scan_quickly } else { World::scan };
+        let world = scan(&self.conf, &self.filter);
         let torn = world.pvs.iter().flat_map(|pv| &pv.areas).any(|area| area.problem.is_some());
         let unsettled: Vec<String> =
             world.groups.iter().filter(|group| torn || group.unsettled).map(|group| group.vg.name.clone()).collect();
@@ -227,7 +229,7 @@ impl Session {
             // Take and release the lock only to wait until the command that changes the group has finished.
             drop(self.file_lock(&format!("V_{name}"), Kind::Shared)?);
         }
-        Ok(World::scan(&self.conf, &self.filter))
+        Ok(scan(&self.conf, &self.filter))
     }
 
     /// Takes a lock of this host: `V_` and a group's name, or `P_global`.

@@ -130,6 +130,14 @@ impl<'a> Record<'a> {
         }
     }
 
+    /// All legs but `index` need a full resync, because no bitmap notes what they miss.
+    pub fn trust_only(&mut self, index: usize, why: &str) {
+        for (place, leg) in self.mirror.legs.iter_mut().enumerate() {
+            leg.mark(place == index, now(), why);
+            leg.rebuild = place != index;
+        }
+    }
+
     pub fn is_replaced(&self, leg: usize) -> bool {
         self.mirror.legs[leg].copy.state == State::Replaced
     }

@@ -6,3 +6,4 @@ pub mod lock;
 mod pause;
 pub mod reach;
 pub mod seqno;
+pub mod unwritable;

@@ -130,7 +130,7 @@ impl Vote {
     pub fn refusal(&self) -> Stop {
         let (name, others) = (&self.name, self.against());
         let stop = Stop::failed(format_args!("Cannot change VG {name}: this host misses disks that work on {others}."))
-            .then("Repair the storage network, or the AoE target of those disks. See: aoe-stat");
+            .then("Repair the storage network, or the exports of those disks. See: aoe-stat");
         match self.views.healthy().next() {
             Some(host) => stop.then(format_args!("Until then, change the group on {}.", clean(host))),
             None => stop.then(format_args!(

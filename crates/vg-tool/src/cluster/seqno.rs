@@ -48,6 +48,19 @@ impl Newest {
         self.record.behind.iter().any(|behind| behind == id)
     }
 
+    #[must_use]
+    pub fn is_unwritable(&self, id: Id) -> bool {
+        self.record.unwritable.contains(&id.to_string())
+    }
+
+    /// Records whether a disk takes writes. If that fails, another host has just done so, or the next command does.
+    pub fn note_writable(&mut self, id: Id, works: bool) {
+        let (disks, id) = (&mut self.record.unwritable, id.to_string());
+        if if works { disks.remove(&id) } else { disks.insert(id) } {
+            let _ = self.put();
+        }
+    }
+
     /// Whether a change has begun and was not recorded as committed, so that some disks may have it and others not.
     #[must_use]
     pub fn is_interrupted(&self, vg: &Vg) -> bool {
@@ -85,7 +98,7 @@ impl Newest {
         let others = vote.against();
         if !others.is_empty() {
             return stop.then(format_args!(
-                "That disk works on {others}. Repair the storage network, or the disk's AoE target. See: aoe-stat"
+                "That disk works on {others}. Repair the storage network, or the disk's export. See: aoe-stat"
             ));
         }
         stop.then(format_args!(
@@ -133,6 +146,7 @@ impl Newest {
         let hosts = self.by_node(owners).map_err(|error| failed(&vg.name, &error))?;
         let used: u64 = vg.used().iter().map(|(_, _, count)| u64::from(*count)).sum();
         let bytes = |extents: u64| extents.saturating_mul(vg.extent_size).saturating_mul(512);
+        self.record.unwritable.retain(|id| vg.pvs.iter().any(|pv| pv.id.to_string() == *id));
         self.record = Group {
             name: vg.name.clone(),
             committed: vg.seqno,

@@ -14,6 +14,8 @@ use super::{Activation, clear_on_disk};
 use crate::args::stop::Result;
 use crate::cluster::legs::Record;
 
+const FIRST_START: &str = "a disk was missing at the mirror's first start";
+
 impl Activation<'_> {
     /// Prepares the legs of a `raid1` volume. `replica::host_raid::plan` explains the steps. `former` is the running
     /// table, as it was before its suspension. Also returns the kind of table to load.
@@ -63,7 +65,7 @@ impl Activation<'_> {
             && !record.mirror().has_current()
             && (0..count).all(|index| usable[index] && !has_superblock(index))
         {
-            trust_only(record, index);
+            record.trust_only(index, FIRST_START);
         }
         let legs = record.choose(&usable, self.accept_stale)?;
         let (known, first) = (&record.mirror().legs, legs[0]);
@@ -149,7 +151,7 @@ impl Activation<'_> {
 
     /// Prepares a table that maps the leg `index` directly.
     fn prepare_alone(&self, vg: &Vg, mirrored: &Mirrored<'_>, record: &mut Record<'_>, index: usize) -> Result<Plan> {
-        trust_only(record, index);
+        record.trust_only(index, FIRST_START);
         record.put()?;
         if let Some(part) = mirrored.legs[index].meta {
             write_start_on_disk(self.world, vg, part, &Meta::running_alone(now()))?;
@@ -178,13 +180,5 @@ impl Activation<'_> {
         next.log_is_old = log.is_none();
         record.write(next.clone(), &legs)?;
         Ok((Plan::plain(next, legs), log))
-    }
-}
-
-/// All legs but `index` need a full resync, because no bitmap notes what they miss.
-fn trust_only(record: &mut Record<'_>, index: usize) {
-    for (place, leg) in record.legs_mut().iter_mut().enumerate() {
-        leg.mark(place == index, now(), "a disk was missing at the mirror's first start");
-        leg.rebuild = place != index;
     }
 }

@@ -20,6 +20,7 @@ use replica::host_raid::{Health, LEGS, Plan, Top};
 use super::kernel::Undisturbed;
 use super::settle::Work;
 use super::stack::{Layer, Stack, Table};
+use super::unfit::{self, Unfit};
 use super::{Activation, Mapper, dm_uuid, working_uuid, written};
 use crate::args::stop::{Context, Result, Stop};
 use crate::args::values::LvMode;
@@ -98,6 +99,9 @@ impl State {
     }
 }
 
+/// The record of the legs, and what is wrong with those that were tried.
+type Known<'a> = (&'a Record<'a>, &'a [Option<Unfit>]);
+
 impl Activation<'_> {
     /// Loads a table with all legs that are usable now into the device of `layer`, unless it has that table already.
     pub(super) fn mirror(&self, work: &mut Work<'_>, vg: &Vg, layer: &Layer<'_>) -> Result<()> {
@@ -120,13 +124,24 @@ impl Activation<'_> {
                 crate::args::say::error(format_args!("WARNING: {}/{}: {UNKEPT}", vg.name, lv.name));
             }
         }
-        if running.as_ref().map_or(Ok(false), |top| self.is_up_to_date(vg, lv, mirrored, top))? {
+        let known = Record::read(vg, lv, mirrored)?;
+        let is_up_to_date = |unfit: &[Option<Unfit>]| {
+            running.as_ref().map_or(Ok(false), |top| self.is_up_to_date(vg, lv, mirrored, (&known, unfit), top))
+        };
+        if is_up_to_date(&[])? {
             return Ok(false);
         }
         // Wait for writes of a failed host that are still queued in an AoE target, because the kernel reads the bitmaps
         // and the log only once. The volume's I/O continues meanwhile.
         let is_new = |part: &&Lv| self.state_of(vg, part, running.as_ref()).is_ok_and(|state| state == State::InReach);
         self.wait_for_late_writes(vg, mirrored.parts().filter(is_new))?;
+        let usable = self.usable(vg, mirrored, (&known, &[]), running.as_ref())?;
+        let enters = |(leg, usable): (&Leg<'_>, bool)| usable && leg.parts().all(|part| is_new(&part));
+        let enter = Vec::from_iter(mirrored.legs.iter().zip(usable).map(enters));
+        let unfit = self.unfit(vg, mirrored, known.mirror(), &enter, running.is_none());
+        if unfit.iter().any(Option::is_some) && is_up_to_date(&unfit)? {
+            return Ok(false);
+        }
         if running.is_none() && vg.is_clustered() && working_uuid(self.mapper, vg, lv).at(&lv.name)?.is_some() {
             // The volume was linear until now. Create the parts' devices before the suspend, to keep the pause short.
             let (stack, parts) = (Stack::new(vg, self.mapper), mirrored.parts().filter(is_new));
@@ -134,9 +149,15 @@ impl Activation<'_> {
             work.build(vg, &layers, |layer| self.own(layer))?;
         }
         self.stand_still(work, vg, layer, running.as_ref())?;
+        self.swap_legs(work, vg, layer, mirrored, running.as_ref(), &unfit)
+    }
+
+    /// Replaces the `former` table, which stands still. Returns whether a failed part was removed.
+    fn swap_legs(&self, work: &mut Work<'_>, vg: &Vg, layer: &Layer<'_>, mirrored: &Mirrored<'_>, former: Option<&Top>, unfit: &[Option<Unfit>]) -> Result<bool> {
+        let lv = layer.lv;
         // Block signals: an exit between the two writes of the record would cost a full resync.
         let _undisturbed = Undisturbed::begin().at(&lv.name)?;
-        let (former, running) = (running, top(self.mapper, vg, lv)?);
+        let running = top(self.mapper, vg, lv)?;
         let state = |part: &Lv| self.state_of(vg, part, running.as_ref());
         let mut record = Record::read(vg, lv, mirrored)?;
         let counters = written::counters(self.mapper, vg, lv);
@@ -144,10 +165,19 @@ impl Activation<'_> {
             counters.stop_others(None).at(&lv.name)?;
         }
         let changes = (former.is_none() && self.accept_stale.is_none()).then(|| record.changes()).flatten();
-        let usable = self.usable(vg, mirrored, &record, running.as_ref())?;
+        let usable = self.usable(vg, mirrored, (&record, unfit), running.as_ref())?;
+        let before = record.mirror().clone();
+        let failed = |stop: Stop| {
+            let is_start = former.is_none() && mirrored.kind == Kind::Raid1 && self.accept_stale.is_none();
+            match is_start.then(|| self.give_back(vg, lv, mirrored, &before)) {
+                Some(Err(also)) => stop.then(also.message),
+                _ => stop,
+            }
+        };
+        unfit::note(&mut record, unfit, &usable, self.accept_stale.is_some())?;
         let log = mirrored.log.filter(|log| !usable.contains(&false) && state(log).is_ok_and(State::is_usable));
         let ((plan, kind), log) = match mirrored.kind {
-            Kind::Raid1 => (self.prepare_raid(vg, lv, mirrored, &mut record, usable, former.as_ref())?, None),
+            Kind::Raid1 => (self.prepare_raid(vg, lv, mirrored, &mut record, usable, former).map_err(failed)?, None),
             Kind::Mirror => {
                 let (plan, log) = self.prepare_mirror(vg, mirrored, &mut record, &usable, log)?;
                 ((plan, Kind::Mirror), log)
@@ -172,7 +202,7 @@ impl Activation<'_> {
             && plan.legs.len() == mirrored.legs.len();
         let table = table(vg, lv, &Mirrored { kind, ..mirrored.clone() }, &plan, &write_mostly, log, is_synced);
         layers.push(Layer { table, is_forced: true, ..layer.clone() });
-        work.build(vg, &layers, |layer| self.own(layer))?;
+        work.build(vg, &layers, |layer| self.own(layer)).map_err(failed)?;
         if let Some(Err(error)) = changes.map(|map| counters.start(&map)) {
             crate::args::say::error(format_args!("WARNING: The next backup reads all of {}: {error}", lv.name));
         }
@@ -244,8 +274,8 @@ impl Activation<'_> {
     }
 
     /// Whether the running table has the volume's length and exactly the usable legs.
-    fn is_up_to_date(&self, vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, top: &Top) -> Result<bool> {
-        let (uuid, record) = (legs_uuid(vg, lv), Record::read(vg, lv, mirrored)?);
+    fn is_up_to_date(&self, vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>, known: Known<'_>, top: &Top) -> Result<bool> {
+        let (uuid, (record, _)) = (legs_uuid(vg, lv), known);
         let is_suspended = self.mapper.status(&uuid).at(&lv.name)?.is_some_and(|info| info.suspended);
         let mut is_same = !is_suspended && self.length(&uuid)? == vg.sectors(lv) && !record.is_outdated();
         is_same &= !top.is_raid || (top.places, top.max_rate) == (mirrored.legs.len(), mirrored.max_rate);
@@ -254,7 +284,7 @@ impl Activation<'_> {
         if top.action == "idle" && top.parts.values().filter(|it| **it == Health::Whole).count() == legs.len() {
             is_same &= top.write_mostly == self.remote_legs(vg, mirrored, &legs);
         }
-        for (leg, is_usable) in mirrored.legs.iter().zip(self.usable(vg, mirrored, &record, Some(top))?) {
+        for (leg, is_usable) in mirrored.legs.iter().zip(self.usable(vg, mirrored, known, Some(top))?) {
             let image = self.mapper.status(&dm_uuid(vg, leg.image)).at(&lv.name)?;
             is_same &= is_usable == image.is_some_and(|info| top.parts.contains_key(&numbers(&info)));
         }
@@ -264,11 +294,12 @@ impl Activation<'_> {
         Ok(is_same)
     }
 
-    fn usable(&self, vg: &Vg, mirrored: &Mirrored<'_>, record: &Record<'_>, top: Option<&Top>) -> Result<Vec<bool>> {
+    fn usable(&self, vg: &Vg, mirrored: &Mirrored<'_>, (record, unfit): Known<'_>, top: Option<&Top>) -> Result<Vec<bool>> {
         let is_usable = |(index, leg): (usize, &Leg<'_>)| {
             let states = leg.parts().map(|part| self.state_of(vg, part, top)).collect::<Result<Vec<_>>>()?;
             let maps_former_disk = record.is_replaced(index) && states.contains(&State::Running);
-            Ok(!maps_former_disk && states.into_iter().all(State::is_usable))
+            let is_fit = unfit.get(index).is_none_or(Option::is_none);
+            Ok(is_fit && !maps_former_disk && states.into_iter().all(State::is_usable))
         };
         Ok(record.mirror().usable(&mirrored.legs.iter().enumerate().map(is_usable).collect::<Result<Vec<_>>>()?))
     }
@@ -291,7 +322,7 @@ impl Activation<'_> {
     /// Checks that this host can reach an in-sync leg of the volume.
     pub(super) fn check_in_reach(&self, vg: &Vg, lv: &Lv, mirrored: &Mirrored<'_>) -> Result<()> {
         let mut record = Record::read(vg, lv, mirrored)?;
-        let usable = self.usable(vg, mirrored, &record, None)?;
+        let usable = self.usable(vg, mirrored, (&record, &[]), None)?;
         record.choose(&usable, None).map(drop)
     }
 

@@ -35,6 +35,7 @@ mod stack;
 mod table;
 mod thin;
 mod thin_check;
+mod unfit;
 mod wipe;
 mod written;
 

@@ -42,6 +42,8 @@ pub struct Group {
     pub outdated: Vec<usize>,
     /// The ids of the physical volumes whose disk was replaced. The new disk has the same id, but not the data.
     pub replaced: Vec<Id>,
+    /// The ids of the disks that can only be read. They are known once a clustered group is locked.
+    pub unwritable: Vec<Id>,
     pub warnings: Vec<String>,
     /// Why the group must not be changed, if its disks contradict each other.
     pub unsafe_to_change: Option<String>,
@@ -55,12 +57,34 @@ impl World {
     /// Scans every device that lvm.conf allows, and assembles the volume groups.
     #[must_use]
     pub fn scan(conf: &Conf, filter: &Filter) -> Self {
+        Self::scan_with(conf, filter, |_| None)
+    }
+
+    /// As [`Self::scan`], without waiting for slow disks if the others describe their groups. No metadata may be written
+    /// from the result if it [`has_slow`](Self::has_slow) disks.
+    #[must_use]
+    pub fn scan_quickly(conf: &Conf, filter: &Filter) -> Self {
+        let quick = replica::slow::is_any().then(|| Self::scan_with(conf, filter, Found::slow));
+        let is_whole = |world: &Self| (0..world.pvs.len()).all(|pv| !world.pvs[pv].is_slow || world.group_of(pv).is_some());
+        quick.filter(is_whole).unwrap_or_else(|| Self::scan(conf, filter))
+    }
+
+    #[must_use]
+    pub fn has_slow(&self) -> bool {
+        self.pvs.iter().any(|pv| pv.is_slow)
+    }
+
+    fn scan_with(conf: &Conf, filter: &Filter, known: fn(&Device) -> Option<Found>) -> Self {
         let mut devices = dev::candidates(conf, filter);
         let mut texts = Texts::new(Checks::of(conf));
         let mut warnings = Vec::new();
         let mut found = Vec::new();
         let mut unreadable = Vec::new();
         for device in devices.iter_mut().filter(|device| device.part_of.is_none()) {
+            if let Some(pv) = known(device) {
+                found.push(pv);
+                continue;
+            }
             let content = texts.scan(device);
             let pv = if let Ok(Content::PhysicalVolume(pv)) = &content { Some(pv) } else { None };
             // Use the disks of clustered groups even if the devices file lacks them: LVM2 never lists them there.
@@ -138,6 +162,15 @@ impl World {
         pvs.iter().copied().filter(|pv| self.group_of(*pv).is_none()).collect()
     }
 
+    /// Notes which disks of the group `at` can only be read. Their older metadata is no reason to write the group again.
+    pub fn set_unwritable(&mut self, at: usize, disks: Vec<Id>) {
+        let group = &mut self.groups[at];
+        let others = group.devices.iter().flatten().map(|pv| &self.pvs[*pv]).filter(|pv| !disks.contains(&pv.label.id));
+        let mut texts = others.flat_map(|pv| &pv.areas).flat_map(|area| &area.text);
+        group.unsettled &= disks.is_empty() || texts.any(|text| *text != group.vg);
+        group.unwritable = disks;
+    }
+
     /// The index of the physical volume on a device.
     #[must_use]
     pub fn pv_on(&self, device: &Device) -> Option<usize> {
@@ -160,6 +193,13 @@ impl Group {
                 self.devices[*index].is_none() || (marked(*index) && used.iter().any(|(pv, _, _)| pv == index))
             })
             .collect()
+    }
+
+    /// The indexes of the physical volumes that take no data: they are missing, or can only be read.
+    #[must_use]
+    pub fn failed(&self) -> Vec<usize> {
+        let missing = self.missing();
+        (0..self.devices.len()).filter(|at| missing.contains(at) || self.unwritable.contains(&self.vg.pvs[*at].id)).collect()
     }
 
     /// The device of a physical volume, as reports show it.
@@ -253,6 +293,7 @@ fn group(vg: &Rc<Vg>, pvs: &[Found], by_id: &HashMap<Id, usize>, duplicates: &[F
         devices,
         outdated: Vec::new(),
         replaced: Vec::new(),
+        unwritable: Vec::new(),
         warnings: Vec::new(),
         unsafe_to_change: None,
         unsettled: false,

@@ -7,6 +7,7 @@ use std::io;
 use std::ops::Range;
 use std::rc::Rc;
 
+use lvm2_format::identity::Life;
 use lvm2_format::label::{Label, LabelError};
 use lvm2_format::mda::Header;
 use lvm2_format::{Identity, Region, SECTOR, Vg};
@@ -27,6 +28,19 @@ pub struct Found {
     pub label: Label,
     pub identity: Identity,
     pub areas: Vec<Area>,
+    /// The disk is slow, so it was not read and has no `areas`. See [`replica::slow`].
+    pub is_slow: bool,
+}
+
+impl Found {
+    /// What vg-keeper has read from a slow device. `None`: it is not slow, or only its metadata can tell whose it is.
+    #[must_use]
+    pub fn slow(device: &Device) -> Option<Self> {
+        let start = replica::slow::first_block(&device.sysfs)?;
+        let label = Label::find(&start).ok()?;
+        let identity = Some(Identity::of(&label, &start)).filter(|identity| identity.life != Life::Unused)?;
+        Some(Self { device: device.clone(), size: device.size * 512, label, identity, areas: Vec::new(), is_slow: true })
+    }
 }
 
 /// A metadata area.
@@ -107,7 +121,7 @@ impl Texts {
         }
         let areas = label.metadata.iter().map(|region| self.area(&disk, &start, *region)).collect();
         let identity = Identity::of(&label, &start);
-        let found = Found { device: device.clone(), size: disk.size(), label, identity, areas };
+        let found = Found { device: device.clone(), size: disk.size(), label, identity, areas, is_slow: false };
         Ok(Content::PhysicalVolume(Box::new(found)))
     }
 

@@ -23,7 +23,7 @@ pub fn balance(context: &Context, data: bool, dry_run: bool, json: bool) -> anyh
     let mut situation = cluster.situation()?;
     let mut transfers = Vec::new();
     if data {
-        Disks::read(&context.vg_tool, &situation.node)?.update(&mut situation);
+        Disks::read(&context.vg_tool, &situation)?.update(&mut situation);
         transfers = situation.spread();
     }
     let proposals = situation.balance();

@@ -67,7 +67,7 @@ pub fn grow(context: &Context, name: &str, vdev: Option<&str>, size: Size, json:
     if !small.is_empty() {
         clear_away(context, "grow", name)?;
     }
-    let disks = Disks::read(&context.vg_tool, &cluster.client.status()?.node)?;
+    let disks = Disks::read(&context.vg_tool, &cluster.situation()?)?;
     // A half stays on its host. Both are checked first, so that the mirror is not degraded in vain.
     let place = |(volume, size): &(&String, u64)| match disks.room_beside(volume) {
         _ if !is_mirror => Ok(Vec::new()),

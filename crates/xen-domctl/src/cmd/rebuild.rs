@@ -23,7 +23,7 @@ pub fn rebuild(context: &Context, typed: &str, is_ordered: bool) -> anyhow::Resu
         (run, name, Some(guard))
     };
     let mut situation = cluster.situation()?;
-    let disks = Disks::read(&context.vg_tool, &situation.node)?;
+    let disks = Disks::read(&context.vg_tool, &situation)?;
     // The keys may still list a disk that has failed since the group's last change.
     disks.update(&mut situation);
     let (mut begun, mut has_half, mut obstacles) = (0, false, Vec::new());

@@ -12,6 +12,7 @@ use super::VgTool;
 #[derive(Debug, Deserialize)]
 struct Row {
     pv_name: String,
+    pv_uuid: String,
     pv_host: String,
     pv_attr: String,
     pv_size: String,
@@ -57,22 +58,25 @@ pub struct Disks {
     /// The disks that are reachable.
     rows: Vec<Row>,
     segments: Vec<Segment>,
+    /// The ids of the disks that can only be read.
+    unwritable: BTreeSet<String>,
 }
 
 impl Disks {
-    /// Reads the disks and segments from vg-tool. `node` is this host's name.
-    pub fn read(vg_tool: &VgTool, node: &str) -> anyhow::Result<Self> {
+    /// Reads the disks and segments from vg-tool.
+    pub fn read(vg_tool: &VgTool, situation: &Situation) -> anyhow::Result<Self> {
         let mut rows: Vec<Row> =
-            vg_tool.report("pvs", "pv_name,pv_host,pv_attr,pv_size,pv_free,vg_name,vg_attr,vg_uuid")?;
+            vg_tool.report("pvs", "pv_name,pv_host,pv_attr,pv_size,pv_free,vg_name,vg_attr,vg_uuid,pv_uuid")?;
         rows.retain(|row| row.vg_attr.ends_with('c') && !row.pv_attr.ends_with('m'));
         for row in rows.iter_mut().filter(|row| row.pv_host.is_empty()) {
-            node.clone_into(&mut row.pv_host);
+            situation.node.clone_into(&mut row.pv_host);
         }
-        Ok(Self { rows, segments: vg_tool.report("lvs --all", "vg_name,lv_name,lv_attr,devices")? })
+        let unwritable = situation.groups.values().flat_map(|group| &group.unwritable).cloned().collect();
+        Ok(Self { rows, unwritable, segments: vg_tool.report("lvs --all", "vg_name,lv_name,lv_attr,devices")? })
     }
 
     fn allocatable(&self) -> impl Iterator<Item = &Row> {
-        self.rows.iter().filter(|disk| disk.pv_attr.starts_with('a'))
+        self.rows.iter().filter(|disk| disk.pv_attr.starts_with('a') && !self.unwritable.contains(&disk.pv_uuid))
     }
 
     /// Replaces each host's disk space in `situation`, which comes from the cluster's keys, by the current values.
@@ -85,9 +89,11 @@ impl Disks {
         }
     }
 
-    /// Whether a half or a leg lies on a missing disk.
+    /// Whether a half or a leg lies on a disk that is missing, or can only be read.
     pub fn miss(&self, volume: &str) -> bool {
-        self.segments.iter().any(|segment| segment.lv_attr.get(8..9) == Some("p") && segment.volume() == volume)
+        let unwritable = || self.rows.iter().filter(|disk| self.unwritable.contains(&disk.pv_uuid));
+        let mut segments = self.segments.iter().filter(|segment| segment.volume() == volume);
+        segments.any(|it| it.lv_attr.get(8..9) == Some("p") || unwritable().any(|disk| it.is_on(&disk.pv_name)))
     }
 
     pub fn of_host<'a>(&'a self, host: &'a str) -> impl Iterator<Item = Disk<'a>> {

@@ -33,18 +33,20 @@ pub fn of_disks(situation: &Situation, entries: &[KeyEntry]) -> Vec<Finding> {
     }
     findings.extend(stalls.into_values());
     for (id, views) in &situation.reach {
-        findings.extend(situation.groups.get(id).into_iter().flat_map(|group| of_reach(&clean(&group.name), views)));
+        findings.extend(situation.groups.get(id).into_iter().flat_map(|group| of_reach(group, views)));
     }
     findings
 }
 
-fn of_reach(group: &str, views: &Views) -> Vec<Finding> {
+fn of_reach(Group { name, unwritable, .. }: &Group, views: &Views) -> Vec<Finding> {
+    let group = clean(name);
     let finding = |cause: &str, node: &str, what: String, command: &str| {
         let note = Note::new(NoteKind::Disk, what).about(node).with(format!("on {node}: {command}"));
         Finding::warning(format!("{cause} {node}"), note)
     };
     let failing = views.failing().map(|(node, disks)| {
-        let what = format!("{node} cannot read {} of its own disks in {group}", disks.failed.len());
+        let verb = if disks.failed.is_disjoint(unwritable) { "read" } else { "write" };
+        let what = format!("{node} cannot {verb} {} of its own disks in {group}", disks.failed.len());
         finding("disk-failing", node, what, "dmesg")
     });
     let outvoted = views.outvoted().map(|node| {

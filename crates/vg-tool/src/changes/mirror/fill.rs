@@ -1,4 +1,5 @@
-//! Resyncs the new leg of a `raid1` volume that is active on no host, so that a stopped guest gets its copy back too.
+//! Resyncs the new leg of a `raid1` volume that is active on no host, so that a stopped guest gets its copy back too. So is
+//! a stale leg whose source can only be read, because the kernel starts no mirror from that.
 //!
 //! The volume is not activated for this, because then no other host could start its guest. As in pvmove, the data is
 //! copied from disk to disk, a piece at a time, under the group's lock. Any activation changes the volume's record, which
@@ -35,7 +36,7 @@ type Progress = Option<(u64, u64)>;
 ///
 /// # Errors
 /// The first failure. The other legs were still tried.
-pub fn fill_all(session: &Session, vg: &Vg) -> Result<()> {
+pub fn fill_all(session: &Session, vg: &Vg, unwritable: &[Id]) -> Result<()> {
     let fill = |image: &Lv| {
         let Some(mut turn) = Turn::take(session, vg, image)? else { return Ok(()) };
         // Look first without the group's lock for changes. Most volumes are active, and each host looks again and again.
@@ -50,8 +51,11 @@ pub fn fill_all(session: &Session, vg: &Vg) -> Result<()> {
     for (lv, mirrored) in vg.lvs.iter().filter(|_| vg.is_clustered()).filter_map(|lv| Some((lv, Mirrored::of(vg, lv)?)))
     {
         let record = Record::read(vg, lv, &mirrored)?;
-        let legs = mirrored.legs.iter().zip(&record.mirror().legs);
-        new.extend(legs.filter(|(_, known)| known.copy.state.is_incomplete()).map(|(leg, _)| leg.image));
+        let legs = mirrored.legs.iter().zip(record.mirror().legs.iter().map(|known| known.copy.state));
+        let sources = legs.clone().filter(|(_, state)| state.is_in_sync()).flat_map(|(leg, _)| leg.parts());
+        let is_stuck = sources.flat_map(|part| disks(vg, part)).any(|pv| unwritable.contains(&vg.pvs[pv].id));
+        let due = legs.filter(|(_, state)| state.is_incomplete() || is_stuck && state.is_stale());
+        new.extend(due.map(|(leg, _)| leg.image));
     }
     new.into_iter().map(fill).fold(Ok(()), Result::and)
 }
@@ -63,9 +67,9 @@ fn piece(session: &Session, group: &str, image: Id, progress: &mut Progress) -> 
     let Some(lv) = vg.lvs.with_id(image).and_then(|image| vg.whole(image)) else { return Ok(false) };
     let Some(mirrored) = Mirrored::of(&vg, lv).filter(|it| it.kind == Kind::Raid1) else { return Ok(false) };
     let (mut record, legs) = (Record::read(&vg, lv, &mirrored)?, copies(&mut opened, &vg, lv)?);
-    let place = legs.iter().position(|leg| leg.volumes[0].id == image && leg.copy.state.is_incomplete());
+    let place = legs.iter().position(|leg| leg.volumes[0].id == image && leg.copy.state.is_stale());
     let source = legs.iter().find(|leg| leg.copy.is_in_sync() && leg.is_in_reach(&opened));
-    let Some((place, source)) = place.filter(|place| legs[*place].is_in_reach(&opened)).zip(source) else {
+    let Some((place, source)) = place.filter(|place| legs[*place].is_writable(&opened)).zip(source) else {
         return Ok(false);
     };
     let is_free = opened.cluster.as_mut().is_some_and(|cluster| cluster.check_unlocked(&vg, &[lv], true).is_ok());

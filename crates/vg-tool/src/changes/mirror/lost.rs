@@ -47,6 +47,12 @@ impl Parts<'_> {
         self.volumes.iter().all(|part| missing::check_volume(opened.group(), &opened.vg(), part).is_ok())
     }
 
+    /// Whether the copy is in reach, and its disks take writes.
+    pub fn is_writable(&self, opened: &Opened) -> bool {
+        let (vg, failed) = (opened.vg(), opened.group().failed());
+        !self.volumes.iter().flat_map(|part| lvm2_edit::disks(&vg, part)).any(|pv| failed.contains(&pv))
+    }
+
     /// Whether this copy is being rebuilt, and the disks of the one that it replaces are back.
     fn can_return(&self, opened: &Opened, vg: &Vg) -> bool {
         let is_back = |part: &&Lv| {

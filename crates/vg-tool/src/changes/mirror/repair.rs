@@ -47,7 +47,7 @@ pub fn repair(session: &Session, group: &str, volume: &str, devices: &[String]) 
     Ok(())
 }
 
-/// Returns the metadata in which the mirror's parts on missing disks have new extents. `None`: no part is missing.
+/// Returns the metadata in which the mirror's parts on failed disks have new extents. `None`: no part is missing.
 fn legs(
     session: &Session,
     opened: &mut Opened,
@@ -56,8 +56,11 @@ fn legs(
 ) -> Result<Option<Vg>> {
     let (old, alloc) = (opened.vg(), values::alloc(&session.options, &session.conf)?);
     let name = format!("{}/{}", old.name, lv.name);
-    let (missing, mut gone) = (opened.group().missing(), lost::copies(opened, &old, lv)?);
-    gone.retain(|leg| !leg.is_in_reach(opened));
+    let mut gone = lost::copies(opened, &old, lv)?;
+    // A disk that can only be read keeps its leg as long as no other one has the data.
+    let has_source = gone.iter().any(|leg| leg.copy.is_in_sync() && leg.is_writable(opened));
+    let missing = if has_source { opened.group().failed() } else { opened.group().missing() };
+    gone.retain(|leg| if has_source { !leg.is_writable(opened) } else { !leg.is_in_reach(opened) });
     let (vg, moved) =
         lost::repair_keeping(session, &old, &gone, |vg| repair_mirror(vg, &lv.name, &missing, places, &alloc))?;
     if moved.is_empty() {

@@ -62,10 +62,11 @@ impl Opened {
     }
 }
 
-/// The physical volumes whose disks are present on this host, and were not replaced.
+/// The physical volumes whose disks are present on this host, take writes, and were not replaced.
 fn in_reach(group: &Group) -> impl Iterator<Item = &Pv> {
     let pvs = group.vg.pvs.iter().zip(&group.devices);
-    pvs.filter(|(pv, device)| device.is_some() && !group.replaced.contains(&pv.id)).map(|(pv, _)| pv)
+    let is_sound = |pv: &Pv| !group.replaced.contains(&pv.id) && !group.unwritable.contains(&pv.id);
+    pvs.filter(move |(pv, device)| device.is_some() && is_sound(pv)).map(|(pv, _)| pv)
 }
 
 /// Whether the metadata must be written again: a change was interrupted, or a disk that missed a change is back.

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use lvm2_edit::mark_missing;
 use lvm2_format::{Id, Lv, Vg};
 use nines_proto::ctl::Mode;
+use nines_proto::records::groups::Standing;
 
 use crate::args::stop::{Context, Result, Stop};
 use crate::args::values::LvMode;
@@ -18,6 +19,7 @@ use crate::changes::{guest_md, target};
 use crate::cluster::lock::{Cluster, FileLock, Kind};
 use crate::cluster::reach::Reached;
 use crate::cluster::seqno::Newest;
+use crate::cluster::unwritable;
 use crate::devices::{Activation, Intent, held, limits};
 use crate::disks::dev::Device;
 use crate::disks::groups::{Group, World};
@@ -102,11 +104,13 @@ impl Opened {
         let mut mode = if purpose.writes() { Mode::Pw } else { Mode::Pr };
         let mut cluster: Option<Cluster> = None;
         let (lock_name, mut has_waited) = (format!("V_{name}"), false);
+        let mut is_quick = !purpose.writes();
         loop {
             let file = session.file_lock(&lock_name, Kind::Exclusive)?;
-            let world = World::scan(&session.conf, &session.filter);
-            let warn = || session.warn(&world, |group| group.vg.name == name);
-            let at = choose(&world).inspect_err(|_| warn())?;
+            let scan = if is_quick { World::scan_quickly } else { World::scan };
+            let mut world = scan(&session.conf, &session.filter);
+            let warn = |world: &World| session.warn(world, |group| group.vg.name == name);
+            let at = choose(&world).inspect_err(|_| warn(&world))?;
             let group = &world.groups[at];
             let needs_cluster = group.vg.is_clustered() || purpose == Purpose::MakeClustered;
             if needs_cluster && cluster.is_none() {
@@ -120,13 +124,25 @@ impl Opened {
                 continue;
             }
             check(session, group, if purpose.writes() { Purpose::Activate } else { purpose })
-                .inspect_err(|_| warn())?;
+                .inspect_err(|_| warn(&world))?;
             if group.vg.is_exported() && purpose != Purpose::Import {
                 return Err(Stop::failed(format_args!("Volume group {name} is exported")));
             }
             let is_recorded = group.vg.is_clustered() && purpose != Purpose::AcceptStale;
             let mut newest = is_recorded.then(|| Newest::read(&group.vg)).transpose()?;
+            if let Some(newest) = newest.as_mut().filter(|_| !session.is_test) {
+                // A failing write can take long, so a start does not try a disk again.
+                let again = purpose.writes() || session.options.has("poll");
+                let disks = unwritable::find(&world, group, newest, again);
+                world.set_unwritable(at, disks);
+            }
+            let group = &world.groups[at];
             let must_write = newest.as_ref().is_some_and(|newest| needs_writing(group, newest));
+            let is_newest = newest.as_ref().is_none_or(|newest| newest.standing(&group.vg) == Standing::Newest);
+            if world.has_slow() && (must_write || !is_newest) {
+                is_quick = false;
+                continue;
+            }
             if must_write && mode == Mode::Pr {
                 (mode, cluster) = (Mode::Pw, None);
                 continue;
@@ -140,9 +156,9 @@ impl Opened {
                     reached.await_reports();
                     continue;
                 }
-                break_tie(session, purpose, (&reached, &vote), newest).inspect_err(|_| warn())?;
+                break_tie(session, purpose, (&reached, &vote), newest).inspect_err(|_| warn(&world))?;
             }
-            warn();
+            warn(&world);
             session.selection.as_ref().map_or(Ok(()), |selection| selection.confirm(session, &world, at))?;
             // The group may have stopped being clustered while this command waited.
             let cluster = cluster.take().filter(|_| needs_cluster);
@@ -239,9 +255,10 @@ impl Opened {
     /// The group is not there any more.
     pub fn read_again(&mut self, session: &Session) -> Result<()> {
         let world = World::scan(&session.conf, &session.filter);
-        let vg = self.vg();
+        let (vg, unwritable) = (self.vg(), self.group().unwritable.clone());
         self.at = world.groups.iter().position(|group| group.vg.id == vg.id).ok_or("has disappeared").at(&vg.name)?;
         self.world = world;
+        self.world.set_unwritable(self.at, unwritable);
         Ok(())
     }
 

@@ -97,7 +97,8 @@ pub fn precommit(
             pv.flags.set(lvm2_format::vg::PV_FLAGS, "MISSING", false);
         }
     }
-    let disks = replaced::adopt(session, world, vg, left_out)?;
+    let mut disks = replaced::adopt(session, world, vg, left_out)?;
+    disks.retain(|at| !world.groups.iter().any(|group| group.unwritable.contains(&world.pvs[*at].label.id)));
     let mut writer = open(world, &disks)?;
     writer.set_used(true);
     // As with LVM2, `--vgmetadatacopies all` is carried out once, and not stored.

@@ -92,14 +92,14 @@ fn poll(session: &Session, name: &str) -> Result<()> {
     session.refuse_test()?;
     let open = || Opened::lock_and_read(session, name, Purpose::Activate);
     let opened = open()?;
-    let vg = opened.vg();
+    let (vg, unwritable) = (opened.vg(), opened.group().unwritable.clone());
     // The hosts that may change the group go on with its rebuilds.
     let rebuilds = vg.is_clustered() && Reached::of(&opened.world, &vg).lost_vote()?.is_none();
     drop(opened);
     let has_reserve = rebuilds && vg.lvs.iter().any(|lv| lvm2_edit::is_reserve(&lv));
     let tidied = if has_reserve { crate::changes::lv::erase::free_abandoned(session, name) } else { Ok(()) };
     // Rebuilds come first, because their volumes lack a copy.
-    let filled = if rebuilds { fill::fill_all(session, &vg) } else { Ok(()) };
+    let filled = if rebuilds { fill::fill_all(session, &vg, &unwritable) } else { Ok(()) };
     let freed = if rebuilds && lvm2_edit::Lost::all(&vg).next().is_some() {
         open().and_then(|it| lost::free(session, it))
     } else {

@@ -19,7 +19,7 @@ pub fn evacuate(context: &Context, node: &str, dry_run: bool) -> anyhow::Result<
     if host.report.is_none() && node != situation.node {
         return Err(No(format!("{node}: xen-keeper has not run there, so nobody knows which disks it has")).into());
     }
-    let (vg_tool, disks) = (&context.vg_tool, Disks::read(&context.vg_tool, &situation.node)?);
+    let (vg_tool, disks) = (&context.vg_tool, Disks::read(&context.vg_tool, &situation)?);
     let stays = |other: &str| other != node && !situation.is_in_maintenance(other);
     let (own, mut moves, mut out) = (disks.of_host(node).collect::<Vec<_>>(), Vec::new(), nines_cli::stdout());
     for disk in own.iter().filter(|disk| !disk.volumes.is_empty()) {

@@ -198,7 +198,7 @@ fn new_length(session: &Session, opened: &Opened, request: &Request, direction: 
     let (vg, size, say) = (opened.vg(), request.size, session.say);
     let lv = find(&vg, request)?;
     let within = ranges::named(opened, &request.devices)?;
-    let named = (!request.devices.is_empty() || !opened.group().missing().is_empty()).then_some(within.as_slice());
+    let named = (!request.devices.is_empty() || !opened.group().failed().is_empty()).then_some(within.as_slice());
     let words = |extents: u64| in_words(extents.saturating_mul(vg.extent_size));
     let amount = size.amount_in_extents(&vg, lv, named);
     if matches!(size.amount, Amount::Length(Length::Bytes(bytes)) if bytes % (vg.extent_size * 512) != 0) {
