@@ -21,6 +21,7 @@ impl Situation {
                 ("it has ended, but Xen cannot remove it, and its disks stay open", format!("ssh {host} reboot"))
             }
             Hang::Unseen => ("xl does not answer, so it may be down", format!("ssh {host} xl list")),
+            Hang::Starting => ("its start stands still, perhaps for a slow disk", format!("ssh {host} dmesg")),
             Hang::Other => ("a later version of xen-keeper knows why", format!("ssh {host} cluster-stat")),
         };
         Some((format!("on {host}: {how}"), command))

@@ -62,6 +62,8 @@ pub enum Hang {
     Dying,
     /// xl does not answer, so nothing shows that the guest runs.
     Unseen,
+    /// The keeper's start of the domain, or the release before it, does not end.
+    Starting,
     /// A later version knows this kind of hang.
     #[serde(other)]
     Other,

@@ -149,8 +149,8 @@ fn hung(view: View<'_>, hangs: &Hangs, domain: &str) -> Option<Seen> {
     match hang {
         Hang::Suspended => Some(Seen::Down(from, Why::Crash)),
         Hang::ShutDown | Hang::Unseen | Hang::Other => Some(Seen::Down(from, Why::Unknown)),
-        // A failed probe is counted as a stall, and a zombie as a domain that has ended.
-        Hang::Silent | Hang::Dying => None,
+        // A failed probe is counted as a stall, and the others as a domain that has ended.
+        Hang::Silent | Hang::Dying | Hang::Starting => None,
     }
 }
 

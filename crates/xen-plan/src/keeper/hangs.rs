@@ -13,6 +13,8 @@ use super::{Decision, View};
 const LASTING: Duration = Duration::from_secs(10);
 /// Replaces [`LASTING`] for the symptoms that every reboot has.
 const REBOOT: Duration = Duration::from_secs(60);
+/// A start that takes longer stands still.
+const START: Duration = Duration::from_secs(60);
 /// At most this many hangs are published, because the size of a key is limited.
 const PUBLISHED: usize = 24;
 
@@ -36,15 +38,18 @@ struct Case {
 pub struct Hangs {
     cases: BTreeMap<String, Case>,
     xl_fails_since: Option<Duration>,
+    /// Since when the keeper has been starting or releasing each domain that is to run.
+    starting: BTreeMap<String, Duration>,
 }
 
 impl Hangs {
     pub fn counts_time(&self) -> bool {
-        !self.cases.is_empty() || self.xl_fails_since.is_some()
+        !self.cases.is_empty() || self.xl_fails_since.is_some() || !self.starting.is_empty()
     }
 
     pub fn look(&mut self, view: View<'_>, ended: &Ended) -> Vec<Decision> {
         let now = view.now;
+        self.note_starts(view);
         self.xl_fails_since = view.here.xl_fails.then(|| self.xl_fails_since.unwrap_or(now));
         let symptom = |domain: &str| view.here.symptoms.get(domain).filter(|it| counts(view, ended, domain, it.hang));
         self.cases.retain(|domain, case| view.work.is_ending(domain) || symptom(domain) == Some(&case.symptom));
@@ -63,6 +68,14 @@ impl Hangs {
         decisions
     }
 
+    /// Notes the commands that are under way, also those that this look has begun.
+    pub fn note_starts(&mut self, view: View<'_>) {
+        let commands = view.work.commands.iter().filter(|(domain, _)| view.situation.wanted(domain).is_some());
+        let starts = commands.filter(|(_, command)| matches!(command, Decision::Start { .. } | Decision::Release { .. }));
+        let since = |domain: &String| self.starting.get(domain).copied().unwrap_or(view.now);
+        self.starting = starts.map(|(domain, _)| (domain.clone(), since(domain))).collect();
+    }
+
     /// How the domain hangs, and for how long.
     pub fn of(&self, domain: &str, now: Duration) -> Option<(Hang, Duration)> {
         let case = self.cases.get(domain)?;
@@ -72,7 +85,8 @@ impl Hangs {
 
     pub fn published(&self, now: Duration) -> BTreeMap<String, Hang> {
         let hung = self.cases.keys().filter_map(|domain| Some((domain.clone(), self.of(domain, now)?.0)));
-        hung.take(PUBLISHED).collect()
+        let late = self.starting.iter().filter(|(domain, since)| now >= **since + START && self.of(domain, now).is_none());
+        hung.chain(late.map(|(domain, _)| (domain.clone(), Hang::Starting))).take(PUBLISHED).collect()
     }
 
     pub fn xl_fails(&self, now: Duration) -> bool {
@@ -92,7 +106,7 @@ fn counts(view: View<'_>, ended: &Ended, domain: &str, hang: Hang) -> bool {
         }
         // A zombie does no harm unless it keeps the domain's disks open.
         Hang::Dying => !ended.is_stuck(domain),
-        Hang::Suspended | Hang::ShutDown | Hang::Unseen | Hang::Other => false,
+        Hang::Suspended | Hang::ShutDown | Hang::Unseen | Hang::Starting | Hang::Other => false,
     };
     !is_explained && view.is_here(domain) && view.situation.stays_saved(domain).is_none()
 }
@@ -103,6 +117,6 @@ fn restart_after(view: View<'_>, domain: &str, hang: Hang) -> Option<Duration> {
     match hang {
         Hang::Suspended => Some(LASTING),
         Hang::Silent => enrolment.probe_restart.map(|seconds| Duration::from_secs(seconds.into())),
-        Hang::ShutDown | Hang::Dying | Hang::Unseen | Hang::Other => None,
+        Hang::ShutDown | Hang::Dying | Hang::Unseen | Hang::Starting | Hang::Other => None,
     }
 }

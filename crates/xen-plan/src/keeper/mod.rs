@@ -354,6 +354,7 @@ impl Keeper {
         // Outages are recorded last, because no other action depends on them.
         decisions.extend(self.counting.look(view, &self.hangs));
         self.work.begin(&decisions);
+        self.hangs.note_starts(View { now, situation, here, work: &self.work });
         decisions
     }
 
