@@ -205,3 +205,20 @@ fn the_records_of_disks_that_half_work_are_stable() {
     let states: Vec<_> = record.copies.iter().map(|copy| copy.state).collect();
     assert_eq!(states, [copies::State::Slow { until: 127 }, copies::State::Incomplete, copies::State::Dropped]);
 }
+
+#[test]
+fn a_lost_cache_is_a_full_resync_for_older_hosts_and_once_they_have_written_the_record() {
+    let kinds: [Again; 3] = [again::<Mirror>, again::<Group>, again::<Report>];
+    let lines = include_str!("../../../tests/golden/records/lost-cache.txt").lines();
+    let values: Vec<_> = lines.map(|line| line.split_once(' ').unwrap().1).collect();
+    for (again, value) in kinds.into_iter().zip(&values) {
+        assert_eq!(again(value).as_deref(), Some(*value));
+        assert!((0..value.len()).all(|end| again(&value[..end]).is_none()));
+    }
+    let read = |text: &str| serde_json::from_str::<Mirror>(text).unwrap();
+    let mut mirror = read(values[0]);
+    assert!(!mirror.legs[1].rebuild && mirror.legs[1].copy.lost_cache && mirror.legs[2].copy.has_had_all());
+    assert!(read(&values[0].replace(r#","state":{"name":"old","since":7,"lost_cache":true}"#, "")).legs[1].rebuild);
+    mirror.legs[1].rebuild = true;
+    assert!(read(&serde_json::to_string(&mirror).unwrap()).legs[1].rebuild, "another reason outweighs the mark");
+}

@@ -58,11 +58,11 @@ mod trouble;
 use std::path::PathBuf;
 
 use clap::Parser;
-pub use sectors::Reported;
 pub use keeper::{Gates, Rounds};
 pub use load::Load;
 pub use mirrors::decide as legs;
 use nines_cli::{Exit, No};
+pub use sectors::Reported;
 
 /// Keep the copies of this host's domains, and record which ones are current.
 ///

@@ -106,7 +106,8 @@ pub fn resume(mirror: &Mirror, found: &Found<'_>) -> Option<Plan> {
             && mirror.legs[index].copy.state != State::Replaced
     };
     let (legs, running) = (found.legs.to_vec(), without_bitmap(mirror));
-    (legs.len() == metas.len() && mirror.has_current() && metas.iter().enumerate().all(fits)).then(|| Plan::plain(running, legs))
+    (legs.len() == metas.len() && mirror.has_current() && metas.iter().enumerate().all(fits))
+        .then(|| Plan::plain(running, legs))
 }
 
 /// Marks the `trusted` legs that differ from the source as stale. If any leg is stale, returns the source and the

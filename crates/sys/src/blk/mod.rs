@@ -86,7 +86,7 @@ pub fn queue(device: &Path, name: &str) -> Option<String> {
 /// Whether the kernel refuses writes to the device with this folder in sysfs.
 #[must_use]
 pub fn is_read_only(device: &Path) -> bool {
-    std::fs::read(device.join("ro")).is_ok_and(|flag| flag.starts_with(b"1"))
+    fs::read(device.join("ro")).is_ok_and(|flag| flag.starts_with(b"1"))
 }
 
 /// Zeroed memory in which the byte at offset `before` is page aligned. If `before` is the length of a frame's headers,

@@ -105,7 +105,8 @@ impl Watch {
             let disks = self.devices.iter().flatten().filter(|((of, _), _)| of == group);
             let disks = Vec::from_iter(disks.filter_map(|((_, id), disk)| Some((id, disk.device.as_ref()?.to_str()?))));
             if disks.iter().any(|(id, path)| !behind.contains(id) && self.readings.is_quick(path)) {
-                let block = |path: &str| self.readings.of_slow(path).and_then(|it| Some((sysfs(path.as_ref())?, it.to_vec())));
+                let block =
+                    |path: &str| self.readings.of_slow(path).and_then(|it| Some((sysfs(path.as_ref())?, it.to_vec())));
                 slow.extend(disks.iter().filter_map(|(_, path)| block(path)));
             }
         }

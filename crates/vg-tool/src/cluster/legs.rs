@@ -93,7 +93,9 @@ impl<'a> Record<'a> {
 
     /// Calls `mend` for each recorded bad page of a leg, and takes those out of the record for which it returns true.
     pub fn mend_pages(&mut self, leg: usize, mend: impl Fn(u64) -> bool) {
-        let (Some((client, _)), Copy { id, volume, .. }) = (&mut self.cluster, &self.mirror.legs[leg].copy) else { return };
+        let (Some((client, _)), Copy { id, volume, .. }) = (&mut self.cluster, &self.mirror.legs[leg].copy) else {
+            return;
+        };
         let Ok((record, _)) = Unreadable::get(client, id) else { return };
         let ranges = Vec::from_iter(record.ranges().into_iter().filter(|page| mend(page.start)));
         if !ranges.is_empty() {

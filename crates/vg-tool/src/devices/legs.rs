@@ -135,7 +135,14 @@ impl Activation<'_> {
 
     /// Writes the recorded bad sectors of the legs in sync again from a returning leg, where the merged bitmaps prove that
     /// it has the same bytes. Once it has been in a table they prove nothing: a resync that stops can clear bits.
-    fn mend_from_returning(&self, vg: &Vg, mirrored: &Mirrored<'_>, record: &mut Record<'_>, plan: &Plan, starts: &[Vec<u8>]) {
+    fn mend_from_returning(
+        &self,
+        vg: &Vg,
+        mirrored: &Mirrored<'_>,
+        record: &mut Record<'_>,
+        plan: &Plan,
+        starts: &[Vec<u8>],
+    ) {
         let (stale, current): (Vec<usize>, Vec<usize>) = plan.merged.iter().partition(|it| plan.running.is_old(**it));
         let sectors = vg.sectors(mirrored.legs[0].image);
         let extents = |index: usize| self.world.extents(vg, mirrored.legs[index].image);

@@ -153,7 +153,15 @@ impl Activation<'_> {
     }
 
     /// Replaces the `former` table, which stands still. Returns whether a failed part was removed.
-    fn swap_legs(&self, work: &mut Work<'_>, vg: &Vg, layer: &Layer<'_>, mirrored: &Mirrored<'_>, former: Option<&Top>, unfit: &[Option<Unfit>]) -> Result<bool> {
+    fn swap_legs(
+        &self,
+        work: &mut Work<'_>,
+        vg: &Vg,
+        layer: &Layer<'_>,
+        mirrored: &Mirrored<'_>,
+        former: Option<&Top>,
+        unfit: &[Option<Unfit>],
+    ) -> Result<bool> {
         let lv = layer.lv;
         // Block signals: an exit between the two writes of the record would cost a full resync.
         let _undisturbed = Undisturbed::begin().at(&lv.name)?;
@@ -168,7 +176,8 @@ impl Activation<'_> {
         let usable = self.usable(vg, mirrored, (&record, unfit), running.as_ref())?;
         let before = record.mirror().clone();
         let failed = |stop: Stop| {
-            let is_start = former.is_none() && mirrored.kind == Kind::Raid1 && self.accept_stale.is_none();
+            let is_unused = running.is_none() || self.is_parked(lv).unwrap_or(false);
+            let is_start = is_unused && mirrored.kind == Kind::Raid1 && self.accept_stale.is_none();
             match is_start.then(|| self.give_back(vg, lv, mirrored, &before)) {
                 Some(Err(also)) => stop.then(also.message),
                 _ => stop,
@@ -294,7 +303,13 @@ impl Activation<'_> {
         Ok(is_same)
     }
 
-    fn usable(&self, vg: &Vg, mirrored: &Mirrored<'_>, (record, unfit): Known<'_>, top: Option<&Top>) -> Result<Vec<bool>> {
+    fn usable(
+        &self,
+        vg: &Vg,
+        mirrored: &Mirrored<'_>,
+        (record, unfit): Known<'_>,
+        top: Option<&Top>,
+    ) -> Result<Vec<bool>> {
         let is_usable = |(index, leg): (usize, &Leg<'_>)| {
             let states = leg.parts().map(|part| self.state_of(vg, part, top)).collect::<Result<Vec<_>>>()?;
             let maps_former_disk = record.is_replaced(index) && states.contains(&State::Running);

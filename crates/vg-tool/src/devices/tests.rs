@@ -121,6 +121,7 @@ fn group() -> (World, Group) {
         part_of: None,
     };
     let pv = crate::disks::scan::Found {
+        is_slow: false,
         device,
         size: 64 << 20,
         label: lvm2_format::Label::find(&head).unwrap(),
@@ -129,6 +130,7 @@ fn group() -> (World, Group) {
     };
     let world = World { pvs: vec![pv], ..World::default() };
     let group = Group {
+        unwritable: Vec::new(),
         vg,
         devices: vec![Some(0)],
         outdated: Vec::new(),

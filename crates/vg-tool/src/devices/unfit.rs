@@ -28,9 +28,17 @@ pub enum Unfit {
 
 impl Activation<'_> {
     /// Tries the legs that `enter` the table. Slow ones are left out only at a start, and beside a sound leg in sync.
-    pub(super) fn unfit(&self, vg: &Vg, mirrored: &Mirrored<'_>, known: &Mirror, enter: &[bool], is_start: bool) -> Vec<Option<Unfit>> {
+    pub(super) fn unfit(
+        &self,
+        vg: &Vg,
+        mirrored: &Mirrored<'_>,
+        known: &Mirror,
+        enter: &[bool],
+        is_start: bool,
+    ) -> Vec<Option<Unfit>> {
         let legs = &mirrored.legs;
-        let entering = (0..legs.len()).filter(|index| enter[*index] && vg.is_clustered() && legs[*index].meta.is_some());
+        let entering =
+            (0..legs.len()).filter(|index| enter[*index] && vg.is_clustered() && legs[*index].meta.is_some());
         let (slow, quick): (Vec<_>, Vec<_>) =
             entering.partition(|index| is_start && self.disks_of(vg, &legs[*index]).any(|disk| disk.is_slow));
         let tried = |index: usize| (!self.takes_writes(vg, &legs[index])).then_some(Unfit::Unwritable);
@@ -92,9 +100,11 @@ pub fn note(record: &mut Record<'_>, unfit: &[Option<Unfit>], usable: &[bool], a
             }
             Unfit::Unwritable if leg.copy.is_in_sync() && !accepts_stale => {
                 let (volume, whole) = (&leg.copy.volume, nines_proto::records::mirrors::whole_name(&leg.copy.volume));
-                return Err(Stop::failed(format_args!("Refusing activation of {whole}: its newest copy is {volume}, and {UNWRITABLE}."))
-                    .then("vg-keeper copies it to another leg, and then the volume can start.")
-                    .then(format_args!("If the other leg's disk is gone for good: vg-tool lvconvert --repair {whole}")));
+                return Err(Stop::failed(format_args!(
+                    "Refusing activation of {whole}: its newest copy is {volume}, and {UNWRITABLE}."
+                ))
+                .then("vg-keeper copies it to another leg, and then the volume can start.")
+                .then(format_args!("If the other leg's disk is gone for good: vg-tool lvconvert --repair {whole}")));
             }
             Unfit::Unwritable | Unfit::Slow => {}
         }

@@ -65,7 +65,8 @@ impl World {
     #[must_use]
     pub fn scan_quickly(conf: &Conf, filter: &Filter) -> Self {
         let quick = replica::slow::is_any().then(|| Self::scan_with(conf, filter, Found::slow));
-        let is_whole = |world: &Self| (0..world.pvs.len()).all(|pv| !world.pvs[pv].is_slow || world.group_of(pv).is_some());
+        let is_whole =
+            |world: &Self| (0..world.pvs.len()).all(|pv| !world.pvs[pv].is_slow || world.group_of(pv).is_some());
         quick.filter(is_whole).unwrap_or_else(|| Self::scan(conf, filter))
     }
 
@@ -199,7 +200,9 @@ impl Group {
     #[must_use]
     pub fn failed(&self) -> Vec<usize> {
         let missing = self.missing();
-        (0..self.devices.len()).filter(|at| missing.contains(at) || self.unwritable.contains(&self.vg.pvs[*at].id)).collect()
+        (0..self.devices.len())
+            .filter(|at| missing.contains(at) || self.unwritable.contains(&self.vg.pvs[*at].id))
+            .collect()
     }
 
     /// The device of a physical volume, as reports show it.

@@ -39,7 +39,14 @@ impl Found {
         let start = replica::slow::first_block(&device.sysfs)?;
         let label = Label::find(&start).ok()?;
         let identity = Some(Identity::of(&label, &start)).filter(|identity| identity.life != Life::Unused)?;
-        Some(Self { device: device.clone(), size: device.size * 512, label, identity, areas: Vec::new(), is_slow: true })
+        Some(Self {
+            device: device.clone(),
+            size: device.size * 512,
+            label,
+            identity,
+            areas: Vec::new(),
+            is_slow: true,
+        })
     }
 }
 

@@ -32,7 +32,7 @@ pub fn balance(context: &Context, data: bool, dry_run: bool, json: bool) -> anyh
         log(format_args!("the hosts' disks are not equally full; --data moves copies too"));
     }
     if !dry_run {
-        transfers.iter().try_for_each(|transfer| move_copy(context, &situation.node, transfer))?;
+        transfers.iter().try_for_each(|transfer| move_copy(context, &situation, transfer))?;
         proposals.iter().try_for_each(|proposal| move_domain(&mut cluster, proposal))?;
     }
     Ok(Exit::Ok)
@@ -66,9 +66,13 @@ fn show(transfers: Option<&Vec<Transfer>>, proposals: &[Proposal], json: bool) -
     Ok(out.flush()?)
 }
 
-/// Moves one copy to another host's disks with pvmove. `node` is this host.
-fn move_copy(context: &Context, node: &str, Transfer { volume, from, to, .. }: &Transfer) -> anyhow::Result<()> {
-    let disks = Disks::read(&context.vg_tool, node)?;
+/// Moves one copy to another host's disks with pvmove.
+fn move_copy(
+    context: &Context,
+    situation: &xen_plan::Situation,
+    Transfer { volume, from, to, .. }: &Transfer,
+) -> anyhow::Result<()> {
+    let disks = Disks::read(&context.vg_tool, situation)?;
     let destinations = disks.free_on(volume, to);
     if destinations.is_empty() {
         return Err(No(format!("{volume}: {to} has no disk for it any more")).into());

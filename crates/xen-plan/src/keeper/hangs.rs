@@ -71,7 +71,8 @@ impl Hangs {
     /// Notes the commands that are under way, also those that this look has begun.
     pub fn note_starts(&mut self, view: View<'_>) {
         let commands = view.work.commands.iter().filter(|(domain, _)| view.situation.wanted(domain).is_some());
-        let starts = commands.filter(|(_, command)| matches!(command, Decision::Start { .. } | Decision::Release { .. }));
+        let starts =
+            commands.filter(|(_, command)| matches!(command, Decision::Start { .. } | Decision::Release { .. }));
         let since = |domain: &String| self.starting.get(domain).copied().unwrap_or(view.now);
         self.starting = starts.map(|(domain, _)| (domain.clone(), since(domain))).collect();
     }
@@ -85,7 +86,8 @@ impl Hangs {
 
     pub fn published(&self, now: Duration) -> BTreeMap<String, Hang> {
         let hung = self.cases.keys().filter_map(|domain| Some((domain.clone(), self.of(domain, now)?.0)));
-        let late = self.starting.iter().filter(|(domain, since)| now >= **since + START && self.of(domain, now).is_none());
+        let late =
+            self.starting.iter().filter(|(domain, since)| now >= **since + START && self.of(domain, now).is_none());
         hung.chain(late.map(|(domain, _)| (domain.clone(), Hang::Starting))).take(PUBLISHED).collect()
     }
 

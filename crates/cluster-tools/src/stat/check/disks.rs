@@ -64,7 +64,11 @@ fn other_legs(entries: &[KeyEntry], id: &str) -> Vec<Copy> {
     legs.into_iter().map(|leg| leg.copy).filter(|leg| leg.id != id && leg.has_had_all()).collect()
 }
 
-fn of_sectors(situation: &Situation, Unreadable { volume, pages, .. }: &Unreadable, others: &[Copy]) -> Option<Finding> {
+fn of_sectors(
+    situation: &Situation,
+    Unreadable { volume, pages, .. }: &Unreadable,
+    others: &[Copy],
+) -> Option<Finding> {
     let (first, whole) = (pages.first()?, whole_name(volume));
     let more = if pages.len() > 1 { format!(" and at {} more places", pages.len() - 1) } else { String::new() };
     let what = format!("{volume} has a bad sector at byte {first}{more}, and no other copy has given its data");
@@ -73,8 +77,12 @@ fn of_sectors(situation: &Situation, Unreadable { volume, pages, .. }: &Unreadab
         note(format!("; {volume} may have it, so bring its disk in {home} back")).with("man fivenines-trouble")
     } else {
         let stale = others.iter().filter(|leg| !leg.is_in_sync()).max_by_key(|leg| leg.since);
-        note(stale.map(|leg| format!("; this offers that of {} as of {}", leg.volume, utc(leg.since))).unwrap_or_default())
-            .with(format!("vg-tool lvchange --zero-unreadable {}", clean(whole)))
+        note(
+            stale
+                .map(|leg| format!("; this offers that of {} as of {}", leg.volume, utc(leg.since)))
+                .unwrap_or_default(),
+        )
+        .with(format!("vg-tool lvchange --zero-unreadable {}", clean(whole)))
     };
     Some(Finding::critical(format!("unreadable {}", clean(whole)), note))
 }

@@ -66,7 +66,7 @@ pub fn rebuild(opened: &mut Opened, lv: &Lv) -> Result<()> {
 /// The volume is not a half of a guest's mirror, is active, or is the only half in sync. Or there is no free space.
 pub fn repair(session: &Session, opened: &mut Opened, lv: &Lv, places: Places<'_>) -> Result<Option<Vg>> {
     let old = opened.vg();
-    let is_lost = missing::check_volume(opened.group(), &old, lv).is_err();
+    let is_lost = opened.group().failed().iter().any(|pv| lvm2_edit::disks(&old, lv).contains(pv));
     let half = half(opened, lv)?;
     if is_lost {
         half.check_source(opened.group())?;

@@ -48,7 +48,9 @@ pub fn note_unreadable(opened: &mut Opened, lv: &Lv, searched: &Searched) -> Sto
 fn refusal(vg: &Vg, lv: &Lv, page: u64) -> Stop {
     let (group, whole) = (&vg.name, &vg.whole(lv).unwrap_or(lv).name);
     Stop::failed(format_args!("{group}/{} has a bad sector at byte {page}, and no copy in sync has its data.", lv.name))
-        .then(format_args!("To take an old copy's bytes, or else zeros: vg-tool lvchange --zero-unreadable {group}/{whole}"))
+        .then(format_args!(
+            "To take an old copy's bytes, or else zeros: vg-tool lvchange --zero-unreadable {group}/{whole}"
+        ))
 }
 
 /// Deletes the records of the volumes that have other extents or another name now, or are gone. A sector that is still bad

@@ -46,7 +46,9 @@ pub fn zero_unreadable(session: &Session, group: &str, volume: &str) -> Result<(
         "become zeros for good.".to_owned()
     } else {
         let offers = offers.join(", or ");
-        format!("get the bytes of {offers}, which may lack later writes. What cannot be read there becomes zeros, as all does with --force.")
+        format!(
+            "get the bytes of {offers}, which may lack later writes. What cannot be read there becomes zeros, as all does with --force."
+        )
     };
     if !session.options.has("yes") && !ask(format_args!("Up to {kib} KiB of {name} {fate} Go on?")) {
         return Err(Stop::failed(format_args!("Logical volume {name} not changed.")));
@@ -110,11 +112,13 @@ fn write_again(session: &Session, opened: &mut Opened, part: &Lv, page: u64) -> 
         }
         let mut collected = others.page(&own, page);
         if let Some(away) = older.away.as_ref().filter(|_| !collected.lost.is_empty()) {
-            return Err(Stop::failed(format_args!("{away} may have the data of {name} at byte {page}, and is not in reach."))
-                .then(format_args!(
-                    "Bring its disk back. If that is gone for good: vg-tool lvchange --zero-unreadable --force {}",
-                    whole_name(&name)
-                )));
+            return Err(Stop::failed(format_args!(
+                "{away} may have the data of {name} at byte {page}, and is not in reach."
+            ))
+            .then(format_args!(
+                "Bring its disk back. If that is gone for good: vg-tool lvchange --zero-unreadable --force {}",
+                whole_name(&name)
+            )));
         }
         let taken = older.fill(page, &mut collected);
         own.write(&Patch { place: page, bytes: collected.bytes })

@@ -37,7 +37,9 @@ impl Samples {
             if disk.read(start, end - start)?.iter().all(|byte| *byte == 0) {
                 return Ok(());
             }
-            Err(io::Error::other(format!("has reported zeros at byte {start}, and has other data there; use another disk")))
+            Err(io::Error::other(format!(
+                "has reported zeros at byte {start}, and has other data there; use another disk"
+            )))
         })
     }
 
